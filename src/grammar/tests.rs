@@ -262,7 +262,7 @@ fn every_spelling_of_a_verb_can_be_typed_alone_and_before_a_noun() {
     }
 }
 
-/// Returns lines of words that take the stages down different paths.
+/// Generates command lines that take different paths through the parsing stages.
 fn any_line() -> impl Strategy<Value = Words> {
     let vocabulary = "stop restart remove add destroy replace grow launch backup restore data set get del exec help \
                       status logs use ring push list register modify server slave cluster host c0 c1 c0/1 c0-slave0 0 1 \

@@ -278,7 +278,7 @@ mod tests {
             &|t| first(t, 2),
             &|t| first(t, 1),
             &|_| String::new(),
-            // As if its last line were torn.
+            // Truncate the last line of the log.
             &|t| t[..t.len() - 20].to_owned(),
         ];
         for (damage, has_head) in damages.iter().flat_map(|damage| [(damage, true), (damage, false)]) {
@@ -287,7 +287,7 @@ mod tests {
             std::fs::write(store.audit_file(), damage(&text)).unwrap();
             if !has_head {
                 std::fs::remove_file(store.head_file()).unwrap();
-                // Removing both begins a new log.
+                // Removing both the log and its head file starts a new log.
                 if damage(&text).is_empty() {
                     continue;
                 }

@@ -275,7 +275,7 @@ mod tests {
         refused(&path("folder"), "is a directory").await;
         refused(&path("missing/file"), "there is no directory").await;
         refused(&path("missing/"), "there is no directory").await;
-        // The file changed since it was read.
+        // Change the file after it has been read.
         std::fs::write(path("file"), "other").unwrap();
         refused(&path("there"), "digest mismatch").await;
         assert_eq!(std::fs::read_to_string(path("there")).unwrap(), "old");

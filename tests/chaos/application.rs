@@ -1,5 +1,5 @@
-//! One application: a connection to a slave in memcached's text protocol, one command at a time, and what an
-//! answer says about the outcome. Whatever ends the connection with a command under way leaves its outcome
+//! Models one application. It sends one command at a time to a slave in memcached's text protocol, and
+//! derives the outcome from the reply. If the connection ends while a command is in flight, the outcome is
 //! unknown.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use dkc_history::{Call, Outcome, Reply};
 
-/// Longer than a slave tries (`request_deadline_ms`), so that its own word is heard.
+/// Longer than the slave's own deadline (`request_deadline_ms`), so that its reply arrives first.
 const ANSWER_MAX: Duration = Duration::from_secs(25);
-/// A value is this many digits and as much filler as chance wants.
+/// A value has this many digits, followed by filler of random length.
 const DIGITS: usize = 20;
 
-/// How the value of a key is written.
+/// The format of a key's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {
     /// Digits and filler.
@@ -31,7 +31,7 @@ pub struct Application {
     line: Vec<u8>,
 }
 
-/// An answer that the protocol does not know: a bug of the daemon, or of this client.
+/// A reply that is not valid in the protocol. It indicates a bug in the daemon or in this client.
 #[derive(Debug)]
 pub struct Odd(pub String);
 
@@ -44,7 +44,7 @@ impl Application {
         Ok(Application { stream, reader, line: Vec::new() })
     }
 
-    /// Carries out one command. The flag says whether the connection is still good.
+    /// Executes one command. The returned flag says whether the connection is still usable.
     pub fn call(&mut self, key: u32, form: Form, call: &Call, filler: usize) -> Result<(Outcome, bool), Odd> {
         let request = request(key, form, call, filler);
         if self.stream.write_all(request.as_bytes()).is_err() {
@@ -65,7 +65,7 @@ impl Application {
         if self.line.ends_with(b"\r\n") { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
     }
 
-    /// `None` for what is no answer.
+    /// Reads a reply. Returns `None` if it is invalid.
     fn answer(&mut self, form: Form) -> io::Result<Option<Outcome>> {
         self.read_line()?;
         let line = self.line.trim_ascii_end();
@@ -87,7 +87,7 @@ impl Application {
         Ok(Some(Outcome::Done(reply)))
     }
 
-    /// `VALUE key flags bytes [version]`, the value, `END`.
+    /// Reads a reply that consists of `VALUE key flags bytes [version]`, the value and `END`.
     fn value(&mut self, form: Form) -> io::Result<Option<Outcome>> {
         let head = String::from_utf8_lossy(&self.line).into_owned();
         let mut words = head.split_ascii_whitespace().skip(3);

@@ -1,9 +1,10 @@
-//! Chance from a seed: the same seed draws the same. splitmix64 (Steele, Lea, Flood 2014).
+//! A seeded random number generator, so that the same seed gives the same sequence. The algorithm is
+//! splitmix64 (Steele, Lea, Flood 2014).
 
 pub struct Chance(u64);
 
 impl Chance {
-    /// Streams with different numbers have nothing to do with each other.
+    /// Creates a generator. Streams with different numbers are independent of each other.
     pub fn new(seed: u64, stream: u64) -> Chance {
         let mut chance = Chance(seed ^ stream.wrapping_mul(0xd605_bbb5_8c8a_bbb1));
         chance.next();

@@ -1,5 +1,5 @@
-//! The cluster under test: five servers on h1–h5 and a slave on h6 and h7, made by the commands a person
-//! types; h8 and h9 are there to join it.
+//! The cluster under test, created with the commands that an operator would type. It has five servers on
+//! h1–h5, and a slave on each of h6 and h7. The hosts h8 and h9 are spares that can join it.
 
 use std::fs;
 use std::path::PathBuf;
@@ -12,19 +12,20 @@ use crate::support::lab::{self, Lab};
 pub const SERVERS: [&str; 5] = ["h1", "h2", "h3", "h4", "h5"];
 pub const SLAVES: [&str; 2] = ["h6", "h7"];
 pub const SPARES: [&str; 2] = ["h8", "h9"];
-/// Where a slave listens, on its own host.
+/// The path of a slave's socket on its own host.
 const SOCKET: &str = "/tmp/c0.sock";
 const REDIS_SOCKET: &str = "/tmp/c0-redis.sock";
-/// Room for a log segment or two and for the program, so that filling the rest takes no time.
+/// The disk has room for the program and one or two log segments, so filling the rest is quick.
 const DISK: &str = "1G";
-/// After the last fault; restarting five servers of a debug build on two busy cores is most of it.
+/// The time that the cluster gets to become healthy after the last fault. Most of it goes into restarting
+/// five servers of a debug build on two busy cores.
 const HEALTH_MAX: Duration = Duration::from_secs(90);
-/// The shell is asked again at this pace.
+/// The pause between two queries of the shell.
 const ASK_PAUSE: Duration = Duration::from_millis(300);
 
 pub struct Cluster {
     pub lab: Lab,
-    /// Hosts whose server is meant to be in the ring.
+    /// The hosts whose servers should be in the ring.
     members: Mutex<Vec<&'static str>>,
 }
 
@@ -52,7 +53,7 @@ impl Cluster {
             lab.dkc(&format!("register pair --id {id} --listen {SOCKET}")).ok();
             lab.dkc(&format!("register pair --id {id} --protocol redis --listen {REDIS_SOCKET}")).ok();
         }
-        // Nine hosts begin at once on one machine, which may be busy with other things.
+        // Use a long timeout, because nine hosts start at once on one machine, which may be busy.
         lab.dkc("deploy --yes --timeout 30s").ok();
         lab.dkc("start cluster -n c0 --yes --timeout 30s").ok();
         lab.dkc("status cluster --short --timeout 30s").ok().prints("c0: running");
@@ -68,18 +69,18 @@ impl Cluster {
         *self.members.lock() = members;
     }
 
-    /// A slave's socket as this machine sees it: an application on the slave's host, without the way through
-    /// a network.
+    /// Returns the path of a slave's socket as this machine sees it. A client that uses it acts like an
+    /// application on the slave's host, and bypasses the network.
     pub fn socket(&self, slave: &str) -> PathBuf {
         self.lab.path_on(slave, SOCKET)
     }
 
-    /// The same for the slave's Redis pair.
+    /// Like `socket`, but for the slave's Redis pair.
     pub fn redis_socket(&self, slave: &str) -> PathBuf {
         self.lab.path_on(slave, REDIS_SOCKET)
     }
 
-    /// Starts what is down, until the shell says that the whole cluster runs.
+    /// Starts the nodes that are down, until the shell reports that the whole cluster is running.
     pub fn wait_for_health(&self) -> Result<(), String> {
         let until = Instant::now() + HEALTH_MAX;
         loop {
@@ -101,7 +102,7 @@ impl Cluster {
         }
     }
 
-    /// What every node logged.
+    /// Returns the log of every node.
     pub fn logs(&self) -> Vec<(String, String)> {
         let hosts = SERVERS.iter().chain(&SLAVES).chain(&SPARES);
         let log = |host: &&str| {
@@ -111,7 +112,7 @@ impl Cluster {
         hosts.map(log).filter(|(_, text)| !text.is_empty()).collect()
     }
 
-    /// What lies on the disk of every host, and whether its program runs.
+    /// Describes the files on every host's disk, and whether the host's program runs.
     pub fn disks(&self) -> String {
         let look = "cd /var/lib/dkc && df -k . && ls -lR . | head -150; openssl sha256 bin/*/dkc; \
                     for d in c0-*; do echo $d; ./$d/dkcd version; echo status $?; done";

@@ -1,10 +1,10 @@
-//! The faults of a run: what each does to the lab's hosts, and how it ends. A fault ends by taking back what
-//! it did; nodes of a host that died are started again as its boot would.
+//! Defines the faults of a run: what each does to the lab's hosts, and how it ends. A fault ends by undoing
+//! its changes. The nodes of a host that died are restarted as they would be at boot.
 
 use crate::chance::Chance;
 use crate::cluster::{Cluster, SLAVES};
 
-/// A disk that gives a write its fsync in seconds instead of milliseconds.
+/// The write rate of a slow disk, at which an fsync takes seconds instead of milliseconds.
 const SLOW_DISK_BYTES_PER_S: &str = "60000";
 const SLOW_LINK_RATE: &str = "2mbit";
 const LOSS_PERCENT_MAX: u64 = 30;
@@ -68,17 +68,18 @@ impl Class {
     }
 }
 
-/// A drawn fault: whom it hits, and what it does to the network.
+/// A randomly chosen fault, with the hosts that it affects and its changes to the network.
 #[derive(Debug, Clone)]
 pub struct Fault {
     pub class: Class,
     pub hosts: Vec<&'static str>,
-    /// Commands of the lab; the network is made anew from those of all faults that last.
+    /// The lab commands that change the network. The network is rebuilt from the commands of all active
+    /// faults.
     network: Vec<Vec<String>>,
 }
 
 impl Fault {
-    /// Hits members of the ring that `spared` does not name.
+    /// Chooses a fault that affects members of the ring, except those in `spared`.
     pub fn draw(class: Class, cluster: &Cluster, spared: &[&'static str], chance: &mut Chance) -> Fault {
         let mut members = cluster.members();
         chance.shuffle(&mut members);
@@ -96,7 +97,7 @@ impl Fault {
             Class::OneWayCut if chance.one_in(2) => cut("oneway", &[victim], &rest[..1]),
             Class::OneWayCut if chance.one_in(2) => cut("oneway", &[victim], &rest),
             Class::OneWayCut => cut("oneway", &rest, &[victim]),
-            // Two halves that hear each other only through the victim.
+            // Split the other servers into two halves that are connected only through the victim.
             Class::Bridge => cut_all(&rest[..rest.len() / 2], &rest[rest.len() / 2..]),
             Class::Split => cut_all(&[victim, rest[0]], &rest[1..]),
             Class::Loss => vec![words(&["lossy", victim, &(5 + chance.below(LOSS_PERCENT_MAX)).to_string()])],
@@ -107,7 +108,7 @@ impl Fault {
         Fault { class, hosts, network }
     }
 
-    /// How long it lasts.
+    /// Returns the duration of the fault.
     pub fn lasts_ms(&self, chance: &mut Chance) -> u64 {
         match self.class {
             Class::KillDaemon | Class::KillSlave => 200 + chance.below(1_500),
@@ -148,7 +149,7 @@ impl Fault {
     }
 }
 
-/// What the network looks like under these faults.
+/// Configures the network for these faults.
 pub fn shape_network(cluster: &Cluster, faults: &[Fault]) -> Result<(), String> {
     lab(cluster, &["heal"])?;
     for command in faults.iter().flat_map(|fault| &fault.network) {
@@ -167,9 +168,9 @@ fn lab(cluster: &Cluster, command: &[&str]) -> Result<(), String> {
     }
 }
 
-/// What a host's boot does where systemd does not: starts every node that was ever installed on it, those
-/// that were removed from the ring too. The shell stays free for the operator, whose operation may be under
-/// way.
+/// Starts every node that was ever installed on a host, including those that were removed from the ring, as
+/// the boot of a host without systemd does. It does not use the shell, because the operator may be running an
+/// operation there.
 fn revive(cluster: &Cluster, host: &str) -> Result<(), String> {
     let line = "for d in /var/lib/dkc/c0-*; do [ -x $d/dkcd ] && $d/dkcd supervise --dir $d; done; true";
     lab(cluster, &["service", "dkc", host, "sh", "-c", line])

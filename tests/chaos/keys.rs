@@ -1,6 +1,7 @@
-//! Which key an application works on: a fixed number of places, each with one key at a time that all
-//! applications share. A key is left after some hundred operations for a new one, so that a history of a key
-//! stays short, and an unknown write cannot excuse everything that follows.
+//! Chooses the key on which an application works. There is a fixed number of positions, and each holds one
+//! key at a time that all applications share. After a few hundred operations, a new key replaces the old one.
+//! This keeps each key's history short, so that one write with an unknown outcome cannot explain everything
+//! that follows.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -10,9 +11,10 @@ use parking_lot::Mutex;
 use crate::application::Form;
 use crate::chance::Chance;
 
-/// Places by use: registers with every command, chains of cas only, counters, lists.
+/// The number of positions for each kind of key: registers for all commands, chains for `cas` only, counters
+/// and lists.
 const PLACES: [(Use, usize); 4] = [(Use::Register, 20), (Use::Chain, 12), (Use::Counter, 8), (Use::List, 4)];
-/// Operations on one key before it is left; a list's answers grow with it.
+/// The number of operations on a key before it is replaced. The replies for a list grow with this number.
 const OPERATIONS_PER_KEY: u32 = 600;
 const OPERATIONS_PER_LIST: u32 = 160;
 
@@ -34,11 +36,11 @@ impl Use {
     }
 }
 
-/// What to do next, and where.
+/// The next operation and its key.
 pub struct Task {
     pub key: u32,
     pub usage: Use,
-    /// Unique in the key.
+    /// A value that is unique within the key.
     pub value: u64,
     pub is_first: bool,
 }
@@ -78,7 +80,7 @@ impl Keys {
 }
 
 impl Task {
-    /// The call, given the version of the key that this application read last.
+    /// Returns the call to make, given the version of the key that this application last read.
     pub fn call(&self, version: Option<u64>, chance: &mut Chance) -> Call {
         let value = self.value;
         match (self.usage, self.is_first) {

@@ -1,4 +1,5 @@
-//! The applications of a run, a thread each, and what they were told; at the end, one that reads everything.
+//! Runs the applications, each on its own thread, and records their replies. At the end, one more application
+//! reads all keys.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -14,15 +15,17 @@ use crate::cluster::{Cluster, SLAVES};
 use crate::keys::Keys;
 use crate::since;
 
-/// On each slave. Each waits for its answer, so this is also how many commands are under way.
+/// The number of applications on each slave. Each waits for its reply, so this is also the number of commands
+/// in flight.
 const APPLICATIONS_PER_SLAVE: u32 = 32;
-/// Values differ in length, up to this.
+/// The maximum length of the filler, which gives values different lengths.
 const FILLER_MAX: u64 = 400;
 /// A slave that was killed is back within a second or two.
 const CONNECT_PAUSE: Duration = Duration::from_millis(100);
-/// Versions of keys that an application remembers; older ones only make more cas fail.
+/// The number of key versions that an application remembers. Older versions would only make more `cas`
+/// commands fail.
 const VERSIONS_MAX: usize = 256;
-/// Attempts to read one key at the end, of a cluster that says it is whole.
+/// The number of attempts to read each key at the end, when the cluster reports that it is healthy.
 const READ_ATTEMPTS_MAX: u32 = 5;
 
 pub struct Load {
@@ -31,11 +34,11 @@ pub struct Load {
     threads: Vec<JoinHandle<History>>,
 }
 
-/// Everything that was called and answered.
+/// All calls and their replies.
 #[derive(Default)]
 pub struct History {
     pub operations: Vec<Operation>,
-    /// Answers that no history can hold.
+    /// Invalid replies, which cannot be part of any history.
     pub odd: Vec<String>,
 }
 
@@ -85,7 +88,7 @@ struct Worker {
     client: u32,
     epoch: Instant,
     chance: Chance,
-    /// The version of each key that a read of it showed last.
+    /// The version that the last read of each key returned.
     versions: HashMap<u32, u64>,
     done: History,
     /// Counts the operations of all workers.
@@ -104,7 +107,7 @@ impl Worker {
         self.done
     }
 
-    /// One command. False when the connection is gone.
+    /// Executes one command. Returns false if the connection is lost.
     fn step(&mut self, application: &mut Application, keys: &Keys) -> bool {
         let task = keys.task(&mut self.chance);
         let version = self.versions.remove(&task.key);

@@ -30,7 +30,7 @@ use std::time::{Duration, Instant};
 use cluster::Cluster;
 use options::{Options, Wanted};
 
-/// The first word of the command line that makes this binary do anything at all.
+/// This binary does nothing unless this is its first argument.
 const WORD: &str = "chaos";
 /// A run needs this many operations for each second of its planned duration, or it proves too little. On a
 /// slow machine, the faults continue until it has them.
@@ -101,7 +101,7 @@ fn run(options: &Options) -> ExitCode {
     report::conclude(&cluster, run)
 }
 
-/// An orderly end at Ctrl-C: the faults stop, and what there is so far is checked.
+/// Stop cleanly on Ctrl-C. The faults end, and the history so far is checked.
 fn watch_signals(is_interrupted: Arc<AtomicBool>) {
     use tokio::signal::unix::{SignalKind, signal};
     std::thread::spawn(move || {
@@ -115,12 +115,12 @@ fn watch_signals(is_interrupted: Arc<AtomicBool>) {
     });
 }
 
-/// Microseconds since the run began, the time of histories.
+/// Returns the microseconds since the run began, which histories use as their time.
 fn since(epoch: Instant) -> u64 {
     epoch.elapsed().as_micros() as u64
 }
 
-/// Waits in small steps, so that an end is noticed.
+/// Sleeps in small steps, so that it notices the end of the run.
 fn pause(time: Duration, keep_on: &dyn Fn() -> bool) {
     const STEP: Duration = Duration::from_millis(50);
     let until = Instant::now() + time;

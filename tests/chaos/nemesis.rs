@@ -1,5 +1,5 @@
-//! Draws faults by the seed, one or two at a time, and ends them. All classes are drawn before any is drawn
-//! again.
+//! Injects faults that the seed chooses, one or two at a time, and ends them. Every class of fault is used
+//! once before any class is repeated.
 
 use std::time::{Duration, Instant};
 
@@ -9,13 +9,13 @@ use crate::faults::{Class, Fault, shape_network};
 use crate::options::Options;
 use crate::{pause, since};
 
-/// Between two faults: the cluster may find itself again, and some faults meet it while it does.
+/// The pause between two faults. It lets the cluster recover, and some faults hit it during the recovery.
 const REST_MIN_MS: u64 = 300;
 const REST_MAX_MS: u64 = 3_000;
-/// Every so many faults are two at once.
+/// One in this many faults is combined with a second one.
 const TWO_ONE_IN: u64 = 3;
 
-/// A fault that happened, in the time of the history.
+/// A fault that was injected, with its times on the history's clock.
 pub struct Happened {
     pub class: Class,
     pub hosts: Vec<&'static str>,
@@ -59,7 +59,7 @@ fn draw(cluster: &Cluster, classes: &[Class], deck: &mut Vec<Class>, chance: &mu
             *deck = classes.to_vec();
             chance.shuffle(deck);
         }
-        // With all servers down nothing else can be done to them.
+        // A power cut of all servers cannot be combined with another fault.
         if !faults.is_empty() && deck.last() == Some(&Class::PowerCutAll) {
             break;
         }
@@ -78,7 +78,7 @@ fn begin_all(cluster: &Cluster, faults: &[Fault]) -> Vec<Result<(), String>> {
     faults.iter().map(|fault| shaped.clone().and_then(|()| fault.begin(cluster))).collect()
 }
 
-/// Everything is taken back before a node is started again, so that the shell reaches all hosts.
+/// Undo all faults before restarting any node, so that the shell can reach all hosts.
 fn end_all(cluster: &Cluster, faults: &[Fault]) -> Vec<Result<(), String>> {
     let healed = shape_network(cluster, &[]);
     let mut ended: Vec<(usize, Result<(), String>)> = Vec::new();

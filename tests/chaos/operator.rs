@@ -1,6 +1,6 @@
-//! The operator of a run: changes the members of the ring through the shell while faults happen and
-//! applications write. Some operations are interrupted, as by Ctrl-C or by the end of the operator's machine;
-//! each is gone on with until it is done or refused.
+//! Simulates the operator, who changes the members of the ring through the shell while faults occur and
+//! applications write. Some operations are interrupted, as if by Ctrl-C or by a crash of the operator's
+//! machine. Each operation is resumed until it is done or refused.
 
 use std::time::{Duration, Instant};
 
@@ -9,15 +9,16 @@ use crate::cluster::{Cluster, SERVERS, SPARES, address};
 use crate::options::Options;
 use crate::{pause, since};
 
-/// An operation under faults may wait for a dead node; then it is interrupted and gone on with.
+/// During faults, an operation may wait for a dead node. After this time it is interrupted and resumed.
 const PATIENCE_S: u64 = 40;
-/// An operator who loses patience soon, or whose machine dies.
+/// The longest time before a deliberate interruption, which models an impatient operator or a crash of the
+/// operator's machine.
 const IMPATIENCE_MAX_S: u64 = 8;
-/// Every so many operations are interrupted.
+/// One in this many operations is interrupted.
 const INTERRUPTED_ONE_IN: u64 = 4;
-/// After the faults the last operation must come to its end.
+/// After the faults, the last operation must finish within this time.
 const END_MAX: Duration = Duration::from_secs(60);
-/// Between two operations, and between two attempts.
+/// The longest pause between two operations or two attempts.
 const REST_MAX_MS: u64 = 3_000;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
@@ -26,18 +27,18 @@ pub const REFUSED: i32 = 4;
 const UNKNOWN_NAME: i32 = 3;
 const STALE: i32 = 6;
 
-/// A membership operation, as the shell was asked for it, and what became of it.
+/// A membership operation, with its command line and its outcome.
 pub struct Changed {
     pub line: String,
     pub begin: u64,
     pub end: u64,
-    /// Of the last attempt.
+    /// The exit status of the last attempt.
     pub status: i32,
     pub attempts: u32,
     pub said: String,
 }
 
-/// A member as the shell numbers it.
+/// A member, with the number that the shell gives it.
 #[derive(Debug, Clone)]
 struct Member {
     number: u64,
@@ -75,7 +76,7 @@ struct Operator<'a> {
 }
 
 impl Operator<'_> {
-    /// Lines of the shell that belong together.
+    /// Chooses a group of related shell commands.
     fn draw(&mut self) -> Vec<String> {
         let members = self.members();
         let is_free = |host: &&&str| members.iter().all(|member| member.host != **host);
@@ -100,14 +101,16 @@ impl Operator<'_> {
         }
     }
 
-    /// Asks the shell until the operation is done, or was refused at once. One that may have begun is never
-    /// left for another, whatever `resume` finds in its way at the moment: one at a time changes the members.
+    /// Retries until the operation is done, unless the first attempt is refused. An operation that may have
+    /// begun is never abandoned for another one, even if `resume` is blocked for now, because only one
+    /// operation at a time can change the members.
     fn carry_out(&mut self, line: String) -> Changed {
         let begin = since(self.epoch);
         let (mut status, mut said) = self.first_attempt(&line);
         let mut attempts = 1;
         let mut until = None;
-        // Who was taken out comes back, and a tablet is split, as soon as the merge before has ended.
+        // Putting a member back into service and splitting a tablet succeed once the previous merge has
+        // ended, so retry them even if they are refused.
         let waits = line.starts_with("ring servicein") || line.starts_with("ring split");
         while status != 0 && (status != REFUSED || waits || attempts > 1) {
             if !(self.keep_on)() && Instant::now() > *until.get_or_insert_with(|| Instant::now() + END_MAX) {
@@ -117,11 +120,11 @@ impl Operator<'_> {
             if !waits {
                 (status, said) = self.dkc("resume --yes", "INT", PATIENCE_S);
             }
-            // Nothing is left half way: it never began, or it is done and only the word of it was lost; or
-            // what was left half way is of another time.
+            // There is nothing to resume. The operation never began, or it finished and only its reply was
+            // lost, or the unfinished operation is stale.
             if waits || status == UNKNOWN_NAME || status == STALE {
                 (status, said) = self.dkc(&format!("{line} --yes"), "INT", PATIENCE_S);
-                // The member that it is about is gone: that was what it wanted.
+                // The member no longer exists, which was the goal of the operation.
                 if status == UNKNOWN_NAME {
                     status = 0;
                 }
@@ -142,7 +145,7 @@ impl Operator<'_> {
         self.dkc(&line, signal, patience_s)
     }
 
-    /// The shell on the admin's host, interrupted by a signal after a time.
+    /// Runs the shell on the admin host, and interrupts it with `signal` after `patience_s` seconds.
     fn dkc(&self, line: &str, signal: &str, patience_s: u64) -> (i32, String) {
         let program = self.cluster.lab.dkc_line();
         let ran = self
@@ -152,7 +155,7 @@ impl Operator<'_> {
         (ran.status, ran.stdout)
     }
 
-    /// Victims of faults are those who are members now.
+    /// Updates the list of current members, from which faults choose their victims.
     fn follow_members(&self) {
         let hosts: Vec<&'static str> = self.members().iter().map(|member| member.host).collect();
         if hosts.len() >= SERVERS.len() - 1 {
@@ -160,7 +163,7 @@ impl Operator<'_> {
         }
     }
 
-    /// From the inventory, which knows them also when nobody answers.
+    /// Reads the members from the inventory, which knows them even if no server answers.
     fn members(&self) -> Vec<Member> {
         members_of(&self.cluster.lab.dkc("show cluster c0 -o json").stdout)
     }

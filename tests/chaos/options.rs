@@ -5,23 +5,25 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::faults::{CLASSES, Class};
 
-/// With deploying before and healing and checking after, this stays under five minutes.
+/// The default duration. Including the deploy, the repair and the check, a run then takes less than five
+/// minutes.
 const MINUTES_DEFAULT: f64 = 2.0;
-/// Answers are kept in memory until the end; a day of them is more than a machine holds.
+/// The duration is limited because all replies stay in memory until the end, and a day's replies would not
+/// fit.
 const MINUTES_MAX: f64 = 600.0;
 
 pub struct Options {
     pub duration: Duration,
     pub seed: u64,
-    /// Faults are drawn from these.
+    /// The classes from which faults are chosen.
     pub classes: Vec<Class>,
-    /// Members change meanwhile.
+    /// Whether the membership changes during the run.
     pub has_membership: bool,
 }
 
 pub enum Wanted {
     Run(Options),
-    /// Check a kept history again.
+    /// Checks a saved history again.
     Check(PathBuf),
 }
 
@@ -69,7 +71,7 @@ impl Options {
     }
 }
 
-/// Short enough to be typed again.
+/// Derives a seed from the clock. It is short enough to retype.
 fn from_the_clock() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64 % 1_000_000_000
 }

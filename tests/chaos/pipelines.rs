@@ -16,7 +16,7 @@ const CLIENTS_PER_SLAVE: usize = 2;
 /// Each element is pushed to the list and counted in the sorted set.
 const ELEMENTS_PER_PIPELINE: usize = 10;
 const PAUSE: Duration = Duration::from_millis(100);
-/// Longer than a slave tries, so that its own answer is heard.
+/// Longer than the slave's own deadline, so that its reply arrives first.
 const ANSWER_MAX: Duration = Duration::from_secs(25);
 /// The collections must grow beyond their first pages.
 const ACKNOWLEDGED_MIN: usize = 200;
@@ -134,7 +134,7 @@ impl Pipelines {
     }
 }
 
-/// `scores` has members and their scores in turn.
+/// `scores` alternates between members and their scores.
 fn compare(outcomes: &Outcomes, list: &[usize], scores: &[usize]) -> Result<(), String> {
     let mut counts: HashMap<usize, [usize; 2]> = HashMap::new();
     list.iter().for_each(|number| counts.entry(*number).or_default()[0] += 1);

@@ -1,4 +1,5 @@
-//! What a run has shown: the check of its history, the figures a person reads, and what is kept of a failure.
+//! Reports the result of a run. It checks the history, prints the statistics and saves the evidence of a
+//! failure.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -15,9 +16,9 @@ use crate::load::History;
 use crate::nemesis::Happened;
 use crate::operator::{self, Changed};
 
-/// A run in which more outcomes are unknown excuses too much.
+/// The largest allowed share of unknown outcomes. With more, the checker could explain away too many errors.
 const UNKNOWN_SHARE_MAX: f64 = 0.05;
-/// Violations that are printed in full; all are kept.
+/// The number of violations that are printed in full. All violations are saved.
 const SHOWN_MAX: usize = 10;
 
 pub struct Run {
@@ -29,13 +30,13 @@ pub struct Run {
     pub faults: Vec<Happened>,
     pub operations: Vec<Changed>,
     pub heal_time: Duration,
-    /// What kept the run from its proper end.
+    /// The problems that prevented the run from ending normally.
     pub troubles: Vec<String>,
     pub is_interrupted: bool,
 }
 
-/// Checks, prints, keeps what failed. Not a success: a violation, a run that proves too little, or one
-/// without an end.
+/// Checks the history, prints the result and saves the evidence of a failure. A run fails if it has a
+/// violation, proves too little or does not end normally.
 pub fn conclude(cluster: &Cluster, run: Run) -> ExitCode {
     let report = check(&run.history.operations);
     let summary = summary(&run, &report);
@@ -152,7 +153,7 @@ fn membership(operations: &[Changed]) -> String {
     text
 }
 
-/// The longest time in which no application got any answer, and what was going on.
+/// Finds the longest period in which no application got a reply, and what was happening then.
 fn longest_silence(run: &Run) -> String {
     let is_answer = |operation: &&Operation| matches!(operation.outcome, Outcome::Done(_));
     let mut ends: Vec<u64> =
@@ -183,7 +184,7 @@ fn keep(cluster: &Cluster, run: &Run, summary: &str, report: &Report) -> std::io
     Ok(folder)
 }
 
-/// Faults and membership operations in the order of their beginning, in the time of the history.
+/// Lists the faults and membership operations in the order of their start, with times on the history's clock.
 fn timeline(run: &Run) -> String {
     let mut lines = Vec::new();
     for fault in &run.faults {
@@ -200,7 +201,7 @@ fn timeline(run: &Run) -> String {
     lines.into_iter().map(|(_, line)| line).collect()
 }
 
-/// Checks a history that was kept.
+/// Checks a saved history.
 pub fn check_kept(file: &Path) -> ExitCode {
     let text = match fs::read_to_string(file) {
         Ok(text) => text,

@@ -1,4 +1,4 @@
-//! `top` names the key and the client that make a cluster slow.
+//! Tests that `top` names the key and the client that make a cluster slow.
 
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;

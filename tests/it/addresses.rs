@@ -1,4 +1,4 @@
-//! Hosts get other addresses, and the data stays.
+//! Tests that hosts can get new addresses without losing data.
 
 use crate::applications::LIMIT;
 use crate::support::cluster::{founded, talk};
@@ -8,7 +8,8 @@ use crate::support::writer::{
     acknowledged, all_acknowledged_are_there, end_writer, start_writer, wait_until_acknowledged,
 };
 
-/// Each host with the last number of its address before and after; it keeps the old one if asked to.
+/// Changes the addresses of hosts. Each change has a host and the last number of its old and new address.
+/// With `keeps_old`, the host also keeps its old address.
 fn renumber(lab: &Lab, changes: &[(&str, u8, u8)], keeps_old: bool) {
     let mut line = "modify host".to_owned();
     for (host, old, new) in changes {
@@ -65,7 +66,7 @@ fn one_host_or_all_change_their_addresses_while_the_cluster_runs_or_is_stopped()
     deploy();
     serves_at(&lab, [41, 42, 43]);
 
-    // Each gets that of another.
+    // Each host gets the address of another host.
     lab.dkc("--yes -c 'stop slave --id 0; stop cluster -n c0'").ok();
     renumber(&lab, &[("h1", 41, 42), ("h2", 42, 43), ("h3", 43, 41)], false);
     deploy();

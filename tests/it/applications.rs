@@ -1,5 +1,5 @@
-//! Scripts, messages and streams through two slaves of a real cluster: beside a real Redis, under the
-//! applications that need them, while servers are killed, and through a backup.
+//! Tests scripts, messages and streams through two slaves of a real cluster. The tests compare them with a
+//! real Redis, run applications that need them, kill servers and restore a backup.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::support::wait_for;
 
 pub const LIMIT: Duration = Duration::from_secs(90);
 
-/// Starts a slave for each cluster and namespace, and answers with their ports.
+/// Starts a slave for each cluster and namespace, and returns their ports.
 pub fn slaves<const N: usize>(here: &Here, all: [(&str, &str); N]) -> [String; N] {
     let ports = all.map(|_| free_port().to_string());
     for (id, ((cluster, namespace), port)) in all.iter().zip(&ports).enumerate() {
@@ -29,7 +29,7 @@ pub fn slaves<const N: usize>(here: &Here, all: [(&str, &str); N]) -> [String; N
     ports
 }
 
-/// What `redis-cli` says to a line.
+/// Returns the output of `redis-cli` for a command line.
 pub fn ask(port: &str, line: &str) -> String {
     let words = shlex::split(line).expect("words");
     runs("redis-cli", &["-p", port].into_iter().chain(words.iter().map(String::as_str)).collect::<Vec<_>>())
@@ -37,7 +37,7 @@ pub fn ask(port: &str, line: &str) -> String {
         .to_owned()
 }
 
-/// Gives slave 0 one more pair, and answers with its port. It is not deployed yet.
+/// Adds a pair to slave 0, and returns its port. The pair is not deployed yet.
 pub fn pair(here: &Here, options: &str) -> String {
     let port = free_port();
     here.ok(&format!("register pair --id 0 --listen 127.0.0.1:{port} {options}"));
@@ -87,7 +87,8 @@ fn applications_do_their_work_although_their_leader_is_killed() {
     }
 }
 
-/// Which server leads the only tablet, and how far it has applied its log; none unless all three run.
+/// Returns the server that leads the only tablet and its applied index, or `None` unless all three servers
+/// run.
 fn leader_of(here: &Here) -> Option<(usize, u64)> {
     let tablet =
         |number| match serde_json::from_value(here.ask(number, r#"{"do":"status"}"#)["status"].take()) {

@@ -1,5 +1,5 @@
-//! A configuration group reaches the nodes of its clusters with `apply config`: by a reload or a restart,
-//! node by node, and a shell that is killed after any step leaves what `resume` brings to the same end.
+//! Tests that `apply config` applies a configuration group to the nodes of its clusters, one node at a time,
+//! by a reload or a restart. If the shell is killed after any step, `resume` reaches the same result.
 
 use crate::cuts::cut_after_each_step;
 use crate::here::Here;
@@ -44,7 +44,8 @@ fn a_group_is_reloaded_where_that_is_enough_and_what_a_node_refuses_stops_before
     let canaries = here.ok("data count -n c0 --namespace dkc-canary -o json");
     assert!(canaries.contains("\"records\": 0"), "{canaries}");
 
-    // Only the daemon knows that this is no level: it refuses, and the other server is not touched.
+    // Only the daemon can tell that this is not a valid log level. It refuses the value, and the other server
+    // is not touched.
     here.ok("modify config -n prod 'log_level=info,=,'");
     let said = here.exits("apply config -n prod --yes", 8);
     assert!(said.contains("invalid log_level") && said.contains("resume op-"), "{said}");
@@ -58,7 +59,7 @@ fn a_group_is_reloaded_where_that_is_enough_and_what_a_node_refuses_stops_before
     here.ok("apply config -n prod --yes");
     assert!((0..2).all(|number| goes_by(&here, number, "log_level: info")));
     assert_eq!(before, [here.pid(0), here.pid(1)]);
-    // A cluster's own value comes before that of its group.
+    // A cluster's own value takes precedence over that of its group.
     here.ok("modify config -c c0 log_level=debug");
     here.ok("apply config -c c0 --yes");
     assert!(goes_by(&here, 1, "log_level: debug"));

@@ -1,5 +1,5 @@
-//! `authority`: the certificate authority of a lost inventory comes back from its encrypted copy and signs
-//! again. What the cluster does not trust is refused.
+//! Tests `authority`. The certificate authority of a lost inventory is restored from its encrypted copy and
+//! can sign again. An authority that the cluster does not trust is refused.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use crate::here::Here;
 use crate::support::shared::free_port;
 
-/// A new key: its file, and the public key.
+/// Creates a key, and returns its file and its public key.
 pub fn key(here: &Here, name: &str) -> (String, String) {
     let file = here.stage.state().join(name).display().to_string();
     let said = here.ok(&format!("backup key {file} -o json"));
@@ -22,7 +22,7 @@ fn the_authority_of_a_lost_inventory_is_imported_and_the_cluster_grows() {
     let (others, _) = key(&here, "others");
     let file = |name: &str| here.stage.state().join(name).display().to_string();
     let (to_key, by_word, word) = (file("to-key.age"), file("by-word.age"), file("word"));
-    // It protects the key to everything.
+    // A short passphrase is refused, because it protects the key that gives access to the whole cluster.
     fs::write(&word, "a\n").expect("written");
     let refused = here.exits(&format!("authority export -n c0 --to {by_word} --passphrase-file {word}"), 2);
     assert!(refused.contains("1 of at least 15 characters"), "{refused}");
@@ -83,7 +83,8 @@ fn the_authority_of_a_lost_inventory_is_imported_and_the_cluster_grows() {
     let audit = fs::read_to_string(here.stage.inventory().join("audit.jsonl")).expect("the audit log");
     assert!(audit.contains("authority import") && !audit.contains("correct horse"), "{audit}");
 
-    // The copy is of the authority before: who trusts another one would refuse what it signs.
+    // The copy holds the previous authority. Nodes that trust another authority would refuse the certificates
+    // that it signs.
     here.ok("tls rotate -n c0 --ca --yes");
     assert!(here.exits(&import, 4).contains("another authority of cluster c0"));
     fs::rename(authority.join("c0"), file("newer")).expect("moved");

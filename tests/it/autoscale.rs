@@ -1,5 +1,6 @@
-//! `autoscale` on real servers: it grows onto a spare host, shrinks back, and each step is a plan in the
-//! audit log. The decision itself is tested over days of load beside it (`dkc_inventory::autoscale`).
+//! Tests `autoscale` on real servers. It grows onto a spare host and shrinks again, and each step appears as
+//! a plan in the audit log. The unit tests in `dkc_inventory::autoscale` test the decisions over days of
+//! load.
 
 use crate::cuts::cut_after_each_step;
 use crate::here::Here;
@@ -9,7 +10,7 @@ use crate::support::shared::free_port;
 fn a_cluster_grows_onto_a_spare_and_shrinks_back_and_each_step_is_in_the_audit() {
     let here = Here::running(1);
     here.ok("data set -n c0 k v");
-    // A pool of hosts that are gone is no pool: it waits, and names them.
+    // If all spare hosts are unreachable, `autoscale` waits and names them.
     here.ok("register host --accept-new --port 1 127.0.0.3 127.0.0.4");
     let said = here.ok("autoscale -n c0 --min 2 --max 3 --spares 127.0.0.3 127.0.0.4 --once --yes");
     let want = "0 spare: wait: 1 server, but --min is 2, and there is no spare that answers: check host 127.0.0.3 127.0.0.4";
@@ -27,7 +28,7 @@ fn a_cluster_grows_onto_a_spare_and_shrinks_back_and_each_step_is_in_the_audit()
     assert!(steps > 10, "only {steps} steps");
     assert!(here.ok("status cluster --short").contains("c0: running"));
 
-    // One server would do: nothing is used, and nothing has to be watched.
+    // One server would be enough, because the cluster is idle and the command needs no observation period.
     let shrink = "autoscale -n c0 --min 1 --max 3 --spares @pool --for 0s --cooldown 0s --once --yes";
     let said = here.ok(shrink);
     assert!(said.contains("shrink: by No.1: 1 server would be enough"), "{said}");

@@ -1,5 +1,6 @@
-//! `backup` and `restore`: every record of one moment comes back in a cluster of another size, whatever is
-//! interrupted; and what is damaged, foreign or taken is refused before anything changes.
+//! Tests `backup` and `restore`. Every record of one moment is restored into a cluster of another size,
+//! despite any interruption. A damaged or foreign backup, or a target that is already in use, is refused
+//! before anything changes.
 
 mod churn;
 mod client;
@@ -21,8 +22,8 @@ use crate::support::shared::free_port;
 use crate::support::wait_for;
 use crate::support::writer::{acknowledged, end_writer, start_fast_writer, wait_until_acknowledged};
 
-/// A cluster `c0` with records, also many small ones, in two namespaces and an empty one, `c1`, of another
-/// size; both run.
+/// Two running clusters. `c0` has records in two namespaces, including many small ones. `c1` is empty and has
+/// a different size.
 pub struct Two {
     pub here: Here,
 }
@@ -63,7 +64,7 @@ impl Two {
         assert_eq!(content(&self.export(cluster, namespace)), content(wanted), "{cluster} {namespace}");
     }
 
-    /// A file with the recipient of this key.
+    /// Writes a file with the recipient of this key, and returns its path.
     pub fn recipients(&self, key: &str) -> String {
         let text = fs::read_to_string(key).unwrap();
         let recipient = text.lines().next().unwrap().trim_start_matches("# public key: ").to_owned();
@@ -72,7 +73,7 @@ impl Two {
         path
     }
 
-    /// The command, killed as soon as this file is there.
+    /// Runs a command, and kills it as soon as this file exists.
     fn killed_when(&self, line: &str, file: &Path) {
         killed_when(&self.here, line, || file.exists());
     }
@@ -117,7 +118,7 @@ fn a_restored_cluster_has_the_same_records_and_what_is_damaged_or_taken_changes_
     assert!(here.ok(&format!("backup show one -o json {from}")).contains("\"cluster\": \"c0\""));
     assert!(here.ok(&format!("backup verify one {from}")).contains("one: whole"));
 
-    // Damaged, cut short, missing, exchanged: refused, and c1 stays empty.
+    // A damaged, truncated, missing or swapped file is refused, and c1 stays empty.
     let one = at.join("one");
     let chunks: Vec<PathBuf> = fs::read_dir(&one).unwrap().map(|entry| entry.unwrap().path()).collect();
     let chunk = chunks.iter().find(|path| path.extension().is_some_and(|end| end == "zst")).unwrap();
@@ -148,8 +149,8 @@ fn a_restored_cluster_has_the_same_records_and_what_is_damaged_or_taken_changes_
     assert!(here.exits(&format!("restore -n c0 --backup one {from} --yes"), 4).contains("DKC-E0451"));
     assert_eq!(content(&two.export("c1", "default")).len(), 0);
 
-    // Encrypted to two keys: either opens it, another one does not, and without a key only its checksums are
-    // read.
+    // The backup is encrypted to two keys. Either key opens it, and a third key does not. Without a key, only
+    // its checksums can be verified.
     let key = |name: &str| here.stage.state().join(name).display().to_string();
     let recipient = |name: &str| {
         let made = here.ok(&format!("backup key {} -o json", key(name)));
@@ -195,7 +196,7 @@ fn a_restored_cluster_has_the_same_records_and_what_is_damaged_or_taken_changes_
     fs::write(&chunk, &whole).unwrap();
     assert_eq!(content(&two.export("c1", "default")).len(), 0);
 
-    // One namespace, and then no more: the cluster is not empty.
+    // Restore one namespace. A further restore is refused, because the cluster is no longer empty.
     assert!(here.ok(&format!("restore -n c1 --backup one {from} --dry-run")).contains("store and count"));
     here.ok(&format!("restore -n c1 --backup one --namespace other {from} --yes"));
     two.equal("c1", "other", &two.export("c0", "other"));
@@ -222,14 +223,14 @@ fn a_killed_backup_goes_on_at_its_moment_or_with_another_one_and_a_killed_restor
     let key = here.stage.state().join("key").display().to_string();
     here.ok(&format!("backup key {key}"));
 
-    // Killed once the moment is taken: what is written afterwards is not of that moment.
+    // Kill the command after it has taken its snapshot. Later writes are not part of that snapshot.
     two.killed_when(&format!("{} --encrypt-to {}", create("one"), two.recipients(&key)), &progress("one"));
     assert!(!at.join("one").exists(), "it was not whole when the shell was killed");
     here.ok("data set -n c0 later v");
     here.ok("resume --yes");
     here.ok(&format!("backup verify one --from {} --identity {key}", at.display()));
 
-    // Servers that restarted have lost the moment: the backup begins again, and has what was written since.
+    // Servers lose the snapshot when they restart. The backup then starts over and includes the later writes.
     two.killed_when(&create("two"), &progress("two"));
     here.ok("data set -n c0 latest v");
     here.ok("restart cluster -n c0 --yes");
@@ -252,7 +253,7 @@ fn a_killed_backup_goes_on_at_its_moment_or_with_another_one_and_a_killed_restor
     assert_eq!(keys(&second), keys(&first) + 2, "later and latest");
 }
 
-/// Where a backup is that is not beside the inventory.
+/// The location of a backup that is not stored beside the inventory.
 const ELSEWHERE: &str = "'ssh://dkc@10.77.0.14/home/dkc/of c0'";
 
 /// The numbers of the writer's keys in a cluster.
@@ -267,7 +268,8 @@ fn a_backup_under_writes_is_one_moment_of_three_servers_and_comes_back_on_two() 
     let lab = founded_on_disks();
     lab.dkc("register cluster -n c1 --tablets 5 10.77.0.11:8120 10.77.0.12:8120").ok();
     lab.dkc("--yes -c 'deploy; start cluster -n c1'").ok();
-    // The place is a host, reached by the operator's own ssh: it must know that host's key.
+    // The backup location is a host that is reached with the operator's own ssh, which must know that host's
+    // key.
     let create = format!("backup create -n c0 --backup one --to {ELSEWHERE} --yes");
     lab.dkc(&create).exits(1).says("Host key verification failed");
     lab.sh("admin", "ssh-keyscan 10.77.0.14 >> /root/.ssh/known_hosts").ok();
@@ -283,8 +285,8 @@ fn a_backup_under_writes_is_one_moment_of_three_servers_and_comes_back_on_two() 
     lab.dkc(&format!("backup delete one --from {ELSEWHERE} --confirm one")).ok();
     lab.sh("h4", "ls -A /home/dkc/of\\ c0").ok().prints("");
     let restored = numbers(&lab, "c1");
-    // The writer goes on when a write is acknowledged, and its keys lie on all tablets: one moment has all
-    // numbers up to one.
+    // The writer sends the next write only after an acknowledgement, and its keys are spread over all
+    // tablets. A consistent snapshot therefore has all numbers up to some point, without gaps.
     let last = *restored.last().expect("records");
     let missing: Vec<u64> = (1..=last).filter(|number| !restored.contains(number)).collect();
     let acknowledged = acknowledged(&lab);

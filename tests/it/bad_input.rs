@@ -1,4 +1,5 @@
-//! What is wrong outside must come back as a clear error with the right exit status, and lose nothing.
+//! Tests that bad input and external faults produce a clear error with the right exit status, and lose no
+//! data.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -27,7 +28,7 @@ fn keys_and_values_over_the_limits_are_refused_and_the_connection_goes_on(port: 
     let too_large = "\0".repeat(1_048_577);
     let said = here::talk(port, &format!("set k 0 0 1048577\r\n{too_large}\r\nget k\r\nquit\r\n"));
     assert!(said.contains("SERVER_ERROR object too large for cache"), "{said}");
-    // As memcached does: nobody reads the value that was to be replaced.
+    // As in memcached, the value that the failed command would have replaced is no longer readable.
     assert!(!said.contains("VALUE k") && said.contains("END"), "{said}");
 }
 
@@ -130,7 +131,7 @@ fn a_full_disk_refuses_what_adds_and_takes_what_frees(lab: &Lab) {
     wait_for("a majority with space", Duration::from_secs(90), || (say(set) == "STORED\r\n").then_some(()));
 }
 
-/// Asks for every acknowledged write of the flood, on one connection, and counts those that are not there.
+/// Reads every acknowledged write of the flood on one connection, and counts the missing ones.
 const COUNT_KEPT: &str = r#"
 exec 3<>/dev/tcp/127.0.0.1/11211
 lost=0
@@ -144,7 +145,7 @@ echo "lost: $lost"
 
 fn a_full_disk_stops_acknowledging_and_free_space_is_enough_to_recover(lab: &Lab) {
     lab.dkc("data set -n c0 k before").ok();
-    // Writes go on while the disks become full; then they must be refused, not acknowledged and lost.
+    // Writes continue while the disks fill up. They must then be refused, and never acknowledged and lost.
     let flood = r#"
 exec 3<>/dev/tcp/127.0.0.1/11211
 v=$(head -c 50000 /dev/zero | tr '\0' x)
@@ -176,7 +177,7 @@ done
     });
     assert!(refused.contains("SERVER_ERROR"), "{refused}");
     lab.dkc("data print -n c0 k").ok().prints("\"k\" => \"before\"");
-    // A node that dies now starts again, with its supervisor, on the disk that has no room at all.
+    // If a node dies now, its supervisor restarts it on a completely full disk.
     lab.sh("h1", "pkill -9 -f '[d]kcd'; head -c 1000M /dev/zero >> /var/lib/dkc/filler")
         .says("No space left on device");
     lab.dkc("start cluster -n c0 --yes").exits(8).says("short of disk space").says("log/dkcd.log");

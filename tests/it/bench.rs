@@ -1,5 +1,5 @@
-//! `bench` from the admin's machine, where no slave is: on a slave's host, and through a slave that exists
-//! for the run only.
+//! Tests `bench` from the admin's machine, which has no slave. The load runs on a slave's host, or through a
+//! temporary slave.
 
 use crate::applications::LIMIT;
 use crate::here::Here;
@@ -24,7 +24,7 @@ fn bench_runs_on_the_host_of_a_slave_or_brings_its_own() {
         lab.sh("admin", "ls -d /root/dkc-bench-* 2>/dev/null; pgrep -af '[d]kcd run' || true").prints("");
     };
 
-    // No slave at all: one for this run.
+    // Without any slave, `bench` starts one for this run.
     let ran = bench("").ok();
     assert!(ran.stdout.contains("\"target\": \"c0 (own slave)\""), "{}", ran.stdout);
     assert!(
@@ -42,7 +42,7 @@ fn bench_runs_on_the_host_of_a_slave_or_brings_its_own() {
         .says("they need 250 open files, and this user may have 200");
     nothing_is_left();
 
-    // One on another host: the load runs there.
+    // With a slave on another host, the load runs on that host.
     lab.dkc("register slave --cluster c0 --host 10.77.0.12").ok();
     lab.dkc("register pair --id 0 --listen 127.0.0.1:11211").ok();
     bench("").exits(1).says("slave 0 on 10.77.0.12").says("status slave");
@@ -58,14 +58,15 @@ fn bench_runs_on_the_host_of_a_slave_or_brings_its_own() {
         ran.stdout
     );
 
-    // Its host is silent: no other one is guessed, and the way out is named.
+    // If the slave's host does not answer, `bench` does not guess another host, and it names the alternative.
     lab.run(&["freeze", "h2"]).ok();
     bench("").exits(7).says("no host with a slave answers").says("--own-slave");
     let own = bench("--own-slave").ok();
     assert!(own.stdout.contains("own slave"), "{}", own.stdout);
     lab.run(&["thaw", "h2"]).ok();
 
-    // Without the cluster's key nothing can be signed, and without servers nothing can be reached.
+    // Without the cluster's key the shell cannot sign a certificate, and without servers there is nothing to
+    // connect to.
     lab.sh("admin", "mv /root/inventory/authority/c0/ca.key /root/ca.key").ok();
     bench("--own-slave").exits(1).says("no ca.key in").says("no request was sent");
     lab.sh("admin", "mv /root/ca.key /root/inventory/authority/c0/ca.key").ok();
@@ -79,7 +80,7 @@ fn many_slaves_of_no_inventory_are_counted_on_a_screen_and_listed_for_scripts() 
     let here = Here::running(1);
     let mut bench = here.terminal(&["bench", "--idle-slaves", "45", "--seconds", "120", "--clients", "1"]);
     bench.expect("45 idle slaves follow the ring of c0");
-    // With the one that carries the load.
+    // The count includes the slave that carries the load.
     let listed =
         || String::from_utf8_lossy(&here.run("status -o table").stdout).matches("to disconnect it").count();
     wait_for("all are listed", LIMIT, || (listed() == 46).then_some(()));

@@ -1,5 +1,5 @@
-//! The book in `docs/`: its links, its includes and its pages. *Invariant:* no page is missing from the
-//! summary of its book, and nothing that a page points to is missing.
+//! Tests the links, includes and pages of the book in `docs/`. *Invariant:* every page is in the summary of
+//! its book, and everything that a page refers to exists.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -25,7 +25,7 @@ fn pages(dir: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// A page's lines outside of code blocks.
+/// Returns the lines of a page that are outside code blocks.
 fn prose(text: &str) -> Vec<&str> {
     let mut is_code = false;
     let mut kept = Vec::new();
@@ -39,7 +39,7 @@ fn prose(text: &str) -> Vec<&str> {
     kept
 }
 
-/// Where the links of a page go, as they are written.
+/// Returns the link targets of a page, as they are written.
 fn links(text: &str) -> Vec<String> {
     let ends = |rest: &str| rest.split_once(')').map(|(target, _)| target.to_owned());
     prose(text)
@@ -52,7 +52,7 @@ fn includes(text: &str) -> Vec<String> {
     text.split("{{#include ").skip(1).filter_map(|rest| Some(rest.split_once("}}")?.0.to_owned())).collect()
 }
 
-/// The name that mdBook gives a heading.
+/// Returns the anchor that mdBook gives a heading.
 fn anchor_of(heading: &str) -> String {
     let words = heading.trim_start_matches('#').trim().to_lowercase();
     let kept = words.chars().filter(|c| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_'));
@@ -63,7 +63,7 @@ fn anchors(text: &str) -> BTreeSet<String> {
     prose(text).iter().filter(|line| line.starts_with('#')).map(|line| anchor_of(line)).collect()
 }
 
-/// What is wrong with a link; nothing if it leads somewhere.
+/// Returns the problem with a link, or `None` if its target exists.
 fn trouble_with(page: &Path, target: &str) -> Option<String> {
     if target.starts_with("https://") {
         return None;
@@ -105,8 +105,8 @@ fn the_summary_of_each_book_has_every_page_once() {
     }
 }
 
-/// What looks as if it was run is run: commands stand in console blocks, and these on pages that a test
-/// plays.
+/// Every command that appears to have been run really is run. Commands must be in console blocks, and console
+/// blocks must be on pages that a test executes.
 #[test]
 fn only_pages_that_a_test_plays_have_console_blocks() {
     for page in BOOKS.iter().flat_map(|dir| pages(Path::new(dir))) {

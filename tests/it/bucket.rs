@@ -1,5 +1,5 @@
-//! `backup` and `restore` with an S3 bucket, beside a server of another project: what a directory can do, a
-//! bucket can, too, and keys are written down nowhere.
+//! Tests `backup` and `restore` with an S3 bucket on a third-party server. A bucket supports everything that
+//! a directory does, and the access keys are never stored.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,10 +12,10 @@ use crate::export::{content, records};
 use crate::support::s3::{ACCOUNT, S3Server};
 use crate::support::wait_for;
 
-/// As the server calls the file of an object.
+/// The suffix that the server gives to the file of an object.
 const OBJECT: &str = "._S3rver_object";
 
-/// What lies in the server's own directory.
+/// Gives access to the objects in the server's own directory.
 trait Objects {
     fn object(&self, key: &str) -> PathBuf;
     /// The keys below a prefix.
@@ -78,7 +78,7 @@ impl Bucketed {
     }
 }
 
-/// Whether a file below holds these bytes.
+/// Returns whether any file below the directory contains this text.
 fn holds(directory: &Path, text: &str) -> bool {
     fs::read_dir(directory).into_iter().flatten().flatten().any(|entry| match entry.path() {
         path if path.is_dir() => holds(&path, text),
@@ -96,14 +96,14 @@ fn a_bucket_takes_a_backup_whose_shell_was_killed_and_gives_it_to_another_cluste
     let (to, from) = ("--to s3://backups/dkc", "--from s3://backups/dkc");
     let create = format!("backup create -n c0 --backup one {to} --encrypt-to {recipients} --yes");
 
-    // Refused before anything begins.
+    // The command is refused before it starts any work.
     assert!(here.exits_with(&create, "", 1).contains("AWS_ACCESS_KEY_ID"));
     assert!(here.exits_with(&create, "STRANGER", 1).contains("InvalidAccessKeyId"));
     assert!(here.exits(&create.replace("s3://backups", "s3://nowhere"), 1).contains("NoSuchBucket"));
     assert!(here.exits(&format!("{create} --dry-run"), 0).contains("to s3://backups/dkc/one, encrypted"));
     assert_eq!(here.server.keys("dkc/one"), [""; 0], "a dry run writes nothing");
 
-    // Killed once the moment is taken; it goes on, at that moment.
+    // Kill the command after it has taken its snapshot. It then continues with the same snapshot.
     let before = here.two.export("c0", "default");
     let mut shell = here.command(&create, ACCOUNT);
     let mut shell = shell.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it runs");
@@ -126,7 +126,7 @@ fn a_bucket_takes_a_backup_whose_shell_was_killed_and_gives_it_to_another_cluste
     assert!(here.exits(&format!("backup verify one {from}"), 0).contains("its records were not read"));
     assert!(here.exits(&create, 4).contains("DKC-E0733"));
 
-    // Damaged, cut short and missing.
+    // Test a damaged, a truncated and a missing object.
     let chunks = here.server.keys("dkc/one").into_iter().filter(|key| key.ends_with(".age"));
     let chunk = here.server.object(&chunks.max().expect("a chunk"));
     let whole = fs::read(&chunk).unwrap();

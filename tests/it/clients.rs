@@ -1,5 +1,5 @@
-//! Common clients of both protocols against a slave of a real cluster: each is a program in `tests/clients`,
-//! which fails by itself.
+//! Tests common clients of both protocols against a slave of a real cluster. Each client is a program in
+//! `tests/clients` that makes its own checks.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -11,9 +11,9 @@ use crate::here::Here;
 use crate::support::shared::free_port;
 use crate::support::wait_for;
 
-/// Debian's, which has the packages, whatever else is called so.
+/// Debian's Python, which has the client packages. Another `python3` in the path may lack them.
 pub const PYTHON: &str = "/usr/bin/python3";
-/// Debian's, and what `tests/run` installs.
+/// Debian's Node.js packages, and those that `tests/run` installs.
 const NODE_PATH: &str =
     concat!("/usr/share/nodejs:", env!("CARGO_MANIFEST_DIR"), "/target/node/node_modules");
 const PYTHONPATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/target/python");
@@ -21,7 +21,7 @@ const PYTHONPATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/target/python");
 pub const LIBRARIES: [(&str, &str); 3] =
     [("NODE_PATH", NODE_PATH), ("PYTHONPATH", PYTHONPATH), ("PYTHONDONTWRITEBYTECODE", "1")];
 
-/// Runs a client; what it says is shown if it fails.
+/// Runs a client, and shows its output if it fails.
 #[track_caller]
 pub fn runs(program: &str, words: &[&str]) -> String {
     let output = Command::new(program).args(words).envs(LIBRARIES).output().expect(program);
@@ -47,7 +47,7 @@ fn applications_of_one_host_use_two_clusters_side_by_side() {
         runs("redis-cli", &[&["-p", &port], words].concat()).trim().to_owned()
     };
     (0..2).for_each(|id| assert_eq!(ask(id, &["SET", "shared", &format!("c{id}")]), "OK"));
-    // What ends one cluster does not reach the other.
+    // Stopping one cluster does not affect the other.
     here.ok("stop slave --id 0 --yes");
     here.ok("stop cluster -n c0 --yes --confirm c0");
     assert_eq!(ask(1, &["GET", "shared"]), "c1");
@@ -80,16 +80,16 @@ fn clients_of_both_protocols_get_from_a_slave_what_they_expect() {
         assert_eq!(String::from_utf8_lossy(&said), want);
     };
     check("set open 0 0 1\r\nx\r\n", "STORED\r\n");
-    // The slave takes over all other pairs while it runs.
+    // The slave applies all the other pairs without a restart.
     here.ok(&format!("register pair --id 0 --protocol redis --namespace other --listen 127.0.0.1:{redis}"));
     // This token keeps the pair from selecting database 2.
     here.ok("token issue -n c0 --namespace other-2 --yes");
-    // All keys of this one can change together.
+    // All keys of this namespace are in one slot, so they can change together.
     let together = free_port().to_string();
     here.ok(&format!(
         "register pair --id 0 --protocol redis --namespace {{app}} --listen 127.0.0.1:{together}"
     ));
-    // Beyond loopback, over TLS: the password stands alone in the first line.
+    // Pairs that listen beyond loopback use TLS. The first line of the output contains only the password.
     let (redis_tls, memcached_tls) = (free_port().to_string(), free_port().to_string());
     let protected = |protocol: &str, port: &str| {
         let line = format!("register pair --id 0 --protocol {protocol} --listen 0.0.0.0:{port} --password");

@@ -17,25 +17,26 @@ use crate::support::wait_for;
 
 const FENCE: &str = "```";
 const CONSOLE: &str = "```console";
-/// Stands in a page for any number of lines.
+/// In a page, this matches any number of lines.
 const ELLIPSIS: &str = "…";
-/// A remark of a page to its test: something that happens to the machines meanwhile.
+/// The start of an instruction from a page to its test. It describes something that happens to the machines
+/// between two commands.
 const ASIDE: &str = "<!-- meanwhile: ";
 
-/// Something typed, and what a person sees of it.
+/// A command and its output.
 #[derive(Debug, Clone, Default)]
 pub struct Step {
-    /// `(dkc) `, `$ ` or `10.77.0.15$ `: who is typed at.
+    /// The prompt at which the command is typed: `(dkc) `, `$ ` or `10.77.0.15$ `.
     pub prompt: String,
     pub line: String,
-    /// Questions with their answers are lines of it.
+    /// The lines of output, including questions and their answers.
     pub seen: Vec<String>,
-    /// The line in the page.
+    /// The line number in the page.
     pub at: usize,
 }
 
 impl Step {
-    /// The answers in their order: what follows a question on its line.
+    /// Returns the answers in order. An answer is the text that follows a question on the same line.
     pub fn answers(&self) -> Vec<String> {
         const QUESTIONS: [&str; 3] = ["[y/N]", "[Y/n]", "to continue:"];
         let answer = |line: &String| {
@@ -66,21 +67,21 @@ pub struct Page {
     parts: Vec<Part>,
 }
 
-/// Where the commands of a page run.
+/// The environment in which the commands of a page run.
 pub trait Place {
-    /// Types a line and says what was seen of it.
+    /// Types a command and returns its output.
     fn run(&mut self, step: &Step) -> String;
-    /// The prompt of dkc that asks for a line.
+    /// Returns the current prompt of dkc.
     fn prompt(&mut self) -> String;
-    /// Lets something happen, or waits for it.
+    /// Triggers an event or waits for it.
     fn aside(&mut self, what: &str);
 }
 
-/// The remark that lets a page wait until `status --short` has nothing to say against any node: a slave may
-/// take a moment to connect to a server that has just started.
+/// The instruction that makes a page wait until `status --short` reports no problem for any node. A slave may
+/// need a moment to connect to a server that has just started.
 pub const ALL_RUN: &str = "all nodes run";
 
-/// Waits for it, with a limit.
+/// Waits until all nodes run, with a timeout.
 #[track_caller]
 pub fn wait_until_all_run(status: impl Fn() -> String) {
     wait_for("all nodes to run", Duration::from_secs(60), || {
@@ -100,7 +101,7 @@ impl Page {
         self.parts.iter().filter_map(Part::step).collect()
     }
 
-    /// Runs every line of its blocks and compares.
+    /// Runs every command of the page's blocks, and compares the output.
     #[track_caller]
     pub fn play(self, place: &mut impl Place) {
         let all = 0..self.parts.len();
@@ -197,7 +198,7 @@ fn parts(text: &str) -> Vec<Part> {
     parts
 }
 
-/// A line in two: the prompt with its blank, and what is typed there.
+/// Splits a line into the prompt, including its trailing space, and the command.
 pub fn prompt_of(line: &str) -> Option<(&str, &str)> {
     let end = match line {
         _ if line.starts_with("(dkc") => line.find(") ")? + 2,
@@ -210,7 +211,7 @@ pub fn prompt_of(line: &str) -> Option<(&str, &str)> {
     Some(line.split_at(end))
 }
 
-/// Lines without blanks at their ends, without empty lines around them.
+/// Returns the lines without trailing spaces, and without leading and trailing empty lines.
 fn tidy(text: &str) -> Vec<String> {
     let lines: Vec<String> = text.lines().map(|line| line.trim_end().to_owned()).collect();
     let is_text = |line: &String| !line.is_empty();
@@ -219,7 +220,7 @@ fn tidy(text: &str) -> Vec<String> {
     lines[first..end].to_vec()
 }
 
-/// Whether lines are what a page says, each by its shape; an ellipsis is any number of them.
+/// Returns whether the lines match those of a page by shape. An ellipsis matches any number of lines.
 fn is_like(seen: &[String], wanted: &[String]) -> bool {
     let seen: Vec<String> = seen.iter().map(|line| masked(line)).collect();
     let wanted: Vec<String> = wanted.iter().map(|line| masked(line)).collect();

@@ -1,5 +1,5 @@
-//! `push` and `pull` on real hosts over SSH: a file of several pieces arrives whole with its mode, one host
-//! that is down keeps no other from it, and a file that is there is never half replaced.
+//! Tests `push` and `pull` on real hosts over SSH. A file of several pieces arrives complete and with its
+//! mode. A host that is down does not block the other hosts, and an existing file is never partly replaced.
 
 use crate::support::lab::Lab;
 
@@ -36,7 +36,7 @@ fn a_file_goes_to_all_hosts_of_a_group_and_comes_back_into_a_directory_for_each(
     .ok()
     .prints("750\n750");
 
-    // No room for it, and no right to write there.
+    // The copy fails if there is no space for the file, or no permission to write it.
     lab.dkc("push @rack1 /root/big.bin /etc/big.bin").exits(1).says("dkc may not write in /etc/");
     lab.sh("h1", "mkdir /mnt/small && mount -t tmpfs -o size=1m,mode=777 tmpfs /mnt/small").ok();
     lab.sh("h1", "echo old > /mnt/small/file && chown dkc /mnt/small/file").ok();

@@ -14,7 +14,7 @@ use crate::here::Here;
 /// Short, because several steps may follow each other at once.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// An operation that is resumed so often in a row without one more step does not go on.
+/// An operation counts as stuck if it is resumed this many times in a row without completing a step.
 const IN_VAIN_MAX: usize = 2;
 
 /// Returns the path and the length of the newest operation's journal.
@@ -24,8 +24,8 @@ fn newest_journal(here: &Here) -> Option<(PathBuf, u64)> {
     Some((newest.path(), newest.metadata().ok()?.len()))
 }
 
-/// Steps that the newest operation has written down as done, and all of its plan; `None` while it has written
-/// nothing.
+/// Returns the journal of the newest operation, the number of steps that it records as done, and the number
+/// of steps in its plan. Returns `None` until the operation has written its journal.
 pub fn steps(here: &Here) -> Option<(PathBuf, usize, usize)> {
     let (newest, _) = newest_journal(here)?;
     let text = std::fs::read_to_string(&newest).ok()?;
@@ -35,13 +35,13 @@ pub fn steps(here: &Here) -> Option<(PathBuf, usize, usize)> {
     Some((newest, done, all))
 }
 
-/// Begins a command, kills the shell after one more step again and again, and resumes it each time until
-/// nothing is left. The number of its steps.
+/// Starts a command, and repeatedly kills the shell after one more step and resumes the operation until it is
+/// complete. Returns the number of steps.
 pub fn cut_after_each_step(here: &Here, line: &str) -> usize {
     cut_after_each_step_of(here, line, "--yes")
 }
 
-/// The same where each resume needs other words of consent.
+/// Like `cut_after_each_step`, but each resume is confirmed with the options in `consent`.
 pub fn cut_after_each_step_of(here: &Here, line: &str, consent: &str) -> usize {
     cut_after_one_more_step(here, line).unwrap_or_else(|why| panic!("{why}"));
     let (file, _, all) = steps(here).expect("a journal");
@@ -50,8 +50,8 @@ pub fn cut_after_each_step_of(here: &Here, line: &str, consent: &str) -> usize {
     while steps(here).is_some_and(|(_, done, all)| done < all) {
         match cut_after_one_more_step(here, &format!("resume {operation} {consent}")) {
             Ok(()) => (cuts, in_vain) = (cuts + 1, 0),
-            // A node that the killed shell was starting comes up beside the resumed step, which says that it
-            // runs already.
+            // A node that the killed shell was starting may come up during the resumed step, which then
+            // reports that the node is already running.
             Err(why) => {
                 in_vain += 1;
                 assert!(in_vain <= IN_VAIN_MAX, "{why}");
@@ -63,8 +63,8 @@ pub fn cut_after_each_step_of(here: &Here, line: &str, consent: &str) -> usize {
     all
 }
 
-/// Begins a command and kills the shell as soon as one more step is written down as done; what it said if it
-/// ended without one.
+/// Starts a command, and kills the shell as soon as one more step is recorded as done. If the shell exits
+/// before that, returns its output as the error.
 pub fn cut_after_one_more_step(here: &Here, line: &str) -> Result<(), String> {
     let before = steps(here);
     let words = shlex::split(line).expect("words");
@@ -93,7 +93,7 @@ pub fn cut_after_one_more_step(here: &Here, line: &str) -> Result<(), String> {
         std::thread::sleep(POLL_INTERVAL);
     };
     let group = Pid::from_raw(shell.id().cast_signed());
-    // One that has ended is not there any more, and what it ran has ended, too.
+    // If the shell has already exited, the signal fails, and the shell's children have exited too.
     let _ = nix::sys::signal::killpg(group, Signal::SIGKILL);
     shell.wait().expect("ended");
     if has_gone_on {

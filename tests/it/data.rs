@@ -1,11 +1,12 @@
-//! The data model of the shell on a running server: sub-keys, queues, numbers of a width, attributes, earlier
-//! values, encrypted values, and the prompt of its own. What other clients see of it is read from an export.
+//! Tests the shell's data model on a running server: sub-keys, queues, fixed-width numbers, attributes,
+//! earlier values, encrypted values and the data prompt. The tests use an export to check what other clients
+//! see.
 
 use std::fs;
 
 use crate::here::Here;
 
-/// Lines of an export, by key.
+/// Returns the lines of an export, indexed by key.
 #[track_caller]
 fn is_exported(here: &Here, want: &str) {
     let text = here.ok("data export -n c0");
@@ -20,7 +21,7 @@ fn sub_keys_queues_and_numbers_are_what_other_clients_know() {
         |line: &str, status: i32| here.exits(&format!("data {line} -n c0"), status),
     );
 
-    // Sub-keys: a set of names beside the parent, in whatever slot the keys themselves lie.
+    // Sub-keys are stored as a set of names beside the parent. The keys themselves may be in any slot.
     ok("set user one");
     ok("sub set user user/mail ann@example.org");
     ok("sub set user/mail user/mail/old bob@example.org");
@@ -44,7 +45,7 @@ fn sub_keys_queues_and_numbers_are_what_other_clients_know() {
     assert!(exits("rm user --all", 1).contains("value is not found"));
     assert!(ok("count -o json").contains("\"records\": 0"));
 
-    // Queues: lists, from whose beginning FIFO takes and from whose end LIFO does.
+    // Queues are lists. FIFO takes from the beginning, and LIFO takes from the end.
     ok("queue push q a b c d e");
     assert_eq!(ok("queue length q").trim(), "5");
     assert_eq!(ok("queue pop q").trim(), "\"q\" => \"a\"");
@@ -69,7 +70,8 @@ fn sub_keys_queues_and_numbers_are_what_other_clients_know() {
     assert!(ok("print kq").contains("list of 3 elements"));
     assert!(exits("queue push", 2).contains("DKC-E0101"));
 
-    // Numbers: decimal, bounded by their width; a failed comparison says what is there.
+    // Numbers are stored in decimal and are bounded by their width. A failed comparison reports the current
+    // value.
     ok("cas init n 254 --width 8 --expires 1h");
     assert_eq!(ok("cas get n --width 8").trim(), "\"n\" => 254 (0xFE)");
     assert_eq!(ok("cas incr n --width 8").trim(), "255");
@@ -109,7 +111,7 @@ fn attributes_history_and_encrypted_values_belong_to_a_key_and_go_with_it() {
     assert!(exits("attr {a}k", 1).contains("value is not found"));
     assert!(exits("rename {a}k {a}x", 1).contains("value is not found"));
     assert!(exits("rename {a}new {b}new", 1).contains("give both names the same {tag}"));
-    // A list of sub-keys alone is somebody's, too.
+    // A key that has only a list of sub-keys also counts as existing.
     assert!(exits("rename {a}new {a}parent --keep-existing", 1).contains("exists"));
     ok("rm {a}new");
     assert_eq!(ok("keys").trim(), "{a}parent::subkeys", "a key's companions go with it");
@@ -156,7 +158,7 @@ fn the_data_prompt_knows_its_cluster_completes_keys_and_leaves_no_value_behind()
     terminal.line("status").expect("data has no operation 'status'").expect("(dkc data c0) ");
     terminal.line("prnt k").expect("print     (help lists all").expect("(dkc data c0) ");
     terminal.line("print").expect("data print needs <KEY>").expect("(dkc data c0) ");
-    // As in examples and advice.
+    // The `data` prefix is accepted here too, because examples and advice include it.
     terminal.line("data print user:2").expect("\"user:2\" => \"two\"").expect("(dkc data c0) ");
     terminal.line("print user:2 --raw").expect("two\r\n").expect("(dkc data c0) ");
     terminal.line("set 'two words' -").expect("Ctrl-D").line("its value").type_text("\x04");

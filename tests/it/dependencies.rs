@@ -1,15 +1,15 @@
-//! `deny.toml` holds for what `Cargo.lock` names: licences, where packages come from, and no second version
-//! of a crate that is not explained. `cargo deny check` reads the same file and asks for advisories too,
-//! which needs their database.
+//! Checks the packages in `Cargo.lock` against `deny.toml`: their licences, their sources, and that every
+//! duplicate version of a crate is explained. `cargo deny check` reads the same file and also checks
+//! advisories, which needs their database.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
 struct Rules {
     allowed: BTreeSet<String>,
-    /// Licences that one crate may have beside the allowed ones.
+    /// Licences that a specific crate may have in addition to the allowed ones.
     exceptions: Vec<(String, String)>,
-    /// `name@version`, of which the version is a beginning.
+    /// Entries of the form `name@version`, where the version is a prefix.
     skipped: Vec<String>,
 }
 
@@ -18,7 +18,7 @@ fn project(path: &str) -> String {
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// What stands in quotes in the list that begins with `key = [`.
+/// Returns the quoted strings in the list that begins with `key = [`.
 fn list<'a>(text: &'a str, key: &str) -> Vec<&'a str> {
     let begin = format!("\n{key} = [");
     let (_, rest) = text.split_once(&begin).unwrap_or_else(|| panic!("deny.toml has {key}"));
@@ -61,15 +61,15 @@ impl Rules {
     }
 }
 
-/// Whether a package is what `name@version` means, of which the version is a beginning.
+/// Returns whether a package matches `name@version`, where the version is a prefix.
 fn is_of(skipped: &str, package: &Package) -> bool {
     let (name, beginning) = skipped.split_once('@').expect("name@version");
     let rest = package.version.strip_prefix(beginning);
     package.name == name && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 
-/// Whether an SPDX expression is satisfied: `OR`, `AND`, `WITH`, parentheses, and `/` as crates of long ago
-/// wrote `OR`.
+/// Returns whether an SPDX expression is satisfied. It supports `OR`, `AND`, `WITH`, parentheses, and `/`,
+/// which old crates use for `OR`.
 fn satisfied(expression: &str, is_allowed: &dyn Fn(&str) -> bool) -> bool {
     let spaced = expression.replace('/', " OR ").replace('(', " ( ").replace(')', " ) ");
     let mut words = spaced.split_whitespace().peekable();
@@ -114,12 +114,12 @@ struct Package {
     name: String,
     version: String,
     license: String,
-    /// Where it comes from, unless it is crates.io.
+    /// The source of the package, unless it is crates.io.
     source: Option<String>,
 }
 
-/// Every package that a build for Linux, a test or a build script uses. `cargo tree` and not
-/// `cargo metadata`, which also lists what features that nobody asks for would bring.
+/// Returns every package that a Linux build, a test or a build script uses. It runs `cargo tree`, because
+/// `cargo metadata` also lists the dependencies of features that are not enabled.
 fn packages() -> Vec<Package> {
     let output = Command::new(env!("CARGO"))
         .args([
@@ -141,7 +141,7 @@ fn packages() -> Vec<Package> {
     lines.into_iter().map(package).collect()
 }
 
-/// `name v1.2.3 (proc-macro) (where it comes from);licence`
+/// Parses a line of the form `name v1.2.3 (proc-macro) (where it comes from);licence`.
 fn package(line: &str) -> Package {
     let (package, license) = line.split_once(';').expect("a licence");
     let mut words = package.split_whitespace();

@@ -1,5 +1,5 @@
-//! `apply FILE` on loopback: random descriptions under load, interrupted runs, inventories that know nothing,
-//! and the Ansible playbook.
+//! Tests `apply FILE` on loopback: random descriptions under load, interrupted runs, empty inventories and
+//! the Ansible playbook.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use crate::support::program::preinstall;
 use crate::support::shared::free_port;
 use crate::support::writer::Writer;
 
-/// A description, as the ports that it uses.
+/// A cluster description, represented by the ports that it uses.
 #[derive(Debug, Clone, PartialEq)]
 struct Wish {
     servers: Vec<u16>,
@@ -124,7 +124,7 @@ fn a_cluster_under_load_matches_each_of_a_series_of_random_descriptions() {
     assert!(changes(&here, &apply));
     let writer = Writer::start(port);
     for round in 0..number("DESCRIPTIONS", 4) {
-        // Every kind of change has its turn, and the others join it at random.
+        // Each round makes one kind of change in turn, and adds other kinds at random.
         let kinds: Vec<u64> = (0..5).filter(|kind| *kind == round % 5 || random() % 2 == 0).collect();
         kinds.iter().for_each(|kind| wish.change(*kind, random() as usize));
         println!("description {round}: changes {kinds:?}");

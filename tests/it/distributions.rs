@@ -1,5 +1,5 @@
-//! Hosts with the defaults of distributions that cannot be installed here. `tests/lab/lab` names the source of
-//! each.
+//! Tests hosts that imitate the defaults of distributions that cannot be installed here. `tests/lab/lab`
+//! names the source of each.
 
 use crate::applications::LIMIT;
 use crate::other_hosts::word_after;
@@ -8,7 +8,7 @@ use crate::support::wait_for_state;
 
 const SUDO: &str = "echo 'dkc ALL=(root) NOPASSWD: ALL' > /etc/sudoers.d/dkc";
 
-/// h1 and h2, both like this, with a cluster that is registered.
+/// Returns a lab whose hosts h1 and h2 imitate this distribution, with a registered cluster.
 fn two_like(word: &str, systemd: &[usize]) -> Lab {
     let lab = Lab::up(2, systemd);
     for host in ["h1", "h2"] {
@@ -38,7 +38,7 @@ fn returns_after_a_reboot(lab: &Lab) {
     lab.dkc("data print -n c0 k").ok().says("\"v\"");
 }
 
-/// Also as it comes.
+/// Checks that `logs` shows a server's log, both with and without `--follow`.
 fn shows_the_log_of(lab: &Lab, server: u32) {
     let logs = format!("logs -n c0 --no {server}");
     lab.dkc(&logs).ok().says("serving");
@@ -59,7 +59,7 @@ fn end(lab: &Lab) {
 fn on_alpine_check_leads_to_a_cluster_that_returns_after_a_reboot() {
     let lab = two_like("alpine", &[]);
     lab.sh("h1", "chmod u-s /busybox/crontab; chmod 700 /var/spool/cron/crontabs").ok();
-    // Ports where nothing listens yet are reached.
+    // The check can reach ports on which no node listens yet.
     lab.dkc("check")
         .ok()
         .says("can reach all 2 servers")
@@ -78,7 +78,7 @@ fn on_alpine_check_leads_to_a_cluster_that_returns_after_a_reboot() {
     lab.dkc("check").ok().says("cron starts after a reboot").never_says("warn service");
     returns_after_a_reboot(&lab);
     shows_the_log_of(&lab, 1);
-    // Its sshd forwards no sockets.
+    // This distribution's sshd does not forward sockets.
     for line in ["metrics -n c0", "backup create -n c0 --yes"] {
         lab.dkc(line).ok();
     }
@@ -103,7 +103,7 @@ fn on_rhel_8_nodes_of_both_managers_serve_and_their_logs_are_read() {
     end(&lab);
 }
 
-/// Ubuntu's AppArmor cannot be had here: a filter keeps namespaces from the user's systemd instead.
+/// Ubuntu's AppArmor is not available here. Instead, a filter denies namespaces to the user's systemd.
 #[test]
 fn on_ubuntu_a_cluster_lives_with_uutils_and_without_user_namespaces() {
     let lab = two_like("uutils", &[1, 2]);
@@ -125,7 +125,8 @@ fn on_ubuntu_a_cluster_lives_with_uutils_and_without_user_namespaces() {
     lab.dkc("data print -n c0 k").ok().says("\"v\"");
     shows_the_log_of(&lab, 0);
 
-    // Few looks fit into each pause of a node that waits and then fails.
+    // The node waits and then fails. Its pauses are so short that the shell polls it only a few times during
+    // each.
     let fails =
         "--config before_start_pause_s=1 --config restart_pause_s=2 --config before_start_command=false";
     for line in ["stop cluster -n c0 --yes", &format!("modify cluster -n c0 {fails}"), "deploy --yes"] {
@@ -155,7 +156,8 @@ fn on_suse_sudo_takes_the_password_of_root_and_a_shared_group_gets_no_node() {
     lab.sh("h1", "stat -c '%U %G %a' /var/lib/dkc/c0-0").prints("dkc users 700");
 }
 
-/// Of firewalld and fapolicyd there are only processes of their names, and what the first does to a port.
+/// firewalld and fapolicyd are imitated by processes with those names, and by the effect that firewalld has
+/// on a port.
 #[test]
 fn what_hardened_and_minimal_images_put_in_the_way_is_named() {
     let lab = Lab::up(2, &[]);

@@ -1,4 +1,4 @@
-//! `status --drift` and `check --fix` on a real node, whose files somebody changes.
+//! Tests `status --drift` and `check --fix` on a real node whose files are changed by hand.
 
 use crate::cuts::cut_after_each_step;
 use crate::here::Here;
@@ -29,7 +29,7 @@ fn what_somebody_changed_is_shown_and_mended_also_by_a_shell_that_is_killed_afte
     assert!(shown.contains("-  log_level: debug") && !shown.contains("geheim"), "{shown}");
     here.exits("status --drift --quiet", 10);
 
-    // Not confirmed: nothing changes.
+    // Without a confirmation, nothing changes.
     here.exits("check --fix", 5);
     here.exits("check --fix --dry-run --exit-code", 10);
     assert_eq!(causes(&here), ["node.yaml changed-by-hand"]);

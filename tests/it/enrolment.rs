@@ -1,5 +1,5 @@
-//! A machine without a program, without SSH and with a token becomes a slave on real hosts; the operator sees
-//! it, adopts it and revokes it.
+//! Tests on real hosts that a machine with a token, but without dkc and without SSH, becomes a slave. The
+//! operator then sees it, adopts it and revokes it.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::support::wait_for_slowly;
 
 const SET_AND_GET: &str = "set joined 0 0 3\r\nyes\r\nget joined\r\nquit\r\n";
 
-/// A new token in `/root/token` on the admin's machine; its text.
+/// Issues a token into `/root/token` on the admin's machine, and returns its text.
 fn issue(lab: &Lab, words: &str) -> String {
     let issued = lab.dkc(&format!("token issue -n c0 {words} --yes")).ok();
     let text = issued.stdout.trim().to_owned();
@@ -40,7 +40,8 @@ fn a_bare_machine_becomes_a_slave_with_the_printed_script_and_is_adopted_and_rev
     let lab = founded(6, &[5]);
     let text = issue(&lab, "--label web");
     lab.dkc("token list -n c0").ok().says("alive").says("1 of 1 left").says("web");
-    // Like a machine of a cloud at its first boot: root, systemd, and nearly no environment.
+    // The script runs as on a cloud machine at its first boot: as root, with systemd and with almost no
+    // environment.
     lab.sh("h5", "chown root:root /var/lib/dkc").ok();
     copy_script(&lab, "h5", "");
     let path = "PATH=/usr/sbin:/usr/bin:/sbin:/bin";
@@ -68,12 +69,12 @@ fn a_bare_machine_becomes_a_slave_with_the_printed_script_and_is_adopted_and_rev
     lab.dkc("start slave --id 0 --yes").ok();
     lab.dkc("token list -n c0").ok().says("used up").says("1000000");
     lab.dkc("userdata -n c0 --token /root/token").exits(1).says("is dead: used up");
-    // What it wrote stays when it starts again without the token.
+    // The slave keeps the files that it wrote when it restarts without the token.
     lab.sh("h5", "systemctl restart dkcd@c0-slave1000000.service").ok();
     let again = "HOME=/root /var/lib/dkc/bin/*/dkc join --token /tmp/token --yes";
     lab.sh("h5", &format!("printf '%s\\n' '{text}' > /tmp/token; {again}")).ok().says("nothing to do");
 
-    // Without systemd, curl and root: the way of an operator by hand.
+    // Join without systemd, curl or root, as an operator would by hand.
     issue(&lab, "");
     copy_script(&lab, "h6", "--listen 127.0.0.1:11211");
     let bare = "mkdir /tmp/bin; ln -s /usr/bin/* /tmp/bin/; ln -sf /bin/* /tmp/bin/; rm /tmp/bin/curl; chmod 755 /tmp/bin";

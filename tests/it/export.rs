@@ -1,5 +1,5 @@
-//! `data export` and `data import` on a running server: every type, large collections, torn files; and other
-//! programs load the other formats.
+//! Tests `data export` and `data import` on a running server, with every type, large collections and
+//! truncated files. Other programs load the other export formats.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -17,11 +17,11 @@ use crate::support::shared::free_port;
 use crate::support::wait_for;
 use crate::transcripts;
 
-/// More elements than one part of a page has.
+/// More elements than fit into one part of a page.
 const LARGE: usize = 25_000;
 const FAR_AHEAD_MS: u64 = 4_102_444_800_000;
 
-/// Records of every type, as another program may write them.
+/// Returns records of every type, as another program might write them.
 pub fn records() -> String {
     let mut text = format!(
         r#"{{"key":{{"text":"plain"}},"type":"string","value":{{"text":"v"}},"flags":7}}
@@ -47,8 +47,8 @@ pub fn records() -> String {
     text
 }
 
-/// What an export says, part by part put together: the type, elements (in order only where the type has one)
-/// and the rest by key.
+/// Returns the content of an export by key, with its parts joined. Each entry has the type, the elements and
+/// the remaining fields. The order of the elements matters only if the type has an order.
 pub fn content(export: &str) -> BTreeMap<String, (String, Vec<String>, String)> {
     let mut all: BTreeMap<String, (String, Vec<String>, String)> = BTreeMap::new();
     for line in export.lines() {
@@ -74,7 +74,7 @@ pub fn content(export: &str) -> BTreeMap<String, (String, Vec<String>, String)> 
     all
 }
 
-/// What the export writes to standard output.
+/// Returns what the export writes to standard output.
 fn exported(here: &Here, words: &str) -> String {
     let output = here.run(&format!("data export -n c0 {words}"));
     assert!(output.status.success(), "{words}: {}", String::from_utf8_lossy(&output.stderr));
@@ -100,12 +100,13 @@ fn what_is_exported_is_what_was_imported_and_torn_files_change_nothing() {
     assert_eq!(content(&written), content(&records()));
     assert_eq!(here.ok("data print -n c0 plain").trim(), "\"plain\" => \"v\"");
 
-    // A name that is taken stays as it is, and nothing is left beside it.
+    // An existing file is not overwritten, and no temporary file is left beside it.
     assert!(here.exits(&format!("data export -n c0 --to {}", to.display()), 1).contains("DKC-E0727"));
     assert_eq!(fs::read_to_string(&to).unwrap(), written);
     assert!(!file(&here, "to.jsonl.part").exists());
 
-    // Into another namespace, then again without a change; what exists there may stay.
+    // Import into another namespace. A second import changes nothing, and keys that already exist there can
+    // be kept.
     let import =
         |words: &str| here.ok(&format!("data import -n c0 --namespace other {words} {}", to.display()));
     import("");
@@ -116,7 +117,7 @@ fn what_is_exported_is_what_was_imported_and_torn_files_change_nothing() {
     assert_eq!(content(&exported(&here, "--namespace other")), content(&written));
     assert_eq!(content(&exported(&here, "--prefix large-")).len(), 2);
 
-    // Cut short, or damaged on its last line: refused before the first record.
+    // A file that is truncated or damaged on its last line is refused before the first record is imported.
     let torn = file(&here, "torn.jsonl");
     let lines: Vec<&str> = written.lines().collect();
     for (text, why) in [
@@ -137,7 +138,7 @@ fn what_is_exported_is_what_was_imported_and_torn_files_change_nothing() {
     transcripts::play(Path::new("tests/transcripts/running/data.dkc"), &here.stage);
 }
 
-/// Killed between two parts of a list, which must not have any of them twice afterwards.
+/// Kill the import between two parts of a list. Afterwards the list must not contain any part twice.
 fn an_import_that_was_killed_ends_the_same_when_it_is_repeated(here: &Here, from: &Path) {
     let mut shell = here.stage.program();
     let mut shell = shell
@@ -147,7 +148,7 @@ fn an_import_that_was_killed_ends_the_same_when_it_is_repeated(here: &Here, from
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    // The last of these lines waits for the next one.
+    // The import holds back the last of these lines until the next line arrives.
     let begin: String = records().lines().take(9).map(|line| format!("{line}\n")).collect();
     let mut input = shell.stdin.take().unwrap();
     input.write_all(begin.as_bytes()).unwrap();
@@ -166,7 +167,7 @@ fn an_import_that_was_killed_ends_the_same_when_it_is_repeated(here: &Here, from
     assert_eq!(content(&exported(here, "--namespace killed")), content(&records()));
 }
 
-/// A Redis of this machine on a port of its own.
+/// A local Redis process on its own port.
 pub struct Redis {
     child: Child,
     pub port: u16,
@@ -178,7 +179,7 @@ impl Redis {
         Redis::with("save \"\"")
     }
 
-    /// With these lines in its configuration.
+    /// Starts a Redis with these lines in its configuration.
     pub fn with(lines: &str) -> Redis {
         Redis::of("redis-server", lines, None)
     }
@@ -217,7 +218,7 @@ impl Redis {
 
 impl Drop for Redis {
     fn drop(&mut self) {
-        // It keeps nothing.
+        // This Redis persists nothing, so it can be killed.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -246,15 +247,15 @@ fn redis_and_memcached_load_what_is_exported_for_them() {
         assert_eq!(redis.cli(words, b""), want, "{words:?}");
     }
 
-    // memcached has strings only, and no words for a key of other bytes: seven records are left out, and it
-    // says so.
+    // memcached has only strings, and its protocol cannot express keys with arbitrary bytes. The export skips
+    // seven records and reports that.
     let text = file(&here, "c0.memcached");
     let said = here.exits(&format!("data export -n c0 --format memcached --to {}", text.display()), 1);
     assert!(said.contains("left out"), "{said}");
     assert_eq!(load_into_memcached(&fs::read(&text).unwrap()), "VALUE plain 7 1\r\nv\r\nEND\r\n");
 }
 
-/// Loads the commands into a memcached of this machine and answers what it has of the key `plain`.
+/// Loads the commands into a local memcached, and returns its reply for the key `plain`.
 fn load_into_memcached(commands: &[u8]) -> String {
     let port = free_port();
     let mut child = Command::new("memcached")

@@ -1,5 +1,6 @@
-//! What must survive: a server killed while applications write, a server cut off from the others though not
-//! from its clients, all servers losing power at once, also while they ingest.
+//! Tests the faults that a cluster must survive. A server is killed while applications write. A server is cut
+//! off from the other servers but not from its clients. All servers lose power at once, also during an
+//! ingestion.
 
 use std::time::Duration;
 
@@ -36,14 +37,15 @@ fn a_leader_cut_off_from_the_others_but_not_from_the_slave_loses_nothing_and_ans
     let lab = founded_on_disks();
     start_fast_writer(&lab);
     wait_until_acknowledged(&lab, 200);
-    // h1 leads a third of the tablets, and the slave goes on reaching it.
+    // h1 leads a third of the tablets, and the slave can still reach it.
     lab.run(&["cut", "h1", "h2"]).ok();
     lab.run(&["cut", "h1", "h3"]).ok();
     let before = acknowledged(&lab).len();
     wait_until_acknowledged(&lab, before + 200);
-    // Read while h1 is still cut off: an answer from its old state would lack what was written since.
+    // Read while h1 is still cut off. A reply from its old state would lack the later writes.
     all_acknowledged_are_there(&lab);
-    // What was sent to h1 did not wait for its deadline there: the others were asked, and had it done.
+    // The requests that were sent to h1 did not wait there until their deadline. The slave asked the other
+    // servers, which executed them.
     lab.sh("h4", "cat /tmp/refused 2>/dev/null || true").ok().prints("");
     lab.run(&["heal"]).ok();
     let before = acknowledged(&lab).len();
@@ -53,8 +55,8 @@ fn a_leader_cut_off_from_the_others_but_not_from_the_slave_loses_nothing_and_ans
     wait_for_state("running", Duration::from_secs(30), |line| lab.dkc(line));
 }
 
-/// Returns while h1 writes the tables of an ingestion that its engine does not name yet, as seen on the host
-/// itself.
+/// Waits until h1 is writing the tables of an ingestion that its engine does not reference yet. The check
+/// runs on the host itself.
 fn wait_for_an_ingestion(lab: &Lab) {
     // The loop starts no process, so that it leaves the processors to the servers.
     let look = r#"exec 4<> <(:); n=0
@@ -65,7 +67,7 @@ fn wait_for_an_ingestion(lab: &Lab) {
     lab.on("h1", &["bash", "-c", look]).ok();
 }
 
-/// Values of this size fill a generation of a server with the least memory within seconds.
+/// With values of this size, a server with the minimum memory fills a generation within seconds.
 const FILLING_VALUE_BYTES: usize = 8192;
 
 #[test]

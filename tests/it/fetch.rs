@@ -1,4 +1,4 @@
-//! `fetch`: an inventory that was lost is rebuilt from what the nodes carry, and works.
+//! Tests that `fetch` rebuilds a working inventory from the data on the nodes after the inventory is lost.
 
 use crate::here::Here;
 
@@ -26,7 +26,7 @@ fn an_inventory_that_was_lost_is_rebuilt_and_works() {
     assert_eq!(here.ok("show cluster c0"), shown);
     assert!(here.ok(&fetch).contains("already up to date"));
     assert!(here.ok("data print -n c0 k").contains("\"v\""));
-    // Without the authority's key everything works that needs no new certificate.
+    // Without the authority's key, every command works that needs no new certificate.
     here.ok("deploy --dry-run --exit-code");
     std::fs::rename(&kept, &authority).expect("moved back");
     assert!(here.ok("status --drift --exit-code").contains("no drift"));

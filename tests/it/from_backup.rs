@@ -1,5 +1,6 @@
-//! A backup becomes a new cluster in one plan: by `restore` with members, and by `launch`. Whatever
-//! interrupts it, `resume` or the same command again reaches the end; and what is damaged changes nothing.
+//! Tests creating a new cluster from a backup in one plan, with `restore` and a list of members, or with
+//! `launch`. After any interruption, `resume` or the same command completes the work. A damaged backup
+//! changes nothing.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -66,7 +67,7 @@ fn a_restore_into_new_members_is_killed_after_each_step_and_ends_in_the_same_rec
     let said = here.exits(&format!("{} --namespace other --yes", line), 4);
     assert!(said.contains("DKC-E0451"), "{said}");
 
-    // Made anew, with some keys only.
+    // Create the cluster again, with only some of the keys.
     let plan = here.ok("destroy cluster -n c1 --dry-run");
     let word = plan.split_whitespace().find(|word| word.starts_with("c1@g")).expect("a word to confirm");
     here.ok(&format!("destroy cluster -n c1 --confirm {word}"));
@@ -101,7 +102,8 @@ fn a_cluster_is_launched_with_a_backup_on_three_hosts_and_its_slave_starts_last(
     lab.sh("admin", &format!("cp /root/whole {chunk}")).ok();
     preinstall_on(&lab, &["h2", "h3", "h4", "h5"]);
 
-    // The shell is killed when a server runs; the same command goes on with the hosts that were chosen.
+    // Kill the shell once a server is running. The same command then continues with the hosts that were
+    // already chosen.
     let dkc = lab.dkc_line();
     lab.sh("admin", &format!("setsid {dkc} {line} --yes >/root/said 2>&1 & echo $! >/root/shell")).ok();
     wait_for("a server of c1", Duration::from_secs(60), || {

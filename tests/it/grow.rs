@@ -1,5 +1,5 @@
-//! `grow` on real hosts while an application writes: from one server to three, interrupted, killed and gone
-//! on with.
+//! Tests `grow` from one server to three on real hosts while an application writes. The command is
+//! interrupted, killed and resumed.
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ fn one_server_grows_to_three_without_a_pause_and_then_survives_the_loss_of_one()
     lab.dkc("deploy --dry-run --exit-code").ok().says("nothing to do");
     lab.dkc("check cluster -n c0").ok().says("OK  No.2 10.77.0.13:8020").never_says("NG");
     writes_go_on(&lab);
-    // The first of all servers is lost, with what it alone once knew.
+    // The original server is lost. It once held the only copy of the data.
     lab.run(&["kill", "h1"]).ok();
     writes_go_on(&lab);
     lab.dkc("status cluster -n c0").says("[SERVICE IN] [DOWN]").says("degraded");
@@ -56,7 +56,7 @@ fn ctrl_c_leaves_the_merge_to_the_cluster_a_second_operator_is_told_and_resume_e
     writes_go_on(&lab);
     lab.dkc("status cluster -n c0").ok().says("grow c0 by 10.77.0.15:8020").says("[ADD] [Doing]");
     let other = format!("hostname desk2; {} shrink -n c0 --no 0 --yes", lab.dkc_line());
-    // The inventory of the first is locked; the second has a copy of their own.
+    // The first operator's inventory is locked. The second operator uses a separate copy.
     let copy = "cp -r /root/inventory /root/copy; rm -f /root/copy/lock";
     lab.sh("admin", copy).ok();
     let other = other.replace("DKC_INVENTORY=/root/inventory", "DKC_INVENTORY=/root/copy");
@@ -79,7 +79,7 @@ fn ctrl_c_leaves_the_merge_to_the_cluster_a_second_operator_is_told_and_resume_e
     ends_well(&lab);
 }
 
-/// Steps that the newest operation has finished.
+/// Returns the number of steps that the newest operation has finished.
 fn steps_done(lab: &Lab) -> usize {
     let newest = "cat \"$(ls -t /root/inventory/journal/*.jsonl | head -n 1)\" | grep -c '\"step\"'";
     lab.sh("admin", newest).stdout.trim().parse().unwrap_or(0)
@@ -91,7 +91,7 @@ fn a_shell_killed_at_any_moment_is_gone_on_with_by_the_same_command() {
     lab.dkc("register host --accept-new 10.77.0.15").ok();
     start_writer(&lab);
     for steps in [1, 3, 8, 5, 2] {
-        // Without its journal there is only the ring to tell what is done.
+        // Without its journal, the command can learn only from the ring what is already done.
         lab.sh("admin", "rm -rf /root/inventory/journal").ok();
         let line =
             format!("{} grow -n c0 10.77.0.15:8020 --yes </dev/null >/tmp/grow.log 2>&1 &", lab.dkc_line());

@@ -1,5 +1,5 @@
-//! A cluster of servers on this very machine, made with the same commands that a person types. Nothing of it
-//! is left when the handle is dropped.
+//! Runs a cluster of servers on the local machine, created with the commands that an operator would type.
+//! Dropping the handle removes the whole cluster.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -28,12 +28,12 @@ impl Here {
         let ports = (0..servers).map(|_| free_port()).collect();
         let here = Here { stage, ports };
         here.ok(&format!("register host --local --data-dir {} 127.0.0.1", here.data()));
-        // No systemd of this machine is touched.
+        // This keeps the test from touching this machine's systemd.
         std::fs::write(here.stage.inventory().join(".supervised"), "").expect("written");
         here
     }
 
-    /// One host and a cluster `c0` of so many servers on it, not deployed yet.
+    /// Registers one host and a cluster `c0` with this many servers on it, but does not deploy them.
     pub fn registered(servers: usize) -> Here {
         let here = Here::bare(servers);
         let members: Vec<String> = here.ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
@@ -41,7 +41,7 @@ impl Here {
         here
     }
 
-    /// The same cluster, deployed and started.
+    /// Like `registered`, but also deploys and starts the cluster.
     #[track_caller]
     pub fn running(servers: usize) -> Here {
         let here = Here::registered(servers);
@@ -78,7 +78,7 @@ impl Here {
         self.ports[number]
     }
 
-    /// What a daemon answers on its control socket; nothing if it does not run.
+    /// Returns a daemon's reply on its control socket. The result is empty if the daemon is not running.
     pub fn ask(&self, number: usize, request: &str) -> serde_json::Value {
         let dir = format!("{}/c0-{number}", self.data());
         let answer = Command::new(format!("{dir}/dkcd")).args(["ctl", "--dir", &dir, request]).output();
@@ -158,7 +158,7 @@ impl Here {
         Ran::of(format!("dkc {line}"), &self.run(line))
     }
 
-    /// What it said, after it ended as wanted.
+    /// Runs a command, asserts its exit status and returns its output.
     #[track_caller]
     pub fn exits(&self, line: &str, status: i32) -> String {
         let output = self.run(line);
@@ -179,7 +179,7 @@ impl Drop for Here {
     fn drop(&mut self) {
         self.run("stop cluster -n c0 --yes --confirm c0");
         let program = format!("{}/c0-0/dkcd", self.data());
-        // Servers and slaves, also those of other clusters.
+        // This covers servers and slaves, including those of other clusters.
         let nodes =
             [self.data(), self.second_data()].into_iter().flat_map(std::fs::read_dir).flatten().flatten();
         for node in nodes.filter(|node| node.path().join("node.yaml").exists()) {

@@ -56,7 +56,7 @@ impl Sources {
         imports
     }
 
-    /// The module that a path leads to, or lies in.
+    /// Returns the module that a path names, or the module that contains the named item.
     fn resolve(&self, from: &Module, path: &[String]) -> Option<Module> {
         let mut target = from.clone();
         for segment in path {
@@ -78,12 +78,12 @@ fn without_comments(text: &str) -> String {
     text.lines().map(|line| line.split("//").next().unwrap_or_default()).collect::<Vec<_>>().join("\n")
 }
 
-/// Tests stand at the end of a file.
+/// Removes the tests, which are at the end of a file.
 fn without_tests(text: &str) -> String {
     text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default().to_owned()
 }
 
-/// Names and `#[path]`s of the modules that a file declares, but for those of tests.
+/// Returns the names and `#[path]`s of the modules that a file declares, except test modules.
 fn declared_modules(text: &str) -> Vec<(String, Option<String>)> {
     let mut modules = Vec::new();
     let (mut path, mut is_test) = (None, false);
@@ -105,8 +105,8 @@ fn declared_modules(text: &str) -> Vec<(String, Option<String>)> {
     modules
 }
 
-/// Every path that begins with `crate`, `super` or `self`, in `use` lines (with their braces spread out) and
-/// elsewhere.
+/// Returns every path that begins with `crate`, `super` or `self`, in `use` lines and elsewhere. Braces in
+/// `use` lines are expanded.
 fn paths(text: &str) -> Vec<Vec<String>> {
     let mut paths = Vec::new();
     let starts = ["crate::", "super::", "self::"];
@@ -125,7 +125,7 @@ fn paths(text: &str) -> Vec<Vec<String>> {
     paths.iter().map(|path| path.split("::").map(|part| part.trim().to_owned()).collect()).collect()
 }
 
-/// Bytes of the path that `text` begins with, its braces included.
+/// Returns the length in bytes of the path at the start of `text`, including its braces.
 fn path_length(text: &str) -> usize {
     let mut depth = 0;
     for (at, c) in text.char_indices() {
@@ -144,7 +144,7 @@ fn path_length(text: &str) -> usize {
     text.len()
 }
 
-/// `a::{b, c::{d, e}}` as `a::b`, `a::c::d` and `a::c::e`.
+/// Expands `a::{b, c::{d, e}}` to `a::b`, `a::c::d` and `a::c::e`.
 fn spread(path: &str) -> Vec<String> {
     let Some((head, rest)) = path.split_once('{') else {
         return vec![path.split(" as ").next().unwrap_or_default().to_owned()];

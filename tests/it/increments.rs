@@ -1,5 +1,5 @@
-//! Increments store what has changed, and are as good as full backups; what they need is not removed; and
-//! `prune` and `schedule` keep it so.
+//! Tests that incremental backups store only the changes and restore as well as full backups. The backups
+//! that they depend on are never removed, not even by `prune` and `schedule`.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -15,7 +15,7 @@ use crate::export::content;
 use crate::here::Here;
 use crate::transcripts;
 
-/// Of all files in a directory.
+/// Returns the total size of the files in a directory.
 fn bytes(directory: &Path) -> u64 {
     let entries = fs::read_dir(directory).unwrap();
     entries.map(|entry| entry.unwrap().metadata().unwrap().len()).sum()
@@ -44,7 +44,7 @@ fn an_increment_has_what_changed_and_restores_all_and_what_it_needs_stays() {
     let from = format!("--from {}", at.display());
     assert!(create("one --incremental").contains("it becomes a full one"));
 
-    // 1 % of the keys change, some come, some go.
+    // Change 1 % of the keys, add some keys and delete some.
     set(here, (0..20_000).step_by(100), "second");
     set(here, 30_000..30_005, "new");
     here.ok("data rm -n c0 small-1 small-2 hash");
@@ -59,7 +59,7 @@ fn an_increment_has_what_changed_and_restores_all_and_what_it_needs_stays() {
     here.ok("data set -n c0 later v");
     create("three --parent two");
 
-    // A file that is gone or spoilt counts in every backup that needs it.
+    // A missing or damaged file affects every backup that needs it.
     let chunk = fs::read_dir(at.join("one")).unwrap().map(|entry| entry.unwrap().path());
     let chunk = chunk.filter(|path| path.extension().is_some_and(|end| end == "zst")).max().unwrap();
     let whole = fs::read(&chunk).unwrap();
@@ -70,7 +70,7 @@ fn an_increment_has_what_changed_and_restores_all_and_what_it_needs_stays() {
     fs::write(&chunk, &whole).unwrap();
     assert!(here.ok(&format!("backup verify three {from}")).contains("three: whole"));
 
-    // Nothing that is needed goes.
+    // A backup that another backup needs is not deleted.
     let said = here.exits(&format!("backup delete one {from} --confirm one"), 4);
     assert!(said.contains("DKC-E0738") && said.contains("three, two"), "{said}");
     let prune = |words: &str| format!("backup prune {from} {words}");
@@ -81,7 +81,8 @@ fn an_increment_has_what_changed_and_restores_all_and_what_it_needs_stays() {
     assert!(line("three").contains("last") && line("one").contains("needed by t"), "{plan}");
     assert!(line("two").contains("needed by three"), "{plan}");
 
-    // Without its digests the next one is larger, and as good; encrypted to somebody else, it is a full one.
+    // Without the parent's digests, the next backup is larger but still complete. A backup that is encrypted
+    // to another recipient is a full backup.
     for file in fs::read_dir(at.join("one")).unwrap().map(|entry| entry.unwrap().path()) {
         if file.extension().is_some_and(|end| end == "blocks") {
             fs::write(file, "spoilt").unwrap();
@@ -105,7 +106,7 @@ fn an_increment_has_what_changed_and_restores_all_and_what_it_needs_stays() {
     two.equal("c1", "default", &wanted);
     two.equal("c1", "other", &two.export("c0", "other"));
 
-    // What was begun long ago and given up goes with the rest; what others put there stays.
+    // A backup that was abandoned long ago is pruned too. Files that other programs put there stay.
     let manifest = here.ok(&format!("backup show one {from} -o json"));
     let manifest: serde_json::Value = serde_json::from_str(&manifest).unwrap();
     let mut begun = serde_json::json!({ "cut": 1, "parts": [], "done": [], "manifest": manifest[0] });
@@ -152,7 +153,7 @@ fn a_schedule_is_a_timer_and_a_service_that_systemd_takes() {
     verify("dkc-backup-c0.service");
     verify("dkc-backup-c0.timer");
 
-    // What the service runs are commands of this program.
+    // The service runs commands of this program.
     let service = fs::read_to_string(units.join("dkc-backup-c0.service")).unwrap();
     let commands: Vec<&str> = service.lines().filter_map(|line| line.strip_prefix("ExecStart=")).collect();
     assert_eq!(commands.len(), 2, "{service}");
@@ -163,7 +164,7 @@ fn a_schedule_is_a_timer_and_a_service_that_systemd_takes() {
         assert!(here.exits(words, status).contains(says), "{command}");
     }
 
-    // Another time replaces it; another inventory does not.
+    // A schedule with another time replaces the existing one. A schedule from another inventory does not.
     here.ok(&line("-n c0 --every 'Mon..Fri 02:30' --yes"));
     assert!(here.ok(&line("list -o json")).contains("\"every\": \"Mon..Fri 02:30\""));
     let other = Here::registered(1);
@@ -179,7 +180,7 @@ fn a_schedule_is_a_timer_and_a_service_that_systemd_takes() {
 #[test]
 fn a_failed_backup_is_retried_a_bounded_number_of_times() {
     let here = Here::running(1);
-    // A file is in the place of the directory for backups.
+    // A file occupies the path of the backup directory.
     let obstacle = here.stage.state().join("share");
     fs::write(&obstacle, "").unwrap();
     let create =

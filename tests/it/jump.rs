@@ -52,7 +52,7 @@ fn a_jump_host_with_a_password_asks_in_its_own_name_and_waits_for_a_slow_typist(
     let mut shell = lab.terminal(&["exec", "10.77.0.12", "--", "hostname"]);
     shell.expect("Jump host 10.77.0.11 presents").expect("[y/N]").line("y");
     shell.expect("dkc@10.77.0.11's password:");
-    // Longer than a host may take to answer: ssh must not take the typist for a silent host.
+    // Wait longer than a host's timeout. ssh must not mistake a slow user for a silent host.
     std::thread::sleep(SLOW_TYPIST);
     shell.line(PASSWORD);
     shell.expect("10.77.0.12 presents").expect("[y/N]").line("y");
@@ -62,14 +62,14 @@ fn a_jump_host_with_a_password_asks_in_its_own_name_and_waits_for_a_slow_typist(
     assert!(!shell.text().contains(PASSWORD), "the password is on the screen");
 }
 
-/// Its key is pinned when it is first seen, by whoever asks: the operator's own list of known hosts no longer
-/// matters then.
+/// The jump host's key is pinned the first time that any command sees it. After that, the operator's own list
+/// of known hosts is ignored.
 fn the_key_of_a_jump_host_is_pinned_and_a_changed_one_is_a_hard_stop(lab: &Lab) {
     register_behind_the_jump_host(lab);
     let hostile = "Host *\\n  StrictHostKeyChecking no\\n  UserKnownHostsFile /dev/null\\n  KnownHostsCommand /bin/echo %%H %%t %%K\\n";
     lab.sh("admin", &format!("printf '{hostile}' >> /root/.ssh/config")).ok();
     lab.dkc("modify host --accept-new=false 10.77.0.12").ok();
-    // It is still unknown.
+    // The jump host's key is still unknown.
     lab.dkc("exec 10.77.0.12 -- hostname").exits(7).says("of jump host 10.77.0.11 is not trusted yet");
     let mut shell = lab.terminal(&["exec", "10.77.0.12", "--", "hostname"]);
     shell.expect("Jump host 10.77.0.11 presents").expect("[y/N]").line("n");
@@ -87,7 +87,7 @@ fn the_key_of_a_jump_host_is_pinned_and_a_changed_one_is_a_hard_stop(lab: &Lab) 
     let fingerprints = stopped.stderr.matches("SHA256:").count();
     assert!(fingerprints >= 2, "both fingerprints are wanted:\n{}", stopped.stderr);
     stopped.says("the host key of jump host 10.77.0.11 has changed").says("trust update 10.77.0.11");
-    // Also where the operator's ssh would take the new key.
+    // The changed key is refused even if the operator's ssh would accept it.
     knowing_the_jump_host(lab);
     lab.dkc("exec 10.77.0.12 -- hostname").exits(7).says("jump host 10.77.0.11 has changed");
     lab.dkc("trust update 10.77.0.11 --host-key SHA256:0000000000000000000000000000000000000000000").exits(7);

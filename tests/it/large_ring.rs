@@ -15,7 +15,7 @@ use crate::support::wait_for;
 
 const SERVERS: usize = 17;
 
-/// The cluster, started, and the port of its slave. One port is left for another server.
+/// Starts the cluster, and returns it with the port of its slave. One port stays free for another server.
 fn large(tablets: u16) -> (Here, String) {
     let here = Here::bare(SERVERS + 1);
     for host in 2..=4 {
@@ -79,7 +79,7 @@ fn status_hears_servers_by_a_roll_call_and_looks_at_the_hosts_of_unusual_ones(he
         });
     };
 
-    // The fourth host, on which no server votes in the meta group, takes no login.
+    // The shell cannot log in to the fourth host, on which no server is a voter of the meta group.
     let path = here.stage.inventory().join("inventory.yaml");
     let inventory = std::fs::read_to_string(&path).unwrap();
     let mut closed: serde_yaml::Value = serde_yaml::from_str(&inventory).unwrap();
@@ -128,7 +128,8 @@ fn a_server_knows_of_all_others_and_is_connected_to_a_few() {
         let down = members.iter().filter(|member| member["is_up"] == false);
         (members.len(), Vec::from_iter(down.filter_map(|member| member["node"]["number"].as_u64())))
     };
-    // Twelve replicas leave five servers without any, of which two at least do not vote in the meta group.
+    // With twelve replicas, five servers have none. At least two of those five are not voters of the meta
+    // group.
     let has_no_tablet = |number: &usize| said(*number, r#"{"do":"status"}"#)["tablets"] == json!([]);
     let [watcher, victim, ..] = Vec::from_iter((4..SERVERS).filter(has_no_tablet))[..] else { panic!("two") };
     wait_for("it hears of all", LIMIT, || (down(watcher) == (SERVERS, vec![])).then_some(()));
@@ -152,7 +153,7 @@ fn a_server_knows_of_all_others_and_is_connected_to_a_few() {
     here.ok(&format!("grow -n c0 127.0.0.2:{} --yes", here.port(SERVERS)));
     let status = here.ask(0, r#"{"do":"status"}"#);
     assert_eq!(status["status"]["program"]["disk"]["meta"], 6, "the leader has computed the placement");
-    // A voter of the meta group.
+    // Remove a voter of the meta group.
     here.ok("shrink -n c0 --no 0 --yes");
     wait_for("it hears of the new ring", LIMIT, || (down(watcher) == (SERVERS, vec![])).then_some(()));
     here.ok("backup create -n c0 --yes");

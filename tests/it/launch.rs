@@ -1,4 +1,4 @@
-//! `launch cluster`: from registered hosts to a cluster that serves, as one plan.
+//! Tests `launch cluster`, which turns registered hosts into a serving cluster with one plan.
 
 use crate::cuts::cut_after_each_step;
 use crate::here::Here;
@@ -22,7 +22,7 @@ fn a_launch_that_is_killed_after_each_of_its_steps_is_resumed_to_a_cluster_that_
     here.ok("data set -n c0 k v");
     let shown = here.ok("show instance -o json");
     assert!(shown.contains("\"running\"") && shown.contains("\"config\": \"prod\""), "{shown}");
-    // The same line again goes on with what is there, and finds nothing left.
+    // Repeating the command continues from the current state, and finds nothing to do.
     assert!(here.ok(&format!("{line} --yes")).contains("nothing to do"));
     here.exits("deploy --dry-run --exit-code", 0);
     let taken = here.exits("launch cluster -n c1 --servers 1 --from 127.0.0.1 --yes", 4);
@@ -52,7 +52,7 @@ fn a_cluster_is_launched_on_a_group_of_hosts_with_a_slave_beside_its_application
             shown.lines().find(|line| line.starts_with(node)).unwrap_or_else(|| panic!("{node}\n{shown}"));
         assert!(line.contains("running"), "{line}");
     }
-    // A dead host is shown, and nothing waits for it longer than for an answer.
+    // A dead host is reported, and no command waits for it longer than the timeout for a reply.
     lab.run(&["kill", "h3"]).ok();
     let shown = lab.dkc("show instance --timeout 2s").ok().stdout.clone();
     assert!(shown.lines().any(|line| line.contains("10.77.0.13") && line.contains("unknown")), "{shown}");

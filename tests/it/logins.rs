@@ -1,11 +1,11 @@
-//! SSH as operators meet it: keys, passwords, wrong passwords, host keys that are unknown or have changed.
+//! Tests SSH logins: keys, passwords, wrong passwords, and host keys that are unknown or have changed.
 
 use crate::support::lab::{Lab, PASSWORD};
 
 #[test]
 fn passwords_are_asked_for_only_as_often_as_needed() {
     let lab = Lab::up(3, &[]);
-    // Without the admin's key only passwords are left.
+    // Without the admin's key, only password logins remain.
     lab.sh("admin", "rm -f /root/.ssh/id_ed25519*").ok();
     one_password_serves_several_hosts(&lab);
     lab.reset_admin();
@@ -112,7 +112,7 @@ fn the_operators_own_configuration_cannot_lead_past_the_pinned_key(lab: &Lab) {
     lab.dkc("exec 10.77.0.11 -- hostname").ok().says("h1");
     lab.run(&["newkey", "h1"]).ok();
     lab.dkc("exec 10.77.0.11 -- hostname").exits(7).says("host key has changed");
-    // A loopback address, which some configurations trust without a look.
+    // Use a loopback address, which some SSH configurations trust without checking the host key.
     let forward = "ssh -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -f -N -L 127.0.0.1:2222:127.0.0.1:22 dkc@10.77.0.11";
     lab.sh("admin", &format!("{forward} >/dev/null 2>&1")).ok();
     lab.dkc("register host --port 2222 127.0.0.1").ok();

@@ -1,4 +1,4 @@
-//! `logs --follow`: lines of several nodes as they come, until Ctrl-C, and nothing stays behind.
+//! Tests that `logs --follow` prints new lines from several nodes until Ctrl-C, and leaves no process behind.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use nix::unistd::Pid;
 use crate::here::Here;
 use crate::support::wait_for;
 
-/// Processes of this machine that name this directory among their words, but for the daemons.
+/// Returns the local processes that have this directory in their arguments, except the daemons.
 fn followers(directory: &str) -> usize {
     let all = std::fs::read_dir("/proc").expect("processes").flatten();
     let words = all.filter_map(|entry| std::fs::read_to_string(entry.path().join("cmdline")).ok());
@@ -38,7 +38,7 @@ fn the_logs_of_several_nodes_are_followed_until_ctrl_c() {
         let nodes = nodes();
         ["c0-0", "c0-1"].iter().all(|name| nodes.iter().any(|line| line.contains(name))).then_some(())
     });
-    // What is written from now on arrives, too.
+    // Lines that are written from now on arrive too.
     let log = format!("{}/c0-1/log/dkcd.log", here.data());
     let mut log = std::fs::OpenOptions::new().append(true).open(log).expect("its log");
     std::io::Write::write_all(&mut log, b"a line that was not there before\n").expect("written");

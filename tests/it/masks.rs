@@ -1,4 +1,5 @@
-//! The shape of a line: what differs from run to run is replaced, everything else stays.
+//! Normalises a line for comparison. The parts that differ between runs are replaced, and everything else
+//! stays.
 
 /// Units whose number differs from run to run.
 const UNITS: [&str; 6] = ["ms", "s", "min", "h", "bytes", "%"];
@@ -9,7 +10,8 @@ const DIGEST_BYTES_MIN: usize = 8;
 /// Words whose number differs from run to run.
 const COUNTED: [&str; 1] = ["version"];
 
-/// A line in which times, durations, sizes, digests, ids and versions have one shape, and blanks are single.
+/// Replaces the times, durations, sizes, digests, ids and versions in a line with fixed shapes, and collapses
+/// spaces.
 pub fn masked(line: &str) -> String {
     let words: Vec<&str> = line.split_whitespace().flat_map(without_slash).collect();
     let mut shapes = Vec::new();
@@ -35,7 +37,8 @@ pub fn masked(line: &str) -> String {
     shapes.join(" ")
 }
 
-/// `MiB/256` is three words. A path or a fingerprint that has such letters before a slash is one.
+/// Splits a text such as `MiB/256` into three words. A path or a fingerprint that has such letters before a
+/// slash stays one word.
 fn without_slash(word: &str) -> Vec<&str> {
     match word.split_once('/') {
         Some((unit, rest)) if UNITS.contains(&unit) || SIZES.contains(&unit) => {
@@ -45,7 +48,7 @@ fn without_slash(word: &str) -> Vec<&str> {
     }
 }
 
-/// A word and the marks behind it.
+/// Splits a word from its trailing punctuation.
 fn without_mark(word: &str) -> (&str, &str) {
     let end = word.trim_end_matches([',', ';', '.', ':', ')']).len();
     word.split_at(end)
@@ -56,7 +59,7 @@ fn is_number(word: &str) -> bool {
         && word.chars().all(|c| c.is_ascii_digit() || matches!(c, '.' | '/'))
 }
 
-/// A word by what it is.
+/// Returns the shape of a word, which depends on the kind of value that it is.
 fn shape_of(word: &str) -> String {
     let (bare, mark) = without_mark(word);
     if bare.starts_with("SHA256:") {

@@ -1,5 +1,5 @@
-//! Two operators on one inventory: while a command looks at hosts and while it asks, another shell saves
-//! something. Nothing of it is lost, whatever the command is.
+//! Tests two operators on one inventory. While a command inspects hosts or asks for confirmation, another
+//! shell saves a change. No command may lose that change.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,9 +8,9 @@ use std::os::unix::fs::PermissionsExt;
 use crate::here::Here;
 use crate::support::shared::free_port;
 
-/// Runs a command while a second shell registers a configuration group each time that the first one runs
-/// anything on a host. What the second one has saved must be there afterwards; what the first one did must be
-/// its whole change or none.
+/// Runs a command while a second shell registers a configuration group each time the command runs anything on
+/// a host. The second shell's changes must survive, and the command's own change must be applied completely
+/// or not at all.
 #[track_caller]
 fn with_a_second_operator(here: &Here, line: &str) -> String {
     let bin = here.stage.state().join("bin");

@@ -1,4 +1,4 @@
-//! Moving in from real servers of Redis as people run them, and from their files.
+//! Tests migrating from real Redis servers in common configurations, and from their files.
 
 use std::fs;
 

@@ -1,6 +1,6 @@
-//! Names that only a module of the system's name service knows, as with LDAP, SSSD and systemd: of the user
-//! who runs `dkc`, and of hosts. The module is a real one, made here; the program, which is linked
-//! statically, must not load it. Also names that only the operator's SSH configuration knows.
+//! Tests user names and host names that only a module of the system's name service knows, as with LDAP, SSSD
+//! and systemd. The test builds a real module, which the statically linked `dkc` must not load. It also tests
+//! names that only the operator's SSH configuration knows.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -10,7 +10,7 @@ use std::process::{Command, Output};
 use crate::here::Here;
 use crate::support::Ran;
 
-/// Users and hosts that are in no file.
+/// The source of a name service module, with users and hosts that no file lists.
 const MODULE: &str = r#"
 #include <arpa/inet.h>
 #include <errno.h>
@@ -45,7 +45,7 @@ enum nss_status _nss_dkctest_gethostbyname4_r(const char *name, struct gaih_addr
 }
 "#;
 
-/// A machine that asks the module, with a directory that everybody may write in.
+/// A machine that uses the module, and has a world-writable directory.
 struct Machine {
     dir: tempfile::TempDir,
 }
@@ -72,7 +72,7 @@ impl Machine {
         self.dir.path().join(name)
     }
 
-    /// A shell line as this user, in which `dkc` is the program; `$HOME` is not set.
+    /// Runs a shell command as this user, with `dkc` referring to the program under test. `$HOME` is not set.
     fn run(&self, uid: u32, line: &str) -> Output {
         let program = self.path("dkc");
         if !program.exists() {

@@ -1,5 +1,5 @@
-//! Woken at three: the first screen of `status` says what is wrong and what to type, and typing it leads to a
-//! whole cluster.
+//! Tests incident response. The first screen of `status` says what is wrong and what to type, and typing that
+//! makes the cluster healthy.
 
 use std::time::Duration;
 
@@ -8,22 +8,22 @@ use crate::support::lab::Lab;
 use crate::support::manual::is_in_the_manual;
 use crate::support::wait_for;
 
-/// The terminal that somebody has at hand at that hour.
+/// The size of a small terminal, such as an operator on call may have.
 const ROWS: usize = 24;
 const COLUMNS: u16 = 80;
-/// From the cause on the screen to a whole cluster.
+/// The most commands that may be needed from the diagnosis on the screen to a healthy cluster.
 const COMMANDS_MAX: usize = 2;
 const LIMIT: Duration = Duration::from_secs(60);
 const WELL: &str = "c0 is serving, and tolerates 1 more failure\n";
 
-/// What `status` shows, as far as the first screen goes.
+/// Returns the first screen of the output of `status`.
 fn screen(lab: &Lab) -> String {
     let mut terminal = lab.terminal_wide(COLUMNS, &["status"]);
     terminal.ends();
     terminal.screen().lines().take(ROWS).map(|line| format!("{}\n", line.trim_end())).collect()
 }
 
-/// Everything below an arrow, in whole lines.
+/// Returns the advice that follows each arrow, with wrapped lines joined.
 fn remedies(screen: &str) -> Vec<String> {
     let mut found: Vec<String> = Vec::new();
     let mut is_remedy = false;
@@ -45,8 +45,8 @@ fn first_remedy(screen: &str) -> Option<String> {
     remedies(screen).into_iter().find(|remedy| !remedy.starts_with("logs"))
 }
 
-/// Types what the screen says, the first thing first, until nothing is left to do. What no command can do is
-/// done by hand. That the test itself has killed something needs no look at a log.
+/// Runs the advised commands in order until nothing is left to do. The test itself does the tasks that no
+/// command can do. It skips advice to read a log, because it has killed the process itself.
 #[track_caller]
 fn is_mended_as_told(lab: &Lab, causes: &[&str], by_hand: &[(&str, &dyn Fn())]) {
     let mut shown = String::new();
@@ -67,7 +67,7 @@ fn is_mended_as_told(lab: &Lab, causes: &[&str], by_hand: &[(&str, &dyn Fn())]) 
             }
         }
         println!("→ {remedy}");
-        // Servers need a moment to hear each other; what is still to be done then stays.
+        // Servers need a moment to reconnect. Any advice that remains afterwards still has to be followed.
         wait_for("another screen", LIMIT, || {
             let now = screen(lab);
             (first_remedy(&now).as_ref() != Some(&remedy)).then(|| shown = now)
@@ -76,7 +76,7 @@ fn is_mended_as_told(lab: &Lab, causes: &[&str], by_hand: &[(&str, &dyn Fn())]) 
     wait_for("c0 to be whole", LIMIT, || (lab.dkc("status --quiet").status == 0).then_some(()));
 }
 
-/// Gives a node its own certificate again, with an end in the past, signed by the cluster's authority.
+/// Reissues a node's certificate with an expiry date in the past, signed by the cluster's authority.
 fn expire_certificate(lab: &Lab, host: &str, node: &str) {
     let file = format!("{node}/tls/node.pem");
     let now = lab.sh(host, &format!("cat {file}")).ok().stdout;
@@ -98,7 +98,7 @@ fn the_first_screen_tells_the_cause_and_the_remedy_of_each_incident() {
     assert!(screen(&lab).starts_with(WELL), "{}", screen(&lab));
     let nothing: &[(&str, &dyn Fn())] = &[];
 
-    // A full disk is a failure, and with a frozen server it is one too many.
+    // A full disk counts as a failure. Together with a frozen server, that is one failure too many.
     lab.run(&["filldisk", "h1"]).ok();
     lab.run(&["freeze", "h3"]).ok();
     let causes = [
@@ -107,7 +107,7 @@ fn the_first_screen_tells_the_cause_and_the_remedy_of_each_incident() {
         "No.2: 10.77.0.13 hangs: its ssh port opens, but sshd is silent",
     ];
     let clear = || drop(lab.run(&["cleardisk", "h1"]).ok());
-    // Without power it is told to be off.
+    // `status` reports a host without power as switched off.
     let power_cycle = || {
         lab.run(&["kill", "h3"]).ok();
         let off = "No.2: 10.77.0.13 does not answer: it is off or disconnected";
@@ -140,7 +140,7 @@ fn the_first_screen_tells_the_cause_and_the_remedy_of_each_incident() {
     crash(&lab, "h4", "c0-slave0");
     is_mended_as_told(&lab, &["its certificate has expired"], nothing);
 
-    // Under systemd, and with dkcd's own supervisor.
+    // Test this under systemd, and with dkcd's own supervisor.
     lab.sh("h2", "rm /var/lib/dkc/c0-1/node.yaml").ok();
     crash(&lab, "h2", "c0-1");
     is_mended_as_told(&lab, &["No.1: does not run: its node.yaml is gone"], nothing);

@@ -1,5 +1,5 @@
-//! An operation between its plan and its end, on nodes of this machine: the ring or the inventory changes
-//! while the operator thinks, or between an operation that stopped half way and its resume.
+//! Tests changes between an operation's plan and its end, on local nodes. The ring or the inventory changes
+//! while the operator reviews the plan, or before an unfinished operation is resumed.
 
 use crate::cuts::cut_after_one_more_step;
 use crate::here::Here;
@@ -15,7 +15,7 @@ fn a_ring_that_changed_while_the_operator_thought_is_not_touched() {
     terminal.line("y").expect("DKC-E0602").expect("nothing changed").prompt();
     terminal.line("quit");
     assert_eq!(terminal.ends(), 0);
-    // A new plan knows the ring as it is.
+    // A new plan uses the current ring.
     here.ok("ring servicein -n c0 --no 1 --yes");
     here.ok("status cluster --short");
 }
@@ -51,7 +51,7 @@ fn after_any_other_change_a_half_done_operation_is_planned_anew() {
     let node = format!("{}/c0-0", here.data());
     let mut terminal = here.prompt();
     terminal.line("deploy").expect("Apply? [y/N]");
-    // Meanwhile somebody puts something that is not ours where the node is to be.
+    // Meanwhile, another program puts foreign files where the node's directory should go.
     std::fs::create_dir_all(&node).expect("a directory");
     std::fs::write(format!("{node}/thesis.txt"), "years of work").expect("a file");
     terminal.line("y").expect("does not belong to this node").expect("resume op-").prompt().line("quit");
@@ -71,7 +71,7 @@ fn after_any_other_change_a_half_done_operation_is_planned_anew() {
     let refused = here.exits(&format!("resume {operation} --yes"), 6);
     assert!(refused.contains("DKC-E0601"), "{refused}");
     assert!(!std::path::Path::new(&node).exists(), "nothing changed");
-    // What was not deployed is still to be deployed.
+    // The nodes that were not deployed still need a deploy.
     here.exits("deploy --dry-run --exit-code", 10);
     here.ok("deploy --yes");
     here.exits("deploy --dry-run --exit-code", 0);
@@ -100,7 +100,7 @@ fn nothing_is_deployed_where_others_could_replace_it() {
     }
     mode(0o755);
     here.ok("deploy --yes");
-    // Also a node that runs already, whose directory was opened later.
+    // The check also covers a running node whose directory permissions were loosened later.
     mode(0o757);
     assert!(here.exits("check", 1).contains("is not safe"), "check is silent");
     here.exits("deploy --config-only --yes", 4);
@@ -120,7 +120,7 @@ fn autoscale_goes_on_with_its_own_step_and_with_nobody_elses() {
     assert!(here.ok("list instance").contains("c0-1"));
     here.ok("status cluster --short");
 
-    // An operator stops half-way, on purpose.
+    // An operator deliberately leaves an operation unfinished.
     cut_after_one_more_step(&here, "shrink -n c0 --no 1 --yes").expect("a step");
     here.run("autoscale -n c0 --min 1 --max 3 --spares @pool --once --yes");
     assert_eq!(resumed(&here), 1);

@@ -1,4 +1,5 @@
-//! Hosts as other people have them. Other shells, BusyBox, greetings and `MaxSessions 1` are in every lab.
+//! Tests hosts with unusual configurations. Other shells, BusyBox, login greetings and `MaxSessions 1` are
+//! already part of every lab.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -81,7 +82,8 @@ fn what_is_in_the_way_on_a_host_is_named() {
 #[test]
 fn the_password_of_sudo_is_asked_for_once_and_kept_nowhere() {
     let lab = Lab::up(2, &[1, 2]);
-    // Hosts of another `LAB_ROOT` may have sudo-rs, which needs its timestamp and has words of its own.
+    // Hosts from another `LAB_ROOT` may have sudo-rs, which needs its timestamp and prints different
+    // messages.
     let (defaults, refusal) = if lab.sh("h1", "sudo -V 2>&1").stdout.starts_with("sudo-rs") {
         ("", "Authentication failed")
     } else {
@@ -201,7 +203,8 @@ pub fn word_after<'a>(text: &'a str, mark: &str) -> &'a str {
     text.split_once(mark).and_then(|(_, rest)| rest.split_whitespace().next()).expect(text)
 }
 
-/// No SELinux can be had here: the host only says that it has one. The rule is at `START_WITH_SELINUX`.
+/// SELinux is not available here, so the host only claims to have it. The rule is described at
+/// `START_WITH_SELINUX`.
 #[test]
 fn a_unit_for_selinux_starts_and_a_missing_directory_keeps_only_its_own_pair_down() {
     let lab = Lab::up(1, &[1]);
@@ -240,7 +243,7 @@ fn a_host_gets_the_build_of_its_architecture_which_is_tried_before_a_node_is_mad
     lab.dkc("register host --accept-new h1").ok();
     lab.dkc("register cluster -n c0 h1").ok();
     lab.dkc("deploy --yes").exits(4).says("beside the program, as dkc-aarch64");
-    // For ARM by its header alone.
+    // Make a copy of the program that only its header marks as an ARM build.
     let own = env!("CARGO_BIN_EXE_dkc");
     lab.sh("admin", &format!("cd /opt && cp {own} dkc && cp dkc dkc-aarch64 && printf '\\267' | dd of=dkc-aarch64 bs=1 seek=18 conv=notrunc")).ok();
     let line = lab.dkc_line().replace(own, "/opt/dkc");

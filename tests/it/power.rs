@@ -1,5 +1,5 @@
-//! Power that fails while something is deployed: what a step said it did is there afterwards, and what an
-//! older shell left torn is mended.
+//! Tests power cuts during a deploy. Everything that a step reported as done survives, and files that an
+//! older shell left incomplete are repaired.
 
 use std::fs::OpenOptions;
 use std::time::Duration;
@@ -23,18 +23,18 @@ fn steps_of_a_deploy(lab: &Lab) -> usize {
     plan.lines().filter(is_step).count()
 }
 
-/// The host as it was before the first deploy.
+/// Resets the host to its state before the first deploy.
 fn wipe(lab: &Lab) {
     let line = "find /var/lib/dkc -mindepth 1 -maxdepth 1 ! -name lost+found -exec rm -rf {} + && sync";
     lab.sh("h1", line).ok();
 }
 
-/// The power of h1 fails as soon as the receipt of this step is there; the shell is ended before it can go
-/// on.
+/// Cuts the power of h1 as soon as the receipt of this step exists, and kills the shell before it can
+/// continue.
 fn deploy_until(lab: &Lab, step: usize) {
     let begin = format!("{} deploy --yes > /root/said 2>&1 & echo $! > /root/pid", lab.dkc_line());
     lab.run(&["service", "root", "admin", "sh", "-c", &begin]).ok();
-    // Looked at on the host itself, where nothing lies between the receipt and the look.
+    // Poll on the host itself, so that the receipt is noticed without delay.
     let look = format!(
         "exec 4<> <(:); n=0; until compgen -G '/var/lib/dkc/receipts/*-{step}' >/dev/null; do
             n=$((n+1)); [ $n -lt 12000 ] || exit 1; read -r -t 0.005 -u 4; done; true"
@@ -48,8 +48,8 @@ fn deploy_until(lab: &Lab, step: usize) {
 #[test]
 fn a_power_cut_after_any_step_of_a_deploy_leads_to_the_same_end() {
     let lab = registered();
-    // The authority is made once, on the admin's machine; from then on every deploy has the same steps on the
-    // host.
+    // The authority is created once, on the admin's machine. After that, every deploy has the same steps on
+    // the host.
     lab.dkc("deploy --yes").ok();
     wipe(&lab);
     let steps = steps_of_a_deploy(&lab);
@@ -84,7 +84,8 @@ fn what_a_power_cut_left_empty_is_mended_by_a_deploy_and_data_is_left_alone() {
             OpenOptions::new().write(true).truncate(true).open(here.dir("c0-0").join(file)).expect(file);
         }
     };
-    // As an earlier version left it: names without contents. `dkcd` is a link to the program.
+    // Simulate what an earlier version could leave behind: files that exist but are empty. `dkcd` is a link
+    // to the program.
     empty(&[
         ".dkc-node",
         "node.yaml",
@@ -104,7 +105,7 @@ fn what_a_power_cut_left_empty_is_mended_by_a_deploy_and_data_is_left_alone() {
     here.ok("start cluster -n c0 --yes");
     here.dkc("data print -n c0 kept").ok().prints("\"kept\" => \"yes\"");
     here.ok("stop cluster -n c0 --yes");
-    // What has data but no whole identity is nobody's to mend: a person decides.
+    // dkc does not repair a node that has data but no complete identity. An operator must decide.
     empty(&["data/identity"]);
     here.exits("deploy --yes", 4);
 }

@@ -1,5 +1,5 @@
-//! The procedures of the book, line by line on real hosts. One lab for all pages, in the order of the book:
-//! each page begins where the one before ended.
+//! Runs the procedures of the book line by line on real hosts. All pages share one lab and run in the order
+//! of the book, so each page starts in the state that the previous page left.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ pub fn played_in(directory: &str) -> impl Iterator<Item = &'static str> {
     PLAYED.into_iter().filter(move |path| path.starts_with(directory))
 }
 
-/// The servers that c0 has when its page about losses comes to the quorum, and their hosts.
+/// The hosts and servers of c0 at the point where the page about losses reaches the loss of the quorum.
 const SERVERS_OF_C0: [(&str, &str); 3] = [("h1", "c0-0"), ("h2", "c0-1"), ("h5", "c0-3")];
 
 /// An operator on the admin's machine, with a prompt and a shell, who may log in to hosts as `dkc`.
@@ -61,13 +61,13 @@ impl Desk {
         seen
     }
 
-    /// In a shell on the admin's machine.
+    /// Runs a line in a shell on the admin's machine.
     fn shell(&self, line: &str) -> String {
         let dkc = format!("dkc() {{ {} \"$@\"; }}", self.lab.dkc_line());
         self.lab.sh("admin", &format!("exec 2>&1; cd /root; {dkc}; {line}")).stdout
     }
 
-    /// A host dies, and the others have noticed.
+    /// Kills a host, and waits until the other servers have noticed.
     fn lose(&self, host: &str) {
         self.lab.run(&["kill", host]).ok();
         wait_for("the ring to have the server of the lost host DOWN", Duration::from_secs(60), || {
@@ -76,10 +76,10 @@ impl Desk {
         });
     }
 
-    /// As after a power cut that the disk of the first server has survived and no other.
+    /// Simulates a power cut that only the disk of the first server survives.
     fn lose_all_but_one(&self) {
         for (host, node) in SERVERS_OF_C0 {
-            // The brackets keep the pattern from its own shell.
+            // The brackets keep the pattern from matching the shell that runs it.
             let (first, rest) = node.split_at(1);
             self.on(host, &format!("pkill -9 -f '[{first}]{rest}$'"));
         }
@@ -98,19 +98,19 @@ impl Desk {
         }
     }
 
-    /// The program of the hosts, but for the release that it says it is.
+    /// Writes a copy of the hosts' program that reports another release.
     fn make_release(&self, file: &str) {
         const NEXT: &str = "0.4.0";
         let (from, to) = (TOLD_RELEASE, TOLD_RELEASE.replace(env!("CARGO_PKG_VERSION"), NEXT));
         let get =
             "ssh -o BatchMode=yes -o StrictHostKeyChecking=accept-new dkc@h1 cat /var/lib/dkc/c0-0/dkcd";
-        // The host greets first.
+        // The host prints a greeting first, which must be removed.
         let line =
             format!("{get} | LC_ALL=C sed '1s/^[ -~]*//; s/{from}/{to}/g' > {file} && chmod 755 {file}");
         self.lab.sh("admin", &line).ok();
     }
 
-    /// In a shell on a host, as the user who logs in there.
+    /// Runs a line in a shell on a host, as its login user.
     fn on(&self, host: &str, line: &str) -> String {
         let line = format!("exec 2>&1; cd /home/dkc; {line}");
         let words = ["service", "dkc", host, "env", "HOME=/home/dkc", "sh", "-c", &line];
@@ -118,7 +118,7 @@ impl Desk {
     }
 }
 
-/// `10.77.0.14$ ` is h4.
+/// Returns the host of a prompt. For example, `10.77.0.14$ ` is h4.
 fn host_of(prompt: &str) -> String {
     let last = prompt.trim_end_matches("$ ").rsplit('.').next().and_then(|byte| byte.parse::<u8>().ok());
     format!("h{}", last.unwrap_or_else(|| panic!("no host has the prompt {prompt}")) - 10)

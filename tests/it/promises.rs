@@ -1,10 +1,10 @@
-//! What operators have written into scripts goes on working: the commands, flags and fields of every release,
-//! each kept in a file of `tests/releases`, against today's program. For a release that is out, write its
-//! file once: `RELEASE=COMMIT cargo test --workspace --test it -- --ignored what_a_release_promised`. It is
-//! made of that commit's manual pages, book and transcripts, and never changes afterwards.
+//! Tests that operators' scripts keep working. A file in `tests/releases` lists the commands, flags and
+//! fields of each release, and the tests check them against the current program. After a release, write its
+//! file once with `RELEASE=COMMIT cargo test --workspace --test it -- --ignored what_a_release_promised`. The
+//! file is generated from that commit's manual pages, book and transcripts, and never changes afterwards.
 //!
-//! A line that is refused or means something else since, because what it did was wrong, is in `CORRECTED`
-//! with the reason.
+//! If a command line is now refused or has another meaning because its old behaviour was wrong, `CORRECTED`
+//! lists it with the reason.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -21,15 +21,15 @@ use crate::transcripts::Stage;
 const PROMPT: &str = "(dkc) ";
 const RELEASES: &str = "tests/releases";
 
-/// What a line begins with, and why it does not do what it did.
+/// The prefix of each corrected command line, and the reason why its behaviour has changed.
 const CORRECTED: &[(&str, &str)] = &[];
 
 fn is_corrected(line: &str) -> bool {
     CORRECTED.iter().any(|(begin, _)| line.starts_with(begin))
 }
 
-/// The files of releases: a command with its flags, a line that must parse, or a session, line by line with
-/// the fields that it printed.
+/// Returns the files of the releases. Each holds commands with their flags, lines that must parse, or
+/// sessions with the fields that each line printed.
 fn releases() -> Vec<(PathBuf, String)> {
     let files = std::fs::read_dir(RELEASES).expect("releases").map(|entry| entry.expect("an entry").path());
     let mut all: Vec<_> =
@@ -39,7 +39,7 @@ fn releases() -> Vec<(PathBuf, String)> {
     all
 }
 
-/// Why today's parser does not take a command's flag, such as `register host -u --user <USER>`.
+/// Returns why the current parser rejects a command's flag, such as `register host -u --user <USER>`.
 fn refusal(root: &clap::Command, words: &str) -> Option<String> {
     let mut command = root;
     for word in words.split(' ').take_while(|word| !word.starts_with(['-', '<'])) {
@@ -101,8 +101,8 @@ fn fields(value: &Value, above: &str, found: &mut BTreeSet<String>) {
     match value {
         Value::Object(object) => {
             for (name, value) in object {
-                // Parameters and other keys that an operator chose are no promise, but that they are there is
-                // one.
+                // The names of parameters and other keys that an operator chose are not guaranteed, but their
+                // presence is.
                 let path = if above.is_empty() { name.clone() } else { format!("{above}.{name}") };
                 fields(value, &path, found);
                 let kind = match value {
@@ -123,7 +123,7 @@ fn fields(value: &Value, above: &str, found: &mut BTreeSet<String>) {
     }
 }
 
-/// Of the documents in an output, YAML or JSON; none for a text for people.
+/// Returns the fields of the YAML or JSON documents in an output. Human-readable text has none.
 fn printed_fields(output: &str) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     let is_data = |line: &str| line == "---" || line.starts_with(['{', '[']) && !line.starts_with("[exit ");
@@ -156,7 +156,7 @@ fn run(stage: &Stage, line: &str) -> (i32, BTreeSet<String>) {
     (output.status.code().unwrap_or(-1), printed_fields(&String::from_utf8_lossy(&output.stdout)))
 }
 
-/// `> line`, and below it `= FIELD…`.
+/// Replays a session, in which each `> line` is followed by `= FIELD…`.
 fn play(session: &str) -> String {
     let (stage, mut broken, mut line) = (Stage::empty(), String::new(), "");
     for text in session.lines() {
@@ -262,7 +262,7 @@ fn git(words: &[&str]) -> String {
     String::from_utf8(output.stdout).expect("text")
 }
 
-/// Commands with their flags, and the examples, of a manual page.
+/// Extracts the commands with their flags, and the examples, from a manual page.
 fn of_page(page: &str, out: &mut String) {
     let plain = ["\\fB", "\\fR", "\\fI"].iter().fold(page.to_owned(), |text, mark| text.replace(mark, ""));
     let plain = plain.replace("\\-", "-").replace("\\*(Aq", "'");
@@ -278,14 +278,14 @@ fn of_page(page: &str, out: &mut String) {
                 let _ = writeln!(out, "command {path}");
             }
         } else if is_option && line.starts_with('-') {
-            // What follows the value is its default.
+            // The text after the value's name is its default.
             let (flags, value) = line.split_once('<').map_or((line, ""), |(flags, rest)| (flags, rest));
             let value = value.split_once('>').map(|(name, _)| format!("<{}>", name.replace(' ', "_")));
             let flags = flags.split('[').next().unwrap_or_default().replace(", ", " ");
             let words = format!("command {path} {} {}", flags.trim(), value.unwrap_or_default());
             let _ = writeln!(out, "{}", words.trim_end());
         } else if is_example && line.starts_with("  ") {
-            // Without the remark behind it, and where its output goes.
+            // Strip the trailing comment and the output redirection.
             let line = line.trim().split("  ").next().unwrap_or_default();
             let line = line.split(" > ").next().unwrap_or_default();
             let _ = writeln!(out, "typed {line}");
@@ -294,10 +294,11 @@ fn of_page(page: &str, out: &mut String) {
     }
 }
 
-/// Verbs that need this machine only, and no time.
+/// The verbs that need only the local machine and finish at once.
 const LOCAL: &[&str] = &["register", "unregister", "modify", "show", "list", "use", "undo", "history"];
 
-/// Lines that were carried out, each with the fields that followed. What was refused is no promise.
+/// Collects the commands that succeeded, each with the fields that it printed. A refused command guarantees
+/// nothing.
 fn of_transcript(name: &str, text: &str, out: &mut String) {
     let _ = writeln!(out, "\nsession {name}");
     for command in format!("\n{text}").split(&format!("\n{PROMPT}")).skip(1) {
@@ -310,7 +311,7 @@ fn of_transcript(name: &str, text: &str, out: &mut String) {
     }
 }
 
-/// Writes the file of a release that is out.
+/// Writes the file for a published release.
 #[test]
 #[ignore = "needs RELEASE, and writes into the project; see the head of the file"]
 fn what_a_release_promised() {
@@ -327,7 +328,7 @@ fn what_a_release_promised() {
             let _ = writeln!(out, "typed {line}");
         }
     }
-    // A command is said once.
+    // List each command only once.
     let mut known = BTreeSet::new();
     let mut out: String =
         out.lines().filter(|line| known.insert(line.to_owned())).map(|line| format!("{line}\n")).collect();
@@ -343,8 +344,8 @@ fn what_a_release_promised() {
     std::fs::write(format!("{RELEASES}/{commit}"), out).expect("written");
 }
 
-/// A server as one of the first release: it answers all requests itself, but for those that this one did not
-/// know.
+/// Makes a server act like one of the first release. The real server answers all requests, except those that
+/// the first release did not know.
 fn answer_as_the_first_release(directory: &std::path::Path) {
     let socket = directory.join("run/control.sock");
     let own = socket.with_extension("own");
@@ -378,7 +379,7 @@ fn answer_as_the_first_release(directory: &std::path::Path) {
 #[test]
 fn data_commands_of_the_first_release_work_on_its_servers() {
     let here = Here::running(1);
-    // A list of digests, as in the first release, and the sizes beside it.
+    // The output has a list of digests, as in the first release, and reports the sizes separately.
     let shown: Value = serde_json::from_str(&here.ok("status host -o json")).expect("JSON");
     let facts = &shown[0]["facts"];
     let digest = facts["programs"][0].as_str().expect("a digest");

@@ -1,4 +1,4 @@
-//! The prompt, typed at as a person would: shortened words, clearing a line, pastes, leaving, being ended.
+//! Tests the interactive prompt: abbreviated words, clearing a line, pasting, quitting and being terminated.
 
 use std::fs;
 use std::io::Write as _;
@@ -10,7 +10,7 @@ use crate::support::terminal::Terminal;
 use crate::support::wait_for;
 use crate::transcripts::Stage;
 
-/// The prompt over an inventory, with its own state directory.
+/// Opens the prompt on an inventory, with its own state directory.
 fn open(stage: &Stage) -> Terminal {
     let inventory = stage.inventory().display().to_string();
     let state = stage.state().display().to_string();
@@ -129,7 +129,7 @@ fn what_the_audit_log_leaves_out_is_in_no_history_file_either() {
     for line in secrets {
         terminal.line(line).prompt();
     }
-    // This session still has it as it was typed.
+    // The history of the current session still has the line as it was typed.
     terminal.type_text("\x1b[A\x1b[A\x1b[A").expect("mysql -pS3CRET").type_text("\x03").prompt().line("quit");
     terminal.ends();
     let history = std::fs::read_to_string(stage.state().join("dkc/history")).expect("a history");
@@ -196,7 +196,7 @@ fn top_fills_the_screen_and_gives_it_back() {
     let stage = Stage::empty();
     let mut terminal = open(&stage);
     terminal.line("playground --servers 1 --slaves 1").expect("quit removes it").prompt();
-    // The second look has rates.
+    // The second sample provides the rates.
     terminal.line("top --interval 500ms").expect("\x1b[?1049h").expect_screen("0 writes/s  write p50");
     let ring = "0".repeat(140);
     for want in ["c0: running", "servers 1   tablets 3   slaves 1   events", "leads/holds", &ring, "q end"] {
@@ -215,10 +215,10 @@ fn top_fills_the_screen_and_gives_it_back() {
         .expect_screen("servers  what")
         .type_text("?")
         .expect_screen("any key ends this help");
-    // This one only ends the help.
+    // The first `q` only closes the help.
     terminal.type_text("q").expect_screen("q end").type_text("q").expect("\x1b[?1049l").prompt();
     assert!(!terminal.screen().contains("clients  servers"), "{}", terminal.screen());
-    // Ctrl-C ends it as well, and the prompt reads keys as before.
+    // Ctrl-C ends `top` too, and the prompt then reads keys as before.
     terminal
         .line("top")
         .expect("\x1b[?1049h")
@@ -226,7 +226,7 @@ fn top_fills_the_screen_and_gives_it_back() {
         .type_text("\x03")
         .expect("\x1b[?1049l")
         .prompt();
-    // So does status --watch; another form of it is printed anew each time.
+    // `status --watch` uses the same full screen. Its other forms print their output again at each refresh.
     terminal.line("status --watch=500ms").expect("\x1b[?1049h").expect_screen("0 writes/s  write p50");
     terminal.type_text("q").expect("\x1b[?1049l").prompt();
     terminal.line("status cluster c0 --watch").expect("\x1b[?1049h").expect_screen("q end");

@@ -1,6 +1,6 @@
-//! A server's data that is put back from an older copy, as a restored disk or a snapshot of a virtual machine
-//! does it: refused by the server itself, shown with the way out, and healed by `replace` while an
-//! application writes.
+//! Tests a server whose data is rolled back to an older copy, as by a restored disk or a snapshot of a
+//! virtual machine. The server refuses to run, the shell shows the remedy, and `replace` repairs the cluster
+//! while an application writes.
 
 use std::fs;
 use std::process::Command;

@@ -1,6 +1,6 @@
-//! `recover`: what a majority of lost servers leaves comes back in a new cluster, with every record that an
-//! application was told is stored; and what could still serve, or cannot be read, is refused before anything
-//! changes.
+//! Tests `recover`. After the loss of a majority of servers, the surviving data becomes a new cluster with
+//! every acknowledged record. If the cluster could still serve or the data is unreadable, the command is
+//! refused before anything changes.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -24,7 +24,7 @@ use crate::support::writer::{
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Servers on this machine, each with a replica of everything.
+/// Servers on this machine, each with a replica of every tablet.
 pub struct Ring {
     pub here: Here,
     servers: usize,
@@ -57,7 +57,7 @@ impl Ring {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// Until these servers have applied all that any of them has.
+    /// Waits until each of these servers has applied every entry that any of them has.
     pub fn wait_until_alike(&self, numbers: &[usize]) {
         let applied = |number: usize| -> Vec<(u64, u64)> {
             let status = self.here.ask(number, r#"{"do":"status"}"#);
@@ -75,7 +75,7 @@ impl Ring {
         });
     }
 
-    /// As a power cut ends them.
+    /// Kills these servers, as a power cut would.
     pub fn kill(&self, numbers: &[usize]) {
         for number in numbers {
             let daemon = self.here.pid(*number);
@@ -91,7 +91,7 @@ impl Ring {
         fs::remove_dir_all(self.dir(number)).unwrap();
     }
 
-    /// What a daemon says that is started in an old directory.
+    /// Starts a daemon in an old directory, and returns its exit status and output.
     pub fn started_again(&self, number: usize) -> (Option<i32>, String) {
         let dir = self.dir(number);
         let output = Command::new(dir.join("dkcd")).arg("run").arg("--dir").arg(&dir).output().unwrap();
@@ -101,7 +101,7 @@ impl Ring {
 
 impl Drop for Ring {
     fn drop(&mut self) {
-        // Old ones and those of the recovered cluster.
+        // This covers the old servers and those of the recovered cluster.
         for number in 0..2 * self.servers {
             let dir = self.dir(number);
             let _ = Command::new(dir.join("dkcd")).arg("stop").arg("--dir").arg(&dir).output();
@@ -128,7 +128,7 @@ fn one_of_three_servers_is_recovered_with_a_shell_that_is_killed_after_each_step
     ring.wipe(2);
     assert!(here.exits("recover -n c9", 3).contains("c9 is not registered"));
     assert!(here.exits("recover -n c0 --lost 0", 4).contains("answers"));
-    // What cannot be read is no survivor.
+    // A server with unreadable data does not count as a survivor.
     let state = ring.dir(0).join("data/state");
     fs::rename(&state, state.with_extension("away")).unwrap();
     let nothing = here.exits("recover -n c0", 4);
@@ -199,7 +199,7 @@ fn of_two_survivors_that_disagree_the_one_that_knows_more_is_read_and_nothing_ac
     assert!(here.ok("status cluster --short").contains("c0: running"));
 }
 
-/// Where the log has a record that others follow.
+/// Damages a record in the middle of the log, so that other records follow it.
 pub fn damage_the_log(ring: &Ring, number: usize) {
     let segment = ring.dir(number).join("data/log/0000000000000001.seg");
     let mut bytes = fs::read(&segment).unwrap();
@@ -227,7 +227,7 @@ fn a_server_with_a_damaged_log_is_replaced_on_its_own_host_and_not_recovered() {
     assert!(ring.dir(2).join("data/log").exists(), "its directory stays");
 }
 
-/// The applied entries of each tablet, as the server on this host says.
+/// Returns the applied index of each tablet, as the server on this host reports it.
 fn applied(lab: &Lab, host: &str, number: usize) -> Vec<u64> {
     let dir = format!("/var/lib/dkc/c0-{number}");
     let said = lab.sh(host, &format!("{dir}/dkcd ctl --dir {dir} '{{\"do\":\"status\"}}'")).stdout;
@@ -236,7 +236,7 @@ fn applied(lab: &Lab, host: &str, number: usize) -> Vec<u64> {
     tablets.iter().filter_map(|tablet| tablet["applied_index"].as_u64()).collect()
 }
 
-/// Until the three servers of `founded` have applied all that any of them has.
+/// Waits until each of the three servers of `founded` has applied every entry that any of them has.
 pub fn wait_until_alike(lab: &Lab) {
     wait_for("replicas that are alike", LIMIT, || {
         let all = [applied(lab, "h1", 0), applied(lab, "h2", 1), applied(lab, "h3", 2)];
@@ -269,7 +269,8 @@ fn on_real_hosts_every_acknowledged_write_comes_back_through_the_slave_and_old_s
         .says("c0: running");
     all_acknowledged_are_there(&lab);
 
-    // The old servers: one is marked, the other comes back with its host and finds nobody.
+    // One old server is marked and refuses to start. The other returns with its host, but no server accepts
+    // it.
     lab.sh("h1", "/var/lib/dkc/c0-0/dkcd run --dir /var/lib/dkc/c0-0").exits(78);
     lab.run(&["boot", "h3"]).ok();
     lab.sh("h3", "cd /var/lib/dkc/c0-2 && (./dkcd supervise --dir $PWD || true)").ok();

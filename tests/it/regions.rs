@@ -1,5 +1,5 @@
-//! Servers in two regions: what is near is answered as before, and `status` names the one parameter that the
-//! distance needs.
+//! Tests servers in two regions. Nearby requests are answered as before, and `status` names the one parameter
+//! that the distance requires.
 
 use std::time::{Duration, Instant};
 
@@ -27,7 +27,8 @@ fn is_served(lab: &Lab, round: &str) -> Duration {
 fn regions_are_served_at_80_ms_and_at_200_with_the_parameter_that_status_names() {
     let lab = Lab::up(4, &[]);
     registered(&lab);
-    // The pace of a release: that of other tests is slower, and would allow for much.
+    // Use the default timeouts of a release. The slower timeouts of other tests would tolerate a long round
+    // trip.
     for name in ["heartbeat_ms", "election_timeout_min_ms", "election_timeout_max_ms"] {
         lab.dkc(&format!("modify cluster -n c0 --reset {name}")).ok();
     }
@@ -39,8 +40,8 @@ fn regions_are_served_at_80_ms_and_at_200_with_the_parameter_that_status_names()
     println!("200 ms: {:?}", is_served(&lab, "far"));
     let said = wait_for_slowly("the parameter to be named", LIMIT, || {
         let said = lab.dkc("status cluster -n c0").stdout;
-        // The median of half a minute passes through what was measured while the lab changed one host after
-        // the other.
+        // The median covers half a minute, so at first it includes samples from while the lab changed the
+        // hosts one by one.
         let (before, _) = said.split_once(" ms apart: reads wait for their leader's lease")?;
         (before.rsplit(' ').next()?.parse::<u32>().ok()? >= 200).then_some(said)
     });

@@ -1,9 +1,9 @@
-//! What no release can be built with.
+//! Tests that a release cannot be built with features that are meant only for tests.
 
 use std::process::Command;
 
-/// The compiler's own words about the daemon's sources with the feature `simulation`. Without its
-/// dependencies nothing else is decided, but what forbids the build is.
+/// Returns the compiler's messages for the daemon's sources with the feature `simulation`. The dependencies
+/// are missing, so the compiler can evaluate only the check that forbids the build.
 fn said(debug_assertions: &str) -> String {
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/runtime/platform/src/lib.rs");
     let place = tempfile::tempdir().expect("a folder");

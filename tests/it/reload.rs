@@ -1,4 +1,4 @@
-//! A parameter that can change in a running node reaches it with a deploy of the configuration alone.
+//! Tests that a deploy of only the configuration applies a reloadable parameter to a running node.
 
 use std::time::Duration;
 

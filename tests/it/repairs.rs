@@ -1,6 +1,6 @@
-//! One command for each repair: what a fault has stopped runs afterwards, what a colleague has left half-way
-//! is continued or taken back from another machine, and a lost majority is recovered by one command that says
-//! what is left to do.
+//! Tests that each repair needs one command. A node that a fault has stopped runs again. A colleague's
+//! unfinished operation is continued or undone from another machine. One command recovers from a lost
+//! majority and says what is left to do.
 
 use std::fs;
 use std::path::Path;
@@ -72,13 +72,13 @@ fn a_deploy_starts_what_it_mends_and_leaves_alone_what_was_stopped_on_purpose() 
     here.ok("status --short");
 }
 
-/// `dkc` on a colleague's machine, with an inventory that was copied before.
+/// Runs `dkc` on a colleague's machine, with an earlier copy of the inventory.
 fn colleague(lab: &Lab, line: &str) -> Ran {
     let dkc = lab.dkc_line().replace("DKC_INVENTORY=/root/inventory", "DKC_INVENTORY=/root/copy");
     lab.on("admin", &["unshare", "-u", "sh", "-c", &format!("hostname desk2; {dkc} {line}")])
 }
 
-/// `grow` by h5, killed when the new server runs and has not joined yet.
+/// Runs a `grow` onto h5, and kills it when the new server is running but has not joined yet.
 fn grow_is_killed(lab: &Lab, node: &str) {
     for host in ["h1", "h2", "h3"] {
         lab.run(&["cut", "h5", host]).ok();
@@ -95,7 +95,7 @@ fn grow_is_killed(lab: &Lab, node: &str) {
     lab.run(&["heal"]).ok();
 }
 
-/// Asks once while the killed shell still counts as alive, and then only when it can count as silent.
+/// Calls `ask` once while the killed shell still counts as alive, and again only when it can count as silent.
 fn wait_for_silence<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
     if let Some(answer) = ask() {
         return answer;
@@ -127,7 +127,7 @@ fn what_a_colleague_left_half_way_is_continued_or_taken_back_from_another_machin
     colleague(&lab, "show cluster c0").ok().says("No.: 3").never_says("No.: 4");
     lab.dkc(&format!("{grow} --yes")).ok().says("nothing to do");
 
-    // The first machine learns from the ring that its server has left since.
+    // The first machine learns from the ring that its server has left in the meantime.
     colleague(&lab, "shrink -n c0 --no 3 --yes").ok();
     grow_is_killed(&lab, "c0-4");
     let back = wait_for_silence("the killed grow to be taken back", || {

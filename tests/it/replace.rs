@@ -1,5 +1,5 @@
-//! `replace` on real hosts while an application writes: a member that runs, one that is stopped, one that is
-//! gone. On loopback, `replace` of a cluster's only server.
+//! Tests `replace` on real hosts while an application writes, for a running, a stopped and a lost member. On
+//! loopback, it tests `replace` of a cluster's only server.
 
 use crate::cuts::cut_after_each_step;
 use crate::here::Here;
@@ -31,7 +31,7 @@ fn every_founder_is_replaced_one_alive_one_stopped_one_dead_with_its_host() {
         .says("tolerates 1 failure");
     writes_go_on(&lab);
     load.end_and_verify();
-    // No server is left that the slave was told of at first.
+    // None of the servers in the slave's original configuration is left.
     lab.dkc("restart slave --id 0 --yes").ok();
     ends_well(&lab);
     lab.dkc("--yes -c 'stop slave --id 0; stop cluster -n c0'").ok();

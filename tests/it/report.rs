@@ -1,4 +1,4 @@
-//! `report`: everything for a bug report in one archive, and no secret of any kind.
+//! Tests that `report` collects everything for a bug report in one archive, without any secret.
 
 use std::io::Read;
 use std::path::Path;
@@ -18,7 +18,7 @@ fn unpacked(path: &Path) -> Vec<(String, String)> {
     entries.collect()
 }
 
-/// The lines of every key of the cluster: the authority's, and those of its nodes.
+/// Returns the lines of every private key of the cluster, from its authority and from its nodes.
 fn key_lines(here: &Here) -> Vec<String> {
     let authority = std::fs::read_dir(here.stage.inventory().join("authority/c0")).expect("it is there");
     let nodes = ["c0-0/tls/node.pem", "c0-0/tls/issuer.pem"].map(|file| format!("{}/{file}", here.data()));
@@ -40,7 +40,8 @@ fn the_archive_has_what_a_bug_report_needs_and_no_key_token_or_password() {
     here.ok("data set -n c0 a-secret-key a-secret-value");
     let token = here.ok("token issue -n c0 --namespace default --yes");
     let token = token.split_whitespace().find(|word| word.starts_with("dkc-token-1.")).expect("a token");
-    // What a careless operator or another program may have left where a report looks.
+    // Plant secrets that a careless operator or another program might leave in the files that a report
+    // collects.
     let log = format!("{}/c0-0/log/dkcd.log", here.data());
     let mut log = std::fs::OpenOptions::new().append(true).open(log).expect("its log");
     let key = std::fs::read_to_string(format!("{}/c0-0/tls/node.pem", here.data())).expect("a key");
@@ -81,6 +82,6 @@ fn the_archive_has_what_a_bug_report_needs_and_no_key_token_or_password() {
     assert!(text("nodes/c0-0/status.json").contains("\"ring_version\""));
     assert!(text("nodes/c0-0/metrics.txt").contains("dkc_"));
     assert!(text("nodes/c0-0/log.txt").contains("the end"));
-    // The key's name is masked in the audit as it is in the log of commands.
+    // The key's name is masked in the audit log, as it is in the command log.
     assert!(text("audit.jsonl").contains("start cluster"));
 }

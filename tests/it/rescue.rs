@@ -1,5 +1,5 @@
-//! `rescue`: a server that cannot read its data comes back on its own host with the data of the others, also
-//! when the shell is killed after each step; and where the others lack something it is refused.
+//! Tests `rescue`. A server that cannot read its data is rebuilt on its own host from the other servers, even
+//! if the shell is killed after each step. The command is refused if the other servers lack some data.
 
 use std::fs;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use crate::export::{content, records};
 use crate::recover::{Ring, damage_the_log};
 use crate::support::wait_for;
 
-/// Three servers with records, of which the last is damaged and has said so.
+/// Returns three servers with records. The last server is damaged and has reported it.
 fn damaged(damage: impl Fn(&Ring)) -> (Ring, String) {
     let ring = Ring::started(3);
     ring.import(&records());
@@ -21,7 +21,7 @@ fn damaged(damage: impl Fn(&Ring)) -> (Ring, String) {
     (ring, before)
 }
 
-/// All records.
+/// Returns all current records.
 fn now(ring: &Ring) -> String {
     format!("{:#?}", content(&ring.exported()))
 }
@@ -69,7 +69,7 @@ fn the_same_command_goes_on_with_the_server_that_it_began_and_makes_no_other() {
     });
     let here = &ring.here;
     for steps in [1, 2, 6, 12] {
-        // Without a journal there are only the inventory and the ring to tell what is done.
+        // Without a journal, the command can learn only from the inventory and the ring what is already done.
         let journal = here.stage.inventory().join("journal");
         let _ = fs::remove_dir_all(&journal);
         let mut shell = here.stage.program();

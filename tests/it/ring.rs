@@ -1,4 +1,4 @@
-//! The words of CHMPX on real hosts: merges led by hand, and led back.
+//! Tests the CHMPX commands on real hosts, by running and aborting merges manually.
 
 use std::time::Duration;
 
@@ -41,11 +41,11 @@ fn merges_held_by_suspendmerge_or_without_automerge_are_led_by_hand(lab: &Lab) {
     writes_go_on(lab);
     lab.dkc("status cluster -n c0").says("[DELETE] [Pending]");
     lab.dkc("ring compmerge -n c0 --yes").exits(4).says("MERGE");
-    // What a person sees who leaves it running beside their work.
+    // Watch the status as an operator would in a second terminal.
     let mut watch = lab.terminal(&["status", "cluster", "-n", "c0", "--watch=1s", "-o", "yaml"]);
     watch.expect("Pending").expect("Pending");
     lab.dkc("ring merge -n c0 --yes").ok();
-    // Doing may be over between two looks.
+    // The state Doing may begin and end between two refreshes.
     watch.expect("Done");
     wait_for("all to be caught up", Duration::from_secs(60), || {
         lab.dkc("status cluster -n c0").stdout.contains("[DELETE] [Done]").then_some(())
@@ -63,7 +63,7 @@ fn merges_held_by_suspendmerge_or_without_automerge_are_led_by_hand(lab: &Lab) {
     lab.dkc("ring servicein -n c0 --no 3 --yes").ok();
     writes_go_on(lab);
     lab.dkc("status cluster -n c0").says("[ADD] [Pending]");
-    // The whole operation says the words that automerge does not.
+    // `grow` itself issues the merge commands that automerge does not.
     lab.dkc("grow -n c0 10.77.0.15 --yes").ok().says("c0: running, 4 servers");
     ends_well(lab);
 }

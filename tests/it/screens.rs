@@ -1,4 +1,4 @@
-//! What a person sees on terminals of 80 and 120 columns and 24 rows.
+//! Tests the output on terminals with 80 or 120 columns and 24 rows.
 
 use crate::support::terminal::Terminal;
 use crate::transcripts::Stage;

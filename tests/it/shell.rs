@@ -1,4 +1,5 @@
-//! The shell as a whole program: exit statuses, batches, standard input, what goes to which stream.
+//! Tests the shell as a whole program: exit statuses, batches, standard input, and which output goes to which
+//! stream.
 
 use std::io::Write;
 use std::process::{Output, Stdio};
@@ -15,7 +16,7 @@ fn run(stage: &Stage, arguments: &[&str], input: &[u8]) -> Output {
         .stderr(Stdio::piped())
         .spawn()
         .expect("the program starts");
-    // The program may end before it has read everything; that is its right.
+    // The program is allowed to exit before it has read all its input.
     let _ = child.stdin.take().expect("piped").write_all(input);
     child.wait_with_output().expect("the program ends")
 }
@@ -100,7 +101,7 @@ fn a_dry_run_changes_nothing() {
     assert!(made.exists());
 }
 
-/// A refusal for programs: one line of JSON on standard error, in whichever way the format was asked for.
+/// A machine-readable refusal is one line of JSON on standard error, however the format was requested.
 #[test]
 fn with_json_every_refusal_is_an_object() {
     let stage = registered();
@@ -130,7 +131,7 @@ fn with_json_every_refusal_is_an_object() {
     assert!(settings.starts_with("{\"setting\":\"output\",\"value\":\"jsonl\"}\n"), "{settings}");
 }
 
-/// With one cluster registered that one is meant, but by what loses data.
+/// If only one cluster is registered, commands use it by default, except those that lose data.
 #[test]
 fn the_only_cluster_needs_no_name_unless_data_is_lost() {
     let stage = registered();
@@ -260,7 +261,7 @@ fn the_record_has_changes_and_refusals_and_shows_when_it_was_touched() {
     check_exit(&stage, "audit verify", 1);
 }
 
-/// The shells ask the program itself, which knows the names in the inventory.
+/// Shell completions call the program itself, which knows the names in the inventory.
 #[test]
 fn completion_in_a_shell_knows_the_inventory() {
     let stage = registered();

@@ -43,8 +43,8 @@ fn three_servers_become_seven_and_three_again_and_what_left_stays_out() {
     here.dkc("shrink -n c0 --no 1 --yes").ok().says("nothing to do");
     here.dkc("shrink -n c0 --no 3 --yes").exits(5).says("to confirm: c0@g");
     here.dkc("shrink -n c0 --no 0 --no 2 --no 3 --yes").exits(4).says("left without a server");
-    // Its daemon started by hand does not even listen; without the mark, as from a restored disk, the others
-    // say it.
+    // If the removed daemon is started by hand, it does not even listen. Without its marker file, as on a
+    // restored disk, it learns of its removal from the other servers.
     let by_hand = || {
         let mut daemon = Command::new("timeout");
         daemon.arg("60").arg(removed.join("dkcd")).args(["run", "--dir"]).arg(&removed);

@@ -1,5 +1,5 @@
-//! Slow is a fault, too: what `status` says of a disk, a link, a clock and a process that work badly, and
-//! that they are silent soon after it is over. Expiry is right all the while.
+//! Tests slowness as a fault. `status` reports a disk, a link, a clock or a process that works badly, and
+//! stops reporting it soon after the fault ends. Expiry stays correct throughout.
 
 use std::time::Duration;
 
@@ -10,9 +10,9 @@ use crate::support::lab::Lab;
 use crate::support::manual::is_in_the_manual;
 use crate::support::{wait_for, wait_for_slowly};
 
-/// Measurements count for half a minute; a busy machine takes its time.
+/// Measurements stay relevant for half a minute, and a busy machine adds more time.
 const LIMIT: Duration = Duration::from_secs(120);
-/// A cluster of three servers and a slave for Redis' protocol, each with a clock of its own.
+/// Starts a cluster of three servers and a slave for the Redis protocol. Each node has its own clock.
 fn founded_with_clocks() -> Lab {
     let lab = Lab::up(4, &[]);
     for host in ["h1", "h2", "h3", "h4"] {
@@ -28,9 +28,9 @@ fn set_clock(lab: &Lab, host: &str, ahead_s: i64) {
     lab.run(&["like", host, &format!("clock={ahead_s}")]).ok();
 }
 
-/// What is wrong, as in `No.2: clock 300 s behind`.
+/// Returns the reported problems, such as `No.2: clock 300 s behind`.
 fn troubles(lab: &Lab) -> Vec<String> {
-    // Its exit status says that something is wrong.
+    // The exit status of `status` indicates a problem, so it is not checked.
     let said: Value = serde_json::from_str(&lab.dkc("status cluster -n c0 -o json").stdout).expect("JSON");
     let troubles = said[0]["troubles"].as_array().cloned().unwrap_or_default();
     let text = |value: &Value| value.as_str().expect("text").to_owned();
@@ -40,7 +40,7 @@ fn troubles(lab: &Lab) -> Vec<String> {
         .collect()
 }
 
-/// Waits until this is the only trouble; figures in it are `#`.
+/// Waits until this is the only problem. A `#` in the text stands for a number.
 #[track_caller]
 fn wait_for_trouble(lab: &Lab, want: &str) {
     is_in_the_manual(want);
@@ -66,7 +66,7 @@ fn wait_until_well(lab: &Lab) {
     wait_for_slowly("no trouble", LIMIT, || troubles(lab).is_empty().then_some(()));
 }
 
-/// What a server measured, by its number.
+/// Returns the measurements of the server with this number.
 fn health(lab: &Lab, number: usize) -> Value {
     let said: Value =
         serde_json::from_str(&lab.dkc("status cluster -n c0 --long -o json").ok().stdout).expect("JSON");
@@ -83,7 +83,7 @@ fn a_slow_disk_a_bad_link_and_a_server_that_hangs_are_named_until_they_are_mende
         let peers = health["peers"].as_array().expect("peers");
         assert!(peers.len() == 2 && peers.iter().all(|peer| peer["round_trip_us"].is_u64()), "{health}");
     }
-    // No client writes: an idle disk is measured, too.
+    // No client writes, because an idle disk must be measured too.
     lab.run(&["slowsync", "h3", "2"]).ok();
     wait_for_trouble(&lab, "No.2: a disk sync takes # ms (others # ms)");
     lab.run(&["slowsync", "h3", "0"]).ok();
@@ -105,10 +105,10 @@ fn a_slow_disk_a_bad_link_and_a_server_that_hangs_are_named_until_they_are_mende
     wait_until_well(&lab);
 }
 
-/// Keys of all tablets.
+/// Enough keys to reach all tablets.
 const KEYS: usize = 60;
 
-/// Keys that are set now live as long as was said, by the clock of the slave's host, which is right.
+/// Checks that keys that are set now live for their TTL, measured by the correct clock of the slave's host.
 #[track_caller]
 fn keys_live_as_long_as_was_said(lab: &Lab, round: &str) {
     let each = |line: &dyn Fn(usize) -> String| -> Vec<String> {
@@ -120,7 +120,7 @@ fn keys_live_as_long_as_was_said(lab: &Lab, round: &str) {
     assert_eq!(set(1000), vec!["+OK"; KEYS]);
     for left in each(&|key| format!("TTL {round}:1000:{key}")) {
         let left_s: i64 = left.trim_start_matches(':').parse().expect("a number");
-        // A busy machine may take a while to ask; a clock that is off shows 300 s more or less.
+        // A busy machine may need a while for the query. A wrong clock would show a difference of 300 s.
         assert!((850..=1001).contains(&left_s), "{round}: {left_s} s are left of 1000");
     }
     assert_eq!(set(3), vec!["+OK"; KEYS]);

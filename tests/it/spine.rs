@@ -1,5 +1,5 @@
-//! The line of the first release, typed by a person: from registering hosts to a replicated, fsynced key and
-//! back.
+//! Tests the basic workflow of the first release as an operator types it: from registering hosts to a
+//! replicated, fsynced key, and then the teardown.
 
 use std::io::Write as _;
 use std::process::Stdio;
@@ -11,7 +11,8 @@ use crate::support::lab::Lab;
 use crate::support::terminal::Terminal;
 use crate::support::{wait_for, wait_for_state};
 
-/// The session of the documentation, at a terminal, with one host under systemd and three without.
+/// Runs the session from the documentation on a terminal, with one host that has systemd and three that do
+/// not.
 #[test]
 fn a_person_types_the_whole_session() {
     let lab = Lab::up(4, &[1]);
@@ -40,12 +41,14 @@ fn a_person_types_the_whole_session() {
     ask(&mut shell, "register pair --id 0 --listen 127.0.0.1:11211", &[]);
     ask(&mut shell, "check", &["0 fail"]);
     ask(&mut shell, "deploy", &["[y/N]", "y"]);
-    // The next prompt is there, so the progress has ended: how every host ended stays to be read.
+    // The next prompt has appeared, so the progress display has ended. The final state of every host must
+    // still be visible.
     ask(&mut shell, "set", &["timeout: 5s"]);
     for host in 11..=14 {
         seen(&mut shell, &format!("10.77.0.{host}: ok"));
     }
-    // What others wrote moves no cursor: output of programs, and a file that was changed on its host.
+    // Untrusted text cannot move the cursor. This covers the output of programs, and a file that was changed
+    // on its host.
     let escape = "\\u{1b}[2J";
     ask(&mut shell, r"exec 10.77.0.11 -- printf 'a\033[2Jb\n'", &[&format!("10.77.0.11: a{escape}b")]);
     let failing = r#"exec 10.77.0.11 -- sh -c 'printf "a\033[2Jerr\n" >&2'"#;
@@ -100,7 +103,7 @@ fn an_application_beside_a_slave_needs_to_know_nothing_of_the_servers(lab: &Lab)
     assert_eq!(said, want);
 }
 
-/// At a terminal; h3 is frozen, so that it accepts a connection and says nothing.
+/// Runs on a terminal. h3 is frozen, so it accepts a connection but never answers.
 fn replies_are_shown_while_another_host_is_waited_for(lab: &Lab) {
     let mut shell = lab.terminal(&[]);
     shell.prompt();
@@ -130,7 +133,7 @@ fn a_restarted_cluster_keeps_its_data(lab: &Lab) {
     lab.dkc("data print -n c0 kept").ok().prints("\"kept\" => \"yes\"");
     lab.dkc("start cluster -n c0 --yes").ok().says("nothing to do");
     replies_are_shown_while_another_host_is_waited_for(lab);
-    // A host without power is not waited for once the others have its server DOWN.
+    // The shell does not wait for a host without power once the other servers report its server as DOWN.
     lab.run(&["kill", "h3"]).ok();
     wait_for("status to go by what the ring says of h3", Duration::from_secs(60), || {
         let said = lab.dkc("status cluster -n c0 -o json").stdout;
@@ -163,7 +166,7 @@ fn a_destroyed_cluster_leaves_nothing_and_is_made_anew_empty(lab: &Lab) {
 fn under_systemd_a_killed_daemon_comes_back_by_itself_and_stop_and_start_go_through_its_unit(lab: &Lab) {
     const UNIT: &str = "dkcd@c0-1.service";
     let shown = |what: &str| {
-        // The login user's own service manager: nothing on the host runs as root for it.
+        // The node uses the login user's own service manager, so nothing on the host runs as root for it.
         let words = [
             "env",
             "XDG_RUNTIME_DIR=/run/user/2000",

@@ -1,5 +1,5 @@
-//! Nodes without systemd: what a supervisor that was killed leaves behind, a pid 1 that collects nobody, and
-//! a reboot where cron runs.
+//! Tests nodes without systemd: the leftovers of a killed supervisor, a pid 1 that reaps no processes, and a
+//! reboot on a host with cron.
 
 use std::process::Command;
 use std::time::Duration;
@@ -40,7 +40,8 @@ fn where_pid_1_never_collects_a_process_that_has_ended_is_not_one_that_runs() {
     lab.dkc("start cluster -n c0 --yes").ok().never_says("nothing to do");
     lab.dkc("data print -n c0 kept").ok().prints("\"kept\" => \"yes\"");
 
-    // After a reboot a shell may have the number that the file names, with the directory among its words.
+    // After a reboot, a shell may have the pid that the file names, and the node's directory in its
+    // arguments.
     lab.dkc("stop cluster -n c0 --yes").ok();
     lab.sh(
         "h1",
@@ -119,7 +120,7 @@ fn what_sudo_refuses_is_never_said_to_be_done(lab: &Lab) {
     lab.dkc("restart cluster -n c0 --yes").says("c0-0.service still runs").never_says("1 of 1");
     assert_eq!((process(slave), process(server)), before);
 
-    // It may stop nodes, but not keep them from coming back.
+    // The user may stop nodes, but may not disable their start at boot.
     may_become_root(lab, "ALL, !/usr/bin/systemctl disable *, !/bin/systemctl disable *");
     lab.dkc("stop slave --id 0 --yes").exits(1).says("it was stopped, but starts after a reboot");
     may_become_root(lab, "ALL");
@@ -133,8 +134,8 @@ fn what_sudo_refuses_is_never_said_to_be_done(lab: &Lab) {
     lab.dkc("start cluster -n c0 --yes").exits(1).says("it was started, but will not be after a reboot");
     may_become_root(lab, "ALL");
 
-    // Old programs go although system users run the others, and the disk has a directory that nobody may
-    // enter.
+    // Old programs are removed even though system users run the other programs and the disk has an
+    // inaccessible directory.
     let old = "for n in 1 2 3 4; do install -D -o dkc -m 755 /bin/true /var/lib/dkc/bin/old$n/dkc; chown dkc /var/lib/dkc/bin/old$n; done";
     lab.sh("h1", old).ok();
     let told = |release: &str| format!(r#"{{"release":"{release}","wire"#);
@@ -178,12 +179,13 @@ fn all_servers_killed_at_once_come_back_by_themselves_and_are_counted() {
     here.wait_until_running();
     let status = here.ok("status cluster -n c0");
     assert!(status.contains("restarts: 1"), "{status}");
-    // What systemd would do for it, the daemon does itself.
+    // The daemon applies the restrictions that systemd would otherwise apply.
     let daemon = process_in(&here, 0, "daemon.lock");
     let confined = std::fs::read_to_string(format!("/proc/{daemon}/status")).expect("it runs");
     assert!(confined.contains("NoNewPrivs:\t1") && confined.contains("Seccomp:\t2"), "{confined}");
 
-    // Only the supervisor: its daemon serves on, status says what is wrong, and start mends it.
+    // Kill only the supervisor. Its daemon keeps serving, `status` reports the problem, and `start` repairs
+    // it.
     let daemon = process_in(&here, 1, "daemon.lock");
     kill_process_in(&here, 1, "dkcd.pid");
     let status = wait_for("status to miss the supervisor", LIMIT, || {
@@ -195,7 +197,7 @@ fn all_servers_killed_at_once_come_back_by_themselves_and_are_counted() {
     let status = here.ok("status cluster -n c0");
     assert!(!status.contains("supervisor has exited"), "{status}");
 
-    // And once more, stopped instead.
+    // Repeat this, but stop the node instead of starting it.
     let pattern = format!("run --dir {}/c0-2", here.data());
     let is_running =
         || Command::new("pgrep").args(["-f", &pattern]).output().expect("pgrep").status.success();
@@ -216,7 +218,7 @@ fn servers_that_are_too_few_are_said_to_be_started_only_if_they_run() {
     let said = here.ok("start cluster -n c0 --no 0 --yes");
     assert!(said.contains("some keys of c0 remain unavailable"), "{said}");
     here.ok("stop cluster -n c0 --yes");
-    // Its supervisor starts it, and it ends at once.
+    // The supervisor starts the daemon, which exits at once.
     std::fs::write(format!("{}/c0-0/data/state/catalog", here.data()), "nonsense\n").expect("written");
     let said = here.exits("start cluster -n c0 --no 0 --yes", 1);
     assert!(said.contains("c0-0 did not become ready: it keeps crashing"), "{said}");

@@ -1,4 +1,5 @@
-//! A server kept by the system's own systemd: as root, and as a user who may `sudo -n`.
+//! Tests a server that the system's own systemd manages, deployed as root and as a user who may run `sudo
+//! -n`.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ fn allow_sudo(lab: &Lab) {
     lab.sh("h1", line).ok();
 }
 
-/// The life of a cluster of one server on h1, which `user` logs in to.
+/// Runs the whole life cycle of a cluster with one server on h1, where the shell logs in as `user`.
 #[track_caller]
 fn lives_under_the_systems_manager(lab: &Lab, user: &str) {
     lab.dkc(&format!("register host --user {user} --accept-new 10.77.0.11")).ok();
@@ -27,7 +28,7 @@ fn lives_under_the_systems_manager(lab: &Lab, user: &str) {
     assert_eq!(shown(lab, "ActiveState"), "active");
     assert_eq!(shown(lab, "UnitFileState"), "enabled");
     assert!(shown(lab, "User").starts_with("dkc-c0-"), "{}", shown(lab, "User"));
-    // In tenths.
+    // The threshold is in tenths of the exposure score.
     lab.on("h1", &["systemd-analyze", "security", "--no-pager", "--threshold=20", UNIT]).ok();
     lab.dkc("data set -n c0 kept yes").ok();
     lab.dkc("data print -n c0 kept").ok().prints("\"kept\" => \"yes\"");
@@ -120,7 +121,7 @@ fn a_server_that_the_users_systemd_keeps_is_stopped_there_after_sudo_has_come(la
     lab.dkc("status cluster --short").says("c0: stopped");
 }
 
-/// As the login user, with its own systemd.
+/// Runs a line as the login user, with that user's own systemd.
 fn as_user(lab: &Lab, line: &str) -> crate::support::Ran {
     let all = format!("export XDG_RUNTIME_DIR=/run/user/$(id -u); {line}");
     lab.on("h1", &["runuser", "-u", "dkc", "--", "env", "HOME=/home/dkc", "sh", "-c", &all])
@@ -133,7 +134,7 @@ fn the_users_systemd_puts_a_server_into_a_sandbox_where_the_system_lets_it(lab: 
     lab.dkc("deploy --yes").ok().says("nothing to do");
     lab.dkc("status --drift --exit-code").ok();
 
-    // User namespaces are kept from users now: a unit that asks for one would not start.
+    // Deny user namespaces to users, so that a unit that requests one would not start.
     let closed = "mkdir -p /etc/systemd/system/user@.service.d && \
                   printf '[Service]\nRestrictNamespaces=~user\n' > /etc/systemd/system/user@.service.d/closed.conf && \
                   systemctl daemon-reload && systemctl restart user@$(id -u dkc)";
@@ -144,14 +145,14 @@ fn the_users_systemd_puts_a_server_into_a_sandbox_where_the_system_lets_it(lab: 
     as_user(lab, &format!("systemctl --user show --value -p PrivateUsers {UNIT}")).ok().prints("no");
 }
 
-/// A `sudo` that notes each attempt before it does what was asked.
+/// Installs a `sudo` wrapper that records each attempt before it runs the command.
 fn note_sudo(lab: &Lab) {
     let script = "#!/bin/sh\necho \"$*\" >> /tmp/sudo.log\nexec /usr/bin/sudo \"$@\"\n";
     let line = format!("printf '%s' '{script}' > /usr/local/bin/sudo && chmod 755 /usr/local/bin/sudo");
     lab.sh("h1", &line).ok();
 }
 
-/// The attempts since the last time.
+/// Returns the attempts to use `sudo` since the last call.
 fn sudo_attempts(lab: &Lab) -> Vec<String> {
     let said = lab.sh("h1", "cat /tmp/sudo.log 2>/dev/null; rm -f /tmp/sudo.log").stdout;
     said.lines().filter(|line| line.starts_with("-n ")).map(str::to_owned).collect()
@@ -192,7 +193,8 @@ fn clusters_of_one_host_run_as_users_who_cannot_read_each_others_keys() {
         assert!(refused.stderr.contains("Permission denied"), "{file}: {}", refused.stderr);
     }
     as_one(&["/var/lib/dkc/c1-0/dkcd", "ctl", "--dir", "/var/lib/dkc/c1-0", "VERSION"]).never_says("dkcd 0");
-    // Not even the login user reads keys, although it may look at all else without becoming root.
+    // Not even the login user can read the keys, although that user can read everything else without becoming
+    // root.
     lab.on("h1", &["runuser", "-u", "dkc", "--", "cat", "/var/lib/dkc/c0-0/tls/node.pem"]).exits(1);
 
     sudo_attempts(&lab);
@@ -225,8 +227,8 @@ fn clusters_of_one_host_run_as_users_who_cannot_read_each_others_keys() {
     lab.dkc("status cluster -n c1 --short").ok().prints("c1: running");
 }
 
-/// CHMPX's service helper waits for another service, pauses, and runs a command before a node starts. So does
-/// a node.
+/// Like CHMPX's service helper, a node can wait for another service, pause and run a command before it
+/// starts.
 #[test]
 fn a_node_starts_after_what_its_parameters_want_and_says_what_it_waits_for() {
     let lab = Lab::up(1, &[1]);
@@ -265,7 +267,7 @@ fn a_node_starts_after_what_its_parameters_want_and_says_what_it_waits_for() {
     let who = lab.sh("h1", "cat /var/lib/dkc/c0-0/run/who; ls /var/lib/dkc/c0-0/run").ok().stdout;
     assert!(who.starts_with("dkc-c0-") && !who.contains("waiting"), "{who}");
 
-    // What the operator adds to the unit stays: only the unit itself is written.
+    // The operator's additions to the unit are kept, because dkc writes only the unit file itself.
     let dir = format!("/etc/systemd/system/{UNIT}.d");
     lab.sh(
         "h1",

@@ -53,7 +53,7 @@ fn every_operator_sees_the_truth_after_the_changes_of_the_others() {
     assert_eq!(follow_advice(&lab, COLLEAGUE), [""; 0]);
     lab.sh("admin", &format!("cp -r {COLLEAGUE} {MONITOR}")).ok();
 
-    // A parameter.
+    // The colleague changes a parameter.
     with(&lab, COLLEAGUE, "modify config -c c0 log_level=warn").ok();
     with(&lab, COLLEAGUE, "apply config -c c0 --yes").ok();
     lab.dkc("status").ok().says("set log_level=warn").never_says("by hand");
@@ -64,7 +64,7 @@ fn every_operator_sees_the_truth_after_the_changes_of_the_others() {
     lab.dkc("fetch -n c0").ok().says("set log_level=warn");
     lab.dkc("deploy --dry-run --exit-code").ok();
 
-    // A new server that then goes down.
+    // Add a new server, which then goes down.
     lab.dkc("grow cluster -n c0 10.77.0.15 --yes").exits(7).says("register host --accept-new 10.77.0.15");
     lab.dkc("register host --accept-new 10.77.0.15").ok();
     preinstall(&lab.path_on("h5", "/var/lib/dkc"));
@@ -79,7 +79,7 @@ fn every_operator_sees_the_truth_after_the_changes_of_the_others() {
     wait_until_status_exits(&lab, MONITOR, 0);
     with(&lab, COLLEAGUE, "deploy --dry-run --exit-code").ok();
 
-    // A removed server is no failure.
+    // A removed server does not count as a failure.
     with(&lab, COLLEAGUE, "shrink -n c0 --no 0 --yes").ok();
     wait_until_status_exits(&lab, MONITOR, 0);
     with(&lab, MONITOR, "check cluster").ok().says("No.0 was removed");
@@ -91,7 +91,8 @@ fn every_operator_sees_the_truth_after_the_changes_of_the_others() {
         lab.dkc("show cluster --spec").ok().stdout
     );
 
-    // A script that forgets a serving slave cuts it off, unless it asks to keep it.
+    // A script that unregisters a serving slave with `--forget` disconnects it, unless it passes
+    // `--keep-serving`.
     with(&lab, MONITOR, "unregister slave --id 0 --forget --keep-serving").ok();
     assert_eq!(talk(&lab, "h4", 11211, "set k 0 0 1\r\nv\r\nquit\r\n"), "STORED\r\n");
     assert_eq!(follow_advice(&lab, MONITOR), ["fetch -n c0"]);

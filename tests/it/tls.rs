@@ -1,4 +1,4 @@
-//! Certificates are shown, replaced while an application writes, and taken back.
+//! Tests showing certificates, replacing them while an application writes, and revoking them.
 
 use std::fs;
 use std::path::Path;
@@ -62,7 +62,7 @@ fn certificates_and_their_authority_are_replaced_while_an_application_writes_and
         let count = format!("grep -c BEGIN /var/lib/dkc/{node}/tls/ca.pem");
         lab.sh(host, &count).prints("1");
     }
-    // Every connection is made anew under the new authority.
+    // The restart makes every node reconnect under the new authority.
     lab.dkc("restart cluster -n c0 --rolling --yes").ok();
     wait_until_acknowledged(lab, acknowledged(lab).len() + 50);
     lab.dkc("deploy --yes").ok().says("nothing to do");
@@ -74,7 +74,7 @@ fn certificates_and_their_authority_are_replaced_while_an_application_writes_and
     lab.dkc("tls show -n c0").ok().says("revoked");
     lab.dkc("tls revoke -n c0 --slave 0 --yes").ok().says("nothing to do");
     lab.dkc("data set -n c0 k v").ok();
-    // Another identity serves again.
+    // A slave with a new identity can serve again.
     lab.dkc("destroy slave --id 0 --yes").ok();
     lab.dkc("unregister slave --id 0").ok();
     lab.dkc("register slave --cluster c0 --host 10.77.0.14").ok();
@@ -85,7 +85,8 @@ fn certificates_and_their_authority_are_replaced_while_an_application_writes_and
     assert!(said.contains("VALUE k 0 1"), "{said}");
 }
 
-/// What somebody has who reads a backup of the slave's host, with ports of its own.
+/// Copies the slave and gives the copy its own ports. This is what an attacker gets from a backup of the
+/// slave's host.
 fn copy_slave(lab: &Lab, to: &str) {
     let copy = format!(
         "cp -a /var/lib/dkc/c0-slave0 {to}; rm -f {to}/run/*; sed -i -E 's/127.0.0.1:1?.(...)/127.0.0.1:7\\1/' {to}/node.yaml"
@@ -114,7 +115,7 @@ fn what_is_taken_from_a_slave_is_taken_from_every_copy_of_its_directory_too(lab:
     assert_eq!(talk(lab, "h4", 7379, SELECT_AND_GET), "+OK\r\n$1\r\nv\r\n+OK\r\n");
 
     lab.dkc("unregister pair --id 0 --listen 127.0.0.1:6380").ok();
-    // Without a claim by somebody else, app-1 would remain database 1 of the other pair.
+    // Unless a token or another slave claims app-1, it would remain database 1 of the other pair.
     lab.dkc("token issue -n c0 --namespace app-1 --yes").ok();
     lab.dkc("deploy --yes")
         .ok()
@@ -128,7 +129,8 @@ fn what_is_taken_from_a_slave_is_taken_from_every_copy_of_its_directory_too(lab:
     assert!(said.contains("replaced by one for fewer namespaces"), "{said}");
     lab.sh("h4", "kill $(head -n 1 /var/lib/dkc/copy/run/daemon.lock)").ok();
 
-    // Unregistered while nobody could be told: it is seen, and revoked by its identity.
+    // The slave is unregistered while no server is reachable. The shell later shows it, and it can be revoked
+    // by its identity.
     copy_slave(lab, "/var/lib/dkc/second");
     lab.dkc("destroy slave --id 0 --yes").ok();
     lab.dkc("stop cluster -n c0 --yes").ok();
@@ -148,7 +150,7 @@ fn what_is_taken_from_a_slave_is_taken_from_every_copy_of_its_directory_too(lab:
     lab.dkc("status -n c0").ok().never_says("not in this inventory");
     lab.sh("h4", "kill $(head -n 1 /var/lib/dkc/second/run/daemon.lock)").ok();
 
-    // Usually it is revoked at once.
+    // Normally, a slave is revoked as soon as it is unregistered.
     lab.dkc("register slave --cluster c0 --host 10.77.0.14").ok();
     lab.dkc("register pair --id 0 --listen 127.0.0.1:6379 --protocol redis").ok();
     lab.dkc("deploy --yes").ok();
@@ -162,8 +164,8 @@ fn what_is_taken_from_a_slave_is_taken_from_every_copy_of_its_directory_too(lab:
 
 const NODES: [(&str, &str); 4] = [("h1", "c0-0"), ("h2", "c0-1"), ("h3", "c0-2"), ("h4", "c0-slave0")];
 
-/// A server and the slave are killed and come back, so that everybody shows everybody the certificate of this
-/// moment.
+/// Kills and restarts a server and the slave, so that all nodes present their current certificates to each
+/// other.
 fn everybody_connects_anew(lab: &Lab, turn: usize) {
     let (host, node) = NODES[turn % 3];
     for (host, node) in [(host, node), NODES[3]] {
@@ -224,7 +226,7 @@ fn a_rotation_of_the_authority_that_is_killed_after_each_of_its_steps_goes_on_an
         if cuts % 8 == 7 {
             std::thread::sleep(RAN_WELL);
         }
-        // Within each turn of all nodes and between them: a turn has one or four steps.
+        // Reconnect both within a round over all nodes and between two rounds. A round has one or four steps.
         if cuts % 2 == 1 {
             reconnect(cuts);
         }
@@ -249,14 +251,13 @@ fn a_rotation_of_the_authority_that_is_killed_after_each_of_its_steps_goes_on_an
     writer.end_and_verify();
 }
 
-/// Writes by how many days the clock of a host is ahead, for certificates; see `TEST_CLOCK_AHEAD` of the
-/// daemon.
+/// Sets how many days a host's certificate clock is ahead. See `TEST_CLOCK_AHEAD` in the daemon.
 fn set_days_ahead(lab: &Lab, host: &str, days: i64) {
     let seconds = days * 86_400;
     lab.sh(host, &format!("echo {seconds} > /etc/dkc-ahead.new && chmod 644 /etc/dkc-ahead.new && mv /etc/dkc-ahead.new /etc/dkc-ahead")).ok();
 }
 
-/// The first day of a node's certificate, from now, on its host.
+/// Returns the first day of validity of a node's certificate, relative to the current time on its host.
 fn first_day(lab: &Lab, host: &str, node: &str) -> i64 {
     let dir = format!("/var/lib/dkc/{node}");
     let line = format!(
@@ -284,13 +285,14 @@ fn hosts_whose_clocks_move_have_certificates_of_their_time_and_connect_again() {
             nodes.iter().all(|(host, node)| first_day(&lab, host, node) == days).then_some(())
         });
     };
-    // One clock is wrong for a while: what was signed meanwhile is for nobody, and is replaced.
+    // One clock is wrong for a while. No node accepts the certificates that were signed meanwhile, and they
+    // are replaced.
     moves(&NODES[2..3], 60);
     moves(&NODES[2..3], 0);
     for turn in 0..3 {
         everybody_connects_anew(&lab, turn);
     }
-    // Time passes for all.
+    // Advance the clocks of all nodes.
     moves(&NODES, 60);
     for turn in 0..3 {
         everybody_connects_anew(&lab, turn);

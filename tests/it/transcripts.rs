@@ -1,23 +1,24 @@
-//! Transcripts: a file of `(dkc) command` lines, each followed by what a person would see. Each command runs
-//! through the real program, all of a file against one inventory that begins empty; those in `running`
-//! against a cluster that a test has made, which plays them. Comments and empty lines stand above a command.
-//! `UPDATE=1 cargo test` writes what was seen; accept it by reading it.
+//! Runs transcripts, which are files of `(dkc) command` lines, each followed by its expected output. Each
+//! command runs through the real program. All commands of a file share one inventory that starts empty. The
+//! transcripts in `running` are instead played by a test against a cluster that it has created. Comments and
+//! empty lines belong to the command below them. `UPDATE=1 cargo test` writes the actual output into the
+//! files, which you must then review.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 const PROMPT: &str = "(dkc) ";
-/// Stands for the directory of the inventory, also in what is typed.
+/// The placeholder for the inventory's directory, in both output and commands.
 const INVENTORY: &str = "<inventory>";
-/// Letters of a public key of age.
+/// The length of an age public key.
 const RECIPIENT_BYTES: usize = 62;
 
-/// Where the commands of a transcript run.
+/// The environment in which the commands of a transcript run.
 pub struct Stage {
-    /// Removed when the stage is.
+    /// The directory is removed when the stage is dropped.
     dir: tempfile::TempDir,
     inventory: PathBuf,
-    /// Names in the transcript for what is only known when it runs, such as a host's address.
+    /// Placeholders for values that are known only at run time, such as a host's address.
     pub names: Vec<(String, String)>,
 }
 
@@ -37,7 +38,7 @@ impl Stage {
         self.dir.path().join("state")
     }
 
-    /// The program, set up as for a person without terminal.
+    /// Returns the command for the program, set up to run without a terminal.
     pub fn program(&self) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_dkc"));
         command
@@ -48,7 +49,8 @@ impl Stage {
         command
     }
 
-    /// What a person sees of one command, standard output and error in the order they were written.
+    /// Runs one command, and returns its standard output and standard error in the order in which they were
+    /// written.
     fn run(&self, line: &str) -> String {
         let line = line.replace(INVENTORY, &self.inventory.display().to_string());
         let line = self.names.iter().fold(line, |line, (name, value)| line.replace(name, value));
@@ -71,12 +73,12 @@ impl Stage {
         self.plain(&text)
     }
 
-    /// What differs from run to run has a name instead.
+    /// Replaces the values that differ between runs with placeholders.
     fn plain(&self, text: &str) -> String {
         let text = text.replace(&self.inventory.display().to_string(), INVENTORY);
         let program = std::fs::canonicalize(env!("CARGO_BIN_EXE_dkc")).expect("the program");
         let text = text.replace(&program.display().to_string(), "<dkc>");
-        // Units for the system's systemd, which only root gets, have this line more.
+        // Units for the system's systemd, which only root gets, have this additional line.
         let text = text.replace("User=root\n", "");
         let text = self.names.iter().fold(text, |text, (name, value)| text.replace(value, name));
         let mut lines = text.lines().map(plain_line).collect::<Vec<_>>().join("\n");
@@ -87,7 +89,8 @@ impl Stage {
     }
 }
 
-/// A line with its times, UUIDs and public keys named, and without the blanks of columns that depend on them.
+/// Replaces the times, UUIDs and public keys in a line with placeholders, and removes the column padding that
+/// depends on them.
 fn plain_line(line: &str) -> String {
     let name = |word: &str| {
         let is_time = word.len() == 20 && word.ends_with('Z') && word.as_bytes()[10] == b'T';
@@ -106,7 +109,8 @@ fn plain_line(line: &str) -> String {
     line.split(' ').map(name).collect::<Vec<_>>().join(" ")
 }
 
-/// Comments and empty lines that stand above a command, unless they are the end of what was seen before it.
+/// Keeps the comments and empty lines above a command, unless they are already the end of the previous
+/// command's output.
 fn keep_above(seen: &mut String, above: &mut String) {
     if !seen.ends_with(&format!("\n{above}")) {
         seen.push_str(above);
@@ -114,7 +118,7 @@ fn keep_above(seen: &mut String, above: &mut String) {
     above.clear();
 }
 
-/// Plays a transcript and compares, or with `UPDATE` set writes what was seen.
+/// Plays a transcript and compares the output. With `UPDATE` set, it writes the actual output instead.
 pub fn play(path: &Path, stage: &Stage) {
     let wanted = std::fs::read_to_string(path).expect("a transcript");
     let (mut seen, mut above) = (String::new(), String::new());
@@ -151,10 +155,11 @@ fn what_a_person_types_gives_what_the_transcripts_say() {
     }
 }
 
-/// A verb with a plan of its own has a file of its own at every station.
+/// Every verb that has its own plan also has its own files for its command, its transcript and its manual
+/// page.
 #[test]
 fn a_verb_with_a_plan_has_its_command_its_transcript_and_its_manual_page() {
-    // Parts that plans share, and not verbs.
+    // These modules are shared parts of plans, and not verbs.
     const SHARED: &[&str] = &[
         "action",
         "authority",

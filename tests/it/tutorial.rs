@@ -9,20 +9,20 @@ use crate::console::{ALL_RUN, Page, Place, Step, wait_until_all_run};
 use crate::support::terminal::Terminal;
 use crate::transcripts::Stage;
 
-/// As wide as a page of the book.
+/// The width of a page of the book.
 pub const BOOK_COLUMNS: u16 = 100;
-/// What the tutorial calls the playground's directory.
+/// The playground's directory as the tutorial shows it.
 const DIRECTORY: &str = "/tmp/dkc-play-1000/4f86";
 /// The first of the ports that the tutorial names: three servers, the slave, and the next free one.
 const FIRST_PORT: u16 = 18_020;
 /// The Redis port that the pages name. The test uses the port that its playground prints.
 const REDIS_PORT: &str = "6379";
 
-/// A person on one machine, who has `dkc` in the path, and a second terminal.
+/// A user on one machine, with `dkc` in the path and a second terminal.
 struct Here {
     stage: Stage,
     prompt: Option<Terminal>,
-    /// What the page says, and what it is here.
+    /// Pairs of a text in the page and its actual value in this test.
     names: Vec<(String, String)>,
 }
 
@@ -49,7 +49,7 @@ impl Here {
         ]
     }
 
-    /// Opens the playground and gets to know its ports.
+    /// Opens the playground and records its ports.
     fn open(&mut self, line: &str) -> String {
         let words = line.split(' ').map(|word| if word == "dkc" { env!("CARGO_BIN_EXE_dkc") } else { word });
         let environment = self.environment();
@@ -74,7 +74,7 @@ impl Here {
         seen
     }
 
-    /// Of the servers and of the slave, which are ascending.
+    /// Returns the ports of the servers and of the slave, in ascending order.
     fn ports(&self, directory: &str) -> Vec<u16> {
         let inventory = format!("{directory}/inventory");
         let asked = ["-c", "show cluster -o jsonl; show pair -o jsonl"];
@@ -85,7 +85,7 @@ impl Here {
         numbers.filter(|port| *port >= FIRST_PORT).collect()
     }
 
-    /// In the second terminal.
+    /// Runs a line in the second terminal.
     fn shell(&self, line: &str) -> String {
         let (mut reader, writer) = std::io::pipe().expect("a pipe");
         let mut command = Command::new("sh");
@@ -156,7 +156,7 @@ impl Place for Here {
 }
 
 impl Drop for Here {
-    /// A playground that is left by an error is removed by its own program.
+    /// If the test fails, this terminates the playground's program, which then removes the playground.
     fn drop(&mut self) {
         if let Some(terminal) = self.prompt.as_mut().filter(|_| std::thread::panicking()) {
             terminal.terminate();
@@ -213,7 +213,7 @@ fn a_script_registers_its_own_redis_pair_on_the_port_of_the_playground() {
     run("(dkc) ", "quit");
 }
 
-/// A page's text cut at its console blocks: prose, block, prose, block, prose …
+/// Splits a page's text at its console blocks, so that prose and blocks alternate.
 fn cut_at_blocks(text: &str) -> Vec<String> {
     let mut pieces = vec![String::new()];
     let mut is_console = false;

@@ -1,5 +1,5 @@
-//! `upgrade`: nodes go to another program one by one and back, and what a program cannot do stops it before
-//! the first node.
+//! Tests `upgrade`, which moves nodes to another program one by one and back again. An unsuitable program is
+//! refused before the first node is changed.
 
 use std::path::PathBuf;
 
@@ -14,11 +14,11 @@ use crate::support::writer::{
     acknowledged, all_acknowledged_are_there, end_writer, start_writer, wait_until_acknowledged,
 };
 
-/// What the program tells of itself, for a variant to say something else.
+/// The text with which the program reports its release. A variant replaces it to report another release.
 pub const TOLD_RELEASE: &str = concat!(r#"{"release":""#, env!("CARGO_PKG_VERSION"), r#"","wire"#);
 
-/// A program like the one that was deployed, with a text in it replaced by another one of the same length, so
-/// that its digest differs.
+/// Returns a copy of the deployed program in which a text is replaced by another of the same length, so that
+/// its digest differs.
 fn variant_of(program: &[u8], change: (&str, &str)) -> Vec<u8> {
     let (from, to) = (change.0.as_bytes(), change.1.as_bytes());
     assert_eq!(from.len(), to.len(), "every place in the file stays where it is");
@@ -29,7 +29,7 @@ fn variant_of(program: &[u8], change: (&str, &str)) -> Vec<u8> {
     bytes
 }
 
-/// The same in a file that can be run.
+/// Writes such a copy of the program to an executable file.
 fn variant(here: &Here, name: &str, change: (&str, &str)) -> PathBuf {
     let deployed = std::fs::read(format!("{}/c0-0/dkcd", here.data())).expect("a deployed program");
     let path = here.stage.inventory().with_extension(name);
@@ -43,7 +43,7 @@ fn write_program(path: &std::path::Path, bytes: &[u8]) {
     std::fs::set_permissions(path, mode).expect("a program");
 }
 
-/// The release that a variant says it is.
+/// Returns the replacement that makes a variant report a newer release.
 fn newer() -> (&'static str, String) {
     (TOLD_RELEASE, TOLD_RELEASE.replace(env!("CARGO_PKG_VERSION"), "9.9.9"))
 }
@@ -55,7 +55,7 @@ fn running(servers: usize) -> Here {
     here
 }
 
-/// The digest and the release of what a server runs.
+/// Returns the digest and the release of the program that a server runs.
 fn runs(here: &Here, number: usize) -> (String, String) {
     let status = here.ask(number, r#"{"do":"status"}"#);
     let program = &status["status"]["program"];
@@ -82,7 +82,7 @@ fn an_upgrade_and_its_roll_back_that_are_killed_after_each_step_are_resumed_to_t
     assert_eq!([runs(&here, 0), runs(&here, 1)], before);
     assert!(here.ok("upgrade -n c0 --yes").contains("nothing to do"), "it is the program of this shell");
     assert!(here.ok("data print -n c0 kept").contains("yes"));
-    // The newer one is kept on the host, and can be named.
+    // The host keeps the newer program, so the operator can select it by its digest.
     here.ok(&format!("upgrade -n c0 --to {} --yes", after[0].0));
     assert_eq!([runs(&here, 0), runs(&here, 1)], after);
 }
@@ -126,7 +126,7 @@ fn what_cannot_be_right_is_refused_before_anything_changes() {
     write_program(&script, b"#!/bin/sh\nexit 0\n");
     check(&script, &["DKC-E0496", "is not a program for Linux hosts"]);
     check(&script.with_extension("missing"), &["DKC-E0496", "cannot read"]);
-    // Another program for this machine.
+    // This program runs on this machine, but is not dkc.
     check(std::path::Path::new("/bin/sh"), &["DKC-E0496", "does not report its wire"]);
     let state = format!(r#""state":[1,{STATE_FORMAT_NEWEST}]"#);
     let wire = format!(r#""wire":[1,{WIRE_VERSION}]"#);
@@ -138,7 +138,8 @@ fn what_cannot_be_right_is_refused_before_anything_changes() {
     here.exits("upgrade -n c0 --rollback --yes", 4);
     here.exits("upgrade -n c0 --rollback --to feed --yes", 2);
     assert!(here.ok("upgrade -n c0 --yes").contains("nothing to do"));
-    // The program itself is asked on the host, too: what is on this disk comes of a later one.
+    // The shell also asks the program on the host whether it can read the data. The data on this disk comes
+    // from a later release.
     here.ok("stop cluster -n c0 --yes --confirm c0");
     let catalog = PathBuf::from(format!("{}/c0-0/data/state/catalog", here.data()));
     let text = std::fs::read_to_string(&catalog).expect("a catalog");

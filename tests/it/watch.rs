@@ -1,5 +1,5 @@
-//! `status --watch` without a terminal: lines for a pipe. On a terminal it is the full screen of `top`
-//! (`prompt`).
+//! Tests that `status --watch` prints lines for a pipe if it has no terminal. On a terminal it shows the full
+//! screen of `top`, which `prompt` tests.
 
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::process::Stdio;

@@ -1,6 +1,6 @@
-//! Wording: phrases that were replaced once do not come back into help, errors, plans, logs, man pages or
-//! documents. The list names the phrase and what to write instead; sources are searched as text, so it covers
-//! comments too.
+//! Tests that phrases that were once replaced do not return to help, errors, plans, logs, man pages or
+//! documents. The list gives each phrase and its replacement. Sources are searched as plain text, so the test
+//! covers comments too.
 
 use std::path::{Path, PathBuf};
 

@@ -115,7 +115,7 @@ fn of_the_day(now_ms: u64) -> u64 {
     80_000 - 70_000 * from_noon / (DAY_MS / 2)
 }
 
-/// Pseudo-random, the same on every run.
+/// Returns a pseudo-random number. The sequence is the same on every run.
 fn noise(state: &mut u64) -> u64 {
     *state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
     *state >> 33
@@ -199,7 +199,7 @@ fn one_dead_server_is_replaced_after_its_time_also_during_the_cool_down_and_two_
     assert!(model.changes[1].0 - died_ms < model.rules.cooldown_ms);
     assert_eq!((model.count(), model.spares), (3, 0));
 
-    // No spare host is left to take the place of a third.
+    // No spare host is left to replace a third server.
     model.servers[0].1 = Some(model.now_ms);
     for _ in 0..200 {
         let decision = model.step(25_000, 30);

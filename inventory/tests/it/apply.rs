@@ -1,5 +1,5 @@
-//! Plans that bring parameters to running nodes: who reloads, who restarts, what stands between two nodes,
-//! and what is refused.
+//! Tests the plans that apply parameters to running nodes: which nodes reload or restart, which health check
+//! runs between two nodes, and what is refused.
 
 use dkc_cluster::control::RoleStatus;
 use dkc_inventory::config_drift;
@@ -13,7 +13,7 @@ use crate::lab::{self, operation, refused, servers, with_parameters};
 use crate::plans::all_go_by_their_files;
 use crate::symbolic::apply;
 
-/// A running cluster with its ring, whose nodes go by their files.
+/// Returns a running cluster with its ring. Every node uses the configuration in its file.
 fn running() -> (Inventory, ObservedState) {
     let mut stage = Stage::three();
     let slave = stage.inventory.node_names().pop().unwrap();
@@ -68,7 +68,8 @@ fn what_a_running_node_can_take_over_is_reloaded_node_by_node_behind_a_gate() {
             format!("{phase}: write and read back a key of every tablet through {through}"),
         ]
     };
-    // The leader of the meta group, c0-0, comes last of the servers; a slave's gate stands on a server.
+    // The leader of the meta group, c0-0, is the last server. The health check after a slave runs on a
+    // server.
     let want: Vec<String> = [
         turn(1, "c0-1").to_vec(),
         gate(1, "c0-1").to_vec(),
@@ -84,7 +85,7 @@ fn what_a_running_node_can_take_over_is_reloaded_node_by_node_behind_a_gate() {
     assert_eq!(plan.impact, ["reload, no restart: merge_incoming_max on c0-0, c0-1, c0-2, c0-slave0"]);
     assert_eq!(plan.danger, plan::Danger::Reversible);
 
-    // After any number of steps the plan that is left leads to the same end.
+    // After any number of steps, the remaining plan leads to the same final state.
     for count in 0..plan.steps.len() {
         let there = crate::symbolic::apply_some(&observed, &plan, count);
         let rest = planned(&changed, &there).unwrap();
@@ -125,7 +126,7 @@ fn what_needs_a_restart_restarts_one_node_at_a_time_and_what_does_not_run_gets_i
         ]
     );
     assert_eq!(plan.danger, plan::Danger::Disruptive);
-    // Written by an earlier deploy, and never restarted.
+    // An earlier deploy wrote the file, but the node was never restarted.
     let text = dkc_inventory::render::config_text(
         &dkc_inventory::render::node_config(&changed, &inventory.node_names()[1]).unwrap(),
     );
@@ -168,7 +169,7 @@ fn other_pairs_take_a_reload_and_before_it_the_certificate_that_names_them() {
         assert!(planned(changed, &apply(&observed, &apply_config)).unwrap().is_empty());
     }
 
-    // A program that reads its pairs only when it starts does not say that it can do more.
+    // A program that reads its pairs only at start does not report that it can reload them.
     let status = view_mut(&inventory, &mut observed, 3).status.as_mut().unwrap();
     let RoleStatus::Slave(slave) = &mut status.role else { panic!("{status:?}") };
     slave.reloads_pairs = false;
@@ -181,7 +182,7 @@ fn other_pairs_take_a_reload_and_before_it_the_certificate_that_names_them() {
     assert!(steps(&apply_config)[3].starts_with("stop c0-slave0"), "{}", apply_config.text());
 }
 
-/// The same under systemd, each node with its unit; the slave is stopped.
+/// Like `running`, but each node has a systemd unit and the slave is stopped.
 fn running_under_systemd() -> (Inventory, ObservedState) {
     let (inventory, mut observed) = running();
     for node in inventory.node_names() {
@@ -253,8 +254,8 @@ fn what_would_endanger_the_cluster_is_refused() {
     let bare = lab::bare_hosts(&inventory);
     assert!(refused(planned(&faster, &bare)).contains("server 0 of c0 is not installed"));
 
-    // 0.9 × 1000 of a leader with the new ones is more than the 450 of a follower with the old ones, and the
-    // other way round.
+    // A leader with the new timeouts has a lease of 0.9 × 1000 ms, which exceeds the 450 ms of a follower
+    // with the old ones. The same problem arises with an old leader and a new follower.
     let slow = [("election_timeout_min_ms", 1000), ("election_timeout_max_ms", 2000)];
     let text = refused(planned(&with_parameters(&inventory, &slow), &observed));
     assert!(text.contains("c0 cannot restart one server at a time with these timeouts"), "{text}");
@@ -288,7 +289,7 @@ fn a_rolling_restart_has_the_same_gate_and_refuses_the_same_timeouts() {
             Some(dkc_inventory::render::config_text(&config));
     }
     assert!(refused(plan::restart(&changed, &written, &request)).contains("these timeouts"));
-    // So a deploy does not write them while servers run.
+    // A deploy therefore refuses to write these timeouts while servers run.
     let text = refused(plan::deploy(&changed, &observed, &lab::deploy_request()));
     assert!(text.contains("c0 cannot restart one server at a time with these timeouts"), "{text}");
     let mut stopped = observed.clone();

@@ -1,4 +1,4 @@
-//! `backup` and `restore`: what their plans say, and where a restore is refused.
+//! Tests the plans of `backup` and `restore`, and the cases in which a restore is refused.
 
 use dkc_cluster::control::RoleStatus;
 use dkc_inventory::observed::HostView;
@@ -48,7 +48,7 @@ fn restore(stage: &Stage, cluster: &str) -> Result<Plan, PlanRefusals> {
     restore_after(stage, cluster, Vec::new())
 }
 
-/// Every replica has so many records.
+/// Makes every replica report this number of records.
 fn holding(mut stage: Stage, records: u64) -> Stage {
     for view in stage.observed.hosts.values_mut() {
         let HostView::Facts(facts) = view else { continue };
@@ -124,7 +124,7 @@ fn an_interrupted_restore_begins_again_among_its_own_records_only() {
     let dir = endpoints[0].dir.clone();
     assert!(refuses(vec![other.clone(), past(false)]), "the newest one counts");
 
-    // The servers were made anew since.
+    // The servers have been bootstrapped again since then.
     let mut founded = past(true);
     founded.plan.steps[0].action = HostAction::FoundCluster { dir }.into();
     assert!(refuses(vec![founded.clone(), past(false)]));

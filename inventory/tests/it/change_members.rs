@@ -1,5 +1,5 @@
-//! Plans that change members, and every reason why they are not made. The ring beside the hosts is a real
-//! meta state, so that what the plan shows is what the meta group would do.
+//! Tests the plans that change members, and every reason for refusing them. The ring comes from a real meta
+//! state, so a plan shows what the meta group would do.
 
 use dkc_base::ids::{MemberNo, NodeId, TabletId};
 use dkc_cluster::config::{ServerEntry, Vocabulary};
@@ -20,13 +20,13 @@ use crate::plans::running;
 
 const TABLET_BYTES: u64 = 2_000_000;
 
-/// A running cluster `c0` of three with its ring.
+/// A running cluster `c0` with three servers and its ring.
 pub struct Stage {
     pub inventory: Inventory,
     pub observed: ObservedState,
     meta: MetaState,
     up: Vec<u32>,
-    /// What every server says of who holds the lock.
+    /// How long the holder of the lock has been silent, as every server reports it.
     pub silent_ms: Option<u64>,
     uuids: Box<dyn FnMut() -> Uuid>,
 }
@@ -46,7 +46,7 @@ impl Stage {
             inventory.server_entries(&"c0".parse().unwrap()).iter().map(InitialMember::from).collect();
         let cluster = inventory.clusters[&"c0".parse().unwrap()].id;
         let mut uuids = Box::new(lab::counter());
-        // The founders have theirs from the same counter.
+        // Skip the UUIDs that the initial members took from the same counter.
         (0..10).for_each(|_| _ = uuids());
         let up = vec![0, 1, 2];
         let mut stage = Stage { inventory, observed, meta: MetaState::default(), up, silent_ms: None, uuids };
@@ -70,7 +70,7 @@ impl Stage {
         self.change(MemberChange::register(&ServerEntry { number, node_id, node_uuid, address, zone: None }));
     }
 
-    /// Every server that is up says what the ring is.
+    /// Makes every running server report the current ring.
     pub fn look(&mut self) {
         let view = MetaView::of(&self.meta).expect("a founded ring");
         let meta_leader = u64::from(self.up.first().copied().unwrap_or(0)) + 1;
@@ -109,7 +109,8 @@ impl Stage {
         self
     }
 
-    /// What the shell does before it plans: the newcomers get their entries, and their hosts answer.
+    /// Prepares and plans a change as the shell does. The new servers are registered first, and their hosts
+    /// answer.
     pub fn plan(&mut self, come: &str, leave: &[u32]) -> Result<Plan, PlanRefusals> {
         self.plan_with(come, leave, false)
     }
@@ -188,7 +189,7 @@ fn tablet(number: u16) -> TabletStatus {
     }
 }
 
-/// Only what is done, and what it means.
+/// Checks only the steps of the plan and their impact.
 fn check(plan: &Plan, want: &str) {
     let text = plan.text();
     let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with("            "));
@@ -385,8 +386,8 @@ undo:   before completion: ring abortmerge -n c0; after: grow -n c0 HOST:PORT (a
     );
 }
 
-/// What `autoscale` does, from what the servers tell to the plan: `lab::server_status` has a dead one silent
-/// for 90 s.
+/// Follows `autoscale` from the servers' reports to the plan. `lab::server_status` reports a dead server as
+/// silent for 90 s.
 #[test]
 fn a_server_that_has_been_dead_for_too_long_is_replaced_by_a_registered_spare() {
     let mut stage = Stage::three().down(2);
@@ -412,13 +413,13 @@ fn a_server_that_has_been_dead_for_too_long_is_replaced_by_a_registered_spare() 
     for want in ["register No.3 (10.77.0.14:8020) in the ring", "remove No.2 from the ring permanently"] {
         assert!(words.iter().any(|words| words == want), "no {want}: {words:?}");
     }
-    // The new one is registered, and never came into the ring.
+    // The new server is registered, but has never joined the ring.
     assert_eq!(stage.inventory.clusters[&name].servers.len(), 4);
     let look = autoscale::look(&stage.inventory, &name, None, (&stage.observed, 0)).expect("a ring");
     assert_eq!(look.servers.len(), 3);
 }
 
-/// Typed again after it broke off: only what the ring does not say is done.
+/// If an interrupted command is run again, it performs only the steps that the ring does not yet reflect.
 #[test]
 fn a_plan_goes_on_where_the_cluster_is() {
     let mut stage = Stage::three();
@@ -464,8 +465,8 @@ undo:   before completion: ring abortmerge -n c0; after: shrink -n c0 --no 3
     );
 }
 
-/// Killed between the removal of the old server and the release of the lock: still the same command, not a
-/// removal without a new server.
+/// The shell is killed after it removes the old server and before it releases the lock. The rerun is still
+/// the same command, and not a removal without a new server.
 #[test]
 fn a_rescue_goes_on_after_the_old_server_has_left_the_ring() {
     let mut stage = Stage::three();
@@ -662,7 +663,7 @@ c0: each server as the others see it
     );
 }
 
-/// The configuration of who was there before is the same after others have come and gone.
+/// The configuration of an existing member is unchanged after other members have joined and left.
 #[test]
 fn members_that_come_and_go_change_no_others_configuration() {
     let name = "c0".parse().unwrap();
@@ -681,7 +682,7 @@ fn members_that_come_and_go_change_no_others_configuration() {
     assert_eq!(new.joins, [NodeId(2), NodeId(3), NodeId(5)]);
 }
 
-/// Who is a member is what the ring says: going back to an earlier inventory makes nobody unknown.
+/// The ring determines the membership, so returning to an earlier inventory forgets no member.
 #[test]
 fn an_undo_neither_forgets_a_member_nor_brings_one_back() {
     let name = "c0".parse().unwrap();
@@ -780,8 +781,8 @@ fn a_detached_server_gives_its_data_away_and_is_neither_stopped_nor_removed() {
     assert!(text.starts_with("Refused: c0 would lose its quorum"), "{text}");
 }
 
-/// As after `upgrade --without-slaves`: a slave that starts again has to find the servers that are there
-/// then.
+/// This is the state after `upgrade --without-slaves`. A slave that restarts must find the servers that exist
+/// at that time.
 #[test]
 fn a_slave_of_an_earlier_release_is_told_of_new_servers_in_words_that_it_reads() {
     let mut stage = Stage::three();
@@ -802,7 +803,8 @@ fn a_slave_of_an_earlier_release_is_told_of_new_servers_in_words_that_it_reads()
     assert!(Vocabulary::FIRST.reads(text) && text.contains("10.77.0.14:8020"), "{text}");
 }
 
-/// Only the server that sends a replica tells how far that is, and a merge without progress is given up.
+/// Only the server that sends a replica reports the transfer's progress, and the shell gives up on a merge
+/// without progress.
 #[test]
 fn a_merge_is_watched_at_every_server_though_they_answer_briefly() {
     let mut stage = Stage::three();

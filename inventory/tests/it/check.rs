@@ -1,4 +1,4 @@
-//! The preflight as people read it.
+//! Tests the text of the preflight check.
 
 use dkc_base::ids::{MemberNo, SlaveId};
 use dkc_cluster::control::{RoleStatus, ServerLink};

@@ -1,4 +1,5 @@
-//! Configuration groups: who wins, what is refused, and what a change of a group means for its clusters.
+//! Tests configuration groups: which value takes precedence, what is refused, and how a change to a group
+//! affects its clusters.
 
 use dkc_inventory::edit::{self, Change, EditError, ModifyCluster, ModifyConfig, RegisterConfig};
 use dkc_inventory::model::Inventory;
@@ -93,7 +94,7 @@ fn a_group_is_read_back_from_its_file_and_an_unknown_one_is_refused_with_its_pla
     );
     let retired = text.replacen("    heartbeat_ms: 60\n", "    cache_bytes: 5\n    heartbeat_ms: 60\n", 1);
     assert_eq!(yaml::parse(&retired, "f").unwrap(), inventory);
-    // An earlier release took it: the rest must stay within reach.
+    // An earlier release accepted this value. The inventory must still be readable and editable.
     let old = yaml::parse(&text.replacen("log_level: warn", "log_level: warning", 1), "f").unwrap();
     modify(&old, "prod", "log_level=warn", &[]).unwrap();
 }
@@ -125,7 +126,7 @@ fn bad_values_are_refused_with_their_range_also_when_only_a_cluster_makes_them_b
         cluster(&inventory, Change::Set("test"), ""),
         "DKC-E0306 configuration group test is not registered",
     );
-    // Good for the group, and not for a cluster with another heartbeat.
+    // The value is valid for the group, but not for a cluster with a different heartbeat.
     let slow = cluster(&inventory, Change::Keep, "heartbeat_ms=80").unwrap();
     let words = "election_timeout_min_ms=230";
     modify(&inventory, "prod", words, &[]).unwrap();

@@ -1,4 +1,4 @@
-//! What `status --drift` finds, and that it finds exactly what a deploy would change.
+//! Tests that `status --drift` finds exactly what a deploy would change.
 
 use dkc_cluster::config::layout;
 use dkc_inventory::model::Inventory;
@@ -26,7 +26,7 @@ fn words(inventory: &Inventory, observed: &ObservedState) -> Vec<String> {
     found(inventory, observed).into_iter().map(words).collect()
 }
 
-/// Everything deployed, under a manager that has units.
+/// Returns a fully deployed cluster whose service manager uses units.
 fn deployed() -> (Inventory, ObservedState) {
     let inventory = three_servers();
     let mut observed = bare_hosts(&inventory);
@@ -93,7 +93,7 @@ fn a_unit_says_itself_whether_it_was_changed() {
         assert_eq!(words(&inventory, &observed), [format!("c0-0 unit: {want}")]);
     };
     check(&|text| text.replace("WatchdogSec=30", "WatchdogSec=0"), "changed by hand");
-    // As an earlier release wrote it: there is nothing to compare with.
+    // A unit from an earlier release lacks the first line, so the shell cannot tell whether it was edited.
     check(&|text| text.split_once('\n').unwrap().1.to_owned(), "differs");
     let node = &inventory.node_names()[1];
     let config = render::node_config(&inventory, node).unwrap();

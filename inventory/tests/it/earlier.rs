@@ -1,5 +1,5 @@
-//! A cluster whose programs are of the first release, under this release's shell: whatever is written for
-//! them they can read, and what cannot be taken back is said before.
+//! Tests this release's shell on a cluster that runs the first release. The nodes can read every file that
+//! the shell writes, and the shell warns before an irreversible change.
 
 use dkc_cluster::config::{NodeConfig, Vocabulary, layout};
 use dkc_inventory::model::{Inventory, NodeName};
@@ -13,8 +13,8 @@ use dkc_inventory::{config_drift, edit, render};
 use crate::lab::{authorities, deploy_request, facts_mut, operation, with_parameters};
 use crate::plans::deployed;
 
-/// As the first release wrote it for slave 0 of these three servers, with a parameter that an operator had
-/// set.
+/// The configuration that the first release wrote for slave 0 of these three servers. It includes a parameter
+/// that an operator had set.
 const SLAVE: &str = "\
 # Written by dkc deploy. Change it with dkc: what is written here is replaced.
 version: 1
@@ -66,7 +66,7 @@ fn view<'a>(inventory: &Inventory, observed: &'a mut ObservedState, node: &NodeN
     facts_mut(observed, host.as_str()).nodes.get_mut(node).unwrap()
 }
 
-/// Everything installed by the first release: its program, and files in its words.
+/// Returns a cluster that the first release installed, with that release's program and file format.
 fn of_the_first_release() -> (Inventory, ObservedState) {
     let (inventory, mut observed) = deployed();
     for node in inventory.node_names() {
@@ -89,7 +89,7 @@ fn config_only(inventory: &Inventory, observed: &ObservedState) -> Plan {
     deploy(inventory, observed, &DeployRequest { config_only: true, ..deploy_request() }).unwrap()
 }
 
-/// The configurations that a plan writes.
+/// Returns the configurations that a plan writes.
 fn written(plan: &Plan) -> Vec<(&NodeName, &str)> {
     let written = plan.steps.iter().filter_map(|step| match step.action.on_host()? {
         HostAction::WriteFile { path, text, .. } if path.ends_with(layout::CONFIG) => {
@@ -217,7 +217,7 @@ fn what_cannot_be_taken_back_is_said_before_an_upgrade() {
     let said = undo(&observed);
     assert!(said.starts_with("none: when c0-0 has started, the state on disk has format"), "{said}");
     assert!(said.ends_with("first stop c0 and copy the directory of each server"), "{said}");
-    // A program of the same formats.
+    // This program supports the same formats.
     let same = dkc_cluster::versions::ProgramVersions::own("0.1.9");
     for host in ["10.77.0.11", "10.77.0.12", "10.77.0.13", "10.77.0.21"] {
         let facts = facts_mut(&mut observed, host);

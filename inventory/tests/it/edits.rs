@@ -1,5 +1,5 @@
-//! The seed's sessions and every refusal of an edit. Each line of a script is what would be typed; the wanted
-//! side is what is told.
+//! Tests example shell sessions and every refusal of an edit. Each line of a script is a command, and the
+//! expected text is what the shell prints.
 
 use dkc_base::ids::{MemberNo, SlaveId};
 use dkc_cluster::config::PasswordHash;
@@ -14,7 +14,7 @@ fn check_shown(text: String, want: &str) {
     assert_eq!(text, want, "\n{text}");
 }
 
-/// What a refused edit says: kind, sentence, causes and advice, one a line.
+/// Returns the output of an edit. A refusal shows its kind, message, causes and advice on separate lines.
 fn told(result: Result<EditOutcome, EditError>) -> String {
     match result {
         Ok(edited) => edited.lines.join("\n"),
@@ -42,7 +42,7 @@ fn hosts_are_registered_and_shown_as_in_the_paxos_shell() {
 #[test]
 fn a_clusters_unknown_hosts_are_registered_and_grouped() {
     let mut fresh = counter();
-    // Twice each, as the PAXOS shell wants it for UDP and TCP.
+    // Each address appears twice, because the PAXOS shell needs one for UDP and one for TCP.
     let request = cluster_request("c0", "h0:24111 h0:24111 h1:24111 h1:24111 h2:24111 h2:24111");
     let edited = edit::register_cluster(&Inventory::empty(), &request, &mut fresh).unwrap();
     assert_eq!(
@@ -285,7 +285,7 @@ fn a_password_is_made_once_and_replaced_or_removed_on_request() {
             new_listen: new_listen.map(Into::into),
             protocol: None,
             namespace: None,
-            // On the same port of another host.
+            // The upstream uses the same port on another host.
             upstream: Change::Set("10.0.0.9:11311".parse().unwrap()),
             upstream_writes: None,
             staleness_max_ms: Change::Keep,

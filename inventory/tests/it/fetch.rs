@@ -1,4 +1,4 @@
-//! What `fetch` makes of hosts: the inventory that was lost, and never a change of what is there.
+//! Tests that `fetch` rebuilds a lost inventory from the hosts, and never changes existing entries.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use dkc_inventory::render;
 use crate::lab::{bare_hosts, deploy_request, facts_mut, host, run, three_servers, with_parameters};
 use crate::symbolic::{apply, record};
 
-/// A cluster with a parameter of its own, as it stands on its hosts.
+/// Returns a deployed cluster that sets one parameter itself.
 fn deployed() -> (Inventory, ObservedState) {
     let inventory = with_parameters(&three_servers(), &[("heartbeat_ms", 60)]);
     let observed = bare_hosts(&inventory);
@@ -73,7 +73,7 @@ fn one_host_names_the_others_and_they_complete_it() {
     assert_eq!(whole.slaves, lost.slaves);
 }
 
-/// The ring of the cluster's servers, from which one was removed.
+/// Returns the ring of the cluster's servers, with one removed server.
 fn ring_of(inventory: &Inventory) -> MetaView {
     let name = "c0".parse().unwrap();
     let nodes: Vec<InitialMember> = inventory.server_entries(&name).iter().map(InitialMember::from).collect();
@@ -100,7 +100,7 @@ fn a_removed_member_keeps_its_number_and_its_id_for_ever() {
     assert_eq!((cluster.next_number().0, cluster.next_node_id.0), (9, 10));
     assert!(cluster.founded);
 
-    // The same from the mark in a directory, when no server runs.
+    // If no server runs, `fetch` learns of the removal from the marker in the server's directory.
     let (lost, mut observed) = deployed();
     let gone = lost.node_names()[2].clone();
     facts_mut(&mut observed, "10.77.0.13").nodes.get_mut(&gone).unwrap().is_removed = true;

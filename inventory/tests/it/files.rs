@@ -1,4 +1,4 @@
-//! The inventory file: what is accepted, every complaint with its place, the shipped examples and the schema.
+//! Tests the inventory file: valid input, every error with its position, the shipped examples and the schema.
 
 use dkc_inventory::edit;
 use dkc_inventory::model::Inventory;
@@ -11,7 +11,7 @@ const THREE_SERVERS: &str = include_str!("../../example/three-servers.yaml");
 const PLAYGROUND: &str = include_str!("../../example/playground.yaml");
 const SCHEMA: &str = include_str!("../../schema.json");
 
-/// The complaint about a text.
+/// Checks the error that parsing this text produces.
 fn check(text: &str, want: &str) {
     match yaml::parse(text, "inv.yaml") {
         Ok(inventory) => panic!("accepted: {inventory:?}"),
@@ -19,7 +19,7 @@ fn check(text: &str, want: &str) {
     }
 }
 
-/// The complaint about the example with one piece replaced.
+/// Checks the error that the example produces after `from` is replaced by `to`.
 fn check_changed(from: &str, to: &str, want: &str) {
     assert!(THREE_SERVERS.contains(from), "{from}");
     check(&THREE_SERVERS.replacen(from, to, 1), want);
@@ -62,7 +62,7 @@ fn shape_is_checked_with_line_and_column() {
         "    port: many\n",
         "inv.yaml:9:11: hosts.10.77.0.11.port: invalid type: string \"many\", expected u16",
     );
-    // Torn in the middle of a word, as by a full disk.
+    // Truncate the file in the middle of a word, as a full disk would.
     let torn = &THREE_SERVERS[..THREE_SERVERS.find("node_uuid").unwrap() + 4];
     let error = yaml::parse(torn, "inv.yaml").unwrap_err();
     assert!(error.line > 20, "{error}");
@@ -178,12 +178,12 @@ fn names_that_readers_would_retype_are_written_quoted() {
     assert_eq!(yaml::parse(&text, "f").unwrap(), inventory);
 }
 
-/// The fields that the schema knows for a kind of object.
+/// Returns the fields that the schema defines for a kind of object.
 fn fields_of<'a>(schema: &'a Value, name: &str) -> &'a serde_json::Map<String, Value> {
     schema["$defs"][name]["properties"].as_object().unwrap_or_else(|| panic!("no {name} in the schema"))
 }
 
-/// Every field of a real object is in the schema, and every required one is there.
+/// Every field of a real object is in the schema, and the object has every required field.
 fn check_object(schema: &Value, name: &str, object: &Value) {
     let fields = fields_of(schema, name);
     for key in object.as_object().unwrap().keys() {
@@ -219,8 +219,8 @@ fn the_examples_fit_the_schema() {
     }
 }
 
-/// The reader names all fields it expects when it meets one that it does not know: the schema must list the
-/// same.
+/// When the parser meets an unknown field, it lists all the fields that it expects. The schema must list the
+/// same fields.
 #[test]
 fn the_schema_lists_the_fields_that_the_reader_knows() {
     let schema: Value = serde_json::from_str(SCHEMA).unwrap();

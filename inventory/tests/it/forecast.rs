@@ -1,4 +1,4 @@
-//! The check of plans in states that the operator's simulation does not model.
+//! Tests the safety check of plans in states that the operator simulation does not model.
 
 use dkc_base::ids::MemberNo;
 use dkc_cluster::config::Setting;

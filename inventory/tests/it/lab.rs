@@ -1,4 +1,4 @@
-//! A small inventory and hosts in known states, for all tests.
+//! Fixtures for all tests: a small inventory, and hosts in known states.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ use uuid::Uuid;
 
 pub const PROGRAM: &str = "0123456789abcdef";
 
-/// UUIDs that count.
+/// Returns a generator of sequential UUIDs.
 pub fn counter() -> impl FnMut() -> Uuid {
     let mut next = 0_u128;
     move || {
@@ -71,7 +71,7 @@ pub fn three_servers() -> Inventory {
     edit::register_pair(&inventory, &pair_request(0)).unwrap().inventory
 }
 
-/// `modify cluster` of `c0` with these parameters.
+/// Returns the inventory after `modify cluster` has set these parameters on `c0`.
 pub fn with_parameters(inventory: &Inventory, set: &[(&str, u64)]) -> Inventory {
     let change = ModifyCluster {
         name: "c0".parse().unwrap(),
@@ -84,7 +84,7 @@ pub fn with_parameters(inventory: &Inventory, set: &[(&str, u64)]) -> Inventory 
     edit::modify_cluster(inventory, &change).unwrap().inventory
 }
 
-/// A fresh host on which nothing of ours is.
+/// Returns a fresh host that has no files of dkc.
 pub fn bare_host() -> HostFacts {
     HostFacts {
         architecture: "x86_64".into(),
@@ -142,7 +142,8 @@ pub fn operation(command: &str) -> Operation {
     Operation { id: "op-0000002a".into(), command: command.into() }
 }
 
-/// The authority of `c0` is there; `anchors` is what a symbolic deploy leaves of it on hosts.
+/// Returns the certificate authority of `c0`. A symbolic deploy writes the text `anchors` to the hosts as its
+/// trust anchors.
 pub fn authorities() -> BTreeMap<dkc_base::ids::ClusterName, AuthorityView> {
     [("c0".parse().unwrap(), authority())].into()
 }
@@ -178,7 +179,7 @@ pub fn slave(id: u32) -> Target {
     Target::Slaves { ids: vec![SlaveId(id)] }
 }
 
-/// What a running server says of itself: all members whose numbers are given are up.
+/// Returns the status of a running server. It reports the members whose numbers are in `up` as up.
 pub fn server_status(inventory: &Inventory, node: &NodeName, up: &[u32], leader: u64) -> NodeStatus {
     let NodeName::Server(name, number) = node else { panic!("{node} is no server") };
     let cluster = &inventory.clusters[name];
@@ -241,7 +242,7 @@ pub fn server_status(inventory: &Inventory, node: &NodeName, up: &[u32], leader:
     }
 }
 
-/// What a running slave says of itself.
+/// Returns the status of a running slave.
 pub fn slave_status(inventory: &Inventory, node: &NodeName) -> NodeStatus {
     let NodeName::Slave(name, id) = node else { panic!("{node} is no slave") };
     let role = RoleStatus::Slave(SlaveStatus {
@@ -271,7 +272,7 @@ pub fn run(inventory: &Inventory, observed: &mut ObservedState, node: &NodeName)
     view.status = status;
 }
 
-/// All refusals, one a line, with the kind of the whole.
+/// Returns the overall kind of a refusal, followed by its reasons, one per line.
 pub fn refused<T: std::fmt::Debug>(result: Result<T, PlanRefusals>) -> String {
     match result {
         Ok(value) => format!("not refused: {value:?}"),

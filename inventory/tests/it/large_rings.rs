@@ -20,7 +20,8 @@ use crate::lab;
 
 const META_VOTERS: [NodeId; 3] = [NodeId(1), NodeId(4), NodeId(5)];
 
-/// Running servers in three zones, with a tablet for each. Only the first one tells the ring.
+/// Returns running servers in three zones, with one tablet per server. Only the first server reports the
+/// ring.
 fn running(servers: u16, meta_voters: &[NodeId]) -> (Inventory, ObservedState, MetaView) {
     let name = "c0".parse().unwrap();
     let addresses = Vec::from_iter((0..servers).map(|number| format!("server-{number}:8020")));
@@ -56,7 +57,8 @@ fn running(servers: u16, meta_voters: &[NodeId]) -> (Inventory, ObservedState, M
     (inventory, observed, view)
 }
 
-/// The same as servers of today answer: the voters with all members, the others with their circle.
+/// Like `running`, but the servers answer as the current release does. The meta group's voters report all
+/// members, and the other servers report only their peer set.
 fn answering_briefly(servers: u16, down: &[u64]) -> (Inventory, ObservedState) {
     let (inventory, mut observed, view) = running(servers, &META_VOTERS);
     let names = inventory.node_names();
@@ -91,7 +93,7 @@ fn restart(inventory: &Inventory, observed: &ObservedState, at_once: usize) -> P
     plan::restart(inventory, observed, &request).unwrap()
 }
 
-/// Who is stopped in each phase that stops any.
+/// Returns the nodes that each phase stops, omitting the phases that stop none.
 fn stopped(plan: &Plan) -> BTreeMap<u32, Vec<NodeId>> {
     let mut phases: BTreeMap<u32, Vec<NodeId>> = BTreeMap::new();
     for step in
@@ -270,7 +272,8 @@ fn of_many_servers_the_one_that_is_down_comes_first() {
 fn slaves_and_servers_that_join_name_sixteen_servers_and_few_files_change_with_a_member() {
     let (inventory, ..) = running(200, &META_VOTERS);
     let (name, mut fresh) = ("c0".parse().unwrap(), lab::counter());
-    // These identities count: the new server's lies among those of the servers, as a random one would.
+    // These UUIDs are sequential. Choose one for the new server that sorts among those of the existing
+    // servers, as a random UUID would.
     let newcomer = std::iter::repeat_with(&mut fresh).nth(201).unwrap();
     (202..10_000).for_each(|_| _ = fresh());
     let mut before = inventory;

@@ -1,5 +1,5 @@
-//! A cluster launched on free hosts: which hosts are chosen, what is refused, and the plan from nothing to a
-//! cluster that serves.
+//! Tests launching a cluster on free hosts: the choice of hosts, the refusals, and the plan from empty hosts
+//! to a serving cluster.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use crate::backup::records;
 use crate::lab::{self, bare_hosts, deploy_request, operation, refused, three_servers};
 use crate::symbolic::{apply, apply_some, record};
 
-/// The three servers of `c0`, and free hosts of which the first two share a zone.
+/// Returns the three servers of `c0` and some free hosts. The first two free hosts share a zone.
 fn with_free_hosts() -> Inventory {
     let inventory = lab::register_hosts(&three_servers(), "10.77.1.1 10.77.1.2 10.77.1.3 10.77.1.4").unwrap();
     let (hosts, zone) = (lab::hosts("10.77.1.1 10.77.1.2"), Change::Set("east".into()));
@@ -168,7 +168,8 @@ fn a_backup_is_restored_before_any_slave_starts_and_only_once() {
     let left: Vec<String> = rest.steps.iter().map(|step| step.action.words()).collect();
     assert_eq!(left[..2], words[restore - 1..=restore]);
     assert_eq!(left.len(), 4, "and a look at the whole: {left:?}");
-    // Founded before, by somebody else or for another backup: its servers would have to say that it is empty.
+    // The cluster was already bootstrapped, by another operator or for another backup. Its servers would have
+    // to confirm that it is empty.
     for (digest, past) in [("d", Vec::new()), ("other", past(plan.steps.len()))] {
         let said = refused(launch(&after, &there, digest, past));
         assert!(said.contains("no server reports whether it has records"), "{said}");

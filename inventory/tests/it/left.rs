@@ -1,5 +1,5 @@
-//! Operations that others have left half-way: how they are named, who may go on with them, and how they are
-//! taken back.
+//! Tests operations that other operators have left unfinished: how they are described, who may continue them,
+//! and how they are undone.
 
 use dkc_base::ids::{ClusterName, MemberNo};
 use dkc_cluster::config::layout;
@@ -20,7 +20,8 @@ fn name() -> ClusterName {
     "c0".parse().unwrap()
 }
 
-/// A colleague's `grow`, which no server has heard for so long.
+/// Returns a cluster in which a colleague has begun a `grow`. The servers have had no heartbeat from that
+/// shell for `silent_ms`.
 fn begun(silent_ms: Option<u64>) -> Stage {
     let mut stage = Stage::three();
     stage.silent_ms = silent_ms;
@@ -86,7 +87,7 @@ fn a_shrink_that_another_machine_began_is_the_same_one() {
     assert!(stage.plan("", &[1]).is_err());
 }
 
-/// As the colleague's inventory has it.
+/// Returns the new server as the colleague's inventory records it.
 fn theirs(stage: &Stage) -> Server {
     let mut fresh = || uuid::Uuid::from_u128(0x5000_0000_0000_4000_8000_0000_0000_0000);
     let grown =
@@ -94,7 +95,7 @@ fn theirs(stage: &Stage) -> Server {
     grown.inventory.clusters[&name()].servers.last().unwrap().clone()
 }
 
-/// What the second machine registers for the same command.
+/// Returns what a second admin machine registers for the same command.
 fn ours(stage: &mut Stage) -> (edit::EditOutcome, Option<Server>) {
     let mut fresh = || uuid::Uuid::from_u128(0x6000_0000_0000_4000_8000_0000_0000_0000);
     let come = [ADDRESS.parse().unwrap()];
@@ -113,7 +114,8 @@ fn the_new_server_is_the_one_that_the_first_machine_has_begun() {
     stage.observed.hosts.insert(host, dkc_inventory::observed::HostView::Facts(Box::new(lab::bare_host())));
     assert_eq!(ours(&mut stage).1, None, "nothing is there yet");
 
-    // Its directory, then its configuration, then the ring.
+    // The server's identity is taken first from its directory, then from its configuration, and then from the
+    // ring.
     let node = NodeName::Server(name(), MemberNo(3));
     let view = NodeView { exists: true, marker: Some(server.node_uuid), ..NodeView::default() };
     lab::facts_mut(&mut stage.observed, "10.77.0.14").nodes.insert(node.clone(), view);
@@ -176,7 +178,7 @@ fn abortmerge_takes_back_ring_directory_and_inventory_and_keeps_who_was_there_be
     assert_eq!(words(&plan), want);
     assert_eq!((plan.leaves.clone(), plan.target), (vec![node.clone()], plan.running.next()));
 
-    // It stood by before somebody wanted it in.
+    // The server was already deployed before an operator tried to put it into service.
     let servers = &mut stage.inventory.clusters.get_mut(&name()).unwrap().servers;
     servers.last_mut().unwrap().deployed = Some("as it was".into());
     let plan = stage.ring(RingSubcommand::AbortMerge, &[], false).unwrap();
@@ -196,7 +198,7 @@ fn what_another_machine_took_back_leaves_this_inventory_by_the_same_words() {
     stage.change(MemberChange::RemoveNode { node: server.node_id });
     let plan = stage.ring(RingSubcommand::AbortMerge, &[], false).unwrap();
     assert_eq!((plan.steps.len(), plan.leaves), (0, vec![NodeName::Server(name(), MemberNo(3))]));
-    // The same grow makes another server: the identity of the first is never used again.
+    // Repeating the grow creates another server, because the first server's identity is never reused.
     let again = ours(&mut stage).1.unwrap();
     assert_eq!((again.number, again.node_id.0), (MemberNo(4), server.node_id.0 + 1));
 }

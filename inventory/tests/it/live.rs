@@ -1,4 +1,4 @@
-//! What `top` makes of two looks at a cluster.
+//! Tests what `top` computes from two samples of a cluster.
 
 use dkc_base::ids::{NodeId, TabletId};
 use dkc_cluster::control::{Health, Latency, RoleStatus, ServerStatus, TabletStatus};
@@ -13,7 +13,7 @@ fn node(number: u32) -> NodeName {
     NodeName::Server("c0".parse().unwrap(), dkc_base::ids::MemberNo(number))
 }
 
-/// Changes what a server says of itself.
+/// Changes the status that a server reports.
 fn say(
     inventory: &Inventory,
     observed: &mut ObservedState,
@@ -97,7 +97,7 @@ fn events_say_what_changed_and_what_is_worse() {
     }
     live.take(look(&inventory, &observed, 0));
 
-    // Server 0 (node 1) stops; server 1 (node 2) leads in a higher term, which server 2 has not heard of.
+    // Server 0 (node 1) stops. Server 1 (node 2) leads in a higher term, which server 2 does not know of yet.
     let host = inventory.host_of(&node(0)).unwrap();
     let view = lab::facts_mut(&mut observed, host.as_str()).nodes.get_mut(&node(0)).unwrap();
     (view.run, view.status) = (RunState::Stopped, None);

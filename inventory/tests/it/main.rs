@@ -1,4 +1,4 @@
-//! The inventory as its callers see it: words in, text out.
+//! Tests the inventory through its public interface, with commands as input and text as output.
 
 mod apply;
 mod backup;

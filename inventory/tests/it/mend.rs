@@ -1,4 +1,4 @@
-//! What `check --fix` mends, and what it leaves alone.
+//! Tests what `check --fix` repairs and what it leaves unchanged.
 
 use dkc_cluster::config::layout;
 use dkc_inventory::model::Inventory;
@@ -36,8 +36,8 @@ fn steps(plan: &Plan) -> Vec<String> {
     plan.steps.iter().map(|step| step.action.words()).collect()
 }
 
-/// Mends what `hurt` did, checks the steps, and that nothing is left to do: also when it was stopped after
-/// any step.
+/// Repairs the damage that `hurt` causes, and checks the steps. Nothing may be left to do afterwards, even if
+/// the repair was interrupted after any step.
 #[track_caller]
 fn check(hurt: impl Fn(&mut ObservedState), want: &[&str]) {
     let (inventory, mut observed) = deployed();

@@ -17,7 +17,8 @@ use dkc_inventory::troubles::troubles_of;
 
 use crate::lab;
 
-/// The longest way out: two starts, a wait, a repaired link, a promotion and a new link, with some reserve.
+/// The longest recovery takes two starts, a wait, a repaired link, a promotion and a new link. This limit
+/// adds some reserve.
 const STEPS_MAX: usize = 8;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,7 +70,8 @@ impl Pair {
         self.power == [Power::Up; 2] && !self.is_cut && self.notes.iter().all(Option::is_some)
     }
 
-    /// Returns whether the clusters that are left form a pair that follows, or accept writes on their own.
+    /// Returns whether the remaining clusters either form a primary with a following standby, or accept
+    /// writes independently.
     fn is_healthy(&self) -> bool {
         let mut left = (0..2).filter(|side| self.power[*side] != Power::Lost);
         let roles =
@@ -251,7 +253,7 @@ impl Pair {
     }
 }
 
-/// Returns every role with every order that it can have open.
+/// Returns every combination of a role and an unfinished order.
 fn notes(generation: u64) -> [Option<Note>; 10] {
     let [primary, standby, fenced] = [Primary, Standby, Fenced].map(|role| note(role, generation));
     let with = |note: Note, stage| Some(Note { order: Some(stage), ..note });

@@ -1,4 +1,4 @@
-//! Plans as people read them. The wanted side is what stands on the screen.
+//! Tests the text of plans. The expected text is what the operator sees on the screen.
 
 use dkc_base::ids::{MemberNo, SlaveId};
 use dkc_inventory::edit;
@@ -24,7 +24,7 @@ pub fn stop_request(target: Target, command: &str) -> StopRequest {
     StopRequest { operation: operation(command), target, allow_silent: false, allow_no_quorum: false }
 }
 
-/// Everything deployed, nothing started.
+/// Returns a cluster that is fully deployed but not started.
 pub fn deployed() -> (Inventory, ObservedState) {
     let inventory = three_servers();
     let bare = lab::bare_hosts(&inventory);
@@ -32,7 +32,7 @@ pub fn deployed() -> (Inventory, ObservedState) {
     (record(&inventory, &plan), apply(&bare, &plan))
 }
 
-/// Everything deployed, founded and running.
+/// Returns a cluster that is deployed, bootstrapped and running.
 pub fn running() -> (Inventory, ObservedState) {
     let (inventory, mut observed) = deployed();
     let inventory = edit::record_founded(&inventory, &"c0".parse().unwrap()).inventory;
@@ -42,8 +42,9 @@ pub fn running() -> (Inventory, ObservedState) {
     (inventory, observed)
 }
 
-/// New nodes get a user of their cluster where root is to be had; nodes of the login user keep it, and so
-/// does a slave with a Unix socket. A directory that the login user cannot read is left alone.
+/// A new node runs as its cluster's own user if root access is available. A node that already runs as the
+/// login user keeps that user, and so does a slave with a Unix socket. A directory that the login user cannot
+/// read is left unchanged.
 #[test]
 fn a_node_runs_as_a_user_of_its_cluster_from_its_first_deploy_or_not_at_all() {
     let inventory = three_servers();
@@ -168,7 +169,7 @@ fn what_is_the_same_on_many_hosts_is_said_once() {
 ";
     assert!(text.contains(want), "{text}");
     assert!(text.lines().count() < 30 && plan.text().lines().count() > 400, "{text}");
-    // Where hosts are few each has its own lines.
+    // With few hosts, each host gets its own lines.
     let (inventory, observed) = (three_servers(), lab::bare_hosts(&three_servers()));
     let few = plan::deploy(&inventory, &observed, &deploy_request()).unwrap();
     assert_eq!(few.text_in(Detail::Grouped), few.text());
@@ -212,7 +213,7 @@ plan op-0000002a: deploy
     );
 }
 
-/// What every running node says that it goes by.
+/// Makes every running node report that it uses the configuration in its file.
 pub fn all_go_by_their_files(inventory: &Inventory, observed: &mut ObservedState) {
     for node in inventory.node_names() {
         let host = inventory.host_of(&node).unwrap();
@@ -284,7 +285,7 @@ fn a_reload_that_an_earlier_deploy_did_not_come_to_is_made_up_for() {
         plan.steps.iter().map(|step| step.action.words()).collect()
     };
     assert_eq!(words(&observed), ["reload the configuration of c0-1"]);
-    // A daemon of another release: nobody knows what it would make of the file.
+    // The daemon is from another release, so the shell cannot know how it would interpret the file.
     let view = lab::facts_mut(&mut observed, "10.77.0.12").nodes.get_mut(&node).unwrap();
     view.status.as_mut().unwrap().config_in_use = Some(format!("{older}  unheard_of: 1\n"));
     assert_eq!(words(&observed), Vec::<String>::new());
@@ -317,7 +318,8 @@ fn a_missing_authority_is_made_by_a_step_before_anything_is_signed() {
     assert_eq!(words.iter().filter(|word| *word == made).count(), 1, "{words:?}");
     let phase = |part: &str| plan.steps.iter().find(|s| s.action.words().contains(part)).unwrap().phase;
     assert!(phase(made) < phase("issue a server certificate"));
-    // Deployed, but never founded: whatever the lost one has signed is signed anew.
+    // The cluster was deployed but never bootstrapped. Every certificate that the lost authority signed is
+    // issued again.
     let (inventory, observed) = deployed();
     let plan = plan::deploy(&inventory, &observed, &request).unwrap();
     let issued = plan.steps.iter().filter(|step| step.action.words().starts_with("issue")).count();
@@ -334,7 +336,7 @@ fn the_authority_of_a_founded_cluster_is_never_made_again() {
     let refused =
         "Refused: cannot issue certificates: the certificate authority of c0 is not on this machine";
     assert_eq!(lab::refused(plan::deploy(&inventory, &observed, &request)), refused);
-    // An inventory that does not know yet that its cluster is founded: the servers say so.
+    // The inventory does not yet record that its cluster is bootstrapped, but the servers report it.
     let older = three_servers();
     assert_eq!(lab::refused(plan::deploy(&older, &observed, &request)), refused);
 }
@@ -408,7 +410,7 @@ fn a_start_waits_for_servers_that_pause_before_their_own_and_founds_after_them()
         plan::start(&inventory, observed, &start_request(servers(&[]), "start cluster -n c0")).unwrap()
     };
     let words = |plan: &Plan| -> Vec<String> { plan.steps.iter().map(|step| step.action.words()).collect() };
-    // An earlier start ended when its first two steps were done.
+    // An earlier `start` was interrupted after its first two steps.
     let mut begun = apply_some(&observed, &start(&observed), 2);
     let first = NodeName::Server("c0".parse().unwrap(), MemberNo(0));
     lab::facts_mut(&mut begun, "10.77.0.11").nodes.get_mut(&first).unwrap().waits_for =

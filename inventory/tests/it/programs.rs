@@ -1,4 +1,4 @@
-//! Which build a host gets, and which it cannot run.
+//! Tests which build a host gets, and which builds it cannot run.
 
 use dkc_inventory::plan::{self, HostAction, Program};
 

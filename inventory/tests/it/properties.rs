@@ -1,4 +1,4 @@
-//! What holds for every inventory and every sequence of edits.
+//! Tests properties that hold for every inventory and every sequence of edits.
 
 use std::collections::BTreeMap;
 
@@ -23,13 +23,14 @@ const CASES: u32 = 192;
 /// A property fails if it rejects this many cases for each required one, because it then tests too little.
 const REJECTS_PER_CASE: u32 = 20;
 
-/// Names on purpose include those that YAML readers would take for something else.
+/// The names deliberately include some that YAML parsers would read as another type.
 const NAMES: [&str; 6] = ["c0", "no", "1e3", "0x1f", "123", "2024-01-31"];
 const HOSTS: [&str; 6] = ["10.0.0.1", "10.0.0.2", "on", "::1", "db1.example", "localhost"];
 const WORDS: [&str; 5] = ["dkc", "yes", "12:30", "null", "rack-1"];
 const LISTENERS: [&str; 4] = ["127.0.0.1:11211", "[::1]:11211", "127.0.0.1:6379", "/run/app.sock"];
 
-/// One typed line; the numbers choose among the words above, so that lines often meet.
+/// One command line. The numbers index the short lists above, so that commands often refer to the same
+/// objects.
 #[derive(Debug, Clone)]
 enum Line {
     Host { host: usize, user: usize, group: usize, local: bool },
@@ -165,7 +166,7 @@ fn carry_out(
     }
 }
 
-/// The inventory after these lines; refused ones change nothing.
+/// Returns the inventory after these commands. A refused command changes nothing.
 fn after(lines: &[Line]) -> Inventory {
     let mut fresh = lab::counter();
     let mut inventory = Inventory::empty();
@@ -190,7 +191,8 @@ proptest! {
         ..Config::default()
     })]
 
-    /// Reading back also checks that every name still points somewhere, so edits keep integrity.
+    /// Parsing also checks that every reference is valid, so this shows that edits preserve referential
+    /// integrity.
     #[test]
     fn any_edits_leave_an_inventory_that_reads_back_as_it_was(lines in vec(line(), 0..25)) {
         let inventory = after(&lines);
@@ -213,14 +215,15 @@ proptest! {
     fn after_a_deploy_there_is_nothing_to_deploy(lines in vec(line(), 0..25), cut in 0_usize..100) {
         let inventory = after(&lines);
         let observed = lab::bare_hosts(&inventory);
-        // `anchors` is what a symbolic deploy leaves on hosts.
+        // A symbolic deploy writes the text `anchors` to the hosts as the trust anchors.
         let authorities = inventory.clusters.keys().map(|name| (name.clone(), lab::authority())).collect();
         let request = DeployRequest { authorities, ..lab::deploy_request() };
-        // Deployed and founded in the inventory's eyes, but bare: refused, which other tests look at.
+        // The deploy is refused if the inventory records a deployed and bootstrapped cluster whose hosts are
+        // empty. Other tests cover that case.
         let Ok(plan) = plan::deploy(&inventory, &observed, &request) else {
             return Err(TestCaseError::reject("the deploy is refused"));
         };
-        // Killed after any step, the command typed again does the rest.
+        // If the command is killed after any step, running it again does the rest.
         let half = apply_some(&observed, &plan, plan.steps.len() * cut / 100);
         let rest = plan::deploy(&inventory, &half, &request).expect("a resumed deploy is not refused");
         let done = apply(&half, &rest);

@@ -1,4 +1,4 @@
-//! `recover`: what its plan says is read, lost and done, in which order; and where it is refused.
+//! Tests `recover`: what its plan reads, loses and does, in which order, and when it is refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,8 +18,8 @@ fn name() -> ClusterName {
     "c0".parse().unwrap()
 }
 
-/// A founded cluster of three servers that are stopped; the directories of those whose numbers are given are
-/// there.
+/// Returns a bootstrapped cluster of three stopped servers. Only the servers with the given numbers still
+/// have their directories.
 fn stopped(present: &[u32]) -> (Inventory, ObservedState) {
     let (inventory, mut observed) = deployed();
     for number in (0..3).filter(|number| !present.contains(number)) {
@@ -41,7 +41,8 @@ fn recoverable(
     Ok(left.stopped.keys().map(|number| number.0).collect())
 }
 
-/// A server with the tablets that are given, of two in all, as far as an entry.
+/// Builds the findings on a cluster of two tablets. Each server is given as its number, its tablets and the
+/// index of its last log entry.
 fn found(inventory: &Inventory, servers: &[(u32, &[u16], u64)]) -> SalvageFindings {
     let replica = |index| SalvagedReplica {
         end: LogPosition { term: 2, index },
@@ -119,7 +120,7 @@ fn the_new_cluster_has_another_id_and_nothing_of_the_old_one_is_used_again() {
     assert_eq!(numbers(&new.servers), [(3, 4), (4, 5)]);
     assert_eq!(numbers(&new.removed), [(0, 1), (1, 2), (2, 3)]);
     assert_eq!((new.replicas, new.tablets, new.next_node_id), (old.replicas, old.tablets, NodeId(6)));
-    // Its servers found it with each other, not with those of the old one.
+    // The new cluster's servers bootstrap it with each other, and not with the servers of the old cluster.
     let node = NodeName::Server(name(), MemberNo(3));
     let config = dkc_inventory::render::node_config(&after, &node).unwrap();
     assert_eq!(config.servers.iter().map(|server| server.number.0).collect::<Vec<_>>(), [3, 4]);
@@ -170,7 +171,8 @@ fn a_host_that_answers_and_has_nothing_is_as_lost_as_one_that_does_not() {
     );
 }
 
-/// Only No.0 is up; the directories of the others are gone where `are_lost`.
+/// Returns a cluster in which only No.0 is up. With `are_lost`, the other servers have also lost their
+/// directories.
 fn only_one_runs(are_lost: bool) -> Stage {
     let mut stage = Stage::three().down(1).down(2);
     for (number, host) in [(1, "10.77.0.12"), (2, "10.77.0.13")].into_iter().filter(|_| are_lost) {

@@ -1,4 +1,4 @@
-//! Every reason why a plan is not made, in the operator's words.
+//! Tests every reason for refusing a plan, with the text that the operator sees.
 
 use dkc_base::ids::{MemberNo, NodeUuid, SlaveId};
 use dkc_cluster::config::layout;
@@ -16,7 +16,7 @@ fn node(number: u32) -> NodeName {
     NodeName::Server("c0".parse().unwrap(), MemberNo(number))
 }
 
-/// A deploy on bare hosts of which 10.77.0.11 has been changed.
+/// Checks a deploy on empty hosts, after `change` has modified the host 10.77.0.11.
 fn check_deploy(change: impl Fn(&mut HostFacts), want: &str) {
     let inventory = three_servers();
     let mut observed = lab::bare_hosts(&inventory);
@@ -371,7 +371,7 @@ fn of_several_pairs_the_address_says_which_one() {
     assert_eq!(problem.advice.last().map(String::as_str), Some("--listen 127.0.0.1:11999"));
 }
 
-/// After a power cut with one machine dead for good, the others must be able to start.
+/// After a power cut that permanently destroys one machine, the other servers must be able to start.
 #[test]
 fn the_members_that_answer_start_without_the_silent_one() {
     let (inventory, mut observed) = deployed();

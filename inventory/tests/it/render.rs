@@ -1,4 +1,5 @@
-//! What is written on hosts: the daemon's own reader takes the configuration, and units say what they should.
+//! Tests the files that are written to hosts. The daemon's own parser must accept the configuration, and
+//! units must have the right settings.
 
 use dkc_base::ids::SlaveId;
 use dkc_cluster::config::{NodeConfig, Pair, Parameters, Protocol, Role, Setting, SlaveRole};
@@ -119,7 +120,7 @@ fn parameters_of_the_service_stand_in_the_unit() {
         ("before_start_units", Setting::Text("app.service data.mount".into())),
         ("restart_pause_s", Setting::Number(7)),
         ("stop_max_s", Setting::Number(300)),
-        // These are the daemon's own.
+        // The daemon handles these parameters itself.
         ("before_start_command", Setting::Text("echo %n".into())),
         ("before_start_pid_file", Setting::Text("/run/app.pid".into())),
     ];
@@ -162,7 +163,8 @@ fn the_systems_unit_has_walls_and_the_users_only_what_its_manager_can() {
         assert!(!user.contains(word), "{word} is in\n{user}");
     }
     assert!(user.contains("NoNewPrivileges=yes") && user.contains("WantedBy=default.target"));
-    // Where it can, the same walls in a user namespace, but for what takes root itself.
+    // If the host supports user namespaces, a user unit gets the same sandbox, except for the settings that
+    // need root.
     let walled = unit_in((ServiceManager::SystemdUser, true), &[], &[]).unwrap();
     let lines = |text: &str| text.lines().map(str::to_owned).collect::<std::collections::BTreeSet<_>>();
     let missing: Vec<String> = lines(&system).difference(&lines(&walled)).skip(1).cloned().collect();
@@ -191,8 +193,9 @@ fn a_unit_takes_nothing_from_others_and_sees_the_file_that_it_waits_for() {
     assert!(text.contains("PrivateTmp=no") && text.contains("Number=ENOSYS") && !text.contains("RemoveIPC"));
 }
 
-/// The oldest systemd of a current distribution is RHEL 8's 239; later ones have all of its settings. These
-/// are from its `src/core/load-fragment-gperf.gperf.m4` (redhat-plumbers/systemd-rhel8).
+/// The oldest systemd in a current distribution is version 239 in RHEL 8, and later versions support all of
+/// its settings. This list comes from its `src/core/load-fragment-gperf.gperf.m4`
+/// (redhat-plumbers/systemd-rhel8).
 const KNOWN_TO_239: &str = "Description After Wants StartLimitIntervalSec WantedBy \
     Type NotifyAccess User SyslogIdentifier ExecStart Restart RestartSec RestartPreventExitStatus WatchdogSec \
     TimeoutStartSec TimeoutStopSec OOMScoreAdjust UMask LimitCORE LimitNOFILE \
@@ -200,7 +203,7 @@ const KNOWN_TO_239: &str = "Description After Wants StartLimitIntervalSec Wanted
     ProtectKernelModules ProtectControlGroups CapabilityBoundingSet AmbientCapabilities NoNewPrivileges \
     RestrictAddressFamilies RestrictNamespaces RestrictRealtime RestrictSUIDSGID LockPersonality \
     MemoryDenyWriteExecute SystemCallArchitectures SystemCallFilter SystemCallErrorNumber";
-/// It skips these with a warning, and they only take something from a node.
+/// systemd 239 skips these settings with a warning. A node works without them, because they only restrict it.
 const SKIPPED_BY_239: &str = "ProtectHostname ProtectKernelLogs ProtectClock ProtectProc ProcSubset";
 
 #[test]
@@ -213,7 +216,8 @@ fn a_unit_depends_on_nothing_that_the_oldest_systemd_lacks() {
         for (name, value) in settings {
             let is_in = |names: &str| names.split(' ').any(|known| known == name);
             assert!(is_in(KNOWN_TO_239) || (host.1 && is_in(SKIPPED_BY_239)), "{name} of {host:?}");
-            // A group of calls that it does not know would allow nothing (`src/shared/seccomp-util.c`).
+            // A group of system calls that systemd 239 does not know would allow nothing
+            // (`src/shared/seccomp-util.c`).
             assert!(name != "SystemCallFilter" || value == "@system-service", "{value}");
         }
         assert!(text.contains("\nSystemCallErrorNumber=ENOSYS\n"), "{text}");

@@ -1,4 +1,4 @@
-//! What a deploy mends runs afterwards, and what somebody stopped stays stopped.
+//! Tests that a deploy starts the nodes that it repairs, but not the nodes that an operator has stopped.
 
 use dkc_base::ids::{MemberNo, SlaveId};
 use dkc_cluster::config::layout;
@@ -26,7 +26,7 @@ fn view<'a>(inventory: &Inventory, observed: &'a mut ObservedState, node: &NodeN
     facts_mut(observed, host.as_str()).nodes.get_mut(node).unwrap()
 }
 
-/// The steps after what is written, and what the operator is told to start.
+/// Checks the steps that follow the writing of files, and the nodes that the operator is advised to start.
 #[track_caller]
 fn check(node: &NodeName, hurt: impl Fn(&mut NodeView), starts: &[&str], left: &[&str]) -> Plan {
     let (inventory, mut observed) = running();
@@ -85,9 +85,9 @@ fn a_node_that_failed_because_of_it_is_started() {
         &["start c0-1 (dkcd's own supervisor)"],
         &[],
     );
-    // A deploy that was killed before it started the node.
+    // An earlier deploy was killed before it started the node.
     check(&slave(), |view| fails(view, true), &SLAVE, &[]);
-    // It fails for another reason.
+    // The node fails for another reason.
     check(&slave(), |view| fails(view, false), &[], &[]);
     let damaged = |view: &mut NodeView| {
         breaks(view);

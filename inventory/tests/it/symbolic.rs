@@ -1,5 +1,6 @@
-//! A tiny executor: carries a plan's steps out on `ObservedState`, as real hosts would look afterwards. Each
-//! step checks what a real one would: a file that is not what the plan says must not be replaced.
+//! A small executor that applies a plan's steps to `ObservedState`, so that it shows the hosts as they would
+//! be afterwards. Each step makes the same checks as a real one. For example, it must not replace a file
+//! whose content differs from what the plan expects.
 
 use dkc_cluster::config::layout;
 use dkc_inventory::edit::{forget_deployed, record_deployed, record_founded};
@@ -10,7 +11,7 @@ use dkc_inventory::observed::{
 use dkc_inventory::plan::{ClusterAction, HostAction, Plan, Step};
 use dkc_inventory::render;
 
-/// The hosts after the first `count` steps.
+/// Returns the state of the hosts after the first `count` steps.
 pub fn apply_some(observed: &ObservedState, plan: &Plan, count: usize) -> ObservedState {
     let mut after = observed.clone();
     for step in plan.steps.iter().take(count) {
@@ -26,7 +27,7 @@ pub fn apply(observed: &ObservedState, plan: &Plan) -> ObservedState {
     apply_some(observed, plan, plan.steps.len())
 }
 
-/// What the shell writes down once all steps are done.
+/// Returns the inventory that the shell saves once all steps are done.
 pub fn record(inventory: &Inventory, plan: &Plan) -> Inventory {
     let is =
         |want: fn(&HostAction) -> bool| plan.steps.iter().filter_map(|step| step.action.on_host()).any(want);
@@ -46,7 +47,7 @@ pub fn record(inventory: &Inventory, plan: &Plan) -> Inventory {
 }
 
 pub fn carry_out(facts: &mut HostFacts, step: &Step) {
-    // What only looks at the ring changes no host.
+    // These steps affect only the cluster, and change no host.
     if let Some(ClusterAction::WaitHealthy { .. } | ClusterAction::Canary | ClusterAction::Restore(_)) =
         step.action.on_cluster()
     {
@@ -61,7 +62,7 @@ pub fn carry_out(facts: &mut HostFacts, step: &Step) {
         HostAction::UploadProgram { digest, bytes, .. } => {
             facts.programs.insert(digest.clone(), *bytes);
         }
-        // What is linked or remembered stays; nothing else matters to a plan.
+        // Pruning keeps the programs that are linked or remembered, and no other program matters to a plan.
         HostAction::PrunePrograms { .. } => {}
         HostAction::RemoveRoot { .. } => {
             assert!(facts.root_has_marker && facts.nodes.values().all(|view| !view.exists));

@@ -1,4 +1,4 @@
-//! Certificates on demand: which node does what before which other, and who is refused.
+//! Tests the plans that change certificates on demand: the order of the steps across nodes, and the refusals.
 
 use dkc_base::ids::{ClusterName, NodeUuid, SlaveId};
 use dkc_cluster::config::{PasswordHash, Vocabulary};
@@ -31,12 +31,12 @@ fn revoke_request(slave: u32) -> RevokeRequest {
     RevokeRequest { operation, cluster, slave, with_token: false, holder }
 }
 
-/// The words of every step, after its phase.
+/// Returns the phase and the description of every step.
 fn steps(plan: &Plan) -> Vec<String> {
     plan.steps.iter().map(|step| format!("{} {}", step.phase, step.action.words())).collect()
 }
 
-/// The same step on every node, in the order of the plan.
+/// Returns the same step for every node, in the order of the plan.
 fn on_all(phase: u32, servers: &str, slave: &str) -> Vec<String> {
     let server = |number: u32| format!("{phase} {}", servers.replace('%', &number.to_string()));
     (0..3).map(server).chain([format!("{phase} {slave}")]).collect()
@@ -60,7 +60,8 @@ fn leaves_are_issued_everywhere_and_then_used() {
     assert_eq!(plan.danger, plan::Danger::Reversible);
     assert_eq!(plan.impact, ["no connection is closed; new ones use the new certificates"]);
 
-    // Who does not run reads its files when it starts; who is not installed gets its own from deploy.
+    // A stopped node reads its files when it starts. A node that is not installed gets its files from a
+    // deploy.
     let facts = lab::facts_mut(&mut observed, "10.77.0.13");
     facts.nodes.values_mut().for_each(|view| view.run = Default::default());
     lab::facts_mut(&mut observed, "10.77.0.21").nodes.clear();
@@ -114,7 +115,7 @@ fn a_node_that_cannot_be_reached_or_an_authority_that_is_elsewhere_stops_it_befo
     }
 }
 
-/// They look for the key in a file of its own, where the one before is.
+/// These programs read the key from a separate file, which still holds the previous key.
 #[test]
 fn programs_that_would_not_find_their_new_key_get_no_certificate() {
     let (inventory, mut observed) = running();
@@ -133,7 +134,7 @@ fn programs_that_would_not_find_their_new_key_get_no_certificate() {
     }
 }
 
-/// Of a slave that may use these namespaces.
+/// Returns the certificate of a slave that may use these namespaces.
 fn certificate(access: u128, namespaces: &[&str]) -> CertificateView {
     CertificateView {
         serial: String::new(),

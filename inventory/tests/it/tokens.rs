@@ -1,4 +1,5 @@
-//! Tokens, and the slaves that join with them: what is planned, and what is refused before anybody is asked.
+//! Tests tokens and the slaves that join with them: the plans, and what is refused before any server is
+//! asked.
 
 use dkc_base::ids::{ClusterName, NodeUuid, SlaveId};
 use dkc_cluster::config::{NodeConfig, Role};
@@ -62,7 +63,7 @@ fn slave() -> NodeUuid {
     NodeUuid(Uuid::from_u128(77))
 }
 
-/// Its token is issued, and one slave has joined with it.
+/// Returns a cluster that has issued a token, with which one slave has joined.
 fn joined() -> Stage {
     let mut stage = Stage::three();
     stage.tell(MetaCommand::IssueToken { token: token(), now_ms: NOW_MS });
@@ -151,7 +152,7 @@ fn a_slave_that_joined_is_shown_until_it_is_adopted_or_revoked_and_can_be_revoke
     assert!(joined_slaves(&stage.inventory, &stage.observed, &cluster()).is_empty());
 }
 
-/// Unregistered while no server answered, or another operator's, or a copy.
+/// Such a slave was unregistered while no server answered, belongs to another operator, or is a copy.
 #[test]
 fn a_slave_that_is_connected_and_in_no_inventory_is_shown_and_revoked_by_its_identity() {
     let mut stage = Stage::three();
@@ -181,7 +182,7 @@ fn a_slave_that_is_connected_and_in_no_inventory_is_shown_and_revoked_by_its_ide
     assert!("c0-slave7".parse::<NamedSlave>().is_err());
 }
 
-/// As a cluster gives it to a machine that joins.
+/// Returns the configuration that a cluster gives to a joining machine.
 fn config() -> NodeConfig {
     let (inventory, _) = running();
     let mut config = render::node_config(&inventory, &NodeName::Slave(cluster(), SlaveId(0))).unwrap();
@@ -280,7 +281,7 @@ fn a_machine_that_has_joined_has_nothing_left_to_do() {
     assert!(plan.is_empty(), "{:?}", steps(&plan));
 }
 
-/// The slave is connected to a server, with a certificate that ends then.
+/// Makes the servers report the slave as connected, with a certificate that expires at `until_s`.
 fn connect(stage: &mut Stage, until_s: Option<i64>) {
     for host in ["10.77.0.11", "10.77.0.12", "10.77.0.13"] {
         for view in lab::facts_mut(&mut stage.observed, host).nodes.values_mut() {

@@ -1,4 +1,5 @@
-//! What is wrong, how bad it is, and what to type: by value, from what hosts and daemons answer.
+//! Tests the problems that the shell derives from the answers of hosts and daemons, with their severity and
+//! advice.
 
 use dkc_base::ids::{MemberNo, NodeId, SlaveId};
 use dkc_cluster::config::{Setting, layout};
@@ -20,7 +21,7 @@ fn slave() -> NodeName {
     NodeName::Slave("c0".parse().unwrap(), SlaveId(0))
 }
 
-/// Three servers and a slave that do their work.
+/// Returns three servers and a slave that are all healthy.
 fn well() -> (Inventory, ObservedState) {
     let (inventory, mut observed) = crate::plans::running();
     let name = "c0".parse().unwrap();
@@ -57,7 +58,7 @@ fn said<'a>(inventory: &Inventory, observed: &'a mut ObservedState, number: u32)
     said
 }
 
-/// The others that answer have it DOWN.
+/// Makes the other servers that answer report this server as DOWN.
 fn lose(inventory: &Inventory, observed: &mut ObservedState, number: u32) {
     for other in (0..3).filter(|other| *other != number) {
         if observed.node(&server(other)).is_none_or(|view| view.status.is_none()) {
@@ -78,7 +79,7 @@ fn fail(view: &mut NodeView, message: &str) {
     (view.ended_s, view.is_wanted) = (Some(240), true);
 }
 
-/// `SEVERITY SENTENCE → ADVICE`, one a line.
+/// Returns one line per problem, in the form `SEVERITY SENTENCE → ADVICE`.
 fn told(inventory: &Inventory, observed: &ObservedState) -> String {
     let line = |trouble: dkc_inventory::troubles::HealthProblem| {
         let severity = format!("{:?}", trouble.severity).to_lowercase();
@@ -202,7 +203,7 @@ fn a_server_at_another_port_is_no_voter_although_it_answers() {
     let moved = |inventory: &Inventory, observed: &mut ObservedState| {
         lose(inventory, observed, 1);
         said(inventory, observed, 1).address = "10.77.0.12:8999".parse().unwrap();
-        // What it knows of the others is worth nothing.
+        // This server's view of the other servers is ignored.
         said(inventory, observed, 1).meta_leader = None;
         view(inventory, observed, &server(1)).files.insert(layout::CONFIG.into(), "another".into());
     };
@@ -337,7 +338,7 @@ fn servers_in_different_regions_get_the_one_parameter_that_they_need() {
         told(&inventory, &observed)
     };
     assert_eq!(apart([100, 100], 0), "");
-    // A majority is near, whoever leads.
+    // A majority of the servers is close together, whichever server leads.
     assert_eq!(apart([5, 180], 0), "");
     let what = "its servers are 143 ms apart: reads wait for their leader's lease";
     assert_eq!(apart([143, 180], 0), format!("slow {what} → modify config -c c0 round_trip_ms=140"));

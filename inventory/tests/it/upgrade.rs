@@ -1,5 +1,5 @@
-//! Plans that bring nodes to another program and back: the order, what stands between two nodes, and what is
-//! refused.
+//! Tests the plans that upgrade nodes and roll them back: the order, the health check between two nodes, and
+//! the refusals.
 
 use dkc_cluster::control::RunningProgram;
 use dkc_cluster::versions::{DiskFormats, ProgramVersions, VersionRange};
@@ -26,13 +26,13 @@ fn disk() -> DiskFormats {
     DiskFormats { state: 2, log: 1, meta: 1 }
 }
 
-/// What a node says while it runs this program.
+/// Returns what a node reports about itself while it runs this program.
 fn runs(digest: &str, release: &str, is_server: bool) -> RunningProgram {
     let disk = is_server.then(disk);
     RunningProgram { digest: Some(digest.into()), versions: versions(release), disk }
 }
 
-/// A running cluster with a slave, all on the program `PROGRAM`.
+/// Returns a running cluster with a slave. Every node runs the program `PROGRAM`.
 fn running() -> (Inventory, ObservedState) {
     let mut stage = Stage::three();
     let slave = stage.inventory.node_names().pop().unwrap();
@@ -83,7 +83,8 @@ fn words(plan: &Plan) -> Vec<String> {
     plan.steps.iter().map(|step| format!("{}: {}", step.phase, step.action.words())).collect()
 }
 
-/// The hosts after so many steps, with what the nodes would say: who was started runs what its link names.
+/// Returns the state of the hosts after `count` steps, including the status of the nodes. A node that was
+/// started runs the program that its link names.
 fn after(inventory: &Inventory, observed: &ObservedState, plan: &Plan, count: usize) -> ObservedState {
     let mut there = apply_some(observed, plan, count);
     for (number, node) in inventory.node_names().iter().enumerate() {
@@ -107,7 +108,7 @@ fn after(inventory: &Inventory, observed: &ObservedState, plan: &Plan, count: us
     there
 }
 
-/// What a node says that runs.
+/// Returns the status of a running node.
 fn node_status(node: &NodeName) -> Box<dkc_cluster::control::NodeStatus> {
     let (_, observed) = running();
     observed.node(node).unwrap().status.clone().unwrap()
@@ -137,7 +138,7 @@ fn every_node_is_checked_before_the_first_one_changes_and_a_gate_stands_behind_e
     let prune = |_| "8: remove unused programs from /var/lib/dkc/bin (keeps the newest 2)".to_owned();
     let slave: Vec<String> =
         turn(6, "c0-slave0").into_iter().filter(|words| !words.contains("transfer")).collect();
-    // The leader of the meta group, c0-0, comes last of the servers, and the slave after them.
+    // The leader of the meta group, c0-0, is the last server. The slave follows the servers.
     let want: Vec<String> = [
         (0..4).map(upload).collect(),
         ["c0-0", "c0-1", "c0-2", "c0-slave0"].map(check).to_vec(),
@@ -181,11 +182,12 @@ fn after_any_number_of_steps_the_rest_leads_to_the_new_program_or_back_to_the_ol
     let all = |digest: &str| vec![(Some(digest.to_owned()), Some(digest.to_owned())); 4];
     for count in 0..=plan.steps.len() {
         let there = after(&inventory, &observed, &plan, count);
-        // A server that is stopped between two steps would be missed by the next one.
+        // An interruption can leave a server stopped, and the next plan must not overlook it.
         let rest = planned(&inventory, &there, new_program());
         let rest = rest.unwrap_or_else(|refused| panic!("after {count} steps: {refused}"));
         let mut end = after(&inventory, &there, &rest, rest.steps.len());
-        // A slave that is stopped with the right program stays so: only the plan knows that it ran.
+        // A stopped slave that already has the right program stays stopped, because only the interrupted plan
+        // knew that it had been running.
         let slave = view_mut(&inventory, &mut end, 3);
         if slave.run == RunState::Stopped {
             slave.status = Some(node_status(&inventory.node_names()[3]));
@@ -220,7 +222,7 @@ fn a_roll_back_takes_back_only_the_last_change() {
         let dkc_inventory::observed::HostView::Facts(facts) = facts else { panic!("silent") };
         facts.programs.extend([NEW, OTHER].map(|digest| (digest.to_owned(), 30_000_000)));
     }
-    // All came from OTHER; one has gone on to NEW, and there the upgrade has paused.
+    // All nodes previously ran OTHER. One node has moved on to NEW, and the upgrade has paused there.
     (0..4).for_each(|number| {
         view_mut(&inventory, &mut there, number).program_before = Some(OTHER.into());
     });
@@ -233,7 +235,7 @@ fn a_roll_back_takes_back_only_the_last_change() {
         words(&plan).iter().any(|w| w.contains(&format!("link /var/lib/dkc/c0-1/dkcd to {PROGRAM} again")))
     );
     assert_eq!(plan.undo, format!("upgrade -n c0 --to {NEW}"));
-    // The other way round for one more: nobody can say which was first.
+    // Another node has moved in the opposite direction, so it is unclear which program came first.
     let second = view_mut(&inventory, &mut there, 2);
     second.program_before = Some(NEW.into());
     assert_eq!(
@@ -260,7 +262,7 @@ fn a_server_that_the_new_program_could_not_start_is_taken_back_first_and_started
     assert_eq!(plan.nodes(), [inventory.node_names()[1].clone()]);
     let text = words(&plan).join("\n");
     assert!(text.contains("stop c0-1") && text.contains("start c0-1"), "{text}");
-    // A better program may come instead: the server that is down is the first to get it.
+    // The operator may upgrade to a fixed program instead. The server that is down gets it first.
     let plan = planned(&inventory, &there, new_program());
     assert!(plan.is_ok_and(|plan| words(&plan).iter().any(|words| words.starts_with("2: stop c0-1"))));
 }
@@ -344,7 +346,8 @@ fn what_cannot_speak_or_read_is_refused_before_anything_changes() {
     let mut unknown = observed.clone();
     lab::silence(&mut unknown, "10.77.0.12");
     check(new_program(), &unknown, "10.77.0.12: no reply within 5 s");
-    // Left out by will; its server is heard by the others. One that is not heard would be one too many.
+    // The operator chooses to skip the silent host, whose server the other servers can still reach. If they
+    // could not, too many servers would be down.
     let left_out = UpgradeRequest { allow_silent: true, ..request(new_program()) };
     let plan = plan::upgrade(&inventory, &unknown, &left_out).unwrap();
     assert!(!plan.text().contains("stop c0-1") && plan.text().contains("stop c0-2"), "{}", plan.text());
@@ -361,7 +364,7 @@ fn what_cannot_speak_or_read_is_refused_before_anything_changes() {
     }
     let text = refused(plan::upgrade(&inventory, &unknown, &left_out));
     assert!(text.contains("c0 would lose its quorum: 2 of 3 servers down, it tolerates 1"), "{text}");
-    // A release that says nothing of itself.
+    // This release does not report its versions.
     let mut silent = observed.clone();
     for facts in silent.hosts.values_mut() {
         let dkc_inventory::observed::HostView::Facts(facts) = facts else { panic!("silent") };
@@ -380,7 +383,7 @@ fn a_cluster_that_runs_the_program_has_nothing_to_do_and_one_that_is_stopped_get
     let plan = planned(&inventory, &observed, new_program()).unwrap();
     let there = after(&inventory, &observed, &plan, plan.steps.len());
     assert!(planned(&inventory, &there, new_program()).unwrap().is_empty());
-    // A server that is down is started, whatever its program, and before another one is stopped.
+    // A server that is down is started before another server is stopped, whichever program it has.
     let mut down = observed.clone();
     let view = view_mut(&inventory, &mut down, 2);
     (view.run, view.status) = (RunState::Stopped, None);

@@ -128,7 +128,7 @@ mod tests {
         }
     }
 
-    /// As a memcached 1.6.18 with `-Y` answers, one command at a time.
+    /// The expected replies are those of memcached 1.6.18 with `-Y`, for one command at a time.
     #[test]
     fn a_login_is_a_set_with_a_user_and_a_password() {
         check("set a 0 0 14\r\ndefault secret\r\n", &["default/secret"]);

@@ -151,7 +151,7 @@ async fn an_issuer_vouches_for_its_own_server_and_for_slaves_only() {
     let foreign = issuer(dkc_base::ids::ClusterId(uuid::Uuid::new_v4()), server.node);
     check(slave, &[foreign], "is not an issuer of cluster").await;
 
-    // The same chain from another CA.
+    // Another CA signs the same kind of chain.
     let stranger = Authority::of(authority.cluster);
     let tls = Tls::load(&stranger.chained(server, &[own_issuer]), server).unwrap();
     let got = outcome(&tls, Alpn::Peer, address).await;
@@ -378,7 +378,7 @@ async fn slaves_leave_room_for_servers_and_who_opens_too_many_ends_its_own() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     assert!(clients[12..].iter().all(Client::is_open), "others than the oldest ones have ended");
-    // 24 of the 32 are for slaves, and half of them for one host.
+    // Slaves may use 24 of the 32 slots, and one host may use half of those.
     let other = authority.tls(NodeRole::Slave);
     for _ in 0..4 {
         clients.push(open(&other, Alpn::Slave, address).await.unwrap());
@@ -386,7 +386,7 @@ async fn slaves_leave_room_for_servers_and_who_opens_too_many_ends_its_own() {
     let refused = open(&other, Alpn::Slave, address).await.err().map(|error| error.to_string());
     assert!(refused.as_ref().is_some_and(|why| why.contains("the limit per host")), "{refused:?}");
     assert_eq!(outcome(&authority.tls(NodeRole::Server), Alpn::Peer, address).await, "welcome");
-    // Servers get more connections than the slaves have left slots.
+    // Servers can open more connections than there are slots left by the slaves.
     for _ in 0..25 {
         clients.push(open(&authority.tls(NodeRole::Server), Alpn::Peer, address).await.unwrap());
     }
@@ -400,7 +400,7 @@ async fn many_requests_share_a_connection_and_each_gets_its_own_answer() {
     let asked = (0..500usize).map(|number| {
         let client = client.clone();
         async move {
-            // Every fiftieth is larger than any read buffer.
+            // Every fiftieth body is larger than any read buffer.
             let body = number.to_string().repeat(if number % 50 == 0 { 200_000 } else { 3 });
             assert_eq!(ask(&client, body.as_bytes()).await.unwrap(), body.as_bytes());
         }
@@ -487,7 +487,7 @@ async fn closing_fails_what_is_under_way_and_what_comes_after() {
     let tls = authority.tls(NodeRole::Server);
     let listener = bind_any(tls.clone(), 9).await;
     let address = listener.local_address().unwrap();
-    // Takes one batch and goes away without an answer.
+    // The server reads one batch and closes the connection without a reply.
     tokio::spawn(listener.run(Arc::new(AdmitAll(tls.identity())), |mut connection| async move {
         let _ = connection.frames.next_batch().await;
     }));

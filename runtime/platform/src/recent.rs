@@ -89,7 +89,7 @@ mod tests {
         recent.note(began + at(9), Duration::from_millis(101));
         let now = began + at(9);
         assert_eq!((recent.usual_us(now), recent.most_us(now)), (Some(1_000), Some(101_000)));
-        // From now on it is slow. That becomes the usual value once it applies to most seconds.
+        // From now on the samples are slow. The slow value becomes the usual one once most seconds have it.
         for second in 10..25 {
             recent.note(began + at(second), Duration::from_millis(500));
         }

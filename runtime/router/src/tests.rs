@@ -36,7 +36,7 @@ fn not_leader(leader: Option<u64>) -> Act {
     Act::Answer(Answer::NotLeader { leader: leader.map(NodeId), ring_version: RingVersion(1) })
 }
 
-/// Every request in the order in which servers saw them.
+/// Every request, in the order in which the servers received them.
 type Seen = Arc<Mutex<Vec<(u64, Request)>>>;
 
 /// Sends one `set` to three servers. The script gets the node and the number of earlier requests. Checks the
@@ -221,7 +221,7 @@ async fn many_calls_come_back_in_order_and_each_once() {
     let sequences: Arc<Mutex<Vec<(u16, u64)>>> = Arc::default();
     let seen = sequences.clone();
     let cluster = Cluster::start(3, 4, move |node, request, tablet| {
-        // Each node leads the tablets whose number it divides out.
+        // The tablet's number modulo 3 determines its leader.
         let leader = u64::from(tablet.0) % 3 + 1;
         if node.0 != leader {
             return not_leader(Some(leader));

@@ -8,7 +8,7 @@ use super::*;
 
 const LONG: Duration = Duration::from_secs(120);
 
-/// Answers a command with its words.
+/// A host that answers a command with the command's arguments.
 struct Echo;
 
 impl Host for Echo {

@@ -104,7 +104,7 @@ mod tests {
 
     const KIND: u8 = 3;
 
-    /// So long that a dozen rows exceed the queue's memory.
+    /// Returns a row that is long enough for a dozen rows to exceed the queue's memory.
     fn row(kind: u8, number: u8) -> Vec<u8> {
         [&[kind, number][..], &[0; KNOWN_MAX_BYTES / 12]].concat()
     }

@@ -1,4 +1,5 @@
-//! Certificates made the way the shell makes them: a CA, a leaf for each node, and an issuer for each server.
+//! Creates certificates as the shell does: a CA, a leaf certificate for each node, and an issuer for each
+//! server.
 
 use std::fs;
 use std::path::Path;
@@ -28,13 +29,14 @@ impl Authority {
         Authority::of(DAY * LEAF_DAYS as u32, true)
     }
 
-    /// Of a cluster that was there before.
+    /// Creates an authority for an existing cluster.
     #[cfg(not(feature = "simulation"))]
     pub fn of_cluster(cluster: ClusterId) -> Authority {
         Authority { cluster, ..Authority::new() }
     }
 
-    /// Leaves that live this long, and servers that can sign or cannot.
+    /// Creates an authority whose leaf certificates have this lifetime. With `has_issuers`, the servers can
+    /// sign certificates.
     pub fn of(leaf_lifetime: Duration, has_issuers: bool) -> Authority {
         let key = KeyPair::generate().expect("a key");
         let mut parameters = CertificateParams::default();
@@ -44,7 +46,7 @@ impl Authority {
         Authority { cluster: ClusterId(Uuid::new_v4()), leaf_lifetime, has_issuers, ca_pem, issuer }
     }
 
-    /// Everything in `tls/` of a node.
+    /// Writes all files in a node's `tls/` directory.
     pub fn write(&self, directory: &Path, role: NodeRole, node: NodeUuid, namespaces: &[Namespace]) {
         fs::create_dir_all(directory.join(layout::TLS_DIR)).expect("a folder");
         let write = |name: &str, text: String| fs::write(directory.join(name), text).expect("a file");
@@ -66,16 +68,17 @@ impl Authority {
         }
     }
 
-    /// Key and certificate.
+    /// Returns a new key and its signed certificate.
     fn sign(&self, uris: impl IntoIterator<Item = String>, is_ca: IsCa, lifetime: Duration) -> String {
         let mut parameters = CertificateParams::new(vec!["dkc".to_owned()]).expect("a name");
         let uris = uris.into_iter().map(|uri| SanType::URI(uri.as_str().try_into().expect("a URI")));
         parameters.subject_alt_names.extend(uris);
-        // A leaf has none, as the shell makes it: OpenSSL would take one with the CA's name for self-signed.
+        // As in the shell, a leaf has no distinguished name. OpenSSL would treat a leaf with the CA's name as
+        // self-signed.
         parameters.distinguished_name = rcgen::DistinguishedName::new();
         if let IsCa::Ca(_) = is_ca {
             parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-            // Names that chains are built by must differ.
+            // Chains are built by name, so the names of CAs must differ.
             parameters.distinguished_name.push(rcgen::DnType::CommonName, Uuid::new_v4().to_string());
         }
         parameters.is_ca = is_ca;

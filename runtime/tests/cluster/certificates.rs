@@ -1,5 +1,6 @@
-//! Certificates end and nobody comes: servers renew their own and those of slaves, under traffic, and whoever
-//! was away comes back. What a certificate does not allow is refused.
+//! Tests certificate renewal without an operator. Under traffic, servers renew their own certificates and
+//! those of slaves, and a node that was down can return. A request that a certificate does not allow is
+//! refused.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,7 @@ use super::lab::{Lab, Server, wait_for};
 use super::slave::Application;
 use super::stranger::{ask, connect, request, try_connect};
 
-/// Long enough to start a cluster within.
+/// The lifetime is long enough to start a cluster.
 const LEAF_LIFETIME: Duration = Duration::from_secs(12);
 const DAY_S: i64 = 86_400;
 
@@ -54,7 +55,7 @@ fn certificates_of_seconds_are_renewed_under_traffic_and_nobody_notices() {
     let mut is_done = || {
         count += 1;
         application.check("incr n 1\r\n", &format!("{count}\r\n"));
-        // Both have been renewed by what was renewed.
+        // Both the leaf and the issuer have been renewed by an issuer that was itself renewed.
         let is_later = |node: &Server| {
             try_certificate(node).is_some_and(|now| {
                 now.issuer.is_some() && now.from_s > first_until_s && now.trouble.is_none()
@@ -88,7 +89,8 @@ fn a_hundred_days_without_anybody_are_survived_also_by_a_server_that_was_off() {
             lab.servers[..2].iter().all(renewed) && renewed(&slave)
         });
     }
-    // Its connections are older than its certificate; the server that signed that knows it.
+    // The slave's connections are older than its certificate, but the server that signed the certificate
+    // knows when it expires.
     let told = |server: &Server| match server.ask(&ControlRequest::Tokens { is_brief: false }) {
         ControlReply::Tokens(view) => view.certificates_until_s.get(&slave.entry.node_uuid).copied(),
         other => panic!("{other:?}"),
@@ -108,7 +110,7 @@ fn a_hundred_days_without_anybody_are_survived_also_by_a_server_that_was_off() {
     assert_eq!(lab.servers[0].get("k").as_deref(), Some("v"));
 }
 
-/// What was signed while the clocks were ahead is not valid yet once they are right again.
+/// A certificate that was signed while the clocks were ahead is not yet valid once they are corrected.
 #[test]
 fn clocks_that_were_ahead_for_a_while_keep_no_server_out() {
     let mut lab = Lab::founded(3, 2, |_| {});
@@ -159,7 +161,7 @@ fn a_slave_whose_issuer_has_left_is_served_and_renewed_by_the_others() {
     application.check("get k\r\n", "VALUE k 0 1\r\nv\r\nEND\r\n");
 }
 
-/// What the test before these would come to if nothing were renewed.
+/// Shows how the renewal tests above would end if no certificate were renewed.
 #[test]
 fn without_issuers_certificates_end_and_the_node_says_why() {
     let mut lab = Lab::under(Authority::of(Duration::from_secs(90 * 86_400), false), 2, 1, |_| {});
@@ -206,12 +208,12 @@ fn a_revoked_slave_is_cut_off_by_every_server_and_stays_out() {
     };
     assert!(message.contains("a server"), "{message}");
 
-    // It stands in the state of the cluster: servers that begin again know it too.
+    // The revocation is stored in the cluster's state, so the servers still know it after a restart.
     lab.kill_all();
     lab.start_all();
     lab.wait_for_leaders();
     lab.servers.iter().for_each(refused);
-    // A slave of ours says why.
+    // A real slave reports why it is refused.
     assert_eq!(lab.servers[0].ask(&revoke(slave.entry.node_uuid)), ControlReply::Ok);
     wait_for("the slave says that it was revoked", || {
         let status = slave.try_node_status().map(|status| status.role);
@@ -224,7 +226,7 @@ fn a_revoked_slave_is_cut_off_by_every_server_and_stays_out() {
     application.check("get k\r\n", "SERVER_ERROR no server executed it within ");
 }
 
-/// The slave has got another one since.
+/// The slave has since received another certificate.
 #[test]
 fn a_certificate_whose_access_was_taken_back_opens_nothing_and_cannot_be_renewed() {
     let lab = Lab::founded(1, 1, |_| {});
@@ -289,7 +291,7 @@ fn a_signing_request_renews_the_same_identity_and_nothing_else() {
                 client.request(Kind::Certify, GroupId::META, request, limit).await.expect("an answer");
             CertifyOutcome::decode(&answer.body).expect("an answer")
         };
-        // It asks to be a server, a CA, and for every namespace.
+        // The request asks for the role of a server, for CA rights and for every namespace.
         let mut wanted = CertificateParams::new(vec!["dkc".to_owned()]).expect("names");
         let uri = tls.identity().to_string().replace("slave", "server");
         wanted.subject_alt_names.push(rcgen::SanType::URI(uri.as_str().try_into().expect("a URI")));

@@ -1,4 +1,4 @@
-//! Servers that differ: in their files, their zones, and in how long their disks take.
+//! Tests servers that differ in their files, their zones and the latency of their disks.
 
 use std::fs;
 use std::process::Command;

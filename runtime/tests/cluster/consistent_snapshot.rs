@@ -6,7 +6,7 @@ use dkc_cluster::control::{ControlReply, ControlRequest, SnapshotPart};
 
 use super::lab::{Lab, wait_for};
 
-/// Longer than the time after which an unread snapshot gives way to another backup.
+/// Longer than the time after which another backup may replace an unread snapshot.
 const READING: Duration = Duration::from_secs(22);
 
 #[test]

@@ -1,5 +1,5 @@
-//! Machines without a certificate enrol with a token, over real connections; whatever else they have is
-//! refused and costs nothing.
+//! Tests the enrolment of machines that have a token but no certificate, over real connections. Any other
+//! credential is refused and uses up nothing.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -26,7 +26,7 @@ use super::put_back::{put_back, save};
 use super::stranger::{ask, connect, request};
 
 const RACERS: usize = 1000;
-/// At once: below the handshakes that one source may have.
+/// The number of concurrent enrolments. It is below the limit on handshakes from one source.
 const AT_ONCE: usize = 24;
 const HOUR_MS: u64 = 3_600_000;
 
@@ -34,7 +34,7 @@ fn namespace() -> Namespace {
     "sessions".parse().expect("a namespace")
 }
 
-/// A token that the cluster knows.
+/// Issues a token in the cluster, and returns it.
 pub fn issue(lab: &Lab, change: impl Fn(&mut NewToken)) -> JoinToken {
     let pem = fs::read(lab.servers[0].directory.join(layout::TLS_CA)).expect("a CA");
     let anchors = certificates(&pem).expect("certificates");
@@ -57,7 +57,7 @@ pub fn issue(lab: &Lab, change: impl Fn(&mut NewToken)) -> JoinToken {
     change(&mut new);
     token.id = new.id;
     for server in &lab.servers {
-        // Idempotent: whoever is asked next knows it.
+        // The request is idempotent. Sending it to every server ensures that each one knows the token.
         assert_eq!(server.ask(&ControlRequest::IssueToken { token: new.clone() }), ControlReply::Ok);
     }
     token
@@ -90,7 +90,8 @@ fn token_at(lab: &Lab, id: TokenId) -> TokenView {
     view(lab).tokens.into_iter().find(|token| token.id == id).expect("it is remembered")
 }
 
-/// One racer: a connection that lost its handshake slot to another is made again, with the same key.
+/// Runs one of the competing enrolments. If its connection loses the handshake slot to another one, it
+/// reconnects with the same key.
 async fn race(token: Arc<JoinToken>, at: NodeAddress) -> bool {
     let request = signing_request(&KeyPair::generate().expect("a key"));
     let mut last = String::new();
@@ -104,7 +105,7 @@ async fn race(token: Arc<JoinToken>, at: NodeAddress) -> bool {
     panic!("neither enrolled nor used up: {last}");
 }
 
-/// More slaves than the meta state holds without pages; returns how many.
+/// Enrols more slaves than the meta state can hold without pages, and returns their number.
 pub fn enrol_a_fleet(lab: &Lab) -> usize {
     let uses = PAGE_SLAVES / 2 + 3;
     for _ in 0..2 {
@@ -235,7 +236,7 @@ fn a_server_that_cannot_sign_takes_no_use() {
     assert!(try_enrol(&token, 0, &KeyPair::generate().expect("a key")).is_ok());
 }
 
-/// A directory for a slave, and the token in a file beside it.
+/// A machine that joins. It has a directory for a slave, and the token in a file beside that directory.
 struct Machine {
     folder: tempfile::TempDir,
     process: Option<std::process::Child>,
@@ -268,7 +269,7 @@ impl Machine {
         command
     }
 
-    /// Joins and exits: the status, and what it said.
+    /// Runs a join that exits afterwards, and returns its exit status and output.
     fn join(&self, words: &[&str]) -> (i32, String) {
         let token = self.folder.path().join("token");
         let mut command = self.command(&["--only-join", "--join"]);
@@ -292,7 +293,8 @@ fn a_machine_joins_once_serves_without_the_token_and_a_lost_answer_costs_no_seco
     let listen = socket.path().join("memcache.sock").display().to_string();
     let words = ["--listen", listen.as_str()];
     let mut machine = Machine::with(&token.encode());
-    // As if it had been killed after the cluster had enrolled it: the key is on the disk.
+    // Simulate a join that was killed after the cluster had enrolled it, so that its key is already on the
+    // disk.
     let staging = machine.folder.path().join("slave.joining");
     fs::create_dir(&staging).expect("a folder");
     let key = dkcd::join::StagedKey::at(&staging.join("join.key")).expect("a key");
@@ -370,7 +372,7 @@ fn a_machine_whose_clock_is_years_off_is_told_so_and_shows_no_token() {
     let mut command = machine.command(&["--only-join", "--join"]);
     command.arg(file).env(dkc_platform::clock::TEST_CLOCK_AHEAD, &clock).stderr(std::process::Stdio::piped());
     let mut process = command.spawn().expect("dkcd starts");
-    // It goes on trying while the clock may be set.
+    // The machine keeps retrying, because its clock may still be corrected.
     fs::write(folder.path().join("new"), "0").expect("written");
     wait_for("the machine has its key", || machine.folder.path().join("slave.joining/join.key").exists());
     assert_eq!(token_at(&lab, token.id).uses_left, 1, "nothing was shown");
@@ -387,7 +389,8 @@ fn an_expired_token_is_marked_by_the_cluster_itself() {
     wait_for("the sweep", || token_at(&lab, token.id).end == Some(TokenEnd::Expired));
 }
 
-/// No server is left that remembers more: what was revoked since works again until its time is over.
+/// After the rollback, no server remembers the later state. A token that was revoked since then works again
+/// until it expires.
 #[test]
 fn a_cluster_that_is_put_back_has_its_tokens_as_they_were_and_enrols_a_slave_again_as_the_same() {
     let mut lab = Lab::founded(1, 1, |_| {});
@@ -416,7 +419,7 @@ fn a_cluster_that_is_put_back_has_its_tokens_as_they_were_and_enrols_a_slave_aga
     assert!(refusal(&token, 0).contains("is used up"));
 }
 
-/// Asks a server for a path, as a machine without our program does: with curl, or with openssl.
+/// Requests a path from a server with curl or openssl, as a machine without dkc does.
 fn fetch(lab: &Lab, with_curl: bool, path: &str) -> Vec<u8> {
     let server = &lab.servers[0];
     let (ca, at) =

@@ -1,12 +1,14 @@
-//! Directories of landed formats: each starts with this program, has what was written, and takes more. What a
-//! later program has written is refused before anything is changed.
+//! Tests data directories in every format that has been merged. Each one starts with this program, contains
+//! the written data and accepts more writes. A directory from a later program is refused before anything is
+//! changed.
 //!
-//! `KEEP=node-9 cargo test -p dkcd --test cluster -- --ignored
-//! keeps_a_directory` made `tests/formats/node-9`: a server's data after writes, a split, a token (from
-//! `node-4` on), a stale record (5), a script with a stream (6), a user and a field that expires (7), a page
-//! of enrolled slaves (8), a planned merge (9), collections as trees (10), a changed number of replicas
-//! (11), a reusable token (12), a changed zone (13), maintenance (14), stopped by `kill -9`. A release that
-//! changes a format keeps one more, and leaves these as they are.
+//! `KEEP=node-9 cargo test -p dkcd --test cluster -- --ignored keeps_a_directory` created
+//! `tests/formats/node-9`. Such a directory holds the data of a server that was stopped by `kill -9` after
+//! writes and a split. Later directories add a token (from `node-4` on), a stale record (5), a script with a
+//! stream (6), a user and a field that expires (7), a page of enrolled slaves (8), a planned merge (9),
+//! collections as trees (10), a changed number of replicas (11), a reusable token (12), a changed zone (13)
+//! and maintenance (14). A release that changes a format adds one more directory, and leaves the existing
+//! ones unchanged.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,14 +26,17 @@ use crate::lab::{Lab, Server, wait_for};
 use crate::membership::{remove, service_in, service_out};
 use crate::scripts::redis;
 
-/// In the data, too: a server's ring names it. No other test has an address on this part of loopback.
+/// The server's address, which is also stored in the ring of the kept data. No other test uses an address in
+/// this part of the loopback range.
 pub const ADDRESS: &str = "127.77.0.1:20077";
-/// Beside the data: the cluster's id, and how long each file was whose zeros at the end are left out.
+/// The files beside the data. They hold the cluster's id, and the original length of each file whose trailing
+/// zeros were removed.
 const CLUSTER: &str = "cluster";
 const LENGTHS: &str = "lengths";
-/// Fewer are not worth a line.
+/// Trailing zeros are removed only if a file has more than this many, because each shortened file needs a
+/// line in `LENGTHS`.
 const ZEROS_KEPT: usize = 1024;
-/// Written before and after the split.
+/// The number of keys that are written before and after the split.
 const KEYS: usize = 30;
 /// The label of the token that the cluster knows.
 const TOKEN: &str = "for the rack";
@@ -56,7 +61,7 @@ fn key(number: usize) -> (String, String) {
     (format!("key-{number:02}"), format!("value of {number}"))
 }
 
-/// Every file below, by its path from there.
+/// Returns the relative path of every file below a directory.
 fn files(root: &Path, below: &Path) -> Vec<PathBuf> {
     let items = fs::read_dir(root.join(below)).expect("a folder").map(|item| item.expect("an item"));
     let inside = items.flat_map(|item| {
@@ -66,7 +71,7 @@ fn files(root: &Path, below: &Path) -> Vec<PathBuf> {
     inside.collect()
 }
 
-/// Copies `data` without the zeros at the end of files, which would be megabytes.
+/// Copies `data` without the trailing zeros of its files, which would take megabytes.
 pub fn keep(server: &Server, cluster: &str, to: &Path) {
     let data = server.directory.join(layout::DATA_DIR);
     let mut lengths = String::new();
@@ -89,7 +94,7 @@ pub fn keep(server: &Server, cluster: &str, to: &Path) {
     fs::write(to.join(CLUSTER), format!("{cluster}\n")).expect("written");
 }
 
-/// A server with a copy of the kept data, not started.
+/// Returns a server with a copy of the kept data. The server is not started.
 pub fn server_of(kept: &Path) -> Lab {
     let read = |name: &str| fs::read_to_string(kept.join(name)).expect("kept");
     let cluster = read(CLUSTER).trim().parse().expect("an id");
@@ -124,7 +129,7 @@ fn split(server: &Server) -> TabletId {
     child
 }
 
-/// The ring is large for the time of one merge, which is aborted.
+/// Makes the ring large for the duration of one merge, and aborts that merge.
 fn plan_a_merge(lab: &mut Lab) {
     (0..dkc_net::ALL_CONNECTED_MAX).for_each(|_| _ = lab.join(0));
     let [server, others @ ..] = &lab.servers[..] else { panic!("no server") };
@@ -267,7 +272,8 @@ fn a_directory_of_each_landed_format_starts_and_has_what_was_written() {
         assert!(matches!(server.set("more", "room"), ControlReply::Data(_)));
         assert_eq!(server.get("more").as_deref(), Some("room"));
         assert!(matches!(server.ask(&ControlRequest::STATUS), ControlReply::Status(_)));
-        // What the release before does not know keeps it away from then on.
+        // The first use of a feature that the previous release lacks raises the format, so that release can
+        // no longer open the directory.
         assert_eq!(server.ask(&import_stale("old")), ControlReply::Imported { kept: vec![] });
         assert_eq!(formats_of(server).state, state.max(4), "{name}");
         let (_slave, mut application) = redis(&lab);

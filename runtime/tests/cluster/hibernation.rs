@@ -1,4 +1,4 @@
-//! Groups that nobody uses hibernate, and wake up for whoever uses them and for the death of their leader.
+//! Tests that idle groups hibernate, and that they wake up for a request or when their leader dies.
 
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::meta::MemberChange;
@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 use crate::lab::{Lab, Server, wait_for};
 
 const TABLETS: u16 = 3;
-/// The tablets and the meta group.
+/// The number of groups: the tablets and the meta group.
 const GROUPS: usize = TABLETS as usize + 1;
 
 fn hibernating(server: &Server) -> usize {
@@ -28,7 +28,7 @@ fn idle_groups_hibernate_and_wake_up_for_use_and_for_a_dead_or_silent_leader() {
     lab.wait_for_leaders();
     wait_until_all_hibernate(&lab);
 
-    // Each key once, so that every tablet is woken up, by a write and by a read.
+    // Use each key once, so that a write and a read wake up every tablet.
     for number in 0..30 {
         let (key, value) = (format!("key-{number}"), format!("value-{number}"));
         assert!(crate::lab::set_at(&lab.servers[1].socket(), &key, &value), "{key}");
@@ -53,7 +53,7 @@ fn idle_groups_hibernate_and_wake_up_for_use_and_for_a_dead_or_silent_leader() {
     lab.servers[0].wait_until_it_answers();
     wait_until_all_hibernate(&lab);
 
-    // A paused process keeps its connections; only its beats are missed.
+    // A paused process keeps its connections open, and only its heartbeats stop.
     lab.servers[1].pause();
     for number in 0..30 {
         let found = lab.servers[2].get(&format!("key-{number}"));

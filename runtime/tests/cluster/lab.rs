@@ -1,5 +1,5 @@
-//! Servers of one cluster as real processes on loopback, each in a directory of its own with certificates
-//! made the way the shell makes them. Whatever a test starts ends with the test.
+//! Runs the servers of one cluster as real processes on loopback. Each server has its own directory, with
+//! certificates like those that the shell creates. Every process that a test starts ends with the test.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -25,7 +25,8 @@ use uuid::Uuid;
 use super::authority::Authority;
 use super::shared::free_port;
 
-/// Nothing in these tests takes this long on a machine that also builds.
+/// The timeout for any wait. Nothing in these tests takes this long, even on a machine that is also
+/// compiling.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -44,7 +45,7 @@ pub struct Lab {
     root: TempDir,
 }
 
-/// Waits for a condition; says what it waited for when it does not come.
+/// Waits for a condition. On a timeout, it panics with the description `what`.
 pub fn wait_for(what: &str, mut is_so: impl FnMut() -> bool) {
     let began = Instant::now();
     while !is_so() {
@@ -58,7 +59,7 @@ impl Lab {
         Lab::under(Authority::new(), servers, tablets, change)
     }
 
-    /// Servers whose certificates are of this authority.
+    /// Creates servers whose certificates come from this authority.
     pub fn under(
         authority: Authority,
         servers: usize,
@@ -77,7 +78,8 @@ impl Lab {
         lab
     }
 
-    /// One server with these ids at this address, for data that it had in another directory.
+    /// Creates one server with these ids and this address, so that it can use its data from another
+    /// directory.
     #[cfg(not(feature = "simulation"))]
     pub fn of_one(
         (cluster, node_uuid): (ClusterId, NodeUuid),
@@ -90,7 +92,7 @@ impl Lab {
         lab
     }
 
-    /// Makes the directory of one more server, whose configuration knows these.
+    /// Creates the directory of one more server, whose configuration lists the servers in `known`.
     fn make(&mut self, entry: &ServerEntry, known: &[ServerEntry], is_founder: bool) {
         let directory = self.root.path().join(format!("c0-{}-{}", entry.number, entry.node_id));
         self.authority.write(&directory, NodeRole::Server, entry.node_uuid, &[]);
@@ -102,7 +104,7 @@ impl Lab {
         self.servers.push(server);
     }
 
-    /// A new server with the next number, registered with the cluster through server `at` and running.
+    /// Creates a server with the next number, registers it through server `at` and starts it.
     pub fn join(&mut self, at: usize) -> usize {
         let number = self.servers.len() as u32 + 1;
         let known: Vec<ServerEntry> = self.servers.iter().map(|server| server.entry.clone()).collect();
@@ -116,12 +118,12 @@ impl Lab {
         new
     }
 
-    /// A running slave of the cluster, and where it listens for memcached's protocol.
+    /// Starts a slave of the cluster, and returns it with its memcached address.
     pub fn slave(&self, change: impl Fn(&mut Parameters)) -> (Server, String) {
         self.slave_with(change, None)
     }
 
-    /// The same with a cache.
+    /// Like `slave`, but with an optional cache.
     pub fn slave_with(&self, change: impl Fn(&mut Parameters), cache: Option<PairCache>) -> (Server, String) {
         self.slave_of(Protocol::Memcache, change, cache)
     }
@@ -151,8 +153,8 @@ impl Lab {
         (slave, listen)
     }
 
-    /// A slave of the cluster that is no program of ours: its certificate, with which it says whatever it
-    /// likes.
+    /// Returns the TLS identity of a slave that is not a dkc program. A test can use it to send arbitrary
+    /// messages.
     pub fn stranger(&self) -> Arc<Tls> {
         let node = NodeUuid(Uuid::new_v4());
         let directory = self.root.path().join(format!("stranger-{node}"));
@@ -161,7 +163,7 @@ impl Lab {
         Tls::load(&directory, identity).expect("its own certificate")
     }
 
-    /// Waits until no member has anything pending, as server `at` sees it, and every tablet has its voters.
+    /// Waits until server `at` sees no pending action of any member, and every tablet has its voters.
     pub fn wait_until_merged(&self, at: usize) {
         wait_for("the merge ends", || {
             let Some(meta) = self.servers[at].try_meta() else { return false };
@@ -171,7 +173,7 @@ impl Lab {
         });
     }
 
-    /// All servers running and the cluster founded.
+    /// Starts all servers and bootstraps the cluster.
     pub fn founded(servers: usize, tablets: u16, change: impl Fn(&mut Parameters)) -> Lab {
         let mut lab = Lab::new(servers, tablets, change);
         lab.start_all();
@@ -183,7 +185,7 @@ impl Lab {
         assert_eq!(self.servers[0].ask(&ControlRequest::Found), ControlReply::Ok);
     }
 
-    /// From now on it is this many days later for all certificates.
+    /// Sets the clock for all certificates this many days ahead.
     pub fn set_days_ahead(&self, days: i64) {
         let (clock, unfinished) = (self.root.path().join("clock"), self.root.path().join("clock.new"));
         fs::write(&unfinished, (days * 86_400).to_string()).expect("written");
@@ -257,7 +259,8 @@ fn daemon() -> String {
 }
 
 impl Server {
-    /// Runs `dkcd WORDS --dir DIR` to its end: exit status, and what it said (errors where there are some).
+    /// Runs `dkcd WORDS --dir DIR` to completion. Returns the exit status and the output, or the error output
+    /// if there is any.
     pub fn dkcd(&self, words: &[&str]) -> (i32, String) {
         let output = Command::new(daemon())
             .arg(words[0])
@@ -275,7 +278,7 @@ impl Server {
         self.start_under(&[]);
     }
 
-    /// The same under a program that runs what follows its own words.
+    /// Like `start`, but under a wrapper program that runs the command that follows its own arguments.
     pub fn start_under(&mut self, words: &[&str]) {
         let log = fs::File::options()
             .create(true)
@@ -301,7 +304,7 @@ impl Server {
         });
     }
 
-    /// Holds how many seconds the clock of certificates is ahead, for all nodes of a lab.
+    /// The file that holds how many seconds the certificate clock is ahead, for all nodes of a lab.
     fn clock(&self) -> PathBuf {
         self.directory.with_file_name("clock")
     }
@@ -318,12 +321,12 @@ impl Server {
         self.process.as_ref().expect("it runs").id()
     }
 
-    /// The exit status, once it has ended by itself.
+    /// Returns the exit status if the process has exited on its own.
     pub fn has_ended(&mut self) -> Option<i32> {
         self.process.as_mut()?.try_wait().expect("a child")?.code()
     }
 
-    /// As `kill -9` does.
+    /// Kills the process, as `kill -9` does.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             process.kill().expect("it can be killed");
@@ -331,7 +334,7 @@ impl Server {
         }
     }
 
-    /// As `kill` does; the exit status.
+    /// Stops the process as `kill` does, and returns its exit status.
     pub fn stop(&mut self) -> i32 {
         let mut process = self.process.take().expect("it runs");
         nix::sys::signal::kill(
@@ -346,8 +349,8 @@ impl Server {
         nix::sys::signal::kill(nix::unistd::Pid::from_raw(self.pid() as i32), signal).expect("a signal");
     }
 
-    /// Stops the process and waits until each of its threads stands still: until then those that were at work
-    /// go on answering.
+    /// Pauses the process and waits until all its threads have stopped. Until then, the threads that were
+    /// busy can still answer.
     pub fn pause(&self) {
         self.signal(nix::sys::signal::Signal::SIGSTOP);
         wait_for("every thread stands still", || self.threads_at_work() == 0);
@@ -355,7 +358,7 @@ impl Server {
 
     fn threads_at_work(&self) -> usize {
         let threads = std::fs::read_dir(format!("/proc/{}/task", self.pid())).expect("its threads");
-        // `PID (NAME) STATE …`; a thread that ends meanwhile has no such file any more.
+        // The file has the form `PID (NAME) STATE …`. It is missing if the thread has exited in the meantime.
         let is_stopped = |stat: &str| stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with('T'));
         let stats =
             threads.filter_map(|thread| std::fs::read_to_string(thread.ok()?.path().join("stat")).ok());
@@ -386,7 +389,8 @@ impl Server {
         self.rewrite(|config| change(&mut config.parameters));
     }
 
-    /// It listens here, while others connect to its address: what lies between is the test's.
+    /// Makes the server listen on `listen` while other nodes still connect to its registered address. The
+    /// test provides the link between the two.
     pub fn listen_at(&self, listen: &NodeAddress) {
         self.rewrite(|config| match &mut config.role {
             Role::Server(role) => role.listen = listen.clone(),
@@ -443,7 +447,7 @@ impl Server {
         self.data(set(key, value))
     }
 
-    /// `None` also while nobody answers.
+    /// Returns `None` if the key is missing or if no server answers.
     pub fn try_get(&self, key: &str) -> Option<String> {
         match self.try_ask(&ControlRequest::Data(get(key)))? {
             ControlReply::Data(Reply::Record(record)) => String::from_utf8(record.value.to_vec()).ok(),
@@ -476,7 +480,7 @@ fn set(key: &str, value: &str) -> DataRequest {
     DataRequest::Command(dkc_kv::Command::Write(write))
 }
 
-/// Sets a key through a control socket; whether that was acknowledged.
+/// Sets a key through a control socket, and returns whether the write was acknowledged.
 pub fn set_at(socket: &Path, key: &str, value: &str) -> bool {
     let request = ControlRequest::Data(set(key, value));
     let line = serde_json::to_string(&request).expect("a request is JSON");

@@ -1,5 +1,5 @@
-//! The Raft log stays small while writes go on without a pause: what the state store has made durable is
-//! purged.
+//! Tests that the Raft log stays small under continuous writes, because the entries that the state store has
+//! made durable are purged.
 
 use std::time::{Duration, Instant};
 
@@ -9,13 +9,14 @@ use crate::lab::{Lab, Server};
 
 const VALUE_BYTES: usize = 250_000;
 const SEGMENT_BYTES: u64 = 2 << 20;
-/// Far more than the log may keep: four segments, what comes in between two ingestions, and two spares.
+/// Far more than the log may keep, which is four segments, the writes between two ingestions, and two spare
+/// segments.
 const WRITTEN_MIN: usize = 80 << 20;
 const LOG_MAX: u64 = 32 << 20;
 
 fn log_bytes(server: &Server) -> u64 {
     let files = std::fs::read_dir(server.directory.join("data/log")).expect("the log's directory");
-    // Segments come and go.
+    // A segment may be deleted while the directory is being read.
     files.flatten().filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
 }
 
@@ -28,7 +29,7 @@ fn it_is_purged_while_writes_go_on() {
     let server = &lab.servers[0];
     let value = "v".repeat(VALUE_BYTES);
     let (mut written, mut largest, began) = (0, 0, Instant::now());
-    // A second at least, so that there are rounds in a fast run, too.
+    // Write for at least a second, so that even a fast run has several rounds.
     while written < WRITTEN_MIN || began.elapsed() < Duration::from_secs(1) {
         assert!(matches!(server.set(&format!("k{}", written % 7), &value), ControlReply::Data(_)));
         written += VALUE_BYTES;

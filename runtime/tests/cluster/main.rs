@@ -1,15 +1,15 @@
-//! Whole servers as processes on loopback: founding, service through the death of a leader, restarts,
-//! snapshots, supervision, refusals, directories that go back in time.
+//! Tests whole servers as processes on loopback: bootstrap, availability when a leader dies, restarts,
+//! snapshots, supervision, refusals and rolled-back directories.
 
 mod authority;
 mod certificates;
-// A simulated network has no TLS to enrol through.
+// Enrolment needs TLS, which the simulated network does not have.
 #[cfg(not(feature = "simulation"))]
 mod conditions;
 mod consistent_snapshot;
 mod enrolment;
 mod feed;
-// The simulated disk has no format.
+// The simulated disk has no file format.
 #[cfg(not(feature = "simulation"))]
 mod formats;
 mod hibernation;
@@ -18,7 +18,7 @@ mod lab;
 mod log;
 mod membership;
 mod metrics;
-// Nor has it versions.
+// The simulation has no wire versions.
 #[cfg(not(feature = "simulation"))]
 mod mixed;
 mod paged_strings;

@@ -1,5 +1,5 @@
-//! Members come and go while others write: nothing that was acknowledged is lost, and who was removed stays
-//! out.
+//! Tests members that join and leave while clients write. No acknowledged write is lost, and a removed server
+//! cannot return.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,10 +16,11 @@ use crate::formats::formats_of;
 use crate::lab::{Lab, Server, wait_for};
 use crate::rolling_upgrade::start_with_wire;
 
-/// Between two writes of the writer: all of them are read back at the end.
+/// The pause between two writes. All writes are read back at the end.
 const WRITE_PACE: Duration = Duration::from_millis(10);
 
-/// What a removed server says when another tells it, and when it finds its own mark.
+/// The messages of a removed server when it learns of its removal from another server, and when it finds its
+/// own marker file.
 const TOLD: &str = "this node was removed from the cluster and can never return, says";
 const MARKED: &str = "REMOVED: removed from its cluster";
 
@@ -33,7 +34,8 @@ pub fn remove(at: &Server, who: &Server) {
     assert_eq!(at.change(MemberChange::RemoveNode { node: who.entry.node_id }), ControlReply::Ok);
 }
 
-/// Ends the writer also when the test fails: a scope waits for its threads before it lets a panic through.
+/// Stops the writer even if the test fails, because a scope waits for its threads before it propagates a
+/// panic.
 struct SetOnDrop<'a>(&'a AtomicBool);
 impl Drop for SetOnDrop<'_> {
     fn drop(&mut self) {
@@ -41,8 +43,8 @@ impl Drop for SetOnDrop<'_> {
     }
 }
 
-/// Writes through server `at` while `what` happens; afterwards all that was acknowledged is there, and most
-/// was.
+/// Writes through server `at` while `what` runs. Checks that most writes were acknowledged, and that every
+/// acknowledged write is present.
 pub fn while_writing(lab: &mut Lab, at: usize, what: impl FnOnce(&mut Lab)) {
     let is_over = AtomicBool::new(false);
     let socket = lab.servers[at].socket();
@@ -103,7 +105,8 @@ fn one_server_grows_to_three_and_five_and_shrinks_to_three_while_others_write() 
     assert_eq!((1..=5).map(|node| held(NodeId(node))).sum::<usize>(), 18);
     assert!((1..=5).all(|node| (3..=4).contains(&held(NodeId(node)))));
 
-    // The first two leave, one of them through another server; the writer goes through the third.
+    // The first two servers leave, one of them by a request to another server. The writer uses the third
+    // server.
     while_writing(&mut lab, 2, |lab| {
         service_out(&lab.servers[2], &lab.servers[0]);
         lab.wait_until_merged(2);
@@ -118,8 +121,8 @@ fn one_server_grows_to_three_and_five_and_shrinks_to_three_while_others_write() 
     });
     assert!(voters(&lab.servers[2]).iter().all(|voters| *voters == [NodeId(3), NodeId(4), NodeId(5)]));
     wait_for("one failure is tolerated", || lab.servers[2].status().tolerates == 1);
-    // A server that was removed ends and writes that down. Started again it does not even take its port,
-    // which another may need; and with a disk of before it is told once more.
+    // A removed server records its removal and exits. After a restart it does not even bind its port, which
+    // another server may need. If it starts with an older disk, it learns of its removal again.
     for gone in 0..2 {
         let server = &mut lab.servers[gone];
         let mark = server.directory.join(layout::REMOVED);

@@ -1,4 +1,5 @@
-//! Metrics over HTTP on loopback, and that the dashboard and the alert rules ask for what there is.
+//! Tests the metrics over HTTP on loopback, and that the dashboard and the alert rules use only metrics that
+//! exist.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -11,7 +12,7 @@ use dkc_cluster::feed::{ConsumerKind, ConsumerReport, FeedRequest};
 use crate::lab::{Lab, wait_for};
 use crate::shared::free_port;
 
-/// The whole answer; `None` if nobody listens.
+/// Returns the whole response, or `None` if no process listens on the port.
 pub fn fetch(port: u16, path: &str) -> Option<String> {
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).ok()?;
     write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").ok()?;
@@ -57,7 +58,7 @@ fn one_server_of_a_host_tells_its_metrics_over_http_and_the_other_serves_without
     }
     drop(slave);
 
-    // A write is counted once, by the leader, with the time it took.
+    // Only the leader counts a write, together with its duration.
     let written = |text: &str| value(text, "dkc_write_seconds_count ");
     let all = || -> u64 { lab.servers.iter().map(|server| written(&said(server))).sum() };
     let before = all();
@@ -72,7 +73,7 @@ fn said(server: &crate::lab::Server) -> String {
     text
 }
 
-/// Names of metrics in a file: whole words that begin with `dkc_`.
+/// Returns the metric names in a text, which are the whole words that begin with `dkc_`.
 fn names(text: &str) -> BTreeSet<String> {
     let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
     words.filter(|word| word.starts_with("dkc_")).map(str::to_owned).collect()

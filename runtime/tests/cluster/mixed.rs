@@ -1,5 +1,5 @@
-//! A cluster in the middle of an upgrade: one server speaks an earlier wire version. Applications notice
-//! nothing, whoever leads.
+//! Tests a cluster in the middle of an upgrade, in which one server uses an earlier wire version.
+//! Applications are unaffected, whichever server leads.
 
 use dkc_cluster::config::PairCache;
 use dkc_cluster::control::{ControlReply, ControlRequest};
@@ -10,7 +10,7 @@ use dkc_net::tls::TEST_WIRE_NEWEST;
 use super::lab::{Lab, Server, wait_for};
 use super::slave::{Application, metric};
 
-/// Several for each tablet, so that a multi-get has reads that can go together.
+/// There are several keys per tablet, so that a multi-get has reads that can be batched.
 const KEYS: usize = 60;
 const TABLETS: u16 = 6;
 
@@ -29,14 +29,14 @@ fn writes_and_reads(application: &mut Application, value: &str) {
     application.check(&format!("get {}\r\n", keys.join(" ")), &format!("{values}END\r\n"));
 }
 
-/// Some keys are written through a server while the slave has them in its cache: the application sees the new
-/// values all the same.
+/// Writes some keys through a server while the slave has them cached, and checks that the application still
+/// sees the new values.
 fn sees_what_others_write(application: &mut Application, slave: &Server, other: &Server, value: &str) {
     let hits = || metric(slave, "dkc_slave_cache_hits_total");
     for key in names().step_by(10) {
         wait_for("the slave answers from its cache", || {
             let before = hits();
-            // One after the other: what the older server has answered is kept for a moment only.
+            // Read twice in a row, because a reply from the older server is cached only briefly.
             application.get(&key).is_some() && application.get(&key).is_some() && hits() > before
         });
         wait_for("a write", || matches!(other.set(&key, value), ControlReply::Data(Reply::Stored { .. })));
@@ -44,7 +44,7 @@ fn sees_what_others_write(application: &mut Application, slave: &Server, other: 
     }
 }
 
-/// How many tablets a server leads, as it says itself.
+/// Returns the number of tablets that a server reports as led by itself.
 fn led(server: &Server) -> usize {
     let Some(status) = server.try_status() else { return 0 };
     status.tablets.iter().filter(|tablet| tablet.leader == Some(status.node_id)).count()
@@ -67,7 +67,7 @@ fn a_server_of_the_release_before_serves_with_the_others_and_leads() {
     lab.servers.iter().for_each(Server::wait_until_it_answers);
     lab.found();
     lab.wait_for_leaders();
-    // Within this time only servers can tell it what others write.
+    // The TTL is so long that the slave can learn of other clients' writes only from the servers.
     let cache = PairCache { bytes: 1 << 20, ttl_ms: 3_600_000 };
     let (slave, listen) = lab.slave_with(|_| {}, Some(cache));
     let mut application = Application::connect(&listen);
@@ -75,7 +75,7 @@ fn a_server_of_the_release_before_serves_with_the_others_and_leads() {
 
     wait_for("each server leads", || lab.servers.iter().all(|server| led(server) > 0));
     writes_and_reads(&mut application, "mixed");
-    // It would stand in the log of the older one, which does not know it.
+    // Such a command would be replicated to the log of the older server, which does not know it.
     let refused =
         "SERVER_ERROR a server of the cluster runs a release that does not know this command; upgrade it\r\n";
     application.check("md key-00 I\r\n", refused);
@@ -98,6 +98,6 @@ fn a_server_of_the_release_before_serves_with_the_others_and_leads() {
     check(&newer[0], older, WIRE_VERSION_RECACHE - 1);
     check(&newer[0], &newer[1], WIRE_VERSION);
     check(&slave, &newer[0], WIRE_VERSION);
-    // Who was sent what its version does not have closes the connection.
+    // A server closes the connection if it receives a frame that its wire version does not have.
     assert!(!older.log().contains("frame refused"), "{}", older.log());
 }

@@ -1,5 +1,5 @@
-//! A slave that is cut off from one server, while the servers see each other: another server passes its
-//! requests on, exactly once, and the slave says so.
+//! Tests a slave that is cut off from one server while the servers can reach each other. Another server
+//! relays its requests exactly once, and the slave reports that.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -13,19 +13,19 @@ use super::lab::{Lab, Server, wait_for};
 use super::shared::free_port;
 use super::slave::Application;
 
-/// So a slave names itself in the handshake (ALPN), which nothing encrypts.
+/// The name by which a slave identifies itself in the unencrypted part of the handshake (ALPN).
 const SLAVE: &[u8] = b"dkc-slave";
-/// More than a handshake's first message takes.
+/// More than the size of the first message of a handshake.
 const FIRST_BYTES: usize = 16 * 1024;
 const KEYS: u32 = 24;
 
-/// The only way to a server. Those of slaves can be cut: nothing arrives any more, in neither direction, and
-/// nobody is told.
+/// A proxy that is the only route to a server. It can cut the connections of slaves silently, so that no data
+/// arrives in either direction.
 #[derive(Clone)]
 struct Way(Arc<(Mutex<bool>, Condvar)>);
 
 impl Way {
-    /// Takes connections at `from` and carries them to `to`.
+    /// Accepts connections at `from` and forwards them to `to`.
     fn open(from: &NodeAddress, to: u16) -> Way {
         let listener = TcpListener::bind((from.host.as_str(), from.port)).expect("a free port");
         let way = Way(Arc::default());
@@ -89,7 +89,7 @@ fn relayed(lab: &Lab) -> u64 {
     lab.servers.iter().map(|server| super::slave::metric(server, "dkc_relayed_total")).sum()
 }
 
-/// Each counter once more, and each key read.
+/// Increments each counter once more, and reads each key.
 fn round(application: &mut Application, count: u32) {
     for key in 0..KEYS {
         application.check(&format!("incr counter{key} 1\r\n"), &format!("{count}\r\n"));

@@ -113,7 +113,7 @@ impl Bench {
     }
 }
 
-/// A loaded machine must not end the scripts of these tests.
+/// Sets limits so generous that the scripts of these tests do not time out on a loaded machine.
 fn patient(parameters: &mut Parameters) {
     parameters.script_timeout_ms = 20_000;
 }

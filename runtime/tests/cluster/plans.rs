@@ -1,4 +1,5 @@
-//! In a large ring the meta group's leader computes the placement, unless a server could not read its entry.
+//! Tests that the meta group's leader computes the placement in a large ring, unless some server could not
+//! read the resulting log entry.
 
 use dkc_base::ids::NodeId;
 use dkc_cluster::control::ControlReply;
@@ -9,14 +10,14 @@ use dkc_net::tls::TEST_WIRE_NEWEST;
 use crate::lab::{Lab, Server, wait_for};
 use crate::membership::{service_in, service_out};
 
-/// Of a meta state whose log may hold a planned merge.
+/// The format version of a meta state whose log may contain a planned merge.
 const PLANNED_FORMAT: u32 = 6;
 
 fn meta_format(server: &Server) -> Option<u32> {
     Some(server.try_node_status()?.program?.disk?.meta)
 }
 
-/// Every server has these voters in its ring map, and that format.
+/// Waits until every server has the same ring map and this format version, and returns the voters.
 fn wait_until_all_agree(lab: &Lab, format: u32) -> Vec<NodeId> {
     lab.wait_until_merged(0);
     wait_for("all have the same ring map", || {

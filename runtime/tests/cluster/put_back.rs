@@ -1,5 +1,5 @@
-//! A server whose directory is put back from an older copy of itself does not take part again, whoever else
-//! is down; a cluster that is put back as a whole goes on.
+//! Tests that a server whose directory is rolled back to an older copy does not rejoin, whichever other
+//! servers are down. A cluster that is rolled back as a whole keeps working.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -30,7 +30,7 @@ fn data_of(server: &Server) -> PathBuf {
     server.directory.join(layout::DATA_DIR)
 }
 
-/// Copies the data of a server that does not run.
+/// Copies the data of a stopped server.
 pub fn save(server: &Server) -> PathBuf {
     let place = server.directory.join("copy");
     copy(&data_of(server), &place);
@@ -71,7 +71,7 @@ fn a_server_with_an_older_copy_of_its_data_is_refused_and_replaced() {
         applied(&lab.servers[2]) == applied(&lab.servers[0])
     });
 
-    // The newest data is welcome, also after a kill.
+    // A copy of the newest data is accepted, even after a kill.
     lab.servers[2].kill();
     let newest = lab.servers[2].directory.join("newest");
     copy(&data_of(&lab.servers[2]), &newest);
@@ -80,8 +80,8 @@ fn a_server_with_an_older_copy_of_its_data_is_refused_and_replaced() {
     lab.servers[2].wait_until_it_answers();
     lab.wait_for_leaders();
 
-    // An older copy is not, and with one server down nobody else makes a quorum with it: there is no leader
-    // at all.
+    // An older copy is refused. With one server down, the remaining server cannot form a quorum with it, so
+    // there is no leader at all.
     lab.servers[2].kill();
     lab.servers[0].kill();
     put_back(&lab.servers[2], &old);
@@ -90,7 +90,7 @@ fn a_server_with_an_older_copy_of_its_data_is_refused_and_replaced() {
     assert!(
         fs::read_to_string(lab.servers[2].directory.join(layout::PUT_BACK)).expect("a mark").contains(TOLD)
     );
-    // It says so again without asking anybody, and without taking its port.
+    // After a restart, the server refuses again, without asking another server and without binding its port.
     lab.servers[1].kill();
     let taken = std::net::TcpListener::bind(lab.servers[2].entry.address.to_string()).expect("free");
     lab.servers[2].start();
@@ -147,13 +147,13 @@ fn a_cluster_that_is_put_back_to_one_moment_goes_on_and_one_of_several_moments_d
     put_all_back(&mut lab);
     assert_eq!(lab.servers[0].get("after"), None);
 
-    // Now the copies of two are of an earlier moment than what the third has.
+    // Now two servers get copies that are older than the third server's data.
     write(&lab.servers[0], "later");
     lab.kill_all();
     for (server, copy) in lab.servers.iter().zip(&copies).take(2) {
         put_back(server, copy);
     }
-    // A server that remembers more has to be there to be heard.
+    // The server that knows of the later writes must be running, so that the other servers can learn of them.
     lab.servers[2].start();
     lab.servers[2].wait_until_it_answers();
     lab.servers[0].start();

@@ -1,4 +1,5 @@
-//! Reads from any replica: nothing older than the bound, and no answer where that cannot be known.
+//! Tests reads from any replica. No reply is older than the staleness bound, and a replica that cannot
+//! guarantee this does not answer.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use super::stranger::{connect, request};
 
 const BOUND: Duration = Duration::from_millis(100);
 
-/// The value that a replica tells, or `None` if it does not answer by itself.
+/// Returns the value that a replica reads, or `None` if the replica does not answer the read itself.
 async fn read(client: &Client, (group, body): &(GroupId, Bytes), staleness_max: Duration) -> Option<String> {
     let request = Request::decode(body.clone()).expect("as it was written");
     let mut any = BytesMut::new();

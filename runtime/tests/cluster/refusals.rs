@@ -1,4 +1,4 @@
-//! What a node refuses: one clear line and the right exit status, and nothing changed.
+//! Tests a node's refusals. Each prints one clear line, has the right exit status and changes nothing.
 
 use std::fs;
 

@@ -1,4 +1,5 @@
-//! A running node takes over parameters without a restart, and refuses what it cannot take over.
+//! Tests that a running node applies new parameters without a restart, and refuses those that it cannot
+//! apply.
 
 use std::io::Read;
 use std::net::TcpStream;
@@ -20,7 +21,7 @@ fn reload(server: &Server, change: impl FnOnce(&mut Parameters)) -> Vec<String> 
     }
 }
 
-/// What the node says that it goes by.
+/// Returns the parameters that the node reports as in use.
 fn in_use(server: &Server) -> Parameters {
     let text = server.try_node_status().and_then(|status| status.config_in_use).expect("a status");
     NodeConfig::parse(&text, "in use").expect("a good one").parameters
@@ -46,7 +47,7 @@ fn a_server_takes_over_what_may_change_and_refuses_the_rest() {
     assert_eq!(told(), 2);
     assert_eq!(reload(server, |_| {}), Vec::<String>::new());
 
-    // Refused whole: the one of the two that could be taken over is not.
+    // The whole reload is refused, so the one parameter that could be reloaded is not applied either.
     server.reconfigure(|parameters| (parameters.heartbeat_ms, parameters.automerge) = (70, Switch::On));
     let refused = |want: &str| match server.ask(&ControlRequest::Reload) {
         ControlReply::Error { message, is_outcome_unknown: false, .. } => {
@@ -80,7 +81,7 @@ fn a_slave_takes_over_its_limits_for_connections_that_stand_too() {
     assert_eq!(changed, ["connections_max", "client_idle_timeout_ms"]);
     let mut end = [0];
     assert_eq!(before.read(&mut end).expect("closed, not reset"), 0, "closed for its silence");
-    // Far longer again, so that these stay while they are counted.
+    // Raise the timeout again, so that the next connections stay open while they are counted.
     assert_eq!(reload(&slave, |parameters| parameters.client_idle_timeout_ms = 600_000).len(), 1);
     let mut standing: Vec<TcpStream> = (0..16).map(|_| idle()).collect();
     let connections = || slave.try_node_status().map(|status| status.connections);
@@ -93,12 +94,13 @@ fn a_slave_takes_over_its_limits_for_connections_that_stand_too() {
     wait_for("one more stands", || connections() == Some(17));
 }
 
-/// With timeouts so long that a lease outlives the test: while the other servers are frozen, the leader reads
-/// by its lease, and cannot where a majority is asked.
+/// The timeouts are so long that a lease outlasts the test. While the other servers are frozen, the leader
+/// can read under its lease, but cannot serve a read that needs a quorum.
 #[test]
 fn reads_ask_a_majority_from_the_reload_on() {
     let lab = Lab::founded(3, 1, |parameters| {
-        // A first request for votes may come before the replicas are open: the founding has time for another.
+        // The first vote request may arrive before the replicas are open. The bootstrap leaves enough time
+        // for a second one.
         (parameters.heartbeat_ms, parameters.election_timeout_min_ms) = (1_000, 14_000);
         (parameters.election_timeout_max_ms, parameters.request_deadline_ms) = (15_000, 1_000);
     });

@@ -18,7 +18,7 @@ use crate::redis_client::Client;
 const EARLIER_WIRE_VERSION: u8 = 9;
 /// Jobs that wait in each collection.
 const BACKLOG: usize = 500;
-/// Jobs that pass through the collections between two steps of the upgrade, at least.
+/// The minimum number of jobs that pass through the collections between two steps of the upgrade.
 const JOBS_PER_STEP: usize = 20;
 
 pub fn start_with_wire(server: &mut Server, wire_version: u8) {

@@ -1,5 +1,4 @@
-//! Scripts, messages and streams on servers that are of two releases, or are given a script that does not
-//! end.
+//! Tests scripts, messages and streams on servers of two different releases, and scripts that never end.
 
 use dkc_cluster::config::{Parameters, Protocol};
 use dkc_cluster::control::ControlRequest;
@@ -154,7 +153,7 @@ fn a_script_that_does_not_end_changes_nothing_and_its_tablet_goes_on() {
     let lab = Lab::founded(1, 1, |parameters| parameters.script_timeout_ms = 500);
     let (_slave, mut application) = redis(&lab);
     let ended = "-ERR the script ran for more than 500 ms (script_timeout_ms); it was ended and has changed nothing\r\n";
-    // No hook interrupts the second one.
+    // No Lua hook can interrupt the second script.
     for (count, endless) in
         [(1, "while true do end"), (2, "string.find(('a'):rep(99), ('a*'):rep(99) .. 'b')")]
     {

@@ -1,4 +1,4 @@
-//! Service through everything that may happen to a minority.
+//! Tests that the cluster keeps serving through any failure of a minority of its servers.
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
@@ -14,7 +14,7 @@ fn is_stored(reply: &ControlReply) -> bool {
     matches!(reply, ControlReply::Data(Reply::Stored { .. }))
 }
 
-/// Writes keys `from..to` through the server; returns those that were acknowledged.
+/// Writes the keys `from..to` through the server, and returns those that were acknowledged.
 fn write(server: &Server, from: usize, to: usize) -> Vec<usize> {
     (from..to)
         .filter(|number| is_stored(&server.set(&format!("key-{number}"), &format!("value-{number}"))))
@@ -131,7 +131,7 @@ fn killing_all_three_at_once_loses_nothing_acknowledged() {
     lab.start_all();
     lab.wait_for_leaders();
     check_readable(&lab.servers[1], &acknowledged);
-    // One of three can elect nobody, and does not go on naming who led.
+    // One server out of three cannot elect a leader, and it stops reporting the previous leader.
     lab.servers[0].kill();
     lab.servers[2].kill();
     wait_for("the last one names no leader", || {
@@ -151,8 +151,8 @@ fn a_server_that_stops_hands_its_leadership_away_first() {
     assert_eq!(write(&lab.servers[1], 0, 20).len(), 20);
 }
 
-/// As a rolling restart does it: the next server follows as soon as the one before serves again, whoever
-/// leads by then.
+/// As in a rolling restart, the next server restarts as soon as the previous one serves again, whichever
+/// server leads by then.
 #[test]
 fn a_rolling_restart_moves_leaders_first_each_time_and_spreads_them_again() {
     let mut lab = Lab::founded(3, 6, |_| {});
@@ -183,7 +183,7 @@ fn a_server_that_was_away_while_the_log_was_purged_gets_a_snapshot() {
     let mut lab = Lab::founded(3, 1, change);
     lab.servers[2].kill();
     let value = "x".repeat(100 * 1024);
-    // More segments than a log may have without being short of space.
+    // Write more segments than a log may have before it counts as short of space.
     let count = 160;
     for number in 0..count {
         assert!(is_stored(&lab.servers[0].set(&format!("big-{number}"), &value)));
@@ -202,12 +202,12 @@ fn a_server_that_was_away_while_the_log_was_purged_gets_a_snapshot() {
         lab.servers[2].status().tablets[0].applied_index >= last
     });
     assert!(lab.servers[2].log().contains("receiving snapshot"), "{}", lab.servers[2].log());
-    // Now the majority needs the one that was away.
+    // Now the majority needs the server that was down.
     lab.servers[0].kill();
     for number in 0..count {
         assert_eq!(lab.servers[2].get(&format!("big-{number}")).map(|value| value.len()), Some(value.len()));
     }
-    // And what it received survives its own death.
+    // The data that the server received also survives its own crash.
     lab.servers[2].kill();
     lab.servers[2].start();
     lab.servers[2].wait_until_it_answers();
@@ -222,7 +222,7 @@ fn a_leader_that_was_paused_does_not_answer_from_the_past() {
     let at = lab.servers.iter().position(|server| server.entry.node_id == leader).expect("one of ours");
     let other = &lab.servers[(at + 1) % 3];
     lab.servers[at].pause();
-    // These lie in the paused process's sockets until it goes on.
+    // These requests wait in the sockets of the paused process until it resumes.
     let line = serde_json::to_string(&ControlRequest::Data(get("key"))).expect("JSON");
     let waiting: Vec<UnixStream> = (0..8)
         .map(|_| {
@@ -243,13 +243,14 @@ fn a_leader_that_was_paused_does_not_answer_from_the_past() {
     }
 }
 
-/// The kernel may have thrown away what it could not write, so asking it again proves nothing.
+/// The kernel may have discarded the data that it could not write, so a successful retry of the sync proves
+/// nothing.
 #[test]
 fn a_server_whose_disk_fails_to_sync_ends_and_nothing_acknowledged_is_lost() {
     let mut lab = Lab::founded(3, 2, |_| {});
     let before = write(&lab.servers[0], 0, 50);
     assert_eq!(lab.servers[2].stop(), 0);
-    // From its 20th sync on each one answers with an input/output error.
+    // From the server's 20th sync on, every sync fails with an I/O error.
     let failing = "inject=fdatasync:error=EIO:when=20+";
     lab.servers[2].start_under(&[
         "strace",
@@ -273,7 +274,8 @@ fn a_server_whose_disk_fails_to_sync_ends_and_nothing_acknowledged_is_lost() {
     assert_eq!(lab.servers[2].has_ended(), Some(74));
     assert!(lab.servers[2].log().contains("stopping without acknowledging"), "{}", lab.servers[2].log());
     assert!(acknowledged.len() * 10 >= next * 9, "{} of {next} acknowledged", acknowledged.len());
-    // What it wrote before the error is still good; the rest it gets from the others.
+    // The data that the server wrote before the error is still valid. It gets the rest from the other
+    // servers.
     lab.servers[2].start();
     lab.servers[2].wait_until_it_answers();
     lab.servers[0].kill();

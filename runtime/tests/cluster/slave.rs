@@ -1,5 +1,5 @@
-//! A slave as a process, and applications that do it harm: it stays within its memory and serves those who
-//! behave.
+//! Tests a slave process against abusive applications. The slave stays within its memory limit and keeps
+//! serving well-behaved applications.
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -13,23 +13,25 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use super::lab::{Lab, Server, TIMEOUT, wait_for};
 
 const MIB: usize = 1024 * 1024;
-/// What the slave may use for its connections.
+/// The memory that the slave may use for its connections.
 const MEMORY_BYTES: usize = 32 * MIB;
-/// What a process needs beside that: code, stacks, TLS to the servers, and what the allocator keeps between.
+/// The additional memory that the process needs for code, stacks, TLS to the servers and the allocator's
+/// overhead.
 const BESIDE_BYTES: usize = 24 * MIB;
 
-/// How many do harm, and for how many rounds an application that behaves is watched meanwhile.
+/// The number of abusive clients, and the number of rounds for which a well-behaved application is observed
+/// meanwhile.
 struct Harm {
     memory_bytes: usize,
     idle: usize,
     unread: usize,
     tricklers: usize,
     rounds: usize,
-    /// What those who do harm hold at some moment, or nothing was shown.
+    /// The abusive clients must hold at least this much memory at some point, or the test proves nothing.
     held_min_bytes: usize,
 }
 
-/// What every run of the tests can afford.
+/// A load that is small enough for every test run.
 const HARM: Harm = Harm {
     memory_bytes: MEMORY_BYTES,
     idle: 500,
@@ -38,7 +40,7 @@ const HARM: Harm = Harm {
     rounds: 300,
     held_min_bytes: 16 * MIB,
 };
-/// What is measured now and then: with the memory that a slave has by default.
+/// The load for occasional measurements, with the default memory of a slave.
 const HARM_MEASURED: Harm = Harm {
     memory_bytes: 256 * MIB,
     idle: 5_000,
@@ -49,7 +51,7 @@ const HARM_MEASURED: Harm = Harm {
 };
 const GETS_UNREAD: usize = 32;
 
-/// An application that behaves.
+/// A well-behaved application.
 pub struct Application {
     stream: BufReader<TcpStream>,
 }
@@ -65,7 +67,7 @@ impl Application {
         self.stream.get_mut().write_all(sent.as_bytes()).expect("is taken");
     }
 
-    /// Sends one command, whose answer is a line.
+    /// Sends one command, and returns its one-line reply.
     pub fn line(&mut self, sent: &str) -> String {
         self.send(sent);
         let mut line = String::new();
@@ -81,7 +83,7 @@ impl Application {
         has_answer
     }
 
-    /// Sends one command and wants this back.
+    /// Sends one command, and checks that the reply is `want`.
     pub fn check(&mut self, sent: &str, want: &str) {
         self.send(sent);
         let mut got = vec![0; want.len()];
@@ -91,7 +93,7 @@ impl Application {
         assert!(got == want, "{sent:?}: {:?}", &got[..got.len().min(200)]);
     }
 
-    /// The value of a key, which has one line.
+    /// Returns the value of a key. The value must be a single line.
     pub fn get(&mut self, key: &str) -> Option<String> {
         self.stream.get_mut().write_all(format!("get {key}\r\n").as_bytes()).expect("is taken");
         let mut line = || {
@@ -119,12 +121,12 @@ pub fn metric(slave: &Server, name: &str) -> u64 {
     line.and_then(|line| line.rsplit(' ').next()?.parse().ok()).unwrap_or_else(|| panic!("{name} in {text}"))
 }
 
-/// Sends as much as is taken at once.
+/// Sends as many bytes as the socket accepts without blocking.
 fn push(stream: &mut TcpStream, bytes: &[u8]) {
     match stream.write(bytes) {
         Ok(_) => {}
         Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-        // The slave may have had enough of it.
+        // The slave may have closed the connection.
         Err(_) => {}
     }
 }
@@ -193,7 +195,7 @@ fn withstands(harm: &Harm) {
 
     drop((idle, unread, tricklers, endless));
     wait_for("all memory is given back", || {
-        // The one connection that is left has its share.
+        // The one remaining connection still holds its share of the memory.
         metric(&slave, "dkc_slave_memory_free_bytes") >= memory_bytes as u64 - 64 * 1024
     });
     application.check("get large\r\n", &format!("VALUE large 0 {MIB}\r\n{large}\r\nEND\r\n"));
@@ -241,7 +243,7 @@ fn who_says_nothing_or_never_ends_a_request_or_takes_no_answer_is_closed() {
     }
     deaf.set_nonblocking(false).expect("a socket");
     let mut taken = Vec::new();
-    // The kernel may say that the other side has reset the connection.
+    // The kernel may report that the peer has reset the connection.
     let _ = deaf.read_to_end(&mut taken);
     assert!(taken.len() < 64 * MIB, "it was answered in full");
 }
@@ -254,7 +256,7 @@ fn raise_open_files_limit() -> u64 {
 }
 
 fn idle_connections(listen: &str, count: usize) -> Vec<TcpStream> {
-    /// Fewer than may wait to be accepted.
+    /// This is less than the listener's backlog.
     const AT_ONCE: usize = 500;
     let connect = |number: usize| {
         let mut application = Application::connect(listen);
@@ -282,8 +284,8 @@ fn the_tools_of_libmemcached_work_beside_ten_thousand_idle_connections() {
     libmemcached_works_beside_idle_connections(10_000);
 }
 
-/// libmemcached refuses a server whose version does not begin with three numbers, and so does what is built
-/// on it.
+/// libmemcached, and every client that is built on it, refuses a server whose version does not begin with
+/// three numbers.
 fn libmemcached_works_beside_idle_connections(count: usize) {
     let lab = Lab::founded(1, 1, |_| {});
     let (mut slave, listen) = lab.slave(|parameters| parameters.connections_max = 12_000);

@@ -1,5 +1,5 @@
-//! Tablets are split while others write: nothing that was acknowledged is lost or counted twice, also after
-//! `kill -9` of all, and the new tablets move like any other.
+//! Tests splitting tablets while clients write. No acknowledged write is lost or counted twice, even after a
+//! `kill -9` of all servers. The new tablets can be moved like any other.
 
 use dkc_base::ids::TabletId;
 use dkc_cluster::control::{ControlReply, DataRequest};
@@ -22,7 +22,7 @@ fn split_widest(lab: &Lab, at: usize) -> TabletId {
     child
 }
 
-/// Keys of all tablets, page by page.
+/// Counts the keys of all tablets, page by page.
 fn keys(at: &Server) -> u64 {
     let (mut found, mut cursor) = (0, None);
     loop {
@@ -48,8 +48,8 @@ fn counted(at: &Server) -> u64 {
     }
 }
 
-/// One tablet carries everything that three servers have to do, so it is split, and another server leads the
-/// new one.
+/// One tablet carries the whole load of three servers, so it is split, and another server leads the new
+/// tablet.
 #[test]
 fn a_tablet_with_more_than_its_share_of_the_load_is_split_by_itself() {
     let mut lab = Lab::founded(3, 1, |parameters| {

@@ -1,5 +1,5 @@
-//! Slaves that are no program of ours: with a good certificate they send what no slave of ours sends. It is
-//! refused at the door and costs nobody else anything.
+//! Tests slaves that are not dkc programs. They have a valid certificate, but send requests that no real
+//! slave sends. The server refuses these on arrival, and other clients are not affected.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,9 +17,9 @@ use tokio::sync::Semaphore;
 
 use super::lab::{Lab, Server, wait_for};
 
-/// More than the node port has places for handshakes.
+/// More connections than the node port has handshake slots.
 const SILENT: usize = 300;
-/// What a server of this test may have.
+/// The connection limit of the servers in this test.
 const CONNECTIONS_MAX: u32 = 64;
 
 fn hello_of(tls: &Tls) -> Hello {
@@ -67,7 +67,7 @@ fn get(key_bytes: usize) -> Command {
     Command::Read(Read::Get { key })
 }
 
-/// The same request, which wants no large reply.
+/// Returns the same request, marked as not accepting a large reply.
 fn bounded(body: Bytes) -> Bytes {
     let request = Request::decode(body).expect("as it was written");
     let mut body = BytesMut::new();
@@ -95,7 +95,7 @@ fn count_from(value_bytes: usize) -> Command {
     Command::Write(Write::Adjust { key, adjustment: Box::new(adjustment) })
 }
 
-/// The end of a tablet's log on a server: it grows by whatever is replicated.
+/// Returns the last index of a tablet's log on a server. It grows with everything that is replicated.
 fn last_index(server: &Server) -> u64 {
     server.status().tablets[0].last_index
 }
@@ -124,8 +124,8 @@ fn what_is_over_a_limit_is_refused_before_it_is_queued_and_the_tablet_goes_on() 
         check(store(KEY_MAX_BYTES, 1), "Stored").await;
         before
     });
-    // A write of our own, and what the server does by itself once something expires: far less than was
-    // refused.
+    // The log has grown only by the test's own write and the server's entries for expired keys. That is far
+    // fewer entries than there were refused requests.
     assert!(last_index(leader) - before < 4, "what was refused has gone to the log");
     wait_for("the tablet commits", || {
         matches!(lab.servers[0].set("after", "yes"), ControlReply::Data(Reply::Stored { .. }))
@@ -133,8 +133,8 @@ fn what_is_over_a_limit_is_refused_before_it_is_queued_and_the_tablet_goes_on() 
     assert_eq!(lab.servers[1].get("after").as_deref(), Some("yes"));
 }
 
-/// What one slave asks for at once can be far more than its connection holds. A client that shares that
-/// connection must not lose an answer to it.
+/// The replies that one slave requests at once can far exceed what its connection can buffer. Another client
+/// that shares the connection must not lose a reply because of that.
 #[test]
 fn reads_of_more_than_a_connection_holds_are_all_answered_and_a_bounded_one_with_the_size() {
     const READS: usize = 400;
@@ -161,18 +161,18 @@ fn reads_of_more_than_a_connection_holds_are_all_answered_and_a_bounded_one_with
     });
 }
 
-/// Connects and says nothing, again and again wherever it was ended.
+/// Connects and sends nothing. Reconnects whenever the connection is closed.
 async fn stay_silent(address: String) {
     loop {
         if let Ok(mut stream) = tokio::net::TcpStream::connect(&address).await {
-            // Whether it ends well or not: then the next one comes.
+            // Reconnect whether or not the connection ended cleanly.
             let _ = tokio::io::AsyncReadExt::read_to_end(&mut stream, &mut Vec::new()).await;
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
-/// One slave's certificate, and as many connections as it can get.
+/// Opens as many connections as possible with one slave's certificate.
 async fn take_places(server: NodeAddress, tls: Arc<Tls>, turns: Arc<Semaphore>) {
     let mut clients = Vec::new();
     loop {
@@ -195,7 +195,8 @@ fn silent_connections_and_a_slaves_many_keep_no_restarted_server_out() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let slaves: Vec<Arc<Tls>> = (0..CONNECTIONS_MAX).map(|_| lab.stranger()).collect();
     lab.servers[2].kill();
-    // Few at a time until they have their places: on a busy machine their handshakes would evict each other.
+    // Open only a few connections at a time until they have their slots. On a busy machine, their handshakes
+    // would otherwise evict each other.
     let turns = Arc::new(Semaphore::new(8));
     for server in &lab.servers {
         for tls in &slaves {

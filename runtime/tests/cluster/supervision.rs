@@ -1,4 +1,4 @@
-//! The node without systemd: started in the background, started again, stopped, given up.
+//! Tests a node without systemd: starting in the background, restarting, stopping and giving up.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -11,7 +11,7 @@ use nix::sys::signal::Signal;
 
 use crate::lab::{Lab, Server, TIMEOUT, wait_for};
 
-/// Ends what `supervise` started, also when the test fails.
+/// Stops the processes that `supervise` started, even if the test fails.
 struct Supervised<'a>(&'a Server);
 impl Drop for Supervised<'_> {
     fn drop(&mut self) {
@@ -59,7 +59,7 @@ fn kill(pid: i32) {
         .expect("killed");
 }
 
-/// A killed process holds its lock until the kernel has come round to it.
+/// A killed process holds its lock until the kernel has cleaned it up.
 fn wait_until_let_go(server: &Server, name: &str) {
     wait_for("the lock is let go of", || {
         let file = fs::File::open(server.directory.join(name)).expect("a lock file");
@@ -67,17 +67,18 @@ fn wait_until_let_go(server: &Server, name: &str) {
     });
 }
 
-/// Each connection that does not speak TLS is worth a line, which nobody reads any more.
+/// Makes the daemon log lines that no process reads any longer. Each connection that does not speak TLS
+/// causes one line.
 fn make_it_log(server: &Server) {
     for _ in 0..5 {
         let mut connection = TcpStream::connect(server.entry.address.to_string()).expect("it listens");
         connection.write_all(b"this is no handshake\r\n\r\n").expect("sent");
-        // It ends however it ends: with the bytes of an alert, or a reset.
+        // The connection may end with a TLS alert or with a reset.
         let _ = connection.read_to_end(&mut Vec::new());
     }
 }
 
-/// The daemon that answers is this node's, and none of these.
+/// Waits until a daemon of this node answers whose pid is not in `than`, and returns that pid.
 fn wait_for_another(server: &Server, than: &[i32]) -> i32 {
     wait_for("another daemon runs", || {
         server.try_node_status().is_some_and(|status| !than.contains(&(status.pid as i32)))
@@ -93,19 +94,19 @@ fn whichever_half_is_killed_the_node_is_taken_over_and_stops_when_told() {
     assert_eq!(server.dkcd(&["supervise"]), (0, String::new()));
     let mut daemons = vec![wait_for_another(server, &[])];
     for round in 1..=2 {
-        // The supervisor alone: its daemon serves on, until the next supervisor takes its place.
+        // Kill only the supervisor. Its daemon keeps serving until the next supervisor takes over.
         kill(pid(server, layout::PID_FILE));
         make_it_log(server);
         assert!(server.try_node_status().is_some_and(|status| daemons.contains(&(status.pid as i32))));
         wait_until_let_go(server, layout::PID_FILE);
         assert_eq!(server.dkcd(&["supervise"]), (0, String::new()), "round {round}");
         daemons.push(wait_for_another(server, &daemons));
-        // The daemon alone: it is counted, for status.
+        // Kill only the daemon. The crash is counted for `status`.
         kill(daemons[daemons.len() - 1]);
         daemons.push(wait_for_another(server, &daemons));
         let said = fs::read_to_string(server.directory.join(layout::RESTARTS)).expect("a count");
         assert!(said.starts_with("1 signal: 9"), "{said}");
-        // Both.
+        // Kill both the supervisor and the daemon.
         kill(pid(server, layout::PID_FILE));
         wait_until_let_go(server, layout::PID_FILE);
         kill(daemons[daemons.len() - 1]);

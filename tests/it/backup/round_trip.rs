@@ -1,5 +1,5 @@
-//! Whatever a client can store survives backup and restore, and export and import. `SEED=7` fills the
-//! namespace with other random commands.
+//! Tests that everything a client can store survives backup and restore, and export and import. `SEED=7`
+//! fills the namespace with other random commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,7 +38,7 @@ impl Random {
         all[self.below(all.len())]
     }
 
-    /// Few names, so that commands meet each other's elements.
+    /// Returns one of a few names, so that commands often use the same elements.
     fn name(&mut self) -> Vec<u8> {
         let all: [&[u8]; 8] = [b"", b"a", b"b", b"12", b"\0", b"\xff\xfe", b"\"\\\r\n", "ü ".as_bytes()];
         all[self.below(all.len())].to_vec()
@@ -235,7 +235,8 @@ fn random_and_extreme_data_survives_backup_and_restore_and_export_and_import() {
     let kinds: BTreeSet<&[u8]> = wanted.keys.values().map(|seen| seen[0].text()).collect();
     assert!(kinds.len() == 6 && wanted.keys.len() > 80, "{} keys", wanted.keys.len());
 
-    // A namespace of its own, where no other key that expires widens the final count of the restore.
+    // Use a separate namespace, so that no other expiring key makes the final count of the restore less
+    // exact.
     source.ok(words!["SELECT", "3"]);
     source.ok(words!["HSET", "brief", "f", "v"]);
     source.ok(words!["HPEXPIRE", "brief", "3000", "FIELDS", "1", "f"]);

@@ -147,7 +147,7 @@ fn has_answered(observed: &ObservedState, node: &NodeName) -> bool {
     observed.node(node).is_some_and(|view| view.status.is_some())
 }
 
-/// Local hosts need no login, so there is nothing to ask.
+/// Local hosts need no login, so this terminal never has to ask a question.
 struct NoTerminal;
 
 impl Asker for NoTerminal {

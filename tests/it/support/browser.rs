@@ -1,4 +1,4 @@
-//! Debian's Chromium without a screen, driven over WebDriver.
+//! Runs Debian's Chromium headless, and drives it over WebDriver.
 
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
@@ -17,7 +17,7 @@ pub const ENTER: &str = "\u{e007}";
 pub struct Browser {
     driver: Child,
     session: String,
-    /// Its profile, and what it downloads in `saved`.
+    /// The browser's profile directory. Downloads go into `saved` below it.
     pub home: tempfile::TempDir,
 }
 
@@ -37,7 +37,8 @@ impl Browser {
             .find_map(|line| Some(line.split_once("successfully on port ")?.1.replace('.', "")))
             .unwrap();
         let mut browser = Browser { driver, session: format!("http://127.0.0.1:{port}/session"), home };
-        // It reaches nothing but this machine, where a web site has pointed its name.
+        // The browser can reach only this machine. The name `site.test` simulates a web site that has pointed
+        // its name here.
         let names = "--host-resolver-rules=MAP site.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1";
         let args = [
             "--headless",
@@ -67,7 +68,7 @@ impl Browser {
         value
     }
 
-    /// Chromium's own protocol.
+    /// Sends a command in Chromium's DevTools protocol.
     pub fn devtools(&self, command: &str, params: Value) -> Value {
         self.call("/goog/cdp/execute", json!({ "cmd": command, "params": params }))
     }
@@ -121,7 +122,7 @@ impl Browser {
         self
     }
 
-    /// A link, a button or a choice.
+    /// Clicks the link, button or option with this text.
     #[track_caller]
     pub fn click(&self, text: &str) -> &Browser {
         self.at(&format!("(//a|//button|//option)[.='{text}']"), "click", json!({}))
@@ -132,7 +133,7 @@ impl Browser {
         self.at(&format!("//label[starts-with(., '{label}')]/*[@name]"), "value", json!({ "text": text }))
     }
 
-    /// Wherever the focus is.
+    /// Sends these keys to the element that has the focus.
     pub fn press(&self, keys: &str) -> &Browser {
         let strokes: Value = keys
             .chars()

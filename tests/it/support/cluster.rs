@@ -1,19 +1,19 @@
-//! A cluster `c0` of three servers on h1–h3 and a slave on h4, made with the same commands that a person
-//! types.
+//! Creates a cluster `c0` with three servers on h1–h3 and a slave on h4, using the commands that an operator
+//! would type.
 
 use super::Ran;
 use super::lab::{DISK, Lab};
 use super::program::preinstall;
 
-/// Heartbeats and elections for servers of a debug build, a dozen of which share a few processors: at the
-/// default pace half of their time goes into heartbeats. The chaos run and every test that registers its own
-/// cluster keep the defaults.
+/// Slower heartbeats and elections for debug builds. A dozen servers share a few processors, and with the
+/// default intervals they would spend half their time on heartbeats. The chaos run and every test that
+/// registers its own cluster keep the defaults.
 pub const PACE: &str =
     "--config heartbeat_ms=250 --config election_timeout_min_ms=900 --config election_timeout_max_ms=1500";
 
 const HOSTS: [&str; 4] = ["h1", "h2", "h3", "h4"];
 
-/// Registers, deploys and starts everything; the lab has four hosts.
+/// Registers, deploys and starts the cluster in a lab of four hosts.
 #[track_caller]
 pub fn founded(hosts: usize, systemd: &[usize]) -> Lab {
     let lab = Lab::up(hosts, systemd);
@@ -22,7 +22,7 @@ pub fn founded(hosts: usize, systemd: &[usize]) -> Lab {
     lab
 }
 
-/// The same on four hosts whose disks are not in memory, for tests that write as fast as they can.
+/// Starts the cluster on four hosts whose disks are not in memory, for tests that write as fast as they can.
 #[track_caller]
 pub fn founded_on_disks() -> Lab {
     let lab = Lab::up_with_disk(4, DISK);
@@ -31,7 +31,7 @@ pub fn founded_on_disks() -> Lab {
     lab
 }
 
-/// The same, and the slave speaks Redis as well.
+/// Starts the cluster with a slave that also serves the Redis protocol.
 #[track_caller]
 pub fn founded_for_both_protocols(hosts: usize, systemd: &[usize]) -> Lab {
     let lab = Lab::up(hosts, systemd);
@@ -75,7 +75,8 @@ pub fn registered(lab: &Lab) {
     lab.dkc(&format!("-c '{}'", commands.join("; "))).ok();
 }
 
-/// Sends bytes to a port on a host's loopback and answers all that comes back until the other side closes.
+/// Sends bytes to a loopback port on a host, and returns everything that arrives until the peer closes the
+/// connection.
 #[track_caller]
 pub fn talk(lab: &Lab, host: &str, port: u16, bytes: &str) -> String {
     let escaped = bytes.replace('\r', "\\r").replace('\n', "\\n");
@@ -84,7 +85,7 @@ pub fn talk(lab: &Lab, host: &str, port: u16, bytes: &str) -> String {
     ran.stdout
 }
 
-/// Ends the daemon of a node as a crash does; its supervisor stays.
+/// Kills the daemon of a node, as a crash does. Its supervisor keeps running.
 pub fn crash(lab: &Lab, host: &str, node: &str) {
     lab.sh(host, &format!("kill -9 $(head -n 1 /var/lib/dkc/{node}/run/daemon.lock)")).ok();
 }

@@ -7,7 +7,7 @@ use super::lab::Lab;
 use super::writer::{acknowledged, all_acknowledged_are_there, end_writer, wait_until_acknowledged};
 use super::{STATE_WAIT_MAX, wait_for, wait_for_state};
 
-/// The application goes on, and all that it was told is there.
+/// Checks that the application keeps writing, and that all its acknowledged writes are present.
 pub fn writes_go_on(lab: &Lab) {
     wait_until_acknowledged(lab, acknowledged(lab).len() + 200);
 }
@@ -18,8 +18,8 @@ pub fn ends_well(lab: &Lab) {
     all_acknowledged_are_there(lab);
 }
 
-/// A fourth member that stands by as [SERVICE OUT] and is then cut off from the others, but not from the
-/// admin: a merge towards it begins and cannot end.
+/// Adds a fourth member in the state [SERVICE OUT], and cuts it off from the other servers but not from the
+/// admin. A merge that moves data to it then begins but cannot finish.
 pub fn with_a_spare_that_is_cut_off() -> Lab {
     let lab = founded(5, &[]);
     lab.dkc("register host --accept-new 10.77.0.15").ok();
@@ -35,7 +35,8 @@ pub fn with_a_spare_that_is_cut_off() -> Lab {
     lab
 }
 
-/// What a terminal does at Ctrl-C. Typed, it would end the lab's own process that holds the terminal.
+/// Sends the signal that a terminal sends for Ctrl-C. Typing the key would end the lab's own process that
+/// holds the terminal.
 pub fn press_ctrl_c(lab: &Lab) {
     lab.on("admin", &["pkill", "-INT", "-x", "dkc"]).ok();
 }

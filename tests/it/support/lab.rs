@@ -1,5 +1,5 @@
-//! Real hosts for a test: `tests/lab/lab` makes them, this is its handle. A lab is torn down when the handle
-//! is dropped, also when the test failed.
+//! Provides real hosts for a test, through a handle to the lab that `tests/lab/lab` creates. The lab is torn
+//! down when the handle is dropped, even if the test has failed.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -17,7 +17,7 @@ pub const DISK: &str = "768M";
 /// Under cargo-nextest each test is a process, and the runner's configuration sets the limit.
 const LABS_MAX: usize = 3;
 
-/// Numbers of labs that are up.
+/// Records which lab numbers are in use.
 static TAKEN: Mutex<[bool; LABS_MAX]> = Mutex::new([false; LABS_MAX]);
 static FREED: Condvar = Condvar::new();
 
@@ -44,7 +44,7 @@ impl Drop for Turn {
     }
 }
 
-/// What `LAB_NAME` says for a lab of this process; the first that comes up has number 0.
+/// Returns the `LAB_NAME` of a lab of this process. The first lab that starts has number 0.
 pub fn name_of(number: usize) -> String {
     format!("t{}-{number}", std::process::id())
 }
@@ -56,14 +56,15 @@ pub struct Lab {
 }
 
 impl Lab {
-    /// `count` hosts, those of `systemd` (counting from 1) with systemd as pid 1. Their disks are in memory.
+    /// Starts `count` hosts whose disks are in memory. The hosts listed in `systemd`, counted from 1, have
+    /// systemd as pid 1.
     #[track_caller]
     pub fn up(count: usize, systemd: &[usize]) -> Lab {
         let systemd: Vec<String> = systemd.iter().map(|n| n.to_string()).collect();
         Lab::up_with(count, &["--in-memory", "--systemd", &systemd.join(",")])
     }
 
-    /// `count` hosts whose pid 1 never collects a process that has ended.
+    /// Starts `count` hosts whose pid 1 never reaps a process that has exited.
     #[track_caller]
     pub fn up_careless(count: usize) -> Lab {
         let all: Vec<String> = (1..=count).map(|n| n.to_string()).collect();
@@ -100,9 +101,10 @@ impl Lab {
         command
     }
 
-    /// A command of the lab itself.
+    /// Runs a command of the lab script.
     pub fn run(&self, words: &[&str]) -> Ran {
-        // Files, not pipes: what the lab leaves running would hold a pipe open for ever.
+        // Use files instead of pipes, because the processes that the lab leaves running would hold a pipe
+        // open forever.
         let out = tempfile::NamedTempFile::new().unwrap();
         let err = tempfile::NamedTempFile::new().unwrap();
         let status = self
@@ -144,14 +146,14 @@ impl Lab {
         self.sh("admin", "cd /root && rm -rf inventory state .ssh/config .ssh/known_hosts").ok();
     }
 
-    /// A command as root on a host.
+    /// Runs a command as root on a host.
     pub fn on(&self, host: &str, words: &[&str]) -> Ran {
         let mut all = vec!["exec", host];
         all.extend(words);
         self.run(&all)
     }
 
-    /// A shell line as root on a host.
+    /// Runs a shell line as root on a host.
     pub fn sh(&self, host: &str, line: &str) -> Ran {
         self.on(host, &["sh", "-c", line])
     }
@@ -173,12 +175,12 @@ impl Lab {
         all
     }
 
-    /// `dkc` with its environment, as a shell line on the admin host begins it.
+    /// Returns the start of a shell line that runs `dkc` with its environment on the admin host.
     pub fn dkc_line(&self) -> String {
         self.dkc_words(&[])[2..].join(" ")
     }
 
-    /// `dkc` on the admin host, without a terminal.
+    /// Runs `dkc` on the admin host, without a terminal.
     pub fn dkc(&self, line: &str) -> Ran {
         let words = split(line);
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
@@ -191,14 +193,14 @@ impl Lab {
         wait_for_state("running", STATE_WAIT_MAX, |line| self.dkc(line));
     }
 
-    /// `dkc` on the admin host, at a terminal that the test types into.
+    /// Runs `dkc` on the admin host, on a terminal that the test types into.
     pub fn terminal(&self, words: &[&str]) -> Terminal {
         self.terminal_wide(COLUMNS, words)
     }
 
     pub fn terminal_wide(&self, columns: u16, words: &[&str]) -> Terminal {
         let program = self.home.join("tests/lab/lab");
-        // Ctrl-C is for dkc, not for the programs that lead to it.
+        // Ctrl-C must interrupt only dkc, and not the wrapper programs that start it.
         let mut all = vec!["sh", "-c", r#"trap "" INT; exec "$0" "$@""#, program.to_str().unwrap()];
         all.extend(self.dkc_words(words));
         Terminal::start_wide(columns, &all, &[("LAB_NAME", &self.name)])
@@ -223,7 +225,7 @@ impl Drop for Lab {
     }
 }
 
-/// Words of a test's command line: blanks separate, single quotes hold together.
+/// Splits a test's command line into arguments at spaces. Single quotes group words into one argument.
 fn split(line: &str) -> Vec<String> {
     let mut words = Vec::new();
     for (i, part) in line.split('\'').enumerate() {

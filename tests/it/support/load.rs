@@ -1,5 +1,5 @@
-//! Applications with the usual clients of both protocols, which work beside a slave for as long as a test
-//! lasts and notice nothing.
+//! Runs applications with the usual clients of both protocols beside a slave for the duration of a test. They
+//! must not see any disruption.
 
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;

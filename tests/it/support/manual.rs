@@ -1,14 +1,14 @@
-//! What the manual says of what is on the screen.
+//! Checks that the manual explains the messages that appear on the screen.
 
 const LOST: &str = include_str!("../../../docs/src/operations/lost.md");
 
-/// The words that the manual's table of incidents has for the screen, with `…` for whatever differs.
+/// Returns the screen messages in the manual's table of incidents. A `…` stands for a variable part.
 fn shown_words() -> impl Iterator<Item = &'static str> {
     let rows = LOST.lines().filter_map(|line| line.strip_prefix("| `")?.split(" | ").next());
     rows.flat_map(|cell| cell.split('`')).filter(|words| words.len() > 2)
 }
 
-/// An operator who reads something on the screen finds it in the manual in the same words.
+/// Checks that an operator who reads a message on the screen can find the same words in the manual.
 #[track_caller]
 pub fn is_in_the_manual(shown: &str) {
     let is_found = |words: &str| {

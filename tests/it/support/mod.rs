@@ -1,4 +1,5 @@
-//! What the whole-program tests stand on: the lab of real hosts, and a terminal that a test can type into.
+//! Shared support for the whole-program tests: the lab of real hosts, and a terminal that a test can type
+//! into.
 
 pub mod advice;
 pub mod browser;
@@ -23,7 +24,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(60);
 /// The usual limit of [`wait_for_state`].
 pub const STATE_WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Sends text to a loopback port, and returns everything that arrives until the other side closes.
+/// Sends text to a loopback port, and returns everything that arrives until the peer closes the connection.
 #[track_caller]
 pub fn talk(port: u16, text: &str) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the pair listens");
@@ -34,9 +35,10 @@ pub fn talk(port: u16, text: &str) -> String {
     said
 }
 
-/// Waits until `ask` answers something; the limit is generous because two cores may carry several tests.
+/// Waits until `ask` returns a value. The limit should be generous, because several tests may share two
+/// cores.
 pub fn wait_for<T>(what: &str, limit: Duration, ask: impl FnMut() -> Option<T>) -> T {
-    // A question such as `status` takes the processors from what it waits for.
+    // A query such as `status` takes processor time from the work that the test is waiting for.
     poll(what, limit, |took| (2 * took).clamp(Duration::from_millis(50), Duration::from_secs(1)), ask)
 }
 
@@ -90,7 +92,7 @@ impl Ran {
         }
     }
 
-    /// The command must have ended with this exit status.
+    /// Asserts that the command ended with this exit status.
     #[track_caller]
     pub fn exits(self, status: i32) -> Ran {
         assert_eq!(
@@ -107,14 +109,14 @@ impl Ran {
         self.exits(0)
     }
 
-    /// Standard output, exactly, but for white space around it.
+    /// Asserts that standard output equals this text, ignoring surrounding white space.
     #[track_caller]
     pub fn prints(self, want: &str) -> Ran {
         assert_eq!(self.stdout.trim(), want, "{}\n--- stderr\n{}", self.command, self.stderr);
         self
     }
 
-    /// Either stream holds this text.
+    /// Asserts that standard output or standard error contains this text.
     #[track_caller]
     pub fn says(self, want: &str) -> Ran {
         assert!(

@@ -1,16 +1,16 @@
-//! An S3 server of another project, with a bucket `backups`. Unit tests include this file as well, so it uses
-//! nothing of the other support.
+//! Runs a third-party S3 server with a bucket `backups`. Unit tests include this file too, so it uses no
+//! other support module.
 
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// The only account that the server knows; its name is its secret, too.
+/// The only account that the server knows. Its name is also its secret.
 pub const ACCOUNT: &str = "S3RVER";
 const PROGRAM: &str = "target/node/node_modules/s3rver/bin/s3rver.js";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Looks until the server answers: half a minute.
+/// The number of polls for the server's first answer, which amounts to half a minute.
 const TRIES_MAX: u32 = 600;
 
 pub struct S3Server {

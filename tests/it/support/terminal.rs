@@ -1,4 +1,4 @@
-//! A pseudo terminal with a program on it: a test types lines and waits for what appears, as a person would.
+//! Runs a program on a pseudo terminal. A test types lines and waits for output, as a user would.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -18,11 +18,11 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 const ROWS: u16 = 50;
 pub const COLUMNS: u16 = 140;
 
-/// What the line editor writes when it begins to ask for a line: it turns bracketed paste on. The prompt's
-/// own text is drawn again with every key.
+/// The sequence that turns bracketed paste on, which the line editor writes when it starts to read a line.
+/// The prompt's own text is unsuitable, because it is redrawn with every key.
 const EDITOR_ASKS: &str = "\x1b[?2004h";
 const EDITOR_HAS_A_LINE: &str = "\x1b[?2004l";
-/// How a question ends; what is typed follows.
+/// The endings of questions. The typed answer follows them.
 const QUESTIONS: [&str; 3] = ["[y/N]", "[Y/n]", "to continue:"];
 /// More lines than any command writes.
 const ALL_ROWS: u16 = 2000;
@@ -31,10 +31,10 @@ pub struct Terminal {
     child: Child,
     master: File,
     screen: Arc<Mutex<Vec<u8>>>,
-    /// Ends when no process has the terminal any more.
+    /// The thread that reads the output. It ends when no process has the terminal open.
     reader: std::thread::JoinHandle<()>,
     columns: u16,
-    /// How much of the screen earlier expectations have used up.
+    /// The amount of output that earlier expectations have consumed.
     seen: usize,
 }
 
@@ -47,11 +47,11 @@ impl Terminal {
         let size = Winsize { ws_row: ROWS, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 };
         let pty = openpty(Some(&size), None).expect("a pseudo terminal");
         let end = |fd: &OwnedFd| Stdio::from(fd.try_clone().expect("a copy of the terminal"));
-        // setsid makes the terminal the controlling one of a new session, as a login does.
+        // setsid makes the terminal the controlling terminal of a new session, as a login does.
         let child = Command::new("setsid")
             .args(["-c", "-w"])
             .args(words)
-            // What this terminal is, whatever the tests are started from.
+            // Describe this terminal, regardless of the one from which the tests were started.
             .env("TERM", "xterm")
             .env("DKC_PAGER", "")
             .envs(environment.iter().copied())
@@ -90,7 +90,7 @@ impl Terminal {
         String::from_utf8_lossy(&self.screen.lock()).into_owned()
     }
 
-    /// What a person sees at this moment: the screen after everything that was written to it, line by line.
+    /// Returns the lines that are on the screen after all output so far.
     pub fn screen(&self) -> String {
         self.drawn(ROWS, &self.screen.lock())
     }
@@ -101,7 +101,7 @@ impl Terminal {
         parser.screen().contents()
     }
 
-    /// The text that the line editor draws before the line that it asks for.
+    /// Returns the prompt that the line editor draws before the input line.
     #[track_caller]
     pub fn shell_prompt(&self) -> String {
         wait_for("the prompt", TIMEOUT, || {
@@ -112,15 +112,15 @@ impl Terminal {
         })
     }
 
-    /// Types a line and answers what it asks; says what a person saw of it until the line editor asked for
-    /// the next line or the program ended.
+    /// Types a line and answers its questions. Returns the visible output up to the next prompt or the end of
+    /// the program.
     #[track_caller]
     pub fn run(&mut self, line: &str, answer: impl FnMut() -> String) -> String {
         self.line(line).expect(EDITOR_HAS_A_LINE);
         self.seen_until_asked(answer)
     }
 
-    /// What a person saw until the line editor asked for a line or the program ended.
+    /// Returns the visible output up to the next prompt or the end of the program.
     #[track_caller]
     pub fn seen_until_asked(&mut self, mut answer: impl FnMut() -> String) -> String {
         let begun = self.seen;
@@ -167,7 +167,7 @@ impl Terminal {
         }
     }
 
-    /// Waits until `want` is on the screen: for a program that draws only what has changed.
+    /// Waits until `want` is on the screen. Use it for a program that redraws only what has changed.
     #[track_caller]
     pub fn expect_screen(&mut self, want: &str) -> &mut Terminal {
         let deadline = std::time::Instant::now() + TIMEOUT;
@@ -194,20 +194,20 @@ impl Terminal {
         self.type_text(text).type_text("\r")
     }
 
-    /// Asks the program to end, as a service manager or a machine that shuts down does.
+    /// Asks the program to exit, as a service manager or a system shutdown does.
     pub fn terminate(&mut self) {
-        // setsid has become the program: it forks only when it leads a process group.
+        // setsid has replaced itself with the program, because it forks only if it leads a process group.
         let pid = nix::unistd::Pid::from_raw(self.child.id() as i32);
         nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM).expect("the program runs");
     }
 
-    /// Waits for the program to end and answers its exit status.
+    /// Waits for the program to exit, and returns its exit status.
     #[track_caller]
     pub fn ends(&mut self) -> i32 {
         let child = &mut self.child;
         let status =
             wait_for("the program at the terminal to end", TIMEOUT, || child.try_wait().expect("waiting"));
-        // What it wrote last may not be on the screen yet. A process that it left behind may keep the
+        // The program's last output may not be on the screen yet. A process that it left behind may keep the
         // terminal open.
         let ended = std::time::Instant::now();
         while !self.reader.is_finished() && ended.elapsed() < Duration::from_secs(3) {

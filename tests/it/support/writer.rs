@@ -1,5 +1,5 @@
-//! An application that writes through a slave, numbers every write and notes each that was acknowledged; and
-//! the question afterwards whether all of them are there. The functions run it on a host of a lab, and
+//! Provides an application that writes through a slave, numbers its writes and records the acknowledged ones,
+//! and a check that all of those are present afterwards. The functions run it on a host of a lab, and
 //! [`Writer`] runs it on loopback.
 
 use std::collections::BTreeMap;
@@ -16,9 +16,9 @@ use super::cluster::talk;
 use super::lab::Lab;
 use super::wait_for;
 
-/// A writer on the slave's host, in the shell's own words: numbers every write and notes each that was
-/// acknowledged. It ends when `/tmp/enough` appears. `$1` is its pause between two writes in seconds, which
-/// it spends in reading from a pipe that nobody writes to.
+/// A shell script that writes on the slave's host. It numbers every write and records the acknowledged ones,
+/// and it ends when `/tmp/enough` appears. `$1` is the pause between two writes in seconds, which it spends
+/// reading from a pipe that no process writes to.
 const WRITER: &str = r#"
 n=0
 trap '' PIPE
@@ -36,12 +36,14 @@ done
 touch /tmp/ended
 "#;
 
-/// An application that always writes, and leaves the processors to what the test is about.
+/// Starts an application that writes continuously, but leaves most processor time to the operation under
+/// test.
 pub fn start_writer(lab: &Lab) {
     start(lab, "0.015");
 }
 
-/// One that writes as fast as it is answered, for tests of what is lost at the worst moment.
+/// Starts an application that writes as fast as the slave answers, for tests of writes that are lost at the
+/// worst moment.
 pub fn start_fast_writer(lab: &Lab) {
     start(lab, "0");
 }

@@ -1,4 +1,4 @@
-//! Only the operator gets in: each refusal by itself.
+//! Tests that only the operator can access the web page. Each refusal is tested separately.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -67,7 +67,7 @@ fn the_secret_works_once_and_the_cookie_only_for_this_page() {
     assert!(send("GET ~inventory", &[own, cookie], "").contains(r#""jobs":[]"#));
     here.exits(&format!("web --port {}", &host["127.0.0.1:".len()..]), 1);
 
-    // Ctrl-C answers no to what is open, and gives the prompt back.
+    // Ctrl-C answers the open question with no, and returns to the prompt.
     send("POST ~job", &[own, origin, cookie], r#"["deploy", {}]"#);
     wait_for("the question", Duration::from_secs(90), || {
         send("GET ~job/1", &[own, cookie], "").contains("Apply?").then_some(())

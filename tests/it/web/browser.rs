@@ -1,4 +1,5 @@
-//! The page of a playground in a real browser. With `PICTURES=DIRECTORY` it takes those of the book.
+//! Tests the web page of a playground in a real browser. With `PICTURES=DIRECTORY`, it also takes the
+//! screenshots for the book.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -39,7 +40,7 @@ impl Playground {
         it
     }
 
-    /// In another shell.
+    /// Runs commands in another shell.
     fn dkc(&self, commands: &str) -> String {
         self.here.ok(&format!("--inventory {}/inventory -y -c '{commands}'", self.directory))
     }

@@ -1,4 +1,4 @@
-//! What a node remembers, at the prompt.
+//! Tests the history that a node keeps, as the prompt shows it.
 
 use dkc_cluster::ring::slot_of;
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! The page over SSH.
+//! Tests the web page with hosts that are reached over SSH.
 
 use std::time::Duration;
 

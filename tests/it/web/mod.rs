@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::support::terminal::Terminal;
 
-/// The next one that `web` prints.
+/// Returns the next address that `web` prints.
 fn address(shell: &mut Terminal) -> String {
     let text = shell.expect("http://").expect("\n").text();
     text[text.rfind("http://").unwrap()..].lines().next().unwrap().trim().into()

@@ -1,4 +1,4 @@
-//! Checks the shell's words against the model, by brute force. A violation begins with the name of the rule
+//! Checks the shell's claims against the model, by brute force. A violation begins with the name of the rule
 //! that should have prevented it.
 
 use std::collections::BTreeSet;
@@ -217,7 +217,7 @@ impl<'a> Watch<'a> {
             let ring = (it.members, it.in_service, it.running, it.down.clone(), it.tablets, it.replicas);
             (ring, it.tolerates, it.tablets_without_quorum, it.critical.clone(), it.releases.clone())
         };
-        // A server that sheds replicas may get room again, which the prediction does not count on.
+        // A server that sheds replicas may regain free space, which the prediction does not assume.
         let is_comparable = real.unable == predicted.unable;
         let (real, predicted) = (measures(&real), measures(predicted));
         require(real == predicted || !is_comparable, || {

@@ -27,7 +27,7 @@ const SEEDS_PER_PART: u64 = 250;
 const SEEDS_PER_RULE_MAX: u64 = 500;
 const VIOLATIONS_SHOWN: usize = 4;
 
-/// A broken promise of the shell.
+/// Describes a guarantee that the shell has broken.
 type Violation = String;
 
 /// Runs one sequence, and counts its commands by verb and outcome.

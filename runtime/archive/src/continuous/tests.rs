@@ -139,7 +139,7 @@ fn a_moment_has_the_changes_after_its_base_exactly_once() {
     segment(4, vec![set("b"), Change::Flush(Namespace::default(), EVERY_SLOT), set("c"), push(1)])
         .write(&*store, &[])
         .unwrap();
-    // The first backup is older than the run, so it is no base.
+    // The first backup is older than the run, so it cannot serve as a base.
     backup(&place.join("old"), 0, |_| {});
     std::fs::write(store.path(&segment(8, vec![set("d")]).name().to_string()), "damaged").unwrap();
     let base = backup(&place.join("base"), 3, |writer| {

@@ -101,7 +101,7 @@ fn parse(text: &str) -> Result<NodeConfig, String> {
     NodeConfig::parse(text, "node.yaml").map_err(|error| error.to_string())
 }
 
-/// `good` with `old` replaced by `new` once must be refused with these words.
+/// Checks that `good` is refused with this message after the first `old` is replaced by `new`.
 fn refused(good: &str, old: &str, new: &str, want: &str) {
     assert!(good.contains(old), "{old}");
     let got = parse(&good.replacen(old, new, 1)).expect_err(new);

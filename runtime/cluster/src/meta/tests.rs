@@ -53,7 +53,7 @@ pub(super) fn change(state: &mut MetaState, change: MemberChange) -> String {
     words(&state.apply(&MetaCommand::Change { operation: None, change }))
 }
 
-/// The reply as a person would read it.
+/// Formats the reply as readable text.
 pub(super) fn words(reply: &MetaReply) -> String {
     match reply {
         MetaReply::Done => "done".into(),
@@ -666,7 +666,7 @@ proptest::proptest! {
         }
         let refused: Vec<String> =
             leave.iter().map(|n| change(&mut state, node_out(*n))).filter(|said| said != "done").collect();
-        // The last server cannot be taken out; then there is nothing to compare.
+        // The last server cannot be taken out of service. In that case there is nothing to compare.
         proptest::prop_assume!(refused.is_empty());
         proptest::prop_assert_eq!(after.len(), members as usize + come.len() - leave.len());
         if change(&mut state, MemberChange::Merge) == "done" {

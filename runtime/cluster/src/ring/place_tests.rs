@@ -17,7 +17,7 @@ fn nodes(places: &[(u64, usize, Option<usize>)]) -> Vec<PlaceNode> {
     places.iter().map(node).collect()
 }
 
-/// One node for each host, ids from 1.
+/// Returns one node per host, with ids that start at 1.
 fn plain(count: u64) -> Vec<PlaceNode> {
     nodes(&(1..=count).map(|id| (id, id as usize, None)).collect::<Vec<_>>())
 }
@@ -136,7 +136,7 @@ fn replicas_lie_on_different_hosts_and_zones_while_there_are_enough() {
     check_balanced(&assignment, &zoned);
     assert_eq!(distinct_places(&assignment, &zoned, |node| node.zone.clone().unwrap()), 2);
 
-    // All on one host: allowed, because there is no other.
+    // All nodes are on one host. That is allowed, because there is no other host.
     let playground = nodes(&[(1, 1, None), (2, 1, None), (3, 1, None)]);
     let assignment = place(&playground, 12, 3, None);
     check_sound(&assignment, &playground, 12, 3);

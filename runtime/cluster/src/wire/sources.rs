@@ -94,7 +94,7 @@ mod tests {
 
     use super::*;
 
-    /// A transaction as a slave builds it, from digests and sources.
+    /// Builds a transaction from script digests and sources, as a slave does.
     fn transaction(scripts: &[(&str, &Bytes)]) -> Command {
         let mut seen = BTreeSet::new();
         let call = |&(digest, source): &(&str, &Bytes)| {

@@ -194,7 +194,7 @@ mod tests {
         check(&[NOW + YEARS, NOW], NOW - 60_000, NOW);
         check(&[NOW - YEARS, NOW], NOW - 60_000, NOW);
         check(&[NOW - 10, NOW], NOW, NOW - 10);
-        // A clock that is a little behind the logs is no reason to believe one that is years ahead.
+        // A clock that is slightly behind the logs does not make a clock that is years ahead credible.
         check(&[NOW - 3_000, NOW + YEARS], NOW, NOW - 3_000);
     }
 

@@ -203,7 +203,7 @@ mod tests {
     }
 
     impl Leader {
-        /// With one entry in flight.
+        /// Creates a leader with one entry in flight.
         fn new() -> Leader {
             let ((requests, asked), unanswered, ends) =
                 (mpsc::unbounded(), Unanswered::default(), Arc::<LogEnds>::default());

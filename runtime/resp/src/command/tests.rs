@@ -12,7 +12,7 @@ use crate::testing::{EXAMPLES, words_of};
 /// These commands always answer with an error.
 const REFUSED: [&str; 4] = ["function|kill", "move", "script|kill", "swapdb"];
 
-/// The words and the request of each example of a row.
+/// Returns the arguments and the request of each example of a row.
 fn examples_of(row: &CommandInfo) -> Vec<(Vec<Bytes>, Request)> {
     let own = |example: &&&str| example.split(' ').next() == row.name.split('|').next();
     let all = EXAMPLES.iter().filter(own).map(|example| words_of(example));
@@ -65,7 +65,7 @@ fn every_row_declares_the_access_and_the_feature_of_its_acts() {
     for row in rows() {
         let acts: Vec<Act> = examples_of(row).iter().filter_map(|(_, request)| act_of(request)).collect();
         let Some(most) = acts.iter().map(actual).max() else {
-            // The slave answers it, so it cannot use keys that the client names.
+            // The slave answers this command itself, so the command cannot use keys that the client names.
             let is_local = row.access == Access::NoData || row.keys == (0, 0, 0);
             assert!(is_local || REFUSED.contains(&row.name), "{}", row.name);
             continue;

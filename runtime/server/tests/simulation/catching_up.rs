@@ -1,4 +1,4 @@
-//! A tablet gets a new replica while writes come in faster than the snapshot travels.
+//! Tests that a tablet gets a new replica while writes arrive faster than the snapshot is transferred.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -33,7 +33,7 @@ fn slow_down(cluster: &Cluster) {
     }
 }
 
-/// Whether the newcomer holds the tablet in time.
+/// Returns whether the new server holds the tablet before the deadline.
 async fn moves() -> bool {
     let cluster = Cluster::new(3, 1, 0);
     cluster.found().await.expect("it is founded");

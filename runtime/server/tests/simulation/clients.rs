@@ -1,5 +1,5 @@
-//! Applications beside slaves: each is a router in a process of its own, and a few tasks that read and write
-//! a few keys through it, with values that are never written twice.
+//! Simulates applications with their slaves. Each client is a router in its own process, with a few tasks
+//! that read and write a few keys through it. No value is written twice.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -22,27 +22,27 @@ use uuid::Uuid;
 use crate::cluster::{Cluster, pick};
 use crate::record::{ExpiringCall, ExpiryEvent, Record};
 
-/// Keys by what is done with them.
+/// The ranges of key numbers, one for each kind of operation.
 pub const REGISTERS: std::ops::Range<u32> = 0..3;
 pub const COUNTERS: std::ops::Range<u32> = 10..12;
 pub const LISTS: std::ops::Range<u32> = 20..21;
 pub const EXPIRING: std::ops::Range<u32> = 30..32;
-/// The numbers of the clients of a world.
+/// The numbers of the clients in a simulation.
 pub const CLIENTS: std::ops::RangeInclusive<u32> = 1..=2;
-/// Pause between two calls of a task.
+/// The longest pause between two calls of a task.
 const PAUSE_MAX_MS: u64 = 60;
 const LIFE_MAX_MS: u64 = 1_500;
 
-/// What all clients of a world share.
+/// The state that all clients of a simulation share.
 pub struct Clients {
     pub record: Rc<Record>,
     pub is_over: Cell<bool>,
     values: Cell<u64>,
-    /// The version that a read showed last, for cas.
+    /// The version that the last read of each key returned, for use in `cas`.
     versions: RefCell<BTreeMap<u32, u64>>,
 }
 
-/// A process with a router.
+/// A simulated client process with its router.
 pub struct Client {
     number: u32,
     process: Arc<Process>,
@@ -108,7 +108,7 @@ impl Clients {
         self.values.get()
     }
 
-    /// One task: calls one after the other until all is over.
+    /// Runs one task, which makes one call after another until the workload ends.
     pub async fn work(&self, client: &Client) {
         while !self.is_over.get() {
             match world().draw(14) {
@@ -154,7 +154,7 @@ impl Clients {
         self.call(client, draw_from(LISTS), call).await;
     }
 
-    /// Reads every key once more, when all is quiet.
+    /// Reads every key once more, after all faults and writes have ended.
     pub async fn read_everything(&self, client: &Client) -> Result<(), String> {
         for number in REGISTERS.chain(COUNTERS).chain(LISTS) {
             self.call(client, number, Call::Get).await;

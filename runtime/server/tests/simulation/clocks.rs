@@ -1,4 +1,4 @@
-//! Servers whose clocks are off by years, one or all.
+//! Tests clusters in which the clock of one server or of all servers is wrong by years.
 
 use std::time::Duration;
 
@@ -19,18 +19,19 @@ use crate::leases::{
 };
 
 const KEYS: u32 = 6;
-/// What is written lives so long.
+/// The time to live of the stored values.
 const LIFE: Duration = Duration::from_secs(20);
-/// For so long a write comes in every millisecond, and every so often a server campaigns.
+/// For `ELECTION_MS`, a write arrives every millisecond and a server campaigns every `CAMPAIGN_MS`.
 const ELECTION_MS: u64 = 600;
 const CAMPAIGN_MS: u64 = 60;
 const SLOW_DISK_MS: u64 = 20;
-/// A server looks at the tokens so long after its start.
+/// The time from a server's start to its first check for expired tokens.
 const FIRST_SWEEP: Duration = Duration::from_secs(5);
 const TOKEN_TTL_MS: u64 = 3_600_000;
 
-/// Founds a cluster whose servers' clocks are off by this, writes, puts the clocks right, and looks how many
-/// of the values are there a moment later, and how many when their time is over.
+/// Bootstraps a cluster whose servers have these clock errors, and stores values. Returns how many values
+/// exist shortly afterwards and after their time to live. It also checks that a write survives once the
+/// clocks are corrected.
 async fn lives(errors_ms: &[i64]) -> (usize, usize) {
     let cluster = Cluster::new(errors_ms.len() as u32, 1, 0);
     for (member, error_ms) in cluster.all().iter().zip(errors_ms) {
@@ -41,7 +42,7 @@ async fn lives(errors_ms: &[i64]) -> (usize, usize) {
     for number in 0..KEYS {
         store(&client, number, LIFE).await;
     }
-    // The remaining server leads.
+    // Restart the servers whose clocks are right, so that the remaining server leads.
     tokio::time::sleep(LIFE / 4).await;
     for (member, _) in cluster.all().iter().zip(errors_ms).filter(|(_, error_ms)| **error_ms == 0) {
         member.end(CrashKind::Kill);
@@ -59,7 +60,8 @@ async fn lives(errors_ms: &[i64]) -> (usize, usize) {
     (before, after)
 }
 
-/// Each clock in turn is ahead, while the others still remember that of the one before.
+/// Sets each server's clock ahead in turn, while the other servers still remember the previous wrong clock.
+/// Returns the number of surviving values.
 async fn lives_through_turns() -> usize {
     let cluster = Cluster::new(3, 3, 0);
     cluster.found().await.expect("it is founded");
@@ -75,8 +77,8 @@ async fn lives_through_turns() -> usize {
     count(&client).await
 }
 
-/// Whether a tablet's clock is ahead after a server whose clock is has started alone, and is elected as soon
-/// as it reaches another one, while writes come in.
+/// Starts a server with a fast clock in isolation. It is elected as soon as it reaches another server, while
+/// writes arrive. Returns whether the tablet's clock is ahead afterwards.
 async fn elected_before_it_has_asked() -> bool {
     let cluster = founded().await;
     write_surely(&cluster.all(), "old").await;
@@ -117,7 +119,8 @@ async fn issue_token(at: &Member) {
     assert_eq!(at.ask(async move { server.meta().issue_token(token).await }).await, Some(ControlReply::Ok));
 }
 
-/// Whether a token lives for years that such a server is asked for before it reaches another one.
+/// Asks a server with a fast clock for a token before it can reach another server. Returns whether the token
+/// is valid for years.
 async fn issues_before_it_has_asked() -> bool {
     let cluster = founded().await;
     let [first, wrong, other] = &cluster.all()[..] else { panic!("three servers") };
@@ -136,7 +139,8 @@ async fn issues_before_it_has_asked() -> bool {
     token.expires_at_ms > simulation::now_ms() + CLOCK_ERROR_MS as u64 / 2
 }
 
-/// Whether a token has ended after such a server is elected by the meta group, just before it looks at them.
+/// The meta group elects a server with a fast clock just before that server checks for expired tokens.
+/// Returns whether the token has expired.
 async fn sweeps_before_it_has_asked() -> bool {
     let cluster = founded().await;
     let [first, wrong, other] = &cluster.all()[..] else { panic!("three servers") };
@@ -186,7 +190,7 @@ fn one_wrong_clock_ends_no_life_and_prolongs_none() {
         check(&[error_ms, 0, 0]);
         check(&[0, error_ms, 0]);
         check(&[0, 0, error_ms]);
-        // No clock is right, or no server can tell.
+        // All clocks are equally wrong, so no server can detect the error.
         check(&[error_ms, error_ms, error_ms]);
         check(&[error_ms]);
     }

@@ -1,4 +1,5 @@
-//! The servers of one world: their configurations, which of them run, and what an operator can ask of them.
+//! Models the servers of one simulation: their configurations, their processes, and the requests that an
+//! operator can send to them.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -19,20 +20,20 @@ use dkc_server::server::Server;
 use dkc_server::simulated::Node;
 use uuid::Uuid;
 
-/// The longest that one question to a server is waited for.
+/// The timeout for one request to a server.
 const ASK_MAX: Duration = Duration::from_secs(4);
 const STARTED_IN_TURN_MAX: usize = 16;
-/// Clocks of hosts are off by less than this.
+/// The upper bound of the ordinary clock error of a host.
 const CLOCK_OFF_MAX_MS: u64 = 3_000;
-/// But for one, which is off by ten years.
+/// The error of the one clock that is far off: ten years.
 pub const CLOCK_ERROR_MS: i64 = 10 * 365 * 24 * 60 * 60 * 1_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
     Member,
-    /// Dead for good, with its disk.
+    /// The server and its disk are permanently lost.
     Lost,
-    /// Removed from the cluster; its disk is still there.
+    /// The server was removed from the cluster, but its disk still exists.
     Removed,
 }
 
@@ -40,7 +41,7 @@ pub struct Member {
     pub config: NodeConfig,
     pub entry: ServerEntry,
     pub fate: Cell<Fate>,
-    /// Its clock is off by so much, after a restart, too.
+    /// The error of the server's clock. It persists across restarts.
     clock_error_ms: Cell<i64>,
     is_starting: Cell<bool>,
     node: RefCell<Option<Node>>,
@@ -52,7 +53,7 @@ pub struct Cluster {
     pub parameters: Parameters,
     pub founders: Vec<ServerEntry>,
     pub replicas: u32,
-    /// A host was lost for good: one in a world.
+    /// Whether a host has been permanently lost. A simulation loses at most one.
     pub has_lost: Cell<bool>,
     tablets: u16,
 }
@@ -77,14 +78,14 @@ fn in_zone(entry: ServerEntry) -> ServerEntry {
 }
 
 impl Cluster {
-    /// With parameters that allow for this round trip between servers.
+    /// Creates a cluster whose parameters allow for this round-trip time between servers.
     pub fn new(founders: u32, tablets: u16, round_trip_ms: u64) -> Cluster {
         let world = world();
         let entries = (1..=founders).map(entry).collect();
         let parameters = Parameters {
             read: if world.chance(70) { ReadPolicy::Lease } else { ReadPolicy::Index },
             persist_interval_ms: 300 + world.draw(2_500),
-            // The one limit that goes by the real clock, on a machine that may be busy.
+            // This is the only limit that uses the real clock, and the test machine may be busy.
             script_timeout_ms: 20_000,
             request_deadline_ms: 1_000 + world.draw(2_500),
             round_trip_ms,
@@ -98,15 +99,15 @@ impl Cluster {
         Cluster::of((before + 1..=before + founders).map(entry).collect(), tablets, parameters)
     }
 
-    /// Three servers so far from each other, with parameters that allow for so much.
+    /// Creates three servers that are `round_trip` apart, with parameters that allow for `allowed_ms`.
     pub fn apart(round_trip: Duration, allowed_ms: u64) -> Cluster {
         let parameters = Parameters { round_trip_ms: allowed_ms, ..Parameters::default() };
         world().network().set_regions(3, round_trip);
         Cluster::of((1..=3).map(entry).collect(), 3, parameters)
     }
 
-    /// In three zones by turns. Rows are ingested as seldom as on a real server: a simulated generation is
-    /// smaller than a large ring map.
+    /// Creates a cluster whose servers are assigned to three zones in turn. Rows are ingested as rarely as on
+    /// a real server, because a simulated generation is otherwise smaller than a large ring map.
     pub fn of_size(servers: u32, tablets: u16) -> Cluster {
         let parameters =
             Parameters { memory_bytes: Parameters::default().memory_bytes << 12, ..Parameters::default() };
@@ -150,7 +151,8 @@ impl Cluster {
         if is_founder {
             servers = self.founders.clone();
         } else {
-            // The shell names the first sixteen; the last are seldom voters of the meta group.
+            // The shell lists the first sixteen servers. This lists the last sixteen, which are rarely voters
+            // of the meta group.
             servers.drain(..servers.len().saturating_sub(16));
             servers.push(entry.clone());
         }
@@ -176,13 +178,13 @@ impl Cluster {
         member
     }
 
-    /// A host that never was a member.
+    /// Returns an entry for a host that has never been a member.
     pub fn fresh(&self) -> ServerEntry {
         let fresh = entry(self.founders[0].number.0 + self.members.borrow().len() as u32);
         if self.founders[0].zone.is_some() { in_zone(fresh) } else { fresh }
     }
 
-    /// A registered node gets its configuration.
+    /// Gives a registered node its configuration.
     pub fn deploy(&self, entry: ServerEntry) -> Rc<Member> {
         self.add(entry, false)
     }
@@ -195,7 +197,7 @@ impl Cluster {
         self.all().into_iter().filter(|member| member.fate.get() == fate).collect()
     }
 
-    /// Members whose process lives.
+    /// Returns the members whose process is running.
     pub fn running(&self) -> Vec<Rc<Member>> {
         self.of_fate(Fate::Member).into_iter().filter(|member| member.server().is_some()).collect()
     }
@@ -204,13 +206,13 @@ impl Cluster {
         pick(&self.running())
     }
 
-    /// Whether no clock but this one's is off by years.
+    /// Returns whether every other member's clock is free of an error of years.
     pub fn has_no_other_clock_error(&self, member: &Member) -> bool {
         self.all().iter().all(|other| other.clock_error_ms.get() == 0 || other.id() == member.id())
     }
 
     pub async fn found(&self) -> Result<(), String> {
-        // A thousand would take minutes of their time one by one.
+        // Starting a thousand servers one by one would take minutes of simulated time.
         for some in self.all().chunks(if self.founders.len() > STARTED_IN_TURN_MAX { usize::MAX } else { 1 })
         {
             futures::future::join_all(some.iter().map(|member| member.start())).await;
@@ -222,7 +224,7 @@ impl Cluster {
     }
 }
 
-/// One of these.
+/// Returns a random element.
 pub fn pick<T: Clone>(those: &[T]) -> Option<T> {
     (!those.is_empty()).then(|| those[world().draw(those.len() as u64) as usize].clone())
 }
@@ -245,12 +247,12 @@ impl Member {
         self.node.borrow().as_ref().map(|node| node.server.clone())
     }
 
-    /// That of its control socket.
+    /// Returns the router that the server's control socket uses.
     pub fn router(&self) -> Option<Router> {
         self.node.borrow().as_ref().map(|node| node.router.clone())
     }
 
-    /// Its clock is off by so much from now on; 0 puts it right.
+    /// Sets the error of the server's clock from now on. The value 0 corrects the clock.
     pub fn set_clock_error_ms(&self, error_ms: i64) {
         let before_ms = self.clock_error_ms.replace(error_ms);
         if let Some(process) = self.process() {
@@ -258,7 +260,7 @@ impl Member {
         }
     }
 
-    /// Starts it with what is on its disk, unless it runs.
+    /// Starts the server from its disk, unless it is already running.
     pub async fn start(&self) {
         if self.process().is_some() || self.is_starting.get() || self.fate.get() == Fate::Lost {
             return;
@@ -277,7 +279,7 @@ impl Member {
         *self.node.borrow_mut() = None;
     }
 
-    /// Asks the server to change members. `None` when nothing came back in time.
+    /// Asks the server to change the membership. Returns `None` if no reply arrives in time.
     pub async fn change(&self, operation: Option<OperationId>, change: MemberChange) -> Option<ControlReply> {
         let server = self.server()?;
         self.ask(async move { server.meta().change_members(operation, change).await }).await

@@ -1,4 +1,4 @@
-//! More slaves write to a tablet than it keeps sessions for.
+//! Tests a tablet that receives writes from more slaves than it can keep sessions for.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -24,7 +24,7 @@ fn zero() -> Write {
     Write::Store { key: key(1), mode: StoreMode::Set, flags: 0, expiry: Expiry::Never, value: "0".into() }
 }
 
-/// Every session that there is room for has written once.
+/// Fills the tablet's session table by writing once from each of `SESSIONS_MAX` sessions.
 async fn crowd(leader: &Member) {
     let (process, group) =
         (leader.process().expect("it runs"), tablet_of(leader).expect("it has the tablet"));
@@ -44,7 +44,8 @@ async fn crowd(leader: &Member) {
     }
 }
 
-/// Whether the counter ends higher than all increments that were or may have been applied.
+/// Returns whether the counter's final value exceeds the sum of all increments that were or may have been
+/// applied.
 async fn counts_twice() -> bool {
     let cluster = Cluster::of_size(3, 1);
     cluster.found().await.expect("it is founded");
@@ -75,7 +76,7 @@ async fn counts_twice() -> bool {
             .expect("it ends");
         sleep(PHASE).await;
         assert!(known.get() > 100 && unknown.get() == 0, "{known:?} and {unknown:?} without a fault");
-        // Writes arrive, and their answers do not.
+        // The writes arrive, but their replies are lost.
         world().network().cut(leader(&cluster.all()).await.host(), &client_host(1));
         sleep(PHASE).await;
         world().network().heal();

@@ -1,4 +1,5 @@
-//! Servers that are far from each other: what is answered, how fast, and how long a dead leader is missed.
+//! Tests servers that are far apart: whether requests are answered, their latency, and the time to replace a
+//! dead leader.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -13,11 +14,11 @@ use crate::cluster::Cluster;
 
 const KEYS: u32 = 10;
 const STEADY: Duration = Duration::from_secs(20);
-/// What steady disks and the other links take.
+/// The time that steady disks and the other network links add to a request.
 const SLACK: Duration = Duration::from_millis(25);
-/// What other disks may add: the sync that is under way, and the write's own.
+/// The time that unsteady disks may add: one sync that is in progress, and the write's own sync.
 const SLOW_SYNCS: Duration = Duration::from_millis(2 * simulation::disk::SYNC_SLOW_MAX_MS);
-/// From a power cut to the next leader, without a distance.
+/// The time from a power cut to the next leader, without network latency.
 const ELECTION: Duration = Duration::from_millis(1_500);
 
 fn command(number: u32, is_write: bool) -> Command {
@@ -35,7 +36,7 @@ fn command(number: u32, is_write: bool) -> Command {
     }
 }
 
-/// Uses the cluster for so long; the longest that a read and that a write took.
+/// Uses the cluster for this duration, and returns the latencies of the slowest read and the slowest write.
 async fn longest(client: &Client, during: Duration) -> [Duration; 2] {
     let (mut longest, until, mut number) = ([Duration::ZERO; 2], Instant::now() + during, 0);
     while Instant::now() < until {
@@ -49,7 +50,7 @@ async fn longest(client: &Client, during: Duration) -> [Duration; 2] {
     longest
 }
 
-/// Steady, and with a server that ends.
+/// Returns the longest latencies, first in a steady state and then after a server has lost power.
 async fn play(round_trip: Duration, allowed_ms: u64, is_steady: bool) -> [[Duration; 2]; 2] {
     let cluster = Cluster::apart(round_trip, allowed_ms);
     cluster.found().await.expect("it is founded");
@@ -75,7 +76,8 @@ fn reads_and_writes_are_answered_at_any_distance() {
             println!(
                 "{round_trip_ms} ms, {allowed_ms} allowed, seed {seed}: {read:?} {write:?} {read_after_cut:?}"
             );
-            // With too little allowed reads wait; they are answered all the same.
+            // If the configured round-trip time is too short, reads have to wait, but they are still
+            // answered.
             if allowed_ms > 0 || round_trip_ms <= 100 {
                 assert!(read <= slack + round_trip / 2 && write <= slack + round_trip);
                 assert!(read_after_cut <= ELECTION + round_trip * 10);

@@ -1,6 +1,6 @@
-//! After the safety phase everything is repaired, and then the cluster has to come to rest by itself: one
-//! ring map, no merge, every tablet with all its replicas, all replicas alike. What it looks like then goes
-//! into the record.
+//! Repairs all faults after the safety phase. The cluster must then converge on its own: it has one ring map
+//! and no merge, and every tablet has all its replicas with identical state. The final state is added to the
+//! record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -19,11 +19,12 @@ use crate::operators::{newest_ring, notice_removals};
 use crate::record::{Comeback, FinalState, Record, Replica};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// What an operator does by hand is looked at this often.
+/// The interval at which the simulated operator checks for manual work.
 const OPERATE: Duration = Duration::from_millis(1_000);
-/// Longer than a straggler is waited for, elections and catching up together.
+/// The deadline for convergence. It exceeds the wait for a straggler, the elections and the catching up
+/// combined.
 pub const REST_MAX: Duration = Duration::from_secs(120);
-/// A removed node has had time to be heard of by everybody.
+/// The time within which a restarted removed node has contacted every server.
 const ZOMBIE_MAX: Duration = Duration::from_secs(4);
 
 /// Ends every fault and starts every member that has a disk.
@@ -41,7 +42,8 @@ pub async fn repair(cluster: &Cluster) {
     }
 }
 
-/// Waits until the cluster is at rest. An operator lets merges go on, sends lost nodes away and nothing else.
+/// Waits until the cluster has converged. The simulated operator only lets merges continue and takes lost
+/// nodes out of the cluster.
 pub async fn come_to_rest(cluster: &Cluster, record: &Record) -> Result<(), String> {
     let until = Instant::now() + REST_MAX;
     let mut next_operation = Instant::now();
@@ -79,7 +81,7 @@ async fn operate(cluster: &Cluster, record: &Record) {
     if let Some(operation) = meta.operation() {
         member.end_operation(operation.id).await;
     }
-    // Before the next merge begins who is lost has to be sent out.
+    // A lost node must be taken out of service before the next merge begins.
     let may_merge = meta.merge().is_some() || !lost.iter().any(is_staying);
     if may_merge && (meta.is_merge_suspended() || meta.is_automerge_held()) {
         member.change(None, MemberChange::NoSuspendMerge).await;
@@ -99,7 +101,7 @@ async fn operate(cluster: &Cluster, record: &Record) {
     record.count("looks of the operator after healing");
 }
 
-/// Why the cluster is not at rest.
+/// Returns the reason why the cluster has not converged yet.
 fn unrest(cluster: &Cluster) -> Option<String> {
     let members = cluster.of_fate(Fate::Member);
     let mut servers: Vec<(Rc<Member>, Arc<Server>)> = Vec::new();
@@ -151,8 +153,8 @@ fn unrest(cluster: &Cluster) -> Option<String> {
     })
 }
 
-/// Only the applied index is compared: that those with the same index are the same is another's to check
-/// (D5).
+/// Compares only the applied indexes. The checker for D5 verifies that replicas with the same index are
+/// identical.
 fn unlike(name: &str, replicas: &[Replica]) -> Option<String> {
     let applied: BTreeMap<NodeId, u64> =
         replicas.iter().map(|replica| (replica.node, replica.applied)).collect();
@@ -175,7 +177,7 @@ fn leaderless(cluster: &Cluster, tablet: TabletId, listed: &BTreeSet<NodeId>) ->
     (!is_one).then(|| format!("tablet {tablet} is led by {leaders:?}"))
 }
 
-/// How everything stands at this moment.
+/// Captures the current state of the cluster.
 pub fn look(cluster: &Cluster, ring: &RingMap) -> FinalState {
     let mut last = FinalState::default();
     let in_service = ring.nodes.iter().filter(|node| node.in_ring == ServiceState::ServiceIn).count();

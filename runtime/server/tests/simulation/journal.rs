@@ -1,5 +1,6 @@
-//! A counter that scripts and plain writes share. Each script reads it, writes the next number, adds that to
-//! a stream and publishes it; a listener follows the channel as a slave does.
+//! A workload on a counter that scripts and plain writes share. Each script reads the counter, writes the
+//! next number, adds that number to a stream and publishes it. A listener subscribes to the channel as a
+//! slave does.
 
 use std::time::Duration;
 
@@ -30,7 +31,7 @@ fn on_journal(act: Act) -> Box<Operations> {
     Box::new(Operations::one(namespace(), Operation { key: "journal".into(), act }))
 }
 
-/// The texts of an answer, however they are nested.
+/// Returns all strings in a reply, at any depth of nesting.
 fn texts(value: Value) -> Vec<Bytes> {
     match value {
         Value::Text(text) => vec![text],

@@ -1,5 +1,6 @@
-//! A namespace of its own whose keys are set and read one by one, and flushed, counted and listed as a whole:
-//! what names no key has to reach every tablet, also one that comes of a split meanwhile.
+//! A workload in a separate namespace. Its keys are set and read individually, and the whole namespace is
+//! flushed, counted and listed. A command without a key must reach every tablet, including one that a
+//! concurrent split creates.
 
 use dkc_base::ids::TabletId;
 use dkc_kv::{Command, Expiry, Key, Read, Reply, StoreMode, Write};
@@ -10,7 +11,7 @@ use crate::clients::{Client, Clients, number_of};
 use crate::record::{FlushEvent, FlushableCall};
 
 const KEYS: u64 = 6;
-/// Keys of one page, so that a listing takes several.
+/// The number of keys per page. It is small, so that a listing takes several pages.
 const PAGE_KEYS: u32 = 2;
 
 fn namespace() -> dkc_base::ids::Namespace {
@@ -95,8 +96,8 @@ impl Clients {
     }
 }
 
-/// The numbers of all keys, tablet by tablet. A tablet that comes of a split has a higher id than all there
-/// were, so it comes last.
+/// Lists the numbers of all keys, tablet by tablet. A tablet that a split creates has a higher id than all
+/// existing ones, so it comes last.
 async fn list(router: Router) -> Result<Vec<u64>, RouteError> {
     let mut found = Vec::new();
     let mut done = 0;

@@ -1,6 +1,6 @@
-//! A leader's lease for reads, where clocks or memory fail: its host stands still, or a follower that
-//! confirmed the lease is back before it has ended. Each is told by a read that is sent to the old leader
-//! after another one has acknowledged a write.
+//! Tests a leader's read lease when clocks or memory fail. For example, the leader's host is suspended, or a
+//! follower that confirmed the lease restarts before the lease expires. Each test sends a read to the old
+//! leader after a new leader has acknowledged a write.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -24,21 +24,22 @@ use crate::cluster::{Cluster, Member};
 const SEEDS: u64 = 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 const LEADER_MAX: Duration = Duration::from_secs(20);
-/// Between two campaigns.
+/// The number of polls between two campaigns.
 const CAMPAIGN_LOOKS: u32 = 25;
 const ASK_MAX: Duration = Duration::from_secs(2);
-/// A server that has started is told by the others within this time that it may take part.
+/// Within this time after its start, a server learns from the other servers that it may take part.
 const ASKING: Duration = Duration::from_millis(20);
-/// Followers that do not hear from a leader for so long are free.
+/// After this time without a message from the leader, followers may vote for another server.
 pub const SILENCE: Duration = Duration::from_millis(1_200);
-/// Parameters for this make a lease so long that an election fits into the part of it that is remembered.
+/// Parameters for this round-trip time make the lease so long that an election fits into the part of the
+/// lease that the leader has cached.
 const LONG_ROUND_TRIP_MS: u64 = 300;
 
 pub fn tablet_of(member: &Member) -> Option<Arc<Group>> {
     member.server()?.replicas().get(TabletId(0).group())
 }
 
-/// Who leads the tablet, among these.
+/// Waits until one of these members leads the tablet, and returns it.
 pub async fn leader(of: &[Rc<Member>]) -> Rc<Member> {
     let until = Instant::now() + LEADER_MAX;
     loop {
@@ -51,7 +52,7 @@ pub async fn leader(of: &[Rc<Member>]) -> Rc<Member> {
     }
 }
 
-/// Whether the write was acknowledged.
+/// Writes the value, and returns whether the write was acknowledged.
 pub async fn write(member: &Member, value: &str) -> bool {
     let (Some(process), Some(group)) = (member.process(), tablet_of(member)) else { return false };
     let epoch = member.server().and_then(|s| Some(s.ring().map()?.place_of(TabletId(0))?.epoch)).unwrap_or(0);
@@ -72,7 +73,7 @@ pub async fn write(member: &Member, value: &str) -> bool {
     matches!(tokio::time::timeout(ASK_MAX, answered).await, Ok(Ok(Answer::Reply(Reply::Stored { .. }))))
 }
 
-/// What the member answers; `None`: nothing.
+/// Returns the value that the member reads, or `None` if it returns no value.
 async fn read(member: &Member) -> Option<String> {
     let (process, group) = (member.process()?, tablet_of(member)?);
     let epoch = member.server()?.ring().map()?.place_of(TabletId(0))?.epoch;
@@ -96,7 +97,7 @@ pub fn others(cluster: &Cluster, than: &Member) -> Vec<Rc<Member>> {
     cluster.all().into_iter().filter(|member| member.id() != than.id()).collect()
 }
 
-/// Writes until it is acknowledged: a new leader needs a moment.
+/// Retries the write until it is acknowledged, because a new leader needs a moment.
 pub async fn write_surely(those: &[Rc<Member>], value: &str) {
     let until = Instant::now() + LEADER_MAX;
     while !write(&*leader(those).await, value).await {
@@ -109,21 +110,22 @@ pub fn cut(one: &Member, other: &Member) {
     world().network().cut(other.host(), one.host());
 }
 
-/// Its election timer has run out just now.
+/// Makes the member campaign, as if its election timer had just expired.
 pub fn campaign(member: &Member) {
     if let (Some(process), Some(group)) = (member.process(), tablet_of(member)) {
         drop(spawn_in(&process, async move { group.raft.trigger().elect(true).await }));
     }
 }
 
-/// Whether a stale answer was given.
+/// Suspends the leader during an election, and returns whether it answers a read with a stale value
+/// afterwards.
 async fn suspended_leader() -> bool {
     let cluster = founded().await;
     write_surely(&cluster.all(), "old").await;
     let old = leader(&cluster.all()).await;
     let process = old.process().expect("it runs");
     process.suspend();
-    // Nor does it hear of the other leader first when it wakes up.
+    // Isolate the old leader, so that it does not learn of the new leader as soon as it resumes.
     others(&cluster, &old).iter().for_each(|other| cut(&old, other));
     tokio::time::sleep(SILENCE).await;
     write_surely(&others(&cluster, &old), "new").await;
@@ -131,8 +133,8 @@ async fn suspended_leader() -> bool {
     read(&old).await.is_some_and(|value| value == "old")
 }
 
-/// The same, where a follower has confirmed the leader and restarts at once. The other one hears nothing from
-/// that leader, nor does the first one any more: it would tell the leader of the new one.
+/// Returns whether a read is stale after a follower confirms the leader and restarts at once. Both followers
+/// are cut off from the old leader, because they would otherwise inform it of the new leader.
 async fn forgetful_follower() -> bool {
     let cluster = founded().await;
     write_surely(&cluster.all(), "old").await;
@@ -157,7 +159,8 @@ async fn forgetful_follower() -> bool {
     false
 }
 
-/// The same, where the leader leaves its tablet to one other server, and hears no more of it.
+/// Returns whether a read is stale after the leader makes another server the only voter and loses contact
+/// with it.
 async fn last_voter() -> bool {
     let cluster = Cluster::new(2, 1, 0);
     cluster.found().await.expect("it is founded");
@@ -184,7 +187,8 @@ async fn last_voter() -> bool {
     read(&old).await.is_some_and(|value| value == "old")
 }
 
-/// The same, where the leader has just read by its lease, hands over, and hears no more.
+/// Returns whether a read is stale after the leader reads under its lease, transfers the leadership and
+/// receives no more messages.
 async fn handed_over() -> bool {
     let cluster = Cluster::apart(Duration::ZERO, LONG_ROUND_TRIP_MS);
     cluster.found().await.expect("it is founded");

@@ -1,6 +1,6 @@
-//! What operators do meanwhile: grow, shrink, replace, remove, split, abort and complete merges, and begin
-//! operations in each other's way. Also those who should stay away and come back: removed nodes with their
-//! old disk or their old name.
+//! Simulates operators during a run. They grow and shrink the cluster, replace and remove servers, split
+//! tablets, abort and complete merges, and compete for the operation lock. Removed nodes also try to return,
+//! with their old disk or their old identity.
 
 use std::time::Duration;
 
@@ -18,13 +18,13 @@ use crate::cluster::{Cluster, Fate, pick};
 use crate::record::{Comeback, Lock, Record};
 
 const PAUSE_MAX_MS: u64 = 1_000;
-/// Members at once, so that a world stays small.
+/// The maximum number of members, which keeps a simulation small.
 const MEMBERS_MAX: usize = 6;
-/// Tablets at once.
+/// The maximum number of tablets.
 const TABLETS_MAX: usize = 8;
-/// The longest that somebody holds the lock for operations.
+/// The longest time for which an operator holds the operation lock.
 const HOLD_MAX_MS: u64 = 600;
-/// Of so many voters one is outvoted.
+/// The smallest number of voters among which one voter can be outvoted.
 pub const OUTVOTED_MIN: usize = 3;
 
 fn is_ok(reply: &Option<ControlReply>) -> bool {
@@ -35,7 +35,7 @@ async fn pause() {
     tokio::time::sleep(Duration::from_millis(50 + world().draw(PAUSE_MAX_MS))).await;
 }
 
-/// The newest ring map that anybody has.
+/// Returns the newest ring map of any running server.
 pub fn newest_ring(cluster: &Cluster) -> Option<std::sync::Arc<RingMap>> {
     let rings = cluster.running().into_iter().filter_map(|member| member.server()?.ring().map());
     rings.max_by_key(|ring| ring.version)
@@ -99,17 +99,19 @@ async fn shrink(cluster: &Cluster, record: &Record) {
         return;
     }
     if serving.len() <= OUTVOTED_MIN {
-        // The shell warns of it. A server that is left alone uses its own clock.
+        // The shell warns about such a shrink. A server that is left alone uses its own clock.
         cluster.all().iter().for_each(|member| member.set_clock_error_ms(0));
     }
-    // No operator sends the living away while one is dead: the shell refuses that.
+    // An operator never takes a live server out of service while another server is dead, because the shell
+    // refuses that.
     let lost = cluster.of_fate(Fate::Lost).first().map(|lost| lost.id());
     if let Some(node) = lost.filter(|lost| serving.contains(lost)).or_else(|| pick(&serving)) {
         ask(cluster, record, MemberChange::ServiceOut { node }).await;
     }
 }
 
-/// Takes a node that is out of service off the registry. Its process finds out by itself, or is ended.
+/// Removes a node that is out of service from the registry. Its process either detects the removal or is
+/// killed.
 pub async fn remove(cluster: &Cluster, record: &Record) {
     let Some(ring) = newest_ring(cluster) else { return };
     let out: Vec<NodeId> = ring
@@ -130,7 +132,7 @@ pub async fn remove(cluster: &Cluster, record: &Record) {
     }
 }
 
-/// A removal whose answer was lost shows in what the servers know.
+/// Detects the removals whose reply was lost, from the meta state of the servers.
 pub fn notice_removals(cluster: &Cluster) {
     let metas: Vec<_> =
         cluster.running().iter().filter_map(|member| Some(member.server()?.meta().state())).collect();
@@ -141,13 +143,14 @@ pub fn notice_removals(cluster: &Cluster) {
     }
 }
 
-/// Whether one host may be lost for good: one in a world, and only while every group can spare it.
+/// Returns whether a host may be permanently lost. That happens at most once in a simulation, and only while
+/// every group can spare the host.
 pub fn can_spare_one(cluster: &Cluster, serving_min: usize) -> bool {
     !cluster.has_lost.get() && outvotes_each(cluster, serving_min)
 }
 
-/// Whether nobody comes or goes, and every group has a majority without any one of its voters. A group of two
-/// has not.
+/// Returns whether no member is joining or leaving, and every group keeps a majority without any one of its
+/// voters. A group of two voters does not.
 pub fn outvotes_each(cluster: &Cluster, serving_min: usize) -> bool {
     let members = cluster.of_fate(Fate::Member);
     let servers: Vec<_> = members.iter().filter_map(|member| member.server()).collect();
@@ -166,9 +169,9 @@ pub fn outvotes_each(cluster: &Cluster, serving_min: usize) -> bool {
     is_at_rest && has_others
 }
 
-/// A host burns down.
+/// Permanently destroys a host.
 fn lose(cluster: &Cluster, record: &Record) {
-    // One more may be on its way out.
+    // Another server may be about to leave.
     if !can_spare_one(cluster, 4) {
         return;
     }
@@ -180,7 +183,7 @@ fn lose(cluster: &Cluster, record: &Record) {
     }
 }
 
-/// A removed node starts again with its old disk.
+/// Starts a removed node again with its old disk.
 async fn zombie(cluster: &Cluster, record: &Record) {
     if let Some(member) = pick(&cluster.of_fate(Fate::Removed)) {
         record.count("removed nodes started again");
@@ -188,7 +191,7 @@ async fn zombie(cluster: &Cluster, record: &Record) {
     }
 }
 
-/// The UUID of a removed node asks to be let in, and another node asks for its id (M3).
+/// Tries to register a node with the UUID of a removed node, and another node with its node id (M3).
 pub async fn same_name_again(cluster: &Cluster, record: &Record) {
     let Some(member) = pick(&cluster.of_fate(Fate::Removed)) else { return };
     let fresh = cluster.fresh();
@@ -200,7 +203,8 @@ pub async fn same_name_again(cluster: &Cluster, record: &Record) {
     record.comebacks.borrow_mut().push(Comeback::IdAskedFor { is_taken });
 }
 
-/// Splits tablets now and then, whatever else goes on: the meta group refuses what is not to be.
+/// Splits tablets at random times, regardless of other operations. The meta group refuses a split that is not
+/// allowed.
 pub async fn split(cluster: &Cluster, record: &Record, until: Instant) {
     while Instant::now() < until {
         pause().await;
@@ -208,7 +212,7 @@ pub async fn split(cluster: &Cluster, record: &Record, until: Instant) {
             continue;
         };
         let tablets: Vec<TabletId> = ring.tablets.iter().map(|place| place.tablet).collect();
-        // Wide ones have more keys to part.
+        // Prefer the widest tablet, because it has more keys to divide.
         let widest = ring.tablets.iter().max_by_key(|place| place.last_slot.0 - place.first_slot.0);
         let wanted = if world().chance(60) { widest.map(|place| place.tablet) } else { pick(&tablets) };
         let (Some(tablet), Some(member)) = (wanted, cluster.any_running()) else { continue };
@@ -232,7 +236,7 @@ async fn word(cluster: &Cluster, record: &Record) {
     ask(cluster, record, change).await;
 }
 
-/// An operator who takes the lock for an operation now and then, and gives it back (M2).
+/// Simulates an operator who takes the operation lock at random times and releases it (M2).
 pub async fn operate(cluster: &Cluster, record: &Record, operator: u64, until: Instant) {
     while Instant::now() < until {
         pause().await;
@@ -247,8 +251,8 @@ pub async fn operate(cluster: &Cluster, record: &Record, operator: u64, until: I
             let held = (held, record.now());
             record.locks.borrow_mut().push(Lock { operator, held, asked });
         }
-        // Also what is not known to be held: it would stand in everybody's way. What is left over at the end
-        // of the ordeal is ended by whoever heals.
+        // Release the lock even if it is not known to be held, because it would block all other operators.
+        // The healing phase ends any operation that is left after the safety phase.
         let is_refused = matches!(begun, Some(ControlReply::Error { is_outcome_unknown: false, .. }));
         while !is_refused && Instant::now() < until {
             let Some(member) = cluster.any_running() else {

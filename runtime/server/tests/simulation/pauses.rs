@@ -1,4 +1,4 @@
-//! How long a key goes unanswered while the ring changes, by the simulated clock.
+//! Measures in simulated time how long a key is unavailable while the ring changes.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ const CHANGE_MAX: Duration = Duration::from_secs(60);
 const KEYS: u32 = 30;
 const PAUSE_MAX: Duration = Duration::from_millis(300);
 
-/// The longest write of any key while `change` runs.
+/// Returns the latency of the slowest write to any key while `change` runs.
 async fn longest_write(cluster: &Cluster, change: impl Future<Output = ()>) -> Duration {
     cluster.all().iter().for_each(|member| world().disk(member.host()).lock().is_never_full = true);
     let client = Client::new(1, cluster, cluster.founders.clone());
@@ -71,8 +71,8 @@ async fn longest_write_during_splits() -> Duration {
     longest_write(&cluster, split).await
 }
 
-/// A fourth server joins. The longest write, and the longest that a server has routed by an older ring map
-/// than its meta state has.
+/// Adds a fourth server. Returns the latency of the slowest write, and the longest time for which a server
+/// routed by a ring map older than its meta state.
 async fn longest_write_and_lag_during_a_grow() -> (Duration, Duration) {
     let cluster = Cluster::of_size(3, MANY_TABLETS);
     cluster.found().await.expect("it is founded");
@@ -108,7 +108,8 @@ async fn longest_write_and_lag_during_a_grow() -> (Duration, Duration) {
     (longest_write(&cluster, grow).await, lag.get())
 }
 
-/// The last of four servers leaves, and ends as soon as it is out of service.
+/// Takes the last of four servers out of service and then stops it at once. Returns the latency of the
+/// slowest write.
 async fn longest_write_during_a_shrink() -> Duration {
     let cluster = Cluster::of_size(4, TABLETS);
     cluster.found().await.expect("it is founded");

@@ -75,7 +75,7 @@ impl Clients {
         }
     }
 
-    /// Reads all keys of the pipelines, when all is quiet.
+    /// Reads all keys of the pipelines, after all faults and writes have ended.
     pub async fn read_pipelines(&self, client: &Client) -> Result<(), String> {
         let numbers: BTreeSet<u32> =
             self.record.pipelines.borrow().sent.iter().flatten().map(PipelineStep::key).collect();

@@ -1,7 +1,7 @@
-//! A server's disk is put back from an older copy of itself, and often the servers that know best what it
-//! forgets are down just then: its leader for a while, and another one restarts after a power cut that took
-//! what it had not synced. It happens at the end of the safety phase of some worlds, while clients work and
-//! nothing else breaks.
+//! Rolls a server's disk back to an older copy. Often the servers that know most about the lost writes are
+//! down at that moment: the leader is down for a while, and another server restarts after a power cut that
+//! lost its unsynced data. Some simulations do this at the end of the safety phase, while clients work and no
+//! other fault is active.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -22,27 +22,28 @@ use crate::operators::can_spare_one;
 use crate::record::{DiskRollback, Record};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Worlds in which it happens, in percent.
+/// The percentage of simulations that roll back a disk.
 pub const WORLDS_PERCENT: u64 = 20;
-/// Servers that were cut off from each other connect again, and merges end, or it does not happen.
+/// The time that partitioned servers get to reconnect and merges get to finish. After that, the rollback is
+/// skipped.
 const CALM_MAX: Duration = Duration::from_secs(8);
-/// While the copy ages.
+/// The minimum time for which the server keeps running after its disk is copied.
 const AGE_MIN_MS: u64 = 300;
 const AGE_MORE_MS: u64 = 1_500;
-/// What was synced so long ago, another server has been told and has written down.
+/// Within this time after a sync, another server has learned of it and has stored that knowledge.
 const REMEMBERED_AFTER: Duration = Duration::from_millis(1_500);
-/// One that is refused has ended after it.
+/// A server that is refused exits within this time.
 const REFUSED_AFTER: Duration = Duration::from_millis(2_500);
 const DISK_SLOW_MAX_MS: u64 = 250;
 const DISASTER_PERCENT: u64 = 70;
 
-/// The servers in it.
+/// The servers that take part in the scenario.
 struct Cast {
-    /// Its disk is put back.
+    /// The server whose disk is rolled back.
     old: Rc<Member>,
-    /// It was told how far the other's log has come, and is up when that returns.
+    /// A server that knows how far the log of `old` had advanced, and is up when `old` returns.
     witness: Rc<Member>,
-    /// It may be down then.
+    /// A server that may be down when `old` returns.
     third: Rc<Member>,
 }
 
@@ -63,7 +64,7 @@ impl Cast {
             .all(|member| member.fate.get() == Fate::Member && member.process().is_some())
     }
 
-    /// The two talk to each other.
+    /// Returns whether the old server and the witness are in contact.
     fn is_witnessed(&self) -> bool {
         let witness = self.witness.id();
         let tells = |server: Arc<Server>| {
@@ -73,8 +74,8 @@ impl Cast {
     }
 }
 
-/// Of each group the vote and the last entry: what others rely on. Opening a log may purge, which promises
-/// nothing.
+/// The vote and the last entry of each group, on which other servers rely. Purges are left out, because
+/// opening a log may purge and that promises nothing.
 type Promises = BTreeMap<GroupId, (Option<Bytes>, Option<(u64, Bytes)>)>;
 
 fn promises(log: &LogDisk) -> Promises {
@@ -97,7 +98,7 @@ fn synced_count(member: &Member) -> u64 {
     world().disk(member.host()).lock().log.synced_count
 }
 
-/// Waits until a server can be spared and two others talk to each other.
+/// Waits until the cluster can spare a server and that server is in contact with a witness.
 async fn calm(cluster: &Cluster) -> Option<Cast> {
     let until = Instant::now() + CALM_MAX;
     while Instant::now() < until {
@@ -110,7 +111,8 @@ async fn calm(cluster: &Cluster) -> Option<Cast> {
     None
 }
 
-/// The caller has repaired everything and breaks nothing until this has ended.
+/// Runs the rollback scenario. The caller must have repaired all faults, and must inject none until this
+/// function returns.
 pub async fn put_back(cluster: &Cluster, record: &Record) {
     let Some(cast) = calm(cluster).await else { return };
     let copy = world().disk(cast.old.host()).copy();
@@ -139,7 +141,7 @@ pub async fn put_back(cluster: &Cluster, record: &Record) {
     let witness = cast.witness.process();
     cast.old.start().await;
     let is_refused = ends(&cast.old).await;
-    // Another operator may have sent it away.
+    // Another operator may have removed the witness.
     let is_still = |before: &std::sync::Arc<Process>| {
         cast.witness.process().is_some_and(|now| std::sync::Arc::ptr_eq(before, &now))
     };
@@ -158,7 +160,7 @@ pub async fn put_back(cluster: &Cluster, record: &Record) {
     cast.third.start().await;
 }
 
-/// Whether the server ends by itself.
+/// Returns whether the server exits on its own.
 async fn ends(member: &Member) -> bool {
     let until = Instant::now() + REFUSED_AFTER;
     while member.process().is_some() && Instant::now() < until {

@@ -1,4 +1,5 @@
-//! A list that some push to and others pop from, as RESP's clients do: every value is pushed once.
+//! A workload on a list that some clients push to and others pop from, as Redis clients do. Every value is
+//! pushed once.
 
 use bytes::Bytes;
 use dkc_kv::operation::{Act, End, ListAct, Span};
@@ -37,7 +38,7 @@ impl Clients {
         }
     }
 
-    /// Everything that is in it.
+    /// Reads the whole content of the list.
     pub async fn read_queue(&self, client: &Client) {
         let range = ListAct::Range { span: Span { start: 0, end: -1 } };
         let text = |element: Value| match element {

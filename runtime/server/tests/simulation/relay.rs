@@ -1,5 +1,5 @@
-//! A client that is cut off from one server, while the servers see each other: another one passes its
-//! requests on, soon, and each is applied once.
+//! Tests a client that is cut off from one server while the servers can reach each other. Another server soon
+//! relays its requests, and each request is applied once.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::clients::{Client, client_host, key, number_of};
 use crate::cluster::{Cluster, Member};
 
-/// A client gets its answer within this time, also of the request that was on its way when the path was cut.
+/// A client gets its reply within this time, even for the request that was in flight when the link was cut.
 const ANSWER_MAX: Duration = Duration::from_millis(1_500);
 const SEEDS: u64 = 6;
 const KEYS: u32 = 12;
@@ -35,14 +35,14 @@ fn cut(member: &Member) {
     world().network().cut(member.host(), &client);
 }
 
-/// How many requests were passed on, and whether the connection to the server stands.
+/// Returns the number of relayed requests, and whether the client is connected to the server.
 async fn link(client: &Client, node: NodeId) -> (u64, bool) {
     let links = client.with_router(async |router: Router| router.links()).await;
     let link = links.into_iter().find(|link| u64::from(link.number.0) == node.0).expect("a member");
     (link.relayed, link.is_connected)
 }
 
-/// Increments each key once and reads it; the longest that an answer took.
+/// Increments and reads each key once, and returns the longest latency.
 async fn round(client: &Client, want: u64) -> Result<Duration, RouteError> {
     let mut longest = Duration::ZERO;
     for number in 0..KEYS {

@@ -1,6 +1,7 @@
-//! A large ring in three zones is founded, rests, grows, shrinks, splits a tablet and loses a zone. What each
-//! server sends meanwhile is counted, and held to bounds that do not grow with the ring but for the voters of
-//! the meta group. `SERVERS=1000 TABLETS=10000 tests/simulate scale` plays another size.
+//! Tests a large ring in three zones, which is bootstrapped, idles, grows, shrinks, splits a tablet and loses
+//! a zone. The test counts what each server sends, and checks it against bounds that do not grow with the
+//! ring, except for the voters of the meta group. Run another size with `SERVERS=1000 TABLETS=10000
+//! tests/simulate scale`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -30,19 +31,21 @@ const SLAVES: u64 = 300;
 const KEYS: u32 = 50;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const PHASE_MAX: Duration = Duration::from_secs(120);
-/// Gossip has gone round, and connections that nobody uses have ended.
+/// After this time, gossip has reached every server and idle connections have closed.
 const SETTLED: Duration = Duration::from_secs(5);
 const IDLE: Duration = Duration::from_secs(2);
 
-/// What one server may send in a second to each that it is connected to. Between partners these are beats,
-/// their answers and the time; between a voter and the rest pings, their answers and gossip.
+/// The number of messages that an idle server may send per second to each connected server. Partners exchange
+/// heartbeats, their replies and the time. A voter and the other servers exchange pings, their replies and
+/// gossip.
 const IDLE_MESSAGES_TO_PARTNER: u64 = 20;
 const IDLE_MESSAGES_TO_OTHER: u64 = 2;
 const IDLE_MESSAGES_TO_SLAVE: u64 = 6;
 const IDLE_BYTES_PER_MESSAGE: u64 = 64;
-/// What a slave is told of a replica that moves; the whole ring map has thousands of bytes.
+/// The bytes that a slave may receive for each replica that moves. The whole ring map has thousands of bytes.
 const BYTES_PER_MOVE_TO_SLAVE: u64 = 200;
-/// Entries of the meta group for a replica that moves, and beside them for a change of members.
+/// The number of log entries that the meta group may write for each moved replica, and in addition for each
+/// membership change.
 const ENTRIES_PER_MOVE: u64 = 12;
 const ENTRIES_PER_CHANGE: u64 = 12;
 
@@ -93,7 +96,7 @@ impl Ring {
         self.say(what);
     }
 
-    /// Every server has the newest ring map, and all its groups hibernate.
+    /// Waits until every server has the newest ring map and all its groups hibernate.
     async fn hibernates(&self) {
         let is_hibernating = |member: &Rc<Member>, ring: &RingMap| {
             let server = server(member);
@@ -108,7 +111,7 @@ impl Ring {
         self.until("all groups hibernate", all_hibernate).await;
     }
 
-    /// Counts what each server sends while nothing happens.
+    /// Counts what each server sends while the cluster is idle.
     async fn idles(&self) {
         sleep(SETTLED).await;
         let sent = |member: &Rc<Member>| (member.id(), member.process().expect("it runs").traffic());
@@ -149,7 +152,8 @@ impl Ring {
         );
     }
 
-    /// Only what must move does, at a few entries of the meta group each.
+    /// Puts a node into service or takes it out. Checks that only the necessary replicas move, and that each
+    /// costs only a few entries of the meta group.
     async fn serves(&self, node: NodeId, wanted: ServiceState) -> u64 {
         let (before, entries) = (self.map(), self.meta_entries());
         let is_in = wanted == ServiceState::ServiceIn;
@@ -175,7 +179,7 @@ impl Ring {
         moved
     }
 
-    /// Every key has the value of the last round, and takes that of this one.
+    /// Checks that every key has the value of the previous round, and advances it to that of this round.
     async fn counts(&self, round: u64) {
         let count = async |number: u32| {
             if round > 0 {
@@ -192,7 +196,7 @@ impl Ring {
         futures::future::join_all((0..KEYS).map(count)).await;
     }
 
-    /// Slaves come, write a key each, follow a change of members, and go.
+    /// Starts slaves that each write a key and follow a membership change, and then stops them.
     async fn with_slaves(&self, count: u32, change: impl Future<Output = u64>) {
         let new = |number| Client::new(number, &self.cluster, self.cluster.founders.clone());
         let slaves: Vec<Client> = (2..count + 2).map(new).collect();
@@ -227,7 +231,8 @@ impl Ring {
         self.until("they are gone", || connected().iter().sum::<usize>() == 1).await;
     }
 
-    /// The server at which a slave follows the ring is seldom connected to the leader that it cannot reach.
+    /// Checks relaying. The server from which a slave gets the ring map is rarely connected to the leader
+    /// that the slave cannot reach.
     async fn relays(&self, number: u32) {
         let (ring, key) = (self.map(), key(KEYS));
         let tablet = ring.route(&key).tablet.group();
@@ -242,7 +247,8 @@ impl Ring {
         world().network().heal();
     }
 
-    /// The router of a server has no ring map before its first request, of either kind.
+    /// Checks that a server's router has no ring map before its first request, whether that is a read or a
+    /// listing.
     async fn routes(&self, round: u64) {
         let [one, other, ..] = &self.cluster.running()[..] else { panic!("two servers") };
         let [reading, listing] = [one, other].map(|member| member.router().expect("it runs"));
@@ -254,7 +260,8 @@ impl Ring {
         assert_eq!(listed, Some(Ok(self.map().tablets.len())));
     }
 
-    /// The last server in the list votes in no meta group, and knows of most others only through gossip.
+    /// Checks the view of the last server in the list. It is not a voter of the meta group, and knows of most
+    /// other servers only through gossip.
     fn sees_down(&self, dead: &BTreeSet<NodeId>, tolerates: u32) -> bool {
         let last = self.cluster.running().pop().expect("a server");
         let said = status(&last, false);
@@ -277,7 +284,7 @@ async fn play(servers: u32, tablets: u16, slaves: u32) {
     let brief = status(&last, true);
     assert!(brief.is_brief && brief.members.len() <= 2 * brief.tablets.len() + 4, "{brief:?}");
     let connections = || server(&last).transport().connections();
-    // As if its voter answered like an earlier release.
+    // Simulate a voter that answers this server as an earlier release would.
     let is_whole = || {
         server(&last).liveness().hear(None);
         connections() == servers as usize - 1
@@ -293,11 +300,11 @@ async fn play(servers: u32, tablets: u16, slaves: u32) {
     assert_eq!(server(&last).meta().state().format_version(), 6, "the leader has computed the placement");
     ring.counts(1).await;
     ring.routes(1).await;
-    // Of the same zone.
+    // Take a server of the same zone out of service.
     ring.with_slaves(slaves, ring.serves(NodeId(node.0 - 3), ServiceState::ServiceOut)).await;
     ring.relays(slaves + 2).await;
     let child = ring.map().next_tablet(0);
-    // Of 10,000 some have one slot.
+    // With 10,000 tablets, some have only one slot and cannot be split.
     let tablet = ring.map().tablets.iter().find(|it| it.first_slot < it.last_slot).expect("a tablet").tablet;
     ring.change(MemberChange::SplitTablet { tablet, child }).await;
     ring.until("a tablet is split", || ring.map().place_of(child).is_some()).await;
@@ -315,7 +322,7 @@ async fn play(servers: u32, tablets: u16, slaves: u32) {
     ring.hibernates().await;
     ring.idles().await;
 
-    // It has no tablets any more, and keeps nobody awake.
+    // This server no longer has tablets, so its loss does not keep any group from hibernating.
     let (spare, meta) = (ring.cluster.all()[node.0 as usize - 4].clone(), server(&ring.meta_leader()));
     spare.end(CrashKind::PowerCut);
     ring.change(MemberChange::SuspendMerge).await;

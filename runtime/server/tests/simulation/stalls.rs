@@ -1,4 +1,5 @@
-//! Groups that could stand still for good although a majority runs. Each scenario answers whether one did.
+//! Tests groups that could stall permanently although a majority is running. Each scenario returns whether a
+//! group stalled.
 
 use std::time::Duration;
 
@@ -86,12 +87,13 @@ fn a_leader_that_is_removed_unheard_during_its_transfer_drops_its_replica() {
         let group = tablet_of(&old).expect("it leads");
         let (partners, spare): (Vec<_>, Vec<_>) =
             others(&cluster, &old).into_iter().partition(|other| group.voters().contains(&other.id()));
-        // It hears of the ring from the server that has no replica yet, and nothing from those that have.
+        // The old leader learns of the ring from the server that has no replica yet, and receives nothing
+        // from the servers that have one.
         let meta = |member: &Member| member.server().expect("it runs").meta().group().clone();
         let first = cluster.all().into_iter().find(|member| meta(member).is_leader()).expect("a leader");
         let (ring, to) = (meta(&first), spare[0].id());
         drop(spawn_in(&first.process().expect("it runs"), async move { ring.transfer_leader(to).await }));
-        // In some seeds another one is elected, and the case does not arise.
+        // In some seeds another server is elected, so the case does not arise.
         if !comes(|| meta(&spare[0]).is_leader()).await {
             return false;
         }

@@ -12,7 +12,7 @@ pub(super) const NOOP: u8 = 0x0a;
 /// Opaque of the packet that ends a pipeline.
 pub(super) const END: u32 = u32::MAX;
 
-/// Extras and a key, or nothing, and a value.
+/// Builds a request packet. `parts` holds the extras, the key and the value, each of which may be empty.
 pub(super) fn packet(opcode: u8, opaque: u32, version: u64, parts: [&[u8]; 3]) -> Vec<u8> {
     let [extras, key, value] = parts;
     let mut bytes = vec![0x80, opcode];
@@ -24,7 +24,7 @@ pub(super) fn packet(opcode: u8, opaque: u32, version: u64, parts: [&[u8]; 3]) -
     [&bytes, extras, key, value].concat()
 }
 
-/// A random request, and whether it counts.
+/// Returns a random request, and whether it is an increment or a decrement.
 fn request(random: &mut Random, sent: u32) -> (Vec<u8>, bool) {
     let key = random.of(&["a", "b", "c", "n", "m"]).as_bytes();
     let value = random.of(&["", "x", "0", "5", "99", "007", "abc", "12345"]).as_bytes();
@@ -92,7 +92,7 @@ async fn random_packets_are_answered_as_memcached_answers_them() {
         for _ in 0..=random.below(PIPELINE_MAX) {
             let (request, counts) = request(&mut random, sent);
             sent += 1;
-            // memcached counts in place only when no answer before still refers to the value.
+            // memcached updates a counter in place only if no earlier reply still refers to the value.
             if counts && !pipeline.is_empty() {
                 next = Some(request);
                 break;

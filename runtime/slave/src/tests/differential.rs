@@ -7,14 +7,15 @@ use super::*;
 
 const COMMANDS: usize = 50_000;
 
-/// Commands of one seed.
+/// Returns the number of commands for each seed.
 pub(super) fn commands() -> usize {
     std::env::var("DIFFERENTIAL_COMMANDS").map_or(COMMANDS, |count| count.parse().expect("a number"))
 }
 
-/// Commands in one write.
+/// The maximum number of commands in one pipeline.
 const PIPELINE_MAX: u64 = 60;
-/// Pipelines that are shown with a difference, which may come from a write before.
+/// The number of recent pipelines that are shown with a difference, because an earlier write may have caused
+/// it.
 const LATELY: usize = 12;
 const SEEDS: [u64; 2] = [1, 2];
 
@@ -25,7 +26,8 @@ pub(super) struct Memcached {
 
 impl Memcached {
     pub fn start() -> Memcached {
-        // Without the thread that moves items through lists, which holds on to them in passing.
+        // Starts memcached without the LRU maintainer thread, which briefly holds references to the items
+        // that it moves.
         Memcached::start_with(&["-t", "1", "-m", "64", "-o", "no_modern"])
     }
 
@@ -57,7 +59,7 @@ impl Drop for Memcached {
     }
 }
 
-/// Knuth's generator: the same commands from the same seed on every machine.
+/// Knuth's random number generator. A seed produces the same commands on every machine.
 pub(super) struct Random(pub u64);
 
 impl Random {
@@ -87,7 +89,7 @@ impl Random {
         1 + self.below(4.max(sent as u64))
     }
 
-    /// Mostly never and far away.
+    /// Returns an expiry time, which is usually never or far in the future.
     fn exptime(&mut self) -> &'static str {
         self.of(&["0", "0", "0", "1000", "100000", "-1", "x"])
     }
@@ -136,15 +138,15 @@ impl Random {
                 let mode = self.of(&["", " MI", " MD", " M+", " M-", " MQ"]);
                 // Omit `T`, because memcached loses it when the number gets longer.
                 let flags = self.flags(&["v", "c", "k", "q", "O5", "N0", "J13", "D3", "C2"]);
-                // memcached is not quiet when it creates.
+                // memcached ignores the quiet flag when it creates the record.
                 let flags = if flags.contains('N') { flags.replace(" q", "") } else { flags };
                 format!("ma {key}{mode}{flags}\r\n")
             }
         }
     }
 
-    /// Whether a record was used before. The key is never counted: where memcached counts in place the record
-    /// stays a used one.
+    /// Returns a command that tests whether a record has been accessed. The key is never incremented, because
+    /// a record that memcached increments in place stays marked as accessed.
     fn use_of(&mut self, key: &str) -> String {
         match self.below(4) {
             0 => format!("{} {key} 0 0 1\r\nx\r\n", self.of(&["set", "add", "replace", "append"])),
@@ -156,7 +158,7 @@ impl Random {
         }
     }
 
-    /// Some of these flags, in any order, each at most once.
+    /// Returns a random subset of these flags, in random order.
     fn flags(&mut self, all: &[&str]) -> String {
         let mut left: Vec<&str> = all.to_vec();
         let mut flags = String::new();
@@ -169,7 +171,7 @@ impl Random {
     }
 }
 
-/// Everything up to the answer of `mn`.
+/// Returns all replies up to the reply to `mn`.
 pub(super) async fn answers(stream: &mut (impl AsyncReadExt + AsyncWriteExt + Unpin), sent: &str) -> String {
     stream.write_all(sent.as_bytes()).await.unwrap();
     let mut got = Vec::new();
@@ -182,7 +184,7 @@ pub(super) async fn answers(stream: &mut (impl AsyncReadExt + AsyncWriteExt + Un
     String::from_utf8_lossy(&got).into_owned()
 }
 
-/// The first line that is answered.
+/// Returns the first line of the reply.
 pub(super) async fn line(stream: &mut (impl AsyncReadExt + AsyncWriteExt + Unpin), sent: &str) -> String {
     stream.write_all(sent.as_bytes()).await.unwrap();
     let mut line = String::new();
@@ -206,7 +208,7 @@ async fn random_commands_are_answered_as_memcached_answers_them() {
     for seed in SEEDS {
         let store = Store::at_time_of_day();
         let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
-        // One tablet, so that its versions are counted as memcached counts.
+        // Use one tablet, so that it assigns versions in the same sequence as memcached.
         let slave = Running::start(Cluster::start(1, 1, script).await, 10_000).await;
         let memcached = Memcached::start();
         let (mut ours, mut theirs) = (slave.connect().await, memcached.connect().await);
@@ -218,8 +220,8 @@ async fn random_commands_are_answered_as_memcached_answers_them() {
                 let command = random.command(sent);
                 sent += 1;
                 count -= 1;
-                // memcached counts in place only when no answer before still refers to the value: not behind
-                // a get.
+                // memcached updates a counter in place only if no earlier reply still refers to the value,
+                // which rules out a counter that follows a get.
                 let counts = ["incr ", "decr ", "ma "].iter().any(|verb| command.starts_with(verb));
                 // The slave sends the follow-up writes of these commands after the batch's other writes, so
                 // they get later versions than in memcached.
@@ -252,9 +254,9 @@ async fn random_commands_are_answered_as_memcached_answers_them() {
     }
 }
 
-/// Whose first line a word gets.
+/// The source of the expected first line of a command's reply.
 enum As {
-    /// memcached's, as it is installed.
+    /// The reply of a default installation of memcached.
     Installed,
     /// The reply of a memcached with this feature switched off. A default installation replies differently.
     SwitchedOff,
@@ -281,7 +283,7 @@ const ADMINISTRATION: &[(&str, As)] = &[
     ("cache_memlimit", As::Installed),
     ("cache_memlimit 1", As::Installed),
     ("cache_memlimit 64", As::SwitchedOff),
-    // Before the crawler is switched on below.
+    // This must run before the crawler is enabled below.
     ("lru_crawler crawl all", As::SwitchedOff),
     ("lru_crawler metadump all", As::Installed),
     ("lru_crawler metadump hash", As::Installed),
@@ -314,7 +316,8 @@ const ADMINISTRATION: &[(&str, As)] = &[
     ("shutdown graceful", As::Installed),
 ];
 
-/// Asked again while memcached still crawls through its keys for the word before.
+/// Returns the first line of memcached's reply. It retries while memcached is still crawling its keys for the
+/// previous command.
 async fn first_line(memcached: &Memcached, word: &str) -> String {
     let asking = async {
         loop {

@@ -99,7 +99,8 @@ async fn a_full_namespace_answers_like_a_full_memcached() {
         let mut replies = Vec::new();
         for stream in &mut streams {
             let reply = binary::answers(stream, &sent).await.remove(0);
-            // The head of a success has a cas value, and those differ by now.
+            // The header of a successful reply contains a CAS value, and the two servers' CAS values differ
+            // by now.
             let is_error = reply.contains("memory");
             replies.push(if is_error { reply } else { reply.chars().take(30).collect() });
         }

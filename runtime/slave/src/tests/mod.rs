@@ -50,14 +50,14 @@ use tokio::task::JoinHandle;
 use crate::*;
 
 const LIMIT: Duration = Duration::from_secs(20);
-/// Now, for every command: nothing expires by itself in these tests.
+/// The current time for every command, so that nothing expires on its own in these tests.
 const NOW_MS: u64 = 1_700_000_000_000;
 
 struct Running {
     cluster: Cluster,
     directory: std::path::PathBuf,
     listen: String,
-    /// Where Redis is spoken, in the namespace of `listen`.
+    /// The address of the Redis pair, which has the same namespace as `listen`.
     redis: String,
     socket: String,
     stop: watch::Sender<bool>,
@@ -124,7 +124,7 @@ impl Running {
         TcpStream::connect(&self.listen).await.unwrap()
     }
 
-    /// Sends all at once on a fresh connection and wants exactly this back.
+    /// Sends `sent` at once on a new connection, and checks that the reply is exactly `want`.
     async fn check(&self, sent: &str, want: &str) {
         exchange(&mut self.connect().await, sent.as_bytes(), want).await;
     }
@@ -281,7 +281,7 @@ async fn garbage_and_half_requests_harm_nobody() {
         [&[0xff_u8; 100_000][..], b"\x16\x03\x01\x02\x00\x01", b"set a 0 0 100\r\nhalf", b"", b"get"]
     {
         let mut stranger = slave.connect().await;
-        // The slave may close before all is sent.
+        // The slave may close the connection before everything is sent.
         let _ = stranger.write_all(garbage).await;
         let _ = stranger.shutdown().await;
         let mut rest = Vec::new();
@@ -296,7 +296,7 @@ async fn garbage_and_half_requests_harm_nobody() {
     assert_eq!(said, format!("VERSION {}\r\n", memcache::VERSION));
 }
 
-/// There is room for two values at a time, and sixteen are asked for at once.
+/// The slave has memory for two values at a time, and the client requests sixteen at once.
 #[tokio::test]
 async fn values_that_do_not_fit_together_are_answered_one_by_one_and_in_order() {
     const VALUE_BYTES: usize = 512 * 1024;
@@ -341,7 +341,7 @@ async fn who_asks_for_large_values_waits_its_turn(sent: &str, is_redis: bool) {
     let store = Store::default();
     let asked = Arc::new(AtomicUsize::new(0));
     let counted = asked.clone();
-    // Large values never come: as long as the test runs, whatever was asked for is on its way.
+    // The server never delivers large values, so every request for one stays in flight until the test ends.
     let script = move |_: NodeId, request: &Request, tablet: TabletId| {
         let act = store.carry_out(request, tablet);
         match &act {
@@ -396,8 +396,8 @@ async fn who_asks_for_large_values_waits_its_turn(sent: &str, is_redis: bool) {
     assert!(asked <= AT_ONCE_MAX * ATTEMPTS_MAX, "{asked} large values were asked for");
 }
 
-/// All answers of a server come on one connection: those who ask for much take turns, and others do not wait
-/// behind them.
+/// All replies from a server arrive on one connection. Clients that request large values take turns, and
+/// other clients do not wait behind them.
 #[tokio::test]
 async fn many_who_ask_for_large_values_take_turns_and_the_others_are_served() {
     who_asks_for_large_values_waits_its_turn("get large0", false).await;
@@ -419,8 +419,8 @@ async fn transactions_and_scans_that_read_large_collections_take_turns_and_the_o
     who_asks_for_large_values_waits_its_turn(sent, true).await;
 }
 
-/// No client could ask for it again: an element that is taken is answered, also where there is no room for
-/// it.
+/// The slave returns a popped element even if it has no memory for it, because no client could request that
+/// element again.
 #[tokio::test]
 async fn what_a_write_takes_away_is_answered_even_without_room() {
     const COUNT: usize = 12;
@@ -441,7 +441,7 @@ async fn what_a_write_takes_away_is_answered_even_without_room() {
     assert_eq!(answers.next().await, redis::Told::Line(":0".into()));
 }
 
-/// A slave whose memory holds a few of them answers all, in their order.
+/// A slave whose memory holds only a few of the collections returns all of them, in order.
 #[tokio::test]
 async fn collections_that_do_not_fit_together_are_answered_one_by_one_and_in_order() {
     const PART_BYTES: usize = 64 * 1024;
@@ -528,14 +528,14 @@ async fn what_can_never_fit_is_refused_with_memcacheds_words_and_the_connection_
     }
 }
 
-/// A browser, or a proxy, can be made to send a body.
+/// An attacker can make a browser or a proxy send a request body.
 #[tokio::test]
 async fn who_speaks_another_protocol_is_closed_and_carries_nothing_out() {
     let slave = Running::with_store().await;
     slave.check("set a 0 0 1\r\n1\r\n", "STORED\r\n").await;
     for (sent, want) in [
         ("POST / HTTP/1.1\r\nHost: x\r\n\r\nflush_all\r\n", ""),
-        // The beginning of TLS.
+        // This is the first byte of a TLS handshake.
         ("\u{16}", ""),
         ("mz foo 9\r\nflush_all\r\n", "ERROR\r\n"),
     ] {
@@ -543,7 +543,7 @@ async fn who_speaks_another_protocol_is_closed_and_carries_nothing_out() {
         let sent: Vec<u8> = sent.chars().map(|letter| letter as u8).collect();
         stranger.write_all(&sent).await.unwrap();
         let mut said = Vec::new();
-        // The kernel says "reset" when the slave closes before it has read everything.
+        // The kernel reports a reset if the slave closes the connection before it has read everything.
         let _ = tokio::time::timeout(LIMIT, stranger.read_to_end(&mut said)).await.expect("closes at once");
         assert_eq!(String::from_utf8_lossy(&said), want);
     }
@@ -571,7 +571,7 @@ async fn a_get_of_a_hundred_thousand_keys_is_answered() {
     slave.check(&format!("gat 0{keys}\r\n"), "VALUE key99999 0 1\r\n1\r\nEND\r\n").await;
 }
 
-/// Clients read digits, a dot, digits, a dot and digits, as libmemcached does.
+/// Clients such as libmemcached parse the version as three numbers that are separated by dots.
 #[test]
 fn the_version_begins_with_that_of_the_memcached_whose_protocol_is_spoken() {
     let numbers: Vec<&str> = memcache::VERSION.splitn(3, '.').collect();
@@ -654,7 +654,7 @@ async fn failures_are_told_apart() {
     }
 }
 
-/// Everything up to and with `END`.
+/// Sends a command, and returns the reply up to and including `END`.
 async fn told(stream: &mut TcpStream, sent: &str) -> String {
     stream.write_all(sent.as_bytes()).await.unwrap();
     let mut said = String::new();
@@ -720,7 +720,7 @@ async fn prefixes_of_keys_are_counted_while_that_is_switched_on() {
     slave.check("stats reset\r\nstats detail dump\r\n", "RESET\r\nEND\r\n").await;
 }
 
-/// More of them than one step lists, on several tablets.
+/// The keys span several tablets, and there are more of them than one step can list.
 #[tokio::test]
 async fn all_keys_are_listed_and_the_pipeline_goes_on_behind_them() {
     const KEYS: usize = 2000;
@@ -796,7 +796,7 @@ async fn stopping_waits_for_what_is_in_flight() {
     let gate = Arc::new(tokio::sync::Semaphore::new(0));
     let store = Store::default();
     let opened = gate.clone();
-    // The first request is put off until the slave has been told to stop.
+    // The server delays the first request until the slave has been asked to stop.
     let cluster = Cluster::start(1, 1, move |_, request, tablet| match opened.available_permits() {
         0 => Act::Answer(Answer::Busy),
         _ => store.carry_out(request, tablet),

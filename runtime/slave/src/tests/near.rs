@@ -10,10 +10,11 @@ use super::*;
 
 const LEADER: NodeId = NodeId(1);
 
-/// Who was asked to read, in their order.
+/// The servers that received a read, in order.
 type Asked = Arc<Mutex<Vec<NodeId>>>;
 
-/// Three replicas of which only the leader takes writes. The second one never answers reads either.
+/// Starts three replicas, of which only the leader accepts writes. The second replica does not answer reads
+/// either.
 async fn start(change: impl FnOnce(&mut Vec<Pair>)) -> (Running, Asked) {
     let (store, asked) = (Store::default(), Asked::default());
     let noted = asked.clone();
@@ -35,7 +36,7 @@ async fn start(change: impl FnOnce(&mut Vec<Pair>)) -> (Running, Asked) {
 async fn any_replica_is_asked_and_the_leader_where_it_does_not_answer() {
     let (slave, asked) = start(|pairs| pairs[0].staleness_max_ms = Some(100)).await;
     slave.check("set k 0 0 1\r\nx\r\n", "STORED\r\n").await;
-    // Its own write is not to be missed.
+    // The slave must see its own write, so it reads from the leader.
     slave.check("get k\r\n", "VALUE k 0 1\r\nx\r\nEND\r\n").await;
     assert_eq!(*asked.lock(), [LEADER]);
     tokio::time::sleep(Duration::from_millis(150)).await;
@@ -51,7 +52,7 @@ async fn a_cached_value_is_asked_for_once_and_gone_with_a_write_of_any_pair() {
     let cache = PairCache { bytes: 1 << 20, ttl_ms: 3_600_000 };
     let (slave, asked) = start(|pairs| pairs[0].cache = Some(cache)).await;
     slave.check("set k 0 0 1\r\n1\r\n", "STORED\r\n").await;
-    // A read in the millisecond of the write is not kept.
+    // A read in the same millisecond as the write is not cached.
     tokio::time::sleep(Duration::from_millis(5)).await;
     for _ in 0..10 {
         slave.check("get k none\r\n", "VALUE k 0 1\r\n1\r\nEND\r\n").await;

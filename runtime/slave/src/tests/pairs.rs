@@ -31,7 +31,7 @@ async fn status(slave: &Running) -> (SlaveStatus, NodeConfig) {
 /// Changes the pairs in the configuration file, and returns the slave's reply to a reload.
 pub(super) async fn reload(slave: &Running, change: impl FnOnce(&mut Vec<Pair>)) -> ControlReply {
     let (_, mut config) = status(slave).await;
-    // Tests have fewer than a file may say.
+    // Tests run with a lower `connections_max` than a configuration file may contain.
     config.parameters.connections_max = config.parameters.connections_max.max(16);
     let Role::Slave(role) = &mut config.role else { panic!("{:?}", config.role) };
     change(&mut role.pairs);
@@ -43,7 +43,7 @@ async fn listeners(slave: &Running) -> Vec<String> {
     status(slave).await.0.listeners
 }
 
-/// Gets that all pairs have counted.
+/// Returns the counts of `get` commands for all pairs.
 async fn gets(slave: &Running) -> String {
     let reply = ask(slave, &ControlRequest::Metrics).await;
     let ControlReply::Text(text) = reply else { panic!("{reply:?}") };
@@ -155,7 +155,7 @@ async fn a_client_resets_what_its_own_pair_shows_and_nothing_else() {
     assert_eq!(gets(&slave).await, "dkc_slave_cmd_get_total 1");
 }
 
-/// As at a stop.
+/// Closing a pair treats pending requests in the same way as stopping the slave does.
 #[tokio::test]
 async fn a_pair_that_is_closed_still_answers_what_it_was_asked() {
     let gate = Arc::new(tokio::sync::Semaphore::new(0));

@@ -19,7 +19,7 @@ async fn start() -> Running {
     start_with(Parameters::default()).await
 }
 
-/// The pairs over TCP have a password.
+/// Starts a slave whose TCP pairs have a password.
 async fn start_with(parameters: Parameters) -> Running {
     let store = Store::default();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
@@ -49,10 +49,10 @@ async fn ask<S: AsyncReadExt + AsyncWriteExt + Unpin>(client: &mut Answers<S>, w
     client.next().await
 }
 
-/// Everything until the slave closes.
+/// Reads everything until the slave closes the connection.
 pub(super) async fn rest(mut stream: impl AsyncReadExt + Unpin) -> Vec<u8> {
     let mut said = Vec::new();
-    // The kernel says "reset" when the slave closes before it has read everything.
+    // The kernel reports a reset if the slave closes the connection before it has read everything.
     let _ = tokio::time::timeout(LIMIT, stream.read_to_end(&mut said)).await.expect("it is closed");
     said
 }
@@ -82,7 +82,7 @@ async fn before_the_login_a_memcached_client_is_answered_as_by_memcached() {
     let slave = start().await;
     let file = slave.directory.join("passwords");
     std::fs::write(&file, format!("default:{PASSWORD}\n")).unwrap();
-    // As root, because the directory is closed to others.
+    // Run memcached as root, because other users cannot access the directory.
     let memcached = Memcached::start_with(&["-u", "root", "-Y", file.to_str().unwrap()]);
     for sent in [
         "get a\r\n",
@@ -94,7 +94,7 @@ async fn before_the_login_a_memcached_client_is_answered_as_by_memcached() {
         "set a 0 0 3\r\ndefau",
         "set  k  1  2  17  extra\r\n default  secret \r\n",
     ] {
-        // memcached answers only the last of several refused commands, so that each is sent alone.
+        // memcached answers only the last of several refused commands, so send each one separately.
         let (mut ours, mut theirs) = (connect(&slave, &slave.listen).await, memcached.connect().await);
         let (got, want) = (line(&mut ours, sent).await, line(&mut theirs, sent).await);
         assert_eq!(got, want, "{sent:?}");
@@ -142,7 +142,7 @@ async fn before_the_login_a_redis_client_is_answered_as_by_redis() {
     assert_eq!(other.next().await, Told::Line("_".into()));
 }
 
-/// Nothing of it is kept, and the connection does not outlast it.
+/// The slave keeps none of this input, and closes the connection.
 #[tokio::test]
 async fn who_sends_much_or_guesses_instead_of_a_password_is_closed() {
     let slave = start().await;
@@ -161,7 +161,7 @@ async fn who_sends_much_or_guesses_instead_of_a_password_is_closed() {
     let array = [b"*1000000\r\n".to_vec(), b"$1\r\nx\r\n".repeat(10_000)].concat();
     for sent in [guesses, value, array] {
         let mut stream = connect(&slave, &slave.redis).await;
-        // It may be closed before all is sent.
+        // The slave may close the connection before everything is sent.
         let _ = stream.write_all(&sent).await;
         let said = String::from_utf8(rest(stream).await).unwrap();
         assert!(said.lines().count() <= 10 && said.lines().all(|line| line.starts_with('-')), "{said}");
@@ -174,7 +174,7 @@ async fn connections_without_the_password_do_not_keep_out_the_others() {
     let mut served = Answers::new(connect(&slave, &slave.redis).await);
     served.stream.write_all(&encode(&["auth", PASSWORD])).await.unwrap();
     assert_eq!(served.next().await, Told::Line("+OK".into()));
-    // None of them goes on, and some have not even begun with TLS.
+    // None of these clients logs in, and some have not even begun the TLS handshake.
     let mut silent = vec![TcpStream::connect(&slave.listen).await.unwrap()];
     let waiting = connect(&slave, &slave.redis).await;
     for _ in 0..8 {
@@ -186,7 +186,7 @@ async fn connections_without_the_password_do_not_keep_out_the_others() {
     let mut new = Answers::new(connect(&slave, &slave.redis).await);
     assert_eq!(ask(&mut new, &["get", "a"]).await, Told::Line(NOAUTH.into()));
     assert_eq!(ask(&mut new, &["auth", PASSWORD]).await, Told::Line("+OK".into()));
-    // The oldest had to go.
+    // The slave has closed the oldest connections.
     silent.pop();
     assert!(rest(waiting).await.is_empty());
     for one in silent {
@@ -293,7 +293,7 @@ async fn a_database_is_opened_by_the_password_of_its_own_pair_and_closed_when_th
     ask(&mut open, &["AUTH", "secret"]).await;
     refused(&mut open).await;
     assert_eq!(ask(&mut open, &["GET", "k"]).await, nothing);
-    // One more pair takes nothing from anybody.
+    // Adding a pair closes no connection.
     let new = free_address().to_string();
     reload(&slave, |pairs| pairs.push(Pair::new(&new, Protocol::Redis, "default-2".parse().unwrap()))).await;
     assert_eq!(ask(&mut open, &["GET", "k"]).await, nothing);

@@ -6,16 +6,17 @@ use futures::future::join_all;
 use super::differential::{Memcached, answers};
 use super::*;
 
-/// Without `t`, which may change between two answers.
+/// These commands omit the flag `t`, because its value may change between two replies.
 const SEQUENCE: &[&str] = &[
-    // There is none: the first reader makes it, and the others see that somebody does.
+    // The record is missing. The first reader creates it, and the other readers see that a client is already
+    // filling it.
     "mg a N9000 v c k",
     "mg a N9000 v c k",
     "mg a q O1",
     "get a",
     "ms a 1 c\r\n1",
     "mg a N9000 v",
-    // It is about to expire.
+    // The record is about to expire.
     "mg a R9000",
     "mg a T100",
     "mg a R50",
@@ -44,7 +45,7 @@ const SEQUENCE: &[&str] = &[
     "mg a v",
     "append a 0 0 1\r\n6",
     "mg a v",
-    // It is over at once.
+    // The record expires immediately.
     "md a I T-1",
     "mg a",
     "md a I",
@@ -74,7 +75,7 @@ async fn of_all_readers_one_makes_the_record() {
     for _ in 0..6 {
         readers.push(slave.connect().await);
     }
-    // Larger than what a server sends unrequested: its value is read on its own.
+    // The value is larger than a server sends without an explicit request, so the slave reads it separately.
     let large = format!("ms large 100000\r\n{}\r\nmd large I\r\nmn\r\n", "x".repeat(100_000));
     assert_eq!(answers(&mut readers[0], &large).await, "HD\r\nHD\r\nMN\r\n");
     assert_eq!(answers(&mut readers[0], "ms k 1\r\n1\r\nmd k I\r\nmn\r\n").await, "HD\r\nHD\r\nMN\r\n");

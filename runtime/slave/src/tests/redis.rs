@@ -9,9 +9,9 @@ use super::*;
 
 const SEEDS: [u64; 2] = [1, 2];
 const PIPELINE_MAX: u64 = 60;
-/// Commands before a difference that are shown.
+/// The number of preceding commands that are shown with a difference.
 const LATELY: usize = 12;
-/// So many are enough for one run.
+/// A run stops after this many differences.
 const DIFFERENCES_MAX: usize = 30;
 /// A sorted set whose scores are all the same.
 const LEX_KEY: &str = "{t}lex";
@@ -20,7 +20,7 @@ const LONG_MEMBER_EVERY: u64 = 200;
 /// One in this many commands adds `BULK_ELEMENTS` elements to a collection.
 const BULK_EVERY: u64 = 500;
 const BULK_ELEMENTS: u64 = 700;
-/// How far two servers' times of life may differ, in milliseconds.
+/// The allowed difference between the TTLs on the two servers, in milliseconds.
 const LIFE_MAX_MS: i64 = 20_000;
 
 pub(super) struct Redis {
@@ -65,7 +65,7 @@ impl Drop for Redis {
     }
 }
 
-/// An answer, taken apart.
+/// A parsed reply.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Told {
     Line(String),
@@ -73,7 +73,7 @@ pub(super) enum Told {
     All(char, Vec<Told>),
 }
 
-/// Answers as they come.
+/// A connection that parses replies as they arrive.
 pub(super) struct Answers<S = TcpStream> {
     pub stream: S,
     read: Vec<u8>,
@@ -203,8 +203,9 @@ const WORDS_FIRST: [&str; 11] = [
     "setrange",
 ];
 
-/// Redis counts with 80 bits, so that more than 19 digits are rounded there and not here: the two are
-/// compared as `f64`, and such a command is the last of its pipeline.
+/// Returns whether the command increments by a floating-point number. Redis calculates with 80 bits, so it
+/// rounds results of more than 19 digits, and dkc does not. The two results are therefore compared as `f64`,
+/// and such a command ends its pipeline.
 fn is_float(command: &[String]) -> bool {
     matches!(command[0].as_str(), "incrbyfloat" | "hincrbyfloat")
 }
@@ -248,7 +249,7 @@ impl Random {
         self.of(words).to_owned()
     }
 
-    /// All in one slot, so that every command may have several.
+    /// Returns one of several keys in the same slot, so that any command may use more than one of them.
     fn tagged(&mut self) -> String {
         self.word(&["{t}a", "{t}b", "{t}c", "{t}d", "{t}e", "{t}f"])
     }
@@ -297,8 +298,8 @@ impl Random {
     }
 }
 
-/// One random command.
-/// Makes a collection large, or looks up a name that is too long to be stored.
+/// Returns one random command. It may also make a collection large, or look up a name that is too long to be
+/// stored.
 fn bulk(random: &mut Random) -> (&'static str, Vec<String>) {
     let name = random.of(&["rpush", "sadd", "hset", "zadd", "srem", "hdel", "zrem", "hget", "zscore"]);
     let mut rest = vec![random.tagged()];
@@ -418,7 +419,8 @@ fn strings(random: &mut Random) -> (&'static str, Vec<String>) {
         "getrange" | "substr" => rest.extend([random.index(), random.index()]),
         "setrange" => rest.extend([random.word(&["0", "1", "5", "-1", "x", "20"]), random.text()]),
         "incrby" | "decrby" => rest.push(random.integer()),
-        // Redis counts with 80 bits and tells what is left over: fractions that have an end in binary only.
+        // Redis calculates with 80 bits and prints the rounding error, so use only fractions that are exact
+        // in binary.
         "incrbyfloat" => rest.push(random.word(&["1", "-1", "2", "3.0e2", "x", "0.5"])),
         "lcs" => {
             rest.push(random.tagged());
@@ -519,7 +521,8 @@ fn keys(random: &mut Random) -> (&'static str, Vec<String>) {
             rest.extend(random.many(2, |random| random.word(&["{t}a", "{t}b", "x", "y"])));
         }
         "expire" | "pexpire" => {
-            // Two times are never the same: which one is later would depend on the milliseconds between them.
+            // Use a different time for each command. With equal TTLs, the later expiry would depend on the
+            // milliseconds between the commands.
             let far = 1_000_000 + random.below(1_000_000);
             let far = if name == "expire" { far } else { far * 1000 };
             let time = random.word(&["", "", "", "-1", "x", "0"]);
@@ -827,7 +830,7 @@ fn sorted_sets(random: &mut Random) -> (&'static str, Vec<String>) {
     (name, rest)
 }
 
-/// A slave and the real server, which run for as long as they are kept, and a connection to each.
+/// A slave and the real server, with a connection to each. Both run until the value is dropped.
 pub(super) async fn both() -> (Running, Redis, Answers, Answers) {
     let store = Store::at_time_of_day();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
@@ -873,7 +876,7 @@ async fn compare(seed: u64, commands: usize, hello: &str) {
                 lately.pop_front();
             }
         }
-        // Both start over, so that one difference does not make others.
+        // Flush both servers, so that one difference does not cause others.
         if differences.len() > known || std::mem::take(&mut is_rounded) {
             known = differences.len();
             for side in [&mut ours, &mut theirs] {

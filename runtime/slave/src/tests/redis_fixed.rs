@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 use super::redis::{Answers, Redis, Told, both, encode};
 use super::*;
 
-/// Each with `@` for a text that is long for Redis, and a number for so many elements.
+/// In these commands, `@` stands for a string that Redis regards as long, and a number stands for that many
+/// elements.
 const COMMANDS: &[&str] = &[
     "set k 5",
     "restore k 0 x",
@@ -137,7 +138,7 @@ fn words(line: &str) -> Vec<String> {
     plain.take(2).chain(elements).collect()
 }
 
-/// Commands that make the key `k` something, in all the forms in which Redis keeps it.
+/// Commands that create the key `k` in each of the encodings that Redis uses.
 const VALUES: &[&str] = &[
     "set k text",
     "set k 12",
@@ -206,7 +207,8 @@ async fn a_dump_of_either_is_restored_by_both() {
     }
 }
 
-/// The element comes right after the slave has looked for it: what the look counts is no answer of a pop.
+/// The element arrives right after the slave has checked for it. The count from that check must not be
+/// returned as the reply to the pop.
 #[tokio::test]
 async fn a_pop_that_waits_answers_with_the_element_that_came_after_it_looked() {
     let (store, looks) = (Store::at_time_of_day(), AtomicUsize::new(0));
@@ -238,7 +240,7 @@ impl Answers {
         self.next().await
     }
 
-    /// All that a key holds, in an order that does not depend on the server.
+    /// Returns the whole content of a key, in an order that does not depend on the server.
     async fn content(&mut self, key: &[u8]) -> Told {
         let Told::Line(kind) = self.ask(&[b"TYPE", key]).await else { panic!("a type") };
         let told = match kind.as_str() {
@@ -281,7 +283,7 @@ async fn encodings_and_configuration_are_answered_as_redis_answers_them() {
     assert!(differences.is_empty(), "{}", differences.join("\n\n"));
 }
 
-/// Commands of which some get no answer, with one at the end that does.
+/// Commands of which some get no reply. The last command always gets one.
 const REPLIES: &str = "client reply skip|set a 1|get a|client reply off|get a|nonsense|client reply skip|get a|blpop a 1|client reply on|\
     get a|client reply skip|client reply skip|get a|get a|client reply off|reset|get a|client reply skip|reset|get a|\
     client reply skip|multi|get a|exec|client reply skip|client reply on|mget a b|client reply skip|mget a b|client reply skip|\
@@ -376,14 +378,14 @@ async fn a_database_that_the_certificate_is_not_for_is_refused_when_it_is_select
         "{why}"
     );
     assert!(why.contains("register pair --id ID --namespace default-2 "), "{why}");
-    // The database is the one before.
+    // The connection still uses the previous database.
     assert_eq!(ours.ask(&[b"GET", b"k"]).await, Told::Text(b"of 1".to_vec()));
     assert_eq!(ours.ask(&[b"SELECT", b"0"]).await, okay);
     assert_eq!(ours.ask(&[b"GET", b"k"]).await, Told::Line("$-1".into()));
     assert_eq!(refusals.load(Ordering::SeqCst), 1);
 }
 
-/// Commands on a key that is not there, whose answers are numbers.
+/// Commands on a missing key whose replies are numbers.
 const COUNTS: &[&str] = &[
     "del none",
     "unlink none",
@@ -435,7 +437,7 @@ const COUNTS: &[&str] = &[
     "zinterstore none 1 none",
     "zdiffstore none 1 none",
     "zrangestore none none 0 1",
-    // These create it, and the next one removes it.
+    // Each of these commands creates the key, and the command after it removes the key.
     "setnx none x",
     "del none",
     "append none x",
@@ -453,7 +455,7 @@ const COUNTS: &[&str] = &[
     "del none",
 ];
 
-/// On a connection, in a transaction, and through a pair with a cache or with an upstream.
+/// Tests the commands directly, in a transaction, and through a pair with a cache or an upstream.
 #[tokio::test]
 async fn a_number_is_answered_with_a_number_also_where_there_is_no_key() {
     let upstream = Redis::start();
@@ -523,7 +525,7 @@ async fn what_clients_send_when_they_connect_is_answered_soon_while_no_server_le
     assert_eq!(reply, Err(std::io::ErrorKind::WouldBlock), "the earlier get still waits for the cluster");
 }
 
-/// Ends a connection without a word to the server, as a host does that loses its power.
+/// Drops a connection without notifying the server, as a host does when it loses power.
 fn vanish(stream: TcpStream) {
     use nix::sys::socket::setsockopt;
     use nix::sys::socket::sockopt::TcpRepair;

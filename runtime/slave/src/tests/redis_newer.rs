@@ -94,7 +94,7 @@ async fn newer_commands_are_answered_as_by_redis_8_and_valkey_9() {
             }
             told.push(outcome(side, &command).await);
         }
-        // With a mistake in the arguments and a key of the wrong type, dkc reports the arguments.
+        // If the arguments are invalid and the key has the wrong type, dkc reports the invalid arguments.
         if told[0][0] == Told::Line("-ERR".into()) && told[1][0] == Told::Line("-WRONGTYPE".into()) {
             told[0][0] = told[1][0].clone();
         }

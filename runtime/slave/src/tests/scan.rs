@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::redis::{Answers, Told, encode};
 use super::*;
 
-/// Two slaves of the same data, each with a connection.
+/// Starts two slaves for the same data, and returns them with a connection to each.
 async fn two() -> (Vec<Running>, Vec<Answers>) {
     let store = Arc::new(Store::at_time_of_day());
     let (mut slaves, mut all) = (Vec::new(), Vec::new());
@@ -30,7 +30,7 @@ fn text(told: &Told) -> String {
     String::from_utf8(text.clone()).unwrap()
 }
 
-/// The next cursor, and what was returned.
+/// Runs one step of a scan, and returns the next cursor and the elements.
 async fn step(answers: &mut Answers, words: &[&str]) -> (String, Vec<String>) {
     page(&ask(answers, words).await)
 }
@@ -56,12 +56,13 @@ async fn a_scan_of_a_slot_with_very_many_keys_ends_and_returns_each() {
     }
     let (mut cursor, mut found, mut steps, mut deleted) = ("0".to_owned(), BTreeSet::new(), 0, 0);
     loop {
-        // Now and then another slave goes on, which has not given the cursor out.
+        // Now and then, the scan continues on another slave, which did not issue the cursor.
         let slave = usize::from(steps % 7 == 6);
         let (next, keys) = step(&mut all[slave], &["SCAN", &cursor, "COUNT", "1000"]).await;
         steps += 1;
         assert!(steps < 2 * KEYS / 1000, "it does not end");
-        // The slave that gave the cursor out knows the place, though the key that it is named after is gone.
+        // The slave that issued the cursor knows its position, even if the key from which the cursor was
+        // derived has been deleted.
         let is_asked_again = slave == 0 && steps % 7 != 6;
         if let (Some(last), true) = (keys.last(), is_asked_again) {
             assert_eq!(ask(&mut all[0], &["DEL", last]).await, Told::Line(":1".into()));
@@ -131,10 +132,10 @@ async fn collection_cursors_fit_a_double_in_commands_scripts_and_transactions() 
     }
 }
 
-/// Another slave finds the place of a cursor also where that takes more than one step.
+/// Another slave finds the position of a cursor even if the search takes more than one step.
 #[tokio::test]
 async fn a_cursor_far_behind_the_beginning_of_its_slot_is_found_in_several_steps() {
-    // A server returns so few of these at once that a step does not reach the last ones.
+    // A server returns so few of these long keys at once that one step does not reach the last ones.
     const LONG_KEYS: usize = 1200;
     let (_slaves, mut all) = two().await;
     let name = |n: usize| format!("{n:06}{}", "x".repeat(60_000));

@@ -28,7 +28,7 @@ async fn a_standby_answers_the_stream_reads_that_a_primary_logs() {
     }
     is_standby.store(true, Ordering::SeqCst);
 
-    // The tablet's clock stands at the time of the delivery, so only the slave's clock makes the entry idle.
+    // The tablet's clock stays at the time of the delivery, so only the slave's clock makes the entry idle.
     for (line, start) in [
         ("xpending x g idle 1000 - + 9", "[[1-1 c :"),
         ("xinfo consumers x g", "[[name c pending :1 idle :"),

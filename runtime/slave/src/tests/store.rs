@@ -34,7 +34,7 @@ pub(super) struct Store {
     storage: Storage,
     directory: Arc<TempDir>,
     value_max_bytes: usize,
-    /// Time goes on.
+    /// Whether commands use the real time instead of a fixed time.
     is_at_time_of_day: bool,
     pub shortage: Mutex<Option<Shortage>>,
 }
@@ -192,7 +192,7 @@ impl Store {
     }
 }
 
-/// The clock, the version counter and the sessions change with every entry and are no data.
+/// The clock, the version counter and the sessions change with every entry, and do not count as data.
 fn changes_data(rows: &TabletStore, changes: &Changes) -> bool {
     let is_data = |row: &[u8]| row[0] >= KIND_EXPIRY || row.starts_with(NAMESPACE_PREFIX);
     changes.iter().any(|(row, value)| is_data(row) && rows.get(row).unwrap() != *value)

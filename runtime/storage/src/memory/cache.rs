@@ -229,7 +229,7 @@ mod tests {
             let mut misses = 0;
             for _ in 0..10 {
                 misses = 0;
-                // Two thirds of the memory.
+                // These rows fill two thirds of the memory.
                 for row in (0..300).map(|number| number.to_string()) {
                     if cache.get(row.as_bytes()).is_none() {
                         misses += 1;

@@ -16,7 +16,7 @@ use futures::FutureExt;
 use crate::{ReclaimOutcome, Storage, StorageOptions, TabletStore};
 
 const KEYS: u64 = 20_000;
-/// So much live data that the size of the files never calls for a merge.
+/// An amount of live data at which the size of the files never triggers a merge.
 const LIVE_BYTES: u64 = 1 << 40;
 
 struct Node {

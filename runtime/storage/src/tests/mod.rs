@@ -19,7 +19,7 @@ use dkc_tablet::{Changes, Rows};
 use crate::*;
 
 const TABLET: TabletId = TabletId(4);
-/// Rows that a test batch writes, all with the same number.
+/// The number of rows that a test batch writes. All of them get the same number as their value.
 const ROWS: u64 = 10;
 /// The environment variables that pass the directory and the step to the child process.
 const CHILD_DIRECTORY: &str = "DKCD_TEST_STORAGE_DIRECTORY";
@@ -355,7 +355,7 @@ fn a_directory_that_is_not_whole_or_of_another_version_is_refused() {
     check(None, "there are rows but no catalog");
 }
 
-/// Commits of the child between two persists.
+/// The number of commits that the child process makes between two persists.
 const PERSIST_EVERY: u64 = 100;
 
 /// Starts this test executable as a child process that runs only `the_child`, with the given step.

@@ -171,7 +171,7 @@ impl World {
             let store = storage.tablet(TabletId(tablet as u16)).unwrap();
             let applied = number(store.applied());
             assert!(applied >= durable, "after a restart {applied} is applied, but {durable} was durable");
-            // The log would bring back the rest.
+            // The Raft log would restore the later commits.
             states.truncate(applied + 1);
             self.tablets.push(Known { store, states, durable: applied });
         }

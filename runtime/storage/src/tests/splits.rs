@@ -24,7 +24,7 @@ fn text(value: &str) -> Bytes {
     Bytes::copy_from_slice(value.as_bytes())
 }
 
-/// A record, its expiry and a system row, for each of the slots.
+/// Returns a record and its expiry row for each of the slots, and one system row.
 fn rows_of(from: u8, to: u8, value: &str) -> Changes {
     let mut rows = Changes::from([(b"\x01s".to_vec(), Some(text(value)))]);
     for slot in from..to {
@@ -46,7 +46,8 @@ fn split(store: &TabletStore) {
     store.commit_split(changes, text("at 2"), slots(0, CUT - 1), Some(new)).unwrap();
 }
 
-/// The rows of a tablet with these slots, as words: slot and value of records, and the system row.
+/// Formats the rows of a tablet with these slots as text: the slot and value of each record, and the system
+/// row.
 fn seen<R: Rows<Error = StorageError>>(rows: &R, slots: std::ops::RangeInclusive<SlotId>) -> String {
     let mut words = Vec::new();
     let mut expiries = 0;
@@ -103,7 +104,7 @@ fn both_tablets_have_their_rows_in_memory_on_disk_and_after_reopening() {
     split(&store);
     assert!(storage.is_being_born(CHILD));
     assert_eq!(storage.tablets(), [PARENT], "its beginning is not durable");
-    // The generation still has rows of both; the parent goes on.
+    // The generation still has rows of both tablets, and the parent continues to write.
     store.commit(rows_of(0, 3, "c"), text("at 3"), None).unwrap();
     ingest(&storage);
     assert_eq!((storage.tablets(), storage.is_being_born(CHILD)), (vec![PARENT, CHILD], false));
@@ -129,8 +130,8 @@ fn both_tablets_have_their_rows_in_memory_on_disk_and_after_reopening() {
     assert_eq!((parent_seen(&storage), child_seen(&storage)), (lower, later));
 }
 
-/// After a crash at any step either the parent is before the split and nothing of the child is there, or both
-/// are there.
+/// After a crash at any step, either the parent is in its state before the split and the child does not
+/// exist, or both tablets exist.
 #[test]
 fn a_crash_at_any_step_of_the_ingestion_finds_one_tablet_or_two() {
     let mut found = std::collections::BTreeSet::new();

@@ -139,7 +139,8 @@ fn an_entry_without_a_budget_changes_the_rows_that_earlier_releases_change() {
     });
     let outcomes = replica.apply(vec![command("lpop l 40"), command("llen l")]);
     assert_eq!(outcomes, [reply(Value::Fault(Fault::AnswerTooLarge)), reply(Value::Integer(10))]);
-    // Its answers are dropped instead of filling the memory, and its session notes that they are unknown.
+    // The replies of a large transaction are dropped instead of filling the memory, and its session records
+    // the outcome as unknown.
     let lines = [&["incr n"][..], &["lrange l 0 -1"; 20], &["incr n"]].concat();
     let large = Item { session: 1, sequence: 1, ..transaction(&lines, Vec::new()) };
     assert_eq!(replica.apply(vec![large, command("incr n")]), [Outcome::Unknown, reply(Value::Integer(3))]);

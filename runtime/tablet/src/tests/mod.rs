@@ -267,7 +267,7 @@ fn what_has_expired_is_gone_for_reads_and_writes_and_never_comes_back() {
     assert_eq!(replica.value("k").as_deref(), Some("v"));
     replica.at(2000, &[set("other", "v")]);
     assert_eq!(replica.value("k"), None);
-    // A leader with a slower clock does not bring it back.
+    // A leader with a slower clock does not revive the expired key.
     let add = store("k", StoreMode::Add, "again", Expiry::Never);
     let outcomes = replies(replica.at(1500, &[incr("k", 1), add]));
     assert_eq!(outcomes, [Reply::NotFound, Reply::Stored { version: 3 }]);
@@ -384,7 +384,7 @@ fn a_retry_is_answered_again_and_not_applied_again() {
         [number(1, 2), number(2, 3)]
     );
     replica.reopen();
-    // Sequence 2 comes late, 1 and 3 come again, also within one batch.
+    // Sequence number 2 arrives late. Numbers 1 and 3 are repeated, even within one batch.
     let outcomes =
         replica.apply(&batch(vec![incr(1, 1, true), incr(2, 1, true), incr(3, 1, true), incr(2, 1, true)]));
     assert_eq!(outcomes, [number(1, 2), number(3, 4), number(2, 3), number(3, 4)]);
@@ -518,7 +518,7 @@ fn a_write_that_was_let_in_under_an_older_epoch_or_for_another_slot_is_not_appli
         ["a", "b", "c", "d", "e"].map(|key| replica.value(key).is_some()),
         [true, false, true, true, false]
     );
-    // The epoch is part of the state, so that a restart does not let older requests in again.
+    // The epoch is part of the state, so older requests are still refused after a restart.
     replica.reopen();
     let late = Batch { now_ms: 1000, epoch: 3, items: vec![item(0, 0, 0, false, set("f", "v"))] };
     assert_eq!(replica.apply(&late), [Outcome::NotHere]);

@@ -11,14 +11,15 @@ use super::{Replica, VALUE_MAX_BYTES, item};
 use crate::rows::{KIND_DATA, KIND_EXPIRY, expiry_row, peek_record};
 use crate::*;
 
-/// The same commands on a plain map, with nothing kept for speed.
+/// Executes the same commands on a plain map, without any optimisation.
 #[derive(Default)]
 struct Model {
     clock_ms: u64,
     version: u64,
     records: BTreeMap<Key, Record>,
     flush_at_ms: BTreeMap<Namespace, u64>,
-    /// Session → answered below, answers.
+    /// For each session, the sequence number below which all replies are acknowledged, and the stored
+    /// replies.
     sessions: BTreeMap<u64, (u64, BTreeMap<u64, Outcome>)>,
 }
 
@@ -261,7 +262,7 @@ fn any_key() -> impl Strategy<Value = Key> {
     })
 }
 
-/// Around the times that the batches have, so that things do expire.
+/// Generates expiry times close to the times of the batches, so that records do expire.
 fn any_expiry() -> impl Strategy<Value = Expiry> {
     prop_oneof![
         3 => Just(Expiry::Never),
@@ -346,8 +347,8 @@ fn any_batches() -> impl Strategy<Value = Vec<(Batch, bool)>> {
     prop::collection::vec((batch, any::<bool>()), 1..24)
 }
 
-/// Every record that expires has its expiry row and the other way round, and nothing live is expired before
-/// the bound that `next_expiry_ms` gives.
+/// Checks that expiring records and expiry rows correspond one to one, and that no live record expires before
+/// the bound that `next_expiry_ms` returns.
 fn check_expiry_rows(replica: &Replica) {
     replica.check_expiry_counts();
     let mut want = Vec::new();

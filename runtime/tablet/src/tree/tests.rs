@@ -80,7 +80,7 @@ impl Stored {
     }
 }
 
-/// Sizes from nothing to several pages.
+/// Generates sizes from zero to several pages.
 fn size() -> impl Strategy<Value = usize> {
     prop_oneof![4 => 0..40_usize, 4 => 100..700_usize, 1 => 1500..6000_usize]
 }

@@ -83,7 +83,8 @@ async fn text_and_meta_commands_survive_extreme_arguments() {
             let line = words.join(" ");
             let sent = format!("set k 0 0 1 noreply\r\n5\r\n{line}\r\n5\r\nmg k t\r\nme k\r\nmn\r\n");
             let said = String::from_utf8_lossy(&replies(&slave, sent.as_bytes()).await).into_owned();
-            // After a bad length the rest is taken for the value, or the connection is closed.
+            // After an invalid length, the slave reads the remaining input as the value or closes the
+            // connection.
             let has_length = ["set", "cas", "append", "ms"].contains(&&*words[0]);
             assert!(said.ends_with("MN\r\n") || has_length && said.contains("ERROR"), "{line}: {said}");
         }
@@ -167,7 +168,7 @@ async fn redis_commands_of_the_slave_survive_extreme_arguments() {
         "slowlog get 1",
         "memory usage k samples 1",
     ] {
-        // A wait for an element would not end.
+        // A command that blocks for an element would never return.
         for words in
             variants(command, 66_000).into_iter().filter(|words| words[0] != "blpop" || words[1] == "k")
         {

@@ -48,7 +48,7 @@ fn extreme_arguments() -> Vec<String> {
     NUMBERS.map(str::to_owned).into_iter().chain(lengths.map(|bytes| "7".repeat(bytes))).collect()
 }
 
-/// The words with each one after the first replaced by each extreme argument.
+/// Returns the variants of a command in which each argument is replaced by each extreme value.
 fn variants(words: &[String], extremes: &[String]) -> impl Iterator<Item = Vec<String>> {
     (1..words.len()).flat_map(move |at| {
         extremes.iter().map(move |extreme| {
@@ -59,7 +59,7 @@ fn variants(words: &[String], extremes: &[String]) -> impl Iterator<Item = Vec<S
     })
 }
 
-/// A command for a failure message, with the lengths of long words.
+/// Formats a command for a failure message, showing the lengths of long arguments.
 fn shown(words: &[String]) -> String {
     let short =
         |word: &String| if word.len() > 50 { format!("<{} bytes>", word.len()) } else { format!("{word:?}") };
@@ -115,7 +115,7 @@ fn panics() -> usize {
     PANICS.get()
 }
 
-/// Checks the two promises for one command.
+/// Checks that one command causes no panic, and changes no data if it fails.
 struct Observer<'s> {
     store: &'s Store,
     panics: usize,

@@ -20,7 +20,7 @@ async fn start(protocol: Protocol, address: &str, writes: UpstreamWrites) -> Run
     start_on(script, protocol, address, writes).await
 }
 
-/// Every pair of that protocol has this upstream.
+/// Starts a slave in which every pair of this protocol has this upstream.
 async fn start_on(
     script: impl Fn(NodeId, &Request, TabletId) -> Act + Send + Sync + 'static,
     protocol: Protocol,
@@ -44,7 +44,7 @@ async fn status(slave: &Running) -> UpstreamStatus {
     slave.upstreams.into_iter().next().expect("it has one")
 }
 
-/// Sends a line to the real memcached and wants this back.
+/// Sends a line to the real memcached, and checks that the reply is `want`.
 async fn old(stream: &mut TcpStream, sent: &str, want: &str) {
     stream.write_all(sent.as_bytes()).await.unwrap();
     let mut got = vec![0; want.len()];
@@ -69,7 +69,7 @@ async fn items_of_memcached_move_with_flags_and_time_and_do_not_come_back() {
         let mut stream = slave.connect().await;
         old(&mut stream, &format!("mg {key} t\r\n"), &format!("HD t{want}")).await;
     }
-    // The upstream still has them, as it had them.
+    // The upstream still has the keys, with their original values.
     check("delete a\r\nget a\r\n", "DELETED\r\nEND\r\n").await;
     check("set b 0 -1 1\r\nx\r\nget b\r\n", "STORED\r\nEND\r\n").await;
     old(&mut there, "get a d\r\n", "VALUE a 7 2\r\n10\r\nVALUE d 0 2\r\n10\r\nEND\r\n").await;
@@ -95,7 +95,7 @@ async fn writes_reach_both_if_they_are_to() {
     old(&mut there, "get n new\r\n", "END\r\n").await;
 }
 
-/// Passes everything on to a store, and its answers after so many milliseconds.
+/// Starts a proxy to `store` that delays each reply by `delay_ms`.
 async fn slow(store: &str, delay_ms: Arc<AtomicU64>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -120,7 +120,7 @@ async fn slow(store: &str, delay_ms: Arc<AtomicU64>) -> String {
     address
 }
 
-/// Longer than a slave waits, and longer than a test does.
+/// The first delay exceeds the slave's timeout, and the second exceeds the duration of a test.
 const DELAYS_MS: [u64; 2] = [300, 3_600_000];
 
 /// While the upstream does not answer in time, its keys are neither treated as missing nor settled.
@@ -192,7 +192,7 @@ async fn a_slow_redis_loses_nothing() {
         assert!(refused(&spoken(here.next().await)));
         assert_eq!((spoken(here.next().await), spoken(here.next().await)), (":2".into(), "+OK".into()));
         assert_eq!(redis(&mut there, "EXISTS s n l h set z").await, ":6", "they are still at the upstream");
-        // It is as fast as ever again.
+        // The upstream answers without a delay again.
         delay_ms.store(0, Ordering::Relaxed);
         let until = Instant::now() + LIMIT;
         while redis(&mut here, "GET s").await != "old" {
@@ -262,7 +262,7 @@ async fn a_slow_memcached_loses_nothing() {
     }
 }
 
-/// A stream and a text that are larger than the cluster allows.
+/// Uses a stream and a string that are larger than the cluster allows.
 #[tokio::test]
 async fn what_cannot_be_taken_over_stays_where_it_is() {
     let server = Redis::start();
@@ -341,7 +341,7 @@ async fn a_command_with_many_keys_stores_fetched_values_before_it_fetches_more()
     let store = Store::at_time_of_day();
     let (attempted, mut has_attempted) = watch::channel(false);
     let (allow, is_allowed) = watch::channel(false);
-    // The servers put off storing the fetched values until the test has counted the lookups.
+    // The servers delay storing the fetched values until the test has counted the lookups.
     let script = move |_: NodeId, request: &Request, tablet: TabletId| {
         if matches!(request.command, Command::Write(Write::Operations(_))) && !*is_allowed.borrow() {
             attempted.send_replace(true);
@@ -423,7 +423,8 @@ async fn without_the_upstream_a_miss_is_a_miss_and_what_needs_the_value_is_refus
     assert!(told.error.as_ref().is_some_and(|why| why.starts_with("cannot connect")), "{told:?}");
 }
 
-/// Answers a question for a key only after somebody has deleted it through the same slave.
+/// The upstream answers the lookup of a key only after another client has deleted the key through the same
+/// slave.
 #[tokio::test]
 async fn a_key_deleted_while_it_is_on_its_way_stays_deleted() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -436,7 +437,7 @@ async fn a_key_deleted_while_it_is_on_its_way_stays_deleted() {
     asked.read_exact(&mut question).await.unwrap();
     assert_eq!(&question, b"mg k v f t\r\n");
     let deleting = async {
-        // It asks, too, and hears that there is nothing.
+        // The delete also looks up the key, and the upstream reports it as missing.
         let (mut other, _) = listener.accept().await.unwrap();
         other.read_exact(&mut [0; 12]).await.unwrap();
         other.write_all(b"EN\r\n").await.unwrap();
