@@ -250,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_key_is_stored_to_expire_at_once() {
+    fn a_ttl_that_would_expire_a_key_at_once_is_refused() {
         assert_eq!(parse_time_to_live("1ms"), Ok(Duration::from_millis(1)));
         for word in ["0", "0s", "999us", "-1"] {
             assert!(parse_time_to_live(word).is_err(), "{word}");

@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_remark_of_pasted_advice_is_dropped() {
+    fn only_the_trailing_comment_of_pasted_advice_is_dropped() {
         check("help logs     (lists the command's options; all)", true, &[(1, &["help", "logs"])]);
         check("restart c0 (server 2)", true, &[(1, &["restart", "c0", "(server", "2)"])]);
         check("data set k '   (a b)'", true, &[(1, &["data", "set", "k", "   (a b)"])]);
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn semicolons_part_commands_of_c_only() {
+    fn semicolons_separate_commands_only_with_the_c_option() {
         check("show host; list host;", true, &[(1, &["show", "host"]), (1, &["list", "host"])]);
         check("data set k 'a;b'", true, &[(1, &["data", "set", "k", "a;b"])]);
         check("data set k a;b", false, &[(1, &["data", "set", "k", "a;b"])]);
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_line_is_refused_with_its_number() {
+    fn a_malformed_line_is_refused_with_its_number() {
         let refused = |bytes: &[u8]| {
             let last = statements(bytes, false).pop().expect("a statement");
             (last.line, last.words.expect_err("refused").what)

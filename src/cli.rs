@@ -207,7 +207,7 @@ mod tests {
     /// `-n` names a cluster, with the same long name and aliases in every command. There are two exceptions.
     /// In commands about configuration groups it names a group. `backup create` uses `--name` for the backup.
     #[test]
-    fn every_command_spells_the_cluster_alike() {
+    fn every_command_spells_the_cluster_option_the_same_way() {
         fn walk(command: &clap::Command, found: &mut usize) {
             for arg in command.get_arguments().filter(|arg| arg.get_short() == Some('n')) {
                 let name = command.get_name();

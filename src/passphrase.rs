@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_passphrase_is_what_the_editor_shows_and_what_was_sealed_before_still_opens() {
+    fn a_passphrase_is_read_as_an_editor_shows_it_and_older_sealed_data_still_opens() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("passphrase");
         let words = |secrets: Vec<Secret>| -> Vec<String> {

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn comments_of_ipv6_hosts_of_merges_and_without_words_stay() {
+    fn empty_comments_and_comments_on_ipv6_hosts_and_merge_keys_are_kept() {
         let old =
             "# head\n#\nhosts:\n  fd00::1:  # one\n    user: a\n  fd00::2:  # two\n    <<: *lab  # as all\n";
         let new = "# head\nhosts:\n  fd00::1:\n    user: a\n  fd00::2:\n    user: a\n";
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_sign_in_a_value_is_no_comment() {
+    fn a_hash_sign_in_a_value_does_not_start_a_comment() {
         for line in ["key: 'a # b'", "key: \"a # b\"", "key: a#b", "it's: 'x'"] {
             assert_eq!(split(line), (line, None));
         }

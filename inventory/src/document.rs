@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn letters_that_need_an_escape_read_back() {
+    fn characters_that_need_escaping_round_trip() {
         for word in
             ["a\"b", "tab\there", "line\nend", "\u{85}", "\u{2028}", "日本", "back\\slash", "\u{7f}\u{1}"]
         {

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_servers_the_one_that_is_further_is_believed() {
+    fn merging_token_views_keeps_the_more_advanced_state() {
         let check = |a: TokenView, b: TokenView, want: &TokenView| {
             assert_eq!(merged(view(a.clone()), view(b.clone())).tokens[0], *want);
             assert_eq!(merged(view(b), view(a)).tokens[0], *want);
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn slaves_of_all_servers_are_known() {
+    fn merging_views_keeps_the_slaves_of_all_servers() {
         let uuid =
             |digit: &str| "01111111-1111-4111-8111-111111111111".replacen('0', digit, 1).parse().unwrap();
         let slave =

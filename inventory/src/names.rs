@@ -46,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistyped_name_finds_its_neighbours() {
+    fn a_mistyped_name_suggests_similar_names() {
         check("c2", &["c0", "c1"]);
         check("order", &["orders"]);
         check("ordres", &["orders"]);

@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn secrets_are_taken_out_and_leave_a_mark() {
+    fn secrets_are_replaced_by_asterisks() {
         let check = |text: &str, want: &str| assert_eq!(mask(text), want);
         check("password: hunter2\n", "password: ********\n");
         check("  api_token: x y\nz: 1\n", "  api_token: ********\nz: 1\n");
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_secret_stays() {
+    fn text_without_secrets_is_not_masked() {
         for text in [
             "",
             "a\n\nb\n",

@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_fit_and_differ() {
+    fn system_user_names_fit_the_length_limit_and_differ_by_cluster() {
         let id = |word: &str| word.parse::<ClusterId>().unwrap();
         let one = id("0f1e2d3c-4b5a-4678-8abc-def012345678");
         let other = id("1f1e2d3c-4b5a-4678-8abc-def012345678");

@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn aliases_may_not_multiply_a_file() {
+    fn alias_expansion_is_limited() {
         let copies = |count: usize| format!("a: &a [{}]\nb: !t [{}]", "x,".repeat(1000), "*a,".repeat(count));
         assert_eq!(violation(&copies(50)), None);
         assert!(violation(&copies(40_000)).unwrap().1.contains("more than 8 MiB"));

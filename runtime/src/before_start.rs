@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_starts_after_the_process_and_the_command_and_not_where_the_command_fails() {
+    fn a_node_starts_after_the_awaited_process_and_the_hook_unless_the_hook_fails() {
         let directory = directory();
         let at = |name: &str| directory.path().join(name);
         fs::write(at("pid"), format!("{}\n", std::process::id())).expect("written");
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_number_of_a_process_that_runs_counts() {
+    fn a_pid_file_counts_only_if_its_process_is_running() {
         let check = |text: &str, want: bool| assert_eq!(is_running(text), want, "{text:?}");
         check(&format!(" {}\n", std::process::id()), true);
         check("1\n", true);

@@ -333,7 +333,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_refused_configuration_or_a_removal_is_the_end() {
+    fn only_a_refused_configuration_or_a_removal_prevents_a_restart() {
         let check =
             |status: i32, want: bool| assert_eq!(is_final(ExitStatus::from_raw(status)), want, "{status}");
         check(fatal::EXIT_CONFIG << 8, true);
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_grow_up_to_half_a_minute_and_begin_anew_after_a_good_start() {
+    fn restart_backoff_grows_to_half_a_minute_and_resets_after_a_successful_start() {
         let mut pauses = RestartBackoff(PAUSE_MIN);
         let failed: Vec<u128> = (0..11).map(|_| pauses.after(Duration::ZERO).as_millis()).collect();
         assert_eq!(failed, [100, 200, 400, 800, 1600, 3200, 6400, 12_800, 25_600, 30_000, 30_000]);
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_is_set_aside_at_its_size_and_only_the_last_files_are_kept() {
+    fn the_log_is_rotated_at_its_size_limit_and_only_the_last_files_are_kept() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("log/dkcd.log");
         let mut log = Log::open(&path).expect("opens");

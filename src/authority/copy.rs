@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_authority_comes_back_from_its_copy_as_it_was_and_only_once() {
+    fn a_lost_authority_is_restored_unchanged_from_its_copy_and_only_once() {
         let (root, name, id) = made();
         let before = files(&root.path().join("c0"));
         let (readers, opener) = identities(root.path(), "key");
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_passphrase_opens_what_it_closed_and_no_other_does() {
+    fn only_the_right_passphrase_decrypts_a_copy() {
         let (root, name, id) = made();
         let readers = Readers::Passphrase("correct horse".to_owned().into());
         let sealed = AuthorityCopy::of(root.path(), &name, id).unwrap().sealed(&readers).unwrap();
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_file_another_key_and_what_is_no_copy_are_refused() {
+    fn a_damaged_file_a_wrong_key_and_an_unrelated_file_are_refused() {
         let (root, name, id) = made();
         let (readers, opener) = identities(root.path(), "key");
         let (_, other) = identities(root.path(), "other");
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rotation_that_was_lost_under_way_can_be_ended_with_the_copy_from_before() {
+    fn a_rotation_lost_midway_can_be_finished_with_the_earlier_copy() {
         let (root, name, id) = made();
         let copy = AuthorityCopy::of(root.path(), &name, id).unwrap();
         assert_eq!(copy.others_trusted(&copy.certificate_pem), Some(Vec::new()));

@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_is_made_once_and_its_key_is_private() {
+    fn an_authority_is_created_once_and_its_key_is_private() {
         let root = tempfile::tempdir().unwrap();
         let name: ClusterName = "c0".parse().unwrap();
         assert_eq!(present(root.path(), &name, id(1)).unwrap(), None);
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leaf_names_role_cluster_and_node_and_what_a_slave_may_use() {
+    fn a_leaf_names_role_cluster_node_and_a_slaves_namespaces() {
         let root = tempfile::tempdir().unwrap();
         let authority = Authority::make(root.path(), &"c0".parse().unwrap(), id(1), false).unwrap();
         let files = authority.issue(&subject(false, &["default", "sessions"])).unwrap();
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slaves_leaf_names_where_applications_reach_it() {
+    fn a_slaves_leaf_names_its_listen_addresses() {
         let root = tempfile::tempdir().unwrap();
         let authority = Authority::make(root.path(), &"c0".parse().unwrap(), id(1), false).unwrap();
         let addresses = ["10.0.0.5", "app.example", "fd00::1"].map(|address| address.parse().unwrap());
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_of_another_cluster_or_half_of_one_is_refused() {
+    fn a_foreign_or_incomplete_authority_is_refused() {
         let root = tempfile::tempdir().unwrap();
         let name: ClusterName = "c0".parse().unwrap();
         Authority::make(root.path(), &name, id(1), false).unwrap();
@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_key_is_made_again_only_before_the_cluster_is_founded() {
+    fn a_lost_key_is_recreated_only_before_the_cluster_is_bootstrapped() {
         let root = tempfile::tempdir().unwrap();
         let name: ClusterName = "c0".parse().unwrap();
         let first = Authority::make(root.path(), &name, id(1), false).unwrap();

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn both_are_trusted_until_the_one_before_is_forgotten_and_every_step_can_be_repeated() {
+    fn both_authorities_are_trusted_until_the_old_one_is_dropped_and_steps_are_idempotent() {
         let root = tempfile::tempdir().unwrap();
         let (root, name) = (root.path(), "c0".parse().unwrap());
         let id: ClusterId = "0b1e7c1c-6f0f-4f0e-9d55-3f2b8d0c7a11".parse().unwrap();

@@ -34,7 +34,7 @@ mod tests {
     use crate::batch::split;
 
     #[test]
-    fn a_value_is_never_changed_without_notice() {
+    fn input_that_would_silently_change_a_value_is_refused_with_quoting_advice() {
         let advice = |line: &str| split(line).err().and_then(|error| error.next);
         assert_eq!(advice("rpush q a #b c").as_deref(), Some("rpush q a '#b' c"));
         assert_eq!(advice(r#"set j {"a":1}"#).as_deref(), Some(r#"set j '{"a":1}'"#));

@@ -232,7 +232,7 @@ mod tests {
 
     /// This test fails for a new command until you add the command to one of the three lists.
     #[test]
-    fn every_command_shows_what_it_would_do_or_refuses_a_dry_run() {
+    fn every_command_supports_or_refuses_a_dry_run() {
         let mut missing = leaves(&cli::line(), "");
         for (list, has_dry_run) in [(SHOW, true), (REFUSE, false), (READ, true)] {
             for words in lines(list) {

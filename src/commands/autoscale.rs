@@ -420,7 +420,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_step_is_what_an_operator_would_type() {
+    fn an_autoscale_step_is_an_ordinary_command_line() {
         let (name, spare): (ClusterName, NodeAddress) =
             ("c0".parse().unwrap(), "10.0.0.9:8020".parse().unwrap());
         let check = |decision: Decision, want: &str, come: Option<&NodeAddress>, leave: Option<MemberNo>| {

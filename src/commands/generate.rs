@@ -145,7 +145,7 @@ mod tests {
 
     /// `UPDATE=1 cargo test` writes the files instead of comparing them.
     #[test]
-    fn the_committed_completions_man_pages_and_reference_are_what_the_programs_say() {
+    fn the_committed_completions_man_pages_and_reference_are_up_to_date() {
         let files = files(&crate::cli::program()).expect("generated");
         let is_update = std::env::var_os("UPDATE").is_some();
         for (path, text) in &files {

@@ -358,7 +358,7 @@ mod tests {
     /// Each example on a command's help page must parse. The examples in `TASKS` use short forms, so the
     /// tests in `grammar` check them.
     #[test]
-    fn every_example_is_understood() {
+    fn every_example_parses() {
         let mut examples = Vec::new();
         let mut commands = vec![crate::cli::line()];
         while let Some(sub) = commands.pop() {

@@ -132,7 +132,7 @@ mod tests {
                           0:             0x1235 - <unknown>\n   1:             0x2001 - <unknown>\nend\n";
 
     #[test]
-    fn addresses_become_frames_and_everything_else_stays() {
+    fn addresses_are_resolved_to_frames_and_other_text_is_kept() {
         let frames = |address| match address {
             0x234 => vec!["inner at a.rs:1".to_owned(), "outer at b.rs:2".to_owned()],
             _ => Vec::new(),

@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_of_join_are_words_of_a_shell() {
+    fn arguments_of_join_are_quoted_for_the_shell() {
         assert_eq!(words(&pair(None)), "--protocol redis --namespace sessions");
         let quoted = words(&pair(Some("/run/it's; rm -rf /")));
         let want = ["--listen", "/run/it's; rm -rf /", "--protocol", "redis", "--namespace", "sessions"];

@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_variable_that_says_something_decides() {
+    fn the_first_non_empty_locale_variable_decides() {
         let table: [(&[(&str, &str)], Language); 8] = [
             (&[], Language::English),
             (&[("LANG", "ja_JP.UTF-8")], Language::Japanese),

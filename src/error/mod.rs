@@ -281,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_error_says_what_why_now_and_next() {
+    fn an_error_shows_the_problem_cause_current_state_and_next_step() {
         let error = CommandError::new(&codes::LOCK_HELD, "the inventory is being changed")
             .cause("deploy by dkc@admin")
             .now("nothing changed")

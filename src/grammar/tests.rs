@@ -55,7 +55,7 @@ fn reading(line: &str, context: &Context) -> String {
 
 /// Checks the lines of `readings.txt`. `UPDATE=1` writes what they are read as.
 #[test]
-fn typical_lines_are_read_as_what_they_mean() {
+fn typical_lines_parse_to_their_recorded_full_forms() {
     const PATH: &str = "src/grammar/readings.txt";
     let (wanted, mut context) = (std::fs::read_to_string(PATH).unwrap(), context(false));
     let mut text = String::new();
@@ -167,7 +167,7 @@ fn every_spelling_and_every_example_names_a_command() {
 }
 
 #[test]
-fn a_line_in_full_form_keeps_its_words() {
+fn a_line_in_full_form_is_not_rewritten() {
     let context = context(false);
     for (_, command) in
         leaves(root(), "").into_iter().chain(root().get_subcommands().map(|it| (String::new(), it)))
@@ -192,7 +192,7 @@ fn all_legacy_advice_parses() {
 }
 
 #[test]
-fn words_of_the_ancestors_lead_on() {
+fn commands_of_predecessor_tools_get_advice() {
     let check = |line: &str, want: Option<&str>| {
         let got = legacy_words::advice(&words(line)).map(|advice| advice.split("     ").next().unwrap());
         assert_eq!(got, want, "{line}");
@@ -233,7 +233,7 @@ fn completion_offers_what_the_line_can_take_next() {
 }
 
 #[test]
-fn the_hint_follows_every_word() {
+fn the_hint_is_updated_after_every_word() {
     let context = context(false);
     let check = |line: &str, want: &str| {
         let hint = assist::hint(&words(line), &context).unwrap_or_default();

@@ -49,7 +49,7 @@ mod tests {
     const MS: i128 = 1_000_000;
 
     #[test]
-    fn a_right_clock_is_within_the_doubt_whenever_it_is_read() {
+    fn a_correct_clock_is_within_the_uncertainty_whenever_it_is_read() {
         let second = 1_800_000_000_000 * MS;
         for (asked_ms, read_ms, answered_ms) in
             [(-6, 0, 2), (0, 999, 1_004), (0, 1_900, 2_000), (0, 1, 2_000)]
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_clock_is_told_and_other_words_are_refused() {
+    fn a_wrong_clock_is_reported_and_malformed_output_is_refused() {
         assert_eq!(compare("9010000000 0\n", 5_000 * MS, 5_020 * MS), Some((4_000, 10)));
         assert_eq!(compare("2000000000 1000000000\n", 5_000 * MS, 5_020 * MS), Some((-2_510, 510)));
         assert_eq!(compare("date: not found", 0, 0), None);

@@ -89,7 +89,7 @@ mod tests {
     use crate::world::NoAsker;
 
     #[tokio::test]
-    async fn only_who_everybody_has_down_is_given_up() {
+    async fn a_host_is_given_up_only_if_all_servers_report_it_down() {
         let lost = DownHostDetector::new(Duration::from_millis(1));
         let world = World::new(Arc::new(NoAsker));
         // No process listens at this machine's port 1.
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_host_whose_sshd_says_nothing_hangs() {
+    async fn a_host_with_a_silent_sshd_is_reported_as_hung() {
         // The kernel completes the handshake, but the listener never accepts the connection.
         let frozen = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let host: HostAddress = "127.0.0.1".parse().unwrap();

@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_says_what_it_is() {
+    fn host_facts_are_parsed() {
         let facts = facts("");
         assert_eq!((facts.root.as_str(), facts.disk_free_bytes), ("/var/lib/dkc", 1024 * 1024));
         assert_eq!(facts.service, ServiceManager::SystemdUser);
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_says_how_it_stands() {
+    fn node_facts_are_parsed() {
         let uuid = "11111111-2222-4333-8444-555555555555";
         let facts = facts(&format!(
             "node\tc0-0\nexists\tyes\nnode_marker\t{uuid}\nidentity\t{uuid}\nlink\t../bin/feed/dkc\n\
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn systemd_is_believed_about_its_units() {
+    fn the_run_state_of_a_unit_comes_from_systemd() {
         let check = |lines: &str, want: RunState| {
             let text: String = lines.split(' ').map(|line| format!("unit\t{line}\n")).collect();
             let facts = facts(&format!("node\tc0-0\nexists\tyes\n{text}"));
@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_daemon_said_to_systemd_is_the_cause() {
+    fn the_failure_cause_is_the_status_that_the_daemon_sent_to_systemd() {
         let unit = "unit\tActiveState=failed\nunit\tSubState=failed\nunit\tResult=exit-code\n";
         let said = "unit\tStatusText=node.yaml:3:1: heartbeat_ms=0 is too small\n";
         let facts = facts(&format!("node\tc0-0\nexists\tyes\n{unit}{said}"));
@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn without_systemd_the_pid_file_and_the_supervisors_last_word_are_believed() {
+    fn without_systemd_the_state_comes_from_the_pid_file_and_the_supervisors_last_message() {
         let check = |lines: &str, want: RunState| {
             let facts = facts(&format!("node\tc0-0\nexists\tyes\n{lines}"));
             assert_eq!(facts.nodes[&node("c0", 0)].run, want, "{lines}");
@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_says_whether_it_should_run_and_whether_it_was_mended_since_it_ended() {
+    fn node_facts_show_whether_it_should_run_and_whether_it_changed_since_it_exited() {
         let check = |lines: &str, is_wanted: bool, ended_s: Option<u64>, is_changed_since: bool| {
             let facts = facts(&format!("node\tc0-0\nexists\tyes\n{lines}"));
             let view = &facts.nodes[&node("c0", 0)];
@@ -471,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_breaks_off_is_not_believed() {
+    fn truncated_output_is_refused() {
         let check = |text: &str, want: &str| assert_eq!(parse(text, &[]).unwrap_err(), want);
         check(HOST, "truncated reply");
         check("end\tyes\n", "invalid reply of the probe");

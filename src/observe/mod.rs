@@ -305,7 +305,7 @@ mod tests {
     use crate::world::NoAsker;
 
     #[tokio::test]
-    async fn this_machine_answers_like_any_host() {
+    async fn the_local_machine_is_observed_like_any_host() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().join("root").display().to_string();
         let here: HostAddress = "127.0.0.1".parse().unwrap();

@@ -304,7 +304,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn what_was_done_is_known_after_a_kill_at_any_moment() {
+    fn completed_steps_are_known_after_a_kill_at_any_moment() {
         let dir = tempfile::tempdir().unwrap();
         let journal = Journal::create(dir.path(), &plan("op-00000001")).unwrap();
         journal.step(1, None).unwrap();
@@ -359,7 +359,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn only_our_own_names_become_paths() {
+    fn only_valid_operation_ids_become_paths() {
         let dir = tempfile::tempdir().unwrap();
         let check = |name: &str, want: &str| {
             let error = read(dir.path(), name).unwrap_err().to_string();

@@ -116,7 +116,7 @@ mod tests {
     use crate::store::Store;
 
     #[test]
-    fn two_operations_that_overlap_keep_the_records_of_each_other() {
+    fn overlapping_operations_keep_each_others_records() {
         let mut planned = Inventory::empty();
         for (name, server) in [("c0", "h:8020"), ("c1", "h:8021")] {
             let request = edit::RegisterCluster {

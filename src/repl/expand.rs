@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_unique_beginning_stands_for_the_word() {
+    fn a_unique_prefix_expands_to_the_word() {
         check("reg h 10.0.0.1", "= register host 10.0.0.1");
         check("show host", "show host");
         check("sho c c0", "'c' is ambiguous: cluster, config");

@@ -202,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_hint_says_what_may_come_next() {
+    fn the_hint_shows_the_possible_next_words() {
         let check = |line: &str, want: Option<&str>| {
             let hint = LineHelper::default().usage_after(line);
             assert_eq!(
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_options_and_mistakes_have_their_colours() {
+    fn commands_options_and_errors_have_their_colours() {
         let helper = LineHelper { has_color: true, ..LineHelper::default() };
         let check =
             |line: &str, want: &str| assert_eq!(helper.highlight(line, line.len()).replace('\x1b', ""), want);

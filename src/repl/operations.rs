@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_prompt_says_already_may_be_typed_all_the_same() {
+    fn repeating_the_prompts_command_prefix_is_allowed() {
         let check = |typed: &str, want: &str| {
             let mut words = typed.split_whitespace().map(str::to_owned).collect();
             drop_prefix(&mut words, &["data".to_owned()]);

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_left_out_in_every_spelling() {
+    fn a_value_is_redacted_in_every_spelling() {
         check("data set -n c0 key secret", "data set -n c0 key …");
         check("data set k S -n c0", "data set k … -n c0");
         check("data -n c0 set k S", "data -n c0 set k …");
@@ -213,14 +213,14 @@ mod tests {
     }
 
     #[test]
-    fn the_arguments_of_exec_are_left_out_and_its_program_is_not() {
+    fn the_arguments_of_exec_are_redacted_and_its_program_is_not() {
         check("exec '@a b' -- ls", "exec '@a b' -- ls");
         check("exec h1 h2 -- mysql -pS3CRET -- x", "exec h1 h2 -- mysql … … …");
         check("exec h1 --timeout 5s -- sh -c 'echo S3CRET'", "exec h1 --timeout 5s -- sh … …");
     }
 
     #[test]
-    fn a_token_that_somebody_typed_is_left_out_wherever_it_stands() {
+    fn a_typed_token_is_redacted_in_any_position() {
         check("join --token dkc-token-1.AAAA --yes", "join --token … --yes");
         check("userdata -n c0 --token=dkc-token-1.AAAA", "userdata -n c0 …");
         check("token issue --label dkc-token-1.AAAA", "token issue --label …");
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_in_place_of_its_file_is_left_out() {
+    fn a_password_in_place_of_its_file_is_redacted() {
         check("data print k --passphrase-file 'correct horse'", "data print k --passphrase-file …");
         check("data migrate --from redis://h --password-file=/S3CRET", "data migrate --from redis://h …");
         check(
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_of_the_os_shell_is_treated_alike() {
+    fn a_line_of_the_os_shell_is_redacted_too() {
         let words: Vec<String> =
             ["--inventory", "S", "data", "set", "k", "S", "-nS"].map(str::to_owned).to_vec();
         assert_eq!(redacted(words, &mut crate::cli::program()), "--inventory S data set k … -nS");

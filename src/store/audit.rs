@@ -263,14 +263,14 @@ mod tests {
     }
 
     #[test]
-    fn an_untouched_log_holds() {
+    fn an_untouched_log_verifies() {
         let (_dir, store) = store_with_three();
         assert_eq!(commands(&store), ["register host a", "deploy", "undo"]);
         assert!(!store.audit().unwrap().is_torn);
     }
 
     #[test]
-    fn a_changed_or_removed_line_shows_also_after_the_next_one() {
+    fn a_changed_or_removed_line_is_detected_even_after_later_appends() {
         let first = |text: &str, count: usize| text.split_inclusive('\n').take(count).collect::<String>();
         let damages: [&dyn Fn(&str) -> String; 6] = [
             &|t| t.replace("DKC-E0151", "done"),
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_was_cut_off_while_it_was_written_is_mended_by_the_next() {
+    fn a_partly_written_line_is_repaired_by_the_next_append() {
         let (_dir, store) = store_with_three();
         let whole = std::fs::read(store.audit_file()).unwrap();
         // The line ends in the middle of a UTF-8 character.
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_the_head_does_not_know_yet_is_followed_by_the_next() {
+    fn a_line_missing_from_the_head_file_stays_in_the_chain() {
         let (_dir, store) = store_with_three();
         let head = std::fs::read(store.head_file()).unwrap();
         let long = "x".repeat(3 * END_BYTES as usize);
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_takes_no_new_file_does_not_break_the_chain() {
+    fn a_directory_that_refuses_new_files_does_not_break_the_chain() {
         let (dir, store) = store_with_three();
         // Block the name of the temporary file that would replace the head.
         std::fs::create_dir_all(dir.path().join("audit.head.part/inside")).unwrap();

@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replaced_file_is_whole_and_private_and_leaves_nothing_beside_it() {
+    fn a_replaced_file_is_complete_and_private_and_no_temporary_file_remains() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("inventory.yaml");
         replace(&path, "one\n").unwrap();

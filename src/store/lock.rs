@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_operator_is_told_who_holds_the_lock() {
+    fn a_second_operator_sees_the_lock_holder() {
         let (_dir, store) = store();
         let first = store.lock("deploy c0").unwrap();
         let error = store.lock("register host a").err().unwrap();
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_lost_the_lock_cannot_write() {
+    fn a_shell_that_lost_the_lock_cannot_write() {
         let (_dir, store) = store();
         let first = store.lock("deploy c0").unwrap();
         store.break_lock().unwrap();

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listing_has_four_faces() {
+    fn a_listing_renders_in_each_output_format() {
         check(Format::Table, "HOST      USER\n10.0.0.1  dkc\nno        admin\n");
         check(Format::Yaml, "---\nname: 10.0.0.1\nuser: dkc\n---\nname: \"no\"\nuser: admin\n");
         check(
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_found_is_an_empty_array_in_json_and_nothing_elsewhere() {
+    fn an_empty_listing_is_an_empty_array_in_json_and_no_output_in_other_formats() {
         let empty = Listing::new(&["host"]);
         let faces = [Format::Table, Format::Yaml, Format::Json, Format::Jsonl];
         assert_eq!(faces.map(|format| empty.render(format, false)), ["", "", "[]\n", ""]);

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_typed_stays_a_value() {
+    fn form_input_never_becomes_an_option() {
         let line = |command, name: &str, rest: &str| {
             let typed = [("--name", name), ("", rest), ("--yes", "on")]
                 .map(|(option, text)| (option.into(), text.into()));

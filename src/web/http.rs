@@ -94,7 +94,7 @@ mod tests {
     const POST: &[u8] = b"POST /a HTTP/1.1\r\nHOST: h\r\nContent-Length: 2\r\n\r\n{}";
 
     #[test]
-    fn a_request_is_taken_when_it_is_whole_and_any_wrong_byte_is_survived() {
+    fn a_request_is_parsed_once_complete_and_no_corrupt_byte_causes_a_panic() {
         let mut input = [POST, b"GET"].concat();
         let request = Request::take(&mut input).unwrap().unwrap();
         assert_eq!(

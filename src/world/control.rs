@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_line_is_asked_and_one_line_answered() {
+    async fn a_request_and_its_reply_are_one_line_each() {
         assert_eq!(check("\"ok\"\n").await, Ok(ControlReply::Ok));
         let error = check("{]\n").await.unwrap_err();
         assert!(error.starts_with("the daemon in /d on h does not answer: invalid reply"), "{error}");

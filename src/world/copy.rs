@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_file_comes_back_as_it_went_with_its_mode() {
+    async fn a_pushed_file_is_pulled_back_unchanged_with_its_mode() {
         let dir = tempfile::tempdir().unwrap();
         let (far, near) = (dir.path().join("far"), dir.path().join("near"));
         std::fs::create_dir(&far).unwrap();
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_refused_leaves_everything_as_it_was() {
+    async fn a_refused_copy_changes_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let path = |name: &str| dir.path().join(name).display().to_string();
         std::fs::write(path("file"), "new").unwrap();

@@ -123,7 +123,7 @@ mod tests {
     /// The script of a killed shell is still running. It starts to write just before the script of the
     /// resumed shell renames its file.
     #[test]
-    fn a_script_that_a_killed_shell_left_behind_spoils_no_file() {
+    fn a_script_that_a_killed_shell_left_behind_corrupts_no_file() {
         let text = "#!/bin/sh\n";
         let (digest, race) = (
             digest_of(text.as_bytes()),
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_file_is_written_whole_and_only_over_what_the_plan_saw() {
+    async fn a_file_is_written_atomically_and_only_over_the_content_that_the_plan_expects() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("node.yaml").display().to_string();
         let host = host();
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_step_that_hangs_ends_at_its_limit() {
+    async fn a_hanging_step_ends_at_its_timeout() {
         let limit = Duration::from_millis(50);
         let script = Script { what: "nap", text: "sleep 60", arguments: &[], input: Input::Nothing, limit };
         let error = host().run(script).await.unwrap_err();

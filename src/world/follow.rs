@@ -66,7 +66,7 @@ mod tests {
     use crate::world::local::LocalHost;
 
     #[tokio::test]
-    async fn lines_arrive_as_they_are_and_long_ones_in_pieces() {
+    async fn lines_arrive_unchanged_and_long_ones_in_pieces() {
         let long = "x".repeat(LINE_MAX_BYTES + 3);
         let text = format!("one\n\ntwo\n{long}\nlast");
         let seen = Mutex::new(Vec::new());
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_follows_on_a_host_ends_when_nobody_follows_any_more() {
+    async fn remote_log_tail_ends_when_the_shell_disconnects() {
         let dir = tempfile::tempdir().unwrap();
         let gone = dir.path().join("gone").display().to_string();
         let host = Host::Local(LocalHost::new("127.0.0.1".parse().unwrap()).into());

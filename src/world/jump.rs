@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn what_ssh_says_of_its_configuration_is_understood() {
+    fn the_configuration_that_ssh_prints_is_parsed() {
         let own = SshConfig::parse(
             "host gate\nhostname 10.0.0.1\nport 2222\nproxyjump a@b\nuserknownhostsfile /a /b\nproxycommand none\n",
         );
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn every_jump_host_is_opened_with_our_options_and_through_the_one_before() {
+    fn every_jump_host_is_opened_with_our_options_and_through_the_previous_one() {
         let hop = |host: &str| Hop {
             user: Some("ops".into()),
             host: host.into(),

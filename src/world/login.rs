@@ -711,7 +711,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_password_is_asked_once_and_offered_for_the_other_hosts() {
+    async fn a_password_is_prompted_for_once_and_tried_on_the_other_hosts() {
         let (typist, prompts) = prompts(&["geheim", "y"]);
         let names: Vec<HostAddress> =
             ["10.0.0.10", "10.0.0.11", "10.0.0.12"].map(|n| n.parse().unwrap()).to_vec();
@@ -727,7 +727,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_host_gets_one_attempt_and_a_refused_offer_is_not_repeated() {
+    async fn a_host_gets_one_attempt_and_a_refused_password_is_not_retried() {
         let (typist, prompts) = prompts(&["falsch", "richtig"]);
         let login = Login::new("h".parse().unwrap(), &host(&[]), prompts.clone());
         assert_eq!(login.answer("Password:", false).await.as_deref(), Some("falsch"));
@@ -740,7 +740,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_jump_host_is_asked_about_once_in_its_own_name_and_again_when_it_refuses() {
+    async fn a_jump_host_gets_one_prompt_in_its_own_name_and_another_after_a_refusal() {
         let (typist, prompts) = prompts(&["falsch", "sprung", "geheim"]);
         let prompt = "dkc@10.0.0.1's password: ";
         let login = |name: &str| {
@@ -764,7 +764,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn keys_are_judged_by_pin_and_never_change_silently() {
+    async fn host_keys_are_checked_against_their_pin_and_never_change_silently() {
         let check = |pins: &'static [&'static str], answers: &'static [&'static str]| async move {
             let (_, prompts) = prompts(answers);
             let login = Login::new("h".parse().unwrap(), &host(pins), prompts.clone());

@@ -353,7 +353,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cause_of_a_refusal_is_told_apart() {
+    fn causes_of_ssh_failures_are_distinguished() {
         let check = |said: &str, gave_password: bool, want: Silence| {
             assert_eq!(classify(said, gave_password).0, want)
         };
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_jump_host_is_seen_in_the_operators_configuration() {
+    fn a_jump_host_is_detected_in_the_operators_ssh_configuration() {
         let check = |configuration: &str, want: bool| {
             assert_eq!(SshConfig::parse(configuration).has_jump_host(), want)
         };

@@ -406,7 +406,7 @@ mod tests {
     use super::is_private;
 
     #[test]
-    fn masters_never_lie_where_somebody_else_can_put_things() {
+    fn ssh_control_sockets_need_a_directory_that_others_cannot_write_to() {
         let dir = tempfile::tempdir().unwrap();
         let check = |mode: u32, want: bool| {
             std::fs::set_permissions(dir.path(), std::fs::Permissions::from_mode(mode)).unwrap();

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_without_its_debug_information_is_small_runs_and_is_stripped_no_further() {
+    fn a_stripped_program_is_small_runs_and_is_not_stripped_again() {
         let own = std::env::current_exe().unwrap();
         let whole = std::fs::read(&own).unwrap();
         let small = stripped(whole.clone());
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_elf_program_stays_as_it_is() {
+    fn a_file_that_is_not_elf_is_left_unchanged() {
         for text in [
             "",
             "#!/bin/sh\n",
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_packed_is_the_program() {
+    fn the_packed_program_unpacks_to_the_original() {
         let program = Program { digest: String::new(), bytes: vec![7; 100_000], packed: OnceLock::new() };
         let small = gzip(&program.bytes, COMPRESSED);
         assert!(small.len() < 1000);

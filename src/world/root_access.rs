@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_verdict_is_kept_for_a_while() {
+    fn the_result_of_a_root_access_check_is_cached_for_a_while() {
         let access = RootAccess::default();
         assert_eq!(access.verdict(), None);
         for may in [false, true] {

@@ -13,7 +13,7 @@ fn chosen_for(path: &str) -> String {
 }
 
 #[test]
-fn a_changed_file_chooses_its_dependents_its_subject_and_the_simulation() {
+fn a_changed_file_selects_its_dependents_its_subjects_tests_and_the_simulation() {
     let cases = [
         ("runtime/server/src/standby/orders.rs", &["rdeps(dkc-server)", "standbys?|orders?"][..], true),
         ("runtime/kv/src/deleted/file.rs", &["rdeps(dkc-kv)"], true),

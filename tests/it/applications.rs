@@ -111,7 +111,7 @@ fn one_tablet(here: &Here) -> [String; 2] {
 }
 
 #[test]
-fn no_script_message_or_entry_is_lost_or_double_while_each_server_is_killed() {
+fn no_script_message_or_entry_is_lost_or_duplicated_while_each_server_is_killed() {
     let here = Here::bare(3);
     let [one, other] = one_tablet(&here);
     let [first, second, third] = [0, 1, 2].map(|number| here.pid(number).to_string());
@@ -167,7 +167,7 @@ fn streams_and_collections_larger_than_a_write_or_an_answer_come_back_from_a_bac
 }
 
 #[test]
-fn a_user_of_the_shell_has_its_rights_at_every_slave_until_it_is_removed() {
+fn a_user_created_in_the_shell_has_its_rights_at_every_slave_until_it_is_removed() {
     let here = Here::registered(1);
     let ports = slaves(&here, [("c0", "default"); 2]);
     let all_say = |line: &str, want: &str| {

@@ -21,7 +21,7 @@ fn goes_by(here: &Here, number: usize, line: &str) -> bool {
 }
 
 #[test]
-fn a_group_is_reloaded_where_that_is_enough_and_what_a_node_refuses_stops_before_the_next_node() {
+fn a_group_is_applied_by_reload_if_possible_and_a_refusing_node_stops_the_rollout() {
     let here = attached(2);
     let before = [here.pid(0), here.pid(1)];
     assert!(here.ok("diff config -n prod --exit-code").is_empty(), "everybody goes by it");
@@ -67,7 +67,7 @@ fn a_group_is_reloaded_where_that_is_enough_and_what_a_node_refuses_stops_before
 }
 
 #[test]
-fn an_apply_that_is_killed_after_each_of_its_steps_is_resumed_to_the_same_end() {
+fn an_apply_killed_after_each_step_resumes_to_the_same_result() {
     let here = attached(2);
     here.ok("data set -n c0 kept yes");
     let before = [here.pid(0), here.pid(1)];

@@ -94,7 +94,7 @@ fn the_authority_of_a_lost_inventory_is_imported_and_the_cluster_grows() {
 }
 
 #[test]
-fn the_authority_of_another_cluster_of_the_name_is_refused() {
+fn the_authority_of_another_cluster_with_the_same_name_is_refused() {
     let here = Here::registered(1);
     here.ok("deploy --yes");
     let (mine, recipient) = key(&here, "mine");

@@ -102,7 +102,7 @@ impl Drop for Two {
 }
 
 #[test]
-fn a_restored_cluster_has_the_same_records_and_what_is_damaged_or_taken_changes_nothing() {
+fn a_restore_gives_the_same_records_and_a_damaged_or_conflicting_one_changes_nothing() {
     let two = Two::started(0);
     let (here, at) = (&two.here, two.at());
     let (to, from) = (format!("--to file://{}", at.display()), format!("--from {}", at.display()));
@@ -214,7 +214,7 @@ fn a_restored_cluster_has_the_same_records_and_what_is_damaged_or_taken_changes_
 }
 
 #[test]
-fn a_killed_backup_goes_on_at_its_moment_or_with_another_one_and_a_killed_restore_ends_in_the_same_records() {
+fn a_killed_backup_resumes_or_restarts_and_a_killed_restore_gives_the_same_records() {
     let two = Two::started(6000);
     let (here, at) = (&two.here, two.at());
     let before = two.export("c0", "default");
@@ -264,7 +264,7 @@ fn numbers(lab: &Lab, cluster: &str) -> BTreeSet<u64> {
 }
 
 #[test]
-fn a_backup_under_writes_is_one_moment_of_three_servers_and_comes_back_on_two() {
+fn a_backup_under_writes_is_consistent_across_three_servers_and_restores_on_two() {
     let lab = founded_on_disks();
     lab.dkc("register cluster -n c1 --tablets 5 10.77.0.11:8120 10.77.0.12:8120").ok();
     lab.dkc("--yes -c 'deploy; start cluster -n c1'").ok();
@@ -323,7 +323,7 @@ fn a_backup_with_a_value_that_is_too_large_is_refused_before_a_cluster_is_made()
 }
 
 #[test]
-fn a_share_that_cannot_sync_directories_takes_a_backup_and_one_that_fails_to_does_not() {
+fn a_backup_accepts_a_share_without_directory_sync_but_not_one_whose_sync_fails() {
     let here = Here::running(1);
     here.ok("data set k v");
     for (error, is_taken) in [("EINVAL", true), ("EIO", false)] {

@@ -13,7 +13,7 @@ use crate::support::lab::Lab;
 use crate::support::wait_for;
 
 #[test]
-fn input_over_the_limits_and_garbage_disturb_nobody() {
+fn input_over_the_limits_and_garbage_do_not_affect_other_clients() {
     let (here, port) = Here::founded();
     keys_and_values_over_the_limits_are_refused_and_the_connection_goes_on(port);
     garbage_on_every_port_disturbs_nobody(&here, port);
@@ -68,7 +68,7 @@ fn garbage_on_every_port_disturbs_nobody(here: &Here, pair_port: u16) {
 }
 
 #[test]
-fn mistakes_on_the_way_to_the_first_start_are_explained() {
+fn errors_before_the_first_start_are_explained() {
     let here = Here::bare(4);
     let second = here.register_second_host();
     let [zero, one, two, pair] = [0, 1, 2, 3].map(|number| here.port(number));
@@ -194,7 +194,7 @@ done
 }
 
 #[test]
-fn a_disk_with_too_little_room_is_refused_before_anything_is_changed() {
+fn a_disk_with_too_little_space_is_refused_before_any_change() {
     let lab = Lab::up_with_disk(4, "24M");
     registered(&lab);
     lab.dkc("deploy --yes").exits(4).says("10.77.0.11").says("free");

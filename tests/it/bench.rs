@@ -10,7 +10,7 @@ use crate::support::wait_for;
 const LOAD: &str = "--seconds 1 --clients 4 --keys 1 -o json";
 
 #[test]
-fn bench_runs_on_the_host_of_a_slave_or_brings_its_own() {
+fn bench_runs_on_the_host_of_a_slave_or_starts_a_temporary_slave() {
     let lab = Lab::up(2, &[]);
     lab.dkc("register host --accept-new 10.77.0.11 10.77.0.12").ok();
     lab.dkc("register cluster -n c0 10.77.0.11:8020").ok();
@@ -76,7 +76,7 @@ fn bench_runs_on_the_host_of_a_slave_or_brings_its_own() {
 }
 
 #[test]
-fn many_slaves_of_no_inventory_are_counted_on_a_screen_and_listed_for_scripts() {
+fn many_unregistered_slaves_are_counted_on_a_terminal_and_listed_for_scripts() {
     let here = Here::running(1);
     let mut bench = here.terminal(&["bench", "--idle-slaves", "45", "--seconds", "120", "--clients", "1"]);
     bench.expect("45 idle slaves follow the ring of c0");

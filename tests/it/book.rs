@@ -78,7 +78,7 @@ fn trouble_with(page: &Path, target: &str) -> Option<String> {
 }
 
 #[test]
-fn every_link_and_every_include_of_the_book_and_of_the_readme_leads_somewhere() {
+fn every_link_and_include_in_the_book_and_the_readme_resolves() {
     let mut troubles = Vec::new();
     let mut followed = 0;
     let readme = PathBuf::from("README.md");
@@ -108,7 +108,7 @@ fn the_summary_of_each_book_has_every_page_once() {
 /// Every command that appears to have been run really is run. Commands must be in console blocks, and console
 /// blocks must be on pages that a test executes.
 #[test]
-fn only_pages_that_a_test_plays_have_console_blocks() {
+fn only_pages_that_a_test_runs_have_console_blocks() {
     for page in BOOKS.iter().flat_map(|dir| pages(Path::new(dir))) {
         let text = std::fs::read_to_string(&page).expect("text");
         let is_played = page.ends_with("tutorial.md")
@@ -126,7 +126,7 @@ fn only_pages_that_a_test_plays_have_console_blocks() {
 }
 
 #[test]
-fn a_dead_link_a_missing_heading_and_a_code_block_are_told_apart() {
+fn the_link_check_distinguishes_dead_links_missing_headings_and_code_blocks() {
     let page = Path::new("docs/src/introduction.md");
     assert_eq!(links("a [b](c.md#d) and [e](f)\n```text\n[g](h)\n```\n"), ["c.md#d", "f"]);
     assert!(trouble_with(page, "none.md").is_some());

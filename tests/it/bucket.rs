@@ -87,8 +87,7 @@ fn holds(directory: &Path, text: &str) -> bool {
 }
 
 #[test]
-fn a_bucket_takes_a_backup_whose_shell_was_killed_and_gives_it_to_another_cluster_and_no_key_is_written_down()
-{
+fn a_killed_backup_to_a_bucket_resumes_restores_elsewhere_and_stores_no_credentials() {
     let here = Bucketed { two: Two::started(3000), server: S3Server::started() };
     let key = here.two.here.stage.state().join("key").display().to_string();
     here.exits(&format!("backup key {key}"), 0);
@@ -164,7 +163,7 @@ fn a_bucket_takes_a_backup_whose_shell_was_killed_and_gives_it_to_another_cluste
 }
 
 #[test]
-fn a_bucket_takes_a_continuous_backup_and_gives_back_a_moment() {
+fn a_continuous_backup_in_a_bucket_restores_a_point_in_time() {
     let here = Bucketed { two: Two::started(10), server: S3Server::started() };
     let from = "--from s3://backups/dkc";
     let follower = Follower::of(&mut here.command("backup follow -n c0 --to s3://backups/dkc", ACCOUNT));

@@ -60,7 +60,7 @@ fn applications_of_one_host_use_two_clusters_side_by_side() {
 }
 
 #[test]
-fn clients_of_both_protocols_get_from_a_slave_what_they_expect() {
+fn common_clients_of_both_protocols_work_with_a_slave() {
     let here = Here::registered(1);
     let (redis, memcached) = (free_port().to_string(), free_port().to_string());
     here.ok("register slave -n c0 --host 127.0.0.1");

@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_is_taken_apart_and_put_together_again() {
+    fn a_page_parses_into_steps_and_renders_back_unchanged() {
         let text =
             "# T\n\n```console\n$ dkc\n(dkc:c0*) show x\nApply? [y/N] y\n```\n<!-- meanwhile: kill h1 -->\n";
         let page = Page { path: PathBuf::new(), parts: parts(text) };
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn what_changes_in_a_line_is_noticed_and_an_ellipsis_leaves_lines_out() {
+    fn a_changed_line_is_detected_and_an_ellipsis_skips_lines() {
         assert!(is_like(&lines("a\nb\nc"), &lines("a\nb\nc")));
         assert!(!is_like(&lines("a\nb\nc"), &lines("a\nb")));
         assert!(!is_like(&lines("a\nb\nc"), &lines("a\nx\nc")));

@@ -4,7 +4,7 @@
 use crate::support::lab::Lab;
 
 #[test]
-fn a_file_goes_to_all_hosts_of_a_group_and_comes_back_into_a_directory_for_each() {
+fn a_file_is_pushed_to_a_host_group_and_pulled_into_one_directory_per_host() {
     let lab = Lab::up(3, &[]);
     lab.dkc("register host --accept-new --group rack1 10.77.0.11 10.77.0.12").ok();
     lab.dkc("register host --accept-new 10.77.0.13").ok();

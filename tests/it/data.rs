@@ -14,7 +14,7 @@ fn is_exported(here: &Here, want: &str) {
 }
 
 #[test]
-fn sub_keys_queues_and_numbers_are_what_other_clients_know() {
+fn sub_keys_queues_and_numbers_are_ordinary_data_for_other_clients() {
     let here = Here::running(1);
     let (ok, exits) = (
         |line: &str| here.ok(&format!("data {line} -n c0")),
@@ -87,7 +87,7 @@ fn sub_keys_queues_and_numbers_are_what_other_clients_know() {
 }
 
 #[test]
-fn attributes_history_and_encrypted_values_belong_to_a_key_and_go_with_it() {
+fn attributes_history_and_encrypted_values_belong_to_a_key_and_are_deleted_with_it() {
     let here = Here::running(1);
     let (ok, exits) = (
         |line: &str| here.ok(&format!("data {line} -n c0")),

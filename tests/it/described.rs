@@ -168,7 +168,7 @@ fn a_cluster_under_load_matches_each_of_a_series_of_random_descriptions() {
 }
 
 #[test]
-fn a_job_with_only_the_file_and_the_playbook_change_what_differs_and_say_so() {
+fn a_job_with_only_the_file_and_the_playbook_apply_and_report_only_the_differences() {
     let here = empty_machine();
     let mut wish = Wish::of(1, free_port());
     let file = save(&here, &wish.text(&here));

@@ -105,7 +105,7 @@ fn on_rhel_8_nodes_of_both_managers_serve_and_their_logs_are_read() {
 
 /// Ubuntu's AppArmor is not available here. Instead, a filter denies namespaces to the user's systemd.
 #[test]
-fn on_ubuntu_a_cluster_lives_with_uutils_and_without_user_namespaces() {
+fn on_ubuntu_a_cluster_runs_with_uutils_and_without_user_namespaces() {
     let lab = two_like("uutils", &[1, 2]);
     lab.sh("h1", SUDO).ok();
     let deny = r"cd /etc/systemd/system; mkdir user@.service.d
@@ -159,7 +159,7 @@ fn on_suse_sudo_takes_the_password_of_root_and_a_shared_group_gets_no_node() {
 /// firewalld and fapolicyd are imitated by processes with those names, and by the effect that firewalld has
 /// on a port.
 #[test]
-fn what_hardened_and_minimal_images_put_in_the_way_is_named() {
+fn obstacles_on_hardened_and_minimal_images_are_reported() {
     let lab = Lab::up(2, &[]);
     lab.dkc("register host --accept-new h1 h2").ok();
     lab.dkc("register cluster -n c0 h1 h2").ok();

@@ -13,7 +13,7 @@ fn causes(here: &Here) -> Vec<String> {
 }
 
 #[test]
-fn what_somebody_changed_is_shown_and_mended_also_by_a_shell_that_is_killed_after_each_step() {
+fn manual_changes_are_shown_and_fixed_even_if_the_shell_is_killed_after_each_step() {
     let here = Here::running(1);
     here.ok("data set -n c0 k v");
     assert!(here.ok("status --drift --exit-code").contains("no drift"));

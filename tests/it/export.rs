@@ -86,7 +86,7 @@ fn file(here: &Here, name: &str) -> PathBuf {
 }
 
 #[test]
-fn what_is_exported_is_what_was_imported_and_torn_files_change_nothing() {
+fn an_export_matches_the_import_and_truncated_files_change_nothing() {
     let here = Here::running(1);
     let (from, to) = (file(&here, "from.jsonl"), file(&here, "to.jsonl"));
     fs::write(&from, records()).unwrap();
@@ -225,7 +225,7 @@ impl Drop for Redis {
 }
 
 #[test]
-fn redis_and_memcached_load_what_is_exported_for_them() {
+fn redis_and_memcached_load_the_exports_in_their_formats() {
     let here = Here::running(1);
     let (from, resp) = (file(&here, "from.jsonl"), file(&here, "c0.resp"));
     fs::write(&from, records()).unwrap();

@@ -33,7 +33,7 @@ fn a_server_killed_during_writes_loses_nothing_and_service_resumes() {
 }
 
 #[test]
-fn a_leader_cut_off_from_the_others_but_not_from_the_slave_loses_nothing_and_answers_nothing_old() {
+fn a_leader_partitioned_from_its_peers_loses_nothing_and_serves_no_stale_read() {
     let lab = founded_on_disks();
     start_fast_writer(&lab);
     wait_until_acknowledged(&lab, 200);

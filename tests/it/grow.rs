@@ -48,7 +48,7 @@ fn one_server_grows_to_three_without_a_pause_and_then_survives_the_loss_of_one()
 }
 
 #[test]
-fn ctrl_c_leaves_the_merge_to_the_cluster_a_second_operator_is_told_and_resume_ends_it() {
+fn after_ctrl_c_the_merge_continues_a_second_operator_is_informed_and_resume_finishes() {
     let lab = with_a_spare_that_is_cut_off();
     start_writer(&lab);
     let mut shell = lab.terminal(&["grow", "-n", "c0", "10.77.0.15:8020", "--yes"]);
@@ -86,7 +86,7 @@ fn steps_done(lab: &Lab) -> usize {
 }
 
 #[test]
-fn a_shell_killed_at_any_moment_is_gone_on_with_by_the_same_command() {
+fn a_grow_killed_at_any_moment_is_continued_by_the_same_command() {
     let lab = founded(5, &[]);
     lab.dkc("register host --accept-new 10.77.0.15").ok();
     start_writer(&lab);

@@ -198,7 +198,7 @@ fn name(parent: &Module) -> String {
 }
 
 #[test]
-fn no_siblings_import_each_other_in_a_circle() {
+fn sibling_modules_have_no_import_cycle() {
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut found = BTreeSet::new();
     let roots = roots(workspace);
@@ -217,7 +217,7 @@ fn no_siblings_import_each_other_in_a_circle() {
 }
 
 #[test]
-fn a_circle_is_found_through_braces_and_other_modules() {
+fn a_cycle_is_found_through_braces_and_other_modules() {
     let mut sources = Sources::default();
     let mut add = |module: &[&str], text: &str| {
         let module = module.iter().map(|part| (*part).to_owned()).collect();

@@ -35,7 +35,7 @@ fn set(here: &Here, keys: impl Iterator<Item = u32>, value: &str) {
 }
 
 #[test]
-fn an_increment_has_what_changed_and_restores_all_and_what_it_needs_stays() {
+fn an_increment_stores_only_changes_restores_everything_and_protects_its_base() {
     let two = Two::started(0);
     let (here, at) = (&two.here, two.here.stage.state().join("backups"));
     set(here, 0..20_000, "first");
@@ -126,7 +126,7 @@ fn an_increment_has_what_changed_and_restores_all_and_what_it_needs_stays() {
 }
 
 #[test]
-fn a_schedule_is_a_timer_and_a_service_that_systemd_takes() {
+fn a_schedule_is_a_timer_and_a_service_that_systemd_accepts() {
     let here = Here::registered(1);
     let units = here.stage.state().join("units");
     let line = |words: &str| format!("backup schedule {words} --units {}", units.display());

@@ -7,7 +7,7 @@ use crate::support::lab::Lab;
 use crate::support::shared::free_port;
 
 #[test]
-fn a_launch_that_is_killed_after_each_of_its_steps_is_resumed_to_a_cluster_that_serves() {
+fn a_launch_killed_after_each_step_resumes_to_a_serving_cluster() {
     let here = Here::bare(1);
     here.ok("register config -n prod log_level=warn");
     let line =

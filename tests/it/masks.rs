@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_differs_from_run_to_run_has_one_shape_and_nothing_else() {
+    fn masking_replaces_only_the_text_that_varies_between_runs() {
         for (one, other) in [
             ("plan op-b21ab04c: stop", "plan op-12345678: stop"),
             ("ring:      version 1", "ring: version 23"),

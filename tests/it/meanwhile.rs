@@ -43,7 +43,7 @@ fn with_a_second_operator(here: &Here, line: &str) -> String {
 }
 
 #[test]
-fn what_another_operator_saves_while_a_command_looks_at_hosts_stays() {
+fn another_operators_save_during_host_observation_is_kept() {
     let here = Here::bare(1);
     let port = |_| free_port();
     let [second, third, fourth] = [0, 1, 2].map(port);
@@ -63,7 +63,7 @@ fn what_another_operator_saves_while_a_command_looks_at_hosts_stays() {
 }
 
 #[test]
-fn an_inventory_that_was_edited_by_hand_under_its_old_number_is_another_one() {
+fn a_manual_edit_without_a_new_generation_still_makes_the_plan_stale() {
     let here = Here::registered(1);
     let file = here.stage.inventory().join("inventory.yaml");
     let mut terminal = here.prompt();
@@ -78,7 +78,7 @@ fn an_inventory_that_was_edited_by_hand_under_its_old_number_is_another_one() {
 }
 
 #[test]
-fn what_is_edited_by_hand_during_the_steps_stays_and_is_still_to_be_deployed() {
+fn a_manual_edit_during_an_operation_is_kept_and_remains_undeployed() {
     let here = Here::registered(1);
     let (file, bin) = (here.stage.inventory().join("inventory.yaml"), here.stage.state().join("bin"));
     let edited = bin.join("edited.yaml");

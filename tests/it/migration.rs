@@ -330,7 +330,7 @@ fn a_replica_is_followed_in_its_database_and_refused_without_its_primary() {
 }
 
 #[test]
-fn a_dry_run_finds_missing_certificates_permissions_and_room() {
+fn a_dry_run_finds_missing_certificates_permissions_and_space() {
     let here = Here::registered(1);
     here.ok("modify config -n c0 quotas=small:1MB:refuse");
     let [port] = slaves(&here, [("c0", "default")]);

@@ -98,7 +98,7 @@ const FILL: &str = "for _, size in ipairs{3, 700} do for n = 1, size do
     end end";
 
 #[test]
-fn the_file_of_a_save_is_imported_and_what_is_left_out_is_named() {
+fn an_rdb_file_is_imported_and_skipped_data_is_reported() {
     let (here, redis) = (Here::registered(1), Redis::start());
     let [port] = slaves(&here, [("c0", "default")]);
     redis.cli(&["eval", FILL, "0"], b"");

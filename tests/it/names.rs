@@ -101,7 +101,7 @@ impl Machine {
 }
 
 #[test]
-fn a_user_whom_only_a_module_or_nobody_knows_works_and_is_named() {
+fn a_user_known_only_to_an_nss_module_or_not_at_all_works_and_is_named() {
     let machine = Machine::new();
     assert_eq!(machine.ok(54321, "id -un").trim(), "ann", "the module works");
     machine.ok(54321, "dkc register host 10.0.0.1");
@@ -119,7 +119,7 @@ fn a_user_whom_only_a_module_or_nobody_knows_works_and_is_named() {
 }
 
 #[test]
-fn a_server_whose_host_only_a_module_knows_is_founded_and_takes_data() {
+fn a_server_whose_host_name_needs_an_nss_module_bootstraps_and_stores_data() {
     let machine = Machine::new();
     let port = crate::support::shared::free_port();
     let lines = format!(

@@ -93,7 +93,7 @@ cat new.pem; openssl pkey -in old.pem"#;
 }
 
 #[test]
-fn the_first_screen_tells_the_cause_and_the_remedy_of_each_incident() {
+fn status_shows_the_cause_and_the_fix_of_each_incident_on_its_first_screen() {
     let lab = founded(4, &[2]);
     assert!(screen(&lab).starts_with(WELL), "{}", screen(&lab));
     let nothing: &[(&str, &dyn Fn())] = &[];

@@ -6,7 +6,7 @@ use crate::here::Here;
 use crate::support::shared::free_port;
 
 #[test]
-fn a_ring_that_changed_while_the_operator_thought_is_not_touched() {
+fn a_ring_that_changed_during_the_confirmation_is_not_touched() {
     let here = Here::running(2);
     let mut terminal = here.prompt();
     terminal.line("restart cluster -n c0").expect("Apply? [y/N]");
@@ -21,7 +21,7 @@ fn a_ring_that_changed_while_the_operator_thought_is_not_touched() {
 }
 
 #[test]
-fn an_authority_is_made_only_after_a_yes_and_never_again_for_a_founded_cluster() {
+fn an_authority_is_created_only_after_confirmation_and_never_again_after_bootstrap() {
     let here = Here::registered(1);
     let authority = here.stage.inventory().join("authority/c0");
     let mut terminal = here.prompt();
@@ -46,7 +46,7 @@ fn an_authority_is_made_only_after_a_yes_and_never_again_for_a_founded_cluster()
 }
 
 #[test]
-fn after_any_other_change_a_half_done_operation_is_planned_anew() {
+fn after_any_other_change_an_unfinished_operation_is_replanned() {
     let here = Here::registered(1);
     let node = format!("{}/c0-0", here.data());
     let mut terminal = here.prompt();
@@ -108,7 +108,7 @@ fn nothing_is_deployed_where_others_could_replace_it() {
 }
 
 #[test]
-fn autoscale_goes_on_with_its_own_step_and_with_nobody_elses() {
+fn autoscale_resumes_only_its_own_operation() {
     let here = Here::running(1);
     let spare = here.stage.state().join("spare").display().to_string();
     here.ok(&format!("register host --local --data-dir {spare} --group pool 127.0.0.2"));

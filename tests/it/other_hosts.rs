@@ -58,7 +58,7 @@ fn many_hosts_are_reached_through_a_jump_host_with_default_limits() {
 }
 
 #[test]
-fn what_is_in_the_way_on_a_host_is_named() {
+fn obstacles_on_a_host_are_reported() {
     let lab = Lab::up(1, &[1]);
     lab.dkc("register host --accept-new 10.77.0.11").ok();
     let many_keys = "cd /root/.ssh; for n in $(seq 7); do
@@ -80,7 +80,7 @@ fn what_is_in_the_way_on_a_host_is_named() {
 }
 
 #[test]
-fn the_password_of_sudo_is_asked_for_once_and_kept_nowhere() {
+fn the_sudo_password_is_asked_for_once_and_never_stored() {
     let lab = Lab::up(2, &[1, 2]);
     // Hosts from another `LAB_ROOT` may have sudo-rs, which needs its timestamp and prints different
     // messages.
@@ -123,7 +123,7 @@ fn servers_find_each_other_where_a_hosts_own_name_means_loopback() {
 }
 
 #[test]
-fn a_cluster_lives_again_under_its_name_and_the_key_of_the_first_is_kept() {
+fn a_cluster_is_recreated_under_its_name_and_the_first_authority_key_is_kept() {
     let here = Here::bare(1);
     for _ in 0..2 {
         here.ok(&format!("register cluster -n c0 --tablets 1 127.0.0.1:{}", here.port(0)));
@@ -163,7 +163,7 @@ fn servers_and_a_slave_with_ipv6_addresses_serve_and_are_shown_as_they_are_typed
 }
 
 #[test]
-fn a_cluster_lives_its_life_on_busybox_under_a_name_as_zone_files_have_it() {
+fn the_cluster_lifecycle_works_on_busybox_with_a_zone_file_style_host_name() {
     let lab = Lab::up(1, &[]);
     lab.run(&["like", "h1", "busybox"]).ok();
     let old = r#"printf '#!/busybox/sh\n[ "$1" != -k ] && exec /bin/busybox timeout "$@"\n'"#;
@@ -237,7 +237,7 @@ fn a_unit_for_selinux_starts_and_a_missing_directory_keeps_only_its_own_pair_dow
 
 #[test]
 #[cfg(target_arch = "x86_64")]
-fn a_host_gets_the_build_of_its_architecture_which_is_tried_before_a_node_is_made() {
+fn a_host_gets_the_build_of_its_architecture_which_is_tested_before_a_node_is_created() {
     let lab = Lab::up(1, &[]);
     lab.run(&["like", "h1", "arm"]).ok();
     lab.dkc("register host --accept-new h1").ok();
@@ -252,7 +252,7 @@ fn a_host_gets_the_build_of_its_architecture_which_is_tried_before_a_node_is_mad
 }
 
 #[test]
-fn a_detached_server_joins_another_cluster_and_what_it_leaves_is_deleted_after_a_question() {
+fn a_detached_server_joins_another_cluster_and_its_old_data_is_deleted_on_confirmation() {
     let here = Here::registered(2);
     here.ok(&format!("register cluster -n c1 --replicas 1 --tablets 2 127.0.0.1:{}", free_port()));
     for line in

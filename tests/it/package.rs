@@ -160,7 +160,7 @@ fn a_crash_report_gets_function_names(program: &str, report: &Path) {
 }
 
 #[test]
-fn a_package_of_no_program_is_refused() {
+fn packaging_a_missing_program_is_refused() {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/deb");
     let folder = tempfile::tempdir().unwrap();
     let words = ["--program", "/nonexistent/dkc", "--to", folder.path().to_str().unwrap()];
@@ -170,7 +170,7 @@ fn a_package_of_no_program_is_refused() {
 }
 
 #[test]
-fn installed_from_the_rpm_or_the_archive_it_deploys_and_is_removed_whole() {
+fn the_rpm_and_the_archive_install_deploy_and_uninstall_completely() {
     let lab = Lab::up(1, &[]);
     let (home, own) = (env!("CARGO_MANIFEST_DIR"), env!("CARGO_BIN_EXE_dkc"));
     let install = format!(

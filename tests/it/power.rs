@@ -46,7 +46,7 @@ fn deploy_until(lab: &Lab, step: usize) {
 }
 
 #[test]
-fn a_power_cut_after_any_step_of_a_deploy_leads_to_the_same_end() {
+fn a_power_cut_after_any_step_of_a_deploy_leads_to_the_same_result() {
     let lab = registered();
     // The authority is created once, on the admin's machine. After that, every deploy has the same steps on
     // the host.
@@ -74,7 +74,7 @@ fn a_power_cut_after_any_step_of_a_deploy_leads_to_the_same_end() {
 }
 
 #[test]
-fn what_a_power_cut_left_empty_is_mended_by_a_deploy_and_data_is_left_alone() {
+fn a_deploy_repairs_files_that_a_power_cut_left_empty_and_leaves_data_alone() {
     let here = Here::bare(1);
     here.ok(&format!("register cluster -n c0 127.0.0.1:{}", here.port(0)));
     // `Here::deploy` would link the program that all tests share, and this test empties the program.

@@ -163,7 +163,7 @@ impl Place for Desk {
 }
 
 #[test]
-fn every_procedure_does_what_it_says() {
+fn every_procedure_works_as_documented() {
     let mut desk = Desk::at(Lab::up(6, &[]));
     for path in played_in("docs/src/operations") {
         let page = Page::read(path);

@@ -1,6 +1,6 @@
 //! Tests that operators' scripts keep working. A file in `tests/releases` lists the commands, flags and
 //! fields of each release, and the tests check them against the current program. After a release, write its
-//! file once with `RELEASE=COMMIT cargo test --workspace --test it -- --ignored what_a_release_promised`. The
+//! file once with `RELEASE=COMMIT cargo test --workspace --test it -- --ignored write_the_compatibility_file_of_a_release`. The
 //! file is generated from that commit's manual pages, book and transcripts, and never changes afterwards.
 //!
 //! If a command line is now refused or has another meaning because its old behaviour was wrong, `CORRECTED`
@@ -77,7 +77,7 @@ fn parses(root: &clap::Command, line: &str) -> bool {
 }
 
 #[test]
-fn every_command_and_flag_of_earlier_releases_is_taken() {
+fn every_command_and_flag_of_earlier_releases_is_accepted() {
     let mut refused = String::new();
     let root = dkc::cli::line();
     for (path, text) in releases() {
@@ -177,7 +177,7 @@ fn play(session: &str) -> String {
 }
 
 #[test]
-fn sessions_of_earlier_releases_end_as_they_did_with_the_fields_that_they_had() {
+fn sessions_of_earlier_releases_keep_their_exit_statuses_and_output_fields() {
     let mut broken = String::new();
     for (path, text) in releases() {
         let sessions: Vec<&str> = text.split("\nsession ").skip(1).collect();
@@ -314,7 +314,7 @@ fn of_transcript(name: &str, text: &str, out: &mut String) {
 /// Writes the file for a published release.
 #[test]
 #[ignore = "needs RELEASE, and writes into the project; see the head of the file"]
-fn what_a_release_promised() {
+fn write_the_compatibility_file_of_a_release() {
     let commit = std::env::var("RELEASE").expect("RELEASE=COMMIT names the release");
     let listed = git(&["ls-tree", "-r", "--name-only", &commit]);
     let text_of = |path: &str| git(&["show", &format!("{commit}:{path}")]);

@@ -33,7 +33,7 @@ fn a_shortened_word_is_shown_in_full_and_run() {
 }
 
 #[test]
-fn the_prompt_says_which_cluster_is_in_use_and_that_changes_wait_for_a_deploy() {
+fn the_prompt_shows_the_current_cluster_and_undeployed_changes() {
     let stage = Stage::empty();
     let mut terminal = open(&stage);
     terminal.line("register cluster -n c0 10.0.0.1 10.0.0.2 10.0.0.3").expect("(dkc*) ");
@@ -44,7 +44,7 @@ fn the_prompt_says_which_cluster_is_in_use_and_that_changes_wait_for_a_deploy() 
 }
 
 #[test]
-fn ctrl_c_clears_the_line_and_an_open_quote_goes_on() {
+fn ctrl_c_clears_the_line_and_an_open_quote_continues_on_the_next() {
     let stage = Stage::empty();
     let mut terminal = open(&stage);
     terminal.type_text("register host 10.0.0.9\x03").prompt();
@@ -56,7 +56,7 @@ fn ctrl_c_clears_the_line_and_an_open_quote_goes_on() {
 }
 
 #[test]
-fn a_paste_of_several_lines_is_shown_and_asked_once() {
+fn a_paste_of_several_lines_is_shown_and_confirmed_once() {
     let stage = Stage::empty();
     let mut terminal = open(&stage);
     let paste = "\x1b[200~register host 10.0.0.1\nregister host 10.0.0.2\n\x1b[201~\r";
@@ -100,7 +100,7 @@ fn tab_completes_names_of_the_inventory() {
 }
 
 #[test]
-fn what_was_typed_is_remembered_for_its_owner_only() {
+fn the_history_is_saved_and_readable_only_by_its_owner() {
     use std::os::unix::fs::PermissionsExt;
     let stage = Stage::empty();
     let mut terminal = open(&stage);
@@ -114,7 +114,7 @@ fn what_was_typed_is_remembered_for_its_owner_only() {
 }
 
 #[test]
-fn what_the_audit_log_leaves_out_is_in_no_history_file_either() {
+fn secrets_redacted_from_the_audit_log_are_also_kept_out_of_the_history() {
     let stage = Stage::empty();
     let mut terminal = open(&stage);
     let secrets = [
@@ -142,7 +142,7 @@ fn what_the_audit_log_leaves_out_is_in_no_history_file_either() {
 }
 
 #[test]
-fn a_sigterm_leaves_the_prompt_and_one_inside_of_it_and_nothing_stays_behind() {
+fn sigterm_exits_the_prompt_and_a_nested_playground_without_leftovers() {
     let stage = Stage::empty();
     let mut terminal = open(&stage);
     terminal.terminate();
@@ -192,7 +192,7 @@ fn a_playground_whose_port_is_taken_while_it_starts_tries_other_ports() {
 }
 
 #[test]
-fn top_fills_the_screen_and_gives_it_back() {
+fn top_uses_the_full_screen_and_restores_the_terminal() {
     let stage = Stage::empty();
     let mut terminal = open(&stage);
     terminal.line("playground --servers 1 --slaves 1").expect("quit removes it").prompt();

@@ -49,7 +49,7 @@ fn fill(port: &str, prefix: &str, count: usize) {
 }
 
 #[test]
-fn a_live_restore_announces_what_a_quota_does_and_its_undo_works_in_a_full_namespace() {
+fn a_live_restore_announces_quota_effects_and_its_undo_works_in_a_full_namespace() {
     let here = Here::registered(1);
     slaves(&here, [("c0", "default")]);
     let port = pair(&here, "--protocol redis --one-slot --namespace app");

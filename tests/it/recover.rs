@@ -168,7 +168,7 @@ fn one_of_three_servers_is_recovered_with_a_shell_that_is_killed_after_each_step
 }
 
 #[test]
-fn of_two_survivors_that_disagree_the_one_that_knows_more_is_read_and_nothing_acknowledged_is_lost() {
+fn the_more_advanced_of_two_survivors_is_read_and_no_acknowledged_write_is_lost() {
     let ring = Ring::started(4);
     let here = &ring.here;
     let record = |n: u32| {

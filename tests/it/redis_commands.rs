@@ -16,7 +16,7 @@ fn with_redis_pair() -> (Here, u16) {
 }
 
 #[test]
-fn the_prompt_sees_what_the_application_sees() {
+fn redis_commands_at_the_prompt_see_the_applications_data() {
     let (here, port) = with_redis_pair();
     let redis = |command: &str| talk(port, &format!("{command}\r\nQUIT\r\n"));
     let mut terminal = here.terminal(&[]);

@@ -10,7 +10,7 @@ fn is_automerge(here: &Here) -> bool {
 }
 
 #[test]
-fn a_changed_parameter_is_in_use_without_a_restart_and_what_needs_one_is_not() {
+fn a_reloadable_parameter_takes_effect_without_a_restart_and_others_do_not() {
     let here = Here::running(1);
     let before = here.pid(0);
     assert!(is_automerge(&here));

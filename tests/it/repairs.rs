@@ -37,7 +37,7 @@ fn edit_config(here: &Here, node: &str, edit: impl FnOnce(String) -> String) {
 }
 
 #[test]
-fn a_deploy_starts_what_it_mends_and_leaves_alone_what_was_stopped_on_purpose() {
+fn a_deploy_starts_repaired_nodes_and_leaves_deliberately_stopped_ones_alone() {
     let (here, port) = Here::founded();
     let writer = Writer::start(port);
     writer.wait_for_more(100);
@@ -105,7 +105,7 @@ fn wait_for_silence<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
 }
 
 #[test]
-fn what_a_colleague_left_half_way_is_continued_or_taken_back_from_another_machine() {
+fn a_colleagues_unfinished_operation_is_continued_or_aborted_from_another_machine() {
     let lab = founded(5, &[]);
     lab.dkc("register host --accept-new 10.77.0.15").ok();
     preinstall_on(&lab, &["h5"]);
@@ -157,7 +157,7 @@ fn lose_disk(lab: &Lab, host: &str) {
 }
 
 #[test]
-fn two_of_three_servers_lost_with_their_disks_are_mended_by_recover_and_its_last_line() {
+fn two_of_three_servers_lost_with_their_disks_are_restored_by_recover_and_its_advice() {
     let lab = founded(4, &[]);
     start_fast_writer(&lab);
     wait_until_acknowledged(&lab, 200);

@@ -10,7 +10,7 @@ use crate::support::shared::free_port;
 use crate::support::writer::{start_writer, wait_until_acknowledged};
 
 #[test]
-fn every_founder_is_replaced_one_alive_one_stopped_one_dead_with_its_host() {
+fn every_initial_server_is_replaced_whether_running_stopped_or_on_a_dead_host() {
     let lab = founded_for_both_protocols(7, &[]);
     lab.dkc("register host --accept-new 10.77.0.15 10.77.0.16 10.77.0.17").ok();
     preinstall_on(&lab, &["h6", "h7"]);

@@ -35,7 +35,7 @@ fn key_lines(here: &Here) -> Vec<String> {
 }
 
 #[test]
-fn the_archive_has_what_a_bug_report_needs_and_no_key_token_or_password() {
+fn the_report_archive_has_the_diagnostics_and_no_key_token_or_password() {
     let here = Here::running(1);
     here.ok("data set -n c0 a-secret-key a-secret-value");
     let token = here.ok("token issue -n c0 --namespace default --yes");

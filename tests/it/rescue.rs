@@ -27,7 +27,7 @@ fn now(ring: &Ring) -> String {
 }
 
 #[test]
-fn a_damaged_log_is_kept_and_its_server_comes_back_with_a_shell_that_is_killed_after_each_step() {
+fn a_rescue_killed_after_each_step_keeps_the_damaged_log_and_restores_the_server() {
     let (ring, before) = damaged(|ring| damage_the_log(ring, 2));
     let here = &ring.here;
     let healthy = here.exits("rescue -n c0 --no 1", 4);
@@ -55,7 +55,7 @@ fn a_damaged_log_is_kept_and_its_server_comes_back_with_a_shell_that_is_killed_a
 }
 
 #[test]
-fn the_same_command_goes_on_with_the_server_that_it_began_and_makes_no_other() {
+fn a_repeated_rescue_continues_with_the_same_new_server() {
     let (ring, before) = damaged(|ring| {
         let state = ring.dir(2).join("data/state");
         let files =
@@ -91,7 +91,7 @@ fn the_same_command_goes_on_with_the_server_that_it_began_and_makes_no_other() {
 }
 
 #[test]
-fn where_the_others_have_no_majority_recover_is_named_and_nothing_changes() {
+fn without_a_remaining_majority_rescue_advises_recover_and_changes_nothing() {
     let (ring, _) = damaged(|ring| damage_the_log(ring, 2));
     let here = &ring.here;
     ring.kill(&[1]);

@@ -10,7 +10,7 @@ use crate::support::wait_for;
 use crate::support::writer::start_writer;
 
 #[test]
-fn merges_are_aborted_and_led_by_hand() {
+fn merges_are_aborted_and_run_manually() {
     let lab = with_a_spare_that_is_cut_off();
     abortmerge_goes_back_and_the_same_command_begins_again(&lab);
     merges_held_by_suspendmerge_or_without_automerge_are_led_by_hand(&lab);

@@ -57,12 +57,12 @@ fn everything_fits(servers: usize) {
 }
 
 #[test]
-fn status_plans_help_and_parameters_fit() {
+fn status_plans_help_and_parameters_fit_the_terminal() {
     everything_fits(std::env::var("SERVERS").map_or(3, |count| count.parse().unwrap()));
 }
 
 #[test]
-fn only_what_is_taller_than_the_screen_goes_to_the_pager_if_there_is_one() {
+fn only_output_taller_than_the_screen_goes_to_the_pager() {
     let stage = Stage::empty();
     let mut shell = open(&stage, &[], "sed s/^/paged:/");
     assert!(seen(&mut shell, "help --long").starts_with("paged:Run on this machine"));
@@ -73,7 +73,7 @@ fn only_what_is_taller_than_the_screen_goes_to_the_pager_if_there_is_one() {
 }
 
 #[test]
-fn a_line_has_several_commands_and_files_and_none_of_it_runs_with_a_mistake() {
+fn a_line_with_several_commands_and_files_runs_nothing_if_one_is_invalid() {
     let stage = Stage::empty();
     let mut shell = open(&stage, &[], "");
     let file = stage.state().join("the hosts").display().to_string();
@@ -96,7 +96,7 @@ fn a_line_has_several_commands_and_files_and_none_of_it_runs_with_a_mistake() {
 }
 
 #[test]
-fn a_batch_is_checked_whole_and_may_use_the_names_that_it_registers() {
+fn a_batch_is_checked_before_it_runs_and_may_use_the_names_that_it_registers() {
     let stage = Stage::empty();
     let run = |commands: &str| {
         let output = stage.program().args(["-c", commands]).output().unwrap();
@@ -117,7 +117,7 @@ fn tab_offers_members_parameters_and_their_values() {
 }
 
 #[test]
-fn at_the_prompt_bench_removes_what_it_wrote_and_plans_say_what_is_lost() {
+fn at_the_prompt_bench_removes_its_keys_and_plans_state_data_loss() {
     let stage = Stage::empty();
     let mut shell = open(&stage, &["playground"], "");
     seen(&mut shell, "use namespace default; bench --fill --keys 2; bench --seconds 1 --keys 2 --reads 100");

@@ -133,7 +133,7 @@ fn with_json_every_refusal_is_an_object() {
 
 /// If only one cluster is registered, commands use it by default, except those that lose data.
 #[test]
-fn the_only_cluster_needs_no_name_unless_data_is_lost() {
+fn the_only_cluster_needs_no_name_except_in_destructive_commands() {
     let stage = registered();
     check_exit(&stage, "modify config heartbeat_ms=60", 0);
     check_exit(&stage, "destroy cluster", 2);
@@ -157,7 +157,7 @@ fn a_batch_stops_at_the_first_failure_and_names_its_line() {
 }
 
 #[test]
-fn the_same_words_work_one_shot_from_a_file_and_from_standard_input() {
+fn the_same_commands_work_as_arguments_from_a_file_and_from_standard_input() {
     let stage = registered();
     let file = stage.inventory().join("words");
     std::fs::write(&file, "list host\n").expect("written");
@@ -175,7 +175,7 @@ fn the_same_words_work_one_shot_from_a_file_and_from_standard_input() {
 }
 
 #[test]
-fn lines_that_are_no_lines_are_refused_and_nothing_of_them_runs() {
+fn malformed_lines_are_refused_and_not_run() {
     let stage = Stage::empty();
     let long = [b"register host a".to_vec(), vec![b'a'; 2 * 1024 * 1024]].concat();
     let table: [(&[u8], &str); 3] = [
@@ -193,7 +193,7 @@ fn lines_that_are_no_lines_are_refused_and_nothing_of_them_runs() {
 }
 
 #[test]
-fn a_broken_inventory_is_said_with_its_line_and_only_replaced_when_asked_to() {
+fn a_broken_inventory_is_reported_with_its_line_and_replaced_only_on_request() {
     let stage = registered();
     let file = stage.inventory().join("inventory.yaml");
     let text = std::fs::read_to_string(&file).expect("an inventory");
@@ -234,7 +234,7 @@ fn a_closed_standard_output_is_no_error() {
 }
 
 #[test]
-fn json_is_json_and_nothing_but_data_is_on_standard_output() {
+fn json_output_is_valid_and_standard_output_has_only_data() {
     let stage = registered();
     for verb in
         ["show host", "show cluster", "show slave", "show config -c c0", "list host", "history", "audit list"]
@@ -247,7 +247,7 @@ fn json_is_json_and_nothing_but_data_is_on_standard_output() {
 }
 
 #[test]
-fn the_record_has_changes_and_refusals_and_shows_when_it_was_touched() {
+fn the_audit_log_records_changes_and_refusals_and_detects_tampering() {
     let stage = registered();
     check_exit(&stage, "unregister host 10.0.0.1", 4);
     check_exit(&stage, "audit verify", 0);
@@ -278,7 +278,7 @@ fn completion_in_a_shell_knows_the_inventory() {
 }
 
 #[test]
-fn explain_answers_in_the_language_of_the_locale_and_with_a_word_in_either() {
+fn explain_answers_in_the_locales_language_or_in_the_requested_one() {
     let stage = Stage::empty();
     let explained = |locale: &str, line: &str| {
         let output = stage.program().env("LC_ALL", locale).args(line.split(' ')).output().expect("it runs");

@@ -10,7 +10,7 @@ use crate::support::shared::free_port;
 use crate::support::writer::Writer;
 
 #[test]
-fn three_servers_become_seven_and_three_again_and_what_left_stays_out() {
+fn three_servers_grow_to_seven_and_shrink_back_and_removed_servers_stay_out() {
     let (here, port) = Here::founded();
     let redis = free_port();
     here.ok(&format!("register pair --id 0 --protocol redis --listen 127.0.0.1:{redis}"));

@@ -74,7 +74,7 @@ fn health(lab: &Lab, number: usize) -> Value {
 }
 
 #[test]
-fn a_slow_disk_a_bad_link_and_a_server_that_hangs_are_named_until_they_are_mended() {
+fn a_slow_disk_a_bad_link_and_a_hung_server_are_reported_until_they_recover() {
     let lab = founded(4, &[]);
     wait_until_well(&lab);
     for number in 0..3 {

@@ -14,7 +14,7 @@ use crate::support::{wait_for, wait_for_state};
 /// Runs the session from the documentation on a terminal, with one host that has systemd and three that do
 /// not.
 #[test]
-fn a_person_types_the_whole_session() {
+fn the_documented_session_works_at_a_terminal() {
     let lab = Lab::up(4, &[1]);
     let mut shell = lab.terminal(&[]);
     let ask = |shell: &mut Terminal, line: &str, wants: &[&str]| {
@@ -199,7 +199,7 @@ fn under_systemd_a_killed_daemon_comes_back_by_itself_and_stop_and_start_go_thro
 }
 
 #[test]
-fn the_same_lines_work_one_shot_from_a_file_and_from_standard_input() {
+fn the_same_lines_work_as_arguments_from_a_file_and_from_standard_input() {
     let (here, _) = Here::founded();
     let file = |name: &str, lines: &str| {
         let path = here.stage.state().join(name);

@@ -26,7 +26,7 @@ fn one_host_with_both(lab: &Lab) {
 }
 
 #[test]
-fn where_pid_1_never_collects_a_process_that_has_ended_is_not_one_that_runs() {
+fn a_zombie_that_pid_1_never_reaps_does_not_count_as_running() {
     let lab = Lab::up_careless(1);
     one_host_with_both(&lab);
     lab.dkc("data set -n c0 kept yes").ok();
@@ -55,7 +55,7 @@ fn where_pid_1_never_collects_a_process_that_has_ended_is_not_one_that_runs() {
 }
 
 #[test]
-fn after_a_reboot_cron_begins_what_was_started_and_nothing_that_was_stopped() {
+fn after_a_reboot_cron_starts_only_the_nodes_that_were_running() {
     let lab = Lab::up(1, &[]);
     lab.dkc("register host --accept-new 10.77.0.11").ok();
     lab.dkc("check").says("nodes do not restart after a reboot");
@@ -172,7 +172,7 @@ fn kill_process_in(here: &Here, number: usize, file: &str) {
 }
 
 #[test]
-fn all_servers_killed_at_once_come_back_by_themselves_and_are_counted() {
+fn all_servers_killed_at_once_restart_automatically_and_are_counted() {
     let (here, _) = Here::founded();
     let shown = |line: &str| String::from_utf8(here.run(line).stdout).expect("text");
     (0..3).for_each(|number| kill_process_in(&here, number, "daemon.lock"));
@@ -211,7 +211,7 @@ fn all_servers_killed_at_once_come_back_by_themselves_and_are_counted() {
 }
 
 #[test]
-fn servers_that_are_too_few_are_said_to_be_started_only_if_they_run() {
+fn a_minority_of_servers_is_reported_as_started_only_if_it_runs() {
     let (here, _) = Here::founded();
     here.ok("stop slave --id 0 --yes");
     here.ok("stop cluster -n c0 --yes");

@@ -59,7 +59,7 @@ fn lives_under_the_systems_manager(lab: &Lab, user: &str) {
 }
 
 #[test]
-fn as_root_the_systems_systemd_keeps_a_server() {
+fn as_root_a_server_runs_as_a_systemd_system_service() {
     let lab = Lab::up(1, &[1]);
     lab.sh("h1", "install -d -m 700 /root/.ssh && install -m 600 /home/dkc/.ssh/authorized_keys /root/.ssh/")
         .ok();
@@ -68,7 +68,7 @@ fn as_root_the_systems_systemd_keeps_a_server() {
 }
 
 #[test]
-fn with_sudo_the_systems_systemd_keeps_a_server() {
+fn with_sudo_a_server_runs_as_a_systemd_system_service() {
     let lab = Lab::up(1, &[1]);
     allow_sudo(&lab);
     lives_under_the_systems_manager(&lab, "dkc");
@@ -76,7 +76,7 @@ fn with_sudo_the_systems_systemd_keeps_a_server() {
 
 /// The first check deploys a cluster, and the other two begin with that cluster stopped.
 #[test]
-fn without_sudo_the_users_systemd_keeps_a_server() {
+fn without_sudo_a_server_runs_as_a_systemd_user_service() {
     let lab = Lab::up(1, &[1]);
     sudo_that_is_refused_is_tried_once_for_a_deploy_and_never_to_look(&lab);
     a_server_that_the_users_systemd_keeps_is_stopped_there_after_sudo_has_come(&lab);
@@ -230,7 +230,7 @@ fn clusters_of_one_host_run_as_users_who_cannot_read_each_others_keys() {
 /// Like CHMPX's service helper, a node can wait for another service, pause and run a command before it
 /// starts.
 #[test]
-fn a_node_starts_after_what_its_parameters_want_and_says_what_it_waits_for() {
+fn a_node_waits_for_its_before_start_conditions_and_reports_them() {
     let lab = Lab::up(1, &[1]);
     allow_sudo(&lab);
     let app = "until [ -e /run/app-may-begin ]; do sleep 0.1; done; touch /run/app-began";

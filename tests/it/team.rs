@@ -38,7 +38,7 @@ fn wait_until_status_exits(lab: &Lab, inventory: &str, status: i32) {
 }
 
 #[test]
-fn every_operator_sees_the_truth_after_the_changes_of_the_others() {
+fn every_operator_sees_the_real_state_after_other_operators_changes() {
     let lab = founded(5, &[]);
     for line in ["status cluster --quiet", "status", "check"] {
         with(&lab, "/tmp/mistyped", line).exits(3).says("/tmp/mistyped/inventory.yaml does not exist");

@@ -205,7 +205,7 @@ fn a_revocation_warns_about_a_server_that_is_down() {
 const RAN_WELL: Duration = Duration::from_secs(3);
 
 #[test]
-fn a_rotation_of_the_authority_that_is_killed_after_each_of_its_steps_goes_on_and_nobody_is_refused() {
+fn an_authority_rotation_killed_after_each_step_resumes_without_refused_connections() {
     let (here, port) = Here::founded();
     let writer = Writer::start(port);
     writer.wait_for_more(50);
@@ -269,7 +269,7 @@ fn first_day(lab: &Lab, host: &str, node: &str) -> i64 {
 }
 
 #[test]
-fn hosts_whose_clocks_move_have_certificates_of_their_time_and_connect_again() {
+fn hosts_whose_clocks_jump_get_certificates_valid_for_their_time_and_reconnect() {
     let lab = Lab::up(4, &[]);
     for (host, _) in NODES {
         set_days_ahead(&lab, host, 0);

@@ -22,7 +22,7 @@ fn the_readme_goes_from_hosts_to_a_cluster_and_the_tour_continues_there() {
 /// Types the commands from the manual of the PAXOS memcache shell, with the lab's addresses and user. The
 /// manual describes `replace` last, but on a running cluster, so here it comes before the cluster stops.
 #[test]
-fn the_session_of_the_paxos_shell_works_as_it_stands() {
+fn the_session_of_the_paxos_shell_works_unchanged() {
     let lab = Lab::up(4, &[]);
     preinstall_on(&lab, &["h1", "h2", "h3", "h4"]);
     let servers = [11, 11, 12, 12, 13, 13].map(|host| format!("10.77.0.{host}:24111")).join(" ");

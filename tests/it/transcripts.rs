@@ -142,7 +142,7 @@ pub fn play(path: &Path, stage: &Stage) {
 }
 
 #[test]
-fn what_a_person_types_gives_what_the_transcripts_say() {
+fn commands_print_the_output_recorded_in_the_transcripts() {
     let mut paths: Vec<PathBuf> = std::fs::read_dir("tests/transcripts")
         .expect("transcripts")
         .map(|entry| entry.expect("an entry").path())

@@ -166,7 +166,7 @@ impl Drop for Here {
 }
 
 #[test]
-fn every_line_of_the_tutorial_does_what_it_says() {
+fn every_line_of_the_tutorial_works_as_documented() {
     let page = Page::read("docs/src/tutorial.md");
     assert!(page.steps().len() > 15, "only {} lines", page.steps().len());
     page.play(&mut Here::new());

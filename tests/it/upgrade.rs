@@ -64,7 +64,7 @@ fn runs(here: &Here, number: usize) -> (String, String) {
 }
 
 #[test]
-fn an_upgrade_and_its_roll_back_that_are_killed_after_each_step_are_resumed_to_the_same_end() {
+fn an_upgrade_and_its_rollback_killed_after_each_step_resume_to_the_same_result() {
     let here = running(2);
     here.ok("data set -n c0 kept yes");
     let (from, to) = newer();
@@ -88,7 +88,7 @@ fn an_upgrade_and_its_roll_back_that_are_killed_after_each_step_are_resumed_to_t
 }
 
 #[test]
-fn a_program_that_does_not_start_stops_at_the_first_node_and_is_taken_back() {
+fn an_upgrade_to_a_program_that_does_not_start_stops_at_one_node_and_is_rolled_back() {
     let here = running(2);
     here.ok("data set -n c0 kept yes");
     let before = [runs(&here, 0), runs(&here, 1)];
@@ -115,7 +115,7 @@ fn a_program_that_does_not_start_stops_at_the_first_node_and_is_taken_back() {
 }
 
 #[test]
-fn what_cannot_be_right_is_refused_before_anything_changes() {
+fn an_invalid_upgrade_is_refused_before_any_change() {
     let here = running(1);
     let pid = here.pid(0);
     let check = |to: &std::path::Path, want: &[&str]| {
@@ -157,7 +157,7 @@ fn what_cannot_be_right_is_refused_before_anything_changes() {
 }
 
 #[test]
-fn a_cluster_under_writes_goes_to_another_program_and_back_and_loses_nothing() {
+fn a_cluster_under_writes_is_upgraded_and_rolled_back_and_loses_nothing() {
     let lab: Lab = founded(4, &[]);
     let deployed = std::fs::read(env!("CARGO_BIN_EXE_dkc")).expect("this build");
     let (from, to) = newer();

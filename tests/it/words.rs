@@ -85,7 +85,7 @@ fn source_folders() -> Vec<PathBuf> {
 }
 
 #[test]
-fn banished_phrases_stay_out_of_help_errors_and_man_pages() {
+fn banned_phrases_stay_out_of_help_errors_and_man_pages() {
     let mut files = Vec::new();
     ["man", "completions", "docs/src"].iter().for_each(|dir| files_below(Path::new(dir), &mut files));
     source_folders().iter().for_each(|dir| files_below(dir, &mut files));

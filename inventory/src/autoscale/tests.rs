@@ -122,7 +122,7 @@ fn noise(state: &mut u64) -> u64 {
 }
 
 #[test]
-fn it_follows_the_load_of_a_week_within_its_bounds_and_never_flaps() {
+fn autoscaling_follows_a_week_of_load_within_its_bounds_and_never_flaps() {
     let mut model = Model::of(by_load(3, 9), 3, 6);
     let (mut seed, mut overloaded_ms) = (7, 0);
     while model.now_ms < 7 * DAY_MS {
@@ -169,7 +169,7 @@ fn a_disk_that_fills_over_days_is_noticed_and_a_short_peak_is_not() {
 }
 
 #[test]
-fn one_dead_server_is_replaced_after_its_time_also_during_the_cool_down_and_two_are_not() {
+fn one_dead_server_is_replaced_after_the_timeout_even_in_cool_down_but_two_are_not() {
     let mut model = Model::of(by_load(3, 9), 3, 2);
     for _ in 0..20 {
         model.step(25_000, 30);
@@ -249,7 +249,7 @@ fn the_bounds_hold_whatever_the_load() {
 }
 
 #[test]
-fn what_is_not_known_is_no_reason_to_shrink() {
+fn missing_measurements_never_cause_a_shrink() {
     let mut scaler = Scaler::default();
     let server = |number| ServerUsage {
         number: MemberNo(number),

@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_shown_with_their_neighbours() {
+    fn changes_are_shown_with_context_lines() {
         check(None, "a\nb\n", "(new, 2 lines)\n");
         check(Some("a\nb\n"), "a\nb\n", "");
         check(Some("1\n2\n3\n4\n5\n6\n7\n8\n"), "1\n2\n3\n4\nx\n6\n7\n8\n", " 3\n 4\n-5\n+x\n 6\n 7\n");

@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_lock_says_is_read_back_and_typed_again() {
+    fn a_lock_description_parses_and_yields_the_command_that_resumes_it() {
         let check = |what: &str, command: &str| {
             let cluster = "c0".parse().unwrap();
             let doing = MembershipChange::parse(what);
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silence_is_told_in_one_unit() {
+    fn an_age_is_formatted_in_a_single_unit() {
         let told: Vec<String> = [0, 119_999, 120_000, 7_199_000, 7_200_000].map(age).to_vec();
         assert_eq!(told, ["0 s", "119 s", "2 min", "119 min", "2 h"]);
     }

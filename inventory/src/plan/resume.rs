@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_goes_on_only_with_the_inventory_that_its_files_were_rendered_from() {
+    fn a_plan_resumes_only_with_the_inventory_that_its_files_were_rendered_from() {
         let plan = plan(Vec::new());
         let check = |now| plan.check_resumable(Generation::new(now)).is_ok();
         assert_eq!([3, 4, 5, 6, 7].map(check), [false, false, true, false, false]);
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operation_on_the_ring_takes_its_lock_again_and_asks_again_until_data_has_moved() {
+    fn a_resumed_ring_operation_retakes_its_lock_and_repeats_requests_until_data_has_moved() {
         let id = OperationId(uuid::Uuid::from_u128(1));
         let ring = |action| Action::Cluster { endpoints: Vec::new(), action };
         let change =

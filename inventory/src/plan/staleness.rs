@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_is_bound_to_what_the_inventory_says_and_not_to_its_number() {
+    fn a_plan_is_bound_to_the_inventory_content_and_not_to_its_generation() {
         let before = with_host(&Inventory::empty(), "h1");
         let plan = super::super::forecast::Draft::new(
             &before,

@@ -279,7 +279,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cause_is_what_the_daemon_said_and_never_its_last_log_line() {
+    fn the_failure_cause_is_the_daemons_error_message_and_never_its_last_log_line() {
         let node: NodeName = "c0-slave0".parse().unwrap();
         let check = |message: &str, want: &str| assert_eq!(cause(message, &node), want);
         check(

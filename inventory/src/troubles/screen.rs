@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_no_wider_than_a_terminal_and_commands_stay_whole() {
+    fn lines_fit_the_terminal_and_commands_are_not_wrapped() {
         let silent = HealthProblem::new(
             Severity::Weak,
             "No.2",
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn more_troubles_than_a_screen_holds_are_counted() {
+    fn problems_that_do_not_fit_on_the_screen_are_counted() {
         let one =
             |n: u32| HealthProblem::new(Severity::Weak, format!("No.{n}"), "is stopped").advise("start it");
         let text = screen("c0", "c0 is stopped", &(0..9).map(one).collect::<Vec<_>>());

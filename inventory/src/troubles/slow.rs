@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_before_a_servers_start_says_nothing_of_the_network() {
+    fn silence_from_before_a_server_started_is_not_a_network_problem() {
         check(
             |servers| {
                 servers[2].uptime_s = Some(1);
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_is_slow_beside_the_others() {
+    fn a_disk_is_reported_as_slow_relative_to_its_peers() {
         check(|_| {}, &[]);
         check(
             |servers| health(servers, 2).disk_sync_us = Some(500_000),
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_that_loses_packets_is_told_with_its_direction() {
+    fn a_link_that_loses_packets_is_reported_with_its_direction() {
         check(
             |servers| {
                 way(servers, 1, 3).sent_again_permille = 398;
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_hangs_when_its_host_answers_and_it_does_not() {
+    fn an_unresponsive_server_on_a_reachable_host_is_reported_as_hung() {
         let silent = |servers: &mut Vec<ServerMeasurements>, hangs: bool| {
             servers[2].health = None;
             for node in [1, 2] {
@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_off_is_told_either_way() {
+    fn a_clock_that_is_ahead_or_behind_is_reported() {
         check(|servers| health(servers, 2).clock_ahead_ms = -299_990, &["No.1: clock 300 s behind"]);
         check(|servers| health(servers, 2).clock_ahead_ms = 300_010, &["No.1: clock 300 s ahead"]);
         check(|servers| health(servers, 2).clock_ahead_ms = 1_500, &[]);

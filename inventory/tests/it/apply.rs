@@ -50,7 +50,7 @@ fn view_mut<'a>(
 }
 
 #[test]
-fn what_a_running_node_can_take_over_is_reloaded_node_by_node_behind_a_gate() {
+fn reloadable_changes_are_applied_node_by_node_with_a_health_check() {
     let (inventory, observed) = running();
     assert!(planned(&inventory, &observed).unwrap().is_empty(), "everybody goes by it");
     let changed = with_parameters(&inventory, &[("merge_incoming_max", 3)]);
@@ -95,7 +95,7 @@ fn what_a_running_node_can_take_over_is_reloaded_node_by_node_behind_a_gate() {
 }
 
 #[test]
-fn what_needs_a_restart_restarts_one_node_at_a_time_and_what_does_not_run_gets_its_file() {
+fn other_changes_restart_one_node_at_a_time_and_stopped_nodes_only_get_their_file() {
     let (inventory, mut observed) = running();
     let changed = with_parameters(&inventory, &[("heartbeat_ms", 60), ("merge_incoming_max", 3)]);
     let view = view_mut(&inventory, &mut observed, 3);
@@ -138,7 +138,7 @@ fn what_needs_a_restart_restarts_one_node_at_a_time_and_what_does_not_run_gets_i
 }
 
 #[test]
-fn other_pairs_take_a_reload_and_before_it_the_certificate_that_names_them() {
+fn changed_pairs_need_a_new_certificate_and_then_a_reload() {
     let (inventory, mut observed) = running();
     let namespace = Some("other".parse().unwrap());
     let new = RegisterPair { listen: Some("127.0.0.1:11212".into()), namespace, ..lab::pair_request(0) };
@@ -197,7 +197,7 @@ fn running_under_systemd() -> (Inventory, ObservedState) {
 }
 
 #[test]
-fn what_stands_in_a_unit_is_written_there_too_also_after_an_interruption() {
+fn unit_parameters_reinstall_the_unit_even_after_an_interruption() {
     let (inventory, observed) = running_under_systemd();
     let installs = |words: Vec<String>| -> Vec<String> {
         words.into_iter().filter(|words| words.contains(": install ")).collect()
@@ -237,7 +237,7 @@ fn what_stands_in_a_unit_is_written_there_too_also_after_an_interruption() {
 }
 
 #[test]
-fn what_would_endanger_the_cluster_is_refused() {
+fn changes_that_would_endanger_the_cluster_are_refused() {
     let (inventory, observed) = running();
     let faster = with_parameters(&inventory, &[("heartbeat_ms", 60)]);
     let mut down = observed.clone();
@@ -267,7 +267,7 @@ fn what_would_endanger_the_cluster_is_refused() {
 }
 
 #[test]
-fn a_rolling_restart_has_the_same_gate_and_refuses_the_same_timeouts() {
+fn a_rolling_restart_has_the_same_health_check_and_refuses_the_same_timeouts() {
     let (inventory, observed) = running();
     let request = RestartRequest {
         operation: operation("restart cluster -n c0 --rolling"),
@@ -302,7 +302,7 @@ fn a_rolling_restart_has_the_same_gate_and_refuses_the_same_timeouts() {
 }
 
 #[test]
-fn a_difference_is_shown_with_what_takes_it_over() {
+fn config_drift_shows_whether_a_reload_or_a_restart_applies_it() {
     let (inventory, mut observed) = running();
     let nodes = inventory.node_names();
     let rows = |inventory: &Inventory, observed: &ObservedState| -> Vec<String> {

@@ -61,7 +61,7 @@ fn holding(mut stage: Stage, records: u64) -> Stage {
 }
 
 #[test]
-fn both_are_one_step_that_says_what_it_does() {
+fn backup_and_restore_plans_have_one_descriptive_step() {
     let stage = holding(Stage::three(), 0);
     assert_eq!(
         backup(&stage).unwrap().text(),
@@ -95,13 +95,13 @@ plan op-0000002a: restore -n c0 --backup one
 }
 
 #[test]
-fn records_are_never_mixed_with_others() {
+fn a_restore_never_mixes_its_records_with_existing_ones() {
     assert_eq!(refused(restore(&Stage::three(), "c0")), "Refused: c0 is not empty: it has 60 records");
     assert_eq!(refused(restore(&Stage::three(), "c9")), refused(backup_of_unknown()));
 }
 
 #[test]
-fn an_interrupted_restore_begins_again_among_its_own_records_only() {
+fn an_interrupted_restore_restarts_only_if_the_existing_records_are_its_own() {
     let full = Stage::three();
     let plan = restore(&holding(Stage::three(), 0), "c0").unwrap();
     let past = |is_done: bool| PastPlan {

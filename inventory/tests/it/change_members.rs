@@ -280,7 +280,7 @@ undo:   before completion: ring abortmerge -n c0; after: shrink -n c0 --no 3 --n
 }
 
 #[test]
-fn who_leaves_is_removed_stopped_and_marked_and_below_the_replicas_a_word_is_asked_for() {
+fn a_shrink_removes_and_stops_the_server_and_needs_confirmation_below_the_replica_count() {
     let plan = Stage::three().plan("", &[1]).unwrap();
     assert_eq!(plan.danger, Danger::LosesData);
     check(
@@ -421,7 +421,7 @@ fn a_server_that_has_been_dead_for_too_long_is_replaced_by_a_registered_spare() 
 
 /// If an interrupted command is run again, it performs only the steps that the ring does not yet reflect.
 #[test]
-fn a_plan_goes_on_where_the_cluster_is() {
+fn a_repeated_change_plans_only_the_remaining_steps() {
     let mut stage = Stage::three();
     stage.plan("10.77.0.14", &[]).unwrap();
     stage.begin("ann@admin1", "grow c0 by 10.77.0.14:8020");
@@ -468,7 +468,7 @@ undo:   before completion: ring abortmerge -n c0; after: shrink -n c0 --no 3
 /// The shell is killed after it removes the old server and before it releases the lock. The rerun is still
 /// the same command, and not a removal without a new server.
 #[test]
-fn a_rescue_goes_on_after_the_old_server_has_left_the_ring() {
+fn a_rescue_resumes_after_the_old_server_has_left_the_ring() {
     let mut stage = Stage::three();
     let name = "c0".parse().unwrap();
     stage.plan("10.77.0.14", &[]).unwrap();
@@ -496,7 +496,7 @@ fn a_rescue_goes_on_after_the_old_server_has_left_the_ring() {
 }
 
 #[test]
-fn who_was_registered_and_never_joined_can_be_taken_out_again() {
+fn a_registered_server_that_never_joined_can_be_removed() {
     let mut stage = Stage::three();
     stage.plan("10.77.0.14", &[]).unwrap();
     let plan = stage.plan("", &[3]).unwrap();
@@ -505,7 +505,7 @@ fn who_was_registered_and_never_joined_can_be_taken_out_again() {
 }
 
 #[test]
-fn what_is_there_already_is_no_work() {
+fn adding_an_existing_member_plans_nothing() {
     let mut stage = Stage::three();
     let plan = stage.plan("10.77.0.13:8020", &[]).unwrap();
     check(&plan, "grow: nothing to do\n");
@@ -549,13 +549,13 @@ fn a_change_of_members_is_refused_where_data_or_quorum_would_be_lost() {
 }
 
 #[test]
-fn a_degraded_cluster_grows_only_when_told_so() {
+fn a_degraded_cluster_grows_only_with_an_explicit_override() {
     let plan = Stage::three().down(2).plan_with("10.77.0.14", &[], true).unwrap();
     assert!(plan.text().contains("tolerates 0 further failures"), "{}", plan.text());
 }
 
 #[test]
-fn a_new_host_is_looked_at_like_one_of_a_deploy() {
+fn a_new_host_gets_the_same_checks_as_in_a_deploy() {
     let mut stage = Stage::three();
     stage.plan("10.77.0.14", &[]).unwrap();
     lab::facts_mut(&mut stage.observed, "10.77.0.14").listening.insert("0.0.0.0:8020".into());
@@ -572,7 +572,7 @@ fn words(plan: Result<Plan, PlanRefusals>) -> Vec<String> {
 }
 
 #[test]
-fn words_of_the_ring_are_plans_of_one_step() {
+fn ring_subcommands_are_plans_of_one_step() {
     let stage = Stage::three();
     assert_eq!(
         words(stage.ring(RingSubcommand::ServiceOut, &[1], false)),
@@ -587,7 +587,7 @@ fn words_of_the_ring_are_plans_of_one_step() {
 }
 
 #[test]
-fn a_word_that_the_ring_would_refuse_is_refused_before_anybody_confirms_it() {
+fn a_subcommand_that_the_ring_would_refuse_is_refused_before_confirmation() {
     let mut stage = Stage::three();
     let idle = "nothing is merging; next: SERVICEIN or SERVICEOUT";
     let check = |stage: &Stage, word: RingSubcommand, numbers: &[u32], want: &str| {
@@ -612,7 +612,7 @@ fn a_word_that_the_ring_would_refuse_is_refused_before_anybody_confirms_it() {
 }
 
 #[test]
-fn abortmerge_leads_back_to_where_it_began() {
+fn abortmerge_restores_the_state_before_the_merge() {
     let mut stage = Stage::three();
     stage.begin("ann@admin1", "replace No.2 of c0 by 10.77.0.14:8020");
     stage.change(MemberChange::SuspendMerge);
@@ -625,7 +625,7 @@ fn abortmerge_leads_back_to_where_it_began() {
 }
 
 #[test]
-fn every_server_is_compared_as_all_the_others_see_it() {
+fn the_cross_check_compares_all_servers_views_of_each_server() {
     let told = |stage: &Stage| {
         let name = "c0".parse().unwrap();
         cross_check::text(&name, &cross_check::sides(&stage.inventory, &stage.observed, &name))
@@ -665,7 +665,7 @@ c0: each server as the others see it
 
 /// The configuration of an existing member is unchanged after other members have joined and left.
 #[test]
-fn members_that_come_and_go_change_no_others_configuration() {
+fn adding_and_removing_members_leaves_other_members_configuration_unchanged() {
     let name = "c0".parse().unwrap();
     let mut stage = Stage::three();
     stage.plan("10.77.0.14 10.77.0.15", &[]).unwrap();
@@ -722,7 +722,7 @@ fn destroy_also_removes_what_members_that_left_have_left_behind() {
 }
 
 #[test]
-fn a_merge_says_how_far_it_is() {
+fn a_merge_reports_its_progress() {
     let mut stage = Stage::three();
     stage.plan("10.77.0.14", &[]).unwrap();
     let server = stage.inventory.server(&"c0".parse().unwrap(), MemberNo(3)).unwrap().clone();
@@ -784,7 +784,7 @@ fn a_detached_server_gives_its_data_away_and_is_neither_stopped_nor_removed() {
 /// This is the state after `upgrade --without-slaves`. A slave that restarts must find the servers that exist
 /// at that time.
 #[test]
-fn a_slave_of_an_earlier_release_is_told_of_new_servers_in_words_that_it_reads() {
+fn a_slave_of_an_earlier_release_gets_new_servers_in_a_configuration_that_it_can_read() {
     let mut stage = Stage::three();
     let slave = stage.inventory.node_names().pop().unwrap();
     let config = render::node_config(&stage.inventory, &slave).unwrap();
@@ -806,7 +806,7 @@ fn a_slave_of_an_earlier_release_is_told_of_new_servers_in_words_that_it_reads()
 /// Only the server that sends a replica reports the transfer's progress, and the shell gives up on a merge
 /// without progress.
 #[test]
-fn a_merge_is_watched_at_every_server_though_they_answer_briefly() {
+fn merge_progress_is_polled_from_every_server_even_with_brief_statuses() {
     let mut stage = Stage::three();
     let more =
         lab::cluster_request("c0", &Vec::from_iter((14..20).map(|n| format!("10.77.0.{n}:8020"))).join(" "));

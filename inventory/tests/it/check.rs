@@ -21,7 +21,7 @@ fn check(observed: &ObservedState, words: &str, want: &str) {
 }
 
 #[test]
-fn a_fit_host_gets_one_line_a_topic() {
+fn a_healthy_host_gets_one_line_per_topic() {
     let mut observed = lab::bare_hosts(&three_servers());
     let facts = lab::facts_mut(&mut observed, "10.77.0.11");
     facts.service = ServiceManager::SystemdSystem;
@@ -47,7 +47,7 @@ fn a_fit_host_gets_one_line_a_topic() {
 }
 
 #[test]
-fn a_clock_is_blamed_only_for_what_a_slow_answer_or_whole_seconds_cannot_explain() {
+fn clock_skew_is_reported_only_beyond_the_latency_and_rounding_error() {
     let said = |offset_ms: i64, doubt_ms: i64| {
         let mut observed = lab::bare_hosts(&three_servers());
         let facts = lab::facts_mut(&mut observed, "10.77.0.11");
@@ -63,7 +63,7 @@ fn a_clock_is_blamed_only_for_what_a_slow_answer_or_whole_seconds_cannot_explain
 }
 
 #[test]
-fn whatever_hinders_is_told_with_what_to_do() {
+fn every_failed_check_comes_with_advice() {
     let mut observed = lab::bare_hosts(&three_servers());
     lab::silence(&mut observed, "10.77.0.13");
     lab::facts_mut(&mut observed, "10.77.0.11").listening = ["0.0.0.0:22".into()].into();
@@ -121,7 +121,7 @@ fn a_node_that_runs_may_listen_on_its_own_port() {
 }
 
 #[test]
-fn a_certificate_is_told_from_thirty_days_before_its_end_on() {
+fn a_certificate_is_reported_from_thirty_days_before_it_expires() {
     let (inventory, mut observed) = crate::plans::running();
     let (cluster, node) = ("c0".parse().unwrap(), "c0-0".to_owned());
     let mut check = |days: Option<i64>, grade: Grade, what: &str, status: (State, Option<&str>)| {
@@ -146,7 +146,7 @@ fn a_certificate_is_told_from_thirty_days_before_its_end_on() {
 }
 
 #[test]
-fn an_older_copy_of_a_servers_data_is_told_with_the_way_out() {
+fn a_rolled_back_data_directory_is_reported_with_advice() {
     let (inventory, mut observed) = crate::plans::running();
     let facts = lab::facts_mut(&mut observed, "10.77.0.11");
     let view = facts.nodes.iter_mut().find(|(name, _)| name.to_string() == "c0-0").unwrap().1;
@@ -166,7 +166,7 @@ fn an_older_copy_of_a_servers_data_is_told_with_the_way_out() {
 }
 
 #[test]
-fn a_server_that_could_not_renew_its_certificate_is_told() {
+fn a_server_that_could_not_renew_its_certificate_is_reported() {
     let (inventory, mut observed) = crate::plans::running();
     let mut check = |issuer_days: Option<i64>, want: Option<&str>| {
         let facts = lab::facts_mut(&mut observed, "10.77.0.11");
@@ -186,7 +186,7 @@ fn a_server_that_could_not_renew_its_certificate_is_told() {
 }
 
 #[test]
-fn a_root_that_others_may_write_to_is_no_place_for_a_program() {
+fn a_root_directory_that_others_can_write_to_fails_the_check() {
     let mut observed = lab::bare_hosts(&three_servers());
     let facts = lab::facts_mut(&mut observed, "10.77.0.11");
     facts.root_exposure = Some("others may write there (drwxrwxrwt)".into());
@@ -214,7 +214,7 @@ fn clusters_that_share_a_host_share_its_login_user() {
 }
 
 #[test]
-fn only_nodes_of_the_login_user_are_told_apart_from_others() {
+fn the_isolation_check_reports_only_nodes_that_run_as_the_login_user() {
     let mut fresh = lab::counter();
     let request = lab::cluster_request("c1", "10.77.0.11:8021");
     let inventory = edit::register_cluster(&three_servers(), &request, &mut fresh).unwrap().inventory;
@@ -248,7 +248,7 @@ fn only_nodes_of_the_login_user_are_told_apart_from_others() {
 }
 
 #[test]
-fn a_slave_that_is_cut_off_from_a_server_is_told() {
+fn a_slave_that_cannot_reach_a_server_is_reported() {
     let (inventory, mut observed) = crate::plans::running();
     let (node, id) = (NodeName::Slave("c0".parse().unwrap(), SlaveId(0)), SlaveId(0));
     let mut check = |connected: [bool; 3], is_relayed: bool, is_stopped: bool, want: Option<&str>| {
@@ -294,7 +294,7 @@ fn a_slave_that_is_cut_off_from_a_server_is_told() {
 }
 
 #[test]
-fn what_a_removed_server_has_left_on_its_host_is_told() {
+fn leftovers_of_a_removed_server_are_reported() {
     let (inventory, mut observed) = crate::plans::running();
     let inventory = edit::remove_members(&inventory, &"c0".parse().unwrap(), &[MemberNo(1)]).inventory;
     let told = |observed: &ObservedState, host: &str| {

@@ -50,7 +50,7 @@ fn refused(result: Result<Inventory, EditError>, want: &str) {
 }
 
 #[test]
-fn what_is_set_for_a_cluster_comes_before_its_group_and_the_group_before_the_default() {
+fn cluster_parameters_override_the_group_and_the_group_overrides_the_default() {
     let inventory = attached();
     let shown = |of: Vec<dkc_inventory::parameters::ResolvedParameter>, name: &str| {
         let found = of.into_iter().find(|resolved| resolved.parameter.name == name).unwrap();
@@ -73,7 +73,7 @@ fn what_is_set_for_a_cluster_comes_before_its_group_and_the_group_before_the_def
 }
 
 #[test]
-fn a_group_is_read_back_from_its_file_and_an_unknown_one_is_refused_with_its_place() {
+fn a_group_round_trips_and_an_unknown_one_is_refused_with_its_position() {
     let inventory = attached();
     let text = yaml::to_text(&inventory);
     assert!(text.contains("configs:\n  prod:\n    heartbeat_ms: 60\n    log_level: warn\n"), "{text}");
@@ -137,7 +137,7 @@ fn bad_values_are_refused_with_their_range_also_when_only_a_cluster_makes_them_b
 }
 
 #[test]
-fn a_group_that_clusters_are_attached_to_is_not_removed_and_keeps_the_limit_of_founded_ones() {
+fn an_attached_group_cannot_be_removed_or_lower_the_limit_of_a_bootstrapped_cluster() {
     let inventory = attached();
     let prod = "prod".parse().unwrap();
     refused(

@@ -110,7 +110,7 @@ fn a_stale_copy_is_refused_only_if_its_deploy_would_undo_a_change() {
 }
 
 #[test]
-fn a_slaves_file_speaks_only_for_its_pairs() {
+fn only_the_pairs_are_adopted_from_a_slaves_file() {
     let mut stage = Stage::three();
     let mut theirs = with_parameters(&stage.inventory, &[("connections_max", 100)]);
     theirs.slaves.get_mut(&SlaveId(0)).unwrap().pairs[0].namespace = "app".parse().unwrap();

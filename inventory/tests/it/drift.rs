@@ -47,7 +47,7 @@ fn write(view: &mut NodeView, text: String) {
 }
 
 #[test]
-fn what_was_just_deployed_has_no_drift_and_what_was_not_is_missing() {
+fn a_deployed_node_has_no_drift_and_an_undeployed_one_is_missing() {
     let (inventory, observed) = deployed();
     assert_eq!(words(&inventory, &observed), Vec::<String>::new());
     let inventory = three_servers();
@@ -56,7 +56,7 @@ fn what_was_just_deployed_has_no_drift_and_what_was_not_is_missing() {
 }
 
 #[test]
-fn a_change_by_hand_is_told_from_a_newer_inventory() {
+fn a_manual_edit_is_distinguished_from_a_newer_inventory() {
     let (inventory, mut observed) = deployed();
     let node = view(&mut observed);
     let text = node.config_text.clone().unwrap().replace("log_level: info", "log_level: debug");
@@ -74,7 +74,7 @@ fn a_change_by_hand_is_told_from_a_newer_inventory() {
 }
 
 #[test]
-fn without_a_record_of_the_last_deploy_nobody_is_accused() {
+fn without_a_record_of_the_last_deploy_drift_is_not_blamed_on_a_manual_edit() {
     let (mut inventory, mut observed) = deployed();
     inventory.clusters.values_mut().for_each(|cluster| cluster.servers[0].deployed = None);
     write(view(&mut observed), "version: 1\n".into());
@@ -82,7 +82,7 @@ fn without_a_record_of_the_last_deploy_nobody_is_accused() {
 }
 
 #[test]
-fn a_unit_says_itself_whether_it_was_changed() {
+fn a_manual_edit_of_a_unit_is_detected_from_the_unit_alone() {
     let (inventory, observed) = deployed();
     let check = |change: &dyn Fn(&str) -> String, want: &str| {
         let mut observed = observed.clone();
@@ -118,7 +118,7 @@ fn secrets_in_a_changed_file_are_masked() {
 }
 
 #[test]
-fn other_differences_are_named_with_what_ends_them() {
+fn other_drift_is_reported_with_the_command_that_fixes_it() {
     let (inventory, observed) = deployed();
     let check = |change: &dyn Fn(&mut ObservedState), want: &str| {
         let mut observed = observed.clone();
@@ -150,7 +150,7 @@ fn other_differences_are_named_with_what_ends_them() {
 }
 
 #[test]
-fn where_a_deploy_has_nothing_to_do_there_is_no_drift_and_the_other_way_round() {
+fn drift_is_reported_exactly_when_a_deploy_has_work_to_do() {
     let (inventory, observed) = deployed();
     for hit in 0..4 {
         let mut observed = observed.clone();

@@ -101,7 +101,7 @@ fn written(plan: &Plan) -> Vec<(&NodeName, &str)> {
 }
 
 #[test]
-fn nothing_is_written_for_programs_that_could_not_read_it() {
+fn older_programs_get_no_configuration_that_they_cannot_read() {
     let (inventory, observed) = of_the_first_release();
     assert!(config_only(&inventory, &observed).is_empty());
     let request = DriftRequest {
@@ -183,7 +183,7 @@ fn a_file_with_every_parameter_is_not_rewritten() {
 }
 
 #[test]
-fn a_deploy_replaces_the_program_before_it_writes_what_only_the_new_one_reads() {
+fn a_deploy_replaces_the_program_before_it_writes_newer_configuration() {
     let (inventory, observed) = of_the_first_release();
     let plan = deploy(&inventory, &observed, &deploy_request()).unwrap();
     for node in inventory.node_names() {
@@ -210,7 +210,7 @@ fn to_this_release() -> UpgradeTarget {
 }
 
 #[test]
-fn what_cannot_be_taken_back_is_said_before_an_upgrade() {
+fn an_upgrade_warns_of_irreversible_changes() {
     let (inventory, mut observed) = of_the_first_release();
     let undo =
         |observed: &ObservedState| upgrade(&inventory, observed, &request(to_this_release())).unwrap().undo;
@@ -228,7 +228,7 @@ fn what_cannot_be_taken_back_is_said_before_an_upgrade() {
 }
 
 #[test]
-fn the_way_back_to_the_first_release_is_refused_without_advice_that_takes_a_server_down() {
+fn a_rollback_to_the_first_release_is_refused_without_advice_that_stops_a_server() {
     let (inventory, mut observed) = deployed();
     for node in inventory.node_names() {
         let view = view(&inventory, &mut observed, &node);

@@ -147,7 +147,7 @@ fn lists_follow_their_filters() {
 }
 
 #[test]
-fn the_same_again_is_no_change_and_something_else_is_refused() {
+fn a_repeated_registration_changes_nothing_and_a_conflicting_one_is_refused() {
     let inventory = three_servers();
     let mut fresh = counter();
     check(lab::register_hosts(&inventory, "10.77.0.11"), "host 10.77.0.11: already registered");
@@ -184,7 +184,7 @@ fn the_same_again_is_no_change_and_something_else_is_refused() {
 }
 
 #[test]
-fn what_is_not_possible_is_refused() {
+fn invalid_edits_are_refused() {
     let inventory = three_servers();
     let mut fresh = counter();
     let mut cluster = |name: &str, servers: &str| {
@@ -327,7 +327,7 @@ fn two_slaves_on_one_host_do_not_share_a_listener() {
 }
 
 #[test]
-fn what_is_in_use_stays() {
+fn entries_in_use_cannot_be_unregistered() {
     let inventory = three_servers();
     check(
         edit::unregister_hosts(&inventory, &lab::hosts("10.77.0.11")),
@@ -354,7 +354,7 @@ fn what_is_in_use_stays() {
 }
 
 #[test]
-fn a_changed_zone_asks_for_apply_only_on_a_host_of_a_founded_cluster() {
+fn a_changed_zone_asks_for_apply_only_on_a_host_of_a_bootstrapped_cluster() {
     let request = ModifyHost {
         hosts: lab::hosts("10.77.0.11"),
         zone: Change::Set("a".into()),
@@ -372,7 +372,7 @@ fn a_changed_zone_asks_for_apply_only_on_a_host_of_a_founded_cluster() {
 }
 
 #[test]
-fn words_are_checked_before_they_reach_a_unit_or_a_command_line() {
+fn values_are_validated_before_they_reach_a_unit_or_a_command_line() {
     let host = |change: fn(&mut ModifyHost)| {
         let mut request = ModifyHost { hosts: lab::hosts("10.77.0.11"), ..ModifyHost::default() };
         change(&mut request);
@@ -397,7 +397,7 @@ fn words_are_checked_before_they_reach_a_unit_or_a_command_line() {
 }
 
 #[test]
-fn a_destroyed_cluster_is_as_before_its_first_deploy_and_an_undo_does_not_forget_that() {
+fn destroy_resets_a_cluster_to_undeployed_and_an_undo_keeps_it_so() {
     let c0 = "c0".parse().unwrap();
     let fresh = three_servers();
     let installed = edit::record_deployed(&fresh, &fresh.node_names()).inventory;
@@ -411,7 +411,7 @@ fn a_destroyed_cluster_is_as_before_its_first_deploy_and_an_undo_does_not_forget
 }
 
 #[test]
-fn a_founded_ring_keeps_its_shape_and_takes_parameters() {
+fn a_bootstrapped_cluster_keeps_its_tablet_count_but_accepts_parameters() {
     let c0 = "c0".parse().unwrap();
     let founded = edit::record_founded(&three_servers(), &c0).inventory;
     let request = ModifyCluster {

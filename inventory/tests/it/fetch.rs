@@ -51,7 +51,7 @@ fn a_lost_inventory_is_rebuilt_so_that_a_deploy_has_nothing_to_do() {
 }
 
 #[test]
-fn one_host_names_the_others_and_they_complete_it() {
+fn one_host_leads_to_the_others_which_complete_the_inventory() {
     let (lost, observed) = deployed();
     let first = only(&observed, "10.77.0.12");
     let fetched = edit::fetch(&Inventory::empty(), &request(&lost, &first)).unwrap();
@@ -113,7 +113,7 @@ fn a_removed_member_keeps_its_number_and_its_id_for_ever() {
 }
 
 #[test]
-fn what_does_not_belong_together_is_refused_or_left_out() {
+fn inconsistent_node_files_are_refused_or_skipped() {
     let (lost, observed) = deployed();
     let mut other = lost.clone();
     other.clusters.values_mut().for_each(|cluster| {
@@ -140,7 +140,7 @@ fn what_does_not_belong_together_is_refused_or_left_out() {
 }
 
 #[test]
-fn a_bare_host_has_nothing() {
+fn a_bare_host_yields_nothing_to_fetch() {
     let observed = ObservedState {
         hosts: [(host("10.77.0.11"), HostView::Facts(Box::new(crate::lab::bare_host())))].into(),
     };
@@ -149,7 +149,7 @@ fn a_bare_host_has_nothing() {
 }
 
 #[test]
-fn names_of_nodes_are_read_as_they_are_written() {
+fn node_names_round_trip() {
     for word in ["c0-0", "c0-slave1", "a-b-12", "a-b-slave3"] {
         assert_eq!(word.parse::<NodeName>().unwrap().to_string(), word);
     }

@@ -37,7 +37,7 @@ fn the_examples_are_what_the_shell_writes() {
 }
 
 #[test]
-fn shape_is_checked_with_line_and_column() {
+fn syntax_errors_are_reported_with_line_and_column() {
     check("", "inv.yaml:1:1: the file is empty");
     check("hosts: {}\n", "inv.yaml:1:1: 'version: 1' is missing");
     check("version: 2\nring: new\n", "inv.yaml:1:1: unknown format version 2; this dkc supports 1");
@@ -69,7 +69,7 @@ fn shape_is_checked_with_line_and_column() {
 }
 
 #[test]
-fn blanks_that_are_none_are_named_and_merge_keys_are_read() {
+fn tabs_and_no_break_spaces_are_reported_and_merge_keys_are_read() {
     check_changed(
         "    user: dkc\n",
         "\tuser: dkc\n",
@@ -92,7 +92,7 @@ fn blanks_that_are_none_are_named_and_merge_keys_are_read() {
 }
 
 #[test]
-fn a_parameter_of_the_release_before_is_left_out_and_an_unknown_one_refused() {
+fn a_retired_parameter_is_dropped_and_an_unknown_one_is_refused() {
     let with = |parameter: &str| {
         THREE_SERVERS.replacen(
             "    replicas: 3\n",
@@ -106,7 +106,7 @@ fn a_parameter_of_the_release_before_is_left_out_and_an_unknown_one_refused() {
 }
 
 #[test]
-fn sense_is_checked_with_the_line_it_is_about() {
+fn semantic_errors_are_reported_with_their_line() {
     check_changed(
         "  10.77.0.12:\n",
         "  10.77.0.99:\n",

@@ -45,7 +45,7 @@ fn a_rolling_restart_requires_that_the_server_it_has_started_stays_up() {
 }
 
 #[test]
-fn a_whole_stop_leaves_out_a_running_server_on_a_silent_host() {
+fn a_cluster_stop_skips_a_running_server_on_an_unreachable_host() {
     let mut stage = Stage::three();
     lab::silence(&mut stage.observed, "10.77.0.13");
     lab::silence(&mut stage.observed, "10.77.0.21");
@@ -78,7 +78,7 @@ fn a_new_server_needs_room_for_three_large_log_segments() {
 }
 
 #[test]
-fn a_server_that_has_lost_its_directory_is_down_although_its_peers_hear_it() {
+fn a_server_that_has_lost_its_directory_is_down_although_its_peers_reach_it() {
     let mut stage = Stage::three();
     *view(&mut stage, 2) = NodeView::default();
     let said = refused(plan::stop(&stage.inventory, &stage.observed, &stop_request(servers(&[0]), "stop")));

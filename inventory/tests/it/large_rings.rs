@@ -106,7 +106,7 @@ fn stopped(plan: &Plan) -> BTreeMap<u32, Vec<NodeId>> {
 }
 
 #[test]
-fn servers_restart_together_by_zone_and_no_group_misses_two() {
+fn servers_restart_together_by_zone_and_no_group_loses_two_replicas() {
     let (inventory, observed, view) = running(300, &META_VOTERS);
     let plan = restart(&inventory, &observed, 16);
     let phases = stopped(&plan);
@@ -136,7 +136,7 @@ fn servers_of_a_release_that_names_no_meta_voters_restart_one_by_one() {
 }
 
 #[test]
-fn brief_answers_of_a_thousand_servers_tell_who_is_down() {
+fn brief_statuses_of_a_thousand_servers_show_which_are_down() {
     let (inventory, observed) = answering_briefly(1000, &[700]);
     let name = "c0".parse().unwrap();
     let facts = RingFacts::of(&inventory, &observed, &name).unwrap();
@@ -171,7 +171,7 @@ fn each_of_a_thousand_servers_and_a_thousand_slaves_has_its_report() {
 }
 
 #[test]
-fn who_is_left_out_of_a_brief_answer_is_not_missing_from_its_ring() {
+fn a_server_omitted_from_a_brief_status_is_not_missing_from_the_ring() {
     let (inventory, observed) = answering_briefly(40, &[30]);
     let sides = sides(&inventory, &observed, &"c0".parse().unwrap());
     assert_eq!(Vec::from_iter(sides.iter().filter(|side| !side.is_good).map(|side| side.number)), [29]);
@@ -200,7 +200,7 @@ fn a_cluster_has_1024_servers_at_most() {
 }
 
 #[test]
-fn each_of_many_hosts_tries_a_few_servers_and_each_server_is_tried() {
+fn each_of_many_hosts_probes_a_few_servers_and_each_server_is_probed() {
     let tried = |servers: u16| {
         let (inventory, ..) = running(servers, &META_VOTERS);
         Vec::from_iter(inventory.hosts.keys().map(|host| check::wanted_reaches(&inventory, host)))
@@ -215,7 +215,7 @@ fn each_of_many_hosts_tries_a_few_servers_and_each_server_is_tried() {
 }
 
 #[test]
-fn of_many_hosts_check_names_what_is_unusual_and_counts_the_rest() {
+fn with_many_hosts_check_lists_unusual_findings_and_counts_the_rest() {
     let found = |number: usize| {
         let host: HostAddress = format!("server-{number}").parse().unwrap();
         let (grade, topic, what) = match number {
@@ -240,7 +240,7 @@ server-10, server-11 and 8 more
 }
 
 #[test]
-fn each_of_many_servers_on_few_hosts_is_tried_from_another_host() {
+fn each_of_many_servers_on_few_hosts_is_probed_from_another_host() {
     let addresses =
         Vec::from_iter((0..1000).map(|number| format!("10.0.0.{}:{}", number / 200 + 1, 8000 + number)));
     let request = lab::cluster_request("c0", &addresses.join(" "));
@@ -253,7 +253,7 @@ fn each_of_many_servers_on_few_hosts_is_tried_from_another_host() {
 }
 
 #[test]
-fn of_many_servers_the_one_that_is_down_comes_first() {
+fn among_many_servers_the_one_that_is_down_is_listed_first() {
     let (inventory, observed) = answering_briefly(100, &[30]);
     let name = "c0".parse().unwrap();
     let text = cross_check::brief_text(&name, &sides(&inventory, &observed, &name));
@@ -269,7 +269,7 @@ fn of_many_servers_the_one_that_is_down_comes_first() {
 }
 
 #[test]
-fn slaves_and_servers_that_join_name_sixteen_servers_and_few_files_change_with_a_member() {
+fn configurations_list_sixteen_seed_servers_and_a_new_member_changes_few_files() {
     let (inventory, ..) = running(200, &META_VOTERS);
     let (name, mut fresh) = ("c0".parse().unwrap(), lab::counter());
     // These UUIDs are sequential. Choose one for the new server that sorts among those of the existing

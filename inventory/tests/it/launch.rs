@@ -97,7 +97,7 @@ fn free_hosts_are_chosen_zone_by_zone_and_those_with_a_node_are_left_out() {
 }
 
 #[test]
-fn the_same_launch_again_goes_on_with_the_hosts_that_were_chosen_and_another_size_is_refused() {
+fn a_repeated_launch_keeps_its_chosen_hosts_and_another_size_is_refused() {
     let inventory = with_free_hosts();
     let once = launched(&inventory, &request(3, ALL, "10.77.1.2 10.77.1.4")).unwrap();
     assert_eq!(once.inventory.generation, inventory.generation.next(), "one generation for all of it");
@@ -177,7 +177,7 @@ fn a_backup_is_restored_before_any_slave_starts_and_only_once() {
 }
 
 #[test]
-fn what_deploy_or_start_would_refuse_is_refused_before_anything_is_done() {
+fn a_launch_runs_the_checks_of_deploy_and_start_before_any_change() {
     let inventory = launched(&with_free_hosts(), &request(3, ALL, "")).unwrap().inventory;
     let bare = bare_hosts(&inventory);
     let check = |spoil: &dyn Fn(&mut ObservedState), want: &str| {

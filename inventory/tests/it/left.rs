@@ -34,7 +34,7 @@ fn words(plan: &plan::Plan) -> Vec<String> {
 }
 
 #[test]
-fn only_a_holder_that_is_silent_for_long_loses_the_lock() {
+fn the_lock_is_taken_over_only_after_a_long_time_without_heartbeats() {
     for (silent_ms, way) in
         [(None, "--take-over"), (Some(HOLDER_SILENT_MS - 1), "run the command again in 30 s")]
     {
@@ -61,7 +61,7 @@ fn only_a_holder_that_is_silent_for_long_loses_the_lock() {
 }
 
 #[test]
-fn who_wants_something_else_is_told_both_ways_on() {
+fn another_operation_is_refused_with_advice_to_continue_or_abort_the_unfinished_one() {
     let mut stage = begun(Some(240_000));
     let ways = ["grow -n c0 10.77.0.14:8020 continues it", "ring abortmerge -n c0 undoes it"];
     let refusal = stage.plan("", &[2]).unwrap_err();
@@ -74,7 +74,7 @@ fn who_wants_something_else_is_told_both_ways_on() {
 }
 
 #[test]
-fn a_shrink_that_another_machine_began_is_the_same_one() {
+fn a_shrink_started_on_another_machine_is_continued() {
     let mut stage = Stage::three();
     stage.silent_ms = Some(3 * 3_600_000);
     stage.begin("eve@admin3", "shrink c0 by No.2");
@@ -107,7 +107,7 @@ fn ours(stage: &mut Stage) -> (edit::EditOutcome, Option<Server>) {
 }
 
 #[test]
-fn the_new_server_is_the_one_that_the_first_machine_has_begun() {
+fn a_continued_grow_reuses_the_server_that_the_first_machine_installed() {
     let mut stage = begun(Some(240_000));
     let server = theirs(&stage);
     let host = lab::host("10.77.0.14");
@@ -149,7 +149,7 @@ fn others_that_joined_meanwhile_keep_their_numbers() {
 }
 
 #[test]
-fn abortmerge_takes_back_ring_directory_and_inventory_and_keeps_who_was_there_before() {
+fn abortmerge_reverts_ring_directory_and_inventory_and_keeps_earlier_members() {
     let mut stage = begun(Some(240_000));
     let server = theirs(&stage);
     let come = [ADDRESS.parse().unwrap()];
@@ -187,7 +187,7 @@ fn abortmerge_takes_back_ring_directory_and_inventory_and_keeps_who_was_there_be
 }
 
 #[test]
-fn what_another_machine_took_back_leaves_this_inventory_by_the_same_words() {
+fn abortmerge_updates_the_inventory_after_an_abort_on_another_machine() {
     let mut stage = Stage::three();
     let server = theirs(&stage);
     let mut fresh = || server.node_uuid.0;

@@ -49,7 +49,7 @@ fn words(live: &ClusterMonitor) -> Vec<&str> {
 }
 
 #[test]
-fn rates_and_latencies_are_those_between_two_looks() {
+fn rates_and_latencies_are_computed_between_two_samples() {
     let (inventory, mut observed) = running();
     let serve = |observed: &mut ObservedState, reads: u64, writes: u64, counts: &[u64]| {
         say(&inventory, observed, 0, |said| {
@@ -73,7 +73,7 @@ fn rates_and_latencies_are_those_between_two_looks() {
 }
 
 #[test]
-fn a_server_that_was_restarted_has_no_rate_until_it_was_seen_twice() {
+fn a_restarted_server_has_no_rate_until_its_second_sample() {
     let (inventory, mut observed) = running();
     let mut live = ClusterMonitor::default();
     live.take(look(&inventory, &observed, 0));
@@ -89,7 +89,7 @@ fn a_server_that_was_restarted_has_no_rate_until_it_was_seen_twice() {
 }
 
 #[test]
-fn events_say_what_changed_and_what_is_worse() {
+fn events_describe_changes_and_mark_degradations() {
     let (inventory, mut observed) = running();
     let mut live = ClusterMonitor::default();
     for number in 0..3 {
@@ -121,7 +121,7 @@ fn events_say_what_changed_and_what_is_worse() {
 }
 
 #[test]
-fn what_is_kept_is_bounded() {
+fn the_monitors_history_is_bounded() {
     let (inventory, observed) = running();
     let mut silent = observed.clone();
     lab::silence(&mut silent, "10.77.0.12");
@@ -136,7 +136,7 @@ fn what_is_kept_is_bounded() {
 }
 
 #[test]
-fn what_is_slow_stands_beside_the_state() {
+fn a_slow_disk_is_listed_among_the_clusters_problems() {
     let (inventory, mut observed) = running();
     for number in 0..3 {
         say(&inventory, &mut observed, number, |said| {

@@ -56,7 +56,7 @@ fn check(hurt: impl Fn(&mut ObservedState), want: &[&str]) {
 const DIR: &str = "/var/lib/dkc/c0-0";
 
 #[test]
-fn what_is_hurt_is_mended() {
+fn damaged_or_missing_node_files_are_repaired() {
     check(|_| {}, &[]);
     let written = format!("write {DIR}/node.yaml");
     let checked = format!("check the configuration in {DIR}");
@@ -88,7 +88,7 @@ fn what_is_hurt_is_mended() {
 }
 
 #[test]
-fn what_is_not_safe_is_left_alone() {
+fn unsafe_repairs_are_not_planned() {
     let other = "99999999-2222-4333-8444-555555555555".parse().unwrap();
     check(|observed| view(observed).marker = Some(other), &[]);
     check(|observed| view(observed).identity = None, &[]);

@@ -93,7 +93,7 @@ fn a_node_runs_as_a_user_of_its_cluster_from_its_first_deploy_or_not_at_all() {
 }
 
 #[test]
-fn a_first_deploy_installs_everything_everywhere() {
+fn a_first_deploy_installs_every_node_on_every_host() {
     let inventory = three_servers();
     let mut observed = lab::bare_hosts(&inventory);
     lab::facts_mut(&mut observed, "10.77.0.21").service = ServiceManager::SystemdUser;
@@ -143,7 +143,7 @@ plan op-0000002a: deploy
 }
 
 #[test]
-fn what_is_the_same_on_many_hosts_is_said_once() {
+fn identical_steps_on_many_hosts_are_shown_once() {
     let (mut fresh, empty) = (lab::counter(), Inventory::empty());
     let servers: Vec<String> = (11..=60).map(|last| format!("10.77.0.{last}")).collect();
     let request = lab::cluster_request("c0", &servers.join(" "));
@@ -176,7 +176,7 @@ fn what_is_the_same_on_many_hosts_is_said_once() {
 }
 
 #[test]
-fn a_deploy_of_what_is_deployed_does_nothing() {
+fn a_repeated_deploy_does_nothing() {
     let (inventory, observed) = deployed();
     check(&plan::deploy(&inventory, &observed, &deploy_request()).unwrap(), "deploy: nothing to do\n");
 }
@@ -226,7 +226,7 @@ pub fn all_go_by_their_files(inventory: &Inventory, observed: &mut ObservedState
 }
 
 #[test]
-fn what_can_change_in_a_running_node_is_reloaded_and_what_cannot_needs_a_restart() {
+fn reloadable_parameters_are_reloaded_and_others_need_a_restart() {
     let (deployed, mut observed) = running();
     all_go_by_their_files(&deployed, &mut observed);
     let check = |set: &[(&str, u64)], want: &[&str]| {
@@ -257,7 +257,7 @@ fn what_can_change_in_a_running_node_is_reloaded_and_what_cannot_needs_a_restart
 }
 
 #[test]
-fn a_file_that_becomes_again_what_its_node_goes_by_needs_no_restart() {
+fn restoring_the_file_that_a_node_runs_with_needs_no_restart() {
     let (inventory, mut observed) = running();
     let node = NodeName::Server("c0".parse().unwrap(), MemberNo(1));
     let view = lab::facts_mut(&mut observed, "10.77.0.12").nodes.get_mut(&node).unwrap();
@@ -270,7 +270,7 @@ fn a_file_that_becomes_again_what_its_node_goes_by_needs_no_restart() {
 }
 
 #[test]
-fn a_reload_that_an_earlier_deploy_did_not_come_to_is_made_up_for() {
+fn a_reload_that_an_interrupted_deploy_missed_is_planned_again() {
     let (inventory, mut observed) = running();
     all_go_by_their_files(&inventory, &mut observed);
     let node = NodeName::Server("c0".parse().unwrap(), MemberNo(1));
@@ -292,7 +292,7 @@ fn a_reload_that_an_earlier_deploy_did_not_come_to_is_made_up_for() {
 }
 
 #[test]
-fn a_certificate_that_ends_soon_is_issued_anew() {
+fn a_certificate_that_expires_soon_is_reissued() {
     let (inventory, mut observed) = deployed();
     let node = NodeName::Server("c0".parse().unwrap(), MemberNo(2));
     lab::facts_mut(&mut observed, "10.77.0.13").nodes.get_mut(&node).unwrap().certificate_days = Some(29);
@@ -308,7 +308,7 @@ fn a_certificate_that_ends_soon_is_issued_anew() {
 }
 
 #[test]
-fn a_missing_authority_is_made_by_a_step_before_anything_is_signed() {
+fn a_missing_authority_is_created_before_any_certificate_is_signed() {
     let inventory = three_servers();
     let bare = lab::bare_hosts(&inventory);
     let request = DeployRequest { authorities: Default::default(), ..deploy_request() };
@@ -327,7 +327,7 @@ fn a_missing_authority_is_made_by_a_step_before_anything_is_signed() {
 }
 
 #[test]
-fn the_authority_of_a_founded_cluster_is_never_made_again() {
+fn the_authority_of_a_bootstrapped_cluster_is_never_recreated() {
     let (inventory, mut observed) = running();
     let request = DeployRequest { authorities: Default::default(), ..deploy_request() };
     check(&plan::deploy(&inventory, &observed, &request).unwrap(), "deploy: nothing to do\n");
@@ -359,7 +359,7 @@ fn a_deploy_of_configuration_renews_certificates_and_leaves_the_program() {
 }
 
 #[test]
-fn a_first_start_founds_the_ring() {
+fn a_first_start_bootstraps_the_ring() {
     let (inventory, observed) = deployed();
     check(
         &plan::start(&inventory, &observed, &start_request(servers(&[]), "start cluster -n c0")).unwrap(),
@@ -396,7 +396,7 @@ plan op-0000002a: start cluster -n c0
 }
 
 #[test]
-fn a_start_of_what_runs_does_nothing() {
+fn starting_running_nodes_does_nothing() {
     let (inventory, observed) = running();
     let plan =
         plan::start(&inventory, &observed, &start_request(servers(&[]), "start cluster -n c0")).unwrap();
@@ -404,7 +404,7 @@ fn a_start_of_what_runs_does_nothing() {
 }
 
 #[test]
-fn a_start_waits_for_servers_that_pause_before_their_own_and_founds_after_them() {
+fn a_start_waits_for_servers_in_their_before_start_hook_and_then_bootstraps() {
     let (inventory, observed) = deployed();
     let start = |observed: &ObservedState| {
         plan::start(&inventory, observed, &start_request(servers(&[]), "start cluster -n c0")).unwrap()
@@ -425,7 +425,7 @@ fn a_start_waits_for_servers_that_pause_before_their_own_and_founds_after_them()
 }
 
 #[test]
-fn a_slave_stops_and_the_cluster_after_it() {
+fn a_slave_is_stopped_first_and_then_the_cluster() {
     let (inventory, mut observed) = running();
     let stop = plan::stop(&inventory, &observed, &stop_request(slave(0), "stop slave --id 0")).unwrap();
     check(
@@ -464,7 +464,7 @@ plan op-0000002a: stop cluster -n c0
 }
 
 #[test]
-fn one_server_hands_its_leadership_away_before_it_stops() {
+fn a_single_server_transfers_its_leaderships_before_it_stops() {
     let (inventory, observed) = running();
     check(
         &plan::stop(&inventory, &observed, &stop_request(servers(&[1]), "stop cluster -n c0 --no 1"))
@@ -490,7 +490,7 @@ plan op-0000002a: stop cluster -n c0 --no 1
 }
 
 #[test]
-fn what_a_plan_offers_as_its_undo_is_not_more_than_it_did() {
+fn the_undo_command_of_a_plan_covers_only_the_nodes_that_it_changed() {
     let (inventory, observed) = running();
     let stop = |observed: &ObservedState, numbers: &[u32]| {
         plan::stop(&inventory, observed, &stop_request(servers(numbers), "stop")).unwrap()
@@ -640,7 +640,7 @@ plan op-0000002a: destroy cluster -n c0
 }
 
 #[test]
-fn a_plan_is_bound_to_what_it_was_made_for() {
+fn a_plan_is_stale_once_the_inventory_or_the_ring_changes() {
     let (inventory, observed) = running();
     let plan = plan::stop(&inventory, &observed, &stop_request(servers(&[1]), "stop")).unwrap();
     let ring = plan.ring_version;

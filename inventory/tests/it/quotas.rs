@@ -165,7 +165,7 @@ fn restart(stage: &Stage) -> (String, bool) {
 }
 
 #[test]
-fn an_upgrade_to_trees_needs_the_word_if_sorted_sets_could_outgrow_a_quota() {
+fn an_upgrade_to_trees_needs_confirmation_if_sorted_sets_could_outgrow_a_quota() {
     for (policy, effect) in [(Policy::Lru, "keys may be evicted"), (Policy::Refuse, "may be refused")] {
         let (impact, needs_word) = upgrade(filled("app", policy, 7 * MIB), 6, Protocol::Redis);
         assert!(needs_word && impact.contains(effect), "{impact}");
@@ -175,7 +175,7 @@ fn an_upgrade_to_trees_needs_the_word_if_sorted_sets_could_outgrow_a_quota() {
 }
 
 #[test]
-fn an_upgrade_needs_no_word_with_room_or_with_trees_or_with_only_memcached_pairs() {
+fn an_upgrade_needs_no_confirmation_with_free_quota_trees_or_only_memcached_pairs() {
     for (bytes, format) in [(4 * MIB, 6), (10 * MIB, 7)] {
         let (impact, needs_word) = upgrade(filled("app", Policy::Lru, bytes), format, Protocol::Redis);
         assert!(!needs_word && !impact.contains("quota"), "{impact}");
@@ -217,7 +217,7 @@ fn a_restore_that_would_stop_at_a_quota_is_refused_and_an_undo_is_not() {
 }
 
 #[test]
-fn a_restore_into_an_empty_cache_names_the_eviction_without_the_word() {
+fn a_restore_into_an_empty_cache_warns_of_eviction_without_a_confirmation_word() {
     let (impact, needs_word) = outcome(restore(filled("{app}", Policy::Lru, 0), growth("{app}", 11, MIB, 0)));
     assert!(!needs_word && impact.contains("keys of 1 MiB are evicted"), "{impact}");
 }
@@ -253,7 +253,7 @@ fn a_launch_checks_its_backup_against_the_quotas_with_which_the_servers_start() 
 }
 
 #[test]
-fn a_lower_or_new_quota_is_an_impact_line_without_the_word() {
+fn a_lower_or_new_quota_is_an_impact_line_without_a_confirmation_word() {
     let mut stage = filled("app", Policy::Lru, 8 * MIB);
     configure(&mut stage, "app:5MiB:lru,new:2MiB:lru,roomy:5MiB:lru");
     let (impact, needs_word) = apply_config(&stage);

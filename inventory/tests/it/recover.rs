@@ -108,7 +108,7 @@ fn planned(
 }
 
 #[test]
-fn the_new_cluster_has_another_id_and_nothing_of_the_old_one_is_used_again() {
+fn the_recovered_cluster_has_a_new_id_and_reuses_nothing_of_the_old_one() {
     let (inventory, _) = stopped(&[0]);
     let after = recovered(&inventory, "10.77.0.11:8020 10.77.0.21:8020").unwrap();
     let (old, new) = (&inventory.clusters[&name()], &after.clusters[&name()]);
@@ -128,7 +128,7 @@ fn the_new_cluster_has_another_id_and_nothing_of_the_old_one_is_used_again() {
 }
 
 #[test]
-fn only_stopped_servers_are_read_and_who_does_not_answer_is_given_up_by_name() {
+fn only_stopped_servers_are_read_and_unreachable_ones_must_be_declared_lost() {
     let (inventory, observed) = stopped(&[0, 2]);
     assert_eq!(recoverable(&inventory, &observed, &[]).unwrap(), [0, 2]);
     let mut silent = observed.clone();
@@ -155,7 +155,7 @@ fn only_stopped_servers_are_read_and_who_does_not_answer_is_given_up_by_name() {
 }
 
 #[test]
-fn a_host_that_answers_and_has_nothing_is_as_lost_as_one_that_does_not() {
+fn a_reachable_host_without_data_counts_as_lost() {
     let (inventory, mut observed) = stopped(&[0]);
     lab::silence(&mut observed, "10.77.0.13");
     assert_eq!(recoverable(&inventory, &observed, &[1, 2]).unwrap(), [0]);
@@ -182,7 +182,7 @@ fn only_one_runs(are_lost: bool) -> Stage {
 }
 
 #[test]
-fn what_runs_is_stopped_only_where_it_cannot_serve() {
+fn running_servers_are_stopped_only_if_they_cannot_serve() {
     let survivors = |stage: &Stage, allow: bool| {
         plan::survivors(&stage.inventory, &stage.observed, &name(), &BTreeSet::new(), allow)
     };
@@ -224,7 +224,7 @@ fn the_last_line_names_hosts_that_can_take_the_servers_back() {
 }
 
 #[test]
-fn a_majority_is_to_be_started_and_nothing_cannot_be_recovered() {
+fn recovery_is_refused_with_a_surviving_majority_or_without_readable_data() {
     let (inventory, observed) = stopped(&[0, 1]);
     let two = found(&inventory, &[(0, &[0, 1], 5), (1, &[0, 1], 6)]);
     let said = refused(planned(&inventory, &observed, two));
@@ -235,7 +235,7 @@ fn a_majority_is_to_be_started_and_nothing_cannot_be_recovered() {
 }
 
 #[test]
-fn the_plan_says_what_may_be_lost_and_reads_before_it_changes_anything() {
+fn the_plan_states_possible_data_loss_and_reads_before_any_change() {
     let (inventory, observed) = stopped(&[0]);
     let plan = planned(&inventory, &observed, found(&inventory, &[(0, &[0, 1], 5)])).unwrap();
     let word = format!("c0@g{}", inventory.generation);
@@ -271,7 +271,7 @@ fn the_plan_says_what_may_be_lost_and_reads_before_it_changes_anything() {
 }
 
 #[test]
-fn what_nobody_has_is_named_and_a_host_that_is_away_changes_nothing() {
+fn lost_slots_are_reported_and_unreachable_hosts_are_left_unchanged() {
     let (inventory, mut observed) = stopped(&[0]);
     lab::silence(&mut observed, "10.77.0.13");
     lab::silence(&mut observed, "10.77.0.21");

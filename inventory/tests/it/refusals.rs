@@ -29,7 +29,7 @@ fn other_uuid() -> NodeUuid {
 }
 
 #[test]
-fn deploy_is_refused_where_the_host_is_not_fit() {
+fn deploy_is_refused_on_an_unsuitable_host() {
     check_deploy(
         |host| host.architecture = "aarch64".into(),
         "Refused: 10.77.0.11 is aarch64, but this program was built for x86_64",
@@ -66,7 +66,7 @@ fn deploy_is_refused_where_the_host_is_not_fit() {
 }
 
 #[test]
-fn deploy_never_writes_into_what_is_not_its_own() {
+fn deploy_never_writes_into_a_foreign_directory() {
     let with = |view: NodeView| move |host: &mut HostFacts| drop(host.nodes.insert(node(0), view.clone()));
     check_deploy(
         with(NodeView { exists: true, marker: Some(other_uuid()), ..NodeView::default() }),
@@ -90,7 +90,7 @@ fn deploy_never_writes_into_what_is_not_its_own() {
 }
 
 #[test]
-fn all_reasons_of_all_hosts_are_told_at_once() {
+fn the_refusals_of_all_hosts_are_reported_together() {
     let inventory = three_servers();
     let mut observed = lab::bare_hosts(&inventory);
     lab::silence(&mut observed, "10.77.0.12");
@@ -114,7 +114,7 @@ fn all_reasons_of_all_hosts_are_told_at_once() {
 }
 
 #[test]
-fn unknown_names_are_told_with_what_was_probably_meant() {
+fn unknown_names_are_reported_with_a_suggestion() {
     let inventory = three_servers();
     let check = |selection: Selection, what: &str, advice: &[&str]| {
         let request = DeployRequest { selection, ..deploy_request() };
@@ -234,7 +234,7 @@ fn start_is_refused_where_it_could_not_succeed() {
 }
 
 #[test]
-fn a_port_on_another_address_of_the_host_hinders_nobody() {
+fn the_same_port_on_another_address_of_the_host_is_not_a_conflict() {
     let (inventory, mut observed) = deployed();
     lab::facts_mut(&mut observed, "10.77.0.12").listening =
         ["127.0.0.1:8020".into(), "127.0.0.53%lo:8020".into(), "[::1]:8020".into()].into();
@@ -293,7 +293,7 @@ fn a_rolling_restart_with_a_server_down_is_refused() {
 }
 
 #[test]
-fn only_a_directory_whose_own_marker_is_torn_is_mended() {
+fn only_a_directory_whose_own_marker_is_torn_is_repaired() {
     let (inventory, observed) = running();
     let uuid = inventory.uuid_of(&node(0)).unwrap();
     let check = |change: &dyn Fn(&mut NodeView), want: bool| {
@@ -327,7 +327,7 @@ fn a_daemon_without_its_supervisor_is_taken_over_by_start() {
 }
 
 #[test]
-fn destroy_spares_what_is_used_or_not_ours() {
+fn destroy_spares_used_and_foreign_nodes() {
     let (inventory, mut observed) = running();
     let request = |with_slaves| DestroyRequest {
         operation: operation("destroy cluster -n c0"),
@@ -359,7 +359,7 @@ fn a_slave_without_a_pair_is_not_started() {
 }
 
 #[test]
-fn of_several_pairs_the_address_says_which_one() {
+fn the_address_selects_one_of_several_pairs() {
     use dkc_inventory::edit::{RegisterPair, UnregisterPair, register_pair, unregister_pair};
     let (inventory, _) = deployed();
     let second =
@@ -373,7 +373,7 @@ fn of_several_pairs_the_address_says_which_one() {
 
 /// After a power cut that permanently destroys one machine, the other servers must be able to start.
 #[test]
-fn the_members_that_answer_start_without_the_silent_one() {
+fn reachable_members_start_without_the_unreachable_one() {
     let (inventory, mut observed) = deployed();
     let inventory = dkc_inventory::edit::record_founded(&inventory, &"c0".parse().unwrap()).inventory;
     lab::silence(&mut observed, "10.77.0.12");

@@ -10,7 +10,7 @@ use dkc_inventory::render;
 use crate::lab::three_servers;
 
 #[test]
-fn the_daemon_reads_every_configuration_as_it_was_meant() {
+fn the_daemon_parses_every_rendered_configuration_unchanged() {
     let inventory = three_servers();
     for node in inventory.node_names() {
         let config = render::node_config(&inventory, &node).unwrap();
@@ -115,7 +115,7 @@ fn unit_in(
 }
 
 #[test]
-fn parameters_of_the_service_stand_in_the_unit() {
+fn service_parameters_are_written_into_the_unit() {
     let set = [
         ("before_start_units", Setting::Text("app.service data.mount".into())),
         ("restart_pause_s", Setting::Number(7)),
@@ -139,7 +139,7 @@ fn parameters_of_the_service_stand_in_the_unit() {
 }
 
 #[test]
-fn the_systems_unit_has_walls_and_the_users_only_what_its_manager_can() {
+fn a_system_unit_is_sandboxed_and_a_user_unit_has_only_supported_settings() {
     let system = unit(ServiceManager::SystemdSystem, &[]).unwrap();
     for line in [
         "Type=notify",
@@ -174,7 +174,7 @@ fn the_systems_unit_has_walls_and_the_users_only_what_its_manager_can() {
 }
 
 #[test]
-fn a_socket_outside_of_the_directory_gets_a_door() {
+fn a_socket_outside_the_node_directory_gets_a_writable_path_in_the_unit() {
     let pair = |listen: &str| Pair::new(listen, Protocol::Memcache, Default::default());
     let doors = |listen: &str| {
         let text = unit(ServiceManager::SystemdSystem, &[pair(listen)]).unwrap();
@@ -187,7 +187,7 @@ fn a_socket_outside_of_the_directory_gets_a_door() {
 }
 
 #[test]
-fn a_unit_takes_nothing_from_others_and_sees_the_file_that_it_waits_for() {
+fn a_unit_keeps_shared_ipc_objects_and_can_see_the_pid_file_that_it_waits_for() {
     let awaited = [("before_start_pid_file", Setting::Text("/tmp/app.pid".into()))];
     let text = unit_in((ServiceManager::SystemdSystem, true), &[], &awaited).unwrap();
     assert!(text.contains("PrivateTmp=no") && text.contains("Number=ENOSYS") && !text.contains("RemoveIPC"));

@@ -57,7 +57,7 @@ fn fails(view: &mut NodeView, has_given_up: bool) {
 const SLAVE: [&str; 2] = ["start c0-slave0 (dkcd's own supervisor)", "wait until c0-slave0 is ready"];
 
 #[test]
-fn a_node_that_failed_because_of_it_is_started() {
+fn a_failed_node_is_started_when_the_plan_fixes_the_cause() {
     for given_up in [false, true] {
         let plan = check(
             &slave(),
@@ -98,7 +98,7 @@ fn a_node_that_failed_because_of_it_is_started() {
 }
 
 #[test]
-fn what_somebody_stopped_is_named_and_not_started() {
+fn a_deliberately_stopped_node_is_reported_and_not_started() {
     let stops = |view: &mut NodeView| (view.run, view.status, view.meta) = (RunState::Stopped, None, None);
     let stopped = |view: &mut NodeView| {
         breaks(view);
@@ -110,13 +110,13 @@ fn what_somebody_stopped_is_named_and_not_started() {
 }
 
 #[test]
-fn a_certificate_that_has_expired_is_used_at_once() {
+fn the_replacement_of_an_expired_certificate_is_loaded_at_once() {
     let words = "use the certificates of c0-slave0 for new connections";
     check(&slave(), |view| view.certificate_days = Some(-1), &[words], &[]);
 }
 
 #[test]
-fn a_server_that_listens_where_nobody_looks_restarts() {
+fn a_server_that_listens_on_the_wrong_port_is_restarted() {
     let (inventory, _) = running();
     let config = dkc_inventory::render::node_config(&inventory, &server()).unwrap();
     let text = dkc_inventory::render::config_text(&config).replace("10.77.0.12:8020", "10.77.0.12:8021");

@@ -38,7 +38,7 @@ fn described(inventory: &Inventory) -> String {
 }
 
 #[test]
-fn the_example_is_registered_whole_and_its_description_changes_nothing() {
+fn the_example_is_fully_registered_and_applying_its_description_changes_nothing() {
     let inventory = matched(&Inventory::empty(), EXAMPLE).outcome.inventory;
     assert_eq!((inventory.hosts.len(), inventory.slaves.len()), (5, 2));
     assert!(!matched(&inventory, EXAMPLE).outcome.is_changed);
@@ -50,7 +50,7 @@ fn the_example_is_registered_whole_and_its_description_changes_nothing() {
 }
 
 #[test]
-fn other_spellings_mean_the_same() {
+fn alternative_spellings_are_equivalent() {
     let plain = "cluster: c0\nservers: [a:8020]\nparameters: {quotas: 'x:1GiB:lru'}\nslaves:\n- host: b\n  \
                  pairs: [{protocol: redis, listen: '127.0.0.1:6380', namespace: '{app}'}, {}]\n";
     let inventory =
@@ -154,7 +154,7 @@ fn an_error_after_parsing_is_traced_to_its_line() {
 }
 
 #[test]
-fn a_mistake_is_named_with_its_line() {
+fn an_error_is_reported_with_its_line() {
     for (rest, line, cause) in [
         ("servers: [a]\nserver: [b]", 3, "unknown field `server`"),
         ("servers: []", 2, "a cluster needs a server"),

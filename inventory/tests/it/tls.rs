@@ -53,7 +53,7 @@ fn issue(phase: u32) -> Vec<String> {
 }
 
 #[test]
-fn leaves_are_issued_everywhere_and_then_used() {
+fn leaf_certificates_are_issued_on_all_nodes_before_they_are_used() {
     let (inventory, mut observed) = running();
     let plan = plan::rotate(&inventory, &observed, &rotate_request(false)).unwrap();
     assert_eq!(steps(&plan), [issue(1), reload(2)].concat());
@@ -71,7 +71,7 @@ fn leaves_are_issued_everywhere_and_then_used() {
 }
 
 #[test]
-fn another_authority_is_trusted_by_all_before_anybody_shows_its_certificates_and_alone_after_all_do() {
+fn a_new_authority_is_trusted_first_then_used_and_then_the_old_one_is_dropped() {
     let (inventory, observed) = running();
     let plan = plan::rotate(&inventory, &observed, &rotate_request(true)).unwrap();
     let trust = |phase| {
@@ -95,7 +95,7 @@ fn another_authority_is_trusted_by_all_before_anybody_shows_its_certificates_and
 }
 
 #[test]
-fn a_node_that_cannot_be_reached_or_an_authority_that_is_elsewhere_stops_it_before_it_begins() {
+fn an_unreachable_node_or_a_missing_authority_prevents_the_rotation() {
     let (inventory, mut observed) = running();
     let check = |observed: &ObservedState, request: &RotateRequest, want: &str| {
         let got = refused(plan::rotate(&inventory, observed, request));
@@ -150,7 +150,7 @@ fn certificate(access: u128, namespaces: &[&str]) -> CertificateView {
 }
 
 #[test]
-fn what_a_deploy_takes_from_a_slave_is_taken_from_its_earlier_certificates_too() {
+fn access_that_a_deploy_removes_is_also_revoked_for_earlier_certificates() {
     let mut stage = Stage::three();
     let deploy = |stage: &Stage| {
         let plan = plan::deploy(&stage.inventory, &stage.observed, &lab::deploy_request()).unwrap();
@@ -176,7 +176,7 @@ fn what_a_deploy_takes_from_a_slave_is_taken_from_its_earlier_certificates_too()
 }
 
 #[test]
-fn a_deploy_typed_anew_takes_back_what_a_killed_one_was_about_to() {
+fn a_repeated_deploy_revokes_the_access_that_a_killed_one_had_yet_to_revoke() {
     let mut stage = Stage::three();
     let slave = NodeName::Slave(cluster(), SlaveId(0));
     let has = |stage: &mut Stage, certificate| {
@@ -247,7 +247,7 @@ fn rows(inventory: &Inventory, observed: &ObservedState) -> Vec<CertificateRow> 
 }
 
 #[test]
-fn rows_say_who_signed_what_and_where_a_running_node_differs() {
+fn certificate_rows_show_the_issuer_and_differences_on_running_nodes() {
     let (inventory, mut observed) = running();
     let all = rows(&inventory, &observed);
     let holders: Vec<&str> = all.iter().map(|row| row.holder.as_str()).collect();

@@ -209,7 +209,7 @@ fn here() -> ObservedState {
 }
 
 #[test]
-fn a_machine_that_joins_is_laid_out_as_a_deploy_does_it() {
+fn a_joining_machine_gets_the_same_layout_as_from_a_deploy() {
     let plan = plan::join(&here(), &join_request()).unwrap();
     let dir = format!("/var/lib/dkc/c0-slave{ENROLLED_ID_FIRST}");
     let all = steps(&plan);
@@ -239,7 +239,7 @@ fn a_machine_that_joins_is_laid_out_as_a_deploy_does_it() {
 }
 
 #[test]
-fn what_this_machine_forbids_is_refused_before_the_token_is_shown() {
+fn local_checks_refuse_a_join_before_the_token_is_sent() {
     let check = |change: &dyn Fn(&mut dkc_inventory::observed::HostFacts), want: &str| {
         let mut observed = here();
         change(lab::facts_mut(&mut observed, this_machine().as_str()));

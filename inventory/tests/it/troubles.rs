@@ -99,7 +99,7 @@ fn check(change: impl FnOnce(&Inventory, &mut ObservedState), want: &str) -> Clu
 }
 
 #[test]
-fn what_is_well_has_no_trouble() {
+fn a_healthy_cluster_has_no_problems() {
     let report = check(|_, _| {}, "");
     assert_eq!((report.status, report.tolerates), (State::Running, Some(1)));
     assert_eq!(report.verdict(), "c0 is serving, and tolerates 1 more failure");
@@ -109,7 +109,7 @@ const FULL: &str =
     "short of disk space: 0 MiB are free, 192 MiB are needed before this node takes writes again";
 
 #[test]
-fn only_servers_that_can_take_a_write_count() {
+fn only_writable_servers_count_towards_fault_tolerance() {
     let full = "weak No.1: refuses writes: its disk is full (0 MiB free) → free space below /var/lib/dkc on 10.77.0.12";
     let report = check(|inventory, observed| said(inventory, observed, 1).trouble = Some(FULL.into()), full);
     assert_eq!((report.status, report.tolerates), (State::Degraded, Some(0)));
@@ -128,7 +128,7 @@ fn only_servers_that_can_take_a_write_count() {
 }
 
 #[test]
-fn a_silent_host_is_off_or_hangs_or_only_out_of_our_reach() {
+fn an_unreachable_host_is_diagnosed_as_off_hung_or_partitioned_from_the_shell() {
     let replace = "if it is lost: replace -n c0 --no 2 --address HOST:PORT";
     let case = |kind: Silence, is_down: bool, want: &str| {
         let change = |inventory: &Inventory, observed: &mut ObservedState| {
@@ -148,12 +148,12 @@ fn a_silent_host_is_off_or_hangs_or_only_out_of_our_reach() {
 }
 
 #[test]
-fn a_host_that_was_not_asked_is_neither_well_nor_ill() {
+fn a_host_that_was_not_queried_is_neither_healthy_nor_unhealthy() {
     check(|_, observed| drop(observed.hosts.remove(&lab::host("10.77.0.21"))), "");
 }
 
 #[test]
-fn a_node_that_ended_for_its_configuration_gets_it_back_and_is_then_started() {
+fn a_node_that_failed_on_its_configuration_gets_advice_to_restore_it_and_start() {
     let message = "supervisor not restarting the daemon: exit status: 78: dkcd: /var/lib/dkc/c0-slave0/node.yaml:30:15: heartbeat_ms: invalid";
     let broken = |inventory: &Inventory, observed: &mut ObservedState| {
         let view = view(inventory, observed, &slave());
@@ -178,7 +178,7 @@ fn a_node_that_ended_for_its_configuration_gets_it_back_and_is_then_started() {
 }
 
 #[test]
-fn a_certificate_that_is_gone_or_has_ended_is_the_cause_of_a_slave_that_reaches_nobody() {
+fn a_missing_or_expired_certificate_is_the_cause_of_a_disconnected_slave() {
     let case = |days: Option<i64>, is_connected: bool, want: &str| {
         let (inventory, mut observed) = well();
         let view = view(&inventory, &mut observed, &slave());
@@ -199,7 +199,7 @@ fn a_certificate_that_is_gone_or_has_ended_is_the_cause_of_a_slave_that_reaches_
 }
 
 #[test]
-fn a_server_at_another_port_is_no_voter_although_it_answers() {
+fn a_server_on_the_wrong_port_does_not_count_as_a_voter_although_it_answers() {
     let moved = |inventory: &Inventory, observed: &mut ObservedState| {
         lose(inventory, observed, 1);
         said(inventory, observed, 1).address = "10.77.0.12:8999".parse().unwrap();
@@ -218,7 +218,7 @@ fn a_server_at_another_port_is_no_voter_although_it_answers() {
 }
 
 #[test]
-fn a_server_that_is_killed_is_told_as_long_as_it_may_happen_once_more() {
+fn a_killed_server_is_reported_until_it_has_stayed_up_for_a_while() {
     let killed = |up_s: u64| {
         move |inventory: &Inventory, observed: &mut ObservedState| {
             let view = view(inventory, observed, &server(1));
@@ -233,7 +233,7 @@ fn a_server_that_is_killed_is_told_as_long_as_it_may_happen_once_more() {
 }
 
 #[test]
-fn what_should_run_and_does_not_is_no_cluster_that_was_stopped() {
+fn an_unexpectedly_down_server_is_distinguished_from_a_stopped_one() {
     let stop = |is_wanted: bool, numbers: std::ops::Range<u32>| {
         move |inventory: &Inventory, observed: &mut ObservedState| {
             for number in numbers {
@@ -276,7 +276,7 @@ fn lost_disks_lead_to_rescue_and_a_lost_majority_to_recover() {
 }
 
 #[test]
-fn check_calls_no_node_well_that_status_calls_broken() {
+fn check_never_passes_a_node_that_status_reports_as_broken() {
     let (inventory, mut observed) = well();
     fail(view(&inventory, &mut observed, &slave()), "supervisor ended");
     said(&inventory, &mut observed, 1).trouble = Some(FULL.into());

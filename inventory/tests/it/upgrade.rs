@@ -115,7 +115,7 @@ fn node_status(node: &NodeName) -> Box<dkc_cluster::control::NodeStatus> {
 }
 
 #[test]
-fn every_node_is_checked_before_the_first_one_changes_and_a_gate_stands_behind_each() {
+fn all_nodes_are_checked_first_and_a_health_check_follows_each_upgrade() {
     let (inventory, observed) = running();
     let plan = planned(&inventory, &observed, new_program()).unwrap();
     let upload = |_| format!("1: upload dkcd {NEW} to /var/lib/dkc/bin (29 MiB)");
@@ -171,7 +171,7 @@ fn plan_manager() -> &'static str {
 }
 
 #[test]
-fn after_any_number_of_steps_the_rest_leads_to_the_new_program_or_back_to_the_old_one() {
+fn an_upgrade_interrupted_at_any_step_can_be_finished_or_rolled_back() {
     let (inventory, observed) = running();
     let plan = planned(&inventory, &observed, new_program()).unwrap();
     let programs = |observed: &ObservedState| -> Vec<(Option<String>, Option<String>)> {
@@ -210,7 +210,7 @@ fn after_any_number_of_steps_the_rest_leads_to_the_new_program_or_back_to_the_ol
 }
 
 #[test]
-fn a_roll_back_takes_back_only_the_last_change() {
+fn a_rollback_reverts_only_the_last_change() {
     let (inventory, observed) = running();
     let mut there = after(
         &inventory,
@@ -249,7 +249,7 @@ fn a_roll_back_takes_back_only_the_last_change() {
 }
 
 #[test]
-fn a_server_that_the_new_program_could_not_start_is_taken_back_first_and_started() {
+fn a_server_that_failed_with_the_new_program_is_rolled_back_first_and_started() {
     let (inventory, observed) = running();
     let plan = planned(&inventory, &observed, new_program()).unwrap();
     let is_start = |words: &String| words.contains("start c0-1");
@@ -268,7 +268,7 @@ fn a_server_that_the_new_program_could_not_start_is_taken_back_first_and_started
 }
 
 #[test]
-fn no_health_check_stands_between_servers_that_keep_crashing() {
+fn no_health_check_runs_between_servers_that_keep_crashing() {
     let (inventory, mut observed) = running();
     let between_crashes = view_mut(&inventory, &mut observed, 2);
     (between_crashes.restarts, between_crashes.ended_s) = (21, Some(5));
@@ -309,7 +309,7 @@ fn a_server_that_is_down_is_started_before_one_that_runs_between_two_crashes() {
 }
 
 #[test]
-fn what_cannot_speak_or_read_is_refused_before_anything_changes() {
+fn incompatible_protocol_or_format_versions_are_refused_before_any_change() {
     let (inventory, observed) = running();
     let check = |to: UpgradeTarget, observed: &ObservedState, want: &str| {
         let text = refused(planned(&inventory, observed, to));
@@ -378,7 +378,7 @@ fn what_cannot_speak_or_read_is_refused_before_anything_changes() {
 }
 
 #[test]
-fn a_cluster_that_runs_the_program_has_nothing_to_do_and_one_that_is_stopped_gets_links() {
+fn an_up_to_date_cluster_needs_no_upgrade_and_a_stopped_one_only_gets_links() {
     let (inventory, observed) = running();
     let plan = planned(&inventory, &observed, new_program()).unwrap();
     let there = after(&inventory, &observed, &plan, plan.steps.len());

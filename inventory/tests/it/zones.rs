@@ -198,7 +198,7 @@ fn fetch_takes_no_zone_from_an_old_file() {
 }
 
 #[test]
-fn a_zone_that_a_colleague_has_only_written_again_is_no_change_of_theirs() {
+fn a_zone_that_a_colleague_only_rewrote_does_not_count_as_their_change() {
     let mut stage = edited();
     write_files(&mut stage, None, Some("bob@admin2"));
     for host in stage.observed.hosts.values_mut() {

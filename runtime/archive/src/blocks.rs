@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn one_changed_key_of_many_changes_one_block_and_one_that_comes_or_goes_a_few() {
+    fn a_changed_key_changes_one_block_and_an_added_or_deleted_key_a_few() {
         let records: Vec<_> = (0..1000).map(|key| record(key, 0, false)).collect();
         let texts = |records: &[ExportedRecord]| -> Vec<String> {
             blocks(records).into_iter().map(|block| block.text).collect()
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_collection_of_several_records_is_never_recognised_and_stays_in_order() {
+    fn a_collection_of_several_records_is_never_deduplicated_and_stays_in_order() {
         let directory = tempfile::tempdir().unwrap();
         let key = BlocksKey::read_or_make(&directory.path().join("key")).unwrap();
         let records = [(1, false), (2, false), (2, true), (2, true), (3, false)];
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn digests_need_the_key_and_the_namespace_and_a_damaged_file_is_none() {
+    fn digests_depend_on_key_and_namespace_and_a_damaged_file_is_not_used() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("key");
         let digest = |key: &BlocksKey, namespace: &str| key.digest(&namespace.parse().unwrap(), "x");

@@ -421,7 +421,7 @@ mod tests {
         assert!(read(directory, &chunk).unwrap_err().contains("it is missing"));
     }
     #[test]
-    fn what_changes_after_a_first_reading_gives_no_record_in_the_second() {
+    fn a_chunk_modified_after_its_check_yields_no_records() {
         let directory = tempfile::tempdir().unwrap();
         let (store, cluster): (_, ClusterName) = (store(directory.path()), "c0".parse().unwrap());
         let namespace = "default".parse().unwrap();

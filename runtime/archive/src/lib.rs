@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_stay_where_they_are_meant() {
+    fn backup_names_cannot_escape_their_directory() {
         for name in ["a", "nightly-2026.11_28", "0"] {
             assert_eq!(check_name(name).as_deref(), Ok(name));
         }

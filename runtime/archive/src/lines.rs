@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_exports_and_bare_records_are_read() {
+    fn complete_exports_and_bare_records_are_read() {
         let check = |text: String, records: u64| assert_eq!(read(&text), Ok(records), "{text}");
         check(format!("{}{RECORD}\n{RECORD}\n{}", header(), end_line(2)), 2);
         check(format!("{}{}", header(), end_line(0)), 0);
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_torn_foreign_or_newer_is_refused() {
+    fn truncated_foreign_or_newer_exports_are_refused() {
         let check = |text: String, why: &str| {
             let refused = read(&text).unwrap_err();
             assert!(refused.contains(why), "{text}: {refused}");

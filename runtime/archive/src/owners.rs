@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn neither_a_namesake_nor_a_backup_without_its_files_replaces_the_last_restorable_one() {
+    fn a_same_named_cluster_or_missing_files_never_replace_the_last_restorable_backup() {
         let directory = tempfile::tempdir().unwrap();
         let found = [
             backup("first", 1, 1_000, 1, Some(1)),

@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn no_byte_of_a_piece_that_changed_is_given_out() {
+    fn a_modified_piece_yields_no_bytes() {
         for length in
             [0, 1, PIECE_BYTES - 1, PIECE_BYTES, PIECE_BYTES + 1, 3 * PIECE_BYTES, 3 * PIECE_BYTES + 9]
         {

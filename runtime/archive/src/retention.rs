@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_of_each_period_stays() {
+    fn the_newest_backup_of_each_period_is_kept() {
         // Every six hours, newest first, from Monday noon back to the Friday before.
         let hours = [12, 6, 0, -6, -12, -18, -24, -30, -72_i64];
         let at = |hours: i64| MONDAY_MS.saturating_add_signed(hours * HOUR_MS as i64);
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_need_stays_with_all_that_it_needs_itself() {
+    fn the_bases_of_kept_backups_are_kept_transitively() {
         let name = |hours: u64| format!("c0-{}", hours * HOUR_MS);
         let on = |hours: u64, needs: &[u64]| {
             let needs = needs.iter().map(|&hours| name(hours)).collect();
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn clusters_do_not_count_for_each_other_and_a_recovery_for_nobody() {
+    fn retention_counts_per_cluster_and_always_keeps_recovery_backups() {
         let recovery = Candidate { is_recovery: true, ..candidate("c0", 9 * HOUR_MS) };
         let backups =
             [candidate("c0", HOUR_MS), candidate("c1", 5 * HOUR_MS), candidate("c0", 2 * HOUR_MS), recovery];

@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_named_reads_and_nobody_else_and_no_changed_byte_passes() {
+    fn only_recipients_can_decrypt_and_any_changed_byte_is_detected() {
         let (one, other) = (Identity::generate(), Identity::generate());
         let recipients = [one.to_public().to_string()];
         let mut out = EncryptingWriter::to(&recipients, Vec::new()).unwrap();
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn files_of_keys_are_read_as_age_reads_them_and_secrets_are_not_shown() {
+    fn key_files_are_parsed_like_age_does_and_secrets_are_not_shown() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("key");
         let recipient = make_identity(&path).unwrap();

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_chosen_by_their_bytes_and_by_any_of_several_beginnings() {
+    fn keys_are_selected_by_exact_bytes_or_by_any_of_several_prefixes() {
         let has = |prefixes: &[&str], key: &[u8]| {
             let prefixes: Vec<String> = prefixes.iter().map(|&prefix| prefix.to_owned()).collect();
             let content = ExportedContent::String(Blob::from_bytes(b"v"));

@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operation_goes_on_with_its_own_work_and_touches_nothing_else() {
+    fn a_resumed_backup_continues_its_own_files_and_touches_no_others() {
         let directory = tempfile::tempdir().unwrap();
         let whole = BackupLocation::Directory(directory.path().join("n"));
         let open = |operation: &str| UnfinishedBackup::open(&whole, operation);
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_somebody_else_made_for_it_is_not_used() {
+    fn a_world_writable_or_symlinked_work_directory_is_not_reused() {
         use std::os::unix::fs::PermissionsExt;
 
         let directory = tempfile::tempdir().unwrap();

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_file_says_does_not_depend_on_how_it_was_saved() {
+    fn text_decodes_the_same_in_every_saved_encoding() {
         let text = "list host\nüse c0\n";
         let utf16 = |unit: fn(u16) -> [u8; 2], mark: [u8; 2]| -> Vec<u8> {
             mark.into_iter().chain(text.encode_utf16().flat_map(unit)).collect()

@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_moves_a_cursor_is_written_out() {
+    fn terminal_control_characters_are_escaped() {
         let check = |text: &str, want: &str| assert_eq!(for_terminal(text), want);
         check("plain\ttext\n日本\n", "plain\ttext\n日本\n");
         check("\x1b[2Jgone\r\x07", "\\u{1b}[2Jgone\\r\\u{7}");

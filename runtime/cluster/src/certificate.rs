@@ -206,7 +206,7 @@ mod tests {
     const UUID: &str = "0b1e7c1c-6f0f-4f0e-9d55-3f2b8d0c7a11";
 
     #[test]
-    fn what_is_shown_of_a_certificate_has_no_key() {
+    fn the_displayed_certificate_contains_no_key() {
         let certificate = |text: &str| format!("{BEGIN}\n{text}\n{END}\n");
         let key = "-----BEGIN PRIVATE KEY-----\nsecret\n-----END PRIVATE KEY-----\n";
         let chain = certificate("leaf") + &certificate("issuer");
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_holder_is_read_strictly() {
+    fn a_holder_uri_is_parsed_strictly() {
         let check = |uri: String, is_good: bool| {
             let read = holder_of_uri(&uri).map(|(cluster, holder, node)| holder_uri(cluster, holder, node));
             assert_eq!(read, is_good.then_some(uri));
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn access_has_a_name_or_follows_from_the_slave_and_its_namespaces() {
+    fn the_access_id_is_explicit_or_derived_from_the_slave_and_its_namespaces() {
         let (slave, other) = (NodeUuid(uuid::Uuid::from_u128(1)), NodeUuid(uuid::Uuid::from_u128(2)));
         let uri = access_uri(slave);
         assert_eq!(access_of_uris([SERVER_NAME, uri.as_str()]), Some(slave));
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leaf_of_ninety_days_is_renewed_with_thirty_six_left_and_is_never_longer() {
+    fn a_ninety_day_leaf_is_renewed_with_36_days_left_and_never_gets_a_longer_lifetime() {
         let begun = 1_800_000_000;
         let leaf = Validity::days(begun, LEAF_DAYS);
         assert_eq!((leaf.until_s - leaf.renew_at_s()) / DAY_S, 36);

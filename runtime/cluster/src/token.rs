@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_read_as_it_was_written_and_no_shorter_or_changed() {
+    fn a_token_round_trips_and_a_truncated_or_changed_one_is_refused() {
         let text = token().encode();
         assert_eq!(JoinToken::decode(&format!(" {text}\n")), Ok(token()));
         for cut in 0..text.len() {
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_hashes_are_equal_and_one_bit_makes_a_difference() {
+    fn hash_comparison_detects_a_single_bit_difference() {
         let hash = SecretHash([9; 32]);
         assert!(hash.is_equal(&SecretHash([9; 32])));
         for at in 0..32 {

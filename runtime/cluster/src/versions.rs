@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_program_says_is_found_in_its_bytes() {
+    fn the_versions_of_a_program_are_found_in_its_binary() {
         let own = ProgramVersions::own("0.9.0");
         let json = serde_json::to_string(&own).unwrap();
         assert_eq!(ProgramVersions::told_by(&told(&json)), Some(own));
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn two_programs_speak_the_newest_version_that_both_know() {
+    fn two_programs_negotiate_the_newest_common_version() {
         let check = |one: [u32; 2], other: [u32; 2], want| {
             let (one, other) = (VersionRange::from(one), VersionRange::from(other));
             assert_eq!((one.common(other), other.common(one)), (want, want));
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_is_too_new_or_too_old_names_what_it_is() {
+    fn a_directory_that_is_too_new_or_too_old_is_refused_with_its_format() {
         let program = ProgramVersions::own("0.9.0");
         let check = |state, log, meta, want: Option<&str>| {
             let found = program.cannot_read(&DiskFormats { state, log, meta });

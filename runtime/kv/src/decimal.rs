@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sums_are_those_that_people_expect() {
+    fn decimal_sums_show_no_binary_rounding_errors() {
         let check = |one: &str, other: &str, want: Result<&str, SumError>| {
             assert_eq!(
                 sum(one.as_bytes(), other.as_bytes()).as_deref().map_err(|e| *e),

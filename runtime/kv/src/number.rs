@@ -160,14 +160,14 @@ mod tests {
     }
 
     #[test]
-    fn decr_stops_at_zero_and_fills_up_with_spaces() {
+    fn decr_stops_at_zero_and_pads_with_spaces() {
         check("10", 1, true, Some((9, "9 ")));
         check("5", 6, true, Some((0, "0")));
         check("100", 100, true, Some((0, "0  ")));
     }
 
     #[test]
-    fn what_memcached_takes_for_a_number_is_one() {
+    fn numbers_are_parsed_as_memcached_parses_them() {
         check(" 5", 1, false, Some((6, "6 ")));
         check("+5", 1, false, Some((6, "6 ")));
         check("5 apples", 1, false, Some((6, "6       ")));
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn redis_counts_in_signed_numbers_and_refuses_what_does_not_fit() {
+    fn redis_counters_are_signed_and_refuse_overflow() {
         let check = |value: &str, by: i64, want: Result<&str, CounterError>| {
             let got = count(value.as_bytes(), Delta::Signed { by });
             let want = want.map(|text| CounterUpdate { number: text.into(), value: text.into() });
@@ -194,14 +194,14 @@ mod tests {
     }
 
     #[test]
-    fn the_number_is_told_without_what_fills_the_value_up() {
+    fn the_returned_number_has_no_padding() {
         let delta = Delta::Unsigned { by: 1, is_decrement: true };
         let counted = CounterUpdate { number: b"9".into(), value: b"9 ".into() };
         assert_eq!(count(b"10", delta), Ok(counted));
     }
 
     #[test]
-    fn what_is_not_a_number_is_refused() {
+    fn non_numeric_values_are_refused() {
         for value in ["", " ", "+", "-", "-1", "x", "5x", "5.0", "0x5", "18446744073709551616", "+ 5"] {
             check(value, 1, false, None);
         }

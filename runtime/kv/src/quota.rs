@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quotas_are_read_as_they_are_typed_or_refused_with_the_cause() {
+    fn quotas_are_parsed_or_refused_with_the_cause() {
         let read = |text| {
             parse(text).map(|all| all.values().map(|it| (it.bytes_max, it.policy)).collect::<Vec<_>>())
         };

@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_to_say_leaves_the_time_as_it_is() {
+    fn recache_bits_round_trip_and_the_default_leaves_the_time_unchanged() {
         assert_eq!(Recache::default().with_time(1_700_000_000_000), 1_700_000_000_000);
         for bits in 0..4 {
             let recache = Recache::of_bits(bits).unwrap();

@@ -350,7 +350,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_come_back_and_what_is_none_is_refused() {
+    fn values_round_trip_and_malformed_ones_are_refused() {
         let inner = Value::Map(vec![Value::Text("a".into()), Value::Double(Score(1.5))]);
         let all = vec![
             Value::Nil,

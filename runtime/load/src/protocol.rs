@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_cut_where_they_end() {
+    fn replies_are_split_at_their_boundaries() {
         // The expected value holds the reply's length, whether it is an error, and the values of a read.
         let check = |protocol, bytes: &str, want: Option<(usize, bool, Option<u64>)>| {
             let found = next_answer(protocol, bytes.as_bytes()).map(|found| {

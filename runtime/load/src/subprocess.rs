@@ -56,7 +56,7 @@ mod tests {
     use crate::Protocol;
 
     #[test]
-    fn a_load_travels_as_one_argument() {
+    fn a_workload_round_trips_through_one_argument() {
         let load = Load {
             removes: false,
             is_skewed: true,

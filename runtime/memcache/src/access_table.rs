@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_replaced_elsewhere_counts_as_unused() {
+    fn a_value_replaced_elsewhere_counts_as_unused() {
         let (uses, old) = (AccessTable::default(), modified_at(BEGAN_MS));
         assert_eq!(uses.of(b"a", &old, BEGAN_MS + 7_000), Usage { is_fetched: false, idle_s: 7 });
         uses.note(b"a", &Reply::Record(old.clone()), BEGAN_MS + 7_000);
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_whose_place_another_one_takes_counts_as_unused() {
+    fn a_key_evicted_by_a_collision_counts_as_unused() {
         let (uses, record) = (AccessTable::default(), modified_at(BEGAN_MS));
         let keys: Vec<String> = (0..4 * PLACES).map(|number| format!("k{number}")).collect();
         keys.iter().for_each(|key| uses.note(key.as_bytes(), &Reply::Touched, BEGAN_MS));

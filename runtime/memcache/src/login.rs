@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_else_is_refused_before_a_login() {
+    fn other_commands_are_refused_before_a_login() {
         let lines =
             ["get a", "quit", "", "set a 0 0", "set a 0 0 x", "set a 0 0 -1", "add a 0 0 14", "SET a 0 0 1"];
         for line in lines {
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_long_is_waited_for() {
+    fn an_oversized_request_before_a_login_closes_the_connection() {
         check(&"x".repeat(LOGIN_MAX_BYTES + 1), &["close"]);
         let value = "x".repeat(LOGIN_MAX_BYTES - 2);
         check(&format!("set a 0 0 {LOGIN_MAX_BYTES}\r\na {value}\r\n"), &[format!("a/{value}").as_str()]);

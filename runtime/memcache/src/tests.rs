@@ -36,14 +36,14 @@ fn check_whole(sent: &[&[u8]], want: &[u8]) {
 }
 
 #[test]
-fn every_answer_is_the_one_of_memcached() {
+fn every_reply_matches_memcached() {
     for (sent, want) in SEEN {
         check(sent, want);
     }
 }
 
 #[test]
-fn what_tunes_a_cache_is_answered_as_where_it_is_switched_off() {
+fn tuning_commands_are_answered_as_if_the_feature_were_disabled() {
     for (word, want) in SWITCHED_OFF {
         check(format!("{word}\r\nmn\r\n").as_bytes(), format!("{want}MN\r\n").as_bytes());
     }
@@ -67,7 +67,7 @@ fn a_key_has_at_most_250_bytes() {
 }
 
 #[test]
-fn a_value_that_is_too_large_is_swallowed_and_the_old_one_goes() {
+fn an_oversized_value_is_discarded_and_the_old_one_is_deleted() {
     let value = vec![b'x'; VALUE_MAX_BYTES + 1];
     let head = format!("set a 0 0 {}\r\n", value.len());
     let refused = b"STORED\r\nSERVER_ERROR object too large for cache\r\nEND\r\n";
@@ -102,7 +102,7 @@ fn a_hundred_thousand_keys_fit_in_one_get() {
 
 /// Otherwise the body of an HTTP request would be executed as commands.
 #[test]
-fn who_speaks_another_protocol_is_left_at_once() {
+fn a_client_of_another_protocol_is_disconnected_at_once() {
     let body = "\r\nHost: localhost\r\n\r\nflush_all\r\n";
     for method in ["GET", "POST", "HEAD", "PUT", "OPTIONS", "PRI"] {
         check(format!("{method} /x HTTP/1.1{body}").as_bytes(), b"<closed>");
@@ -116,7 +116,7 @@ fn who_speaks_another_protocol_is_left_at_once() {
 }
 
 #[test]
-fn a_data_block_of_an_unknown_command_is_never_carried_out() {
+fn the_data_block_of_an_unknown_command_is_never_executed() {
     for line in ["mx foo 9", "mz foo 9 T0", "sets foo 0 0 9", "touchset foo 0 0 9 noreply"] {
         let sent = format!("set a 0 0 1\r\n1\r\n{line}\r\nflush_all\r\nget a\r\n");
         check(sent.as_bytes(), b"STORED\r\nERROR\r\n<closed>");
@@ -125,7 +125,7 @@ fn a_data_block_of_an_unknown_command_is_never_carried_out() {
 }
 
 #[test]
-fn flush_all_at_a_time_of_day_waits_for_it() {
+fn flush_all_with_an_absolute_time_is_delayed_until_then() {
     let (past, future) = (NOW_MS / 1000 - 10, NOW_MS / 1000 + 10);
     let flushed = |time: u64| format!("set a 0 0 1\r\n1\r\nflush_all {time}\r\nget a\r\n");
     check(flushed(past).as_bytes(), b"STORED\r\nOK\r\nEND\r\n");
@@ -133,7 +133,7 @@ fn flush_all_at_a_time_of_day_waits_for_it() {
 }
 
 #[test]
-fn where_we_differ_from_memcached_it_is_on_purpose() {
+fn deliberate_differences_from_memcached() {
     let bad = b"CLIENT_ERROR bad command line format\r\n";
     check(b"set a 4294967296 0 1\r\n", bad);
     check(b"set a 0 0 9999999999\r\n", bad);
@@ -144,7 +144,7 @@ fn where_we_differ_from_memcached_it_is_on_purpose() {
 }
 
 #[test]
-fn what_cannot_be_said_in_one_line_is_cut_out_of_an_error() {
+fn an_error_message_is_reduced_to_one_line() {
     let mut out = BytesMut::new();
     write_server_error(&mut out, "no leader\r\nSTORED");
     assert_eq!(&out[..], b"SERVER_ERROR no leaderSTORED\r\n");

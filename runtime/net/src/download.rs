@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_head_without_end_is_read_up_to_its_bound() {
+    fn an_endless_request_head_is_read_only_up_to_the_limit() {
         let long = vec![b'x'; 3 * HEAD_MAX_BYTES];
         let mut rest = long.as_slice();
         let error = run(read_path(&mut rest)).expect_err("too long");
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_sent_whole_and_whoever_comes_when_all_turns_are_taken_is_told_to_try_again() {
+    fn a_file_is_sent_completely_and_clients_past_the_limit_are_asked_to_retry() {
         run(async {
             let downloads = Downloads::default();
             let sent = asked(&downloads, Some(b"the program")).await;

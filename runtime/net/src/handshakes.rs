@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn one_source_only_ever_takes_places_from_itself() {
+    fn a_flooding_source_evicts_only_its_own_handshakes() {
         let all = Handshakes::default();
         let mut other = all.begin(source(1), false);
         let mut silent: Vec<Handshake> = (0..1000).map(|_| all.begin(source(2), false)).collect();
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn the_most_crowded_source_makes_room() {
+    fn the_source_with_the_most_handshakes_is_evicted_first() {
         let all = Handshakes::default();
         let mut greedy: Vec<Handshake> =
             (0..HANDSHAKES_PER_SOURCE_MAX).map(|_| all.begin(source(1), false)).collect();
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_loses_the_place_is_told() {
+    async fn an_evicted_handshake_is_notified() {
         let all = Handshakes::default();
         let (place, eviction) = all.begin(source(1), false);
         let _others: Vec<Handshake> =
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_have_the_bound_that_is_named_at_the_time() {
+    fn unauthenticated_handshakes_are_bounded_by_the_given_limit() {
         let all = Handshakes::default();
         let mut greedy: Vec<Handshake> = (0..4).map(|_| all.begin_stranger(source(1), 4)).collect();
         let mut modest = all.begin_stranger(source(2), 4);

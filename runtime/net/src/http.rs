@@ -74,7 +74,7 @@ mod tests {
     const GET: &[u8] = b"GET /a?b HTTP/1.1\r\nX: 1\r\nx: 2\r\n\r\n";
 
     #[tokio::test]
-    async fn a_head_is_read_across_packets_and_up_to_its_limit() {
+    async fn a_request_head_is_read_across_packets_and_up_to_its_limit() {
         let (first, second) = GET.split_at(7);
         let head = RequestHead::read(first.chain(second), GET.len()).await.unwrap();
         assert_eq!((&*head.method, &*head.target, &*head.headers["x"]), ("GET", "/a?b", "1,2"));

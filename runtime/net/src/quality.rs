@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn loss_is_told_from_enough_packets_and_silence_after_a_while() {
+    async fn packet_loss_needs_enough_packets_and_silence_is_reported_after_a_delay() {
         let quality = Quality::default();
         let mut look = QualitySampler::default();
         let nothing =

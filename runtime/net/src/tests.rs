@@ -67,7 +67,7 @@ async fn outcome(tls: &Tls, alpn: Alpn, address: SocketAddr) -> String {
 }
 
 #[tokio::test]
-async fn small_frames_stay_in_the_first_page_of_a_buffer_and_those_in_use_stay_whole() {
+async fn small_frames_reuse_the_first_buffer_page_without_overwriting_frames_in_use() {
     let authority = Authority::new();
     let address = echo(authority.tls(NodeRole::Server), 100).await;
     let client = open(&authority.tls(NodeRole::Slave), Alpn::Slave, address).await.unwrap();
@@ -159,7 +159,7 @@ async fn an_issuer_vouches_for_its_own_server_and_for_slaves_only() {
 }
 
 #[tokio::test]
-async fn a_server_that_does_not_trust_our_ca_says_so() {
+async fn a_server_that_does_not_trust_our_ca_reports_the_reason() {
     let old = Authority::new();
     let new = Authority::of(old.cluster);
     let address = echo(old.tls(NodeRole::Server), 100).await;
@@ -270,7 +270,7 @@ async fn a_link_stays_connected_through_a_rotation_of_the_authority() {
 }
 
 #[test]
-fn files_that_are_not_ours_are_refused_with_their_path() {
+fn invalid_certificate_files_are_refused_with_their_path() {
     let authority = Authority::new();
     let identity = authority.identity(NodeRole::Server);
     let other = authority.identity(NodeRole::Server);
@@ -295,7 +295,7 @@ fn files_that_are_not_ours_are_refused_with_their_path() {
 }
 
 #[test]
-fn an_issuer_is_nobody_that_connects() {
+fn an_issuer_certificate_cannot_open_a_connection() {
     let uuid = "0b1e7c1c-6f0f-4f0e-9d55-3f2b8d0c7a11";
     let identity = |holder: &str| format!("dkc://{uuid}/{holder}/{uuid}").parse::<Identity>();
     assert_eq!(identity("server").unwrap().to_string(), format!("dkc://{uuid}/server/{uuid}"));
@@ -327,7 +327,7 @@ async fn a_refusal_reaches_the_other_side() {
 }
 
 #[tokio::test]
-async fn whoever_answers_in_another_nodes_place_is_not_used_but_may_say_that_this_node_was_removed() {
+async fn an_unexpected_peer_is_not_used_but_may_report_that_this_node_was_removed() {
     let authority = Authority::new();
     let (there, here) = (authority.tls(NodeRole::Server), authority.tls(NodeRole::Server));
     let wanted = authority.identity(NodeRole::Server).node;
@@ -349,7 +349,7 @@ async fn whoever_answers_in_another_nodes_place_is_not_used_but_may_say_that_thi
 }
 
 #[tokio::test]
-async fn one_connection_too_many_is_refused_and_room_is_given_back() {
+async fn a_connection_past_the_limit_is_refused_until_another_closes() {
     let authority = Authority::new();
     let address = echo(authority.tls(NodeRole::Server), 1).await;
     let tls = authority.tls(NodeRole::Server);
@@ -364,7 +364,7 @@ async fn one_connection_too_many_is_refused_and_room_is_given_back() {
 }
 
 #[tokio::test]
-async fn slaves_leave_room_for_servers_and_who_opens_too_many_ends_its_own() {
+async fn slaves_leave_connections_for_servers_and_a_greedy_slave_loses_its_oldest() {
     let authority = Authority::new();
     let address = echo(authority.tls(NodeRole::Server), 32).await;
     let greedy = authority.tls(NodeRole::Slave);
@@ -434,7 +434,7 @@ async fn carry_slowly(mut from: tokio::net::tcp::OwnedReadHalf, mut to: tokio::n
 
 /// In each direction, the transfer takes longer than the silence limit.
 #[tokio::test]
-async fn a_large_frame_on_a_slow_way_is_no_silence() {
+async fn a_large_frame_on_a_slow_link_does_not_count_as_silence() {
     let authority = Authority::new();
     let address = slow_way_to(echo(authority.tls(NodeRole::Server), 9).await).await;
     let client = open(&authority.tls(NodeRole::Server), Alpn::Peer, address).await.unwrap();
@@ -457,7 +457,7 @@ async fn way_to_be_cut(server: SocketAddr) -> (SocketAddr, tokio::task::AbortHan
 }
 
 #[tokio::test]
-async fn patience_with_a_silent_server_ends_by_itself_or_with_a_request() {
+async fn a_connection_to_a_silent_server_times_out_sooner_with_a_request() {
     let authority = Authority::new();
     let (server, tls) = (echo(authority.tls(NodeRole::Server), 9).await, authority.tls(NodeRole::Server));
     let cut_off = async |patience: Duration| {
@@ -482,7 +482,7 @@ async fn patience_with_a_silent_server_ends_by_itself_or_with_a_request() {
 }
 
 #[tokio::test]
-async fn closing_fails_what_is_under_way_and_what_comes_after() {
+async fn closing_fails_pending_and_later_requests() {
     let authority = Authority::new();
     let tls = authority.tls(NodeRole::Server);
     let listener = bind_any(tls.clone(), 9).await;
@@ -499,7 +499,7 @@ async fn closing_fails_what_is_under_way_and_what_comes_after() {
 }
 
 #[tokio::test]
-async fn a_request_without_answer_fails_at_its_deadline_and_the_connection_stands() {
+async fn an_unanswered_request_fails_at_its_deadline_and_the_connection_stays_open() {
     let authority = Authority::new();
     let tls = authority.tls(NodeRole::Server);
     let listener = bind_any(tls.clone(), 9).await;
@@ -520,7 +520,7 @@ async fn a_request_without_answer_fails_at_its_deadline_and_the_connection_stand
 }
 
 #[tokio::test]
-async fn garbage_on_the_node_port_harms_nobody() {
+async fn garbage_on_the_node_port_does_not_affect_other_connections() {
     let authority = Authority::new();
     let address = echo(authority.tls(NodeRole::Server), 9).await;
     let client = open(&authority.tls(NodeRole::Slave), Alpn::Slave, address).await.unwrap();
@@ -541,7 +541,7 @@ async fn garbage_on_the_node_port_harms_nobody() {
 }
 
 #[tokio::test]
-async fn frames_before_hello_are_small_and_are_hello() {
+async fn the_first_frame_must_be_a_small_hello() {
     let authority = Authority::new();
     let server = authority.tls(NodeRole::Server);
     let address = echo(server, 9).await;
@@ -573,7 +573,7 @@ async fn frames_before_hello_are_small_and_are_hello() {
 }
 
 #[tokio::test]
-async fn a_link_connects_when_wanted_again_after_a_loss_and_pauses_when_nobody_answers() {
+async fn a_link_connects_on_demand_reconnects_and_backs_off_after_failures() {
     let authority = Authority::new();
     let tls = authority.tls(NodeRole::Slave);
     let identity = tls.identity();
@@ -604,7 +604,7 @@ async fn a_link_connects_when_wanted_again_after_a_loss_and_pauses_when_nobody_a
 }
 
 #[tokio::test]
-async fn a_link_that_reconnects_still_gets_the_answers_to_what_is_in_flight() {
+async fn a_link_that_reconnects_still_gets_the_answers_to_requests_in_flight() {
     let authority = Authority::new();
     let tls = authority.tls(NodeRole::Server);
     let listener = bind_any(tls.clone(), 9).await;
@@ -656,7 +656,7 @@ async fn another_node_behind_the_address_is_not_accepted() {
 }
 
 #[tokio::test]
-async fn nodes_of_two_releases_speak_the_newest_version_that_both_know_and_others_are_told() {
+async fn nodes_negotiate_the_newest_common_version_or_report_the_mismatch() {
     let authority = Authority::new();
     let speaking =
         |oldest, newest| authority.tls_speaking(VersionRange::new(oldest, newest), NodeRole::Server);

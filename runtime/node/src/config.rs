@@ -151,7 +151,7 @@ parameters:
 ";
 
     #[tokio::test]
-    async fn a_reload_takes_over_all_or_nothing() {
+    async fn a_reload_applies_all_changes_or_none() {
         let folder = tempfile::tempdir().expect("a folder");
         let config = NodeConfig::parse(CONFIG, "node.yaml").expect("a good one");
         let in_use = ActiveConfig::new(folder.path(), config.clone());

@@ -189,14 +189,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn words_get_text_and_requests_get_one_line_of_json() {
+    async fn control_words_get_text_and_json_requests_get_one_line_of_json() {
         check("VERSION", "said VERSION\n").await;
         check(r#"{"do":"prepare_stop"}"#, "\"ok\"\n").await;
         check(r#"{"do":"dance"}"#, r#"{"error":{"message":"invalid request: unknown variant `dance`"#).await;
     }
 
     #[tokio::test]
-    async fn a_left_over_socket_is_removed_and_a_living_one_is_not() {
+    async fn a_stale_socket_is_removed_and_one_in_use_is_not() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("control.sock");
         dkc_platform::unix_socket::abandon(open(&path).expect("opens the first time"));

@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_holder_is_refused_and_told_who_holds_it() {
+    fn a_second_process_is_refused_with_the_current_lock_holder() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("run/lock");
         assert_eq!(DirectoryLock::holder(&path).expect("readable"), None);
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_holder_knows_whether_the_one_before_has_failed() {
+    fn the_lock_records_whether_its_previous_holder_failed() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("lock");
         let take = || DirectoryLock::take(&path).expect("free");

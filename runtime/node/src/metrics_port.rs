@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn it_answers_one_path_and_refuses_the_rest() {
+    async fn the_port_serves_one_path_and_refuses_others() {
         let said = "dkc_uptime_seconds 7\n";
         check(b"GET /metrics HTTP/1.1\r\nHost: h\r\n\r\n", "200 OK", said).await;
         check(b"GET /metrics?x=1 HTTP/1.0\r\n\r\n", "200 OK", said).await;

@@ -79,7 +79,7 @@ mod tests {
     static B: Metric = Metric { name: "b_seconds", kind: Kind::Histogram, help: "How long." };
 
     #[test]
-    fn a_name_has_one_head_and_a_histogram_counts_up() {
+    fn each_metric_has_one_header_and_histograms_are_cumulative() {
         let mut text = Text::default();
         text.sample(&A, "{kind=\"x\"}", 1);
         text.sample(&A, "{kind=\"y\"}", 2);

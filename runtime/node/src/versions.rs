@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_program_tells_what_the_code_does() {
+    fn the_embedded_version_string_matches_the_code() {
         assert_eq!(ProgramVersions::told_by(&TOLD), Some(ProgramVersions::own(env!("CARGO_PKG_VERSION"))));
         let file = std::fs::read(std::env::current_exe().unwrap()).unwrap();
         assert_eq!(ProgramVersions::told_by(&file), Some(own()), "it is in the file");

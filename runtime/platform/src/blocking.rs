@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn other_tasks_go_on_beside_one_that_has_left_and_one_that_waits_for_it() {
+    async fn a_long_lock_holder_and_its_waiter_do_not_block_other_tasks() {
         let lock = Arc::new(LongRwLock::new(0));
         let long = tokio::spawn(async move {
             let (mut held, other) = (lock.write(), lock.clone());

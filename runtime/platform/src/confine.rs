@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_node_does_is_refused_to_it_and_to_what_it_starts() {
+    fn forbidden_system_calls_fail_in_a_node_and_its_children() {
         let before = without_randomised_addresses();
         assert!(before.status.success(), "{before:?}");
         // Confine only a new thread, so that the other tests are not affected.

@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_replaced_whole_with_its_mode_and_nothing_is_left_beside_it() {
+    fn a_file_is_replaced_atomically_with_its_mode_and_no_temporary_file_remains() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("key.pem");
         fs::write(beside(&path), "left over, readable by all").unwrap();
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_or_a_file_of_somebody_else_is_not_written_into() {
+    fn a_symlink_or_another_users_file_is_not_written_to() {
         let folder = tempfile::tempdir().unwrap();
         let (path, theirs) = (folder.path().join("new"), folder.path().join("theirs"));
         fs::write(&theirs, "precious").unwrap();
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_replaced_stays_and_nothing_is_left_beside_it() {
+    fn a_failed_replacement_keeps_the_original_and_leaves_no_temporary_file() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("place");
         fs::create_dir_all(path.join("inside")).unwrap();

@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_modules_are_a_reason_to_ask_another_program() {
+    fn getent_is_needed_only_if_nsswitch_lists_extra_modules() {
         let check = |line: &str, want: bool| {
             let text = format!("# hosts: mdns\npasswd: files sss\n{line}\n");
             assert_eq!(has_modules_for_hosts(&text), want, "{line}");
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn what_getent_says_is_read() {
+    fn getent_output_is_parsed() {
         let said = "::1             STREAM localhost\n::1             DGRAM  \n127.0.0.1 STREAM x\nfe80::1%eth0 STREAM\n";
         let want: Vec<IpAddr> = vec!["::1".parse().unwrap(), "127.0.0.1".parse().unwrap()];
         assert_eq!(parse_addresses(said), want);
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_address_and_a_name_of_the_hosts_file_need_nobody() {
+    async fn an_address_or_a_name_in_the_hosts_file_resolves_locally() {
         assert_eq!(addresses("127.0.0.3", 9).await.unwrap(), ["127.0.0.3:9".parse().unwrap()]);
         assert!(addresses("localhost", 9).await.unwrap().iter().all(|found| found.ip().is_loopback()));
         assert!(addresses("nobody.invalid", 9).await.is_err());

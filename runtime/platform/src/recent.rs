@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_usual_follows_the_seconds_and_is_forgotten_after_half_a_minute() {
+    fn the_typical_duration_follows_recent_seconds_and_expires_after_half_a_minute() {
         let mut recent = RecentDurations::default();
         let (began, at) = (recent.began, Duration::from_secs);
         assert_eq!(recent.usual_us(began), None);

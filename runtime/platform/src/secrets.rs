@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_read_from_any_encoding_and_an_endless_file_is_cut() {
+    fn a_secret_is_read_from_any_encoding_and_an_endless_file_is_truncated() {
         let utf16: Vec<u8> = "\u{feff}secret\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
         for saved in ["\u{feff}secret\r\n".as_bytes(), &utf16[..]] {
             assert_eq!(read_text(saved, 7).unwrap(), b"secret\n");

@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_asks_in_vain_is_half_open() {
+    fn half_open_connections_are_found_in_the_socket_table() {
         let text = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n\
             0: 0B004D0A:1F54 0D004D0A:C350 03 00000000:00000000 01:00000064 00000002     0        0 0 1 0\n\
             1: 0B004D0A:1F54 0C004D0A:C351 01 00000000:00000000 00:00000000 00000000   999        0 6 1 0\n\
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_look_at_many_sockets_stands_for_longer() {
+    fn a_slow_scan_of_the_socket_table_is_cached_for_longer() {
         let (mut last, began) = (CachedScan(None), Instant::now());
         // Each scan finds the next address, so a result shows which scan produced it.
         let mut looks = 0;

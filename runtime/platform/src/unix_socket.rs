@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_left_over_socket_is_replaced_and_a_living_one_is_not() {
+    async fn a_stale_socket_is_replaced_and_one_in_use_is_not() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("socket");
         let first = bind(&path, 0o600).unwrap();
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_not_a_socket_stays_and_is_named() {
+    async fn a_file_that_is_not_a_socket_is_kept_and_reported() {
         let folder = tempfile::tempdir().unwrap();
         let (file, link, inside) =
             (folder.path().join("precious"), folder.path().join("link"), folder.path().join("directory"));

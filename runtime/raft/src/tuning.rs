@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shorter_queue_refuses_what_a_longer_one_took() {
+    fn lowering_the_queue_limit_refuses_writes_that_fitted_before() {
         let tuning = Tuning::of(&Parameters { tablet_queue_max: 100, ..Parameters::default() }, 0);
         assert_eq!([99, 100].map(|queued| tuning.has_room(queued)), [true, false]);
         tuning.set(&Parameters { tablet_queue_max: 20, read: ReadPolicy::Index, ..Parameters::default() });

@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn room_is_bounded_by_bytes_and_comes_back() {
+    fn the_write_budget_is_bounded_in_bytes_and_is_released() {
         let room = WriteBudget::new(100);
         let first = room.take(60).expect("it is empty");
         assert!(room.take(41).is_none(), "beyond the bound");

@@ -39,7 +39,7 @@ fn commands_come_in_pieces_of_any_size() {
 }
 
 #[test]
-fn a_string_that_is_too_long_is_swallowed_and_the_next_command_is_carried_out() {
+fn an_oversized_string_is_discarded_and_the_next_command_is_executed() {
     let long = "x".repeat(VALUE_MAX_BYTES + 1);
     let bytes = format!("*3\r\n$3\r\nSET\r\n${}\r\n{long}\r\n$1\r\nv\r\n*1\r\n$4\r\nPING\r\n", long.len());
     check(&bytes, &[RespParseOutcome::TooLarge, command(&["PING"])]);
@@ -59,7 +59,7 @@ fn an_http_request_of_any_method_ends_the_connection_at_its_first_line() {
 }
 
 #[test]
-fn mistakes_are_told_in_the_words_of_redis() {
+fn errors_use_the_messages_of_redis() {
     check("*x\r\n", &[broken("invalid multibulk length")]);
     check("*1048577\r\n", &[broken("invalid multibulk length")]);
     check("*1\r\n+PING\r\n", &[broken("expected '$', got '+'")]);
@@ -72,7 +72,7 @@ fn mistakes_are_told_in_the_words_of_redis() {
 }
 
 #[test]
-fn a_command_without_room_for_its_rest_is_swallowed() {
+fn a_command_without_memory_for_its_remainder_is_discarded() {
     let (mut parser, mut input) =
         (Parser::new(VALUE_MAX_BYTES), BytesMut::from("*2\r\n$3\r\nGET\r\n$9\r\nab"));
     assert!(matches!(parser.next(&mut input), RespParseOutcome::NeedMore { bytes_min: 9 }));
@@ -88,7 +88,7 @@ fn refusal(line: &str) -> String {
 }
 
 #[test]
-fn what_cannot_be_understood_is_refused_before_it_goes_anywhere() {
+fn invalid_commands_are_refused_by_the_parser() {
     assert_eq!(refusal("PSYNC x 0"), "ERR unknown command 'PSYNC', with args beginning with: 'x' '0' ");
     assert_eq!(refusal("get"), "ERR wrong number of arguments for 'get' command");
     assert_eq!(refusal("set k v nx xx"), "ERR syntax error");

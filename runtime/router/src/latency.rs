@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_pace_follows_what_is_measured_and_forgets_one_slow_answer() {
+    fn the_latency_estimate_follows_measurements_and_forgets_one_slow_answer() {
         let pace = ReadLatency::default();
         pace.note(Duration::from_micros(800));
         assert_eq!(pace.us(), 800);

@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answered_below_is_the_lowest_sequence_that_waits() {
+    fn answered_below_is_the_lowest_pending_sequence() {
         let state = TabletState::new(TabletId(0), NodeId(1));
         let sequences: Vec<u64> = (0..4).map(|_| state.begin().sequence).collect();
         assert_eq!(sequences, [1, 2, 3, 4]);
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn one_slow_write_does_not_make_the_tablet_forget() {
+    fn a_new_session_starts_when_one_slow_write_fills_the_window() {
         let state = TabletState::new(TabletId(0), NodeId(1));
         let slow = state.begin();
         for _ in 1..WINDOW_MAX {

@@ -85,7 +85,7 @@ async fn a_moved_leader_is_followed_with_the_same_sequence_and_without_a_retry_m
 }
 
 #[tokio::test]
-async fn without_a_leader_the_others_are_asked_until_there_is_one() {
+async fn without_a_leader_other_replicas_are_tried_until_one_is_elected() {
     check(
         LONG,
         |_, count| if count == 4 { stored() } else { not_leader(None) },
@@ -102,12 +102,12 @@ async fn a_busy_leader_is_asked_again() {
 }
 
 #[tokio::test]
-async fn a_lost_answer_makes_the_next_sending_a_retry_elsewhere() {
+async fn a_lost_answer_causes_a_retry_on_another_server() {
     check(LONG, |_, count| if count == 0 { Act::Hang } else { stored() }, "Stored", "1:1 2:1!").await;
 }
 
 #[tokio::test]
-async fn a_leader_that_is_silent_while_its_connection_stands_is_not_waited_for_until_the_deadline() {
+async fn a_silent_leader_with_an_open_connection_is_abandoned_before_the_deadline() {
     check(LONG, |node, _| if node == 1 { Act::Silence } else { stored() }, "Stored", "1:1 2:1!").await;
     // For a while, node 2 still believes that node 1 leads.
     let script = |node, count| match (node, count) {
@@ -119,14 +119,14 @@ async fn a_leader_that_is_silent_while_its_connection_stands_is_not_waited_for_u
 }
 
 #[tokio::test]
-async fn an_unknown_outcome_is_asked_again_as_a_retry() {
+async fn a_write_with_an_unknown_outcome_is_resent_as_a_retry() {
     let script = |_, count| if count == 0 { Act::Answer(Answer::Unknown) } else { stored() };
     check(LONG, script, "Stored", "1:1 1:1!").await;
     check(LONG, |_, _| Act::Answer(Answer::Unknown), "unknown", "1:1 1:1! 1:1!").await;
 }
 
 #[tokio::test]
-async fn a_write_goes_without_a_session_where_there_is_no_room_for_one() {
+async fn a_write_is_sent_without_a_session_if_the_session_table_is_full() {
     let after = |then: fn(usize) -> Act| {
         move |_, count| if count == 0 { Act::Answer(Answer::NoSession) } else { then(count) }
     };
@@ -156,21 +156,21 @@ async fn at_the_deadline_a_write_that_did_not_happen_is_a_definite_error() {
 }
 
 #[tokio::test]
-async fn a_refusal_is_final_unless_an_earlier_sending_may_have_been_applied() {
+async fn a_refusal_is_final_unless_an_earlier_attempt_may_have_been_applied() {
     let refused = || Act::Answer(Answer::Refused("no room".into()));
     check(LONG, move |_, _| refused(), "refused no room", "1:1").await;
     check(LONG, move |_, count| if count == 0 { Act::Hang } else { refused() }, "unknown", "1:1 2:1!").await;
 }
 
 #[tokio::test]
-async fn a_read_that_fails_is_never_unknown() {
+async fn a_failed_read_never_has_an_unknown_outcome() {
     let cluster = Cluster::start(1, 1, |_, _, _| Act::Silence).await;
     let outcome = cluster.router(SHORT).execute(get("k")).await;
     assert!(matches!(outcome, Err(RouteError::Unreachable { .. })), "{outcome:?}");
 }
 
 #[tokio::test]
-async fn an_unreachable_cluster_is_said_with_the_reason() {
+async fn an_unreachable_cluster_is_reported_with_the_reason() {
     let cluster = Cluster::start(2, 1, |_, _, _| stored()).await;
     cluster.set_down(NodeId(1), true);
     cluster.set_down(NodeId(2), true);
@@ -268,7 +268,7 @@ async fn a_command_for_every_tablet_reaches_every_tablet() {
 }
 
 #[tokio::test]
-async fn links_show_who_is_reached() {
+async fn links_show_which_servers_are_reachable() {
     let cluster = Cluster::start(2, 1, |_, _, _| stored()).await;
     let router = cluster.router(LONG);
     router.execute(set("k")).await.unwrap();
@@ -305,7 +305,7 @@ async fn seen_by_the_leader() -> (Cluster, Seen) {
 }
 
 #[tokio::test]
-async fn a_leader_that_is_not_reached_is_reached_through_another_server() {
+async fn an_unreachable_leader_is_reached_through_a_relay() {
     let (cluster, seen) = seen_by_the_leader().await;
     let router = cluster.router(LONG);
     router.execute(set("k")).await.unwrap();
@@ -327,7 +327,7 @@ async fn a_leader_that_is_not_reached_is_reached_through_another_server() {
 }
 
 #[tokio::test]
-async fn servers_of_the_release_before_are_not_asked_to_pass_requests_on() {
+async fn servers_of_the_previous_release_are_not_used_as_relays() {
     let cluster = Cluster::start(3, 1, led_by_the_first).await;
     let old = VersionRange::new(1, u32::from(WIRE_VERSION_RELAY) - 1);
     let router = cluster.router_with(cluster.authority.tls_speaking(old, NodeRole::Slave), SHORT);
@@ -388,7 +388,7 @@ async fn tracked_by_the_leader(newest: u8) -> Vec<bool> {
 }
 
 #[tokio::test]
-async fn only_who_answers_by_itself_and_knows_how_is_asked_to_track_a_read() {
+async fn tracking_is_requested_only_from_a_directly_reached_server_that_supports_it() {
     assert_eq!(tracked_by_the_leader(WIRE_VERSION_TRACKING).await, [true, false]);
     assert_eq!(tracked_by_the_leader(WIRE_VERSION_TRACKING - 1).await, [false, false]);
 }
@@ -430,7 +430,7 @@ fn number_of(request: &Request) -> Act {
 }
 
 #[tokio::test]
-async fn gets_of_one_tablet_share_a_frame_and_what_it_does_not_answer_goes_alone() {
+async fn gets_of_one_tablet_share_a_frame_and_unanswered_ones_are_resent_singly() {
     assert_eq!(many_gets(Cluster::tls, |_, request| number_of(request)).await, (100, 0));
     let busy_once = |_, request: &Request| {
         if request.command.key().unwrap().bytes.ends_with(b"7") && request.ring_version.0 == 0 {

@@ -33,7 +33,7 @@ async fn until(what: &str, is_so: impl Fn() -> bool) {
 }
 
 #[tokio::test]
-async fn slaves_keep_one_connection_each_and_those_that_they_use() {
+async fn slaves_keep_one_permanent_connection_plus_those_in_use() {
     let cluster = cluster(20).await;
     let routers: Vec<Router> = (0..12).map(|_| cluster.router(LONG)).collect();
     let is_idle = || {

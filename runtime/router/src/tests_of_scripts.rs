@@ -33,7 +33,7 @@ async fn bytes_sent(wire_version: u8) -> usize {
 }
 
 #[tokio::test]
-async fn a_source_is_sent_once_unless_the_server_is_too_old() {
+async fn a_script_source_is_sent_once_unless_the_server_is_too_old() {
     let bytes = bytes_sent(WIRE_VERSION_SOURCES).await;
     assert!((SOURCE_BYTES..SOURCE_BYTES + 20 * 150).contains(&bytes), "{bytes}");
     assert!(bytes_sent(WIRE_VERSION_SOURCES - 1).await > 20 * SOURCE_BYTES);

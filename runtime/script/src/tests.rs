@@ -34,7 +34,7 @@ fn run(source: &str, arguments: Vec<Bytes>, timeout: Duration) -> Result<Value, 
 }
 
 #[test]
-fn an_endless_script_is_ended_whatever_it_catches() {
+fn an_endless_script_is_aborted_even_if_it_catches_errors() {
     let timeout = Duration::from_millis(20);
     for rest in [
         "spin()",
@@ -55,7 +55,7 @@ fn an_endless_script_is_ended_whatever_it_catches() {
 }
 
 #[test]
-fn memory_is_bounded_in_lua_and_beside_it() {
+fn memory_is_bounded_inside_and_outside_lua() {
     for (rest, want) in [
         ("while true do s = s .. s end", "bytes of memory"),
         ("return cmsgpack.pack(t)", "bytes of memory"),
@@ -71,7 +71,7 @@ fn memory_is_bounded_in_lua_and_beside_it() {
 }
 
 #[test]
-fn a_script_that_goes_on_without_memory_does_not_end_the_process() {
+fn a_script_that_continues_after_running_out_of_memory_does_not_end_the_process() {
     for spared in [0, 10, 100, 300, 1000] {
         let source = format!(
             "local json, kept, deep = ('['):rep(120) .. (']'):rep(120), nil, {{}}
@@ -92,7 +92,7 @@ fn a_script_that_goes_on_without_memory_does_not_end_the_process() {
 }
 
 #[test]
-fn what_leaves_the_sandbox_or_the_stack_is_an_error() {
+fn sandbox_escapes_and_stack_overflows_are_errors() {
     let check = |source: &str, want: &str| match run(source, vec![], LONG) {
         Ok(Value::Error(words)) if String::from_utf8_lossy(&words).contains(want) => {}
         other => panic!("{source}: {other:?}"),
@@ -130,7 +130,7 @@ fn is_error(value: &Value, want: &str) -> bool {
 }
 
 #[test]
-fn no_route_changes_a_library() {
+fn a_script_cannot_modify_a_library() {
     for library in "_G redis cjson cmsgpack struct bit string table math coroutine".split(' ') {
         for (change, want) in [
             ("table.insert(L, 'x')", "readonly table"),
@@ -178,7 +178,7 @@ fn the_collectors_settings_do_not_reach_the_next_script() {
 }
 
 #[test]
-fn a_walk_over_emptied_tables_is_ended() {
+fn iterating_over_emptied_tables_is_aborted() {
     let interpreter = Interpreter::new().unwrap();
     let lua = &interpreter.lua;
     let source = "local emptied, all = {}, {}
@@ -230,7 +230,7 @@ fn errors_of_libraries_name_the_line() {
 }
 
 #[test]
-fn long_lists_cross_in_both_directions() {
+fn long_lists_pass_into_and_out_of_lua() {
     let arguments: Vec<Bytes> = (0..20_000).map(|number| number.to_string().into()).collect();
     assert_eq!(
         run("return redis.call(unpack(ARGV, 1, 7990))", arguments.clone(), LONG),

@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_holder_is_silent_only_if_it_would_have_been_heard() {
+    async fn a_lock_holder_counts_as_silent_only_if_its_heartbeats_could_have_arrived() {
         let (holders, day, second) =
             (LockHeartbeats::default(), Duration::from_secs(86_400), Duration::from_secs(1));
         assert_eq!(holders.silent_for(OperationId(Uuid::from_u128(1)), day), None, "of an earlier release");

@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_oldest_changes_of_any_replica_make_room_and_leave_a_gap() {
+    async fn the_oldest_changes_of_any_replica_are_evicted_and_leave_a_gap() {
         let [quiet, busy] = replicas(10_000);
         quiet.advance(at(1), rows(&["a"], 1));
         (1..=100).for_each(|index| busy.advance(at(index), rows(&["a"], 500)));

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn the_gate_opens_when_it_is_told_to_or_by_itself() {
+    async fn the_gate_opens_on_request_or_after_a_timeout() {
         let (gate, limit, began) = (FeedGate::default(), Duration::from_secs(1), Instant::now());
         gate.close(1, limit);
         tokio::join!(gate.pass(), async { gate.open(1) });

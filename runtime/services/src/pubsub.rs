@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn changes_count_once_in_their_order_and_while_their_slave_is_heard() {
+    async fn subscription_changes_apply_once_in_order_and_expire_with_a_silent_slave() {
         let (channels, namespace) = (Channels::behind(0), Namespace::default());
         let after =
             |listen| (channels.hear(&namespace, &listen), channels.receivers(&namespace, &message(0)));
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slave_that_is_too_far_behind_is_told_so() {
+    fn a_slave_that_is_too_far_behind_is_notified() {
         let (channels, namespace) = (Channels::behind(0), Namespace::default());
         let large = message(KEPT_MAX_BYTES / 3);
         for position in 1..=3 {

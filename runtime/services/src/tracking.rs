@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_is_told_once_to_everybody_who_keeps_the_key() {
+    fn a_change_is_reported_once_to_every_slave_that_caches_the_key() {
         let mut tracked = CachedKeySet::default();
         for (key, reader) in [(7, 1), (7, 2), (8, 2), (9, 1), (7, 1)] {
             assert_eq!(tracked.insert(key, reader), None);
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn without_room_one_key_is_told_for_each_new_one() {
+    fn a_full_tracking_table_invalidates_one_key_for_each_new_one() {
         let mut tracked = CachedKeySet::default();
         let (last, step) = (TRACKED_MAX as u64, 10);
         assert!((0..last).all(|key| tracked.insert(key * step, 1).is_none()));

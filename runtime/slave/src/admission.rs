@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn the_right_password_admits_and_ten_wrong_ones_end_it() {
+    fn the_right_password_admits_and_ten_wrong_ones_close_the_connection() {
         let traffic = Arc::<Traffic>::default();
         let (mut admission, _) = Admission::new(&credentials(Some(b"secret")), &traffic, None, 100);
         for (user, password) in [("other", "secret"), ("default", "secre"), ("default", "")] {
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn those_without_the_password_make_room_for_each_other_and_never_who_has_shown_it() {
+    fn unauthenticated_connections_evict_each_other_but_never_authenticated_ones() {
         let traffic = Arc::<Traffic>::default();
         let new = |password, host: u8| {
             let peer = SocketAddr::from(([10, 0, 0, host], 1));

@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn consoles_are_limited_and_a_closed_one_frees_its_place() {
+    async fn consoles_are_limited_and_a_closed_one_frees_its_slot() {
         let (consoles, (entrance, _)) = (Consoles::default(), echo());
         let ask =
             async |id, keep| consoles.exchange(id, Some(entrance.clone()), &Blob::compact(b"x"), keep).await;

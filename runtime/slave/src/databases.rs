@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_away_or_closed_is_noticed_and_what_comes_open_is_not() {
+    fn removed_or_newly_protected_databases_are_detected_and_added_open_ones_are_not() {
         let all = |others: &[Pair]| Databases::of(&pair("a", None), others);
         let (open, closed) = (all(&[pair("a-1", None)]), all(&[pair("a-1", Some("b"))]));
         let none = all(&[pair("b-1", Some("b"))]);

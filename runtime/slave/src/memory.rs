@@ -294,7 +294,7 @@ mod tests {
     const LATE: Duration = Duration::from_secs(3600);
 
     #[test]
-    fn large_holders_leave_room_for_new_connections_and_small_requests() {
+    fn large_consumers_leave_memory_for_new_connections_and_small_requests() {
         let memory = Memory::new(16 * MIB);
         let holders: Vec<Arc<MemoryShare>> =
             (0..100).map_while(|_| memory.connection().filter(|share| share.try_take(MIB))).collect();
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_that_shrinks_while_it_is_held_is_missing_when_it_comes_back() {
+    fn a_lowered_limit_takes_effect_when_held_memory_is_released() {
         let memory = Memory::new(32 * MIB);
         let holder = memory.connection().unwrap();
         assert!(holder.try_take(20 * MIB));
@@ -330,14 +330,14 @@ mod tests {
     }
 
     #[test]
-    fn connections_end_where_the_memory_ends() {
+    fn new_connections_are_refused_when_memory_is_exhausted() {
         let memory = Memory::new(MIB);
         let connections: Vec<_> = (0..1000).map_while(|_| memory.connection()).collect();
         assert_eq!(connections.len(), 64);
     }
 
     #[tokio::test]
-    async fn large_values_take_turns_and_small_ones_need_none() {
+    async fn reads_of_large_values_queue_and_small_ones_do_not() {
         let memory = Memory::new(256 * MIB);
         let first = memory.try_turn(LARGE_IN_FLIGHT_MAX_BYTES - MIB).expect("nobody else");
         let second = memory.turn(MIB, LATE).await.expect("both fit");
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_read_that_waits_for_its_turn_holds_no_memory() {
+    async fn a_queued_read_holds_no_memory() {
         let memory = Memory::new(256 * MIB);
         let (first, second) = (memory.connection().unwrap(), memory.connection().unwrap());
         let turn = first.take_in_turn(25 * MIB, LATE).await.expect("nobody else");
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn room_is_waited_for_in_turn_and_not_for_ever() {
+    async fn waiting_for_memory_is_fair_and_has_a_timeout() {
         let memory = Memory::new(16 * MIB);
         let (first, second) = (memory.connection().unwrap(), memory.connection().unwrap());
         assert!(first.try_take(11 * MIB));

@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn everything_is_written_in_order_and_large_values_are_not_copied() {
+    async fn output_is_written_in_order_and_large_values_are_not_copied() {
         let large = Bytes::from(vec![b'x'; SHARED_MIN_BYTES]);
         let mut output = Output::default();
         output.put(b"a");

@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_cached_before_the_host_stood_still_is_of_unknown_age() {
+    fn values_cached_before_a_host_suspension_are_of_unknown_age() {
         let near = near();
         read(&near, "k");
         near.own.standstill.pretend();
@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_server_tells_is_forgotten_also_where_the_old_value_arrives_later() {
+    fn an_invalidation_applies_even_if_the_old_value_arrives_later() {
         let near = near();
         ["k", "other"].into_iter().for_each(|name| read(&near, name));
         let asked = near.prepare(&mut [get("k").into()]);
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_server_tracks_is_kept_for_a_moment_only() {
+    fn untracked_values_are_cached_only_briefly() {
         let near = near();
         read(&near, "tracked");
         let asked = near.prepare(&mut [get("k").into()]);
@@ -439,7 +439,7 @@ mod tests {
 
     /// The slave has served pairs without a cache or follower reads before.
     #[test]
-    fn while_writes_may_be_on_their_way_that_nobody_noted_only_the_leader_answers() {
+    fn only_the_leader_answers_while_untracked_writes_may_be_in_flight() {
         let near = near_after(Duration::from_secs(3600));
         let mut calls = [Call::from(get("k"))];
         let asked = near.prepare(&mut calls);
@@ -449,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn any_replica_may_answer_but_for_what_this_slave_wrote_lately() {
+    fn any_replica_may_answer_except_for_keys_that_this_slave_wrote_recently() {
         let near = near();
         near.own.note(&set("written"));
         let mut calls: Vec<Call> = [get("written"), get("other"), set("other")].map(Call::from).into();

@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn the_kernels_table_tells_whose_a_connection_is() {
+    fn the_kernels_socket_table_gives_the_user_of_a_connection() {
         let listener: SocketAddr = "127.0.0.1:11211".parse().unwrap();
         let of = |line: &str| client_of(line, &[listener]);
         let client = "   3: 0100007F:CF3A 0100007F:2BCB 01 00000000:00000000 00:00000000 00000000  1000        0 5 1 0";

@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_too_long_is_closed_sooner_when_memory_is_short() {
+    fn a_stalled_connection_is_closed_sooner_when_memory_is_short() {
         check(WaitReason::Nothing, 1000, true, false);
         check(WaitReason::Others, 1000, true, false);
         check(WaitReason::Request, 100, true, false);
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_pair_that_stops_closes_who_waits_and_nobody_else() {
+    async fn a_stopping_pair_closes_only_its_waiting_connections() {
         let limits = Limits { idle: Duration::from_secs(100), stall: Duration::from_secs(10) };
         let timeouts = Timeouts::new(limits, Memory::new(1 << 20), Arc::default());
         let check = async |is_ending: bool, waiting: WaitReason, want: bool| {
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_wait_goes_on_until_something_else_is_waited_for() {
+    async fn a_timeout_restarts_only_when_the_wait_reason_changes() {
         let limits = Limits { idle: Duration::from_secs(100), stall: Duration::from_secs(10) };
         let timeouts = Timeouts::new(limits, Memory::new(1 << 20), Arc::default());
         let noted = Arc::new(WaitState::default());

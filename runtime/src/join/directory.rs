@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_is_there_needs_no_token_and_another_one_is_not_touched() {
+    fn an_existing_directory_needs_no_token_and_a_foreign_one_is_not_touched() {
         let folder = tempfile::tempdir().expect("a folder");
         let (directory, token) = (folder.path().join("slave"), folder.path().join("no such token"));
         let error = join(&directory, &token).expect_err("no token").to_string();
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_token_is_refused_before_anything_is_made() {
+    fn an_invalid_token_is_refused_before_any_file_is_created() {
         let folder = tempfile::tempdir().expect("a folder");
         let (directory, token) = (folder.path().join("slave"), folder.path().join("token"));
         for (text, want) in

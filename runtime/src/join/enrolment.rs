@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_reachable_is_said_with_every_server_and_without_the_secret() {
+    fn an_unreachable_cluster_is_reported_with_every_server_and_without_the_secret() {
         let folder = tempfile::tempdir().expect("a folder");
         let key = StagedKey::at(&folder.path().join("key.pem")).expect("a key");
         // No process listens there.

@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_format_has_its_text_for_ever() {
+    fn the_text_of_each_format_never_changes() {
         let check = |text: &str| {
             assert_eq!(Catalog::parse_any(text, Path::new("catalog")).unwrap(), catalog());
         };
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn tablets_that_share_rows_say_where_they_are() {
+    fn the_catalog_records_the_location_of_shared_rows() {
         let mut catalog = catalog();
         let entry = catalog.groups.get_mut(&GroupId(7)).unwrap();
         entry.rows = Some(SharedRows { incarnation: 2, slots: SlotId(8192)..=SlotId(16383) });
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_that_earlier_releases_do_not_know_keep_them_out() {
+    fn newer_kinds_of_write_raise_the_format_and_lock_out_earlier_releases() {
         let catalog = Catalog { feature: Feature::Recache, ..catalog() };
         let text = catalog.render();
         assert!(text.starts_with("dkcd state 4\n") && text.contains("\nrecache\n"), "{text}");
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_catalog_that_is_not_whole_is_refused() {
+    fn an_incomplete_catalog_is_refused() {
         let check = |text: &str, want: &str| {
             let message = Catalog::parse(text, Path::new("catalog")).unwrap_err().to_string();
             assert!(message.contains(want), "{message}");

@@ -230,7 +230,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_incarnation_is_kept_until_it_is_forgotten_and_nobody_holds_it() {
+    fn an_incarnation_is_kept_until_it_is_forgotten_and_has_no_handles() {
         let all = Arc::new(Incarnations::default());
         let (first, second) = (all.keep(1), all.keep(2));
         let key = |number: u64| prefix(number).to_vec();
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn what_tablets_share_is_kept_slot_by_slot() {
+    fn rows_shared_by_tablets_are_kept_per_slot() {
         let all = Arc::new(Incarnations::default());
         let slots = |from, to| Part::Slots(SlotId(from)..=SlotId(to));
         let own = all.keep_part(1, Part::Own);
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn all_that_is_not_kept_has_ended() {
+    fn gaps_between_kept_incarnations_are_marked_as_ended() {
         let all = Arc::new(Incarnations::default());
         let check = |last: u64, want: &[(u64, u64)]| {
             all.end_gaps(last);

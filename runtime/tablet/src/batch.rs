@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_batch_is_refused_with_the_reason() {
+    fn a_malformed_batch_is_refused_with_the_reason() {
         let check = |bytes: &[u8], want: &str| {
             let error = Batch::decode(&Bytes::copy_from_slice(bytes)).unwrap_err();
             assert_eq!(error.to_string(), want);
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn outcomes_come_back() {
+    fn outcomes_round_trip() {
         for (outcome, want) in [
             (Outcome::Unknown, "00"),
             (Outcome::Reply(Reply::Done), "010b"),

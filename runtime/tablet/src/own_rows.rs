@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_passes_over_the_rows_of_siblings_before_between_and_behind() {
+    fn a_scan_skips_the_rows_of_sibling_tablets() {
         let mut rows = BTreeMap::new();
         rows.insert(vec![KIND_SESSION, 9], Bytes::new());
         for slot in [1, 5, 6, 9] {

@@ -42,7 +42,7 @@ fn wait_until_all_are_up(lab: &Lab) {
 }
 
 #[test]
-fn certificates_of_seconds_are_renewed_under_traffic_and_nobody_notices() {
+fn short_lived_certificates_are_renewed_under_traffic_without_errors() {
     let mut lab = Lab::under(Authority::of(LEAF_LIFETIME, true), 3, 3, |_| {});
     lab.start_all();
     assert_eq!(lab.servers[0].ask(&ControlRequest::Found), ControlReply::Ok);
@@ -74,7 +74,7 @@ fn certificates_of_seconds_are_renewed_under_traffic_and_nobody_notices() {
 }
 
 #[test]
-fn a_hundred_days_without_anybody_are_survived_also_by_a_server_that_was_off() {
+fn a_hundred_unattended_days_are_survived_even_by_a_server_that_was_off() {
     let mut lab = Lab::founded(3, 2, |_| {});
     lab.wait_for_leaders();
     let (slave, listen) = lab.slave(|_| {});
@@ -163,7 +163,7 @@ fn a_slave_whose_issuer_has_left_is_served_and_renewed_by_the_others() {
 
 /// Shows how the renewal tests above would end if no certificate were renewed.
 #[test]
-fn without_issuers_certificates_end_and_the_node_says_why() {
+fn without_issuers_certificates_expire_and_the_node_reports_the_cause() {
     let mut lab = Lab::under(Authority::of(Duration::from_secs(90 * 86_400), false), 2, 1, |_| {});
     lab.start_all();
     lab.set_days_ahead(60);
@@ -178,7 +178,7 @@ fn without_issuers_certificates_end_and_the_node_says_why() {
 }
 
 #[test]
-fn a_revoked_slave_is_cut_off_by_every_server_and_stays_out() {
+fn a_revoked_slave_is_disconnected_by_every_server_and_stays_out() {
     let mut lab = Lab::founded(3, 3, |_| {});
     lab.wait_for_leaders();
     // The deadline is ten times as long as an application of this test waits for an answer.
@@ -228,7 +228,7 @@ fn a_revoked_slave_is_cut_off_by_every_server_and_stays_out() {
 
 /// The slave has since received another certificate.
 #[test]
-fn a_certificate_whose_access_was_taken_back_opens_nothing_and_cannot_be_renewed() {
+fn a_certificate_with_revoked_access_is_refused_and_cannot_be_renewed() {
     let lab = Lab::founded(1, 1, |_| {});
     lab.wait_for_leaders();
     let (before, other, server) = (lab.stranger(), lab.stranger(), &lab.servers[0]);

@@ -48,7 +48,7 @@ fn tablets_are_led_in_the_zone_of_the_applications_while_a_server_is_up_there() 
 
 /// The state store syncs its directory while it holds the lock that every read of its tables needs.
 #[test]
-fn while_a_sync_of_the_state_store_hangs_only_what_needs_its_tables_waits() {
+fn a_hanging_sync_of_the_state_store_blocks_only_reads_of_its_tables() {
     let lab = Lab::founded(1, 2, |parameters| parameters.persist_interval_ms = 200);
     let server = &lab.servers[0];
     let in_tablet = |tablet: bool| {

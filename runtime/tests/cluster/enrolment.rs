@@ -142,7 +142,7 @@ fn a_fleet_of_slaves_is_known_after_a_crash_and_to_a_new_server() {
 }
 
 #[test]
-fn a_thousand_racers_on_a_token_of_one_use_get_one_certificate() {
+fn a_single_use_token_gives_one_certificate_to_a_thousand_competing_slaves() {
     let lab = Lab::founded(3, 1, |_| {});
     lab.wait_for_leaders();
     let token = Arc::new(issue(&lab, |_| {}));
@@ -166,7 +166,7 @@ fn a_thousand_racers_on_a_token_of_one_use_get_one_certificate() {
 }
 
 #[test]
-fn who_enrolled_is_a_slave_with_the_namespaces_of_the_token_and_a_retry_is_the_same_slave() {
+fn an_enrolled_slave_gets_the_tokens_namespaces_and_a_retry_gets_the_same_identity() {
     let lab = Lab::founded(1, 1, |_| {});
     lab.wait_for_leaders();
     let token = issue(&lab, |_| {});
@@ -197,7 +197,7 @@ fn who_enrolled_is_a_slave_with_the_namespaces_of_the_token_and_a_retry_is_the_s
 }
 
 #[test]
-fn a_bad_token_enrols_nobody_and_a_foreign_cluster_is_not_shown_the_secret() {
+fn a_bad_token_is_refused_and_the_secret_is_not_sent_to_a_foreign_cluster() {
     let lab = Lab::founded(1, 1, |_| {});
     lab.wait_for_leaders();
     let check = |token: &JoinToken, want: &str| {
@@ -222,7 +222,7 @@ fn a_bad_token_enrols_nobody_and_a_foreign_cluster_is_not_shown_the_secret() {
 }
 
 #[test]
-fn a_server_that_cannot_sign_takes_no_use() {
+fn a_server_that_cannot_sign_does_not_consume_a_token_use() {
     let lab = Lab::founded(1, 1, |_| {});
     lab.wait_for_leaders();
     let token = issue(&lab, |_| {});
@@ -335,7 +335,7 @@ fn key_of_only(lab: &Lab) -> dkc_base::ids::NodeUuid {
 }
 
 #[test]
-fn a_machine_whose_token_is_bad_says_why_and_leaves_no_slave() {
+fn a_join_with_a_bad_token_reports_the_reason_and_leaves_no_slave() {
     let lab = Lab::founded(1, 1, |_| {});
     lab.wait_for_leaders();
     let good = issue(&lab, |_| {});
@@ -360,7 +360,7 @@ fn a_machine_whose_token_is_bad_says_why_and_leaves_no_slave() {
 }
 
 #[test]
-fn a_machine_whose_clock_is_years_off_is_told_so_and_shows_no_token() {
+fn a_join_with_a_clock_that_is_years_off_reports_it_and_sends_no_token() {
     let lab = Lab::founded(1, 1, |_| {});
     lab.wait_for_leaders();
     let token = issue(&lab, |_| {});
@@ -392,7 +392,7 @@ fn an_expired_token_is_marked_by_the_cluster_itself() {
 /// After the rollback, no server remembers the later state. A token that was revoked since then works again
 /// until it expires.
 #[test]
-fn a_cluster_that_is_put_back_has_its_tokens_as_they_were_and_enrols_a_slave_again_as_the_same() {
+fn a_rolled_back_cluster_has_its_old_tokens_and_re_enrols_a_slave_with_its_identity() {
     let mut lab = Lab::founded(1, 1, |_| {});
     lab.wait_for_leaders();
     let (token, revoked) = (issue(&lab, |_| {}), issue(&lab, |_| {}));
@@ -439,7 +439,7 @@ fn fetch(lab: &Lab, with_curl: bool, path: &str) -> Vec<u8> {
 }
 
 #[test]
-fn whoever_names_a_living_token_and_the_program_gets_it_and_nobody_else_anything() {
+fn the_program_download_needs_a_valid_token_id_and_the_programs_digest() {
     let lab = Lab::founded(1, 1, |_| {});
     lab.wait_for_leaders();
     let token = issue(&lab, |_| {});
@@ -477,7 +477,7 @@ fn whoever_names_a_living_token_and_the_program_gets_it_and_nobody_else_anything
 }
 
 #[test]
-fn no_token_is_redeemed_or_refused_by_one_clock() {
+fn one_wrong_clock_does_not_decide_whether_a_token_is_valid() {
     let mut lab = Lab::founded(3, 1, |_| {});
     lab.wait_for_leaders();
     let token = issue(&lab, |_| {});

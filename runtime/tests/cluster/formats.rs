@@ -191,7 +191,7 @@ fn tokens(server: &Server) -> (Vec<String>, usize) {
 
 #[test]
 #[ignore = "writes into the project; see the head of the file"]
-fn keeps_a_directory_of_the_present_format() {
+fn keeps_a_directory_of_the_current_format_as_a_fixture() {
     let name = std::env::var("KEEP").expect("KEEP=NAME names it");
     let ids = (ClusterId(Uuid::new_v4()), NodeUuid(Uuid::new_v4()));
     let mut lab = Lab::of_one(ids, ADDRESS, |parameters| parameters.persist_interval_ms = 100);
@@ -228,7 +228,7 @@ fn keeps_a_directory_of_the_present_format() {
 }
 
 #[test]
-fn a_directory_of_each_landed_format_starts_and_has_what_was_written() {
+fn a_directory_of_each_earlier_format_starts_and_has_its_data() {
     let _address = reserve_address();
     let landed = [
         ("node-3", DiskFormats { state: 3, log: 1, meta: 3 }, vec![]),
@@ -291,7 +291,7 @@ fn a_directory_of_each_landed_format_starts_and_has_what_was_written() {
 }
 
 #[test]
-fn what_a_later_program_has_written_is_refused_and_stays_as_it_is() {
+fn a_directory_of_a_later_format_is_refused_and_left_unchanged() {
     let _address = reserve_address();
     let mut lab = server_of(&kept("node-3"));
     let data = lab.servers[0].directory.join(layout::DATA_DIR);

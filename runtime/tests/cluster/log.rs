@@ -21,7 +21,7 @@ fn log_bytes(server: &Server) -> u64 {
 }
 
 #[test]
-fn it_is_purged_while_writes_go_on() {
+fn the_log_is_purged_during_continuous_writes() {
     let lab = Lab::founded(1, 1, |parameters| {
         parameters.log_segment_bytes = SEGMENT_BYTES;
         parameters.persist_interval_ms = 100;

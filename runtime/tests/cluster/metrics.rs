@@ -27,7 +27,7 @@ fn value(text: &str, name: &str) -> u64 {
 }
 
 #[test]
-fn one_server_of_a_host_tells_its_metrics_over_http_and_the_other_serves_without() {
+fn one_server_of_a_host_gets_the_metrics_port_and_the_other_runs_without_it() {
     let port = free_port();
     let lab = Lab::founded(2, 1, |parameters| parameters.metrics_port = port);
     lab.wait_for_leaders();

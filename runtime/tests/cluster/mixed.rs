@@ -59,7 +59,7 @@ fn spoken_with(node: &Server, server: &Server) -> Vec<String> {
 }
 
 #[test]
-fn a_server_of_the_release_before_serves_with_the_others_and_leads() {
+fn a_server_of_the_previous_release_serves_with_the_others_and_leads() {
     let mut lab = Lab::new(3, TABLETS, |_| {});
     let before = format!("{TEST_WIRE_NEWEST}={}", WIRE_VERSION_RECACHE - 1);
     lab.servers[0].start_under(&["env", &before]);

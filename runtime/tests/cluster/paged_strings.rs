@@ -42,7 +42,7 @@ fn assert_holds(client: &mut Client, key: &str, value: &str) {
 
 #[test]
 #[ignore = "writes into the project; see the head of the file"]
-fn keeps_strings_of_the_present_format() {
+fn keeps_strings_of_the_current_format_as_a_fixture() {
     let to = kept(&std::env::var("KEEP").expect("KEEP=NAME names it"));
     assert!(!to.exists(), "{} exists, and a kept directory never changes", to.display());
     let ids = (ClusterId(Uuid::new_v4()), NodeUuid(Uuid::new_v4()));
@@ -70,7 +70,7 @@ fn keeps_strings_of_the_present_format() {
 }
 
 #[test]
-fn a_directory_with_paged_strings_opens_whole_and_takes_more() {
+fn a_directory_with_paged_strings_opens_intact_and_accepts_writes() {
     let _address = reserve_address();
     let mut lab = server_of(&kept("strings-8"));
     let (status, said) = lab.servers[0].dkcd(&["check-directory"]);

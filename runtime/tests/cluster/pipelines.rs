@@ -288,7 +288,7 @@ fn a_memcached_pipeline_for_one_tablet_takes_at_most_two_entries() {
 
 /// The upstream is another cluster.
 #[test]
-fn a_pair_with_an_upstream_needs_further_entries_only_to_take_keys_over() {
+fn a_pair_with_an_upstream_needs_extra_entries_only_to_migrate_keys() {
     let old = Bench::new(Lab::founded(1, 1, |_| {}), Protocol::Memcache);
     old.check(10, 1..=2, |n| (format!("set n{n} 0 0 2\r\n10\r\n"), "STORED\r\n".into()));
     let mut bench = Bench::new(Lab::founded(1, 1, |_| {}), Protocol::Memcache);
@@ -328,7 +328,7 @@ fn an_older_server_gets_the_commands_one_by_one() {
 }
 
 #[test]
-fn a_run_goes_on_in_order_after_an_ended_script_a_refusal_and_a_full_entry() {
+fn a_run_continues_in_order_after_an_aborted_script_a_refusal_and_a_full_entry() {
     let bench = Bench::new(Lab::founded(1, 1, |all| all.script_timeout_ms = 50), Protocol::Redis);
     let ended = "-ERR the script ran for more than 50 ms (script_timeout_ms); it was ended and has changed nothing\r\n";
     bench.check(2, 3..=6, |n| {

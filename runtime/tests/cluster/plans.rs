@@ -29,7 +29,7 @@ fn wait_until_all_agree(lab: &Lab, format: u32) -> Vec<NodeId> {
 }
 
 #[test]
-fn a_large_ring_merges_with_a_server_of_an_earlier_release_and_plans_once_that_is_upgraded() {
+fn a_large_ring_merges_with_an_old_server_and_uses_planned_merges_after_its_upgrade() {
     let mut lab = Lab::new(ALL_CONNECTED_MAX + 1, 6, |parameters| parameters.request_deadline_ms = 30_000);
     let (leaving, older) = (ALL_CONNECTED_MAX - 1, ALL_CONNECTED_MAX);
     lab.servers[older]

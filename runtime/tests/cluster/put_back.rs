@@ -127,7 +127,7 @@ fn an_empty_data_directory_with_the_same_identity_is_refused() {
 }
 
 #[test]
-fn a_cluster_that_is_put_back_to_one_moment_goes_on_and_one_of_several_moments_does_not() {
+fn a_cluster_rolled_back_to_one_moment_runs_but_one_of_mixed_moments_does_not() {
     let mut lab = Lab::founded(3, 1, |_| {});
     write(&lab.servers[0], "before");
     lab.kill_all();
@@ -164,7 +164,7 @@ fn a_cluster_that_is_put_back_to_one_moment_goes_on_and_one_of_several_moments_d
 }
 
 #[test]
-fn a_damaged_lineage_is_not_guessed_at() {
+fn a_damaged_lineage_file_is_refused() {
     let mut lab = Lab::founded(1, 1, |_| {});
     let server = &mut lab.servers[0];
     server.kill();

@@ -30,7 +30,7 @@ async fn read(client: &Client, (group, body): &(GroupId, Bytes), staleness_max: 
 }
 
 #[test]
-fn a_follower_tells_nothing_older_than_the_bound_and_nothing_at_all_once_it_is_cut_off() {
+fn follower_reads_respect_the_staleness_bound_and_stop_in_a_partition() {
     let lab = Lab::founded(3, 1, |_| {});
     lab.wait_for_leaders();
     let set = |value: &str| {

@@ -16,7 +16,7 @@ fn check(server: &Server, words: &[&str], want_status: i32, want_text: &str) {
 }
 
 #[test]
-fn a_directory_that_is_not_this_nodes_is_refused() {
+fn another_nodes_directory_is_refused() {
     let lab = Lab::new(1, 1, |_| {});
     let server = &lab.servers[0];
     let other = "0b1e7c1c-6f0f-4f0e-9d55-3f2b8d0c7a11";
@@ -29,7 +29,7 @@ fn a_directory_that_is_not_this_nodes_is_refused() {
 }
 
 #[test]
-fn a_bad_configuration_is_refused_with_its_place() {
+fn a_bad_configuration_is_refused_with_the_error_position() {
     let lab = Lab::new(3, 1, |_| {});
     let server = &lab.servers[0];
     let path = server.directory.join(layout::CONFIG);
@@ -64,7 +64,7 @@ fn a_port_in_use_a_second_daemon_and_foreign_certificates_are_refused() {
 }
 
 #[test]
-fn ctl_says_when_nobody_answers_and_when_the_answer_is_an_error() {
+fn ctl_reports_an_unreachable_daemon_and_error_replies() {
     let mut lab = Lab::new(1, 1, |_| {});
     check(&lab.servers[0], &["ctl", "VERSION"], 1, "is the node running?");
     lab.servers[0].start();
@@ -75,7 +75,7 @@ fn ctl_says_when_nobody_answers_and_when_the_answer_is_an_error() {
 }
 
 #[test]
-fn a_roll_call_of_too_many_is_refused() {
+fn a_roll_call_of_too_many_servers_is_refused() {
     let lab = Lab::founded(1, 1, |_| {});
     let call = |count: usize| {
         let nodes = (100..).map(NodeId).take(count).collect();

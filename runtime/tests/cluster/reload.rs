@@ -32,7 +32,7 @@ fn tells_metrics(port: u16) -> bool {
 }
 
 #[test]
-fn a_server_takes_over_what_may_change_and_refuses_the_rest() {
+fn a_server_reloads_reloadable_parameters_and_refuses_the_rest() {
     let lab = Lab::founded(1, 2, |_| {});
     let server = &lab.servers[0];
     let pid = server.pid();
@@ -66,7 +66,7 @@ fn a_server_takes_over_what_may_change_and_refuses_the_rest() {
 }
 
 #[test]
-fn a_slave_takes_over_its_limits_for_connections_that_stand_too() {
+fn a_slave_applies_reloaded_limits_to_open_connections_too() {
     let lab = Lab::founded(1, 2, |_| {});
     let (slave, listen) = lab.slave(|_| {});
     let idle = || {
@@ -97,7 +97,7 @@ fn a_slave_takes_over_its_limits_for_connections_that_stand_too() {
 /// The timeouts are so long that a lease outlasts the test. While the other servers are frozen, the leader
 /// can read under its lease, but cannot serve a read that needs a quorum.
 #[test]
-fn reads_ask_a_majority_from_the_reload_on() {
+fn a_reload_switches_from_lease_reads_to_quorum_reads() {
     let lab = Lab::founded(3, 1, |parameters| {
         // The first vote request may arrive before the replicas are open. The bootstrap leaves enough time
         // for a second one.
@@ -129,7 +129,7 @@ fn reads_ask_a_majority_from_the_reload_on() {
 }
 
 #[test]
-fn a_server_takes_over_its_log_its_queues_and_its_port_of_metrics_and_writes_lines_of_json() {
+fn a_server_reloads_its_logging_queues_and_metrics_port_and_logs_json_lines() {
     let lab = Lab::founded(1, 2, |_| {});
     let server = &lab.servers[0];
     let changed = reload(server, |parameters| {
@@ -156,7 +156,7 @@ fn a_server_takes_over_its_log_its_queues_and_its_port_of_metrics_and_writes_lin
 }
 
 #[test]
-fn a_slave_takes_over_its_memory_and_its_port_of_metrics() {
+fn a_slave_reloads_its_memory_limit_and_metrics_port() {
     let lab = Lab::founded(1, 2, |_| {});
     let (slave, _) = lab.slave(|_| {});
     let free = || match slave.ask(&ControlRequest::Metrics) {

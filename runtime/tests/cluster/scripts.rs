@@ -17,7 +17,7 @@ pub fn redis(lab: &Lab) -> (Server, Application) {
 }
 
 #[test]
-fn they_are_refused_while_a_server_does_not_know_them() {
+fn scripts_are_refused_until_every_server_supports_them() {
     are_refused_before(WIRE_VERSION_SCRIPTS, &["EVAL return 0", "PUBLISH c m", "XADD s * f v"]);
     let commands = [
         "PFADD p a",
@@ -62,7 +62,7 @@ fn a_transaction_may_be_as_large_as_a_value() {
 }
 
 #[test]
-fn reads_and_other_tablets_go_on_while_a_script_does_not_end() {
+fn reads_and_other_tablets_are_served_during_an_endless_script() {
     let lab = Lab::founded(1, 2, |parameters| parameters.script_timeout_ms = 20_000);
     let (_slave, listen) = lab.slave_of(Protocol::Redis, |all| all.request_deadline_ms = 60_000, None);
     let (mut spinning, mut other) = (Application::connect(&listen), Application::connect(&listen));
@@ -149,7 +149,7 @@ fn a_hash_can_be_read_while_its_fields_keep_expiring() {
 }
 
 #[test]
-fn a_script_that_does_not_end_changes_nothing_and_its_tablet_goes_on() {
+fn an_endless_script_changes_nothing_and_its_tablet_recovers() {
     let lab = Lab::founded(1, 1, |parameters| parameters.script_timeout_ms = 500);
     let (_slave, mut application) = redis(&lab);
     let ended = "-ERR the script ran for more than 500 ms (script_timeout_ms); it was ended and has changed nothing\r\n";

@@ -39,7 +39,7 @@ fn leaders_of(lab: &Lab, at: usize) -> u32 {
 }
 
 #[test]
-fn three_servers_are_founded_and_keep_what_they_are_given() {
+fn three_servers_bootstrap_and_keep_written_data() {
     let lab = Lab::founded(3, 12, |_| {});
     assert_eq!(
         lab.servers[1].ask(&ControlRequest::Found),
@@ -141,7 +141,7 @@ fn killing_all_three_at_once_loses_nothing_acknowledged() {
 }
 
 #[test]
-fn a_server_that_stops_hands_its_leadership_away_first() {
+fn a_stopping_server_transfers_its_leaderships_first() {
     let mut lab = Lab::founded(3, 3, |_| {});
     assert_eq!(lab.servers[0].stop(), 0);
     assert!(lab.servers[0].log().contains("all leadership transferred"), "{}", lab.servers[0].log());
@@ -215,7 +215,7 @@ fn a_server_that_was_away_while_the_log_was_purged_gets_a_snapshot() {
 }
 
 #[test]
-fn a_leader_that_was_paused_does_not_answer_from_the_past() {
+fn a_leader_that_was_paused_serves_no_stale_read() {
     let lab = Lab::founded(3, 1, |_| {});
     assert!(is_stored(&lab.servers[1].set("key", "old")));
     let leader = lab.servers[1].status().tablets[0].leader.expect("a leader");
@@ -246,7 +246,7 @@ fn a_leader_that_was_paused_does_not_answer_from_the_past() {
 /// The kernel may have discarded the data that it could not write, so a successful retry of the sync proves
 /// nothing.
 #[test]
-fn a_server_whose_disk_fails_to_sync_ends_and_nothing_acknowledged_is_lost() {
+fn a_server_whose_disk_fails_to_sync_exits_and_loses_no_acknowledged_write() {
     let mut lab = Lab::founded(3, 2, |_| {});
     let before = write(&lab.servers[0], 0, 50);
     assert_eq!(lab.servers[2].stop(), 0);

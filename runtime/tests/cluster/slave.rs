@@ -138,14 +138,14 @@ fn connect_quietly(listen: &str) -> TcpStream {
 }
 
 #[test]
-fn applications_that_do_harm_cost_no_more_than_the_memory_and_nobody_else_notices() {
+fn abusive_clients_stay_within_the_memory_limit_and_do_not_affect_others() {
     withstands(&HARM);
 }
 
 /// `runtime/benches/slave_memory` runs it.
 #[test]
 #[ignore = "a measurement: thousands of connections"]
-fn what_harm_costs_is_measured() {
+fn measure_the_memory_cost_of_abusive_clients() {
     withstands(&HARM_MEASURED);
 }
 
@@ -218,7 +218,7 @@ fn withstands(harm: &Harm) {
 }
 
 #[test]
-fn who_says_nothing_or_never_ends_a_request_or_takes_no_answer_is_closed() {
+fn idle_stalled_and_non_reading_clients_are_disconnected() {
     let lab = Lab::founded(1, 1, |_| {});
     let (slave, listen) = lab.slave(|parameters| {
         parameters.client_idle_timeout_ms = 1_000;

@@ -51,7 +51,7 @@ fn counted(at: &Server) -> u64 {
 /// One tablet carries the whole load of three servers, so it is split, and another server leads the new
 /// tablet.
 #[test]
-fn a_tablet_with_more_than_its_share_of_the_load_is_split_by_itself() {
+fn a_tablet_with_more_than_its_share_of_the_load_is_split_automatically() {
     let mut lab = Lab::founded(3, 1, |parameters| {
         parameters.split_operations_per_s = 10;
         parameters.split_after_ms = 1_200;

@@ -45,7 +45,7 @@ fn pair(number: u64) -> FeedRequest {
 
 #[test]
 #[ignore = "writes into the project; see the head of the file"]
-fn keeps_a_fenced_cluster_of_the_present_format() {
+fn keeps_a_fenced_cluster_of_the_current_format_as_a_fixture() {
     let to = kept(&std::env::var("KEEP").expect("KEEP=NAME names it"));
     assert!(!to.exists(), "{} exists, and a kept directory never changes", to.display());
     let ids = (ClusterId(Uuid::new_v4()), NodeUuid(Uuid::new_v4()));
@@ -161,7 +161,7 @@ fn check_renamed_list(standby: &Lab, mut client: Client) {
 
 #[test]
 #[ignore = "writes into the project; see the head of the file"]
-fn keeps_a_standby_of_the_present_format() {
+fn keeps_a_standby_of_the_current_format_as_a_fixture() {
     let to = kept(&std::env::var("KEEP").expect("KEEP=NAME names it"));
     assert!(!to.exists(), "{} exists, and a kept directory never changes", to.display());
     let ids = (ClusterId(Uuid::new_v4()), NodeUuid(Uuid::new_v4()));
@@ -179,7 +179,7 @@ fn only_the_rename_of_a_large_key_raises_the_format_of_a_standby() {
 }
 
 #[test]
-fn a_kept_standby_has_its_renamed_key() {
+fn the_standby_fixture_has_its_renamed_key() {
     let _address = reserve_address();
     let mut standby = server_of(&kept("standby-10"));
     restart(&mut standby);

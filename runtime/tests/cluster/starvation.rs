@@ -16,7 +16,7 @@ fn terms(server: &Server) -> Vec<u64> {
 }
 
 #[test]
-fn servers_that_stand_still_most_of_the_time_keep_their_leaders() {
+fn servers_that_are_starved_of_cpu_keep_their_leaders() {
     // The servers run for a tenth of the time, and other tests take some of that.
     let lab = Lab::founded(3, 4, |parameters| parameters.request_deadline_ms = 50_000);
     lab.wait_for_leaders();

@@ -186,7 +186,7 @@ pub fn restart(lab: &mut Lab) {
 
 #[test]
 #[ignore = "writes into the project; see the head of the file"]
-fn keeps_collections_of_the_present_format() {
+fn keeps_collections_of_the_current_format_as_a_fixture() {
     let to = kept(&std::env::var("KEEP").expect("KEEP=NAME names it"));
     assert!(!to.exists(), "{} exists, and a kept directory never changes", to.display());
     let ids = (ClusterId(Uuid::new_v4()), NodeUuid(Uuid::new_v4()));

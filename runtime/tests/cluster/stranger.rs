@@ -101,7 +101,7 @@ fn last_index(server: &Server) -> u64 {
 }
 
 #[test]
-fn what_is_over_a_limit_is_refused_before_it_is_queued_and_the_tablet_goes_on() {
+fn a_request_over_a_limit_is_refused_before_it_is_queued_and_the_tablet_keeps_serving() {
     let lab = Lab::founded(3, 1, |parameters| parameters.value_max_bytes = 4096);
     lab.wait_for_leaders();
     let tls = lab.stranger();
@@ -136,7 +136,7 @@ fn what_is_over_a_limit_is_refused_before_it_is_queued_and_the_tablet_goes_on() 
 /// The replies that one slave requests at once can far exceed what its connection can buffer. Another client
 /// that shares the connection must not lose a reply because of that.
 #[test]
-fn reads_of_more_than_a_connection_holds_are_all_answered_and_a_bounded_one_with_the_size() {
+fn reads_beyond_the_connection_buffer_are_answered_and_a_bounded_one_gets_the_size() {
     const READS: usize = 400;
     const VALUE_BYTES: usize = 1024 * 1024;
     let lab = Lab::founded(1, 1, |_| {});
@@ -189,7 +189,7 @@ async fn take_places(server: NodeAddress, tls: Arc<Tls>, turns: Arc<Semaphore>) 
 }
 
 #[test]
-fn silent_connections_and_a_slaves_many_keep_no_restarted_server_out() {
+fn idle_connections_and_a_greedy_slave_do_not_lock_out_a_restarted_server() {
     let mut lab = Lab::founded(3, 3, |parameters| parameters.connections_max = CONNECTIONS_MAX);
     lab.wait_for_leaders();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");

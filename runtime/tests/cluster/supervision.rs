@@ -27,7 +27,7 @@ fn pid(server: &Server, name: &str) -> i32 {
 }
 
 #[test]
-fn a_supervised_daemon_is_started_again_and_stops_when_told() {
+fn a_supervised_daemon_is_restarted_and_stops_on_request() {
     let lab = Lab::new(1, 1, |_| {});
     let server = &lab.servers[0];
     let _end = Supervised(server);
@@ -87,7 +87,7 @@ fn wait_for_another(server: &Server, than: &[i32]) -> i32 {
 }
 
 #[test]
-fn whichever_half_is_killed_the_node_is_taken_over_and_stops_when_told() {
+fn a_node_recovers_from_a_killed_daemon_or_supervisor_and_stops_on_request() {
     let lab = Lab::new(1, 1, |_| {});
     let server = &lab.servers[0];
     let _end = Supervised(server);
@@ -120,7 +120,7 @@ fn whichever_half_is_killed_the_node_is_taken_over_and_stops_when_told() {
 }
 
 #[test]
-fn a_daemon_that_cannot_start_is_given_up_with_the_reason() {
+fn the_supervisor_gives_up_on_a_daemon_that_cannot_start_and_reports_the_reason() {
     let lab = Lab::new(1, 1, |_| {});
     let server = &lab.servers[0];
     let _end = Supervised(server);
@@ -133,7 +133,7 @@ fn a_daemon_that_cannot_start_is_given_up_with_the_reason() {
 }
 
 #[test]
-fn systemd_is_told_when_the_daemon_serves_lives_and_stops() {
+fn systemd_gets_ready_watchdog_and_stopping_notifications() {
     let mut lab = Lab::new(1, 1, |_| {});
     let path = lab.servers[0].directory.join("notify");
     let systemd = UnixDatagram::bind(&path).expect("a socket");

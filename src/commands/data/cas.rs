@@ -238,7 +238,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_width_bounds_its_numbers_and_says_how_many_digits_they_have() {
+    fn a_width_determines_the_range_and_the_digit_count_of_its_numbers() {
         let check = |bits: &str, max: u64, shown: &str| {
             let width = parse_width(bits).unwrap();
             assert_eq!((width.max(), width.shown(15).as_str()), (max, shown));

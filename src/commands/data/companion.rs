@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_companions() {
+    fn companion_keys_share_the_slot_of_their_key() {
         let check = |key: &str, want: Option<&str>| {
             assert_eq!(sub_keys(key).ok().as_deref(), want.map(str::as_bytes), "{key}");
         };

@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_would_keep_this_machine_busy_is_refused_at_once() {
+    fn a_value_with_an_excessive_key_derivation_cost_is_refused_at_once() {
         let mut stored = sealed("right", b"value");
         for number in [0, ITERATIONS_MAX + 1, u32::MAX] {
             stored[MAGIC.len()..MAGIC.len() + 4].copy_from_slice(&number.to_be_bytes());

@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_in_a_document_are_told_from_text_that_looks_like_them() {
+    fn binary_values_in_a_document_are_distinguished_from_similar_text() {
         assert_eq!(document(b"/wA="), serde_json::json!("/wA="));
         assert_eq!(document(b"\xff\x00"), serde_json::json!({ "base64": "/wA=" }));
     }

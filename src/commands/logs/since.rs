@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_admitted_from_the_first_that_is_new_enough() {
+    fn lines_are_shown_from_the_first_one_that_is_recent_enough() {
         for [before, after] in [["", " INFO started"], [JSON_TIME, "\",\"level\":\"INFO\"}"]] {
             let mut since = Since::new(parse_since("2026-01-24T14:30:00Z").ok());
             let line = |time: &str| format!("{before}2026-01-24T{time}.000123Z{after}");

@@ -130,7 +130,7 @@ mod tests {
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
     }
     #[test]
-    fn nothing_that_somebody_put_in_its_way_is_written_into_or_kept() {
+    fn a_file_or_link_planted_at_the_archive_path_is_neither_written_to_nor_kept() {
         use std::os::unix::fs::{PermissionsExt, symlink};
 
         let dir = tempfile::tempdir().unwrap();

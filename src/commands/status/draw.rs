@@ -292,7 +292,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_many_servers_the_unusual_are_named_and_the_rest_is_counted() {
+    fn among_many_servers_unusual_ones_are_listed_and_the_rest_are_counted() {
         let row = |number: usize| {
             let (status, ring, what) = match number {
                 3 => ("stopped", "[SERVICE IN][DOWN]", ""),
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn scripts_see_one_status_for_several() {
+    fn the_exit_status_reflects_the_worst_state() {
         let check = |states: &[State], want: Exit| {
             let worst = states.iter().copied().max();
             assert_eq!(worst.map(exit_of), Some(want));

@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_that_forgets_refuses_or_answers_something_else_is_of_no_use() {
+    async fn the_canary_fails_on_a_lost_refused_or_wrong_value() {
         check(
             |command| match command {
                 Command::Write(Write::Store { .. }) => ControlReply::Data(Reply::Stored { version: 1 }),

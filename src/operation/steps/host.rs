@@ -477,7 +477,7 @@ mod tests {
 
     /// Simulates `resume` repeating the step while the script of a killed shell is still running.
     #[test]
-    fn scripts_that_make_one_directory_at_once_make_it_whole_and_leave_nothing_else() {
+    fn concurrent_scripts_create_one_complete_directory_and_no_leftovers() {
         let root = tempfile::tempdir().unwrap();
         for round in 0..8 {
             let dir = root.path().join(format!("c0-{round}"));

@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_is_made_twice_and_removed_and_nothing_is_left() {
+    async fn creating_a_node_twice_and_removing_it_leaves_nothing() {
         let here = LocalFixture::new();
         here.check(here.make(), (3, &[])).await;
         here.check(here.make(), (3, &[])).await;
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_carries_another_marker_or_none_is_never_touched() {
+    async fn a_directory_with_a_foreign_or_missing_marker_is_never_touched() {
         let here = LocalFixture::new();
         std::fs::create_dir(&here.root).unwrap();
         std::fs::write(format!("{}/thesis.txt", here.root), "years of work").unwrap();
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn programs_that_no_node_uses_or_remembers_are_removed_but_for_the_newest() {
+    async fn unused_programs_are_removed_except_for_the_newest() {
         let here = LocalFixture::new();
         here.check(here.make(), (3, &[])).await;
         let now = std::time::SystemTime::now();

@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_unit_that_arrives_in_part_does_not_replace_the_one_that_is_there() {
+    fn a_partly_transferred_unit_does_not_replace_the_existing_one() {
         let (home, unit) = (tempfile::tempdir().unwrap(), "[Service]\nExecStart=/bin/true\n");
         let check = |arrives: &str, status: i32| {
             let script = format!("systemctl() {{ :; }}; loginctl() {{ :; }}; sync() {{ :; }}\n{INSTALL}");

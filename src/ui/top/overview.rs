@@ -395,7 +395,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tutorials_show_a_replica_on_its_way_as_it_is_drawn() {
+    fn the_tutorials_picture_of_a_moving_replica_matches_the_screen() {
         let tablet = |(id, learners): (u16, &[u32])| TabletLine {
             tablet: dkc_base::ids::TabletId(id),
             slots: (u32::from(id) * 5461, 5461),

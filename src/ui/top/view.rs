@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn panes_turn_in_both_directions() {
+    fn panes_cycle_in_both_directions() {
         assert_eq!(pressed(&[Key::NextPane]).pane, Pane::Tablets);
         assert_eq!(pressed(&[Key::PreviousPane]).pane, Pane::Events);
         assert_eq!(pressed(&[Key::NextPane; 4]).pane, Pane::Servers);
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_opens_where_nothing_is_listed() {
+    fn the_open_key_does_nothing_in_an_empty_list() {
         assert!(!pressed(&[Key::Open]).is_open());
         assert_eq!(pressed(&[Key::Down, Key::Down]).row, 0);
     }

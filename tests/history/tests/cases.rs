@@ -64,7 +64,7 @@ fn a_write_that_took_effect_twice_is_found() {
 }
 
 #[test]
-fn what_was_deleted_and_comes_back_is_found() {
+fn a_deleted_value_that_reappears_is_found() {
     wrong(
         "1 1 0 9 set 5 stored\n1 2 1 2 get value 5\n1 3 3 4 delete deleted\n1 2 10 11 get value 5",
         Kind::Resurrected,
@@ -89,7 +89,7 @@ fn two_winners_of_a_version_are_found() {
 }
 
 #[test]
-fn a_value_from_nowhere_is_found() {
+fn a_value_that_was_never_written_is_found() {
     wrong("1 1 0 1 set 5 stored\n1 2 2 3 get value 6", Kind::FromNowhere);
     wrong("1 2 2 3 get value 6\n1 1 4 5 set 6 stored", Kind::FromNowhere);
     wrong("1 2 2 3 get value 6\n1 1 4 5 set 6 unknown", Kind::FromNowhere);
@@ -102,7 +102,7 @@ fn a_refused_write_that_happened_is_found() {
 }
 
 #[test]
-fn unknown_writes_explain_what_they_can() {
+fn writes_with_an_unknown_outcome_can_explain_later_replies() {
     fine("1 1 0 1 set 5 unknown\n1 2 2 3 get not_found\n1 2 4 5 get value 5");
     // An unknown write that is never read can still explain other replies.
     fine("1 1 0 1 set 5 unknown\n1 2 2 3 delete deleted");
@@ -126,7 +126,7 @@ fn unknown_writes_explain_what_they_can() {
 }
 
 #[test]
-fn what_overlaps_may_be_seen_in_either_order() {
+fn overlapping_operations_may_be_seen_in_either_order() {
     fine("1 1 0 9 set 5 stored\n1 2 1 2 get not_found\n1 2 3 4 get value 5");
     fine("1 1 0 9 set 5 stored\n1 2 0 9 set 6 stored\n1 3 10 11 get value 5");
     fine("1 1 0 9 set 5 stored\n1 2 0 9 set 6 stored\n1 3 1 2 get value 6\n1 3 10 11 get value 5");
@@ -140,7 +140,7 @@ fn what_overlaps_may_be_seen_in_either_order() {
 }
 
 #[test]
-fn what_piled_up_during_an_outage_is_decided() {
+fn many_operations_that_overlap_during_an_outage_can_be_checked() {
     let pile_up = |others: &str| {
         let mut text = String::from("1 90 0 1 set 5 stored\n");
         for client in 0..40 {
@@ -168,7 +168,7 @@ fn what_piled_up_during_an_outage_is_decided() {
 }
 
 #[test]
-fn counters_count_what_was_acknowledged_and_some_of_the_unknown() {
+fn counters_include_all_acknowledged_increments_and_some_unknown_ones() {
     let begin = "1 1 0 1 add 0 stored\n1 1 2 3 increment 1 number 1\n";
     fine(&format!("{begin}1 2 4 5 increment 1 number 2\n1 2 6 7 get value 2"));
     fine(&format!("{begin}1 2 4 5 increment 1 unknown\n1 2 6 7 get value 1\n1 2 8 9 get value 2"));

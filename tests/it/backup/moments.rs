@@ -122,7 +122,7 @@ fn number(redis: &mut Client, key: &str) -> i64 {
 }
 
 #[test]
-fn the_second_before_a_flush_under_load_comes_back_with_every_type() {
+fn a_restore_to_the_second_before_a_flush_under_load_has_every_type() {
     let here = Here::registered(2);
     let [(source_port, source_items), (target_port, target_items)] = two_clusters(&here);
     let (mut source, mut target) = (Client::to(&source_port), Client::to(&target_port));
@@ -342,7 +342,7 @@ fn a_running_follower_survives_destroy_and_recover_and_each_history_stays_restor
 }
 
 #[test]
-fn a_crash_ends_a_window_and_prune_keeps_it_until_told_otherwise() {
+fn a_crash_ends_a_window_and_prune_keeps_it_by_default() {
     let here = Here::running(1);
     let follower = Follower::start(&here, "");
     stored_moment(&here);

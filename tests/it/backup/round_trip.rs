@@ -201,7 +201,7 @@ pub fn fill(redis: &mut Client, memcached_port: &str) {
 }
 
 #[test]
-fn random_and_extreme_data_survives_backup_and_restore_and_export_and_import() {
+fn random_and_extreme_data_survives_backup_restore_export_and_import() {
     let here = Here::registered(1);
     here.ok(&format!("register cluster -n c1 --replicas 1 --tablets 3 127.0.0.1:{}", free_port()));
     // The backed-up cluster has more in this namespace than the quota of the other one allows.
@@ -263,7 +263,7 @@ fn random_and_extreme_data_survives_backup_and_restore_and_export_and_import() {
 }
 
 #[test]
-fn a_large_collection_is_exported_as_of_one_moment_although_it_changes_between_all_pages() {
+fn the_export_of_a_large_collection_is_consistent_although_it_changes_between_pages() {
     let here = Here::registered(2);
     let [port] = slaves(&here, [("c0", "default")]);
     let mut client = Client::to(&port);

@@ -96,7 +96,7 @@ fn leave_unfinished(here: &Here, command: &str) -> String {
 }
 
 #[test]
-fn a_standby_has_every_type_and_takes_over_and_hands_back() {
+fn a_standby_copies_every_type_and_fails_over_and_back() {
     let here = Here::registered(2);
     let [(first, first_items), (second, second_items)] = two_clusters(&here);
     let (mut source, mut target) = (Client::to(&first), Client::to(&second));

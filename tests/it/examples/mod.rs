@@ -190,13 +190,13 @@ impl Drop for Reader {
 }
 
 #[test]
-fn every_example_for_applications_does_what_it_says() {
+fn every_example_for_applications_runs_as_documented() {
     let mut reader = Reader::new();
     played_in(PAGES).for_each(|path| reader.follow(path));
 }
 
 #[test]
-fn no_block_on_the_pages_for_applications_goes_unrun() {
+fn every_code_block_on_the_pages_for_applications_is_run() {
     let mut source_files = 0;
     for entry in std::fs::read_dir(PAGES).expect("the pages") {
         let path = entry.expect("a page").path().display().to_string();

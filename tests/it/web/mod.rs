@@ -16,7 +16,7 @@ fn address(shell: &mut Terminal) -> String {
 }
 
 #[test]
-fn the_page_has_its_types_and_layout() {
+fn the_web_page_passes_its_type_and_format_checks() {
     let output = std::process::Command::new("tests/page").output().unwrap();
     assert!(output.status.success(), "{output:?}");
 }

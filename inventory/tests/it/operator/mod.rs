@@ -71,12 +71,12 @@ fn run_part(part: u64) {
 }
 
 #[test]
-fn plans_announce_every_loss_and_advice_leads_out_with_even_seeds() {
+fn plans_announce_every_loss_and_advice_restores_health_with_even_seeds() {
     run_part(0);
 }
 
 #[test]
-fn plans_announce_every_loss_and_advice_leads_out_with_odd_seeds() {
+fn plans_announce_every_loss_and_advice_restores_health_with_odd_seeds() {
     run_part(1);
 }
 

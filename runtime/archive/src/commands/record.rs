@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn records_become_commands_of_redis() {
+    fn records_are_converted_to_redis_commands() {
         let check = |record: ExportedRecord, want: &[&[&str]]| {
             let mut wanted = Vec::new();
             for words in want {
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn strings_become_commands_of_memcached_and_other_records_none() {
+    fn only_string_records_are_converted_to_memcached_commands() {
         let string = record(ExportedContent::String(text("v")));
         assert_eq!(memcached(&string).unwrap().unwrap(), b"set k 7 2 1 noreply\r\nv\r\n");
         let none = |record: ExportedRecord| assert_eq!(memcached(&record).unwrap(), None);

@@ -131,7 +131,7 @@ fn a_renamed_key_is_restored_from_changes_and_records_that_are_not_selected() {
 }
 
 #[test]
-fn a_moment_has_the_changes_after_its_base_exactly_once() {
+fn a_point_in_time_includes_each_change_after_its_base_backup_once() {
     let directory = tempfile::tempdir().unwrap();
     let place = BackupLocation::Directory(directory.path().into());
     let store = place.join("c0.changes").open().unwrap();
@@ -178,7 +178,7 @@ fn a_moment_has_the_changes_after_its_base_exactly_once() {
 }
 
 #[test]
-fn a_backup_from_before_a_rebuild_is_no_base() {
+fn a_backup_from_before_a_rebuild_is_not_used_as_a_base() {
     let directory = tempfile::tempdir().unwrap();
     let place = BackupLocation::Directory(directory.path().into());
     let store = place.join("c0.changes").open().unwrap();
@@ -278,7 +278,7 @@ fn state_at(directory: &std::path::Path, at_ms: u64) -> (Backup, u64) {
 }
 
 #[test]
-fn a_moment_has_at_most_two_files_for_each_namespace() {
+fn a_point_in_time_needs_at_most_two_files_per_namespace() {
     let directory = tempfile::tempdir().unwrap();
     let place = BackupLocation::Directory(directory.path().into());
     let namespace = |number: u32| format!("default-{}", number % 16).parse::<Namespace>().unwrap();
@@ -368,7 +368,7 @@ fn two_histories_within_the_clock_margin_keep_their_own_bases() {
 }
 
 #[test]
-fn a_check_notices_lost_files_and_ignores_a_namesake() {
+fn a_check_notices_lost_files_and_ignores_another_cluster_of_the_same_name() {
     let directory = tempfile::tempdir().unwrap();
     let place = BackupLocation::Directory(directory.path().into());
     let store = place.join("c0.changes").open().unwrap();

@@ -31,7 +31,7 @@ fn url(config: &str, set: Variables<'_>) -> String {
 }
 
 #[test]
-fn keys_come_from_where_the_aws_tools_take_them() {
+fn credentials_come_from_the_same_sources_as_in_the_aws_tools() {
     let key = ("AWS_ACCESS_KEY_ID", "k");
     let config = "[default]\ncredential_process = unused\n\
                   [profile plain]\naws_access_key_id = three\naws_secret_access_key = third\n\

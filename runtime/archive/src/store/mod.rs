@@ -250,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_is_what_it_is_written_as() {
+    fn backup_locations_are_parsed_and_displayed() {
         let bucket = |bucket: &str, prefix: &str| BackupLocation::Bucket {
             bucket: bucket.into(),
             prefix: prefix.into(),

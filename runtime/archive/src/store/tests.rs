@@ -58,7 +58,7 @@ fn read(store: &BucketStore, file: &str) -> Option<Vec<u8>> {
 }
 
 #[test]
-fn an_object_of_several_parts_reads_back_as_written_and_one_that_was_not_ended_is_not_there() {
+fn a_multipart_object_round_trips_and_an_unfinished_one_does_not_exist() {
     let server = S3Server::started();
     let store = store(&server, "backups", ACCOUNT);
     assert_eq!(store.names().unwrap(), [""; 0]);
@@ -89,7 +89,7 @@ fn an_object_of_several_parts_reads_back_as_written_and_one_that_was_not_ended_i
 }
 
 #[test]
-fn what_the_server_says_is_wrong_is_said() {
+fn the_servers_error_message_is_passed_on() {
     let server = S3Server::started();
     let said = |store: BucketStore| {
         let listed = store.names().unwrap_err().to_string();

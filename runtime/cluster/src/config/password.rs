@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_password_itself_is_right() {
+    fn only_the_exact_password_matches() {
         let password = password_text(&Secret([0x0b; 32]));
         assert_eq!(password.len(), 43);
         assert!(password.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)));

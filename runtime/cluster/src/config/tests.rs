@@ -120,7 +120,7 @@ fn a_rendered_file_is_read_back_as_it_was() {
 
 /// A node whose program alone was upgraded can read the previous release's file.
 #[test]
-fn a_parameter_of_the_release_before_is_read_warned_about_and_not_written() {
+fn a_retired_parameter_is_read_with_a_warning_and_not_written() {
     let before = SERVER.replacen("  memory_bytes: 268435456", "  cache_bytes: 16777216", 1);
     let config = parse(&before).unwrap();
     assert_eq!(config.parameters.memory_bytes, Parameters::default().memory_bytes);
@@ -136,7 +136,7 @@ fn a_parameter_of_the_release_before_is_read_warned_about_and_not_written() {
 }
 
 #[test]
-fn a_file_of_another_shape_is_refused_with_its_place() {
+fn a_malformed_file_is_refused_with_the_error_position() {
     refused(SERVER, "version: 1", "version: 2", "node.yaml:1:1: version 2 is unknown; this program reads 1");
     refused(
         SERVER,
@@ -174,7 +174,7 @@ fn a_file_of_another_shape_is_refused_with_its_place() {
 }
 
 #[test]
-fn a_file_without_sense_is_refused_with_its_place() {
+fn a_semantically_invalid_file_is_refused_with_the_error_position() {
     refused(
         SERVER,
         "node_id: 2",
@@ -219,7 +219,7 @@ fn a_file_without_sense_is_refused_with_its_place() {
 }
 
 #[test]
-fn a_slave_listens_where_only_its_own_host_reaches_it() {
+fn a_pair_without_a_password_listens_only_on_local_addresses() {
     let at = |listen: &str, want: &str| {
         refused(SLAVE, "127.0.0.1:11211", listen, &format!("node.yaml:9:7: {want}"))
     };
@@ -275,7 +275,7 @@ fn more_replicas_than_servers_is_only_a_warning() {
 
 /// A value that an earlier release accepted is still read, but can no longer be set.
 #[test]
-fn a_log_level_that_is_no_level_is_refused_when_it_is_set() {
+fn an_invalid_log_level_is_refused_when_it_is_set() {
     let check = |value: &str, want: Result<(), &str>| {
         let set = BTreeMap::from([("log_level".to_owned(), value.parse().unwrap())]);
         let want = want.map_err(|word| {
@@ -413,7 +413,7 @@ fn the_table_names_every_parameter_and_its_default_is_allowed() {
 }
 
 #[test]
-fn a_setting_is_a_number_or_a_word_and_is_read_back_as_it_was() {
+fn a_numeric_or_text_setting_round_trips() {
     let check = |yaml: &str, want: Result<Setting, &str>| {
         let got: Result<Setting, String> = serde_yaml::from_str(yaml).map_err(|error| error.to_string());
         assert_eq!(got, want.map_err(str::to_owned), "{yaml}");
@@ -437,7 +437,7 @@ fn a_setting_is_a_number_or_a_word_and_is_read_back_as_it_was() {
 }
 
 #[test]
-fn a_changed_configuration_says_what_a_reload_takes_over_and_what_needs_a_restart() {
+fn configuration_changes_are_classified_as_reload_or_restart() {
     let check = |old: &str, new: &str, dynamic: &[&str], restart_needed: &[&str]| {
         let change = parse(SERVER).unwrap().change_to(&parse(&SERVER.replacen(old, new, 1)).unwrap());
         assert_eq!(
@@ -481,7 +481,7 @@ fn a_slave_reloads_although_its_cluster_has_other_servers_now() {
 
 /// A reload is enough if the process can bind the new addresses while the old ones are open.
 #[test]
-fn a_slave_takes_over_other_pairs_and_no_other_id() {
+fn a_slave_can_reload_its_pairs_but_not_its_id() {
     let check = |old: &str, new: &str, dynamic: &[&str], restart_needed: &[&str]| {
         assert!(SLAVE.contains(old), "{old}");
         let change = parse(SLAVE).unwrap().change_to(&parse(&SLAVE.replacen(old, new, 1)).unwrap());
@@ -511,7 +511,7 @@ fn a_slave_takes_over_other_pairs_and_no_other_id() {
 }
 
 #[test]
-fn servers_whose_timeouts_would_break_each_others_leases_are_not_put_side_by_side() {
+fn timeouts_that_would_break_the_leases_of_other_servers_are_incompatible() {
     let check = |(min, max): (u64, u64), is_good: bool| {
         let (election_timeout_min_ms, election_timeout_max_ms) = (min, max);
         let other = Parameters { election_timeout_min_ms, election_timeout_max_ms, ..Parameters::default() };

@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_is_told_what_it_reads_and_no_more() {
+    fn a_program_gets_only_the_fields_that_it_can_read() {
         let config = slave(redis());
         let newest = config.in_words_of(Vocabulary::NEWEST).unwrap();
         assert_eq!(newest["parameters"].as_mapping().unwrap().len(), PARAMETERS.len());
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn the_third_release_reads_its_own_words_and_no_later_ones() {
+    fn the_third_vocabulary_has_its_own_fields_and_no_later_ones() {
         let third = slave(redis()).in_words_of(Vocabulary::THIRD).unwrap();
         assert_eq!(third["parameters"].as_mapping().unwrap().len(), FIRST.len() + SECOND.len() + THIRD.len());
         let text = serde_yaml::to_string(&third).unwrap();
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_pair_cannot_do_without_is_named() {
+    fn pair_features_that_an_older_vocabulary_lacks_are_reported() {
         let near = Pair { cache: Some(PairCache { bytes: 1 << 20, ttl_ms: 9 }), ..redis() };
         let config = slave(near);
         config.in_words_of(Vocabulary::SECOND).unwrap();

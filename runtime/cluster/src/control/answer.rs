@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_answer_comes_back_and_what_is_none_is_refused() {
+    fn every_answer_round_trips_and_malformed_ones_are_refused() {
         let scores = [f64::INFINITY, f64::NEG_INFINITY, 0.1, -0.0].map(|n| Value::Double(Score(n)));
         let all = Value::Array(vec![
             Value::Nil,

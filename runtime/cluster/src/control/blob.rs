@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn base64_is_that_of_the_rfc() {
+    fn base64_matches_the_rfc_test_vectors() {
         let rfc = [
             ("", ""),
             ("f", "Zg=="),
@@ -90,14 +90,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_base64_is_refused() {
+    fn invalid_base64_is_refused() {
         for bad in ["Z", "Zg", "Zg=", "Z===", "====", "Zh==", "Zm9=", "Zg==Zg==", "Zm 9", "Zm9é"] {
             assert!(Blob::Base64(bad.into()).to_bytes().is_err(), "{bad}");
         }
     }
 
     #[test]
-    fn text_stays_readable_and_the_rest_does_not_get_lost() {
+    fn text_stays_readable_and_binary_data_round_trips() {
         assert_eq!(Blob::from_bytes("Grüße\n".as_bytes()), Blob::Text("Grüße\n".into()));
         assert_eq!(Blob::from_bytes(&[0xff, 0xfe]), Blob::Base64("//4=".into()));
     }

@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quantile_is_the_end_of_the_bucket_in_which_it_is_decided() {
+    fn a_quantile_is_the_upper_bound_of_its_bucket() {
         let check = |counts: &[(usize, u64)], per_mille: u64, want: Option<u64>| {
             assert_eq!(latency(counts).per_mille_us(per_mille), want, "{counts:?} at {per_mille}");
         };
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_restarted_process_counts_is_all_new() {
+    fn the_delta_after_a_restart_is_the_whole_new_histogram() {
         let (before, after) = (latency(&[(0, 10), (2, 5)]), latency(&[(0, 14), (2, 5), (3, 1)]));
         assert_eq!(after.since(&before), latency(&[(0, 4), (3, 1)]));
         assert_eq!(latency(&[(1, 3)]).since(&before), latency(&[(1, 3)]));
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn sums_hold_the_buckets_of_both() {
+    fn adding_histograms_adds_their_buckets() {
         let sum = Latency::default().and(&latency(&[(0, 1)])).and(&latency(&[(0, 2), (16, 1)]));
         assert_eq!(sum, latency(&[(0, 3), (16, 1)]));
     }

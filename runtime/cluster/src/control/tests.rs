@@ -184,14 +184,14 @@ fn the_json_of_a_status_never_changes() {
 }
 
 #[test]
-fn a_request_that_is_none_is_refused_in_words() {
+fn an_invalid_request_is_refused_with_a_message() {
     let refused = |line: &str| serde_json::from_str::<ControlRequest>(line).unwrap_err().to_string();
     assert!(refused(r#"{"do":"dance"}"#).starts_with("unknown variant `dance`, expected one of `status`"));
     assert!(refused("{}").starts_with("missing field `do`"));
 }
 
 #[test]
-fn an_earlier_release_takes_the_wish_for_a_brief_status_for_a_plain_one() {
+fn an_earlier_release_reads_a_brief_status_request_as_a_plain_one() {
     #[derive(Debug, PartialEq, Deserialize)]
     #[serde(tag = "do", rename_all = "snake_case")]
     enum Earlier {

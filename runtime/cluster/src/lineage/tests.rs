@@ -34,7 +34,7 @@ fn started() -> (Server, Server) {
 }
 
 #[test]
-fn a_server_that_goes_on_is_never_refused() {
+fn a_server_that_was_not_rolled_back_is_never_refused() {
     let (mut one, mut other) = started();
     for id in 0..3 * RUNS_MAX as u64 {
         one.end += id % 3;
@@ -76,7 +76,7 @@ fn a_copy_of_an_earlier_run_is_refused_by_its_run_or_by_its_log() {
 }
 
 #[test]
-fn a_virtual_machine_that_goes_back_while_it_runs_is_refused() {
+fn a_virtual_machine_that_is_rolled_back_while_running_is_refused() {
     let (mut one, mut other) = started();
     let mut snapshot = one.clone();
     one.end = 130;
@@ -87,7 +87,7 @@ fn a_virtual_machine_that_goes_back_while_it_runs_is_refused() {
 }
 
 #[test]
-fn a_directory_without_a_history_is_refused_where_one_is_remembered() {
+fn a_directory_without_a_history_is_refused_if_peers_remember_one() {
     let (_, mut other) = started();
     let mut wiped = Server::default();
     assert_eq!(wiped.tell(&mut other), Err(RollbackEvidence::Unknown(1)));
@@ -96,7 +96,7 @@ fn a_directory_without_a_history_is_refused_where_one_is_remembered() {
 }
 
 #[test]
-fn a_cluster_that_was_put_back_to_one_moment_goes_on() {
+fn a_cluster_rolled_back_as_a_whole_to_one_moment_is_accepted() {
     let (mut one, mut other) = started();
     let copies = (one.clone(), other.clone());
     one.end = 130;
@@ -108,7 +108,7 @@ fn a_cluster_that_was_put_back_to_one_moment_goes_on() {
 }
 
 #[test]
-fn what_is_older_or_foreign_changes_nothing() {
+fn older_or_foreign_reports_change_nothing() {
     let (mut one, mut other) = started();
     let late = one.lineage.tell(LogEnd(99));
     one.end = 130;
@@ -128,7 +128,7 @@ fn what_is_older_or_foreign_changes_nothing() {
 }
 
 #[test]
-fn the_file_reads_back_as_written_and_nothing_else_is_read() {
+fn the_file_round_trips_and_other_content_is_refused() {
     let (mut one, other) = started();
     one.start(0xffff_0000_1234_5678);
     for lineage in [Lineage::default(), one.lineage, other.lineage] {
@@ -149,7 +149,7 @@ fn the_file_reads_back_as_written_and_nothing_else_is_read() {
 }
 
 #[test]
-fn messages_read_back_as_written_and_nothing_shorter_does() {
+fn messages_round_trip_and_truncated_ones_are_refused() {
     let (one, other) = started();
     let bytes = one.lineage.tell(LogEnd(130)).encode();
     assert_eq!(LineageReport::decode(&bytes).unwrap(), one.lineage.tell(LogEnd(130)));

@@ -164,7 +164,7 @@ fn states_are_written_and_coded_as_chmpx_does() {
 }
 
 #[test]
-fn as_many_server_states_are_safe_as_in_chmpx() {
+fn the_number_of_safe_server_states_matches_chmpx() {
     let mut safe = 0;
     for in_ring in [ServiceState::ServiceIn, ServiceState::ServiceOut] {
         for is_up in [true, false] {
@@ -351,7 +351,7 @@ fn control_words_are_read_whatever_their_case() {
 }
 
 #[test]
-fn only_words_that_look_have_a_text() {
+fn only_read_only_control_words_have_a_status_text() {
     assert_eq!(
         status_text(&ControlWord::Version, &server(), None).as_deref(),
         Some("Version 0.1.0 with TLS\n")

@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn one_silent_server_goes_when_its_time_has_come_and_the_others_suffice() {
+    fn a_single_silent_server_is_overdue_after_the_timeout_if_enough_others_remain() {
         let state = founded(4, 3);
         assert_eq!(overdue(&state, &[]), None);
         assert_eq!(overdue(&state, &[(2, 599)]), None);
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_taken_out_while_anything_else_changes() {
+    fn no_server_is_overdue_during_another_change() {
         let check = |commands: &[MetaCommand]| {
             let mut state = founded(4, 3);
             commands.iter().for_each(|command| drop(state.apply(command)));

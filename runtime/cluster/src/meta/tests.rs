@@ -102,7 +102,7 @@ pub(super) fn drive(state: &mut MetaState) {
 }
 
 #[test]
-fn founding_places_every_tablet_and_is_idempotent() {
+fn bootstrap_places_every_tablet_and_is_idempotent() {
     let mut state = founded(3);
     let ring = state.ring().unwrap().clone();
     assert_eq!((ring.version, ring.tablets.len(), ring.nodes.len()), (RingVersion(1), 12, 3));
@@ -123,7 +123,7 @@ fn founding_places_every_tablet_and_is_idempotent() {
 }
 
 #[test]
-fn another_founding_is_refused() {
+fn a_different_second_bootstrap_is_refused() {
     let mut state = founded(3);
     assert_eq!(
         words(&state.apply(&found(4))),
@@ -199,7 +199,7 @@ fn one_node_grows_to_three_and_shrinks_back() {
 }
 
 #[test]
-fn a_newcomer_stays_while_everybody_else_leaves() {
+fn the_last_member_in_service_cannot_leave_even_if_it_is_new() {
     let mut state = founded(1);
     change(&mut state, register(2));
     change(&mut state, node_in(2));
@@ -216,7 +216,7 @@ fn a_newcomer_stays_while_everybody_else_leaves() {
 }
 
 #[test]
-fn the_driver_keeps_to_its_bound_and_every_step_may_come_twice() {
+fn the_driver_respects_its_move_limit_and_every_step_is_idempotent() {
     let mut state = founded(3);
     change(&mut state, register(4));
     change(&mut state, node_in(4));
@@ -242,7 +242,7 @@ fn the_driver_keeps_to_its_bound_and_every_step_may_come_twice() {
 }
 
 #[test]
-fn a_replica_that_was_given_up_comes_back_only_after_it_was_dropped() {
+fn an_abandoned_replica_is_added_again_only_after_it_was_dropped() {
     let mut state = founded(3);
     change(&mut state, register(4));
     change(&mut state, node_in(4));
@@ -298,7 +298,7 @@ fn a_replica_that_was_given_up_comes_back_only_after_it_was_dropped() {
 }
 
 #[test]
-fn a_late_word_about_an_aborted_merge_does_not_count_for_the_next() {
+fn a_late_report_from_an_aborted_merge_does_not_count_for_the_next() {
     let mut state = founded(3);
     change(&mut state, register(4));
     change(&mut state, node_in(4));
@@ -319,7 +319,7 @@ fn a_late_word_about_an_aborted_merge_does_not_count_for_the_next() {
 }
 
 #[test]
-fn each_word_out_of_place_says_the_state_and_what_comes_next() {
+fn a_change_in_the_wrong_state_is_refused_with_the_state_and_the_next_step() {
     let mut state = founded(3);
     state.apply(&MetaCommand::SetAutomerge { is_on: false });
     let check = |state: &mut MetaState, word: MemberChange, want: &str| assert_eq!(change(state, word), want);
@@ -459,7 +459,7 @@ fn a_second_operation_is_refused_with_the_name_of_the_first() {
 }
 
 #[test]
-fn state_commands_and_answers_survive_their_bytes() {
+fn state_commands_and_answers_round_trip() {
     let mut state = founded(3);
     change(&mut state, register(4));
     change(&mut state, node_in(4));
@@ -475,7 +475,7 @@ fn revoke(number: u8) -> MetaCommand {
 }
 
 #[test]
-fn a_revoked_identity_is_never_given_back_and_every_server_looks_at_its_connections() {
+fn a_revocation_is_permanent_and_makes_every_server_recheck_its_connections() {
     let mut state = MetaState::default();
     assert!(matches!(state.apply(&revoke(9)), MetaReply::Refused(MetaRefusal::NotFounded)));
     state = founded(3);
@@ -512,7 +512,7 @@ fn a_state_without_revoked_identities_is_written_as_earlier_releases_read_it() {
 }
 
 #[test]
-fn these_bytes_of_commands_never_change() {
+fn the_encoding_of_commands_never_changes() {
     let check = |command: MetaCommand, want: &[u8]| {
         assert_eq!(command.encode(), want, "{command:?}");
         assert_eq!(MetaCommand::decode(want).as_ref(), Ok(&command));
@@ -526,7 +526,7 @@ fn these_bytes_of_commands_never_change() {
 }
 
 #[test]
-fn bytes_of_another_version_or_kind_are_refused_in_words() {
+fn bytes_of_another_version_or_kind_are_refused_with_a_message() {
     let check = |bytes: &[u8], want: &str| {
         assert_eq!(MetaState::decode(bytes).unwrap_err().to_string(), want);
     };

@@ -102,7 +102,7 @@ fn a_plan_that_would_break_the_ring_is_refused() {
 }
 
 #[test]
-fn the_first_planned_merge_raises_the_format_for_good() {
+fn the_first_planned_merge_raises_the_format_permanently() {
     let mut state = shrinking();
     assert_eq!(state.format_version(), 1);
     state.apply(&planned(plan_of(&state)));

@@ -16,7 +16,7 @@ fn check(state: &MetaState, replicas: u32, voters: usize) {
 }
 
 #[test]
-fn a_merge_takes_every_number_of_replicas_to_every_other() {
+fn a_merge_can_change_any_replica_count_to_any_other() {
     for (from, to) in (1..=7).flat_map(|from| (1..=7).map(move |to| (from, to))) {
         let mut state = founded(5);
         for replicas in [from, to] {
@@ -29,7 +29,7 @@ fn a_merge_takes_every_number_of_replicas_to_every_other() {
 }
 
 #[test]
-fn an_abort_restores_the_previous_number() {
+fn an_abort_restores_the_previous_replica_count() {
     for has_begun in [false, true] {
         let mut state = founded(5);
         assert_eq!([set(&mut state, 4), set(&mut state, 5)], ["done", "done"]);
@@ -43,7 +43,7 @@ fn an_abort_restores_the_previous_number() {
 }
 
 #[test]
-fn the_number_does_not_change_during_another_change() {
+fn the_replica_count_is_fixed_during_another_change() {
     let mut state = founded(5);
     assert!(set(&mut state, 0).contains("0 is not from 1 to 7"));
     assert!(set(&mut state, 8).contains("8 is not from 1 to 7"));

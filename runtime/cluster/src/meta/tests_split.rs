@@ -52,7 +52,7 @@ fn a_split_is_recorded_reported_and_then_in_the_ring_map() {
 }
 
 #[test]
-fn what_cannot_be_split_is_refused() {
+fn impossible_splits_are_refused() {
     let check = |state: &mut MetaState, tablet, child, want: &str| {
         let said = split(state, tablet, child);
         assert!(said.contains(want), "{said}");
@@ -94,7 +94,7 @@ fn merges_and_splits_wait_for_each_other() {
 
 /// A merge moves tablets correctly when splits have left them out of id order.
 #[test]
-fn what_was_split_is_balanced_by_the_next_merge() {
+fn split_tablets_are_balanced_by_the_next_merge() {
     let mut state = begun(3);
     for child in 12..24 {
         assert_eq!(split(&mut state, child - 12, child), "done");
@@ -112,7 +112,7 @@ fn what_was_split_is_balanced_by_the_next_merge() {
 }
 
 #[test]
-fn a_tablet_of_one_slot_stays_whole() {
+fn a_tablet_of_one_slot_is_not_split() {
     let mut state = begun(1);
     let (mut tablet, mut child) = (0, 12);
     while state
@@ -130,7 +130,7 @@ fn a_tablet_of_one_slot_stays_whole() {
 }
 
 #[test]
-fn in_a_ring_of_thousands_of_split_tablets_each_is_found_with_any_key() {
+fn keys_find_their_tablet_in_a_ring_of_thousands_of_split_tablets() {
     let mut state = begun(3);
     for child in 12..1536 {
         let width = |place: &&TabletPlace| place.last_slot.0 - place.first_slot.0;

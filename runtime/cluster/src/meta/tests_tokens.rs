@@ -56,7 +56,7 @@ fn end_of(state: &MetaState) -> Option<TokenEnd> {
 }
 
 #[test]
-fn a_thousand_racers_on_a_token_of_one_use_and_one_is_enrolled() {
+fn a_single_use_token_enrols_one_of_a_thousand_competing_slaves() {
     let mut state = issued(token(1));
     let won: Vec<u64> =
         (0..1000).filter(|racer| redeem(&mut state, 1, *racer, ISSUED_MS) == "slave 1000000").collect();
@@ -78,7 +78,7 @@ fn a_retry_of_the_same_slave_takes_no_second_use_and_gets_the_same_answer() {
 }
 
 #[test]
-fn an_expired_token_stays_expired_whatever_the_next_clock_says() {
+fn an_expired_token_stays_expired_when_the_clock_goes_back() {
     let mut state = issued(token(1));
     assert!(redeem(&mut state, 1, 5, ISSUED_MS + HOUR_MS).contains("has expired"));
     assert!(redeem(&mut state, 1, 5, ISSUED_MS).contains("has expired"));
@@ -91,7 +91,7 @@ fn an_expired_token_stays_expired_whatever_the_next_clock_says() {
 }
 
 #[test]
-fn a_server_whose_clock_is_a_day_late_enrols_nobody_and_one_a_day_early_spoils_no_later_token() {
+fn a_clock_a_day_behind_enrols_no_slave_and_one_a_day_ahead_spoils_no_later_token() {
     let mut state = issued(token(1));
     assert!(redeem(&mut state, 1, 5, ISSUED_MS - DAY_MS).contains("clock is behind"));
     assert_eq!(redeem(&mut state, 1, 5, ISSUED_MS - HOUR_MS), "slave 1000000", "as far as is tolerated");
@@ -102,7 +102,7 @@ fn a_server_whose_clock_is_a_day_late_enrols_nobody_and_one_a_day_early_spoils_n
 }
 
 #[test]
-fn a_revoked_token_enrols_nobody_not_even_whom_it_had_enrolled() {
+fn a_revoked_token_refuses_even_slaves_that_it_has_enrolled() {
     let mut state = issued(NewToken { uses: 2, ..token(1) });
     assert_eq!(redeem(&mut state, 1, 5, ISSUED_MS), "slave 1000000");
     let revoke = |n, by: &str| MetaCommand::RevokeToken { id: id(n), by: by.into() };
@@ -116,7 +116,7 @@ fn a_revoked_token_enrols_nobody_not_even_whom_it_had_enrolled() {
 }
 
 #[test]
-fn an_unknown_token_and_a_wrong_secret_are_answered_alike() {
+fn an_unknown_token_and_a_wrong_secret_get_the_same_answer() {
     let mut state = issued(token(1));
     let unknown = redeem(&mut state, 2, 5, ISSUED_MS);
     let wrong = MetaCommand::RedeemToken { id: id(1), hash: hash(2), slave: slave(5), now_ms: ISSUED_MS };
@@ -125,7 +125,7 @@ fn an_unknown_token_and_a_wrong_secret_are_answered_alike() {
 }
 
 #[test]
-fn an_identity_that_is_taken_enrols_never() {
+fn an_identity_in_use_cannot_enrol() {
     let mut state = issued(NewToken { uses: 3, ..token(1) });
     let server = state.ring().unwrap().nodes[0].uuid;
     let as_server = MetaCommand::RedeemToken { id: id(1), hash: hash(1), slave: server, now_ms: ISSUED_MS };
@@ -139,7 +139,7 @@ fn an_identity_that_is_taken_enrols_never() {
 }
 
 #[test]
-fn no_token_is_without_an_end_and_every_limit_is_kept() {
+fn every_token_must_expire_and_every_limit_is_enforced() {
     let check = |change: fn(&mut NewToken), want: &str| {
         let mut bad = token(1);
         change(&mut bad);
@@ -162,7 +162,7 @@ fn no_token_is_without_an_end_and_every_limit_is_kept() {
 }
 
 #[test]
-fn the_oldest_dead_token_makes_room_and_living_ones_never_do() {
+fn the_oldest_ended_token_is_evicted_and_valid_ones_never_are() {
     let mut state = founded(1);
     for n in 0..TOKENS_MAX as u64 {
         assert_eq!(issue(&mut state, token(n)), "done");
@@ -203,7 +203,7 @@ fn a_reusable_token_admits_slaves_for_a_year_and_the_state_does_not_grow() {
 }
 
 #[test]
-fn a_state_with_tokens_is_read_back_whole_or_not_at_all_and_shows_no_hash() {
+fn a_state_with_tokens_decodes_completely_or_not_at_all_and_shows_no_hash() {
     let mut state = issued(token(1));
     redeem(&mut state, 1, 5, ISSUED_MS);
     let bytes = state.encode();
@@ -269,7 +269,7 @@ impl Fleet {
 }
 
 #[test]
-fn slaves_come_and_go_without_end_and_each_costs_one_page() {
+fn slave_churn_is_unlimited_and_each_change_writes_one_page() {
     let mut fleet = Fleet::new();
     fleet.enrol_until(PAGE_SLAVES, true);
     assert_eq!((fleet.store(), fleet.state.format_version()), (1, 4), "few slaves keep the way back open");
@@ -297,7 +297,7 @@ fn slaves_come_and_go_without_end_and_each_costs_one_page() {
 }
 
 #[test]
-fn beside_servers_of_an_earlier_release_enrolment_ends_where_theirs_does() {
+fn enrolment_keeps_the_old_limit_until_all_servers_are_upgraded() {
     let mut fleet = Fleet::new();
     fleet.enrol_until(16_384, false);
     assert!(fleet.enrol(false).contains("16384 slaves are enrolled; for more, upgrade all servers"));

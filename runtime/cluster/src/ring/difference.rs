@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn another_map_of_the_same_version_gives_nothing() {
+    fn a_difference_does_not_apply_to_another_map_of_the_same_version() {
         let difference = RingDifference::between(&ring(1..=3, 4), &ring(1..=4, 4));
         for other in [ring([1, 2, 5], 4), ring(1..=2, 4), ring(1..=3, 8)] {
             assert_eq!(difference.applied_to(&other), None);

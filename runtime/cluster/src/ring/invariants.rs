@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flaw_of_a_map_is_found() {
+    fn every_invariant_violation_of_a_map_is_found() {
         check(|_| {}, None);
         check(|map| map.tablets[1].learners.push(NodeId(3)), None);
         check(

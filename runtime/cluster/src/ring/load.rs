@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_a_servers_share_in_both_halves_is_worth_it() {
+    fn a_tablet_splits_if_its_load_is_well_above_average_and_spread_over_both_halves() {
         check(4_000, 4_000, (10_000, 3, 3), true);
         // The load is already even, so no server could take over a half.
         check(4_000, 4_000, (24_000, 3, 3), false);
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hot_key_a_quiet_tablet_and_one_server_are_not() {
+    fn a_hot_key_a_quiet_tablet_or_a_single_server_causes_no_split() {
         check(7_900, 100, (10_000, 3, 3), false);
         check(100, 7_900, (10_000, 3, 3), false);
         check(6_000, 2_000, (10_000, 3, 3), true);
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn load_does_not_split_without_end_and_can_be_turned_off() {
+    fn load_splits_are_bounded_and_can_be_turned_off() {
         check(4_000, 4_000, (10_000, 3, 23), true);
         check(4_000, 4_000, (10_000, 3, 24), false);
         let tablet = TabletLoad { lower_per_s: 4_000, upper_per_s: 4_000 };

@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn the_voters_move_apart_and_otherwise_stay() {
+    fn the_voters_move_only_to_spread_over_failure_domains() {
         let six = nodes(&["a1", "a2", "a3", "b1", "b2", "c1"]);
         assert_eq!(chosen(&six, 3, &[1, 2, 3], &[]), [1, 4, 6]);
         assert_eq!(chosen(&six, 3, &[1, 2, 3], &[1, 4]), [2, 5, 6], "servers that are up come first");

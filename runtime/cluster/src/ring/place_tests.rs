@@ -75,7 +75,7 @@ fn the_order_of_the_nodes_does_not_matter() {
 }
 
 #[test]
-fn a_node_more_takes_no_more_than_its_share_and_a_node_less_gives_only_its_own() {
+fn adding_or_removing_a_node_moves_only_its_share() {
     for (tablets, replicas) in [(12, 3), (64, 3), (256, 3), (12, 1), (17, 2), (100, 5)] {
         let mut previous = place(&plain(1), tablets, replicas, None);
         let mut grown = vec![previous.clone()];
@@ -111,7 +111,7 @@ fn nothing_moves_when_nothing_changes() {
 }
 
 #[test]
-fn a_replaced_node_hands_its_place_to_the_new_one() {
+fn a_replacement_node_inherits_the_replicas_of_the_old_one() {
     let before = plain(5);
     let first = place(&before, 12, 3, None);
     let mut after = before;
@@ -144,7 +144,7 @@ fn replicas_lie_on_different_hosts_and_zones_while_there_are_enough() {
 }
 
 #[test]
-fn an_earlier_crowding_of_one_host_is_undone_when_a_host_comes() {
+fn replicas_that_share_a_host_are_spread_when_a_host_is_added() {
     let crowded = nodes(&[(1, 1, None), (2, 1, None), (3, 2, None)]);
     let first = place(&crowded, 12, 2, None);
     assert_eq!(distinct_places(&first, &crowded, |node| node.host.to_string()), 2);
@@ -241,7 +241,7 @@ fn placements_are_those_of_earlier_releases() {
 }
 
 #[test]
-fn one_more_of_many_servers_gets_its_share_and_no_more() {
+fn a_server_added_to_a_large_ring_gets_its_share_and_no_more() {
     for (servers, tablets) in [(100, 4096), (1000, 10_000)] {
         let ids = |tablet: u64| {
             [0, 1 + tablet / servers, 50 + tablet / servers]

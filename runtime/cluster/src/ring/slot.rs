@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tag_decides_where_one_stands() {
+    fn a_hash_tag_decides_the_slot() {
         let slot = |key: &str| slot_of(&Namespace::default(), key.as_bytes());
         assert_eq!(slot("{user}.name"), slot("user"));
         assert_eq!(slot("a{user}b{other}"), slot("user"));

@@ -38,7 +38,7 @@ fn shown(salvage: &SalvagePlan) -> Vec<Shown> {
 }
 
 #[test]
-fn the_log_that_ends_last_is_chosen_by_its_term_before_its_length() {
+fn the_latest_log_is_chosen_by_term_and_then_by_length() {
     let check = |ends: &[(u64, u64)], want: u64| {
         let servers: Vec<_> = (1..)
             .zip(ends)
@@ -80,7 +80,7 @@ fn a_damaged_replica_is_the_last_resort_and_vouches_for_no_other() {
 }
 
 #[test]
-fn a_tablet_is_complete_only_if_no_majority_could_do_without_the_survivors() {
+fn a_tablet_is_complete_only_if_every_majority_includes_a_survivor() {
     let check = |voters: &[&[u64]], survivors: &[u64], is_complete: bool, has_quorum: bool| {
         let servers: Vec<_> = survivors
             .iter()
@@ -115,7 +115,7 @@ fn an_older_copy_is_read_but_proves_nothing() {
 }
 
 #[test]
-fn slots_that_nobody_has_are_named() {
+fn slots_without_a_surviving_replica_are_reported() {
     let two = |id| tablet(id, if id == 0 { (0, 8_191) } else { (8_192, 12_000) }, replica(1, 1, &[&[1, 2]]));
     let salvage = choose(&[server(1, &[1, 2], vec![two(1)])]);
     assert_eq!(salvage.lost, [range(0, 8_191), range(12_001, 16_383)]);
@@ -125,7 +125,7 @@ fn slots_that_nobody_has_are_named() {
 }
 
 #[test]
-fn a_tablet_that_came_of_a_split_has_its_slots_before_a_parent_that_does_not_know_of_it() {
+fn a_split_child_takes_precedence_over_a_parent_that_missed_the_split() {
     let voters: &[&[u64]] = &[&[1, 2, 3]];
     let stale = server(1, &[1, 2, 3], vec![tablet(0, ALL, replica(1, 4, voters))]);
     let child = server(2, &[1, 2, 3], vec![tablet(1, (9_000, 16_383), replica(0, 0, voters))]);
@@ -141,7 +141,7 @@ fn a_tablet_that_came_of_a_split_has_its_slots_before_a_parent_that_does_not_kno
 }
 
 #[test]
-fn what_an_entry_begins_counts_only_with_the_log_that_has_it() {
+fn a_split_child_counts_only_if_the_chosen_log_contains_the_split() {
     let voters: &[&[u64]] = &[&[1, 2, 3, 4, 5]];
     let begun =
         SalvagedTablet { split_from: Some(TabletId(0)), ..tablet(1, (9_000, 16_383), replica(0, 0, voters)) };

@@ -43,7 +43,7 @@ fn decode(bytes: &[u8], max: usize) -> Result<Option<Frame>, BadFrame> {
 }
 
 #[test]
-fn these_bytes_of_a_frame_never_change() {
+fn the_encoding_of_a_frame_never_changes() {
     let frame = Frame::new(Kind::Request, 0x0102_0304_0506_0708, GroupId(9), Bytes::from_static(b"ab"));
     let bytes = encoded(|out| frame.encode(out));
     assert_eq!(hex(&bytes), "0000000e120a010203040506070800096162");
@@ -83,7 +83,7 @@ fn the_byte_of_each_progress_never_changes() {
 }
 
 #[test]
-fn these_bytes_of_requests_never_change() {
+fn the_encoding_of_requests_never_changes() {
     let head = "0000000000000001 00000002 0000000000000003 0000000000000004 0000000000000005 01 00000006";
     let check = |command: Command, want: &str| {
         let bytes = encoded(|out| request(command.clone()).encode(out));
@@ -110,7 +110,7 @@ fn these_bytes_of_requests_never_change() {
 }
 
 #[test]
-fn these_bytes_of_what_has_changed_never_change() {
+fn the_encoding_of_invalidations_never_changes() {
     let keys = [key("k"), key("key-1"), Key { namespace: "other".parse().unwrap(), ..key("k") }];
     let fingerprints = keys.map(|key| key.fingerprint());
     let bytes = encoded(|out| encode_invalidate(&fingerprints, out));
@@ -121,7 +121,7 @@ fn these_bytes_of_what_has_changed_never_change() {
 }
 
 #[test]
-fn reads_of_one_tablet_are_one_body_and_so_are_their_answers() {
+fn batched_reads_of_one_tablet_and_their_answers_each_use_one_body() {
     let get = |name: &str| Command::Read(Read::Get { key: key(name) });
     let commands = vec![get("k"), get("kk")];
     let bytes = encoded(|out| Reads::encode(2, 6, true, commands.iter(), out));
@@ -148,7 +148,7 @@ fn reads_of_one_tablet_are_one_body_and_so_are_their_answers() {
 }
 
 #[test]
-fn a_relay_is_the_leader_and_the_request_as_it_is() {
+fn a_relay_frame_is_the_leader_id_and_the_unchanged_request() {
     let request = request(Command::Read(Read::Get { key: key("k") }));
     let bytes = encoded(|out| Relay::encode(NodeId(7), &request, out));
     let unchanged = encoded(|out| request.encode(out));
@@ -158,7 +158,7 @@ fn a_relay_is_the_leader_and_the_request_as_it_is() {
 }
 
 #[test]
-fn these_bytes_of_answers_never_change() {
+fn the_encoding_of_answers_never_changes() {
     let check = |answer: Answer, want: &str| {
         let bytes = encoded(|out| answer.encode(out));
         assert_eq!(hex(&bytes), want.replace(' ', ""));
@@ -198,7 +198,7 @@ fn these_bytes_of_answers_never_change() {
 }
 
 #[test]
-fn these_bytes_of_hello_and_refusal_never_change() {
+fn the_encoding_of_hello_and_refusal_never_changes() {
     let hello = Hello {
         cluster: "11111111-1111-4111-8111-111111111111".parse().unwrap(),
         node: "22222222-2222-4222-8222-222222222222".parse().unwrap(),
@@ -246,7 +246,7 @@ fn tablet(id: u16, first: u16, last: u16) -> TabletPlace {
 }
 
 #[test]
-fn these_bytes_of_the_ring_messages_never_change() {
+fn the_encoding_of_ring_messages_never_changes() {
     assert_eq!(hex(&encode_ring_watch(RingVersion(7))), "0000000000000007");
     assert_eq!(decode_ring_watch(encode_ring_watch(RingVersion(7))), Ok(RingVersion(7)));
     let map = ring(vec![tablet(0, 0, 16383)]);
@@ -270,7 +270,7 @@ fn a_ring_map_with_a_gap_is_refused() {
 }
 
 #[test]
-fn a_bad_frame_is_refused_before_it_has_come_whole() {
+fn a_bad_frame_is_refused_before_it_is_fully_received() {
     let check = |bytes: &[u8], want: &str| {
         assert_eq!(decode(bytes, 4096).unwrap_err().to_string(), want);
     };
@@ -287,7 +287,7 @@ fn a_bad_frame_is_refused_before_it_has_come_whole() {
 }
 
 #[test]
-fn a_large_frame_is_given_room_only_in_steps() {
+fn the_buffer_for_a_large_frame_grows_in_steps() {
     let head = header(WIRE_VERSION, Kind::Request, 1, GroupId(1), 60 * 1024 * 1024);
     let mut input = BytesMut::from(&head[..]);
     assert_eq!(FrameDecoder::new(WIRE_VERSION, FRAME_MAX_BYTES).decode(&mut input), Ok(None));
@@ -359,7 +359,7 @@ proptest! {
 }
 
 #[test]
-fn a_request_to_enrol_and_its_answers_are_read_as_they_were_written() {
+fn an_enrolment_request_and_its_answers_round_trip() {
     use crate::token::{Secret, TokenId};
     let cluster = "11111111-1111-4111-8111-111111111111".parse().unwrap();
     let enrol = EnrolRequest {
@@ -388,7 +388,7 @@ fn a_request_to_enrol_and_its_answers_are_read_as_they_were_written() {
 }
 
 #[test]
-fn these_bytes_of_a_run_never_change() {
+fn the_encoding_of_a_run_never_changes() {
     let key = dkc_kv::Key { namespace: Default::default(), bytes: Bytes::from_static(b"k") };
     let delete = Write::Delete { key: key.clone(), version: None };
     let numbered = |sequence, command| Request {

@@ -104,7 +104,7 @@ mod tests {
     /// The payloads come from Redis 7.2, Redis 8.8 and Valkey 9. The last one has an expiring field, which
     /// the payload decoder does not support.
     #[test]
-    fn what_later_releases_write_is_read_where_it_is_asked_for() {
+    fn payloads_of_later_redis_releases_are_read_on_request() {
         let check = |payload: &str, want: Read<Content>| {
             let payload = Bytes::from(hex::decode(payload).unwrap());
             assert_eq!(decode(&payload), Err(BadDump::Footer));

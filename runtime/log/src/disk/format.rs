@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn format_one_has_these_bytes_for_ever() {
+    fn the_encoding_of_format_one_never_changes() {
         let header = SegmentHeader { generation: 1, salt: 2, segment_bytes: 3 };
         assert_eq!(
             hex(&encode_header(&header)[..HEADER_USED_BYTES]),
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_before_a_durable_place_is_told_from_a_torn_last_round() {
+    fn damage_to_synced_records_is_distinguished_from_a_torn_tail() {
         let (whole, places) =
             segment_of(&[record(1, 4096, b"a"), record(2, 4136, b"b"), record(3, 4136, b"c")]);
         let mut damaged = whole.clone();
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_of_another_life_or_another_place_does_not_count() {
+    fn a_record_of_another_segment_generation_or_offset_is_ignored() {
         let (bytes, places) = segment_of(&[record(1, 4096, b"a")]);
         let at = places[0] as usize;
         assert!(decode(&bytes[at..], &SEGMENT, places[0]).is_some());
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_that_is_not_ours_is_refused() {
+    fn a_foreign_header_is_refused() {
         let good = encode_header(&SEGMENT);
         assert_eq!(decode_header(&good), Ok(SEGMENT));
         let mut later = good;

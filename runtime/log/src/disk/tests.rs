@@ -42,7 +42,7 @@ fn texts(log: &GroupLog, range: Range<u64>) -> Vec<(u64, String)> {
 }
 
 #[test]
-fn what_was_acknowledged_is_there_after_reopening() {
+fn acknowledged_entries_survive_reopening() {
     let directory = tempfile::tempdir().unwrap();
     let log = SharedLog::open(directory.path(), SMALL).unwrap();
     let group = log.group(GroupId(3));
@@ -71,7 +71,7 @@ fn what_was_acknowledged_is_there_after_reopening() {
 
 /// A new leader truncates entries that a task is still sending to a follower, while purges continue.
 #[test]
-fn a_reader_sees_the_entries_of_one_moment_whatever_is_removed_meanwhile() {
+fn a_reader_sees_a_consistent_view_during_truncations_and_purges() {
     const ROUNDS: u64 = 400;
     let directory = fast_directory();
     let log = SharedLog::open(directory.path(), LogOptions { group_cache_bytes: 0, ..SMALL }).unwrap();
@@ -376,7 +376,7 @@ fn a_dropped_group_leaves_nothing_and_needs_no_segment() {
 }
 
 #[test]
-fn only_one_process_has_the_log() {
+fn only_one_process_can_open_the_log() {
     let directory = tempfile::tempdir().unwrap();
     let log = SharedLog::open(directory.path(), SMALL).unwrap();
     refused(directory.path(), "is in use by another process");
@@ -446,7 +446,7 @@ fn a_tail_torn_at_any_byte_of_the_last_record_is_accepted() {
 }
 
 #[test]
-fn a_flipped_byte_in_anything_acknowledged_is_refused() {
+fn a_flipped_byte_in_acknowledged_data_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let (segment, content, places) = three_rounds(directory.path());
     for place in places {
@@ -463,7 +463,7 @@ fn a_flipped_byte_in_anything_acknowledged_is_refused() {
 }
 
 #[test]
-fn what_a_torn_round_left_behind_does_not_come_back_later() {
+fn leftovers_of_a_torn_write_never_reappear() {
     let directory = tempfile::tempdir().unwrap();
     let log = SharedLog::open(directory.path(), SMALL).unwrap();
     append(&log.group(GroupId(1)), 1, &["a"]);
@@ -529,7 +529,7 @@ const CHILD_DIRECTORY: &str = "DKCD_TEST_LOG_DIRECTORY";
 /// The body of the child process that the next test kills.
 #[test]
 #[ignore = "runs only as the child process of another test"]
-fn the_child() {
+fn child_process_to_kill() {
     let Ok(directory) = std::env::var(CHILD_DIRECTORY) else { return };
     let log = SharedLog::open(Path::new(&directory), SMALL).unwrap();
     let groups: Vec<GroupLog> = (0..3).map(|group| log.group(GroupId(group))).collect();
@@ -555,7 +555,13 @@ fn the_child() {
 fn kill_9_loses_nothing_that_was_acknowledged() {
     let directory = tempfile::tempdir().unwrap();
     let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "disk::tests::the_child", "--ignored", "--nocapture", "--test-threads=1"])
+        .args([
+            "--exact",
+            "disk::tests::child_process_to_kill",
+            "--ignored",
+            "--nocapture",
+            "--test-threads=1",
+        ])
         .env(CHILD_DIRECTORY, directory.path())
         .stdout(Stdio::piped())
         .spawn()
@@ -607,7 +613,7 @@ const ON_SMALL_DISK: LogOptions = LogOptions { segment_bytes: 128 << 10, ..SMALL
 
 #[test]
 #[ignore = "needs permission to mount a file system"]
-fn a_full_disk_makes_writes_wait_and_space_lets_them_go_on() {
+fn a_full_disk_blocks_writes_until_space_is_freed() {
     let disk = small_disk();
     let log = SharedLog::open(&disk.path().join("log"), ON_SMALL_DISK).unwrap();
     let receiver = fill(&log, 300);
@@ -629,7 +635,7 @@ fn a_full_disk_makes_writes_wait_and_space_lets_them_go_on() {
 
 #[test]
 #[ignore = "needs permission to mount a file system"]
-fn closing_on_a_full_disk_gives_back_what_was_not_acknowledged() {
+fn closing_on_a_full_disk_fails_the_unacknowledged_writes() {
     let disk = small_disk();
     let log = SharedLog::open(&disk.path().join("log"), ON_SMALL_DISK).unwrap();
     let receiver = fill(&log, 300);
@@ -644,7 +650,7 @@ fn closing_on_a_full_disk_gives_back_what_was_not_acknowledged() {
 }
 
 #[test]
-fn room_waits_until_the_disk_has_taken_what_is_queued() {
+fn backpressure_waits_until_queued_writes_reach_the_disk() {
     let directory = tempfile::tempdir().unwrap();
     let log = SharedLog::open(directory.path(), LogOptions { queue_bytes_max: 1, ..SMALL }).unwrap();
     let group = log.group(GroupId(1));

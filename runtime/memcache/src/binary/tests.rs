@@ -49,7 +49,7 @@ fn a_value_is_stored_and_read_in_packets() {
 
 /// Clients send many quiet requests followed by a `noop`, and wait for the reply to the `noop`.
 #[test]
-fn quiet_packets_are_answered_only_where_they_say_something_new() {
+fn quiet_packets_omit_their_default_reply() {
     let sent = [
         packet(0x11, 1, FLAGS_AND_NEVER, b"k", b"v"),
         packet(0x09, 2, b"", b"none", b""),
@@ -66,7 +66,7 @@ fn quiet_packets_are_answered_only_where_they_say_something_new() {
 }
 
 #[test]
-fn what_has_the_wrong_form_ends_the_connection_and_an_unknown_opcode_does_not() {
+fn a_malformed_packet_closes_the_connection_and_an_unknown_opcode_does_not() {
     let unknown = packet(0x55, 1, b"", b"k", b"flush_all\r\n");
     let noop = packet(0x0a, 2, b"", b"", b"");
     let want =

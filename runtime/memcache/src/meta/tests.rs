@@ -3,14 +3,14 @@
 use crate::tests::check;
 
 #[test]
-fn every_answer_is_the_one_of_memcached() {
+fn every_reply_matches_memcached() {
     for (sent, want) in SEEN {
         check(sent, want);
     }
 }
 
 #[test]
-fn where_we_differ_from_memcached_it_is_on_purpose() {
+fn deliberate_differences_from_memcached() {
     // In memcached, a counter keeps its access state only if the new number fits in place.
     check(
         b"ms a 1\r\n9\r\nmg a\r\nma a\r\nmg a h\r\nma b N0\r\nma b\r\nmg b h\r\n",
@@ -36,7 +36,7 @@ fn where_we_differ_from_memcached_it_is_on_purpose() {
 }
 
 #[test]
-fn a_data_block_of_a_refused_ms_is_never_carried_out() {
+fn the_data_block_of_a_refused_ms_is_never_executed() {
     let bad = "CLIENT_ERROR bad command line format\r\n";
     for line in ["ms a S9", "ms a x", "ms a -1", "ms a b 9"] {
         check(format!("{line}\r\nflush_all\r\n").as_bytes(), format!("{bad}<closed>").as_bytes());

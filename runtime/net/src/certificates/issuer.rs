@@ -135,7 +135,7 @@ mod tests {
     use crate::NodeRole;
 
     #[test]
-    fn a_renewed_certificate_says_the_same_as_the_one_before() {
+    fn a_renewed_certificate_keeps_the_identity_of_the_old_one() {
         let (cluster, node, now_s) =
             (ClusterId(Uuid::from_u128(1)), NodeUuid(Uuid::from_u128(2)), 1_900_000_000);
         let server = Identity { cluster, role: NodeRole::Server, node };

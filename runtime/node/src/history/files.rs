@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_week_takes_bounded_space_and_its_last_day_is_whole() {
+    fn a_week_of_history_takes_bounded_space_and_its_last_day_is_complete() {
         let directory = tempfile::tempdir().unwrap();
         for at_s in 0..7 * 1440 {
             append(directory.path(), &Sample { at_s, heat: vec![99_999_999; 64], ..Sample::default() })
@@ -49,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn format_1_is_read_around_what_a_power_cut_left() {
+    fn format_1_is_readable_despite_damage_from_a_power_cut() {
         let directory = tempfile::tempdir().unwrap();
         let line = include_str!("../../../tests/formats/history-1.jsonl").trim();
         fs::write(directory.path().join(NEWER), [line.as_bytes(), b"\n{\"at_s\":1\xff\0\0"].concat())

@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leap_takes_a_majority_that_is_off_at_one_time() {
+    fn the_agreed_time_jumps_only_if_a_majority_is_off_at_the_same_time() {
         let (mut others, mut agreed_ms, mut passed_ms) = (PeerClocks::default(), NOW, 0);
         // Each call is a second later. A server reports its time, while this host's clock is off by
         // `own_error`.
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn others_put_this_host_right_and_what_is_near_is_left_alone() {
+    async fn peers_correct_the_local_clock_and_small_differences_are_ignored() {
         let clock = AgreedClock::default();
         let own_ms = now_ms();
         clock.hear(NodeId(2), Some(own_ms + 200));

@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn timers_that_begin_apart_end_together_and_none_comes_early() {
+    async fn timers_started_at_different_times_fire_together_and_never_early() {
         let period = Duration::from_millis(250);
         tokio::time::sleep_until(*BEGAN + period).await;
         let first = next(period);

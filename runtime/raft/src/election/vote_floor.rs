@@ -90,7 +90,7 @@ mod tests {
     use crate::types::log_id;
 
     #[test]
-    fn a_promise_reads_back_as_written_and_nothing_shorter_is_one() {
+    fn a_promise_round_trips_and_a_truncated_one_is_refused() {
         for vote_floor in [
             VoteFloor { vote: None, last: None },
             VoteFloor { vote: Some(Vote::new(3, 2)), last: Some(log_id(3, 99)) },
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn the_later_vote_holds() {
+    fn the_later_vote_wins() {
         let (two, three) = (Some(Vote::new(2, 9)), Some(Vote::new(3, 1)));
         assert_eq!(
             [later(two, three), later(three, two), later(None, two), later(two, None)],

@@ -83,7 +83,7 @@ mod tests {
     const HELD: Duration = Duration::from_millis(10);
 
     #[test]
-    fn a_lease_is_held_until_its_time_or_until_it_is_ended() {
+    fn a_lease_is_held_until_it_expires_or_is_ended() {
         let (lease, now) = (HeldLease::default(), Types::now());
         lease.hold(lease.term_at(now).unwrap_err(), 7, now + HELD);
         assert_eq!(lease.term_at(now + HELD / 2).ok(), Some(7));
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_may_be_older_than_the_end_is_not_held() {
+    fn a_confirmation_requested_before_the_lease_ended_does_not_renew_it() {
         let (lease, now) = (HeldLease::default(), Types::now());
         let held_after = |question: LeaseQuery| {
             lease.hold(question, 7, now + HELD);

@@ -59,7 +59,7 @@ mod tests {
     use crate::types::log_id;
 
     #[test]
-    fn a_marker_reads_back_and_the_same_write_of_a_client_is_no_marker() {
+    fn a_marker_round_trips_and_an_identical_client_write_is_not_a_marker() {
         let read = |proposal| Marker::of(&Entry { log_id: log_id(1, 1), payload: Payload::Normal(proposal) });
         for marker in [Marker::Skip(0), Marker::Skip(u64::MAX), Marker::Checksum] {
             assert_eq!(read(marker.proposal()), Some(marker));

@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_tablet_that_is_here_already_has_its_own_log() {
+    fn a_split_child_that_already_exists_uses_its_own_log() {
         let directory = tempfile::tempdir().unwrap();
         let (log, store) = open(directory.path());
         append(&log, vec![voters(), split()]);

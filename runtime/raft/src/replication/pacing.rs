@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_commit_alone_is_told_once_nothing_is_in_flight() {
+    async fn a_commit_only_update_is_sent_once_no_request_is_in_flight() {
         let mut leader = Leader::new();
         assert_eq!((leader.offer(1), leader.offer(0), leader.wait().await), (2, 2, 2));
         assert!(leader.answer() && leader.answer());
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_follower_waits_only_while_the_majority_does_without_it() {
+    async fn appends_to_a_follower_are_deferred_only_while_the_majority_commits_without_it() {
         let mut leader = Leader::new();
         for late in 1..=LATE_ANSWERS {
             leader.ends.set_committed(leader.ends.appended());

@@ -91,13 +91,13 @@ mod tests {
     }
 
     #[test]
-    fn in_a_small_ring_everybody_is_a_partner() {
+    fn in_a_small_ring_every_server_is_a_partner() {
         let small = peer_set(4, 4, &[1, 2, 3], &[]);
         assert_eq!((small.partners, small.watched, small.is_whole), (ids(1..=3), ids(1..=3), true));
     }
 
     #[test]
-    fn in_a_large_ring_only_voters_watch_everybody() {
+    fn in_a_large_ring_only_voters_watch_every_server() {
         let plain = peer_set(50, 100, &[1, 2, 3], &[2, 50, 77, 200]);
         assert_eq!(
             (plain.partners, plain.watched, plain.is_whole),
@@ -108,13 +108,13 @@ mod tests {
     }
 
     #[test]
-    fn patience_grows_with_the_ring_up_to_three_seconds() {
+    fn the_extra_timeout_grows_with_the_ring_up_to_three_seconds() {
         let in_ms = [1, 2, 4, 13, 64].map(|times| patience(times * ALL_CONNECTED_MAX).as_millis());
         assert_eq!(in_ms, [0, 250, 750, 3_000, 3_000]);
     }
 
     #[test]
-    fn voters_that_are_unknown_or_gone_are_looked_for_among_the_first() {
+    fn without_known_voters_the_first_servers_are_watched() {
         for voters in [&[][..], &[101, 102, 103]] {
             assert_eq!(peer_set(50, 100, voters, &[]).watched, ids(1..=ALL_CONNECTED_MAX as u64));
         }

@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chunk_is_rows_one_after_the_other_or_nothing() {
+    fn a_chunk_decodes_as_consecutive_rows_or_not_at_all() {
         check(b"", Some(&[]));
         check(b"\0\0\0\x01a\0\0\0\x02bc", Some(&[(b"a", b"bc")]));
         check(b"\0\0\0\x01a\0\0\0\0\0\0\0\x01b\0\0\0\x01c", Some(&[(b"a", b""), (b"b", b"c")]));

@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_that_is_sent_together_keeps_to_the_pace() {
+    fn concurrent_sends_share_one_rate_limit() {
         let sending = SnapshotSends::new(1000);
         let now = Instant::now();
         let at_ms = |bytes, at: Instant| sending.allow(bytes, at).duration_since(now).as_millis();
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_under_way_is_told_until_it_ends() {
+    async fn a_send_is_reported_until_it_ends() {
         let sending = SnapshotSends::new(1 << 30);
         let one = sending.begin(GroupId(1), NodeId(2), 7, 900);
         for _ in 0..3 {

@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_entry_waits_a_moment_for_those_who_were_answered() {
+    fn the_next_entry_waits_briefly_for_clients_that_were_just_answered() {
         let check = |answered: usize, left: usize, waiting: usize, want: bool| {
             let (pace, now) = after_an_entry(answered, left);
             assert_eq!(

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_hold_ends_when_it_is_released_or_by_itself() {
+    async fn a_pause_ends_when_it_is_released_or_times_out() {
         let hold = WritePause::default();
         assert_eq!(hold.held_until(), None);
         hold.begin();

@@ -490,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_becomes_one_entry_within_the_bounds_of_bytes() {
+    fn queued_writes_become_one_entry_within_the_byte_limits() {
         check(&[(10, false), (10, false), (10, false)], &[&[0, 1, 2]]);
         let half = BATCH_BYTES_MAX / 2;
         check(&[(half, false), (half, false), (half, false)], &[&[0], &[1], &[2]]);
@@ -570,7 +570,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_waits_for_is_not_begun() {
+    fn an_abandoned_write_is_not_proposed() {
         check(&[(10, true), (10, false), (10, true)], &[&[1]]);
     }
 }

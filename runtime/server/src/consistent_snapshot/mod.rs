@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_has_every_slot_once() {
+    fn a_snapshot_has_every_slot_once() {
         let check = |ranges: &[(u16, u16)], want| {
             let parts: Vec<_> =
                 ranges.iter().map(|(first, last)| (taken(0, *first, *last), NodeId(1))).collect();
@@ -470,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn what_servers_say_of_a_cut_reads_back_as_written_and_nothing_else_is_read() {
+    fn snapshot_messages_round_trip_and_malformed_ones_are_refused() {
         for step in [Step::Take, Step::Confirm, Step::Drop, Step::Keep] {
             assert_eq!(decode(&encode(step, u64::MAX - 1)), Some((step, u64::MAX - 1)));
         }

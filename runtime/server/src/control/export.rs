@@ -526,7 +526,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_reads_back_as_written_and_nothing_else_is_one() {
+    fn an_export_position_round_trips_and_malformed_ones_are_refused() {
         let within = |row: &'static str| CollectionProgress {
             key: vec![0, 255],
             version: 7,

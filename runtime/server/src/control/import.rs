@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn records_of_one_key_never_run_at_once() {
+    fn records_of_one_key_are_never_imported_concurrently() {
         let records = [("a", false), ("b", false), ("a", true), ("a", true), ("c", false)];
         let runs = runs(records.iter().map(|(key, continues)| record(key, *continues)).collect());
         let lengths: Vec<usize> = runs.iter().map(Vec::len).collect();

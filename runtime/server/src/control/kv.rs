@@ -278,7 +278,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_commands_on_keys_are_carried_out_and_several_only_together() {
+    fn only_key_commands_are_executed_and_several_only_as_one_unit() {
         let check = |lines: &[&str], watched: Option<Vec<(Bytes, u64)>>, want: &str| {
             let split = |line: &&str| line.split(' ').map(|word| word.to_owned().into()).collect();
             let commands: Vec<Vec<Bytes>> = lines.iter().map(split).collect();
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cursor_reads_back_as_written_and_nothing_else_is_one() {
+    fn a_cursor_round_trips_and_malformed_ones_are_refused() {
         for cursor in [Cursor::default(), Cursor { tablet: TabletId(7), after: vec![0, 255, 16] }] {
             assert_eq!(Cursor::parse(cursor.text().as_bytes()).ok(), Some(cursor));
         }

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_parts_are_less_than_the_whole() {
+    fn the_memory_shares_add_up_to_less_than_the_budget() {
         let caches = BLOCK_CACHE_SIXTEENTHS + ROW_CACHE_SIXTEENTHS + LOG_CACHE_SIXTEENTHS;
         let sum = MEMTABLE_SIXTEENTHS + caches + LOG_QUEUE_SIXTEENTHS;
         assert!(sum <= 12, "{sum} sixteenths leave too little for the rest");

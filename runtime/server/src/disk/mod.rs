@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_stops_at_the_reserve_and_goes_on_only_with_some_more() {
+    fn writes_stop_at_the_disk_reserve_and_resume_only_above_a_margin() {
         let table = [
             (false, RESERVE_BYTES, false),
             (false, RESERVE_BYTES - 1, true),

@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_beat_is_missed_when_it_is_late_or_of_another_process() {
+    fn a_heartbeat_is_missed_when_it_is_late_or_from_another_process() {
         let beats = Beats::default();
         let process = LeaderProcess { leader: NodeId(1), run: 5 };
         let (now, timeout) = (Instant::now(), Duration::from_millis(300));

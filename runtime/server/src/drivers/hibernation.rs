@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_leader_asks_reads_back_as_written_and_nothing_shorter_is_taken() {
+    fn a_hibernation_request_round_trips_and_a_truncated_one_is_refused() {
         let process = LeaderProcess { leader: NodeId(3), run: 0x0102_0304 };
         let ask = HibernateRequest { process, group: GroupId(7), term: 9, last: log_id(8, 77) };
         let bytes = ask.encode();

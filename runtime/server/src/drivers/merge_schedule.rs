@@ -72,14 +72,14 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_joins_or_leaves_has_its_first_tablets_fast_and_ten_a_second_then() {
+    fn a_joining_or_leaving_server_moves_its_first_tablets_fast_and_then_ten_per_second() {
         let want = Vec::from_iter((0..16).chain([19, 23, 27, 31]));
         assert_eq!(planned(20, |number| (99, number, MoveState::CaughtUp)), want);
         assert_eq!(planned(20, |number| (number, 99, MoveState::CaughtUp)), want);
     }
 
     #[test]
-    fn many_servers_share_the_turns_of_the_ring() {
+    fn many_servers_share_the_move_rate_of_the_ring() {
         let mut turns = planned(2_000, |number| (number / 100, 100 + number % 50, MoveState::CaughtUp));
         turns.sort();
         assert!(turns.windows(2).all(|two| two[0] < two[1]), "one tablet in a turn");
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_restart_nobody_waits_for_what_is_done() {
+    fn after_a_restart_finished_moves_do_not_delay_the_rest() {
         let state = |number| if number < 98 { MoveState::Done } else { MoveState::CaughtUp };
         assert_eq!(planned(100, |number| (999, number, state(number))), [0, 1]);
     }

@@ -239,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tablet_must_be_busy_in_every_window_of_the_time() {
+    fn a_tablet_splits_only_if_it_is_busy_in_every_window() {
         let mut busy = TabletLoadHistory::new(Instant::now());
         let load = |per_s| TabletLoad { lower_per_s: per_s, upper_per_s: per_s };
         let loads = |first, second| BTreeMap::from([(TabletId(0), load(first)), (TabletId(1), load(second))]);
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bound_of_tablets_grows_with_the_servers_until_each_has_one_slot() {
+    fn the_tablet_limit_grows_with_the_servers_until_each_tablet_has_one_slot() {
         let bounds = [(3, 3), (12, 3), (60, 3), (60, 5), (1000, 3)].map(|(n, r)| tablets_max(n, r));
         assert_eq!(bounds, [1024, 1024, 5120, 3072, 16384]);
     }

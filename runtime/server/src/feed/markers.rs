@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_marker_needs_a_still_tablet_and_a_leader_with_its_quorum() {
+    fn a_marker_needs_an_idle_tablet_and_a_leader_with_its_quorum() {
         let index = |first: &[_], second: &[_]| {
             position_of(&reports(first), &reports(second)).ok().map(|at| at.0[0].index)
         };

@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_of_raft_wait_in_their_order_and_nothing_else_does() {
+    fn only_raft_messages_are_queued_and_they_keep_their_order() {
         let mut held = QueuedFrames::default();
         let batch = vec![frame(Kind::RaftAppend, 1), frame(Kind::PeerControl, 2), frame(Kind::RaftVote, 3)];
         assert_eq!(ids(held.pass(batch, false)), [2]);
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_is_bounded() {
+    fn the_frame_queue_is_bounded() {
         let mut held = QueuedFrames::default();
         for id in 0..HELD_MAX as u64 {
             held.pass(vec![frame(Kind::RaftAppend, id)], false);

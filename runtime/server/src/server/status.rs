@@ -309,7 +309,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_servers_that_take_writes_can_be_spared() {
+    fn only_writable_servers_count_towards_tolerated_failures() {
         let (all, pair) = ([1, 2, 3].map(NodeId), [1, 2].map(NodeId));
         let check = |groups: &[&[NodeId]], unable: &[u64], want: u32| {
             let spare = failures_to_spare(groups.iter().copied(), |node| !unable.contains(&node.0));

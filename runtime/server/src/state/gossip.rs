@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_has_its_golden_bytes_and_only_whole_entries_are_read() {
+    fn gossip_has_its_golden_bytes_and_only_complete_entries_are_read() {
         let down = UnavailableReason::Down { silent: Duration::from_millis(258) };
         let hindered = [(NodeId(4), down), (NodeId(9), UnavailableReason::Declining)].into();
         let gossip = GossipSummary { oldest_wire: 7, load_per_s: 5, hindered };

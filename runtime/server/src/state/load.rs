@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_load_is_read_as_it_was_told_and_nothing_else_is() {
+    fn a_load_report_round_trips_and_malformed_ones_are_refused() {
         let told = encode(NodeId(7), 1_000_000);
         assert_eq!(decode(&told), Some((NodeId(7), 1_000_000)));
         assert_eq!(decode(&told[..told.len() - 1]), None);
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_window_tells_the_tablets_that_were_led_through_all_of_it() {
+    fn a_window_reports_only_the_tablets_that_were_led_throughout() {
         let begin = Instant::now();
         let window = Duration::from_secs(10);
         let mut windows = LoadWindows::new(begin);

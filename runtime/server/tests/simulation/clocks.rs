@@ -181,7 +181,7 @@ async fn count(client: &Client) -> usize {
 }
 
 #[test]
-fn one_wrong_clock_ends_no_life_and_prolongs_none() {
+fn one_wrong_clock_neither_shortens_nor_extends_a_ttl() {
     let all = KEYS as usize;
     let check = |errors_ms: &[i64]| {
         simulation::run(1, async || assert_eq!(lives(errors_ms).await, (all, 0), "{errors_ms:?}"));
@@ -204,28 +204,28 @@ fn one_wrong_clock_ends_no_life_and_prolongs_none() {
 }
 
 #[test]
-fn clocks_that_are_wrong_one_after_the_other_end_no_life() {
+fn clocks_that_are_wrong_one_after_the_other_expire_no_key() {
     for seed in 1..=5 {
         simulation::run(seed, async || assert_eq!(lives_through_turns().await, KEYS as usize, "seed {seed}"));
     }
 }
 
 #[test]
-fn a_candidate_writes_no_time_before_it_has_heard_another_one() {
+fn a_candidate_logs_no_time_before_it_has_a_peers_clock_report() {
     let [with, without] =
         [None, Some(Mutant::TimeOfCandidate)].map(|m| seeds_with(m, elected_before_it_has_asked));
     assert!(with.is_empty() && !without.is_empty(), "seeds {with:?}; with its own time {without:?}");
 }
 
 #[test]
-fn no_token_expires_by_one_clock() {
+fn one_wrong_clock_expires_no_token() {
     let [with, without] =
         [None, Some(Mutant::TokensByOneClock)].map(|m| seeds_with(m, sweeps_before_it_has_asked));
     assert!(with.is_empty() && !without.is_empty(), "seeds {with:?}; by its own clock {without:?}");
 }
 
 #[test]
-fn no_token_is_issued_by_one_clock() {
+fn one_wrong_clock_does_not_decide_when_a_token_is_issued() {
     let [with, without] =
         [None, Some(Mutant::TokensByOneClock)].map(|m| seeds_with(m, issues_before_it_has_asked));
     assert!(with.is_empty() && !without.is_empty(), "seeds {with:?}; by its own clock {without:?}");

@@ -92,7 +92,7 @@ async fn counts_twice() -> bool {
 }
 
 #[test]
-fn a_slave_without_a_session_writes_and_never_twice() {
+fn a_slave_without_a_session_can_write_and_no_write_is_applied_twice() {
     assert!((1..=SEEDS).all(|seed| !simulation::run(seed, counts_twice)));
     set_active(Some(Mutant::RetryWithoutSession));
     let is_noticed = (1..=SEEDS).any(|seed| simulation::run(seed, counts_twice));

@@ -66,7 +66,7 @@ async fn play(round_trip: Duration, allowed_ms: u64, is_steady: bool) -> [[Durat
 }
 
 #[test]
-fn reads_and_writes_are_answered_at_any_distance() {
+fn reads_and_writes_are_answered_at_any_network_latency() {
     for (round_trip_ms, allowed_ms) in [(0, 0), (20, 0), (80, 0), (120, 120), (200, 200), (200, 0)] {
         let round_trip = Duration::from_millis(round_trip_ms);
         for (seed, slack) in [(1, SLACK), (2, SLACK + SLOW_SYNCS), (3, SLACK)] {

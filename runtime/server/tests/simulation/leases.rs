@@ -219,7 +219,7 @@ pub fn seeds_with<F: Future<Output = bool>>(mutant: Option<Mutant>, play: impl F
 }
 
 #[test]
-fn a_leader_whose_host_stood_still_answers_nothing_stale() {
+fn a_leader_whose_host_was_suspended_serves_no_stale_read() {
     let [with, without] =
         [None, Some(Mutant::LeaseThroughStandstill)].map(|m| seeds_with(m, suspended_leader));
     assert!(with.is_empty() && !without.is_empty(), "seeds {with:?}; without the look {without:?}");
@@ -232,13 +232,13 @@ fn a_follower_that_restarts_keeps_its_promise_to_the_leader() {
 }
 
 #[test]
-fn a_leader_that_leaves_one_voter_behind_answers_nothing_stale() {
+fn a_leader_that_leaves_one_voter_behind_serves_no_stale_read() {
     let [with, without] = [None, Some(Mutant::LeaseWithoutVote)].map(|m| seeds_with(m, last_voter));
     assert!(with.is_empty() && !without.is_empty(), "seeds {with:?}; by lease {without:?}");
 }
 
 #[test]
-fn a_leader_that_hands_over_forgets_its_lease() {
+fn a_leader_that_transfers_leadership_drops_its_lease() {
     let [with, without] = [None, Some(Mutant::LeaseHeldThroughTransfer)].map(|m| seeds_with(m, handed_over));
     assert!(with.is_empty() && !without.is_empty(), "seeds {with:?}; by the remembered lease {without:?}");
 }

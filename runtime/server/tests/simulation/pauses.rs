@@ -132,7 +132,7 @@ async fn longest_write_during_a_shrink() -> Duration {
 }
 
 #[test]
-fn a_server_that_leaves_has_handed_over_when_its_merge_ends() {
+fn a_leaving_server_has_transferred_its_leaderships_when_its_merge_ends() {
     let stalls = || async { longest_write_during_a_shrink().await >= PAUSE_MAX };
     let [sound, mutated] =
         [None, Some(Mutant::RemovedLeaderLingers)].map(|mutant| seeds_with(mutant, stalls));

@@ -170,7 +170,7 @@ async fn ends(member: &Member) -> bool {
 }
 
 #[test]
-fn a_witness_that_lost_its_power_still_refuses_an_older_copy() {
+fn a_peer_still_refuses_a_rolled_back_server_after_a_power_cut() {
     let is_admitted = || async {
         let cluster = founded().await;
         let cast = cast(&cluster).expect("three servers");

@@ -59,7 +59,7 @@ fn a_replica_that_skipped_a_split_by_a_snapshot_votes_in_the_new_tablet() {
 }
 
 #[test]
-fn a_transfer_of_leadership_that_no_server_takes_up_ends_in_an_election() {
+fn a_leadership_transfer_that_no_server_accepts_ends_in_an_election() {
     check(Mutant::HibernatesInTransfer, || async {
         let cluster = founded().await;
         sleep(CALM).await;
@@ -77,7 +77,7 @@ fn a_transfer_of_leadership_that_no_server_takes_up_ends_in_an_election() {
 }
 
 #[test]
-fn a_leader_that_is_removed_unheard_during_its_transfer_drops_its_replica() {
+fn a_leader_that_misses_its_own_removal_during_a_transfer_drops_its_replica() {
     check(Mutant::DesertedLeaderStays, || async {
         let cluster = Cluster::new(4, 1, 0);
         cluster.found().await.expect("it is founded");

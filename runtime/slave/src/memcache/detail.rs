@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_so_many_prefixes_are_counted() {
+    fn the_number_of_counted_prefixes_is_bounded() {
         let prefixes = Prefixes::default();
         prefixes.note(b"early:1", PrefixAccess::Set);
         prefixes.switch(true);

@@ -108,7 +108,7 @@ async fn random_packets_are_answered_as_memcached_answers_them() {
 }
 
 #[tokio::test]
-async fn packets_and_text_are_told_apart_by_the_first_byte_and_see_the_same_values() {
+async fn binary_and_text_protocols_are_detected_by_the_first_byte_and_share_values() {
     let store = Store::default();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
     let slave = Running::start(Cluster::start(1, 1, script).await, 10_000).await;

@@ -169,7 +169,7 @@ async fn scripts_can_drain_a_full_namespace_or_disk() {
 
 /// The replies are fetched one at a time, and together take longer than a request may wait for memory.
 #[tokio::test]
-async fn large_reads_wait_for_their_turn_without_errors() {
+async fn large_reads_queue_without_errors() {
     const READERS: usize = 10;
     let script = |_: NodeId, request: &Request, _: TabletId| {
         if request.reply_is_bounded {

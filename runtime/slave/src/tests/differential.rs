@@ -332,7 +332,7 @@ async fn first_line(memcached: &Memcached, word: &str) -> String {
 }
 
 #[tokio::test]
-async fn words_of_administration_are_answered_as_memcached_answers_them() {
+async fn admin_commands_are_answered_as_memcached_answers_them() {
     let slave = Running::with_store().await;
     let mut stream = slave.connect().await;
     let installed = Memcached::start_with(&[]);

@@ -5,7 +5,7 @@ use super::redis::{Told, both};
 use super::*;
 
 #[tokio::test]
-async fn searches_among_many_places_find_what_redis_finds() {
+async fn searches_among_many_locations_match_redis() {
     let (_slave, _redis, mut one, mut other) = both().await;
     let row = |row| {
         let places = (0..64).map(|column| format!(" 10.{column:02} 10.{row:02} {column}/{row}"));

@@ -257,7 +257,7 @@ async fn noreply_is_silent_and_flush_all_reaches_every_tablet() {
 }
 
 #[tokio::test]
-async fn limits_are_memcacheds() {
+async fn limits_match_memcached() {
     let slave = Running::with_store().await;
     let long = "k".repeat(250);
     slave.check(&format!("set {long} 0 0 1\r\nx\r\n"), "STORED\r\n").await;
@@ -274,7 +274,7 @@ async fn limits_are_memcacheds() {
 }
 
 #[tokio::test]
-async fn garbage_and_half_requests_harm_nobody() {
+async fn garbage_and_partial_requests_do_not_affect_other_clients() {
     let slave = Running::with_store().await;
     let mut other = slave.connect().await;
     for garbage in
@@ -399,22 +399,22 @@ async fn who_asks_for_large_values_waits_its_turn(sent: &str, is_redis: bool) {
 /// All replies from a server arrive on one connection. Clients that request large values take turns, and
 /// other clients do not wait behind them.
 #[tokio::test]
-async fn many_who_ask_for_large_values_take_turns_and_the_others_are_served() {
+async fn reads_of_large_values_queue_while_other_clients_are_served() {
     who_asks_for_large_values_waits_its_turn("get large0", false).await;
 }
 
 #[tokio::test]
-async fn many_who_touch_and_get_large_values_take_turns_and_the_others_are_served() {
+async fn get_and_touch_of_large_values_queues_while_other_clients_are_served() {
     who_asks_for_large_values_waits_its_turn("gat 0 large0 large1 large2 large3", false).await;
 }
 
 #[tokio::test]
-async fn many_who_ask_for_large_collections_take_turns_and_the_others_are_served() {
+async fn reads_of_large_collections_queue_while_other_clients_are_served() {
     who_asks_for_large_values_waits_its_turn("hgetall hash\nlrange list 0 -1", true).await;
 }
 
 #[tokio::test]
-async fn transactions_and_scans_that_read_large_collections_take_turns_and_the_others_are_served() {
+async fn transactions_and_scans_of_large_collections_queue_while_other_clients_are_served() {
     let sent = "hscan hash 0 count 100\nmulti\nhgetall hash\nexec";
     who_asks_for_large_values_waits_its_turn(sent, true).await;
 }
@@ -422,7 +422,7 @@ async fn transactions_and_scans_that_read_large_collections_take_turns_and_the_o
 /// The slave returns a popped element even if it has no memory for it, because no client could request that
 /// element again.
 #[tokio::test]
-async fn what_a_write_takes_away_is_answered_even_without_room() {
+async fn a_popped_element_is_returned_even_without_free_memory() {
     const COUNT: usize = 12;
     let store = Store::default();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
@@ -499,7 +499,7 @@ async fn collections_that_do_not_fit_together_are_answered_one_by_one_and_in_ord
 }
 
 #[tokio::test]
-async fn what_can_never_fit_is_refused_with_memcacheds_words_and_the_connection_goes_on() {
+async fn a_value_that_can_never_fit_gets_memcacheds_error_and_the_connection_stays_open() {
     let store = Store::default();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
     let cluster = Cluster::start(1, 1, script).await;
@@ -530,7 +530,7 @@ async fn what_can_never_fit_is_refused_with_memcacheds_words_and_the_connection_
 
 /// An attacker can make a browser or a proxy send a request body.
 #[tokio::test]
-async fn who_speaks_another_protocol_is_closed_and_carries_nothing_out() {
+async fn a_client_of_another_protocol_is_disconnected_and_executes_nothing() {
     let slave = Running::with_store().await;
     slave.check("set a 0 0 1\r\n1\r\n", "STORED\r\n").await;
     for (sent, want) in [
@@ -551,7 +551,7 @@ async fn who_speaks_another_protocol_is_closed_and_carries_nothing_out() {
 }
 
 #[tokio::test]
-async fn flush_all_at_a_time_of_day_waits_for_it() {
+async fn flush_all_with_an_absolute_time_is_delayed_until_then() {
     let slave = Running::with_store().await;
     let now_s = dkc_platform::clock::now_ms() / 1000;
     slave.check("set a 0 0 1\r\n1\r\n", "STORED\r\n").await;
@@ -573,7 +573,7 @@ async fn a_get_of_a_hundred_thousand_keys_is_answered() {
 
 /// Clients such as libmemcached parse the version as three numbers that are separated by dots.
 #[test]
-fn the_version_begins_with_that_of_the_memcached_whose_protocol_is_spoken() {
+fn the_version_begins_with_the_emulated_memcached_version() {
     let numbers: Vec<&str> = memcache::VERSION.splitn(3, '.').collect();
     assert_eq!((numbers[0], numbers[1]), ("1", "6"));
     assert!(numbers[2].starts_with("18-"), "{}", memcache::VERSION);
@@ -590,7 +590,7 @@ async fn a_unix_socket_is_a_namespace_of_its_own() {
 }
 
 #[tokio::test]
-async fn one_application_too_many_is_turned_away_with_memcacheds_words() {
+async fn a_connection_past_the_limit_is_refused_with_memcacheds_error() {
     let slave = Running::with_store().await;
     let mut all = Vec::new();
     for _ in 0..8 {
@@ -632,7 +632,7 @@ async fn one_user_with_all_connections_does_not_lock_out_another() {
 }
 
 #[tokio::test]
-async fn failures_are_told_apart() {
+async fn different_failures_get_different_errors() {
     let silent = Running::start(Cluster::start(1, 1, |_, _, _| Act::Silence).await, 600).await;
     silent
         .check(
@@ -668,7 +668,7 @@ async fn told(stream: &mut TcpStream, sent: &str) -> String {
 }
 
 #[tokio::test]
-async fn statistics_have_the_names_that_clients_look_for() {
+async fn statistics_have_the_names_that_clients_expect() {
     let slave = Running::with_store().await;
     slave
         .check(
@@ -710,7 +710,7 @@ async fn statistics_have_the_names_that_clients_look_for() {
 }
 
 #[tokio::test]
-async fn prefixes_of_keys_are_counted_while_that_is_switched_on() {
+async fn key_prefixes_are_counted_while_stats_detail_is_on() {
     let slave = Running::with_store().await;
     slave.check("set user:1 0 0 1\r\nx\r\nstats detail on\r\n", "STORED\r\nOK\r\n").await;
     let used = "get user:1 user:2\r\nms user:3 1\r\nx\r\ndelete user:3\r\nget plain\r\nmg user:4\r\n";
@@ -722,7 +722,7 @@ async fn prefixes_of_keys_are_counted_while_that_is_switched_on() {
 
 /// The keys span several tablets, and there are more of them than one step can list.
 #[tokio::test]
-async fn all_keys_are_listed_and_the_pipeline_goes_on_behind_them() {
+async fn all_keys_are_listed_and_the_pipeline_continues_afterwards() {
     const KEYS: usize = 2000;
     let slave = Running::with_store().await;
     let sets: String = (0..KEYS).map(|n| format!("set k:{n:04} 0 0 2 noreply\r\nxy\r\n")).collect();
@@ -757,7 +757,7 @@ async fn all_keys_are_listed_and_the_pipeline_goes_on_behind_them() {
 }
 
 #[tokio::test]
-async fn status_and_words_are_answered_on_the_control_socket() {
+async fn status_and_control_words_are_answered_on_the_control_socket() {
     let slave = Running::with_store().await;
     slave.check("set a 0 0 1\r\nx\r\n", "STORED\r\n").await;
     let socket = slave.directory.join(layout::CONTROL_SOCKET);
@@ -777,7 +777,7 @@ async fn status_and_words_are_answered_on_the_control_socket() {
 }
 
 #[tokio::test]
-async fn what_is_known_of_the_ring_is_written_down_and_survives_the_configured_servers() {
+async fn the_saved_ring_outlives_the_configured_servers() {
     let slave = Running::with_store().await;
     slave.check("set a 0 0 1\r\nx\r\n", "STORED\r\n").await;
     let file = slave.directory.join("data/servers.yaml");
@@ -792,7 +792,7 @@ async fn what_is_known_of_the_ring_is_written_down_and_survives_the_configured_s
 }
 
 #[tokio::test]
-async fn stopping_waits_for_what_is_in_flight() {
+async fn stopping_waits_for_requests_in_flight() {
     let gate = Arc::new(tokio::sync::Semaphore::new(0));
     let store = Store::default();
     let opened = gate.clone();

@@ -33,7 +33,7 @@ async fn start(change: impl FnOnce(&mut Vec<Pair>)) -> (Running, Asked) {
 }
 
 #[tokio::test]
-async fn any_replica_is_asked_and_the_leader_where_it_does_not_answer() {
+async fn a_follower_read_falls_back_to_the_leader() {
     let (slave, asked) = start(|pairs| pairs[0].staleness_max_ms = Some(100)).await;
     slave.check("set k 0 0 1\r\nx\r\n", "STORED\r\n").await;
     // The slave must see its own write, so it reads from the leader.
@@ -48,7 +48,7 @@ async fn any_replica_is_asked_and_the_leader_where_it_does_not_answer() {
 }
 
 #[tokio::test]
-async fn a_cached_value_is_asked_for_once_and_gone_with_a_write_of_any_pair() {
+async fn a_cached_value_is_fetched_once_and_invalidated_by_a_write_of_any_pair() {
     let cache = PairCache { bytes: 1 << 20, ttl_ms: 3_600_000 };
     let (slave, asked) = start(|pairs| pairs[0].cache = Some(cache)).await;
     slave.check("set k 0 0 1\r\n1\r\n", "STORED\r\n").await;
@@ -67,7 +67,7 @@ async fn a_cached_value_is_asked_for_once_and_gone_with_a_write_of_any_pair() {
 }
 
 #[tokio::test]
-async fn a_cached_value_is_asked_for_again_once_a_server_has_told_of_a_change_or_is_gone() {
+async fn a_cached_value_is_refetched_after_an_invalidation_or_a_lost_server() {
     let cache = PairCache { bytes: 1 << 20, ttl_ms: 3_600_000 };
     let (slave, asked) = start(|pairs| pairs[0].cache = Some(cache)).await;
     slave.check("set k 0 0 1\r\n1\r\n", "STORED\r\n").await;

@@ -82,7 +82,7 @@ async fn pairs_are_opened_closed_and_replaced_and_one_that_stays_keeps_its_conne
 }
 
 #[tokio::test]
-async fn where_one_address_is_taken_all_pairs_stay_as_they_are() {
+async fn if_one_address_is_in_use_no_pair_changes() {
     let slave = start().await;
     let mut open = slave.connect().await;
     exchange(&mut open, b"set a 0 0 1\r\nx\r\n", "STORED\r\n").await;
@@ -110,7 +110,7 @@ async fn where_one_address_is_taken_all_pairs_stay_as_they_are() {
 }
 
 #[tokio::test]
-async fn a_file_that_lies_where_a_socket_should_be_is_named_and_stays() {
+async fn a_file_at_the_socket_path_is_reported_and_kept() {
     let slave = start().await;
     let precious = slave.directory.join("precious");
     std::fs::write(&precious, "data").unwrap();
@@ -125,7 +125,7 @@ async fn a_file_that_lies_where_a_socket_should_be_is_named_and_stays() {
 }
 
 #[tokio::test]
-async fn a_client_resets_what_its_own_pair_shows_and_nothing_else() {
+async fn a_client_resets_only_the_statistics_of_its_own_pair() {
     let slave = start().await;
     let mut here = slave.connect().await;
     exchange(&mut here, b"get a\r\n", "END\r\n").await;
@@ -157,7 +157,7 @@ async fn a_client_resets_what_its_own_pair_shows_and_nothing_else() {
 
 /// Closing a pair treats pending requests in the same way as stopping the slave does.
 #[tokio::test]
-async fn a_pair_that_is_closed_still_answers_what_it_was_asked() {
+async fn a_closed_pair_still_answers_pending_requests() {
     let gate = Arc::new(tokio::sync::Semaphore::new(0));
     let (store, opened) = (Store::default(), gate.clone());
     let cluster = Cluster::start(1, 1, move |_, request, tablet| match opened.available_permits() {

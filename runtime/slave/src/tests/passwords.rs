@@ -144,7 +144,7 @@ async fn before_the_login_a_redis_client_is_answered_as_by_redis() {
 
 /// The slave keeps none of this input, and closes the connection.
 #[tokio::test]
-async fn who_sends_much_or_guesses_instead_of_a_password_is_closed() {
+async fn a_client_that_floods_or_guesses_passwords_is_disconnected() {
     let slave = start().await;
     let wrong = "set a 0 0 13\r\ndefault wrong\r\n".repeat(100);
     let value = "set a 0 0 1000000\r\n".to_owned() + &"x".repeat(10_000);
@@ -222,7 +222,7 @@ async fn a_connection_without_memory_for_tls_is_counted_as_rejected() {
 }
 
 #[tokio::test]
-async fn a_new_password_closes_the_connections_that_have_shown_the_old_one() {
+async fn a_new_password_closes_the_connections_that_used_the_old_one() {
     let slave = start().await;
     let (mut old, mut here) =
         (connect(&slave, &slave.listen).await, UnixStream::connect(&slave.socket).await.unwrap());
@@ -237,7 +237,7 @@ async fn a_new_password_closes_the_connections_that_have_shown_the_old_one() {
 }
 
 #[tokio::test]
-async fn who_shows_no_password_in_time_is_closed() {
+async fn a_client_that_does_not_log_in_in_time_is_disconnected() {
     let slave = start_with(Parameters { client_stall_timeout_ms: 1_000, ..Parameters::default() }).await;
     let mut served = connect(&slave, &slave.listen).await;
     exchange(&mut served, LOGIN.as_bytes(), "STORED\r\n").await;

@@ -55,7 +55,7 @@ const SEQUENCE: &[&str] = &[
 ];
 
 #[tokio::test]
-async fn records_are_made_anew_as_with_memcached() {
+async fn recache_flags_behave_as_in_memcached() {
     let store = Store::at_time_of_day();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
     let slave = Running::start(Cluster::start(1, 1, script).await, 10_000).await;
@@ -69,7 +69,7 @@ async fn records_are_made_anew_as_with_memcached() {
 }
 
 #[tokio::test]
-async fn of_all_readers_one_makes_the_record() {
+async fn only_one_of_many_readers_wins_the_recache() {
     let slave = Running::with_store().await;
     let mut readers = Vec::new();
     for _ in 0..6 {

@@ -161,7 +161,7 @@ const VALUES: &[&str] = &[
 ];
 
 #[tokio::test]
-async fn a_dump_of_either_is_restored_by_both() {
+async fn a_dump_from_dkc_or_redis_is_restored_by_both() {
     let (_slave, _redis, mut ours, mut theirs) = both().await;
     for line in VALUES {
         for side in [&mut ours, &mut theirs] {
@@ -210,7 +210,7 @@ async fn a_dump_of_either_is_restored_by_both() {
 /// The element arrives right after the slave has checked for it. The count from that check must not be
 /// returned as the reply to the pop.
 #[tokio::test]
-async fn a_pop_that_waits_answers_with_the_element_that_came_after_it_looked() {
+async fn a_blocking_pop_returns_an_element_pushed_right_after_its_first_attempt() {
     let (store, looks) = (Store::at_time_of_day(), AtomicUsize::new(0));
     let script = move |_: NodeId, request: &Request, tablet: TabletId| {
         let told = store.carry_out(request, tablet);
@@ -290,7 +290,7 @@ const REPLIES: &str = "client reply skip|set a 1|get a|client reply off|get a|no
     select 1|client reply skip|dbsize|echo end";
 
 #[tokio::test]
-async fn who_wants_no_reply_gets_none_and_the_command_is_carried_out() {
+async fn client_reply_off_suppresses_replies_but_executes_commands() {
     let (_slave, _redis, mut ours, mut theirs) = both().await;
     let bytes: Vec<u8> = REPLIES.split('|').flat_map(|line| encode(&words(line))).collect();
     let mut told = Vec::new();
@@ -307,7 +307,7 @@ async fn who_wants_no_reply_gets_none_and_the_command_is_carried_out() {
 }
 
 #[tokio::test]
-async fn help_and_the_count_of_keys_are_in_the_words_of_redis() {
+async fn help_and_the_key_count_use_the_wording_of_redis() {
     let (_slave, _redis, mut ours, mut theirs) = both().await;
     for name in ["CLIENT", "COMMAND", "CONFIG", "SLOWLOG"] {
         let words = [name.as_bytes(), b"HELP"];
@@ -457,7 +457,7 @@ const COUNTS: &[&str] = &[
 
 /// Tests the commands directly, in a transaction, and through a pair with a cache or an upstream.
 #[tokio::test]
-async fn a_number_is_answered_with_a_number_also_where_there_is_no_key() {
+async fn an_integer_command_returns_an_integer_even_for_a_missing_key() {
     let upstream = Redis::start();
     drop(upstream.connect().await);
     let plain: fn(&mut Vec<Pair>, &str) = |_, _| {};
@@ -506,7 +506,7 @@ async fn a_number_is_answered_with_a_number_also_where_there_is_no_key() {
 /// commands must not wait for the cluster. The request deadline is far longer than `LIMIT`, so a command that
 /// did wait would hang.
 #[tokio::test]
-async fn what_clients_send_when_they_connect_is_answered_soon_while_no_server_leads() {
+async fn connection_setup_commands_are_answered_quickly_without_a_leader() {
     let slave = Running::start(Cluster::start(1, 4, |_, _, _| Act::Silence).await, 600_000).await;
     let mut ours = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
     let mut memcached = slave.connect().await;

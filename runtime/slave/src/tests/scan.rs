@@ -134,7 +134,7 @@ async fn collection_cursors_fit_a_double_in_commands_scripts_and_transactions() 
 
 /// Another slave finds the position of a cursor even if the search takes more than one step.
 #[tokio::test]
-async fn a_cursor_far_behind_the_beginning_of_its_slot_is_found_in_several_steps() {
+async fn a_cursor_deep_inside_its_slot_is_found_in_several_steps() {
     // A server returns so few of these long keys at once that one step does not reach the last ones.
     const LONG_KEYS: usize = 1200;
     let (_slaves, mut all) = two().await;
@@ -161,7 +161,7 @@ async fn a_cursor_far_behind_the_beginning_of_its_slot_is_found_in_several_steps
 }
 
 #[tokio::test]
-async fn keys_is_refused_only_past_both_of_its_limits() {
+async fn the_keys_command_is_refused_only_past_both_of_its_limits() {
     const LONG_KEYS: usize = 600;
     let (_slaves, mut all) = two().await;
     for n in 0..LONG_KEYS {

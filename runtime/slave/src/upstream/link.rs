@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_upstream_that_keeps_failing_is_left_alone_except_for_one_try_in_each_pause() {
+    fn a_failing_upstream_gets_one_attempt_per_backoff_pause() {
         let start = Instant::now();
         let mut breaker = Breaker::default();
         for _ in 0..FAILURES_MAX {

@@ -454,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn compaction_removes_rows_that_nobody_keeps_and_no_others() {
+    fn compaction_removes_only_unreferenced_rows() {
         let place = open_new();
         let mut held: Vec<_> = (1..=3).map(|number| place.incarnations.keep(number)).collect();
         place.ingest(&held);
@@ -467,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn every_moment_from_the_first_on_can_be_read_for_as_long_as_somebody_does() {
+    fn every_view_stays_readable_while_it_is_held() {
         // A store that was closed without a row reopens at the lowest sequence number.
         let TestEngine { _directory: directory, engine, .. } = open_new();
         drop(engine);
@@ -491,7 +491,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_that_nobody_keeps_go_without_a_compaction() {
+    fn unreferenced_tables_are_deleted_without_a_compaction() {
         let place = open_new();
         let (first, second) = (place.incarnations.keep(1), place.incarnations.keep(2));
         place.ingest(std::slice::from_ref(&first));
@@ -503,7 +503,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ingestion_that_is_given_up_leaves_nothing() {
+    fn an_abandoned_ingestion_leaves_no_files() {
         let place = open_new();
         let first = place.incarnations.keep(1);
         let mut ingestion = place.engine.begin().unwrap();

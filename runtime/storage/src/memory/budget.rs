@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_before_somebody_ingests() {
+    fn writers_do_not_wait_before_ingestion_has_started() {
         let budget = Budget::new(100, 1000);
         grown(&budget, 300, 300);
         assert!(budget.has_room(), "a node that starts would wait for itself");
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_that_is_written_again_and_again_fills_a_generation_too() {
+    fn a_repeatedly_overwritten_row_also_fills_a_generation() {
         let budget = Budget::new(100, 1000);
         (0..10).for_each(|_| grown(&budget, 0, 100));
         assert_eq!(budget.fullness(), 1);
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_waits_goes_on_when_there_is_room_or_the_node_stops() {
+    async fn a_waiting_writer_resumes_when_memory_is_freed_or_the_node_stops() {
         for end in [Budget::thawed, Budget::close] {
             let budget = attended();
             grown(&budget, 100, 100);

@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_takes_out_what_was_looked_up_and_puts_in_nothing() {
+    fn a_commit_invalidates_cached_rows_and_caches_none() {
         let mut cache = RowCache::new(NodeCache::new(1 << 20));
         check(&mut cache, "a", None);
         look_up(&mut cache, "a", value("1"));
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_look_up_that_a_commit_overtook_is_not_put_in() {
+    fn a_lookup_that_raced_with_a_commit_is_not_cached() {
         let mut cache = RowCache::new(NodeCache::new(1 << 20));
         let before = cache.changes();
         commit(&mut cache, "a");
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_used_goes_and_what_is_used_stays_within_the_bound() {
+    fn unused_rows_are_evicted_and_used_ones_stay_within_the_limit() {
         let node = NodeCache::new(64 << 10);
         let mut cache = RowCache::new(node.clone());
         for number in 10..3000 {
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_row_is_not_kept() {
+    fn a_large_row_is_not_cached() {
         let mut cache = RowCache::new(NodeCache::new(1 << 20));
         let large = value(&"x".repeat(ROW_BYTES_MAX));
         look_up(&mut cache, "a", large.clone());

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn scans_of_mostly_live_rows_ask_for_nothing() {
+    fn scans_of_mostly_live_rows_request_no_cleanup() {
         let dead = DeadEntries::default();
         let steps = ScanSteps { live: 1 << 21, dead_in_memory: 1 << 19, dead_in_engine: 1 << 19 };
         assert_eq!(dead.note_scan(steps), Cleanup::default());

@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn values_move_a_part_at_a_time_until_it_is_enough() {
+    fn values_are_moved_in_portions_until_enough_space_is_reclaimed() {
         let mut run = ReclaimRun::default();
         assert!(!is_due(&run, BEGIN_PERCENT) && is_due(&run, BEGIN_PERCENT + 1));
         let next =
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_go_is_not_tried_for_again_until_there_is_more() {
+    fn unreclaimable_space_is_not_retried_until_it_grows() {
         // Small rows are stored in tables, so one merge is all that can be done.
         let mut small = ReclaimRun::default();
         assert_eq!(small.next(LIVE_BYTES, sizes(300, 0), ROOM_BYTES), Some(Task::Merge));

@@ -26,7 +26,7 @@ fn count(store: &TabletStore) -> usize {
 
 #[tokio::test]
 #[ignore = "needs permission to mount a file system"]
-async fn a_store_opens_on_a_full_disk_and_takes_rows_when_it_is_opened_with_space() {
+async fn a_store_opens_on_a_full_disk_and_accepts_rows_when_reopened_with_space() {
     let disk = SmallDisk::mount(32 << 20, 1 << 20);
     let open = || Storage::open(disk.path(), StorageOptions::default()).unwrap();
     // Test an empty store first, and then a store with one row.

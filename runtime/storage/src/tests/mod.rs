@@ -65,7 +65,7 @@ fn want(number: u64) -> String {
 }
 
 #[test]
-fn rows_position_and_membership_are_there_after_reopening() {
+fn rows_position_and_membership_survive_reopening() {
     let directory = tempfile::tempdir().unwrap();
     let storage = open(directory.path());
     let store = storage.tablet(TABLET).unwrap();
@@ -142,7 +142,7 @@ fn a_snapshot_is_read_in_pieces_from_any_row_on() {
 }
 
 #[test]
-fn rows_that_the_engine_would_end_the_process_for_are_refused() {
+fn rows_that_would_crash_the_engine_are_refused() {
     let directory = tempfile::tempdir().unwrap();
     let storage = open(directory.path());
     let store = storage.tablet(TABLET).unwrap();
@@ -234,7 +234,7 @@ fn an_install_replaces_the_state_when_it_is_finished_and_not_before() {
 }
 
 #[test]
-fn the_number_of_an_incarnation_is_given_once_whatever_ends_the_process() {
+fn an_incarnation_number_is_never_reused_even_after_a_crash() {
     let directory = tempfile::tempdir().unwrap();
     let given = |storage: &Storage| storage.shared.new_incarnation().unwrap().number();
     // The catalog does not name this incarnation. It only counts it as allocated.
@@ -298,7 +298,7 @@ fn copy_of_state_1(to: &Path) -> PathBuf {
 }
 
 #[test]
-fn a_directory_of_the_release_before_is_taken_over() {
+fn a_directory_of_the_previous_release_is_upgraded() {
     let directory = tempfile::tempdir().unwrap();
     let kept = copy_of_state_1(&directory.path().join("kept"));
     let check = |state: &Path| {
@@ -336,7 +336,7 @@ fn a_directory_of_the_release_before_is_taken_over() {
 }
 
 #[test]
-fn a_directory_that_is_not_whole_or_of_another_version_is_refused() {
+fn an_incomplete_directory_or_one_of_another_version_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     drop(open(directory.path()));
     let catalog = directory.path().join("catalog");
@@ -361,7 +361,7 @@ const PERSIST_EVERY: u64 = 100;
 /// Starts this test executable as a child process that runs only `the_child`, with the given step.
 fn start_child(directory: &Path, step: &str) -> Child {
     Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "tests::the_child", "--ignored", "--nocapture", "--test-threads=1"])
+        .args(["--exact", "tests::child_process_to_kill", "--ignored", "--nocapture", "--test-threads=1"])
         .env(CHILD_DIRECTORY, directory)
         .env(CHILD_STEP, step)
         .stdout(Stdio::piped())
@@ -372,7 +372,7 @@ fn start_child(directory: &Path, step: &str) -> Child {
 /// The body of the child process for the tests that kill a process.
 #[test]
 #[ignore = "runs only as the child process of another test"]
-fn the_child() {
+fn child_process_to_kill() {
     let Ok(directory) = std::env::var(CHILD_DIRECTORY) else { return };
     let storage = open(Path::new(&directory));
     let store = storage.tablet(TABLET).unwrap();
@@ -425,7 +425,7 @@ fn kill_9_loses_nothing_persisted_and_splits_no_batch() {
 }
 
 #[test]
-fn an_install_that_dies_leaves_the_old_state_until_it_was_finished() {
+fn an_install_killed_before_it_finishes_leaves_the_old_state() {
     let check = |step: &str, want_number: u64| {
         let directory = tempfile::tempdir().unwrap();
         let mut child = start_child(directory.path(), step);
@@ -460,7 +460,7 @@ fn recovery_time_of_a_full_node_is_printed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn work_on_a_million_rows_leaves_the_thread_of_the_runtime() {
+async fn work_on_a_million_rows_does_not_block_the_runtime_thread() {
     let directory = tempfile::tempdir().unwrap();
     let storage = open(directory.path());
     let store = storage.tablet(TabletId(1)).unwrap();

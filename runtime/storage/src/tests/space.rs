@@ -141,32 +141,32 @@ async fn check_overwritten(keys: u64, bytes: usize, times: u64) {
 }
 
 #[tokio::test]
-async fn overwritten_values_of_400_bytes_leave_the_disk() {
+async fn the_space_of_overwritten_400_byte_values_is_reclaimed() {
     check_overwritten(20_000, 400, 5).await;
 }
 
 #[tokio::test]
-async fn overwritten_values_of_520_bytes_leave_the_disk() {
+async fn the_space_of_overwritten_520_byte_values_is_reclaimed() {
     check_overwritten(16_000, 520, 5).await;
 }
 
 #[tokio::test]
-async fn overwritten_values_of_1000_bytes_leave_the_disk() {
+async fn the_space_of_overwritten_1000_byte_values_is_reclaimed() {
     check_overwritten(8_000, 1_000, 10).await;
 }
 
 #[tokio::test]
-async fn overwritten_values_of_8000_bytes_leave_the_disk() {
+async fn the_space_of_overwritten_8000_byte_values_is_reclaimed() {
     check_overwritten(1_000, 8_000, 5).await;
 }
 
 #[tokio::test]
-async fn overwritten_values_of_a_megabyte_leave_the_disk() {
+async fn the_space_of_overwritten_megabyte_values_is_reclaimed() {
     check_overwritten(16, 1 << 20, 5).await;
 }
 
 #[tokio::test]
-async fn few_keys_that_are_written_often_leave_no_trail() {
+async fn a_few_frequently_written_keys_do_not_grow_the_disk_usage() {
     let mut load = Load::new();
     load.write((0..10_000).map(|key| (key, Some(1_000)))).await;
     for _ in 0..60 {
@@ -187,7 +187,7 @@ fn tables(directory: &Path) -> Vec<(PathBuf, u64)> {
 
 /// Without early compaction, the engine rewrites all rows at every eighth ingestion.
 #[tokio::test]
-async fn small_ingestions_do_not_have_a_large_store_written_again_and_again() {
+async fn small_ingestions_do_not_rewrite_a_large_store_repeatedly() {
     const KEYS: u64 = 40_000;
     let mut load = Load::new();
     load.write((0..KEYS).map(|key| (key, Some(400)))).await;
@@ -213,7 +213,7 @@ async fn small_ingestions_do_not_have_a_large_store_written_again_and_again() {
 
 /// Expired rows are removed by ordinary writes too.
 #[tokio::test]
-async fn what_is_deleted_leaves_the_disk() {
+async fn the_space_of_deleted_rows_is_reclaimed() {
     let mut load = Load::new();
     for _ in 0..3 {
         load.write((0..10_000).map(|key| (key, Some(1_000)))).await;
@@ -229,7 +229,7 @@ async fn what_is_deleted_leaves_the_disk() {
 
 /// A transfer to a new replica and a backup both hold a snapshot like this.
 #[tokio::test]
-async fn an_older_moment_is_read_while_space_is_reclaimed_and_pauses_that() {
+async fn an_open_snapshot_stays_readable_and_pauses_space_reclamation() {
     let mut load = Load::new();
     let keys = 4_000;
     load.write((0..keys).map(|key| (key, Some(1_000)))).await;
@@ -274,12 +274,12 @@ async fn check_half_dead_files(directory: &Path) {
 }
 
 #[tokio::test]
-async fn a_tablet_goes_while_an_older_moment_is_read() {
+async fn a_tablet_is_dropped_while_a_snapshot_is_read() {
     check_half_dead_files(tempfile::tempdir().unwrap().path()).await;
 }
 
 #[tokio::test]
-async fn a_tablet_goes_while_an_older_moment_is_read_in_a_store_of_an_earlier_release() {
+async fn a_tablet_is_dropped_while_a_snapshot_is_read_in_a_store_of_an_earlier_release() {
     use fjall::{KeyspaceCreateOptions, KvSeparationOptions};
     let directory = tempfile::tempdir().unwrap();
     let options = StorageOptions::default();
@@ -310,7 +310,7 @@ fn applied(store: &TabletStore) -> usize {
 /// The body of the child process that the next test kills.
 #[tokio::test]
 #[ignore = "runs only as the child process of another test"]
-async fn the_child_that_reclaims() {
+async fn child_process_that_reclaims_space() {
     let Ok(directory) = std::env::var(CHILD_DIRECTORY) else { return };
     let storage = Storage::open(Path::new(&directory), StorageOptions::default()).unwrap();
     let (store, noise) = (storage.tablet(TABLET).unwrap(), noise());
@@ -331,7 +331,7 @@ fn kill_9_while_space_is_reclaimed_loses_nothing() {
     let (directory, noise) = (tempfile::tempdir().unwrap(), noise());
     for kill in 1..=8 {
         let mut child = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "tests::space::the_child_that_reclaims", "--ignored", "--nocapture"])
+            .args(["--exact", "tests::space::child_process_that_reclaims_space", "--ignored", "--nocapture"])
             .env(CHILD_DIRECTORY, directory.path())
             .stdout(Stdio::piped())
             .spawn()

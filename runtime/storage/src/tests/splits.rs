@@ -167,7 +167,7 @@ fn a_crash_at_any_step_of_the_ingestion_finds_one_tablet_or_two() {
 }
 
 #[test]
-fn who_has_a_replica_already_keeps_it_and_who_left_the_tablet_gets_none() {
+fn a_split_neither_replaces_an_existing_child_replica_nor_revives_a_dropped_one() {
     for has_left in [false, true] {
         let directory = tempfile::tempdir().unwrap();
         let storage = open(directory.path());
@@ -189,7 +189,7 @@ fn who_has_a_replica_already_keeps_it_and_who_left_the_tablet_gets_none() {
 }
 
 #[test]
-fn a_split_that_a_snapshot_takes_the_place_of_comes_to_nothing() {
+fn a_split_superseded_by_a_snapshot_creates_no_child() {
     let directory = tempfile::tempdir().unwrap();
     let storage = open(directory.path());
     let store = storage.tablet(PARENT).unwrap();
@@ -205,7 +205,7 @@ fn a_split_that_a_snapshot_takes_the_place_of_comes_to_nothing() {
 }
 
 #[test]
-fn rows_that_were_given_away_go_when_the_other_tablet_is_dropped() {
+fn rows_given_to_a_split_child_are_removed_when_it_is_dropped() {
     let directory = tempfile::tempdir().unwrap();
     let storage = open(directory.path());
     let store = storage.tablet(PARENT).unwrap();

@@ -87,7 +87,7 @@ fn a_script_sees_the_writes_before_it_and_a_retry_does_not_run_again() {
 }
 
 #[test]
-fn a_script_that_is_ended_changes_nothing_and_ends_its_entry() {
+fn an_aborted_script_changes_nothing_and_ends_its_entry() {
     let rows = &mut BTreeMap::new();
     let items = vec![plain(1, "incr n"), script(2, "incr n; forever", false), script(3, "incr n", false)];
     assert_eq!(answers(rows, items), [Value::Integer(1), Value::error(ScriptAbort::because("is endless").0)]);

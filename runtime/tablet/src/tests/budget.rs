@@ -165,7 +165,7 @@ fn a_watch_of_an_absent_key_sees_its_own_entry_and_survives_a_new_leader_after_o
 }
 
 #[test]
-fn a_read_with_a_lower_limit_is_answered_in_full_or_given_up() {
+fn a_read_with_a_lower_limit_is_answered_in_full_or_abandoned() {
     let replica = Replica::with_list(5);
     for (lines, is_large) in [
         (&["lrange l 0 0"][..], false),

@@ -140,7 +140,7 @@ fn check(writes: &[Write], want: Reply, value: Option<&str>) {
 }
 
 #[test]
-fn a_store_looks_at_what_is_there() {
+fn each_store_mode_depends_on_the_existing_value() {
     let v = |mode| store("k", mode, "new", Expiry::Never);
     let stored = |version| Reply::Stored { version };
     check(&[v(StoreMode::Set)], stored(1), Some("new"));
@@ -159,7 +159,7 @@ fn a_store_looks_at_what_is_there() {
 }
 
 #[test]
-fn what_is_too_large_is_refused_and_changes_nothing() {
+fn an_oversized_write_is_refused_and_changes_nothing() {
     let long = "x".repeat(VALUE_MAX_BYTES + 1);
     check(&[set("k", "old"), set("k", &long)], Reply::TooLarge, Some("old"));
     let append = store("k", StoreMode::Append, &long[..VALUE_MAX_BYTES], Expiry::Never);
@@ -169,7 +169,7 @@ fn what_is_too_large_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn delete_touch_and_counting() {
+fn delete_touch_and_counters_give_the_expected_replies() {
     let delete = |version| Write::Delete { key: k("k"), version };
     check(&[delete(None)], Reply::NotFound, None);
     check(&[set("k", "v"), delete(None)], Reply::Deleted, None);
@@ -199,7 +199,7 @@ fn get_and_touch_answers_the_record_with_its_new_expiry() {
 }
 
 #[test]
-fn one_reader_wins_the_right_to_make_a_stale_record_anew() {
+fn one_reader_wins_the_right_to_recache_a_stale_record() {
     let stored = |version| Reply::Stored { version };
     let invalidate = |version| Write::Invalidate { key: k("k"), version, expiry: None };
     let win = |version| Write::Win { key: k("k"), version };
@@ -225,7 +225,7 @@ fn one_reader_wins_the_right_to_make_a_stale_record_anew() {
 }
 
 #[test]
-fn a_collection_is_neither_stale_nor_replaced_by_something_older() {
+fn a_collection_is_never_stale_or_replaced_by_an_older_value() {
     let act = Act::Set(SetAct::Add { members: vec![Bytes::from_static(b"m")] });
     let operation = Operation { key: Bytes::from_static(b"k"), act };
     let add = Write::Operations(Box::new(Operations::one(Namespace::default(), operation)));
@@ -259,7 +259,7 @@ fn a_touch_leaves_the_version_so_that_a_cas_still_succeeds() {
 }
 
 #[test]
-fn what_has_expired_is_gone_for_reads_and_writes_and_never_comes_back() {
+fn an_expired_key_is_absent_for_reads_and_writes_and_never_reappears() {
     let mut replica = Replica::new();
     replica.at(1000, &[store("k", StoreMode::Set, "v", Expiry::At(2000))]);
     assert_eq!(replica.tablet.next_expiry_ms(), Some(2000));
@@ -294,7 +294,7 @@ fn expired_records_are_removed_in_bounded_steps() {
 }
 
 #[test]
-fn a_flush_kills_what_is_there_and_nothing_later() {
+fn a_flush_removes_existing_keys_but_not_later_ones() {
     let flush = |after_ms| Write::Flush { namespace: Namespace::default(), after_ms };
     check(&[set("k", "v"), flush(0)], Reply::Done, None);
     check(&[set("k", "v"), flush(0), incr("k", 1)], Reply::NotFound, None);
@@ -397,7 +397,7 @@ fn a_retry_is_answered_again_and_not_applied_again() {
 }
 
 #[test]
-fn a_retry_of_a_session_nobody_knows_has_an_unknown_outcome() {
+fn a_retry_in_an_unknown_session_has_an_unknown_outcome() {
     let mut replica = Replica::new();
     let items = vec![item(5, 1, 1, true, set("k", "v"))];
     assert_eq!(replica.apply(&Batch { now_ms: 1, epoch: 1, items }), [Outcome::Unknown]);
@@ -474,7 +474,7 @@ fn a_session_keeps_a_bounded_number_of_answers() {
 }
 
 #[test]
-fn rows_of_the_storage_are_no_part_of_the_state() {
+fn the_storage_layers_own_rows_are_not_part_of_the_state() {
     let mut replica = Replica::new();
     replica.at(1, &[set("k", "v")]);
     let hash = state_hash(&replica.rows);
@@ -486,7 +486,7 @@ fn rows_of_the_storage_are_no_part_of_the_state() {
 }
 
 #[test]
-fn a_damaged_row_is_an_error_and_no_guess() {
+fn a_damaged_row_is_an_error() {
     let mut replica = Replica::new();
     replica.apply(&Batch { now_ms: 1, epoch: 1, items: vec![item(5, 1, 1, false, set("k", "v"))] });
     for (row, value) in &replica.rows {
@@ -503,7 +503,7 @@ fn a_damaged_row_is_an_error_and_no_guess() {
 }
 
 #[test]
-fn a_write_that_was_let_in_under_an_older_epoch_or_for_another_slot_is_not_applied() {
+fn a_write_admitted_under_an_older_epoch_or_for_another_slot_is_not_applied() {
     let mut replica = Replica::new();
     let mut under = |epoch, key: &str| {
         let items = vec![item(0, 0, 0, false, set(key, "v"))];

@@ -200,7 +200,7 @@ fn incr_of(key: &str) -> Write {
 }
 
 #[test]
-fn bytes_that_are_no_split_are_refused() {
+fn a_malformed_split_is_refused() {
     let good = split_at(7).encode();
     for cut in 1..good.len() {
         assert!(Split::decode(&good.slice(..cut)).unwrap().is_err(), "cut at {cut}");

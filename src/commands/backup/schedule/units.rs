@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn the_name_of_a_timer_says_whose_it_is() {
+    fn the_name_of_a_timer_identifies_its_cluster() {
         let cluster: ClusterName = "c0".parse().unwrap();
         assert_eq!(cluster_of(&timer_name(&cluster)), Some(cluster.clone()));
         for other in [service_name(&cluster), "dkc-backup-.timer".into(), "other.timer".into()] {

@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_namesake_stands_in_only_if_it_is_the_only_predecessor() {
+    fn a_same_named_cluster_is_used_only_if_it_is_the_only_predecessor() {
         let name: ClusterName = "c0".parse().unwrap();
         let chosen = |runs: &[Run], moment, own: Option<u128>, accepts_namesake| {
             let wanted = Wanted { name: &name, id: own.map(id), first_backup_ms: None, accepts_namesake };
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_namesake_that_ran_after_the_first_ordinary_backup_is_no_predecessor() {
+    fn a_same_named_cluster_that_ran_after_the_first_ordinary_backup_is_no_predecessor() {
         let name: ClusterName = "c0".parse().unwrap();
         let chosen = |first_backup_ms| {
             let wanted = Wanted { name: &name, id: Some(id(2)), first_backup_ms, accepts_namesake: true };

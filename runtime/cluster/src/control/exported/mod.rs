@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_spelt_as_in_every_release() {
+    fn the_record_format_is_the_same_in_every_release() {
         let check = |content: ExportedContent, line: &str| {
             let record = ExportedRecord {
                 key: text("k"),

@@ -53,7 +53,7 @@ async fn old(stream: &mut TcpStream, sent: &str, want: &str) {
 }
 
 #[tokio::test]
-async fn items_of_memcached_move_with_flags_and_time_and_do_not_come_back() {
+async fn memcached_items_migrate_with_flags_and_ttl_and_do_not_reappear() {
     let memcached = Memcached::start();
     let mut there = memcached.connect().await;
     for (key, flags, exptime) in [("a", 7, 0), ("b", 0, 950), ("c", 9, 950), ("d", 0, 0), ("e", 3, 0)] {
@@ -82,7 +82,7 @@ async fn items_of_memcached_move_with_flags_and_time_and_do_not_come_back() {
 }
 
 #[tokio::test]
-async fn writes_reach_both_if_they_are_to() {
+async fn writes_also_reach_the_upstream_if_configured() {
     let memcached = Memcached::start();
     let mut there = memcached.connect().await;
     old(&mut there, "set n 5 0 2\r\n10\r\nset gone 0 0 1\r\nx\r\n", "STORED\r\nSTORED\r\n").await;
@@ -264,7 +264,7 @@ async fn a_slow_memcached_loses_nothing() {
 
 /// Uses a stream and a string that are larger than the cluster allows.
 #[tokio::test]
-async fn what_cannot_be_taken_over_stays_where_it_is() {
+async fn keys_that_cannot_be_migrated_stay_in_the_upstream() {
     let server = Redis::start();
     let mut there = Answers::new(server.connect().await);
     let large = "x".repeat(VALUE_MAX_BYTES_DEFAULT + 1);
@@ -285,7 +285,7 @@ async fn what_cannot_be_taken_over_stays_where_it_is() {
 }
 
 #[tokio::test]
-async fn a_database_that_the_upstream_lacks_is_empty_and_stays_apart() {
+async fn a_database_that_the_upstream_lacks_is_empty_and_stays_separate() {
     let server = Redis::start_with(&["--databases", "1"]);
     let mut there = Answers::new(server.connect().await);
     redis(&mut there, "SET k 5").await;
@@ -387,7 +387,7 @@ async fn a_write_that_is_refused_leaves_the_old_value() {
 }
 
 #[tokio::test]
-async fn an_item_with_flags_that_many_take_at_once_is_taken_once() {
+async fn an_item_with_flags_that_many_clients_fetch_at_once_is_migrated_once() {
     let memcached = Memcached::start();
     let mut there = memcached.connect().await;
     let slave = start(Protocol::Memcache, &memcached.listen, UpstreamWrites::Cluster).await;
@@ -404,7 +404,7 @@ async fn an_item_with_flags_that_many_take_at_once_is_taken_once() {
 }
 
 #[tokio::test]
-async fn without_the_upstream_a_miss_is_a_miss_and_what_needs_the_value_is_refused() {
+async fn without_the_upstream_reads_miss_and_commands_that_need_the_value_are_refused() {
     let address = free_address().to_string();
     let slave = start(Protocol::Memcache, &address, UpstreamWrites::Both).await;
     for _ in 0..20 {
@@ -426,7 +426,7 @@ async fn without_the_upstream_a_miss_is_a_miss_and_what_needs_the_value_is_refus
 /// The upstream answers the lookup of a key only after another client has deleted the key through the same
 /// slave.
 #[tokio::test]
-async fn a_key_deleted_while_it_is_on_its_way_stays_deleted() {
+async fn a_key_deleted_during_its_migration_stays_deleted() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let slave =
         start(Protocol::Memcache, &listener.local_addr().unwrap().to_string(), UpstreamWrites::Cluster).await;
@@ -521,7 +521,7 @@ async fn without_the_upstream_a_pipeline_may_use_the_keys_that_it_has_overwritte
 }
 
 #[tokio::test]
-async fn every_type_of_redis_moves_and_commands_find_it() {
+async fn every_redis_type_migrates_and_commands_find_it() {
     let server = Redis::start();
     let mut there = Answers::new(server.connect().await);
     for line in [

@@ -306,7 +306,7 @@ fn a_missing_or_truncated_blob_file_stops_only_its_tablet() {
 }
 
 #[test]
-fn a_lost_value_that_was_replaced_harms_nobody() {
+fn a_lost_value_that_was_overwritten_does_no_harm() {
     let mut store = Store::new();
     store.install(0, 1, LARGE);
     let changes = (0..ROWS).map(|number| (row(number).to_vec(), Some(value(2, number, SMALL))));

@@ -193,7 +193,7 @@ impl crate::Rows for Counted<'_> {
 }
 
 #[test]
-fn a_scan_whose_cursor_nobody_remembers_reads_one_step_and_misses_nothing() {
+fn a_scan_with_an_uncached_cursor_reads_one_step_and_misses_nothing() {
     let mut replica = Replica::with_trees();
     let members: Vec<String> = (0..12_000).map(|number| format!("m{number:05}")).collect();
     replica.says(1, &format!("sadd s {}", members.join(" ")));

@@ -447,7 +447,7 @@ impl Replica {
 }
 
 #[test]
-fn fields_expire_one_by_one_and_the_last_takes_the_key_along() {
+fn fields_expire_one_by_one_and_the_key_expires_with_the_last() {
     let mut replica = Replica::new();
     for (now_ms, line, want) in [
         (1, "hset h a 1 b 2 c 3 d 4", &[4][..]),

@@ -297,7 +297,7 @@ fn only_an_edit_of_a_large_string_asks_for_pages_and_only_the_log_starts_them() 
 }
 
 #[test]
-fn the_pages_of_a_flushed_string_are_removed_whatever_takes_its_key() {
+fn the_pages_of_a_flushed_string_are_removed_when_its_key_is_reused() {
     for line in ["zadd k xx 1 x", "sadd k x", "append k x", "setbit k 400001 1", "del k"] {
         let mut replica = Replica::with_pages(&["setrange k 40000 old"]);
         replica
