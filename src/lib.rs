@@ -62,7 +62,7 @@ mod complete;
 pub mod error;
 mod grammar;
 pub mod interrupt;
-mod legacy_words;
+mod legacy_commands;
 pub mod moment;
 pub mod observe;
 pub mod operation;

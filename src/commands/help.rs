@@ -173,7 +173,7 @@ pub async fn run(session: &mut Session, args: Args, mut page: clap::Command) -> 
                 let found = search::results(&root, &args.topic)
                     .filter(|_| told.is_none() && (!word.starts_with(char::is_uppercase) || redis.is_none()));
                 told = told.or_else(|| {
-                    crate::legacy_words::advice_for(&args.topic, crate::complete::inventory())
+                    crate::legacy_commands::advice_for(&args.topic, crate::complete::inventory())
                         .map(|here| format!("here: {here}\n"))
                 });
                 let parts: Vec<String> = [told, redis, found].into_iter().flatten().collect();

@@ -10,7 +10,7 @@ use super::outline::Outline;
 use super::tree::{self, Positional, message};
 use super::{Context, Words, joined, split, trial};
 use crate::error::{CommandError, codes};
-use crate::legacy_words;
+use crate::legacy_commands;
 use crate::spellings::{OPTIONS_ELSEWHERE, has};
 use crate::target::{Kind, Mention};
 
@@ -268,7 +268,7 @@ pub fn of_menu_label(line: &[String], context: &Context) -> Option<CommandError>
     if !is_label || super::redis::Call::of(line).is_some() {
         return None;
     }
-    let advice = legacy_words::advice_for(line, Some(context.inventory.clone()))?;
+    let advice = legacy_commands::advice_for(line, Some(context.inventory.clone()))?;
     Some(CommandError::new(&codes::UNKNOWN_COMMAND, format!("'{}' is not a command", line[0])).next(advice))
 }
 
@@ -277,9 +277,9 @@ pub fn with_legacy_advice(error: CommandError, line: &[String], context: &Contex
     let is_own = Outline::of(line, context).is_ok_and(|outline| {
         line.len() < 2 || outline.bare.is_empty() || line.iter().any(|word| context.resolver().is_name(word))
     });
-    let is_one_word = legacy_words::advice(&line[..line.len().min(1)]) == legacy_words::advice(line);
+    let is_one_word = legacy_commands::advice(&line[..line.len().min(1)]) == legacy_commands::advice(line);
     let is_known = line.first().is_some_and(|word| tree::is_any_verb(word)) && is_one_word;
-    match legacy_words::advice_for(line, Some(context.inventory.clone())) {
+    match legacy_commands::advice_for(line, Some(context.inventory.clone())) {
         Some(advice) if !is_own && !is_known => {
             let word = line.iter().find(|word| !tree::is_any_verb(word)).unwrap_or(&line[0]);
             CommandError::new(&codes::UNKNOWN_COMMAND, format!("'{word}' is not a command")).next(advice)

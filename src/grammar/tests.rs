@@ -8,7 +8,8 @@ use proptest::test_runner::RngSeed;
 use super::tree::{Positional, Slots};
 use super::*;
 use crate::commands::help::{TASKS, TOPICS};
-use crate::legacy_words::{self, ELSEWHERE};
+use crate::legacy_commands;
+use crate::legacy_commands::ELSEWHERE;
 use crate::spellings::{OBJECTS, VERBS, VERBS_WITH_NOUN};
 
 /// Returns an inventory with the cluster c0 on h1 to h3, its slave 0 on h4, and h5 to h7 in the group
@@ -194,7 +195,7 @@ fn all_legacy_advice_parses() {
 #[test]
 fn commands_of_predecessor_tools_get_advice() {
     let check = |line: &str, want: Option<&str>| {
-        let got = legacy_words::advice(&words(line)).map(|advice| advice.split("     ").next().unwrap());
+        let got = legacy_commands::advice(&words(line)).map(|advice| advice.split("     ").next().unwrap());
         assert_eq!(got, want, "{line}");
     };
     check("AUTOMERGE=off", Some("modify config -c c0 automerge=off"));

@@ -7,7 +7,7 @@ mod clock;
 mod daemons;
 mod down_hosts;
 mod facts;
-mod home;
+mod node_location;
 mod roll_call;
 
 use std::borrow::Cow;
@@ -24,7 +24,7 @@ use dkc_inventory::model::{Host as HostEntry, Inventory, NodeName};
 use dkc_inventory::observed::{HostFacts, HostView, NodeView, ObservedState, Silence};
 use down_hosts::DownHostDetector;
 use futures::StreamExt;
-pub use home::{home_of, open, root_of};
+pub use node_location::{home_of, open, root_of};
 use roll_call::{RollCallViews, RollCaller};
 
 use crate::world::{Host, Script, World, WorldError};

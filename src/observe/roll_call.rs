@@ -17,7 +17,7 @@ use dkc_inventory::model::{Inventory, NodeName, Server};
 use dkc_inventory::observed::{NodeView, RunState};
 use dkc_net::is_large;
 
-use super::home::home_of;
+use super::node_location::home_of;
 use crate::authority;
 use crate::world::{ControlClient, World};
 

@@ -1,8 +1,8 @@
 //! Defines the faults of a run: what each does to the lab's hosts, and how it ends. A fault ends by undoing
 //! its changes. The nodes of a host that died are restarted as they would be at boot.
 
-use crate::chance::Chance;
 use crate::cluster::{Cluster, SLAVES};
+use crate::random::Chance;
 
 /// The write rate of a slow disk, at which an fsync takes seconds instead of milliseconds.
 const SLOW_DISK_BYTES_PER_S: &str = "60000";

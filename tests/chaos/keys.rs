@@ -9,7 +9,7 @@ use dkc_history::Call;
 use parking_lot::Mutex;
 
 use crate::application::Form;
-use crate::chance::Chance;
+use crate::random::Chance;
 
 /// The number of positions for each kind of key: registers for all commands, chains for `cas` only, counters
 /// and lists.

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use dkc_history::{Call, Operation, Outcome, Reply};
 
 use crate::application::{Application, Form};
-use crate::chance::Chance;
 use crate::cluster::{Cluster, SLAVES};
 use crate::keys::Keys;
+use crate::random::Chance;
 use crate::since;
 
 /// The number of applications on each slave. Each waits for its reply, so this is also the number of commands

@@ -8,7 +8,6 @@
 //! than 6,000 operations for each planned minute, or more than 5 % unknown outcomes.
 
 mod application;
-mod chance;
 mod cluster;
 mod faults;
 mod keys;
@@ -17,6 +16,7 @@ mod nemesis;
 mod operator;
 mod options;
 mod pipelines;
+mod random;
 mod report;
 #[allow(dead_code)]
 #[path = "../it/support/mod.rs"]

@@ -3,10 +3,10 @@
 
 use std::time::{Duration, Instant};
 
-use crate::chance::Chance;
 use crate::cluster::Cluster;
 use crate::faults::{Class, Fault, shape_network};
 use crate::options::Options;
+use crate::random::Chance;
 use crate::{pause, since};
 
 /// The pause between two faults. It lets the cluster recover, and some faults hit it during the recovery.

@@ -4,9 +4,9 @@
 
 use std::time::{Duration, Instant};
 
-use crate::chance::Chance;
 use crate::cluster::{Cluster, SERVERS, SPARES, address};
 use crate::options::Options;
+use crate::random::Chance;
 use crate::{pause, since};
 
 /// During faults, an operation may wait for a dead node. After this time it is interrupted and resumed.

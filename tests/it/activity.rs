@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::here::{Here, talk};
+use crate::loopback::{Here, talk};
 use crate::support::shared::free_port;
 use crate::support::wait_for;
 

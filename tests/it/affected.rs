@@ -19,8 +19,8 @@ fn a_changed_file_selects_its_dependents_its_subjects_tests_and_the_simulation()
         ("runtime/kv/src/deleted/file.rs", &["rdeps(dkc-kv)"], true),
         ("runtime/slave/src/lib.rs", &["rdeps(dkc-slave)", "slaves?"], false),
         ("src/commands/tls.rs", &["rdeps(dkc)", "tls?"], false),
-        ("tests/it/backup/moments.rs", &["(moments)::"], false),
-        ("docs/src/glossary.md", &["(book|words)::"], false),
+        ("tests/it/backup/point_in_time.rs", &["(point_in_time)::"], false),
+        ("docs/src/glossary.md", &["(book|wording)::"], false),
     ];
     for (path, filters, is_simulated) in cases {
         let chosen = chosen_for(path);

@@ -8,7 +8,7 @@ use dkc_cluster::control::{NodeStatus, RoleStatus};
 use crate::backup::Two;
 use crate::clients::{PYTHON, runs};
 use crate::export::Redis;
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::shared::free_port;
 use crate::support::wait_for;
 

@@ -1,8 +1,8 @@
 //! Tests that `apply config` applies a configuration group to the nodes of its clusters, one node at a time,
 //! by a reload or a restart. If the shell is killed after any step, `resume` reaches the same result.
 
-use crate::cuts::cut_after_each_step;
-use crate::here::Here;
+use crate::kill_and_resume::cut_after_each_step;
+use crate::loopback::Here;
 
 /// A running cluster that is attached to the group `prod`.
 fn attached(servers: usize) -> Here {

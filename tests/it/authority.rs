@@ -4,7 +4,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::shared::free_port;
 
 /// Creates a key, and returns its file and its public key.

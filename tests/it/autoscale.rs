@@ -2,8 +2,8 @@
 //! a plan in the audit log. The unit tests in `dkc_inventory::autoscale` test the decisions over days of
 //! load.
 
-use crate::cuts::cut_after_each_step;
-use crate::here::Here;
+use crate::kill_and_resume::cut_after_each_step;
+use crate::loopback::Here;
 use crate::support::shared::free_port;
 
 #[test]

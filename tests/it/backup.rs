@@ -4,7 +4,7 @@
 
 mod churn;
 mod client;
-pub mod moments;
+pub mod point_in_time;
 mod round_trip;
 mod standby;
 
@@ -15,7 +15,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use crate::export::{content, records};
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::cluster::founded_on_disks;
 use crate::support::lab::Lab;
 use crate::support::shared::free_port;
@@ -301,9 +301,9 @@ fn a_backup_under_writes_is_consistent_across_three_servers_and_restores_on_two(
     let follow = format!("{} backup follow -n c0 --to {ELSEWHERE}", lab.dkc_line());
     lab.sh("admin", &format!("setsid {follow} </dev/null >/tmp/follow.log 2>&1 &")).ok();
     let list = || lab.dkc(&format!("backup list --from {ELSEWHERE} -o json")).ok().stdout;
-    moments::stored_moment_in(list);
+    point_in_time::stored_moment_in(list);
     lab.dkc("data set -n c0 followed value").ok();
-    let at = moments::stored_moment_in(list);
+    let at = point_in_time::stored_moment_in(list);
     lab.dkc(&format!("restore -n c1 --into-live --at {at} --of c0 --from {ELSEWHERE} --key followed --yes"))
         .ok();
     lab.dkc("data print -n c1 followed").ok().says("value");

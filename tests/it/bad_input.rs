@@ -7,7 +7,8 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::here::{self, Here};
+use crate::loopback;
+use crate::loopback::Here;
 use crate::support::cluster::{PACE, founded, registered, talk};
 use crate::support::lab::Lab;
 use crate::support::wait_for;
@@ -22,11 +23,11 @@ fn input_over_the_limits_and_garbage_do_not_affect_other_clients() {
 fn keys_and_values_over_the_limits_are_refused_and_the_connection_goes_on(port: u16) {
     let long_key = "k".repeat(251);
     let said =
-        here::talk(port, &format!("set {long_key} 0 0 1\r\nx\r\nset k 0 0 1\r\ny\r\nget k\r\nquit\r\n"));
+        loopback::talk(port, &format!("set {long_key} 0 0 1\r\nx\r\nset k 0 0 1\r\ny\r\nget k\r\nquit\r\n"));
     assert!(said.starts_with("CLIENT_ERROR"), "{said}");
     assert!(said.ends_with("STORED\r\nVALUE k 0 1\r\ny\r\nEND\r\n"), "{said}");
     let too_large = "\0".repeat(1_048_577);
-    let said = here::talk(port, &format!("set k 0 0 1048577\r\n{too_large}\r\nget k\r\nquit\r\n"));
+    let said = loopback::talk(port, &format!("set k 0 0 1048577\r\n{too_large}\r\nget k\r\nquit\r\n"));
     assert!(said.contains("SERVER_ERROR object too large for cache"), "{said}");
     // As in memcached, the value that the failed command would have replaced is no longer readable.
     assert!(!said.contains("VALUE k") && said.contains("END"), "{said}");
@@ -64,7 +65,7 @@ fn garbage_on_every_port_disturbs_nobody(here: &Here, pair_port: u16) {
     }
     assert_eq!(here.ok("status cluster --short").trim(), "c0: running");
     assert_eq!(here.ok("data print -n c0 k").trim(), "\"k\" => \"before\"");
-    assert_eq!(here::talk(pair_port, "get k\r\nquit\r\n"), "VALUE k 0 6\r\nbefore\r\nEND\r\n");
+    assert_eq!(loopback::talk(pair_port, "get k\r\nquit\r\n"), "VALUE k 0 6\r\nbefore\r\nEND\r\n");
 }
 
 #[test]

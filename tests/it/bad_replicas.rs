@@ -13,8 +13,8 @@ use dkc_cluster::control::{NodeStatus, RoleStatus, ServerStatus};
 use dkc_cluster::ring::slot_of;
 
 use crate::applications::{LIMIT, slaves};
-use crate::here::Here;
-use crate::other_hosts::word_after;
+use crate::host_variants::word_after;
+use crate::loopback::Here;
 use crate::support::wait_for;
 
 /// Three servers with two tablets, and a slave that speaks Redis.

@@ -2,7 +2,7 @@
 //! temporary slave.
 
 use crate::applications::LIMIT;
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::cluster::preinstall_on;
 use crate::support::lab::Lab;
 use crate::support::wait_for;

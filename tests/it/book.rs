@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use crate::console::prompt_of;
+use crate::console_blocks::prompt_of;
 use crate::procedures::PLAYED;
 
 /// The sources of each language.

@@ -7,7 +7,7 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use crate::backup::Two;
-use crate::backup::moments::{Follower, stored_moment_in};
+use crate::backup::point_in_time::{Follower, stored_moment_in};
 use crate::export::{content, records};
 use crate::support::s3::{ACCOUNT, S3Server};
 use crate::support::wait_for;

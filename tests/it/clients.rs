@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::backup::Two;
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::shared::free_port;
 use crate::support::wait_for;
 

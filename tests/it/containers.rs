@@ -6,7 +6,7 @@ use std::process::{Child, Stdio};
 
 use crate::applications::{LIMIT, ask};
 use crate::clients::runs;
-use crate::here::{Here, talk};
+use crate::loopback::{Here, talk};
 use crate::support::lab::Lab;
 use crate::support::program::preinstall;
 use crate::support::shared::free_port;

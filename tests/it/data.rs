@@ -4,7 +4,7 @@
 
 use std::fs;
 
-use crate::here::Here;
+use crate::loopback::Here;
 
 /// Returns the lines of an export, indexed by key.
 #[track_caller]

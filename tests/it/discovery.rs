@@ -2,7 +2,7 @@
 
 use crate::applications::{LIMIT, ask, pair, slaves};
 use crate::clients::{LIBRARIES, PYTHON};
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::lab::Lab;
 use crate::support::program::preinstall;
 use crate::support::shared::free_port;

@@ -2,7 +2,7 @@
 //! names the source of each.
 
 use crate::applications::LIMIT;
-use crate::other_hosts::word_after;
+use crate::host_variants::word_after;
 use crate::support::lab::{Lab, PASSWORD};
 use crate::support::wait_for_state;
 

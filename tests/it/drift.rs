@@ -1,7 +1,7 @@
 //! Tests `status --drift` and `check --fix` on a real node whose files are changed by hand.
 
-use crate::cuts::cut_after_each_step;
-use crate::here::Here;
+use crate::kill_and_resume::cut_after_each_step;
+use crate::loopback::Here;
 
 fn causes(here: &Here) -> Vec<String> {
     let found: serde_json::Value =

@@ -102,7 +102,7 @@ fn a_bare_machine_becomes_a_slave_with_the_printed_script_and_is_adopted_and_rev
 
 #[test]
 fn a_slave_that_was_started_by_hand_in_any_directory_is_stopped_and_adopted() {
-    let here = crate::here::Here::registered(1);
+    let here = crate::loopback::Here::registered(1);
     here.ok("-y -c 'deploy; start cluster'");
     let (state, listen) = (here.stage.state(), format!("127.0.0.1:{}", free_port()));
     std::fs::write(state.join("token"), here.run("token issue --yes").stdout).unwrap();

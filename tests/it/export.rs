@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::shared::free_port;
 use crate::support::wait_for;
 use crate::transcripts;

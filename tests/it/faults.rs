@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::cluster::{founded_on_disks, registered, start};
 use crate::support::lab::{DISK, Lab};
 use crate::support::writer::{

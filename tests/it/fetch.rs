@@ -1,6 +1,6 @@
 //! Tests that `fetch` rebuilds a working inventory from the data on the nodes after the inventory is lost.
 
-use crate::here::Here;
+use crate::loopback::Here;
 
 #[test]
 fn an_inventory_that_was_lost_is_rebuilt_and_works() {

@@ -6,9 +6,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::cuts::cut_after_each_step;
 use crate::export::{content, records};
-use crate::here::Here;
+use crate::kill_and_resume::cut_after_each_step;
+use crate::loopback::Here;
 use crate::support::cluster::{preinstall_on, talk};
 use crate::support::lab::Lab;
 use crate::support::shared::free_port;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::applications::{LIMIT, ask, slaves};
 use crate::export::Redis;
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::wait_for;
 
 const BEFORE_REWRITE: &str = "set kept 1; set changed old; set deleted x; rpush list a b c; hset hash f 1; \

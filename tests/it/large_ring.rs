@@ -8,7 +8,7 @@ use nix::unistd::Pid;
 use serde_json::{Value, json};
 
 use crate::applications::{LIMIT, ask, slaves};
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::program::preinstall;
 use crate::support::shared::free_port;
 use crate::support::wait_for;

@@ -1,7 +1,7 @@
 //! Tests `launch cluster`, which turns registered hosts into a serving cluster with one plan.
 
-use crate::cuts::cut_after_each_step;
-use crate::here::Here;
+use crate::kill_and_resume::cut_after_each_step;
+use crate::loopback::Here;
 use crate::support::cluster::{preinstall_on, talk};
 use crate::support::lab::Lab;
 use crate::support::shared::free_port;

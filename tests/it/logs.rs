@@ -6,7 +6,7 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::wait_for;
 
 /// Returns the local processes that have this directory in their arguments, except the daemons.

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use crate::applications::{LIMIT, ask, pair, slaves};
 use crate::clients::{LIBRARIES, PYTHON, runs};
 use crate::export::Redis;
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::shared::free_port;
 use crate::support::wait_for;
 

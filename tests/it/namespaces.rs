@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::here::{Here, talk};
+use crate::loopback::{Here, talk};
 use crate::support::shared::free_port;
 
 #[test]

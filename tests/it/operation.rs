@@ -1,8 +1,8 @@
 //! Tests changes between an operation's plan and its end, on local nodes. The ring or the inventory changes
 //! while the operator reviews the plan, or before an unfinished operation is resumed.
 
-use crate::cuts::cut_after_one_more_step;
-use crate::here::Here;
+use crate::kill_and_resume::cut_after_one_more_step;
+use crate::loopback::Here;
 use crate::support::shared::free_port;
 
 #[test]

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::console::{ALL_RUN, Page, Place, Step, wait_until_all_run};
+use crate::console_blocks::{ALL_RUN, Page, Place, Step, wait_until_all_run};
 use crate::support::lab::Lab;
 use crate::support::terminal::Terminal;
 use crate::support::wait_for;

@@ -2,7 +2,7 @@
 
 use crate::applications::{LIMIT, ask, pair, slaves};
 use crate::clients::{PYTHON, runs};
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::wait_for;
 
 #[test]

@@ -11,9 +11,9 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::cuts::cut_after_each_step_of;
 use crate::export::{content, records};
-use crate::here::Here;
+use crate::kill_and_resume::cut_after_each_step_of;
+use crate::loopback::Here;
 use crate::support::cluster::founded;
 use crate::support::lab::Lab;
 use crate::support::shared::free_port;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::wait_for;
 
 fn is_automerge(here: &Here) -> bool {

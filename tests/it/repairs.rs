@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dkc_cluster::meta::{HOLDER_SILENT_MS, HOLDER_SPEAKS_MS};
 
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::Ran;
 use crate::support::cluster::{founded, preinstall_on};
 use crate::support::lab::Lab;

@@ -1,8 +1,8 @@
 //! Tests `replace` on real hosts while an application writes, for a running, a stopped and a lost member. On
 //! loopback, it tests `replace` of a cluster's only server.
 
-use crate::cuts::cut_after_each_step;
-use crate::here::Here;
+use crate::kill_and_resume::cut_after_each_step;
+use crate::loopback::Here;
 use crate::support::cluster::{founded_for_both_protocols, preinstall_on};
 use crate::support::elastic::{ends_well, writes_go_on};
 use crate::support::load::Load;

@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::path::Path;
 
-use crate::here::Here;
+use crate::loopback::Here;
 
 fn unpacked(path: &Path) -> Vec<(String, String)> {
     let file = std::fs::File::open(path).expect("the archive");

@@ -4,8 +4,8 @@
 use std::fs;
 use std::time::Duration;
 
-use crate::cuts::cut_after_each_step;
 use crate::export::{content, records};
+use crate::kill_and_resume::cut_after_each_step;
 use crate::recover::{Ring, damage_the_log};
 use crate::support::wait_for;
 

@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::Ran;
 use crate::support::load::Load;
 use crate::support::shared::free_port;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::lab::Lab;
 use crate::support::wait_for;
 

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::cuts::{cut_after_one_more_step, steps};
-use crate::here::Here;
+use crate::kill_and_resume::{cut_after_one_more_step, steps};
+use crate::loopback::Here;
 use crate::support::cluster::{founded, registered, start, talk};
 use crate::support::elastic::ends_well;
 use crate::support::lab::Lab;

@@ -1,7 +1,7 @@
 //! Runs two sessions at the prompt on real hosts. One is the README's example with the pages that use its
 //! cluster. The other comes from the manual of the PAXOS memcache shell.
 
-use crate::console::Page;
+use crate::console_blocks::Page;
 use crate::procedures::Desk;
 use crate::support::cluster::{preinstall_on, talk};
 use crate::support::lab::Lab;

@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 
-use crate::console::{ALL_RUN, Page, Place, Step, wait_until_all_run};
+use crate::console_blocks::{ALL_RUN, Page, Place, Step, wait_until_all_run};
 use crate::support::terminal::Terminal;
 use crate::transcripts::Stage;
 

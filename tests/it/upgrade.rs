@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use dkc_cluster::versions::STATE_FORMAT_NEWEST;
 use dkc_cluster::wire::WIRE_VERSION;
 
-use crate::cuts::cut_after_each_step;
-use crate::here::Here;
+use crate::kill_and_resume::cut_after_each_step;
+use crate::loopback::Here;
 use crate::support::cluster::founded;
 use crate::support::lab::Lab;
 use crate::support::writer::{

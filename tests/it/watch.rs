@@ -7,7 +7,7 @@ use std::process::Stdio;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::here::Here;
+use crate::loopback::Here;
 
 #[test]
 fn without_a_terminal_the_state_is_printed_each_time_as_plain_lines() {

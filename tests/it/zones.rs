@@ -4,8 +4,8 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::cuts::cut_after_each_step;
-use crate::here::Here;
+use crate::kill_and_resume::cut_after_each_step;
+use crate::loopback::Here;
 use crate::support::cluster::PACE;
 use crate::support::program::preinstall;
 use crate::support::writer::Writer;

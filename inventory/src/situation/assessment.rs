@@ -9,9 +9,9 @@ use dkc_cluster::ring::Node;
 use dkc_cluster::versions::{ProgramVersions, STATE_FORMAT_TREES};
 use dkc_cluster::wire::WIRE_VERSION_FEED;
 
+use super::disk_space::Room;
 use super::quotas::Excess;
 use super::ring::{Ring, is_in_service};
-use super::room::Room;
 use super::{Formats, NodeState, Situation};
 use crate::model::NodeName;
 

@@ -6,13 +6,14 @@
 //! *Invariant:* both use [`Situation::assess`], so a plan and `status` never judge one state differently.
 
 mod assessment;
+mod disk_space;
 mod quotas;
 mod ring;
-mod room;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use assessment::{Assessment, Domain};
+pub use disk_space::Room;
 use dkc_base::ids::{ClusterName, HostAddress, MemberNo, NodeId};
 use dkc_cluster::config::Vocabulary;
 use dkc_cluster::control::StateSize;
@@ -21,7 +22,6 @@ use dkc_cluster::versions::{DiskFormats, ProgramVersions};
 pub use quotas::{Cause, Excess, Growth};
 pub(crate) use quotas::{Quotas, raised};
 pub(crate) use ring::Ring;
-pub use room::Room;
 
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostFacts, NodeView, ObservedState};

@@ -11,7 +11,7 @@ use dkc_inventory::plan::{self, ApplyRequest, Plan, PlanRefusals, RestartRequest
 use crate::change_members::Stage;
 use crate::lab::{self, operation, refused, servers, with_parameters};
 use crate::plans::all_go_by_their_files;
-use crate::symbolic::apply;
+use crate::symbolic_executor::apply;
 
 /// Returns a running cluster with its ring. Every node uses the configuration in its file.
 fn running() -> (Inventory, ObservedState) {
@@ -87,7 +87,7 @@ fn reloadable_changes_are_applied_node_by_node_with_a_health_check() {
 
     // After any number of steps, the remaining plan leads to the same final state.
     for count in 0..plan.steps.len() {
-        let there = crate::symbolic::apply_some(&observed, &plan, count);
+        let there = crate::symbolic_executor::apply_some(&observed, &plan, count);
         let rest = planned(&changed, &there).unwrap();
         let end = apply(&there, &rest);
         assert!(planned(&changed, &end).unwrap().is_empty(), "after {count} steps: {}", rest.text());
@@ -229,7 +229,7 @@ fn unit_parameters_reinstall_the_unit_even_after_an_interruption() {
         ]
     );
     for count in 0..=plan.steps.len() {
-        let there = crate::symbolic::apply_some(&observed, &plan, count);
+        let there = crate::symbolic_executor::apply_some(&observed, &plan, count);
         let end = apply(&there, &planned(&changed, &there).unwrap());
         let left = plan::deploy(&changed, &end, &lab::deploy_request()).unwrap();
         assert!(left.is_empty(), "after {count} steps: {}", left.text());

@@ -9,7 +9,7 @@ use dkc_inventory::render;
 use crate::lab::{
     authorities, bare_hosts, deploy_request, facts_mut, silence, three_servers, with_parameters,
 };
-use crate::symbolic::{apply, record};
+use crate::symbolic_executor::{apply, record};
 
 fn found(inventory: &Inventory, observed: &ObservedState) -> Vec<FileDrift> {
     let request = DriftRequest {

@@ -12,7 +12,7 @@ use dkc_inventory::plan::deploy;
 use dkc_inventory::render;
 
 use crate::lab::{bare_hosts, deploy_request, facts_mut, host, run, three_servers, with_parameters};
-use crate::symbolic::{apply, record};
+use crate::symbolic_executor::{apply, record};
 
 /// Returns a deployed cluster that sets one parameter itself.
 fn deployed() -> (Inventory, ObservedState) {

@@ -11,7 +11,7 @@ use dkc_inventory::plan::{self, LaunchRequest, PastPlan, Plan, PlanRefusals, Res
 
 use crate::backup::records;
 use crate::lab::{self, bare_hosts, deploy_request, operation, refused, three_servers};
-use crate::symbolic::{apply, apply_some, record};
+use crate::symbolic_executor::{apply, apply_some, record};
 
 /// Returns the three servers of `c0` and some free hosts. The first two free hosts share a zone.
 fn with_free_hosts() -> Inventory {

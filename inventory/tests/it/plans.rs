@@ -10,7 +10,7 @@ use dkc_inventory::plan::{
 };
 
 use crate::lab::{self, deploy_request, operation, servers, slave, three_servers};
-use crate::symbolic::{apply, apply_some, record};
+use crate::symbolic_executor::{apply, apply_some, record};
 
 fn check(plan: &Plan, want: &str) {
     assert_eq!(plan.text(), want, "\n{}", plan.text());

@@ -16,7 +16,7 @@ use proptest::test_runner::Config;
 use uuid::Uuid;
 
 use crate::lab;
-use crate::symbolic::{apply, apply_some, record};
+use crate::symbolic_executor::{apply, apply_some, record};
 
 /// The number of accepted cases that each property must pass.
 const CASES: u32 = 192;

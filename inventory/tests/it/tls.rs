@@ -14,7 +14,7 @@ use uuid::Uuid;
 use crate::change_members::Stage;
 use crate::lab::{self, operation, refused};
 use crate::plans::{deployed, running};
-use crate::symbolic::{apply, record};
+use crate::symbolic_executor::{apply, record};
 
 fn cluster() -> ClusterName {
     "c0".parse().unwrap()

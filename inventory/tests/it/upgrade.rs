@@ -13,7 +13,7 @@ use dkc_inventory::plan::{
 use crate::change_members::Stage;
 use crate::lab::{self, PROGRAM, operation, refused};
 use crate::plans::all_go_by_their_files;
-use crate::symbolic::apply_some;
+use crate::symbolic_executor::apply_some;
 
 const NEW: &str = "fedcba9876543210";
 const OTHER: &str = "00000000000000aa";

@@ -18,7 +18,7 @@ use rcgen::{CertificateParams, KeyPair};
 use super::authority::Authority;
 use super::lab::{Lab, Server, wait_for};
 use super::slave::Application;
-use super::stranger::{ask, connect, request, try_connect};
+use crate::misbehaving_slaves::{ask, connect, request, try_connect};
 
 /// The lifetime is long enough to start a cluster.
 const LEAF_LIFETIME: Duration = Duration::from_secs(12);

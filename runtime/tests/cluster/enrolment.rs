@@ -22,8 +22,8 @@ use tokio::task::JoinSet;
 use uuid::Uuid;
 
 use super::lab::{Lab, wait_for};
-use super::put_back::{put_back, save};
-use super::stranger::{ask, connect, request};
+use crate::disk_rollback::{put_back, save};
+use crate::misbehaving_slaves::{ask, connect, request};
 
 const RACERS: usize = 1000;
 /// The number of concurrent enrolments. It is below the limit on handshakes from one source.

@@ -4,11 +4,11 @@
 mod authority;
 mod certificates;
 // Enrolment needs TLS, which the simulated network does not have.
-#[cfg(not(feature = "simulation"))]
-mod conditions;
 mod consistent_snapshot;
 mod enrolment;
 mod feed;
+#[cfg(not(feature = "simulation"))]
+mod uneven_servers;
 // The simulated disk has no file format.
 #[cfg(not(feature = "simulation"))]
 mod formats;
@@ -19,15 +19,16 @@ mod log;
 mod membership;
 mod metrics;
 // The simulation has no wire versions.
+mod disk_rollback;
+mod follower_reads;
+mod misbehaving_slaves;
 #[cfg(not(feature = "simulation"))]
-mod mixed;
+mod mixed_versions;
 mod paged_strings;
-mod partial;
+mod partial_partition;
 mod pipelines;
 #[cfg(not(feature = "simulation"))]
-mod plans;
-mod put_back;
-mod read_any;
+mod planned_merges;
 #[cfg(not(feature = "simulation"))]
 mod redis_client;
 mod refusals;
@@ -45,5 +46,4 @@ mod split;
 mod standby;
 mod starvation;
 mod stored_collections;
-mod stranger;
 mod supervision;

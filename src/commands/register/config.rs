@@ -108,7 +108,7 @@ fn parse_parameter(word: &str) -> Result<(String, Setting), CommandError> {
     let small = key.to_lowercase();
     let key = Parameter::named(&small).map_or(key, |parameter| parameter.name);
     if let (None, Some(instead)) =
-        (Parameter::named(key), crate::legacy_words::advice_for(&[small], crate::complete::inventory()))
+        (Parameter::named(key), crate::legacy_commands::advice_for(&[small], crate::complete::inventory()))
     {
         return Err(CommandError::usage(format!("'{key}' is not a parameter")).next(instead));
     }

@@ -14,10 +14,10 @@ use dkc_cluster::config::layout::{LOG_FILE, STATE_DIR};
 use dkc_storage::{ReclaimOutcome, Storage, StorageOptions};
 
 use super::client::{Answer, Client, words};
-use super::moments::{Follower, stored_moment, windows};
+use super::point_in_time::{Follower, stored_moment, windows};
 use crate::applications::{LIMIT, ask};
-use crate::here::Here;
-use crate::other_hosts::word_after;
+use crate::host_variants::word_after;
+use crate::loopback::Here;
 use crate::support::cluster::PACE;
 use crate::support::shared::free_port;
 use crate::support::wait_for;

@@ -11,7 +11,7 @@ use dkc_kv::{KEY_MAX_BYTES, VALUE_MAX_BYTES_DEFAULT};
 
 use super::client::{Answer, Client, Words, words};
 use crate::applications::{LIMIT, slaves};
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::shared::free_port;
 use crate::support::wait_for;
 

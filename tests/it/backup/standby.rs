@@ -10,12 +10,12 @@ use serde_json::Value;
 
 use super::client::{Client, words};
 use super::killed_when;
-use super::moments::{rows, two_clusters};
+use super::point_in_time::{rows, two_clusters};
 use super::round_trip::{Seen, change_large_keys, fill};
 use crate::applications::{LIMIT, ask};
 use crate::clients::runs;
-use crate::here::Here;
-use crate::other_hosts::word_after;
+use crate::host_variants::word_after;
+use crate::loopback::Here;
 use crate::support::cluster::{PACE, start_unchecked, talk};
 use crate::support::lab::Lab;
 use crate::support::writer::{

@@ -17,7 +17,7 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
 use crate::clients::LIBRARIES;
-use crate::console::{Page, Place, Step};
+use crate::console_blocks::{Page, Place, Step};
 use crate::procedures::played_in;
 use crate::support::terminal::Terminal;
 use crate::support::wait_for;

@@ -1,7 +1,7 @@
 //! Extracts the source files from a page. A source file is a fenced block that begins with a comment with its
 //! name, such as `# tasks.py`. A console block further down the page must run it.
 
-use crate::console::prompt_of;
+use crate::console_blocks::prompt_of;
 
 #[derive(Debug, PartialEq)]
 pub struct Snippet {

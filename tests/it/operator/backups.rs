@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::forecast::confirmed;
 use super::keys::Keys;
 use super::site::{Site, first_json};
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::program::preinstall;
 
 pub struct Backups {

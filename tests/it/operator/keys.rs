@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::site::WAIT_MAX;
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::{Ran, wait_for};
 
 /// The keys in one batch. With this many, a batch is very likely to reach every tablet.

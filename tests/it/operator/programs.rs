@@ -10,7 +10,7 @@ use dkc_cluster::versions::ProgramVersions;
 use super::forecast::confirmed;
 use super::keys::Keys;
 use super::site::{problem_with, status};
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::shared::free_port;
 use crate::upgrade::TOLD_RELEASE;
 

@@ -12,7 +12,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::cluster::PACE;
 use crate::support::program::preinstall;
 use crate::support::shared::free_port;

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use super::address;
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::terminal::Terminal;
 use crate::support::wait_for;
 

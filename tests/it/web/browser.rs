@@ -9,7 +9,7 @@ use nix::unistd::Pid;
 use serde_json::json;
 
 use super::address;
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::browser::{Browser, ENTER, TAB};
 use crate::support::shared::free_port;
 use crate::support::terminal::Terminal;

@@ -3,7 +3,7 @@
 use dkc_cluster::ring::slot_of;
 use serde_json::Value;
 
-use crate::here::Here;
+use crate::loopback::Here;
 
 #[test]
 fn load_and_events_outlive_a_restart() {

@@ -6,9 +6,9 @@
 //!
 //! *Invariant:* a planner starts from a `Draft`, and only the check turns a draft into a plan.
 
-mod course;
 mod effect;
 mod rules;
+mod timeline;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
@@ -116,7 +116,7 @@ impl Draft {
     fn judge(self, inventory: &Inventory, observed: &ObservedState, rules: &[Rule]) -> (Plan, Vec<Refusal>) {
         let Draft { mut plan, accepted, inputs } = self;
         let mut refusals = Vec::new();
-        for course in course::predict(inventory, observed, &plan, &inputs) {
+        for course in timeline::predict(inventory, observed, &plan, &inputs) {
             let case = rules::Case { plan: &plan, course: &course, accepted, inventory, observed };
             let verdict = rules::judge(rules, &case);
             if verdict.needs_word {
@@ -201,7 +201,7 @@ pub fn assess_after(
     plan: &Plan,
     cluster: &ClusterName,
 ) -> Assessment {
-    let mut courses = course::predict(inventory, observed, plan, &Inputs::default()).into_iter();
+    let mut courses = timeline::predict(inventory, observed, plan, &Inputs::default()).into_iter();
     let course = courses.find(|course| course.cluster == *cluster);
     course.map_or_else(|| assess(inventory, observed, cluster), |course| course.after.assessment)
 }

@@ -15,7 +15,7 @@ use dkc_inventory::plan::{Action, ClusterAction, HostAction, Step};
 use dkc_kv::quota::Quota;
 use uuid::Uuid;
 
-use crate::{lab, symbolic};
+use crate::{lab, symbolic_executor};
 
 pub const HOSTS: u32 = 12;
 pub const MIB: u64 = 1 << 20;
@@ -218,7 +218,7 @@ impl World {
             _ => {}
         }
         let facts = &mut self.hosts.get_mut(&step.host).unwrap().facts;
-        symbolic::carry_out(facts, &Step { node: node.clone(), ..step.clone() });
+        symbolic_executor::carry_out(facts, &Step { node: node.clone(), ..step.clone() });
         let Some(node) = node else { return Ok(()) };
         let view = facts.nodes.get_mut(&node).unwrap();
         match action {

@@ -13,7 +13,7 @@ use dkc_base::ids::NodeId;
 use openraft::raft::VoteRequest;
 use parking_lot::Mutex;
 
-use super::patience::Patience;
+use super::timer::Patience;
 use crate::types::{LogId, Types};
 
 /// The requested term, the candidate's last log id and its node id. The higher rank wins the tie.

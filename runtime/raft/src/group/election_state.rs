@@ -19,9 +19,9 @@ use tokio::time::Instant;
 
 use super::{Group, GroupContext, MetricsReceiver};
 use crate::codec;
-use crate::election::patience::Patience;
 use crate::election::promise::Promise;
 use crate::election::tie_break::PreVoteTieBreak;
+use crate::election::timer::Patience;
 use crate::election::vote_floor::{VoteFloor, later};
 use crate::hibernate::Hibernation;
 use crate::machine::Machine;

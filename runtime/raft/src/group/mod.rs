@@ -49,7 +49,7 @@ use tokio::time::Instant;
 
 pub use self::feed_report::FeedReport;
 pub use self::members::Members;
-use crate::election::patience::Patience;
+use crate::election::timer::Patience;
 use crate::election::vote_floor::VoteFloor;
 use crate::group::election_state::ElectionState;
 use crate::group::freshness::Freshness;

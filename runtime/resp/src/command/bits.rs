@@ -4,8 +4,8 @@ use bytes::Bytes;
 use dkc_kv::number::parse_exact;
 use dkc_kv::operation::{BitField, BitFieldAct, BitOperator, Overflow, StringAct};
 
+use super::args::Words;
 use super::row::*;
-use super::words::Words;
 use super::{NOT_AN_INTEGER, Parse, Refused, SYNTAX, on};
 
 #[rustfmt::skip]

@@ -6,9 +6,9 @@ use dkc_kv::channels::TopicKind::{Channel, Pattern, Shard};
 use dkc_kv::channels::{LeaderQueryKind, Message, TopicKind};
 use dkc_kv::operation::Act;
 
+use super::args::Words;
 use super::row::*;
 use super::subcommands::{bad_syntax, help};
-use super::words::Words;
 use super::{Parse, Request, on};
 
 #[rustfmt::skip]

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use dkc_kv::Value;
 
+use super::args::Words;
 use super::row::*;
 use super::subcommands::help;
-use super::words::Words;
 use super::{Parse, Request, SYNTAX, wrong_number};
 
 #[rustfmt::skip]

@@ -5,8 +5,8 @@ use dkc_kv::geo::Point;
 use dkc_kv::operation::geo::{Centre, GeoAct, Search, SearchOptions, Shape};
 use dkc_kv::operation::{AddHow, Condition, SortedSetAct};
 
+use super::args::Words;
 use super::row::*;
-use super::words::Words;
 use super::{Parse, Refused, SYNTAX, on};
 
 #[rustfmt::skip]

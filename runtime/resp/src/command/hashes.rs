@@ -6,9 +6,9 @@ use dkc_kv::decimal::parse_float;
 use dkc_kv::operation::HashAct::*;
 use dkc_kv::operation::{Act, CompoundAct, Condition, ExpireCondition, FieldAct};
 
+use super::args::Words;
 use super::row::*;
 use super::strings::expiry_option;
-use super::words::Words;
 use super::{Parse, Refused, SYNTAX, on, scans, wrong_number};
 
 #[rustfmt::skip]

@@ -4,9 +4,9 @@ use dkc_kv::number::parse_exact;
 use dkc_kv::operation::{Act, ExpireCondition, KeyAct, Sort};
 use dkc_kv::{Expiry, RESTORE_MAX_BYTES, rdb};
 
+use super::args::{MILLISECONDS, SECONDS, Words};
 use super::row::*;
 use super::subcommands::help;
-use super::words::{MILLISECONDS, SECONDS, Words};
 use super::{NOT_AN_INTEGER, Parse, Refused, Request, SYNTAX, on, scans};
 
 #[rustfmt::skip]

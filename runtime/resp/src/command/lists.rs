@@ -6,8 +6,8 @@ use dkc_kv::number::parse_exact;
 use dkc_kv::operation::End::{Left, Right};
 use dkc_kv::operation::{End, ListAct, Operation};
 
+use super::args::Words;
 use super::row::*;
-use super::words::Words;
 use super::{NOT_AN_INTEGER, Parse, Refused, Request, SYNTAX, blocking, on, operation, wrong_number};
 
 #[rustfmt::skip]

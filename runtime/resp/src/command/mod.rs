@@ -3,6 +3,7 @@
 //!
 //! Each command is one row (see `row.rs`) in the file of its group. `table.rs` collects the rows.
 
+mod args;
 mod bits;
 mod channels;
 mod cluster;
@@ -27,10 +28,10 @@ mod subcommands;
 mod table;
 #[cfg(test)]
 mod tests;
-mod words;
 
 use std::borrow::Cow;
 
+use args::Words;
 use bytes::Bytes;
 pub use channels::Subscription;
 pub use connection::{ConnectionCommand, Replies};
@@ -43,7 +44,6 @@ pub use row::{Access, CATEGORIES, CommandInfo, Complexity, Subcommand};
 pub use scans::matching;
 pub use server::{REDIS_VERSION, info_for_script, time};
 pub use table::{COMMANDS, find, find_whole, rows};
-use words::Words;
 
 /// The `COUNT` of a scan that does not specify one.
 pub const SCAN_COUNT_DEFAULT: u32 = 10;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dkc_kv::decimal::parse_float;
 use dkc_kv::operation::{LexBound, Part, ScoreBound, SortedSetRange};
 
-use super::words::Words;
+use super::args::Words;
 use super::{Refused, SYNTAX, score};
 
 /// The meaning of the two bounds of a range.

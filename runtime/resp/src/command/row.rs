@@ -9,7 +9,7 @@ pub use Feature::{Basic, Scripts, Settings};
 use dkc_kv::Feature;
 
 use super::Parse;
-use super::words::Words;
+use super::args::Words;
 
 /// One Redis command or subcommand. Where its arguments make a difference, as `STORE` does for `SORT`, the
 /// row describes the form that does the most.

@@ -12,7 +12,7 @@ use dkc_kv::glob::matches;
 use dkc_kv::number::parse_exact;
 use dkc_kv::operation::{Act, CompoundAct, HashAct};
 
-use super::words::Words;
+use super::args::Words;
 use super::{NOT_AN_INTEGER, Parse, Refused, Request, SCAN_COUNT_DEFAULT, SYNTAX, Scan, operation};
 
 /// The number of low bits of a tablet's cursor that the client does not get.

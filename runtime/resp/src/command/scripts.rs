@@ -2,10 +2,10 @@
 
 use dkc_kv::operation::Script;
 
+use super::args::Words;
 use super::connection::for_slave;
 use super::row::*;
 use super::subcommands::help;
-use super::words::Words;
 use super::{Parse, Request};
 
 #[rustfmt::skip]

@@ -4,11 +4,11 @@ use bytes::Bytes;
 use dkc_kv::Value;
 use dkc_kv::operation::KeyAct;
 
+use super::args::Words;
 use super::connection::for_slave;
 use super::key_uses::key_uses;
 use super::row::*;
 use super::subcommands::help;
-use super::words::Words;
 use super::{Parse, Refused, Request, has_arity, named, on, whole_name};
 
 #[rustfmt::skip]

@@ -5,8 +5,8 @@ use dkc_kv::operation::Combination;
 use dkc_kv::operation::Combination::{Difference, Intersection, Union};
 use dkc_kv::operation::SetAct::*;
 
+use super::args::Words;
 use super::row::*;
-use super::words::Words;
 use super::{Parse, Refused, SYNTAX, hashes, on, scans};
 
 #[rustfmt::skip]

@@ -7,9 +7,9 @@ use dkc_kv::operation::{
     AddHow, Aggregate, Combination, CompoundAct, Condition, Merge, Operation, SortedSetAct, SortedSetRange,
 };
 
+use super::args::Words;
 use super::ranges::{self, BoundKind, Form};
 use super::row::*;
-use super::words::Words;
 use super::{Parse, Refused, Request, SYNTAX, blocking, hashes, lists, on, operation, scans, score, sets};
 
 #[rustfmt::skip]

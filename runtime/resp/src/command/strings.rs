@@ -5,8 +5,8 @@ use dkc_kv::Expiry;
 use dkc_kv::operation::StringAct::*;
 use dkc_kv::operation::{Act, CompoundAct, Condition, OPERATIONS_MAX, SetAnswer, StringAct};
 
+use super::args::{MILLISECONDS, SECONDS, Words};
 use super::row::*;
-use super::words::{MILLISECONDS, SECONDS, Words};
 use super::{Parse, Refused, SYNTAX, on};
 
 #[rustfmt::skip]

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use dkc_kv::Value;
 
+use super::args::Words;
 use super::row::{Basic, Categories, Constant, NO_KEYS, NoData, Subcommand, row, subcommand};
-use super::words::Words;
 use super::{Parse, Refused, Request, find};
 
 /// Defines the subcommand `HELP` of a command.

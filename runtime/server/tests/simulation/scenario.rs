@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use crate::clients::{CLIENTS, Client, Clients};
 use crate::cluster::Cluster;
 use crate::record::{NewVoter, Record};
-use crate::{faults, healing, operators, put_back};
+use crate::{disk_rollback, faults, healing, operators};
 
 /// The minimum length of the safety phase, in simulated milliseconds. The seed adds up to `SAFETY_MORE_MS`.
 const SAFETY_MIN_MS: u64 = 5_000;
@@ -128,8 +128,8 @@ async fn ordeal(cluster: &Cluster, record: &Record) -> Result<(), String> {
         operators::operate(cluster, record, 2, until),
     );
     healing::repair(cluster).await;
-    if world().chance(put_back::WORLDS_PERCENT) {
-        put_back::put_back(cluster, record).await;
+    if world().chance(disk_rollback::WORLDS_PERCENT) {
+        disk_rollback::put_back(cluster, record).await;
     }
     tokio::time::sleep(AFTERWARDS).await;
     match world().failure() {

@@ -1,7 +1,6 @@
 //! Serves memcached's protocols on a pair. It maps the requests that `dkc_memcache` parses to commands, and
 //! their outcomes to replies. The first byte of a connection selects the binary or the text protocol.
 
-mod alone;
 mod answer;
 mod binary;
 mod detail;
@@ -9,6 +8,7 @@ mod flush;
 mod listing;
 mod statistics;
 mod stats;
+mod unbatched;
 mod upstream;
 
 use std::sync::Arc;
@@ -280,7 +280,7 @@ impl Protocol for Memcache {
     }
 
     async fn alone(&mut self, request: Alone, _: &Arc<MemoryShare>, output: &mut Output) {
-        self.walk = alone::carry_out(&self.service, request, output).await;
+        self.walk = unbatched::carry_out(&self.service, request, output).await;
     }
 
     fn refuse_unfinished(&mut self, input: &mut BytesMut, _: &mut Output) -> Flow {

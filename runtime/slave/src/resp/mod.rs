@@ -4,7 +4,6 @@
 //! *Invariant:* a command on keys of one slot is atomic, and a write takes effect in one log entry.
 //! `dkc_resp` defines which commands may span several slots.
 
-mod alone;
 mod answer;
 mod barriers;
 mod blocking;
@@ -19,6 +18,7 @@ mod scripting;
 mod settings;
 mod tracking;
 mod transaction;
+mod unbatched;
 mod upstream;
 
 use std::sync::atomic::Ordering;

@@ -20,7 +20,7 @@ use dkc_tablet::{Batch, Changes, EntryTerms, Item, Layout, Outcome, Rows, Tablet
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
-use super::counted::{Cost, CountedRows};
+use super::counting_store::{Cost, CountedRows};
 use super::{LIMIT, NOW_MS};
 
 /// Rows move from memory into the engine after this many entries.

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use super::{Case, Verdict, planned_absence};
 use crate::error_ids;
 use crate::plan::cluster_state::failures;
-use crate::plan::forecast::course::Moment;
+use crate::plan::forecast::timeline::Moment;
 use crate::plan::{HostAction, Refusal};
 
 /// The end of the impact line of a plan that stops a whole cluster.

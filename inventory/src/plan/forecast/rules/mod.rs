@@ -18,7 +18,7 @@ pub(super) use availability::{STOPPED, is_about_availability};
 pub(super) use planned_absence::is_maintenance;
 
 use super::Accepted;
-use super::course::Course;
+use super::timeline::Course;
 use crate::model::Inventory;
 use crate::observed::ObservedState;
 use crate::plan::{Plan, Refusal};

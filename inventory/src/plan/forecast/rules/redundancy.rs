@@ -7,7 +7,7 @@ use crate::edit::counted;
 use crate::error_ids;
 use crate::plan::Refusal;
 use crate::plan::cluster_state::failures;
-use crate::plan::forecast::course::Merge;
+use crate::plan::forecast::timeline::Merge;
 use crate::replicas::listed;
 use crate::situation::{Assessment, Domain};
 

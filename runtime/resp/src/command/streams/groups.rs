@@ -3,7 +3,7 @@
 use dkc_kv::operation::stream::{Claim, GroupAct, IdRange, Progress};
 
 use super::{ids, option};
-use crate::command::words::Words;
+use crate::command::args::Words;
 use crate::command::{Refused, SYNTAX, subcommands};
 
 /// The default `COUNT` of `XAUTOCLAIM`.

@@ -7,9 +7,9 @@ use dkc_kv::operation::StreamAct;
 use dkc_kv::operation::stream::{GroupAct, IdRange, NewId, StreamId, Trim, TrimStrategy};
 use dkc_kv::operation::{Act, CompoundAct, StreamStart};
 
+use super::args::Words;
 use super::row::*;
 use super::subcommands::{bad_syntax, help};
-use super::words::Words;
 use super::{Parse, Refused, SYNTAX, blocking, on, operation, wrong_number};
 
 #[rustfmt::skip]

@@ -5,7 +5,7 @@ mod commands;
 mod queues;
 mod strings;
 
-use super::counted::Cost;
+use super::counting_store::Cost;
 use super::extremes::slave_on;
 use super::redis::{Answers, Told};
 use super::*;

@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
 
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::shared::free_port;
 
 /// An application with one TLS connection. It sends each line of its input, and prints the reply.

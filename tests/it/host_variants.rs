@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 use crate::applications::LIMIT;
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::cluster::talk;
 use crate::support::lab::{Lab, PASSWORD};
 use crate::support::shared::free_port;

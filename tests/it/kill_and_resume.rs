@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 
-use crate::here::Here;
+use crate::loopback::Here;
 
 /// Short, because several steps may follow each other at once.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);

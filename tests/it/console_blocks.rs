@@ -12,7 +12,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::masks::masked;
+use crate::output_masks::masked;
 use crate::support::wait_for;
 
 const FENCE: &str = "```";

@@ -7,7 +7,7 @@ use dkc_inventory::plan::{Danger, Plan, RepairRequest, deploy, mend};
 use dkc_inventory::render;
 
 use crate::lab::{authorities, bare_hosts, deploy_request, facts_mut, operation, silence, three_servers};
-use crate::symbolic::{apply, apply_some, record};
+use crate::symbolic_executor::{apply, apply_some, record};
 
 fn deployed() -> (Inventory, ObservedState) {
     let inventory = three_servers();

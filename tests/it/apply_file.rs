@@ -7,8 +7,8 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::cuts::cut_after_one_more_step;
-use crate::here::{Here, talk};
+use crate::kill_and_resume::cut_after_one_more_step;
+use crate::loopback::{Here, talk};
 use crate::support::program::preinstall;
 use crate::support::shared::free_port;
 use crate::support::writer::Writer;

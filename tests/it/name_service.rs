@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::Ran;
 
 /// The source of a name service module, with users and hosts that no file lists.

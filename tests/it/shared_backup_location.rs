@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::here::Here;
+use crate::loopback::Here;
 
 fn names(place: &Path) -> Vec<String> {
     let entries = fs::read_dir(place).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());

@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::process::Stdio;
 use std::time::Duration;
 
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::cluster::{self, founded};
 use crate::support::lab::Lab;
 use crate::support::terminal::Terminal;

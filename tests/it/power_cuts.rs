@@ -4,7 +4,7 @@
 use std::fs::OpenOptions;
 use std::time::Duration;
 
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::lab::{DISK, Lab};
 use crate::support::wait_for;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::shared::free_port;
 
 /// Runs a command while a second shell registers a configuration group each time the command runs anything on

@@ -5,7 +5,7 @@ use std::fs;
 use crate::applications::{LIMIT, ask, pair, slaves};
 use crate::clients::runs;
 use crate::export::Redis;
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::shared::free_port;
 use crate::support::wait_for;
 

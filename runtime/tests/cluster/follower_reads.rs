@@ -12,7 +12,7 @@ use dkc_net::Client;
 use nix::sys::signal::Signal;
 
 use super::lab::{Lab, TIMEOUT, wait_for};
-use super::stranger::{connect, request};
+use crate::misbehaving_slaves::{connect, request};
 
 const BOUND: Duration = Duration::from_millis(100);
 

@@ -12,7 +12,7 @@ use nix::unistd::Pid;
 
 use crate::backup::Two;
 use crate::export::content;
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::transcripts;
 
 /// Returns the total size of the files in a directory.

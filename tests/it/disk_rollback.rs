@@ -5,7 +5,7 @@
 use std::fs;
 use std::process::Command;
 
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::support::shared::free_port;
 use crate::support::writer::Writer;
 

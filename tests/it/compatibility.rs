@@ -15,7 +15,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::here::Here;
+use crate::loopback::Here;
 use crate::transcripts::Stage;
 
 const PROMPT: &str = "(dkc) ";
