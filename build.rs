@@ -58,8 +58,8 @@ fn from_git() -> Option<String> {
     git(&["rev-parse", "HEAD"])
 }
 
-fn git(words: &[&str]) -> Option<String> {
-    let ran = Command::new("git").args(words).output().ok()?;
-    let said = String::from_utf8(ran.stdout).ok()?;
-    ran.status.success().then(|| said.trim().to_owned())
+fn git(args: &[&str]) -> Option<String> {
+    let ran = Command::new("git").args(args).output().ok()?;
+    let output = String::from_utf8(ran.stdout).ok()?;
+    ran.status.success().then(|| output.trim().to_owned())
 }

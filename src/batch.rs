@@ -25,7 +25,7 @@ const BATCH_MAX_BYTES: u64 = 64 * 1024 * 1024;
 pub enum Source {
     File(PathBuf),
     Standard,
-    Words(String),
+    Text(String),
 }
 
 impl Source {
@@ -33,14 +33,14 @@ impl Source {
         match self {
             Source::File(path) => path.display().to_string(),
             Source::Standard => "(standard input)".into(),
-            Source::Words(_) => "-c".into(),
+            Source::Text(_) => "-c".into(),
         }
     }
 
     fn read(&self) -> Result<Vec<u8>, CommandError> {
         let mut bytes = Vec::new();
         let read = match self {
-            Source::Words(words) => return Ok(words.clone().into_bytes()),
+            Source::Text(words) => return Ok(words.clone().into_bytes()),
             Source::Standard => std::io::stdin().lock().take(BATCH_MAX_BYTES + 1).read_to_end(&mut bytes),
             Source::File(path) => std::fs::File::open(path)
                 .and_then(|file| file.take(BATCH_MAX_BYTES + 1).read_to_end(&mut bytes)),
@@ -96,9 +96,9 @@ async fn run_piped(
 
 /// Checks and runs the commands that follow `lines` earlier lines. Breaks at a failure and at `quit`.
 async fn run_part(session: &mut Session, source: &Source, bytes: &[u8], lines: usize) -> ControlFlow<Exit> {
-    let found = statements(bytes, matches!(source, Source::Words(_)));
+    let found = statements(bytes, matches!(source, Source::Text(_)));
     let place = |statement: &Statement| format!("{}:{}: stopped here", source.name(), lines + statement.line);
-    if let Some((statement, error)) = first_mistake(&found, &Context::of(session)) {
+    if let Some((statement, error)) = first_syntax_error(&found, &Context::from_session(session)) {
         let output = statement.words.as_ref().ok().and_then(|words| crate::cli::asked_output(words));
         session.ui.error(&error, output.or(session.settings.output));
         let after = if lines == 0 { String::new() } else { format!(" after line {lines}") };
@@ -124,7 +124,7 @@ async fn run_part(session: &mut Session, source: &Source, bytes: &[u8], lines: u
 }
 
 /// Returns the first statement that has a syntax error, and that error.
-fn first_mistake<'s>(all: &'s [Statement], context: &Context) -> Option<(&'s Statement, CommandError)> {
+fn first_syntax_error<'s>(all: &'s [Statement], context: &Context) -> Option<(&'s Statement, CommandError)> {
     // An unreadable line is checked as an empty line, which the parser also rejects.
     let lines = all.iter().map(|one| one.words.as_deref().unwrap_or_default());
     let (index, error) = crate::runner::first_invalid(lines, context)?;
@@ -152,7 +152,7 @@ pub fn statements(bytes: &[u8], has_semicolons: bool) -> Vec<Statement> {
             first_line = index + 1;
         }
         match line_text(line, pending.len()) {
-            Ok(text) if pending.is_empty() => pending.push_str(without_remark(text)),
+            Ok(text) if pending.is_empty() => pending.push_str(without_comment(text)),
             Ok(text) => pending.push_str(text),
             Err(error) => {
                 found.push(Statement { line: index + 1, words: Err(error), text: String::new() });
@@ -176,10 +176,10 @@ pub fn statements(bytes: &[u8], has_semicolons: bool) -> Vec<Statement> {
 
 /// Removes the remark of a line that was pasted from advice: several words in parentheses, after a gap of at
 /// least three spaces. The words after `--` belong to a program.
-fn without_remark(line: &str) -> &str {
-    let Some((command, remark)) = line.trim_end().split_once("   (") else { return line };
-    let is_remark = remark.ends_with(')') && remark.contains(' ');
-    if is_remark && !is_quote_open(command) && !command.contains(" -- ") { command } else { line }
+fn without_comment(line: &str) -> &str {
+    let Some((command, comment)) = line.trim_end().split_once("   (") else { return line };
+    let is_comment = comment.ends_with(')') && comment.contains(' ');
+    if is_comment && !is_quote_open(command) && !command.contains(" -- ") { command } else { line }
 }
 
 /// Decodes a line, or fails if it is too long or not UTF-8. `before` is the length of the command's earlier
@@ -232,12 +232,12 @@ pub fn split(line: &str) -> Result<Vec<String>, CommandError> {
 
 /// Whether more lines are needed to close a quote.
 pub fn is_quote_open(text: &str) -> bool {
-    Scan::over(text).quote.is_some()
+    Scan::from_text(text).quote.is_some()
 }
 
 /// Returns whether a word begins with an unquoted `>`.
 pub fn has_arrow(text: &str) -> bool {
-    Scan::over(text).has_arrow
+    Scan::from_text(text).has_arrow
 }
 
 /// Returns the byte offset of the first unquoted `|` that begins a word. Inside a word it may be part of a
@@ -280,10 +280,10 @@ pub fn last_word_begin(text: &str) -> usize {
 }
 
 /// Removes the quotes from a word that is still being typed and may lack its closing quote.
-pub fn unquoted(word: &str) -> String {
-    let closing = Scan::over(word).quote.map(String::from).unwrap_or_default();
-    let whole = shlex::split(&format!("{word}{closing}")).and_then(|words| words.into_iter().next());
-    whole.unwrap_or_else(|| word.to_owned())
+pub fn unquote(word: &str) -> String {
+    let closing = Scan::from_text(word).quote.map(String::from).unwrap_or_default();
+    let completed = shlex::split(&format!("{word}{closing}")).and_then(|words| words.into_iter().next());
+    completed.unwrap_or_else(|| word.to_owned())
 }
 
 pub fn split_at_semicolons(text: &str) -> Vec<String> {
@@ -317,7 +317,7 @@ impl Default for Scan {
 }
 
 impl Scan {
-    fn over(text: &str) -> Scan {
+    fn from_text(text: &str) -> Scan {
         let mut scan = Scan::default();
         text.chars().for_each(|c| scan.step(c));
         scan

@@ -124,7 +124,7 @@ pub(crate) fn parse_program_with(
 }
 
 /// Returns the values given for an option, without using the parser. It also works on an invalid line.
-fn asked<'w>(words: &'w [String], long: &str, short: Option<&str>) -> Vec<&'w str> {
+fn option_values<'w>(words: &'w [String], long: &str, short: Option<&str>) -> Vec<&'w str> {
     let mut words = words.iter().map(String::as_str).take_while(|word| *word != "--");
     let mut found = Vec::new();
     while let Some(word) = words.next() {
@@ -142,7 +142,7 @@ fn asked<'w>(words: &'w [String], long: &str, short: Option<&str>) -> Vec<&'w st
 
 /// Returns the output format given with `-o`, so that a syntax error can be printed in that format too.
 pub fn asked_output(words: &[String]) -> Option<Format> {
-    let names = asked(words, "--output", Some("-o")).into_iter().rev();
+    let names = option_values(words, "--output", Some("-o")).into_iter().rev();
     names
         .map(|name| name.strip_prefix('=').unwrap_or(name))
         .find_map(|name| Format::from_str(name, false).ok())
@@ -150,7 +150,7 @@ pub fn asked_output(words: &[String]) -> Option<Format> {
 
 /// Returns the directory given with `--inventory`, even if the line is invalid.
 pub fn asked_inventory(words: &[String]) -> Option<&str> {
-    asked(words, "--inventory", None).pop()
+    option_values(words, "--inventory", None).pop()
 }
 
 /// Parses the program's arguments, given without the program's name, and returns only the command.

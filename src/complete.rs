@@ -27,14 +27,14 @@ pub enum Shell {
 }
 
 /// Returns the visible subcommands of a command, and their aliases.
-pub fn words_after(command: &clap::Command) -> impl Iterator<Item = &str> {
+pub fn subcommand_names(command: &clap::Command) -> impl Iterator<Item = &str> {
     let visible = command.get_subcommands().filter(|next| !next.is_hide_set());
     visible.flat_map(|next| std::iter::once(next.get_name()).chain(next.get_visible_aliases()))
 }
 
 /// Returns the subcommands that are most similar to a mistyped word.
 pub fn nearest_after(command: &clap::Command, word: &str) -> Vec<String> {
-    dkc_inventory::names::nearest(word, words_after(command).map(str::to_owned))
+    dkc_inventory::names::nearest(word, subcommand_names(command).map(str::to_owned))
 }
 
 thread_local! {
@@ -120,11 +120,11 @@ pub fn configs_and_parameters() -> ArgValueCompleter {
 
 pub fn slaves() -> ArgValueCandidates {
     from_inventory(|inventory| {
-        let about = |s: &dkc_inventory::model::Slave| {
+        let text = |s: &dkc_inventory::model::Slave| {
             let host = s.host.as_ref().map_or_else(|| "this machine".to_owned(), |host| host.to_string());
             format!("slave of {} on {host}", s.cluster)
         };
-        inventory.slaves.iter().map(|(id, slave)| (id.to_string(), about(slave))).collect()
+        inventory.slaves.iter().map(|(id, slave)| (id.to_string(), text(slave))).collect()
     })
 }
 
@@ -201,14 +201,15 @@ fn parameter_candidates() -> impl Iterator<Item = CompletionCandidate> {
 /// Adds the completion of namespaces and backups to every argument that takes one.
 pub fn with_stored_names(command: clap::Command) -> clap::Command {
     let is_new_backup = command.get_name() == "create";
-    let add =
-        |argument: clap::Arg| match argument.get_value_names().and_then(<[_]>::first).map(|it| it.as_str()) {
-            Some("NS") => argument.add(from_inventory(list_namespaces)),
-            Some("BACKUP") if !(is_new_backup && argument.get_long() == Some("name")) => {
-                argument.add(backups())
-            }
-            _ => argument,
-        };
+    let add = |argument: clap::Arg| match argument
+        .get_value_names()
+        .and_then(<[_]>::first)
+        .map(|item| item.as_str())
+    {
+        Some("NS") => argument.add(from_inventory(list_namespaces)),
+        Some("BACKUP") if !(is_new_backup && argument.get_long() == Some("name")) => argument.add(backups()),
+        _ => argument,
+    };
     command.mut_args(add).mut_subcommands(with_stored_names)
 }
 
@@ -250,22 +251,22 @@ fn list_hosts(inventory: &Inventory) -> Vec<(String, String)> {
 }
 
 fn list_clusters(inventory: &Inventory) -> Vec<(String, String)> {
-    let about = |c: &dkc_inventory::model::Cluster| {
+    let text = |c: &dkc_inventory::model::Cluster| {
         let state = if c.founded { "founded" } else { "not started yet" };
         format!("{}, {state}", numbers::count(c.servers.len(), "server"))
     };
-    inventory.clusters.iter().map(|(name, cluster)| (name.to_string(), about(cluster))).collect()
+    inventory.clusters.iter().map(|(name, cluster)| (name.to_string(), text(cluster))).collect()
 }
 
 fn list_configs(inventory: &Inventory) -> Vec<(String, String)> {
-    let about = |name: &dkc_base::ids::ConfigName, set: &dkc_inventory::model::Overrides| {
+    let text = |name: &dkc_base::ids::ConfigName, set: &dkc_inventory::model::Overrides| {
         format!(
             "{} set, {}",
             numbers::count(set.len(), "parameter"),
             numbers::count(inventory.attached_to(name).len(), "cluster")
         )
     };
-    inventory.configs.iter().map(|(name, set)| (name.to_string(), about(name, set))).collect()
+    inventory.configs.iter().map(|(name, set)| (name.to_string(), text(name, set))).collect()
 }
 
 fn list_groups(inventory: &Inventory) -> Vec<(String, String)> {
@@ -291,8 +292,8 @@ pub fn completion_script(shell: Shell) -> std::io::Result<String> {
 /// Answers an OS shell's request for completions. Returns false if this invocation is not such a request.
 pub fn answer_os_shell(program: fn() -> clap::Command) -> bool {
     let completing = clap_complete::CompleteEnv::with_factory(program).var(COMPLETE_VARIABLE);
-    let here = std::env::current_dir().ok();
-    completing.try_complete(std::env::args_os(), here.as_deref()).unwrap_or(true)
+    let current_dir = std::env::current_dir().ok();
+    completing.try_complete(std::env::args_os(), current_dir.as_deref()).unwrap_or(true)
 }
 
 /// A candidate for the last word of a line, with its description.

@@ -5,7 +5,7 @@ use dkc_inventory::model::Inventory;
 
 /// Pairs of a legacy command's first words, in lower case, and the dkc command to suggest. The first match
 /// wins.
-pub const ELSEWHERE: &[(&str, &str)] = &[
+pub const REPLACEMENTS: &[(&str, &str)] = &[
     ("automerge", "modify config -c c0 automerge=off     (or on)"),
     ("wait_dependproc_pidfile", "modify config -c c0 before_start_pid_file=/run/app.pid"),
     ("wait_sec_after_dependproc_up", "modify config -c c0 before_start_pid_file_pause_s=15"),
@@ -67,7 +67,7 @@ pub const ELSEWHERE: &[(&str, &str)] = &[
     ("print", "data print -n c0 KEY"),
 ];
 
-/// The cluster name in [`ELSEWHERE`].
+/// The cluster name in [`REPLACEMENTS`].
 const EXAMPLE_CLUSTER: &str = " c0";
 
 /// Like [`advice`], but names the operator's cluster. With several clusters it leaves a placeholder, because
@@ -75,7 +75,7 @@ const EXAMPLE_CLUSTER: &str = " c0";
 pub fn advice_for(words: &[String], inventory: Option<Inventory>) -> Option<String> {
     let advice = advice(words)?;
     let names: Vec<String> =
-        inventory.iter().flat_map(|it| it.clusters.keys()).map(|it| it.to_string()).collect();
+        inventory.iter().flat_map(|item| item.clusters.keys()).map(|item| item.to_string()).collect();
     Some(match &names[..] {
         [] => advice.to_owned(),
         [only] if !advice.starts_with("launch") => advice.replace(EXAMPLE_CLUSTER, &format!(" {only}")),
@@ -92,5 +92,5 @@ pub fn advice(words: &[String]) -> Option<&'static str> {
             typed.get(at).is_some_and(|typed| typed.split('=').next().is_some_and(|name| name.trim() == word))
         })
     };
-    ELSEWHERE.iter().find(begins).map(|(_, instead)| *instead)
+    REPLACEMENTS.iter().find(begins).map(|(_, alternative)| *alternative)
 }

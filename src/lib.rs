@@ -130,17 +130,17 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
     let interrupt = Interrupt::default();
     let no_color = arguments.iter().any(|argument| argument == "--no-color");
     let ui = Ui::new(interrupt.clone(), no_color);
-    let mut words: Vec<String> =
+    let mut args: Vec<String> =
         arguments[1..].iter().map(|word| word.to_string_lossy().into_owned()).collect();
-    let output = cli::asked_output(&words);
+    let output = cli::asked_output(&args);
     let mut later = Vec::new();
     let mut parser = cli::program();
     let mut parsed = cli::parse_program_with(&mut parser, arguments);
-    match full_lines(&words, &parsed, &ui) {
+    match full_lines(&args, &parsed, &ui) {
         Ok(None) => {}
         Ok(Some((first, others))) => {
-            (words, later) = (first, others);
-            parsed = cli::parse_program(program_arguments(&words));
+            (args, later) = (first, others);
+            parsed = cli::parse_program(program_arguments(&args));
         }
         Err(error) => {
             ui.error(&error, output);
@@ -151,7 +151,7 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
         Ok(program) => program,
         Err(error) => return runner::report_parse(&ui, error, output).number().into(),
     };
-    let line = runner::redact::redacted(words, &mut parser);
+    let line = runner::redact::redact_words(args, &mut parser);
     drop(parser);
     // These need no inventory, and a container may have no place for one.
     match program.command {
@@ -166,8 +166,8 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
     exit.number().into()
 }
 
-fn program_arguments(words: &[String]) -> Vec<OsString> {
-    std::iter::once("dkc").chain(words.iter().map(String::as_str)).map(OsString::from).collect()
+fn program_arguments(args: &[String]) -> Vec<OsString> {
+    std::iter::once("dkc").chain(args.iter().map(String::as_str)).map(OsString::from).collect()
 }
 
 /// Rewrites the program's command into its full form. Returns the program's new arguments and any further
@@ -209,7 +209,7 @@ fn start(
         .map_err(|e| CommandError::bug(format!("cannot start the runtime: {e}")))?;
     let store = Store::choose(program.inventory.clone())?;
     complete::use_directory(store.dir().to_owned());
-    let mode = Mode::of(&program)?;
+    let mode = Mode::from_command_line(&program)?;
     let is_interactive = matches!(mode, Mode::Prompt | Mode::Single) && ui.is_terminal();
     let mut session = Session::new(store, ui, program.settings, interrupt, is_interactive, command_loop);
     let exit = runtime.block_on(async {
@@ -222,9 +222,9 @@ fn start(
             Mode::Prompt => repl::interact(&mut session).await,
             Mode::Batch(source) => batch::run(&mut session, source).await,
         };
-        for words in later {
+        for args in later {
             if exit == Exit::Done {
-                exit = runner::run_words(&mut session, words).await.unwrap_or(exit);
+                exit = runner::run_words(&mut session, args).await.unwrap_or(exit);
             }
         }
         session.close().await;
@@ -238,8 +238,8 @@ fn start(
 /// Runs the session's `only_command` if it has one. Otherwise opens the prompt in an interactive session, or
 /// runs standard input as a batch.
 fn command_loop(session: &mut Session) -> Pin<Box<dyn Future<Output = Exit> + '_>> {
-    if let Some(words) = session.only_command.take() {
-        return Box::pin(async { runner::run_words(session, words).await.unwrap_or(Exit::Done) });
+    if let Some(args) = session.only_command.take() {
+        return Box::pin(async { runner::run_words(session, args).await.unwrap_or(Exit::Done) });
     }
     if session.is_interactive {
         Box::pin(repl::interact(session))
@@ -256,9 +256,9 @@ enum Mode {
 }
 
 impl Mode {
-    fn of(program: &CommandLine) -> Result<Mode, CommandError> {
+    fn from_command_line(program: &CommandLine) -> Result<Mode, CommandError> {
         if let Some(commands) = &program.commands {
-            return Ok(Mode::Batch(batch::Source::Words(commands.clone())));
+            return Ok(Mode::Batch(batch::Source::Text(commands.clone())));
         }
         match (&program.file, &program.command) {
             (Some(path), None) if path.as_os_str() == "-" => Ok(Mode::Batch(batch::Source::Standard)),

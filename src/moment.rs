@@ -81,9 +81,9 @@ fn duration(text: &str) -> Option<Duration> {
 /// unit. A number of any other length, such as 20261224143005, may be a date with a time.
 fn unix_time_ms(text: &str) -> Option<i64> {
     let text = text.trim_start_matches('@');
-    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let digits = format!("{whole}{fraction}000");
-    let is_unix = matches!(whole.len().checked_sub(SECONDS_DIGITS), Some(0 | 3 | 6 | 9));
+    let (integer, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let digits = format!("{integer}{fraction}000");
+    let is_unix = matches!(integer.len().checked_sub(SECONDS_DIGITS), Some(0 | 3 | 6 | 9));
     let is_number = digits.bytes().all(|byte| byte.is_ascii_digit());
     digits.get(..SECONDS_DIGITS + 3).filter(|_| is_unix && is_number)?.parse().ok()
 }
@@ -115,7 +115,7 @@ fn on_calendar<Zone: TimeZone>(
     match (text.rfind(['+', '-']).filter(|sign| text[..*sign].contains(':')), unknown_zone) {
         (Some(sign), _) => {
             let (rest, offset) = text.split_at(sign);
-            let offset = Some(offset).filter(|it| it.len() > 2).ok_or(FORMS)?;
+            let offset = Some(offset).filter(|item| item.len() > 2).ok_or(FORMS)?;
             let offset: chrono::FixedOffset = format!("{offset:0<5}").parse().map_err(|_| FORMS)?;
             in_zone(rest.trim(), &now.with_timezone(&offset))
         }
@@ -143,9 +143,9 @@ fn with_numeric_date(text: &str, today: NaiveDate) -> Option<String> {
     };
     words.remove(at);
     let mut take_number = |digits: std::ops::RangeInclusive<usize>| {
-        let is_meant =
-            |word: &&str| digits.contains(&word.len()) && word.bytes().all(|it| it.is_ascii_digit());
-        let at = words.iter().position(is_meant)?;
+        let is_match =
+            |word: &&str| digits.contains(&word.len()) && word.bytes().all(|item| item.is_ascii_digit());
+        let at = words.iter().position(is_match)?;
         words.remove(at).parse::<u16>().ok()
     };
     let (day, year) = (take_number(1..=2)?, take_number(4..=4));
@@ -177,8 +177,8 @@ fn date_and_time(text: &str, now: NaiveDateTime) -> Option<NaiveDateTime> {
     let named = named.iter().find_map(|(word, date)| Some((*date, text.strip_prefix(word)?)));
     let has_year = text.bytes().take(4).filter(u8::is_ascii_digit).count() == 4;
     let formats = ["%Y-%m-%d", "%Y/%m/%d", "%Y.%m.%d", "%Y%m%d"].iter().filter(|_| has_year);
-    let Some((date, rest)) =
-        named.or_else(|| formats.into_iter().find_map(|it| NaiveDate::parse_and_remainder(text, it).ok()))
+    let Some((date, rest)) = named
+        .or_else(|| formats.into_iter().find_map(|item| NaiveDate::parse_and_remainder(text, item).ok()))
     else {
         let time = time_of_day(text)?;
         return Some(if time <= now.time() { now.date() } else { yesterday }.and_time(time));
@@ -206,7 +206,7 @@ fn time_of_day(text: &str) -> Option<NaiveTime> {
 mod tests {
     use super::*;
 
-    fn parsed(typed: &str) -> Result<String, String> {
+    fn parse_to_text(typed: &str) -> Result<String, String> {
         let now = DateTime::parse_from_rfc3339("2026-12-24T15:00:00+01:00").unwrap();
         Ok(match parse_at(typed, &now, None)? {
             Moment::At(ms) => text(ms),
@@ -217,7 +217,7 @@ mod tests {
     #[test]
     fn times_are_read_as_people_type_them() {
         let same = |want: &str, all: &str| {
-            all.split('|').for_each(|it| assert_eq!(parsed(it).as_deref(), Ok(want), "{it}"))
+            all.split('|').for_each(|item| assert_eq!(parse_to_text(item).as_deref(), Ok(want), "{item}"))
         };
         same("latest", "latest| NOW ");
         same(
@@ -251,17 +251,20 @@ mod tests {
             "14:30 CET",
             "1798119000000000",
         ] {
-            assert_eq!(parsed(printed).as_deref(), Ok("2026-12-24T13:30:00.000Z"), "{printed}");
+            assert_eq!(parse_to_text(printed).as_deref(), Ok("2026-12-24T13:30:00.000Z"), "{printed}");
         }
-        assert_eq!(parsed("Dec 31 14:30:00").as_deref(), Ok("2025-12-31T13:30:00.000Z"));
+        assert_eq!(parse_to_text("Dec 31 14:30:00").as_deref(), Ok("2025-12-31T13:30:00.000Z"));
         for unclear in ["Mon 14:30", "Mon Dec 24 13:30:00 UTC 2026", "20261399043712", "Dec 14:30"] {
-            assert_eq!(parsed(unclear), Err(FORMS.into()), "{unclear}");
+            assert_eq!(parse_to_text(unclear), Err(FORMS.into()), "{unclear}");
         }
     }
 
     #[test]
     fn a_shared_zone_abbreviation_is_read_only_in_one_of_its_zones() {
-        assert_eq!(parsed("2026-12-24 07:30 CST"), Err("CST is ambiguous; write -06:00 or +08:00".into()));
+        assert_eq!(
+            parse_to_text("2026-12-24 07:30 CST"),
+            Err("CST is ambiguous; write -06:00 or +08:00".into())
+        );
         let in_chicago = DateTime::parse_from_rfc3339("2026-12-24T08:00:00-06:00").unwrap();
         assert_eq!(parse_at("2026-12-24 07:30 CST", &in_chicago, None), Ok(Moment::At(1_798_119_000_000)));
     }
@@ -281,16 +284,16 @@ mod tests {
         for unclear in
             ["", "ago", "10 minutes", "1430", "12/11/10", "25:00", "2026-02-30", "14:30 XYT", "14:30+", "ém"]
         {
-            assert_eq!(parsed(unclear), Err(FORMS.into()), "{unclear}");
+            assert_eq!(parse_to_text(unclear), Err(FORMS.into()), "{unclear}");
         }
-        assert_eq!(parsed("100 years ago"), Err("that is before 1970".into()));
+        assert_eq!(parse_to_text("100 years ago"), Err("that is before 1970".into()));
     }
 
     proptest::proptest! {
             #[test]
             fn a_printed_moment_reads_back(typed in "(yesterday|20|[0-9]{1,4}|[-+:./ tzé@]|pm|ago){0,9}") {
-                if let Ok(moment) = parsed(&typed) {
-    proptest::prop_assert_eq!(parsed(&moment), Ok(moment));
+                if let Ok(moment) = parse_to_text(&typed) {
+    proptest::prop_assert_eq!(parse_to_text(&moment), Ok(moment));
     }
             }
         }

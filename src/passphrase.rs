@@ -23,8 +23,9 @@ pub fn check_length(secret: &Secret) -> Result<(), CommandError> {
     match secret.reveal().chars().count() {
         LENGTH_MIN.. => Ok(()),
         length => {
-            let what = format!("the passphrase is too short: {length} of at least {LENGTH_MIN} characters");
-            Err(CommandError::new(&codes::BAD_VALUE, what)
+            let message =
+                format!("the passphrase is too short: {length} of at least {LENGTH_MIN} characters");
+            Err(CommandError::new(&codes::BAD_VALUE, message)
                 .now("nothing changed")
                 .next("several words, such as a sentence; or a key instead: --encrypt-to"))
         }
@@ -33,38 +34,38 @@ pub fn check_length(secret: &Secret) -> Result<(), CommandError> {
 
 /// Reads a new passphrase for encryption, from the file or by asking twice.
 pub fn new(session: &Session, file: Option<&Path>) -> Result<Secret, CommandError> {
-    file.map_or_else(|| ask(session, true), from_file)
+    file.map_or_else(|| prompt(session, true), from_file)
 }
 
 /// Reads a passphrase for decryption, from the file or by asking. Returns all candidates to try, because a
 /// file can have two interpretations (see [`from_file_to_open`]).
 pub fn known(session: &Session, file: Option<&Path>) -> Result<Vec<Secret>, CommandError> {
-    file.map_or_else(|| Ok(vec![ask(session, false)?]), from_file_to_open)
+    file.map_or_else(|| Ok(vec![prompt(session, false)?]), from_file_to_open)
 }
 
 /// Asks for a passphrase without echo. A new passphrase must be typed twice.
-fn ask(session: &Session, is_new: bool) -> Result<Secret, CommandError> {
+fn prompt(session: &Session, is_new: bool) -> Result<Secret, CommandError> {
     let missing = || {
         CommandError::new(&codes::CONFIRMATION_NEEDED, "no passphrase was given")
             .now("nothing changed")
             .next("without a terminal: --passphrase-file FILE")
     };
-    let asked = session.ui.ask_secret("Passphrase: ").ok_or_else(missing)?;
-    if asked.reveal().is_empty() {
+    let typed = session.ui.ask_secret("Passphrase: ").ok_or_else(missing)?;
+    if typed.reveal().is_empty() {
         return Err(missing());
     }
-    if is_new && session.ui.ask_secret("The same passphrase again: ").ok_or_else(missing)? != asked {
+    if is_new && session.ui.ask_secret("The same passphrase again: ").ok_or_else(missing)? != typed {
         return Err(CommandError::new(&codes::BAD_VALUE, "the two passphrases differ").now("nothing changed"));
     }
-    Ok(asked)
+    Ok(typed)
 }
 
 /// Returns the first line of a file as an editor would show it, without a byte-order mark.
 fn from_file(file: &Path) -> Result<Secret, CommandError> {
     let read = dkc_platform::secrets::read_file(file, PASSPHRASE_MAX_BYTES);
     let plain = Zeroizing::new(read.map_err(|error| cannot(file, error.to_string()))?);
-    let why = format!("its first line must be text of 1 to {PASSPHRASE_MAX_BYTES} bytes");
-    first_line(&plain).ok_or_else(|| cannot(file, why))
+    let reason = format!("its first line must be text of 1 to {PASSPHRASE_MAX_BYTES} bytes");
+    first_line(&plain).ok_or_else(|| cannot(file, reason))
 }
 
 /// Returns the passphrase in a file, and also the raw first line if that differs. Earlier releases treated a
@@ -76,8 +77,8 @@ fn from_file_to_open(file: &Path) -> Result<Vec<Secret>, CommandError> {
 }
 
 fn cannot(file: &Path, cause: String) -> CommandError {
-    let what = format!("cannot read a passphrase from {}", dkc_platform::secrets::file_name(file));
-    CommandError::new(&codes::FILE_UNREADABLE, what).cause(cause).now("nothing changed")
+    let message = format!("cannot read a passphrase from {}", dkc_platform::secrets::file_name(file));
+    CommandError::new(&codes::FILE_UNREADABLE, message).cause(cause).now("nothing changed")
 }
 
 fn read(file: &Path) -> Result<Zeroizing<Vec<u8>>, CommandError> {
@@ -98,19 +99,19 @@ mod tests {
     fn a_passphrase_is_read_as_an_editor_shows_it_and_older_sealed_data_still_opens() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("passphrase");
-        let words = |secrets: Vec<Secret>| -> Vec<String> {
+        let texts = |secrets: Vec<Secret>| -> Vec<String> {
             secrets.iter().map(|secret| secret.reveal().to_owned()).collect()
         };
         for saved in
             ["correct horse battery", "correct horse battery\r\nnot this\r\n", "correct horse battery\n"]
         {
             std::fs::write(&file, saved).unwrap();
-            assert_eq!(words(from_file_to_open(&file).unwrap()), ["correct horse battery"]);
+            assert_eq!(texts(from_file_to_open(&file).unwrap()), ["correct horse battery"]);
         }
         std::fs::write(&file, "\u{feff}correct horse battery\r\n").unwrap();
         assert_eq!(from_file(&file).unwrap().reveal(), "correct horse battery");
         assert_eq!(
-            words(from_file_to_open(&file).unwrap()),
+            texts(from_file_to_open(&file).unwrap()),
             ["correct horse battery", "\u{feff}correct horse battery"]
         );
         std::fs::write(&file, "\n").unwrap();

@@ -23,12 +23,12 @@ use crate::session::Session;
 use crate::ui::{Format, Ui};
 
 /// After the second Ctrl-C a command has this long to report the state before it is abandoned.
-const LAST_WORDS: Duration = Duration::from_secs(2);
+const FINAL_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs one line and returns its exit status, or `None` for `quit`. An interactive session shows the full
 /// form of a line that was typed in another.
 pub async fn run_words(session: &mut Session, words: Vec<String>) -> Option<Exit> {
-    let lines = match grammar::read(&words, &Context::of(session)) {
+    let lines = match grammar::read(&words, &Context::from_session(session)) {
         Ok(lines) => lines,
         Err(error) => {
             session.ui.error(&error, crate::cli::asked_output(&words).or(session.defaults.output));
@@ -70,7 +70,7 @@ pub fn first_invalid<'w>(
 
 /// Runs one command, prints its error and records it in the audit log. `line` must already be redacted.
 pub async fn run_command(session: &mut Session, command: Command, line: String) -> Exit {
-    changes::tracked(run_and_report(session, command, line)).await
+    changes::track_changes(run_and_report(session, command, line)).await
 }
 
 async fn run_and_report(session: &mut Session, command: Command, line: String) -> Exit {
@@ -92,7 +92,11 @@ async fn run_and_report(session: &mut Session, command: Command, line: String) -
         session.ui.dismiss_questions();
     }
     if let Err(error) = &result {
-        session.report(&grammar::advice::completed_for(error.clone(), &line, &Context::of(session)));
+        session.report(&grammar::advice::completed_for(
+            error.clone(),
+            &line,
+            &Context::from_session(session),
+        ));
     }
     if is_recorded {
         record(session, &line, &result, before);
@@ -132,10 +136,10 @@ async fn interruptible(session: &mut Session, kind: Effect, command: Command) ->
     let interrupt = session.interrupt.clone();
     let presses = if kind == Effect::Read { 1 } else { 2 };
     // A local change writes its file without yielding, so this future cannot cancel it in the middle.
-    let give_up = async {
+    let abandon = async {
         interrupt.pressed(presses).await;
         if kind != Effect::Read {
-            tokio::time::sleep(LAST_WORDS).await;
+            tokio::time::sleep(FINAL_REPORT_TIMEOUT).await;
         }
     };
     let ui = session.ui.clone();
@@ -149,12 +153,12 @@ async fn interruptible(session: &mut Session, kind: Effect, command: Command) ->
     tokio::select! {
         biased;
         result = command.run(session) => result,
-        () = give_up => Err(interrupted(kind)),
+        () = abandon => Err(interrupted_error(kind)),
         () = notice => Ok(()),
     }
 }
 
-fn interrupted(kind: Effect) -> CommandError {
+fn interrupted_error(kind: Effect) -> CommandError {
     let error = CommandError::new(&codes::INTERRUPTED, "interrupted");
     match kind {
         Effect::Read => error.now("nothing changed"),

@@ -127,7 +127,7 @@ impl Session {
     pub fn inventory(&self) -> Result<Inventory, CommandError> {
         let inventory = self.store.load()?;
         self.world.know_jump_hosts(inventory.jump_pins());
-        self.world.know_inventory(self.store.id());
+        self.world.set_inventory_id(self.store.id());
         Ok(inventory)
     }
 
@@ -160,9 +160,9 @@ impl Session {
     }
 
     /// Ends a command that has found nothing to change, and says why.
-    pub(crate) fn nothing_to_do(&self, why: &str) -> Result<(), CommandError> {
+    pub(crate) fn nothing_to_do(&self, reason: &str) -> Result<(), CommandError> {
         self.ui.note_change(false);
-        self.ui.say(why);
+        self.ui.say(reason);
         Ok(())
     }
 
@@ -195,12 +195,12 @@ impl Session {
     /// Prints an error in this line's format. It says "nothing changed" only if that is true of the whole
     /// command.
     pub fn report(&self, error: &CommandError) {
-        self.ui.error(&changes::corrected(error), self.settings.output);
+        self.ui.error(&changes::with_changes(error), self.settings.output);
     }
 
-    /// Prints a listing in the requested output format, or in `usual` if none was requested.
-    pub fn show(&self, usual: Format, listing: &Listing) {
-        self.ui.show(self.settings.output.unwrap_or(usual), listing);
+    /// Prints a listing in the requested output format, or in `default_format` if none was requested.
+    pub fn show(&self, default_format: Format, listing: &Listing) {
+        self.ui.show(self.settings.output.unwrap_or(default_format), listing);
         self.say_nothing_found(listing.rows.is_empty() && listing.documents.is_empty());
     }
 
@@ -232,14 +232,14 @@ impl Session {
             return Ok(name.clone());
         }
         let registered: Vec<ClusterName> = self.inventory()?.clusters.into_keys().collect();
-        let which = |what: &str| CommandError::new(&codes::NO_CLUSTER_NAMED, what);
+        let no_cluster_error = |message: &str| CommandError::new(&codes::NO_CLUSTER_NAMED, message);
         match registered.as_slice() {
             [only] => Ok(only.clone()),
-            [] => Err(which("no cluster is registered")
+            [] => Err(no_cluster_error("no cluster is registered")
                 .next("launch NAME HOST…\nplayground     (starts a test cluster on this machine)")),
             several => {
                 let names: Vec<&str> = several.iter().map(|name| name.as_str()).collect();
-                Err(which("no cluster specified")
+                Err(no_cluster_error("no cluster specified")
                     .cause(format!("registered are {}", names.join(", ")))
                     .next("add -n NAME, or set a default: use cluster NAME"))
             }
@@ -253,7 +253,7 @@ impl Session {
     /// Returns the namespace of a `data` command that names none. `use namespace` takes precedence.
     /// Otherwise the prompt uses a pair's namespace, and prefers Redis pairs and then `{default}`. A script
     /// uses `default`, so that a new pair cannot change its meaning.
-    pub(crate) fn usual_namespace(&self, inventory: &Inventory, cluster: &ClusterName) -> Namespace {
+    pub(crate) fn default_namespace(&self, inventory: &Inventory, cluster: &ClusterName) -> Namespace {
         let slaves = inventory.slaves.values().filter(|slave| slave.cluster == *cluster && self.is_at_prompt);
         let pairs: Vec<&Pair> = slaves.flat_map(|slave| &slave.pairs).collect();
         let rank = |pair: &&&Pair| (pair.protocol != Protocol::Redis, pair.namespace.as_str() != "{default}");
@@ -272,19 +272,19 @@ impl Session {
 
     /// Returns the error for a health check that finds nothing to check. Success would keep a monitoring job
     /// green while it reads the wrong inventory.
-    pub(crate) fn nothing_to_check(&self, verb: &str, what: &str) -> CommandError {
+    pub(crate) fn nothing_to_check(&self, verb: &str, message: &str) -> CommandError {
         let file = self.store.inventory_file();
         let state = if file.exists() { "has none" } else { "does not exist" };
-        CommandError::new(&codes::NO_CLUSTERS, format!("{verb}: no {what} is registered"))
+        CommandError::new(&codes::NO_CLUSTERS, format!("{verb}: no {message} is registered"))
             .cause(format!("the inventory {} {state}", file.display()))
             .next("select another inventory with --inventory PATH, or build this one: fetch --follow HOST")
     }
 
     /// Returns the configuration group that the command names, or else the command's cluster.
-    pub fn config_target(&self, of: &OfConfig) -> Result<ConfigTarget, CommandError> {
-        match &of.name {
+    pub fn config_target(&self, config_args: &OfConfig) -> Result<ConfigTarget, CommandError> {
+        match &config_args.name {
             Some(name) => self.config_named(name),
-            None => Ok(ConfigTarget::Cluster(self.cluster_name(of.cluster.as_ref())?)),
+            None => Ok(ConfigTarget::Cluster(self.cluster_name(config_args.cluster.as_ref())?)),
         }
     }
 
@@ -323,7 +323,7 @@ impl Session {
             return Ok(());
         }
         let answer = if self.is_interactive { self.ui.ask_yes(question) } else { Answer::NoTerminal };
-        confirmed(answer, "add --yes to apply without asking")
+        check_confirmed(answer, "add --yes to apply without asking")
     }
 
     /// Asks the operator to type `word` before an operation that loses data. `--confirm WORD` confirms
@@ -339,13 +339,13 @@ impl Session {
             None => {
                 let answer =
                     if self.is_interactive { self.ui.ask_word(question, word) } else { Answer::NoTerminal };
-                confirmed(answer, &format!("add --confirm {word}"))
+                check_confirmed(answer, &format!("add --confirm {word}"))
             }
         }
     }
 }
 
-fn confirmed(answer: Answer, how: &str) -> Result<(), CommandError> {
+fn check_confirmed(answer: Answer, hint: &str) -> Result<(), CommandError> {
     match answer {
         Answer::Yes => Ok(()),
         Answer::No => Err(CommandError::unchanged(&codes::DECLINED, "not confirmed")),
@@ -353,6 +353,6 @@ fn confirmed(answer: Answer, how: &str) -> Result<(), CommandError> {
             &codes::CONFIRMATION_NEEDED,
             "confirmation required, but there is no terminal",
         )
-        .next(how)),
+        .next(hint)),
     }
 }

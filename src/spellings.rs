@@ -62,7 +62,7 @@ pub const OBJECTS: &[(&str, &str)] = &[
 ];
 
 /// The verbs that only look at something.
-pub const LOOKING: &str = "show list ls get describe inspect view info status display cat tail ps";
+pub const READ_ONLY_VERBS: &str = "show list ls get describe inspect view info status display cat tail ps";
 const ADDING: &str = "add create new";
 const REMOVING: &str = "remove rm del delete drop";
 
@@ -225,7 +225,7 @@ pub const IMPLIED_OPTIONS: &[(&str, &str)] = &[
 ];
 
 /// Options that another command stands for: command, options, advice.
-pub const OPTIONS_ELSEWHERE: &[(&str, &str, &str)] = &[
+pub const OPTION_REDIRECTS: &[(&str, &str, &str)] = &[
     ("backup delete", "--older-than --before --keep --keep-last", "help backup prune"),
     ("logs", "--grep --filter --level", "logs | grep -i error"),
     ("audit list", "--since", "audit list --last 100"),
@@ -257,14 +257,14 @@ pub fn has(alternatives: &str, word: &str) -> bool {
 
 /// Returns the second column of every row whose first column has the word.
 pub fn rows<'t>(table: &'t [(&str, &'t str)], word: &str) -> impl Iterator<Item = &'t str> {
-    table.iter().filter(move |(words, _)| has(words, word)).map(|(_, meant)| *meant)
+    table.iter().filter(move |(words, _)| has(words, word)).map(|(_, canonical)| *canonical)
 }
 
 /// Returns dkc's own spelling of a noun.
 pub fn noun(word: &str) -> Option<&'static str> {
     let word = word.to_lowercase();
-    let is_it = |spellings: &&&str| {
+    let is_match = |spellings: &&&str| {
         has(spellings, &word) || word.strip_suffix('s').is_some_and(|singular| has(spellings, singular))
     };
-    NOUNS.iter().find(is_it)?.split(' ').next()
+    NOUNS.iter().find(is_match)?.split(' ').next()
 }

@@ -26,7 +26,7 @@ use crate::spellings;
 
 /// Something that a command can act on.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Thing {
+pub enum Entity {
     Cluster(ClusterName),
     Node(NodeName),
     Host(HostAddress),
@@ -56,7 +56,7 @@ impl Kind {
     }
 
     /// Returns the kind that a noun names, in any of its spellings.
-    pub fn named(word: &str) -> Option<Kind> {
+    pub fn from_noun(word: &str) -> Option<Kind> {
         let noun = spellings::noun(word)?;
         Kind::ALL.into_iter().find(|kind| kind.noun() == noun)
     }
@@ -66,27 +66,27 @@ impl Kind {
     }
 }
 
-impl Thing {
+impl Entity {
     pub fn kind(&self) -> Kind {
         match self {
-            Thing::Cluster(_) => Kind::Cluster,
-            Thing::Node(node) => Kind::of_node(node),
-            Thing::Host(_) => Kind::Host,
-            Thing::Group(_) => Kind::Group,
+            Entity::Cluster(_) => Kind::Cluster,
+            Entity::Node(node) => Kind::of_node(node),
+            Entity::Host(_) => Kind::Host,
+            Entity::Group(_) => Kind::Group,
         }
     }
 
     /// Returns whether this is a host or a group of hosts.
     pub fn is_place(&self) -> bool {
-        matches!(self, Thing::Host(_) | Thing::Group(_))
+        matches!(self, Entity::Host(_) | Entity::Group(_))
     }
 
     /// Returns the servers and slaves that belong to this thing or run on it.
     pub fn nodes(&self, inventory: &Inventory) -> Vec<NodeName> {
         match self {
-            Thing::Cluster(name) => inventory.nodes_of(name),
-            Thing::Node(node) => vec![node.clone()],
-            Thing::Host(_) | Thing::Group(_) => {
+            Entity::Cluster(name) => inventory.nodes_of(name),
+            Entity::Node(node) => vec![node.clone()],
+            Entity::Host(_) | Entity::Group(_) => {
                 self.hosts(inventory).iter().flat_map(|host| inventory.nodes_on(host)).collect()
             }
         }
@@ -95,12 +95,12 @@ impl Thing {
     /// Returns the hosts that this thing consists of or runs on.
     pub fn hosts(&self, inventory: &Inventory) -> BTreeSet<HostAddress> {
         match self {
-            Thing::Host(host) => [host.clone()].into(),
-            Thing::Group(group) => {
+            Entity::Host(host) => [host.clone()].into(),
+            Entity::Group(group) => {
                 let members = inventory.hosts.iter().filter(|(_, host)| host.group.contains(group));
                 members.map(|(address, _)| address.clone()).collect()
             }
-            Thing::Cluster(_) | Thing::Node(_) => {
+            Entity::Cluster(_) | Entity::Node(_) => {
                 self.nodes(inventory).iter().filter_map(|node| inventory.host_of(node)).collect()
             }
         }
@@ -108,14 +108,14 @@ impl Thing {
 }
 
 /// Writes the form that has no other meaning.
-impl fmt::Display for Thing {
+impl fmt::Display for Entity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Thing::Cluster(name) => write!(f, "{name}"),
-            Thing::Node(NodeName::Server(cluster, number)) => write!(f, "{cluster}/{number}"),
-            Thing::Node(NodeName::Slave(cluster, id)) => write!(f, "{cluster}/slave{id}"),
-            Thing::Host(host) => write!(f, "{host}"),
-            Thing::Group(group) => write!(f, "@{group}"),
+            Entity::Cluster(name) => write!(f, "{name}"),
+            Entity::Node(NodeName::Server(cluster, number)) => write!(f, "{cluster}/{number}"),
+            Entity::Node(NodeName::Slave(cluster, id)) => write!(f, "{cluster}/slave{id}"),
+            Entity::Host(host) => write!(f, "{host}"),
+            Entity::Group(group) => write!(f, "@{group}"),
         }
     }
 }
@@ -127,7 +127,7 @@ pub struct Mention {
     /// The noun before the word, as in `slave 0`.
     pub kind: Option<Kind>,
     /// It is empty if the word names nothing, and has several entries if the word is ambiguous.
-    pub meanings: Vec<Thing>,
+    pub meanings: Vec<Entity>,
 }
 
 impl Mention {
@@ -149,19 +149,20 @@ impl<'a> Resolver<'a> {
     }
 
     /// Returns everything that one word can name.
-    pub fn meanings(&self, word: &str) -> Vec<Thing> {
+    pub fn meanings(&self, word: &str) -> Vec<Entity> {
         if let Some(group) = word.strip_prefix('@') {
             return self.group(group).into_iter().collect();
         }
-        if let Some(named) = self.cluster_named(word).cloned().map(Thing::Cluster).or_else(|| self.host(word))
+        if let Some(named) =
+            self.cluster_named(word).cloned().map(Entity::Cluster).or_else(|| self.host(word))
         {
             return vec![named];
         }
-        let mut nodes = self.numbered(self.cluster, word);
+        let mut nodes = self.nodes_by_number(self.cluster, word);
         if let Some((cluster, rest)) = word.split_once(['/', ':']).or_else(|| word.rsplit_once('-'))
             && let Some(cluster) = self.cluster_named(cluster)
         {
-            nodes = self.numbered(Some(cluster), rest);
+            nodes = self.nodes_by_number(Some(cluster), rest);
             nodes.retain(|node| {
                 node.cluster() == cluster && (node.is_server() || rest.parse::<u32>().is_err())
             });
@@ -170,7 +171,7 @@ impl<'a> Resolver<'a> {
         if nodes.is_empty() {
             self.group(word).into_iter().collect()
         } else {
-            nodes.into_iter().map(Thing::Node).collect()
+            nodes.into_iter().map(Entity::Node).collect()
         }
     }
 
@@ -183,20 +184,20 @@ impl<'a> Resolver<'a> {
         self.inventory.clusters.keys().find(|name| name.as_str() == word)
     }
 
-    fn host(&self, word: &str) -> Option<Thing> {
+    fn host(&self, word: &str) -> Option<Entity> {
         let address = word.parse::<HostAddress>().ok()?;
         if self.inventory.host(&address).is_some() {
-            return Some(Thing::Host(address));
+            return Some(Entity::Host(address));
         }
         let mut hosts = self.inventory.hosts.iter();
         hosts
             .find(|(_, host)| host.ssh_alias.as_ref() == Some(&address))
-            .map(|(it, _)| Thing::Host(it.clone()))
+            .map(|(item, _)| Entity::Host(item.clone()))
     }
 
-    fn group(&self, name: &str) -> Option<Thing> {
+    fn group(&self, name: &str) -> Option<Entity> {
         let exists = self.inventory.hosts.values().any(|host| host.group.iter().any(|group| group == name));
-        exists.then(|| Thing::Group(name.to_owned()))
+        exists.then(|| Entity::Group(name.to_owned()))
     }
 
     fn server_at(&self, word: &str) -> Option<NodeName> {
@@ -208,13 +209,13 @@ impl<'a> Resolver<'a> {
     }
 
     /// Returns the nodes that a number names, with or without a prefix such as `No.` or `slave`.
-    fn numbered(&self, cluster: Option<&ClusterName>, word: &str) -> Vec<NodeName> {
+    fn nodes_by_number(&self, cluster: Option<&ClusterName>, word: &str) -> Vec<NodeName> {
         let prefix = word.trim_end_matches(|c: char| c.is_ascii_digit());
         let Ok(number) = word[prefix.len()..].parse::<u32>() else { return Vec::new() };
         let kind = match prefix.trim_end_matches(['.', '-', '/', ':']).to_lowercase().as_str() {
             "" if prefix.is_empty() => None,
             "no" => Some(Kind::Server),
-            noun => match Kind::named(noun) {
+            noun => match Kind::from_noun(noun) {
                 kind @ Some(Kind::Server | Kind::Slave) => kind,
                 _ => return Vec::new(),
             },
@@ -231,99 +232,100 @@ impl<'a> Resolver<'a> {
     pub fn mentions(&self, words: &[String], mut kind: Option<Kind>) -> (Vec<Mention>, Option<Kind>) {
         let (mut found, mut resolver, mut unused) = (Vec::new(), *self, kind);
         let parts = |word: &'_ String| {
-            let is_list = self.is_name(word) || word.split(',').all(|it| it.parse::<u32>().is_ok());
+            let is_list = self.is_name(word) || word.split(',').all(|item| item.parse::<u32>().is_ok());
             let parts = word.split(|c| is_list && c == ',').filter(|part| !is_list || !part.is_empty());
             parts.map(str::to_owned).collect::<Vec<_>>()
         };
         for word in words.iter().flat_map(parts) {
             let mut meanings = resolver.meanings(&word);
-            if let Some(noun) = Kind::named(&word).filter(|_| meanings.is_empty()) {
+            if let Some(noun) = Kind::from_noun(&word).filter(|_| meanings.is_empty()) {
                 (kind, unused) = (Some(noun), Some(noun));
                 continue;
             }
             if word == "all" && meanings.is_empty() {
-                let mention = |thing: Thing| Mention { word: thing.to_string(), kind, meanings: vec![thing] };
+                let mention =
+                    |entity: Entity| Mention { word: entity.to_string(), kind, meanings: vec![entity] };
                 found.extend(self.every(Kind::Host).into_iter().map(mention));
                 continue;
             }
             let is_after_cluster =
-                found.iter().any(|it: &Mention| matches!(it.meanings[..], [Thing::Cluster(_)]));
+                found.iter().any(|item: &Mention| matches!(item.meanings[..], [Entity::Cluster(_)]));
             let wanted = match kind {
                 Some(Kind::Server | Kind::Slave) => kind,
                 Some(Kind::Cluster) => Some(Kind::Server),
                 _ => is_after_cluster.then_some(Kind::Server),
             };
             if let Some(wanted) = wanted.filter(|_| word.parse::<u32>().is_ok()) {
-                meanings.retain(|thing| thing.kind() == wanted);
+                meanings.retain(|entity| entity.kind() == wanted);
             }
-            if let [Thing::Cluster(name)] = &meanings[..] {
+            if let [Entity::Cluster(name)] = &meanings[..] {
                 resolver.cluster = self.cluster_named(name.as_str());
             }
             // `servers c0` still means the servers.
-            unused =
-                unused.filter(|_| matches!(meanings[..], [Thing::Cluster(_)]) && kind != Some(Kind::Cluster));
+            unused = unused
+                .filter(|_| matches!(meanings[..], [Entity::Cluster(_)]) && kind != Some(Kind::Cluster));
             found.push(Mention { word, kind, meanings });
         }
         (found, unused)
     }
 
     /// Returns all registered things of a kind.
-    pub fn every(&self, kind: Kind) -> Vec<Thing> {
+    pub fn every(&self, kind: Kind) -> Vec<Entity> {
         let inventory = self.inventory;
         match kind {
-            Kind::Cluster => inventory.clusters.keys().cloned().map(Thing::Cluster).collect(),
-            Kind::Host => inventory.hosts.keys().cloned().map(Thing::Host).collect(),
+            Kind::Cluster => inventory.clusters.keys().cloned().map(Entity::Cluster).collect(),
+            Kind::Host => inventory.hosts.keys().cloned().map(Entity::Host).collect(),
             Kind::Group => {
                 let groups: BTreeSet<&String> =
                     inventory.hosts.values().flat_map(|host| &host.group).collect();
-                groups.into_iter().cloned().map(Thing::Group).collect()
+                groups.into_iter().cloned().map(Entity::Group).collect()
             }
             Kind::Server | Kind::Slave => {
                 let nodes = inventory.node_names().into_iter().filter(|node| Kind::of_node(node) == kind);
-                nodes.map(Thing::Node).collect()
+                nodes.map(Entity::Node).collect()
             }
         }
     }
 
     /// Resolves words that must all name something.
-    pub fn all(&self, words: &[String], kind: Option<Kind>) -> Result<Vec<Thing>, CommandError> {
+    pub fn all(&self, words: &[String], kind: Option<Kind>) -> Result<Vec<Entity>, CommandError> {
         let (mentions, unused) = self.mentions(words, kind);
-        let mut things: Vec<Thing> = Vec::new();
+        let mut entities: Vec<Entity> = Vec::new();
         for mention in &mentions {
-            let thing = match &mention.meanings[..] {
+            let entity = match &mention.meanings[..] {
                 [] => return Err(self.unknown(mention)),
-                [thing] => thing,
+                [entity] => entity,
                 several => return Err(ambiguous(&mention.word, several)),
             };
             // `c0 1` means one server, and not the cluster as well.
-            if let Thing::Node(node) = thing
+            if let Entity::Node(node) = entity
                 && mention.is_number()
             {
-                things.retain(|earlier| *earlier != Thing::Cluster(node.cluster().clone()));
+                entities.retain(|earlier| *earlier != Entity::Cluster(node.cluster().clone()));
             }
-            match (mention.kind.filter(|typed| Some(*typed) != kind), thing) {
+            match (mention.kind.filter(|typed| Some(*typed) != kind), entity) {
                 (Some(wanted @ (Kind::Server | Kind::Slave)), _) => {
-                    let nodes = thing.nodes(self.inventory).into_iter();
-                    things.extend(nodes.filter(|node| Kind::of_node(node) == wanted).map(Thing::Node));
+                    let nodes = entity.nodes(self.inventory).into_iter();
+                    entities.extend(nodes.filter(|node| Kind::of_node(node) == wanted).map(Entity::Node));
                 }
-                _ => things.push(thing.clone()),
+                _ => entities.push(entity.clone()),
             }
         }
         match unused.filter(|_| unused != kind) {
-            Some(kind) if mentions.is_empty() => things = self.every(kind),
+            Some(kind) if mentions.is_empty() => entities = self.every(kind),
             // `c0 slaves`
             Some(kind @ (Kind::Server | Kind::Slave)) => {
-                let nodes = things.iter().flat_map(|thing| thing.nodes(self.inventory));
-                things = nodes.filter(|node| Kind::of_node(node) == kind).map(Thing::Node).collect();
+                let nodes = entities.iter().flat_map(|entity| entity.nodes(self.inventory));
+                entities = nodes.filter(|node| Kind::of_node(node) == kind).map(Entity::Node).collect();
             }
             _ => {}
         }
-        Ok(things)
+        Ok(entities)
     }
 
     /// Returns the error for a word that names nothing, with the most similar names.
     pub fn unknown(&self, Mention { word, kind, .. }: &Mention) -> CommandError {
-        let (what, name, kinds, noun): (_, _, &[Kind], _) = match (word.strip_prefix('@'), kind) {
+        let (message, name, kinds, noun): (_, _, &[Kind], _) = match (word.strip_prefix('@'), kind) {
             (Some(group), _) => ("group", group, &[Kind::Group], "host"),
             (None, Some(Kind::Slave)) => ("slave", word.as_str(), &[Kind::Slave], "slave"),
             (None, Some(Kind::Cluster)) => ("cluster", word, &[Kind::Cluster], "cluster"),
@@ -332,30 +334,30 @@ impl<'a> Resolver<'a> {
             }
             _ => ("host", word, &[Kind::Host, Kind::Cluster], "host"),
         };
-        let known = kinds.iter().flat_map(|kind| self.every(*kind)).map(|thing| thing.to_string());
-        let is_open = what == "host" && kind.is_none();
+        let known = kinds.iter().flat_map(|kind| self.every(*kind)).map(|entity| entity.to_string());
+        let is_open = message == "host" && kind.is_none();
         let nouns = Kind::ALL.into_iter().filter(|_| is_open).map(|kind| kind.noun().to_owned());
         if let [noun] = &nearest(word, nouns)[..] {
             let error =
                 CommandError::new(&codes::UNKNOWN_NAME, format!("'{word}' is not a noun or registered name"));
             return error.now("nothing changed").next(format!("did you mean {noun}?"));
         }
-        let (what, more) = if is_open { ("host or cluster", "\nlist cluster") } else { (what, "") };
-        CommandError::new(&codes::UNKNOWN_NAME, format!("{what} {name} is not registered"))
+        let (message, more) = if is_open { ("host or cluster", "\nlist cluster") } else { (message, "") };
+        CommandError::new(&codes::UNKNOWN_NAME, format!("{message} {name} is not registered"))
             .now("nothing changed")
             .next(suggestion(word, known, noun).join("\n") + more)
     }
 }
 
 /// Returns the error for a word with several meanings. The runner turns each choice into a whole line.
-pub fn ambiguous(word: &str, meanings: &[Thing]) -> CommandError {
-    let choices: Vec<String> = meanings.iter().map(Thing::to_string).collect();
-    let spoken = meanings.iter().map(|thing| match thing {
-        Thing::Node(node) => node.spoken(),
+pub fn ambiguous(word: &str, meanings: &[Entity]) -> CommandError {
+    let choices: Vec<String> = meanings.iter().map(Entity::to_string).collect();
+    let descriptions = meanings.iter().map(|entity| match entity {
+        Entity::Node(node) => node.spoken(),
         other => format!("{} {other}", other.kind().noun()),
     });
-    let what = format!("'{word}' is ambiguous: {}", spoken.collect::<Vec<_>>().join(", "));
-    CommandError::new(&codes::AMBIGUOUS, what)
+    let message = format!("'{word}' is ambiguous: {}", descriptions.collect::<Vec<_>>().join(", "));
+    CommandError::new(&codes::AMBIGUOUS, message)
         .now("nothing changed")
         .next(format!("did you mean {}?", choices.join(", ")))
 }
@@ -371,10 +373,12 @@ impl SelectorMatches {
     /// `kind` is the noun that precedes the words, if the command has one.
     pub fn parse(resolver: Resolver<'_>, words: &[String], kind: Option<Kind>) -> Result<Self, CommandError> {
         let mut selected = SelectorMatches::default();
-        for thing in resolver.all(words, kind)? {
-            match thing {
-                Thing::Host(_) | Thing::Group(_) => selected.hosts.extend(thing.hosts(resolver.inventory)),
-                Thing::Cluster(_) | Thing::Node(_) => selected.nodes.extend(thing.nodes(resolver.inventory)),
+        for entity in resolver.all(words, kind)? {
+            match entity {
+                Entity::Host(_) | Entity::Group(_) => selected.hosts.extend(entity.hosts(resolver.inventory)),
+                Entity::Cluster(_) | Entity::Node(_) => {
+                    selected.nodes.extend(entity.nodes(resolver.inventory))
+                }
             }
         }
         Ok(selected)

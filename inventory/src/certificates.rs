@@ -140,7 +140,7 @@ fn row(inventory: &Inventory, observed: &ObservedState, node: &NodeName, now_s: 
 fn notice(view: &NodeView, file: &CertificateView) -> Option<String> {
     let in_use = view.status.as_ref()?.certificate.as_ref()?;
     match &in_use.trouble {
-        Some(trouble) => Some(format!("not renewed: {trouble}")),
+        Some(problem) => Some(format!("not renewed: {problem}")),
         None if in_use.serial != file.serial => {
             Some("the running node still uses another certificate".into())
         }

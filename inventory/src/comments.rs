@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 /// The comments attached to one YAML line.
 #[derive(Debug, Default)]
-struct Remarks {
+struct LineComments {
     above: Vec<String>,
-    beside: Option<String>,
+    inline: Option<String>,
 }
 
 /// The path of a line in the YAML tree: the indentation and name of each enclosing field or list item.
@@ -34,8 +34,8 @@ impl YamlPath {
 
 /// Returns `new` with the comments of `old` inserted. `head` is the generated first line of every file, which
 /// is not copied.
-pub fn kept(old: &str, new: &str, head: &str) -> String {
-    let mut remarks: BTreeMap<String, Remarks> = BTreeMap::new();
+pub fn copy_comments(old: &str, new: &str, head: &str) -> String {
+    let mut comments: BTreeMap<String, LineComments> = BTreeMap::new();
     let (mut place, mut pending) = (YamlPath::default(), Vec::new());
     for line in old.lines().filter(|line| !line.trim().is_empty() && line.trim() != head.trim()) {
         let (text, comment) = split(line);
@@ -46,22 +46,22 @@ pub fn kept(old: &str, new: &str, head: &str) -> String {
         // A YAML merge key (`<<:`) is expanded in the new text, so its comments move above the parent line.
         if text.trim_start().starts_with("<<:") {
             let around = place.enter(text).rsplit_once('\n').map(|(around, _)| around.to_owned());
-            let above = &mut remarks.entry(around.unwrap_or_default()).or_default().above;
+            let above = &mut comments.entry(around.unwrap_or_default()).or_default().above;
             above.extend(pending.drain(..).chain(comment.map(str::to_owned)));
             continue;
         }
-        let found = remarks.entry(place.enter(text)).or_default();
+        let found = comments.entry(place.enter(text)).or_default();
         found.above.append(&mut pending);
-        found.beside = comment.map(str::to_owned);
+        found.inline = comment.map(str::to_owned);
     }
     let (mut place, mut out) = (YamlPath::default(), String::with_capacity(new.len()));
     for line in new.lines() {
-        let found = if split(line).0.trim().is_empty() { None } else { remarks.remove(&place.enter(line)) };
+        let found = if split(line).0.trim().is_empty() { None } else { comments.remove(&place.enter(line)) };
         let indent = &line[..line.len() - line.trim_start().len()];
-        let Remarks { above, beside } = found.unwrap_or_default();
+        let LineComments { above, inline } = found.unwrap_or_default();
         above.iter().for_each(|comment| out.push_str(&format!("{indent}{comment}\n")));
         out.push_str(line);
-        out.push_str(&beside.map(|comment| format!("  {comment}")).unwrap_or_default());
+        out.push_str(&inline.map(|comment| format!("  {comment}")).unwrap_or_default());
         out.push('\n');
     }
     pending.iter().for_each(|comment| out.push_str(&format!("{comment}\n")));
@@ -97,8 +97,8 @@ mod tests {
         let new = "# head\nversion: 1\nhosts:\n  a:\n    user: dkc\n    group:\n      - rack1\n  new:\n    user: y\n  z:\n    user: x\n";
         let want = "# head\nversion: 1\n# our lab; ask before changing\nhosts:\n  a:  # blue cable\n    user: dkc\n    \
                     group:  # \"left\"\n      - rack1\n  new:\n    user: y\n  # the last one\n  z:\n    user: x\n# end\n";
-        assert_eq!(kept(old, new, "# head\n"), want);
-        assert_eq!(kept(want, new, "# head\n"), want, "again");
+        assert_eq!(copy_comments(old, new, "# head\n"), want);
+        assert_eq!(copy_comments(want, new, "# head\n"), want, "again");
     }
 
     #[test]
@@ -108,7 +108,7 @@ mod tests {
         let new = "# head\nhosts:\n  fd00::1:\n    user: a\n  fd00::2:\n    user: a\n";
         let want =
             "# head\n#\nhosts:\n  fd00::1:  # one\n    user: a\n  # as all\n  fd00::2:  # two\n    user: a\n";
-        assert_eq!(kept(old, new, "# head\n"), want);
+        assert_eq!(copy_comments(old, new, "# head\n"), want);
     }
 
     #[test]

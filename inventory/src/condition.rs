@@ -5,7 +5,7 @@ use std::fmt;
 use dkc_cluster::control::NodeStatus;
 use serde::Serialize;
 
-use crate::certificate_expiry::certificate_words;
+use crate::certificate_expiry::describe_certificate;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostView, NodeView, ObservedState, RunState};
 use crate::plan::CERTIFICATE_RENEW_DAYS;
@@ -74,19 +74,23 @@ impl fmt::Display for State {
 /// A node's state, the reason for it, and the status that its daemon reported.
 pub(crate) struct NodeCondition {
     pub(crate) state: State,
-    pub(crate) why: Option<String>,
+    pub(crate) reason: Option<String>,
     /// A warning about something that will need attention, although everything works now.
     pub(crate) notice: Option<String>,
-    pub(crate) said: Option<Box<NodeStatus>>,
+    pub(crate) status: Option<Box<NodeStatus>>,
     pub(crate) restarts: u64,
 }
 
 impl NodeCondition {
-    fn new(state: State, why: Option<String>) -> NodeCondition {
-        NodeCondition { state, why, notice: None, said: None, restarts: 0 }
+    fn new(state: State, reason: Option<String>) -> NodeCondition {
+        NodeCondition { state, reason, notice: None, status: None, restarts: 0 }
     }
 
-    pub(crate) fn of(inventory: &Inventory, observed: &ObservedState, node: &NodeName) -> NodeCondition {
+    pub(crate) fn for_node(
+        inventory: &Inventory,
+        observed: &ObservedState,
+        node: &NodeName,
+    ) -> NodeCondition {
         let view = inventory.host_of(node).and_then(|host| observed.hosts.get(&host));
         match view {
             Some(HostView::Facts(facts)) => match facts.nodes.get(node) {
@@ -101,11 +105,11 @@ impl NodeCondition {
     }
 
     fn of_view(view: &NodeView) -> NodeCondition {
-        if let Some(words) = &view.put_back {
-            return NodeCondition::new(State::Error, Some(words.clone()));
+        if let Some(text) = &view.put_back {
+            return NodeCondition::new(State::Error, Some(text.clone()));
         }
-        if let Some(words) = view.damaged.as_ref().filter(|_| view.status.is_none()) {
-            return NodeCondition::new(State::Error, Some(words.clone()));
+        if let Some(text) = view.damaged.as_ref().filter(|_| view.status.is_none()) {
+            return NodeCondition::new(State::Error, Some(text.clone()));
         }
         match (&view.run, &view.status) {
             (RunState::Stopped, _) if !view.exists => {
@@ -115,28 +119,28 @@ impl NodeCondition {
             (RunState::Failing { message }, _) => NodeCondition::new(State::Error, Some(message.clone())),
             (RunState::Orphaned { .. }, Some(status)) => NodeCondition {
                 state: State::Running,
-                why: Some(
+                reason: Some(
                     "its supervisor has exited, so it would not restart after a crash: run start".into(),
                 ),
                 notice: None,
-                said: Some(status.clone()),
+                status: Some(status.clone()),
                 restarts: 0,
             },
             (RunState::Running { pid } | RunState::Orphaned { pid }, None) => {
-                let why = match &view.waits_for {
-                    Some(what) => format!("waiting for {what}"),
+                let reason = match &view.waits_for {
+                    Some(awaited) => format!("waiting for {awaited}"),
                     None => format!("process {pid} runs but does not answer"),
                 };
-                NodeCondition::new(State::Unknown, Some(why))
+                NodeCondition::new(State::Unknown, Some(reason))
             }
             (RunState::Running { .. }, Some(status)) => {
-                let (ends, ended) = certificate_end(view);
-                let why = trouble(status).or(ended);
+                let (ends, ended) = expiry_messages(view);
+                let reason = problem_of(status).or(ended);
                 NodeCondition {
                     state: State::Running,
-                    why,
+                    reason,
                     notice: ends,
-                    said: Some(status.clone()),
+                    status: Some(status.clone()),
                     restarts: 0,
                 }
             }
@@ -146,15 +150,15 @@ impl NodeCondition {
 
 /// Returns a notice and an error about the node's certificate. The notice is set while the certificate
 /// expires within `CERTIFICATE_RENEW_DAYS`. The error is set once it has expired.
-fn certificate_end(view: &NodeView) -> (Option<String>, Option<String>) {
+fn expiry_messages(view: &NodeView) -> (Option<String>, Option<String>) {
     match view.certificate_days {
-        Some(days) if days < 0 => (None, Some(certificate_words(Some(days)))),
-        Some(days) if days < CERTIFICATE_RENEW_DAYS => (Some(certificate_words(Some(days))), None),
+        Some(days) if days < 0 => (None, Some(describe_certificate(Some(days)))),
+        Some(days) if days < CERTIFICATE_RENEW_DAYS => (Some(describe_certificate(Some(days))), None),
         _ => (None, None),
     }
 }
 
-fn trouble(status: &NodeStatus) -> Option<String> {
+fn problem_of(status: &NodeStatus) -> Option<String> {
     status.server()?.trouble.clone()
 }
 

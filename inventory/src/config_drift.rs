@@ -101,9 +101,9 @@ pub fn closed_by_reload(inventory: &Inventory, node: &NodeName, view: &NodeView)
             Some(_) => {}
         }
     }
-    let warning = |(listeners, which): (Vec<&str>, &str)| {
+    let warning = |(listeners, qualifier): (Vec<&str>, &str)| {
         (!listeners.is_empty())
-            .then(|| format!("connections to {} of {node}{which} are closed", listeners.join(", ")))
+            .then(|| format!("connections to {} of {node}{qualifier} are closed", listeners.join(", ")))
     };
     let warnings =
         [(closed, ""), (dropped, " that use the dropped password")].into_iter().filter_map(warning);
@@ -135,7 +135,7 @@ pub fn rows(inventory: &Inventory, observed: &ObservedState, nodes: &[NodeName])
 }
 
 fn rows_of(inventory: &Inventory, observed: &ObservedState, node: &NodeName) -> Vec<DiffRow> {
-    let whole = |now: String, takes, is_silent| {
+    let file_row = |now: String, takes, is_silent| {
         let (node, parameter, wanted) = (node.to_string(), String::new(), String::new());
         vec![DiffRow { node, parameter, now, wanted, takes, is_silent }]
     };
@@ -143,32 +143,32 @@ fn rows_of(inventory: &Inventory, observed: &ObservedState, node: &NodeName) -> 
     let facts = match host {
         Some(HostView::Facts(facts)) => facts,
         Some(HostView::Silent { message, .. }) => {
-            return whole(format!("unknown: {message}"), "a host that answers", true);
+            return file_row(format!("unknown: {message}"), "a host that answers", true);
         }
-        None => return whole("unknown: not queried".into(), "a host that answers", true),
+        None => return file_row("unknown: not queried".into(), "a host that answers", true),
     };
     let view = facts.node(node);
     let wanted = render::installed_config(inventory, node, &view);
     match ConfigAction::of(inventory, node, &view) {
         ConfigAction::Nothing => Vec::new(),
-        ConfigAction::NotInstalled => whole("not installed".into(), "deploy", false),
+        ConfigAction::NotInstalled => file_row("not installed".into(), "deploy", false),
         ConfigAction::Restart(None) => {
-            whole("runs and does not report its configuration".into(), "restart", false)
+            file_row("runs and does not report its configuration".into(), "restart", false)
         }
-        ConfigAction::Reload(change) => changed(node, in_use(&view), wanted, &change),
-        ConfigAction::Restart(Some(change)) => changed(node, in_use(&view), wanted, &change),
+        ConfigAction::Reload(change) => changed_rows(node, in_use(&view), wanted, &change),
+        ConfigAction::Restart(Some(change)) => changed_rows(node, in_use(&view), wanted, &change),
         ConfigAction::Write => {
             let written = view.config_text.as_deref().and_then(|text| NodeConfig::parse(text, "").ok());
             let change =
                 written.as_ref().zip(wanted.as_ref()).map(|(written, wanted)| written.change_to(wanted));
             match change.filter(|change| !view.is_running() && *change != ConfigChange::default()) {
                 Some(change) => {
-                    let rows = changed(node, written, wanted, &change);
+                    let rows = changed_rows(node, written, wanted, &change);
                     rows.into_iter().map(|row| DiffRow { takes: "its next start", ..row }).collect()
                 }
                 None => {
-                    let by = foreign_author(inventory, node, &view).map_or("hand", |author| &author.who);
-                    whole(format!("{} was changed by {by}", layout::CONFIG), "writing it", false)
+                    let editor = foreign_author(inventory, node, &view).map_or("hand", |author| &author.who);
+                    file_row(format!("{} was changed by {editor}", layout::CONFIG), "writing it", false)
                 }
             }
         }
@@ -176,7 +176,7 @@ fn rows_of(inventory: &Inventory, observed: &ObservedState, node: &NodeName) -> 
 }
 
 /// Returns one row for each parameter or section, such as the pairs, that differs.
-fn changed(
+fn changed_rows(
     node: &NodeName,
     now: Option<NodeConfig>,
     wanted: Option<NodeConfig>,

@@ -57,11 +57,11 @@ fn answer(number: u32, status: &NodeStatus) -> Option<Answer<'_>> {
 }
 
 fn side(server: &Server, answers: &[Answer<'_>], newest: RingVersion) -> ServerCrossCheck {
-    let mut wrong = Vec::new();
+    let mut problems = Vec::new();
     match answers.iter().find(|answer| answer.number == server.number.0) {
-        None => wrong.push("it does not answer or does not know the ring".to_owned()),
+        None => problems.push("it does not answer or does not know the ring".to_owned()),
         Some(own) if own.ring_version < newest => {
-            wrong.push(format!("it has ring version {}, the newest is {newest}", own.ring_version));
+            problems.push(format!("it has ring version {}, the newest is {newest}", own.ring_version));
         }
         Some(_) => {}
     }
@@ -73,21 +73,21 @@ fn side(server: &Server, answers: &[Answer<'_>], newest: RingVersion) -> ServerC
     for answer in answers {
         match (seen(answer), best) {
             (None, _) if answer.server.is_brief => {}
-            (None, _) => wrong.push(format!("No.{} does not have it in its ring map", answer.number)),
-            (Some(state), _) if !state.is_up => wrong.push(format!("No.{} sees it DOWN", answer.number)),
+            (None, _) => problems.push(format!("No.{} does not have it in its ring map", answer.number)),
+            (Some(state), _) if !state.is_up => problems.push(format!("No.{} sees it DOWN", answer.number)),
             (Some(state), Some(best)) if state.code() != MemberState { is_up: true, ..best }.code() => {
-                wrong.push(format!("No.{} sees it as {state}", answer.number));
+                problems.push(format!("No.{} sees it as {state}", answer.number));
             }
             _ => {}
         }
     }
-    let is_good = wrong.is_empty();
+    let is_good = problems.is_empty();
     let all = match answers.len() {
         1 => "1 server agrees".to_owned(),
         count => format!("{count} servers agree"),
     };
     let agreed = best.map(|state| format!("ring version {newest}, {state}; {all}"));
-    let lines = if is_good { agreed.into_iter().collect() } else { wrong };
+    let lines = if is_good { agreed.into_iter().collect() } else { problems };
     ServerCrossCheck { number: server.number.0, address: server.address.to_string(), is_good, lines }
 }
 

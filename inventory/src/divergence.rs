@@ -22,7 +22,7 @@ use crate::observed::{Author, NodeView, ObservedState};
 use crate::pair_changes::pair_changes;
 use crate::render;
 use crate::ring_facts::{RingFacts, is_replica_change};
-use crate::zones::{is_zone_change, zone_words};
+use crate::zones::{describe_zone, is_zone_change};
 
 /// One difference between a cluster and the inventory.
 #[derive(Debug, Clone, PartialEq)]
@@ -51,7 +51,7 @@ pub(crate) struct ForeignSettings<'a> {
 }
 
 impl<'a> ForeignSettings<'a> {
-    fn of(inventory: &Inventory, node: &NodeName, view: &'a NodeView) -> Option<ForeignSettings<'a>> {
+    fn for_node(inventory: &Inventory, node: &NodeName, view: &'a NodeView) -> Option<ForeignSettings<'a>> {
         let author = foreign_author(inventory, node, view)?;
         let written = NodeConfig::parse(view.config_text.as_deref()?, layout::CONFIG).ok()?;
         let wanted = render::as_read(&render::installed_config(inventory, node, view)?, view);
@@ -76,8 +76,8 @@ impl<'a> ForeignSettings<'a> {
             let (wanted, written) = (wanted.registered_pairs(), written.registered_pairs());
             let changes = pair_changes(&wanted, &written);
             let changes = if changes.is_empty() { "in another order".into() } else { changes.join(", ") };
-            let words = format!("the pairs of {} ({changes})", node.spoken());
-            return Vec::from_iter((written != wanted).then_some(words));
+            let text = format!("the pairs of {} ({changes})", node.spoken());
+            return Vec::from_iter((written != wanted).then_some(text));
         }
         let parameters = PARAMETERS.iter().filter_map(|row| {
             let value = row.value_in(&written.parameters);
@@ -91,13 +91,13 @@ impl<'a> ForeignSettings<'a> {
 
 impl Divergence<'_> {
     /// Describes the difference, such as `No.3 joined at 10.0.0.14:8020`.
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         match self {
             Divergence::ServerAdded(node) => format!("No.{} joined at {}", node.number, node.address),
             Divergence::ServerRemoved(number) => format!("No.{number} was removed"),
             Divergence::SlaveRemoved { id, by } => format!("{by} removed slave {id}"),
             Divergence::Zone { number, zone, by, .. } => {
-                format!("{by} moved No.{number} to {}", zone_words(zone.as_deref()))
+                format!("{by} moved No.{number} to {}", describe_zone(zone.as_deref()))
             }
             Divergence::Settings(settings) => {
                 format!("{} set {}", settings.author.who, settings.changes().join(", "))
@@ -166,22 +166,24 @@ pub(crate) fn divergences<'a>(
         }
     }
     let view = |node: &NodeName| observed.facts(&inventory.host_of(node)?)?.nodes.get(node);
-    found.extend(inventory.servers_of(name).iter().filter_map(|it| foreign_zone(inventory, it, view(it)?)));
+    found.extend(
+        inventory.servers_of(name).iter().filter_map(|server| foreign_zone(inventory, server, view(server)?)),
+    );
     // A server that missed a rollout still has older settings, which must not replace the newer ones.
     let servers = inventory.servers_of(name);
     let newest = servers.iter().filter_map(view).max_by_key(|view| &view.config_written_at);
     let time = newest.and_then(|view| view.config_written_at.as_ref());
     let newest = newest.and_then(|view| NodeConfig::parse(view.config_text.as_deref()?, layout::CONFIG).ok());
-    let is_superseded = |it: &ForeignSettings<'_>| {
-        let is_older = it.node.is_server() && time.is_some_and(|time| it.author.time < *time);
+    let is_superseded = |server: &ForeignSettings<'_>| {
+        let is_older = server.node.is_server() && time.is_some_and(|time| server.author.time < *time);
         let differs = |newest: &NodeConfig| {
-            newest.parameters != it.written.parameters || newest.replicas() != it.written.replicas()
+            newest.parameters != server.written.parameters || newest.replicas() != server.written.replicas()
         };
         is_older && newest.as_ref().is_some_and(differs)
     };
-    let settings = |node: &NodeName| ForeignSettings::of(inventory, node, view(node)?);
+    let settings = |node: &NodeName| ForeignSettings::for_node(inventory, node, view(node)?);
     let mut settings: Vec<_> = inventory.nodes_of(name).iter().filter_map(settings).collect();
-    settings.retain(|it| !is_superseded(it));
+    settings.retain(|server| !is_superseded(server));
     settings.sort_by_key(|settings| &settings.author.time);
     found.extend(settings.into_iter().map(|settings| Divergence::Settings(Box::new(settings))));
     found
@@ -212,15 +214,15 @@ pub(crate) fn removed_by<'a>(
     let (slave, node) = (inventory.slaves.get(&id)?, inventory.slave_node(id)?);
     let revoked = ring.view.revoked.get(&slave.node_uuid)?;
     let view = observed.facts(&inventory.host_of(&node)?)?.nodes.get(&node);
-    let is_there = view.is_some_and(|view| view.is_closed || view.marker == Some(slave.node_uuid));
-    (slave.deployed.is_some() && !is_there).then_some(&revoked.by)
+    let is_installed = view.is_some_and(|view| view.is_closed || view.marker == Some(slave.node_uuid));
+    (slave.deployed.is_some() && !is_installed).then_some(&revoked.by)
 }
 
 /// Describes differences in one line. A change that many nodes share appears once.
 pub(crate) fn summary(found: &[Divergence<'_>]) -> String {
     let mut seen = std::collections::BTreeSet::new();
-    let words = found.iter().map(Divergence::words).filter(|words| seen.insert(words.clone()));
-    words.collect::<Vec<_>>().join("; ")
+    let text = found.iter().map(Divergence::describe).filter(|text| seen.insert(text.clone()));
+    text.collect::<Vec<_>>().join("; ")
 }
 
 /// Returns the command that adopts all differences of a cluster.

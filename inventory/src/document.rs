@@ -126,7 +126,7 @@ impl Document {
     /// Returns YAML in the layout of the PAXOS shell's `show` command, starting with `---`.
     pub fn shown(&self) -> String {
         let mut out = String::from("---\n");
-        write_block(&mut out, self, 0, Dash::Alone);
+        write_block(&mut out, self, 0, Dash::OwnLine);
         out
     }
 
@@ -134,7 +134,7 @@ impl Document {
     /// item on the same line as the dash.
     pub fn file_text(&self) -> String {
         let mut out = String::new();
-        write_block(&mut out, self, 0, Dash::BesideFirst);
+        write_block(&mut out, self, 0, Dash::BeforeFirstField);
         out
     }
 
@@ -166,8 +166,8 @@ impl Document {
 /// Whether the dash of a list item that is a map has its own line, or shares it with the first field.
 #[derive(Clone, Copy, PartialEq)]
 enum Dash {
-    Alone,
-    BesideFirst,
+    OwnLine,
+    BeforeFirstField,
 }
 
 fn write_block(out: &mut String, document: &Document, depth: usize, dash: Dash) {
@@ -214,8 +214,8 @@ fn write_item(out: &mut String, item: &Document, depth: usize, dash: Dash) {
             let inside = depth + 2;
             for (index, (name, value)) in fields.iter().enumerate() {
                 let lead = match (index, dash) {
-                    (0, Dash::Alone) => format!("{indent}-\n{}", " ".repeat(inside)),
-                    (0, Dash::BesideFirst) => format!("{indent}- "),
+                    (0, Dash::OwnLine) => format!("{indent}-\n{}", " ".repeat(inside)),
+                    (0, Dash::BeforeFirstField) => format!("{indent}- "),
                     _ => " ".repeat(inside),
                 };
                 out.push_str(&lead);
@@ -266,16 +266,16 @@ pub fn quoted(text: &str) -> String {
 
 fn is_plain(text: &str) -> bool {
     let begins_well = text.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '/' || c == '_');
-    let is_made_well = text.chars().all(|c| c.is_ascii_alphanumeric() || "_./:@+-".contains(c));
-    begins_well && is_made_well && !text.ends_with(':') && !is_retyped(text)
+    let is_well_formed = text.chars().all(|c| c.is_ascii_alphanumeric() || "_./:@+-".contains(c));
+    begins_well && is_well_formed && !text.ends_with(':') && !is_retyped(text)
 }
 
 /// Returns whether some YAML parser would read `text` as a boolean, null, number, base-60 number or date.
 fn is_retyped(text: &str) -> bool {
-    const WORDS: [&str; 13] =
+    const KEYWORDS: [&str; 13] =
         ["y", "n", "yes", "no", "on", "off", "true", "false", "null", "nan", "inf", "infinity", "none"];
     let lower = text.to_ascii_lowercase();
-    WORDS.contains(&lower.as_str()) || is_number(&lower) || is_sexagesimal(&lower) || is_date(&lower)
+    KEYWORDS.contains(&lower.as_str()) || is_number(&lower) || is_sexagesimal(&lower) || is_date(&lower)
 }
 
 fn is_number(lower: &str) -> bool {
@@ -301,8 +301,8 @@ mod tests {
 
     fn check(text: &str, want: &str) {
         assert_eq!(scalar(text), want);
-        let back: serde_yaml::Value = serde_yaml::from_str(&scalar(text)).unwrap();
-        assert_eq!(back, serde_yaml::Value::String(text.into()), "{text} does not read back");
+        let parsed: serde_yaml::Value = serde_yaml::from_str(&scalar(text)).unwrap();
+        assert_eq!(parsed, serde_yaml::Value::String(text.into()), "{text} does not read back");
     }
 
     #[test]
@@ -364,8 +364,8 @@ mod tests {
         for word in
             ["a\"b", "tab\there", "line\nend", "\u{85}", "\u{2028}", "日本", "back\\slash", "\u{7f}\u{1}"]
         {
-            let back: String = serde_yaml::from_str(&scalar(word)).unwrap();
-            assert_eq!(back, word);
+            let parsed: String = serde_yaml::from_str(&scalar(word)).unwrap();
+            assert_eq!(parsed, word);
         }
     }
 }

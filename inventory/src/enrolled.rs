@@ -66,7 +66,7 @@ pub fn unknown_slaves(
 
 /// Merges the token reports of all servers that answered. Returns `None` if there is no report.
 pub fn tokens(inventory: &Inventory, observed: &ObservedState, cluster: &ClusterName) -> Option<TokensView> {
-    let mut view = views(inventory, observed, cluster).cloned().reduce(merged)?;
+    let mut view = views(inventory, observed, cluster).cloned().reduce(merge_views)?;
     // The servers and slaves of the partner cluster enrol with a link token, but are not this cluster's
     // slaves.
     for (uuid, _) in view.enrolled.extract_if(.., |_, slave| is_link(NodeUuid(slave.token.0))) {
@@ -86,7 +86,7 @@ pub(crate) fn views<'a>(
 
 /// Merges two reports. A server may lag behind, so the newer record of each token wins: a token that has
 /// ended, or else the record with more uses spent.
-fn merged(mut one: TokensView, other: TokensView) -> TokensView {
+fn merge_views(mut one: TokensView, other: TokensView) -> TokensView {
     let age = |token: &TokenView| (token.end.is_some(), token.uses - token.uses_left.min(token.uses));
     for token in other.tokens {
         match one.tokens.binary_search_by_key(&token.id, |known| known.id) {
@@ -141,8 +141,8 @@ mod tests {
     #[test]
     fn merging_token_views_keeps_the_more_advanced_state() {
         let check = |a: TokenView, b: TokenView, want: &TokenView| {
-            assert_eq!(merged(view(a.clone()), view(b.clone())).tokens[0], *want);
-            assert_eq!(merged(view(b), view(a)).tokens[0], *want);
+            assert_eq!(merge_views(view(a.clone()), view(b.clone())).tokens[0], *want);
+            assert_eq!(merge_views(view(b), view(a)).tokens[0], *want);
         };
         let (fresh, used, dead) = (token(3, None), token(2, None), token(3, Some(TokenEnd::Expired)));
         check(fresh.clone(), used.clone(), &used);
@@ -163,7 +163,7 @@ mod tests {
         other.enrolled.insert(uuid("2"), slave(2));
         one.certificates_until_s = [(uuid("1"), 5), (uuid("2"), 9)].into();
         other.certificates_until_s = [(uuid("1"), 8), (uuid("2"), 3), (uuid("3"), 1)].into();
-        let both = merged(one, other);
+        let both = merge_views(one, other);
         assert_eq!((both.enrolled.len(), both.connected.len()), (2, 1));
         let until_s: Vec<i64> = both.certificates_until_s.into_values().collect();
         assert_eq!(until_s, [8, 9, 1], "the newest certificate that any server knows");

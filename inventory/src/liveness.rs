@@ -12,11 +12,11 @@ struct MemberLiveness {
     /// The member itself answered the shell.
     answers: bool,
     /// The member reported a problem, such as a full disk.
-    is_hindered: bool,
+    has_problem: bool,
     /// Another server lists the member.
     is_named: bool,
     /// Another server considers the member up.
-    is_heard: bool,
+    is_seen_up: bool,
     /// The shortest time for which another server has not heard from the member, in milliseconds.
     silent_ms: Option<u64>,
 }
@@ -31,25 +31,25 @@ impl ClusterLiveness {
         let mut all: BTreeMap<NodeId, MemberLiveness> = BTreeMap::new();
         for status in statuses {
             let own = all.entry(status.node_id).or_default();
-            (own.answers, own.is_hindered) = (true, status.trouble.is_some());
+            (own.answers, own.has_problem) = (true, status.trouble.is_some());
             for member in status.members.iter().filter(|member| member.node.node_id != status.node_id) {
-                let heard = all.entry(member.node.node_id).or_default();
-                heard.is_named = true;
-                heard.is_heard |= member.is_up;
-                heard.silent_ms = heard.silent_ms.into_iter().chain(member.silent_ms).min();
+                let member_state = all.entry(member.node.node_id).or_default();
+                member_state.is_named = true;
+                member_state.is_seen_up |= member.is_up;
+                member_state.silent_ms = member_state.silent_ms.into_iter().chain(member.silent_ms).min();
             }
         }
         ClusterLiveness(all)
     }
 
     /// Counts a member as down, whatever the other servers report.
-    pub(crate) fn give_up(&mut self, node: NodeId) {
-        self.0.entry(node).and_modify(|member| member.is_heard = false);
+    pub(crate) fn mark_down(&mut self, node: NodeId) {
+        self.0.entry(node).and_modify(|member| member.is_seen_up = false);
     }
 
     /// Returns whether the member answered, or another server considers it up.
     pub fn is_up(&self, node: NodeId) -> bool {
-        self.0.get(&node).is_some_and(|heard| heard.answers || heard.is_heard)
+        self.0.get(&node).is_some_and(|member_state| member_state.answers || member_state.is_seen_up)
     }
 
     /// Returns the milliseconds since any server last heard from a member that is down. Returns `None` if the
@@ -61,8 +61,8 @@ impl ClusterLiveness {
     /// Returns the milliseconds since any other server last heard from a member, even if that member answers
     /// the shell. Returns `None` if another server considers it up, or if no other server lists it.
     pub fn unheard_ms(&self, node: NodeId) -> Option<u64> {
-        let heard = self.0.get(&node)?;
-        (heard.is_named && !heard.is_heard).then(|| heard.silent_ms.unwrap_or(0))
+        let member_state = self.0.get(&node)?;
+        (member_state.is_named && !member_state.is_seen_up).then(|| member_state.silent_ms.unwrap_or(0))
     }
 
     /// Returns whether another server considers the member up, or no other server lists it. A member that is
@@ -76,7 +76,7 @@ impl ClusterLiveness {
     pub fn takes_writes(&self, node: NodeId) -> bool {
         self.is_up(node)
             && self.is_in_touch(node)
-            && self.0.get(&node).is_some_and(|heard| !heard.is_hindered)
+            && self.0.get(&node).is_some_and(|member_state| !member_state.has_problem)
     }
 }
 

@@ -301,7 +301,7 @@ impl Inventory {
     }
 
     /// Returns a current member, or a removed member whose directory may still exist.
-    fn server_ever(&self, cluster: &ClusterName, number: MemberNo) -> Option<&Server> {
+    fn current_or_removed_server(&self, cluster: &ClusterName, number: MemberNo) -> Option<&Server> {
         let cluster = self.clusters.get(cluster)?;
         cluster.servers.iter().chain(&cluster.removed).find(|server| server.number == number)
     }
@@ -345,7 +345,7 @@ impl Inventory {
     pub fn host_of(&self, node: &NodeName) -> Option<HostAddress> {
         match node {
             NodeName::Server(cluster, number) => {
-                Some(self.server_ever(cluster, *number)?.address.host.clone())
+                Some(self.current_or_removed_server(cluster, *number)?.address.host.clone())
             }
             NodeName::Slave(_, id) => Some(self.slaves.get(id)?.host.clone().unwrap_or_else(this_machine)),
         }
@@ -353,14 +353,14 @@ impl Inventory {
 
     /// Returns the servers and slaves on a host. A slave without a host counts as being on [`THIS_MACHINE`].
     pub fn nodes_on(&self, host: &HostAddress) -> Vec<NodeName> {
-        let (mut nodes, here) = (Vec::new(), this_machine());
+        let (mut nodes, local_host) = (Vec::new(), this_machine());
         for (name, cluster) in &self.clusters {
             let servers = cluster.servers.iter().filter(|server| server.address.host == *host);
             let numbers: BTreeSet<MemberNo> = servers.map(|server| server.number).collect();
             nodes.extend(numbers.into_iter().map(|number| NodeName::Server(name.clone(), number)));
-            let is_there =
-                |slave: &Slave| slave.cluster == *name && slave.host.as_ref().unwrap_or(&here) == host;
-            let slaves = self.slaves.iter().filter(|(_, slave)| is_there(slave));
+            let is_on_host =
+                |slave: &Slave| slave.cluster == *name && slave.host.as_ref().unwrap_or(&local_host) == host;
+            let slaves = self.slaves.iter().filter(|(_, slave)| is_on_host(slave));
             nodes.extend(slaves.map(|(id, _)| NodeName::Slave(name.clone(), *id)));
         }
         nodes
@@ -369,7 +369,9 @@ impl Inventory {
     /// Returns the UUID of a node, which may be a removed member whose directory still exists.
     pub fn uuid_of(&self, node: &NodeName) -> Option<NodeUuid> {
         match node {
-            NodeName::Server(cluster, number) => Some(self.server_ever(cluster, *number)?.node_uuid),
+            NodeName::Server(cluster, number) => {
+                Some(self.current_or_removed_server(cluster, *number)?.node_uuid)
+            }
             NodeName::Slave(_, id) => Some(self.slaves.get(id)?.node_uuid),
         }
     }

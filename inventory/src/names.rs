@@ -28,11 +28,11 @@ pub fn is_one_edit(word: &str, name: &str) -> bool {
 
 /// Returns advice for an unknown name: the closest known names, if any, and the command that lists them all.
 pub fn suggestion(word: &str, known: impl IntoIterator<Item = String>, noun: &str) -> Vec<String> {
-    let near = nearest(word, known);
-    if near.is_empty() {
+    let similar = nearest(word, known);
+    if similar.is_empty() {
         vec![format!("list {noun}")]
     } else {
-        vec![format!("did you mean {}?", near.join(", ")), format!("list {noun}")]
+        vec![format!("did you mean {}?", similar.join(", ")), format!("list {noun}")]
     }
 }
 

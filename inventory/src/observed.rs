@@ -432,16 +432,16 @@ impl HostFacts {
 
     /// Returns an existing listener that would prevent a node from binding to `address` and `port`.
     pub fn listener_on(&self, address: &str, port: u16) -> Option<&str> {
-        let hinders = |listener: &&String| {
-            let Some((place, its_port)) = listener.rsplit_once(':') else { return false };
+        let conflicts = |listener: &&String| {
+            let Some((place, listener_port)) = listener.rsplit_once(':') else { return false };
             let place = place.trim_start_matches('[').trim_end_matches(']');
             let place = place.split('%').next().unwrap_or(place);
             // Names resolve on the host, so only two different literal addresses are sure not to conflict.
             let is_wild =
                 |word: &str| word.parse::<std::net::IpAddr>().map_or(true, |ip| ip.is_unspecified());
-            its_port == port.to_string() && (is_wild(place) || is_wild(address) || place == address)
+            listener_port == port.to_string() && (is_wild(place) || is_wild(address) || place == address)
         };
-        self.listening.iter().find(hinders).map(String::as_str)
+        self.listening.iter().find(conflicts).map(String::as_str)
     }
 }
 
@@ -465,11 +465,11 @@ impl NodeView {
     /// Returns whether this may be the directory of node `uuid` with a marker file that a power cut left
     /// empty. The identity file and the configuration must not name another node.
     pub fn is_torn_directory_of(&self, uuid: NodeUuid) -> bool {
-        let says_otherwise =
+        let names_other_uuid =
             |text: &String| !text.trim_matches(['\0', '\n']).is_empty() && !text.contains(&uuid.to_string());
         self.torn.contains(layout::NODE_MARKER)
             && self.identity.is_none_or(|identity| identity == uuid)
-            && !self.config_text.as_ref().is_some_and(says_otherwise)
+            && !self.config_text.as_ref().is_some_and(names_other_uuid)
     }
 
     /// Returns the vocabulary in which the node's configuration must be written. A program that was not

@@ -8,7 +8,9 @@ pub(crate) fn pair_changes(before: &[Pair], after: &[Pair]) -> Vec<String> {
     let mut clauses = Vec::new();
     for old in before {
         match after.iter().find(|new| new.listen == old.listen) {
-            Some(new) => clauses.extend(differences(old, new).map(|what| format!("{} {what}", old.listen))),
+            Some(new) => {
+                clauses.extend(differences(old, new).map(|change| format!("{} {change}", old.listen)))
+            }
             None => clauses.push(format!("{} is removed", old.listen)),
         }
     }
@@ -32,7 +34,7 @@ fn differences(old: &Pair, new: &Pair) -> impl Iterator<Item = String> + use<> {
         .then(|| format!("serves {} and no longer sees the keys of {}", new.namespace, old.namespace));
     let protocol = (old.protocol != new.protocol).then(|| format!("speaks {}", new.protocol.name()));
     let Pair { protocol: kind, password_sha256, old_password_sha256, .. } = *new;
-    let apart = Pair {
+    let normalized = Pair {
         protocol: kind,
         namespace: new.namespace.clone(),
         password_sha256,
@@ -40,7 +42,7 @@ fn differences(old: &Pair, new: &Pair) -> impl Iterator<Item = String> + use<> {
         announce: new.announce.clone(),
         ..old.clone()
     };
-    let options = (apart != *new).then(|| "has other options".to_owned());
+    let options = (normalized != *new).then(|| "has other options".to_owned());
     let siblings = (old.emulate == new.emulate && old.announce != new.announce)
         .then(|| "announces other addresses".to_owned());
     [password.map(str::to_owned), namespace, protocol, options, siblings].into_iter().flatten()

@@ -71,13 +71,13 @@ impl Inventory {
             own.or_else(|| of_group.and_then(|(config, set)| from_group(parameter, config, set)))
                 .unwrap_or_else(|| (parameter.default_value(), Origin::Default))
         };
-        resolved(resolve)
+        resolve_all(resolve)
     }
 
     /// Resolves every parameter for a configuration group. The list is empty if the group is not registered.
     pub fn resolved_of_config(&self, name: &ConfigName) -> Vec<ResolvedParameter> {
         let Some(set) = self.configs.get(name) else { return Vec::new() };
-        resolved(|parameter| {
+        resolve_all(|parameter| {
             from_group(parameter, name, set).unwrap_or_else(|| (parameter.default_value(), Origin::Default))
         })
     }
@@ -87,12 +87,12 @@ fn from_group(parameter: &Parameter, name: &ConfigName, set: &Overrides) -> Opti
     Some((set.get(parameter.name)?.clone(), Origin::Config(name.clone())))
 }
 
-fn resolved(resolve: impl Fn(&'static Parameter) -> (Setting, Origin)) -> Vec<ResolvedParameter> {
-    let of = |parameter| {
+fn resolve_all(resolve: impl Fn(&'static Parameter) -> (Setting, Origin)) -> Vec<ResolvedParameter> {
+    let resolve_one = |parameter| {
         let (value, origin) = resolve(parameter);
         ResolvedParameter { parameter, value, origin }
     };
-    PARAMETERS.iter().map(of).collect()
+    PARAMETERS.iter().map(resolve_one).collect()
 }
 
 // Names that releases up to 0.2.0 made public.

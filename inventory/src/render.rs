@@ -147,7 +147,9 @@ pub fn config_text_for(
 ) -> Result<String, String> {
     if vocabulary == Vocabulary::NEWEST {
         let text = config_text(config);
-        return Ok(present.filter(|it| *it != text && *it == full_text(config)).map_or(text, str::to_owned));
+        return Ok(present
+            .filter(|existing| *existing != text && *existing == full_text(config))
+            .map_or(text, str::to_owned));
     }
     let present = present.and_then(|text| Some((text, NodeConfig::parse(text, layout::CONFIG).ok()?)));
     let mut config = config.clone();

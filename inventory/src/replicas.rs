@@ -52,31 +52,31 @@ impl TabletReplicas {
         for node in place.replicas() {
             let Some(number) = number_of(ring, node) else { continue };
             let is_voter = place.voters.contains(&node);
-            let said = ring.statuses.iter().find(|said| said.node_id == node);
-            let held = said.and_then(|said| said.tablets.iter().find(|held| held.tablet == tablet));
-            let (Some(said), Some(held)) = (said, held) else {
+            let status = ring.statuses.iter().find(|status| status.node_id == node);
+            let held = status.and_then(|status| status.tablets.iter().find(|held| held.tablet == tablet));
+            let (Some(status), Some(held)) = (status, held) else {
                 found.silent.extend(is_voter.then_some(number));
                 continue;
             };
             if held.leader == Some(node) && held.term >= term {
                 (found.leader, term) = (Some(number), held.term);
             }
-            match said.replica_problems.stopped.iter().find(|stopped| stopped.tablet == tablet) {
+            match status.replica_problems.stopped.iter().find(|stopped| stopped.tablet == tablet) {
                 Some(stopped) => found.stopped.push((number, stopped.clone())),
                 None => found.running.extend(is_voter.then_some(number)),
             }
-            let known = said.replica_problems.differences.iter().filter(|known| known.tablet == tablet);
+            let known = status.replica_problems.differences.iter().filter(|known| known.tablet == tablet);
             latest = known.chain(latest).max_by_key(|known| known.index);
         }
-        found.difference = latest.map(|comparison| Difference::of(ring, comparison));
+        found.difference = latest.map(|comparison| Difference::from_comparison(ring, comparison));
         Some(found)
     }
 
     /// Returns every tablet for which some server reports a stopped or differing replica.
     pub fn with_problems(ring: &RingFacts<'_>) -> Vec<TabletReplicas> {
-        let named = |said: &&ServerStatus| -> Vec<TabletId> {
-            let stopped = said.replica_problems.stopped.iter().map(|stopped| stopped.tablet);
-            stopped.chain(said.replica_problems.differences.iter().map(|known| known.tablet)).collect()
+        let named = |status: &&ServerStatus| -> Vec<TabletId> {
+            let stopped = status.replica_problems.stopped.iter().map(|stopped| stopped.tablet);
+            stopped.chain(status.replica_problems.differences.iter().map(|known| known.tablet)).collect()
         };
         let tablets: BTreeSet<TabletId> = ring.statuses.iter().flat_map(named).collect();
         tablets.into_iter().filter_map(|tablet| TabletReplicas::of(ring, tablet)).collect()
@@ -105,7 +105,7 @@ impl TabletReplicas {
 }
 
 impl Difference {
-    fn of(ring: &RingFacts<'_>, comparison: &Comparison) -> Difference {
+    fn from_comparison(ring: &RingFacts<'_>, comparison: &Comparison) -> Difference {
         let majority = comparison.majority();
         let numbers = |is_in_majority: bool| {
             let nodes = comparison.checksums.iter().map(|replica| replica.node);

@@ -23,13 +23,13 @@ use crate::tolerance::{Quorums, spare_voters};
 const SET_REPLICAS: &str = "set the replicas of ";
 
 /// Returns the lock's text for a change of the number of replicas.
-pub(crate) fn replica_change_words(cluster: &ClusterName, replicas: u32) -> String {
+pub(crate) fn replica_change_description(cluster: &ClusterName, replicas: u32) -> String {
     format!("{SET_REPLICAS}{cluster} to {replicas}")
 }
 
 /// Returns whether the operation with this text changes the number of replicas, and thus no members.
-pub(crate) fn is_replica_change(what: &str) -> bool {
-    what.starts_with(SET_REPLICAS)
+pub(crate) fn is_replica_change(text: &str) -> bool {
+    text.starts_with(SET_REPLICAS)
 }
 
 /// The combined answers of a cluster's reachable servers. The newest view of the ring wins.
@@ -42,7 +42,7 @@ pub struct RingFacts<'a> {
     /// The status of the server that supplied `view`, which also lists the voters of the meta group. If
     /// several servers have the newest view, a server that is in touch with its peers is preferred.
     pub speaker: &'a ServerStatus,
-    hearing: ClusterLiveness,
+    liveness: ClusterLiveness,
     /// The size of each tablet's largest replica, in bytes.
     bytes: BTreeMap<TabletId, u64>,
     /// The replicas that have stopped. They still vote, but are no copy of the data.
@@ -111,7 +111,7 @@ impl<'a> RingFacts<'a> {
                 host.and_then(|host| host.nodes.get(&NodeName::Server(cluster.clone(), server.number)));
             let was_seen = server.deployed.as_deref().is_some_and(|digest| digest != DEPLOYED_UNSEEN);
             if was_seen && view.is_some_and(|view| view.identity.is_none() && !view.is_closed) {
-                facts.hearing.give_up(server.node_id);
+                facts.liveness.mark_down(server.node_id);
             }
         }
         Some(facts)
@@ -128,9 +128,9 @@ impl<'a> RingFacts<'a> {
         let answers: Vec<(Option<&MetaView>, &ServerStatus)> =
             answers.into_iter().filter_map(server).collect();
         let statuses: Vec<&ServerStatus> = answers.iter().map(|(_, server)| *server).collect();
-        let hearing = ClusterLiveness::of(&statuses);
+        let liveness = ClusterLiveness::of(&statuses);
         let rank = |(view, server): &(&MetaView, &ServerStatus)| {
-            (view.ring.version, hearing.is_in_touch(server.node_id), !server.is_brief)
+            (view.ring.version, liveness.is_in_touch(server.node_id), !server.is_brief)
         };
         // `max_by_key` returns the last maximum, so reverse the list to prefer the first server on a tie.
         let with_view = answers.iter().rev().filter_map(|(view, server)| Some(((*view)?, *server)));
@@ -143,7 +143,7 @@ impl<'a> RingFacts<'a> {
         let stopped = statuses.iter().flat_map(|status| {
             status.replica_problems.stopped.iter().map(|replica| (replica.tablet, status.node_id))
         });
-        Some(RingFacts { view, stopped: stopped.collect(), statuses, speaker, hearing, bytes })
+        Some(RingFacts { view, stopped: stopped.collect(), statuses, speaker, liveness, bytes })
     }
 
     /// Looks up a member of the ring by its member number.
@@ -167,37 +167,37 @@ impl<'a> RingFacts<'a> {
 
     /// See [`ClusterLiveness::is_up`].
     pub fn is_up(&self, node: NodeId) -> bool {
-        self.hearing.is_up(node)
+        self.liveness.is_up(node)
     }
 
     /// See [`ClusterLiveness::silent_ms`].
     pub fn silent_ms(&self, node: NodeId) -> Option<u64> {
-        self.hearing.silent_ms(node)
+        self.liveness.silent_ms(node)
     }
 
     /// See [`ClusterLiveness::unheard_ms`].
     pub fn unheard_ms(&self, node: NodeId) -> Option<u64> {
-        self.hearing.unheard_ms(node)
+        self.liveness.unheard_ms(node)
     }
 
     /// See [`ClusterLiveness::takes_writes`].
     pub fn takes_writes(&self, node: NodeId) -> bool {
-        self.hearing.takes_writes(node)
+        self.liveness.takes_writes(node)
     }
 
     /// Returns the number of SERVICE IN members that can accept writes, and the total number of SERVICE IN
     /// members.
     pub fn able(&self) -> (usize, usize) {
         let in_service = self.view.ring.nodes.iter().filter(|node| node.in_ring == ServiceState::ServiceIn);
-        let (able, hindered): (Vec<&Node>, Vec<&Node>) =
+        let (able, unwritable): (Vec<&Node>, Vec<&Node>) =
             in_service.partition(|node| self.takes_writes(node.node_id));
-        (able.len(), able.len() + hindered.len())
+        (able.len(), able.len() + unwritable.len())
     }
 
     /// Returns the number of tablets in which fewer than a quorum of voters can accept writes.
     pub fn tablets_without_writers(&self) -> usize {
-        let places = self.view.ring.tablets.iter();
-        places.filter(|place| self.room(&place.voters, &[]).is_none()).count()
+        let placements = self.view.ring.tablets.iter();
+        placements.filter(|place| self.spare_failures(&place.voters, &[]).is_none()).count()
     }
 
     /// Returns the SERVICE IN members that are down.
@@ -260,8 +260,8 @@ impl<'a> RingFacts<'a> {
     /// Returns the number of tablets that have fewer running voters than [`RingFacts::copies_wanted`].
     pub fn tablets_below_target(&self) -> usize {
         let wanted = self.copies_wanted();
-        let up = |place| self.intact_voters(place).filter(|node| self.is_up(*node)).count();
-        self.view.ring.tablets.iter().filter(|place| up(place) < wanted).count()
+        let up_count = |place| self.intact_voters(place).filter(|node| self.is_up(*node)).count();
+        self.view.ring.tablets.iter().filter(|place| up_count(place) < wanted).count()
     }
 
     /// Returns the tablet's voters whose replica has not stopped.
@@ -285,34 +285,43 @@ impl<'a> RingFacts<'a> {
     }
 
     /// Returns how many more failures these voters survive, or `None` if they have no quorum. The joining
-    /// members in `come` are assumed to be up.
-    fn room(&self, voters: &[NodeId], come: &[NodeId]) -> Option<u32> {
-        spare_voters(voters, |node| come.contains(&node) || self.takes_writes(node))
+    /// members in `joining` are assumed to be up.
+    fn spare_failures(&self, voters: &[NodeId], joining: &[NodeId]) -> Option<u32> {
+        spare_voters(voters, |node| joining.contains(&node) || self.takes_writes(node))
     }
 
-    /// Predicts the placement that the meta group will compute after the members in `come` join and those in
-    /// `leave` leave. If a merge is running, its target is used instead. `sizes` gives each tablet's size in
-    /// bytes.
+    /// Predicts the placement that the meta group will compute after the members in `joining` join and those
+    /// in `leave` leave. If a merge is running, its target is used instead. `sizes` gives each tablet's size
+    /// in bytes.
     pub fn reshape(
         &self,
         ring: &RingMap,
         sizes: &BTreeMap<TabletId, u64>,
-        come: &[PlaceNode],
+        joining: &[PlaceNode],
         leave: &[NodeId],
     ) -> RebalanceEstimate {
-        let new: Vec<NodeId> = come.iter().map(|node| node.node_id).collect();
+        let new: Vec<NodeId> = joining.iter().map(|node| node.node_id).collect();
         let target = match &self.view.merge {
             Some(merge) => Assignment::clone(&merge.target),
-            None => placement_after(ring, come, leave),
+            None => placement_after(ring, joining, leave),
         };
         let mut reshape = RebalanceEstimate {
             tablets: 0,
             replicas: 0,
             bytes: 0,
             tolerates_now: self.tolerates(),
-            tolerates_after: target.tablets.iter().map(|t| self.room(&t.voters, &new)).min().unwrap_or(None),
-            weak_tablets: target.tablets.iter().filter(|t| self.room(&t.voters, &new).is_none()).count(),
-            servers_after: members_after(ring, come, leave).len(),
+            tolerates_after: target
+                .tablets
+                .iter()
+                .map(|t| self.spare_failures(&t.voters, &new))
+                .min()
+                .unwrap_or(None),
+            weak_tablets: target
+                .tablets
+                .iter()
+                .filter(|t| self.spare_failures(&t.voters, &new).is_none())
+                .count(),
+            servers_after: members_after(ring, joining, leave).len(),
             target,
         };
         for (place, assigned) in ring.tablets.iter().zip(&reshape.target.tablets) {
@@ -367,7 +376,7 @@ impl MergeProgress {
     /// No.4: 45 %`.
     pub fn words(&self) -> String {
         let verb = if self.is_completing { "completing" } else { "merging" };
-        let mut words = format!(
+        let mut text = format!(
             "{verb}: {} of {} done, {} of {}",
             self.tablets_done,
             count(self.tablets, "tablet"),
@@ -375,15 +384,15 @@ impl MergeProgress {
             amount(self.bytes)
         );
         if self.bytes_per_s > 0 {
-            words.push_str(&format!(", {}/s", amount(self.bytes_per_s)));
+            text.push_str(&format!(", {}/s", amount(self.bytes_per_s)));
         }
         if let Some(seconds) = self.seconds_left {
-            words.push_str(&format!(", {seconds} s left"));
+            text.push_str(&format!(", {seconds} s left"));
         }
         if !self.moving.is_empty() {
-            words.push_str(&format!("; {}", self.moving.join(", ")));
+            text.push_str(&format!("; {}", self.moving.join(", ")));
         }
-        words
+        text
     }
 }
 

@@ -31,8 +31,8 @@ const ID_DIGITS: usize = 12;
 /// and the id makes it unique. The cluster name is converted to lower case and truncated if necessary.
 pub fn system_user(name: &ClusterName, id: ClusterId) -> String {
     let id: String = id.to_string().chars().filter(char::is_ascii_hexdigit).take(ID_DIGITS).collect();
-    let room = NAME_MAX_BYTES - SYSTEM_USER_PREFIX.len() - ID_DIGITS - 1;
-    let name: String = name.as_str().chars().take(room).map(|c| c.to_ascii_lowercase()).collect();
+    let available = NAME_MAX_BYTES - SYSTEM_USER_PREFIX.len() - ID_DIGITS - 1;
+    let name: String = name.as_str().chars().take(available).map(|c| c.to_ascii_lowercase()).collect();
     format!("{SYSTEM_USER_PREFIX}{name}-{id}")
 }
 
@@ -68,9 +68,9 @@ mod tests {
         let one = id("0f1e2d3c-4b5a-4678-8abc-def012345678");
         let other = id("1f1e2d3c-4b5a-4678-8abc-def012345678");
         let check = |name: &str, id: ClusterId, want: &str| {
-            let got = system_user(&name.parse().unwrap(), id);
-            assert_eq!(got, want);
-            assert!(got.len() <= NAME_MAX_BYTES, "{got}");
+            let actual = system_user(&name.parse().unwrap(), id);
+            assert_eq!(actual, want);
+            assert!(actual.len() <= NAME_MAX_BYTES, "{actual}");
         };
         check("c0", one, "dkc-c0-0f1e2d3c4b5a");
         check("c0", other, "dkc-c0-1f1e2d3c4b5a");

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeAddress, SlaveId};
 use dkc_cluster::config::{Parameters, RetiredParameter};
-pub(crate) use lenient::truth;
+pub(crate) use lenient::parse_bool;
 use serde::de::DeserializeOwned;
 use tree::Node;
 
@@ -61,7 +61,7 @@ pub fn to_text(inventory: &Inventory) -> String {
 pub fn to_text_after(inventory: &Inventory, before: &str) -> String {
     let text = to_text(inventory);
     let has_comments = before.lines().any(|line| line.contains('#') && line.trim() != HEAD.trim());
-    let kept = has_comments.then(|| comments::kept(before, &text, HEAD));
+    let kept = has_comments.then(|| comments::copy_comments(before, &text, HEAD));
     // Drop the comments if inserting them would change the meaning of the file.
     kept.filter(|kept| parse(kept, "").is_ok_and(|read| read == *inventory)).unwrap_or(text)
 }
@@ -75,7 +75,7 @@ pub fn parse(text: &str, file_name: &str) -> Result<Inventory, YamlError> {
     let is_respelled = value.get("version").is_some_and(|version| !version.is_u64());
     // The library's own conversion is faster, and suffices for the files that dkc writes.
     let mut inventory: Inventory = if is_respelled || text.contains(tree::MERGE) {
-        at.tree(value)?.typed()?
+        at.tree(value)?.deserialize()?
     } else {
         serde_yaml::from_str(at.text).map_err(|error| at.yaml_error(&error))?
     };
@@ -87,7 +87,7 @@ pub fn parse(text: &str, file_name: &str) -> Result<Inventory, YamlError> {
         Parameters::normalize(set);
     }
     match find_fault(&inventory) {
-        Some(fault) => Err(at.error(at.find(&fault.near), fault.message)),
+        Some(fault) => Err(at.error(at.find(&fault.search_terms), fault.message)),
         None => Ok(inventory),
     }
 }
@@ -108,7 +108,7 @@ fn check_version(at: &Source, value: &serde_yaml::Value) -> Result<(), YamlError
             let message = format!("unknown format version {version}; this dkc supports {INVENTORY_VERSION}");
             Err(at.error(at.find(&["version:"]), message))
         }
-        found => Err(match at.odd_space() {
+        found => Err(match at.non_ascii_space() {
             Some(error) => error,
             None if found.is_some() => at.error(
                 at.find(&["version:"]),
@@ -140,10 +140,10 @@ impl Tree<'_> {
     }
 
     /// Converts the file to its type, and accepts the spellings that people use for its values.
-    pub fn typed<T: DeserializeOwned>(&self) -> Result<T, YamlError> {
-        lenient::typed(&self.root).map_err(|mismatch| {
+    pub fn deserialize<T: DeserializeOwned>(&self) -> Result<T, YamlError> {
+        lenient::deserialize(&self.root).map_err(|mismatch| {
             let exact = || self.error_at(mismatch.ordinal.unwrap_or_default(), mismatch.message);
-            self.source.odd_space().unwrap_or_else(exact)
+            self.source.non_ascii_space().unwrap_or_else(exact)
         })
     }
 
@@ -201,7 +201,7 @@ impl<'a> Source<'a> {
     }
 
     /// Reports the first non-ASCII space outside comments.
-    fn odd_space(&self) -> Option<YamlError> {
+    fn non_ascii_space(&self) -> Option<YamlError> {
         self.text.lines().enumerate().find_map(|(index, line)| {
             let text = line.split(" #").next().filter(|text| !text.trim_start().starts_with('#'))?;
             let at = text.chars().position(|c| c.is_whitespace() && !c.is_ascii())?;
@@ -214,22 +214,22 @@ impl<'a> Source<'a> {
     }
 
     fn yaml_error(&self, error: &serde_yaml::Error) -> YamlError {
-        let whole = error.to_string();
+        let full_text = error.to_string();
         // The error about a second document has no position.
         let separator = || self.text.lines().skip(1).position(|line| line.starts_with("---"));
         let place = error.location().map(|at| (at.line(), at.column()));
         let place = place.or_else(|| Some((separator()? + 2, 1))).unwrap_or((1, 1));
         // Strip the position from the message, because `YamlError` already prints it.
-        let message = whole.split(" at line ").next().unwrap_or(&whole);
-        self.odd_space().unwrap_or_else(|| self.error(place, message.to_owned()))
+        let message = full_text.split(" at line ").next().unwrap_or(&full_text);
+        self.non_ascii_space().unwrap_or_else(|| self.error(place, message.to_owned()))
     }
 
-    /// Searches for `words` in order, each on a later line, for example a section, a name and a value.
+    /// Searches for `terms` in order, each on a later line, for example a section, a name and a value.
     /// Returns the line and column of the last word found.
-    fn find(&self, words: &[impl AsRef<str>]) -> (usize, usize) {
+    fn find(&self, terms: &[impl AsRef<str>]) -> (usize, usize) {
         let mut found = (1, 1);
         let mut lines = self.text.lines().enumerate();
-        for word in words {
+        for word in terms {
             let word = word.as_ref();
             let Some((index, column)) = lines.find_map(|(i, line)| line.find(word).map(|c| (i, c))) else {
                 return found;
@@ -242,12 +242,12 @@ impl<'a> Source<'a> {
 
 /// An inconsistency in the inventory, with the words that locate its line in the file.
 pub(crate) struct Fault {
-    near: Vec<String>,
+    search_terms: Vec<String>,
     message: String,
 }
 
-fn fault<const N: usize>(near: [String; N], message: impl Into<String>) -> Fault {
-    Fault { near: near.into(), message: message.into() }
+fn fault<const N: usize>(search_terms: [String; N], message: impl Into<String>) -> Fault {
+    Fault { search_terms: search_terms.into(), message: message.into() }
 }
 
 /// Returns the first inconsistency, if any. Every edit must keep a valid inventory valid.
@@ -262,7 +262,7 @@ pub(crate) fn find_fault(inventory: &Inventory) -> Option<Fault> {
         .or_else(|| uuid_fault(inventory))
 }
 
-fn said(error: &EditError) -> String {
+fn error_message(error: &EditError) -> String {
     let problem = error.problem();
     match problem.cause.first() {
         Some(cause) => format!("{}: {cause}", problem.what),
@@ -273,40 +273,46 @@ fn said(error: &EditError) -> String {
 fn host_fault(inventory: &Inventory) -> Option<Fault> {
     inventory.hosts.iter().find_map(|(address, host)| {
         let error = edit::check_host(host).err()?;
-        Some(fault(["hosts:".into(), address.to_string()], format!("host {address}: {}", said(&error))))
+        Some(fault(
+            ["hosts:".into(), address.to_string()],
+            format!("host {address}: {}", error_message(&error)),
+        ))
     })
 }
 
 fn config_fault(inventory: &Inventory) -> Option<Fault> {
     inventory.configs.iter().find_map(|(name, set)| {
         let error = edit::check_parameters(set).err()?;
-        let message = format!("configuration group {name}: {}", said(&error));
+        let message = format!("configuration group {name}: {}", error_message(&error));
         Some(fault(["configs:".into(), name.to_string()], message))
     })
 }
 
 fn cluster_fault(inventory: &Inventory, name: &ClusterName, cluster: &Cluster) -> Option<Fault> {
-    let near = || ["clusters:".to_owned(), name.to_string()];
+    let search_terms = || ["clusters:".to_owned(), name.to_string()];
     if let Err(error) = edit::check_shape(cluster.replicas, cluster.tablets) {
-        return Some(fault(near(), format!("cluster {name}: {}", said(&error))));
+        return Some(fault(search_terms(), format!("cluster {name}: {}", error_message(&error))));
     }
     if let Some(config) = cluster.config.as_ref().filter(|config| !inventory.configs.contains_key(config)) {
         let message = format!("cluster {name}: configuration group {config} is not registered");
         return Some(fault(["clusters:".into(), name.to_string(), format!("config: {config}")], message));
     }
     if let Err(error) = edit::check_parameters(&inventory.overrides_of(cluster)) {
-        return Some(fault(near(), format!("cluster {name}: {}", said(&error))));
+        return Some(fault(search_terms(), format!("cluster {name}: {}", error_message(&error))));
     }
     let mut numbers: BTreeSet<MemberNo> = BTreeSet::new();
     let mut node_ids = BTreeSet::new();
     for server in &cluster.servers {
-        let near = ["clusters:".into(), name.to_string(), server.address.to_string()];
+        let search_terms = ["clusters:".into(), name.to_string(), server.address.to_string()];
         if !inventory.hosts.contains_key(&server.address.host) {
             let message = format!("cluster {name}: host {} is not registered", server.address.host);
-            return Some(fault(near, message));
+            return Some(fault(search_terms, message));
         }
         if !numbers.insert(server.number) {
-            return Some(fault(near, format!("cluster {name}: duplicate server No. {}", server.number)));
+            return Some(fault(
+                search_terms,
+                format!("cluster {name}: duplicate server No. {}", server.number),
+            ));
         }
         if !node_ids.insert(server.node_id) || server.node_id >= cluster.next_node_id || server.node_id.0 == 0
         {
@@ -314,7 +320,7 @@ fn cluster_fault(inventory: &Inventory, name: &ClusterName, cluster: &Cluster) -
                 "cluster {name}: node id {} is not unique and below {}",
                 server.node_id, cluster.next_node_id
             );
-            return Some(fault(near, message));
+            return Some(fault(search_terms, message));
         }
     }
     None
@@ -325,9 +331,9 @@ fn address_fault(inventory: &Inventory) -> Option<Fault> {
     for (name, cluster) in &inventory.clusters {
         for server in &cluster.servers {
             if let Some(other) = owners.insert(&server.address, name) {
-                let near = ["clusters:".into(), name.to_string(), server.address.to_string()];
+                let search_terms = ["clusters:".into(), name.to_string(), server.address.to_string()];
                 let message = format!("duplicate address {}: in {other} and in {name}", server.address);
-                return Some(fault(near, message));
+                return Some(fault(search_terms, message));
             }
         }
     }
@@ -336,21 +342,21 @@ fn address_fault(inventory: &Inventory) -> Option<Fault> {
 
 fn slave_fault(inventory: &Inventory, id: SlaveId) -> Option<Fault> {
     let slave = inventory.slaves.get(&id)?;
-    let near = || ["slaves:".to_owned(), format!("{id}:")];
+    let search_terms = || ["slaves:".to_owned(), format!("{id}:")];
     if !inventory.clusters.contains_key(&slave.cluster) {
-        let near = ["slaves:".into(), format!("{id}:"), slave.cluster.to_string()];
-        return Some(fault(near, format!("slave {id}: cluster {} is not registered", slave.cluster)));
+        let search_terms = ["slaves:".into(), format!("{id}:"), slave.cluster.to_string()];
+        return Some(fault(search_terms, format!("slave {id}: cluster {} is not registered", slave.cluster)));
     }
     if let Some(host) = slave.host.as_ref().filter(|host| inventory.host(host).is_none()) {
-        let near = ["slaves:".into(), format!("{id}:"), host.to_string()];
-        return Some(fault(near, format!("slave {id}: host {host} is not registered")));
+        let search_terms = ["slaves:".into(), format!("{id}:"), host.to_string()];
+        return Some(fault(search_terms, format!("slave {id}: host {host} is not registered")));
     }
     let listeners = slave
         .pairs
         .iter()
         .map(|pair| edit::check_listen(pair).and_then(|()| edit::check_free(inventory, id, &pair.listen)));
     let error = listeners.chain([edit::check_own(slave, id)]).find_map(Result::err)?;
-    Some(fault(near(), format!("slave {id}: {}", said(&error))))
+    Some(fault(search_terms(), format!("slave {id}: {}", error_message(&error))))
 }
 
 /// Finds a duplicate node UUID. A UUID identifies one data directory permanently, so two nodes that share one

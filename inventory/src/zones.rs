@@ -17,13 +17,13 @@ const SET_ZONES: &str = "set the zones of ";
 const NAMED_MAX: usize = 4;
 
 /// Returns the lock's text for a change of zones.
-pub(crate) fn zone_change_words(cluster: &ClusterName) -> String {
+pub(crate) fn zone_change_description(cluster: &ClusterName) -> String {
     format!("{SET_ZONES}{cluster}")
 }
 
 /// Returns whether the operation with this text changes zones, and thus no members.
-pub(crate) fn is_zone_change(what: &str) -> bool {
-    what.starts_with(SET_ZONES)
+pub(crate) fn is_zone_change(text: &str) -> bool {
+    text.starts_with(SET_ZONES)
 }
 
 /// Returns whether the server runs a program that supports a change of zones.
@@ -54,17 +54,17 @@ pub(crate) fn zone_differences<'a>(
 }
 
 /// Returns `zone a` or `no zone`.
-pub(crate) fn zone_words(zone: Option<&str>) -> String {
+pub(crate) fn describe_zone(zone: Option<&str>) -> String {
     zone.map_or("no zone".into(), |zone| format!("zone {zone}"))
 }
 
 /// Describes the differences in one line, such as `No.2 from zone a to zone b, No.3 from no zone to zone c`.
 pub(crate) fn summary(differences: &[ZoneDifference<'_>]) -> String {
-    let words = |ZoneDifference { node, wanted }: &ZoneDifference<'_>| {
-        let (from, to) = (zone_words(node.zone.as_deref()), zone_words(wanted.as_deref()));
+    let describe = |ZoneDifference { node, wanted }: &ZoneDifference<'_>| {
+        let (from, to) = (describe_zone(node.zone.as_deref()), describe_zone(wanted.as_deref()));
         format!("No.{} from {from} to {to}", node.number)
     };
-    let named = Vec::from_iter(differences.iter().take(NAMED_MAX).map(words)).join(", ");
+    let named = Vec::from_iter(differences.iter().take(NAMED_MAX).map(describe)).join(", ");
     match differences.len().saturating_sub(NAMED_MAX) {
         0 => named,
         more => format!("{named} and {more} more"),

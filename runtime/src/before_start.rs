@@ -71,7 +71,7 @@ fn step(step: &'static str) -> impl FnOnce(io::Error) -> BeforeStartError {
 
 /// Runs the configured steps and blocks until they end. With the default parameters there are no steps.
 pub fn carry_out(directory: &Path, parameters: &Parameters) -> Result<Verdict, BeforeStartError> {
-    if is_nothing(parameters) {
+    if has_no_steps(parameters) {
         clear(directory);
         return Ok(Verdict::Start);
     }
@@ -87,7 +87,7 @@ fn clear(directory: &Path) {
     let _ = fs::remove_file(directory.join(layout::WAITING));
 }
 
-fn is_nothing(parameters: &Parameters) -> bool {
+fn has_no_steps(parameters: &Parameters) -> bool {
     parameters.before_start_pause_s == 0
         && parameters.awaited_pid_file().is_none()
         && parameters.command_before_start().is_none()
@@ -101,16 +101,16 @@ async fn until_stopped(directory: &Path, parameters: &Parameters) -> Result<Verd
         biased;
         _ = terminate.recv() => Ok(Verdict::Stopped),
         _ = interrupt.recv() => Ok(Verdict::Stopped),
-        () = keep_telling() => Ok(Verdict::Stopped),
+        () = keep_reporting() => Ok(Verdict::Stopped),
         ended = all(directory, parameters) => ended.map(|()| Verdict::Start),
     }
 }
 
 /// Keeps extending the start timeout of systemd. Never returns.
-async fn keep_telling() {
-    let mut turns = interval(REPORT_INTERVAL);
+async fn keep_reporting() {
+    let mut ticks = interval(REPORT_INTERVAL);
     loop {
-        turns.tick().await;
+        ticks.tick().await;
         notify(NotifyState::ExtendTimeoutUsec(3 * REPORT_INTERVAL.as_micros() as u32));
     }
 }
@@ -118,12 +118,12 @@ async fn keep_telling() {
 async fn all(directory: &Path, parameters: &Parameters) -> Result<(), BeforeStartError> {
     pause(directory, "the pause before its start", parameters.before_start_pause_s).await;
     if let Some(path) = parameters.awaited_pid_file() {
-        say(directory, &format!("a process of {path}"));
+        report_wait(directory, &format!("a process of {path}"));
         let path = Path::new(path);
-        let coming = timeout(PROCESS_MAX, process_of(path));
-        coming.await.map_err(|_| BeforeStartError::NoProcess { path: path.to_owned() })?;
-        let words = format!("the pause after the process of {}", path.display());
-        pause(directory, &words, parameters.before_start_pid_file_pause_s).await;
+        let waiting = timeout(PROCESS_MAX, process_of(path));
+        waiting.await.map_err(|_| BeforeStartError::NoProcess { path: path.to_owned() })?;
+        let message = format!("the pause after the process of {}", path.display());
+        pause(directory, &message, parameters.before_start_pid_file_pause_s).await;
     }
     match parameters.command_before_start() {
         Some(command) => run(directory, command).await,
@@ -131,21 +131,21 @@ async fn all(directory: &Path, parameters: &Parameters) -> Result<(), BeforeStar
     }
 }
 
-async fn pause(directory: &Path, words: &str, pause_s: u64) {
+async fn pause(directory: &Path, message: &str, pause_s: u64) {
     if pause_s > 0 {
-        say(directory, &format!("{words} ({pause_s} s)"));
+        report_wait(directory, &format!("{message} ({pause_s} s)"));
         sleep(Duration::from_secs(pause_s)).await;
     }
 }
 
 /// Reports the current wait to the log, to systemd, and in a file that the shell reads.
-fn say(directory: &Path, words: &str) {
-    tracing::info!("waiting for {words}");
-    notify(NotifyState::Status(&format!("waiting for {words}")));
+fn report_wait(directory: &Path, message: &str) {
+    tracing::info!("waiting for {message}");
+    notify(NotifyState::Status(&format!("waiting for {message}")));
     let path = directory.join(layout::WAITING);
     // Errors are ignored, because a full disk must not keep the node from starting. The mode is set
     // explicitly, because the unit's umask would hide the file from the operator.
-    let written = durable_file::replace(&path, format!("{words}\n").as_bytes(), 0o644);
+    let written = durable_file::replace(&path, format!("{message}\n").as_bytes(), 0o644);
     let _ = written.and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(0o644)));
 }
 
@@ -172,7 +172,7 @@ impl Drop for ProcessGroupGuard {
 }
 
 async fn run(directory: &Path, command: &str) -> Result<(), BeforeStartError> {
-    say(directory, "before_start_command");
+    report_wait(directory, "before_start_command");
     let mut child = Command::new("/bin/sh")
         .args(["-c", command])
         .env("DKC_DIR", directory)
@@ -208,16 +208,16 @@ mod tests {
         let directory = directory();
         let at = |name: &str| directory.path().join(name);
         fs::write(at("pid"), format!("{}\n", std::process::id())).expect("written");
-        let with = |command: &str| Parameters {
+        let with_command = |command: &str| Parameters {
             before_start_pid_file: at("pid").display().to_string(),
             before_start_command: command.into(),
             ..Parameters::default()
         };
-        let said = with("cat \"$DKC_DIR/run/waiting\" > \"$DKC_DIR/said\"");
-        assert_eq!(carry_out(directory.path(), &said).expect("starts"), Verdict::Start);
+        let reporting = with_command("cat \"$DKC_DIR/run/waiting\" > \"$DKC_DIR/said\"");
+        assert_eq!(carry_out(directory.path(), &reporting).expect("starts"), Verdict::Start);
         assert_eq!(fs::read_to_string(at("said")).expect("it ran"), "before_start_command\n");
         assert!(!at(layout::WAITING).exists());
-        let error = carry_out(directory.path(), &with("exit 3")).expect_err("it refused");
+        let error = carry_out(directory.path(), &with_command("exit 3")).expect_err("it refused");
         assert_eq!(error.to_string(), "before_start_command ended with exit status: 3");
     }
 

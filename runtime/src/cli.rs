@@ -327,9 +327,9 @@ fn worker_threads(cores: usize, role: &Role) -> usize {
 }
 
 /// `-` reads the line from standard input, which keeps the request out of the process list.
-fn line_of(words: &[String]) -> Result<String, Failure> {
-    if words != ["-"] {
-        return Ok(words.join(" "));
+fn line_of(args: &[String]) -> Result<String, Failure> {
+    if args != ["-"] {
+        return Ok(args.join(" "));
     }
     let mut line = String::new();
     let read = std::io::stdin().read_line(&mut line);

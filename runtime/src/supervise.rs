@@ -68,7 +68,7 @@ fn step(step: &'static str) -> impl FnOnce(io::Error) -> SuperviseError {
 /// Starts the supervisor in the background and returns once it holds its lock.
 pub fn start(directory: &Path) -> Result<(), SuperviseError> {
     background::start("supervise", directory).map_err(|error| match error {
-        BackgroundError::NotBegun(why) => SuperviseError::NotBegun(why),
+        BackgroundError::NotBegun(reason) => SuperviseError::NotBegun(reason),
         error => error.into(),
     })
 }
@@ -80,16 +80,15 @@ pub fn run(directory: &Path) -> Result<(), SuperviseError> {
     let _lock = DirectoryLock::take(&directory.join(layout::PID_FILE))?;
     end_orphan(directory)?;
     let gave_up = directory.join(layout::GAVE_UP);
-    remove_if_there(&gave_up).map_err(step("cannot remove the old reason for giving up"))?;
-    remove_if_there(&directory.join(layout::RESTARTS))
+    remove_if_exists(&gave_up).map_err(step("cannot remove the old reason for giving up"))?;
+    remove_if_exists(&directory.join(layout::RESTARTS))
         .map_err(step("cannot remove the old count of restarts"))?;
     let log = Log::open(&directory.join(layout::LOG_FILE)).map_err(step("cannot open the log file"))?;
-    let is_told_to_stop = Arc::new(AtomicBool::new(false));
+    let stop_requested = Arc::new(AtomicBool::new(false));
     let (wake, woken) = channel();
-    watch_signals(is_told_to_stop.clone(), wake.clone()).map_err(step("cannot watch for signals"))?;
+    watch_signals(stop_requested.clone(), wake.clone()).map_err(step("cannot watch for signals"))?;
     detached.has_begun()?;
-    let mut supervisor =
-        Supervisor { directory, is_told_to_stop: &is_told_to_stop, wake, woken, restarts: 0 };
+    let mut supervisor = Supervisor { directory, stop_requested: &stop_requested, wake, woken, restarts: 0 };
     let result = supervisor.keep_running(log);
     if let Err(error) = &result {
         fs::write(&gave_up, format!("{error}\n")).map_err(step("cannot write why it gave up"))?;
@@ -97,7 +96,7 @@ pub fn run(directory: &Path) -> Result<(), SuperviseError> {
     result
 }
 
-fn remove_if_there(path: &Path) -> io::Result<()> {
+fn remove_if_exists(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
@@ -105,7 +104,7 @@ fn remove_if_there(path: &Path) -> io::Result<()> {
 }
 
 /// Starts a thread that waits for SIGTERM or SIGINT.
-fn watch_signals(is_told_to_stop: Arc<AtomicBool>, wake: Sender<()>) -> io::Result<()> {
+fn watch_signals(stop_requested: Arc<AtomicBool>, wake: Sender<()>) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     thread::Builder::new().name("signals".into()).spawn(move || {
         runtime.block_on(async {
@@ -118,7 +117,7 @@ fn watch_signals(is_told_to_stop: Arc<AtomicBool>, wake: Sender<()>) -> io::Resu
                     _ = interrupt.recv() => {}
                 }
             }
-            is_told_to_stop.store(true, Ordering::Relaxed);
+            stop_requested.store(true, Ordering::Relaxed);
             // There is no receiver if the supervisor exits at this moment.
             let _ = wake.send(());
         });
@@ -134,7 +133,7 @@ fn end_orphan(directory: &Path) -> Result<(), SuperviseError> {
 
 struct Supervisor<'a> {
     directory: &'a Path,
-    is_told_to_stop: &'a AtomicBool,
+    stop_requested: &'a AtomicBool,
     /// Wakes the supervisor when the daemon has closed its output or a signal has arrived.
     wake: Sender<()>,
     woken: Receiver<()>,
@@ -145,7 +144,7 @@ impl Supervisor<'_> {
     fn keep_running(&mut self, mut log: Log) -> Result<(), SuperviseError> {
         let mut pauses = RestartBackoff(PAUSE_MIN);
         loop {
-            let began = Instant::now();
+            let started = Instant::now();
             let mut child = start_daemon(self.directory)?;
             let (output, wake) = (child.stderr.take(), self.wake.clone());
             let writer = thread::spawn(move || {
@@ -156,7 +155,7 @@ impl Supervisor<'_> {
             let status = self.wait_for(&mut child).map_err(step("cannot wait for the daemon"))?;
             let (returned, last_line) = writer.join().unwrap_or_else(|_| std::process::abort());
             log = returned;
-            if self.is_told_to_stop() || status.success() {
+            if self.is_stop_requested() || status.success() {
                 return Ok(());
             }
             let why = format!("{status}: {last_line}");
@@ -165,55 +164,55 @@ impl Supervisor<'_> {
                 return Err(SuperviseError::GaveUp { why });
             }
             self.note_restart(&why);
-            self.pause(pauses.after(began.elapsed()));
-            if self.is_told_to_stop() {
+            self.pause(pauses.after(started.elapsed()));
+            if self.is_stop_requested() {
                 return Ok(());
             }
         }
     }
 
-    fn is_told_to_stop(&self) -> bool {
-        self.is_told_to_stop.load(Ordering::Relaxed)
+    fn is_stop_requested(&self) -> bool {
+        self.stop_requested.load(Ordering::Relaxed)
     }
 
     /// Records the restart count and reason in a file for `status`. Errors are ignored, because a full disk
     /// must not end the supervisor.
-    fn note_restart(&mut self, why: &str) {
+    fn note_restart(&mut self, reason: &str) {
         self.restarts += 1;
         let path = self.directory.join(layout::RESTARTS);
-        let text = format!("{} {why}\n", self.restarts);
+        let text = format!("{} {reason}\n", self.restarts);
         let _ = durable_file::replace(&path, text.as_bytes(), 0o644);
     }
 
     /// Waits for the daemon to exit. Forwards a stop request, and kills a daemon that ignores it.
     fn wait_for(&self, child: &mut Child) -> io::Result<ExitStatus> {
-        let mut told: Option<Instant> = None;
-        let mut look = POLL_RARELY;
+        let mut signalled_at: Option<Instant> = None;
+        let mut poll_interval = POLL_RARELY;
         loop {
             if let Some(status) = child.try_wait()? {
                 return Ok(status);
             }
-            if self.is_told_to_stop() {
-                match told {
+            if self.is_stop_requested() {
+                match signalled_at {
                     None => {
                         // The process may have ended by itself at this moment.
                         let _ = kill(Pid::from_raw(child.id() as i32), Signal::SIGTERM);
-                        told = Some(Instant::now());
+                        signalled_at = Some(Instant::now());
                     }
                     Some(since) if since.elapsed() >= STOP_MAX => child.kill()?,
                     Some(_) => {}
                 }
             }
             // A process closes its output shortly before it exits, so poll quickly after a wake-up.
-            if self.woken.recv_timeout(look).is_ok() {
-                look = POLL_INTERVAL;
+            if self.woken.recv_timeout(poll_interval).is_ok() {
+                poll_interval = POLL_INTERVAL;
             }
         }
     }
 
     fn pause(&self, pause: Duration) {
         let until = Instant::now() + pause;
-        while !self.is_told_to_stop() && Instant::now() < until {
+        while !self.is_stop_requested() && Instant::now() < until {
             let _ = self.woken.recv_timeout(until - Instant::now());
         }
     }

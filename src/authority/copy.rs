@@ -67,7 +67,7 @@ pub struct AuthorityCopy {
 impl AuthorityCopy {
     /// Reads the signing authority for export. Fails during a rotation, because the authority to keep is not
     /// final yet.
-    pub fn of(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result<AuthorityCopy, AuthorityError> {
+    pub fn load(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result<AuthorityCopy, AuthorityError> {
         if rotation::rotation(root, cluster, id)? != Rotation::None {
             return Err(AuthorityError::Rotating { cluster: cluster.clone() });
         }
@@ -81,7 +81,7 @@ impl AuthorityCopy {
         })
     }
 
-    pub fn sealed(&self, readers: &Readers) -> io::Result<Vec<u8>> {
+    pub fn encrypt(&self, readers: &Readers) -> io::Result<Vec<u8>> {
         let text =
             Zeroizing::new(format!("{CLUSTER}{}\n{}{}", self.cluster, self.certificate_pem, &*self.key_pem));
         match readers {
@@ -222,7 +222,7 @@ mod tests {
     const ID: &str = "0b1e7c1c-6f0f-4f0e-9d55-3f2b8d0c7a11";
 
     /// Creates a directory of authorities that contains one for cluster c0.
-    fn made() -> (tempfile::TempDir, ClusterName, ClusterId) {
+    fn create_authority() -> (tempfile::TempDir, ClusterName, ClusterId) {
         let root = tempfile::tempdir().unwrap();
         let (name, id) = ("c0".parse().unwrap(), ID.parse().unwrap());
         Authority::make(root.path(), &name, id, false).unwrap();
@@ -249,10 +249,10 @@ mod tests {
 
     #[test]
     fn a_lost_authority_is_restored_unchanged_from_its_copy_and_only_once() {
-        let (root, name, id) = made();
+        let (root, name, id) = create_authority();
         let before = files(&root.path().join("c0"));
         let (readers, opener) = identities(root.path(), "key");
-        let sealed = AuthorityCopy::of(root.path(), &name, id).unwrap().sealed(&readers).unwrap();
+        let sealed = AuthorityCopy::load(root.path(), &name, id).unwrap().encrypt(&readers).unwrap();
         assert!(!AuthorityCopy::wants_passphrase(&sealed).unwrap());
         let copy = AuthorityCopy::open(&sealed, &opener).unwrap();
         assert_eq!((&copy.cluster, copy.id), (&name, id));
@@ -269,22 +269,24 @@ mod tests {
 
     #[test]
     fn only_the_right_passphrase_decrypts_a_copy() {
-        let (root, name, id) = made();
+        let (root, name, id) = create_authority();
         let readers = Readers::Passphrase("correct horse".to_owned().into());
-        let sealed = AuthorityCopy::of(root.path(), &name, id).unwrap().sealed(&readers).unwrap();
+        let sealed = AuthorityCopy::load(root.path(), &name, id).unwrap().encrypt(&readers).unwrap();
         assert!(AuthorityCopy::wants_passphrase(&sealed).unwrap());
-        let open = |with: &str| AuthorityCopy::open(&sealed, &Opener::Passphrase(with.to_owned().into()));
+        let open = |passphrase: &str| {
+            AuthorityCopy::open(&sealed, &Opener::Passphrase(passphrase.to_owned().into()))
+        };
         assert_eq!(open("correct horse").unwrap().id, id);
         assert!(matches!(open("wrong"), Err(CopyError::WrongPassphrase)));
     }
 
     #[test]
     fn a_damaged_file_a_wrong_key_and_an_unrelated_file_are_refused() {
-        let (root, name, id) = made();
+        let (root, name, id) = create_authority();
         let (readers, opener) = identities(root.path(), "key");
         let (_, other) = identities(root.path(), "other");
-        let copy = AuthorityCopy::of(root.path(), &name, id).unwrap();
-        let sealed = copy.sealed(&readers).unwrap();
+        let copy = AuthorityCopy::load(root.path(), &name, id).unwrap();
+        let sealed = copy.encrypt(&readers).unwrap();
         assert!(matches!(AuthorityCopy::open(&sealed, &other), Err(CopyError::OtherKeys)));
         for at in 0..sealed.len() {
             let mut changed = sealed.clone();
@@ -301,16 +303,16 @@ mod tests {
         refused("hello\nworld", "names no cluster");
         refused(&text(&copy, ""), "has no key");
         refused("cluster: c0\n-----BEGIN PRIVATE KEY-----", "damaged");
-        let (foreign, ..) = made();
-        let foreign = AuthorityCopy::of(foreign.path(), &name, id).unwrap();
-        refused(&text(&copy, &foreign.key_pem), "does not match the certificate");
+        let (other_root, ..) = create_authority();
+        let other_root = AuthorityCopy::load(other_root.path(), &name, id).unwrap();
+        refused(&text(&copy, &other_root.key_pem), "does not match the certificate");
     }
 
     #[test]
     fn another_key_is_never_replaced() {
-        let (root, name, id) = made();
-        let copy = AuthorityCopy::of(root.path(), &name, id).unwrap();
-        let (other, ..) = made();
+        let (root, name, id) = create_authority();
+        let copy = AuthorityCopy::load(root.path(), &name, id).unwrap();
+        let (other, ..) = create_authority();
         let before = files(&other.path().join("c0"));
         assert!(matches!(copy.place(other.path(), None), Err(AuthorityError::Present { .. })));
         assert_eq!(files(&other.path().join("c0")), before);
@@ -318,11 +320,11 @@ mod tests {
 
     #[test]
     fn a_rotation_lost_midway_can_be_finished_with_the_earlier_copy() {
-        let (root, name, id) = made();
-        let copy = AuthorityCopy::of(root.path(), &name, id).unwrap();
+        let (root, name, id) = create_authority();
+        let copy = AuthorityCopy::load(root.path(), &name, id).unwrap();
         assert_eq!(copy.others_trusted(&copy.certificate_pem), Some(Vec::new()));
         rotation::begin_rotation(root.path(), &name, id).unwrap();
-        assert!(matches!(AuthorityCopy::of(root.path(), &name, id), Err(AuthorityError::Rotating { .. })));
+        assert!(matches!(AuthorityCopy::load(root.path(), &name, id), Err(AuthorityError::Rotating { .. })));
         // These are the trust anchors that the nodes have.
         let anchors = Authority::open(root.path(), &name, id).unwrap().anchors_pem().to_owned();
         let others = copy.others_trusted(&anchors).unwrap();
@@ -335,8 +337,8 @@ mod tests {
         rotation::end_rotation(root.path(), &name, id).unwrap();
         let after = Authority::open(root.path(), &name, id).unwrap();
         assert_eq!(copy.others_trusted(after.anchors_pem()), Some(Vec::new()));
-        let (other, ..) = made();
-        let other = AuthorityCopy::of(other.path(), &name, id).unwrap();
+        let (other, ..) = create_authority();
+        let other = AuthorityCopy::load(other.path(), &name, id).unwrap();
         assert_eq!(other.others_trusted(after.anchors_pem()), None);
     }
 }

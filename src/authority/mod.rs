@@ -139,9 +139,10 @@ impl Authority {
             let found = found.name;
             return Err(AuthorityError::Foreign { cluster: cluster.clone(), found, wanted: id });
         }
-        let wrong = |source| AuthorityError::Certificate { what: format!("authority {cluster}"), source };
-        let key = KeyPair::from_pem(&read(&key)?).map_err(wrong)?;
-        let issuer = Issuer::from_ca_cert_pem(&own_pem, key).map_err(wrong)?;
+        let certificate_error =
+            |source| AuthorityError::Certificate { what: format!("authority {cluster}"), source };
+        let key = KeyPair::from_pem(&read(&key)?).map_err(certificate_error)?;
+        let issuer = Issuer::from_ca_cert_pem(&own_pem, key).map_err(certificate_error)?;
         let anchors_pem = own_pem.clone() + &rotation::other_anchor(&dir, &own_pem)?;
         let (until_s, key_id) = (found.until_s, found.key_id);
         Ok(Authority { anchors_pem, until_s, is_delegating: found.is_delegating, key_id, issuer })
@@ -162,23 +163,23 @@ impl Authority {
     }
 
     /// Opens the cluster's authority, creating it if it is missing. Refuses to create one for a cluster that
-    /// has already been bootstrapped (`is_founded`).
+    /// has already been bootstrapped (`is_bootstrapped`).
     pub fn make(
         root: &Path,
         cluster: &ClusterName,
         id: ClusterId,
-        is_founded: bool,
+        is_bootstrapped: bool,
     ) -> Result<Self, AuthorityError> {
         let dir = root.join(cluster.as_str());
         match Self::open(root, cluster, id) {
-            Err(AuthorityError::Missing { .. }) if is_founded => {
+            Err(AuthorityError::Missing { .. }) if is_bootstrapped => {
                 Err(AuthorityError::Founded { cluster: cluster.clone(), dir })
             }
             Err(AuthorityError::Missing { .. }) => {
                 make_in(&dir, id, CERTIFICATE, KEY)?;
                 Self::open(root, cluster, id)
             }
-            there => there,
+            existing => existing,
         }
     }
 }
@@ -200,7 +201,7 @@ pub fn predecessor(root: &Path, cluster: &ClusterName, id: ClusterId) -> Option<
 
 /// Moves the authority of an earlier cluster with the same name to `<cluster>.<id>`. Its files are kept, but
 /// it no longer signs anything. This is idempotent.
-pub fn set_aside(root: &Path, cluster: &ClusterName, old: ClusterId) -> Result<(), AuthorityError> {
+pub fn archive_previous(root: &Path, cluster: &ClusterName, old: ClusterId) -> Result<(), AuthorityError> {
     let dir = root.join(cluster.as_str());
     let certificate = dir.join(CERTIFICATE);
     if !certificate.exists() {
@@ -209,30 +210,30 @@ pub fn set_aside(root: &Path, cluster: &ClusterName, old: ClusterId) -> Result<(
     if read::authority(&certificate, &read(&certificate)?)?.name != authority_name(old) {
         return Ok(());
     }
-    let aside = root.join(format!("{cluster}.{old}"));
+    let archived = root.join(format!("{cluster}.{old}"));
     let failed = |source| AuthorityError::File { what: "rename", path: dir.clone(), source };
-    std::fs::rename(&dir, &aside).map_err(failed)?;
-    durable_file::sync_directory_of(&aside).map_err(failed)
+    std::fs::rename(&dir, &archived).map_err(failed)?;
+    durable_file::sync_directory_of(&archived).map_err(failed)
 }
 
 /// Creates an authority's files. The certificate is written first: it is useless without the key, so an
 /// interruption does no harm.
 fn make_in(dir: &Path, id: ClusterId, certificate: &str, key: &str) -> Result<(), AuthorityError> {
-    let wrong = |source| AuthorityError::Certificate { what: authority_name(id), source };
-    let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(wrong)?;
-    let mut params = params(sign::validity(AUTHORITY_DAYS, i64::MAX)).map_err(wrong)?;
+    let certificate_error = |source| AuthorityError::Certificate { what: authority_name(id), source };
+    let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(certificate_error)?;
+    let mut params = params(sign::validity(AUTHORITY_DAYS, i64::MAX)).map_err(certificate_error)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(PATH_LENGTH));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params.distinguished_name.push(DnType::CommonName, authority_name(id));
-    let pem = params.self_signed(&pair).map_err(wrong)?.pem();
+    let pem = params.self_signed(&pair).map_err(certificate_error)?.pem();
     make_directory(dir)?;
     write(&dir.join(certificate), &pem, 0o644)?;
     write(&dir.join(key), &pair.serialize_pem(), 0o600)
 }
 
 fn make_directory(dir: &Path) -> Result<(), AuthorityError> {
-    let made = DirBuilder::new().recursive(true).mode(0o700).create(dir);
-    made.map_err(|source| AuthorityError::File { what: "make", path: dir.to_owned(), source })?;
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(dir);
+    created.map_err(|source| AuthorityError::File { what: "make", path: dir.to_owned(), source })?;
     // The inventory may be in a Git repository, and keys must never be committed.
     match dir.parent().map(|root| root.join(".gitignore")).filter(|ignored| !ignored.exists()) {
         Some(ignored) => write(&ignored, "*\n", 0o600),

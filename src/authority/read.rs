@@ -54,11 +54,10 @@ pub fn view(chain_pem: &str) -> Option<CertificateView> {
     let chain: Vec<Pem> = Pem::iter_from_buffer(chain_pem.as_bytes()).collect::<Result<_, _>>().ok()?;
     let (first, last) = (chain.first()?, chain.last()?);
     let (leaf, top) = (first.parse_x509().ok()?, last.parse_x509().ok()?);
-    let issuer =
-        uris(&top).filter_map(certificate::holder_of_uri).find_map(|(_, holder, node)| match holder {
-            CertificateRole::Issuer => Some(node),
-            _ => None,
-        });
+    let issuer = uris(&top).filter_map(certificate::holder_of_uri).find_map(|(_, role, node)| match role {
+        CertificateRole::Issuer => Some(node),
+        _ => None,
+    });
     let namespaces = certificate::namespaces_of_uris(uris(&leaf)).ok()?;
     let access = certificate::access_of_uris(uris(&leaf)).or_else(|| {
         let (_, _, slave) = uris(&leaf).find_map(certificate::holder_of_uri)?;

@@ -20,7 +20,7 @@ const PREVIOUS_CERTIFICATE: &str = "previous.pem";
 pub enum Rotation {
     None,
     /// The next authority exists and does not sign yet.
-    Begun,
+    Started,
     /// The next authority signs; the previous one is still trusted.
     Switched,
 }
@@ -31,7 +31,7 @@ pub fn rotation(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result<Rot
     let dir = root.join(cluster.as_str());
     let has = |name: &str| dir.join(name).exists();
     Ok(match (has(NEXT_CERTIFICATE) && has(NEXT_KEY), has(PREVIOUS_CERTIFICATE)) {
-        (true, _) => Rotation::Begun,
+        (true, _) => Rotation::Started,
         (false, true) => Rotation::Switched,
         (false, false) => Rotation::None,
     })
@@ -41,13 +41,13 @@ pub fn rotation(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result<Rot
 pub fn begin_rotation(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result<(), AuthorityError> {
     match rotation(root, cluster, id)? {
         Rotation::None => make_in(&root.join(cluster.as_str()), id, NEXT_CERTIFICATE, NEXT_KEY),
-        Rotation::Begun | Rotation::Switched => Ok(()),
+        Rotation::Started | Rotation::Switched => Ok(()),
     }
 }
 
 /// Makes the next authority the signing one.
 pub fn switch(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result<(), AuthorityError> {
-    if rotation(root, cluster, id)? != Rotation::Begun {
+    if rotation(root, cluster, id)? != Rotation::Started {
         return Ok(());
     }
     let dir = root.join(cluster.as_str());
@@ -91,8 +91,8 @@ pub(super) fn complete_switch(dir: &Path) -> Result<(), AuthorityError> {
 
 /// Returns the trusted certificate other than the signing authority's. It is empty outside a rotation.
 pub(super) fn other_anchor(dir: &Path, own_pem: &str) -> Result<String, AuthorityError> {
-    let is_begun = dir.join(NEXT_KEY).exists();
-    let path = dir.join(if is_begun { NEXT_CERTIFICATE } else { PREVIOUS_CERTIFICATE });
+    let is_started = dir.join(NEXT_KEY).exists();
+    let path = dir.join(if is_started { NEXT_CERTIFICATE } else { PREVIOUS_CERTIFICATE });
     if !path.exists() {
         return Ok(String::new());
     }
@@ -141,7 +141,7 @@ mod tests {
         check(Rotation::None, true, 1);
         for _ in 0..2 {
             begin_rotation(root, &name, id).unwrap();
-            check(Rotation::Begun, true, 2);
+            check(Rotation::Started, true, 2);
         }
         for _ in 0..2 {
             switch(root, &name, id).unwrap();
@@ -173,8 +173,8 @@ mod tests {
             std::fs::copy(dir.join("ca.pem"), dir.join("previous.pem")).unwrap();
         };
         let rename_key = |dir: &Path| std::fs::rename(dir.join("next.key"), dir.join("ca.key")).unwrap();
-        check(&|_| {}, Rotation::Begun);
-        check(&copy, Rotation::Begun);
+        check(&|_| {}, Rotation::Started);
+        check(&copy, Rotation::Started);
         check(
             &|dir| [&copy as &dyn Fn(&Path), &rename_key].iter().for_each(|step| step(dir)),
             Rotation::Switched,

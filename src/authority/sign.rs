@@ -35,8 +35,8 @@ pub struct Subject {
 }
 
 impl Subject {
-    fn uri(&self, holder: CertificateRole) -> String {
-        certificate::holder_uri(self.cluster_id, holder, self.node)
+    fn uri(&self, role: CertificateRole) -> String {
+        certificate::holder_uri(self.cluster_id, role, self.node)
     }
 
     fn uris(&self) -> Vec<String> {
@@ -53,19 +53,23 @@ impl Subject {
 impl Authority {
     /// Creates keys and certificates for the subject.
     pub fn issue(&self, subject: &Subject) -> Result<NodeFiles, AuthorityError> {
-        let wrong =
+        let certificate_error =
             |source| AuthorityError::Certificate { what: subject.uri(CertificateRole::Server), source };
         let issuer_pem = if subject.is_server && self.is_delegating {
-            Some(self.issuer(subject).map_err(wrong)?)
+            Some(self.issuer(subject).map_err(certificate_error)?)
         } else {
             None
         };
-        let node_pem = self.leaf(subject).map_err(wrong)?;
+        let node_pem = self.leaf(subject).map_err(certificate_error)?;
         Ok(NodeFiles { node_pem, issuer_pem, anchors_pem: self.anchors_pem.clone() })
     }
 
     fn leaf(&self, subject: &Subject) -> Result<String, rcgen::Error> {
-        self.signed(leaf_params(&subject.uris(), &subject.addresses, validity(LEAF_DAYS, self.until_s))?)
+        self.sign_certificate(leaf_params(
+            &subject.uris(),
+            &subject.addresses,
+            validity(LEAF_DAYS, self.until_s),
+        )?)
     }
 
     /// Creates a server's issuer. It can sign only leaves (path length 0), and peers check that it signed
@@ -77,10 +81,10 @@ impl Authority {
         params.distinguished_name.push(DnType::CommonName, format!("dkc issuer {}", subject.node));
         add_uris(&mut params, &[subject.uri(CertificateRole::Issuer)])?;
         params.use_authority_key_identifier_extension = true;
-        self.signed(params)
+        self.sign_certificate(params)
     }
 
-    fn signed(&self, params: CertificateParams) -> Result<String, rcgen::Error> {
+    fn sign_certificate(&self, params: CertificateParams) -> Result<String, rcgen::Error> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let certificate = params.signed_by(&key, &self.issuer)?;
         Ok(key.serialize_pem() + &certificate.pem())
@@ -89,6 +93,6 @@ impl Authority {
 
 /// Returns a validity period of `days` days from now, which ends at `until_s` at the latest.
 pub(super) fn validity(days: i64, until_s: i64) -> Validity {
-    let whole = Validity::days(OffsetDateTime::now_utc().unix_timestamp(), days);
-    Validity { until_s: whole.until_s.min(until_s), ..whole }
+    let full_validity = Validity::days(OffsetDateTime::now_utc().unix_timestamp(), days);
+    Validity { until_s: full_validity.until_s.min(until_s), ..full_validity }
 }

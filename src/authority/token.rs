@@ -15,14 +15,14 @@ pub fn new_token(
     nodes: &[Node],
     authority: Option<&Authority>,
 ) -> Result<(JoinToken, SecretHash), String> {
-    let fingerprints = authority.map(|it| dkc_net::tls::fingerprints(it.anchors_pem().as_bytes()));
-    let staying = nodes.iter().filter(|node| node.stays());
+    let fingerprints = authority.map(|issuer| dkc_net::tls::fingerprints(issuer.anchors_pem().as_bytes()));
+    let remaining = nodes.iter().filter(|node| node.stays());
     let token = JoinToken {
         cluster,
         id,
         secret: dkc_net::tls::new_secret()?,
         authorities: fingerprints.transpose()?.unwrap_or_default(),
-        servers: staying.map(|node| node.address.clone()).take(TOKEN_SERVERS_MAX).collect(),
+        servers: remaining.map(|node| node.address.clone()).take(TOKEN_SERVERS_MAX).collect(),
     };
     let hash = SecretHash(Sha256::digest(token.secret.0).into());
     Ok((token, hash))

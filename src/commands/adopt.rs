@@ -48,17 +48,18 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     hosts.insert(place.clone());
     let node = NodeName::Slave(cluster.clone(), id);
     // Only nodes of an inventory can be observed, so add the slave to a temporary copy of the inventory.
-    let asked = provisional(&inventory, &node, host.clone());
+    let temporary = provisional(&inventory, &node, host.clone());
     let scope = Scope::of(hosts, session.timeout());
-    let mut observed = observe::observe(&session.world, &asked, &scope).await;
+    let mut observed = observe::observe(&session.world, &temporary, &scope).await;
     operation::pin_learned(session)?;
-    let node_uuid = identity(&asked, &observed, &node)?;
+    let node_uuid = identity(&temporary, &observed, &node)?;
     if let Some(facts) = observed.facts(&place).filter(|facts| !facts.node(&node).exists) {
-        let there = observe::open(&session.world, &asked, &place).await.map_err(operation::world_error)?;
+        let connection =
+            observe::open(&session.world, &temporary, &place).await.map_err(operation::world_error)?;
         if let Some(joined_slave::Process { dir, .. }) =
-            joined_slave::process(&there, &node, node_uuid).await?
+            joined_slave::process(&connection, &node, node_uuid).await?
         {
-            return Err(refused(format!("slave {id} runs in {dir}, which is not below {}", facts.root))
+            return Err(refusal(format!("slave {id} runs in {dir}, which is not below {}", facts.root))
                 .next(format!("stop slave --id {id}, then adopt it with --dir {dir}")));
         }
         if let Some(dir) = dir {
@@ -70,13 +71,13 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
                 return Ok(());
             }
             session.confirm("Apply?")?;
-            joined_slave::move_to_root(&there, &node, node_uuid, &dir, &facts.root).await?;
-            observed = observe::observe(&session.world, &asked, &scope).await;
+            joined_slave::move_to_root(&connection, &node, node_uuid, &dir, &facts.root).await?;
+            observed = observe::observe(&session.world, &temporary, &scope).await;
         }
     }
     let view = view_of(&observed, &place, &node)?;
-    let config = config_of(view, &asked, &node, node_uuid)?;
-    let Role::Slave(role) = config.role else { return Err(refused(format!("{node} is not a slave"))) };
+    let config = config_of(view, &temporary, &node, node_uuid)?;
+    let Role::Slave(role) = config.role else { return Err(refusal(format!("{node} is not a slave"))) };
     let deployed = view.files.get(layout::CONFIG).cloned().unwrap_or_default();
     let request = AdoptSlave { cluster, id, host, node_uuid, pairs: role.pairs, deployed };
     session.edit(|inventory| edit::adopt_slave(inventory, &request))
@@ -84,9 +85,9 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 
 /// Returns a copy of the inventory that has a placeholder for the slave, unless the id is already in use.
 fn provisional(inventory: &Inventory, node: &NodeName, host: Option<HostAddress>) -> Inventory {
-    let mut asked = inventory.clone();
+    let mut temporary = inventory.clone();
     if let NodeName::Slave(cluster, id) = node {
-        asked.slaves.entry(*id).or_insert_with(|| Slave {
+        temporary.slaves.entry(*id).or_insert_with(|| Slave {
             cluster: cluster.clone(),
             host,
             node_uuid: NodeUuid(uuid::Uuid::nil()),
@@ -94,11 +95,11 @@ fn provisional(inventory: &Inventory, node: &NodeName, host: Option<HostAddress>
             deployed: None,
         });
     }
-    asked
+    temporary
 }
 
-fn refused(what: String) -> CommandError {
-    CommandError::unchanged(&codes::NOT_ADOPTED, what)
+fn refusal(message: String) -> CommandError {
+    CommandError::unchanged(&codes::NOT_ADOPTED, message)
 }
 
 /// Returns the UUID that the cluster enrolled under the slave's id.
@@ -113,7 +114,7 @@ fn identity(
     let view = tokens_of(inventory, observed, cluster).map_err(|error| error.now("nothing changed"))?;
     let found = view.enrolled.iter().find(|(_, slave)| slave.id == *id);
     found.map(|(uuid, _)| *uuid).ok_or_else(|| {
-        refused(format!("no slave {id} joined {cluster} with a token"))
+        refusal(format!("no slave {id} joined {cluster} with a token"))
             .next(format!("token list -n {cluster}"))
     })
 }
@@ -126,7 +127,7 @@ fn view_of<'a>(
     match observed.hosts.get(place) {
         Some(HostView::Facts(facts)) => match facts.nodes.get(node).filter(|view| view.exists) {
             Some(view) => Ok(view),
-            None => Err(refused(format!("{place} has no {}/{node}", facts.root))
+            None => Err(refusal(format!("{place} has no {}/{node}", facts.root))
                 .next("status shows where each slave that joined is connected from\nif it is in another directory: add --dir DIR")),
 },
         Some(HostView::Silent { message, .. }) => {
@@ -145,13 +146,13 @@ fn config_of(
     identity: NodeUuid,
 ) -> Result<NodeConfig, CommandError> {
     let text = view.config_text.as_deref().unwrap_or_default();
-    let config = NodeConfig::parse(text, layout::CONFIG).map_err(|error| refused(error.to_string()))?;
+    let config = NodeConfig::parse(text, layout::CONFIG).map_err(|error| refusal(error.to_string()))?;
     let cluster = inventory.clusters.get(node.cluster()).map(|cluster| cluster.id);
     if Some(config.cluster_id) != cluster {
-        return Err(refused(format!("{node} belongs to another cluster ({})", config.cluster_id)));
+        return Err(refusal(format!("{node} belongs to another cluster ({})", config.cluster_id)));
     }
     if view.marker != Some(identity) || config.node_uuid != identity {
-        return Err(refused(format!("{node} has the identity {}, not {identity}", config.node_uuid)));
+        return Err(refusal(format!("{node} has the identity {}, not {identity}", config.node_uuid)));
     }
     Ok(config)
 }

@@ -102,11 +102,11 @@ async fn run_config(session: &mut Session, args: ConfigArgs) -> Result<(), Comma
     operation::carry_out(session, plan, record).await
 }
 
-/// Returns the clusters that `of` selects. If it names a configuration group without clusters, prints a note
-/// and returns `None`.
-pub fn clusters(session: &Session, of: &OfConfig) -> Result<Option<Vec<ClusterName>>, CommandError> {
+/// Returns the clusters that `config_args` selects. If it names a configuration group without clusters,
+/// prints a note and returns `None`.
+pub fn clusters(session: &Session, config_args: &OfConfig) -> Result<Option<Vec<ClusterName>>, CommandError> {
     let inventory = session.inventory()?;
-    match session.config_target(of)? {
+    match session.config_target(config_args)? {
         ConfigTarget::Cluster(name) => {
             let filter = show::ClusterFilter { name: Some(name.clone()), host: None };
             show::list_clusters(&inventory, &filter)?;

@@ -44,9 +44,9 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         }
     }
     let known = args.no.iter().filter_map(|number| inventory.server(&cluster, *number));
-    let come = known.map(|server| server.address.clone()).chain(args.servers).collect();
+    let joining = known.map(|server| server.address.clone()).chain(args.servers).collect();
     let (leave, allow_no_tolerance) = (Vec::new(), args.allow_no_tolerance);
-    let wanted = MemberChanges { cluster, come, leave, is_detached: false, allow_no_tolerance };
+    let wanted = MemberChanges { cluster, joining, leave, is_detached: false, allow_no_tolerance };
     change_members::run(session, "attach", wanted, &HowArgs { stage: false, allow_no_tolerance }).await
 }
 
@@ -70,7 +70,7 @@ async fn leave_other_cluster(
     }
     let wanted = MemberChanges {
         cluster: name.clone(),
-        come: Vec::new(),
+        joining: Vec::new(),
         leave: vec![number],
         is_detached: false,
         allow_no_tolerance: false,

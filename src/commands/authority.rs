@@ -89,21 +89,21 @@ fn export(session: &Session, args: &ExportArgs) -> Result<(), CommandError> {
     let name = session.cluster_name(args.of.name.as_ref())?;
     let inventory = session.inventory()?;
     let cluster = inventory.clusters.get(&name).ok_or_else(|| unknown(&format!("cluster {name}")))?;
-    let copy = AuthorityCopy::of(&session.store.authority_dir(), &name, cluster.id)?;
+    let copy = AuthorityCopy::load(&session.store.authority_dir(), &name, cluster.id)?;
     let (file, shown) = (&args.to, args.to.display());
     if file.symlink_metadata().is_ok() {
         return Err(cannot(file, "write", "it exists").next("name another file, or remove this one"));
     }
     let recipients = EncryptTo::all(&args.encrypt_to)?;
-    let how = match recipients.len() {
+    let protection = match recipients.len() {
         0 => "with a passphrase".to_owned(),
         1 => "to 1 recipient".to_owned(),
-        many => format!("to {many} recipients"),
+        count => format!("to {count} recipients"),
     };
     if session.settings.dry_run {
-        session
-            .ui
-            .say(&format!("would write the certificate authority of {name} into {shown}, encrypted {how}"));
+        session.ui.say(&format!(
+            "would write the certificate authority of {name} into {shown}, encrypted {protection}"
+        ));
         return Ok(());
     }
     let readers = if recipients.is_empty() {
@@ -114,16 +114,16 @@ fn export(session: &Session, args: &ExportArgs) -> Result<(), CommandError> {
         Readers::Recipients(recipients)
     };
     let written = copy
-        .sealed(&readers)
+        .encrypt(&readers)
         .and_then(|sealed| dkc_platform::durable_file::replace(file, &sealed, FILE_MODE));
     written.map_err(|error| cannot(file, "write", &error.to_string()))?;
-    session.ui.say(&format!("{shown}: the certificate authority of {name}, encrypted {how}"));
+    session.ui.say(&format!("{shown}: the certificate authority of {name}, encrypted {protection}"));
     session.ui.say("keep this file on another machine, and store its passphrase or key separately");
     Ok(())
 }
 
 async fn import(session: &mut Session, args: &ImportArgs) -> Result<(), CommandError> {
-    let copy = opened(session, args)?;
+    let copy = read_copy(session, args)?;
     let name = &copy.cluster;
     let inventory = session.inventory()?;
     check_cluster(&inventory, &copy)?;
@@ -131,14 +131,14 @@ async fn import(session: &mut Session, args: &ImportArgs) -> Result<(), CommandE
     if copy.is_in(&root)? {
         return session.nothing_to_do(&format!("{name}: its certificate authority is there already"));
     }
-    let trust = asked(session, &inventory, &copy).await?;
+    let trust = query_trust(session, &inventory, &copy).await?;
     if session.settings.dry_run {
-        session.ui.say(&format!("would import the certificate authority of {name}; {}", trust.words()));
+        session.ui.say(&format!("would import the certificate authority of {name}; {}", trust.describe()));
         return Ok(());
     }
     let _claimed = session.store.claim([Claim::Cluster(name.clone())].into(), &session.line)?;
     copy.place(&root, trust.other.as_deref())?;
-    session.ui.say(&format!("{name}: its certificate authority is imported; {}", trust.words()));
+    session.ui.say(&format!("{name}: its certificate authority is imported; {}", trust.describe()));
     if trust.other.is_some() {
         session.ui.say(&format!("{name}: it was being replaced; tls rotate -n {name} --ca ends that"));
     }
@@ -146,7 +146,7 @@ async fn import(session: &mut Session, args: &ImportArgs) -> Result<(), CommandE
 }
 
 /// Reads and decrypts the file named by `--from`.
-fn opened(session: &Session, args: &ImportArgs) -> Result<AuthorityCopy, CommandError> {
+fn read_copy(session: &Session, args: &ImportArgs) -> Result<AuthorityCopy, CommandError> {
     let file = args.from.as_path();
     let mut sealed = Vec::new();
     let read = fs::File::open(file).and_then(|from| from.take(COPY_MAX_BYTES + 1).read_to_end(&mut sealed));
@@ -155,7 +155,7 @@ fn opened(session: &Session, args: &ImportArgs) -> Result<AuthorityCopy, Command
         return Err(cannot(file, "use", "it is too large for an authority"));
     }
     let refused = |error: CopyError| match error {
-        CopyError::OtherKeys | CopyError::WrongPassphrase => locked(file, &error.to_string()),
+        CopyError::OtherKeys | CopyError::WrongPassphrase => locked_error(file, &error.to_string()),
         error => cannot(file, "use", &error.to_string()),
     };
     let opener = match (AuthorityCopy::wants_passphrase(&sealed).map_err(refused)?, &args.identity) {
@@ -163,10 +163,10 @@ fn opened(session: &Session, args: &ImportArgs) -> Result<AuthorityCopy, Command
             let secrets = passphrase::known(session, args.passphrase_file.as_deref())?;
             return with_any(&secrets, &sealed).map_err(refused);
         }
-        (true, Some(_)) => return Err(locked(file, "it is encrypted with a passphrase, not to a key")),
+        (true, Some(_)) => return Err(locked_error(file, "it is encrypted with a passphrase, not to a key")),
         (false, Some(identity)) => Opener::Identities(Identities::read(identity)?),
         (false, None) => {
-            let error = locked(file, "it is encrypted to public keys");
+            let error = locked_error(file, "it is encrypted to public keys");
             return Err(error.next("--identity FILE, with the secret key of one of them"));
         }
     };
@@ -196,7 +196,7 @@ fn check_cluster(inventory: &Inventory, copy: &AuthorityCopy) -> Result<(), Comm
     let name = &copy.cluster;
     match inventory.clusters.get(name) {
         Some(cluster) if cluster.id == copy.id => Ok(()),
-        Some(cluster) => Err(foreign(format!("the file has the authority of another cluster {name}"))
+        Some(cluster) => Err(foreign_error(format!("the file has the authority of another cluster {name}"))
             .cause(format!("its id is {}, and {} in the inventory", copy.id, cluster.id))
             .next("use the file of this cluster, or another --inventory")),
         None => Err(unknown(&format!("cluster {name}, whose authority the file has,"))
@@ -206,24 +206,24 @@ fn check_cluster(inventory: &Inventory, copy: &AuthorityCopy) -> Result<(), Comm
 
 /// The result of asking the servers whether they trust an authority.
 struct Trust {
-    asked: usize,
+    queried: usize,
     trusting: usize,
     /// The certificate of a second authority that the servers also trust, during a rotation.
     other: Option<String>,
 }
 
 impl Trust {
-    fn words(&self) -> String {
-        match self.asked {
+    fn describe(&self) -> String {
+        match self.queried {
             0 => "no server is installed yet".into(),
-            asked => format!("{} of {asked} servers answered, and all of these trust it", self.trusting),
+            queried => format!("{} of {queried} servers answered, and all of these trust it", self.trusting),
         }
     }
 }
 
 /// Asks the servers for their trust anchors, and fails if an installed server does not trust the copy. A node
 /// with a certificate from an untrusted authority would be cut off from the cluster.
-async fn asked(
+async fn query_trust(
     session: &Session,
     inventory: &Inventory,
     copy: &AuthorityCopy,
@@ -231,11 +231,11 @@ async fn asked(
     let name = &copy.cluster;
     let servers = inventory.servers_of(name);
     operation::connect(session, inventory, &servers).await;
-    let (said, silent) =
+    let (replies, silent) =
         operation::ask_each(session, &servers, |node| anchors(&session.world, inventory, node)).await?;
-    let installed: Vec<_> = said.iter().filter(|(_, anchors)| !anchors.is_empty()).collect();
-    let is_founded = inventory.clusters.get(name).is_some_and(|cluster| cluster.founded);
-    if installed.is_empty() && (is_founded || !silent.is_empty()) {
+    let installed: Vec<_> = replies.iter().filter(|(_, anchors)| !anchors.is_empty()).collect();
+    let is_bootstrapped = inventory.clusters.get(name).is_some_and(|cluster| cluster.founded);
+    if installed.is_empty() && (is_bootstrapped || !silent.is_empty()) {
         let error = CommandError::unchanged(
             &codes::NO_SERVER,
             format!("no server of {name} reports its trusted CAs"),
@@ -246,14 +246,17 @@ async fn asked(
     let judged = installed.iter().map(|(node, anchors)| (node, copy.others_trusted(anchors)));
     let (trusting, not): (Vec<_>, Vec<_>) = judged.partition(|(_, others)| others.is_some());
     if !not.is_empty() {
-        let error =
-            foreign(format!("{} of {} servers do not trust this authority of {name}", not.len(), said.len()))
-                .next(format!("use the file that was exported after the last tls rotate -n {name} --ca"));
+        let error = foreign_error(format!(
+            "{} of {} servers do not trust this authority of {name}",
+            not.len(),
+            replies.len()
+        ))
+        .next(format!("use the file that was exported after the last tls rotate -n {name} --ca"));
         return Err(error.causes(not.iter().map(|(node, _)| format!("{node} trusts another one"))));
     }
     let other = trusting.iter().find_map(|(_, others)| others.as_ref()?.first().cloned());
-    let asked = if installed.is_empty() { 0 } else { servers.len() };
-    Ok(Trust { asked, trusting: trusting.len(), other })
+    let queried = if installed.is_empty() { 0 } else { servers.len() };
+    Ok(Trust { queried, trusting: trusting.len(), other })
 }
 
 /// Reads the certificates of the authorities that a node trusts. The text is empty if it is not installed.
@@ -266,19 +269,19 @@ pub(super) async fn anchors(
     Ok(host.must(Script::new("the trust anchors", ANCHORS, &[&dir], STEP_LIMIT)).await?.text())
 }
 
-fn unknown(what: &str) -> CommandError {
-    CommandError::unchanged(&codes::UNKNOWN_CLUSTER, format!("{what} is not registered"))
+fn unknown(message: &str) -> CommandError {
+    CommandError::unchanged(&codes::UNKNOWN_CLUSTER, format!("{message} is not registered"))
 }
 
-fn cannot(file: &Path, what: &str, why: &str) -> CommandError {
-    let what = format!("cannot {what} {}", file.display());
-    CommandError::unchanged(&codes::AUTHORITY_FILE, what).cause(why)
+fn cannot(file: &Path, message: &str, reason: &str) -> CommandError {
+    let message = format!("cannot {message} {}", file.display());
+    CommandError::unchanged(&codes::AUTHORITY_FILE, message).cause(reason)
 }
 
-fn locked(file: &Path, why: &str) -> CommandError {
-    CommandError::unchanged(&codes::AUTHORITY_LOCKED, format!("cannot read {}", file.display())).cause(why)
+fn locked_error(file: &Path, reason: &str) -> CommandError {
+    CommandError::unchanged(&codes::AUTHORITY_LOCKED, format!("cannot read {}", file.display())).cause(reason)
 }
 
-fn foreign(what: String) -> CommandError {
-    CommandError::unchanged(&codes::AUTHORITY_FOREIGN, what)
+fn foreign_error(message: String) -> CommandError {
+    CommandError::unchanged(&codes::AUTHORITY_FOREIGN, message)
 }

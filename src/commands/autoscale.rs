@@ -111,22 +111,22 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     operation::cluster_servers("autoscale", &inventory, &name)?;
     SelectorMatches::parse(session.resolver(&inventory), &args.spares, None)?;
     check_consent(session)?;
-    let cut_off = if session.settings.dry_run { None } else { own_cut_off(session, &name, &inventory) };
+    let unfinished = if session.settings.dry_run { None } else { own_unfinished(session, &name, &inventory) };
     let mut loops = AutoscaleLoop {
         args,
         rules,
         name,
         scaler: Scaler::default(),
-        began: Instant::now(),
+        started: Instant::now(),
         last: None,
-        cut_off,
+        unfinished,
     };
     loops.run(session).await
 }
 
 /// Returns the id of an operation that an earlier `autoscale` left unfinished, unless the cluster's members
 /// have been changed since.
-fn own_cut_off(session: &Session, name: &ClusterName, inventory: &Inventory) -> Option<String> {
+fn own_unfinished(session: &Session, name: &ClusterName, inventory: &Inventory) -> Option<String> {
     let dir = session.store.journal_dir();
     let newest =
         JournalContent::newest_if_open(&dir, inventory.generation, |plan| changes_members(plan, name))?;
@@ -189,25 +189,25 @@ struct AutoscaleLoop {
     rules: Rules,
     name: ClusterName,
     scaler: Scaler,
-    began: Instant,
+    started: Instant,
     /// The previous observation and its time in milliseconds since `began`, used to compute rates.
     last: Option<(ObservedState, u64)>,
     /// The id of an operation that failed partway. It is resumed before any new step starts.
-    cut_off: Option<String>,
+    unfinished: Option<String>,
 }
 
 impl AutoscaleLoop {
     async fn run(&mut self, session: &mut Session) -> Result<(), CommandError> {
-        let (mut failures, mut said) = (0, String::new());
+        let (mut failures, mut last_printed) = (0, String::new());
         let mut unfit = BTreeSet::new();
         loop {
-            let (look, mut spares) = self.look(session, &unfit).await?;
-            let decision = match &look {
-                Some(look) => self.decide(session, look, &mut spares).await?,
+            let (sample, mut spares) = self.sample(session, &unfit).await?;
+            let decision = match &sample {
+                Some(sample) => self.decide(session, sample, &mut spares).await?,
                 None => Decision::Wait("no server reports a ring".into()),
             };
-            if self.cut_off.is_none() {
-                self.tell(session, look.as_ref(), &spares, &decision, &mut said);
+            if self.unfinished.is_none() {
+                self.report(session, sample.as_ref(), &spares, &decision, &mut last_printed);
             }
             match self.carry_out(session, &decision, spares.first()).await {
                 Ok(()) => failures = 0,
@@ -219,14 +219,16 @@ impl AutoscaleLoop {
                     session.report(&error);
                     failures += 1;
                     // Try another spare next time. When none is left, start over with all of them.
-                    let is_about_spare = needs_spare(&decision);
+                    let wants_spare = needs_spare(&decision);
                     match spares.len() {
                         0 | 1 => unfit.clear(),
-                        _ => unfit.extend(spares.first().filter(|_| is_about_spare).map(|s| s.host.clone())),
+                        _ => unfit.extend(spares.first().filter(|_| wants_spare).map(|s| s.host.clone())),
                     }
                     if failures == FAILURES_MAX {
-                        let what = format!("autoscale: {FAILURES_MAX} steps in a row failed");
-                        return Err(CommandError::new(error.code, what).next("status, then autoscale again"));
+                        let message = format!("autoscale: {FAILURES_MAX} steps in a row failed");
+                        return Err(
+                            CommandError::new(error.code, message).next("status, then autoscale again")
+                        );
                     }
                 }
             }
@@ -239,7 +241,7 @@ impl AutoscaleLoop {
 
     /// Observes the cluster. Returns its state, if a server reports a ring, and the spares that are not in
     /// `unfit`.
-    async fn look(
+    async fn sample(
         &mut self,
         session: &mut Session,
         unfit: &BTreeSet<HostAddress>,
@@ -248,11 +250,11 @@ impl AutoscaleLoop {
         let nodes = inventory.servers_of(&self.name);
         let hosts = nodes.iter().filter_map(|node| inventory.host_of(node));
         let (inventory, observed) = operation::observe(session, hosts).await?;
-        let at_ms = self.began.elapsed().as_millis() as u64;
+        let at_ms = self.started.elapsed().as_millis() as u64;
         let before = self.last.as_ref().map(|(observed, at_ms)| (observed, *at_ms));
-        let look = autoscale::look(&inventory, &self.name, before, (&observed, at_ms));
+        let sample = autoscale::look(&inventory, &self.name, before, (&observed, at_ms));
         self.last = Some((observed, at_ms));
-        Ok((look, self.spares(&inventory, unfit)?))
+        Ok((sample, self.spares(&inventory, unfit)?))
     }
 
     /// Decides on the next step. If the step needs a spare, removes the unreachable hosts from `spares`, and
@@ -260,11 +262,11 @@ impl AutoscaleLoop {
     async fn decide(
         &mut self,
         session: &mut Session,
-        look: &UsageSample,
+        sample: &UsageSample,
         spares: &mut Vec<NodeAddress>,
     ) -> Result<Decision, CommandError> {
         let before = self.scaler.clone();
-        let decision = self.scaler.decide(&self.rules, look, spares.len());
+        let decision = self.scaler.decide(&self.rules, sample, spares.len());
         if !needs_spare(&decision) {
             return Ok(decision);
         }
@@ -276,9 +278,9 @@ impl AutoscaleLoop {
         }
         self.scaler = before;
         let silent: Vec<&str> = hosts.iter().map(HostAddress::as_str).collect();
-        Ok(match self.scaler.decide(&self.rules, look, 0) {
-            Decision::Wait(why) => {
-                Decision::Wait(format!("{why} that answers: check host {}", silent.join(" ")))
+        Ok(match self.scaler.decide(&self.rules, sample, 0) {
+            Decision::Wait(reason) => {
+                Decision::Wait(format!("{reason} that answers: check host {}", silent.join(" ")))
             }
             other => other,
         })
@@ -298,25 +300,25 @@ impl AutoscaleLoop {
         Ok(spares.into_iter().map(|host| NodeAddress { host, port: self.args.port }).collect())
     }
 
-    /// Prints the decision. Text output skips a decision that differs from the previous one (`said`) only in
-    /// its numbers.
-    fn tell(
+    /// Prints the decision. Text output skips a decision that differs from the previous one (`last_printed`)
+    /// only in its numbers.
+    fn report(
         &self,
         session: &Session,
-        look: Option<&UsageSample>,
+        sample: Option<&UsageSample>,
         spares: &[NodeAddress],
         decision: &Decision,
-        said: &mut String,
+        last_printed: &mut String,
     ) {
-        let (word, why) = words(decision);
-        let servers = look.map_or(0, |look| look.servers.len());
+        let (word, why) = describe(decision);
+        let servers = sample.map_or(0, |sample| sample.servers.len());
         let kind: String =
             format!("{word} {servers} {why}").chars().filter(|c| !c.is_ascii_digit()).collect();
         let is_json = session.settings.output.is_some();
-        if *said == kind && !is_json {
+        if *last_printed == kind && !is_json {
             return;
         }
-        *said = kind;
+        *last_printed = kind;
         let line =
             format!("{}: {}, {} spare: {word}: {why}", self.name, count(servers, "server"), spares.len());
         if !is_json {
@@ -343,7 +345,7 @@ impl AutoscaleLoop {
         spare: Option<&NodeAddress>,
     ) -> Result<(), CommandError> {
         let before = session.inventory()?.generation;
-        let (line, done) = match self.cut_off.take() {
+        let (line, done) = match self.unfinished.take() {
             Some(operation) => (format!("resume {operation}"), operation::resume(session, &operation).await),
             None => {
                 let Some((verb, line, wanted)) = change(&self.name, decision, spare) else { return Ok(()) };
@@ -357,7 +359,7 @@ impl AutoscaleLoop {
         if !session.settings.dry_run {
             let after = session.inventory().map_or(before, |inventory| inventory.generation);
             session.record(&format!("{line}{MARK}"), &done, (before, after));
-            self.cut_off = JournalContent::cut_off(&session.store.journal_dir(), after, &done);
+            self.unfinished = JournalContent::cut_off(&session.store.journal_dir(), after, &done);
         }
         done
     }
@@ -374,7 +376,7 @@ fn change(
     decision: &Decision,
     spare: Option<&NodeAddress>,
 ) -> Option<(&'static str, String, MemberChanges)> {
-    let (verb, line, come, leave) = match (decision, spare) {
+    let (verb, line, joining, leave) = match (decision, spare) {
         (Decision::Grow { .. }, Some(spare)) => {
             ("grow", format!("grow -n {cluster} {spare}"), Some(spare), None)
         }
@@ -390,7 +392,7 @@ fn change(
     };
     let wanted = MemberChanges {
         cluster: cluster.clone(),
-        come: come.cloned().into_iter().collect(),
+        joining: joining.cloned().into_iter().collect(),
         leave: leave.into_iter().collect(),
         is_detached: false,
         allow_no_tolerance: false,
@@ -404,7 +406,7 @@ async fn step(session: &mut Session, verb: &str, wanted: MemberChanges) -> Resul
     change_members::carry_out(session, &cluster, prepared).await
 }
 
-fn words(decision: &Decision) -> (&'static str, String) {
+fn describe(decision: &Decision) -> (&'static str, String) {
     match decision {
         Decision::Wait(why) => ("wait", why.clone()),
         Decision::Grow { why } => ("grow", why.clone()),
@@ -423,17 +425,23 @@ mod tests {
     fn an_autoscale_step_is_an_ordinary_command_line() {
         let (name, spare): (ClusterName, NodeAddress) =
             ("c0".parse().unwrap(), "10.0.0.9:8020".parse().unwrap());
-        let check = |decision: Decision, want: &str, come: Option<&NodeAddress>, leave: Option<MemberNo>| {
+        let check = |decision: Decision,
+                     want: &str,
+                     joining: Option<&NodeAddress>,
+                     leave: Option<MemberNo>| {
             let (verb, line, wanted) = change(&name, &decision, Some(&spare)).expect("a change");
             assert_eq!((line.as_str(), line.split(' ').next()), (want, Some(verb)));
-            assert_eq!((wanted.come.first(), wanted.leave.first().copied()), (come, leave), "{want}");
+            assert_eq!((wanted.joining.first(), wanted.leave.first().copied()), (joining, leave), "{want}");
         };
-        let (number, why) = (MemberNo(1), String::new());
-        check(Decision::Grow { why: why.clone() }, "grow -n c0 10.0.0.9:8020", Some(&spare), None);
-        check(Decision::Shrink { number, why: why.clone() }, "shrink -n c0 --no 1", None, Some(number));
+        let (number, reason) = (MemberNo(1), String::new());
+        check(Decision::Grow { why: reason.clone() }, "grow -n c0 10.0.0.9:8020", Some(&spare), None);
+        check(Decision::Shrink { number, why: reason.clone() }, "shrink -n c0 --no 1", None, Some(number));
         let line = "replace -n c0 --no 1 --address 10.0.0.9:8020";
-        check(Decision::Replace { number, why: why.clone() }, line, Some(&spare), Some(number));
-        assert!(change(&name, &Decision::Replace { number, why: why.clone() }, None).is_none(), "no shrink");
-        assert!(change(&name, &Decision::Wait(why), Some(&spare)).is_none());
+        check(Decision::Replace { number, why: reason.clone() }, line, Some(&spare), Some(number));
+        assert!(
+            change(&name, &Decision::Replace { number, why: reason.clone() }, None).is_none(),
+            "no shrink"
+        );
+        assert!(change(&name, &Decision::Wait(reason), Some(&spare)).is_none());
     }
 }

@@ -143,7 +143,9 @@ pub const DEFAULT_DIRECTORY: &str = crate::store::BACKUPS_DIRECTORY;
 /// may be resumed from another working directory.
 pub fn location(session: &Session, given: Option<&BackupLocation>) -> Result<BackupLocation, CommandError> {
     let path = match given {
-        Some(far @ (BackupLocation::Bucket { .. } | BackupLocation::Host { .. })) => return Ok(far.clone()),
+        Some(remote @ (BackupLocation::Bucket { .. } | BackupLocation::Host { .. })) => {
+            return Ok(remote.clone());
+        }
         Some(BackupLocation::Directory(path)) => path.clone(),
         None => session.store.dir().join(DEFAULT_DIRECTORY),
     };
@@ -155,7 +157,7 @@ pub fn location(session: &Session, given: Option<&BackupLocation>) -> Result<Bac
 
 /// Returns the ` --from PLACE` option to append to a suggested command, or an empty string for the default
 /// location.
-pub fn from_words(session: &Session, given: Option<&BackupLocation>) -> Result<String, CommandError> {
+pub fn from_option(session: &Session, given: Option<&BackupLocation>) -> Result<String, CommandError> {
     match given {
         Some(_) => Ok(format!(" --from {}", location(session, given)?)),
         None => Ok(String::new()),
@@ -178,15 +180,15 @@ pub fn place_text(place: &BackupLocation) -> Result<String, CommandError> {
 }
 
 /// Returns a one-line summary of a backup.
-fn words(manifest: &Manifest) -> String {
+fn describe(manifest: &Manifest) -> String {
     let (records, chunks, bytes) = (manifest.records(), manifest.chunks.len(), manifest.bytes());
-    let what = if manifest.recovered.is_empty() { "of" } else { "of a recovery, the newest of" };
+    let text = if manifest.recovered.is_empty() { "of" } else { "of a recovery, the newest of" };
     let sealed = if manifest.encrypted_to.is_empty() { "" } else { ", encrypted" };
     let needs: Vec<&str> = manifest.needs().into_iter().collect();
     let needs =
         if needs.is_empty() { String::new() } else { format!(" beside those of {}", needs.join(", ")) };
     format!(
-        "{} in {}, {}{needs}{sealed}, {what} {}",
+        "{} in {}, {}{needs}{sealed}, {text} {}",
         numbers::count(records, "record"),
         numbers::count(chunks, "file"),
         numbers::bytes(bytes),
@@ -229,9 +231,9 @@ fn list(session: &Session, at: &Location) -> Result<(), CommandError> {
     let owners = Owners::new(&location, &backups, inventory.as_ref());
     let owner_of = |manifest: &Manifest| {
         let (owner, name) = (owners.of(manifest), &manifest.cluster);
-        let has_namesake = owners.ids_named(name).len() > 1
+        let has_name_clash = owners.ids_named(name).len() > 1
             || inventory.as_ref().is_some_and(|inventory| inventory.clusters.contains_key(name));
-        (owner.later_histories > 0 || (!owner.is_registered && has_namesake)).then(|| owner.describe(name))
+        (owner.later_histories > 0 || (!owner.is_registered && has_name_clash)).then(|| owner.describe(name))
     };
     for (name, read) in &backups {
         let listed = match &read {
@@ -273,11 +275,11 @@ fn list(session: &Session, at: &Location) -> Result<(), CommandError> {
 fn list_windows(listing: &mut Listing, name: &ClusterName, rows: Vec<windows::Row>, own: Option<ClusterId>) {
     let backup = &continuous::directory_name(name);
     let expected = own.or(rows.first().and_then(|row| row.cluster_id));
-    let has_namesake = rows.iter().any(|row| row.cluster_id != expected);
-    for windows::Row { cluster_id, time_ms, description, trouble, window } in rows {
+    let has_name_clash = rows.iter().any(|row| row.cluster_id != expected);
+    for windows::Row { cluster_id, time_ms, description, problem, window } in rows {
         let (cluster, time) = (name.to_string(), time_ms.map(time_of).unwrap_or_default());
         let owner =
-            cluster_id.filter(|id| has_namesake && own != Some(*id)).map(|id| format!("{name} ({id})"));
+            cluster_id.filter(|id| has_name_clash && own != Some(*id)).map(|id| format!("{name} ({id})"));
         let description = &description;
         let row = BackupRow {
             backup,
@@ -288,7 +290,7 @@ fn list_windows(listing: &mut Listing, name: &ClusterName, rows: Vec<windows::Ro
             records: 0,
             bytes: 0,
             description,
-            trouble,
+            trouble: problem,
             window,
         };
         listing.add(row, &[("records", ""), ("bytes", "")]);
@@ -322,13 +324,13 @@ fn verify(session: &Session, args: &VerifyArgs) -> Result<(), CommandError> {
     }
     let mut backup = open(session, name, from)?;
     unlock(&mut backup, &args.key)?;
-    let largest = check_whole(session, &backup, Selection::default(), |_, _| {})?.largest_value_bytes;
+    let largest = check_all_files(session, &backup, Selection::default(), |_, _| {})?.largest_value_bytes;
     let manifest = &backup.manifest;
     if largest > VALUE_MAX_BYTES_DEFAULT {
         session.ui.say(&format!("a restore needs a cluster whose value_max_bytes is at least {largest}"));
     }
     let unread = if backup.is_readable() { "" } else { "; its records were not read: that needs --identity" };
-    session.ui.data_line(&format!("{}: whole, {}{unread}", manifest.name, words(manifest)));
+    session.ui.data_line(&format!("{}: whole, {}{unread}", manifest.name, describe(manifest)));
     Ok(())
 }
 
@@ -340,10 +342,10 @@ fn delete(session: &Session, existing: &ExistingBackupArgs) -> Result<(), Comman
     let place = location.join(&existing.backup);
     let store = place.open()?;
     // A damaged backup may be deleted, but a directory that is not a backup may not.
-    let what = match Manifest::read(&*store) {
+    let text = match Manifest::read(&*store) {
         Ok(manifest) => {
             windows::warn_if_first_base(session, &location, &manifest.cluster, &existing.backup);
-            words(&manifest)
+            describe(&manifest)
         }
         Err(error @ (ArchiveError::NoBackup { .. } | ArchiveError::File { .. })) => {
             return Err(error.into());
@@ -354,7 +356,7 @@ fn delete(session: &Session, existing: &ExistingBackupArgs) -> Result<(), Comman
     if !by.is_empty() {
         return Err(ArchiveError::Needed { path: place.shown(), by }.into());
     }
-    session.ui.say(&format!("deletes {place}: {what}"));
+    session.ui.say(&format!("deletes {place}: {text}"));
     warn_of_owner(session, &location, &existing.backup)?;
     if session.settings.dry_run {
         return Ok(());
@@ -371,7 +373,7 @@ fn warn_of_owner(session: &Session, place: &BackupLocation, name: &str) -> Resul
     let (found, inventory) = (archive::list(place)?, session.inventory().ok());
     let owners = Owners::new(place, &found, inventory.as_ref());
     if let Some((_, manifest)) = owners.backups().iter().find(|(other, _)| *other == name) {
-        warn_of_namesake(session, name, manifest);
+        warn_of_name_clash(session, name, manifest);
     }
     let last = owners.last_restorable_among(&BTreeSet::from([name]))?;
     warn_of_last(session, &owners, &last);
@@ -379,7 +381,7 @@ fn warn_of_owner(session: &Session, place: &BackupLocation, name: &str) -> Resul
 }
 
 /// Warns if the backup's cluster and a cluster in the inventory have the same name but different ids.
-fn warn_of_namesake(session: &Session, name: &str, manifest: &Manifest) {
+fn warn_of_name_clash(session: &Session, name: &str, manifest: &Manifest) {
     let (Ok(inventory), cluster) = (session.inventory(), &manifest.cluster) else { return };
     let owner = Owners::of_lone(manifest, &inventory);
     if !owner.is_registered && inventory.clusters.contains_key(cluster) {
@@ -416,7 +418,7 @@ pub fn unlock(backup: &mut Backup, key: &IdentityArgs) -> Result<(), CommandErro
 }
 
 /// Reads and checks every file of the backup, and counts the records in `selection`.
-pub fn check_whole(
+pub fn check_all_files(
     session: &Session,
     backup: &Backup,
     selection: Selection<'_>,
@@ -443,9 +445,9 @@ pub fn check_whole(
 
 /// Returns the id of a cluster. Fails if it is not registered, and names `backup VERB` in that error.
 fn cluster_id(session: &Session, verb: &str, cluster: &ClusterName) -> Result<ClusterId, CommandError> {
-    let what = format!("backup {verb}: cluster {cluster} is not registered");
+    let text = format!("backup {verb}: cluster {cluster} is not registered");
     let id = session.inventory()?.clusters.get(cluster).map(|known| known.id);
-    id.ok_or_else(|| CommandError::unchanged(&codes::UNKNOWN_NAME, what).next("list cluster"))
+    id.ok_or_else(|| CommandError::unchanged(&codes::UNKNOWN_NAME, text).next("list cluster"))
 }
 
 /// Returns the command line that runs `backup VERB` for a cluster with this program.

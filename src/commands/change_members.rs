@@ -23,7 +23,7 @@ use crate::world::names::with_alias_users;
 #[derive(Debug, Clone)]
 pub struct MemberChanges {
     pub cluster: ClusterName,
-    pub come: Vec<NodeAddress>,
+    pub joining: Vec<NodeAddress>,
     pub leave: Vec<MemberNo>,
     /// If true, the leaving servers keep running as members without data.
     pub is_detached: bool,
@@ -57,9 +57,9 @@ pub async fn run(
     session: &mut Session,
     verb: &str,
     wanted: MemberChanges,
-    how: &HowArgs,
+    options: &HowArgs,
 ) -> Result<(), CommandError> {
-    if how.stage {
+    if options.stage {
         return stage(session, verb, &wanted);
     }
     let prepared = prepare(session, verb, &wanted).await?;
@@ -74,21 +74,21 @@ pub async fn prepare(
 ) -> Result<PreparedChange, CommandError> {
     let name = &wanted.cluster;
     let before = session.inventory()?;
-    let edited = if wanted.come.is_empty() {
+    let edited = if wanted.joining.is_empty() {
         EditOutcome::nothing(&before)
     } else {
-        with_alias_users(edit::add_members(&before, name, &wanted.come, &mut Uuid::new_v4)?)
+        with_alias_users(edit::add_members(&before, name, &wanted.joining, &mut Uuid::new_v4)?)
     };
-    let leave = still_there(&edited.inventory, wanted);
-    let (edited, observed) = observe_with(session, verb, edited, name, &wanted.come).await?;
+    let leave = not_yet_removed(&edited.inventory, wanted);
+    let (edited, observed) = observe_with(session, verb, edited, name, &wanted.joining).await?;
     let inventory = edited.inventory.clone();
     let servers = inventory.clusters.get(name).map(|c| c.servers.as_slice()).unwrap_or_default();
-    let come = servers.iter().filter(|server| wanted.come.contains(&server.address));
+    let joining = servers.iter().filter(|server| wanted.joining.contains(&server.address));
     let request = MembersRequest {
         operation: operation::begin(session),
         lock: new_lock(),
         cluster: name.clone(),
-        come: come.map(|server| server.number).collect(),
+        come: joining.map(|server| server.number).collect(),
         leave,
         is_detached: wanted.is_detached,
         base: edited.before.generation,
@@ -98,8 +98,8 @@ pub async fn prepare(
     };
     let (mut plan, reshape) =
         plan::change_members(&inventory, &observed, &request).map_err(operation::refused(verb))?;
-    let come: Vec<_> = request.come.iter().map(|number| NodeName::Server(name.clone(), *number)).collect();
-    plan.verify_if_empty((&inventory, &observed), &come, Evidence::Installed, session.settings.exit_code)
+    let joining: Vec<_> = request.come.iter().map(|number| NodeName::Server(name.clone(), *number)).collect();
+    plan.verify_if_empty((&inventory, &observed), &joining, Evidence::Installed, session.settings.exit_code)
         .map_err(operation::refused(verb))?;
     plan.impact.extend(edited.lines.iter().cloned());
     Ok(PreparedChange { plan, reshape, inventory, observed, edited })
@@ -114,21 +114,21 @@ pub async fn observe_with(
     verb: &str,
     edited: EditOutcome,
     cluster: &ClusterName,
-    come: &[NodeAddress],
+    joining: &[NodeAddress],
 ) -> Result<(EditOutcome, ObservedState), CommandError> {
     let hosts = operation::cluster_hosts(verb, &edited.inventory, cluster)?;
     let timeout = session.timeout();
     let scope = || Scope {
         wants_manager: true,
-        wants_unregistered: !come.is_empty(),
+        wants_unregistered: !joining.is_empty(),
         ..Scope::of(hosts.clone(), timeout)
     };
     let (edited, observed) = operation::observe_planned(session, verb, edited, scope()).await?;
-    let begun =
-        plan::as_begun(&edited.before, &edited.inventory, &observed, cluster, come, &mut Uuid::new_v4);
-    let Some(inventory) = begun else { return Ok((edited, observed)) };
-    let begun = EditOutcome { inventory, is_changed: true, ..edited };
-    operation::observe_planned(session, verb, begun, scope()).await
+    let resumed =
+        plan::as_begun(&edited.before, &edited.inventory, &observed, cluster, joining, &mut Uuid::new_v4);
+    let Some(inventory) = resumed else { return Ok((edited, observed)) };
+    let resumed = EditOutcome { inventory, is_changed: true, ..edited };
+    operation::observe_planned(session, verb, resumed, scope()).await
 }
 
 /// Returns a membership lock with a new id, held by this operator.
@@ -137,7 +137,7 @@ pub fn new_lock() -> Lock {
 }
 
 /// Returns the members in `wanted.leave` that have not been removed yet.
-fn still_there(inventory: &Inventory, wanted: &MemberChanges) -> Vec<MemberNo> {
+fn not_yet_removed(inventory: &Inventory, wanted: &MemberChanges) -> Vec<MemberNo> {
     let removed = inventory.clusters.get(&wanted.cluster).map(|c| c.removed.as_slice()).unwrap_or_default();
     let has_left = |number: &&MemberNo| removed.iter().any(|server| server.number == **number);
     wanted.leave.iter().filter(|number| !has_left(number)).copied().collect()
@@ -154,8 +154,8 @@ pub async fn carry_out(
     let record = InventoryChanges { first: Some(edited), ..InventoryChanges::of_plan(&plan) };
     operation::carry_out(session, plan, record).await?;
     if is_done_for_real {
-        let verdict = status::verdict(session, cluster).await?;
-        session.ui.say(&verdict);
+        let summary = status::summary_line(session, cluster).await?;
+        session.ui.say(&summary);
     }
     Ok(())
 }
@@ -166,14 +166,14 @@ fn stage(session: &mut Session, verb: &str, wanted: &MemberChanges) -> Result<()
     // Only names are checked now. `plan show` and `plan apply` check whether the ring allows the change.
     let target = Target::Servers { cluster: name.clone(), numbers: wanted.leave.clone() };
     target.nodes(&inventory).map_err(operation::refused(verb))?;
-    if !wanted.come.is_empty() {
-        edit::add_members(&inventory, name, &wanted.come, &mut Uuid::new_v4)?;
+    if !wanted.joining.is_empty() {
+        edit::add_members(&inventory, name, &wanted.joining, &mut Uuid::new_v4)?;
     }
     if session.settings.dry_run {
         session.ui.say("would be staged; nothing changed");
         return Ok(());
     }
-    let staged = session.lock()?.stage(name, &wanted.come, &wanted.leave)?;
+    let staged = session.lock()?.stage(name, &wanted.joining, &wanted.leave)?;
     session.ui.say(&format!(
         "staged for {name}, version {}: {}\nreview: plan show -n {name}     apply: plan apply {} -n {name}",
         staged.version,

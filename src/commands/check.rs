@@ -119,14 +119,14 @@ async fn unresolved_names(
 ) -> Vec<Finding> {
     let answered = || observed.hosts.keys().filter(|host| observed.facts(host).is_some());
     let server = answered().find(|host| inventory.nodes_on(host).iter().any(NodeName::is_server));
-    let mut asked: BTreeMap<&HostAddress, BTreeSet<HostAddress>> = BTreeMap::new();
+    let mut lookups: BTreeMap<&HostAddress, BTreeSet<HostAddress>> = BTreeMap::new();
     for name in answered().filter(|host| host.ip().is_none() && inventory.nodes_on(host).is_empty()) {
-        asked.entry(server.unwrap_or(name)).or_default().insert(name.clone());
+        lookups.entry(server.unwrap_or(name)).or_default().insert(name.clone());
     }
     let mut findings = Vec::new();
-    for (address, asked) in asked {
+    for (address, lookups) in lookups {
         let Ok(host) = observe::open(&session.world, inventory, address).await else { continue };
-        for name in names::unknown_to(&host, &asked).await {
+        for name in names::unknown_to(&host, &lookups).await {
             let what = format!("cannot take a server: its name is unknown on {address}");
             let advice = Some(names::advice(inventory, &name));
             findings.push(Finding { host: name, grade: Grade::Warn, topic: "mesh", what, advice });
@@ -153,8 +153,8 @@ async fn compare_data(
     }
     names.retain(|name| inventory.clusters[name].founded);
     if names.is_empty() {
-        let what = "--data needs a whole cluster that has been started";
-        return Err(CommandError::usage(what).next("check cluster -n NAME --data"));
+        let message = "--data needs a whole cluster that has been started";
+        return Err(CommandError::usage(message).next("check cluster -n NAME --data"));
     }
     let mut is_equal = true;
     for name in &names {
@@ -195,21 +195,21 @@ async fn fix(session: &mut Session, hosts: &BTreeSet<HostAddress>) -> Result<(),
 /// Returns the hosts to check. Without a selector, these are all hosts, or the hosts of all servers or all
 /// slaves if the noun says so.
 fn hosts(inventory: &Inventory, args: &Args) -> Result<BTreeSet<HostAddress>, CommandError> {
-    let mut words = args.selectors.clone();
-    words.extend(args.group.iter().map(|group| format!("@{group}")));
-    words.extend(args.of.name.iter().map(|name| name.to_string()));
+    let mut selectors = args.selectors.clone();
+    selectors.extend(args.group.iter().map(|group| format!("@{group}")));
+    selectors.extend(args.of.name.iter().map(|name| name.to_string()));
     let selected = SelectorMatches::parse(
         Resolver::new(inventory, args.of.name.as_ref()),
-        &words,
+        &selectors,
         args.noun.map(Noun::kind),
     )?;
-    let is_meant = |node: &NodeName| match args.noun {
+    let is_selected = |node: &NodeName| match args.noun {
         Some(Noun::Cluster) => node.is_server(),
         Some(Noun::Slave) => !node.is_server(),
         Some(Noun::Host) | None => true,
     };
-    let named = words.is_empty();
-    let nodes = inventory.node_names().into_iter().filter(|node| is_meant(node));
+    let named = selectors.is_empty();
+    let nodes = inventory.node_names().into_iter().filter(|node| is_selected(node));
     let of_nodes = nodes.filter(|node| named || selected.means(inventory, node));
     let mut hosts: BTreeSet<HostAddress> = of_nodes.filter_map(|node| inventory.host_of(&node)).collect();
     if matches!(args.noun, Some(Noun::Host) | None) {
@@ -221,13 +221,13 @@ fn hosts(inventory: &Inventory, args: &Args) -> Result<BTreeSet<HostAddress>, Co
 
 /// Returns the clusters whose servers are all on `hosts`. Returns none if the noun is `host` or `slave`.
 fn clusters(inventory: &Inventory, hosts: &BTreeSet<HostAddress>, args: &Args) -> Vec<ClusterName> {
-    let is_asked = |name: &&ClusterName| {
+    let is_requested = |name: &&ClusterName| {
         let nodes = inventory.servers_of(name);
         nodes.iter().all(|node| inventory.host_of(node).is_some_and(|host| hosts.contains(&host)))
     };
     match args.noun {
         Some(Noun::Host | Noun::Slave) => Vec::new(),
-        _ => inventory.clusters.keys().filter(is_asked).cloned().collect(),
+        _ => inventory.clusters.keys().filter(is_requested).cloned().collect(),
     }
 }
 

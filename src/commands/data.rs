@@ -265,11 +265,13 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let cluster = session.cluster_name(args.of.name.as_ref())?;
     // `dkc data` opens a prompt too, so it gets the prompt's default.
     session.is_at_prompt |= args.command.is_none() && session.is_interactive;
-    let usual = session.usual_namespace(&session.inventory()?, &cluster);
+    let default_namespace = session.default_namespace(&session.inventory()?, &cluster);
     // The data prompt adds its namespace to every line, also if the operator did not choose one.
-    let is_namespace_chosen =
-        args.namespace.as_ref().is_some_and(|named| session.data_prompt.is_none() || *named != usual);
-    let (command, namespace) = match (args.command, args.namespace.unwrap_or(usual)) {
+    let is_namespace_chosen = args
+        .namespace
+        .as_ref()
+        .is_some_and(|named| session.data_prompt.is_none() || *named != default_namespace);
+    let (command, namespace) = match (args.command, args.namespace.unwrap_or(default_namespace)) {
         (None, namespace) => return prompt::open(session, cluster, namespace).await,
         (Some(DataCommand::Run(args)), namespace) => {
             return redis::run(session, &cluster, namespace, args).await;
@@ -312,7 +314,7 @@ async fn run_command(
         }
         DataCommand::Count => {
             let namespace = server.namespace.clone();
-            let reply = server.ask(DataRequest::Count { namespace }).await?;
+            let reply = server.request(DataRequest::Count { namespace }).await?;
             server.has_missed = matches!(reply, Reply::Count { records: 0, .. });
             print_outcome(session, "", reply)
         }
@@ -327,7 +329,7 @@ async fn run_command(
         }
         DataCommand::Print { key, long, limit, style, decrypt, .. } => {
             let opener = decrypt.opener(session)?;
-            let Some(record) = server.string(&key).await? else {
+            let Some(record) = server.string_record(&key).await? else {
                 return collections::print(session, server, &key, limit, style).await;
             };
             server.has_missed = record.is_none();
@@ -366,7 +368,7 @@ async fn run_command(
 }
 
 /// Converts strings to the arguments of a RESP command.
-fn words(all: &[&str]) -> Vec<Bytes> {
+fn resp_args(all: &[&str]) -> Vec<Bytes> {
     all.iter().map(|word| Bytes::from((*word).to_owned())).collect()
 }
 
@@ -400,5 +402,5 @@ fn expiry(time: Option<Duration>) -> Expiry {
 
 /// Sends one write for `key` and prints its outcome.
 async fn write(session: &Session, server: &mut Server, key: &str, write: Write) -> Result<(), CommandError> {
-    print_outcome(session, key, server.ask(DataRequest::Command(Command::Write(write))).await?)
+    print_outcome(session, key, server.request(DataRequest::Command(Command::Write(write))).await?)
 }

@@ -17,7 +17,7 @@ use crate::target::{Resolver, SelectorMatches};
 use crate::world::builds;
 
 /// Time that the servers need to notice that a peer's address no longer answers.
-const SILENCE_NOTICED: std::time::Duration = std::time::Duration::from_secs(4);
+const FAILURE_DETECTION_DELAY: std::time::Duration = std::time::Duration::from_secs(4);
 
 /// Install the program and configuration on the hosts
 ///
@@ -66,7 +66,7 @@ pub async fn run_selection(
     let (inventory, mut observed) = operation::observe_scope(session, scope()).await?;
     let nodes = selection.nodes(&inventory).map_err(operation::refused("deploy"))?;
     if plan::has_moving_servers(&inventory, &observed, &nodes) {
-        tokio::time::sleep(SILENCE_NOTICED).await;
+        tokio::time::sleep(FAILURE_DETECTION_DELAY).await;
         observed = operation::observe_scope(session, scope()).await?.1;
     }
     // The servers must learn of namespaces that a slave may no longer use, so observe their hosts even if

@@ -28,11 +28,11 @@ pub struct Args {
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let wanted = MemberChanges {
         cluster: args.of.name,
-        come: Vec::new(),
+        joining: Vec::new(),
         leave: args.no,
         is_detached: true,
         allow_no_tolerance: args.allow_no_tolerance,
     };
-    let how = HowArgs { stage: false, allow_no_tolerance: args.allow_no_tolerance };
-    change_members::run(session, "detach", wanted, &how).await
+    let options = HowArgs { stage: false, allow_no_tolerance: args.allow_no_tolerance };
+    change_members::run(session, "detach", wanted, &options).await
 }

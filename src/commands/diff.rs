@@ -25,8 +25,8 @@ pub enum Args {
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let Args::Config(of) = args;
-    let Some(clusters) = clusters(session, &of)? else { return Ok(()) };
+    let Args::Config(config_args) = args;
+    let Some(clusters) = clusters(session, &config_args)? else { return Ok(()) };
     let hosts = hosts(&session.inventory()?, &clusters);
     let (inventory, observed) = operation::observe(session, hosts).await?;
     let nodes: Vec<NodeName> = clusters.iter().flat_map(|name| inventory.nodes_of(name)).collect();

@@ -53,8 +53,9 @@ pub async fn discover(session: &mut Session, search: Search<'_>) -> Result<Disco
         let (saved, pinned, observed) = operation::observe_provisional(session, &logins, scope).await?;
         logins = pinned;
         answers.hosts.extend(observed.hosts);
-        let asked = answers.hosts.keys().filter_map(|it| Some((it.clone(), logins.host(it)?.into_owned())));
-        let mut fetch = Fetch { hosts: asked.collect(), observed: ObservedState::default() };
+        let queried =
+            answers.hosts.keys().filter_map(|item| Some((item.clone(), logins.host(item)?.into_owned())));
+        let mut fetch = Fetch { hosts: queried.collect(), observed: ObservedState::default() };
         // The first pass learns the members from the ring, and the second trusts their hosts.
         for _ in 0..2 {
             let credible = search.credible(&answers, &known);
@@ -74,8 +75,8 @@ pub async fn discover(session: &mut Session, search: Search<'_>) -> Result<Disco
         session.ui.say(&format!("asking {}", names.join(" ")));
         let new: BTreeMap<_, _> = next
             .iter()
-            .filter(|it| logins.host(it).is_none())
-            .map(|it| (it.clone(), login.clone()))
+            .filter(|item| logins.host(item).is_none())
+            .map(|item| (item.clone(), login.clone()))
             .collect();
         logins.hosts.extend(new);
     }
@@ -90,7 +91,8 @@ impl Search<'_> {
     fn credible(&self, answers: &ObservedState, known: &Inventory) -> ObservedState {
         let servers =
             known.clusters.values().flat_map(|cluster| cluster.servers.iter().chain(&cluster.removed));
-        let trusted: BTreeSet<&HostAddress> = servers.map(|it| &it.address.host).chain(&self.named).collect();
+        let trusted: BTreeSet<&HostAddress> =
+            servers.map(|item| &item.address.host).chain(&self.named).collect();
         let mut answers = answers.clone();
         for (host, view) in &mut answers.hosts {
             let HostView::Facts(facts) = view else { continue };
@@ -128,7 +130,7 @@ impl Search<'_> {
 
 /// Returns the SSH settings to try on a discovered host. They are copied from the first registered remote
 /// host in `hosts`. If there is no such host, the defaults are used.
-pub fn usual_login<'a>(inventory: &Inventory, mut hosts: impl Iterator<Item = &'a HostAddress>) -> Host {
+pub fn default_login<'a>(inventory: &Inventory, mut hosts: impl Iterator<Item = &'a HostAddress>) -> Host {
     let like = hosts.find_map(|host| inventory.hosts.get(host).filter(|host| !host.local));
     let like = like.cloned().unwrap_or_else(Host::with_defaults);
     Host { group: Vec::new(), host_key: Vec::new(), zone: None, ssh_alias: None, ..like }

@@ -55,7 +55,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let mut answers = operation::on_each_host(session, &inventory, &args.selectors, execute).await?;
     let mut listing = Listing::new(&["host", "status", "output"]);
     for (host, output) in std::mem::take(&mut answers.said) {
-        let ended = ended(&host, output);
+        let ended = exec_result(&host, output);
         if ended.status != 0 {
             answers.failures.push(format!("{host}: exit status {}", ended.status));
         }
@@ -81,15 +81,15 @@ fn confirm_outage(
     if nodes == 0 {
         return Ok(());
     }
-    let instead = format!("maintenance reboot {}", selectors.join(" "));
+    let alternative = format!("maintenance reboot {}", selectors.join(" "));
     session.ui.warn(&format!(
-        "this stops {} at once; `{instead}` keeps the cluster serving",
+        "this stops {} at once; `{alternative}` keeps the cluster serving",
         numbers::count(nodes, "node")
     ));
     session.confirm("Run it anyway?")
 }
 
-fn ended(host: &HostAddress, output: Output) -> ExecResult {
+fn exec_result(host: &HostAddress, output: Output) -> ExecResult {
     ExecResult {
         host: host.to_string(),
         status: output.status,

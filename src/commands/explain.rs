@@ -53,7 +53,7 @@ fn listing(listed: &[&Code], language: Language) -> Listing {
     listing
 }
 
-fn first_sentence(words: &str) -> &str {
-    let english = words.split_inclusive(". ").next().unwrap_or_default();
+fn first_sentence(text: &str) -> &str {
+    let english = text.split_inclusive(". ").next().unwrap_or_default();
     english.split_inclusive('。').next().unwrap_or_default().trim()
 }

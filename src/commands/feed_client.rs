@@ -27,7 +27,7 @@ pub struct FeedClient<'s> {
     cluster: &'s ClusterName,
     client: Option<ControlClient>,
     /// Selects the server for the next connection.
-    turn: usize,
+    next_server: usize,
     /// The id that the inventory had for the cluster at the last connection. `recover` changes it.
     cluster_id: Option<ClusterId>,
 }
@@ -56,7 +56,7 @@ impl Checkpoint {
 }
 
 /// A new marker.
-pub struct Marked {
+pub struct NewMarker {
     pub marker: Marker,
     pub history: Option<FeedHistoryId>,
     /// The time to wait for the next marker.
@@ -96,7 +96,7 @@ impl Pages {
 
 impl<'s> FeedClient<'s> {
     pub fn new(session: &'s Session, cluster: &'s ClusterName) -> FeedClient<'s> {
-        FeedClient { session, cluster, client: None, turn: 0, cluster_id: None }
+        FeedClient { session, cluster, client: None, next_server: 0, cluster_id: None }
     }
 
     /// Returns the id of the cluster that gave the last reply.
@@ -104,12 +104,12 @@ impl<'s> FeedClient<'s> {
         self.cluster_id
     }
 
-    pub async fn mark(&mut self, report: Option<ConsumerReport>) -> Result<Marked, CommandError> {
-        match self.ask(&FeedRequest::Mark(report), None).await? {
+    pub async fn mark(&mut self, report: Option<ConsumerReport>) -> Result<NewMarker, CommandError> {
+        match self.request(&FeedRequest::Mark(report), None).await? {
             (FeedReply::Marker(marker, pause_ms), history) => {
-                Ok(Marked { marker, history, interval: marker_interval(pause_ms) })
+                Ok(NewMarker { marker, history, interval: marker_interval(pause_ms) })
             }
-            (other, _) => Err(self.refused(other)),
+            (other, _) => Err(self.refusal_error(other)),
         }
     }
 
@@ -120,7 +120,7 @@ impl<'s> FeedClient<'s> {
         if !request.to.is_at_least(&from) {
             return Ok(Page::Gap);
         }
-        match self.ask(&FeedRequest::ChangesIn(form, request), pages.1).await?.0 {
+        match self.request(&FeedRequest::ChangesIn(form, request), pages.1).await?.0 {
             FeedReply::Changes(entries, next) => {
                 pages.advance(next);
                 let later = |entry: EntryChanges| EntryChanges {
@@ -133,26 +133,27 @@ impl<'s> FeedClient<'s> {
                 ))
             }
             FeedReply::Gap => Ok(Page::Gap),
-            other => Err(self.refused(other)),
+            other => Err(self.refusal_error(other)),
         }
     }
 
-    async fn ask(
+    async fn request(
         &mut self,
         request: &FeedRequest,
         history: Option<FeedHistoryId>,
     ) -> Result<(FeedReply, Option<FeedHistoryId>), CommandError> {
-        let wrap =
-            |it: &FeedRequest| history.map_or_else(|| it.to_control(), |id| it.to_control_with_history(id));
+        let wrap = |feed_request: &FeedRequest| {
+            history.map_or_else(|| feed_request.to_control(), |id| feed_request.to_control_with_history(id))
+        };
         let (mut request, mut earlier) = (wrap(request), request.for_earlier_release());
         let (session, mut failures) = (self.session, 0);
         loop {
             let reply = tokio::select! {
                 () = session.interrupt.pressed(1) => return Err(CommandError::new(&codes::INTERRUPTED, "interrupted")),
-                reply = self.ask_once(&request) => reply?,
+                reply = self.request_once(&request) => reply?,
             };
-            let why = match reply.map(FeedReply::of_control_with_history) {
-                Ok((FeedReply::Unavailable(why), _)) | Err(why) => why,
+            let reason = match reply.map(FeedReply::of_control_with_history) {
+                Ok((FeedReply::Unavailable(reason), _)) | Err(reason) => reason,
                 Ok(reply) => {
                     if failures >= QUIET_FAILURES {
                         session.ui.say(&format!("{} answers again", self.cluster));
@@ -160,14 +161,14 @@ impl<'s> FeedClient<'s> {
                     return Ok(reply);
                 }
             };
-            if let Some(earlier) = earlier.take_if(|_| why.contains(NOT_EVERYWHERE)) {
+            if let Some(earlier) = earlier.take_if(|_| reason.contains(NOT_EVERYWHERE)) {
                 request = wrap(&earlier);
                 continue;
             }
             (self.client, failures) = (None, failures + 1);
             if failures == QUIET_FAILURES {
                 session.ui.warn(&format!(
-                    "cannot read the changes of {}, and will keep trying: {why}",
+                    "cannot read the changes of {}, and will keep trying: {reason}",
                     self.cluster
                 ));
             }
@@ -177,7 +178,7 @@ impl<'s> FeedClient<'s> {
 
     /// Makes one attempt. The inner error says why no reply came. The inventory is read again for every
     /// connection, because servers may have been replaced.
-    pub async fn ask_once(
+    pub async fn request_once(
         &mut self,
         request: &ControlRequest,
     ) -> Result<Result<ControlReply, String>, CommandError> {
@@ -186,11 +187,11 @@ impl<'s> FeedClient<'s> {
             None => {
                 let inventory = self.session.inventory()?;
                 let nodes = operation::cluster_servers("follow", &inventory, self.cluster)?;
-                let Some(node) = nodes.iter().cycle().nth(self.turn) else {
+                let Some(node) = nodes.iter().cycle().nth(self.next_server) else {
                     return Ok(Err("it has no servers".into()));
                 };
                 self.cluster_id = inventory.clusters.get(self.cluster).map(|cluster| cluster.id);
-                self.turn = (self.turn + 1) % nodes.len();
+                self.next_server = (self.next_server + 1) % nodes.len();
                 let open = async {
                     let (host, dir) = observe::home_of(&self.session.world, &inventory, node).await?;
                     host.control(&dir).await
@@ -206,7 +207,7 @@ impl<'s> FeedClient<'s> {
         Ok(reply.map_err(|error| error.to_string()))
     }
 
-    fn refused(&self, reply: FeedReply) -> CommandError {
+    fn refusal_error(&self, reply: FeedReply) -> CommandError {
         CommandError::new(&codes::DATA_REFUSED, format!("cannot read the changes of {}", self.cluster))
             .cause(reply.into_error())
     }
@@ -218,9 +219,9 @@ mod tests {
 
     #[test]
     fn a_checkpoint_may_name_a_history_and_an_equal_position_of_another_history_is_checked() {
-        let words = ["AQAA_38J", "AQAA_38J.0000000000000007", "AQAA_38J.00000000000000f8"];
-        let [released, first, second] = words.map(|word| Checkpoint::of_word(word).unwrap());
-        assert_eq!([&released, &first, &second].map(Checkpoint::to_word), words);
+        let encoded = ["AQAA_38J", "AQAA_38J.0000000000000007", "AQAA_38J.00000000000000f8"];
+        let [released, first, second] = encoded.map(|word| Checkpoint::of_word(word).unwrap());
+        assert_eq!([&released, &first, &second].map(Checkpoint::to_word), encoded);
         assert_eq!((released.history, first.history), (None, Some(FeedHistoryId(7))));
         assert_eq!(
             ["AQAA_38J.", "AQAA_38J.07", ".0000000000000007"].map(Checkpoint::of_word),

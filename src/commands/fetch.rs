@@ -7,7 +7,7 @@ use dkc_inventory::edit::{self, RegisterHosts};
 use dkc_inventory::model::{Host, Inventory};
 use dkc_inventory::observed::{HostView, ObservedState};
 
-use super::discovery::{Search, discover, usual_login};
+use super::discovery::{Search, default_login, discover};
 use crate::arguments::OnlyCluster;
 use crate::error::{CommandError, codes};
 use crate::operation;
@@ -62,7 +62,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let inventory = with_hosts(&session.inventory()?, &args, &named)?;
     let also = if named.is_empty() { registered_hosts(&inventory, &args)? } else { BTreeSet::new() };
     let follow = (args.follow || named.is_empty())
-        .then(|| login(&args, usual_login(&inventory, named.iter().chain(&also))));
+        .then(|| login(&args, default_login(&inventory, named.iter().chain(&also))));
     let search = Search { inventory, named: named.clone(), also, cluster: args.of.name.as_ref(), follow };
     let found = discover(session, search).await?.fetch;
     check_answers(session, &found.observed, &named)?;
@@ -86,13 +86,13 @@ fn registered_hosts(inventory: &Inventory, args: &Args) -> Result<BTreeSet<HostA
 }
 
 /// Applies the login options to the login for discovered hosts.
-fn login(args: &Args, usual: Host) -> Host {
+fn login(args: &Args, default_login: Host) -> Host {
     Host {
-        user: args.user.clone().unwrap_or(usual.user),
-        port: args.port.unwrap_or(usual.port),
-        accept_new: args.accept_new || usual.accept_new,
-        data_dir: args.data_dir.clone().or(usual.data_dir),
-        ..usual
+        user: args.user.clone().unwrap_or(default_login.user),
+        port: args.port.unwrap_or(default_login.port),
+        accept_new: args.accept_new || default_login.accept_new,
+        data_dir: args.data_dir.clone().or(default_login.data_dir),
+        ..default_login
     }
 }
 

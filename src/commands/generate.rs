@@ -72,7 +72,7 @@ fn program_page(program: &clap::Command) -> std::io::Result<String> {
     let page = first_sections(&man(program.clone(), "dkc"))?;
     let mut text = String::from_utf8(page).map_err(std::io::Error::other)?;
     text.push_str(&preformatted("COMMANDS", &super::help::overview(program)));
-    text.push_str(&ending(program));
+    text.push_str(&closing_sections(program));
     text.push_str(".SH FILES\n.TP\n\\fIinventory.yaml\\fR\nthe inventory, in the inventory directory\n");
     text.push_str(
         ".TP\n\\fIgenerations/\\fR, \\fIaudit.jsonl\\fR\nnext to it: earlier generations and the audit log\n",
@@ -89,16 +89,15 @@ fn verb_page(verb: &clap::Command) -> std::io::Result<String> {
         page.extend(noun_section(noun, &full_name)?);
     }
     let mut text = String::from_utf8(page).map_err(std::io::Error::other)?;
-    text.push_str(&ending(verb));
+    text.push_str(&closing_sections(verb));
     text.push_str(".SH SEE ALSO\n\\fBdkc\\fR(1), for global options\n");
     Ok(text)
 }
 
 fn noun_section(noun: &clap::Command, verb_name: &str) -> std::io::Result<Vec<u8>> {
     let full_name = format!("{verb_name} {}", noun.get_name());
-    let about = noun.get_about().map(|about| about.to_string()).unwrap_or_default();
-    let mut section =
-        format!(".SH \"{}\"\n{}\n.PP\n", full_name.to_uppercase(), escaped(&about)).into_bytes();
+    let text = noun.get_about().map(|text| text.to_string()).unwrap_or_default();
+    let mut section = format!(".SH \"{}\"\n{}\n.PP\n", full_name.to_uppercase(), escape(&text)).into_bytes();
     let man = man(noun.clone().bin_name(full_name), "");
     let mut parts = Vec::new();
     man.render_synopsis_section(&mut parts)?;
@@ -122,19 +121,19 @@ fn man(command: clap::Command, name: &str) -> clap_mangen::Man {
 }
 
 /// Renders the sections that end the help text, such as EXAMPLES and EXIT STATUS.
-fn ending(command: &clap::Command) -> String {
+fn closing_sections(command: &clap::Command) -> String {
     let text = command.get_after_help().map(|text| text.to_string()).unwrap_or_default();
     let sections = text.split("\n\n").filter_map(|section| section.split_once('\n'));
     sections.map(|(heading, body)| preformatted(heading, body)).collect()
 }
 
 fn preformatted(heading: &str, body: &str) -> String {
-    let lines = body.lines().map(|line| format!("{}\n", escaped(line)));
+    let lines = body.lines().map(|line| format!("{}\n", escape(line)));
     format!(".SH \"{heading}\"\n.nf\n{}.fi\n", lines.collect::<String>())
 }
 
 /// Escapes text for roff.
-fn escaped(text: &str) -> String {
+fn escape(text: &str) -> String {
     let text = text.replace('\\', "\\e").replace('-', "\\-");
     if text.starts_with(['.', '\'']) { format!("\\&{text}") } else { text }
 }

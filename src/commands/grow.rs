@@ -27,20 +27,20 @@ pub struct Args {
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let (inventory, mut come) = (session.inventory()?, args.servers);
+    let (inventory, mut joining) = (session.inventory()?, args.servers);
     // Other verbs take a noun, so `grow cluster HOST` does not mean a host named "cluster".
     let is_noun = |first: &NodeAddress| {
         ["cluster", "css"].contains(&first.host.as_str()) && !inventory.hosts.contains_key(&first.host)
     };
-    if come.first().is_some_and(is_noun) {
-        come.remove(0);
+    if joining.first().is_some_and(is_noun) {
+        joining.remove(0);
     }
-    if come.is_empty() {
+    if joining.is_empty() {
         return Err(CommandError::usage("grow: no server is given").next("grow HOST:PORT"));
     }
     let wanted = MemberChanges {
         cluster: session.cluster_name(args.of.name.as_ref())?,
-        come,
+        joining,
         leave: Vec::new(),
         is_detached: false,
         allow_no_tolerance: args.how.allow_no_tolerance,

@@ -22,7 +22,7 @@ pub struct Args {
 }
 
 /// Maximum number of topics that an error message lists. With more, it refers to `help`.
-const TOPICS_TOLD_MAX: usize = 20;
+const TOPICS_LISTED_MAX: usize = 20;
 
 /// The pages that are about no single command, with the words that name them.
 pub(crate) const TOPICS: [(&str, &str); 2] = [
@@ -152,33 +152,34 @@ pub(crate) const TASKS: &[(&str, &[(&str, &str)])] = &[
 
 pub async fn run(session: &mut Session, args: Args, mut page: clap::Command) -> Result<(), CommandError> {
     if args.topic.is_empty() {
-        session
-            .ui
-            .data(&session.brief_screen().map_or_else(|| overview(&page), |screen| brief(screen.columns)));
+        session.ui.data(
+            &session.brief_screen().map_or_else(|| overview(&page), |screen| short_overview(screen.columns)),
+        );
         return Ok(());
     }
     page.build();
     let root = page.clone();
-    let mut told = None;
+    let mut shown = None;
     for (at, word) in args.topic.iter().enumerate() {
         match page.find_subcommand(word).cloned() {
             Some(next) => page = next,
             None => {
                 let parameter =
-                    Parameter::named(&word.to_lowercase()).filter(|_| at == 0).map(about_parameter);
-                told = parameter.or_else(|| about_value(&args.topic[..at], &page, word));
-                told = told.or_else(|| about_topic(word).filter(|_| at == 0));
+                    Parameter::named(&word.to_lowercase()).filter(|_| at == 0).map(parameter_help);
+                shown = parameter.or_else(|| value_help(&args.topic[..at], &page, word));
+                shown = shown.or_else(|| topic_help(word).filter(|_| at == 0));
                 let is_below_data = at == 1 && page.get_name() == "data";
-                let redis = about_redis(&args.topic[at..]).filter(|_| at == 0 || is_below_data);
-                let found = search::results(&root, &args.topic)
-                    .filter(|_| told.is_none() && (!word.starts_with(char::is_uppercase) || redis.is_none()));
-                told = told.or_else(|| {
-                    crate::legacy_commands::advice_for(&args.topic, crate::complete::inventory())
-                        .map(|here| format!("here: {here}\n"))
+                let redis = redis_help(&args.topic[at..]).filter(|_| at == 0 || is_below_data);
+                let found = search::results(&root, &args.topic).filter(|_| {
+                    shown.is_none() && (!word.starts_with(char::is_uppercase) || redis.is_none())
                 });
-                let parts: Vec<String> = [told, redis, found].into_iter().flatten().collect();
-                told = (!parts.is_empty()).then(|| parts.join("\n"));
-                told.is_some().then_some(()).ok_or_else(|| {
+                shown = shown.or_else(|| {
+                    crate::legacy_commands::advice_for(&args.topic, crate::complete::inventory())
+                        .map(|legacy_advice| format!("here: {legacy_advice}\n"))
+                });
+                let parts: Vec<String> = [shown, redis, found].into_iter().flatten().collect();
+                shown = (!parts.is_empty()).then(|| parts.join("\n"));
+                shown.is_some().then_some(()).ok_or_else(|| {
                     // A search finds only pages that have all its words.
                     if args.topic.len() == 1 || at > 0 || !is_mentioned(&root, word) {
                         return unknown_topic(word, &page);
@@ -193,12 +194,12 @@ pub async fn run(session: &mut Session, args: Args, mut page: clap::Command) -> 
             }
         }
     }
-    session.ui.data(&told.unwrap_or_else(|| page.render_long_help().to_string()));
+    session.ui.data(&shown.unwrap_or_else(|| page.render_long_help().to_string()));
     Ok(())
 }
 
 /// Returns the help for a parameter, as in `help log_level`.
-fn about_parameter(parameter: &'static Parameter) -> String {
+fn parameter_help(parameter: &'static Parameter) -> String {
     let Parameter { name, explanation, .. } = parameter;
     let default = parameter.spell(&parameter.default_value());
     let (range, change) = (parameter.allowed(), parameter.takes_effect());
@@ -210,18 +211,18 @@ fn about_parameter(parameter: &'static Parameter) -> String {
 }
 
 /// Returns the page of a topic that is no command.
-fn about_topic(word: &str) -> Option<String> {
+fn topic_help(word: &str) -> Option<String> {
     TOPICS.iter().find(|(words, _)| has(words, &word.to_lowercase())).map(|(_, text)| (*text).to_owned())
 }
 
 /// Returns the form of a Redis command, or of all its subcommands.
-fn about_redis(words: &[String]) -> Option<String> {
+fn redis_help(words: &[String]) -> Option<String> {
     let command = dkc_resp::find(&words[0].to_lowercase())?;
     let form = |name: &str| {
         let words: Vec<String> = name.split('|').map(str::to_uppercase).collect();
         Some(format!("  {}\n", format!("{} {}", words.join(" "), super::data::syntax(&words)?).trim_end()))
     };
-    let names = [command.name].into_iter().chain(command.subcommands.iter().map(|it| it.command.name));
+    let names = [command.name].into_iter().chain(command.subcommands.iter().map(|item| item.command.name));
     Some(format!(
         "A Redis command, which you can type at the prompt or after data:\n{}",
         names.filter_map(form).collect::<String>()
@@ -229,7 +230,7 @@ fn about_redis(words: &[String]) -> Option<String> {
 }
 
 /// Returns the help for one possible value of a positional argument, as in `help ring servicein`.
-fn about_value(topic: &[String], page: &clap::Command, word: &str) -> Option<String> {
+fn value_help(topic: &[String], page: &clap::Command, word: &str) -> Option<String> {
     let values = page.get_positionals().flat_map(clap::Arg::get_possible_values);
     let value = values.into_iter().find(|value| value.matches(word, true))?;
     let topic = topic.join(" ");
@@ -240,16 +241,18 @@ fn about_value(topic: &[String], page: &clap::Command, word: &str) -> Option<Str
 fn unknown_topic(word: &str, within: &clap::Command) -> CommandError {
     let topics: Vec<&str> =
         within.get_subcommands().filter(|s| !s.is_hide_set()).map(|s| s.get_name()).collect();
-    let near = crate::complete::nearest_after(within, word);
-    CommandError::new(&codes::UNKNOWN_COMMAND, format!("no help for '{word}'")).next(match near.is_empty() {
-        false => format!("did you mean {}?", near.join(", ")),
-        true if topics.is_empty() || topics.len() > TOPICS_TOLD_MAX => "help".into(),
-        true => format!("one of {}", topics.join(", ")),
-    })
+    let similar_words = crate::complete::nearest_after(within, word);
+    CommandError::new(&codes::UNKNOWN_COMMAND, format!("no help for '{word}'")).next(
+        match similar_words.is_empty() {
+            false => format!("did you mean {}?", similar_words.join(", ")),
+            true if topics.is_empty() || topics.len() > TOPICS_LISTED_MAX => "help".into(),
+            true => format!("one of {}", topics.join(", ")),
+        },
+    )
 }
 
 /// Lists the verbs by task, compactly enough for one screen.
-fn brief(columns: usize) -> String {
+fn short_overview(columns: usize) -> String {
     let mut text = String::new();
     for (task, verbs) in TASKS {
         let mut line = String::new();
@@ -267,15 +270,15 @@ fn brief(columns: usize) -> String {
 
 /// Lists the verbs by task, each with its summary and an example.
 pub fn overview(page: &clap::Command) -> String {
-    let about = |verb: &str| {
-        let about = page.find_subcommand(verb).and_then(|sub| sub.get_about());
-        about.map(|about| about.to_string()).unwrap_or_default()
+    let message = |verb: &str| {
+        let message = page.find_subcommand(verb).and_then(|sub| sub.get_about());
+        message.map(|message| message.to_string()).unwrap_or_default()
     };
     let mut text = String::new();
     for (task, verbs) in TASKS {
         text.push_str(&format!("{task}\n"));
         for (verb, example) in *verbs {
-            text.push_str(&format!("  {verb:<12} {}\n", about(verb)));
+            text.push_str(&format!("  {verb:<12} {}\n", message(verb)));
             if example != verb {
                 text.push_str(&format!("  {:<12}   {example}\n", ""));
             }
@@ -339,14 +342,14 @@ mod tests {
 
     #[test]
     fn the_overview_has_every_verb_and_no_other() {
-        let told: BTreeSet<String> =
+        let shown: BTreeSet<String> =
             TASKS.iter().flat_map(|(_, verbs)| verbs.iter()).map(|(verb, _)| verb.to_string()).collect();
-        let there: BTreeSet<String> = crate::cli::line()
+        let defined: BTreeSet<String> = crate::cli::line()
             .get_subcommands()
             .filter(|sub| !sub.is_hide_set())
             .map(|sub| sub.get_name().to_owned())
             .collect();
-        assert_eq!(told, there);
+        assert_eq!(shown, defined);
         assert!(TASKS.iter().all(|(_, verbs)| verbs.len() <= 10));
     }
 

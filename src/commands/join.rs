@@ -92,13 +92,13 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     };
     let plan = plan(session, &config, &staged).await?;
     // The operator already confirmed before the token was presented.
-    let asked = std::mem::replace(&mut session.settings.yes, true);
+    let previous_yes = std::mem::replace(&mut session.settings.yes, true);
     let joined = operation::carry_out(session, plan, InventoryChanges::default()).await;
-    session.settings.yes = asked;
+    session.settings.yes = previous_yes;
     joined?;
     if !session.settings.dry_run {
         forget_secrets(&staged);
-        session.ui.say(&words(&config));
+        session.ui.say(&describe(&config));
     }
     Ok(())
 }
@@ -109,7 +109,7 @@ fn not_joined(error: JoinError) -> CommandError {
 
 /// Describes the result, such as `this machine is slave 1000000 of c0: memcache on 127.0.0.1:11211, namespace
 /// default`.
-fn words(config: &NodeConfig) -> String {
+fn describe(config: &NodeConfig) -> String {
     let Role::Slave(role) = &config.role else { return String::new() };
     let pairs = role
         .pairs
@@ -163,8 +163,8 @@ fn provisional(token: &JoinToken, wanted: &WantedPair) -> NodeConfig {
     }
 }
 
-fn file_error(what: &'static str, path: &Path, source: std::io::Error) -> CommandError {
-    not_joined(JoinError::file(what, path)(source))
+fn file_error(action: &'static str, path: &Path, source: std::io::Error) -> CommandError {
+    not_joined(JoinError::file(action, path)(source))
 }
 
 /// Returns the configuration from an earlier enrolment with this token, if there is one.
@@ -183,8 +183,8 @@ fn present(staged: &Path) -> Result<Option<NodeConfig>, CommandError> {
 /// Enrols with the token and stages the slave's files. The configuration is written last, so its presence
 /// means that all files are complete.
 async fn enrol(token: &JoinToken, wanted: &WantedPair, staged: &Path) -> Result<NodeConfig, CommandError> {
-    let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(staged);
-    made.map_err(|error| file_error("make", staged, error))?;
+    let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(staged);
+    created.map_err(|error| file_error("make", staged, error))?;
     let key = StagedKey::at(&staged.join(KEY_FILE)).map_err(not_joined)?;
     let enrolled = enrol_somewhere(token, &key).await.map_err(not_joined)?;
     let slave = NewSlave::of(token, &key, enrolled, wanted).map_err(not_joined)?;

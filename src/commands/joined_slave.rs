@@ -27,11 +27,11 @@ pub struct Process {
 
 async fn run(
     host: &Host,
-    what: &'static str,
+    message: &'static str,
     text: &str,
     arguments: &[&str],
 ) -> Result<String, CommandError> {
-    let script = Script::new(what, text, arguments, STEP_LIMIT);
+    let script = Script::new(message, text, arguments, STEP_LIMIT);
     Ok(host.must(script).await.map_err(world_error)?.text())
 }
 
@@ -42,8 +42,8 @@ pub async fn process(
     identity: NodeUuid,
 ) -> Result<Option<Process>, CommandError> {
     let found = run(host, "find slave", FIND, &[&identity.to_string(), &node.to_string()]).await?;
-    let [pid, keeper, dir] = found.splitn(3, ' ').collect::<Vec<_>>()[..] else { return Ok(None) };
-    let manager = match keeper {
+    let [pid, manager_word, dir] = found.splitn(3, ' ').collect::<Vec<_>>()[..] else { return Ok(None) };
+    let manager = match manager_word {
         "system" => Some(ServiceManager::SystemdSystem),
         "user" => Some(ServiceManager::SystemdUser),
         "cron" => Some(ServiceManager::Cron),
@@ -86,8 +86,8 @@ pub async fn find(
 
 pub async fn stop(session: &Session, node: &NodeName, slave: &JoinedSlave) -> Result<(), CommandError> {
     let (inventory, JoinedSlave { id, cluster, .. }) = (session.inventory()?, slave);
-    let refused = |what: String, next: String| {
-        CommandError::unchanged(&codes::REFUSED, format!("stop: slave {id} {what}"))
+    let refused = |message: String, next: String| {
+        CommandError::unchanged(&codes::REFUSED, format!("stop: slave {id} {message}"))
             .next(format!("{next}\nor cut it off: tls revoke -n {cluster} --slave {id}"))
     };
     let Some(address) = slave.address.as_ref().and_then(|address| address.parse::<HostAddress>().ok()) else {

@@ -94,12 +94,12 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         Source { backup, from: args.backup_from.as_ref(), key: &args.key, selection }.open(session)
     });
     let source = source.transpose()?;
-    let mut edited = edited(session, &args)?;
+    let mut edited = edit_inventory(session, &args)?;
     let records = source.map(|source| source.check(session, &edited.inventory, &args.of.name)).transpose()?;
     if records.is_some() {
         // Reading the whole backup takes time. Redo the edit, so that a concurrent change of the inventory
         // does not cause a refusal.
-        edited = self::edited(session, &args)?;
+        edited = self::edit_inventory(session, &args)?;
     }
     carry_out(session, "launch", &args.of.name, edited, records).await?;
     if !session.settings.dry_run {
@@ -109,9 +109,9 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     Ok(())
 }
 
-fn edited(session: &Session, args: &ClusterArgs) -> Result<EditOutcome, CommandError> {
+fn edit_inventory(session: &Session, args: &ClusterArgs) -> Result<EditOutcome, CommandError> {
     let mut edited = EditOutcome::nothing(&session.inventory()?);
-    let mut request = wanted(&mut edited, args)?;
+    let mut request = launch_request(&mut edited, args)?;
     let launch =
         |request: &LaunchCluster| edit::launch_cluster(&edited.inventory, request, &mut Uuid::new_v4);
     let redis =
@@ -120,7 +120,7 @@ fn edited(session: &Session, args: &ClusterArgs) -> Result<EditOutcome, CommandE
     if redis.is_some() && request.slaves.is_empty() {
         let chosen = launch(&request)?.inventory;
         request.slaves =
-            chosen.servers_of(&request.name).iter().filter_map(|it| chosen.host_of(it)).collect();
+            chosen.servers_of(&request.name).iter().filter_map(|item| chosen.host_of(item)).collect();
     }
     let launched = launch(&request)?;
     match redis {
@@ -204,7 +204,7 @@ pub async fn carry_out(
     let inventory = &edited.inventory;
     let past = if restore.is_some() { operation::past(&session.store.journal_dir()) } else { Vec::new() };
     let (restore, notes, growth) =
-        restore.map(|it| (Some(it.records), it.notes, it.growth)).unwrap_or_default();
+        restore.map(|item| (Some(item.records), item.notes, item.growth)).unwrap_or_default();
     let launch =
         LaunchRequest { restore, past, ..request(session, operation::begin(session), name, &edited)? };
     let mut plan =
@@ -215,18 +215,18 @@ pub async fn carry_out(
     let record = InventoryChanges { first: Some(edited), ..InventoryChanges::of_plan(&plan) };
     operation::carry_out(session, plan, record).await?;
     if is_done_for_real {
-        let verdict = status::verdict(session, name).await?;
-        session.ui.say(&verdict);
+        let summary = status::summary_line(session, name).await?;
+        session.ui.say(&summary);
     }
     Ok(())
 }
 
 /// Returns the request, and adds the new hosts to `edited`.
-fn wanted(edited: &mut EditOutcome, args: &ClusterArgs) -> Result<LaunchCluster, CommandError> {
+fn launch_request(edited: &mut EditOutcome, args: &ClusterArgs) -> Result<LaunchCluster, CommandError> {
     let (config, parameters) = parse_config(&args.shape.config)?;
     let (from, slaves) = if args.hosts.is_empty() {
         let from = if args.from.is_empty() { &["all".to_owned()] } else { &args.from[..] };
-        (registered(&edited.inventory, from)?, registered(&edited.inventory, &args.slaves)?)
+        (selected_hosts(&edited.inventory, from)?, selected_hosts(&edited.inventory, &args.slaves)?)
     } else {
         (
             hosts::register(edited, &args.hosts, &args.login)?,
@@ -239,7 +239,7 @@ fn wanted(edited: &mut EditOutcome, args: &ClusterArgs) -> Result<LaunchCluster,
         let nodes = edited.inventory.nodes_on(host);
         !has_choice
             || nodes.is_empty()
-            || nodes.iter().any(|it| it.is_server() && *it.cluster() == args.of.name)
+            || nodes.iter().any(|item| item.is_server() && *item.cluster() == args.of.name)
     };
     Ok(LaunchCluster {
         name: args.of.name.clone(),
@@ -254,6 +254,9 @@ fn wanted(edited: &mut EditOutcome, args: &ClusterArgs) -> Result<LaunchCluster,
     })
 }
 
-fn registered(inventory: &Inventory, words: &[String]) -> Result<BTreeSet<HostAddress>, CommandError> {
-    Ok(SelectorMatches::parse(Resolver::new(inventory, None), words, None)?.all_hosts(inventory))
+fn selected_hosts(
+    inventory: &Inventory,
+    selectors: &[String],
+) -> Result<BTreeSet<HostAddress>, CommandError> {
+    Ok(SelectorMatches::parse(Resolver::new(inventory, None), selectors, None)?.all_hosts(inventory))
 }

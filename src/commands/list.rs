@@ -19,10 +19,10 @@ pub struct Args {
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    if let What::Cluster(words) = &args.what
-        && words.spec
+    if let What::Cluster(cluster_args) = &args.what
+        && cluster_args.spec
     {
-        return super::show::describe(session, words);
+        return super::show::describe(session, cluster_args);
     }
     if let Some(format) = session.settings.output {
         let listing = super::show::listing(session, &args.what).await?;
@@ -31,17 +31,17 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     }
     let inventory = session.inventory()?;
     let names = match &args.what {
-        What::Host(words) => show::list_hosts(&inventory, &words.filter())?,
-        What::Cluster(words) => show::list_clusters(&inventory, &words.filter())?,
-        What::Slave(words) => show::list_slaves(&inventory, &words.filter())?,
-        What::Pair(words) => show::list_pairs(&inventory, &words.filter())?,
+        What::Host(cluster_args) => show::list_hosts(&inventory, &cluster_args.filter())?,
+        What::Cluster(cluster_args) => show::list_clusters(&inventory, &cluster_args.filter())?,
+        What::Slave(cluster_args) => show::list_slaves(&inventory, &cluster_args.filter())?,
+        What::Pair(cluster_args) => show::list_pairs(&inventory, &cluster_args.filter())?,
         // A bare name would not answer the question that leads here, which is where the keys are.
         What::Namespace(_) => return super::show::run(session, args.what).await,
-        What::Instance(words) => {
-            let nodes = super::show::nodes(&inventory, words)?;
+        What::Instance(cluster_args) => {
+            let nodes = super::show::nodes(&inventory, cluster_args)?;
             nodes.iter().map(ToString::to_string).collect()
         }
-        What::Config(words) => match &words.of.name {
+        What::Config(cluster_args) => match &cluster_args.of.name {
             // For compatibility with the first release, which had no groups, a cluster's name lists the
             // parameters that can be set.
             Some(name) if matches!(session.config_named(name)?, ConfigTarget::Cluster(_)) => {

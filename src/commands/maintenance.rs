@@ -10,7 +10,7 @@ use dkc_inventory::plan::{self, MaintenanceAction, MaintenanceRequest};
 use crate::error::CommandError;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
-use crate::target::Thing;
+use crate::target::Entity;
 
 /// Take hosts away for maintenance, bring them back, or reboot them one by one
 ///
@@ -41,11 +41,11 @@ pub enum Args {
         allow_silent: bool,
     },
     /// Reboot one host at a time, and wait for health in between
-    Reboot(Rolling),
+    Reboot(RollArgs),
     /// Run a program on one host at a time while its nodes are stopped, and wait for health in between
     Run {
         #[command(flatten)]
-        rolling: Rolling,
+        rolling: RollArgs,
         /// Reboot each host after the program
         #[arg(long)]
         reboot: bool,
@@ -63,7 +63,7 @@ pub struct Hosts {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct Rolling {
+pub struct RollArgs {
     #[command(flatten)]
     pub hosts: Hosts,
     /// Time limit for the program on each host, and again for its reboot
@@ -72,7 +72,7 @@ pub struct Rolling {
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let roll = |Rolling { hosts, limit }, program, reboots| {
+    let roll = |RollArgs { hosts, limit }, program, reboots| {
         (hosts, MaintenanceAction::Rolling { program, reboots, limit_s: limit.as_secs().max(1) })
     };
     let (hosts, action) = match args {
@@ -84,7 +84,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         Args::Run { rolling, reboot, program } => roll(rolling, program, reboot),
     };
     let inventory = session.inventory()?;
-    let hosts = selected(session, &inventory, &hosts.selectors)?;
+    let hosts = selected_hosts(session, &inventory, &hosts.selectors)?;
     let request = MaintenanceRequest { operation: operation::begin(session), hosts, action };
     let (inventory, observed) = operation::observe(session, request.observed_hosts(&inventory)).await?;
     let plan =
@@ -92,22 +92,22 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     operation::carry_out(session, plan, InventoryChanges::default()).await
 }
 
-fn selected(
+fn selected_hosts(
     session: &Session,
     inventory: &Inventory,
-    words: &[String],
+    selectors: &[String],
 ) -> Result<BTreeSet<HostAddress>, CommandError> {
-    let things = session.resolver(inventory).all(words, None)?;
-    let hosts = |thing: &Thing| {
-        let mut nodes = thing.nodes(inventory);
-        match thing {
-            Thing::Cluster(_) => nodes.retain(|node| node.is_server()),
-            Thing::Host(_) | Thing::Group(_) => return thing.hosts(inventory),
-            Thing::Node(_) => {}
+    let entities = session.resolver(inventory).all(selectors, None)?;
+    let hosts = |entity: &Entity| {
+        let mut nodes = entity.nodes(inventory);
+        match entity {
+            Entity::Cluster(_) => nodes.retain(|node| node.is_server()),
+            Entity::Host(_) | Entity::Group(_) => return entity.hosts(inventory),
+            Entity::Node(_) => {}
         }
         nodes.iter().filter_map(|node| inventory.host_of(node)).collect()
     };
-    Ok(things.iter().flat_map(hosts).collect())
+    Ok(entities.iter().flat_map(hosts).collect())
 }
 
 /// Returns the words of a program after `sudo` and its options, with the program's name without its

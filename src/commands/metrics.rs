@@ -33,10 +33,10 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let inventory = session.inventory()?;
     let nodes = session.target(&args.nodes)?.nodes(&inventory).map_err(operation::refused("metrics"))?;
     operation::connect(session, &inventory, &nodes).await;
-    let (said, failures) =
-        operation::ask_each(session, &nodes, |node| ask(session, &inventory, node)).await?;
+    let (replies, failures) =
+        operation::ask_each(session, &nodes, |node| fetch(session, &inventory, node)).await?;
     let mut listing = Listing::new(&["node", "metrics"]);
-    for (node, text) in said {
+    for (node, text) in replies {
         listing.push(vec![node.to_string(), text.clone()], Metrics { node: node.to_string(), text });
     }
     match session.settings.output {
@@ -46,8 +46,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     if failures.is_empty() {
         return Ok(());
     }
-    let words = format!("metrics: {} of {} nodes could not be asked", failures.len(), nodes.len());
-    Err(CommandError::new(&codes::UNREACHABLE, words).causes(failures))
+    let message = format!("metrics: {} of {} nodes could not be asked", failures.len(), nodes.len());
+    Err(CommandError::new(&codes::UNREACHABLE, message).causes(failures))
 }
 
 /// Prints the metrics verbatim. If there are several nodes, a comment line names each.
@@ -61,7 +61,7 @@ fn show(session: &Session, listing: &Listing) {
 }
 
 /// Fetches a node's metrics in Prometheus' text format.
-pub async fn ask(session: &Session, inventory: &Inventory, node: &NodeName) -> Result<String, WorldError> {
+pub async fn fetch(session: &Session, inventory: &Inventory, node: &NodeName) -> Result<String, WorldError> {
     let (host, dir) = observe::home_of(&session.world, inventory, node).await?;
     let mut control = host.control(&dir).await?;
     match control.ask(&ControlRequest::Metrics, session.timeout()).await? {

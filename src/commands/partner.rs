@@ -27,8 +27,9 @@ pub async fn observe_pair(
         Some(Some(partner)) => unobserved_hosts(&inventory, &observed, partner),
         Some(None) => BTreeSet::new(),
         None => {
-            let founded = inventory.clusters.iter().filter(|(_, other)| other.founded).map(|(name, _)| name);
-            let mut hosts = server_hosts(&inventory, &founded.collect::<Vec<_>>());
+            let bootstrapped =
+                inventory.clusters.iter().filter(|(_, other)| other.founded).map(|(name, _)| name);
+            let mut hosts = server_hosts(&inventory, &bootstrapped.collect::<Vec<_>>());
             hosts.retain(|host| !observed.hosts.contains_key(host));
             hosts
         }

@@ -96,7 +96,7 @@ fn all_staged(session: &Session) -> Result<Vec<(ClusterName, StagedChange)>, Com
     Ok(all)
 }
 
-fn staged(session: &Session, target: &TargetArgs) -> Result<(ClusterName, StagedChange), CommandError> {
+fn load_staged(session: &Session, target: &TargetArgs) -> Result<(ClusterName, StagedChange), CommandError> {
     let cluster = cluster(session, target)?;
     let staged = session.store.staged(&cluster)?.filter(|staged| !staged.is_empty());
     let staged = staged.ok_or_else(|| {
@@ -106,10 +106,10 @@ fn staged(session: &Session, target: &TargetArgs) -> Result<(ClusterName, Staged
     Ok((cluster, staged))
 }
 
-fn wanted(cluster: &ClusterName, staged: &StagedChange, allow_no_tolerance: bool) -> MemberChanges {
+fn member_changes(cluster: &ClusterName, staged: &StagedChange, allow_no_tolerance: bool) -> MemberChanges {
     MemberChanges {
         cluster: cluster.clone(),
-        come: staged.come.clone(),
+        joining: staged.come.clone(),
         leave: staged.leave.clone(),
         is_detached: false,
         allow_no_tolerance,
@@ -117,10 +117,11 @@ fn wanted(cluster: &ClusterName, staged: &StagedChange, allow_no_tolerance: bool
 }
 
 async fn show(session: &mut Session, target: &TargetArgs) -> Result<(), CommandError> {
-    let (cluster, staged) = staged(session, target)?;
+    let (cluster, staged) = load_staged(session, target)?;
     session.ui.say(&format!("staged for {cluster}, version {}: {}", staged.version, staged.words()));
     // Show the cost even when applying it would be refused because the cluster is degraded.
-    let prepared = change_members::prepare(session, "plan show", &wanted(&cluster, &staged, true)).await?;
+    let prepared =
+        change_members::prepare(session, "plan show", &member_changes(&cluster, &staged, true)).await?;
     if let Some(listing) = rings(&prepared, &cluster, &staged) {
         session.show(Format::Table, &listing);
     }
@@ -135,16 +136,20 @@ async fn apply(
     target: &TargetArgs,
     allow_no_tolerance: bool,
 ) -> Result<(), CommandError> {
-    let (cluster, staged) = staged(session, target)?;
+    let (cluster, staged) = load_staged(session, target)?;
     if staged.version != version {
-        let what = format!("{cluster}: version {version} is outdated; version {} is staged", staged.version);
+        let message =
+            format!("{cluster}: version {version} is outdated; version {} is staged", staged.version);
         return Err(
-            CommandError::unchanged(&codes::STALE_STAGE, what).next(format!("plan show -n {cluster}"))
+            CommandError::unchanged(&codes::STALE_STAGE, message).next(format!("plan show -n {cluster}"))
         );
     }
-    let prepared =
-        change_members::prepare(session, "plan apply", &wanted(&cluster, &staged, allow_no_tolerance))
-            .await?;
+    let prepared = change_members::prepare(
+        session,
+        "plan apply",
+        &member_changes(&cluster, &staged, allow_no_tolerance),
+    )
+    .await?;
     change_members::carry_out(session, &cluster, prepared).await?;
     if session.settings.dry_run { Ok(()) } else { session.lock()?.discard_staged(&cluster) }
 }
@@ -192,7 +197,7 @@ struct Share {
 fn rings(prepared: &PreparedChange, cluster: &ClusterName, staged: &StagedChange) -> Option<Listing> {
     let facts = RingFacts::of(&prepared.inventory, &prepared.observed, cluster)?;
     let servers = &prepared.inventory.clusters.get(cluster)?.servers;
-    let then = &prepared.reshape.target;
+    let after = &prepared.reshape.target;
     let now = Assignment::from(&facts.view.ring);
     let mut listing = Listing::new(&["No.", "address", "change", "before", "after"]);
     for server in servers {
@@ -207,13 +212,13 @@ fn rings(prepared: &PreparedChange, cluster: &ClusterName, staged: &StagedChange
             change,
             replicas_now: now.replicas_of(server.node_id),
             leads_now: now.leaders_of(server.node_id),
-            replicas_then: then.replicas_of(server.node_id),
-            leads_then: then.leaders_of(server.node_id),
+            replicas_then: after.replicas_of(server.node_id),
+            leads_then: after.leaders_of(server.node_id),
         };
-        let words =
+        let text =
             |replicas: usize, leads: usize| format!("{}, leads {leads}", numbers::count(replicas, "replica"));
-        let before = words(share.replicas_now, share.leads_now);
-        let after = words(share.replicas_then, share.leads_then);
+        let before = text(share.replicas_now, share.leads_now);
+        let after = text(share.replicas_then, share.leads_then);
         listing.add(share, &[("before", &before), ("after", &after)]);
     }
     Some(listing)

@@ -109,12 +109,12 @@ fn wanted_parameters(
 ) -> Result<(ModifyCluster, Option<NewPassword>), CommandError> {
     let present = now.metrics_address.parse().ok().filter(|address: &IpAddr| !address.is_loopback());
     let address = args.address.or(present).unwrap_or(Ipv4Addr::UNSPECIFIED.into());
-    let port = |typed: Option<u16>, present: u16, usual: u16| {
-        Setting::Number(typed.unwrap_or(if present == 0 { usual } else { present }).into())
+    let port = |typed: Option<u16>, present: u16, default_port: u16| {
+        Setting::Number(typed.unwrap_or(if present == 0 { default_port } else { present }).into())
     };
     let is_protected = now.metrics_protection == Switch::On && !address.is_loopback();
     let has_token = PasswordHash::try_from(now.metrics_token_sha256.clone()).is_ok();
-    let token = NewPassword::wanted(is_protected && (args.new_token || !has_token))?;
+    let token = NewPassword::generate_if(is_protected && (args.new_token || !has_token))?;
     let all = [
         ("metrics_address", Setting::Text(address.to_string())),
         ("metrics_port", port(args.port, now.metrics_port, SERVER_PORT)),
@@ -143,7 +143,7 @@ async fn trusted_authorities(
         match answer {
             Ok(pem) if !pem.is_empty() => return Ok(pem),
             Ok(_) => error = error.cause(format!("{node} is not deployed")),
-            Err(why) => error = error.cause(format!("{node}: {why}")),
+            Err(reason) => error = error.cause(format!("{node}: {reason}")),
         }
     }
     Err(error)

@@ -47,8 +47,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 }
 
 /// Splits the arguments into host selectors and the two paths at the end.
-pub fn split(words: &[String]) -> Result<(&[String], [&str; 2]), CommandError> {
-    match words {
+pub fn split(args: &[String]) -> Result<(&[String], [&str; 2]), CommandError> {
+    match args {
         [selectors @ .., first, second] if !selectors.is_empty() => Ok((selectors, [first, second])),
         _ => Err(CommandError::usage("it takes at least one host and two paths")),
     }

@@ -75,14 +75,14 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let hosts = operation::cluster_hosts("recover", &session.inventory()?, &name)?;
     // Read the recipients first, so that a mistake in them stops no server.
     let (to, encrypt_to) = (args.to.clone(), args.encrypt_to.clone());
-    let how = HowArgs { to, encrypt_to, unencrypted: args.unencrypted, incremental: false };
-    let recipients = backup::create::recipients(session, &how)?;
-    backup::create::warn_if_exposed(session, &how);
+    let options = HowArgs { to, encrypt_to, unencrypted: args.unencrypted, incremental: false };
+    let recipients = backup::create::recipients(session, &options)?;
+    backup::create::warn_if_exposed(session, &options);
     if !args.only_backup {
         partner::warn_before_recovery(session, &name).await?;
     }
     let (inventory, mut observed) = operation::observe(session, hosts.clone()).await?;
-    let lost = given_up(session, &args, &inventory, &observed);
+    let lost = declared_lost(session, &args, &inventory, &observed);
     let left = |observed: &ObservedState| {
         plan::survivors(&inventory, observed, &name, &lost, args.allow_serving)
             .map_err(operation::refused("recover"))
@@ -111,7 +111,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 }
 
 /// Returns the servers that are declared lost, with `--lost` or in answer to a question at the terminal.
-fn given_up(
+fn declared_lost(
     session: &Session,
     args: &Args,
     inventory: &Inventory,
@@ -173,7 +173,7 @@ async fn begin(
     if args.only_backup {
         let mut plan = plan::salvage(inventory, &request).map_err(&refused)?;
         plan.encrypt_salvage(recipients);
-        plan.undo += &backup::from_words(session, args.to.as_ref())?;
+        plan.undo += &backup::from_option(session, args.to.as_ref())?;
         operation::carry_out(session, plan, InventoryChanges::default()).await
     } else {
         recover(session, args, recipients, inventory, observed, request).await
@@ -212,8 +212,8 @@ async fn recover(
     let record = InventoryChanges { first: Some(edited), ..InventoryChanges::of_plan(&plan) };
     operation::carry_out(session, plan, record).await?;
     if !session.settings.dry_run {
-        let verdict = status::verdict(session, &name).await?;
-        session.ui.say(&verdict);
+        let summary = status::summary_line(session, &name).await?;
+        session.ui.say(&summary);
         left.iter().for_each(|line| session.ui.say(line));
     }
     Ok(())
@@ -264,7 +264,7 @@ async fn read(
     stopped: BTreeMap<MemberNo, Endpoint>,
 ) -> SalvageFindings {
     let each = stopped.into_iter().map(|(number, endpoint)| async move {
-        let found = look(session, inventory, &endpoint).await.and_then(|found| {
+        let found = inspect_server(session, inventory, &endpoint).await.and_then(|found| {
             let server = old.servers.iter().find(|server| server.number == number);
             let is_own = server.is_some_and(|server| {
                 (old.id, server.node_id, server.node_uuid)
@@ -278,23 +278,23 @@ async fn read(
     for (number, endpoint, found) in futures::future::join_all(each).await {
         match found {
             Ok(found) => drop(read.insert(number, (endpoint, found))),
-            Err(why) => drop(damaged.insert(number, why)),
+            Err(reason) => drop(damaged.insert(number, reason)),
         }
     }
     SalvageFindings { read, damaged }
 }
 
-async fn look(
+async fn inspect_server(
     session: &Session,
     inventory: &Inventory,
     endpoint: &Endpoint,
 ) -> Result<SalvagedServer, String> {
-    let looking = async {
+    let inspection = async {
         let host = observe::open(&session.world, inventory, &endpoint.host).await?;
         let salvager = host.salvager(&endpoint.dir).await?;
         let found = salvager.found.clone();
         salvager.end().await;
         Ok(found)
     };
-    looking.await.map_err(|error: crate::world::WorldError| error.to_string())
+    inspection.await.map_err(|error: crate::world::WorldError| error.to_string())
 }

@@ -36,7 +36,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         .map_err(operation::refused("replace"))?;
     let wanted = MemberChanges {
         cluster,
-        come: vec![args.address],
+        joining: vec![args.address],
         leave: vec![args.no],
         is_detached: false,
         allow_no_tolerance: args.how.allow_no_tolerance,

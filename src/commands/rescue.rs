@@ -59,7 +59,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let rescue = plan::rescue(&inventory, &observed, &request).map_err(operation::refused("rescue"))?;
     let wanted = MemberChanges {
         cluster: cluster.clone(),
-        come: rescue.address.iter().cloned().collect(),
+        joining: rescue.address.iter().cloned().collect(),
         leave: vec![args.no],
         is_detached: false,
         allow_no_tolerance: args.allow_no_tolerance,

@@ -142,7 +142,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 
 async fn change(session: &mut Session, word: RingSubcommand, args: Args) -> Result<(), CommandError> {
     let line = args.word.line().to_lowercase();
-    let usage = |what: String| CommandError::usage(what).next(format!("help ring     (ring {line})"));
+    let usage = |message: String| CommandError::usage(message).next(format!("help ring     (ring {line})"));
     if args.word.wants_members() && args.no.is_empty() {
         return Err(usage(format!("ring {line} requires a member: add --no NO")));
     }
@@ -158,12 +158,12 @@ async fn change(session: &mut Session, word: RingSubcommand, args: Args) -> Resu
     let cluster = session.cluster_name(args.of.name.as_ref())?;
     let (mut inventory, mut observed) = operation::observe_cluster(session, "ring", &cluster).await?;
     let mut base = inventory.generation;
-    let mut begun = None;
+    let mut started = None;
     if word == RingSubcommand::AbortMerge
-        && let Some((edited, seen)) = begun_elsewhere(session, &cluster, &inventory, &observed).await?
+        && let Some((edited, seen)) = adopt_remote_operation(session, &cluster, &inventory, &observed).await?
     {
         (inventory, observed, base) = (edited.inventory.clone(), seen, edited.before.generation);
-        begun = Some(edited);
+        started = Some(edited);
     }
     let request = RingRequest {
         operation: operation::begin(session),
@@ -175,14 +175,14 @@ async fn change(session: &mut Session, word: RingSubcommand, args: Args) -> Resu
         take_over: args.take_over,
     };
     let plan = plan::ring(&inventory, &observed, &request).map_err(operation::refused("ring"))?;
-    let record = InventoryChanges { first: begun, ..InventoryChanges::of_plan(&plan) };
+    let record = InventoryChanges { first: started, ..InventoryChanges::of_plan(&plan) };
     operation::carry_out(session, plan, record).await
 }
 
 /// Handles a running operation that was started from another machine. If it adds servers that this inventory
 /// does not know, returns an edit that registers them and a new observation, so that `abortmerge` can roll
 /// them back too.
-async fn begun_elsewhere(
+async fn adopt_remote_operation(
     session: &mut Session,
     cluster: &ClusterName,
     inventory: &Inventory,
@@ -190,15 +190,15 @@ async fn begun_elsewhere(
 ) -> Result<Option<(EditOutcome, ObservedState)>, CommandError> {
     let running = RingFacts::of(inventory, observed, cluster).and_then(|ring| ring.view.operation.clone());
     let Some(running) = running else { return Ok(None) };
-    let come = MembershipChange::parse(&running.what).come;
-    if come.is_empty() {
+    let joining = MembershipChange::parse(&running.what).come;
+    if joining.is_empty() {
         return Ok(None);
     }
-    let edited = edit::add_members(inventory, cluster, &come, &mut Uuid::new_v4)?;
+    let edited = edit::add_members(inventory, cluster, &joining, &mut Uuid::new_v4)?;
     if !edited.is_changed {
         return Ok(None);
     }
-    observe_with(session, "ring", edited, cluster, &come).await.map(Some)
+    observe_with(session, "ring", edited, cluster, &joining).await.map(Some)
 }
 
 async fn ask_all(session: &mut Session, args: Args) -> Result<(), CommandError> {
@@ -211,8 +211,8 @@ async fn ask_all(session: &mut Session, args: Args) -> Result<(), CommandError> 
     }
     session.world.expect(inventory.hosts.iter());
     let line = args.word.line();
-    let ask = |node| ask(&session.world, &inventory, node, &line, session.timeout());
-    let (answers, failures) = operation::ask_each(session, &nodes, ask).await?;
+    let query_node = |node| query(&session.world, &inventory, node, &line, session.timeout());
+    let (answers, failures) = operation::ask_each(session, &nodes, query_node).await?;
     let mut listing = Listing::new(&["node", "host", "answer"]);
     for (node, text) in answers {
         let host = inventory.host_of(node).map(|host| host.to_string()).unwrap_or_default();
@@ -223,8 +223,8 @@ async fn ask_all(session: &mut Session, args: Args) -> Result<(), CommandError> 
     if failures.is_empty() {
         return Ok(());
     }
-    let what = format!("ring {line}: {} of {} servers did not answer", failures.len(), nodes.len());
-    Err(CommandError::new(&codes::NO_DAEMON, what)
+    let message = format!("ring {line}: {} of {} servers did not answer", failures.len(), nodes.len());
+    Err(CommandError::new(&codes::NO_DAEMON, message)
         .causes(failures)
         .exit(Exit::Unreachable)
         .next("status cluster"))
@@ -243,7 +243,7 @@ fn show(session: &Session, listing: &Listing, is_headed: bool) {
     }
 }
 
-async fn ask(
+async fn query(
     world: &World,
     inventory: &Inventory,
     node: &NodeName,

@@ -121,15 +121,15 @@ pub struct ConfigWords {
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    if let Args::Cluster(words @ ClusterWords { spec: true, .. }) = &args {
-        return describe(session, words);
+    if let Args::Cluster(arguments @ ClusterWords { spec: true, .. }) = &args {
+        return describe(session, arguments);
     }
-    let mut usual =
+    let mut default_format =
         if matches!(args, Args::Instance(_) | Args::Namespace(_)) { Format::Table } else { Format::Yaml };
     let mut listing = listing(session, &args).await?;
     match (&args, session.brief_screen()) {
         (Args::Config(_), Some(_)) => {
-            usual = Format::Table;
+            default_format = Format::Table;
             listing.clear(&["unit", "allowed", "change", "meaning"]);
             listing.rows.iter_mut().for_each(|row| row[1] = with_unit(&row[0], &row[1]));
             listing.rows.sort_by_key(|row| row[2] == Origin::Default.to_string());
@@ -138,13 +138,13 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         (Args::Instance(_), Some(_)) => listing.clear(&["role", "cluster"]),
         _ => {}
     }
-    session.show(usual, &listing);
+    session.show(default_format, &listing);
     Ok(())
 }
 
 /// Prints one cluster's description as a whole file. JSON is valid YAML, so `apply` reads both forms.
-pub fn describe(session: &Session, words: &ClusterWords) -> Result<(), CommandError> {
-    let name = session.cluster_name(words.filter().name.as_ref())?;
+pub fn describe(session: &Session, args: &ClusterWords) -> Result<(), CommandError> {
+    let name = session.cluster_name(args.filter().name.as_ref())?;
     let description = spec::describe(&session.inventory()?, &name)?;
     match session.settings.output {
         Some(Format::Json | Format::Jsonl) => {
@@ -166,16 +166,18 @@ pub fn with_unit(parameter: &str, value: &str) -> String {
 }
 
 /// Returns the selected entries, as documents and as table rows.
-pub async fn listing(session: &mut Session, what: &Args) -> Result<Listing, CommandError> {
+pub async fn listing(session: &mut Session, show_args: &Args) -> Result<Listing, CommandError> {
     let inventory = &session.inventory()?;
-    Ok(match what {
-        Args::Instance(words) => instances(session, words).await?,
-        Args::Namespace(of) => namespaces::listing(session, &session.cluster_name(of.name.as_ref())?).await?,
-        Args::Host(words) => show::show_hosts(inventory, &words.filter())?.into(),
-        Args::Cluster(words) => show::show_clusters(inventory, &words.filter())?.into(),
-        Args::Slave(words) => show::show_slaves(inventory, &words.filter())?.into(),
-        Args::Pair(words) => show::show_pairs(inventory, &words.filter())?.into(),
-        Args::Config(words) => parameters(inventory, &session.config_target(&words.of)?)?,
+    Ok(match show_args {
+        Args::Instance(args) => instances(session, args).await?,
+        Args::Namespace(cluster_args) => {
+            namespaces::listing(session, &session.cluster_name(cluster_args.name.as_ref())?).await?
+        }
+        Args::Host(args) => show::show_hosts(inventory, &args.filter())?.into(),
+        Args::Cluster(args) => show::show_clusters(inventory, &args.filter())?.into(),
+        Args::Slave(args) => show::show_slaves(inventory, &args.filter())?.into(),
+        Args::Pair(args) => show::show_pairs(inventory, &args.filter())?.into(),
+        Args::Config(args) => parameters(inventory, &session.config_target(&args.of)?)?,
     })
 }
 
@@ -214,21 +216,21 @@ impl PairWords {
 }
 
 /// Returns the selected nodes, servers first within each cluster.
-pub fn nodes(inventory: &Inventory, words: &InstanceWords) -> Result<Vec<NodeName>, CommandError> {
+pub fn nodes(inventory: &Inventory, args: &InstanceWords) -> Result<Vec<NodeName>, CommandError> {
     let selected =
-        SelectorMatches::parse(Resolver::new(inventory, words.of.name.as_ref()), &words.selectors, None)?;
-    let filter = ClusterFilter { name: words.of.name.clone(), host: None };
+        SelectorMatches::parse(Resolver::new(inventory, args.of.name.as_ref()), &args.selectors, None)?;
+    let filter = ClusterFilter { name: args.of.name.clone(), host: None };
     show::list_clusters(inventory, &filter)?;
-    let is_meant = |node: &NodeName| {
-        (words.selectors.is_empty() || selected.means(inventory, node))
-            && words.of.name.as_ref().is_none_or(|name| name == node.cluster())
+    let is_selected = |node: &NodeName| {
+        (args.selectors.is_empty() || selected.means(inventory, node))
+            && args.of.name.as_ref().is_none_or(|name| name == node.cluster())
     };
-    Ok(inventory.node_names().into_iter().filter(is_meant).collect())
+    Ok(inventory.node_names().into_iter().filter(is_selected).collect())
 }
 
-async fn instances(session: &mut Session, words: &InstanceWords) -> Result<Listing, CommandError> {
+async fn instances(session: &mut Session, args: &InstanceWords) -> Result<Listing, CommandError> {
     let inventory = session.inventory()?;
-    let nodes = nodes(&inventory, words)?;
+    let nodes = nodes(&inventory, args)?;
     let hosts: BTreeSet<HostAddress> = nodes.iter().filter_map(|node| inventory.host_of(node)).collect();
     let (inventory, observed) = operation::observe(session, hosts).await?;
     let mut listing =

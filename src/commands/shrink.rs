@@ -29,7 +29,7 @@ pub struct Args {
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let wanted = MemberChanges {
         cluster: args.of.name,
-        come: Vec::new(),
+        joining: Vec::new(),
         leave: args.no,
         is_detached: false,
         allow_no_tolerance: args.how.allow_no_tolerance,

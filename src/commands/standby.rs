@@ -152,29 +152,29 @@ async fn cancel(session: &mut Session, cluster: &ClusterName) -> Result<(), Comm
     }
     // The request is sent in any case, because a server of release 0.2.0 does not report its order.
     let request = FeedRequest::Order(0, Order::Cancel).to_control();
-    let (mut client, mut why) = (FeedClient::new(session, cluster), String::new());
+    let (mut client, mut cause) = (FeedClient::new(session, cluster), String::new());
     for _ in 0..CANCEL_ATTEMPTS_MAX {
-        match client.ask_once(&request).await?.map(FeedReply::of_control) {
+        match client.request_once(&request).await?.map(FeedReply::of_control) {
             Ok(FeedReply::Done) => {
                 session.ui.say(&if is_open { format!("{cluster} stays the standby") } else { nothing_to_do });
                 return Ok(());
             }
-            Ok(FeedReply::Unavailable(reason)) | Err(reason) => why = reason,
+            Ok(FeedReply::Unavailable(reason)) | Err(reason) => cause = reason,
             Ok(other) => {
-                why = other.into_error();
+                cause = other.into_error();
                 break;
             }
         }
     }
     Err(CommandError::new(&codes::DATA_REFUSED, format!("cannot cancel the promotion of {cluster}"))
-        .cause(why)
+        .cause(cause)
         .next(format!("standby status -n {cluster}")))
 }
 
 async fn create(session: &mut Session, args: CreateArgs) -> Result<(), CommandError> {
     let CreateArgs { of: NamedCluster { name: primary }, standby, servers, shape } = args;
     let before = session.inventory()?;
-    let usage = |what: String, next: String| CommandError::unchanged(&codes::USAGE, what).next(next);
+    let usage = |message: String, next: String| CommandError::unchanged(&codes::USAGE, message).next(next);
     if primary == standby {
         return Err(usage(format!("{primary} cannot be its own standby"), "give --as another name".into()));
     }
@@ -300,7 +300,10 @@ async fn status(session: &mut Session, only: Option<&ClusterName>) -> Result<(),
 
 fn state(status: &StandbyStatus) -> String {
     if let Some(order) = status.order {
-        return status.trouble.as_ref().map_or_else(|| order.to_string(), |why| format!("{order}: {why}"));
+        return status
+            .trouble
+            .as_ref()
+            .map_or_else(|| order.to_string(), |reason| format!("{order}: {reason}"));
     }
     match (status.role, &status.trouble, status.copied_percent) {
         (ClusterRole::Primary, ..) if status.must_fence => {
@@ -308,7 +311,7 @@ fn state(status: &StandbyStatus) -> String {
         }
         (ClusterRole::Primary, ..) => "accepts writes".into(),
         (ClusterRole::Fenced, ..) => "refuses all requests".into(),
-        (ClusterRole::Standby, Some(why), _) => format!("cannot follow: {why}"),
+        (ClusterRole::Standby, Some(reason), _) => format!("cannot follow: {reason}"),
         (ClusterRole::Standby, None, Some(percent)) => format!("copying, {percent} % done"),
         (ClusterRole::Standby, None, None) => "following".into(),
     }

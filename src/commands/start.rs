@@ -39,7 +39,10 @@ pub async fn run_target(session: &mut Session, target: Target) -> Result<(), Com
     let nodes = request.target.nodes(&inventory).map_err(operation::refused("start"))?;
     plan.verify_if_empty((&inventory, &observed), &nodes, Evidence::Installed, session.settings.exit_code)
         .map_err(operation::refused("start"))?;
-    let record = InventoryChanges { founded: founded(&request.target, &plan), ..InventoryChanges::default() };
+    let record = InventoryChanges {
+        founded: newly_bootstrapped(&request.target, &plan),
+        ..InventoryChanges::default()
+    };
     operation::carry_out(session, plan, record).await
 }
 
@@ -51,7 +54,7 @@ pub fn servers(session: &Session, target: &ClusterTarget) -> Result<Target, Comm
 
 /// Returns the clusters to mark as bootstrapped (`founded`) in the inventory. Either this plan bootstraps the
 /// cluster, or it found that an earlier bootstrap was not recorded.
-fn founded(target: &Target, plan: &Plan) -> Vec<dkc_base::ids::ClusterName> {
+fn newly_bootstrapped(target: &Target, plan: &Plan) -> Vec<dkc_base::ids::ClusterName> {
     match target {
         Target::Servers { cluster, .. } if plan.target != plan.base => vec![cluster.clone()],
         _ => Vec::new(),

@@ -42,7 +42,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         .map_err(|error| CommandError::bug(format!("cannot load this program's symbols: {error}")))?;
     let own = Program::own().map_err(crate::operation::world_error)?.short_digest();
     let is_known = |program: &str| args.allow_other_program || program.contains(own);
-    let text = symbolized(&text, is_known, |address| frames(&loader, address)).map_err(|program| {
+    let text = symbolize(&text, is_known, |address| frames(&loader, address)).map_err(|program| {
         CommandError::new(
             &codes::OTHER_PROGRAM,
             format!("the report was written by {program}; this program is {own}"),
@@ -64,7 +64,7 @@ fn read(file: Option<&Path>) -> std::io::Result<String> {
 
 /// Returns the text with its addresses resolved. If the report names a program that `is_known` rejects,
 /// returns that name as the error.
-fn symbolized(
+fn symbolize(
     text: &str,
     is_known: impl Fn(&str) -> bool,
     frames: impl Fn(u64) -> Vec<String>,
@@ -109,19 +109,19 @@ fn hexadecimal(text: &str) -> Option<u64> {
 /// name comes from the symbol table, because only that has the full name.
 fn frames(loader: &Loader, address: u64) -> Vec<String> {
     let Ok(mut found) = loader.find_frames(address) else { return Vec::new() };
-    let (mut names, mut places) = (Vec::new(), Vec::new());
+    let (mut names, mut locations) = (Vec::new(), Vec::new());
     while let Ok(Some(frame)) = found.next() {
         let name = frame.function.as_ref().and_then(|function| Some(function.demangle().ok()?.into_owned()));
         names.push(name.unwrap_or_else(|| "<unknown>".into()));
         let place = frame.location.and_then(|place| Some(format!(" at {}:{}", place.file?, place.line?)));
-        places.push(place.unwrap_or_default());
+        locations.push(place.unwrap_or_default());
     }
     if let Some(symbol) = loader.find_symbol(address) {
         names.pop();
         names.push(addr2line::demangle_auto(symbol.into(), None).into_owned());
-        places.resize(names.len(), String::new());
+        locations.resize(names.len(), String::new());
     }
-    names.into_iter().zip(places).map(|(name, place)| name + &place).collect()
+    names.into_iter().zip(locations).map(|(name, place)| name + &place).collect()
 }
 
 #[cfg(test)]
@@ -137,15 +137,15 @@ mod tests {
             0x234 => vec!["inner at a.rs:1".to_owned(), "outer at b.rs:2".to_owned()],
             _ => Vec::new(),
         };
-        let got = symbolized(REPORT, |program| program == "/r/bin/abcd/dkc", frames).unwrap();
+        let actual = symbolize(REPORT, |program| program == "/r/bin/abcd/dkc", frames).unwrap();
         let want = "dkcd 0.1.0: panicked at runtime/src/x.rs:1:2:\noh\nprogram /r/bin/abcd/dkc loaded at 0x1000\n   \
                     0: inner at a.rs:1\n   0: outer at b.rs:2\n   1: <unknown>\nend\n";
-        assert_eq!(got, want);
+        assert_eq!(actual, want);
     }
 
     #[test]
     fn a_report_of_another_program_is_refused_by_name() {
-        let refused = symbolized(REPORT, |_| false, |_| Vec::new());
+        let refused = symbolize(REPORT, |_| false, |_| Vec::new());
         assert_eq!(refused, Err("/r/bin/abcd/dkc"));
     }
 
@@ -169,7 +169,7 @@ mod tests {
         assert!(bare.contains(UNKNOWN_FRAME) && !bare.contains("symbolize.rs"), "{bare}");
 
         let loader = Loader::new(&own).unwrap();
-        let found = symbolized(&bare, |_| true, |address| frames(&loader, address)).unwrap();
+        let found = symbolize(&bare, |_| true, |address| frames(&loader, address)).unwrap();
         assert!(found.contains("dkc_platform::crash::report at"), "{found}");
         assert!(found.contains("src/commands/symbolize.rs:"), "{found}");
     }

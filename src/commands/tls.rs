@@ -9,7 +9,7 @@ use dkc_inventory::plan::{self, NamedSlave, Plan, RevokeRequest, RotateRequest};
 
 use super::deploy;
 use super::partner::observe_pair;
-use super::token::{anchors_pem, observed};
+use super::token::{anchors_pem, observe_cluster};
 use crate::arguments::OfCluster;
 use crate::authority;
 use crate::behaviour::{Behaviour, DryRun, Read, Remote};
@@ -82,16 +82,16 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 }
 
 /// Prints the certificate of the cluster's authority. During a rotation, prints both the old and the new one.
-fn show_authority(session: &Session, of: &OfCluster) -> Result<(), CommandError> {
-    let (cluster, inventory) = (session.cluster_name(of.name.as_ref())?, session.inventory()?);
+fn show_authority(session: &Session, cluster_args: &OfCluster) -> Result<(), CommandError> {
+    let (cluster, inventory) = (session.cluster_name(cluster_args.name.as_ref())?, session.inventory()?);
     // Fail if the cluster is not registered.
     operation::cluster_hosts("tls", &inventory, &cluster)?;
     session.ui.data(&anchors_pem(session, &inventory, &cluster)?);
     Ok(())
 }
 
-async fn show(session: &mut Session, of: &OfCluster) -> Result<(), CommandError> {
-    let (cluster, inventory, observed) = observed(session, of, "tls").await?;
+async fn show(session: &mut Session, cluster_args: &OfCluster) -> Result<(), CommandError> {
+    let (cluster, inventory, observed) = observe_cluster(session, cluster_args, "tls").await?;
     let authority = authority::certificate(&session.store.authority_dir(), &cluster)?;
     let now_s = time::OffsetDateTime::now_utc().unix_timestamp();
     let rows = certificates::rows(&inventory, &observed, &cluster, authority.as_ref(), now_s);
@@ -114,8 +114,8 @@ fn add_row(listing: &mut Listing, row: &CertificateRow) {
         .add(row, &[("from", &day(row.from_s)), ("until", &day(row.until_s)), ("fingerprint", &fingerprint)]);
 }
 
-async fn rotate(session: &mut Session, of: &OfCluster, ca: bool) -> Result<(), CommandError> {
-    let (cluster, inventory, observed) = observed(session, of, "tls rotate").await?;
+async fn rotate(session: &mut Session, cluster_args: &OfCluster, ca: bool) -> Result<(), CommandError> {
+    let (cluster, inventory, observed) = observe_cluster(session, cluster_args, "tls rotate").await?;
     let request = RotateRequest {
         operation: operation::begin(session),
         authorities: deploy::authorities_of(session, &inventory, [&cluster].into_iter())?,
@@ -159,7 +159,7 @@ async fn revocation(
 /// At a terminal, the operator confirms the revocation of a serving slave. A script is not asked, because
 /// `--forget` already says that the slave is to go. If the revocation fails, this only warns and prints the
 /// command to run later.
-pub async fn cut_off(session: &mut Session, slave: SlaveId) -> Result<(), CommandError> {
+pub async fn revoke_before_removal(session: &mut Session, slave: SlaveId) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
     let Some(known) = inventory.slaves.get(&slave) else { return Ok(()) };
     let (cluster, identity) = (known.cluster.clone(), known.node_uuid);

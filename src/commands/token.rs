@@ -144,12 +144,12 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 }
 
 /// Resolves the cluster's name and observes its hosts.
-pub async fn observed(
+pub async fn observe_cluster(
     session: &mut Session,
-    of: &OfCluster,
+    cluster_args: &OfCluster,
     verb: &'static str,
 ) -> Result<(ClusterName, Inventory, ObservedState), CommandError> {
-    let cluster = session.cluster_name(of.name.as_ref())?;
+    let cluster = session.cluster_name(cluster_args.name.as_ref())?;
     let (inventory, observed) = operation::observe_cluster(session, verb, &cluster).await?;
     Ok((cluster, inventory, observed))
 }
@@ -162,10 +162,10 @@ async fn issue(session: &mut Session, args: IssueArgs) -> Result<(), CommandErro
         databases.collect::<Result<_, _>>().map_err(|error| CommandError::usage(error.to_string()))?;
     if namespaces.len() > TOKEN_NAMESPACES_MAX {
         let or = if args.databases { ", so --databases allows only one --namespace" } else { "" };
-        let what = format!("a token is for at most {TOKEN_NAMESPACES_MAX} namespaces{or}");
-        return Err(CommandError::unchanged(&codes::USAGE, what));
+        let message = format!("a token is for at most {TOKEN_NAMESPACES_MAX} namespaces{or}");
+        return Err(CommandError::unchanged(&codes::USAGE, message));
     }
-    let (cluster, inventory, observed) = observed(session, &args.of, "token issue").await?;
+    let (cluster, inventory, observed) = observe_cluster(session, &args.of, "token issue").await?;
     let (token, hash) = new_token(session, &inventory, &observed, &cluster)?;
     let ttl = args.reusable_for.unwrap_or(args.ttl);
     namespaces.sort();
@@ -260,12 +260,12 @@ pub fn tokens_of(
     cluster: &ClusterName,
 ) -> Result<TokensView, CommandError> {
     enrolled::tokens(inventory, observed, cluster).ok_or_else(|| {
-        let what = format!("no server of {cluster} answers");
-        CommandError::new(&codes::NO_SERVER, what).next(format!("status cluster -n {cluster}"))
+        let message = format!("no server of {cluster} answers");
+        CommandError::new(&codes::NO_SERVER, message).next(format!("status cluster -n {cluster}"))
     })
 }
 
-async fn list(session: &mut Session, of: &OfCluster) -> Result<(), CommandError> {
+async fn list(session: &mut Session, cluster_args: &OfCluster) -> Result<(), CommandError> {
     #[derive(Serialize)]
     struct TokenRow<'a> {
         state: String,
@@ -273,7 +273,7 @@ async fn list(session: &mut Session, of: &OfCluster) -> Result<(), CommandError>
         #[serde(flatten)]
         token: &'a TokenView,
     }
-    let (cluster, inventory, observed) = observed(session, of, "token list").await?;
+    let (cluster, inventory, observed) = observe_cluster(session, cluster_args, "token list").await?;
     let view = tokens_of(&inventory, &observed, &cluster)?;
     let mut listing =
         Listing::new(&["id", "state", "uses", "namespaces", "issued", "expires", "slaves", "label", "by"]);
@@ -312,14 +312,14 @@ fn now_ms() -> u64 {
 pub fn end_of(token: &TokenView) -> Option<String> {
     match &token.end {
         Some(TokenEnd::UsedUp) => Some("used up".into()),
-        Some(TokenEnd::Revoked(by)) => Some(format!("revoked by {by}")),
+        Some(TokenEnd::Revoked(revoked_by)) => Some(format!("revoked by {revoked_by}")),
         Some(TokenEnd::Expired) => Some("expired".into()),
         None => (token.expires_at_ms <= now_ms()).then(|| "expired".into()),
     }
 }
 
-async fn revoke(session: &mut Session, of: &OfCluster, id: TokenId) -> Result<(), CommandError> {
-    let (cluster, inventory, observed) = observed(session, of, "token revoke").await?;
+async fn revoke(session: &mut Session, cluster_args: &OfCluster, id: TokenId) -> Result<(), CommandError> {
+    let (cluster, inventory, observed) = observe_cluster(session, cluster_args, "token revoke").await?;
     let request = RevokeTokenRequest { operation: operation::begin(session), cluster, id, holder: holder() };
     let plan =
         plan::revoke_token(&inventory, &observed, &request).map_err(operation::refused("token revoke"))?;

@@ -46,15 +46,16 @@ pub struct Args {
 /// The cluster being watched, and the time at which watching began.
 struct WatchedCluster {
     name: ClusterName,
-    began: Instant,
+    started: Instant,
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let place = WatchedCluster { name: session.cluster_name(args.of.name.as_ref())?, began: Instant::now() };
+    let place =
+        WatchedCluster { name: session.cluster_name(args.of.name.as_ref())?, started: Instant::now() };
     operation::cluster_servers("top", &session.inventory()?, &place.name)?;
     let mut live = ClusterMonitor::default();
     // Observe once before taking over the screen, because this may prompt for a password or a host key.
-    take(&mut live, place.look(session).await?);
+    take(&mut live, place.sample(session).await?);
     let count = args.count.unwrap_or(u64::MAX);
     let is_screen = session.ui.is_full_screen() && session.settings.output.is_none();
     let interrupt = session.interrupt.clone();
@@ -70,16 +71,16 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 }
 
 impl WatchedCluster {
-    async fn look(&self, session: &mut Session) -> Result<(ClusterSample, Activity), CommandError> {
+    async fn sample(&self, session: &mut Session) -> Result<(ClusterSample, Activity), CommandError> {
         let inventory = session.inventory()?;
         let hosts = inventory.nodes_of(&self.name).into_iter().filter_map(|node| inventory.host_of(&node));
         let down_limit = Some(DOWN_TIMEOUT.min(session.timeout()));
         let scope = Scope { down_limit, may_call_roll: true, ..Scope::of(hosts, session.timeout()) };
         let (inventory, observed) = operation::observe_scope(session, scope).await?;
-        let at_ms = self.began.elapsed().as_millis() as u64;
+        let at_ms = self.started.elapsed().as_millis() as u64;
         let sample = ClusterSample::of(&inventory, &observed, &self.name, at_ms).ok_or_else(|| {
-            let words = format!("top: cluster {} is not registered any more", self.name);
-            CommandError::new(&codes::UNKNOWN_CLUSTER, words)
+            let text = format!("top: cluster {} is not registered any more", self.name);
+            CommandError::new(&codes::UNKNOWN_CLUSTER, text)
         })?;
         Ok((sample, operation::activity(&session.world, &inventory, &observed, &self.name).await))
     }
@@ -104,15 +105,15 @@ async fn watch(
     for _ in 1..count {
         // Keep handling keys while observing, because a host may be slow to answer.
         let interval = view.interval;
-        let look = async {
+        let sampling = async {
             tokio::time::sleep(interval).await;
-            place.look(session).await
+            place.sample(session).await
         };
-        let mut look = Box::pin(look);
-        let looked = loop {
+        let mut sampling = Box::pin(sampling);
+        let sampled = loop {
             screen.draw(&live, &view, has_color).map_err(failed)?;
             tokio::select! {
-                looked = &mut look, if !view.is_paused => break Some(looked?),
+                sampled = &mut sampling, if !view.is_paused => break Some(sampled?),
                 key = screen.keys.recv() => match key {
                     Some(Key::Interrupt) => return Err(CommandError::silent(Exit::Interrupted)),
                     None => return Ok(()),
@@ -122,9 +123,9 @@ async fn watch(
                 },
             }
         };
-        drop(look);
-        match looked {
-            Some(looked) => take(&mut live, looked),
+        drop(sampling);
+        match sampled {
+            Some(sampled) => take(&mut live, sampled),
             None => {
                 let inventory = session.inventory()?;
                 let nodes = inventory.nodes_of(&place.name);
@@ -154,13 +155,13 @@ async fn list(
     interval: Duration,
     count: u64,
 ) -> Result<(), CommandError> {
-    for look in 0..count {
-        if look > 0 {
+    for refresh in 0..count {
+        if refresh > 0 {
             tokio::time::sleep(interval).await;
-            take(&mut live, place.look(session).await?);
+            take(&mut live, place.sample(session).await?);
         }
-        if let Some(picture) = &live.picture {
-            show(session, picture, &live.activity);
+        if let Some(dashboard) = &live.picture {
+            show(session, dashboard, &live.activity);
         }
         let new = live.events.iter().filter(|event| Some(event.at_ms) == live.now_ms());
         new.for_each(|event| session.ui.say(&event.words));
@@ -190,25 +191,25 @@ struct RefreshOutput {
     activity: Activity,
 }
 
-fn show(session: &Session, picture: &Dashboard, activity: &Activity) {
-    let rates = picture.rates.as_ref();
+fn show(session: &Session, dashboard: &Dashboard, activity: &Activity) {
+    let rates = dashboard.rates.as_ref();
     let quantile = |per_mille| rates.and_then(|rates| rates.write_latency.per_mille_us(per_mille));
     let shown = RefreshOutput {
-        cluster: picture.name.clone(),
-        status: picture.state.to_string(),
-        ring_version: picture.ring_version,
+        cluster: dashboard.name.clone(),
+        status: dashboard.state.to_string(),
+        ring_version: dashboard.ring_version,
         reads_per_s: rates.map(|rates| rates.reads_per_s),
         writes_per_s: rates.map(|rates| rates.writes_per_s),
         write_p50_us: quantile(500),
         write_p99_us: quantile(990),
-        what: picture.words.clone(),
-        trouble: picture.trouble.clone(),
+        what: dashboard.words.clone(),
+        trouble: dashboard.trouble.clone(),
         activity: activity.clone(),
     };
-    let what = [Some(&shown.what), shown.trouble.as_ref()].into_iter().flatten();
-    let what: String = what.filter(|words| !words.is_empty()).map(|words| format!("; {words}")).collect();
-    let words = format!(
-        "{}: {}; {} reads/s, {} writes/s, write p50 {}, p99 {}{what}",
+    let details = [Some(&shown.what), shown.trouble.as_ref()].into_iter().flatten();
+    let details: String = details.filter(|text| !text.is_empty()).map(|text| format!("; {text}")).collect();
+    let text = format!(
+        "{}: {}; {} reads/s, {} writes/s, write p50 {}, p99 {}{details}",
         shown.cluster,
         shown.status,
         rate(shown.reads_per_s),
@@ -217,9 +218,9 @@ fn show(session: &Session, picture: &Dashboard, activity: &Activity) {
         latency(shown.write_p99_us),
     );
     if session.settings.output.is_none() {
-        return session.ui.data_line(&words);
+        return session.ui.data_line(&text);
     }
     let mut listing = Listing::new(&["look"]);
-    listing.push(vec![words], shown);
+    listing.push(vec![text], shown);
     session.show(Format::Table, &listing);
 }

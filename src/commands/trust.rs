@@ -62,14 +62,14 @@ fn show(session: &Session, names: &[String]) -> Result<(), CommandError> {
     for name in names {
         entry(&inventory, name)?;
     }
-    let is_asked = |name: &str| names.is_empty() || names.iter().any(|asked| asked == name);
+    let is_requested = |name: &str| names.is_empty() || names.iter().any(|requested| requested == name);
     let mut listing = Listing::new(&["host", "pinned host key"]);
     for (address, host) in inventory.hosts.iter().filter(|(_, host)| !host.local) {
-        if is_asked(address.as_str()) {
+        if is_requested(address.as_str()) {
             push(&mut listing, address.as_str(), false, &host.host_key);
         }
     }
-    for (name, keys) in inventory.jump_hosts.iter().filter(|(name, _)| is_asked(name)) {
+    for (name, keys) in inventory.jump_hosts.iter().filter(|(name, _)| is_requested(name)) {
         push(&mut listing, name, true, keys);
     }
     session.show(Format::Table, &listing);
@@ -78,8 +78,8 @@ fn show(session: &Session, names: &[String]) -> Result<(), CommandError> {
 
 fn push(listing: &mut Listing, name: &str, is_jump_host: bool, host_key: &[String]) {
     let keys = if host_key.is_empty() { "none yet".to_owned() } else { host_key.join("\n") };
-    let spoken = if is_jump_host { format!("{name} (jump host)") } else { name.to_owned() };
-    listing.push(vec![spoken, keys], Pins { hostname: name, is_jump_host, host_key });
+    let display_name = if is_jump_host { format!("{name} (jump host)") } else { name.to_owned() };
+    listing.push(vec![display_name, keys], Pins { hostname: name, is_jump_host, host_key });
 }
 
 /// A host whose key may be pinned, and how it is reached.

@@ -48,10 +48,13 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     Ok(())
 }
 
-/// Returns the newest saved generation for which `is_meant` is true.
-fn newest_kept(session: &Session, is_meant: impl Fn(Generation) -> bool) -> Result<Generation, CommandError> {
+/// Returns the newest saved generation for which `is_selected` is true.
+fn newest_kept(
+    session: &Session,
+    is_selected: impl Fn(Generation) -> bool,
+) -> Result<Generation, CommandError> {
     let kept = session.store.generations()?;
-    kept.iter().rev().map(|k| k.generation).find(|generation| is_meant(*generation)).ok_or_else(none_kept)
+    kept.iter().rev().map(|k| k.generation).find(|generation| is_selected(*generation)).ok_or_else(none_kept)
 }
 
 fn none_kept() -> CommandError {
@@ -80,11 +83,11 @@ fn replace_broken(
         return Ok(());
     }
     let inventory = Inventory { generation, ..kept };
-    let aside = locked.save_over_broken(&inventory)?;
+    let saved_path = locked.save_over_broken(&inventory)?;
     session.ui.say(&format!(
         "restored generation {target} as generation {}; the broken file is kept as {}",
         inventory.generation,
-        aside.display()
+        saved_path.display()
     ));
     Ok(())
 }
@@ -99,7 +102,7 @@ fn summary(from: &Inventory, to: &Inventory) -> String {
     };
     let (before, after) = (names(from), names(to));
     let gone = before.difference(&after).map(|name| format!("-{name}"));
-    let come = after.difference(&before).map(|name| format!("+{name}"));
-    let changes: Vec<String> = gone.chain(come).collect();
+    let added = after.difference(&before).map(|name| format!("+{name}"));
+    let changes: Vec<String> = gone.chain(added).collect();
     if changes.is_empty() { "values changed".into() } else { changes.join(", ") }
 }

@@ -83,7 +83,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
             let request = UnregisterSlave { id, forget };
             edit::unregister_slave(&session.inventory()?, &request)?;
             if !keep_serving {
-                tls::cut_off(session, id).await?;
+                tls::revoke_before_removal(session, id).await?;
             }
             session.edit(|inventory| edit::unregister_slave(inventory, &request))
         }

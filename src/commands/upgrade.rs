@@ -72,7 +72,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 fn program(to: Option<&str>) -> Result<UpgradeTarget, CommandError> {
     let Some(word) = to else {
         let own = Program::own().map_err(operation::world_error)?;
-        let versions = told(&own.bytes, "this program")?;
+        let versions = read_versions(&own.bytes, "this program")?;
         return Ok(UpgradeTarget::Program { program: own_program()?, versions });
     };
     let is_digest = word.len() == SHORT_DIGEST && word.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -86,23 +86,23 @@ fn of_file(path: &Path) -> Result<UpgradeTarget, CommandError> {
     let shown = path.display();
     let unreadable = |error: std::io::Error| no_program(format!("cannot read {shown}: {error}"));
     // A resumed operation may run in another directory.
-    let whole: PathBuf = path.canonicalize().map_err(unreadable)?;
-    let read = Program::read(&whole).map_err(|error| no_program(error.to_string()))?;
+    let absolute: PathBuf = path.canonicalize().map_err(unreadable)?;
+    let read = Program::read(&absolute).map_err(|error| no_program(error.to_string()))?;
     read.architecture().ok_or_else(|| no_program(format!("{shown} is not a program for Linux hosts")))?;
-    let versions = told(&read.bytes, &shown.to_string())?;
+    let versions = read_versions(&read.bytes, &shown.to_string())?;
     let program =
-        plan::Program { others: builds::beside(&whole, &read), ..builds::planned(&read, Some(&whole)) };
+        plan::Program { others: builds::beside(&absolute, &read), ..builds::planned(&read, Some(&absolute)) };
     Ok(UpgradeTarget::Program { program, versions })
 }
 
-fn told(bytes: &[u8], what: &str) -> Result<ProgramVersions, CommandError> {
+fn read_versions(bytes: &[u8], source_name: &str) -> Result<ProgramVersions, CommandError> {
     ProgramVersions::told_by(bytes).ok_or_else(|| {
         no_program(format!(
-            "{what} does not report its wire and disk versions: it is not dkc, or is an earlier release"
+            "{source_name} does not report its wire and disk versions: it is not dkc, or is an earlier release"
         ))
     })
 }
 
-fn no_program(words: String) -> CommandError {
-    CommandError::unchanged(&codes::NOT_A_PROGRAM, words)
+fn no_program(message: String) -> CommandError {
+    CommandError::unchanged(&codes::NOT_A_PROGRAM, message)
 }

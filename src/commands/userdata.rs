@@ -21,7 +21,7 @@ use dkc_inventory::observed::ObservedState;
 use dkcd::join::{JoinError, read_token};
 
 use super::join::PairArguments;
-use super::token::{anchors_pem, end_of, observed, tokens_of};
+use super::token::{anchors_pem, end_of, observe_cluster, tokens_of};
 use crate::arguments::OfCluster;
 use crate::error::{CommandError, codes};
 use crate::observe;
@@ -73,8 +73,8 @@ struct Script<'a> {
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let token = read_token(&args.token).map_err(|error| refused(error.to_string()))?;
-    let (cluster, inventory, observed) = observed(session, &args.of, "userdata").await?;
+    let token = read_token(&args.token).map_err(|error| refusal(error.to_string()))?;
+    let (cluster, inventory, observed) = observe_cluster(session, &args.of, "userdata").await?;
     check_token(&inventory, &observed, &cluster, &token, &args.pair)?;
     let authority = authority_of(session, &inventory, &cluster, &token)?;
     let (program, servers) =
@@ -85,8 +85,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     Ok(())
 }
 
-fn refused(what: String) -> CommandError {
-    CommandError::unchanged(&codes::NOT_JOINED, what)
+fn refusal(message: String) -> CommandError {
+    CommandError::unchanged(&codes::NOT_JOINED, message)
 }
 
 /// Fails if no machine could join with this token and these pair options.
@@ -98,7 +98,7 @@ fn check_token(
     pair: &PairArguments,
 ) -> Result<(), CommandError> {
     if inventory.clusters.get(cluster).is_some_and(|known| known.id != token.cluster) {
-        return Err(refused(format!(
+        return Err(refusal(format!(
             "the token belongs to another cluster ({}), not to {cluster}",
             token.cluster
         )));
@@ -106,15 +106,15 @@ fn check_token(
     let view = tokens_of(inventory, observed, cluster)?;
     let issue = format!("token issue -n {cluster}");
     let Some(known) = view.tokens.iter().find(|known| known.id == token.id) else {
-        return Err(refused(format!("{cluster} does not know the token {}", token.id)).next(issue));
+        return Err(refusal(format!("{cluster} does not know the token {}", token.id)).next(issue));
     };
     if let Some(end) = end_of(known) {
-        return Err(refused(format!("the token {} is invalid: {end}", token.id)).next(issue));
+        return Err(refusal(format!("the token {} is invalid: {end}", token.id)).next(issue));
     }
     match &pair.namespace {
         Some(wanted) if !known.namespaces.contains(wanted) => {
             let (wanted, allowed) = (wanted.clone(), known.namespaces.clone());
-            Err(refused(JoinError::Namespace { wanted, allowed }.to_string()))
+            Err(refusal(JoinError::Namespace { wanted, allowed }.to_string()))
         }
         _ => Ok(()),
     }
@@ -132,7 +132,7 @@ fn authority_of(
     if fingerprints.iter().any(|fingerprint| token.authorities.contains(fingerprint)) {
         Ok(pem)
     } else {
-        Err(refused("the token names another certificate authority: it was replaced since".into())
+        Err(refusal("the token names another certificate authority: it was replaced since".into())
             .next(format!("token issue -n {cluster}")))
     }
 }
@@ -145,18 +145,18 @@ async fn program_of(
     cluster: &ClusterName,
     architecture: Option<&str>,
 ) -> Result<(ProgramView, Vec<NodeAddress>), CommandError> {
-    let asked = inventory.servers_of(cluster).into_iter().map(|node| async move {
+    let queries = inventory.servers_of(cluster).into_iter().map(|node| async move {
         Some((ask_program(session, inventory, observed, &node).await?, address_of(inventory, &node)?))
     });
     let mut by_digest: BTreeMap<String, (ProgramView, Vec<NodeAddress>)> = BTreeMap::new();
-    for (program, address) in futures::future::join_all(asked).await.into_iter().flatten() {
+    for (program, address) in futures::future::join_all(queries).await.into_iter().flatten() {
         by_digest.entry(program.digest.clone()).or_insert_with(|| (program, Vec::new())).1.push(address);
     }
     by_digest.retain(|_, (program, _)| architecture.is_none_or(|wanted| wanted == program.architecture));
     by_digest.into_values().max_by_key(|(_, servers)| servers.len()).ok_or_else(|| {
-        let on = architecture.map(|wanted| format!(" on {wanted}")).unwrap_or_default();
-        let what = format!("no server of {cluster}{on} reports its program");
-        CommandError::new(&codes::NO_SERVER, what).next(format!("status cluster -n {cluster}"))
+        let architecture_text = architecture.map(|wanted| format!(" on {wanted}")).unwrap_or_default();
+        let message = format!("no server of {cluster}{architecture_text} reports its program");
+        CommandError::new(&codes::NO_SERVER, message).next(format!("status cluster -n {cluster}"))
     })
 }
 
@@ -193,7 +193,7 @@ impl Script<'_> {
             ("bytes", program.bytes.to_string()),
             ("servers", servers.join(" ")),
             ("path", path),
-            ("words", words(pair)),
+            ("words", join_arguments(pair)),
             ("authority", authority.trim().to_owned()),
             ("token", token.encode()),
         ];
@@ -208,7 +208,7 @@ impl Script<'_> {
 }
 
 /// Returns the arguments of `join`, quoted for a shell.
-fn words(pair: &PairArguments) -> String {
+fn join_arguments(pair: &PairArguments) -> String {
     let protocol = pair.protocol.name().to_owned();
     let options = [
         ("--listen", pair.listen.clone()),
@@ -255,8 +255,8 @@ mod tests {
 
     #[test]
     fn arguments_of_join_are_quoted_for_the_shell() {
-        assert_eq!(words(&pair(None)), "--protocol redis --namespace sessions");
-        let quoted = words(&pair(Some("/run/it's; rm -rf /")));
+        assert_eq!(join_arguments(&pair(None)), "--protocol redis --namespace sessions");
+        let quoted = join_arguments(&pair(Some("/run/it's; rm -rf /")));
         let want = ["--listen", "/run/it's; rm -rf /", "--protocol", "redis", "--namespace", "sessions"];
         assert_eq!(shlex::split(&quoted).unwrap(), want);
     }

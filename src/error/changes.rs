@@ -25,7 +25,7 @@ pub enum Change {
 }
 
 impl Change {
-    fn words(self) -> &'static str {
+    fn describe(self) -> &'static str {
         match self {
             Change::Steps => "earlier steps of this command have run",
             Change::Write => "writes were sent, and may have been applied",
@@ -42,7 +42,7 @@ tokio::task_local! {
 }
 
 /// Runs a command, which starts without changes.
-pub fn tracked<T>(command: impl Future<Output = T>) -> impl Future<Output = T> {
+pub fn track_changes<T>(command: impl Future<Output = T>) -> impl Future<Output = T> {
     // A command's future is large, and the box keeps its copies off the stack.
     CHANGES.scope(RefCell::default(), Box::pin(command))
 }
@@ -60,22 +60,24 @@ pub fn retract(change: Change) {
 }
 
 /// Returns the changes of the running command.
-pub fn made() -> Vec<Change> {
-    let made = CHANGES.try_with(|changes| {
+pub fn recorded() -> Vec<Change> {
+    let recorded_changes = CHANGES.try_with(|changes| {
         changes.borrow().iter().filter(|(_, count)| **count > 0).map(|(change, _)| *change).collect()
     });
-    made.unwrap_or_default()
+    recorded_changes.unwrap_or_default()
 }
 
 /// Replaces an error's "nothing changed" with the changes that the running command has made.
-pub fn corrected(error: &CommandError) -> CommandError {
+pub fn with_changes(error: &CommandError) -> CommandError {
     let Some(rest) = error.now.as_deref().and_then(|now| now.strip_prefix(NOTHING_CHANGED)) else {
         return error.clone();
     };
-    let state = match made().as_slice() {
+    let state = match recorded().as_slice() {
         [] => NOTHING_CHANGED.into(),
-        [Change::HostKeys] => format!("{NOTHING_CHANGED}, except that {}", Change::HostKeys.words()),
-        made => made.iter().map(|change| change.words()).collect::<Vec<_>>().join("; "),
+        [Change::HostKeys] => format!("{NOTHING_CHANGED}, except that {}", Change::HostKeys.describe()),
+        recorded_changes => {
+            recorded_changes.iter().map(|change| change.describe()).collect::<Vec<_>>().join("; ")
+        }
     };
     error.clone().now(state + rest)
 }
@@ -86,12 +88,12 @@ mod tests {
     use crate::error::codes;
 
     fn state(claimed: &str) -> String {
-        corrected(&CommandError::new(&codes::INTERRUPTED, "interrupted").now(claimed)).now.unwrap()
+        with_changes(&CommandError::new(&codes::INTERRUPTED, "interrupted").now(claimed)).now.unwrap()
     }
 
     #[tokio::test]
     async fn an_error_says_nothing_changed_only_without_evidence_of_a_change() {
-        tracked(async {
+        track_changes(async {
             note(Change::Write);
             retract(Change::Write);
             assert_eq!(state("nothing changed"), "nothing changed");
@@ -106,6 +108,10 @@ mod tests {
             assert_eq!(state("no steps completed"), "no steps completed");
         })
         .await;
-        assert_eq!(tracked(async { state("nothing changed") }).await, "nothing changed", "the next command");
+        assert_eq!(
+            track_changes(async { state("nothing changed") }).await,
+            "nothing changed",
+            "the next command"
+        );
     }
 }

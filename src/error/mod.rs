@@ -132,10 +132,10 @@ pub struct CommandError {
 }
 
 impl CommandError {
-    pub fn new(code: &'static Code, what: impl Into<String>) -> CommandError {
+    pub fn new(code: &'static Code, message: impl Into<String>) -> CommandError {
         CommandError {
             code,
-            what: what.into(),
+            what: message.into(),
             cause: Vec::new(),
             now: None,
             next: None,
@@ -154,18 +154,18 @@ impl CommandError {
     }
 
     /// Creates an error for a failure that has changed nothing.
-    pub(crate) fn unchanged(code: &'static Code, what: impl Into<String>) -> CommandError {
-        CommandError::new(code, what).now("nothing changed")
+    pub(crate) fn unchanged(code: &'static Code, message: impl Into<String>) -> CommandError {
+        CommandError::new(code, message).now("nothing changed")
     }
 
     /// Creates an error for an invalid command line.
-    pub(crate) fn usage(what: impl Into<String>) -> CommandError {
-        CommandError::new(&codes::USAGE, what)
+    pub(crate) fn usage(message: impl Into<String>) -> CommandError {
+        CommandError::new(&codes::USAGE, message)
     }
 
     /// Creates an error for a bug in dkc, such as a broken invariant.
-    pub fn bug(what: impl Into<String>) -> CommandError {
-        CommandError::new(&codes::BUG, what)
+    pub fn bug(message: impl Into<String>) -> CommandError {
+        CommandError::new(&codes::BUG, message)
     }
 
     /// Adds a cause. An error can have several, such as one per host.
@@ -224,15 +224,15 @@ impl CommandError {
 
 impl fmt::Display for CommandError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "error[{}]: {}", self.code, indented(&self.what))?;
+        write!(f, "error[{}]: {}", self.code, indent(&self.what))?;
         for cause in &self.cause {
-            write!(f, "\n  cause: {}", indented(cause))?;
+            write!(f, "\n  cause: {}", indent(cause))?;
         }
         if let Some(now) = &self.now {
-            write!(f, "\n  now:   {}", indented(now))?;
+            write!(f, "\n  now:   {}", indent(now))?;
         }
         if let Some(next) = &self.next {
-            write!(f, "\n  try:   {}", indented(next))?;
+            write!(f, "\n  try:   {}", indent(next))?;
         }
         Ok(())
     }
@@ -272,7 +272,7 @@ impl From<YamlError> for CommandError {
 }
 
 /// Indents later lines to align with the first one's text.
-fn indented(text: &str) -> String {
+fn indent(text: &str) -> String {
     text.trim_end().replace('\n', "\n         ")
 }
 

@@ -8,20 +8,20 @@
 use dkc_inventory::names::nearest;
 
 use super::guess::{DANGEROUS, as_dry_run, spare_host};
-use super::{Context, Words, joined, split, tree, trial};
+use super::{Context, Words, join_words, split, tree, trial};
 use crate::cli::parse_line;
 use crate::error::{CommandError, codes};
 use crate::spellings::has;
 
-/// Like [`completed`], for a redacted line in full form, which may begin with options of the program.
+/// Like [`complete_advice`], for a redacted line in full form, which may begin with options of the program.
 pub fn completed_for(error: CommandError, line: &str, context: &Context) -> CommandError {
     // A line whose secrets are left out cannot be typed again.
     let words = shlex::split(line).filter(|_| !line.contains('…')).unwrap_or_default();
-    completed(error, &super::program_options(&words).1, context)
+    complete_advice(error, &super::program_options(&words).1, context)
 }
 
 /// Returns the error with advice that can be typed. `line` is the command that failed.
-pub fn completed(mut error: CommandError, line: &[String], context: &Context) -> CommandError {
+pub fn complete_advice(mut error: CommandError, line: &[String], context: &Context) -> CommandError {
     if error.is_silent || error.is_own_decision() {
         return error;
     }
@@ -32,7 +32,7 @@ pub fn completed(mut error: CommandError, line: &[String], context: &Context) ->
         lines.extend(if corrected.is_empty() { vec![with_spare_host(text, context)] } else { corrected });
     }
     if !lines.iter().any(|text| is_command(text, context)) {
-        match lines.iter().enumerate().find_map(|(at, text)| Some((at, applied(text, line, context)?))) {
+        match lines.iter().enumerate().find_map(|(at, text)| Some((at, apply_advice(text, line, context)?))) {
             Some((at, command)) => lines.insert(at + 1, command),
             None => lines.push(fallback(&error, line, context)),
         }
@@ -59,30 +59,30 @@ pub fn is_command(text: &str, context: &Context) -> bool {
 }
 
 /// Applies "did you mean A, B?" to the line, by replacing the word that the error names.
-fn corrections(text: &str, what: &str, line: &[String], context: &Context) -> Words {
+fn corrections(text: &str, message: &str, line: &[String], context: &Context) -> Words {
     let Some(names) = text.strip_prefix("did you mean ").and_then(|rest| rest.strip_suffix('?')) else {
         return Vec::new();
     };
     let blamed: Vec<&str> =
-        what.split([' ', '\'', '"']).map(|word| word.trim_end_matches([':', ','])).collect();
+        message.split([' ', '\'', '"']).map(|word| word.trim_end_matches([':', ','])).collect();
     let correct = |name: &str| {
         let key = |word: &'_ String| word.split('=').next().unwrap_or_default().to_owned();
         let is_blamed = |word: &String| {
             blamed.contains(&key(word).trim_start_matches('@')) || blamed.contains(&word.as_str())
         };
         let is_near = |word: &String| !nearest(&key(word), [name.to_owned()]).is_empty();
-        let is_ambiguous = |word: &String| what.starts_with(&format!("'{word}' is ambiguous"));
+        let is_ambiguous = |word: &String| message.starts_with(&format!("'{word}' is ambiguous"));
         let at = line.iter().rposition(|word| is_ambiguous(word) || is_blamed(word) && is_near(word))?;
         let mut line = line.to_vec();
         line[at] = line[at].replacen(&key(&line[at]), name, 1);
         let is_dangerous = trial(&line, context)?.concat().iter().any(|word| has(DANGEROUS, word));
-        if is_dangerous { as_dry_run(line, context) } else { Some(joined(&line)) }
+        if is_dangerous { as_dry_run(line, context) } else { Some(join_words(&line)) }
     };
     names.split(", ").filter_map(correct).collect()
 }
 
 /// Applies advice such as "add --yes", "omit --spread" or "run the command again" to the line.
-fn applied(text: &str, line: &[String], context: &Context) -> Option<String> {
+fn apply_advice(text: &str, line: &[String], context: &Context) -> Option<String> {
     let option_after = |verb: &str| {
         let rest = &text[text.find(&format!("{verb} -"))? + verb.len()..];
         let words = split(rest.split([',', ':']).next()?);
@@ -107,12 +107,12 @@ fn applied(text: &str, line: &[String], context: &Context) -> Option<String> {
     } else if !["command again", "repeat the", "export again"].iter().any(|words| text.contains(words)) {
         return None;
     }
-    parse_line(&changed).is_ok().then(|| joined(&changed))
+    parse_line(&changed).is_ok().then(|| join_words(&changed))
 }
 
 /// Returns a command that helps with any error of this kind.
 fn fallback(error: &CommandError, line: &[String], context: &Context) -> String {
-    let command = super::Outline::of(line, context).ok().map(|outline| outline.name());
+    let command = super::Outline::parse(line, context).ok().map(|outline| outline.name());
     match (command, context.inventory.clusters.keys().next()) {
         (Some(_), Some(cluster)) if error.code == &codes::NO_CLUSTER_NAMED => {
             format!("use cluster {cluster}")

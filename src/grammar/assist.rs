@@ -10,37 +10,37 @@ use crate::commands::data;
 use crate::commands::help::TOPICS;
 use crate::complete::{self, Suggestion};
 use crate::spellings;
-use crate::target::{Kind, Thing};
+use crate::target::{Entity, Kind};
 
 /// Returns the candidates for `last`, the word being typed. `words` are the words before it.
 pub fn complete(words: &[String], last: &str, context: &Context) -> Vec<Suggestion> {
     let engine = |words: &[String]| complete::line(crate::cli::line(), words, last);
     let mut found = if let Some(call) = redis_call(words, context) {
         complete_redis(&call.words, last)
-    } else if let Ok(outline) = Outline::of(words, context) {
+    } else if let Ok(outline) = Outline::parse(words, context) {
         complete_arguments(outline, last, context)
     } else {
         // A noun may come first, as in `cluster stop`.
-        let is_start = words.iter().all(|word| Kind::named(word).is_some());
+        let is_start = words.iter().all(|word| Kind::from_noun(word).is_some());
         engine(if is_start { &[] } else { words })
     };
     if found.is_empty() && (words.is_empty() || words == ["data"]) {
         let synonyms = spellings::VERBS.iter().filter(|_| words.is_empty());
-        let synonyms =
-            synonyms.flat_map(|(all, meant)| all.split(' ').map(move |word| Suggestion::new(word, meant)));
+        let synonyms = synonyms
+            .flat_map(|(all, meaning)| all.split(' ').map(move |word| Suggestion::new(word, meaning)));
         found.extend(synonyms.chain(complete_redis(&[], last)));
     }
     let mut seen = std::collections::BTreeSet::new();
-    found.retain(|it| it.word.starts_with(last) && seen.insert(it.word.clone()));
+    found.retain(|item| item.word.starts_with(last) && seen.insert(item.word.clone()));
     found
 }
 
 /// Returns the line as a Redis command, unless dkc has a command of that name.
 fn redis_call(words: &[String], context: &Context) -> Option<Call> {
-    let call = Call::of(words)?;
-    let is_own = match Outline::of(words, context) {
+    let call = Call::parse(words)?;
+    let is_own = match Outline::parse(words, context) {
         Ok(outline) if outline.verb() == "data" => outline.commands.len() > 1 && outline.name() != "data run",
-        Ok(_) => !spellings::has("get set del", &call.words[0]) || call.is_about_inventory(context),
+        Ok(_) => !spellings::has("get set del", &call.words[0]) || call.targets_inventory(context),
         Err(_) => false,
     };
     (!is_own || call.words[0].chars().all(|c| !c.is_lowercase())).then_some(call)
@@ -57,14 +57,15 @@ fn complete_redis(words: &[String], last: &str) -> Vec<Suggestion> {
             .collect();
     };
     if words.len() == 1 && !command.subcommands.is_empty() {
-        let names = command.subcommands.iter().filter_map(|it| it.command.name.split_once('|'));
+        let names = command.subcommands.iter().filter_map(|item| item.command.name.split_once('|'));
         return names.map(|(_, name)| Suggestion::new(cased(name), "")).collect();
     }
     let rest = data::remaining_syntax(words).unwrap_or_default();
     if rest.trim_start_matches('[').starts_with("key") {
         return complete::keys_with_prefix(last).into_iter().map(|key| Suggestion::new(key, "")).collect();
     }
-    let keywords = rest.split(|c: char| !c.is_alphanumeric()).filter(|it| it.starts_with(char::is_uppercase));
+    let keywords =
+        rest.split(|c: char| !c.is_alphanumeric()).filter(|item| item.starts_with(char::is_uppercase));
     keywords.map(|word| Suggestion::new(cased(word), "")).collect()
 }
 
@@ -83,19 +84,21 @@ fn complete_arguments(outline: Outline, last: &str, context: &Context) -> Vec<Su
     }
     if outline.verb() == "help" {
         let topics =
-            TOPICS.iter().filter(|_| outline.bare.is_empty()).filter_map(|it| it.0.split(' ').next());
+            TOPICS.iter().filter(|_| outline.bare.is_empty()).filter_map(|item| item.0.split(' ').next());
         return topics.map(|topic| Suggestion::new(topic, "")).chain(engine(outline.bare.clone())).collect();
     }
     let mut found = Vec::new();
     let has_subcommands = outline.commands[outline.named - 1].has_subcommands();
     if has_subcommands && outline.bare.len() <= 1 {
         found = engine(outline.path()[..outline.named].to_vec());
-        found.retain(|it| {
-            !it.word.starts_with('-') && (outline.bare.is_empty() || outline.verb() == "backup")
+        found.retain(|item| {
+            !item.word.starts_with('-') && (outline.bare.is_empty() || outline.verb() == "backup")
         });
     }
     found.extend(targets(&outline, last, context));
-    if let Some(filled) = filled(&outline, context).filter(|_| !has_subcommands || !outline.bare.is_empty()) {
+    if let Some(filled) =
+        fill_outline(&outline, context).filter(|_| !has_subcommands || !outline.bare.is_empty())
+    {
         let slots = filled.slots();
         if matches!(slots.positional, Positional::Text(_))
             || slots.keyword.is_some() && outline.bare.is_empty()
@@ -110,11 +113,11 @@ fn complete_arguments(outline: Outline, last: &str, context: &Context) -> Vec<Su
             .filter(|(arg, shape)| !takes_hosts(arg) && is_offered(shape));
         found.extend(main.flat_map(|(arg, _)| engine(after(arg))));
     }
-    found.retain(|it| !it.word.starts_with('-'));
+    found.retain(|item| !item.word.starts_with('-'));
     if found.is_empty() && last.is_empty() { engine(outline.path()) } else { found }
 }
 
-fn filled(outline: &Outline, context: &Context) -> Option<Outline> {
+fn fill_outline(outline: &Outline, context: &Context) -> Option<Outline> {
     fill::fill(special::outlines(outline.clone(), context).ok()?.remove(0), context).ok()
 }
 
@@ -132,30 +135,34 @@ fn targets(outline: &Outline, last: &str, context: &Context) -> Vec<Suggestion> 
     let noun = outline
         .bare
         .last()
-        .and_then(|word| Kind::named(word))
+        .and_then(|word| Kind::from_noun(word))
         .or(outline.kind.filter(|_| outline.bare.is_empty()));
     let mut found = Vec::new();
     for kind in Kind::ALL {
         let mut verdicts = std::collections::BTreeMap::new();
-        for thing in resolver.every(kind) {
+        for entity in resolver.every(kind) {
             // A cluster's servers are also in a group with its name.
-            if matches!(&thing, Thing::Group(name) if !last.starts_with('@') && !resolver.meanings(name).contains(&thing))
+            if matches!(&entity, Entity::Group(name) if !last.starts_with('@') && !resolver.meanings(name).contains(&entity))
             {
                 continue;
             }
-            let (mut forms, about) = forms(&thing, context);
+            let (mut forms, text) = forms(&entity, context);
             forms.retain(|form| form.starts_with(last) && !outline.bare.contains(form));
             let is_number = |form: &&String| noun == Some(kind) && form.parse::<u32>().is_ok();
             let Some(form) = forms.iter().find(is_number).or(forms.first()) else { continue };
             // Things with the same kinds of nodes get the same verdict, so a large inventory costs little.
-            let mut profile: Vec<_> =
-                thing.nodes(inventory).iter().map(|it| (it.cluster().clone(), it.is_server())).collect();
+            let mut profile: Vec<_> = entity
+                .nodes(inventory)
+                .iter()
+                .map(|item| (item.cluster().clone(), item.is_server()))
+                .collect();
             profile.dedup();
             let is_free = profile.is_empty();
-            let is_accepted =
-                *verdicts.entry(profile).or_insert_with(|| accepts(&line, outline, &thing, is_free, context));
+            let is_accepted = *verdicts
+                .entry(profile)
+                .or_insert_with(|| accepts(&line, outline, &entity, is_free, context));
             if is_accepted && noun.is_none_or(|noun| noun == kind || !last.is_empty()) {
-                found.push(Suggestion::new(form, &about));
+                found.push(Suggestion::new(form, &text));
             }
         }
     }
@@ -163,17 +170,19 @@ fn targets(outline: &Outline, last: &str, context: &Context) -> Vec<Suggestion> 
 }
 
 /// Returns whether the thing has a place of its own in the line.
-fn accepts(line: &[String], before: &Outline, thing: &Thing, is_free: bool, context: &Context) -> bool {
-    let line = [line, &[thing.to_string()]].concat();
-    let Some(after) = Outline::of(&line, context).ok().and_then(|outline| filled(&outline, context)) else {
+fn accepts(line: &[String], before: &Outline, entity: &Entity, is_free: bool, context: &Context) -> bool {
+    let line = [line, &[entity.to_string()]].concat();
+    let Some(after) = Outline::parse(&line, context).ok().and_then(|outline| fill_outline(&outline, context))
+    else {
         return false;
     };
     let slots = after.slots();
-    let is_new = |arg: Option<&Arg>| arg.is_some_and(|arg| after.gives(arg));
+    let is_new = |arg: Option<&Arg>| arg.is_some_and(|arg| after.has_option(arg));
     let needs_free_host = slots.positional == Positional::Addresses || after.creates_cluster();
-    let earlier = filled(before, context);
-    let is_first = earlier.as_ref().is_none_or(|before| slots.cluster.is_none_or(|arg| !before.gives(arg)));
-    match thing.kind() {
+    let earlier = fill_outline(before, context);
+    let is_first =
+        earlier.as_ref().is_none_or(|before| slots.cluster.is_none_or(|arg| !before.has_option(arg)));
+    match entity.kind() {
         _ if after.name() == "register host" => false,
         Kind::Cluster => {
             !after.creates_cluster()
@@ -187,8 +196,8 @@ fn accepts(line: &[String], before: &Outline, thing: &Thing, is_free: bool, cont
                 || main && is_free
                 || !is_free
                     && [slots.server, slots.slave, slots.host].into_iter().any(is_new)
-                    && after.options.len() > earlier.as_ref().map_or(0, |it| it.options.len())
-                    && !(main && earlier.is_some_and(|it| it.has("no")))
+                    && after.options.len() > earlier.as_ref().map_or(0, |item| item.options.len())
+                    && !(main && earlier.is_some_and(|item| item.has("no")))
         }
         Kind::Server => is_new(slots.server) || slots.positional == Positional::Selectors,
         Kind::Slave => is_new(slots.slave) || slots.positional == Positional::Selectors,
@@ -196,36 +205,36 @@ fn accepts(line: &[String], before: &Outline, thing: &Thing, is_free: bool, cont
 }
 
 /// Returns the forms of a name with the usual one first, and its description.
-fn forms(thing: &Thing, context: &Context) -> (Words, String) {
+fn forms(entity: &Entity, context: &Context) -> (Words, String) {
     let inventory = &context.inventory;
     let listed = |names: Words| if names.is_empty() { "free".to_owned() } else { names.join(", ") };
-    match thing {
-        Thing::Cluster(name) => (
+    match entity {
+        Entity::Cluster(name) => (
             vec![name.to_string()],
             format!("cluster of {}", crate::ui::numbers::count(inventory.servers_of(name).len(), "server")),
         ),
-        Thing::Host(host) => {
-            let alias = inventory.hosts.get(host).and_then(|it| it.ssh_alias.as_ref());
+        Entity::Host(host) => {
+            let alias = inventory.hosts.get(host).and_then(|item| item.ssh_alias.as_ref());
             let nodes = inventory.nodes_on(host).iter().map(ToString::to_string).collect();
             (
                 [host].into_iter().chain(alias).map(ToString::to_string).collect(),
                 format!("host: {}", listed(nodes)),
             )
         }
-        Thing::Group(name) => (
-            vec![thing.to_string(), name.clone()],
-            crate::ui::numbers::count(thing.hosts(inventory).len(), "host"),
+        Entity::Group(name) => (
+            vec![entity.to_string(), name.clone()],
+            crate::ui::numbers::count(entity.hosts(inventory).len(), "host"),
         ),
-        Thing::Node(node) => {
+        Entity::Node(node) => {
             let host = inventory.host_of(node).map(|host| host.to_string()).unwrap_or_default();
-            let mut forms = vec![node.to_string(), thing.to_string()];
+            let mut forms = vec![node.to_string(), entity.to_string()];
             forms.extend(match node {
                 dkc_inventory::model::NodeName::Server(_, number) => {
                     [number.to_string(), format!("No.{number}")]
                 }
                 dkc_inventory::model::NodeName::Slave(_, id) => [id.to_string(), format!("slave{id}")],
             });
-            forms.retain(|form| context.resolver().meanings(form).contains(thing));
+            forms.retain(|form| context.resolver().meanings(form).contains(entity));
             (forms, format!("{} on {host}", Kind::of_node(node).noun()))
         }
     }
@@ -236,20 +245,21 @@ pub fn hint(words: &[String], context: &Context) -> Option<String> {
     if let Some(call) = redis_call(words, context) {
         return data::remaining_syntax(&call.words).filter(|rest| !rest.is_empty());
     }
-    let outline = Outline::of(words, context).ok().filter(|it| it.unknown.is_empty() && !it.has_program())?;
+    let outline =
+        Outline::parse(words, context).ok().filter(|item| item.unknown.is_empty() && !item.has_program())?;
     if let Some(arg) = outline.awaited {
         return Some(placeholder(arg));
     }
     let named = outline.commands[outline.named - 1];
     if named.has_subcommands() && outline.rest.is_empty() && outline.verb() != "launch" {
         let names: Vec<&str> =
-            named.get_subcommands().filter(|it| !it.is_hide_set()).map(|it| it.get_name()).collect();
+            named.get_subcommands().filter(|item| !item.is_hide_set()).map(|item| item.get_name()).collect();
         let target = spellings::has("start stop restart show modify", outline.verb()).then_some("|TARGET");
         return Some(names.join("|") + target.unwrap_or(""));
     }
-    let filled = filled(&outline, context)?;
+    let filled = fill_outline(&outline, context)?;
     let slots = filled.slots();
-    let open = |arg: &&Arg| !filled.gives(arg) && !arg.is_positional();
+    let open = |arg: &&Arg| !filled.has_option(arg) && !arg.is_positional();
     let bracketed = |text: String, is_required: bool| if is_required { text } else { format!("[{text}]") };
     let mut parts = Vec::new();
     if slots.positional != Positional::Selectors && filled.verb() != "data" || filled.creates_cluster() {
@@ -304,13 +314,13 @@ pub enum Role {
     Option,
     Name,
     /// An unknown command or option.
-    Mistake,
+    Unknown,
     Other,
 }
 
 /// Returns the role of each word.
 pub fn roles(words: &[String], context: &Context) -> Vec<Role> {
-    let (call, outline) = (redis_call(words, context), Outline::of(words, context).ok());
+    let (call, outline) = (redis_call(words, context), Outline::parse(words, context).ok());
     let is_data = call.is_some() || outline.as_ref().is_some_and(|outline| outline.verb() == "data");
     let mut rest = match (&call, &outline) {
         (Some(call), _) => call.words[1..].to_vec(),
@@ -318,22 +328,22 @@ pub fn roles(words: &[String], context: &Context) -> Vec<Role> {
         (None, None) => words.iter().skip(1).cloned().collect(),
     };
     let is_known =
-        call.is_some() || outline.is_some() || words.first().is_some_and(|it| tree::is_any_verb(it));
+        call.is_some() || outline.is_some() || words.first().is_some_and(|item| tree::is_any_verb(item));
     let arguments = outline.as_ref().map_or(0, |outline| outline.program.len());
     let role = |(at, word): (usize, &String)| {
         let is_unknown =
-            |it: &Outline| it.unknown.iter().any(|(name, _)| word.split('=').next() == Some(name));
+            |item: &Outline| item.unknown.iter().any(|(name, _)| word.split('=').next() == Some(name));
         match rest.iter().position(|other| other == word).map(|at| rest.remove(at)) {
             _ if at + arguments >= words.len() => Role::Other,
             _ if is_option(word) && call.is_none() => {
                 if outline.as_ref().is_some_and(is_unknown) {
-                    Role::Mistake
+                    Role::Unknown
                 } else {
                     Role::Option
                 }
             }
             None if is_known => Role::Command,
-            None => Role::Mistake,
+            None => Role::Unknown,
             Some(_) if !is_data && context.resolver().is_name(word) => Role::Name,
             Some(_) => Role::Other,
         }

@@ -10,8 +10,8 @@ use super::outline::Outline;
 use super::tree::{self, Positional, Slots};
 use super::{Context, Words, mistake};
 use crate::error::CommandError;
-use crate::spellings::{self, FILLERS, LOOKING, has};
-use crate::target::{self, Kind, Mention, Resolver, Thing};
+use crate::spellings::{self, FILLERS, READ_ONLY_VERBS, has};
+use crate::target::{self, Entity, Kind, Mention, Resolver};
 
 /// The words that a main option takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,7 +56,8 @@ pub fn open_main_options(outline: &Outline) -> Vec<(&'static Arg, Shape)> {
     let all = MAIN_OPTIONS.iter().filter(|(names, _)| outline.is_among(names)).flat_map(|(_, all)| *all);
     let all = all.filter_map(|(long, shape)| Some((tree::option(outline.command(), long)?, *shape)));
     let is_excluded = |arg: &Arg| arg.get_long() == Some("backup") && outline.has("at");
-    all.filter(|(arg, _)| (tree::is_repeatable(arg) || !outline.gives(arg)) && !is_excluded(arg)).collect()
+    all.filter(|(arg, _)| (tree::is_repeatable(arg) || !outline.has_option(arg)) && !is_excluded(arg))
+        .collect()
 }
 
 impl Shape {
@@ -77,20 +78,20 @@ impl Shape {
 /// Returns whether a line that parses has a name where its command would take it for something else.
 pub fn has_misplaced_name(outline: &Outline, context: &Context) -> bool {
     let (slots, resolver) = (outline.slots(), context.resolver());
-    let takes_cluster = slots.cluster.is_none_or(|arg| !outline.gives(arg));
+    let takes_cluster = slots.cluster.is_none_or(|arg| !outline.has_option(arg));
     let is_misplaced = |(at, word): (usize, &String)| match (slots.positional, &resolver.meanings(word)[..]) {
         _ if outline.verb() == "register" || outline.verb() == "data" => false,
-        (Positional::Hosts | Positional::Addresses, [Thing::Cluster(_)]) => takes_cluster,
-        (Positional::Hosts | Positional::Addresses, [Thing::Node(_), ..]) => !word.contains(':'),
-        (Positional::Hosts, [Thing::Group(_)]) => outline.verb() != "fetch",
-        (Positional::Hosts | Positional::Addresses, [Thing::Host(host)]) => {
+        (Positional::Hosts | Positional::Addresses, [Entity::Cluster(_)]) => takes_cluster,
+        (Positional::Hosts | Positional::Addresses, [Entity::Node(_), ..]) => !word.contains(':'),
+        (Positional::Hosts, [Entity::Group(_)]) => outline.verb() != "fetch",
+        (Positional::Hosts | Positional::Addresses, [Entity::Host(host)]) => {
             host.as_str() != word.to_lowercase()
         }
         (Positional::Hosts | Positional::Addresses, []) => {
-            Kind::named(word).is_some() && at + 1 < outline.bare.len()
+            Kind::from_noun(word).is_some() && at + 1 < outline.bare.len()
         }
-        (Positional::Nothing, [Thing::Node(_) | Thing::Host(_), ..]) => slots.keyword.is_none(),
-        (Positional::Text(_), [Thing::Cluster(_)]) => has("resume modify", outline.verb()) && takes_cluster,
+        (Positional::Absent, [Entity::Node(_) | Entity::Host(_), ..]) => slots.keyword.is_none(),
+        (Positional::Text(_), [Entity::Cluster(_)]) => has("resume modify", outline.verb()) && takes_cluster,
         _ => false,
     };
     let is_config = outline.name() == "apply config" && outline.named == 1;
@@ -107,7 +108,8 @@ pub fn fill(mut outline: Outline, context: &Context) -> Result<Outline, CommandE
     // A server or slave may also be named in any form after its option.
     for slot in [slots.server, slots.slave].into_iter().flatten() {
         let is_name = |(arg, values): &mut (&Arg, Words)| {
-            arg.get_id() == slot.get_id() && values.iter().any(|it| resolver.is_name(it) || it.contains(','))
+            arg.get_id() == slot.get_id()
+                && values.iter().any(|item| resolver.is_name(item) || item.contains(','))
         };
         let noun = if Some(slot) == slots.server { Kind::Server } else { Kind::Slave }.noun();
         let values = outline.options.extract_if(.., is_name).flat_map(|(_, values)| values);
@@ -136,7 +138,7 @@ fn take_keyword(arg: &Arg, words: &mut Words) -> Option<String> {
     };
     let (at, value) = words.iter().enumerate().find_map(|(at, word)| Some((at, value_of(word)?)))?;
     // A noun also says what the names after it are.
-    if Kind::named(&words[at]).is_none() {
+    if Kind::from_noun(&words[at]).is_none() {
         words.remove(at);
     }
     Some(value.get_name().to_owned())
@@ -161,7 +163,7 @@ impl Filler<'_> {
             // Keys and values are never names, except for a first word that is one too many.
             let most = if let Positional::Text(most) = self.slots.positional { most } else { 0 };
             if words.len() > most
-                && let [Thing::Cluster(name)] = &resolver.meanings(&words[0])[..]
+                && let [Entity::Cluster(name)] = &resolver.meanings(&words[0])[..]
                 && self.set_cluster(name)
             {
                 words.remove(0);
@@ -183,15 +185,16 @@ impl Filler<'_> {
             return Ok(());
         }
         // In `stop slave c0 0`, the cluster only says where the slave is.
-        let is_slave = |it: &Mention| matches!(&it.meanings[..], [Thing::Node(node)] if !node.is_server());
+        let is_slave =
+            |item: &Mention| matches!(&item.meanings[..], [Entity::Node(node)] if !node.is_server());
         if self.slots.cluster.is_none() && mentions.iter().any(is_slave) {
-            let own: Vec<Thing> = mentions
+            let own: Vec<Entity> = mentions
                 .iter()
-                .filter(|it| is_slave(it))
-                .flat_map(|it| it.meanings[0].nodes(&self.context.inventory))
-                .map(|node| Thing::Cluster(node.cluster().clone()))
+                .filter(|item| is_slave(item))
+                .flat_map(|item| item.meanings[0].nodes(&self.context.inventory))
+                .map(|node| Entity::Cluster(node.cluster().clone()))
                 .collect();
-            mentions.retain(|it| !matches!(&it.meanings[..], [thing] if own.contains(thing)));
+            mentions.retain(|item| !matches!(&item.meanings[..], [thing] if own.contains(thing)));
         }
         mentions.into_iter().try_for_each(|mention| self.take(mention))
     }
@@ -204,32 +207,32 @@ impl Filler<'_> {
             let takes_any = is_open || matches!(positional, Positional::Hosts | Positional::Selectors);
             let has_slot = |kind| if kind == Kind::Server { server.is_some() } else { slave.is_some() };
             let is_wanted = takes_any || mention.kind.is_some_and(|kind| kind != Kind::Cluster);
-            let fitting: Vec<Thing> =
-                mention.meanings.iter().filter(|it| takes_any || has_slot(it.kind())).cloned().collect();
+            let fitting: Vec<Entity> =
+                mention.meanings.iter().filter(|item| takes_any || has_slot(item.kind())).cloned().collect();
             if !fitting.is_empty()
                 || !is_wanted
-                    && (!open_main_options(&self.outline).is_empty() || positional != Positional::Nothing)
+                    && (!open_main_options(&self.outline).is_empty() || positional != Positional::Absent)
             {
                 mention.meanings = fitting;
             }
         }
-        let thing = match &mention.meanings[..] {
+        let entity = match &mention.meanings[..] {
             [] => return self.take_remaining(mention),
-            [thing] => thing.clone(),
+            [entity] => entity.clone(),
             several => return Err(target::ambiguous(&mention.word, several)),
         };
-        self.kinds.push(thing.kind());
-        if let Thing::Cluster(name) = &thing
+        self.kinds.push(entity.kind());
+        if let Entity::Cluster(name) = &entity
             && self.set_cluster(name)
         {
             // `stop slaves c0`
             return if self.requires_slave() && mention.kind == Some(Kind::Slave) {
-                self.take_nodes(&thing, mention)
+                self.take_nodes(&entity, mention)
             } else {
                 Ok(())
             };
         }
-        self.take_nodes(&thing, mention)
+        self.take_nodes(&entity, mention)
     }
 
     fn requires_slave(&self) -> bool {
@@ -237,19 +240,19 @@ impl Filler<'_> {
     }
 
     /// Places a target that is not the command's cluster.
-    fn take_nodes(&mut self, thing: &Thing, mention: Mention) -> Result<(), CommandError> {
+    fn take_nodes(&mut self, entity: &Entity, mention: Mention) -> Result<(), CommandError> {
         let (inventory, Slots { server, slave, host, positional, .. }) =
             (&self.context.inventory, &self.slots);
         let (server, slave, host, positional) = (*server, *slave, *host, *positional);
-        let is_place = thing.is_place();
-        let hosts = || thing.hosts(inventory).into_iter().map(|host| host.to_string());
+        let is_place = entity.is_place();
+        let hosts = || entity.hosts(inventory).into_iter().map(|host| host.to_string());
         if positional == Positional::Hosts {
             self.outline.bare.extend(hosts());
             return Ok(());
         }
         if is_place
             && positional != Positional::Selectors
-            && host.is_some_and(|arg| !self.outline.gives(arg))
+            && host.is_some_and(|arg| !self.outline.has_option(arg))
             && !self.requires_slave()
         {
             hosts().for_each(|host| self.outline.set("host", host));
@@ -259,16 +262,16 @@ impl Filler<'_> {
         let slot_of =
             |node: &NodeName| if node.is_server() { server } else { slave.filter(|_| !is_new_slave) };
         let named = self.slots.cluster.and_then(|arg| self.outline.value(arg));
-        let mut nodes = thing.nodes(inventory);
+        let mut nodes = entity.nodes(inventory);
         nodes.retain(|node| {
-            slot_of(node).is_some_and(|arg| tree::is_repeatable(arg) || !self.outline.gives(arg))
+            slot_of(node).is_some_and(|arg| tree::is_repeatable(arg) || !self.outline.has_option(arg))
                 && mention.kind.is_none_or(|kind| {
                     !matches!(kind, Kind::Server | Kind::Slave) || kind == Kind::of_node(node)
                 })
                 && (!is_place || named.is_none_or(|named| named == node.cluster().as_str()))
         });
-        if positional == Positional::Selectors && (nodes.is_empty() || !matches!(thing, Thing::Node(_))) {
-            self.outline.bare.push(thing.to_string());
+        if positional == Positional::Selectors && (nodes.is_empty() || !matches!(entity, Entity::Node(_))) {
+            self.outline.bare.push(entity.to_string());
             return Ok(());
         }
         let is_one_slot = |node: &NodeName| match node {
@@ -276,15 +279,15 @@ impl Filler<'_> {
             NodeName::Slave(..) => !nodes[0].is_server(),
         };
         if nodes.len() > 1
-            && !nodes.iter().all(|it| is_one_slot(it) && slot_of(it).is_some_and(tree::is_repeatable))
+            && !nodes.iter().all(|item| is_one_slot(item) && slot_of(item).is_some_and(tree::is_repeatable))
         {
             return Err(target::ambiguous(
                 &mention.word,
-                &Vec::from_iter(nodes.into_iter().map(Thing::Node)),
+                &Vec::from_iter(nodes.into_iter().map(Entity::Node)),
             ));
         }
         if nodes.is_empty() {
-            return self.take_unplaced(thing, mention);
+            return self.take_unplaced(entity, mention);
         }
         for node in nodes {
             if node.is_server() && !self.set_cluster(node.cluster()) {
@@ -305,18 +308,18 @@ impl Filler<'_> {
     }
 
     /// Places a target that has no option for its kind.
-    fn take_unplaced(&mut self, thing: &Thing, mention: Mention) -> Result<(), CommandError> {
+    fn take_unplaced(&mut self, entity: &Entity, mention: Mention) -> Result<(), CommandError> {
         let inventory = &self.context.inventory;
-        let is_place = thing.is_place();
+        let is_place = entity.is_place();
         let main = open_main_options(&self.outline).into_iter().find(|(arg, _)| tree::takes_hosts(arg));
         if is_place && (main.is_some() || self.slots.positional == Positional::Addresses) {
-            let words: Words = match (thing, main) {
-                (Thing::Group(_), Some((arg, _))) if tree::is_repeatable(arg) => vec![thing.to_string()],
-                (Thing::Group(_), _) => {
-                    let spares = self.spares(thing).into_iter().map(|host| host.to_string());
+            let words: Words = match (entity, main) {
+                (Entity::Group(_), Some((arg, _))) if tree::is_repeatable(arg) => vec![entity.to_string()],
+                (Entity::Group(_), _) => {
+                    let spares = self.spares(entity).into_iter().map(|host| host.to_string());
                     spares.take(if main.is_some() { 1 } else { usize::MAX }).collect()
                 }
-                _ => vec![thing.to_string()],
+                _ => vec![entity.to_string()],
             };
             match main {
                 Some((arg, _)) => self.outline.options.push((arg, words)),
@@ -325,12 +328,12 @@ impl Filler<'_> {
             return Ok(());
         }
         let mut clusters: Vec<ClusterName> =
-            thing.nodes(inventory).iter().map(|it| it.cluster().clone()).collect();
+            entity.nodes(inventory).iter().map(|item| item.cluster().clone()).collect();
         clusters.dedup();
         match &clusters[..] {
             [cluster] if self.slots.cluster.is_none() || self.set_cluster(cluster) => {
                 // A cluster adds nothing to a command that has no place for one, such as `backup list`.
-                if thing.kind() != Kind::Cluster || !has("backup token resume", self.outline.verb()) {
+                if entity.kind() != Kind::Cluster || !has("backup token resume", self.outline.verb()) {
                     self.widened.get_or_insert(mention);
                 }
                 Ok(())
@@ -340,7 +343,7 @@ impl Filler<'_> {
         }
     }
 
-    fn spares(&self, group: &Thing) -> Vec<HostAddress> {
+    fn spares(&self, group: &Entity) -> Vec<HostAddress> {
         let inventory = &self.context.inventory;
         let named = self.slots.cluster.and_then(|arg| self.outline.value(arg)?.parse().ok());
         let cluster = named.or_else(|| self.context.likely_cluster().cloned());
@@ -366,18 +369,19 @@ impl Filler<'_> {
         let numbered = if mention.kind == Some(Kind::Slave) { slave } else { server.or(slave) };
         let main = open_main_options(&self.outline).into_iter().find(|(_, shape)| {
             // `launch h1 h2 h3` lacks the cluster's name.
-            let is_host = self.context.resolver().meanings(&word).iter().any(|it| it.kind() != Kind::Cluster);
+            let is_host =
+                self.context.resolver().meanings(&word).iter().any(|item| item.kind() != Kind::Cluster);
             shape.fits(&word) && !(*shape == Shape::Name && is_host && !mention.is_number())
         });
         let is_config = self.context.is_config(&word);
         let config = self.outline.command().get_opts().find(|arg| arg.get_id() == crate::arguments::CONFIG);
         let has_room = match positional {
-            Positional::Nothing => cluster.is_some_and(Arg::is_positional) && self.outline.bare.is_empty(),
+            Positional::Absent => cluster.is_some_and(Arg::is_positional) && self.outline.bare.is_empty(),
             Positional::Text(most) => self.outline.bare.len() < most,
             Positional::Addresses => !mention.is_number(),
             Positional::Hosts | Positional::Selectors => true,
         };
-        if let Some(arg) = config.filter(|arg| is_config && !self.outline.gives(arg)) {
+        if let Some(arg) = config.filter(|arg| is_config && !self.outline.has_option(arg)) {
             self.outline.options.push((arg, vec![word]));
         } else if let Some(arg) = numbered.filter(|_| mention.is_number() && self.outline.verb() != "data") {
             // The command checks the number, because a slave that joined with a token is not in the
@@ -387,8 +391,8 @@ impl Filler<'_> {
             self.outline.options.push((arg, vec![word]));
         } else if has_room && (self.slots.keyword.is_none() || positional != Positional::Selectors) {
             self.outline.bare.push(word);
-        } else if !(has(LOOKING, &word) || word == "all")
-            || !has(LOOKING, self.outline.verb()) && self.outline.verb() != "ring"
+        } else if !(has(READ_ONLY_VERBS, &word) || word == "all")
+            || !has(READ_ONLY_VERBS, self.outline.verb()) && self.outline.verb() != "ring"
         {
             return Err(mistake::unexpected_word(&self.outline, &mention, self.context));
         }
@@ -410,16 +414,18 @@ impl Filler<'_> {
         self.outline.bare.splice(..0, keyword);
         // `stop server` must not stop them all.
         let is_for_all =
-            self.slots.server.is_some_and(|arg| !arg.is_required_set() && !self.outline.gives(arg));
+            self.slots.server.is_some_and(|arg| !arg.is_required_set() && !self.outline.has_option(arg));
         if let Some(kind) = self.unnamed.filter(|kind| *kind != Kind::Cluster && is_for_all)
             && !self.outline.is_plural
-            && self.slots.positional == Positional::Nothing
-            && !tree::only_reads(&self.outline.words())
+            && self.slots.positional == Positional::Absent
+            && !tree::only_reads(&self.outline.to_words())
         {
             return Err(mistake::missing_name(&self.outline, kind, self.context));
         }
         match self.widened {
-            Some(mention) if !tree::only_reads(&self.outline.words()) || self.outline.verb() == "bench" => {
+            Some(mention)
+                if !tree::only_reads(&self.outline.to_words()) || self.outline.verb() == "bench" =>
+            {
                 Err(mistake::wrong_target(&self.outline, &mention, self.context))
             }
             _ => Ok(self.outline),

@@ -2,7 +2,7 @@
 //!
 //! *Invariant:* a line with guessed targets is offered only in a form that changes nothing.
 
-use super::{Context, Words, joined, tree, trial};
+use super::{Context, Words, join_words, tree, trial};
 use crate::cli::parse_line;
 use crate::spellings::has;
 
@@ -31,20 +31,22 @@ pub fn with_own_names(mut line: Words, context: &Context) -> Option<Words> {
     for word in line.iter_mut().filter(|word| *word == EXAMPLE_CLUSTER) {
         *word = own?.to_string();
     }
-    let is_foreign =
+    let is_placeholder =
         |word: &String| word.starts_with(EXAMPLE_NETWORK) || word.contains('@') || word.starts_with('>');
     let is_registered = |name: &String| context.resolver().is_name(name) || context.is_config(name);
-    let names_stranger = line.windows(2).any(|two| two[0] == "-n" && !is_registered(&two[1]));
-    (!line.iter().any(is_foreign) && !names_stranger).then_some(line)
+    let names_unregistered = line.windows(2).any(|two| two[0] == "-n" && !is_registered(&two[1]));
+    (!line.iter().any(is_placeholder) && !names_unregistered).then_some(line)
 }
 
 /// Returns a guessed line in a form that changes nothing, or `None` if it is invalid or has no such form.
 pub fn as_dry_run(mut line: Words, context: &Context) -> Option<String> {
     let full = trial(&line, context)?;
     if !full.iter().all(|words| tree::only_reads(words)) && !line.iter().any(|word| word == "--dry-run") {
-        full.iter().all(|words| parse_line(words).is_ok_and(|it| it.command.has_dry_run())).then_some(())?;
+        full.iter()
+            .all(|words| parse_line(words).is_ok_and(|item| item.command.has_dry_run()))
+            .then_some(())?;
         let end = line.iter().position(|word| word == "--").unwrap_or(line.len());
         line.insert(end, "--dry-run".into());
     }
-    Some(joined(&line))
+    Some(join_words(&line))
 }

@@ -8,7 +8,7 @@ use dkc_inventory::names::nearest;
 
 use super::guess::{self, is_harmless};
 use super::tree::{self, message};
-use super::{Context, Words, joined, split, trial};
+use super::{Context, Words, join_words, split, trial};
 use crate::cli::parse_line;
 use crate::error::{CommandError, codes};
 use crate::spellings::{IMPOSSIBLE, VERBS, VERBS_WITH_NOUN, has};
@@ -22,22 +22,22 @@ pub fn similar(word: &str, known: impl IntoIterator<Item = String>) -> Words {
 
 /// Returns the line with one word replaced by each candidate, or the candidate's help if that is no valid
 /// line.
-fn corrected(line: &[String], at: usize, candidates: &[String], above: &str, context: &Context) -> Words {
+fn corrections(line: &[String], at: usize, candidates: &[String], above: &str, context: &Context) -> Words {
     let correct = |candidate: &String| {
         let mut line = line.to_vec();
         line[at].clone_from(candidate);
         let is_valid = trial(&line, context).is_some();
-        if is_valid { joined(&line) } else { format!("help {above} {candidate}").replace("  ", " ") }
+        if is_valid { join_words(&line) } else { format!("help {above} {candidate}").replace("  ", " ") }
     };
     candidates.iter().map(correct).collect()
 }
 
 pub fn no_command(line: &[String]) -> CommandError {
-    let what = match parse_line(line) {
+    let text = match parse_line(line) {
         Err(error) if !line.is_empty() && error.kind() != ErrorKind::MissingSubcommand => message(&error),
         _ => "a command is missing".into(),
     };
-    CommandError::new(&codes::USAGE, what).next("help")
+    CommandError::new(&codes::USAGE, text).next("help")
 }
 
 pub fn unknown_verb(line: &[String], mut at: usize, context: &Context) -> CommandError {
@@ -46,8 +46,8 @@ pub fn unknown_verb(line: &[String], mut at: usize, context: &Context) -> Comman
         at += 1;
     }
     let word = &line[at];
-    if let Some((_, what, help)) = IMPOSSIBLE.iter().find(|(words, ..)| has(words, &word.to_lowercase())) {
-        return CommandError::new(&codes::UNKNOWN_COMMAND, format!("dkc cannot {what}")).next(*help);
+    if let Some((_, message, help)) = IMPOSSIBLE.iter().find(|(words, ..)| has(words, &word.to_lowercase())) {
+        return CommandError::new(&codes::UNKNOWN_COMMAND, format!("dkc cannot {message}")).next(*help);
     }
     if tree::is_any_verb(&word.to_lowercase()) {
         let mut helps: Words = Vec::new();
@@ -58,17 +58,18 @@ pub fn unknown_verb(line: &[String], mut at: usize, context: &Context) -> Comman
         let error = CommandError::new(&codes::USAGE, format!("{word} needs a noun, such as host or server"));
         return error.next(if helps.is_empty() { "help".into() } else { helps.join("\n") });
     }
-    let verbs = crate::complete::words_after(tree::root()).map(str::to_owned);
-    let mut near = similar(word, verbs);
-    if near.is_empty() {
-        near = similar(word, VERBS.iter().flat_map(|(words, _)| split(words)).filter(|it| it.len() > 3));
+    let verbs = crate::complete::subcommand_names(tree::root()).map(str::to_owned);
+    let mut similar_words = similar(word, verbs);
+    if similar_words.is_empty() {
+        similar_words =
+            similar(word, VERBS.iter().flat_map(|(words, _)| split(words)).filter(|item| item.len() > 3));
     }
-    if near.is_empty() {
+    if similar_words.is_empty() {
         // A misspelling must not lead to a command that writes.
         let reading = dkc_resp::COMMANDS.iter().filter(|row| !row.is_write && row.name.len() > 3);
-        near = similar(word, reading.map(|row| row.name.to_owned()));
+        similar_words = similar(word, reading.map(|row| row.name.to_owned()));
     }
-    let mut lines = corrected(line, at, &near, "", context);
+    let mut lines = corrections(line, at, &similar_words, "", context);
     if lines.is_empty() {
         let is_found = crate::commands::help::is_mentioned(tree::root(), word);
         lines.push(if is_found { format!("help {word}") } else { "help     (lists all commands)".into() });
@@ -85,15 +86,15 @@ pub fn unknown_subcommand(
     line: &[String],
     context: &Context,
 ) -> Option<CommandError> {
-    let names = || crate::complete::words_after(commands[commands.len() - 1]).map(str::to_owned);
-    let near = similar(word, names());
+    let names = || crate::complete::subcommand_names(commands[commands.len() - 1]).map(str::to_owned);
+    let similar_words = similar(word, names());
     let is_new_name = has("launch register", commands[0].get_name()) && word.len() < 4;
-    if has_default && (near.is_empty() || is_new_name) {
+    if has_default && (similar_words.is_empty() || is_new_name) {
         return None;
     }
     let above = commands.iter().map(|command| command.get_name()).collect::<Vec<_>>().join(" ");
     let at = line.iter().rposition(|typed| typed == word)?;
-    let mut lines = corrected(line, at, &near, &above, context);
+    let mut lines = corrections(line, at, &similar_words, &above, context);
     let mut error = CommandError::new(&codes::UNKNOWN_COMMAND, format!("unknown command '{word}'"));
     if lines.is_empty() {
         error = error.cause(format!("{above} has {}", names().collect::<Vec<_>>().join(", ")));

@@ -8,10 +8,10 @@ use super::guess::{self, is_harmless};
 use super::misspelling::similar;
 use super::outline::Outline;
 use super::tree::{self, Positional, message};
-use super::{Context, Words, joined, split, trial};
+use super::{Context, Words, join_words, split, trial};
 use crate::error::{CommandError, codes};
 use crate::legacy_commands;
-use crate::spellings::{OPTIONS_ELSEWHERE, has};
+use crate::spellings::{OPTION_REDIRECTS, has};
 use crate::target::{Kind, Mention};
 
 /// The most examples that an error shows.
@@ -24,25 +24,26 @@ pub fn unknown_option(
     context: &Context,
 ) -> CommandError {
     let error = CommandError::new(&codes::USAGE, format!("{} has no option '{option}'", outline.name()));
-    let elsewhere =
-        OPTIONS_ELSEWHERE.iter().find(|(name, options, _)| *name == outline.name() && has(options, option));
-    if let Some((.., advice)) = elsewhere {
+    let redirect =
+        OPTION_REDIRECTS.iter().find(|(name, options, _)| *name == outline.name() && has(options, option));
+    if let Some((.., advice)) = redirect {
         return error.next(*advice);
     }
     let known = outline.command().get_arguments().filter(|arg| !arg.is_hide_set());
     let known = known.flat_map(|arg| arg.get_long_and_visible_aliases().unwrap_or_default());
     let known: Words = known.map(|name| format!("--{name}")).collect();
-    let mut near = similar(option, known.clone());
-    if near.is_empty() && option.len() > 4 {
-        near.extend(known.into_iter().filter(|name| is_harmless(name) && name.contains(&option[2..])));
+    let mut similar_words = similar(option, known.clone());
+    if similar_words.is_empty() && option.len() > 4 {
+        similar_words
+            .extend(known.into_iter().filter(|name| is_harmless(name) && name.contains(&option[2..])));
     }
     let Some(at) = line.iter().position(|word| word.split('=').next() == Some(option)) else { return error };
     let help = format!("help {}     (lists its options)", outline.name());
     let valid = |line: Words| trial(&line, context).is_some().then_some(line);
-    let respelt = near.iter().filter_map(|name| {
+    let respelt = similar_words.iter().filter_map(|name| {
         let mut line = line.to_vec();
         line[at] = line[at].replacen(option, name, 1);
-        valid(line).map(|line| joined(&line))
+        valid(line).map(|line| join_words(&line))
     });
     let mut lines: Words = respelt.take(EXAMPLES_MAX).collect();
     if lines.is_empty() {
@@ -61,26 +62,31 @@ pub fn unknown_option(
 /// Returns the error for a word that resembles one of the fixed values of an argument.
 pub fn misspelt_keyword(arg: &Arg, words: &[String], context: &Context) -> Option<CommandError> {
     let word = words.first().filter(|word| context.resolver().meanings(word).is_empty())?;
-    let near = similar(word, arg.get_possible_values().iter().map(|value| value.get_name().to_owned()));
+    let similar_words =
+        similar(word, arg.get_possible_values().iter().map(|value| value.get_name().to_owned()));
     let error = CommandError::new(&codes::USAGE, format!("unknown word '{word}'"));
-    (!near.is_empty()).then(|| error.next(format!("did you mean {}?", near.join(", "))))
+    (!similar_words.is_empty()).then(|| error.next(format!("did you mean {}?", similar_words.join(", "))))
 }
 
 /// Returns the error for a noun without a name, as in `stop server`.
 pub fn missing_name(outline: &Outline, kind: Kind, context: &Context) -> CommandError {
-    let first =
-        context.resolver().every(kind).into_iter().find(|thing| !thing.nodes(&context.inventory).is_empty());
+    let first = context
+        .resolver()
+        .every(kind)
+        .into_iter()
+        .find(|entity| !entity.nodes(&context.inventory).is_empty());
     let guess =
-        first.and_then(|thing| guess::as_dry_run(vec![outline.verb().into(), thing.to_string()], context));
+        first.and_then(|entity| guess::as_dry_run(vec![outline.verb().into(), entity.to_string()], context));
     let lines: Words = guess.into_iter().chain(["show instance".into()]).collect();
-    let what = format!("{}: say which {}", outline.verb(), kind.noun());
-    CommandError::new(&codes::USAGE, what).next(lines.join("\n"))
+    let message = format!("{}: say which {}", outline.verb(), kind.noun());
+    CommandError::new(&codes::USAGE, message).next(lines.join("\n"))
 }
 
 pub fn unexpected_word(outline: &Outline, mention: &Mention, context: &Context) -> CommandError {
     let slots = outline.slots();
     let word = &mention.word;
-    let open = |slot: Option<&Arg>| slot.is_some_and(|arg| tree::is_repeatable(arg) || !outline.gives(arg));
+    let open =
+        |slot: Option<&Arg>| slot.is_some_and(|arg| tree::is_repeatable(arg) || !outline.has_option(arg));
     let takes_name = [slots.cluster, slots.server, slots.slave].into_iter().any(open)
         || slots.positional == Positional::Selectors;
     if takes_name && outline.verb() != "data" && !word.contains('=') {
@@ -95,37 +101,37 @@ pub fn unexpected_word(outline: &Outline, mention: &Mention, context: &Context) 
 /// Returns the error for a target that the command cannot act on.
 pub fn wrong_target(outline: &Outline, mention: &Mention, context: &Context) -> CommandError {
     let (name, word) = (outline.name(), &mention.word);
-    let Some(thing) = mention.meanings.first() else { return unexpected_word(outline, mention, context) };
+    let Some(entity) = mention.meanings.first() else { return unexpected_word(outline, mention, context) };
     let slots = outline.slots();
-    let is_place = thing.is_place();
-    let what = match (slots.server, slots.slave, slots.cluster) {
-        (Some(arg), ..) if outline.gives(arg) => {
+    let is_place = entity.is_place();
+    let message = match (slots.server, slots.slave, slots.cluster) {
+        (Some(arg), ..) if outline.has_option(arg) => {
             format!("{name} takes one server, so {word} is one too many")
         }
         (Some(_), ..) if is_place => format!("{name} needs a server, and {word} has none"),
-        (Some(_), ..) => format!("{name} needs a server, and {word} is a {}", thing.kind().noun()),
+        (Some(_), ..) => format!("{name} needs a server, and {word} is a {}", entity.kind().noun()),
         (_, Some(_), _) if is_place => format!("{name} needs a slave, and {word} has none"),
-        (_, Some(_), _) => format!("{name} needs a slave, and {word} is a {}", thing.kind().noun()),
-        (.., Some(_)) => format!("{name} works on a whole cluster, and {word} is a {}", thing.kind().noun()),
-        _ => format!("{name} takes no {}", thing.kind().noun()),
+        (_, Some(_), _) => format!("{name} needs a slave, and {word} is a {}", entity.kind().noun()),
+        (.., Some(_)) => format!("{name} works on a whole cluster, and {word} is a {}", entity.kind().noun()),
+        _ => format!("{name} takes no {}", entity.kind().noun()),
     };
-    let instead = match (outline.verb(), thing.kind()) {
-        ("destroy" | "unregister", Kind::Server | Kind::Host) => Some(format!("remove {thing}")),
-        ("shrink" | "detach", Kind::Slave) => Some(format!("stop {thing}")),
-        ("modify", Kind::Server) => Some(format!("show {thing}")),
+    let alternative = match (outline.verb(), entity.kind()) {
+        ("destroy" | "unregister", Kind::Server | Kind::Host) => Some(format!("remove {entity}")),
+        ("shrink" | "detach", Kind::Slave) => Some(format!("stop {entity}")),
+        ("modify", Kind::Server) => Some(format!("show {entity}")),
         ("repair" | "recover" | "restore", Kind::Server | Kind::Host) => Some("help accidents".into()),
-        (_, Kind::Host | Kind::Group) => Some(format!("show instance {thing}")),
+        (_, Kind::Host | Kind::Group) => Some(format!("show instance {entity}")),
         _ => None,
     };
-    let instead =
-        instead.and_then(|line| guess::as_dry_run(trial(&split(&line), context)?.remove(0), context));
-    let lines: Words = instead.into_iter().chain([format!("help {name}")]).collect();
-    CommandError::new(&codes::UNKNOWN_NAME, what).now("nothing changed").next(lines.join("\n"))
+    let alternative =
+        alternative.and_then(|line| guess::as_dry_run(trial(&split(&line), context)?.remove(0), context));
+    let lines: Words = alternative.into_iter().chain([format!("help {name}")]).collect();
+    CommandError::new(&codes::UNKNOWN_NAME, message).now("nothing changed").next(lines.join("\n"))
 }
 
 pub fn two_clusters(outline: &Outline, word: &str) -> CommandError {
-    let what = format!("{} works on one cluster, and {word} belongs to another", outline.name());
-    CommandError::new(&codes::AMBIGUOUS, what).now("nothing changed").next("show instance")
+    let message = format!("{} works on one cluster, and {word} belongs to another", outline.name());
+    CommandError::new(&codes::AMBIGUOUS, message).now("nothing changed").next("show instance")
 }
 
 pub fn too_few_spares(wanted: usize, free: usize) -> CommandError {
@@ -139,14 +145,14 @@ pub fn of_parser(error: &clap::Error, outline: &Outline, context: &Context) -> C
     let name = outline.name();
     match error.kind() {
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand | ErrorKind::MissingSubcommand => {
-            let names: Vec<&str> = crate::complete::words_after(outline.command()).collect();
-            let what = match &names[..] {
+            let names: Vec<&str> = crate::complete::subcommand_names(outline.command()).collect();
+            let text = match &names[..] {
                 [] => format!("{name}: an argument is missing"),
                 names => format!("{name} needs one of: {}", names.join(", ")),
             };
-            CommandError::new(&codes::USAGE, what).next(examples(outline, context))
+            CommandError::new(&codes::USAGE, text).next(examples(outline, context))
         }
-        ErrorKind::MissingRequiredArgument => missing(error, outline, context),
+        ErrorKind::MissingRequiredArgument => missing_arguments(error, outline, context),
         _ => {
             let answer = CommandError::new(&codes::USAGE, message(error));
             match error.get(ContextKind::SuggestedValue) {
@@ -158,7 +164,7 @@ pub fn of_parser(error: &clap::Error, outline: &Outline, context: &Context) -> C
 }
 
 /// Returns the error for missing arguments, with a line in which they have plausible values.
-fn missing(error: &clap::Error, outline: &Outline, context: &Context) -> CommandError {
+fn missing_arguments(error: &clap::Error, outline: &Outline, context: &Context) -> CommandError {
     let Some(ContextValue::Strings(names)) = error.get(ContextKind::InvalidArg) else {
         return CommandError::new(&codes::USAGE, message(error));
     };
@@ -167,9 +173,9 @@ fn missing(error: &clap::Error, outline: &Outline, context: &Context) -> Command
     let is_missing = |arg: &&Arg| names.iter().any(|name| bare(name) == bare(&arg.to_string()));
     let args = outline.command().get_arguments().filter(is_missing);
     let (mut guess, slots) = (outline.clone(), outline.slots());
-    let mut is_about_names = false;
+    let mut concerns_names = false;
     for arg in args {
-        is_about_names |= Some(arg) == slots.cluster && outline.defaults_to_only_cluster();
+        concerns_names |= Some(arg) == slots.cluster && outline.defaults_to_only_cluster();
         let Some(value) = plausible(arg, &guess, context) else { continue };
         if arg.is_last_set() {
             guess.program = split(&value);
@@ -179,7 +185,7 @@ fn missing(error: &clap::Error, outline: &Outline, context: &Context) -> Command
             guess.options.push((arg, vec![value]));
         }
     }
-    let mut lines = Vec::from_iter(guess::as_dry_run(guess.words(), context));
+    let mut lines = Vec::from_iter(guess::as_dry_run(guess.to_words(), context));
     // Only a listing can tell these values.
     if outline.name() == "maintenance exit" {
         lines = vec!["status".into()];
@@ -194,7 +200,7 @@ fn missing(error: &clap::Error, outline: &Outline, context: &Context) -> Command
     } else {
         format!("help {}", outline.name())
     });
-    let code = if is_about_names { &codes::NO_CLUSTER_NAMED } else { &codes::USAGE };
+    let code = if concerns_names { &codes::NO_CLUSTER_NAMED } else { &codes::USAGE };
     let names = names.join(" and ").replace("--no <NO>", "a server");
     CommandError::new(code, format!("{} needs {names}", outline.name())).next(lines.join("\n"))
 }
@@ -234,7 +240,7 @@ fn plausible(arg: &Arg, outline: &Outline, context: &Context) -> Option<String> 
 fn example_lines(outline: &Outline) -> Words {
     let pages = outline.commands.iter().rev().filter_map(|command| command.get_after_help());
     let lines =
-        pages.flat_map(|page| Vec::from_iter(page.to_string().lines().map(|it| it.trim().to_owned())));
+        pages.flat_map(|page| Vec::from_iter(page.to_string().lines().map(|item| item.trim().to_owned())));
     let mut found: Words = Vec::new();
     for line in lines.filter(|line| format!("{line} ").starts_with(&format!("{} ", outline.name()))) {
         found.extend(Some(line).filter(|line| !found.contains(line)));
@@ -259,13 +265,13 @@ pub fn of_pipe(line: &[String]) -> CommandError {
     let command: Words = line.iter().take_while(|word| !has("| >", word)).cloned().collect();
     CommandError::new(&codes::USAGE, "| and > work only at the prompt")
         .cause("in a script, use those of your own shell after dkc")
-        .next(joined(&command))
+        .next(join_words(&command))
 }
 
 /// Returns the error for the label of a button in a predecessor's dashboard, such as `Apply Changes`.
 pub fn of_menu_label(line: &[String], context: &Context) -> Option<CommandError> {
     let is_label = line.len() > 1 && line.iter().all(|word| word.starts_with(char::is_uppercase));
-    if !is_label || super::redis::Call::of(line).is_some() {
+    if !is_label || super::redis::Call::parse(line).is_some() {
         return None;
     }
     let advice = legacy_commands::advice_for(line, Some(context.inventory.clone()))?;
@@ -274,7 +280,7 @@ pub fn of_menu_label(line: &[String], context: &Context) -> Option<CommandError>
 
 /// Replaces the advice for a line that is a command of one of dkc's predecessors.
 pub fn with_legacy_advice(error: CommandError, line: &[String], context: &Context) -> CommandError {
-    let is_own = Outline::of(line, context).is_ok_and(|outline| {
+    let is_own = Outline::parse(line, context).is_ok_and(|outline| {
         line.len() < 2 || outline.bare.is_empty() || line.iter().any(|word| context.resolver().is_name(word))
     });
     let is_one_word = legacy_commands::advice(&line[..line.len().min(1)]) == legacy_commands::advice(line);

@@ -58,7 +58,7 @@ pub struct Context {
 
 impl Context {
     /// An unreadable inventory counts as empty. The command reports it.
-    pub fn of(session: &Session) -> Context {
+    pub fn from_session(session: &Session) -> Context {
         Context {
             inventory: session.store.load().unwrap_or_default(),
             cluster: session.current_cluster.clone(),
@@ -83,13 +83,13 @@ impl Context {
 
     /// Returns whether the word is a noun or a target, either of which may precede the verb.
     fn is_subject(&self, word: &str) -> bool {
-        Kind::named(word).is_some() || !self.resolver().meanings(word).is_empty()
+        Kind::from_noun(word).is_some() || !self.resolver().meanings(word).is_empty()
     }
 }
 
 /// Returns the full form of a line. A line such as `stop HOST` may need several commands.
 pub fn read(words: &[String], context: &Context) -> Result<Vec<Words>, CommandError> {
-    rewrite(words, context).map_err(|error| advice::completed(error, words, context))
+    rewrite(words, context).map_err(|error| advice::complete_advice(error, words, context))
 }
 
 /// Returns the error of a line that is wrong whatever the inventory contains. A batch is checked before it
@@ -123,15 +123,15 @@ pub fn program_options(arguments: &[String]) -> (Words, Words) {
 
 /// Returns whether the line lacks a verb, or an option of the program such as `-c` or `--help` comes first.
 pub fn has_no_verb(line: &[String]) -> bool {
-    path::bare_places(tree::root(), line).next().is_none() || line[0] == "--help" || line[0] == "-h"
+    path::bare_positions(tree::root(), line).next().is_none() || line[0] == "--help" || line[0] == "-h"
 }
 
 /// Returns whether the line names a command of dkc or Redis, and no bare word in the place of a subcommand is
 /// left over.
 pub fn has_command(words: &[String], context: &Context) -> bool {
-    let is_whole =
+    let is_complete =
         |outline: Outline| outline.named == outline.commands.len() || rewrite(words, context).is_ok();
-    Outline::of(words, context).is_ok_and(is_whole) || redis::Call::of(words).is_some()
+    Outline::parse(words, context).is_ok_and(is_complete) || redis::Call::parse(words).is_some()
 }
 
 /// Returns whether the line begins with a Redis command whose name dkc does not use in the same way.
@@ -175,12 +175,12 @@ fn rewrite(words: &[String], context: &Context) -> Result<Vec<Words>, CommandErr
     if let Some(error) = mistake::of_menu_label(words, context) {
         return Err(error);
     }
-    let outline = Outline::of(words, context);
+    let outline = Outline::parse(words, context);
     if parsed.is_ok() && !outline.as_ref().is_ok_and(|outline| fill::has_misplaced_name(outline, context)) {
         return Ok(vec![words.to_vec()]);
     }
     if matches!(&parsed, Err(error) if !error.use_stderr())
-        && !outline.as_ref().is_ok_and(|it| it.has_program())
+        && !outline.as_ref().is_ok_and(|item| item.has_program())
     {
         return Ok(vec![words.to_vec()]);
     }
@@ -203,7 +203,7 @@ fn lines_of(outline: Outline, words: &[String], context: &Context) -> Result<Vec
             return Err(mistake::unknown_option(&outline, option, words, context));
         }
         let filled = fill::fill(outline, context)?;
-        let line = filled.words();
+        let line = filled.to_words();
         parse_line(&line).map_err(|error| mistake::of_parser(&error, &filled, context))?;
         lines.push(line);
     }
@@ -211,7 +211,7 @@ fn lines_of(outline: Outline, words: &[String], context: &Context) -> Result<Vec
 }
 
 /// Joins words into a line that can be typed, with quotes where they are needed.
-pub fn joined(words: &[String]) -> String {
+pub fn join_words(words: &[String]) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "_-./:@=,+%…".contains(c);
     let quoted = |word: &String| match word {
         word if !word.is_empty() && word.chars().all(is_plain) => word.clone(),

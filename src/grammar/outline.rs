@@ -39,9 +39,10 @@ pub struct Outline {
 }
 
 impl Outline {
-    pub fn of(words: &[String], context: &Context) -> Result<Outline, CommandError> {
+    pub fn parse(words: &[String], context: &Context) -> Result<Outline, CommandError> {
         let path::Path { commands, named, kind, rest } = path::find(words, context)?;
-        let is_plural = words.iter().any(|it| it.ends_with('s') && Kind::named(it) == Some(Kind::Server));
+        let is_plural =
+            words.iter().any(|item| item.ends_with('s') && Kind::from_noun(item) == Some(Kind::Server));
         Ok(Outline { named, kind, is_plural, ..Outline::below(commands, rest, context) })
     }
 
@@ -66,7 +67,7 @@ impl Outline {
                 .mentions(std::slice::from_ref(word), None)
                 .0
                 .iter()
-                .any(|it| it.meanings.is_empty())
+                .any(|item| item.meanings.is_empty())
         };
         let has_separator = rest.iter().any(|word| word == "--");
         let mut words = rest.into_iter().peekable();
@@ -98,7 +99,8 @@ impl Outline {
             }
         };
         let mut others = rows(OPTIONS, name).flat_map(|names| names.split(' '));
-        let known = tree::option(command, name).or_else(|| others.find_map(|it| tree::option(command, it)));
+        let known =
+            tree::option(command, name).or_else(|| others.find_map(|item| tree::option(command, item)));
         if let Some(arg) = known {
             if !arg.get_action().takes_values() && !word.starts_with("--") {
                 self.options.push((arg, Vec::new()));
@@ -144,7 +146,7 @@ impl Outline {
     }
 
     pub fn slots(&self) -> Slots {
-        Slots::of(self.command())
+        Slots::for_command(self.command())
     }
 
     pub fn path(&self) -> Words {
@@ -178,7 +180,7 @@ impl Outline {
     }
 
     /// Returns whether the line gives this option.
-    pub fn gives(&self, wanted: &Arg) -> bool {
+    pub fn has_option(&self, wanted: &Arg) -> bool {
         self.options.iter().any(|(arg, _)| arg.get_id() == wanted.get_id())
     }
 
@@ -198,13 +200,13 @@ impl Outline {
     }
 
     /// Writes the line, with the options that name targets before the bare words.
-    pub fn words(&self) -> Words {
+    pub fn to_words(&self) -> Words {
         let Slots { cluster, server, slave, keyword, .. } = self.slots();
         let (mut first, mut last, mut bare) = (self.path(), Vec::new(), self.bare.clone());
         first.extend(bare.drain(..usize::from(keyword.is_some()).min(bare.len())));
         for (arg, values) in &self.options {
             let is_target =
-                [cluster, server, slave].into_iter().flatten().any(|it| it.get_id() == arg.get_id());
+                [cluster, server, slave].into_iter().flatten().any(|item| item.get_id() == arg.get_id());
             let words = if is_target { &mut first } else { &mut last };
             let name = match (arg.get_short(), arg.get_long()) {
                 (Some(letter @ ('n' | 'c' | 'o')), _) | (Some(letter), None) => format!("-{letter}"),

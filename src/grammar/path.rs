@@ -8,8 +8,10 @@ use super::tree::{self, is_any_verb, is_verb};
 use super::{Context, Words, misspelling, split};
 use crate::commands::ring;
 use crate::error::CommandError;
-use crate::spellings::{self, DEFAULTS, LOOKING, OBJECTS, SUBCOMMANDS, VERBS, VERBS_WITH_NOUN, has, rows};
-use crate::target::{Kind, Thing};
+use crate::spellings::{
+    self, DEFAULTS, OBJECTS, READ_ONLY_VERBS, SUBCOMMANDS, VERBS, VERBS_WITH_NOUN, has, rows,
+};
+use crate::target::{Entity, Kind};
 
 /// A command, and the words of the line that do not belong to its name.
 pub struct Path {
@@ -24,7 +26,7 @@ pub struct Path {
 
 pub fn find(words: &[String], context: &Context) -> Result<Path, CommandError> {
     let mut rest = words.to_vec();
-    let start = bare_places(tree::root(), &rest).next();
+    let start = bare_positions(tree::root(), &rest).next();
     let start = start.ok_or_else(|| misspelling::no_command(words))?;
     // Options before the verb are global, so they can follow the command's name.
     let options: Words = rest.drain(..start).collect();
@@ -39,7 +41,10 @@ pub fn find(words: &[String], context: &Context) -> Result<Path, CommandError> {
 }
 
 /// Returns the indexes of the bare words before the first option that the command does not know.
-pub fn bare_places<'w>(command: &'static Command, words: &'w [String]) -> impl Iterator<Item = usize> + 'w {
+pub fn bare_positions<'w>(
+    command: &'static Command,
+    words: &'w [String],
+) -> impl Iterator<Item = usize> + 'w {
     let mut at = 0;
     std::iter::from_fn(move || {
         loop {
@@ -85,15 +90,16 @@ fn with_own_verb(mut words: Words, context: &Context) -> Option<(Words, Option<K
     };
     if let Some(noun) = noun_at(&words, 1) {
         if let Some(command) = with_noun(noun) {
-            return Some((line(command, 2), Kind::named(noun).filter(|kind| *kind == Kind::Server)));
+            return Some((line(command, 2), Kind::from_noun(noun).filter(|kind| *kind == Kind::Server)));
         }
         // `list backups`, `rotate certs`
         let object = rows(OBJECTS, noun).next().filter(|object| *object != verb && verb != "help");
         if let Some(object) = object {
-            let command = split(object).iter().try_fold(tree::root(), |it, name| it.find_subcommand(name))?;
+            let command =
+                split(object).iter().try_fold(tree::root(), |item, name| item.find_subcommand(name))?;
             match subcommand(command, &verb) {
                 Some(own) => return Some((line(&format!("{object} {}", own.get_name()), 2), None)),
-                None if has(LOOKING, &verb) => return Some((line(object, 2), None)),
+                None if has(READ_ONLY_VERBS, &verb) => return Some((line(object, 2), None)),
                 None => {}
             }
         }
@@ -118,9 +124,9 @@ fn implied_noun(verb: &str, words: &[String], context: &Context) -> Option<&'sta
         return Some("config");
     }
     let (mentions, _) = context.resolver().mentions(words, None);
-    let things: Vec<&Thing> = mentions.iter().filter_map(|mention| mention.meanings.first()).collect();
-    let has_cluster = things.iter().any(|thing| thing.kind() == Kind::Cluster);
-    let Some(part) = things.iter().find(|thing| thing.kind() != Kind::Cluster) else {
+    let entities: Vec<&Entity> = mentions.iter().filter_map(|mention| mention.meanings.first()).collect();
+    let has_cluster = entities.iter().any(|entity| entity.kind() == Kind::Cluster);
+    let Some(part) = entities.iter().find(|entity| entity.kind() != Kind::Cluster) else {
         let is_new = words.first().is_some_and(|word| !word.starts_with('-'));
         return match verb {
             "add" => is_new.then_some(if has_cluster { "server" } else { "host" }),
@@ -154,22 +160,22 @@ impl Path {
         }
         let resolver = context.resolver();
         // A cluster may precede the subcommand, as in `backup c0 list`.
-        let is_cluster = |word: &str| matches!(resolver.meanings(word)[..], [Thing::Cluster(_)]);
-        let mut places = bare_places(command, &self.rest);
-        let first = places
+        let is_cluster = |word: &str| matches!(resolver.meanings(word)[..], [Entity::Cluster(_)]);
+        let mut positions = bare_positions(command, &self.rest);
+        let first = positions
             .find(|at| command.find_subcommand(&self.rest[*at]).is_some() || !is_cluster(&self.rest[*at]));
-        drop(places);
+        drop(positions);
         let is_free = |word: &str| command.find_subcommand(word).is_some() || !resolver.is_name(word);
         if let Some(at) = first.filter(|at| is_free(&self.rest[*at]))
             && let Some(next) = subcommand(command, &self.rest[at])
         {
-            self.kind = Kind::named(&self.rest.remove(at)).or(self.kind);
+            self.kind = Kind::from_noun(&self.rest.remove(at)).or(self.kind);
             self.commands.push(next);
             self.named = self.commands.len();
             return Ok(true);
         }
         let unknown = first.map(|at| &self.rest[at]).filter(|word| resolver.meanings(word).is_empty());
-        let name = self.implied(command, unknown.is_some(), context);
+        let name = self.implied_subcommand(command, unknown.is_some(), context);
         let is_required = command.is_subcommand_required_set();
         if let Some(word) = unknown.filter(|_| is_required || command.get_positionals().next().is_none())
             && let Some(error) =
@@ -183,7 +189,7 @@ impl Path {
     }
 
     /// Returns the subcommand that the targets and options imply, or the default.
-    fn implied(
+    fn implied_subcommand(
         &self,
         command: &'static Command,
         has_unknown: bool,
@@ -193,7 +199,7 @@ impl Path {
         let (mentions, _) = context.resolver().mentions(&self.rest, None);
         let named = mentions.iter().filter(|mention| !mention.meanings.is_empty());
         // A number that names both a server and a slave is reported as ambiguous later.
-        let kind = named.filter_map(|mention| mention.meanings.first().map(Thing::kind)).max();
+        let kind = named.filter_map(|mention| mention.meanings.first().map(Entity::kind)).max();
         let has_word =
             |words: &str| self.rest.iter().any(|word| has(words, word.split('=').next().unwrap_or("")));
         let is_config = |word: &String| context.is_config(word);
@@ -203,14 +209,17 @@ impl Path {
         let candidates = match (name, kind) {
             ("backup", _) if has_word("--every") => "schedule",
             ("backup", _)
-                if kind.is_some() || has_word("-n --to") || self.rest.iter().any(|it| it.contains('/')) =>
+                if kind.is_some()
+                    || has_word("-n --to")
+                    || self.rest.iter().any(|item| item.contains('/')) =>
             {
                 "create"
             }
             ("backup", _) if has_unknown => return None,
             ("apply", _) if self.rest.iter().any(|word| std::path::Path::new(word).is_file()) => return None,
             ("apply", None)
-                if !self.rest.iter().any(is_config) && bare_places(command, &self.rest).next().is_some() =>
+                if !self.rest.iter().any(is_config)
+                    && bare_positions(command, &self.rest).next().is_some() =>
             {
                 return None;
             }
@@ -225,7 +234,7 @@ impl Path {
             ("register", _) => "host",
             _ if has_word("--id --slave") || self.rest.iter().any(is_joined) => "slave",
             (_, None) if self.rest.iter().any(is_config) => "config",
-            ("modify" | "show", None) if self.rest.iter().any(|it| is_parameter(it)) => "config",
+            ("modify" | "show", None) if self.rest.iter().any(|item| is_parameter(item)) => "config",
             (_, Some(Kind::Cluster)) => "cluster",
             (_, Some(Kind::Server)) if has("modify unregister", name) => "cluster",
             (_, Some(Kind::Server)) => "instance cluster",

@@ -24,7 +24,7 @@ pub struct Call {
 
 impl Call {
     /// Returns `None` unless the line names a Redis command, at its start or after `data`.
-    pub fn of(line: &[String]) -> Option<Call> {
+    pub fn parse(line: &[String]) -> Option<Call> {
         // In `rpush list a -y b`, the flag is a value.
         let with_flags = Call::read(line, true).filter(|call| call.refusal().is_none());
         with_flags.or_else(|| Call::read(line, false))
@@ -67,12 +67,12 @@ impl Call {
 
     fn refusal(&self) -> Option<String> {
         let words: Vec<Bytes> = self.words.iter().cloned().map(Bytes::from).collect();
-        dkc_resp::request(&words, 0).err().map(|why| why.into_owned())
+        dkc_resp::request(&words, 0).err().map(|reason| reason.into_owned())
     }
 
     fn line(self) -> Result<Words, CommandError> {
-        if let Some(why) = self.refusal() {
-            return Err(data::syntax_error(&self.words, &why));
+        if let Some(reason) = self.refusal() {
+            return Err(data::syntax_error(&self.words, &reason));
         }
         let separator = self.words.iter().any(|word| word.starts_with('-')).then(|| "--".to_owned());
         let line = [split("data run"), self.options, separator.into_iter().collect(), self.words].concat();
@@ -83,7 +83,7 @@ impl Call {
     }
 
     /// Returns whether a line at the top level is about the inventory rather than about keys.
-    pub fn is_about_inventory(&self, context: &Context) -> bool {
+    pub fn targets_inventory(&self, context: &Context) -> bool {
         let (name, arguments) = (self.words[0].as_str(), &self.words[1..]);
         let noun = arguments.first().and_then(|word| spellings::noun(word));
         let has_name = |words: &[String]| words.iter().any(|word| context.resolver().is_name(word));
@@ -118,7 +118,7 @@ pub fn before_other_readings(
     if is_valid && !context.is_in_transaction {
         return None;
     }
-    let call = Call::of(line)?;
+    let call = Call::parse(line)?;
     let name = call.words[0].as_str();
     let is_chosen = if is_valid {
         // The data prompt's own `set` would bypass the open transaction.
@@ -134,7 +134,7 @@ pub fn before_other_readings(
         let is_typical = has("get set del info ping select watch", name)
             || name == "keys" && pairs.any(|pair| pair.protocol == Protocol::Redis);
         call.refusal().is_none()
-            && (context.is_in_transaction || is_typical && !call.is_about_inventory(context))
+            && (context.is_in_transaction || is_typical && !call.targets_inventory(context))
     };
     is_chosen.then(|| call.line())
 }
@@ -142,10 +142,10 @@ pub fn before_other_readings(
 /// Adds the Redis command of the same name to the advice for a line such as `set c0 1`.
 pub fn with_advice(mut error: CommandError, line: &[String]) -> CommandError {
     let is_ambiguous = |call: &Call| !call.is_below_data && has("get set", &call.words[0]);
-    if let Some(mut call) = Call::of(line).filter(|call| is_ambiguous(call) && call.refusal().is_none()) {
+    if let Some(mut call) = Call::parse(line).filter(|call| is_ambiguous(call) && call.refusal().is_none()) {
         call.words[0].make_ascii_uppercase();
         let redis =
-            format!("{}     (if you mean the key)", super::joined(&[call.words, call.options].concat()));
+            format!("{}     (if you mean the key)", super::join_words(&[call.words, call.options].concat()));
         let advice: Words = error.next.take().into_iter().chain([redis]).collect();
         error = error.next(advice.join("\n"));
     }
@@ -154,7 +154,7 @@ pub fn with_advice(mut error: CommandError, line: &[String]) -> CommandError {
 
 /// Returns the Redis command of a line that is no command of dkc.
 pub fn after_other_readings(line: &[String], context: &Context) -> Option<Result<Words, CommandError>> {
-    let call = Call::of(line).filter(|call| !call.is_about_inventory(context))?;
+    let call = Call::parse(line).filter(|call| !call.targets_inventory(context))?;
     let name = call.words[0].to_lowercase();
     let is_own = if call.is_below_data {
         tree::root().find_subcommand("data")?.find_subcommand(&name).is_some()

@@ -10,7 +10,7 @@ use super::tree;
 use super::{Context, Words, mistake};
 use crate::error::CommandError;
 use crate::spellings::has;
-use crate::target::{Kind, Thing};
+use crate::target::{Entity, Kind};
 
 /// The default port of a pair's upstream. The legacy `--server-address` flag did not require a port.
 const MEMCACHED_PORT: u16 = 11211;
@@ -78,19 +78,23 @@ pub fn outlines(mut outline: Outline, context: &Context) -> Result<Vec<Outline>,
 fn by_cluster(outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
     let (inventory, resolver) = (&context.inventory, context.resolver());
     let (mentions, _) = resolver.mentions(&outline.bare, outline.kind);
-    let things: Vec<&Thing> =
-        mentions.iter().filter(|it| it.meanings.len() == 1).flat_map(|it| &it.meanings).collect();
+    let entities: Vec<&Entity> =
+        mentions.iter().filter(|item| item.meanings.len() == 1).flat_map(|item| &item.meanings).collect();
     let has_noun =
-        outline.commands.len() > 1 && outline.named > 1 || mentions.iter().any(|it| it.kind.is_some());
-    let mut nodes: Vec<NodeName> =
-        things.iter().filter(|it| it.kind() != Kind::Cluster).flat_map(|it| it.nodes(inventory)).collect();
-    let clusters: Vec<&Thing> = things.iter().copied().filter(|it| it.kind() == Kind::Cluster).collect();
+        outline.commands.len() > 1 && outline.named > 1 || mentions.iter().any(|item| item.kind.is_some());
+    let mut nodes: Vec<NodeName> = entities
+        .iter()
+        .filter(|item| item.kind() != Kind::Cluster)
+        .flat_map(|item| item.nodes(inventory))
+        .collect();
+    let clusters: Vec<&Entity> =
+        entities.iter().copied().filter(|item| item.kind() == Kind::Cluster).collect();
     let named = outline.slots().cluster.and_then(|arg| outline.value(arg));
     let mut given = clusters.iter().map(ToString::to_string).chain(named.cloned());
-    if let Some(given) = given.next().filter(|_| things.iter().any(|thing| thing.is_place())) {
+    if let Some(given) = given.next().filter(|_| entities.iter().any(|entity| entity.is_place())) {
         nodes.retain(|node| node.cluster().as_str() == given);
     }
-    if has_noun || nodes.is_empty() || things.len() < mentions.len() || clusters.len() > 1 {
+    if has_noun || nodes.is_empty() || entities.len() < mentions.len() || clusters.len() > 1 {
         return Ok(vec![outline]);
     }
     nodes.sort();
@@ -107,18 +111,18 @@ fn by_cluster(outline: Outline, context: &Context) -> Result<Vec<Outline>, Comma
             // An option such as `--rolling` concerns only the servers.
             let is_of_servers = |name: &str| {
                 let servers = outline.commands[0].find_subcommand("cluster");
-                servers.is_some_and(|it| tree::option(it, name.trim_start_matches('-')).is_some())
+                servers.is_some_and(|item| tree::option(item, name.trim_start_matches('-')).is_some())
             };
             part.unknown.retain(|(name, _)| !is_of_servers(name));
         }
-        part.bare = nodes.iter().map(|node| Thing::Node(node.clone()).to_string()).collect();
+        part.bare = nodes.iter().map(|node| Entity::Node(node.clone()).to_string()).collect();
         part
     };
-    if let Some(stranger) = clusters
+    if let Some(unknown) = clusters
         .first()
-        .and_then(|cluster| nodes.iter().find(|it| it.cluster().as_str() != cluster.to_string()))
+        .and_then(|cluster| nodes.iter().find(|item| item.cluster().as_str() != cluster.to_string()))
     {
-        return Err(mistake::two_clusters(&outline, &stranger.to_string()));
+        return Err(mistake::two_clusters(&outline, &unknown.to_string()));
     }
     Ok(nodes.chunk_by(is_together).map(part).collect())
 }
@@ -155,7 +159,7 @@ fn with_protocol(pair: &mut Outline) {
         pair.set("protocol", flags);
         let one_slot =
             tree::option(pair.command(), "one-slot").filter(|_| flags == "redis" && !pair.has("spread"));
-        pair.options.extend(one_slot.filter(|arg| !pair.gives(arg)).map(|arg| (arg, Vec::new())));
+        pair.options.extend(one_slot.filter(|arg| !pair.has_option(arg)).map(|arg| (arg, Vec::new())));
     }
 }
 
@@ -179,17 +183,18 @@ fn with_joined_settings(words: &mut Words) {
 
 /// Reads `grow --count 2 @GROUP` as that many free hosts.
 fn with_count(outline: &mut Outline, context: &Context) -> Result<(), CommandError> {
-    let Some(count) = outline.take_unknown("--count --servers --by").and_then(|it| it.parse::<usize>().ok())
+    let Some(count) =
+        outline.take_unknown("--count --servers --by").and_then(|item| item.parse::<usize>().ok())
     else {
         return Ok(());
     };
     let (inventory, resolver) = (&context.inventory, context.resolver());
-    let (clusters, mut pool): (Vec<Thing>, Vec<Thing>) =
-        resolver.all(&outline.bare, None)?.into_iter().partition(|thing| thing.kind() == Kind::Cluster);
+    let (clusters, mut pool): (Vec<Entity>, Vec<Entity>) =
+        resolver.all(&outline.bare, None)?.into_iter().partition(|entity| entity.kind() == Kind::Cluster);
     if pool.is_empty() {
         pool = resolver.every(Kind::Host);
     }
-    let hosts = pool.iter().flat_map(|thing| thing.hosts(inventory)).collect();
+    let hosts = pool.iter().flat_map(|entity| entity.hosts(inventory)).collect();
     let named = clusters
         .first()
         .map(ToString::to_string)
@@ -208,7 +213,7 @@ fn with_count(outline: &mut Outline, context: &Context) -> Result<(), CommandErr
 /// used it for UDP.
 fn without_second_port(outline: &mut Outline) {
     let host =
-        |word: &String| word.parse::<NodeAddress>().ok().filter(|_| word.contains(':')).map(|it| it.host);
+        |word: &String| word.parse::<NodeAddress>().ok().filter(|_| word.contains(':')).map(|item| item.host);
     let given = tree::option(outline.command(), "address").and_then(|arg| outline.value(arg)).and_then(host);
     if given.is_some() && outline.has("no") {
         outline.bare.retain(|word| host(word) != given);

@@ -9,7 +9,7 @@ use super::tree::{Positional, Slots};
 use super::*;
 use crate::commands::help::{TASKS, TOPICS};
 use crate::legacy_commands;
-use crate::legacy_commands::ELSEWHERE;
+use crate::legacy_commands::REPLACEMENTS;
 use crate::spellings::{OBJECTS, VERBS, VERBS_WITH_NOUN};
 
 /// Returns an inventory with the cluster c0 on h1 to h3, its slave 0 on h4, and h5 to h7 in the group
@@ -42,14 +42,14 @@ fn context(more: bool) -> Context {
     Context { inventory, ..Context::default() }
 }
 
-fn words(line: &str) -> Words {
+fn split_args(line: &str) -> Words {
     shlex::split(line).unwrap()
 }
 
 /// Returns the full lines, or the error's message and advice.
-fn reading(line: &str, context: &Context) -> String {
-    match read(&words(line), context) {
-        Ok(lines) => lines.iter().map(|line| joined(line)).collect::<Words>().join("; "),
+fn parse_result(line: &str, context: &Context) -> String {
+    match read(&split_args(line), context) {
+        Ok(lines) => lines.iter().map(|line| join_words(line)).collect::<Words>().join("; "),
         Err(error) => format!("! {} → {}", error.what, error.next.unwrap_or_default().replace('\n', " → ")),
     }
 }
@@ -65,7 +65,7 @@ fn typical_lines_parse_to_their_recorded_full_forms() {
         if line.starts_with("# With two clusters") {
             context = self::context(true);
         } else if !line.is_empty() && !line.starts_with('#') {
-            text += &format!("    {}\n", reading(line, &context));
+            text += &format!("    {}\n", parse_result(line, &context));
         }
     }
     if std::env::var_os("UPDATE").is_some() {
@@ -83,19 +83,19 @@ fn leaves(command: &'static Command, above: &str) -> Vec<(String, &'static Comma
 }
 
 /// Returns the line with the target in its place. Other arguments may still be missing.
-fn placed(line: &str, context: &Context) -> Result<String, String> {
-    let outline = Outline::of(&words(line), context).map_err(|error| error.what)?;
+fn with_target(line: &str, context: &Context) -> Result<String, String> {
+    let outline = Outline::parse(&split_args(line), context).map_err(|error| error.what)?;
     let outline = special::outlines(outline, context).map_err(|error| error.what)?.remove(0);
     let filled = fill::fill(outline, context).map_err(|error| error.what)?;
     if filled.slots().positional != Positional::Selectors || filled.bare.is_empty() {
-        return Ok(joined(&filled.words()));
+        return Ok(join_words(&filled.to_words()));
     }
     // The command resolves these itself.
     let names = &filled.bare[usize::from(filled.slots().keyword.is_some())..];
-    let things = context.resolver().all(names, None).map_err(|error| error.what)?;
+    let targets = context.resolver().all(names, None).map_err(|error| error.what)?;
     let hosts =
-        things.iter().flat_map(|thing| thing.hosts(&context.inventory)).map(|host| format!("{host} "));
-    Ok(format!("{} {}", joined(&filled.words()), hosts.collect::<String>()))
+        targets.iter().flat_map(|target| target.hosts(&context.inventory)).map(|host| format!("{host} "));
+    Ok(format!("{} {}", join_words(&filled.to_words()), hosts.collect::<String>()))
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn every_command_takes_every_form_of_its_targets() {
     let context = context(false);
     let mut tried = 0;
     for (name, command) in leaves(root(), "") {
-        let slots = Slots::of(command);
+        let slots = Slots::for_command(command);
         let is_new = ["launch cluster", "register cluster", "register host", "register slave", "adopt slave"];
         // A key may be any word, so `data` takes a cluster only as an option or as a word too many.
         if is_new.contains(&name.as_str()) || name.starts_with("data") {
@@ -122,7 +122,7 @@ fn every_command_takes_every_form_of_its_targets() {
         cases.retain(|(is_taken, ..)| *is_taken);
         for (_, forms, places) in cases {
             for form in forms.split(", ") {
-                let line = placed(&format!("{name} {form}"), &context);
+                let line = with_target(&format!("{name} {form}"), &context);
                 let is_placed =
                     line.as_ref().is_ok_and(|line| places.iter().any(|place| line.contains(place)));
                 assert!(is_placed, "{name} {form}: {line:?}");
@@ -131,7 +131,7 @@ fn every_command_takes_every_form_of_its_targets() {
         }
         // Any other target is refused with a line that works, and never changes a whole cluster.
         for form in [SERVER, SLAVE, "c0, h5, nobody"].iter().flat_map(|forms| forms.split(", ")) {
-            let line = words(&format!("{name} {form}"));
+            let line = split_args(&format!("{name} {form}"));
             match read(&line, &context) {
                 Ok(lines) if !for_server && slots.cluster.is_some() && form == "c0/1" && !takes_hosts => {
                     assert!(tree::only_reads(&lines[0]) || lines[0] == line, "{line:?}: {lines:?}")
@@ -156,14 +156,17 @@ fn every_spelling_and_every_example_names_a_command() {
     let commands =
         VERBS.iter().chain(OBJECTS).map(|row| row.1).chain(VERBS_WITH_NOUN.iter().map(|row| row.2));
     for command in commands {
-        assert!(Outline::of(&words(command), &context).is_ok_and(|it| it.unknown.is_empty()), "{command}");
+        assert!(
+            Outline::parse(&split_args(command), &context).is_ok_and(|it| it.unknown.is_empty()),
+            "{command}"
+        );
     }
     let topics =
         TOPICS.iter().flat_map(|(_, text)| text.lines()).filter_map(|line| line.strip_prefix("    "));
     let topics = topics.filter_map(|line| line.split("  ").next());
     for example in TASKS.iter().flat_map(|(_, verbs)| *verbs).map(|row| row.1).chain(topics) {
         let own = example.replace("10.0.0.11", "h2").replace("10.0.0.12", "h3").replace("10.0.0.13", "h5");
-        assert!(read(&words(&own), &context).is_ok(), "{example}: {}", reading(&own, &context));
+        assert!(read(&split_args(&own), &context).is_ok(), "{example}: {}", parse_result(&own, &context));
     }
 }
 
@@ -177,7 +180,7 @@ fn a_line_in_full_form_is_not_rewritten() {
         for example in
             page.lines().skip_while(|line| *line != "EXAMPLES").skip(1).take_while(|it| !it.is_empty())
         {
-            let line = words(example.split(" > ").next().unwrap());
+            let line = split_args(example.split(" > ").next().unwrap());
             assert_eq!(read(&line, &context), Ok(vec![line]));
         }
     }
@@ -186,16 +189,17 @@ fn a_line_in_full_form_is_not_rewritten() {
 /// Every suggested command must be valid.
 #[test]
 fn all_legacy_advice_parses() {
-    for (line, instead) in ELSEWHERE.iter().filter(|(_, instead)| !instead.contains(", ")) {
-        let typed = instead.split("     ").next().unwrap();
-        assert!(is_full(&words(typed)), "{line}: {typed}");
+    for (line, replacement) in REPLACEMENTS.iter().filter(|(_, replacement)| !replacement.contains(", ")) {
+        let typed = replacement.split("     ").next().unwrap();
+        assert!(is_full(&split_args(typed)), "{line}: {typed}");
     }
 }
 
 #[test]
 fn commands_of_predecessor_tools_get_advice() {
     let check = |line: &str, want: Option<&str>| {
-        let got = legacy_commands::advice(&words(line)).map(|advice| advice.split("     ").next().unwrap());
+        let got =
+            legacy_commands::advice(&split_args(line)).map(|advice| advice.split("     ").next().unwrap());
         assert_eq!(got, want, "{line}");
     };
     check("AUTOMERGE=off", Some("modify config -c c0 automerge=off"));
@@ -210,7 +214,7 @@ fn completion_offers_what_the_line_can_take_next() {
     let context = context(false);
     let check = |line: &str, want: &str| {
         let (before, last) = line.rsplit_once(' ').unwrap_or(("", line));
-        let found = assist::complete(&words(before), last, &context);
+        let found = assist::complete(&split_args(before), last, &context);
         assert_eq!(found.into_iter().map(|it| it.word).collect::<Words>().join(" "), want, "{line}");
     };
     check("stop ", "cluster slave c0 c0-0 c0-1 c0-2 c0-slave0 h1 h2 h3 h4 @rack2");
@@ -237,7 +241,7 @@ fn completion_offers_what_the_line_can_take_next() {
 fn the_hint_is_updated_after_every_word() {
     let context = context(false);
     let check = |line: &str, want: &str| {
-        let hint = assist::hint(&words(line), &context).unwrap_or_default();
+        let hint = assist::hint(&split_args(line), &context).unwrap_or_default();
         assert!(hint.starts_with(want), "{line}: {hint}");
     };
     check("replace", "[CLUSTER] SERVER HOST:PORT [--stage]");

@@ -63,7 +63,7 @@ pub struct Slots {
 /// The kind of positional arguments that a command's parser accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Positional {
-    Nothing,
+    Absent,
     /// Targets of any kind, which the command resolves itself.
     Selectors,
     /// Registered hosts.
@@ -75,7 +75,7 @@ pub enum Positional {
 }
 
 impl Slots {
-    pub fn of(command: &'static Command) -> Slots {
+    pub fn for_command(command: &'static Command) -> Slots {
         let keyword = command.get_positionals().next().filter(|arg| !arg.get_possible_values().is_empty());
         let is_named_cluster = |arg: &&Arg| command.get_name() == "cluster" && value_name(arg) == "NAME";
         let bare: Vec<&Arg> = command
@@ -83,7 +83,7 @@ impl Slots {
             .filter(|arg| Some(*arg) != keyword && !arg.is_last_set() && !is_named_cluster(arg))
             .collect();
         let positional = match bare.first().map(|arg| value_name(arg)) {
-            None => Positional::Nothing,
+            None => Positional::Absent,
             Some("HOST") => Positional::Hosts,
             Some("HOST:PORT") => Positional::Addresses,
             Some(name) if name.starts_with("SELECTOR") => Positional::Selectors,

@@ -10,30 +10,32 @@ const LIMIT: Duration = Duration::from_secs(5);
 
 /// Returns the host's clock minus this machine's clock, and the maximum error of that offset, in
 /// milliseconds.
-pub async fn offset_and_doubt_ms(host: &Host) -> Result<(i64, i64), WorldError> {
-    let asked_ns = now_ns();
+pub async fn offset_and_uncertainty_ms(host: &Host) -> Result<(i64, i64), WorldError> {
+    let sent_ns = now_ns();
     let text = include_str!("scripts/clock.sh");
     let script = Script::new("the clock", text, &[], LIMIT);
-    let said = host.must(script).await?;
-    reading_in(&said.text(), asked_ns).ok_or_else(|| host.failed("the clock", 0, &said.stdout))
+    let output = host.must(script).await?;
+    reading_in(&output.text(), sent_ns).ok_or_else(|| host.script_error("the clock", 0, &output.stdout))
 }
 
-/// Like [`offset_and_doubt_ms`], for the output of a script that included `clock.sh` and has just ended.
-pub fn reading_in(output: &str, asked_ns: i128) -> Option<(i64, i64)> {
-    compare(output.lines().find_map(|line| line.strip_prefix("clock\t"))?, asked_ns, now_ns())
+/// Like [`offset_and_uncertainty_ms`], for the output of a script that included `clock.sh` and has just
+/// ended.
+pub fn reading_in(output: &str, sent_ns: i128) -> Option<(i64, i64)> {
+    compare(output.lines().find_map(|line| line.strip_prefix("clock\t"))?, sent_ns, now_ns())
 }
 
 /// Returns whether a rough reading proves that the clock is good enough for every plan.
-pub fn is_surely_acceptable((offset_ms, doubt_ms): (i64, i64)) -> bool {
-    offset_ms.saturating_abs().saturating_add(doubt_ms) <= CLOCK_OFFSET_MAX_MS
+pub fn is_surely_acceptable((offset_ms, uncertainty_ms): (i64, i64)) -> bool {
+    offset_ms.saturating_abs().saturating_add(uncertainty_ms) <= CLOCK_OFFSET_MAX_MS
 }
 
-/// Computes the offset and its error. The host read its clock at an unknown moment between `asked_ns` and
+/// Computes the offset and its error. The host read its clock at an unknown moment between `sent_ns` and
 /// `answered_ns`.
-fn compare(said: &str, asked_ns: i128, answered_ns: i128) -> Option<(i64, i64)> {
-    let (theirs, step) = said.trim().split_once(' ')?;
-    let (theirs, step) = (i128::from(theirs.parse::<u64>().ok()?), i128::from(step.parse::<u32>().ok()?));
-    let (least, most) = (theirs - answered_ns, theirs + step - asked_ns);
+fn compare(output: &str, sent_ns: i128, answered_ns: i128) -> Option<(i64, i64)> {
+    let (remote_time, step) = output.trim().split_once(' ')?;
+    let (remote_time, step) =
+        (i128::from(remote_time.parse::<u64>().ok()?), i128::from(step.parse::<u32>().ok()?));
+    let (least, most) = (remote_time - answered_ns, remote_time + step - sent_ns);
     let half_in_ms = |ns: i128| i64::try_from(ns / 2_000_000).ok();
     Some((half_in_ms(least + most)?, half_in_ms((most - least).abs())?))
 }
@@ -51,14 +53,13 @@ mod tests {
     #[test]
     fn a_correct_clock_is_within_the_uncertainty_whenever_it_is_read() {
         let second = 1_800_000_000_000 * MS;
-        for (asked_ms, read_ms, answered_ms) in
-            [(-6, 0, 2), (0, 999, 1_004), (0, 1_900, 2_000), (0, 1, 2_000)]
+        for (sent_ms, read_ms, answered_ms) in [(-6, 0, 2), (0, 999, 1_004), (0, 1_900, 2_000), (0, 1, 2_000)]
         {
             let at = |ms: i128| second + ms * MS;
-            let whole = at(read_ms / 1_000 * 1_000);
-            for said in [format!("{} 0\n", at(read_ms)), format!("{whole} 1000000000\n")] {
-                let (offset, doubt) = compare(&said, at(asked_ms), at(answered_ms)).unwrap();
-                assert!(offset.abs() <= doubt, "{said}: {offset} ± {doubt}");
+            let whole_seconds = at(read_ms / 1_000 * 1_000);
+            for output in [format!("{} 0\n", at(read_ms)), format!("{whole_seconds} 1000000000\n")] {
+                let (offset, uncertainty) = compare(&output, at(sent_ms), at(answered_ms)).unwrap();
+                assert!(offset.abs() <= uncertainty, "{output}: {offset} ± {uncertainty}");
             }
         }
     }

@@ -16,26 +16,26 @@ pub struct Daemons {
     limit: Duration,
     may_be_brief: bool,
     /// The newest ring version of each cluster that this observation has fetched.
-    told: Mutex<BTreeMap<ClusterId, RingVersion>>,
+    fetched: Mutex<BTreeMap<ClusterId, RingVersion>>,
 }
 
 impl Daemons {
     pub fn new(limit: Duration, may_be_brief: bool) -> Daemons {
-        Daemons { limit, may_be_brief, told: Mutex::default() }
+        Daemons { limit, may_be_brief, fetched: Mutex::default() }
     }
 
     /// Queries the running daemons of a host concurrently, so that a hung daemon does not delay the others.
-    pub async fn ask(&self, host: &Host, facts: &mut HostFacts) {
+    pub async fn query(&self, host: &Host, facts: &mut HostFacts) {
         let root = facts.root.clone();
         let running = facts.nodes.iter_mut().filter(|(_, view)| view.is_running());
         futures::future::join_all(running.map(|(name, view)| {
             let dir = node_dir(&root, name);
-            async move { self.ask_one(host, &dir, view).await }
+            async move { self.query_one(host, &dir, view).await }
         }))
         .await;
     }
 
-    async fn ask_one(&self, host: &Host, dir: &str, view: &mut NodeView) {
+    async fn query_one(&self, host: &Host, dir: &str, view: &mut NodeView) {
         let Ok(mut control) = host.control(dir).await else { return };
         let Some(status) = control.status(self.may_be_brief, self.limit).await else { return };
         let status = view.status.insert(status);
@@ -47,8 +47,8 @@ impl Daemons {
                 return;
             };
             if let Some(ring) = meta.as_ref().map(|meta| &meta.ring) {
-                let mut told = self.told.lock().await;
-                let newest = told.entry(ring.cluster).or_insert(ring.version);
+                let mut fetched = self.fetched.lock().await;
+                let newest = fetched.entry(ring.cluster).or_insert(ring.version);
                 *newest = ring.version.max(*newest);
             }
             view.meta = meta;
@@ -62,6 +62,6 @@ impl Daemons {
     }
 
     async fn wants_ring_of(&self, status: &NodeStatus) -> bool {
-        !status.is_brief() || self.told.lock().await.get(&status.cluster_id) < Some(&status.ring_version)
+        !status.is_brief() || self.fetched.lock().await.get(&status.cluster_id) < Some(&status.ring_version)
     }
 }

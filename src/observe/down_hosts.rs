@@ -27,22 +27,22 @@ struct LivenessReports {
 /// Collects the servers' reports about each other during one observation, to decide which hosts are down.
 pub struct DownHostDetector {
     limit: Duration,
-    said: watch::Sender<BTreeMap<HostAddress, LivenessReports>>,
+    reports: watch::Sender<BTreeMap<HostAddress, LivenessReports>>,
 }
 
 impl DownHostDetector {
     pub fn new(limit: Duration) -> DownHostDetector {
-        DownHostDetector { limit, said: watch::Sender::new(BTreeMap::new()) }
+        DownHostDetector { limit, reports: watch::Sender::new(BTreeMap::new()) }
     }
 
     /// Counts the UP and DOWN reports of the servers on one host.
     pub fn learn(&self, facts: &HostFacts) {
         let statuses = facts.nodes.values().filter_map(|view| view.status.as_ref());
-        self.said.send_modify(|said| {
+        self.reports.send_modify(|reports| {
             for status in statuses {
                 let Some(server) = status.server() else { continue };
                 for member in &server.members {
-                    let of_host = said.entry(member.node.address.host.clone()).or_default();
+                    let of_host = reports.entry(member.node.address.host.clone()).or_default();
                     if member.is_up { of_host.up += 1 } else { of_host.down += 1 }
                 }
             }
@@ -58,13 +58,13 @@ impl DownHostDetector {
             std::future::pending::<()>().await;
         }
         let mut until = Instant::now();
-        let mut said = self.said.subscribe();
-        let is_down = |said: &BTreeMap<HostAddress, LivenessReports>| {
-            said.get(address).is_some_and(|said| said.down > 0 && said.up == 0)
+        let mut reports = self.reports.subscribe();
+        let is_down = |reports: &BTreeMap<HostAddress, LivenessReports>| {
+            reports.get(address).is_some_and(|reports| reports.down > 0 && reports.up == 0)
         };
         loop {
             tokio::time::sleep_until(until).await;
-            if said.wait_for(is_down).await.is_err() {
+            if reports.wait_for(is_down).await.is_err() {
                 // The channel is closed, so no further report can arrive.
                 std::future::pending::<()>().await;
             }
@@ -95,19 +95,20 @@ mod tests {
         // No process listens at this machine's port 1.
         let host: HostAddress = "127.0.0.1".parse().unwrap();
         let entry = model::Host { port: 1, ..model::Host::with_defaults() };
-        let say = |up, down| {
-            lost.said.send_modify(|said| *said = [(host.clone(), LivenessReports { up, down })].into());
+        let report = |up, down| {
+            lost.reports
+                .send_modify(|reports| *reports = [(host.clone(), LivenessReports { up, down })].into());
         };
         let is_given_up_within = |limit| {
             let giving_up = lost.given_up(&world, &host, &entry);
             async move { tokio::time::timeout(limit, giving_up).await.is_ok() }
         };
-        let (moment, patience) = (Duration::from_millis(50), Duration::from_secs(60));
+        let (moment, timeout) = (Duration::from_millis(50), Duration::from_secs(60));
         assert!(!is_given_up_within(moment).await, "nobody has spoken");
-        say(1, 1);
+        report(1, 1);
         assert!(!is_given_up_within(moment).await, "one server hears it");
-        say(0, 1);
-        assert!(is_given_up_within(patience).await);
+        report(0, 1);
+        assert!(is_given_up_within(timeout).await);
     }
 
     #[tokio::test]
@@ -117,7 +118,8 @@ mod tests {
         let host: HostAddress = "127.0.0.1".parse().unwrap();
         let entry = model::Host { port: frozen.local_addr().unwrap().port(), ..model::Host::with_defaults() };
         let lost = DownHostDetector::new(Duration::from_millis(1));
-        lost.said.send_modify(|said| *said = [(host.clone(), LivenessReports { up: 0, down: 1 })].into());
+        lost.reports
+            .send_modify(|reports| *reports = [(host.clone(), LivenessReports { up: 0, down: 1 })].into());
         let view = lost.given_up(&World::new(Arc::new(NoAsker)), &host, &entry).await;
         assert!(matches!(view, HostView::Silent { kind: Silence::Hangs, .. }), "{view:?}");
     }

@@ -34,7 +34,7 @@ struct Reader {
 impl Reader {
     fn new(nodes: &[NodeName]) -> Self {
         Reader {
-            facts: nothing_known(),
+            facts: empty_facts(),
             names: nodes.iter().map(|node| (node.to_string(), node.clone())).collect(),
             node: None,
             has_ended: false,
@@ -66,7 +66,7 @@ impl Reader {
             "user_sandbox" => facts.user_sandbox = Some(value == "yes"),
             "login_user_only" => facts.login_user_only = Some(value.into()),
             "program" => facts.programs.extend(program_with_bytes(value)),
-            "listen" => facts.listening.extend(listening(value)),
+            "listen" => facts.listening.extend(parse_listen_address(value)),
             "other" => drop(facts.other_nodes.insert(value.into())),
             "node" => {
                 self.end_node();
@@ -78,7 +78,7 @@ impl Reader {
                 }
             }
             "end" => self.has_ended = true,
-            _ => facts.obstacles.extend(obstacle(word, value)),
+            _ => facts.obstacles.extend(parse_obstacle(word, value)),
         }
     }
 
@@ -169,12 +169,12 @@ impl NodeLines {
     }
 
     fn view(mut self) -> NodeView {
-        let whole = |lines: &[String]| lines.iter().map(|line| format!("{line}\n")).collect::<String>();
-        self.view.config_text = (!self.config.is_empty()).then(|| whole(&self.config));
-        self.view.unit_text = (!self.unit_text.is_empty()).then(|| whole(&self.unit_text));
-        self.view.certificate_days = authority::days_left(&whole(&self.certificate));
-        self.view.certificate = authority::view(&whole(&self.certificate));
-        self.view.issuer_days = authority::days_left(&whole(&self.issuer));
+        let join_lines = |lines: &[String]| lines.iter().map(|line| format!("{line}\n")).collect::<String>();
+        self.view.config_text = (!self.config.is_empty()).then(|| join_lines(&self.config));
+        self.view.unit_text = (!self.unit_text.is_empty()).then(|| join_lines(&self.unit_text));
+        self.view.certificate_days = authority::days_left(&join_lines(&self.certificate));
+        self.view.certificate = authority::view(&join_lines(&self.certificate));
+        self.view.issuer_days = authority::days_left(&join_lines(&self.issuer));
         self.view.run = self.run();
         let gave_up =
             self.gave_up.is_some() || self.unit.get("ActiveState").is_some_and(|state| state == "failed");
@@ -192,7 +192,7 @@ impl NodeLines {
         self.view.is_wanted |= self.gave_up.is_some()
             || self.unit.get("UnitFileState").is_some_and(|state| state.starts_with("enabled"));
         self.view.ended_s = self.ended_s();
-        self.view.last_end = self.restarts.take().map(|(_, why)| why).filter(|_| self.pid.is_some());
+        self.view.last_end = self.restarts.take().map(|(_, reason)| reason).filter(|_| self.pid.is_some());
         self.view.is_changed_since =
             self.changed_s.zip(self.view.ended_s).is_some_and(|(changed_s, ended_s)| changed_s < ended_s);
         self.view
@@ -214,7 +214,7 @@ impl NodeLines {
         // `StatusText` is the daemon's own reason for exiting. It is empty if the daemon was killed.
         let cause = match (unit("Result"), unit("StatusText")) {
             (result, "") => result.to_owned(),
-            (result, words) => format!("{result}: {words}"),
+            (result, text) => format!("{result}: {text}"),
         };
         match (unit("ActiveState"), unit("SubState")) {
             ("failed", _) => RunState::Failing { message: format!("systemd gave up ({cause})") },
@@ -226,25 +226,25 @@ impl NodeLines {
                 Some(pid) => RunState::Running { pid },
                 None => RunState::Stopped,
             },
-            _ => self.supervised(),
+            _ => self.supervisor_state(),
         }
     }
 
-    fn supervised(&self) -> RunState {
+    fn supervisor_state(&self) -> RunState {
         match (self.pid, self.daemon, &self.restarts, &self.gave_up) {
-            (Some(_), None, Some((count, why)), _) => {
-                RunState::Failing { message: format!("{KEEPS_CRASHING} ({why}), restarted {count} times") }
+            (Some(_), None, Some((count, reason)), _) => {
+                RunState::Failing { message: format!("{KEEPS_CRASHING} ({reason}), restarted {count} times") }
             }
             (Some(pid), ..) => RunState::Running { pid },
             // A node under systemd has no supervisor of ours.
             (None, Some(pid), ..) if self.unit.is_empty() => RunState::Orphaned { pid },
-            (None, _, _, Some(why)) => RunState::Failing { message: format!("supervisor {why}") },
+            (None, _, _, Some(reason)) => RunState::Failing { message: format!("supervisor {reason}") },
             (None, ..) => RunState::Stopped,
         }
     }
 }
 
-pub fn nothing_known() -> HostFacts {
+pub fn empty_facts() -> HostFacts {
     HostFacts {
         architecture: String::new(),
         kernel: String::new(),
@@ -288,7 +288,7 @@ fn service(word: &str) -> ServiceManager {
     }
 }
 
-fn obstacle(word: &str, value: &str) -> Option<Obstacle> {
+fn parse_obstacle(word: &str, value: &str) -> Option<Obstacle> {
     Some(match (word, value) {
         ("no_tool", _) => Obstacle::NoTool(value.into()),
         ("in_memory", _) => Obstacle::RootInMemory,
@@ -314,8 +314,8 @@ fn program_with_bytes(value: &str) -> Option<(String, u64)> {
 
 /// Parses a restart count and the last exit reason, such as `3 signal: 9 (SIGKILL): …`.
 fn restarts(line: &str) -> Option<(u64, String)> {
-    let (count, why) = line.split_once(' ')?;
-    Some((count.parse().ok()?, why.trim_end_matches([':', ' ']).to_owned()))
+    let (count, reason) = line.split_once(' ')?;
+    Some((count.parse().ok()?, reason.trim_end_matches([':', ' ']).to_owned()))
 }
 
 /// Extracts the digest from a link target of the form `../bin/<digest>/dkc`.
@@ -326,13 +326,13 @@ fn program_of_link(link: &str) -> Option<String> {
 
 /// Converts an address such as `0100007F:1F54` to `127.0.0.1:8020`. The kernel prints each 32-bit word of the
 /// address in host byte order.
-fn listening(word: &str) -> Option<String> {
+fn parse_listen_address(word: &str) -> Option<String> {
     let (address, port) = word.split_once(':')?;
     let port = u16::from_str_radix(port, 16).ok()?;
-    let words: Option<Vec<u32>> = (0..address.len() / 8)
+    let text: Option<Vec<u32>> = (0..address.len() / 8)
         .map(|i| u32::from_str_radix(address.get(i * 8..i * 8 + 8)?, 16).ok())
         .collect();
-    let bytes: Vec<u8> = words?.iter().flat_map(|word| word.to_le_bytes()).collect();
+    let bytes: Vec<u8> = text?.iter().flat_map(|word| word.to_le_bytes()).collect();
     let ip = match bytes.len() {
         4 => IpAddr::V4(Ipv4Addr::from(<[u8; 4]>::try_from(bytes).ok()?)),
         16 => IpAddr::V6(Ipv6Addr::from(<[u8; 16]>::try_from(bytes).ok()?)),
@@ -343,8 +343,8 @@ fn listening(word: &str) -> Option<String> {
 
 /// Parses `DIR REASON`. These directories have no spaces in their names.
 fn exposure(value: &str) -> Option<Exposure> {
-    let (dir, why) = value.split_once(' ')?;
-    Some(Exposure { dir: dir.into(), why: why.into() })
+    let (dir, reason) = value.split_once(' ')?;
+    Some(Exposure { dir: dir.into(), why: reason.into() })
 }
 
 #[cfg(test)]
@@ -419,8 +419,8 @@ mod tests {
     #[test]
     fn the_failure_cause_is_the_status_that_the_daemon_sent_to_systemd() {
         let unit = "unit\tActiveState=failed\nunit\tSubState=failed\nunit\tResult=exit-code\n";
-        let said = "unit\tStatusText=node.yaml:3:1: heartbeat_ms=0 is too small\n";
-        let facts = facts(&format!("node\tc0-0\nexists\tyes\n{unit}{said}"));
+        let output = "unit\tStatusText=node.yaml:3:1: heartbeat_ms=0 is too small\n";
+        let facts = facts(&format!("node\tc0-0\nexists\tyes\n{unit}{output}"));
         let message = "systemd gave up (exit-code: node.yaml:3:1: heartbeat_ms=0 is too small)".to_owned();
         assert_eq!(facts.nodes[&node("c0", 0)].run, RunState::Failing { message });
     }
@@ -446,8 +446,8 @@ mod tests {
         let check = |lines: &str, is_wanted: bool, ended_s: Option<u64>, is_changed_since: bool| {
             let facts = facts(&format!("node\tc0-0\nexists\tyes\n{lines}"));
             let view = &facts.nodes[&node("c0", 0)];
-            let told = (view.is_wanted, view.ended_s, view.is_changed_since);
-            assert_eq!(told, (is_wanted, ended_s, is_changed_since), "{lines}");
+            let actual = (view.is_wanted, view.ended_s, view.is_changed_since);
+            assert_eq!(actual, (is_wanted, ended_s, is_changed_since), "{lines}");
         };
         check("changed_s\t900\nchanged_s\t\n", false, None, false);
         check("changed_s\t900\nwanted\tyes\n", true, None, false);

@@ -99,21 +99,22 @@ pub async fn observe(world: &World, inventory: &Inventory, scope: &Scope) -> Obs
     let lost = &scope.down_limit.map(DownHostDetector::new);
     let daemons = &Daemons::new(scope.limit, !scope.wants_all_members);
     let roll = RollCaller { world, inventory, limit: scope.limit };
-    let mut heard =
+    let mut roll_views =
         roll.call(|server| scope.may_call_roll && scope.hosts.contains(&server.address.host)).await;
     let questions = scope.hosts.iter().map(|address| {
         let on_host = inventory.nodes_on(address);
-        let heard: RollCallViews = on_host.iter().filter_map(|node| heard.remove_entry(node)).collect();
+        let roll_views: RollCallViews =
+            on_host.iter().filter_map(|node| roll_views.remove_entry(node)).collect();
         async move {
-            let asking = ask_host(world, inventory, scope, address, daemons, heard);
+            let query = ask_host(world, inventory, scope, address, daemons, roll_views);
             let view = match lost {
-                None => asking.await,
+                None => query.await,
                 Some(lost) => {
                     let entry =
                         inventory.host(address).map_or_else(HostEntry::with_defaults, Cow::into_owned);
                     tokio::select! {
                         biased;
-                        view = asking => view,
+                        view = query => view,
                         view = lost.given_up(world, address, &entry) => view,
                     }
                 }
@@ -137,19 +138,19 @@ async fn ask_host(
     scope: &Scope,
     address: &HostAddress,
     daemons: &Daemons,
-    heard: RollCallViews,
+    roll_views: RollCallViews,
 ) -> HostView {
     let mut nodes = inventory.nodes_on(address);
-    nodes.retain(|node| !heard.contains_key(node));
-    let facts = if nodes.is_empty() && !heard.is_empty() {
-        Ok(facts::nothing_known())
+    nodes.retain(|node| !roll_views.contains_key(node));
+    let facts = if nodes.is_empty() && !roll_views.is_empty() {
+        Ok(facts::empty_facts())
     } else {
         facts_of(world, inventory, scope, address, daemons, nodes).await
     };
     match facts {
         Ok(mut facts) => {
-            facts.other_nodes.retain(|name| !name.parse().is_ok_and(|node| heard.contains_key(&node)));
-            facts.nodes.extend(heard);
+            facts.other_nodes.retain(|name| !name.parse().is_ok_and(|node| roll_views.contains_key(&node)));
+            facts.nodes.extend(roll_views);
             HostView::Facts(Box::new(facts))
         }
         Err(error) => silence(error),
@@ -198,17 +199,17 @@ async fn facts_of(
         (Some(true), _) => "yes",
         (None, _) => "try",
     };
-    let mut facts = question.ask(&host, &nodes, sudo).await?;
+    let mut facts = question.run(&host, &nodes, sudo).await?;
     let others: Vec<NodeName> = facts.other_nodes.iter().filter_map(|name| name.parse().ok()).collect();
     if scope.wants_unregistered && !others.is_empty() {
         nodes.extend(others);
-        facts = question.ask(&host, &nodes, "no").await?;
+        facts = question.run(&host, &nodes, "no").await?;
     }
     if scope.wants_exact_clock || !clock::is_surely_acceptable((facts.clock_offset_ms, facts.clock_doubt_ms))
     {
-        (facts.clock_offset_ms, facts.clock_doubt_ms) = clock::offset_and_doubt_ms(&host).await?;
+        (facts.clock_offset_ms, facts.clock_doubt_ms) = clock::offset_and_uncertainty_ms(&host).await?;
     }
-    daemons.ask(&host, &mut facts).await;
+    daemons.query(&host, &mut facts).await;
     let own = world.inventory_id();
     for view in facts.nodes.values_mut() {
         let present = view.files.get(layout::CONFIG);
@@ -217,18 +218,19 @@ async fn facts_of(
         view.other_author = author.filter(|author| author.inventory != own);
     }
     for (node, view) in &mut facts.nodes {
-        let is_replaced = |digest: &&str| view.other_author.as_ref().is_some_and(|it| it.digest != *digest);
+        let is_replaced =
+            |digest: &&str| view.other_author.as_ref().is_some_and(|item| item.digest != *digest);
         if let Some(digest) = inventory.deployed_of(node).filter(is_replaced) {
             view.base_config_text = replaced_config(&host, &facts.root, node, digest).await?;
         }
     }
-    let is_untold = |view: &NodeView| view.program.is_some() && vocabulary_told(view).is_none();
-    let is_asked = scope.wants_programs || facts.nodes.values().any(is_untold);
-    let programs = if is_asked { ask_programs(&host, &facts.root).await? } else { BTreeMap::new() };
+    let lacks_vocabulary = |view: &NodeView| view.program.is_some() && reported_vocabulary(view).is_none();
+    let needs_programs = scope.wants_programs || facts.nodes.values().any(lacks_vocabulary);
+    let programs = if needs_programs { ask_programs(&host, &facts.root).await? } else { BTreeMap::new() };
     for view in facts.nodes.values_mut() {
         let Some(program) = &view.program else { continue };
-        let asked = || programs.get(program).map_or(Vocabulary::FIRST, |versions| versions.vocabulary);
-        view.reads = Some(vocabulary_told(view).unwrap_or_else(asked));
+        let from_program = || programs.get(program).map_or(Vocabulary::FIRST, |versions| versions.vocabulary);
+        view.reads = Some(reported_vocabulary(view).unwrap_or_else(from_program));
     }
     facts.program_versions = programs;
     Ok(facts)
@@ -250,7 +252,7 @@ async fn replaced_config(
 
 /// Returns the configuration vocabulary that a running node reports. Returns `None` if the node will start
 /// with a different program next time.
-fn vocabulary_told(view: &NodeView) -> Option<Vocabulary> {
+fn reported_vocabulary(view: &NodeView) -> Option<Vocabulary> {
     let running = view.status.as_ref()?.program.as_ref()?;
     (running.digest.is_some() && running.digest == view.program).then_some(running.versions.vocabulary)
 }
@@ -263,7 +265,7 @@ struct Question<'a> {
 }
 
 impl Question<'_> {
-    async fn ask(&self, host: &Host, nodes: &[NodeName], sudo: &str) -> Result<HostFacts, WorldError> {
+    async fn run(&self, host: &Host, nodes: &[NodeName], sudo: &str) -> Result<HostFacts, WorldError> {
         let count = nodes.len().to_string();
         let names: Vec<String> = nodes.iter().map(NodeName::to_string).collect();
         let mut arguments = vec![self.data_dir, self.service, sudo, count.as_str()];
@@ -271,11 +273,11 @@ impl Question<'_> {
         arguments.extend(self.reaches.iter().map(String::as_str));
         let limit = PROBE_LIMIT + PROBE_LIMIT_PER_NODE * nodes.len().saturating_sub(1) as u32;
         let script = Script::new("the probe", PROBE, &arguments, limit);
-        let asked_ns = clock::now_ns();
+        let sent_ns = clock::now_ns();
         let text = host.must(script).await?.text();
-        let reading = clock::reading_in(&text, asked_ns);
-        if let Some(verdict) = text.lines().find_map(|line| line.strip_prefix("sudo\t")) {
-            host.root_access().learn(verdict == "yes");
+        let reading = clock::reading_in(&text, sent_ns);
+        if let Some(sudo_result) = text.lines().find_map(|line| line.strip_prefix("sudo\t")) {
+            host.root_access().learn(sudo_result == "yes");
         }
         let mut facts = facts::parse(&text, nodes).map_err(|message| WorldError::Silent {
             host: host.address().clone(),
@@ -290,11 +292,11 @@ impl Question<'_> {
 /// Asks each program on a host for its versions. Programs without a valid answer are omitted.
 async fn ask_programs(host: &Host, root: &str) -> Result<BTreeMap<String, ProgramVersions>, WorldError> {
     let text = host.must(Script::new("the programs", PROGRAMS, &[root], PROBE_LIMIT)).await?.text();
-    let told = |line: &str| {
+    let parse_line = |line: &str| {
         let (digest, json) = line.split_once('\t')?;
         Some((digest.to_owned(), serde_json::from_str(json).ok()?))
     };
-    Ok(text.lines().filter_map(told).collect())
+    Ok(text.lines().filter_map(parse_line).collect())
 }
 
 #[cfg(test)]
@@ -308,12 +310,12 @@ mod tests {
     async fn the_local_machine_is_observed_like_any_host() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().join("root").display().to_string();
-        let here: HostAddress = "127.0.0.1".parse().unwrap();
+        let local: HostAddress = "127.0.0.1".parse().unwrap();
         let entry = HostEntry { local: true, data_dir: Some(root.clone()), ..HostEntry::with_defaults() };
-        let inventory = Inventory { hosts: [(here.clone(), entry)].into(), ..Inventory::empty() };
-        let scope = Scope { is_supervised: true, ..Scope::of([here.clone()], Duration::from_secs(5)) };
+        let inventory = Inventory { hosts: [(local.clone(), entry)].into(), ..Inventory::empty() };
+        let scope = Scope { is_supervised: true, ..Scope::of([local.clone()], Duration::from_secs(5)) };
         let observed = observe(&World::new(Arc::new(NoAsker)), &inventory, &scope).await;
-        let HostView::Facts(facts) = &observed.hosts[&here] else { panic!("{observed:?}") };
+        let HostView::Facts(facts) = &observed.hosts[&local] else { panic!("{observed:?}") };
         assert_eq!(facts.root, root);
         assert!(facts.root_is_writable && !facts.root_has_marker && !facts.root_is_foreign);
         assert_eq!(facts.service, ServiceManager::Supervise);

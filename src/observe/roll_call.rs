@@ -41,32 +41,32 @@ impl RollCaller<'_> {
     }
 
     async fn call_cluster(&self, cluster: &ClusterName, servers: Vec<&Server>) -> RollCallViews {
-        let mut heard = RollCallViews::new();
+        let mut views = RollCallViews::new();
         if !is_large(servers.len()) {
-            return heard;
+            return views;
         }
-        let Some(mut caller) = self.caller(cluster, &servers).await else { return heard };
+        let Some(mut caller) = self.caller(cluster, &servers).await else { return views };
         for some in servers.chunks(ROLL_CALL_MAX) {
-            let request = ControlRequest::RollCall { nodes: some.iter().map(|it| it.node_id).collect() };
+            let request = ControlRequest::RollCall { nodes: some.iter().map(|item| item.node_id).collect() };
             // A server of an earlier release refuses this request.
             let Ok(ControlReply::Roll(answers)) = caller.ask(&request, self.limit).await else { break };
-            heard.extend(answers.into_iter().filter_map(|present| {
+            views.extend(answers.into_iter().filter_map(|present| {
                 let server = some.iter().find(|server| server.node_uuid == present.status.node_uuid)?;
                 Some((NodeName::Server(cluster.clone(), server.number), view_of(server, present)?))
             }));
         }
-        heard
+        views
     }
 
     /// Connects to a voter of the meta group, because voters are connected to all servers. Any server can
     /// name the voters.
     async fn caller(&self, cluster: &ClusterName, servers: &[&Server]) -> Option<ControlClient> {
-        let far_apart = [0, servers.len() / 2, servers.len() - 1].map(|at| servers[at].node_id);
-        let (control, said) = self.first_to_answer(cluster, servers, &far_apart).await?;
-        if said.meta_voters.contains(&said.node_id) {
+        let spread = [0, servers.len() / 2, servers.len() - 1].map(|at| servers[at].node_id);
+        let (control, status) = self.first_to_answer(cluster, servers, &spread).await?;
+        if status.meta_voters.contains(&status.node_id) {
             return Some(control);
         }
-        Some(self.first_to_answer(cluster, servers, &said.meta_voters).await?.0)
+        Some(self.first_to_answer(cluster, servers, &status.meta_voters).await?.0)
     }
 
     async fn first_to_answer(
@@ -76,19 +76,19 @@ impl RollCaller<'_> {
         among: &[NodeId],
     ) -> Option<(ControlClient, ServerStatus)> {
         for server in servers.iter().filter(|server| among.contains(&server.node_id)) {
-            if let Some(answer) = self.ask(&NodeName::Server(cluster.clone(), server.number)).await {
+            if let Some(answer) = self.query(&NodeName::Server(cluster.clone(), server.number)).await {
                 return Some(answer);
             }
         }
         None
     }
 
-    async fn ask(&self, node: &NodeName) -> Option<(ControlClient, ServerStatus)> {
+    async fn query(&self, node: &NodeName) -> Option<(ControlClient, ServerStatus)> {
         let (host, dir) = home_of(self.world, self.inventory, node).await.ok()?;
         let mut control = host.control(&dir).await.ok()?;
         match control.ask(&ControlRequest::Status { is_brief: true }, self.limit).await.ok()? {
             ControlReply::Status(status) => match status.role {
-                RoleStatus::Server(said) => Some((control, said)),
+                RoleStatus::Server(reported) => Some((control, reported)),
                 RoleStatus::Slave(_) => None,
             },
             _ => None,
@@ -102,11 +102,11 @@ fn view_of(
     server: &Server,
     RollCallAnswer { status, tokens, config_digest }: RollCallAnswer,
 ) -> Option<NodeView> {
-    let said = status.server()?;
+    let reported = status.server()?;
     let is_as_deployed = server.deployed.as_ref().is_none_or(|deployed| *deployed == config_digest);
-    let is_usual = said.is_brief && said.trouble.is_none() && said.address == server.address;
+    let is_normal = reported.is_brief && reported.trouble.is_none() && reported.address == server.address;
     let certificate_days = authority::days_until(status.certificate.as_ref()?.until_s)?;
-    (is_as_deployed && is_usual).then(|| NodeView {
+    (is_as_deployed && is_normal).then(|| NodeView {
         exists: true,
         identity: Some(status.node_uuid),
         has_run: true,

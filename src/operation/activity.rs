@@ -18,12 +18,12 @@ pub(crate) async fn ask_running(
     mut nodes: Vec<NodeName>,
     request: &ControlRequest,
 ) -> Vec<(NodeName, ControlReply)> {
-    nodes.retain(|node| observed.node(node).is_some_and(|it| it.status.is_some()));
-    let ask = async |node: NodeName| {
+    nodes.retain(|node| observed.node(node).is_some_and(|item| item.status.is_some()));
+    let query = async |node: NodeName| {
         let (host, dir) = home_of(world, inventory, &node).await.ok()?;
         Some((node, host.control(&dir).await.ok()?.ask(request, DOWN_TIMEOUT).await.ok()?))
     };
-    let replies: Vec<_> = futures::stream::iter(nodes).map(ask).buffered(WIDTH).collect().await;
+    let replies: Vec<_> = futures::stream::iter(nodes).map(query).buffered(WIDTH).collect().await;
     replies.into_iter().flatten().collect()
 }
 

@@ -13,8 +13,8 @@ use super::confirm::{confirm, show_dry};
 use super::journal::{self, Journal};
 use super::observe::ring_version_now;
 use super::record::InventoryChanges;
-use super::report::{journal_error, judge};
-use super::roles::{changes_roles, outdated, pair_generation};
+use super::report::{journal_error, to_result};
+use super::roles::{changes_roles, outdated_error, pair_generation};
 use super::steps::{Execution, Report, check_server_names};
 use crate::error::changes::{self, Change};
 use crate::error::{CommandError, Exit, codes};
@@ -57,7 +57,7 @@ pub async fn carry_out(
     // confirming.
     let ring_version = ring_version_now(session, &before, &plan).await;
     if pair_generation(session, &before, &plan).await > generation {
-        return Err(outdated(&plan.command, &plan));
+        return Err(outdated_error(&plan.command, &plan));
     }
     let inventory = {
         let locked = if needs_lock { Some(lock(session, &held).await?) } else { None };
@@ -80,7 +80,7 @@ pub async fn carry_out(
         if !session.shows_plans && !report.is_complete(&plan) {
             session.ui.say(session.plan_text(&plan).trim_end());
         }
-        judge(&plan, &report, is_resumable(session, &plan))?;
+        to_result(&plan, &report, is_resumable(session, &plan))?;
     }
     finish(session, &record, &inventory, &held).await
 }
@@ -125,7 +125,7 @@ pub async fn resume(session: &mut Session, operation: &str) -> Result<(), Comman
         .and_then(|()| plan.check_content(&inventory))
         .map_err(super::refused(&refused))?;
     let report = execute(session, &inventory, &plan, journal, done, &mut held).await;
-    judge(&plan, &report, is_resumable(session, &plan))?;
+    to_result(&plan, &report, is_resumable(session, &plan))?;
     finish(session, &InventoryChanges::of_plan(&plan), &inventory, &held).await
 }
 
@@ -169,8 +169,8 @@ async fn check_roles(session: &Session, plan: &Plan, done: &BTreeSet<u32>) -> Re
         Some(recorded) if recorded == now => return Ok(()),
         // The generation never falls, so the server that knows it has not answered.
         Some(recorded) if recorded > now => {
-            let what = format!("resume {}: no server reports the roles of the pair", plan.operation);
-            return Err(CommandError::new(&codes::STALE_RING, what)
+            let message = format!("resume {}: no server reports the roles of the pair", plan.operation);
+            return Err(CommandError::new(&codes::STALE_RING, message)
                 .now("nothing changed")
                 .next("standby status"));
         }
@@ -179,7 +179,7 @@ async fn check_roles(session: &Session, plan: &Plan, done: &BTreeSet<u32>) -> Re
     if !session.settings.dry_run {
         journal::mark_outdated(&dir, |recorded| recorded.plan.operation == plan.operation);
     }
-    Err(outdated(&format!("resume {}", plan.operation), plan))
+    Err(outdated_error(&format!("resume {}", plan.operation), plan))
 }
 
 /// Takes the inventory's lock for the operation that holds these claims.
@@ -224,7 +224,7 @@ async fn execute(
         interrupt: &session.interrupt,
         authority_dir: &authority_dir,
     };
-    let mut completed = journal.completed();
+    let mut completed = journal.watch_completed();
     // A plan that records its result at the end keeps its claims, or the record could undo a later change.
     let awaited = steps_before_release(plan, inventory).filter(|_| plan.target == plan.running);
     let awaited = awaited.map(|steps| &steps - &done);

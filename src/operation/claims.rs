@@ -157,7 +157,8 @@ mod tests {
 
     #[test]
     fn long_actions_exclude_no_emergency_action_except_a_stop_in_their_own_cluster() {
-        let excludes = |one: &Action, other: &Action| claims(one).iter().any(|it| claims(other).contains(it));
+        let excludes =
+            |one: &Action, other: &Action| claims(one).iter().any(|item| claims(other).contains(item));
         let manager = ServiceManager::Supervise;
         let stop = |node: &str| Action::from(HostAction::StopNode { dir: format!("/r/{node}"), manager });
         let start = Action::from(HostAction::StartNode { dir: "/r/c0-1".into(), manager });

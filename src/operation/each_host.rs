@@ -25,8 +25,8 @@ impl<T> HostResults<T> {
         if self.failures.is_empty() {
             return Ok(());
         }
-        let what = format!("{verb} failed on {} of {} hosts", self.failures.len(), self.hosts);
-        let error = self.failures.into_iter().fold(CommandError::new(code, what), CommandError::cause);
+        let message = format!("{verb} failed on {} of {} hosts", self.failures.len(), self.hosts);
+        let error = self.failures.into_iter().fold(CommandError::new(code, message), CommandError::cause);
         Err(if self.is_unreachable { error.exit(Exit::Unreachable) } else { error })
     }
 }
@@ -39,15 +39,15 @@ pub async fn on_each_host<T>(
     act: impl AsyncFn(Host) -> Result<T, WorldError>,
 ) -> Result<HostResults<T>, CommandError> {
     let hosts = SelectorMatches::parse(session.resolver(inventory), selectors, None)?.all_hosts(inventory);
-    let meant = || inventory.hosts.iter().filter(|(address, _)| hosts.contains(*address));
-    session.world.expect(meant());
-    session.world.meet(meant()).await;
+    let selected = || inventory.hosts.iter().filter(|(address, _)| hosts.contains(*address));
+    session.world.expect(selected());
+    session.world.meet(selected()).await;
     let act = &act;
-    let asked = hosts.iter().map(|address| async move {
+    let queries = hosts.iter().map(|address| async move {
         let host = observe::open(&session.world, inventory, address).await?;
         act(host).await
     });
-    let answers = futures::stream::iter(asked).buffered(WIDTH).collect::<Vec<_>>().await;
+    let answers = futures::stream::iter(queries).buffered(WIDTH).collect::<Vec<_>>().await;
     pin_learned(session)?;
     let mut all =
         HostResults { said: Vec::new(), failures: Vec::new(), is_unreachable: false, hosts: hosts.len() };

@@ -26,8 +26,8 @@ const KEPT_MAX: usize = 100;
 
 #[derive(Debug, thiserror::Error)]
 pub enum JournalError {
-    #[error("cannot {what} the journal {path}: {source}", path = .path.display())]
-    File { what: &'static str, path: PathBuf, source: std::io::Error },
+    #[error("cannot {action} the journal {path}: {source}", path = .path.display())]
+    File { action: &'static str, path: PathBuf, source: std::io::Error },
     #[error("the journal {path} does not start with a plan", path = .path.display())]
     NoPlan { path: PathBuf },
     #[error("'{0}' is not an operation id (op- and 8 hex digits)")]
@@ -70,23 +70,27 @@ pub struct JournalContent {
 }
 
 impl Journal {
-    fn of(path: PathBuf, file: File) -> Journal {
+    fn new(path: PathBuf, file: File) -> Journal {
         Journal { path, file: Mutex::new(file), completed: watch::Sender::new(BTreeSet::new()) }
     }
 
     /// Creates the journal of a new operation with its plan. Nothing may change before this returns.
     pub fn create(dir: &Path, plan: &Plan) -> Result<Self, JournalError> {
         let path = path_of(dir, &plan.operation)?;
-        let made = DirBuilder::new().recursive(true).mode(0o700).create(dir);
-        made.map_err(|source| JournalError::File { what: "make a directory for", path: dir.into(), source })?;
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(dir);
+        created.map_err(|source| JournalError::File {
+            action: "make a directory for",
+            path: dir.into(),
+            source,
+        })?;
         forget_old(dir);
         let file = OpenOptions::new().append(true).create_new(true).mode(0o600).open(&path);
         let file =
-            file.map_err(|source| JournalError::File { what: "create", path: path.clone(), source })?;
-        let journal = Journal::of(path, file);
+            file.map_err(|source| JournalError::File { action: "create", path: path.clone(), source })?;
+        let journal = Journal::new(path, file);
         journal.write(&Line::Plan(Box::new(plan.clone())))?;
         let synced = File::open(dir).and_then(|dir| dir.sync_all());
-        synced.map_err(|source| JournalError::File { what: "sync", path: dir.into(), source })?;
+        synced.map_err(|source| JournalError::File { action: "sync", path: dir.into(), source })?;
         Ok(journal)
     }
 
@@ -94,14 +98,14 @@ impl Journal {
     pub fn reopen(dir: &Path, operation: &str) -> Result<(Self, JournalContent), JournalError> {
         let recorded = read(dir, operation)?;
         let path = path_of(dir, operation)?;
-        let failed = |source| JournalError::File { what: "open", path: path.clone(), source };
+        let failed = |source| JournalError::File { action: "open", path: path.clone(), source };
         let mut file = OpenOptions::new().append(true).open(&path).map_err(failed)?;
         // Terminate a torn last line, so that it does not corrupt the next one.
         let text = std::fs::read(&path).map_err(failed)?;
         if !text.ends_with(b"\n") {
             file.write_all(b"\n").map_err(failed)?;
         }
-        Ok((Journal::of(path, file), recorded))
+        Ok((Journal::new(path, file), recorded))
     }
 
     /// Records a step's success or error.
@@ -113,7 +117,7 @@ impl Journal {
     }
 
     /// Watches the steps that are completed from now on.
-    pub fn completed(&self) -> watch::Receiver<BTreeSet<u32>> {
+    pub fn watch_completed(&self) -> watch::Receiver<BTreeSet<u32>> {
         self.completed.subscribe()
     }
 
@@ -132,7 +136,7 @@ impl Journal {
         text.push('\n');
         let mut file = self.file.lock();
         let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_data());
-        written.map_err(|source| JournalError::File { what: "write", path: self.path.clone(), source })
+        written.map_err(|source| JournalError::File { action: "write", path: self.path.clone(), source })
     }
 }
 
@@ -140,7 +144,7 @@ impl Journal {
 pub fn read(dir: &Path, operation: &str) -> Result<JournalContent, JournalError> {
     let path = path_of(dir, operation)?;
     let text = std::fs::read_to_string(&path);
-    let text = text.map_err(|source| JournalError::File { what: "read", path: path.clone(), source })?;
+    let text = text.map_err(|source| JournalError::File { action: "read", path: path.clone(), source })?;
     let mut lines = text.lines().filter_map(|line| serde_json::from_str::<Line>(line).ok());
     let Some(Line::Plan(plan)) = lines.next() else { return Err(JournalError::NoPlan { path }) };
     let mut recorded =
@@ -163,7 +167,7 @@ pub fn past(dir: &Path) -> Vec<PastPlan> {
 
 /// Returns the newest operation in these journals that has created the ring of a cluster.
 pub fn last_bootstrap(dir: &Path, cluster: &ClusterName) -> Option<Bootstrap> {
-    let has_founded = |name: &String| {
+    let has_bootstrapped = |name: &String| {
         read(dir, name).is_ok_and(|JournalContent { plan, done, .. }| {
             plan.steps.iter().any(|step| {
                 matches!(step.action.on_host(), Some(HostAction::FoundCluster { .. }))
@@ -172,7 +176,7 @@ pub fn last_bootstrap(dir: &Path, cluster: &ClusterName) -> Option<Bootstrap> {
             })
         })
     };
-    let operation = newest_first(dir).into_iter().find(has_founded)?;
+    let operation = newest_first(dir).into_iter().find(has_bootstrapped)?;
     let ended = std::fs::metadata(path_of(dir, &operation).ok()?).ok()?.modified().ok()?;
     Some(Bootstrap { operation, at_ms: ended.duration_since(std::time::UNIX_EPOCH).ok()?.as_millis() as u64 })
 }
@@ -185,11 +189,11 @@ impl JournalContent {
         newest_first(dir).into_iter().find(|name| is_open(name) && pair_generation(dir, name).is_some())
     }
 
-    /// Returns the plan of the newest operation that matches `is_about`, if it can be resumed. Older matches
-    /// are ignored, because the newer plan already took their effects into account.
-    pub fn newest_if_open(dir: &Path, now: Generation, is_about: impl Fn(&Plan) -> bool) -> Option<Plan> {
+    /// Returns the plan of the newest operation that matches `matches_plan`, if it can be resumed. Older
+    /// matches are ignored, because the newer plan already took their effects into account.
+    pub fn newest_if_open(dir: &Path, now: Generation, matches_plan: impl Fn(&Plan) -> bool) -> Option<Plan> {
         let mut recorded = newest_first(dir).into_iter().filter_map(|name| read(dir, &name).ok());
-        let newest = recorded.find(|recorded| !recorded.was_refused() && is_about(&recorded.plan))?;
+        let newest = recorded.find(|recorded| !recorded.was_refused() && matches_plan(&recorded.plan))?;
         newest.is_open(now).then_some(newest.plan)
     }
 
@@ -223,11 +227,11 @@ pub fn pair_generation(dir: &Path, operation: &str) -> Option<u64> {
     Some(generation)
 }
 
-/// Marks the unfinished operations that match `is_meant`, so that they cannot be resumed. The journals keep
-/// their times, which give the order of the operations.
-pub fn mark_outdated(dir: &Path, is_meant: impl Fn(&JournalContent) -> bool) {
+/// Marks the unfinished operations that match `is_selected`, so that they cannot be resumed. The journals
+/// keep their times, which give the order of the operations.
+pub fn mark_outdated(dir: &Path, is_selected: impl Fn(&JournalContent) -> bool) {
     for name in newest_first(dir) {
-        let is_open = read(dir, &name).is_ok_and(|recorded| !recorded.is_complete && is_meant(&recorded));
+        let is_open = read(dir, &name).is_ok_and(|recorded| !recorded.is_complete && is_selected(&recorded));
         if is_open
             && pair_generation(dir, &name).is_some()
             && let Ok((journal, _)) = Journal::reopen(dir, &name)
@@ -265,8 +269,8 @@ fn forget_old(dir: &Path) {
 /// accepted.
 fn path_of(dir: &Path, operation: &str) -> Result<PathBuf, JournalError> {
     let digits = operation.strip_prefix("op-").unwrap_or_default();
-    let is_ours = digits.len() == 8 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
-    if is_ours {
+    let is_journal = digits.len() == 8 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
+    if is_journal {
         Ok(dir.join(format!("{operation}.jsonl")))
     } else {
         Err(JournalError::BadName(operation.chars().take(40).collect()))
@@ -328,16 +332,16 @@ pub(super) mod tests {
             "2 was refused"
         );
         let newest = |operation: &'static str| {
-            let is_about = move |plan: &Plan| operation.is_empty() || plan.operation == operation;
-            JournalContent::newest_if_open(dir.path(), Generation::new(1), is_about)
+            let matches_plan = move |plan: &Plan| operation.is_empty() || plan.operation == operation;
+            JournalContent::newest_if_open(dir.path(), Generation::new(1), matches_plan)
                 .map(|plan| plan.operation)
         };
         assert_eq!(newest("").as_deref(), Some("op-00000001"));
         assert_eq!(newest("op-00000002"), None);
         let failed = |exit| Err(CommandError::silent(exit));
-        let cut_off = |result| JournalContent::cut_off(dir.path(), Generation::new(1), &result);
-        assert_eq!(cut_off(failed(Exit::PartlyApplied)).as_deref(), Some("op-00000001"));
-        assert_eq!((cut_off(failed(Exit::Refused)), cut_off(Ok(()))), (None, None));
+        let unfinished = |result| JournalContent::cut_off(dir.path(), Generation::new(1), &result);
+        assert_eq!(unfinished(failed(Exit::PartlyApplied)).as_deref(), Some("op-00000001"));
+        assert_eq!((unfinished(failed(Exit::Refused)), unfinished(Ok(()))), (None, None));
         journal.step(2, None).unwrap();
         journal.end(true);
         let recorded = read(dir.path(), "op-00000001").unwrap();

@@ -52,8 +52,8 @@ use crate::world::WorldError;
 pub fn begin(session: &Session) -> Operation {
     let id = format!("op-{}", &uuid::Uuid::new_v4().simple().to_string()[..8]);
     // Confirmation flags are not part of the command.
-    let is_meant = |word: &&str| !matches!(*word, "--yes" | "-y" | "--dry-run" | "--exit-code");
-    let words: Vec<&str> = session.line.split(' ').filter(is_meant).collect();
+    let is_kept = |word: &&str| !matches!(*word, "--yes" | "-y" | "--dry-run" | "--exit-code");
+    let words: Vec<&str> = session.line.split(' ').filter(is_kept).collect();
     Operation { id, command: words.join(" ") }
 }
 
@@ -115,21 +115,21 @@ pub async fn connect(session: &Session, inventory: &Inventory, nodes: &[NodeName
 pub async fn ask_each<'n, T, F>(
     session: &Session,
     nodes: &'n [NodeName],
-    ask: impl Fn(&'n NodeName) -> F,
+    query: impl Fn(&'n NodeName) -> F,
 ) -> Result<(Vec<(&'n NodeName, T)>, Vec<String>), CommandError>
 where
     F: Future<Output = Result<T, WorldError>>,
 {
-    let answers = futures::future::join_all(nodes.iter().map(ask)).await;
+    let answers = futures::future::join_all(nodes.iter().map(query)).await;
     pin_learned(session)?;
-    let (mut said, mut failures) = (Vec::new(), Vec::new());
+    let (mut replies, mut failures) = (Vec::new(), Vec::new());
     for (node, answer) in nodes.iter().zip(answers) {
         match answer {
-            Ok(answer) => said.push((node, answer)),
+            Ok(answer) => replies.push((node, answer)),
             Err(error) => failures.push(format!("{node}: {error}")),
         }
     }
-    Ok((said, failures))
+    Ok((replies, failures))
 }
 
 /// Converts a host error that occurred outside a plan into a command error.

@@ -38,13 +38,13 @@ pub async fn observe_scope(
     scope: Scope,
 ) -> Result<(Inventory, ObservedState), CommandError> {
     let inventory = session.inventory()?;
-    let observed = look(session, &inventory, &supervised(session, scope)).await;
+    let observed = observe_settled(session, &inventory, &with_supervised_flag(session, scope)).await;
     Ok((pin_learned(session)?, observed))
 }
 
 /// Observes the hosts, and retries briefly if a tablet has no leader. An election in progress is no reason to
 /// report a failure or to refuse a change.
-async fn look(session: &Session, inventory: &Inventory, scope: &Scope) -> ObservedState {
+async fn observe_settled(session: &Session, inventory: &Inventory, scope: &Scope) -> ObservedState {
     let mut retry = Retry::within(LEADER_TIMEOUT, LEADER_POLL_INTERVAL);
     loop {
         let observed = observe::observe(&session.world, inventory, scope).await;
@@ -122,7 +122,7 @@ pub async fn observe_provisional(
     planned: &Inventory,
     scope: Scope,
 ) -> Result<(Inventory, Inventory, ObservedState), CommandError> {
-    let observed = look(session, planned, &supervised(session, scope)).await;
+    let observed = observe_settled(session, planned, &with_supervised_flag(session, scope)).await;
     let before = session.inventory()?;
     let learned = session.world.take_learned_keys();
     let (registered, new): (BTreeMap<_, _>, BTreeMap<_, _>) =
@@ -150,10 +150,10 @@ pub async fn observe_provisional(
 /// depend on the ring or no server answers.
 pub async fn ring_version_now(session: &Session, inventory: &Inventory, plan: &Plan) -> Option<RingVersion> {
     plan.ring_version?;
-    let asked = plan.endpoints().into_iter().map(|endpoint| async move {
+    let queries = plan.endpoints().into_iter().map(|endpoint| async move {
         Some(status_of(session, inventory, &endpoint, RING_VERSION_TIMEOUT).await?.ring_version)
     });
-    futures::future::join_all(asked).await.into_iter().flatten().max()
+    futures::future::join_all(queries).await.into_iter().flatten().max()
 }
 
 /// Returns a server's status, or `None` if it does not answer within `limit`.
@@ -163,14 +163,14 @@ pub(super) async fn status_of(
     endpoint: &Endpoint,
     limit: Duration,
 ) -> Option<Box<NodeStatus>> {
-    let asking = async {
+    let query_all = async {
         let host = observe::open(&session.world, inventory, &endpoint.host).await.ok()?;
         host.control(&endpoint.dir).await.ok()?.status(false, limit).await
     };
-    tokio::time::timeout(limit, asking).await.ok().flatten()
+    tokio::time::timeout(limit, query_all).await.ok().flatten()
 }
 
-fn supervised(session: &Session, scope: Scope) -> Scope {
+fn with_supervised_flag(session: &Session, scope: Scope) -> Scope {
     let is_supervised = session.is_playground || session.store.is_supervised();
     Scope { is_supervised, ..scope }
 }

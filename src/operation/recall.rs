@@ -32,11 +32,11 @@ pub async fn recall(
         Err(error) => past.missing.push(error.what),
     }
     let request = ControlRequest::History { from_s: past.from_s, step_s: past.step_s };
-    let ask = async |node| {
+    let query = async |node| {
         let (host, dir) = home_of(&session.world, inventory, node).await?;
         host.control(&dir).await?.ask(&request, session.timeout()).await
     };
-    let answers: Vec<_> = futures::stream::iter(nodes).map(ask).buffered(WIDTH).collect().await;
+    let answers: Vec<_> = futures::stream::iter(nodes).map(query).buffered(WIDTH).collect().await;
     for (node, answer) in nodes.iter().zip(answers) {
         match answer {
             Ok(ControlReply::History(samples)) => past.add(node.to_string(), samples),
@@ -56,8 +56,8 @@ fn event(entry: &AuditEntry, inventory: &Inventory, name: &ClusterName) -> Optio
     let words: Vec<&str> = entry.command.split(' ').collect();
     let is_verb =
         |at: usize| at == 0 || !["-n", "-c", "--name", "--cluster", "cluster"].contains(&words[at - 1]);
-    let is_about_keys = (0..words.len()).any(|at| ["data", "exec"].contains(&words[at]) && is_verb(at));
-    if is_other || is_about_keys {
+    let touches_keys = (0..words.len()).any(|at| ["data", "exec"].contains(&words[at]) && is_verb(at));
+    if is_other || touches_keys {
         return None;
     }
     let at_s = OffsetDateTime::parse(&entry.time, &Rfc3339).ok()?.unix_timestamp().unsigned_abs();

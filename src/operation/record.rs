@@ -64,12 +64,12 @@ impl InventoryChanges {
             return locked.save(&recorded);
         }
         let generation = now.generation.max(recorded.generation).next();
-        locked.save(&Inventory { generation, ..merged(now, planned, recorded) })
+        locked.save(&Inventory { generation, ..merge_records(now, planned, recorded) })
     }
 
     /// Returns the inventory with the changes applied. Its generation advances only if something changed.
     pub fn apply(&self, inventory: &Inventory) -> Inventory {
-        let founded =
+        let bootstrapped =
             |inventory: Inventory, name: &ClusterName| edit::record_founded(&inventory, name).inventory;
         let left = |inventory: Inventory, node: &NodeName| match node {
             NodeName::Server(cluster, number) => {
@@ -83,7 +83,7 @@ impl InventoryChanges {
         let remaining = self.left.iter().fold(inventory.clone(), left);
         let deployed = edit::record_deployed(&remaining, &self.deployed).inventory;
         let forgotten = edit::forget_deployed(&deployed, &self.forgotten).inventory;
-        let after = self.founded.iter().fold(forgotten, founded);
+        let after = self.founded.iter().fold(forgotten, bootstrapped);
         // All edits together advance the generation only once.
         let is_changed = after.generation != inventory.generation;
         Inventory { generation: inventory.generation.next_if(is_changed), ..after }
@@ -92,7 +92,7 @@ impl InventoryChanges {
 
 /// Returns `now` with the differences between `planned` and `recorded`. The records of all other clusters and
 /// slaves stay as they are in `now`, because other operations may have written them.
-fn merged(mut now: Inventory, planned: &Inventory, mut recorded: Inventory) -> Inventory {
+fn merge_records(mut now: Inventory, planned: &Inventory, mut recorded: Inventory) -> Inventory {
     now.slaves.retain(|id, slave| {
         let is_planned = planned.slaves.get(id).is_some_and(|planned| planned.node_uuid == slave.node_uuid);
         !is_planned || recorded.slaves.contains_key(id)

@@ -12,7 +12,7 @@ use crate::world::WorldError;
 
 /// Returns `Ok` if all steps completed. Otherwise, returns an error with the failures, each host's progress
 /// and the command that continues the operation.
-pub fn judge(plan: &Plan, report: &Report, is_resumable: bool) -> Result<(), CommandError> {
+pub fn to_result(plan: &Plan, report: &Report, is_resumable: bool) -> Result<(), CommandError> {
     if report.is_complete(plan) {
         return Ok(());
     }
@@ -21,8 +21,8 @@ pub fn judge(plan: &Plan, report: &Report, is_resumable: bool) -> Result<(), Com
         [] => CommandError::new(&codes::INTERRUPTED, format!("{}: interrupted", plan.command)),
         [one] => {
             let (number, host) = (one.step.number, &one.step.host);
-            let what = format!("{}: step {number} of {all} failed on {host}", plan.command);
-            failed(CommandError::new(&codes::STEP_FAILED, what), &one.error, None)
+            let message = format!("{}: step {number} of {all} failed on {host}", plan.command);
+            add_failure(CommandError::new(&codes::STEP_FAILED, message), &one.error, None)
         }
         several => several.iter().fold(
             CommandError::new(
@@ -31,7 +31,7 @@ pub fn judge(plan: &Plan, report: &Report, is_resumable: bool) -> Result<(), Com
             ),
             |error, failure| {
                 let place = format!("{}, step {} of {all}: ", failure.step.host, failure.step.number);
-                failed(error, &failure.error, Some(place))
+                add_failure(error, &failure.error, Some(place))
             },
         ),
     };
@@ -44,7 +44,7 @@ pub fn judge(plan: &Plan, report: &Report, is_resumable: bool) -> Result<(), Com
     } else {
         format!("fix the cause, then: {again}")
     };
-    let back = plan.steps.iter().find_map(|step| {
+    let rollback = plan.steps.iter().find_map(|step| {
         match (step.action.on_cluster(), report.done.contains(&step.number)) {
             (Some(ClusterAction::BeginOperation { cluster, .. }), true) => {
                 Some(format!("\nor roll back: ring abortmerge -n {cluster}"))
@@ -52,7 +52,7 @@ pub fn judge(plan: &Plan, report: &Report, is_resumable: bool) -> Result<(), Com
             _ => None,
         }
     });
-    Err(error.now(standing(plan, report)).next(resume + &back.unwrap_or_default()))
+    Err(error.now(progress_summary(plan, report)).next(resume + &rollback.unwrap_or_default()))
 }
 
 /// A failed promotion may have advanced the pair's generation itself, so it is planned again.
@@ -60,7 +60,7 @@ fn is_promotion(plan: &Plan) -> bool {
     plan.steps.iter().any(|step| matches!(step.action.on_cluster(), Some(ClusterAction::Promote { .. })))
 }
 
-fn failed(error: CommandError, step: &StepError, place: Option<String>) -> CommandError {
+fn add_failure(error: CommandError, step: &StepError, place: Option<String>) -> CommandError {
     let error = error.cause(format!("{}{step}", place.unwrap_or_default()));
     match step {
         StepError::NotReady { log_tail, log_place, .. } => {
@@ -78,18 +78,18 @@ fn exit_of(report: &Report) -> Exit {
         Some(StepError::World(WorldError::Changed { .. })) => Exit::Busy,
         Some(StepError::World(WorldError::Silent { .. })) => Exit::Unreachable,
         Some(StepError::Held(_)) => Exit::Busy,
-        Some(StepError::NotOurs { .. } | StepError::Illegal(_)) => Exit::Refused,
+        Some(StepError::NotOwned { .. } | StepError::Illegal(_)) => Exit::Refused,
         Some(_) => Exit::Failed,
     }
 }
 
 /// Summarises the progress of each host in one line.
-fn standing(plan: &Plan, report: &Report) -> String {
+fn progress_summary(plan: &Plan, report: &Report) -> String {
     if report.done.is_empty() {
         return "no steps completed".into();
     }
     let hosts: BTreeSet<&HostAddress> = plan.steps.iter().map(|step| &step.host).collect();
-    let words = hosts.into_iter().map(|host| {
+    let parts = hosts.into_iter().map(|host| {
         let steps: Vec<_> = plan.steps.iter().filter(|step| step.host == *host).collect();
         let done = steps.iter().filter(|step| report.done.contains(&step.number)).count();
         if done == steps.len() {
@@ -98,13 +98,15 @@ fn standing(plan: &Plan, report: &Report) -> String {
             format!("{host}: {done} of {} steps done", steps.len())
         }
     });
-    words.collect::<Vec<_>>().join("; ")
+    parts.collect::<Vec<_>>().join("; ")
 }
 
 pub fn journal_error(error: JournalError) -> CommandError {
     let code = match &error {
         JournalError::BadName(_) | JournalError::NoPlan { .. } => &codes::UNKNOWN_OPERATION,
-        JournalError::File { what: "read", source, .. } if source.kind() == std::io::ErrorKind::NotFound => {
+        JournalError::File { action: "read", source, .. }
+            if source.kind() == std::io::ErrorKind::NotFound =>
+        {
             &codes::UNKNOWN_OPERATION
         }
         JournalError::File { .. } => &codes::JOURNAL_UNWRITABLE,

@@ -34,15 +34,15 @@ pub fn changes_roles(plan: &Plan, done: &BTreeSet<u32>) -> bool {
 /// Asks the servers for the generation of the pair whose roles the plan changes. It is 0 without a pair.
 pub async fn pair_generation(session: &Session, inventory: &Inventory, plan: &Plan) -> u64 {
     let servers: BTreeSet<&Endpoint> = plan.steps.iter().flat_map(servers_of).collect();
-    let asked = servers.into_iter().map(|endpoint| async move {
+    let queries = servers.into_iter().map(|endpoint| async move {
         let status = status_of(session, inventory, endpoint, session.timeout()).await?;
         Some(status.server()?.feed.standby.as_ref()?.generation)
     });
-    futures::future::join_all(asked).await.into_iter().flatten().max().unwrap_or(0)
+    futures::future::join_all(queries).await.into_iter().flatten().max().unwrap_or(0)
 }
 
 /// Returns the refusal of `verb` for a plan whose pair has moved on.
-pub fn outdated(verb: &str, plan: &Plan) -> CommandError {
+pub fn outdated_error(verb: &str, plan: &Plan) -> CommandError {
     CommandError::new(&codes::STALE_RING, format!("{verb}: other role changes have followed this plan"))
         .now("nothing changed")
         .next(format!("standby status; to make a new plan: {}", plan.command))

@@ -47,7 +47,7 @@ fn full_word(command: &clap::Command, word: &str) -> Result<Option<String>, Comm
         return Ok(Some(word.to_owned()));
     }
     let fitting: Vec<&str> =
-        crate::complete::words_after(command).filter(|name| name.starts_with(word)).collect();
+        crate::complete::subcommand_names(command).filter(|name| name.starts_with(word)).collect();
     match fitting.as_slice() {
         [] => Ok(None),
         [one] => Ok(Some((*one).to_owned())),
@@ -65,13 +65,13 @@ mod tests {
 
     fn check(line: &str, want: &str) {
         let words = line.split(' ').map(str::to_owned).collect();
-        let got = match expand(words, &Context::default()) {
+        let actual = match expand(words, &Context::default()) {
             Ok(expanded) => {
                 format!("{}{}", if expanded.is_changed { "= " } else { "" }, expanded.words.join(" "))
             }
             Err(error) => error.what,
         };
-        assert_eq!(got, want, "{line}");
+        assert_eq!(actual, want, "{line}");
     }
 
     #[test]

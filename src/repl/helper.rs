@@ -10,7 +10,7 @@ use rustyline::validate::{ValidationContext, ValidationResult, Validator};
 use rustyline::{Context, Helper};
 
 use super::expand::expand;
-use crate::batch::{is_quote_open, last_word_begin, unquoted, word_spans};
+use crate::batch::{is_quote_open, last_word_begin, unquote, word_spans};
 use crate::grammar::assist::{self, Role};
 use crate::grammar::{self, Words};
 
@@ -41,11 +41,11 @@ impl LineHelper {
         let begin = last_word_begin(line);
         let commands = crate::batch::split_at_semicolons(&line[..begin]);
         let last = commands.last().filter(|last| crate::batch::pipe_at(last).is_none())?;
-        Some((self.whole(shlex::split(last).unwrap_or_default()), unquoted(&line[begin..]), begin))
+        Some((self.expand_words(shlex::split(last).unwrap_or_default()), unquote(&line[begin..]), begin))
     }
 
     /// Adds the implicit words, and writes out abbreviations.
-    fn whole(&self, typed: Words) -> Words {
+    fn expand_words(&self, typed: Words) -> Words {
         let is_repeated = typed.starts_with(&self.before);
         let words: Words = self.before.iter().filter(|_| !is_repeated).cloned().chain(typed).collect();
         expand(words.clone(), &self.context).map_or(words, |expanded| expanded.words)
@@ -58,28 +58,28 @@ impl LineHelper {
             .filter(|_| last.is_empty() && words.len() > self.before.len())?;
         // A hint that wraps would make the screen jump with every key.
         let columns = usize::from(crate::ui::terminal_columns().unwrap_or(COLUMNS_ASSUMED));
-        let room = columns.saturating_sub((self.indent + line.chars().count()) % columns.max(1) + 1);
-        if usage.len() <= room {
+        let available = columns.saturating_sub((self.indent + line.chars().count()) % columns.max(1) + 1);
+        if usage.len() <= available {
             return Some(usage);
         }
-        let fitting = &usage[..usage.floor_char_boundary(room.checked_sub(2)?)];
+        let fitting = &usage[..usage.floor_char_boundary(available.checked_sub(2)?)];
         let end = fitting.rfind(" [").or_else(|| fitting.rfind([' ', '|']))?;
         Some(format!("{} …", &usage[..end]))
     }
 
-    fn colored(&self, command: &str, is_typing: bool) -> String {
+    fn colorize(&self, command: &str, is_typing: bool) -> String {
         let (head, program) = command.split_at(crate::batch::pipe_at(command).unwrap_or(command.len()));
         let spans = word_spans(head);
-        let typed: Words = spans.iter().map(|span| unquoted(&head[span.clone()])).collect();
-        let words = self.whole(typed);
+        let typed: Words = spans.iter().map(|span| unquote(&head[span.clone()])).collect();
+        let words = self.expand_words(typed);
         let roles = assist::roles(&words, &self.context);
         let (mut text, mut end) = (String::new(), 0);
         for (span, role) in spans.iter().zip(&roles[roles.len() - spans.len()..]) {
             let word = &head[span.clone()];
             let code = match role {
                 // The word at the cursor may still become right.
-                Role::Mistake if is_typing && span.end == command.len() => "",
-                Role::Mistake => "31",
+                Role::Unknown if is_typing && span.end == command.len() => "",
+                Role::Unknown => "31",
                 Role::Command => "1;34",
                 Role::Option => "36",
                 Role::Name => "32",
@@ -111,7 +111,7 @@ impl Completer for LineHelper {
         let pairs = found.into_iter().map(|suggestion| {
             // The value of `KEY=` and the rest of a path follow without a space.
             let space = if is_single && !suggestion.word.ends_with(['=', '/']) { " " } else { "" };
-            let word = grammar::joined(std::slice::from_ref(&suggestion.word));
+            let word = grammar::join_words(std::slice::from_ref(&suggestion.word));
             Pair { display: display(&suggestion), replacement: format!("{word}{space}") }
         });
         Ok((begin, pairs.collect()))
@@ -120,12 +120,12 @@ impl Completer for LineHelper {
 
 fn display(suggestion: &crate::complete::Suggestion) -> String {
     let columns = usize::from(crate::ui::terminal_columns().unwrap_or(COLUMNS_ASSUMED));
-    let room = columns.saturating_sub(CANDIDATE_WIDTH.max(suggestion.word.len()) + 3);
-    let about: String = suggestion.help.lines().next().unwrap_or_default().chars().take(room).collect();
-    if about.is_empty() {
+    let available = columns.saturating_sub(CANDIDATE_WIDTH.max(suggestion.word.len()) + 3);
+    let text: String = suggestion.help.lines().next().unwrap_or_default().chars().take(available).collect();
+    if text.is_empty() {
         return suggestion.word.clone();
     }
-    format!("{:<CANDIDATE_WIDTH$} {about}", suggestion.word)
+    format!("{:<CANDIDATE_WIDTH$} {text}", suggestion.word)
 }
 
 /// The grey text after the cursor.
@@ -177,7 +177,7 @@ impl Highlighter for LineHelper {
         }
         let commands = crate::batch::split_at_semicolons(line);
         let is_typing = |at: usize| position == line.len() && at + 1 == commands.len();
-        let colored = commands.iter().enumerate().map(|(at, command)| self.colored(command, is_typing(at)));
+        let colored = commands.iter().enumerate().map(|(at, command)| self.colorize(command, is_typing(at)));
         Cow::Owned(colored.collect::<Vec<_>>().join(";"))
     }
 

@@ -52,15 +52,15 @@ pub async fn interact(session: &mut Session) -> Exit {
         let prompt = prompt(session);
         let helper = LineHelper {
             has_color: session.ui.has_color(),
-            before: words_before(session),
-            context: Context::of(session),
+            before: implicit_words(session),
+            context: Context::from_session(session),
             indent: prompt.chars().count(),
         };
         let mut reading = std::pin::pin!(reader.read(prompt, helper));
         let typed = loop {
             tokio::select! {
                 typed = &mut reading => break typed,
-                Some(wanted) = keys_wanted.recv() => tell_keys(session, wanted).await,
+                Some(wanted) = keys_wanted.recv() => answer_key_completion(session, wanted).await,
                 // Ctrl-C at the prompt only clears the line. SIGTERM counts as two presses and ends the
                 // prompt.
                 () = interrupt.pressed(2) => return Exit::Interrupted,
@@ -133,19 +133,21 @@ pub fn prompt(session: &Session) -> String {
     let cluster = session.current_cluster.as_ref().map(|name| format!(":{name}")).unwrap_or_default();
     let inventory = session.inventory().unwrap_or_default();
     let mark = if inventory.is_dirty() && !session.is_playground { "*" } else { "" };
-    let usual = session.cluster_name(None).ok().map(|name| session.usual_namespace(&inventory, &name));
-    let namespace = usual.or(session.current_namespace.clone()).filter(|it| *it != Namespace::default());
+    let default_namespace =
+        session.cluster_name(None).ok().map(|name| session.default_namespace(&inventory, &name));
+    let namespace =
+        default_namespace.or(session.current_namespace.clone()).filter(|item| *item != Namespace::default());
     let namespace = namespace.map(|namespace| format!(" {namespace}")).unwrap_or_default();
     format!("(dkc{play}{cluster}{mark}{namespace}{transaction}) ")
 }
 
 /// Returns the implicit first words of every line: `data` in a data prompt, otherwise none.
-fn words_before(session: &Session) -> Vec<String> {
+fn implicit_words(session: &Session) -> Vec<String> {
     if session.data_prompt.is_some() { vec!["data".into()] } else { Vec::new() }
 }
 
 /// Answers tab completion's request for keys.
-async fn tell_keys(session: &Session, wanted: KeyCompletionRequest) {
+async fn answer_key_completion(session: &Session, wanted: KeyCompletionRequest) {
     let found = data::keys_with_prefix(session, &wanted.prefix, KEYS_MAX, KEYS_TIMEOUT).await;
     // The editor may have timed out already.
     let _ = wanted.answer.send(found);
@@ -153,7 +155,7 @@ async fn tell_keys(session: &Session, wanted: KeyCompletionRequest) {
 
 /// Turns a line of a data prompt into a full command by adding `data` and the prompt's cluster and namespace.
 /// Other lines are returned unchanged.
-fn completed(session: &Session, mut words: Vec<String>) -> Vec<String> {
+fn complete_line(session: &Session, mut words: Vec<String>) -> Vec<String> {
     let Some(DataPrompt { cluster, namespace }) = &session.data_prompt else { return words };
     match words.first().map(String::as_str) {
         None | Some("quit" | "exit") => words,
@@ -170,16 +172,16 @@ fn completed(session: &Session, mut words: Vec<String>) -> Vec<String> {
 
 /// Expands the abbreviations in a line. In a data prompt a leading `data` is ignored, because examples and
 /// suggestions begin with it.
-fn expanded(
+fn expand_line(
     session: &Session,
     context: &Context,
     mut words: Vec<String>,
 ) -> Result<expand::ExpandedLine, CommandError> {
-    let before = words_before(session);
+    let before = implicit_words(session);
     operations::drop_prefix(&mut words, &before);
     let is_own = matches!(words.first().map(String::as_str), None | Some("quit" | "exit" | "help"));
     let expand = |words: Vec<String>| {
-        let explained = |error| grammar::advice::completed(error, &words, context);
+        let explained = |error| grammar::advice::complete_advice(error, &words, context);
         expand::expand(words.clone(), context).map_err(explained)
     };
     if before.is_empty() || is_own {
@@ -201,12 +203,12 @@ async fn run_text(session: &mut Session, text: &str) -> std::ops::ControlFlow<()
     session.ui.allow_questions();
     let found = statements(text.as_bytes(), true);
     let is_paste = found.windows(2).any(|pair| pair[0].line != pair[1].line);
-    let context = Context::of(session);
+    let context = Context::from_session(session);
     if is_paste && !agreed_to(session, &context, &found) {
         return Continue(());
     }
     let is_alone = found.len() == 1;
-    let commands = match checked(session, &context, found) {
+    let commands = match expand_and_check(session, &context, found) {
         Ok(commands) => commands,
         Err(error) => {
             session.report(&error);
@@ -220,10 +222,10 @@ async fn run_text(session: &mut Session, text: &str) -> std::ops::ControlFlow<()
         }
         if expanded.is_changed || !is_alone {
             // An earlier command may have changed the inventory.
-            let line = shown(session, &Context::of(session), &expanded.words);
+            let line = shown(session, &Context::from_session(session), &expanded.words);
             session.ui.say(&format!("{}{line}", prompt(session)));
         }
-        let words = completed(session, expanded.words);
+        let words = complete_line(session, expanded.words);
         let exit = match file {
             Some(file) => Box::pin(file.run(session, words)).await,
             None => Box::pin(run_words(session, words)).await,
@@ -240,7 +242,7 @@ async fn run_text(session: &mut Session, text: &str) -> std::ops::ControlFlow<()
 
 /// Expands the statements and checks their syntax before any of them runs or creates an output file. For
 /// example, `data set k a;b` stores nothing, because `b` is not a command.
-fn checked(
+fn expand_and_check(
     session: &Session,
     context: &Context,
     found: Vec<Statement>,
@@ -248,12 +250,12 @@ fn checked(
     let mut commands = Vec::new();
     for mut statement in found {
         let file = Output::take(&mut statement);
-        commands.push((expanded(session, context, statement.words?)?, file));
+        commands.push((expand_line(session, context, statement.words?)?, file));
     }
     if matches!(commands[..], [(_, None)]) {
         return Ok(commands);
     }
-    let lines: Vec<_> = commands.iter().map(|(line, _)| completed(session, line.words.clone())).collect();
+    let lines: Vec<_> = commands.iter().map(|(line, _)| complete_line(session, line.words.clone())).collect();
     match crate::runner::first_invalid(lines.iter().map(Vec::as_slice), context) {
         Some((_, error)) => Err(error.now("no command was run")),
         None => Ok(commands),
@@ -263,11 +265,11 @@ fn checked(
 /// Returns the form of a typed text to store in the history file. Returns `None` if a command cannot be read,
 /// because its secrets cannot be identified.
 fn kept(session: &Session, text: &str) -> Option<String> {
-    let (context, found) = (Context::of(session), statements(text.as_bytes(), true));
+    let (context, found) = (Context::from_session(session), statements(text.as_bytes(), true));
     let mut commands = Vec::new();
-    for (expand::ExpandedLine { words, .. }, _) in checked(session, &context, found).ok()? {
+    for (expand::ExpandedLine { words, .. }, _) in expand_and_check(session, &context, found).ok()? {
         let shown = shown(session, &context, &words);
-        let full = grammar::read(&completed(session, words), &context).ok()?;
+        let full = grammar::read(&complete_line(session, words), &context).ok()?;
         commands.push((full.into_iter().next()?, shown));
     }
     history::kept(text, &commands)
@@ -275,12 +277,12 @@ fn kept(session: &Session, text: &str) -> Option<String> {
 
 /// Returns a line for display, with secrets redacted and without the data prompt's implicit words.
 fn shown(session: &Session, context: &Context, words: &[String]) -> String {
-    let (before, mut words) = (words_before(session), words.to_vec());
+    let (before, mut words) = (implicit_words(session), words.to_vec());
     operations::drop_prefix(&mut words, &before);
-    let whole: Vec<String> = before.iter().cloned().chain(words).collect();
+    let full_line: Vec<String> = before.iter().cloned().chain(words).collect();
     // Only the full form shows which words are secrets.
-    let mut full = grammar::read(&whole, context).into_iter().flatten();
-    let line = redact::line(&full.find(|it| redact::leaves_out(it) == Some(true)).unwrap_or(whole));
+    let mut full = grammar::read(&full_line, context).into_iter().flatten();
+    let line = redact::line(&full.find(|item| redact::leaves_out(item) == Some(true)).unwrap_or(full_line));
     before
         .iter()
         .fold(line.as_str(), |line, word| line.strip_prefix(word).unwrap_or(line).trim_start())

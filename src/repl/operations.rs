@@ -13,8 +13,8 @@ pub fn all() -> String {
         } else {
             format!("{} {}", operation.get_name(), nouns.join("|"))
         };
-        let about = operation.get_about().map(ToString::to_string).unwrap_or_default();
-        text += &format!("  {name:<38} {about}\n");
+        let message = operation.get_about().map(ToString::to_string).unwrap_or_default();
+        text += &format!("  {name:<38} {message}\n");
     }
     text + "\nAny Redis command works too.\n`help OPERATION` shows its options and examples, Tab completes keys, `quit` or Ctrl-D goes back.\n"
 }
@@ -27,9 +27,11 @@ pub fn is_one(word: &str) -> bool {
 
 /// Returns a suggestion for a word that is not an operation.
 pub fn advice(word: &str) -> String {
-    let near = grammar::root().find_subcommand("data").map(|data| crate::complete::nearest_after(data, word));
-    let near = near.filter(|near| !near.is_empty()).map_or("help".to_owned(), |near| near.join(", "));
-    format!("{near}     (help lists all, quit leaves the data prompt)")
+    let similar =
+        grammar::root().find_subcommand("data").map(|data| crate::complete::nearest_after(data, word));
+    let similar =
+        similar.filter(|similar| !similar.is_empty()).map_or("help".to_owned(), |similar| similar.join(", "));
+    format!("{similar}     (help lists all, quit leaves the data prompt)")
 }
 
 /// Removes a redundant prefix that the prompt already implies. `data print k` becomes `print k`, and `help

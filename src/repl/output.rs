@@ -46,10 +46,10 @@ impl Output {
 
     /// Runs a line like [`run_words`], with standard output redirected.
     pub async fn run(&self, session: &mut Session, words: Vec<String>) -> Option<Exit> {
-        let mut full = grammar::read(&words, &Context::of(session)).into_iter().flatten();
+        let mut full = grammar::read(&words, &Context::from_session(session)).into_iter().flatten();
         let result = match self {
-            _ if full.any(|it| {
-                crate::cli::parse_line(&it).is_ok_and(|it| it.command.kind() == Effect::Nested)
+            _ if full.any(|item| {
+                crate::cli::parse_line(&item).is_ok_and(|item| item.command.kind() == Effect::Nested)
             }) =>
             {
                 Err(io::Error::other("this command opens a prompt"))
@@ -58,11 +58,11 @@ impl Output {
             Output::Program(program) => pipe(session, words, program).await,
         };
         result.unwrap_or_else(|cause| {
-            let what = match self {
+            let message = match self {
                 Output::File { path, .. } => format!("cannot write {}", path.display()),
                 Output::Program(program) => format!("cannot pipe to {program}"),
             };
-            let error = CommandError::new(&codes::BAD_LINE, what).cause(cause.to_string());
+            let error = CommandError::new(&codes::BAD_LINE, message).cause(cause.to_string());
             session.report(&error);
             Some(error.exit)
         })
@@ -86,7 +86,7 @@ async fn pipe(session: &mut Session, words: Vec<String>, program: &str) -> io::R
     let mut child = Command::new("sh").args(["-c", program]).stdin(Stdio::piped()).spawn()?;
     let redirection = session.ui.redirect_to(child.stdin.take().expect("a pipe").into());
     let (ui, interrupt) = (session.ui.clone(), session.interrupt.clone());
-    let is_reading = grammar::only_reads(&words, &Context::of(session));
+    let is_reading = grammar::only_reads(&words, &Context::from_session(session));
     // A command such as `logs --follow` would otherwise continue without a reader.
     let ends_with_reader = async {
         while !(is_reading && ui.is_output_closed()) {

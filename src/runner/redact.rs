@@ -10,7 +10,7 @@ use std::path::Path;
 use dkc_platform::secrets;
 
 use crate::arguments::Secret;
-use crate::grammar::joined;
+use crate::grammar::join_words;
 
 /// The endings of the options that name the file of a secret that has no recognisable form.
 const SECRET_FILE_OPTIONS: [&str; 2] = ["password-file", "passphrase-file"];
@@ -19,7 +19,7 @@ const LEFT_OUT: &str = "…";
 
 /// Joins the words of a line, redacting secrets and quoting where necessary. The words do not include the
 /// program's name.
-pub fn redacted(mut words: Vec<String>, parser: &mut clap::Command) -> String {
+pub fn redact_words(mut words: Vec<String>, parser: &mut clap::Command) -> String {
     for place in secret_places(&words, parser) {
         words[place] = LEFT_OUT.into();
     }
@@ -29,19 +29,19 @@ pub fn redacted(mut words: Vec<String>, parser: &mut clap::Command) -> String {
     // Also redact any token or private key that was typed as an argument.
     let is_secret = |word: &&mut String| secrets::PREFIXES.iter().any(|secret| word.contains(secret));
     words.iter_mut().filter(is_secret).for_each(|word| *word = LEFT_OUT.into());
-    joined(&words)
+    join_words(&words)
 }
 
 /// Redacts one line of the prompt or of a batch. A line that does not parse is neither run nor stored, so it
 /// is shown as typed.
 pub fn line(words: &[String]) -> String {
-    crate::cli::with_line_parser(|parser| redacted(words.to_vec(), parser))
+    crate::cli::with_line_parser(|parser| redact_words(words.to_vec(), parser))
 }
 
 /// Returns whether a line of the prompt contains words to redact, or `None` if it does not parse.
 pub fn leaves_out(words: &[String]) -> Option<bool> {
     crate::cli::parse_line(words).ok()?;
-    Some(line(words) != joined(words))
+    Some(line(words) != join_words(words))
 }
 
 /// Returns the indexes of the words that should name the file of a password or passphrase, but may be that
@@ -188,7 +188,7 @@ mod tests {
         let login = clap::Command::new("login").args([option("user"), option("pin").add(Secret::Always)]);
         let words = ["login", "--user", "1", "--pin", "1"].map(str::to_owned).to_vec();
         assert_eq!(
-            redacted(words, &mut clap::Command::new("dkc").subcommand(login)),
+            redact_words(words, &mut clap::Command::new("dkc").subcommand(login)),
             "login --user 1 --pin …"
         );
     }
@@ -204,9 +204,11 @@ mod tests {
                     && names.iter().any(|name| NAMES.contains(&name.as_str()))
                     && argument.get::<Secret>().is_none()
             };
-            let own = command.get_arguments().filter(is_suspect).map(|it| format!("{path} {}", it.get_id()));
-            let below =
-                command.get_subcommands().flat_map(|it| unmarked(it, &format!("{path} {}", it.get_name())));
+            let own =
+                command.get_arguments().filter(is_suspect).map(|item| format!("{path} {}", item.get_id()));
+            let below = command
+                .get_subcommands()
+                .flat_map(|item| unmarked(item, &format!("{path} {}", item.get_name())));
             own.chain(below).collect()
         }
         assert_eq!(unmarked(&crate::cli::line(), "dkc"), ["dkc set value"]);
@@ -249,28 +251,28 @@ mod tests {
     fn a_line_of_the_os_shell_is_redacted_too() {
         let words: Vec<String> =
             ["--inventory", "S", "data", "set", "k", "S", "-nS"].map(str::to_owned).to_vec();
-        assert_eq!(redacted(words, &mut crate::cli::program()), "--inventory S data set k … -nS");
+        assert_eq!(redact_words(words, &mut crate::cli::program()), "--inventory S data set k … -nS");
     }
 
     /// Generates options in all spellings, each with a flag that says whether it may precede the noun `set`.
     fn options() -> impl Strategy<Value = Vec<(bool, Vec<String>)>> {
-        let of = |is_early: bool, words: &str| {
+        let redact_line = |is_early: bool, words: &str| {
             Just((is_early, words.split(' ').map(str::to_owned).collect::<Vec<_>>()))
         };
         let option = prop_oneof![
-            of(true, "-n c0"),
-            of(true, "-nc0"),
-            of(true, "--name=c0"),
-            of(true, "--cluster c0"),
-            of(true, "--namespace other"),
-            of(true, "--yes"),
-            of(true, "-o json"),
-            of(true, "--timeout=5s"),
-            of(false, "--expires 60s"),
-            of(false, "--expires=60s"),
-            of(false, "--flags 7"),
-            of(false, "--add"),
-            of(false, "--cas 9"),
+            redact_line(true, "-n c0"),
+            redact_line(true, "-nc0"),
+            redact_line(true, "--name=c0"),
+            redact_line(true, "--cluster c0"),
+            redact_line(true, "--namespace other"),
+            redact_line(true, "--yes"),
+            redact_line(true, "-o json"),
+            redact_line(true, "--timeout=5s"),
+            redact_line(false, "--expires 60s"),
+            redact_line(false, "--expires=60s"),
+            redact_line(false, "--flags 7"),
+            redact_line(false, "--add"),
+            redact_line(false, "--cas 9"),
         ];
         prop::collection::vec(option, 0..4)
     }

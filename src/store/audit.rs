@@ -68,7 +68,7 @@ impl Store {
         let _only_one = AppendLock::take(self)?;
         let file = self.audit_file();
         let cannot = |e: io::Error| files::cannot(&codes::INVENTORY_UNWRITABLE, "write", &file, &e);
-        let (last, is_mended) = mend_end(&file).map_err(cannot)?;
+        let (last, is_repaired) = repair_tail(&file).map_err(cannot)?;
         let before = match (files::read(&self.head_file())?, last) {
             (Some(head), Some(last)) if is_next(&last, &head) => digest(&last),
             // Use the stored head instead of hashing the last line, so that a modified last line breaks the
@@ -96,7 +96,7 @@ impl Store {
         let line = serde_json::to_string(&entry).map_err(|e| CommandError::bug(e.to_string()))?;
         files::append_line(&file, &line)?;
         self.write_head(&digest(&line))?;
-        Ok(is_mended)
+        Ok(is_repaired)
     }
 
     /// Replaces the head file. Overwrites it in place if no new file can be created, because the directory is
@@ -121,10 +121,10 @@ impl Store {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Vec::new(),
             read => read.map_err(|e| files::cannot(&codes::INVENTORY_UNREADABLE, "read", &file, &e))?,
         };
-        let whole = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-        let is_torn = whole < bytes.len() && entry_of(&bytes[whole..]).is_none();
+        let complete = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+        let is_torn = complete < bytes.len() && entry_of(&bytes[complete..]).is_none();
         // Lossy decoding is safe here: a line with invalid UTF-8 gets a different digest and fails the check.
-        let text = String::from_utf8_lossy(if is_torn { &bytes[..whole] } else { &bytes });
+        let text = String::from_utf8_lossy(if is_torn { &bytes[..complete] } else { &bytes });
         let mut before = CHAIN_BEGIN.to_owned();
         let mut entries: Vec<AuditEntry> = Vec::new();
         for (index, line) in text.lines().enumerate() {
@@ -136,13 +136,13 @@ impl Store {
             before = digest(line);
             entries.push(entry);
         }
-        let is_good = match (files::read(&self.head_file())?, entries.last()) {
+        let is_ok = match (files::read(&self.head_file())?, entries.last()) {
             // The head is one line behind if the shell ended between appending the line and writing the head.
             (Some(head), Some(last)) => head == before || head == last.before,
             (Some(head), None) => head == CHAIN_BEGIN,
             (None, last) => last.is_none(),
         };
-        if is_good {
+        if is_ok {
             Ok(AuditLog { entries, is_torn })
         } else {
             Err(self.broken(entries.len(), "is missing, or the line before it was modified".into()))
@@ -194,10 +194,10 @@ fn entry_of(line: &[u8]) -> Option<AuditEntry> {
 
 /// Repairs the end of the log. A partial entry is removed, and a complete entry gets its missing newline.
 /// Returns the last complete line, and whether a partial entry was removed.
-fn mend_end(path: &Path) -> io::Result<(Option<String>, bool)> {
+fn repair_tail(path: &Path) -> io::Result<(Option<String>, bool)> {
     let opened = if_exists(OpenOptions::new().read(true).write(true).open(path))?;
     let Some(mut file) = opened else { return Ok((None, false)) };
-    let (whole, last, rest) = end_of(&mut file)?;
+    let (complete, last, rest) = end_of(&mut file)?;
     if rest.is_empty() {
         return Ok((last, false));
     }
@@ -206,7 +206,7 @@ fn mend_end(path: &Path) -> io::Result<(Option<String>, bool)> {
         file.write_all(b"\n")?;
         return Ok((String::from_utf8(rest).ok(), false));
     }
-    file.set_len(whole)?;
+    file.set_len(complete)?;
     file.sync_data()?;
     Ok((last, true))
 }
@@ -301,10 +301,10 @@ mod tests {
     #[test]
     fn a_partly_written_line_is_repaired_by_the_next_append() {
         let (_dir, store) = store_with_three();
-        let whole = std::fs::read(store.audit_file()).unwrap();
+        let complete = std::fs::read(store.audit_file()).unwrap();
         // The line ends in the middle of a UTF-8 character.
         let torn =
-            [&whole[..], b"{\"time\":\"2026-12-23T23:00:00Z\",\"command\":\"data set k \xe2\x80"].concat();
+            [&complete[..], b"{\"time\":\"2026-12-23T23:00:00Z\",\"command\":\"data set k \xe2\x80"].concat();
         std::fs::write(store.audit_file(), torn).unwrap();
         assert!(store.audit().unwrap().is_torn);
         assert!(record(&store, "after it"));

@@ -68,12 +68,12 @@ impl Claim {
 
 /// The content of an operation's file.
 #[derive(Serialize, Deserialize)]
-struct Running {
+struct RunningOperation {
     owner: Owner,
     claims: BTreeSet<Claim>,
 }
 
-impl Running {
+impl RunningOperation {
     fn is_on_cluster(&self) -> bool {
         self.claims.iter().any(Claim::is_on_cluster)
     }
@@ -95,7 +95,7 @@ pub struct HeldClaims {
     store: Store,
     path: PathBuf,
     file: Flock<File>,
-    running: Running,
+    running: RunningOperation,
 }
 
 impl HeldClaims {
@@ -131,9 +131,9 @@ impl Drop for HeldClaims {
 }
 
 impl Store {
-    /// Takes the claims, or fails with an error that names the operation that has one of them. `what` is the
+    /// Takes the claims, or fails with an error that names the operation that has one of them. `text` is the
     /// redacted command line.
-    pub(crate) fn claim(&self, claims: BTreeSet<Claim>, what: &str) -> Result<HeldClaims, CommandError> {
+    pub(crate) fn claim(&self, claims: BTreeSet<Claim>, text: &str) -> Result<HeldClaims, CommandError> {
         let _directory = self.lock_running()?;
         for (_, other) in self.read_running()? {
             if let Some(claim) = other.claims.intersection(&claims).next() {
@@ -144,7 +144,7 @@ impl Store {
         let failed = |e: std::io::Error| files::cannot(&codes::INVENTORY_UNWRITABLE, "lock", &path, &e);
         let file = files::open_private(&path).map_err(failed)?;
         let file = Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|(_, e)| failed(e.into()))?;
-        let running = Running { owner: Owner::this_process(what), claims };
+        let running = RunningOperation { owner: Owner::this_process(text), claims };
         let mut held = HeldClaims { store: self.clone(), path, file, running };
         held.write()?;
         Ok(held)
@@ -152,13 +152,14 @@ impl Store {
 
     /// Returns the owners of the operations that have a claim on a cluster.
     pub(crate) fn claim_owners(&self) -> Result<Vec<Owner>, CommandError> {
-        let running = self.running()?.into_iter().filter(|(_, running)| running.is_on_cluster());
+        let running = self.running_operations()?.into_iter().filter(|(_, running)| running.is_on_cluster());
         Ok(running.map(|(_, running)| running.owner).collect())
     }
 
     /// Takes the claims away from the operations that [`Store::claim_owners`] lists.
     pub(super) fn break_claims(&self) -> Result<(), CommandError> {
-        for (path, _) in self.running()?.into_iter().filter(|(_, running)| running.is_on_cluster()) {
+        for (path, _) in self.running_operations()?.into_iter().filter(|(_, running)| running.is_on_cluster())
+        {
             if let Err(e) = std::fs::remove_file(&path)
                 && e.kind() != ErrorKind::NotFound
             {
@@ -176,7 +177,9 @@ impl Store {
         after: &Inventory,
         own: Option<&Path>,
     ) -> Result<(), CommandError> {
-        for (_, other) in self.running()?.into_iter().filter(|(path, _)| Some(path.as_path()) != own) {
+        for (_, other) in
+            self.running_operations()?.into_iter().filter(|(path, _)| Some(path.as_path()) != own)
+        {
             let is_edited = |claim: &&Claim| matches!(claim, Claim::Cluster(name) if !is_same_cluster(before, after, name));
             if let Some(claim) = other.claims.iter().find(is_edited) {
                 return Err(other.refusal(claim));
@@ -189,7 +192,7 @@ impl Store {
         self.dir().join(RUNNING_DIR)
     }
 
-    fn running(&self) -> Result<Vec<(PathBuf, Running)>, CommandError> {
+    fn running_operations(&self) -> Result<Vec<(PathBuf, RunningOperation)>, CommandError> {
         if !self.running_dir().is_dir() {
             return Ok(Vec::new());
         }
@@ -214,7 +217,7 @@ impl Store {
 
     /// Reads the claim files of running operations, and removes the files of processes that have ended. The
     /// caller must hold the directory's lock.
-    fn read_running(&self) -> Result<Vec<(PathBuf, Running)>, CommandError> {
+    fn read_running(&self) -> Result<Vec<(PathBuf, RunningOperation)>, CommandError> {
         let dir = self.running_dir();
         let entries = std::fs::read_dir(&dir)
             .map_err(|e| files::cannot(&codes::INVENTORY_UNREADABLE, "read", &dir, &e))?;
@@ -240,7 +243,7 @@ impl Store {
 fn is_same_cluster(one: &Inventory, other: &Inventory, name: &ClusterName) -> bool {
     let part = |inventory: &Inventory| {
         let cluster = inventory.clusters.get(name).cloned();
-        let group = cluster.as_ref().and_then(|it| inventory.configs.get(it.config.as_ref()?)).cloned();
+        let group = cluster.as_ref().and_then(|item| inventory.configs.get(item.config.as_ref()?)).cloned();
         let mut slaves = inventory.slaves.clone();
         slaves.retain(|_, slave| slave.cluster == *name);
         let host = |node: &NodeName| {

@@ -100,13 +100,13 @@ mod tests {
     #[test]
     fn a_link_to_a_file_elsewhere_stays_a_link() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, elsewhere) = (dir.path().join("inventory.yaml"), dir.path().join("repository"));
-        std::fs::create_dir(&elsewhere).unwrap();
-        std::fs::write(elsewhere.join("c0.yaml"), "one\n").unwrap();
+        let (path, target_path) = (dir.path().join("inventory.yaml"), dir.path().join("repository"));
+        std::fs::create_dir(&target_path).unwrap();
+        std::fs::write(target_path.join("c0.yaml"), "one\n").unwrap();
         std::os::unix::fs::symlink("repository/c0.yaml", &path).unwrap();
         replace(&path, "two\n").unwrap();
         assert!(std::fs::symlink_metadata(&path).unwrap().is_symlink());
-        assert_eq!(std::fs::read_to_string(elsewhere.join("c0.yaml")).unwrap(), "two\n");
+        assert_eq!(std::fs::read_to_string(target_path.join("c0.yaml")).unwrap(), "two\n");
     }
 
     #[test]

@@ -35,7 +35,7 @@ pub struct InventoryGuard {
 }
 
 impl InventoryGuard {
-    pub(super) fn take(store: Store, what: &str) -> Result<InventoryGuard, CommandError> {
+    pub(super) fn take(store: Store, text: &str) -> Result<InventoryGuard, CommandError> {
         let path = lock_path(&store);
         let file = files::open_private(&path)
             .map_err(|e| files::cannot(&codes::INVENTORY_UNWRITABLE, "open", &path, &e))?;
@@ -46,7 +46,7 @@ impl InventoryGuard {
                 return Err(files::cannot(&codes::INVENTORY_UNWRITABLE, "lock", &path, &errno.into()));
             }
         };
-        write_owner(&mut file, what)
+        write_owner(&mut file, text)
             .map_err(|e| files::cannot(&codes::INVENTORY_UNWRITABLE, "write", &path, &e))?;
         let locked = InventoryGuard { store, file, claims: None };
         // Another operator may have broken the lock since the file was opened.
@@ -90,7 +90,8 @@ impl InventoryGuard {
             None => yaml::to_text(inventory),
         };
         files::replace(&path, &text)?;
-        let is_same = present.is_some_and(|it| InventoryDigest::of(&it) == InventoryDigest::of(inventory));
+        let is_same =
+            present.is_some_and(|item| InventoryDigest::of(&item) == InventoryDigest::of(inventory));
         changes::note(if is_same { Change::HostKeys } else { Change::Inventory });
         self.store.keep_saved(&text);
         Ok(())
@@ -100,22 +101,22 @@ impl InventoryGuard {
     pub fn save_over_broken(&self, inventory: &Inventory) -> Result<PathBuf, CommandError> {
         self.still_held()?;
         let path = self.store.inventory_file();
-        let aside = path.with_extension(format!("broken-{}", inventory.generation));
+        let broken_path = path.with_extension(format!("broken-{}", inventory.generation));
         // Copy instead of renaming, so that a symlink stays in place.
-        std::fs::copy(&path, &aside)
+        std::fs::copy(&path, &broken_path)
             .map_err(|e| files::cannot(&codes::INVENTORY_UNWRITABLE, "copy", &path, &e))?;
         let text = yaml::to_text(inventory);
         files::replace(&path, &text)?;
         changes::note(Change::Inventory);
         self.store.keep_saved(&text);
-        Ok(aside)
+        Ok(broken_path)
     }
 
     fn still_held(&self) -> Result<(), CommandError> {
         let path = lock_path(&self.store);
         let same = |a: &std::fs::Metadata, b: &std::fs::Metadata| (a.dev(), a.ino()) == (b.dev(), b.ino());
         match (std::fs::metadata(&path), self.file.metadata()) {
-            (Ok(in_dir), Ok(ours)) if same(&in_dir, &ours) => Ok(()),
+            (Ok(in_dir), Ok(held_file)) if same(&in_dir, &held_file) => Ok(()),
             _ => Err(lost()),
         }
     }
@@ -179,8 +180,8 @@ fn held(store: &Store) -> CommandError {
     }
 }
 
-fn write_owner(file: &mut File, what: &str) -> std::io::Result<()> {
-    let owner = Owner::this_process(what);
+fn write_owner(file: &mut File, text: &str) -> std::io::Result<()> {
+    let owner = Owner::this_process(text);
     file.set_len(0)?;
     file.rewind()?;
     file.write_all(serde_json::to_string(&owner).unwrap_or_default().as_bytes())

@@ -94,7 +94,7 @@ impl Store {
 
     /// Returns the directory of the journals, which has one file per operation.
     pub fn journal_dir(&self) -> PathBuf {
-        journal_dir_beside(&self.authority_dir())
+        journal_dir_for(&self.authority_dir())
     }
 
     /// Reads the inventory. A directory without one is an empty inventory.
@@ -105,11 +105,11 @@ impl Store {
         }
     }
 
-    /// Takes the lock, or fails with an error that names the current holder. `what` is the redacted command
+    /// Takes the lock, or fails with an error that names the current holder. `text` is the redacted command
     /// line.
-    pub fn lock(&self, what: &str) -> Result<InventoryGuard, CommandError> {
+    pub fn lock(&self, text: &str) -> Result<InventoryGuard, CommandError> {
         files::make_private_dir(&self.dir)?;
-        InventoryGuard::take(self.clone(), what)
+        InventoryGuard::take(self.clone(), text)
     }
 
     /// Adds advice to the error for a broken inventory, naming the generation that can be restored.
@@ -138,6 +138,6 @@ fn parse(text: &str, file: &Path) -> Result<Inventory, CommandError> {
 pub use self::{InventoryGuard as Locked, StagedChange as Staged};
 
 /// Returns the directory of the journals of the inventory that has this directory of authorities.
-pub fn journal_dir_beside(authority_dir: &Path) -> PathBuf {
+pub fn journal_dir_for(authority_dir: &Path) -> PathBuf {
     authority_dir.with_file_name("journal")
 }

@@ -15,12 +15,12 @@ pub struct Owner {
 }
 
 impl Owner {
-    pub(super) fn this_process(what: &str) -> Owner {
+    pub(super) fn this_process(text: &str) -> Owner {
         Owner {
             who: state::user_name(),
             from: state::machine_name(),
             process: std::process::id(),
-            what: what.to_owned(),
+            what: text.to_owned(),
             since: state::now_text(),
         }
     }

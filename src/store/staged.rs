@@ -29,12 +29,12 @@ impl StagedChange {
 
     /// Describes the change in terms of `grow` and `shrink`.
     pub fn words(&self) -> String {
-        let come: Vec<String> = self.come.iter().map(|address| address.to_string()).collect();
+        let joining: Vec<String> = self.come.iter().map(|address| address.to_string()).collect();
         let leave: Vec<String> = self.leave.iter().map(|number| format!("No.{number}")).collect();
-        match (come.is_empty(), leave.is_empty()) {
-            (false, true) => format!("grow by {}", come.join(" ")),
+        match (joining.is_empty(), leave.is_empty()) {
+            (false, true) => format!("grow by {}", joining.join(" ")),
             (true, false) => format!("shrink by {}", leave.join(" ")),
-            _ => format!("grow by {}, shrink by {}", come.join(" "), leave.join(" ")),
+            _ => format!("grow by {}, shrink by {}", joining.join(" "), leave.join(" ")),
         }
     }
 }
@@ -60,13 +60,15 @@ impl InventoryGuard {
     pub fn stage(
         &self,
         cluster: &ClusterName,
-        come: &[NodeAddress],
+        joining: &[NodeAddress],
         leave: &[MemberNo],
     ) -> Result<StagedChange, CommandError> {
         let present = self.store().staged(cluster)?;
         let mut staged = present.unwrap_or(StagedChange { version: 0, come: Vec::new(), leave: Vec::new() });
         staged.version += 1;
-        staged.come.extend(come.iter().filter(|new| !staged.come.contains(new)).cloned().collect::<Vec<_>>());
+        staged
+            .come
+            .extend(joining.iter().filter(|new| !staged.come.contains(new)).cloned().collect::<Vec<_>>());
         staged
             .leave
             .extend(leave.iter().filter(|new| !staged.leave.contains(new)).copied().collect::<Vec<_>>());

@@ -11,9 +11,9 @@ use time::format_description::well_known::Rfc3339;
 
 /// Returns one of the user's directories for dkc. `below_home` is the fallback path, relative to the home
 /// directory, for a user whose home only an NSS module can resolve.
-fn user_dir(of: impl Fn(&ProjectDirs) -> Option<&Path>, below_home: &str) -> Option<PathBuf> {
+fn user_dir(select: impl Fn(&ProjectDirs) -> Option<&Path>, below_home: &str) -> Option<PathBuf> {
     match ProjectDirs::from("", "", "dkc") {
-        Some(directories) => of(&directories).map(Path::to_owned),
+        Some(directories) => select(&directories).map(Path::to_owned),
         None => Some(names::home()?.join(below_home).join("dkc")),
     }
 }

@@ -12,9 +12,8 @@ fn key_in(key: &str, namespace: &Namespace) -> String {
 
 /// Returns the title and the rows of each list. The figure comes first, so that a long key cannot hide it.
 fn lists(activity: &Activity) -> [(&'static str, Vec<String>); 4] {
-    let row = |figure: String, subject: String| {
-        format!("{figure:>9}  {}", for_terminal(&subject).replace('\n', " "))
-    };
+    let row =
+        |value: String, subject: String| format!("{value:>9}  {}", for_terminal(&subject).replace('\n', " "));
     let slow = |SlowCommand { slave, took_us, command, key, namespace, client, .. }: &SlowCommand| {
         let command = format!("{} {}", command.to_uppercase(), key.as_deref().unwrap_or_default());
         row(

@@ -38,11 +38,11 @@ pub(super) struct Questions {
 }
 
 impl Ui {
-    /// Runs `ask` with details on offer. If the operator answers `d`, the details are shown and the question
-    /// is repeated.
-    pub fn offering<T>(&self, details: String, ask: impl FnOnce() -> T) -> T {
+    /// Runs `prompt` with details on offer. If the operator answers `d`, the details are shown and the
+    /// question is repeated.
+    pub fn offering<T>(&self, details: String, prompt: impl FnOnce() -> T) -> T {
         *self.inner.questions.details.lock() = Some(details);
-        let answer = ask();
+        let answer = prompt();
         *self.inner.questions.details.lock() = None;
         answer
     }
@@ -62,9 +62,9 @@ impl Ui {
         self.inner.questions.are_dismissed.load(Ordering::Relaxed) || self.inner.interrupt.is_terminated()
     }
 
-    fn for_login<T>(&self, ask: impl FnOnce() -> T) -> Option<T> {
+    fn for_login<T>(&self, prompt: impl FnOnce() -> T) -> Option<T> {
         let _asking = self.inner.questions.of_login.lock();
-        (!self.is_dismissed() && !self.inner.interrupt.is_requested()).then(ask)
+        (!self.is_dismissed() && !self.inner.interrupt.is_requested()).then(prompt)
     }
 
     /// Asks a question whose answer is no unless it is `y` or `yes`.
@@ -108,7 +108,7 @@ impl Ui {
         }
         let _silence = EchoOff::begin()?;
         let line = self.read_line(prompt);
-        self.talk("\n");
+        self.print_message("\n");
         line.map(Secret::new)
     }
 
@@ -132,11 +132,11 @@ impl Ui {
     }
 
     fn read_line(&self, prompt: &str) -> Option<String> {
-        self.talk(prompt);
+        self.print_message(prompt);
         let _ = std::io::stderr().flush();
         let mut line = String::new();
         if !self.wait_for_input() || !matches!(std::io::stdin().lock().read_line(&mut line), Ok(1..)) {
-            self.talk("\n");
+            self.print_message("\n");
             return None;
         }
         line.truncate(line.trim_end_matches(['\n', '\r']).len());
@@ -186,8 +186,8 @@ impl Asker for Ui {
     }
 
     fn confirm(&self, question: &str, default: bool) -> bool {
-        let ask = || if default { self.ask_yes_by_default(question) } else { self.ask_yes(question) };
-        self.for_login(ask) == Some(Answer::Yes)
+        let prompt = || if default { self.ask_yes_by_default(question) } else { self.ask_yes(question) };
+        self.for_login(prompt) == Some(Answer::Yes)
     }
 }
 

@@ -16,7 +16,7 @@ use super::{Ui, terminal_rows};
 const QUIET_TIME: Duration = Duration::from_millis(400);
 /// Rows left free, so that the typed command stays visible.
 const ROWS_KEPT_FREE: usize = 3;
-const NOTHING_YET: &str = "…";
+const PENDING: &str = "…";
 
 /// One line per queried host. Dropping it clears them.
 pub struct HostReplies {
@@ -37,7 +37,7 @@ impl Ui {
         let lines = Arc::new(Lines {
             ui: self.clone(),
             multi: MultiProgress::with_draw_target(ProgressDrawTarget::stderr()),
-            hosts: Mutex::new(hosts.map(|host| (host, (NOTHING_YET.to_owned(), None))).collect()),
+            hosts: Mutex::new(hosts.map(|host| (host, (PENDING.to_owned(), None))).collect()),
         });
         let begin = lines.clone();
         let drawing = self.inner.is_stderr_terminal.then(|| {
@@ -52,11 +52,11 @@ impl Ui {
 
 impl HostReplies {
     /// Records a host's reply.
-    pub fn answered(&self, host: &str, words: &str) {
+    pub fn answered(&self, host: &str, text: &str) {
         let mut hosts = self.lines.hosts();
-        if let Some((said, line)) = hosts.get_mut(host) {
-            *said = self.lines.ui.quiet(words).into_owned();
-            line.iter().for_each(|line| line.set_message(said.clone()));
+        if let Some((reply, line)) = hosts.get_mut(host) {
+            *reply = self.lines.ui.quiet(text).into_owned();
+            line.iter().for_each(|line| line.set_message(reply.clone()));
         }
     }
 }
@@ -68,14 +68,14 @@ impl Lines {
 
     fn draw(&self) {
         let rows = usize::from(terminal_rows().unwrap_or_default()).saturating_sub(ROWS_KEPT_FREE);
-        for (host, (said, line)) in self.hosts().iter_mut().take(rows) {
+        for (host, (reply, line)) in self.hosts().iter_mut().take(rows) {
             let bar = self.multi.add(ProgressBar::no_length());
             // The template is a constant; if it were invalid the default style would apply.
             if let Ok(style) = ProgressStyle::with_template("{prefix:20!} {wide_msg}") {
                 bar.set_style(style);
             }
             bar.set_prefix(host.clone());
-            bar.set_message(said.clone());
+            bar.set_message(reply.clone());
             *line = Some(bar);
         }
     }

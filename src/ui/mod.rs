@@ -62,7 +62,7 @@ struct Inner {
 impl Ui {
     pub fn new(interrupt: Interrupt, no_color: bool) -> Ui {
         // https://no-color.org: any value that is not empty turns colour off.
-        let env_says_no = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
+        let env_disables_color = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
         let is_stderr_terminal = std::io::stderr().is_terminal();
         Ui {
             inner: Arc::new(Inner {
@@ -70,7 +70,7 @@ impl Ui {
                 is_stdout_terminal: std::io::stdout().is_terminal().into(),
                 is_stderr_terminal,
                 is_stdin_terminal: std::io::stdin().is_terminal(),
-                has_color: is_stderr_terminal && !no_color && !env_says_no,
+                has_color: is_stderr_terminal && !no_color && !env_disables_color,
                 ..Inner::default()
             }),
         }
@@ -188,7 +188,7 @@ impl Ui {
 
     /// Prints a message to the operator.
     pub fn say(&self, text: &str) {
-        self.talk(&format!("{}\n", text.trim_end_matches('\n')));
+        self.print_message(&format!("{}\n", text.trim_end_matches('\n')));
     }
 
     /// Prints a warning.
@@ -206,7 +206,7 @@ impl Ui {
             .then(|| error.clone().next(format!("explain {}", error.code)));
         let error = explained.as_ref().unwrap_or(error);
         if matches!(format, Some(Format::Json | Format::Jsonl)) {
-            return self.talk(&format!("{}\n", error.json()));
+            return self.print_message(&format!("{}\n", error.json()));
         }
         let columns = terminal_size::terminal_size_of(std::io::stderr()).filter(|_| !self.is_remote());
         let text = columns.map_or_else(|| error.to_string(), |(width, _)| wrap::error(error, width.0.into()));
@@ -229,15 +229,15 @@ impl Ui {
         if self.inner.is_stderr_terminal { for_terminal(text) } else { Cow::Borrowed(text) }
     }
 
-    fn talk(&self, text: &str) {
+    fn print_message(&self, text: &str) {
         self.write_error(&self.quiet(text));
     }
 
     fn write_error(&self, text: &str) {
         // A message may quote an argument, and the operator may have put a token or a key there by mistake.
-        let text = &dkc_platform::secrets::masked(text);
+        let text = &dkc_platform::secrets::mask(text);
         if let Some(remote) = &self.inner.remote {
-            return remote.say(text);
+            return remote.append_text(text);
         }
         // If standard error is closed, the message cannot be shown.
         let _ = std::io::stderr().lock().write_all(text.as_bytes());

@@ -28,10 +28,10 @@ pub fn rate(per_s: Option<u64>) -> String {
 }
 
 /// Formats a node's memory use, followed by its limit if it has one.
-pub fn memory(said: &NodeStatus) -> String {
-    match said.memory_max_bytes {
-        0 => bytes(said.memory_bytes),
-        most => format!("{}/{}", bytes(said.memory_bytes), bytes(most)),
+pub fn memory(status: &NodeStatus) -> String {
+    match status.memory_max_bytes {
+        0 => bytes(status.memory_bytes),
+        most => format!("{}/{}", bytes(status.memory_bytes), bytes(most)),
     }
 }
 

@@ -20,18 +20,18 @@ const BARS: [char; 9] = ['.', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '
 const SHADES: [char; 5] = [' ', '░', '▒', '▓', '█'];
 
 /// A metric to graph: its title, how to read it from a sample, and how to format it.
-type Figure = (&'static str, fn(&Sample) -> u64, fn(u64) -> String);
+type Graph = (&'static str, fn(&Sample) -> u64, fn(u64) -> String);
 
-const FIGURES: [Figure; 9] = [
-    ("operations/s", |it| it.per_s(it.operations), count),
-    ("latency, 50 %", |it| it.p50_us, |us| latency(Some(us))),
-    ("latency, 99 %", |it| it.p99_us, |us| latency(Some(us))),
-    ("latency, 99.9 %", |it| it.p99_9_us, |us| latency(Some(us))),
-    ("refusals", |it| it.refusals.values().sum(), count),
-    ("leaders moved", |it| it.leaders_moved, count),
-    ("bytes/s", |it| it.per_s(it.bytes), bytes),
-    ("memory", |it| it.memory_bytes, bytes),
-    ("disk", |it| it.disk_bytes, bytes),
+const GRAPHS: [Graph; 9] = [
+    ("operations/s", |item| item.per_s(item.operations), count),
+    ("latency, 50 %", |item| item.p50_us, |us| latency(Some(us))),
+    ("latency, 99 %", |item| item.p99_us, |us| latency(Some(us))),
+    ("latency, 99.9 %", |item| item.p99_9_us, |us| latency(Some(us))),
+    ("refusals", |item| item.refusals.values().sum(), count),
+    ("leaders moved", |item| item.leaders_moved, count),
+    ("bytes/s", |item| item.per_s(item.bytes), bytes),
+    ("memory", |item| item.memory_bytes, bytes),
+    ("disk", |item| item.disk_bytes, bytes),
 ];
 
 fn count(count: u64) -> String {
@@ -59,8 +59,8 @@ pub fn lines(past: &ClusterHistory) -> Vec<String> {
         clock(past.from_s),
         duration(past.step_s)
     )];
-    lines.extend(past.missing.iter().map(|why| format!("missing: {why}")));
-    lines.extend(FIGURES.iter().flat_map(|figure| curves(past, figure)));
+    lines.extend(past.missing.iter().map(|cause| format!("missing: {cause}")));
+    lines.extend(GRAPHS.iter().flat_map(|graph| curves(past, graph)));
     lines.extend(
         reasons(past)
             .into_iter()
@@ -72,12 +72,12 @@ pub fn lines(past: &ClusterHistory) -> Vec<String> {
 }
 
 /// Draws one metric for all nodes on the same scale. Returns no lines if the metric was always 0.
-fn curves(past: &ClusterHistory, (title, value, unit): &Figure) -> Vec<String> {
+fn curves(past: &ClusterHistory, (title, value, unit): &Graph) -> Vec<String> {
     let highest = |samples: &[Option<Sample>]| samples.iter().flatten().map(value).max().unwrap_or(0);
     let Some(most @ 1..) = past.nodes.iter().map(|node| highest(&node.samples)).max() else {
         return Vec::new();
     };
-    let bar = |sample: &Option<Sample>| sample.as_ref().map_or(' ', |it| sign(&BARS, value(it), most));
+    let bar = |sample: &Option<Sample>| sample.as_ref().map_or(' ', |item| sign(&BARS, value(item), most));
     let rows = past
         .nodes
         .iter()
@@ -88,7 +88,7 @@ fn curves(past: &ClusterHistory, (title, value, unit): &Figure) -> Vec<String> {
 fn reasons(past: &ClusterHistory) -> BTreeMap<&str, u64> {
     let mut sums = BTreeMap::new();
     for (reason, times) in
-        past.nodes.iter().flat_map(|node| node.samples.iter().flatten()).flat_map(|it| &it.refusals)
+        past.nodes.iter().flat_map(|node| node.samples.iter().flatten()).flat_map(|item| &item.refusals)
     {
         *sums.entry(reason.as_str()).or_default() += times;
     }

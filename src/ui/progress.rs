@@ -31,7 +31,7 @@ pub trait Progress: Send + Sync {
     /// Reports that a host has completed `done` of its total. `text` describes the current step.
     fn advance(&self, host: &str, done: u64, text: &str);
     /// Reports that a host has finished, with its result and whether it succeeded.
-    fn end(&self, host: &str, text: &str, is_good: bool);
+    fn end(&self, host: &str, text: &str, is_ok: bool);
 }
 
 impl Ui {
@@ -103,11 +103,11 @@ impl Progress for Bars {
         }
     }
 
-    fn end(&self, host: &str, text: &str, is_good: bool) {
+    fn end(&self, host: &str, text: &str, is_ok: bool) {
         if let Some(bar) = self.bar(host) {
             bar.finish_and_clear();
         }
-        self.line(&end_line(&self.ui, host, text, is_good));
+        self.line(&end_line(&self.ui, host, text, is_ok));
     }
 }
 
@@ -125,10 +125,10 @@ struct Lines {
 }
 
 impl Lines {
-    fn say_if_due(&self, host: &str, text: &str) {
+    fn print_if_due(&self, host: &str, text: &str) {
         let mut last = self.last.lock();
-        let is_due = last.get(host).is_none_or(|(at, said)| {
-            at.elapsed() >= if said == text { PLAIN_REPEAT_INTERVAL } else { PLAIN_LINE_INTERVAL }
+        let is_due = last.get(host).is_none_or(|(at, last_text)| {
+            at.elapsed() >= if last_text == text { PLAIN_REPEAT_INTERVAL } else { PLAIN_LINE_INTERVAL }
         });
         if is_due {
             last.insert(host.to_owned(), (Instant::now(), text.to_owned()));
@@ -139,15 +139,15 @@ impl Lines {
 
 impl Progress for Lines {
     fn begin(&self, host: &str, total: u64) {
-        self.say_if_due(host, &format!("0/{total}"));
+        self.print_if_due(host, &format!("0/{total}"));
     }
 
     fn advance(&self, host: &str, done: u64, text: &str) {
-        self.say_if_due(host, &format!("{done} {text}"));
+        self.print_if_due(host, &format!("{done} {text}"));
     }
 
-    fn end(&self, host: &str, text: &str, is_good: bool) {
-        self.ui.write_error(&(end_line(&self.ui, host, text, is_good) + "\n"));
+    fn end(&self, host: &str, text: &str, is_ok: bool) {
+        self.ui.write_error(&(end_line(&self.ui, host, text, is_ok) + "\n"));
     }
 }
 
@@ -171,8 +171,8 @@ impl Progress for Events {
         self.event(serde_json::json!({ "event": "advance", "host": host, "done": done, "text": text }));
     }
 
-    fn end(&self, host: &str, text: &str, is_good: bool) {
-        self.event(serde_json::json!({ "event": "end", "host": host, "text": text, "is_good": is_good }));
+    fn end(&self, host: &str, text: &str, is_ok: bool) {
+        self.event(serde_json::json!({ "event": "end", "host": host, "text": text, "is_good": is_ok }));
     }
 }
 
@@ -187,13 +187,13 @@ impl Progress for (Ui, std::sync::Arc<Remote>) {
         }
     }
 
-    fn end(&self, host: &str, text: &str, is_good: bool) {
+    fn end(&self, host: &str, text: &str, is_ok: bool) {
         self.1.transcript().progress.remove(host);
-        self.0.say(&end_line(&self.0, host, text, is_good));
+        self.0.say(&end_line(&self.0, host, text, is_ok));
     }
 }
 
-fn end_line(ui: &Ui, host: &str, text: &str, is_good: bool) -> String {
-    let mark = if is_good { ui.paint("32", "ok") } else { ui.paint("31", "FAILED") };
+fn end_line(ui: &Ui, host: &str, text: &str, is_ok: bool) -> String {
+    let mark = if is_ok { ui.paint("32", "ok") } else { ui.paint("31", "FAILED") };
     format!("{host}: {mark} {}", ui.quiet(text)).trim_end().to_owned()
 }

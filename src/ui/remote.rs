@@ -78,7 +78,7 @@ impl Remote {
         true
     }
 
-    pub(super) fn say(&self, more: &str) {
+    pub(super) fn append_text(&self, more: &str) {
         let text = &mut self.transcript().text;
         text.push_str(more);
         if text.len() > TEXT_MAX_BYTES {
@@ -90,7 +90,7 @@ impl Remote {
         if let Some(secret) = &mut self.transcript().secret {
             return secret.extend_from_slice(bytes);
         }
-        self.say(&String::from_utf8_lossy(bytes));
+        self.append_text(&String::from_utf8_lossy(bytes));
     }
 
     /// Asks a question and returns whether the operator agreed. Blocks until the answer arrives or the

@@ -25,19 +25,19 @@ impl Transfers {
         host: &str,
         transfer: impl AsyncFnOnce(&(dyn Fn(usize, usize) + Send + Sync)) -> Result<T, E>,
     ) -> Result<T, E> {
-        let is_begun = AtomicBool::new(false);
+        let is_started = AtomicBool::new(false);
         let on_bytes = |done: usize, all: usize| {
             if all < LARGE_BYTES {
                 return;
             }
-            if !is_begun.swap(true, Ordering::Relaxed) {
+            if !is_started.swap(true, Ordering::Relaxed) {
                 self.progress.begin(host, 100);
             }
-            let words = format!("%, {} of {}", numbers::bytes(done as u64), numbers::bytes(all as u64));
-            self.progress.advance(host, (done as u64).saturating_mul(100) / all as u64, &words);
+            let text = format!("%, {} of {}", numbers::bytes(done as u64), numbers::bytes(all as u64));
+            self.progress.advance(host, (done as u64).saturating_mul(100) / all as u64, &text);
         };
         let result = transfer(&on_bytes).await;
-        if is_begun.into_inner() {
+        if is_started.into_inner() {
             self.progress.end(host, "transferred", result.is_ok());
         }
         result

@@ -17,34 +17,34 @@ pub fn error(error: &CommandError, columns: usize) -> String {
             return line.to_owned();
         }
         if at < first_advice {
-            return wrapped(line, columns, "");
+            return wrap_line(line, columns, "");
         }
         // A remark gets a line of its own, and a command continues after a backslash.
         let (start, rest) = line.split_at(line.floor_char_boundary(INDENT.len()));
-        let (command, remark) = rest.split_once("   ").unwrap_or((rest, ""));
+        let (command, comment) = rest.split_once("   ").unwrap_or((rest, ""));
         let is_prose = !command.contains(" -") || command.contains([',', ';', '\'', '"']);
-        let command = wrapped(&format!("{start}{command}"), columns, if is_prose { "" } else { " \\" });
-        if remark.is_empty() {
+        let command = wrap_line(&format!("{start}{command}"), columns, if is_prose { "" } else { " \\" });
+        if comment.is_empty() {
             command
         } else {
-            format!("{command}\n{}", wrapped(&format!("{INDENT}{}", remark.trim()), columns, ""))
+            format!("{command}\n{}", wrap_line(&format!("{INDENT}{}", comment.trim()), columns, ""))
         }
     };
     text.lines().enumerate().map(wrap).collect::<Vec<_>>().join("\n")
 }
 
 /// Breaks a line at spaces, and adds `mark` to each part but the last.
-fn wrapped(mut rest: &str, columns: usize, mark: &str) -> String {
-    let (mut text, mut room) = (String::new(), columns);
-    while rest.chars().count() > room {
-        let limit = rest.char_indices().nth(room - mark.len()).map_or(rest.len(), |(at, _)| at);
+fn wrap_line(mut rest: &str, columns: usize, mark: &str) -> String {
+    let (mut text, mut available) = (String::new(), columns);
+    while rest.chars().count() > available {
+        let limit = rest.char_indices().nth(available - mark.len()).map_or(rest.len(), |(at, _)| at);
         let first_word = rest.len() - rest.trim_start().len();
         let spaces = || rest.match_indices(' ').map(|(at, _)| at).filter(|at| *at > first_word);
         let Some(at) = spaces().take_while(|at| *at <= limit).last().or_else(|| spaces().next()) else {
             break;
         };
         text += &format!("{}{mark}\n{INDENT}", &rest[..at]);
-        (rest, room) = (rest[at..].trim_start(), columns - INDENT.len());
+        (rest, available) = (rest[at..].trim_start(), columns - INDENT.len());
     }
     text + rest
 }

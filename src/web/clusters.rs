@@ -33,7 +33,7 @@ pub struct Clusters(Mutex<BTreeMap<ClusterName, Arc<tokio::sync::Mutex<Watch>>>>
 #[derive(Default)]
 struct Watch {
     live: ClusterMonitor,
-    began: Option<Instant>,
+    started: Option<Instant>,
     last: Option<(Instant, Value)>,
     refused: RefusedHosts,
 }
@@ -66,11 +66,16 @@ impl RefusedHosts {
 }
 
 impl Clusters {
-    pub async fn look(&self, session: &Session, inventory: &Inventory, name: &ClusterName) -> Option<Value> {
+    pub async fn sample(
+        &self,
+        session: &Session,
+        inventory: &Inventory,
+        name: &ClusterName,
+    ) -> Option<Value> {
         let watch = self.0.lock().entry(name.clone()).or_default().clone();
         let mut watch = watch.lock().await;
         if watch.last.as_ref().is_none_or(|(at, _)| at.elapsed() > FRESH) {
-            let shown = watch.look(session, inventory, name).await?;
+            let shown = watch.sample(session, inventory, name).await?;
             watch.last = Some((Instant::now(), shown));
         }
         watch.last.as_ref().map(|(_, shown)| shown.clone())
@@ -78,7 +83,12 @@ impl Clusters {
 }
 
 impl Watch {
-    async fn look(&mut self, session: &Session, inventory: &Inventory, name: &ClusterName) -> Option<Value> {
+    async fn sample(
+        &mut self,
+        session: &Session,
+        inventory: &Inventory,
+        name: &ClusterName,
+    ) -> Option<Value> {
         self.refused.expire(inventory);
         let hosts = inventory.nodes_of(name).into_iter().filter_map(|node| inventory.host_of(&node));
         let hosts = hosts.filter(|host| !self.refused.0.contains_key(host));
@@ -91,52 +101,53 @@ impl Watch {
         // Do not pin host keys here. Keys that were accepted in the meantime belong to a job's plan.
         let mut observed = observe(&session.world, inventory, &scope).await;
         self.refused.complete(inventory, &mut observed);
-        let at_ms = self.began.get_or_insert_with(Instant::now).elapsed().as_millis() as u64;
-        let look = ClusterSample::of(inventory, &observed, name, at_ms)?;
-        let (verdict, tolerates) = (look.cluster.verdict(), look.cluster.tolerates);
-        self.live.take(look);
-        let picture = self.live.picture.as_ref()?;
-        let troubles = troubles_of(inventory, &observed, name);
+        let at_ms = self.started.get_or_insert_with(Instant::now).elapsed().as_millis() as u64;
+        let sample = ClusterSample::of(inventory, &observed, name, at_ms)?;
+        let (summary, tolerates) = (sample.cluster.verdict(), sample.cluster.tolerates);
+        self.live.take(sample);
+        let dashboard = self.live.picture.as_ref()?;
+        let problems = troubles_of(inventory, &observed, name);
         let of_server = |line: &ServerLine| {
-            troubles.iter().find(|it| it.node(name) == Some(NodeName::Server(name.clone(), line.number)))
+            problems.iter().find(|item| item.node(name) == Some(NodeName::Server(name.clone(), line.number)))
         };
-        let servers: Value = picture.servers.iter().map(|line| server(line, of_server(line))).collect();
-        let slaves: Value = picture
+        let servers: Value = dashboard.servers.iter().map(|line| server(line, of_server(line))).collect();
+        let slaves: Value = dashboard
             .slaves
             .iter()
             .map(slave)
-            .chain(joined_slaves(inventory, &observed, name).iter().map(joined))
+            .chain(joined_slaves(inventory, &observed, name).iter().map(joined_slave))
             .collect();
-        let tablets: Value = picture.tablets.iter().map(tablet).collect();
+        let tablets: Value = dashboard.tablets.iter().map(tablet).collect();
         let activity = operation::activity(&session.world, inventory, &observed, name).await;
         Some(json!({
-            "activity": activity, "name": name, "state": picture.state, "verdict": verdict, "tolerates": tolerates,
-            "troubles": troubles, "merge": picture.merge,
+            "activity": activity, "name": name, "state": dashboard.state, "verdict": summary, "tolerates": tolerates,
+            "troubles": problems, "merge": dashboard.merge,
             "servers": servers, "slaves": slaves, "tablets": tablets,
         }))
     }
 }
 
-fn server(line: &ServerLine, trouble: Option<&HealthProblem>) -> Value {
-    let said = line.said.as_ref().and_then(|said| said.server());
-    let peers = said.and_then(|said| said.health.as_ref()).into_iter().flat_map(|health| &health.peers);
+fn server(line: &ServerLine, problem: Option<&HealthProblem>) -> Value {
+    let status = line.said.as_ref().and_then(|status| status.server());
+    let peers = status.and_then(|status| status.health.as_ref()).into_iter().flat_map(|health| &health.peers);
     let round_trips: BTreeMap<_, _> = peers.map(|peer| (peer.node.0, peer.round_trip_us)).collect();
     let rates = line.rates.as_ref();
     json!({
         "number": line.number, "address": line.address, "state": line.state,
-        "severity": trouble.map(|trouble| trouble.severity),
+        "severity": problem.map(|problem| problem.severity),
         "leads": line.leads, "replicas": line.replicas,
         "reads_per_s": rates.map(|rates| rates.reads_per_s),
         "writes_per_s": rates.map(|rates| rates.writes_per_s),
         "p99_us": rates.and_then(|rates| rates.write_latency.per_mille_us(990)),
-        "memory_bytes": line.said.as_ref().map(|said| said.memory_bytes),
-        "disk_free_bytes": said.map(|said| said.disk_free_bytes),
-        "node": said.map(|said| said.node_id), "round_trips_us": round_trips,
+        "memory_bytes": line.said.as_ref().map(|status| status.memory_bytes),
+        "disk_free_bytes": status.map(|status| status.disk_free_bytes),
+        "node": status.map(|status| status.node_id), "round_trips_us": round_trips,
     })
 }
 
 fn slave(line: &SlaveLine) -> Value {
-    let pairs = line.said.as_ref().and_then(|said| said.slave()).map_or(&[][..], |said| &said.listeners);
+    let pairs =
+        line.said.as_ref().and_then(|status| status.slave()).map_or(&[][..], |status| &status.listeners);
     json!({
         "id": line.id, "address": line.address, "state": line.state, "pairs": pairs,
         "clients": line.connections, "operations_per_s": line.operations_per_s,
@@ -144,7 +155,7 @@ fn slave(line: &SlaveLine) -> Value {
     })
 }
 
-fn joined(slave: &JoinedSlave) -> Value {
+fn joined_slave(slave: &JoinedSlave) -> Value {
     json!({ "id": slave.id, "address": slave.address, "state": slave.status })
 }
 

@@ -42,12 +42,12 @@ impl Form {
         serde_json::from_str(FORMS).expect("a test reads them")
     }
 
-    pub fn of(command: &str) -> Option<Form> {
+    pub fn for_command(command: &str) -> Option<Form> {
         Form::all().into_iter().find(|form| form.command == command)
     }
 
     /// Returns the words of the command. `typed` maps each field's option to the text that was entered.
-    pub fn words(&self, typed: &BTreeMap<String, String>) -> Vec<String> {
+    pub fn to_words(&self, typed: &BTreeMap<String, String>) -> Vec<String> {
         let (mut words, mut rest): (Vec<String>, Vec<&str>) =
             (self.command.split(' ').map(Into::into).collect(), Vec::new());
         for Field { option, kind } in &self.fields {
@@ -84,11 +84,11 @@ mod tests {
         let line = |command, name: &str, rest: &str| {
             let typed = [("--name", name), ("", rest), ("--yes", "on")]
                 .map(|(option, text)| (option.into(), text.into()));
-            Form::of(command).unwrap().words(&typed.into()).join("|")
+            Form::for_command(command).unwrap().to_words(&typed.into()).join("|")
         };
         assert_eq!(line("grow", "\u{feff}c0 ", "h1, h2;\r\nh3\u{3000}"), "grow|--name|c0|h1|h2|h3");
         assert_eq!(line("grow", "--yes", "h1 --yes"), "grow|--name=--yes|--|h1|--yes");
         assert_eq!(line("modify config", "g", "a=1,2\r\n\r\nb=3"), "modify|config|--name|g|a=1,2|b=3");
-        assert!(Form::of("exec").is_none());
+        assert!(Form::for_command("exec").is_none());
     }
 }

@@ -22,8 +22,8 @@ pub async fn list(
     session: &Session,
     (command, typed): (String, BTreeMap<String, String>),
 ) -> Result<Response, Response> {
-    let form = Form::of(&command).filter(|_| COMMANDS.contains(&command.as_str()));
-    let mut words = form.ok_or_else(|| Response::text(404, "There is no such listing."))?.words(&typed);
+    let form = Form::for_command(&command).filter(|_| COMMANDS.contains(&command.as_str()));
+    let mut words = form.ok_or_else(|| Response::text(404, "There is no such listing."))?.to_words(&typed);
     words.extend(["--output", "json"].map(String::from));
     let output = Job::output_of(session, words, TIMEOUT).await;
     output

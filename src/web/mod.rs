@@ -68,7 +68,7 @@ pub struct Site<'s> {
     jobs: Jobs,
 }
 
-fn missing() -> Response {
+fn not_found() -> Response {
     Response::text(404, "There is no such cluster or operation.")
 }
 
@@ -137,10 +137,12 @@ impl<'s> Site<'s> {
             ("GET", ["cluster", name, rest @ ..]) => self.cluster(name, rest).await,
             ("POST", ["list"]) => listings::list(self.session, request.json()?).await,
             ("POST", ["job"]) => self.begin(request.json()?),
-            (_, ["job", id, rest @ ..]) => {
-                of_job(&*id.parse().ok().and_then(|id| self.jobs.get(id)).ok_or_else(missing)?, request, rest)
-            }
-            _ => Err(missing()),
+            (_, ["job", id, rest @ ..]) => of_job(
+                &*id.parse().ok().and_then(|id| self.jobs.get(id)).ok_or_else(not_found)?,
+                request,
+                rest,
+            ),
+            _ => Err(not_found()),
         }
     }
 
@@ -161,16 +163,16 @@ impl<'s> Site<'s> {
 
     async fn cluster(&self, name: &str, rest: &[&str]) -> Result<Response, Response> {
         let inventory = self.inventory()?;
-        let name = inventory.clusters.keys().find(|known| known.as_str() == name).ok_or_else(missing)?;
+        let name = inventory.clusters.keys().find(|known| known.as_str() == name).ok_or_else(not_found)?;
         let ["past", seconds] = rest else {
             return self
                 .clusters
-                .look(self.session, &inventory, name)
+                .sample(self.session, &inventory, name)
                 .await
                 .map(Response::json)
-                .ok_or_else(missing);
+                .ok_or_else(not_found);
         };
-        let since = Duration::from_secs(seconds.parse().map_err(|_| missing())?);
+        let since = Duration::from_secs(seconds.parse().map_err(|_| not_found())?);
         Ok(Response::json(
             operation::recall(self.session, &inventory, (name, &inventory.nodes_of(name)), since, STEPS)
                 .await,
@@ -178,11 +180,11 @@ impl<'s> Site<'s> {
     }
 
     fn begin(&self, (command, typed): (String, BTreeMap<String, String>)) -> Result<Response, Response> {
-        let form = Form::of(&command).ok_or_else(missing)?;
+        let form = Form::for_command(&command).ok_or_else(not_found)?;
         self.jobs
-            .begin(self.session, form.words(&typed), form.file)
+            .begin(self.session, form.to_words(&typed), form.file)
             .map(Response::json)
-            .map_err(|why| Response::text(409, why))
+            .map_err(|reason| Response::text(409, reason))
     }
 }
 
@@ -205,8 +207,8 @@ fn of_job(job: &Job, request: &Request, rest: &[&str]) -> Result<Response, Respo
             Ok(Response::json(()))
         }
         ("POST", ["file"]) => {
-            Ok(Response::json(String::from_utf8_lossy(&job.take_secret().ok_or_else(missing)?)))
+            Ok(Response::json(String::from_utf8_lossy(&job.take_secret().ok_or_else(not_found)?)))
         }
-        _ => Err(missing()),
+        _ => Err(not_found()),
     }
 }

@@ -45,7 +45,7 @@ enum Question {
 
 /// Returns the value of `-o KnownHostsCommand=` that calls this program.
 pub fn known_hosts_command(program: &Path) -> String {
-    format!("{} {HOST_KEY_WORD} %t %f %K %H", jump::quoted(program))
+    format!("{} {HOST_KEY_WORD} %t %f %K %H", jump::quote_program(program))
 }
 
 /// Returns a path to the running executable. If its file was replaced or deleted, returns the `/proc` link,
@@ -58,14 +58,14 @@ pub fn own_program() -> std::io::Result<PathBuf> {
 /// Runs the helper if ssh started this process as one. `main` calls this before it parses any arguments.
 pub fn run_if_helper(arguments: &[OsString]) -> Option<ExitCode> {
     let socket = std::env::var_os(SOCKET_VARIABLE)?;
-    let words: Vec<String> =
+    let args: Vec<String> =
         arguments.iter().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
-    if let [word, number, host, port] = words.as_slice()
+    if let [word, number, host, port] = args.as_slice()
         && word == jump::WORD
     {
-        return Some(open_way(Path::new(&socket), number, host, port));
+        return Some(exec_proxy(Path::new(&socket), number, host, port));
     }
-    Some(match answer_to(&words, Path::new(&socket)) {
+    Some(match answer_to(&args, Path::new(&socket)) {
         Some(text) => {
             print_answer(&text);
             ExitCode::SUCCESS
@@ -80,8 +80,8 @@ fn print_answer(text: &str) {
     let _ = writeln!(out, "{text}");
 }
 
-fn answer_to(words: &[String], socket: &Path) -> Option<String> {
-    let key = match words {
+fn answer_to(args: &[String], socket: &Path) -> Option<String> {
+    let key = match args {
         [word, key @ ..] if word == HOST_KEY_WORD => Some((None, key)),
         [word, number, key @ ..] if word == jump::KEY_WORD => Some((Some(number.parse().ok()?), key)),
         _ => None,
@@ -96,7 +96,7 @@ fn answer_to(words: &[String], socket: &Path) -> Option<String> {
         // Printing a known_hosts line makes ssh accept the key. Printing nothing makes it refuse the key.
         return Some(format!("{name} {kind} {key}"));
     }
-    let question = match words {
+    let question = match args {
         [text] => Question::Prompt {
             text: text.clone(),
             is_confirmation: std::env::var("SSH_ASKPASS_PROMPT").is_ok_and(|kind| kind == "confirm"),
@@ -108,7 +108,7 @@ fn answer_to(words: &[String], socket: &Path) -> Option<String> {
 }
 
 /// Replaces this process with the ssh that connects through a jump host.
-fn open_way(socket: &Path, number: &str, host: &str, port: &str) -> ExitCode {
+fn exec_proxy(socket: &Path, number: &str, host: &str, port: &str) -> ExitCode {
     let arguments = || -> Option<Vec<String>> {
         let question =
             Question::Way { jump: number.parse().ok()?, host: host.to_owned(), port: port.to_owned() };

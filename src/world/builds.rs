@@ -19,14 +19,14 @@ pub fn own() -> Result<plan::Program, WorldError> {
         return Ok(plan::Program { others: beside(&path, own), ..planned(own, None) });
     }
     let describe = || Ok(planned(Program::own()?, None));
-    if cfg!(debug_assertions) { remembered(Path::new(RUNNING), describe) } else { describe() }
+    if cfg!(debug_assertions) { cached_description(Path::new(RUNNING), describe) } else { describe() }
 }
 
 /// Returns the description of a program from the file `PROGRAM.description`. If the file is from another
 /// build, calls `describe` and updates it. If there is no such file, only calls `describe`.
 ///
 /// The gate creates the file, because reading the large debug build in every command slows the tests.
-fn remembered(
+fn cached_description(
     program: &Path,
     describe: impl FnOnce() -> Result<plan::Program, WorldError>,
 ) -> Result<plan::Program, WorldError> {
@@ -43,10 +43,14 @@ fn remembered(
     {
         return Ok(plan::Program { digest, bytes, architecture, glibc, ..plan::Program::default() });
     }
-    let it = describe()?;
+    let described = describe()?;
     // If the file is read-only, the next process reads the program again.
-    let _ = std::fs::write(path, json!([build, it.digest, it.bytes, it.architecture, it.glibc]).to_string());
-    Ok(it)
+    let _ = std::fs::write(
+        path,
+        json!([build, described.digest, described.bytes, described.architecture, described.glibc])
+            .to_string(),
+    );
+    Ok(described)
 }
 
 /// Returns the description of a program that plans use.
@@ -99,12 +103,12 @@ mod tests {
             glibc: Some((2, 34)),
             ..plan::Program::default()
         };
-        let ask = |digest| remembered(&program, || Ok(description(digest))).unwrap();
+        let lookup = |digest| cached_description(&program, || Ok(description(digest))).unwrap();
         std::fs::write(&program, "one").unwrap();
-        assert_eq!((ask("a"), ask("b")), (description("a"), description("b")));
+        assert_eq!((lookup("a"), lookup("b")), (description("a"), description("b")));
         std::fs::write(directory.path().join("dkc.description"), "").unwrap();
-        assert_eq!((ask("c"), ask("d")), (description("c"), description("c")));
+        assert_eq!((lookup("c"), lookup("d")), (description("c"), description("c")));
         std::fs::write(&program, "another").unwrap();
-        assert_eq!(ask("e"), description("e"));
+        assert_eq!(lookup("e"), description("e"));
     }
 }

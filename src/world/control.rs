@@ -59,7 +59,7 @@ impl ControlClient {
         request: &ControlRequest,
         limit: Duration,
     ) -> Result<ControlReply, WorldError> {
-        let line = encode(request).map_err(|reason| self.failed(&reason))?;
+        let line = encode(request).map_err(|reason| self.error(&reason))?;
         let is_write = writes::is_write(request);
         if is_write {
             changes::note(Change::Write);
@@ -67,10 +67,10 @@ impl ControlClient {
         let answer = match &mut self.transport {
             Transport::Program(host) => host.ask_there(&self.dir, &line, limit).await?,
             Transport::Stream(stream) => {
-                exchange(stream, &line, limit).await.map_err(|reason| self.failed(&reason))?
+                exchange(stream, &line, limit).await.map_err(|reason| self.error(&reason))?
             }
         };
-        let reply = decode(&answer).map_err(|reason| self.failed(&reason))?;
+        let reply = decode(&answer).map_err(|reason| self.error(&reason))?;
         if is_write && writes::had_no_effect(request, &reply) {
             changes::retract(Change::Write);
         }
@@ -85,7 +85,7 @@ impl ControlClient {
         }
     }
 
-    fn failed(&self, reason: &str) -> WorldError {
+    fn error(&self, reason: &str) -> WorldError {
         no_daemon(&self.host, &self.dir, reason)
     }
 }
@@ -97,15 +97,15 @@ mod tests {
     use super::*;
 
     async fn check(answer: &'static str) -> Result<ControlReply, String> {
-        let (near, far) = UnixStream::pair().unwrap();
+        let (client_end, server_end) = UnixStream::pair().unwrap();
         let daemon = tokio::spawn(async move {
-            let mut far = BufReader::new(far);
+            let mut server_end = BufReader::new(server_end);
             let mut line = String::new();
-            far.read_line(&mut line).await.unwrap();
-            far.get_mut().write_all(answer.as_bytes()).await.unwrap();
+            server_end.read_line(&mut line).await.unwrap();
+            server_end.get_mut().write_all(answer.as_bytes()).await.unwrap();
             line
         });
-        let mut client = ControlClient::on_stream("h".parse().unwrap(), "/d", near);
+        let mut client = ControlClient::on_stream("h".parse().unwrap(), "/d", client_end);
         let reply = client.ask(&ControlRequest::Found, Duration::from_secs(5)).await;
         assert_eq!(daemon.await.unwrap(), "{\"do\":\"found\"}\n");
         reply.map_err(|error| error.to_string())
@@ -121,12 +121,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_write_without_a_reply_counts_as_a_change() {
-        let made = async |answer| {
+        let connect = async |answer| {
             let _ = check(answer).await;
-            changes::made()
+            changes::recorded()
         };
-        assert_eq!(changes::tracked(made("")).await, [Change::Write]);
+        assert_eq!(changes::track_changes(connect("")).await, [Change::Write]);
         let refusal = "{\"error\":{\"message\":\"no\",\"is_outcome_unknown\":false}}\n";
-        assert_eq!(changes::tracked(made(refusal)).await, []);
+        assert_eq!(changes::track_changes(connect(refusal)).await, []);
     }
 }

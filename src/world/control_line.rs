@@ -39,7 +39,7 @@ pub async fn exchange(
     limit: Duration,
 ) -> Result<String, String> {
     match tokio::time::timeout(limit, send_and_read(stream, line)).await {
-        Ok(answer) => answer.map_err(|error| why_not(&error)),
+        Ok(answer) => answer.map_err(|error| describe_error(&error)),
         Err(_) => Err(format!("no reply within {} s", limit.as_secs())),
     }
 }
@@ -53,7 +53,7 @@ async fn send_and_read(stream: &mut BufReader<UnixStream>, line: &str) -> std::i
 
 /// Describes an I/O error. A forwarded socket always opens, so a missing daemon shows up as a broken or reset
 /// connection.
-fn why_not(error: &std::io::Error) -> String {
+fn describe_error(error: &std::io::Error) -> String {
     match error.kind() {
         BrokenPipe | ConnectionReset => "nothing listens on its control socket".to_owned(),
         _ => error.to_string(),

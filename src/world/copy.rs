@@ -24,7 +24,7 @@ const DIGEST_LIMIT: Duration = Duration::from_secs(3600);
 const MODE_BITS: u32 = 0o777;
 
 const PUSH: &str = with_digest!(include_str!("scripts/push.sh"));
-const LOOK: &str = with_digest!(include_str!("scripts/file_info.sh"));
+const STAT: &str = with_digest!(include_str!("scripts/file_info.sh"));
 
 /// A script that prints one piece of a file. Arguments: $1 file, $2 index of the piece, $3 piece size in
 /// bytes.
@@ -84,23 +84,23 @@ impl Host {
         on_bytes: OnBytes<'_>,
     ) -> Result<String, WorldError> {
         let input = Input::File { path: &file.path, bytes: file.bytes, on_bytes };
-        self.push_or_look(file, to, "push", input).await
+        self.push_or_stat(file, to, "push", input).await
     }
 
     /// Returns the path that `push` would write, after the same checks of the destination. It copies nothing.
     pub async fn push_place(&self, file: &LocalFile, to: &str) -> Result<String, WorldError> {
-        self.push_or_look(file, to, "look", Input::Nothing).await
+        self.push_or_stat(file, to, "look", Input::Nothing).await
     }
 
-    async fn push_or_look(
+    async fn push_or_stat(
         &self,
         file: &LocalFile,
         to: &str,
-        how: &str,
+        push_mode: &str,
         input: Input<'_>,
     ) -> Result<String, WorldError> {
         let mode = format!("{:o}", file.mode);
-        let arguments = [to, file.name.as_str(), &mode, &file.digest, how];
+        let arguments = [to, file.name.as_str(), &mode, &file.digest, push_mode];
         let limit = limit_of(file.bytes);
         let script = Script { what: "push", text: PUSH, arguments: &arguments, input, limit };
         Ok(self.must(script).await?.text())
@@ -114,47 +114,52 @@ impl Host {
         into: &Path,
         on_bytes: OnBytes<'_>,
     ) -> Result<(PathBuf, u64), WorldError> {
-        let far = self.look_at(file).await?;
+        let remote = self.stat(file).await?;
         let name = Path::new(file).file_name().unwrap_or_default();
         let path = into.join(name);
-        let here = |what: &str| {
+        let local_error = |what: &str| {
             let what = format!("{what} {}", path.display());
             move |source| WorldError::Here { what, source }
         };
-        DirBuilder::new().recursive(true).mode(0o755).create(into).map_err(here("make the directory of"))?;
-        let mut part = Part::new(into, &self.address().to_string()).map_err(here("write"))?;
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o755)
+            .create(into)
+            .map_err(local_error("make the directory of"))?;
+        let mut part = Part::new(into, &self.address().to_string()).map_err(local_error("write"))?;
         let mut digest = Sha256::new();
-        let mut got = 0;
-        while got < far.bytes {
-            let piece = self.piece(file, got / PIECE_BYTES).await?;
-            let wanted =
-                piece.get(..(far.bytes - got).min(PIECE_BYTES) as usize).ok_or_else(|| self.changed(file))?;
+        let mut received = 0;
+        while received < remote.bytes {
+            let piece = self.piece(file, received / PIECE_BYTES).await?;
+            let wanted = piece
+                .get(..(remote.bytes - received).min(PIECE_BYTES) as usize)
+                .ok_or_else(|| self.changed_error(file))?;
             digest.update(wanted);
-            part.file.write_all(wanted).map_err(here("write"))?;
-            got += wanted.len() as u64;
-            on_bytes(got as usize, far.bytes as usize);
+            part.file.write_all(wanted).map_err(local_error("write"))?;
+            received += wanted.len() as u64;
+            on_bytes(received as usize, remote.bytes as usize);
         }
-        if hex::encode(digest.finalize()) != far.digest {
-            return Err(self.changed(file));
+        if hex::encode(digest.finalize()) != remote.digest {
+            return Err(self.changed_error(file));
         }
-        part.settle(&path, far.mode).map_err(here("write"))?;
-        Ok((path, far.bytes))
+        part.settle(&path, remote.mode).map_err(local_error("write"))?;
+        Ok((path, remote.bytes))
     }
 
     /// Returns the size of the file that `pull` would copy.
     pub async fn pull_bytes(&self, file: &str) -> Result<u64, WorldError> {
-        Ok(self.look_at(file).await?.bytes)
+        Ok(self.stat(file).await?.bytes)
     }
 
-    async fn look_at(&self, file: &str) -> Result<RemoteFileInfo, WorldError> {
-        let said = self.must(Script::new("pull", LOOK, &[file], DIGEST_LIMIT)).await?.text();
-        let words: Vec<&str> = said.split_whitespace().collect();
+    async fn stat(&self, file: &str) -> Result<RemoteFileInfo, WorldError> {
+        let output = self.must(Script::new("pull", STAT, &[file], DIGEST_LIMIT)).await?.text();
+        let fields: Vec<&str> = output.split_whitespace().collect();
         let parsed = || {
-            let [bytes, mode, digest] = words.as_slice() else { return None };
+            let [bytes, mode, digest] = fields.as_slice() else { return None };
             let mode = u32::from_str_radix(mode, 8).ok()? & MODE_BITS;
             Some(RemoteFileInfo { bytes: bytes.parse().ok()?, mode, digest: (*digest).to_owned() })
         };
-        parsed().ok_or_else(|| self.failed("pull", 0, b"invalid reply"))
+        parsed().ok_or_else(|| self.script_error("pull", 0, b"invalid reply"))
     }
 
     async fn piece(&self, file: &str, number: u64) -> Result<Vec<u8>, WorldError> {
@@ -163,8 +168,8 @@ impl Host {
         Ok(self.must(Script::new("pull", PIECE, &arguments, limit_of(PIECE_BYTES))).await?.stdout)
     }
 
-    fn changed(&self, file: &str) -> WorldError {
-        self.failed("pull", 0, format!("{file} changed while it was read").as_bytes())
+    fn changed_error(&self, file: &str) -> WorldError {
+        self.script_error("pull", 0, format!("{file} changed while it was read").as_bytes())
     }
 }
 
@@ -182,8 +187,8 @@ struct Part {
 }
 
 impl Part {
-    fn new(dir: &Path, whose: &str) -> std::io::Result<Part> {
-        let path = dir.join(format!(".dkc-pull-{whose}-{}", std::process::id()));
+    fn new(dir: &Path, label: &str) -> std::io::Result<Part> {
+        let path = dir.join(format!(".dkc-pull-{label}-{}", std::process::id()));
         let _ = std::fs::remove_file(&path);
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
         Ok(Part { path, file, is_settled: false })
@@ -236,8 +241,8 @@ mod tests {
     #[tokio::test]
     async fn a_pushed_file_is_pulled_back_unchanged_with_its_mode() {
         let dir = tempfile::tempdir().unwrap();
-        let (far, near) = (dir.path().join("far"), dir.path().join("near"));
-        std::fs::create_dir(&far).unwrap();
+        let (remote, local) = (dir.path().join("far"), dir.path().join("near"));
+        std::fs::create_dir(&remote).unwrap();
         let bytes = large(&dir.path().join("data.bin"));
         let file = LocalFile::read(&dir.path().join("data.bin")).unwrap();
         let sent = AtomicUsize::new(0);
@@ -245,19 +250,19 @@ mod tests {
             assert_eq!(all, bytes.len());
             assert!(now > sent.swap(now, Ordering::Relaxed));
         };
-        let place = far.join("data.bin").display().to_string();
-        for to in [far.display().to_string(), place.clone()] {
+        let place = remote.join("data.bin").display().to_string();
+        for to in [remote.display().to_string(), place.clone()] {
             sent.store(0, Ordering::Relaxed);
             assert_eq!(host().push_place(&file, &to).await.unwrap(), place);
             assert_eq!(host().push(&file, &to, &count).await.unwrap(), place);
             assert_eq!(sent.load(Ordering::Relaxed), bytes.len());
         }
         sent.store(0, Ordering::Relaxed);
-        let (path, size) = host().pull(&place, &near, &count).await.unwrap();
-        assert_eq!((path.clone(), size), (near.join("data.bin"), bytes.len() as u64));
+        let (path, size) = host().pull(&place, &local, &count).await.unwrap();
+        assert_eq!((path.clone(), size), (local.join("data.bin"), bytes.len() as u64));
         assert!(std::fs::read(&path).unwrap() == bytes);
         assert_eq!(path.metadata().unwrap().mode() & 0o777, 0o750);
-        assert_eq!((names(&far), names(&near)), (vec!["data.bin".into()], vec!["data.bin".into()]));
+        assert_eq!((names(&remote), names(&local)), (vec!["data.bin".into()], vec!["data.bin".into()]));
     }
 
     #[tokio::test]

@@ -56,7 +56,7 @@ impl Host {
             STATUS_CHANGED => {
                 Err(WorldError::Changed { host: self.address().clone(), path: file.path.to_owned() })
             }
-            status => Err(self.failed("write file", status, &output.stderr)),
+            status => Err(self.script_error("write file", status, &output.stderr)),
         }
     }
 
@@ -92,7 +92,7 @@ impl Host {
         Ok(true)
     }
 
-    pub(crate) fn failed(&self, what: &'static str, status: i32, stderr: &[u8]) -> WorldError {
+    pub(crate) fn script_error(&self, what: &'static str, status: i32, stderr: &[u8]) -> WorldError {
         let stderr = String::from_utf8_lossy(stderr).into_owned();
         WorldError::Failed { host: self.address().clone(), what, status, stderr }
     }
@@ -165,9 +165,9 @@ mod tests {
                 operation: "op-1",
                 replaces,
             };
-            let got = host.write_file(file).await.map_err(|error| error.to_string());
+            let actual = host.write_file(file).await.map_err(|error| error.to_string());
             let want = want.map_err(|end| format!("{path} on 127.0.0.1 {end}"));
-            assert_eq!(got, want);
+            assert_eq!(actual, want);
         };
         let changed = Err("has changed since the plan was made");
         let (one, other) = (digest_of(b"one"), digest_of(b"other"));

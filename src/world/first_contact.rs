@@ -29,14 +29,14 @@ impl World {
         if new.len() < KEYS_TOGETHER_MIN || !self.prompts.is_interactive() {
             return;
         }
-        let looks = new.iter().map(|(address, host)| async move {
+        let probes = new.iter().map(|(address, host)| async move {
             match self.shown_key(address, host).await {
                 Ok(KeyVerdict::Unknown(fingerprint)) => Some(((*address).clone(), fingerprint)),
                 // Skip a host that presents no key. Opening it later reports the error.
                 _ => None,
             }
         });
-        let shown = futures::stream::iter(looks).buffer_unordered(WIDTH).collect::<Vec<_>>().await;
+        let shown = futures::stream::iter(probes).buffer_unordered(WIDTH).collect::<Vec<_>>().await;
         let shown: BTreeMap<HostAddress, String> = shown.into_iter().flatten().collect();
         if shown.len() >= KEYS_TOGETHER_MIN {
             self.prompts.ask_about_keys(&shown).await;

@@ -90,11 +90,11 @@ mod tests {
             input: Input::Nothing,
             limit: FOLLOW_LIMIT,
         };
-        let has_begun = tokio::sync::Notify::new();
-        let on_line = |_: &str| has_begun.notify_one();
+        let has_started = tokio::sync::Notify::new();
+        let on_line = |_: &str| has_started.notify_one();
         tokio::select! {
             ended = host.follow(script, &on_line) => panic!("it ended: {ended:?}"),
-            () = has_begun.notified() => {}
+            () = has_started.notified() => {}
         }
         let is_gone = async {
             while !std::path::Path::new(&gone).exists() {

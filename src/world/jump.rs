@@ -73,8 +73,9 @@ impl SshConfig {
             command.args(["-l", "-F", &ssh_name(&self.hostname, self.port), "-f", file]);
             command.stdin(std::process::Stdio::null()).kill_on_drop(true);
             if let Ok(Ok(output)) = tokio::time::timeout(MASTER_LIMIT, command.output()).await {
-                let said = String::from_utf8_lossy(&output.stdout);
-                let found = said.split("# Host ").filter(|found| found.contains(" REVOKED\n") == are_revoked);
+                let stdout = String::from_utf8_lossy(&output.stdout);
+                let found =
+                    stdout.split("# Host ").filter(|found| found.contains(" REVOKED\n") == are_revoked);
                 keys.extend(
                     found
                         .filter_map(|found| found.split_whitespace().find(|word| word.starts_with("SHA256:")))
@@ -128,7 +129,7 @@ fn destination(user: Option<&str>, port: Option<u16>) -> Vec<String> {
 
 /// Returns the jump hosts of this configuration, in connection order. As in ssh, only the first jump host may
 /// have jump hosts of its own.
-pub async fn way_to(own: &SshConfig) -> Vec<Hop> {
+pub async fn route_to(own: &SshConfig) -> Vec<Hop> {
     let mut hops: Vec<Hop> = Vec::new();
     let mut before = own.proxy_jump.clone();
     while let Some(jump) = before.take() {
@@ -183,7 +184,7 @@ impl Hop {
         if self.own.knows_gssapi_key_exchange {
             options.push("GSSAPIKeyExchange=no".into());
         }
-        options.push(format!("KnownHostsCommand={} {KEY_WORD} {number} %t %f %K %H", quoted(program)));
+        options.push(format!("KnownHostsCommand={} {KEY_WORD} {number} %t %f %K %H", quote_program(program)));
         options.extend(number.checked_sub(1).map(|before| proxy_command(program, before)));
         all.extend(options.into_iter().flat_map(|option| ["-o".to_owned(), option]));
         all.extend(["--".to_owned(), self.host.clone()]);
@@ -216,7 +217,7 @@ pub fn proxy_command(program: &Path, number: usize) -> String {
 }
 
 /// Quotes the program's path for use as the first word of a `KnownHostsCommand`.
-pub fn quoted(program: &Path) -> String {
+pub fn quote_program(program: &Path) -> String {
     format!("\"{}\"", program.display().to_string().replace('%', "%%"))
 }
 

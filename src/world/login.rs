@@ -68,7 +68,7 @@ impl Asker for NoAsker {
 pub struct LoginPrompts {
     asker: Arc<dyn Asker>,
     /// Held from the time a question is asked until its answer has been accepted or refused.
-    asking: Arc<tokio::sync::Mutex<()>>,
+    prompt_lock: Arc<tokio::sync::Mutex<()>>,
     known: Mutex<LoginCache>,
 }
 
@@ -101,7 +101,7 @@ struct LoginCache {
 
 impl LoginPrompts {
     pub fn new(asker: Arc<dyn Asker>) -> Self {
-        LoginPrompts { asker, asking: Arc::default(), known: Mutex::default() }
+        LoginPrompts { asker, prompt_lock: Arc::default(), known: Mutex::default() }
     }
 
     pub fn expect(&self, hosts: impl Iterator<Item = (HostAddress, String)>) {
@@ -142,7 +142,7 @@ impl LoginPrompts {
 
     /// Returns whether a question is open, or its answer has not been accepted or refused yet.
     pub fn is_somebody_asked(&self) -> bool {
-        self.asking.try_lock().is_err()
+        self.prompt_lock.try_lock().is_err()
     }
 
     pub fn has_accepted(&self, address: &HostAddress) -> bool {
@@ -158,7 +158,7 @@ impl LoginPrompts {
 
     /// Asks the operator one combined question about the keys of several hosts.
     pub async fn ask_about_keys(&self, shown: &BTreeMap<HostAddress, String>) {
-        let _one_at_a_time = self.asking.lock().await;
+        let _one_at_a_time = self.prompt_lock.lock().await;
         let lines: String =
             shown.iter().map(|(address, fingerprint)| format!("  {address}  {fingerprint}\n")).collect();
         let question = format!(
@@ -228,7 +228,7 @@ pub struct Login {
     is_host_key_only: bool,
     prompts: Arc<LoginPrompts>,
     /// The jump hosts on the route to the host, in order.
-    way: OnceLock<Vec<Hop>>,
+    route: OnceLock<Vec<Hop>>,
     /// The pid of this login's ssh, or 0 before it starts. A question from any other ssh is about a jump
     /// host.
     ssh: AtomicU32,
@@ -263,7 +263,7 @@ struct State {
     /// The jump host whose key was refused, and why.
     jump_verdict: Option<(String, KeyVerdict)>,
     password: Option<SentPassword>,
-    is_asked_again: bool,
+    is_retry: bool,
     prompt_guard: Option<OwnedMutexGuard<()>>,
     /// Passwords sent to jump hosts in this attempt. If the same prompt comes again, the password was
     /// refused.
@@ -278,12 +278,12 @@ struct SentPassword {
 
 impl Login {
     pub fn new(address: HostAddress, host: &model::Host, prompts: Arc<LoginPrompts>) -> Arc<Self> {
-        Arc::new(Self::with(address, host, prompts, false))
+        Arc::new(Self::with_options(address, host, prompts, false))
     }
 
     /// Creates a login that stops once the host has presented its key.
     pub fn host_key_only(address: HostAddress, host: &model::Host, prompts: Arc<LoginPrompts>) -> Arc<Self> {
-        Arc::new(Self::with(address, host, prompts, true))
+        Arc::new(Self::with_options(address, host, prompts, true))
     }
 
     /// The name of [`Login::host_key_only`] in releases up to 0.2.0.
@@ -292,7 +292,7 @@ impl Login {
         Self::host_key_only(address, host, prompts)
     }
 
-    fn with(
+    fn with_options(
         address: HostAddress,
         host: &model::Host,
         prompts: Arc<LoginPrompts>,
@@ -309,7 +309,7 @@ impl Login {
             accept_new: host.accept_new,
             is_host_key_only,
             prompts,
-            way: OnceLock::new(),
+            route: OnceLock::new(),
             ssh: AtomicU32::new(0),
             waiting: AtomicUsize::new(0),
             has_failed: AtomicBool::new(false),
@@ -327,15 +327,15 @@ impl Login {
     }
 
     /// Sets the jump hosts and the revoked keys. Must be called before ssh starts.
-    pub fn set_way(&self, way: Vec<Hop>, revoked: Vec<String>) {
+    pub fn set_way(&self, route: Vec<Hop>, revoked: Vec<String>) {
         self.state().revoked = revoked;
 
         // `World::host` runs one login per host at a time, so the route is set only once.
-        let _ = self.way.set(way);
+        let _ = self.route.set(route);
     }
 
     pub fn way(&self) -> &[Hop] {
-        self.way.get().map_or(&[], Vec::as_slice)
+        self.route.get().map_or(&[], Vec::as_slice)
     }
 
     pub fn jump_pins(&self, name: &str) -> Vec<String> {
@@ -423,20 +423,20 @@ impl Login {
         if !self.is_interactive() {
             return Err("sudo needs its password, and there is no terminal for that".into());
         }
-        let mut turn = self.prompts.asking.lock().await;
+        let mut guard = self.prompts.prompt_lock.lock().await;
         let known = self.prompts.known().of_sudo.get(&self.user).cloned();
         if let Some(known) = known {
-            drop(turn);
+            drop(guard);
             if refusal(known.clone()).await.is_none() {
                 return Ok(known);
             }
-            turn = self.prompts.asking.lock().await;
+            guard = self.prompts.prompt_lock.lock().await;
         }
         let prompt = format!("[{0}@{1}] sudo password for '{0}':", self.user, self.address);
         let typed = self.prompts.ask_secret(prompt).await.ok_or("no password for sudo was given")?;
         refusal(typed.clone()).await.map_or(Ok(()), Err)?;
         self.prompts.known().of_sudo.entry(self.user.clone()).or_insert(typed.clone());
-        drop(turn);
+        drop(guard);
         Ok(typed)
     }
 
@@ -462,7 +462,7 @@ impl Login {
         if let Some(verdict) = self.verdict() {
             return verdict == KeyVerdict::Trusted;
         }
-        let is_trusted = self.accept_new || self.person_trusts(kind, fingerprint).await;
+        let is_trusted = self.accept_new || self.operator_trusts(kind, fingerprint).await;
         if is_trusted {
             self.prompts.accept_key(&self.address, fingerprint);
         }
@@ -504,7 +504,7 @@ impl Login {
             return unknown;
         }
         self.waiting.fetch_add(1, Ordering::Relaxed);
-        let _one_at_a_time = self.prompts.asking.lock().await;
+        let _one_at_a_time = self.prompts.prompt_lock.lock().await;
         let by_pin = self.prompts.jump_verdict_by_pin(name, fingerprint);
         let was_declined = self.prompts.known().declined_jump_keys.contains(name);
         let verdict = match by_pin {
@@ -525,12 +525,12 @@ impl Login {
         verdict
     }
 
-    async fn person_trusts(&self, kind: &str, fingerprint: &str) -> bool {
+    async fn operator_trusts(&self, kind: &str, fingerprint: &str) -> bool {
         if !self.is_interactive() || self.prompts.has_declined(&self.address) {
             return false;
         }
         self.waiting.fetch_add(1, Ordering::Relaxed);
-        let _one_at_a_time = self.prompts.asking.lock().await;
+        let _one_at_a_time = self.prompts.prompt_lock.lock().await;
         let question = format!("{} presents {kind} key {fingerprint}. Trust it?", self.address);
         let is_trusted = self.prompts.ask(question, false).await;
         self.waiting.fetch_sub(1, Ordering::Relaxed);
@@ -569,7 +569,7 @@ impl Login {
     }
 
     async fn jump_password(&self, prompt: &str) -> Option<String> {
-        let _one_at_a_time = self.prompts.asking.lock().await;
+        let _one_at_a_time = self.prompts.prompt_lock.lock().await;
         let refused = self.state().given_to_jump_hosts.get(prompt).cloned();
         let typed = self.prompts.known().by_jump_prompt.get(prompt).cloned();
         let secret = match typed.filter(|typed| Some(typed) != refused.as_ref()) {
@@ -587,10 +587,10 @@ impl Login {
             self.failed.notify_one();
             return None;
         }
-        let guard = self.prompts.asking.clone().lock_owned().await;
+        let guard = self.prompts.prompt_lock.clone().lock_owned().await;
         let remembered = self.prompts.password_for(&self.user, &self.address);
         let is_fresh = remembered.is_none();
-        let before = if self.state().is_asked_again { "The password was refused.\n" } else { "" };
+        let before = if self.state().is_retry { "The password was refused.\n" } else { "" };
         let prompt = format!("{before}[{0}@{1}] Login password for '{0}':", self.user, self.address);
         let secret = match remembered {
             Some(secret) => secret,
@@ -607,7 +607,7 @@ impl Login {
 
     /// Passes any other prompt of ssh to the operator, such as one for a passphrase or a one-time code.
     async fn other_question(&self, prompt: &str, is_confirmation: bool) -> Option<String> {
-        let _one_at_a_time = self.prompts.asking.lock().await;
+        let _one_at_a_time = self.prompts.prompt_lock.lock().await;
         let wants_yes_or_no = is_confirmation || prompt.contains("(yes/no");
         if wants_yes_or_no {
             let is_yes = self.prompts.ask(prompt.trim().to_owned(), false).await;
@@ -648,7 +648,7 @@ impl Login {
         self.has_failed.store(false, Ordering::Relaxed);
         // Consume a pending notification, which would abort the next attempt.
         let _ = futures::FutureExt::now_or_never(self.failed.notified());
-        self.state().is_asked_again = true;
+        self.state().is_retry = true;
     }
 
     /// Handles a failed login. It forgets the password and lets other logins ask their questions.
@@ -680,11 +680,11 @@ mod tests {
     use super::*;
 
     #[derive(Default)]
-    struct Typist {
+    struct FakeOperator {
         answers: Mutex<Vec<&'static str>>,
         seen: Mutex<Vec<String>>,
     }
-    impl Asker for Typist {
+    impl Asker for FakeOperator {
         fn is_terminal(&self) -> bool {
             true
         }
@@ -705,14 +705,15 @@ mod tests {
         }
     }
 
-    fn prompts(answers: &[&'static str]) -> (Arc<Typist>, Arc<LoginPrompts>) {
-        let typist = Arc::new(Typist { answers: Mutex::new(answers.to_vec()), seen: Mutex::default() });
-        (typist.clone(), Arc::new(LoginPrompts::new(typist)))
+    fn prompts(answers: &[&'static str]) -> (Arc<FakeOperator>, Arc<LoginPrompts>) {
+        let operator =
+            Arc::new(FakeOperator { answers: Mutex::new(answers.to_vec()), seen: Mutex::default() });
+        (operator.clone(), Arc::new(LoginPrompts::new(operator)))
     }
 
     #[tokio::test]
     async fn a_password_is_prompted_for_once_and_tried_on_the_other_hosts() {
-        let (typist, prompts) = prompts(&["geheim", "y"]);
+        let (operator, prompts) = prompts(&["geheim", "y"]);
         let names: Vec<HostAddress> =
             ["10.0.0.10", "10.0.0.11", "10.0.0.12"].map(|n| n.parse().unwrap()).to_vec();
         prompts.expect(names.iter().map(|name| (name.clone(), "dkc".into())));
@@ -723,12 +724,12 @@ mod tests {
         }
         let want =
             ["[dkc@10.0.0.10] Login password for 'dkc':", "Use it for the other 2 hosts with user dkc?"];
-        assert_eq!(*typist.seen.lock(), want);
+        assert_eq!(*operator.seen.lock(), want);
     }
 
     #[tokio::test]
     async fn a_host_gets_one_attempt_and_a_refused_password_is_not_retried() {
-        let (typist, prompts) = prompts(&["falsch", "richtig"]);
+        let (operator, prompts) = prompts(&["falsch", "richtig"]);
         let login = Login::new("h".parse().unwrap(), &host(&[]), prompts.clone());
         assert_eq!(login.answer("Password:", false).await.as_deref(), Some("falsch"));
         assert_eq!(login.answer("Password:", false).await, None);
@@ -736,12 +737,12 @@ mod tests {
         login.gave_up();
         let again = Login::new("h".parse().unwrap(), &host(&[]), prompts);
         assert_eq!(again.answer("Password:", false).await.as_deref(), Some("richtig"));
-        assert_eq!(typist.seen.lock().len(), 2);
+        assert_eq!(operator.seen.lock().len(), 2);
     }
 
     #[tokio::test]
     async fn a_jump_host_gets_one_prompt_in_its_own_name_and_another_after_a_refusal() {
-        let (typist, prompts) = prompts(&["falsch", "sprung", "geheim"]);
+        let (operator, prompts) = prompts(&["falsch", "sprung", "geheim"]);
         let prompt = "dkc@10.0.0.1's password: ";
         let login = |name: &str| {
             let login = Login::new(name.parse().unwrap(), &host(&[]), prompts.clone());
@@ -760,7 +761,7 @@ mod tests {
             "[10.0.0.10] dkc@10.0.0.1's password:",
             "[dkc@10.0.0.11] Login password for 'dkc':",
         ];
-        assert_eq!(*typist.seen.lock(), want);
+        assert_eq!(*operator.seen.lock(), want);
     }
 
     #[tokio::test]

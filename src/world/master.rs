@@ -74,14 +74,14 @@ pub async fn look_at_key(
 pub(super) async fn log_in(place: &ConnectionFiles, login: &Arc<Login>, port: u16) -> Result<(), WorldError> {
     let name = login.alias.as_ref().unwrap_or(&login.address);
     let own = SshConfig::of(name.as_str(), Some(&login.user), other_port(port)).await;
-    login.set_way(jump::way_to(&own).await, own.revoked.clone());
+    login.set_way(jump::route_to(&own).await, own.revoked.clone());
     let _turn = if own.has_jump_host() { JUMPING.acquire().await.ok() } else { None };
     let mut passwords = 1..PASSWORDS_MAX;
     let mut pauses_ms = DROPPED_PAUSES_MS.into_iter();
     loop {
-        let began = Instant::now();
+        let started = Instant::now();
         let Err(error) = attempt(place, login, port, &own).await else { return Ok(()) };
-        let is_dropped = began.elapsed() < DROPPED_WITHIN
+        let is_dropped = started.elapsed() < DROPPED_WITHIN
             && ["closed", "reset"].iter().any(|word| error.to_string().contains(word));
         match login.end_attempt() {
             LoginStage::OtherKey => {}
@@ -106,30 +106,31 @@ async fn attempt(
     port: u16,
     own: &SshConfig,
 ) -> Result<(), WorldError> {
-    let here = |source| WorldError::Here { what: "start ssh".into(), source };
-    let ask = place.path(".ask");
-    let listener = UnixListener::bind(&ask).map_err(here)?;
+    let local_error = |source| WorldError::Here { what: "start ssh".into(), source };
+    let askpass_socket = place.path(".ask");
+    let listener = UnixListener::bind(&askpass_socket).map_err(local_error)?;
     let helper = tokio::spawn(askpass::serve(listener, login.clone()));
     let log_path = place.path(".log");
-    let log = std::fs::File::create(&log_path).map_err(here)?;
+    let log = std::fs::File::create(&log_path).map_err(local_error)?;
     let has_jump_host = own.has_jump_host();
-    let mut command = master_command(&place.path(""), &ask, login, port, own).map_err(here)?;
+    let mut command =
+        master_command(&place.path(""), &askpass_socket, login, port, own).map_err(local_error)?;
     command
         .stdin(ProcessStdio::null())
         .stdout(ProcessStdio::null())
         .stderr(log)
         .kill_on_drop(true)
         .process_group(0);
-    let mut child = command.spawn().map_err(here)?;
+    let mut child = command.spawn().map_err(local_error)?;
     login.started(child.id().unwrap_or_default());
     let status = wait_for_login(&mut child, login).await;
     helper.abort();
-    let _ = std::fs::remove_file(&ask);
-    let said = std::fs::read_to_string(&log_path).unwrap_or_default();
+    let _ = std::fs::remove_file(&askpass_socket);
+    let stderr = std::fs::read_to_string(&log_path).unwrap_or_default();
     let _ = std::fs::remove_file(&log_path);
     match status {
         Some(true) => verify(&place.path(""), login, key_was_checked(login.verdict())).await,
-        Some(false) => Err(why_refused(login, &said, has_jump_host)),
+        Some(false) => Err(login_error(login, &stderr, has_jump_host)),
         None => Err(silent(login, Silence::Timeout, no_answer(LOGIN_LIMIT))),
     }
 }
@@ -175,7 +176,7 @@ fn key_was_checked(verdict: Option<KeyVerdict>) -> bool {
 /// configuration, because ssh uses the first value that it sees.
 fn master_command(
     master: &Path,
-    ask: &Path,
+    askpass_socket: &Path,
     login: &Login,
     port: u16,
     own: &SshConfig,
@@ -199,7 +200,7 @@ fn master_command(
     }
     command.args(["-o", &connect_timeout(own.has_jump_host())]);
     command.args(["-o", &format!("KnownHostsCommand={}", askpass::known_hosts_command(&program))]);
-    command.env(askpass::SOCKET_VARIABLE, ask).env_remove("DISPLAY");
+    command.env(askpass::SOCKET_VARIABLE, askpass_socket).env_remove("DISPLAY");
     // Set this even without a terminal. The ssh of a jump host ignores BatchMode and would prompt directly.
     command.env("SSH_ASKPASS", &program).env("SSH_ASKPASS_REQUIRE", "force");
     // The inventory's address applies even if the alias has changed or is unknown on this machine.
@@ -275,8 +276,8 @@ fn no_answer(limit: Duration) -> String {
     format!("no reply within {} s", limit.as_secs())
 }
 
-/// Builds the error for a failed login, from the host key verdicts and ssh's standard error (`said`).
-fn why_refused(login: &Login, said: &str, has_jump_host: bool) -> WorldError {
+/// Builds the error for a failed login, from the host key verdicts and ssh's standard error (`stderr`).
+fn login_error(login: &Login, stderr: &str, has_jump_host: bool) -> WorldError {
     if let Some(message) = login.revocation() {
         return silent(login, Silence::Login, message);
     }
@@ -306,7 +307,7 @@ fn why_refused(login: &Login, said: &str, has_jump_host: bool) -> WorldError {
         }
         _ => {}
     }
-    let (kind, message) = classify(said, login.gave_password() || login.password_was_refused());
+    let (kind, message) = classify(stderr, login.gave_password() || login.password_was_refused());
     // ssh does not pass on messages of a jump host's ssh once it has started a master.
     let message = if has_jump_host && kind == Silence::Unreachable {
         format!("{message}; connected via jump host, try: ssh {}@{}", login.user, login.address)
@@ -316,13 +317,13 @@ fn why_refused(login: &Login, said: &str, has_jump_host: bool) -> WorldError {
     silent(login, kind, message)
 }
 
-fn classify(said: &str, gave_password: bool) -> (Silence, String) {
-    let mut lines = said.lines().map(str::trim).filter(|line| !line.is_empty());
+fn classify(stderr: &str, sent_password: bool) -> (Silence, String) {
+    let mut lines = stderr.lines().map(str::trim).filter(|line| !line.is_empty());
     // This line is only a consequence of the closed connection. The line before it gives the cause.
     let is_consequence = |line: &&str| line.contains("closed by UNKNOWN port");
     let last =
-        lines.rfind(|line| !is_consequence(line)).or(said.lines().next()).unwrap_or("ssh gave no reason");
-    let has = |words: &[&str]| words.iter().any(|word| said.contains(word));
+        lines.rfind(|line| !is_consequence(line)).or(stderr.lines().next()).unwrap_or("ssh gave no reason");
+    let has = |phrases: &[&str]| phrases.iter().any(|word| stderr.contains(word));
     if has(&["during banner exchange"]) && !has(&["closed", "reset"]) {
         return (Silence::Hangs, HANGS.into());
     }
@@ -332,15 +333,15 @@ fn classify(said: &str, gave_password: bool) -> (Silence, String) {
     if has(&["Bad configuration option"]) {
         return (Silence::Other, format!("ssh on this machine is older than OpenSSH 8.5 ({last})"));
     }
-    if has(&["Too many authentication failures"]) && !gave_password {
+    if has(&["Too many authentication failures"]) && !sent_password {
         return (
             Silence::Login,
             "ssh offered too many keys: set IdentitiesOnly yes and IdentityFile for it".into(),
         );
     }
-    if has(&["Permission denied"]) || gave_password {
-        let what = if gave_password { "the password was refused" } else { "login refused" };
-        return (Silence::Login, format!("{what} ({last})"));
+    if has(&["Permission denied"]) || sent_password {
+        let message = if sent_password { "the password was refused" } else { "login refused" };
+        return (Silence::Login, format!("{message} ({last})"));
     }
     if has(&["refused", "No route", "unreachable", "resolve", "closed", "reset", "not known"]) {
         return (Silence::Unreachable, last.to_owned());
@@ -354,8 +355,8 @@ mod tests {
 
     #[test]
     fn causes_of_ssh_failures_are_distinguished() {
-        let check = |said: &str, gave_password: bool, want: Silence| {
-            assert_eq!(classify(said, gave_password).0, want)
+        let check = |stderr: &str, sent_password: bool, want: Silence| {
+            assert_eq!(classify(stderr, sent_password).0, want)
         };
         check("ssh: connect to host 10.0.0.1 port 22: Connection timed out", false, Silence::Timeout);
         check("ssh: connect to host 10.0.0.1 port 22: Connection refused", false, Silence::Unreachable);

@@ -197,11 +197,11 @@ impl Host {
 
     /// Runs the script. A non-zero exit status becomes an error that includes the script's standard error.
     pub async fn must(&self, script: Script<'_>) -> Result<Output, WorldError> {
-        let what = script.what;
+        let action = script.what;
         let output = self.run(script).await?;
         match output.status {
             0 => Ok(output),
-            status => Err(self.failed(what, status, &output.stderr)),
+            status => Err(self.script_error(action, status, &output.stderr)),
         }
     }
 
@@ -314,7 +314,7 @@ impl World {
     }
 
     /// Sets the id under which hosts record the files that this session writes.
-    pub(crate) fn know_inventory(&self, id: String) {
+    pub(crate) fn set_inventory_id(&self, id: String) {
         *self.inventory_id.lock() = id;
     }
 
@@ -371,8 +371,8 @@ impl World {
             is_private(dir) && dir.as_os_str().len() + name.len() + 8 <= SOCKET_PATH_MAX_BYTES
         };
         let dir = runtime.filter(fits).unwrap_or_else(|| PathBuf::from("/tmp")).join(name);
-        let made = DirBuilder::new().mode(0o700).create(&dir);
-        made.map_err(|source| WorldError::Here { what: format!("make {}", dir.display()), source })?;
+        let created = DirBuilder::new().mode(0o700).create(&dir);
+        created.map_err(|source| WorldError::Here { what: format!("make {}", dir.display()), source })?;
         *present = Some(dir.clone());
         Ok(dir)
     }

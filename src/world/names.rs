@@ -33,7 +33,7 @@ pub async fn unknown_to(host: &Host, names: &BTreeSet<HostAddress>) -> BTreeSet<
 
 /// Returns the advice for a server's name that other hosts cannot resolve. `saved` is the inventory on disk.
 pub fn advice(saved: &Inventory, name: &HostAddress) -> String {
-    let alias = SshAlias::of(name);
+    let alias = SshAlias::lookup(name);
     let address = alias.as_ref().map_or("IP-ADDRESS", |alias| &alias.host_name);
     let command = if saved.hosts.contains_key(name) {
         format!("modify host {name} --address {address}")
@@ -56,7 +56,7 @@ pub fn with_alias_users(mut edited: EditOutcome) -> EditOutcome {
     let new = edited.inventory.hosts.iter().filter(|(name, host)| {
         !edited.before.hosts.contains_key(*name) && !host.local && host.user == DEFAULT_USER
     });
-    let users = new.filter_map(|(name, _)| Some((name.clone(), SshAlias::of(name)?.user?)));
+    let users = new.filter_map(|(name, _)| Some((name.clone(), SshAlias::lookup(name)?.user?)));
     for (name, user) in Vec::from_iter(users) {
         let line = format!("host {name}: registered with user {user}, from ~/.ssh/config");
         let request = ModifyHost { hosts: vec![name.clone()], user: Change::Set(user), ..Default::default() };
@@ -79,9 +79,9 @@ pub(crate) struct SshAlias {
 
 impl SshAlias {
     /// Returns `None` unless the configuration gives the name another `HostName`.
-    fn of(name: &HostAddress) -> Option<SshAlias> {
+    fn lookup(name: &HostAddress) -> Option<SshAlias> {
         let settings = SshAlias::settings(name).filter(|_| name.ip().is_none())?;
-        Some(settings).filter(|it| !it.host_name.eq_ignore_ascii_case(name.as_str()))
+        Some(settings).filter(|item| !item.host_name.eq_ignore_ascii_case(name.as_str()))
     }
 
     /// Returns `None` if there is no configuration, or if ssh gives no answer.
@@ -90,7 +90,7 @@ impl SshAlias {
         // ssh reports the local user if none is set. It keeps the first value that it reads, so a last entry
         // shows whether the operator has set one.
         let config = format!("Include \"{}\"\nHost *\n  User {NO_USER}\n", file.display());
-        let settings = evaluated(&config, name)?;
+        let settings = effective_settings(&config, name)?;
         let value = |key: &str| settings.lines().find_map(|line| line.strip_prefix(key));
         let user = value("user ").filter(|user| *user != NO_USER).map(str::to_owned);
         let port = value("port ").and_then(|port| port.parse().ok());
@@ -99,7 +99,7 @@ impl SshAlias {
 }
 
 /// Returns the settings that ssh derives from `config` for this name. ssh does not connect to the host.
-fn evaluated(config: &str, name: &HostAddress) -> Option<String> {
+fn effective_settings(config: &str, name: &HostAddress) -> Option<String> {
     let mut command = Command::new("ssh");
     command.args(["-G", "-F", "/dev/stdin", "--", name.as_str()]);
     let mut ssh = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().ok()?;

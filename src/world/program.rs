@@ -48,8 +48,8 @@ pub struct Program {
 
 impl Program {
     pub fn read(path: &Path) -> Result<Self, WorldError> {
-        let here = |source| WorldError::Here { what: format!("read {}", path.display()), source };
-        let bytes = read_stripped(path).map_err(here)?;
+        let local_error = |source| WorldError::Here { what: format!("read {}", path.display()), source };
+        let bytes = read_stripped(path).map_err(local_error)?;
         Ok(Program { digest: digest_of(&bytes), bytes, packed: OnceLock::new() })
     }
 
@@ -137,12 +137,12 @@ fn read_stripped(path: &Path) -> io::Result<Vec<u8>> {
     (&file).take(HEADERS_BYTES).read_to_end(&mut bytes)?;
     let end = loaded_bytes(&bytes).map_or(u64::MAX, |end| end as u64);
     file.take(end.saturating_sub(bytes.len() as u64)).read_to_end(&mut bytes)?;
-    Ok(stripped(bytes))
+    Ok(strip(bytes))
 }
 
 /// Truncates an ELF program to its loaded part and clears the header's references to sections. Any other file
 /// is returned unchanged.
-fn stripped(mut file: Vec<u8>) -> Vec<u8> {
+fn strip(mut file: Vec<u8>) -> Vec<u8> {
     let Some(end) = loaded_bytes(&file).filter(|end| *end < file.len()) else { return file };
     file.truncate(end);
     if let Ok((header, _)) = pod::from_bytes_mut::<FileHeader64<LittleEndian>>(&mut file) {
@@ -177,10 +177,10 @@ mod tests {
     #[test]
     fn a_stripped_program_is_small_runs_and_is_not_stripped_again() {
         let own = std::env::current_exe().unwrap();
-        let whole = std::fs::read(&own).unwrap();
-        let small = stripped(whole.clone());
-        assert!(small.len() < whole.len() / 2, "{} of {} bytes", small.len(), whole.len());
-        assert_eq!(stripped(small.clone()), small);
+        let unstripped = std::fs::read(&own).unwrap();
+        let small = strip(unstripped.clone());
+        assert!(small.len() < unstripped.len() / 2, "{} of {} bytes", small.len(), unstripped.len());
+        assert_eq!(strip(small.clone()), small);
         let program = Program { digest: String::new(), bytes: small.clone(), packed: OnceLock::new() };
         assert_eq!(program.architecture(), Some(std::env::consts::ARCH));
 
@@ -201,7 +201,7 @@ mod tests {
             "\x7fELF",
             "\x7fELF\x02\x01\x01 and then nothing that makes sense at all........",
         ] {
-            assert_eq!(stripped(text.as_bytes().to_vec()), text.as_bytes());
+            assert_eq!(strip(text.as_bytes().to_vec()), text.as_bytes());
             let program =
                 Program { digest: String::new(), bytes: text.as_bytes().to_vec(), packed: OnceLock::new() };
             assert_eq!(program.architecture(), None);

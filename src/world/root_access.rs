@@ -15,12 +15,12 @@ pub const WITH_PASSWORD: &str = include_str!("scripts/sudo_password.sh");
 pub const TRY_PASSWORD: &str = include_str!("scripts/try_password.sh");
 
 /// How long the result is cached. This equals the lifetime of an idle connection.
-const VERDICT_MAX: Duration = Duration::from_secs(600);
+const CACHE_TTL: Duration = Duration::from_secs(600);
 
 /// The sudo state of one connection.
 #[derive(Default)]
 pub struct RootAccess {
-    verdict: Mutex<Option<(bool, Instant)>>,
+    cached: Mutex<Option<(bool, Instant)>>,
     pub(super) takes_password: AtomicBool,
     /// The sudo password, once this host has accepted it.
     pub(super) password: tokio::sync::OnceCell<Secret>,
@@ -29,16 +29,16 @@ pub struct RootAccess {
 impl RootAccess {
     /// Returns whether sudo is allowed, or `None` if that is unknown or has expired.
     pub fn verdict(&self) -> Option<bool> {
-        self.verdict_at(Instant::now())
+        self.cached_at(Instant::now())
     }
 
     pub fn learn(&self, may_sudo: bool) {
-        *self.verdict.lock() = Some((may_sudo, Instant::now()));
+        *self.cached.lock() = Some((may_sudo, Instant::now()));
     }
 
-    fn verdict_at(&self, now: Instant) -> Option<bool> {
-        let known = *self.verdict.lock();
-        known.filter(|(_, since)| now.saturating_duration_since(*since) < VERDICT_MAX).map(|(may, _)| may)
+    fn cached_at(&self, now: Instant) -> Option<bool> {
+        let known = *self.cached.lock();
+        known.filter(|(_, since)| now.saturating_duration_since(*since) < CACHE_TTL).map(|(may, _)| may)
     }
 }
 
@@ -53,8 +53,8 @@ mod tests {
         for may in [false, true] {
             access.learn(may);
             let now = Instant::now();
-            assert_eq!(access.verdict_at(now), Some(may));
-            assert_eq!(access.verdict_at(now + VERDICT_MAX), None);
+            assert_eq!(access.cached_at(now), Some(may));
+            assert_eq!(access.cached_at(now + CACHE_TTL), None);
         }
     }
 }

@@ -24,20 +24,20 @@ impl Host {
     /// Connects to the salvage process for `dir`, starting it if necessary. A process that an interrupted
     /// command left running is reused.
     pub async fn salvager(&self, dir: &str) -> Result<Salvager, WorldError> {
-        if let Ok(salvager) = self.salvager_there(dir).await {
+        if let Ok(salvager) = self.remote_salvager(dir).await {
             return Ok(salvager);
         }
         let arguments = [dir];
-        let what = "read the stopped server";
-        let script = Script::new(what, BEGIN, &arguments, BEGIN_LIMIT);
+        let action = "read the stopped server";
+        let script = Script::new(action, BEGIN, &arguments, BEGIN_LIMIT);
         let output = self.run_as_owner(dir, script).await?;
         if output.status != 0 {
-            return Err(self.failed(what, output.status, &output.stderr));
+            return Err(self.script_error(action, output.status, &output.stderr));
         }
-        self.salvager_there(dir).await
+        self.remote_salvager(dir).await
     }
 
-    async fn salvager_there(&self, dir: &str) -> Result<Salvager, WorldError> {
+    async fn remote_salvager(&self, dir: &str) -> Result<Salvager, WorldError> {
         let mut client = self.control(dir).await?;
         match client.ask(&ControlRequest::Salvage, ANSWER_LIMIT).await? {
             ControlReply::Salvaged(found) => Ok(Salvager { client, found: *found }),

@@ -30,7 +30,7 @@ const CHANNELS_MAX: usize = 8;
 const UPLOAD_PIECE_BYTES: usize = 256 * 1024;
 /// A script that runs `dkcd ctl` on a host whose sshd does not forward sockets. It reads the request from
 /// standard input, which keeps values out of the process list.
-const ASK_THERE: &str = r#"exec "$1/dkcd" ctl --dir "$1" -"#;
+const REMOTE_CTL: &str = r#"exec "$1/dkcd" ctl --dir "$1" -"#;
 
 pub struct SshHost {
     pub address: HostAddress,
@@ -80,7 +80,7 @@ impl SshHost {
 
     async fn run_with(&self, script: Script<'_>, password: Option<Secret>) -> Result<Output, WorldError> {
         let (mut child, _channel, until) = self.begin(&script, password).await?;
-        let (what, too_slow) = (script.what, self.too_slow(&script));
+        let (action, too_slow) = (script.what, self.too_slow(&script));
         let running = async {
             let (stdin, stdout, stderr) =
                 (child.stdin().take(), child.stdout().take(), child.stderr().take());
@@ -99,19 +99,19 @@ impl SshHost {
             Ok(Output { status, stdout, stderr })
         };
         let ran = tokio::time::timeout_at(until, running).await.map_err(|_| too_slow)?;
-        let mut output = ran.map_err(|error| self.broken(what, error))?;
+        let mut output = ran.map_err(|error| self.broken(action, error))?;
         drop_greeting(&mut output.stderr);
         if drop_greeting(&mut output.stdout) {
             return Ok(output);
         }
-        let said = output.text() + &String::from_utf8_lossy(&output.stderr);
-        Err(if said.contains("Password change required") {
+        let output_text = output.text() + &String::from_utf8_lossy(&output.stderr);
+        Err(if output_text.contains("Password change required") {
             silent(&self.login, Silence::Login, "the password has expired: log in once by hand".into())
         } else {
             silent(
                 &self.login,
                 Silence::Other,
-                format!("the login cannot run commands{}", super::tail(&said)),
+                format!("the login cannot run commands{}", super::tail(&output_text)),
             )
         })
     }
@@ -162,9 +162,9 @@ impl SshHost {
     /// Streams the script's output. This occupies one channel until the script ends.
     pub async fn follow(&self, script: Script<'_>, on_line: OnLine<'_>) -> Result<i32, WorldError> {
         let (mut child, _channel, _) = self.begin(&script, self.password_for(&script).await?).await?;
-        let has_begun = AtomicBool::new(false);
+        let has_started = AtomicBool::new(false);
         let on_own_line = |line: &str| {
-            if has_begun.fetch_or(line.ends_with(MARK), Ordering::Relaxed) {
+            if has_started.fetch_or(line.ends_with(MARK), Ordering::Relaxed) {
                 on_line(line)
             }
         };
@@ -202,7 +202,7 @@ impl SshHost {
         };
         let password =
             self.root_access.password.get_or_try_init(|| Box::pin(self.login.sudo_password(refusal))).await;
-        let password = password.map_err(|why| silent(&self.login, Silence::Login, why))?;
+        let password = password.map_err(|reason| silent(&self.login, Silence::Login, reason))?;
         self.root_access.learn(true);
         Ok(Some(password.clone()))
     }
@@ -245,30 +245,34 @@ impl SshHost {
     /// Sends a control request by running `dkcd ctl` on the host.
     pub async fn ask_there(&self, dir: &str, line: &str, limit: Duration) -> Result<String, WorldError> {
         let input = Input::Bytes(line.as_bytes());
-        let script = Script { what: "ask the daemon", text: ASK_THERE, arguments: &[dir], input, limit };
+        let script = Script { what: "ask the daemon", text: REMOTE_CTL, arguments: &[dir], input, limit };
         let output = self.run(script).await?;
         // `dkcd ctl` exits with a non-zero status for an error reply, so check the output instead.
         if !output.stdout.is_empty() {
             Ok(String::from_utf8_lossy(&output.stdout).into_owned())
         } else {
-            let said = String::from_utf8_lossy(&output.stderr);
-            Err(no_daemon(&self.address, dir, said.lines().last().unwrap_or("no output").trim()))
+            let output_text = String::from_utf8_lossy(&output.stderr);
+            Err(no_daemon(&self.address, dir, output_text.lines().last().unwrap_or("no output").trim()))
         }
     }
 
     /// Forwards a new private socket to the daemon's control socket, and opens one connection through it.
     async fn forward(&self, dir: &str) -> Result<UnixStream, WorldError> {
-        let far = PathBuf::from(dir).join(dkc_cluster::config::layout::CONTROL_SOCKET);
+        let remote_socket = PathBuf::from(dir).join(dkc_cluster::config::layout::CONTROL_SOCKET);
         let name = format!("f{}", self.next_forward.fetch_add(1, Ordering::Relaxed));
-        let near = self.master.with_extension(name);
-        let forward = self.session.request_port_forward(ForwardType::Local, unix(&near), unix(&far));
+        let local_socket = self.master.with_extension(name);
+        let forward =
+            self.session.request_port_forward(ForwardType::Local, unix(&local_socket), unix(&remote_socket));
         if !matches!(tokio::time::timeout(MASTER_LIMIT, forward).await, Ok(Ok(()))) {
             return Err(no_daemon(&self.address, dir, "the SSH master refused to forward its socket"));
         }
-        let stream = UnixStream::connect(&near).await;
+        let stream = UnixStream::connect(&local_socket).await;
         // The open connection no longer needs the listener.
-        let _ = self.session.close_port_forward(ForwardType::Local, unix(&near), unix(&far)).await;
-        let _ = std::fs::remove_file(&near);
+        let _ = self
+            .session
+            .close_port_forward(ForwardType::Local, unix(&local_socket), unix(&remote_socket))
+            .await;
+        let _ = std::fs::remove_file(&local_socket);
         stream.map_err(|error| no_daemon(&self.address, dir, &error.to_string()))
     }
 

@@ -33,7 +33,7 @@ pub struct Application {
 
 /// A reply that is not valid in the protocol. It indicates a bug in the daemon or in this client.
 #[derive(Debug)]
-pub struct Odd(pub String);
+pub struct UnexpectedReply(pub String);
 
 impl Application {
     pub fn connect(socket: &Path) -> io::Result<Application> {
@@ -45,16 +45,23 @@ impl Application {
     }
 
     /// Executes one command. The returned flag says whether the connection is still usable.
-    pub fn call(&mut self, key: u32, form: Form, call: &Call, filler: usize) -> Result<(Outcome, bool), Odd> {
+    pub fn call(
+        &mut self,
+        key: u32,
+        form: Form,
+        call: &Call,
+        filler: usize,
+    ) -> Result<(Outcome, bool), UnexpectedReply> {
         let request = request(key, form, call, filler);
         if self.stream.write_all(request.as_bytes()).is_err() {
             return Ok((Outcome::Unknown, false));
         }
         match self.answer(form) {
             Ok(Some(outcome)) => Ok((outcome, true)),
-            Ok(None) => {
-                Err(Odd(format!("{request:?} was answered {:?}", String::from_utf8_lossy(&self.line))))
-            }
+            Ok(None) => Err(UnexpectedReply(format!(
+                "{request:?} was answered {:?}",
+                String::from_utf8_lossy(&self.line)
+            ))),
             Err(_) => Ok((Outcome::Unknown, false)),
         }
     }
@@ -90,9 +97,9 @@ impl Application {
     /// Reads a reply that consists of `VALUE key flags bytes [version]`, the value and `END`.
     fn value(&mut self, form: Form) -> io::Result<Option<Outcome>> {
         let head = String::from_utf8_lossy(&self.line).into_owned();
-        let mut words = head.split_ascii_whitespace().skip(3);
-        let Some(bytes) = words.next().and_then(|word| word.parse::<usize>().ok()) else { return Ok(None) };
-        let version = words.next().and_then(|word| word.parse().ok());
+        let mut args = head.split_ascii_whitespace().skip(3);
+        let Some(bytes) = args.next().and_then(|word| word.parse::<usize>().ok()) else { return Ok(None) };
+        let version = args.next().and_then(|word| word.parse().ok());
         let mut data = vec![0; bytes + 2];
         self.reader.read_exact(&mut data)?;
         data.truncate(bytes);

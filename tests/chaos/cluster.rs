@@ -114,11 +114,11 @@ impl Cluster {
 
     /// Describes the files on every host's disk, and whether the host's program runs.
     pub fn disks(&self) -> String {
-        let look = "cd /var/lib/dkc && df -k . && ls -lR . | head -150; openssl sha256 bin/*/dkc; \
+        let script = "cd /var/lib/dkc && df -k . && ls -lR . | head -150; openssl sha256 bin/*/dkc; \
                     for d in c0-*; do echo $d; ./$d/dkcd version; echo status $?; done";
-        let told = |host: &&str| {
-            format!("--- {host}\n{}\n", self.lab.sh(host, &format!("{{ {look}; }} 2>&1")).stdout)
+        let collect = |host: &&str| {
+            format!("--- {host}\n{}\n", self.lab.sh(host, &format!("{{ {script}; }} 2>&1")).stdout)
         };
-        SERVERS.iter().chain(&SLAVES).chain(&SPARES).map(told).collect()
+        SERVERS.iter().chain(&SLAVES).chain(&SPARES).map(collect).collect()
     }
 }

@@ -17,7 +17,7 @@ pub enum Class {
     PowerCutAll,
     Pause,
     Isolate,
-    OneWayCut,
+    OneWayPartition,
     Bridge,
     Split,
     Loss,
@@ -25,7 +25,7 @@ pub enum Class {
     SlowDisk,
     FullDisk,
     KillSlave,
-    CutFromSlave,
+    PartitionFromSlave,
 }
 
 pub const CLASSES: [Class; 15] = [
@@ -35,7 +35,7 @@ pub const CLASSES: [Class; 15] = [
     Class::PowerCutAll,
     Class::Pause,
     Class::Isolate,
-    Class::OneWayCut,
+    Class::OneWayPartition,
     Class::Bridge,
     Class::Split,
     Class::Loss,
@@ -43,7 +43,7 @@ pub const CLASSES: [Class; 15] = [
     Class::SlowDisk,
     Class::FullDisk,
     Class::KillSlave,
-    Class::CutFromSlave,
+    Class::PartitionFromSlave,
 ];
 
 impl Class {
@@ -55,7 +55,7 @@ impl Class {
             Class::PowerCutAll => "power cut of all servers",
             Class::Pause => "pause",
             Class::Isolate => "isolate",
-            Class::OneWayCut => "one-way cut",
+            Class::OneWayPartition => "one-way cut",
             Class::Bridge => "bridge",
             Class::Split => "split",
             Class::Loss => "loss",
@@ -63,7 +63,7 @@ impl Class {
             Class::SlowDisk => "slow disk",
             Class::FullDisk => "full disk",
             Class::KillSlave => "kill -9 slave",
-            Class::CutFromSlave => "cut from a slave",
+            Class::PartitionFromSlave => "cut from a slave",
         }
     }
 }
@@ -93,16 +93,18 @@ impl Fault {
             _ => vec![victim],
         };
         let network = match class {
-            Class::Isolate => cut_all(&[victim], &rest),
-            Class::OneWayCut if chance.one_in(2) => cut("oneway", &[victim], &rest[..1]),
-            Class::OneWayCut if chance.one_in(2) => cut("oneway", &[victim], &rest),
-            Class::OneWayCut => cut("oneway", &rest, &[victim]),
+            Class::Isolate => partition_all(&[victim], &rest),
+            Class::OneWayPartition if chance.one_in(2) => partition("oneway", &[victim], &rest[..1]),
+            Class::OneWayPartition if chance.one_in(2) => partition("oneway", &[victim], &rest),
+            Class::OneWayPartition => partition("oneway", &rest, &[victim]),
             // Split the other servers into two halves that are connected only through the victim.
-            Class::Bridge => cut_all(&rest[..rest.len() / 2], &rest[rest.len() / 2..]),
-            Class::Split => cut_all(&[victim, rest[0]], &rest[1..]),
-            Class::Loss => vec![words(&["lossy", victim, &(5 + chance.below(LOSS_PERCENT_MAX)).to_string()])],
-            Class::SlowLink => vec![words(&["slowlink", victim, SLOW_LINK_RATE])],
-            Class::CutFromSlave => cut_all(&[victim], &[*chance.pick(&SLAVES)]),
+            Class::Bridge => partition_all(&rest[..rest.len() / 2], &rest[rest.len() / 2..]),
+            Class::Split => partition_all(&[victim, rest[0]], &rest[1..]),
+            Class::Loss => {
+                vec![owned_args(&["lossy", victim, &(5 + chance.below(LOSS_PERCENT_MAX)).to_string()])]
+            }
+            Class::SlowLink => vec![owned_args(&["slowlink", victim, SLOW_LINK_RATE])],
+            Class::PartitionFromSlave => partition_all(&[victim], &[*chance.pick(&SLAVES)]),
             _ => Vec::new(),
         };
         Fault { class, hosts, network }
@@ -176,14 +178,14 @@ fn revive(cluster: &Cluster, host: &str) -> Result<(), String> {
     lab(cluster, &["service", "dkc", host, "sh", "-c", line])
 }
 
-fn words(words: &[&str]) -> Vec<String> {
-    words.iter().map(|word| word.to_string()).collect()
+fn owned_args(args: &[&str]) -> Vec<String> {
+    args.iter().map(|word| word.to_string()).collect()
 }
 
-fn cut(command: &str, from: &[&str], to: &[&str]) -> Vec<Vec<String>> {
-    from.iter().flat_map(|from| to.iter().map(|to| words(&[command, from, to]))).collect()
+fn partition(command: &str, from: &[&str], to: &[&str]) -> Vec<Vec<String>> {
+    from.iter().flat_map(|from| to.iter().map(|to| owned_args(&[command, from, to]))).collect()
 }
 
-fn cut_all(from: &[&str], to: &[&str]) -> Vec<Vec<String>> {
-    cut("cut", from, to)
+fn partition_all(from: &[&str], to: &[&str]) -> Vec<Vec<String>> {
+    partition("cut", from, to)
 }

@@ -39,7 +39,7 @@ pub struct Load {
 pub struct History {
     pub operations: Vec<Operation>,
     /// Invalid replies, which cannot be part of any history.
-    pub odd: Vec<String>,
+    pub unexpected: Vec<String>,
 }
 
 impl Load {
@@ -78,7 +78,7 @@ impl Load {
         for thread in self.threads {
             let done = thread.join().expect("an application's thread");
             history.operations.extend(done.operations);
-            history.odd.extend(done.odd);
+            history.unexpected.extend(done.unexpected);
         }
         history
     }
@@ -116,8 +116,8 @@ impl Worker {
         let begin = since(self.epoch);
         let answered = application.call(task.key, task.usage.form(), &call, filler);
         let end = since(self.epoch);
-        let (outcome, is_good) = answered.unwrap_or_else(|odd| {
-            self.done.odd.push(odd.0);
+        let (outcome, is_valid) = answered.unwrap_or_else(|unexpected| {
+            self.done.unexpected.push(unexpected.0);
             (Outcome::Unknown, false)
         });
         if let Outcome::Done(Reply::Value { version: Some(version), .. }) = outcome {
@@ -135,12 +135,12 @@ impl Worker {
             call,
             outcome,
         });
-        is_good
+        is_valid
     }
 }
 
 /// Reads every key that was ever used and adds the answers to the history.
-pub fn read_everything(cluster: &Cluster, history: &mut History, epoch: Instant) -> Result<(), String> {
+pub fn read_all_keys(cluster: &Cluster, history: &mut History, epoch: Instant) -> Result<(), String> {
     let mut keys: BTreeMap<u32, Form> = BTreeMap::new();
     for operation in &history.operations {
         let form = match operation.call {
@@ -164,7 +164,7 @@ pub fn read_everything(cluster: &Cluster, history: &mut History, epoch: Instant)
 fn read(application: &mut Application, key: u32, form: Form, epoch: Instant) -> Result<Operation, String> {
     for _ in 0..READ_ATTEMPTS_MAX {
         let begin = since(epoch);
-        let (outcome, _) = application.call(key, form, &Call::Get, 0).map_err(|odd| odd.0)?;
+        let (outcome, _) = application.call(key, form, &Call::Get, 0).map_err(|unexpected| unexpected.0)?;
         if matches!(outcome, Outcome::Done(_)) {
             return Ok(Operation {
                 key,

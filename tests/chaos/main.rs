@@ -1,11 +1,11 @@
 //! The chaos test, which looks for lost writes. `tests/chaos/run` starts it, and `cargo test` only builds it.
 //!
-//! It deploys five servers, two slaves and two spare hosts in the lab, and connects 64 clients to the slaves. It
-//! injects one or two faults at a time. Meanwhile it runs membership operations, and interrupts some of them. At
-//! the end it heals the cluster, reads the data back, and checks that all replies are linearizable.
+//! It deploys five servers, two slaves and two spare hosts in the lab, and connects 64 clients to the slaves.
+//! It injects one or two faults at a time. Meanwhile it runs membership operations, and interrupts some of
+//! them. At the end it heals the cluster, reads the data back, and checks that all replies are linearizable.
 //!
-//! A run also fails if an operation or the cluster's recovery does not finish, or if it proves too little: fewer
-//! than 6,000 operations for each planned minute, or more than 5 % unknown outcomes.
+//! A run also fails if an operation or the cluster's recovery does not finish, or if it proves too little:
+//! fewer than 6,000 operations for each planned minute, or more than 5 % unknown outcomes.
 
 mod application;
 mod cluster;
@@ -28,7 +28,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use cluster::Cluster;
-use options::{Options, Wanted};
+use options::{Options, ParsedCommand};
 
 /// This binary does nothing unless this is its first argument.
 const WORD: &str = "chaos";
@@ -39,20 +39,20 @@ const OPERATIONS_PER_PLANNED_S: usize = 100;
 const EXTENSION_MAX: u32 = 4;
 
 fn main() -> ExitCode {
-    let words: Vec<String> = std::env::args().skip(1).collect();
+    let args: Vec<String> = std::env::args().skip(1).collect();
     // cargo-nextest asks every test program for its tests, and fails on any other output. This one has none.
-    if words.iter().any(|word| word == "--list") {
+    if args.iter().any(|word| word == "--list") {
         return ExitCode::SUCCESS;
     }
-    if words.first().map(String::as_str) != Some(WORD) {
+    if args.first().map(String::as_str) != Some(WORD) {
         println!("chaos: not asked for; tests/chaos/run runs it");
         return ExitCode::SUCCESS;
     }
-    match Options::parse(&words[1..]) {
-        Ok(Wanted::Run(options)) => run(&options),
-        Ok(Wanted::Check(file)) => report::check_kept(&file),
-        Err(why) => {
-            eprintln!("chaos: {why}");
+    match Options::parse(&args[1..]) {
+        Ok(ParsedCommand::Run(options)) => run(&options),
+        Ok(ParsedCommand::Check(file)) => report::check_kept(&file),
+        Err(reason) => {
+            eprintln!("chaos: {reason}");
             ExitCode::from(2)
         }
     }
@@ -83,7 +83,7 @@ fn run(options: &Options) -> ExitCode {
     let heal_time = healing.elapsed();
     let mut history = load.stop();
     let read = match &healed {
-        Ok(()) => load::read_everything(&cluster, &mut history, epoch),
+        Ok(()) => load::read_all_keys(&cluster, &mut history, epoch),
         Err(_) => Err("nothing was read at the end: the cluster was not whole".to_owned()),
     };
     let collections = pipelines.check(&cluster);
@@ -95,7 +95,7 @@ fn run(options: &Options) -> ExitCode {
         faults,
         operations,
         heal_time,
-        troubles: [healed.err(), read.err(), collections.err()].into_iter().flatten().collect(),
+        problems: [healed.err(), read.err(), collections.err()].into_iter().flatten().collect(),
         is_interrupted: is_interrupted.load(Ordering::Relaxed),
     };
     report::conclude(&cluster, run)

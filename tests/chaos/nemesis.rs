@@ -16,12 +16,12 @@ const REST_MAX_MS: u64 = 3_000;
 const TWO_ONE_IN: u64 = 3;
 
 /// A fault that was injected, with its times on the history's clock.
-pub struct Happened {
+pub struct FaultEvent {
     pub class: Class,
     pub hosts: Vec<&'static str>,
     pub begin: u64,
     pub end: u64,
-    pub trouble: Option<String>,
+    pub problem: Option<String>,
 }
 
 pub fn run(
@@ -29,26 +29,26 @@ pub fn run(
     options: &Options,
     epoch: Instant,
     keep_on: &dyn Fn() -> bool,
-) -> Vec<Happened> {
+) -> Vec<FaultEvent> {
     let mut chance = Chance::new(options.seed, 1);
     let mut deck: Vec<Class> = Vec::new();
-    let mut happened = Vec::new();
+    let mut events = Vec::new();
     while keep_on() {
         let rest = REST_MIN_MS + chance.below(REST_MAX_MS - REST_MIN_MS);
         pause(Duration::from_millis(rest), keep_on);
         let faults = draw(cluster, &options.classes, &mut deck, &mut chance);
         let lasts = faults.iter().map(|fault| fault.lasts_ms(&mut chance)).max().unwrap_or(0);
         let begin = since(epoch);
-        let begun = begin_all(cluster, &faults);
+        let begin_results = begin_all(cluster, &faults);
         pause(Duration::from_millis(lasts), keep_on);
         let ended = end_all(cluster, &faults);
         let end = since(epoch);
-        for (fault, trouble) in faults.into_iter().zip(begun.into_iter().zip(ended)) {
-            let trouble = trouble.0.err().or(trouble.1.err());
-            happened.push(Happened { class: fault.class, hosts: fault.hosts, begin, end, trouble });
+        for (fault, problem) in faults.into_iter().zip(begin_results.into_iter().zip(ended)) {
+            let problem = problem.0.err().or(problem.1.err());
+            events.push(FaultEvent { class: fault.class, hosts: fault.hosts, begin, end, problem });
         }
     }
-    happened
+    events
 }
 
 fn draw(cluster: &Cluster, classes: &[Class], deck: &mut Vec<Class>, chance: &mut Chance) -> Vec<Fault> {

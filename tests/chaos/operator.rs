@@ -10,7 +10,7 @@ use crate::random::Chance;
 use crate::{pause, since};
 
 /// During faults, an operation may wait for a dead node. After this time it is interrupted and resumed.
-const PATIENCE_S: u64 = 40;
+const TIMEOUT_S: u64 = 40;
 /// The longest time before a deliberate interruption, which models an impatient operator or a crash of the
 /// operator's machine.
 const IMPATIENCE_MAX_S: u64 = 8;
@@ -28,14 +28,14 @@ const UNKNOWN_NAME: i32 = 3;
 const STALE: i32 = 6;
 
 /// A membership operation, with its command line and its outcome.
-pub struct Changed {
+pub struct MembershipChange {
     pub line: String,
     pub begin: u64,
     pub end: u64,
     /// The exit status of the last attempt.
     pub status: i32,
     pub attempts: u32,
-    pub said: String,
+    pub output: String,
 }
 
 /// A member, with the number that the shell gives it.
@@ -50,7 +50,7 @@ pub fn operate(
     options: &Options,
     epoch: Instant,
     keep_on: &dyn Fn() -> bool,
-) -> Vec<Changed> {
+) -> Vec<MembershipChange> {
     let mut operator = Operator { cluster, epoch, chance: Chance::new(options.seed, 2), keep_on };
     let mut all = Vec::new();
     while options.has_membership && keep_on() {
@@ -104,9 +104,9 @@ impl Operator<'_> {
     /// Retries until the operation is done, unless the first attempt is refused. An operation that may have
     /// begun is never abandoned for another one, even if `resume` is blocked for now, because only one
     /// operation at a time can change the members.
-    fn carry_out(&mut self, line: String) -> Changed {
+    fn carry_out(&mut self, line: String) -> MembershipChange {
         let begin = since(self.epoch);
-        let (mut status, mut said) = self.first_attempt(&line);
+        let (mut status, mut output) = self.first_attempt(&line);
         let mut attempts = 1;
         let mut until = None;
         // Putting a member back into service and splitting a tablet succeed once the previous merge has
@@ -118,12 +118,12 @@ impl Operator<'_> {
             }
             std::thread::sleep(RETRY_PAUSE);
             if !waits {
-                (status, said) = self.dkc("resume --yes", "INT", PATIENCE_S);
+                (status, output) = self.dkc("resume --yes", "INT", TIMEOUT_S);
             }
             // There is nothing to resume. The operation never began, or it finished and only its reply was
             // lost, or the unfinished operation is stale.
             if waits || status == UNKNOWN_NAME || status == STALE {
-                (status, said) = self.dkc(&format!("{line} --yes"), "INT", PATIENCE_S);
+                (status, output) = self.dkc(&format!("{line} --yes"), "INT", TIMEOUT_S);
                 // The member no longer exists, which was the goal of the operation.
                 if status == UNKNOWN_NAME {
                     status = 0;
@@ -132,26 +132,26 @@ impl Operator<'_> {
             attempts += 1;
         }
         self.follow_members();
-        Changed { line, begin, end: since(self.epoch), status, attempts, said }
+        MembershipChange { line, begin, end: since(self.epoch), status, attempts, output }
     }
 
     fn first_attempt(&mut self, line: &str) -> (i32, String) {
         let line = format!("{line} --yes");
         if !self.chance.one_in(INTERRUPTED_ONE_IN) {
-            return self.dkc(&line, "INT", PATIENCE_S);
+            return self.dkc(&line, "INT", TIMEOUT_S);
         }
         let signal = if self.chance.one_in(2) { "INT" } else { "KILL" };
-        let patience_s = 1 + self.chance.below(IMPATIENCE_MAX_S);
-        self.dkc(&line, signal, patience_s)
+        let timeout_s = 1 + self.chance.below(IMPATIENCE_MAX_S);
+        self.dkc(&line, signal, timeout_s)
     }
 
-    /// Runs the shell on the admin host, and interrupts it with `signal` after `patience_s` seconds.
-    fn dkc(&self, line: &str, signal: &str, patience_s: u64) -> (i32, String) {
+    /// Runs the shell on the admin host, and interrupts it with `signal` after `timeout_s` seconds.
+    fn dkc(&self, line: &str, signal: &str, timeout_s: u64) -> (i32, String) {
         let program = self.cluster.lab.dkc_line();
         let ran = self
             .cluster
             .lab
-            .sh("admin", &format!("timeout -k 10 -s {signal} {patience_s} {program} {line} 2>&1"));
+            .sh("admin", &format!("timeout -k 10 -s {signal} {timeout_s} {program} {line} 2>&1"));
         (ran.status, ran.stdout)
     }
 

@@ -21,21 +21,21 @@ pub struct Options {
     pub has_membership: bool,
 }
 
-pub enum Wanted {
+pub enum ParsedCommand {
     Run(Options),
     /// Checks a saved history again.
     Check(PathBuf),
 }
 
 impl Options {
-    pub fn parse(words: &[String]) -> Result<Wanted, String> {
+    pub fn parse(args: &[String]) -> Result<ParsedCommand, String> {
         let mut minutes = MINUTES_DEFAULT;
         let mut seed = None;
         let mut classes = CLASSES.to_vec();
         let mut has_membership = true;
-        let mut words = words.iter();
-        while let Some(word) = words.next() {
-            let mut value = || words.next().ok_or(format!("{word} needs a value"));
+        let mut args = args.iter();
+        while let Some(word) = args.next() {
+            let mut value = || args.next().ok_or(format!("{word} needs a value"));
             match word.as_str() {
                 "--minutes" => {
                     minutes = value()?.parse().map_err(|_| "--minutes is not a number".to_owned())?;
@@ -50,7 +50,7 @@ impl Options {
                         return Err(format!("no fault is named {part}; there are: {}", names.join(", ")));
                     }
                 }
-                "--check" => return Ok(Wanted::Check(value()?.into())),
+                "--check" => return Ok(ParsedCommand::Check(value()?.into())),
                 _ => {
                     return Err(format!(
                         "what is {word}? there are --minutes, --seed, --only, --same-members and --check"
@@ -62,7 +62,7 @@ impl Options {
             return Err(format!("--minutes is from 0.1 to {MINUTES_MAX}"));
         }
         let duration = Duration::from_secs_f64(minutes * 60.0);
-        Ok(Wanted::Run(Options {
+        Ok(ParsedCommand::Run(Options {
             duration,
             seed: seed.unwrap_or_else(from_the_clock),
             classes,

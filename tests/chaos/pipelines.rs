@@ -122,7 +122,7 @@ impl Pipelines {
             let list = read(format!("lrange {{q{client}}}l 0 -1"))?;
             let scores = read(format!("zrange {{q{client}}}z 0 -1 withscores"))?;
             compare(&outcomes, &list, &scores)
-                .map_err(|why| format!("pipelines of client {client}: {why}"))?;
+                .map_err(|reason| format!("pipelines of client {client}: {reason}"))?;
             acknowledged += outcomes.iter().flatten().filter(|outcome| **outcome == Outcome::Done).count();
         }
         println!("pipelines:   {acknowledged} acknowledged writes to collections");

@@ -13,8 +13,8 @@ use dkc_history::{Kind, Operation, Outcome, Report, check, parse, write_line};
 use crate::cluster::Cluster;
 use crate::faults::Class;
 use crate::load::History;
-use crate::nemesis::Happened;
-use crate::operator::{self, Changed};
+use crate::nemesis::FaultEvent;
+use crate::operator::{self, MembershipChange};
 
 /// The largest allowed share of unknown outcomes. With more, the checker could explain away too many errors.
 const UNKNOWN_SHARE_MAX: f64 = 0.05;
@@ -27,11 +27,11 @@ pub struct Run {
     /// A run with fewer operations proves too little.
     pub operations_min: usize,
     pub history: History,
-    pub faults: Vec<Happened>,
-    pub operations: Vec<Changed>,
+    pub faults: Vec<FaultEvent>,
+    pub operations: Vec<MembershipChange>,
     pub heal_time: Duration,
     /// The problems that prevented the run from ending normally.
-    pub troubles: Vec<String>,
+    pub problems: Vec<String>,
     pub is_interrupted: bool,
 }
 
@@ -60,13 +60,21 @@ fn failures(run: &Run, report: &Report) -> Vec<String> {
     if report.violations.len() > SHOWN_MAX {
         failures.push(format!("and {} keys more", report.violations.len() - SHOWN_MAX));
     }
-    failures.extend(report.undecided.iter().take(SHOWN_MAX).map(|(key, why)| format!("key {key}: {why}")));
-    failures.extend(run.history.odd.iter().take(SHOWN_MAX).map(|odd| format!("no such answer: {odd}")));
-    let is_open = |operation: &&Changed| operation.status != 0 && operation.status != operator::REFUSED;
+    failures
+        .extend(report.undecided.iter().take(SHOWN_MAX).map(|(key, reason)| format!("key {key}: {reason}")));
+    failures.extend(
+        run.history
+            .unexpected
+            .iter()
+            .take(SHOWN_MAX)
+            .map(|unexpected| format!("no such answer: {unexpected}")),
+    );
+    let is_open =
+        |operation: &&MembershipChange| operation.status != 0 && operation.status != operator::REFUSED;
     if let Some(open) = run.operations.last().filter(is_open) {
-        failures.push(format!("{} did not end: status {}: {}", open.line, open.status, open.said));
+        failures.push(format!("{} did not end: status {}: {}", open.line, open.status, open.output));
     }
-    failures.extend(run.troubles.iter().cloned());
+    failures.extend(run.problems.iter().cloned());
     let (operations, needed) = (run.history.operations.len(), run.operations_min);
     if operations < needed && !run.is_interrupted {
         failures.push(format!("{operations} operations: below {needed} a run proves too little"));
@@ -115,12 +123,12 @@ fn summary(run: &Run, report: &Report) -> String {
     text
 }
 
-fn by_class(faults: &[Happened]) -> String {
+fn by_class(faults: &[FaultEvent]) -> String {
     let mut counts: BTreeMap<Class, (usize, usize)> = BTreeMap::new();
     for fault in faults {
         let count = counts.entry(fault.class).or_default();
         count.0 += 1;
-        count.1 += usize::from(fault.trouble.is_some());
+        count.1 += usize::from(fault.problem.is_some());
     }
     let mut text = String::new();
     for (class, (count, troubled)) in counts {
@@ -132,7 +140,7 @@ fn by_class(faults: &[Happened]) -> String {
     text
 }
 
-fn membership(operations: &[Changed]) -> String {
+fn membership(operations: &[MembershipChange]) -> String {
     let done = operations.iter().filter(|operation| operation.status == 0).count();
     let mut text = format!("{} operations, {done} done", operations.len());
     let mut by_verb: BTreeMap<String, (usize, usize, u32)> = BTreeMap::new();
@@ -147,7 +155,7 @@ fn membership(operations: &[Changed]) -> String {
         let _ = write!(text, "\n             {count:4}  {verb} ({done} done, gone on with {resumed} times)");
     }
     for operation in operations.iter().filter(|operation| operation.status != 0) {
-        let error = operation.said.lines().find(|line| line.starts_with("error")).unwrap_or("interrupted");
+        let error = operation.output.lines().find(|line| line.starts_with("error")).unwrap_or("interrupted");
         let _ = write!(text, "\n                   {}: {error}", operation.line);
     }
     text
@@ -161,7 +169,7 @@ fn longest_silence(run: &Run) -> String {
     ends.sort_unstable();
     let silence = ends.windows(2).map(|pair| (pair[1] - pair[0], pair[0])).max();
     let Some((length, from)) = silence else { return "never any".to_owned() };
-    let is_during = |fault: &&Happened| fault.begin <= from + length && fault.end >= from;
+    let is_during = |fault: &&FaultEvent| fault.begin <= from + length && fault.end >= from;
     let during: Vec<&str> = run.faults.iter().filter(is_during).map(|fault| fault.class.name()).collect();
     let (seconds, at) = (length as f64 / 1e6, from as f64 / 1e6);
     format!("{seconds:.1} s at most, anywhere, from {at:.1} s on ({})", during.join(" and "))
@@ -188,13 +196,13 @@ fn keep(cluster: &Cluster, run: &Run, summary: &str, report: &Report) -> std::io
 fn timeline(run: &Run) -> String {
     let mut lines = Vec::new();
     for fault in &run.faults {
-        let trouble = fault.trouble.as_deref().unwrap_or("");
+        let problem = fault.problem.as_deref().unwrap_or("");
         let (class, hosts) = (fault.class.name(), fault.hosts.join(" "));
-        lines.push((fault.begin, format!("{} {} {class}: {hosts} {trouble}\n", fault.begin, fault.end)));
+        lines.push((fault.begin, format!("{} {} {class}: {hosts} {problem}\n", fault.begin, fault.end)));
     }
     for operation in &run.operations {
-        let Changed { line, begin, end, status, attempts, said } = operation;
-        let text = format!("{begin} {end} {line}: status {status} after {attempts} attempts\n{said}\n");
+        let MembershipChange { line, begin, end, status, attempts, output } = operation;
+        let text = format!("{begin} {end} {line}: status {status} after {attempts} attempts\n{output}\n");
         lines.push((*begin, text));
     }
     lines.sort();

@@ -1,11 +1,11 @@
 //! Tests that hosts can get new addresses without losing data.
 
 use crate::applications::LIMIT;
-use crate::support::cluster::{founded, talk};
+use crate::support::cluster::{bootstrapped, exchange};
 use crate::support::lab::Lab;
 use crate::support::wait_for;
 use crate::support::writer::{
-    acknowledged, all_acknowledged_are_there, end_writer, start_writer, wait_until_acknowledged,
+    acknowledged, assert_acknowledged_writes_present, end_writer, start_writer, wait_until_acknowledged,
 };
 
 /// Changes the addresses of hosts. Each change has a host and the last number of its old and new address.
@@ -28,24 +28,22 @@ fn renumber(lab: &Lab, changes: &[(&str, u8, u8)], keeps_old: bool) {
 #[track_caller]
 fn serves_at(lab: &Lab, numbers: [u8; 3]) {
     wait_for("the ring and the slave to have the addresses", LIMIT, || {
-        let asked = r#"cd /var/lib/dkc/c0-slave0; ./dkcd ctl --dir . '{"do":"word","line":"SELFSTATUS"}'"#;
-        let said = lab.sh("h4", asked).stdout;
-        let is_up = |(server, number)| said.contains(&format!("server {server} 10.77.0.{number}:8020 UP"));
+        let request = r#"cd /var/lib/dkc/c0-slave0; ./dkcd ctl --dir . '{"do":"word","line":"SELFSTATUS"}'"#;
+        let output = lab.sh("h4", request).stdout;
+        let is_up = |(server, number)| output.contains(&format!("server {server} 10.77.0.{number}:8020 UP"));
         (numbers.iter().enumerate().all(is_up) && lab.dkc("status --quiet").status == 0).then_some(())
     });
-    assert_eq!(talk(lab, "h4", 11211, "set moved 0 0 1\r\nv\r\nquit\r\n"), "STORED\r\n");
-    all_acknowledged_are_there(lab);
+    assert_eq!(exchange(lab, "h4", 11211, "set moved 0 0 1\r\nv\r\nquit\r\n"), "STORED\r\n");
+    assert_acknowledged_writes_present(lab);
     lab.dkc("deploy --dry-run --exit-code").ok();
 }
 
 #[test]
 fn one_host_or_all_change_their_addresses_while_the_cluster_runs_or_is_stopped() {
-    let lab = founded(4, &[2]);
+    let lab = bootstrapped(4, &[2]);
     let deploy = || lab.dkc("deploy -n c0 --config-only --yes").ok();
-    let is_missed = |words: &str| {
-        wait_for(words, LIMIT, || {
-            lab.dkc("status cluster -n c0 --short").stdout.contains(words).then_some(())
-        })
+    let is_missed = |text: &str| {
+        wait_for(text, LIMIT, || lab.dkc("status cluster -n c0 --short").stdout.contains(text).then_some(()))
     };
     lab.dkc("check host 10.77.0.14").ok().says("can reach all 3 servers");
     start_writer(&lab);

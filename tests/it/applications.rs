@@ -8,62 +8,62 @@ use dkc_cluster::control::{NodeStatus, RoleStatus};
 use crate::backup::Two;
 use crate::clients::{PYTHON, runs};
 use crate::export::Redis;
-use crate::loopback::Here;
+use crate::loopback::Loopback;
 use crate::support::shared::free_port;
 use crate::support::wait_for;
 
 pub const LIMIT: Duration = Duration::from_secs(90);
 
 /// Starts a slave for each cluster and namespace, and returns their ports.
-pub fn slaves<const N: usize>(here: &Here, all: [(&str, &str); N]) -> [String; N] {
+pub fn slaves<const N: usize>(loopback: &Loopback, all: [(&str, &str); N]) -> [String; N] {
     let ports = all.map(|_| free_port().to_string());
     for (id, ((cluster, namespace), port)) in all.iter().zip(&ports).enumerate() {
-        here.ok(&format!("register slave -n {cluster} --host 127.0.0.1 --id {id}"));
-        here.ok(&format!(
+        loopback.ok(&format!("register slave -n {cluster} --host 127.0.0.1 --id {id}"));
+        loopback.ok(&format!(
             "register pair --id {id} --protocol redis --namespace {namespace} --listen 127.0.0.1:{port}"
         ));
     }
-    here.deploy();
-    here.ok("start cluster -n c0 --yes");
-    (0..N).for_each(|id| drop(here.ok(&format!("start slave --id {id} --yes"))));
+    loopback.deploy();
+    loopback.ok("start cluster -n c0 --yes");
+    (0..N).for_each(|id| drop(loopback.ok(&format!("start slave --id {id} --yes"))));
     ports
 }
 
 /// Returns the output of `redis-cli` for a command line.
 pub fn ask(port: &str, line: &str) -> String {
-    let words = shlex::split(line).expect("words");
-    runs("redis-cli", &["-p", port].into_iter().chain(words.iter().map(String::as_str)).collect::<Vec<_>>())
+    let args = shlex::split(line).expect("words");
+    runs("redis-cli", &["-p", port].into_iter().chain(args.iter().map(String::as_str)).collect::<Vec<_>>())
         .trim()
         .to_owned()
 }
 
 /// Adds a pair to slave 0, and returns its port. The pair is not deployed yet.
-pub fn pair(here: &Here, options: &str) -> String {
+pub fn pair(loopback: &Loopback, options: &str) -> String {
     let port = free_port();
-    here.ok(&format!("register pair --id 0 --listen 127.0.0.1:{port} {options}"));
+    loopback.ok(&format!("register pair --id 0 --listen 127.0.0.1:{port} {options}"));
     port.to_string()
 }
 
 #[test]
 fn scripts_messages_and_streams_answer_as_in_redis() {
-    let here = Here::registered(1);
-    here.ok("modify config -n c0 script_timeout_ms=20000");
-    let [one, other, plain] = slaves(&here, [("c0", "{app}"), ("c0", "{app}"), ("c0", "default")]);
+    let loopback = Loopback::registered(1);
+    loopback.ok("modify config -n c0 script_timeout_ms=20000");
+    let [one, other, plain] = slaves(&loopback, [("c0", "{app}"), ("c0", "{app}"), ("c0", "default")]);
     runs(PYTHON, &["tests/clients/beside_redis", &one]);
 
     runs(PYTHON, &["tests/clients/connections.py", &one, &other, &plain]);
     assert!(ask(&plain, "rename a b").starts_with("CROSSSLOT"));
-    assert!(here.ok("status slave --id 2").contains("--one-slot"));
-    assert!(here.ok("logs --id 2").contains("--one-slot"));
+    assert!(loopback.ok("status slave --id 2").contains("--one-slot"));
+    assert!(loopback.ok("logs --id 2").contains("--one-slot"));
 }
 
 #[test]
 fn applications_do_their_work_although_their_leader_is_killed() {
-    let here = Here::bare(3);
-    let [one, other] = one_tablet(&here);
-    let memcache = pair(&here, "");
-    here.ok("deploy --yes");
-    wait_for("all replicas", LIMIT, || leader_of(&here));
+    let loopback = Loopback::bare(3);
+    let [one, other] = one_tablet(&loopback);
+    let memcache = pair(&loopback, "");
+    loopback.ok("deploy --yes");
+    wait_for("all replicas", LIMIT, || leader_of(&loopback));
     assert_eq!(["set k v", "wait 1 0", "waitaof 1 1 0"].map(|line| ask(&one, line)), ["OK", "1", "1\n1"]);
     let all: [(&str, &[&str]); 7] = [
         ("node", &["tests/clients/binary_client.js", &memcache]),
@@ -74,13 +74,13 @@ fn applications_do_their_work_although_their_leader_is_killed() {
         ("ruby", &["tests/clients/sidekiq_jobs.rb", &one, &memcache]),
         ("php", &["tests/clients/sessions.php", &memcache]),
     ];
-    for (program, words) in all {
-        let (leader, applied) = wait_for("a leader", LIMIT, || leader_of(&here));
-        let pid = here.pid(leader).to_string();
+    for (program, args) in all {
+        let (leader, applied) = wait_for("a leader", LIMIT, || leader_of(&loopback));
+        let pid = loopback.pid(leader).to_string();
         std::thread::scope(|scope| {
-            let application = scope.spawn(|| runs(program, words));
+            let application = scope.spawn(|| runs(program, args));
             wait_for("its first write", LIMIT, || {
-                (application.is_finished() || leader_of(&here)?.1 > applied).then_some(())
+                (application.is_finished() || leader_of(&loopback)?.1 > applied).then_some(())
             });
             runs("kill", &["-9", &pid]);
         });
@@ -89,9 +89,9 @@ fn applications_do_their_work_although_their_leader_is_killed() {
 
 /// Returns the server that leads the only tablet and its applied index, or `None` unless all three servers
 /// run.
-fn leader_of(here: &Here) -> Option<(usize, u64)> {
+fn leader_of(loopback: &Loopback) -> Option<(usize, u64)> {
     let tablet =
-        |number| match serde_json::from_value(here.ask(number, r#"{"do":"status"}"#)["status"].take()) {
+        |number| match serde_json::from_value(loopback.ask(number, r#"{"do":"status"}"#)["status"].take()) {
             Ok(NodeStatus { role: RoleStatus::Server(server), .. }) => server
                 .tablets
                 .first()
@@ -103,26 +103,26 @@ fn leader_of(here: &Here) -> Option<(usize, u64)> {
 }
 
 /// Three servers with one tablet, and two slaves.
-fn one_tablet(here: &Here) -> [String; 2] {
-    let members = [0, 1, 2].map(|number| format!("127.0.0.1:{}", here.port(number)));
-    here.ok(&format!("register cluster -n c0 --tablets 1 {}", members.join(" ")));
-    here.ok("modify config -n c0 script_timeout_ms=20000 request_deadline_ms=30000");
-    slaves(here, [("c0", "{app}"); 2])
+fn one_tablet(loopback: &Loopback) -> [String; 2] {
+    let members = [0, 1, 2].map(|number| format!("127.0.0.1:{}", loopback.port(number)));
+    loopback.ok(&format!("register cluster -n c0 --tablets 1 {}", members.join(" ")));
+    loopback.ok("modify config -n c0 script_timeout_ms=20000 request_deadline_ms=30000");
+    slaves(loopback, [("c0", "{app}"); 2])
 }
 
 #[test]
 fn no_script_message_or_entry_is_lost_or_duplicated_while_each_server_is_killed() {
-    let here = Here::bare(3);
-    let [one, other] = one_tablet(&here);
-    let [first, second, third] = [0, 1, 2].map(|number| here.pid(number).to_string());
+    let loopback = Loopback::bare(3);
+    let [one, other] = one_tablet(&loopback);
+    let [first, second, third] = [0, 1, 2].map(|number| loopback.pid(number).to_string());
     runs(PYTHON, &["tests/clients/failover.py", &one, &other, &first, &second, &third]);
 }
 
 #[test]
 fn streams_and_collections_larger_than_a_write_or_an_answer_come_back_from_a_backup() {
     let two = Two::started(0);
-    let here = &two.here;
-    let [from, to] = slaves(here, [("c0", "default"), ("c1", "default")]);
+    let loopback = &two.loopback;
+    let [from, to] = slaves(loopback, [("c0", "default"), ("c1", "default")]);
     let large = "x".repeat(100_000);
     for line in [
         &format!("-r 350 rpush big-list {large}"),
@@ -138,9 +138,9 @@ fn streams_and_collections_larger_than_a_write_or_an_answer_come_back_from_a_bac
     ] {
         ask(&from, line);
     }
-    let at = here.stage.state().join("backups").display().to_string();
-    here.ok(&format!("backup create -n c0 --backup one --to {at} --yes"));
-    here.ok(&format!("restore -n c1 --backup one --from {at} --yes"));
+    let at = loopback.stage.state().join("backups").display().to_string();
+    loopback.ok(&format!("backup create -n c0 --backup one --to {at} --yes"));
+    loopback.ok(&format!("restore -n c1 --backup one --from {at} --yes"));
     assert_eq!(ask(&to, "llen big-list"), "350");
     for line in
         ["lindex big-list -1", "xinfo stream stream-long full count 0", "xinfo stream stream-empty full"]
@@ -151,8 +151,9 @@ fn streams_and_collections_larger_than_a_write_or_an_answer_come_back_from_a_bac
     wait_for("the library", LIMIT, || (ask(&to, "fcall seven 0") == "7").then_some(()));
     assert!(ask(&to, "acl getuser shop").contains("~shop:*"));
     let redis = Redis::start();
-    let said = redis.cli(&["--pipe"], &here.run("data export -n c1 --format redis --prefix stream-").stdout);
-    assert!(said.contains("errors: 0"), "{said}");
+    let output =
+        redis.cli(&["--pipe"], &loopback.run("data export -n c1 --format redis --prefix stream-").stdout);
+    assert!(output.contains("errors: 0"), "{output}");
     for line in [
         "xrange stream-long - +",
         "xinfo groups stream-long",
@@ -168,25 +169,27 @@ fn streams_and_collections_larger_than_a_write_or_an_answer_come_back_from_a_bac
 
 #[test]
 fn a_user_created_in_the_shell_has_its_rights_at_every_slave_until_it_is_removed() {
-    let here = Here::registered(1);
-    let ports = slaves(&here, [("c0", "default"); 2]);
-    let all_say = |line: &str, want: &str| {
+    let loopback = Loopback::registered(1);
+    let ports = slaves(&loopback, [("c0", "default"); 2]);
+    let assert_all_reply = |line: &str, want: &str| {
         for port in &ports {
             let line = format!("--no-auth-warning --user shop --pass word {line}");
             wait_for(want, LIMIT, || ask(port, &line).contains(want).then_some(()));
         }
     };
-    here.ok("data user set -n c0 shop 'on >word ~shop:* +@all -@dangerous'");
-    all_say("acl whoami", "shop");
-    all_say("set shop:k v", "OK");
-    ["get other", "flushall", "acl setuser shop +@all"].iter().for_each(|line| all_say(line, "NOPERM"));
+    loopback.ok("data user set -n c0 shop 'on >word ~shop:* +@all -@dangerous'");
+    assert_all_reply("acl whoami", "shop");
+    assert_all_reply("set shop:k v", "OK");
+    ["get other", "flushall", "acl setuser shop +@all"]
+        .iter()
+        .for_each(|line| assert_all_reply(line, "NOPERM"));
     assert_eq!(ask(&ports[0], "acl setuser shop -set"), "OK");
-    all_say("set shop:k v", "NOPERM");
+    assert_all_reply("set shop:k v", "NOPERM");
     ask(&ports[0], "flushall");
-    assert!(here.ok("data user list -n c0").contains("-set"));
+    assert!(loopback.ok("data user list -n c0").contains("-set"));
     for refused in ["set -n c0 shop +nothing", "set -n c0 default off", "rm -n c0 nobody"] {
-        assert!(here.exits(&format!("data user {refused}"), 1).contains("nothing changed"));
+        assert!(loopback.exits(&format!("data user {refused}"), 1).contains("nothing changed"));
     }
-    here.ok("data user rm -n c0 shop");
-    all_say("ping", "WRONGPASS");
+    loopback.ok("data user rm -n c0 shop");
+    assert_all_reply("ping", "WRONGPASS");
 }

@@ -15,8 +15,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use crate::export::{content, records};
-use crate::loopback::Here;
-use crate::support::cluster::founded_on_disks;
+use crate::loopback::Loopback;
+use crate::support::cluster::bootstrapped_on_disks;
 use crate::support::lab::Lab;
 use crate::support::shared::free_port;
 use crate::support::wait_for;
@@ -25,36 +25,36 @@ use crate::support::writer::{acknowledged, end_writer, start_fast_writer, wait_u
 /// Two running clusters. `c0` has records in two namespaces, including many small ones. `c1` is empty and has
 /// a different size.
 pub struct Two {
-    pub here: Here,
+    pub loopback: Loopback,
 }
 
 impl Two {
     pub fn started(small: u32) -> Two {
-        let here = Here::registered(2);
+        let loopback = Loopback::registered(2);
         let port = free_port();
-        here.ok(&format!("register cluster -n c1 --replicas 1 --tablets 5 127.0.0.1:{port}"));
-        here.deploy();
-        let two = Two { here };
-        two.here.ok("start cluster -n c0 --yes");
-        two.here.ok("start cluster -n c1 --yes");
-        let from = two.here.stage.state().join("from.jsonl");
+        loopback.ok(&format!("register cluster -n c1 --replicas 1 --tablets 5 127.0.0.1:{port}"));
+        loopback.deploy();
+        let two = Two { loopback };
+        two.loopback.ok("start cluster -n c0 --yes");
+        two.loopback.ok("start cluster -n c1 --yes");
+        let from = two.loopback.stage.state().join("from.jsonl");
         let small = (0..small).map(|n| {
             format!(
                 "{{\"key\":{{\"text\":\"small-{n}\"}},\"type\":\"string\",\"value\":{{\"text\":\"v\"}}}}\n"
             )
         });
         fs::write(&from, records() + &small.collect::<String>()).unwrap();
-        two.here.ok(&format!("data import -n c0 {}", from.display()));
-        two.here.ok("data set -n c0 --namespace other k v --flags 9");
+        two.loopback.ok(&format!("data import -n c0 {}", from.display()));
+        two.loopback.ok("data set -n c0 --namespace other k v --flags 9");
         two
     }
 
     fn at(&self) -> PathBuf {
-        self.here.stage.state().join("backups")
+        self.loopback.stage.state().join("backups")
     }
 
     pub fn export(&self, cluster: &str, namespace: &str) -> String {
-        let output = self.here.run(&format!("data export -n {cluster} --namespace {namespace}"));
+        let output = self.loopback.run(&format!("data export -n {cluster} --namespace {namespace}"));
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).unwrap()
     }
@@ -68,22 +68,22 @@ impl Two {
     pub fn recipients(&self, key: &str) -> String {
         let text = fs::read_to_string(key).unwrap();
         let recipient = text.lines().next().unwrap().trim_start_matches("# public key: ").to_owned();
-        let path = self.here.stage.state().join("recipients").display().to_string();
+        let path = self.loopback.stage.state().join("recipients").display().to_string();
         fs::write(&path, recipient).unwrap();
         path
     }
 
     /// Runs a command, and kills it as soon as this file exists.
     fn killed_when(&self, line: &str, file: &Path) {
-        killed_when(&self.here, line, || file.exists());
+        killed_when(&self.loopback, line, || file.exists());
     }
 }
 
 /// Runs a command, and kills it as soon as the condition holds.
-fn killed_when(here: &Here, line: &str, mut is_due: impl FnMut() -> bool) {
-    let words = shlex::split(line).expect("words");
+fn killed_when(loopback: &Loopback, line: &str, mut is_due: impl FnMut() -> bool) {
+    let text = shlex::split(line).expect("words");
     let mut shell =
-        here.stage.program().args(words).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+        loopback.stage.program().args(text).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     wait_for(&format!("the moment to kill {line}"), Duration::from_secs(90), || is_due().then_some(()));
     kill(&mut shell);
 }
@@ -95,8 +95,8 @@ fn kill(shell: &mut Child) {
 
 impl Drop for Two {
     fn drop(&mut self) {
-        self.here.run("stop cluster -n c1 --yes --confirm c1");
-        let dir = format!("{}/c1-0", self.here.data());
+        self.loopback.run("stop cluster -n c1 --yes --confirm c1");
+        let dir = format!("{}/c1-0", self.loopback.data());
         let _ = Command::new(format!("{dir}/dkcd")).args(["stop", "--dir", &dir]).output();
     }
 }
@@ -104,19 +104,19 @@ impl Drop for Two {
 #[test]
 fn a_restore_gives_the_same_records_and_a_damaged_or_conflicting_one_changes_nothing() {
     let two = Two::started(0);
-    let (here, at) = (&two.here, two.at());
+    let (loopback, at) = (&two.loopback, two.at());
     let (to, from) = (format!("--to file://{}", at.display()), format!("--from {}", at.display()));
     let create = format!("backup create -n c0 --name one --description 'two words' {to}");
-    let said = here.ok(&format!("{create} --dry-run"));
-    assert!(said.contains("back up a consistent snapshot of c0"), "{said}");
-    assert!(said.contains(&format!("undo:   backup delete one {from}")), "{said}");
+    let output = loopback.ok(&format!("{create} --dry-run"));
+    assert!(output.contains("back up a consistent snapshot of c0"), "{output}");
+    assert!(output.contains(&format!("undo:   backup delete one {from}")), "{output}");
     assert!(!at.exists(), "a dry run writes nothing");
-    here.exits(&create, 5);
-    here.ok(&format!("{create} --yes"));
-    assert!(here.exits(&format!("{create} --yes"), 4).contains("DKC-E0733"));
-    assert!(here.ok(&format!("backup list {from}")).contains("two words"));
-    assert!(here.ok(&format!("backup show one -o json {from}")).contains("\"cluster\": \"c0\""));
-    assert!(here.ok(&format!("backup verify one {from}")).contains("one: whole"));
+    loopback.exits(&create, 5);
+    loopback.ok(&format!("{create} --yes"));
+    assert!(loopback.exits(&format!("{create} --yes"), 4).contains("DKC-E0733"));
+    assert!(loopback.ok(&format!("backup list {from}")).contains("two words"));
+    assert!(loopback.ok(&format!("backup show one -o json {from}")).contains("\"cluster\": \"c0\""));
+    assert!(loopback.ok(&format!("backup verify one {from}")).contains("one: whole"));
 
     // A damaged, truncated, missing or swapped file is refused, and c1 stays empty.
     let one = at.join("one");
@@ -125,13 +125,13 @@ fn a_restore_gives_the_same_records_and_a_damaged_or_conflicting_one_changes_not
     let manifest = one.join("manifest.json");
     let restore = format!("restore -n c1 --backup one {from} --yes");
     let refused = |path: &Path, change: &dyn Fn(Vec<u8>) -> Vec<u8>| {
-        let whole = fs::read(path).unwrap();
-        fs::write(path, change(whole.clone())).unwrap();
+        let original = fs::read(path).unwrap();
+        fs::write(path, change(original.clone())).unwrap();
         for line in [&format!("backup verify one {from}"), &restore] {
-            let said = here.exits(line, 4);
-            assert!(said.contains("DKC-E0732") && said.contains("nothing changed"), "{said}");
+            let output = loopback.exits(line, 4);
+            assert!(output.contains("DKC-E0732") && output.contains("nothing changed"), "{output}");
         }
-        fs::write(path, whole).unwrap();
+        fs::write(path, original).unwrap();
     };
     refused(chunk, &|mut bytes| {
         let middle = bytes.len() / 2;
@@ -142,109 +142,113 @@ fn a_restore_gives_the_same_records_and_a_damaged_or_conflicting_one_changes_not
     refused(chunk, &|_| Vec::new());
     refused(&manifest, &|bytes| String::from_utf8(bytes).unwrap().replace("c0", "c9").into_bytes());
     refused(&manifest, &|bytes| bytes[..bytes.len() / 2].to_vec());
-    assert!(here.exits(&format!("restore -n c1 --backup none {from} --yes"), 3).contains("DKC-E0313"));
+    assert!(loopback.exits(&format!("restore -n c1 --backup none {from} --yes"), 3).contains("DKC-E0313"));
     assert!(
-        here.exits(&format!("restore -n c1 --backup one --namespace none {from}"), 3).contains("DKC-E0313")
+        loopback
+            .exits(&format!("restore -n c1 --backup one --namespace none {from}"), 3)
+            .contains("DKC-E0313")
     );
-    assert!(here.exits(&format!("restore -n c0 --backup one {from} --yes"), 4).contains("DKC-E0451"));
+    assert!(loopback.exits(&format!("restore -n c0 --backup one {from} --yes"), 4).contains("DKC-E0451"));
     assert_eq!(content(&two.export("c1", "default")).len(), 0);
 
     // The backup is encrypted to two keys. Either key opens it, and a third key does not. Without a key, only
     // its checksums can be verified.
-    let key = |name: &str| here.stage.state().join(name).display().to_string();
+    let key = |name: &str| loopback.stage.state().join(name).display().to_string();
     let recipient = |name: &str| {
-        let made = here.ok(&format!("backup key {} -o json", key(name)));
-        let made: serde_json::Value = serde_json::from_str(&made).expect("JSON");
-        made[0]["recipient"].as_str().expect("a recipient").to_owned()
+        let created = loopback.ok(&format!("backup key {} -o json", key(name)));
+        let created: serde_json::Value = serde_json::from_str(&created).expect("JSON");
+        created[0]["recipient"].as_str().expect("a recipient").to_owned()
     };
     let (mine, team, other) = (recipient("mine"), recipient("team"), recipient("other"));
-    here.exits(&format!("backup key {}", key("mine")), 4);
-    let recipients = here.stage.inventory().join("backup-recipients.txt");
+    loopback.exits(&format!("backup key {}", key("mine")), 4);
+    let recipients = loopback.stage.inventory().join("backup-recipients.txt");
     fs::write(&recipients, format!("# team\n{team}\n")).unwrap();
-    let seal = |words: &str| format!("backup create -n c0 --backup sealed {to} {words}");
-    assert!(here.ok(&seal("--dry-run")).contains(&format!("one of these keys: {team}")));
-    assert!(here.ok(&seal("--dry-run --unencrypted")).contains("the backup is not encrypted"));
-    here.exits(&seal("--encrypt-to age1short"), 2);
-    assert!(here.exits(&seal("--encrypt-to /nonexistent"), 1).contains("DKC-E0108"));
-    here.ok(&seal(&format!("--yes --encrypt-to {mine} --encrypt-to {}", recipients.display())));
+    let seal = |text: &str| format!("backup create -n c0 --backup sealed {to} {text}");
+    assert!(loopback.ok(&seal("--dry-run")).contains(&format!("one of these keys: {team}")));
+    assert!(loopback.ok(&seal("--dry-run --unencrypted")).contains("the backup is not encrypted"));
+    loopback.exits(&seal("--encrypt-to age1short"), 2);
+    assert!(loopback.exits(&seal("--encrypt-to /nonexistent"), 1).contains("DKC-E0108"));
+    loopback.ok(&seal(&format!("--yes --encrypt-to {mine} --encrypt-to {}", recipients.display())));
     let sealed = at.join("sealed");
-    assert!(here.ok(&format!("backup show sealed {from}")).contains("encrypted_to"));
-    assert!(here.ok(&format!("backup verify sealed {from}")).contains("its records were not read"));
+    assert!(loopback.ok(&format!("backup show sealed {from}")).contains("encrypted_to"));
+    assert!(loopback.ok(&format!("backup verify sealed {from}")).contains("its records were not read"));
     for name in ["mine", "team"] {
-        let said = here.ok(&format!("backup verify sealed {from} --identity {}", key(name)));
-        assert!(said.contains("sealed: whole") && !said.contains("not read"), "{said}");
+        let output = loopback.ok(&format!("backup verify sealed {from} --identity {}", key(name)));
+        assert!(output.contains("sealed: whole") && !output.contains("not read"), "{output}");
     }
     let restore_sealed = format!("restore -n c1 --backup sealed {from} --yes");
-    assert!(here.exits(&restore_sealed, 4).contains("DKC-E0736"));
-    let with = |name: &str| format!("{restore_sealed} --identity {}", key(name));
-    let said = here.exits(&with("other"), 4);
+    assert!(loopback.exits(&restore_sealed, 4).contains("DKC-E0736"));
+    let with_identity = |name: &str| format!("{restore_sealed} --identity {}", key(name));
+    let output = loopback.exits(&with_identity("other"), 4);
     assert!(
-        said.contains("DKC-E0736") && said.contains("nothing changed") && !said.contains(&other),
-        "{said}"
+        output.contains("DKC-E0736") && output.contains("nothing changed") && !output.contains(&other),
+        "{output}"
     );
     let chunk = fs::read_dir(&sealed).unwrap().map(|entry| entry.unwrap().path());
     let chunk = chunk.filter(|path| path.extension().is_some_and(|end| end == "age")).min().unwrap();
-    let whole = fs::read(&chunk).unwrap();
+    let original = fs::read(&chunk).unwrap();
     let age =
         Command::new("age").args(["--decrypt", "--identity", &key("mine")]).arg(&chunk).output().unwrap();
     assert_eq!(age.stdout[..4], [0x28, 0xb5, 0x2f, 0xfd], "age itself reads a chunk, and zstd is in it");
-    for changed in [&whole[..whole.len() - 1], &whole[..40], &[&whole[..], b"x"].concat(), &age.stdout] {
+    for changed in
+        [&original[..original.len() - 1], &original[..40], &[&original[..], b"x"].concat(), &age.stdout]
+    {
         fs::write(&chunk, changed).unwrap();
-        assert!(here.exits(&format!("backup verify sealed {from}"), 4).contains("DKC-E0732"));
-        assert!(here.exits(&with("mine"), 4).contains("DKC-E0732"));
+        assert!(loopback.exits(&format!("backup verify sealed {from}"), 4).contains("DKC-E0732"));
+        assert!(loopback.exits(&with_identity("mine"), 4).contains("DKC-E0732"));
     }
-    fs::write(&chunk, &whole).unwrap();
+    fs::write(&chunk, &original).unwrap();
     assert_eq!(content(&two.export("c1", "default")).len(), 0);
 
     // Restore one namespace. A further restore is refused, because the cluster is no longer empty.
-    assert!(here.ok(&format!("restore -n c1 --backup one {from} --dry-run")).contains("store and count"));
-    here.ok(&format!("restore -n c1 --backup one --namespace other {from} --yes"));
+    assert!(loopback.ok(&format!("restore -n c1 --backup one {from} --dry-run")).contains("store and count"));
+    loopback.ok(&format!("restore -n c1 --backup one --namespace other {from} --yes"));
     two.equal("c1", "other", &two.export("c0", "other"));
     assert_eq!(content(&two.export("c1", "default")).len(), 0);
-    assert!(here.exits(&restore, 4).contains("it has 1 record\n"));
-    here.ok("data rm -n c1 --namespace other k");
-    here.ok(&with("team"));
+    assert!(loopback.exits(&restore, 4).contains("it has 1 record\n"));
+    loopback.ok("data rm -n c1 --namespace other k");
+    loopback.ok(&with_identity("team"));
     two.equal("c1", "default", &records());
     two.equal("c1", "other", &two.export("c0", "other"));
 
-    assert!(here.exits(&format!("backup delete one {from} --yes"), 5).contains("--confirm one"));
-    here.ok(&format!("backup delete one {from} --confirm one"));
+    assert!(loopback.exits(&format!("backup delete one {from} --yes"), 5).contains("--confirm one"));
+    loopback.ok(&format!("backup delete one {from} --confirm one"));
     assert!(!one.exists());
-    here.exits(&format!("backup verify one {from}"), 3);
+    loopback.exits(&format!("backup verify one {from}"), 3);
 }
 
 #[test]
 fn a_killed_backup_resumes_or_restarts_and_a_killed_restore_gives_the_same_records() {
     let two = Two::started(6000);
-    let (here, at) = (&two.here, two.at());
+    let (loopback, at) = (&two.loopback, two.at());
     let before = two.export("c0", "default");
     let progress = |name: &str| at.join(format!("{name}.part/progress.json"));
     let create = |name: &str| format!("backup create -n c0 --backup {name} --to {} --yes", at.display());
-    let key = here.stage.state().join("key").display().to_string();
-    here.ok(&format!("backup key {key}"));
+    let key = loopback.stage.state().join("key").display().to_string();
+    loopback.ok(&format!("backup key {key}"));
 
     // Kill the command after it has taken its snapshot. Later writes are not part of that snapshot.
     two.killed_when(&format!("{} --encrypt-to {}", create("one"), two.recipients(&key)), &progress("one"));
     assert!(!at.join("one").exists(), "it was not whole when the shell was killed");
-    here.ok("data set -n c0 later v");
-    here.ok("resume --yes");
-    here.ok(&format!("backup verify one --from {} --identity {key}", at.display()));
+    loopback.ok("data set -n c0 later v");
+    loopback.ok("resume --yes");
+    loopback.ok(&format!("backup verify one --from {} --identity {key}", at.display()));
 
     // Servers lose the snapshot when they restart. The backup then starts over and includes the later writes.
     two.killed_when(&create("two"), &progress("two"));
-    here.ok("data set -n c0 latest v");
-    here.ok("restart cluster -n c0 --yes");
-    here.ok("resume --yes");
+    loopback.ok("data set -n c0 latest v");
+    loopback.ok("restart cluster -n c0 --yes");
+    loopback.ok("resume --yes");
 
     let restore = format!("restore -n c1 --from {} --yes --backup", at.display());
-    killed_when(here, &format!("{restore} one --identity {key}"), || {
-        !here.ok("data count -n c1 -o json").contains("\"records\": 0")
+    killed_when(loopback, &format!("{restore} one --identity {key}"), || {
+        !loopback.ok("data count -n c1 -o json").contains("\"records\": 0")
     });
-    here.ok("resume --yes");
+    loopback.ok("resume --yes");
     two.equal("c1", "default", &before);
 
-    let second = here.ok(&format!("backup show two -o json --from {}", at.display()));
-    let first = here.ok(&format!("backup show one -o json --from {}", at.display()));
+    let second = loopback.ok(&format!("backup show two -o json --from {}", at.display()));
+    let first = loopback.ok(&format!("backup show one -o json --from {}", at.display()));
     let keys = |shown: &str| -> u64 {
         let shown: serde_json::Value = serde_json::from_str(shown).unwrap();
         let chunks = shown[0]["chunks"].as_array().unwrap().clone();
@@ -254,7 +258,7 @@ fn a_killed_backup_resumes_or_restarts_and_a_killed_restore_gives_the_same_recor
 }
 
 /// The location of a backup that is not stored beside the inventory.
-const ELSEWHERE: &str = "'ssh://dkc@10.77.0.14/home/dkc/of c0'";
+const REMOTE_LOCATION: &str = "'ssh://dkc@10.77.0.14/home/dkc/of c0'";
 
 /// The numbers of the writer's keys in a cluster.
 fn numbers(lab: &Lab, cluster: &str) -> BTreeSet<u64> {
@@ -265,12 +269,12 @@ fn numbers(lab: &Lab, cluster: &str) -> BTreeSet<u64> {
 
 #[test]
 fn a_backup_under_writes_is_consistent_across_three_servers_and_restores_on_two() {
-    let lab = founded_on_disks();
+    let lab = bootstrapped_on_disks();
     lab.dkc("register cluster -n c1 --tablets 5 10.77.0.11:8120 10.77.0.12:8120").ok();
     lab.dkc("--yes -c 'deploy; start cluster -n c1'").ok();
     // The backup location is a host that is reached with the operator's own ssh, which must know that host's
     // key.
-    let create = format!("backup create -n c0 --backup one --to {ELSEWHERE} --yes");
+    let create = format!("backup create -n c0 --backup one --to {REMOTE_LOCATION} --yes");
     lab.dkc(&create).exits(1).says("Host key verification failed");
     lab.sh("admin", "ssh-keyscan 10.77.0.14 >> /root/.ssh/known_hosts").ok();
     start_fast_writer(&lab);
@@ -280,9 +284,9 @@ fn a_backup_under_writes_is_consistent_across_three_servers_and_restores_on_two(
     let after = acknowledged(&lab);
     wait_until_acknowledged(&lab, after.len() + 20);
     end_writer(&lab);
-    lab.dkc(&format!("backup list --from {ELSEWHERE}")).ok().says("one");
-    lab.dkc(&format!("restore -n c1 --backup one --from {ELSEWHERE} --yes")).ok();
-    lab.dkc(&format!("backup delete one --from {ELSEWHERE} --confirm one")).ok();
+    lab.dkc(&format!("backup list --from {REMOTE_LOCATION}")).ok().says("one");
+    lab.dkc(&format!("restore -n c1 --backup one --from {REMOTE_LOCATION} --yes")).ok();
+    lab.dkc(&format!("backup delete one --from {REMOTE_LOCATION} --confirm one")).ok();
     lab.sh("h4", "ls -A /home/dkc/of\\ c0").ok().prints("");
     let restored = numbers(&lab, "c1");
     // The writer sends the next write only after an acknowledgement, and its keys are spread over all
@@ -298,44 +302,48 @@ fn a_backup_under_writes_is_consistent_across_three_servers_and_restores_on_two(
     );
     assert!(numbers(&lab, "c0").len() > restored.len(), "the writer went on");
 
-    let follow = format!("{} backup follow -n c0 --to {ELSEWHERE}", lab.dkc_line());
+    let follow = format!("{} backup follow -n c0 --to {REMOTE_LOCATION}", lab.dkc_line());
     lab.sh("admin", &format!("setsid {follow} </dev/null >/tmp/follow.log 2>&1 &")).ok();
-    let list = || lab.dkc(&format!("backup list --from {ELSEWHERE} -o json")).ok().stdout;
+    let list = || lab.dkc(&format!("backup list --from {REMOTE_LOCATION} -o json")).ok().stdout;
     point_in_time::stored_moment_in(list);
     lab.dkc("data set -n c0 followed value").ok();
     let at = point_in_time::stored_moment_in(list);
-    lab.dkc(&format!("restore -n c1 --into-live --at {at} --of c0 --from {ELSEWHERE} --key followed --yes"))
-        .ok();
+    lab.dkc(&format!(
+        "restore -n c1 --into-live --at {at} --of c0 --from {REMOTE_LOCATION} --key followed --yes"
+    ))
+    .ok();
     lab.dkc("data print -n c1 followed").ok().says("value");
-    lab.dkc(&format!("backup verify c0.changes --from {ELSEWHERE}")).ok().says("whole");
+    lab.dkc(&format!("backup verify c0.changes --from {REMOTE_LOCATION}")).ok().says("whole");
 }
 
 #[test]
 fn a_backup_with_a_value_that_is_too_large_is_refused_before_a_cluster_is_made() {
-    let here = Here::running(1);
-    here.ok(&format!("data set -n c0 k {}", "x".repeat(100_001)));
-    here.ok("backup create -n c0 --backup one --yes");
+    let loopback = Loopback::running(1);
+    loopback.ok(&format!("data set -n c0 k {}", "x".repeat(100_001)));
+    loopback.ok("backup create -n c0 --backup one --yes");
     let port = free_port();
     let restore = format!("restore -n c1 --backup one 127.0.0.1:{port} --tablets 1 --yes --config");
-    assert!(here.exits(&format!("{restore} value_max_bytes=100000"), 4).contains("value_max_bytes=100001"));
-    assert!(!here.ok("list cluster").contains("c1"));
-    here.ok(&format!("{restore} value_max_bytes=100001"));
+    assert!(
+        loopback.exits(&format!("{restore} value_max_bytes=100000"), 4).contains("value_max_bytes=100001")
+    );
+    assert!(!loopback.ok("list cluster").contains("c1"));
+    loopback.ok(&format!("{restore} value_max_bytes=100001"));
 }
 
 #[test]
 fn a_backup_accepts_a_share_without_directory_sync_but_not_one_whose_sync_fails() {
-    let here = Here::running(1);
-    here.ok("data set k v");
+    let loopback = Loopback::running(1);
+    loopback.ok("data set k v");
     for (error, is_taken) in [("EINVAL", true), ("EIO", false)] {
         let share = tempfile::tempdir().unwrap();
-        let (share, dkc) = (share.path().display().to_string(), here.stage.program());
+        let (share, dkc) = (share.path().display().to_string(), loopback.stage.program());
         let mut strace = std::process::Command::new("strace");
         strace.envs(dkc.get_envs().filter_map(|(name, value)| Some((name, value?))));
         strace.args(["-fqq", "--seccomp-bpf", "-etrace=fsync", &format!("-einject=fsync:error={error}")]);
         strace.args(["-P", &share, "-P", &format!("{share}/b.part")]).arg(dkc.get_program());
         let ran = strace.args(["backup", "create", "--name", "b", "--to", &share, "--yes"]).output().unwrap();
-        let said = String::from_utf8_lossy(&ran.stderr);
-        assert!(said.contains("INJECTED") && ran.status.success() == is_taken, "{said}");
-        assert_eq!(here.run(&format!("backup verify b --from {share}")).status.success(), is_taken);
+        let output = String::from_utf8_lossy(&ran.stderr);
+        assert!(output.contains("INJECTED") && ran.status.success() == is_taken, "{output}");
+        assert_eq!(loopback.run(&format!("backup verify b --from {share}")).status.success(), is_taken);
     }
 }

@@ -14,31 +14,31 @@ use dkc_cluster::ring::slot_of;
 
 use crate::applications::{LIMIT, slaves};
 use crate::host_variants::word_after;
-use crate::loopback::Here;
+use crate::loopback::Loopback;
 use crate::support::wait_for;
 
 /// Three servers with two tablets, and a slave that speaks Redis.
 struct Cluster {
-    here: Here,
+    loopback: Loopback,
     port: String,
 }
 
 impl Cluster {
     fn start(faults: &str) -> Cluster {
-        let here = Here::bare(3);
-        let members = [0, 1, 2].map(|number| format!("127.0.0.1:{}", here.port(number)));
-        here.ok(&format!("register cluster -n c0 --tablets 2 {}", members.join(" ")));
-        here.ok("modify config -n c0 script_timeout_ms=20000 request_deadline_ms=30000");
-        here.deploy();
-        let mut cluster = Cluster { here, port: String::new() };
+        let loopback = Loopback::bare(3);
+        let members = [0, 1, 2].map(|number| format!("127.0.0.1:{}", loopback.port(number)));
+        loopback.ok(&format!("register cluster -n c0 --tablets 2 {}", members.join(" ")));
+        loopback.ok("modify config -n c0 script_timeout_ms=20000 request_deadline_ms=30000");
+        loopback.deploy();
+        let mut cluster = Cluster { loopback, port: String::new() };
         cluster.inject(&[0, 1, 2], faults);
-        [cluster.port] = slaves(&cluster.here, [("c0", "default")]);
+        [cluster.port] = slaves(&cluster.loopback, [("c0", "default")]);
         cluster
     }
 
     fn inject(&self, servers: &[usize], faults: &str) {
         for number in servers {
-            let path = format!("{}/c0-{number}/injected-faults", self.here.data());
+            let path = format!("{}/c0-{number}/injected-faults", self.loopback.data());
             std::fs::write(format!("{path}.new"), faults).unwrap();
             std::fs::rename(format!("{path}.new"), path).unwrap();
         }
@@ -54,7 +54,7 @@ impl Cluster {
     }
 
     fn status(&self, number: usize) -> Option<ServerStatus> {
-        match serde_json::from_value(self.here.ask(number, r#"{"do":"status"}"#)["status"].take()) {
+        match serde_json::from_value(self.loopback.ask(number, r#"{"do":"status"}"#)["status"].take()) {
             Ok(NodeStatus { role: RoleStatus::Server(server), .. }) => Some(server),
             _ => None,
         }
@@ -62,8 +62,8 @@ impl Cluster {
 
     fn wait_until_stopped(&self, servers: &[usize], want: bool) {
         let is_so = |number: &usize| {
-            self.status(*number).is_some_and(|said| {
-                !said.tablets.is_empty() && said.replica_problems.stopped.is_empty() != want
+            self.status(*number).is_some_and(|output| {
+                !output.tablets.is_empty() && output.replica_problems.stopped.is_empty() != want
             })
         };
         wait_for("replicas stop or run", LIMIT, || servers.iter().all(is_so).then_some(()));
@@ -72,34 +72,36 @@ impl Cluster {
     /// Waits until `status` says this, and returns the `repair` command that it prints.
     fn advice(&self, finding: &str) -> String {
         wait_for(finding, LIMIT, || {
-            let text = String::from_utf8(self.here.run("status").stderr).unwrap();
-            let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
+            let text = String::from_utf8(self.loopback.run("status").stderr).unwrap();
+            let normalized = text.split_whitespace().collect::<Vec<_>>().join(" ");
             let command = text.lines().find_map(|line| line.trim().strip_prefix("→ repair "))?;
-            words.contains(finding).then(|| format!("repair {command}"))
+            normalized.contains(finding).then(|| format!("repair {command}"))
         })
     }
 
     fn metric(&self, number: usize, name: &str) -> u64 {
-        let text = self.here.ok(&format!("metrics -n c0 --no {number}"));
+        let text = self.loopback.ok(&format!("metrics -n c0 --no {number}"));
         text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).expect(name)
     }
 
     /// Ends a server as a crash does. Its supervisor starts it again, and it replays its log.
     fn crash(&self, number: usize) {
-        let pid = self.here.pid(number);
+        let pid = self.loopback.pid(number);
         crate::clients::runs("kill", &["-9", &pid.to_string()]);
         wait_for("its restart", LIMIT, || {
-            self.here.ask(number, r#"{"do":"status"}"#)["status"]["pid"].as_u64().filter(|new| *new != pid)
+            self.loopback.ask(number, r#"{"do":"status"}"#)["status"]["pid"]
+                .as_u64()
+                .filter(|new| *new != pid)
         });
     }
 
     fn ends_equal(&self, tablets: usize) {
         wait_for("a healthy cluster", LIMIT, || {
-            self.here.run("status cluster -q").status.success().then_some(())
+            self.loopback.run("status cluster -q").status.success().then_some(())
         });
-        let said = String::from_utf8(self.here.run("check cluster -n c0 --data").stderr).unwrap();
+        let output = String::from_utf8(self.loopback.run("check cluster -n c0 --data").stderr).unwrap();
         let want = format!("equal replicas: {tablets}, with different replicas: 0, not fully compared: 0");
-        assert!(said.contains(&want), "{said}");
+        assert!(output.contains(&want), "{output}");
     }
 }
 
@@ -112,9 +114,9 @@ fn key(name: &str, tablet: u16) -> String {
 #[test]
 fn an_entry_that_panics_stops_one_tablet_until_it_is_skipped() {
     let cluster = Cluster::start("panic-apply poison\npanic-read unreadable\npanic-rehearsal unscriptable");
-    let (here, kept, other, bad) = (&cluster.here, key("kept", 0), key("other", 1), key("bad", 0));
+    let (loopback, kept, other, bad) = (&cluster.loopback, key("kept", 0), key("other", 1), key("bad", 0));
     assert_eq!(cluster.ask(&format!("set {kept} 1")), "+OK");
-    let pids = [0, 1, 2].map(|number| here.pid(number));
+    let pids = [0, 1, 2].map(|number| loopback.pid(number));
 
     // Reads and scripts change nothing, so their panics only fail the request.
     assert!(cluster.ask("get unreadable").contains("the read failed because of a bug"));
@@ -127,27 +129,27 @@ fn an_entry_that_panics_stops_one_tablet_until_it_is_skipped() {
     assert!(answer.starts_with("-UNKNOWN"), "{answer}");
     assert!(cluster.ask(&format!("get {kept}")).contains("tablet 0 has stopped"));
     assert_eq!(cluster.ask(&format!("incr {other}")), ":1");
-    assert_eq!([0, 1, 2].map(|number| here.pid(number)), pids);
+    assert_eq!([0, 1, 2].map(|number| loopback.pid(number)), pids);
     cluster.wait_until_stopped(&[0, 1, 2], true);
     assert_eq!(cluster.metric(1, "dkc_replicas_stopped "), 1);
 
     // One server restarts and stops at the same entry. Another one is down while the entry is skipped.
     cluster.crash(0);
     cluster.wait_until_stopped(&[0], true);
-    here.ok("stop cluster -n c0 --no 2 --yes");
+    loopback.ok("stop cluster -n c0 --no 2 --yes");
     assert_eq!(cluster.ask(&format!("incr {other}")), ":2");
     let skip = cluster.advice("tablet 0 has stopped at entry");
     let word = format!("entry-{}", skip.rsplit(' ').next().unwrap());
-    let file = here.stage.state().join("entry.json");
+    let file = loopback.stage.state().join("entry.json");
     let skip = format!("{skip} --to {}", file.display());
-    assert!(here.exits("repair skip -n c0 --tablet 1 --entry 1", 4).contains("has not stopped"));
-    assert!(!here.run(&format!("{skip} --yes")).status.success() && !file.exists());
+    assert!(loopback.exits("repair skip -n c0 --tablet 1 --entry 1", 4).contains("has not stopped"));
+    assert!(!loopback.run(&format!("{skip} --yes")).status.success() && !file.exists());
     std::fs::write(&file, "something else").unwrap();
-    assert!(here.exits(&format!("{skip} --confirm {word}"), 1).contains("the entry was not skipped"));
+    assert!(loopback.exits(&format!("{skip} --confirm {word}"), 1).contains("the entry was not skipped"));
     std::fs::remove_file(&file).unwrap();
-    assert!(here.ok(&format!("{skip} --confirm {word}")).contains("no answer from No.2"));
+    assert!(loopback.ok(&format!("{skip} --confirm {word}")).contains("no answer from No.2"));
     assert!(std::fs::read_to_string(&file).unwrap().contains("poison"));
-    assert!(here.ok("audit list --last 1").contains("repair skip"));
+    assert!(loopback.ok("audit list --last 1").contains("repair skip"));
     cluster.wait_until_stopped(&[0, 1], false);
     assert_eq!(
         [format!("incr {kept}"), format!("exists {bad}")].map(|line| cluster.ask(&line)),
@@ -155,7 +157,7 @@ fn an_entry_that_panics_stops_one_tablet_until_it_is_skipped() {
     );
 
     // The server that was down finds the decision in the log. A replay skips the entry even without the bug.
-    here.ok("start cluster -n c0 --no 2 --yes");
+    loopback.ok("start cluster -n c0 --no 2 --yes");
     cluster.ends_equal(2);
     cluster.inject(&[0, 1, 2], "");
     cluster.crash(1);
@@ -165,30 +167,30 @@ fn an_entry_that_panics_stops_one_tablet_until_it_is_skipped() {
 #[test]
 fn replicas_that_disagree_about_an_entry_are_rebuilt() {
     let cluster = Cluster::start("");
-    let (here, key) = (&cluster.here, key("k", 0));
+    let (loopback, key) = (&cluster.loopback, key("k", 0));
 
     // Only No.2 can apply the entry, so it takes over, and the entry must not be skipped.
     cluster.inject(&[0, 1], "panic-apply poison");
     assert_eq!(cluster.ask(&format!("set {key} poison")), "+OK");
     assert_eq!(cluster.ask(&format!("append {key} ed")), ":8");
     cluster.wait_until_stopped(&[0, 1], true);
-    assert!(here.exits("repair skip -n c0 --tablet 0 --entry 2", 4).contains("still runs on No.2"));
+    assert!(loopback.exits("repair skip -n c0 --tablet 0 --entry 2", 4).contains("still runs on No.2"));
     for number in [0, 1] {
         let finding = format!("No.{number}: its replica of tablet 0 has stopped at entry");
-        here.ok(&format!("{} --yes", cluster.advice(&finding)));
+        loopback.ok(&format!("{} --yes", cluster.advice(&finding)));
     }
     cluster.ends_equal(2);
     assert_eq!(cluster.ask(&format!("get {key}")), "poisoned");
 
     // No.2 is down while an entry is skipped, and applies it when it returns.
-    here.ok("stop cluster -n c0 --no 2 --yes");
+    loopback.ok("stop cluster -n c0 --no 2 --yes");
     assert!(cluster.ask(&format!("set {key} poison")).starts_with("-UNKNOWN"));
     assert!(cluster.ask(&format!("get {key}")).contains("tablet 0 has stopped"));
     let skip = cluster.advice("tablet 0 has stopped at entry");
-    let (index, file) = (skip.rsplit(' ').next().unwrap(), here.stage.state().join("entry.json"));
-    here.ok(&format!("{skip} --to {} --confirm entry-{index}", file.display()));
-    here.ok("start cluster -n c0 --no 2 --yes");
-    here.ok(&format!("{} --yes", cluster.advice("which had to be skipped")));
+    let (index, file) = (skip.rsplit(' ').next().unwrap(), loopback.stage.state().join("entry.json"));
+    loopback.ok(&format!("{skip} --to {} --confirm entry-{index}", file.display()));
+    loopback.ok("start cluster -n c0 --no 2 --yes");
+    loopback.ok(&format!("{} --yes", cluster.advice("which had to be skipped")));
     cluster.ends_equal(2);
     assert_eq!(cluster.ask(&format!("get {key}")), "poisoned");
 }
@@ -196,40 +198,44 @@ fn replicas_that_disagree_about_an_entry_are_rebuilt() {
 #[test]
 fn a_flipped_value_in_one_replica_is_found_and_the_replica_is_rebuilt() {
     let cluster = Cluster::start("");
-    let (here, key) = (&cluster.here, key("k", 1));
+    let (loopback, key) = (&cluster.loopback, key("k", 1));
     // More than one chunk of a copy, and rows of a sibling tablet that must not count.
     for n in 0..12 {
         assert_eq!(cluster.ask(&format!("setrange large{n} 500000 x")), ":500001");
     }
-    here.ok("ring split -n c0 --tablet 0 --yes");
+    loopback.ok("ring split -n c0 --tablet 0 --yes");
     cluster.ends_equal(3);
 
     let id = cluster.status(0).unwrap().tablets.iter().find(|it| it.tablet.0 == 1).unwrap().leader;
-    let odd = (0..3).find(|number| cluster.status(*number).map(|said| said.node_id) == id).unwrap();
-    cluster.inject(&[odd], "flip-value value0");
+    let outlier = (0..3).find(|number| cluster.status(*number).map(|output| output.node_id) == id).unwrap();
+    cluster.inject(&[outlier], "flip-value value0");
     assert_eq!(cluster.ask(&format!("set {key} value0")), "+OK");
-    let found = here.exits("check cluster -n c0 --data", 1);
+    let found = loopback.exits("check cluster -n c0 --data", 1);
     assert!(found.contains("different replicas: 1") && found.contains("repair rebuild"), "{found}");
-    cluster.inject(&[odd], "");
-    assert_eq!(cluster.metric((odd + 1) % 3, "dkc_tablets_differing "), 1);
-    let rebuild = cluster.advice(&format!("No.{odd}: its replica of tablet 1 differs"));
-    let backwards = format!("repair rebuild -n c0 --tablet 1 --no {} --from {odd} --yes", (odd + 1) % 3);
-    assert!(String::from_utf8_lossy(&here.run(&backwards).stderr).contains(&format!("--confirm from-{odd}")));
+    cluster.inject(&[outlier], "");
+    assert_eq!(cluster.metric((outlier + 1) % 3, "dkc_tablets_differing "), 1);
+    let rebuild = cluster.advice(&format!("No.{outlier}: its replica of tablet 1 differs"));
+    let backwards =
+        format!("repair rebuild -n c0 --tablet 1 --no {} --from {outlier} --yes", (outlier + 1) % 3);
+    assert!(
+        String::from_utf8_lossy(&loopback.run(&backwards).stderr)
+            .contains(&format!("--confirm from-{outlier}"))
+    );
 
     // Writes go on during the rebuild, and none is lost or applied twice.
     let counter = self::key("counter", 1);
     std::thread::scope(|scope| {
-        let repair = scope.spawn(|| here.ok(&format!("{rebuild} --yes")));
+        let repair = scope.spawn(|| loopback.ok(&format!("{rebuild} --yes")));
         for count in (1..).take_while(|_| !repair.is_finished()) {
             assert_eq!(cluster.ask(&format!("incr {counter}")), format!(":{count}"));
         }
     });
     // A sibling of a split is rebuilt without the other one's rows.
-    here.ok(&format!("repair rebuild -n c0 --tablet 0 --no {odd} --yes"));
-    cluster.crash(odd);
+    loopback.ok(&format!("repair rebuild -n c0 --tablet 0 --no {outlier} --yes"));
+    cluster.crash(outlier);
     cluster.ends_equal(3);
     assert_eq!(cluster.ask(&format!("get {key}")), "value0");
-    assert_eq!(cluster.metric(odd, "dkc_tablets_differing "), 0);
+    assert_eq!(cluster.metric(outlier, "dkc_tablets_differing "), 0);
 }
 
 #[test]
@@ -259,7 +265,7 @@ impl Cluster {
     /// Waits until the server has written the value, and returns its blob file and its position there.
     fn find_on_disk(&self, number: usize, value: &str) -> (PathBuf, usize) {
         let directory =
-            self.here.dir(&format!("c0-{number}")).join(STATE_DIR).join("fjall/keyspaces/1/blobs");
+            self.loopback.dir(&format!("c0-{number}")).join(STATE_DIR).join("fjall/keyspaces/1/blobs");
         wait_for("the value to reach a blob file", LIMIT, || {
             std::fs::read_dir(&directory).ok()?.flatten().find_map(|file| {
                 let content = std::fs::read(file.path()).ok()?;
@@ -284,22 +290,22 @@ impl Cluster {
 #[test]
 fn an_unreadable_replica_is_rebuilt_while_its_server_keeps_serving() {
     let cluster = Cluster::start("");
-    let (here, other) = (&cluster.here, key("other", 1));
-    here.ok("modify config -n c0 persist_interval_ms=1s");
-    here.ok("apply config -n c0 --yes");
-    let pids = [0, 1, 2].map(|number| here.pid(number));
+    let (loopback, other) = (&cluster.loopback, key("other", 1));
+    loopback.ok("modify config -n c0 persist_interval_ms=1s");
+    loopback.ok("apply config -n c0 --yes");
+    let pids = [0, 1, 2].map(|number| loopback.pid(number));
 
     // Only a check finds the damage on a follower. A client finds it on the leader, and gets the right value.
     let first = cluster.store_large(&key("first", 0));
     let is_follower = |number: &usize| {
-        let said = cluster.status(*number).unwrap();
-        said.tablets[0].leader != Some(said.node_id)
+        let output = cluster.status(*number).unwrap();
+        output.tablets[0].leader != Some(output.node_id)
     };
     let follower = (0..3).find(is_follower).unwrap();
     // This check brings the value into every server's cache.
-    here.ok("check cluster -n c0 --data");
+    loopback.ok("check cluster -n c0 --data");
     cluster.damage(follower, &first);
-    assert!(here.exits("check cluster -n c0 --data", 1).contains("not fully compared: 1"));
+    assert!(loopback.exits("check cluster -n c0 --data", 1).contains("not fully compared: 1"));
     cluster.wait_for_rebuilds(follower, 1);
     let second = cluster.store_large(&key("second", 0));
     let leader = wait_for("a leader", LIMIT, || (0..3).find(|number| !is_follower(number)));
@@ -307,14 +313,14 @@ fn an_unreadable_replica_is_rebuilt_while_its_server_keeps_serving() {
     assert_eq!(cluster.ask(&format!("get {}", key("second", 0))), second);
     cluster.wait_for_rebuilds(leader, 1 + u64::from(leader == follower));
     cluster.ends_equal(2);
-    assert_eq!([0, 1, 2].map(|number| here.pid(number)), pids);
+    assert_eq!([0, 1, 2].map(|number| loopback.pid(number)), pids);
 
     // A blob file disappears while its server is stopped.
     let third = cluster.store_large(&key("third", 0));
     let (file, _) = cluster.find_on_disk(2, &third);
-    here.ok("stop cluster -n c0 --no 2 --yes");
+    loopback.ok("stop cluster -n c0 --no 2 --yes");
     std::fs::remove_file(file).unwrap();
-    here.ok("start cluster -n c0 --no 2 --yes");
+    loopback.ok("start cluster -n c0 --no 2 --yes");
     cluster.wait_for_rebuilds(2, 1);
     cluster.ends_equal(2);
 
@@ -324,23 +330,23 @@ fn an_unreadable_replica_is_rebuilt_while_its_server_keeps_serving() {
     let answer = cluster.ask(&format!("get {}", key("last", 0)));
     assert!(answer.contains("tablet 0 has stopped because its data cannot be read"), "{answer}");
     assert_eq!(cluster.ask(&format!("incr {other}")), ":1");
-    let said = here.dkc("status cluster -n c0");
-    said.says("tablet 0 cannot be read on No.0, No.1, No.2").says("tablets_below_replicas: 1");
+    let output = loopback.dkc("status cluster -n c0");
+    output.says("tablet 0 cannot be read on No.0, No.1, No.2").says("tablets_below_replicas: 1");
     assert_eq!(cluster.metric(0, "dkc_tablets_missing_replicas "), 1);
     assert_eq!(cluster.metric(0, "dkc_failures_tolerated "), 0);
 
     // The servers remember the damage, and a recovery saves every other key.
-    let catalog = |number: usize| here.dir(&format!("c0-{number}")).join(STATE_DIR).join("catalog");
+    let catalog = |number: usize| loopback.dir(&format!("c0-{number}")).join(STATE_DIR).join("catalog");
     let is_marked = |number| std::fs::read_to_string(catalog(number)).unwrap().starts_with("dkcd state 10\n");
     wait_for("the marks in the catalogs", LIMIT, || (0..3).all(is_marked).then_some(()));
-    here.ok("stop slave --id 0 --yes");
-    here.ok("stop cluster -n c0 --yes --confirm c0");
-    let plan = here.ok("recover -n c0 --dry-run");
+    loopback.ok("stop slave --id 0 --yes");
+    loopback.ok("stop cluster -n c0 --yes --confirm c0");
+    let plan = loopback.ok("recover -n c0 --dry-run");
     assert!(
         plan.contains("LOST: some values of tablet 0 (damaged)") && !plan.contains("all records"),
         "{plan}"
     );
-    here.ok(&format!("recover -n c0 --confirm {}", word_after(&plan, "to confirm: ")));
+    loopback.ok(&format!("recover -n c0 --confirm {}", word_after(&plan, "to confirm: ")));
     for (name, value) in [("first", first), ("second", second), ("third", third)] {
         assert_eq!(cluster.ask(&format!("get {}", key(name, 0))), value);
     }

@@ -2,7 +2,7 @@
 //! temporary slave.
 
 use crate::applications::LIMIT;
-use crate::loopback::Here;
+use crate::loopback::Loopback;
 use crate::support::cluster::preinstall_on;
 use crate::support::lab::Lab;
 use crate::support::wait_for;
@@ -77,23 +77,25 @@ fn bench_runs_on_the_host_of_a_slave_or_starts_a_temporary_slave() {
 
 #[test]
 fn many_unregistered_slaves_are_counted_on_a_terminal_and_listed_for_scripts() {
-    let here = Here::running(1);
-    let mut bench = here.terminal(&["bench", "--idle-slaves", "45", "--seconds", "120", "--clients", "1"]);
+    let loopback = Loopback::running(1);
+    let mut bench =
+        loopback.terminal(&["bench", "--idle-slaves", "45", "--seconds", "120", "--clients", "1"]);
     bench.expect("45 idle slaves follow the ring of c0");
     // The count includes the slave that carries the load.
-    let listed =
-        || String::from_utf8_lossy(&here.run("status -o table").stdout).matches("to disconnect it").count();
+    let listed = || {
+        String::from_utf8_lossy(&loopback.run("status -o table").stdout).matches("to disconnect it").count()
+    };
     wait_for("all are listed", LIMIT, || (listed() == 46).then_some(()));
-    let mut status = here.terminal(&["status"]);
+    let mut status = loopback.terminal(&["status"]);
     status.expect("46 unknown slaves").expect("(-o table lists them)").ends();
     bench.type_text("\x03").ends();
 }
 
 #[test]
 fn an_interrupted_fill_reports_its_writes() {
-    let here = Here::running(1);
-    let mut bench = here.terminal(&["bench", "--fill", "--keys", "100000000", "--clients", "1"]);
-    let has_written = || here.ok("data keys -n c0 --limit 1").contains("bench:");
+    let loopback = Loopback::running(1);
+    let mut bench = loopback.terminal(&["bench", "--fill", "--keys", "100000000", "--clients", "1"]);
+    let has_written = || loopback.ok("data keys -n c0 --limit 1").contains("bench:");
     wait_for("the first key", LIMIT, || has_written().then_some(()));
     assert_eq!(bench.type_text("\x03").expect("writes were sent").ends(), 130);
     assert!(!bench.text().contains("nothing changed"), "{}", bench.text());

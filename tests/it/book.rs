@@ -54,8 +54,8 @@ fn includes(text: &str) -> Vec<String> {
 
 /// Returns the anchor that mdBook gives a heading.
 fn anchor_of(heading: &str) -> String {
-    let words = heading.trim_start_matches('#').trim().to_lowercase();
-    let kept = words.chars().filter(|c| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_'));
+    let title = heading.trim_start_matches('#').trim().to_lowercase();
+    let kept = title.chars().filter(|c| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_'));
     kept.map(|c| if c == ' ' { '-' } else { c }).collect()
 }
 
@@ -64,7 +64,7 @@ fn anchors(text: &str) -> BTreeSet<String> {
 }
 
 /// Returns the problem with a link, or `None` if its target exists.
-fn trouble_with(page: &Path, target: &str) -> Option<String> {
+fn link_problem(page: &Path, target: &str) -> Option<String> {
     if target.starts_with("https://") {
         return None;
     }
@@ -79,17 +79,17 @@ fn trouble_with(page: &Path, target: &str) -> Option<String> {
 
 #[test]
 fn every_link_and_include_in_the_book_and_the_readme_resolves() {
-    let mut troubles = Vec::new();
+    let mut problems = Vec::new();
     let mut followed = 0;
     let readme = PathBuf::from("README.md");
     for page in BOOKS.iter().flat_map(|dir| pages(Path::new(dir))).chain([readme]) {
         let text = std::fs::read_to_string(&page).expect("text");
         for target in links(&text).into_iter().chain(includes(&text)) {
             followed += 1;
-            troubles.extend(trouble_with(&page, &target));
+            problems.extend(link_problem(&page, &target));
         }
     }
-    assert!(troubles.is_empty(), "{troubles:#?}");
+    assert!(problems.is_empty(), "{problems:#?}");
     assert!(followed > 10, "only {followed}");
 }
 
@@ -100,8 +100,8 @@ fn the_summary_of_each_book_has_every_page_once() {
         let listed = links(&std::fs::read_to_string(&summary).expect("a summary"));
         let mut listed: Vec<PathBuf> = listed.iter().map(|target| dir.join(target)).collect();
         listed.sort();
-        let there: Vec<PathBuf> = pages(dir).into_iter().filter(|page| *page != summary).collect();
-        assert_eq!(listed, there, "{}", summary.display());
+        let existing: Vec<PathBuf> = pages(dir).into_iter().filter(|page| *page != summary).collect();
+        assert_eq!(listed, existing, "{}", summary.display());
     }
 }
 
@@ -129,8 +129,8 @@ fn only_pages_that_a_test_runs_have_console_blocks() {
 fn the_link_check_distinguishes_dead_links_missing_headings_and_code_blocks() {
     let page = Path::new("docs/src/introduction.md");
     assert_eq!(links("a [b](c.md#d) and [e](f)\n```text\n[g](h)\n```\n"), ["c.md#d", "f"]);
-    assert!(trouble_with(page, "none.md").is_some());
-    assert!(trouble_with(page, "reference/limits.md#none").is_some());
-    assert_eq!(trouble_with(page, "reference/limits.md#limits"), None);
+    assert!(link_problem(page, "none.md").is_some());
+    assert!(link_problem(page, "reference/limits.md#none").is_some());
+    assert_eq!(link_problem(page, "reference/limits.md#limits"), None);
     assert_eq!(anchor_of("## Keep `it` running, always"), "keep-it-running-always");
 }

@@ -48,14 +48,14 @@ fn point_at(command: &mut Command, port: u16) {
         .env("AWS_SHARED_CREDENTIALS_FILE", "/nonexistent");
 }
 
-struct Bucketed {
+struct BucketSetup {
     two: Two,
     server: S3Server,
 }
 
-impl Bucketed {
+impl BucketSetup {
     fn command(&self, line: &str, key: &str) -> Command {
-        let mut command = self.two.here.stage.program();
+        let mut command = self.two.loopback.stage.program();
         command.args(shlex::split(line).expect("words"));
         point_at(&mut command, self.server.port);
         if !key.is_empty() {
@@ -67,9 +67,9 @@ impl Bucketed {
     #[track_caller]
     fn exits_with(&self, line: &str, key: &str, status: i32) -> String {
         let Output { status: ended, stdout, stderr } = self.command(line, key).output().expect("it runs");
-        let said = format!("{}{}", String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
-        assert_eq!(ended.code(), Some(status), "{line}\n{said}");
-        said
+        let output = format!("{}{}", String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
+        assert_eq!(ended.code(), Some(status), "{line}\n{output}");
+        output
     }
 
     #[track_caller]
@@ -88,95 +88,100 @@ fn holds(directory: &Path, text: &str) -> bool {
 
 #[test]
 fn a_killed_backup_to_a_bucket_resumes_restores_elsewhere_and_stores_no_credentials() {
-    let here = Bucketed { two: Two::started(3000), server: S3Server::started() };
-    let key = here.two.here.stage.state().join("key").display().to_string();
-    here.exits(&format!("backup key {key}"), 0);
-    let recipients = here.two.recipients(&key);
+    let loopback = BucketSetup { two: Two::started(3000), server: S3Server::started() };
+    let key = loopback.two.loopback.stage.state().join("key").display().to_string();
+    loopback.exits(&format!("backup key {key}"), 0);
+    let recipients = loopback.two.recipients(&key);
     let (to, from) = ("--to s3://backups/dkc", "--from s3://backups/dkc");
     let create = format!("backup create -n c0 --backup one {to} --encrypt-to {recipients} --yes");
 
     // The command is refused before it starts any work.
-    assert!(here.exits_with(&create, "", 1).contains("AWS_ACCESS_KEY_ID"));
-    assert!(here.exits_with(&create, "STRANGER", 1).contains("InvalidAccessKeyId"));
-    assert!(here.exits(&create.replace("s3://backups", "s3://nowhere"), 1).contains("NoSuchBucket"));
-    assert!(here.exits(&format!("{create} --dry-run"), 0).contains("to s3://backups/dkc/one, encrypted"));
-    assert_eq!(here.server.keys("dkc/one"), [""; 0], "a dry run writes nothing");
+    assert!(loopback.exits_with(&create, "", 1).contains("AWS_ACCESS_KEY_ID"));
+    assert!(loopback.exits_with(&create, "STRANGER", 1).contains("InvalidAccessKeyId"));
+    assert!(loopback.exits(&create.replace("s3://backups", "s3://nowhere"), 1).contains("NoSuchBucket"));
+    assert!(loopback.exits(&format!("{create} --dry-run"), 0).contains("to s3://backups/dkc/one, encrypted"));
+    assert_eq!(loopback.server.keys("dkc/one"), [""; 0], "a dry run writes nothing");
 
     // Kill the command after it has taken its snapshot. It then continues with the same snapshot.
-    let before = here.two.export("c0", "default");
-    let mut shell = here.command(&create, ACCOUNT);
+    let before = loopback.two.export("c0", "default");
+    let mut shell = loopback.command(&create, ACCOUNT);
     let mut shell = shell.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it runs");
-    let progress = here.server.object("dkc/one/progress.json");
+    let progress = loopback.server.object("dkc/one/progress.json");
     // The server may create the object's file before the upload has ended.
     let read = || serde_json::from_slice::<serde_json::Value>(&fs::read(&progress).ok()?).ok();
     wait_for("the progress", Duration::from_secs(30), read);
     shell.kill().expect("it runs or has ended");
     shell.wait().expect("it has ended");
     assert!(
-        !here.server.object("dkc/one/manifest.json").exists(),
+        !loopback.server.object("dkc/one/manifest.json").exists(),
         "it was not whole when the shell was killed"
     );
-    assert!(!here.exits(&format!("backup list {from}"), 0).contains("one"), "what is not whole is no backup");
-    here.two.here.ok("data set -n c0 later v");
-    here.exits("resume --yes", 0);
+    assert!(
+        !loopback.exits(&format!("backup list {from}"), 0).contains("one"),
+        "what is not whole is no backup"
+    );
+    loopback.two.loopback.ok("data set -n c0 later v");
+    loopback.exits("resume --yes", 0);
     assert!(!progress.exists());
-    assert!(here.exits(&format!("backup list {from}"), 0).contains("one"));
-    assert!(here.exits(&format!("backup show one {from} -o json"), 0).contains("\"cluster\": \"c0\""));
-    assert!(here.exits(&format!("backup verify one {from}"), 0).contains("its records were not read"));
-    assert!(here.exits(&create, 4).contains("DKC-E0733"));
+    assert!(loopback.exits(&format!("backup list {from}"), 0).contains("one"));
+    assert!(loopback.exits(&format!("backup show one {from} -o json"), 0).contains("\"cluster\": \"c0\""));
+    assert!(loopback.exits(&format!("backup verify one {from}"), 0).contains("its records were not read"));
+    assert!(loopback.exits(&create, 4).contains("DKC-E0733"));
 
     // Test a damaged, a truncated and a missing object.
-    let chunks = here.server.keys("dkc/one").into_iter().filter(|key| key.ends_with(".age"));
-    let chunk = here.server.object(&chunks.max().expect("a chunk"));
-    let whole = fs::read(&chunk).unwrap();
+    let chunks = loopback.server.keys("dkc/one").into_iter().filter(|key| key.ends_with(".age"));
+    let chunk = loopback.server.object(&chunks.max().expect("a chunk"));
+    let original = fs::read(&chunk).unwrap();
     let restore = format!("restore -n c1 --backup one {from} --identity {key} --yes");
-    for damaged in [Some([&whole[..], b"x"].concat()), Some(whole[..whole.len() / 2].to_vec()), None] {
+    for damaged in [Some([&original[..], b"x"].concat()), Some(original[..original.len() / 2].to_vec()), None]
+    {
         damaged.map_or_else(|| fs::remove_file(&chunk), |bytes| fs::write(&chunk, bytes)).unwrap();
-        assert!(here.exits(&format!("backup verify one {from}"), 4).contains("DKC-E0732"));
-        assert!(here.exits(&restore, 4).contains("nothing changed"));
+        assert!(loopback.exits(&format!("backup verify one {from}"), 4).contains("DKC-E0732"));
+        assert!(loopback.exits(&restore, 4).contains("nothing changed"));
     }
-    fs::write(&chunk, &whole).unwrap();
-    assert_eq!(content(&here.two.export("c1", "default")).len(), 0);
+    fs::write(&chunk, &original).unwrap();
+    assert_eq!(content(&loopback.two.export("c1", "default")).len(), 0);
 
-    here.exits(&restore, 0);
-    here.two.equal("c1", "default", &before);
+    loopback.exits(&restore, 0);
+    loopback.two.equal("c1", "default", &before);
     assert!(content(&before).len() > content(&records()).len());
 
-    fs::write(here.server.object("dkc/one/thesis.txt"), "years of work").unwrap();
-    here.exits(&format!("backup delete one {from} --confirm one"), 0);
-    assert_eq!(here.exits(&format!("backup list {from} -o json"), 0).trim(), "[]");
-    let left = here.server.keys("dkc/one");
+    fs::write(loopback.server.object("dkc/one/thesis.txt"), "years of work").unwrap();
+    loopback.exits(&format!("backup delete one {from} --confirm one"), 0);
+    assert_eq!(loopback.exits(&format!("backup list {from} -o json"), 0).trim(), "[]");
+    let left = loopback.server.keys("dkc/one");
     assert!(left.iter().all(|key| key.ends_with("thesis.txt")), "{left:?}");
-    for directory in [here.two.here.stage.inventory().to_owned(), here.two.here.stage.state()] {
+    for directory in [loopback.two.loopback.stage.inventory().to_owned(), loopback.two.loopback.stage.state()]
+    {
         assert!(!holds(&directory, ACCOUNT), "a key is in {}", directory.display());
     }
-    let Bucketed { two, server } = here;
+    let BucketSetup { two, server } = loopback;
     let port = server.port;
     drop(server);
-    let mut list = two.here.stage.program();
+    let mut list = two.loopback.stage.program();
     list.args(["backup", "list", "--from", "s3://backups/dkc"]);
     point_at(&mut list, port);
     list.env("AWS_ACCESS_KEY_ID", ACCOUNT).env("AWS_SECRET_ACCESS_KEY", ACCOUNT);
-    let said = list.output().expect("it runs");
-    assert_eq!(said.status.code(), Some(1));
-    assert!(String::from_utf8_lossy(&said.stderr).contains("DKC-E0731"));
+    let output = list.output().expect("it runs");
+    assert_eq!(output.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("DKC-E0731"));
 }
 
 #[test]
 fn a_continuous_backup_in_a_bucket_restores_a_point_in_time() {
-    let here = Bucketed { two: Two::started(10), server: S3Server::started() };
+    let loopback = BucketSetup { two: Two::started(10), server: S3Server::started() };
     let from = "--from s3://backups/dkc";
-    let follower = Follower::of(&mut here.command("backup follow -n c0 --to s3://backups/dkc", ACCOUNT));
-    let list = || here.exits(&format!("backup list {from} -o json"), 0);
+    let follower = Follower::of(&mut loopback.command("backup follow -n c0 --to s3://backups/dkc", ACCOUNT));
+    let list = || loopback.exits(&format!("backup list {from} -o json"), 0);
     stored_moment_in(list);
-    here.two.here.ok("data set -n c0 followed v");
-    let (wanted, at) = (here.two.export("c0", "default"), stored_moment_in(list));
-    here.two.here.ok("data set -n c0 followed later");
+    loopback.two.loopback.ok("data set -n c0 followed v");
+    let (wanted, at) = (loopback.two.export("c0", "default"), stored_moment_in(list));
+    loopback.two.loopback.ok("data set -n c0 followed later");
     stored_moment_in(list);
     follower.stop();
-    assert!(here.exits(&format!("backup verify c0.changes {from}"), 0).contains("with 2 changes"));
-    here.exits(&format!("restore -n c1 --at {at} {from} --yes"), 0);
-    here.two.equal("c1", "default", &wanted);
-    here.exits(&format!("backup delete c0.changes {from} --confirm c0.changes"), 0);
-    assert_eq!(here.server.keys("dkc/c0.changes"), [""; 0]);
+    assert!(loopback.exits(&format!("backup verify c0.changes {from}"), 0).contains("with 2 changes"));
+    loopback.exits(&format!("restore -n c1 --at {at} {from} --yes"), 0);
+    loopback.two.equal("c1", "default", &wanted);
+    loopback.exits(&format!("backup delete c0.changes {from} --confirm c0.changes"), 0);
+    assert_eq!(loopback.server.keys("dkc/c0.changes"), [""; 0]);
 }

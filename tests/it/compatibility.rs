@@ -1,7 +1,8 @@
 //! Tests that operators' scripts keep working. A file in `tests/releases` lists the commands, flags and
 //! fields of each release, and the tests check them against the current program. After a release, write its
-//! file once with `RELEASE=COMMIT cargo test --workspace --test it -- --ignored write_the_compatibility_file_of_a_release`. The
-//! file is generated from that commit's manual pages, book and transcripts, and never changes afterwards.
+//! file once with `RELEASE=COMMIT cargo test --workspace --test it -- --ignored
+//! write_the_compatibility_file_of_a_release`. The file is generated from that commit's manual pages, book
+//! and transcripts, and never changes afterwards.
 //!
 //! If a command line is now refused or has another meaning because its old behaviour was wrong, `CORRECTED`
 //! lists it with the reason.
@@ -15,7 +16,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::loopback::Here;
+use crate::loopback::Loopback;
 use crate::transcripts::Stage;
 
 const PROMPT: &str = "(dkc) ";
@@ -82,13 +83,13 @@ fn every_command_and_flag_of_earlier_releases_is_accepted() {
     let root = dkc::cli::line();
     for (path, text) in releases() {
         for line in text.lines() {
-            let why = match line.split_once(' ') {
+            let reason = match line.split_once(' ') {
                 Some(("command", words)) => refusal(&root, words),
                 Some(("typed", words)) => (!parses(&root, words)).then(|| "it does not parse".to_owned()),
                 _ => None,
             };
-            if let Some(why) = why.filter(|_| !is_corrected(line.split_once(' ').expect("words").1)) {
-                let _ = writeln!(refused, "{}: {line}: {why}", path.display());
+            if let Some(reason) = reason.filter(|_| !is_corrected(line.split_once(' ').expect("words").1)) {
+                let _ = writeln!(refused, "{}: {line}: {reason}", path.display());
             }
         }
     }
@@ -220,16 +221,16 @@ const SHAPES: &str = "tests/shapes";
 /// are missing from an output are ignored, because many appear only in certain states.
 #[test]
 fn no_field_about_a_running_cluster_changes_its_type() {
-    let here = Here::registered(1);
-    here.ok("register slave --cluster c0 --host 127.0.0.1");
-    here.ok(&format!("register pair --id 0 --listen 127.0.0.1:{}", crate::support::shared::free_port()));
-    here.deploy();
-    here.ok("-y -c 'start cluster; start slave --id 0; data set k v; token issue; backup create'");
+    let loopback = Loopback::registered(1);
+    loopback.ok("register slave --cluster c0 --host 127.0.0.1");
+    loopback.ok(&format!("register pair --id 0 --listen 127.0.0.1:{}", crate::support::shared::free_port()));
+    loopback.deploy();
+    loopback.ok("-y -c 'start cluster; start slave --id 0; data set k v; token issue; backup create'");
     let text = std::fs::read_to_string(SHAPES).unwrap_or_default();
     let mut known: BTreeSet<String> = text.lines().map(str::to_owned).collect();
     for command in OF_A_RUNNING_CLUSTER {
         let printed =
-            printed_fields(&String::from_utf8_lossy(&here.run(&format!("{command} -o json")).stdout));
+            printed_fields(&String::from_utf8_lossy(&loopback.run(&format!("{command} -o json")).stdout));
         // The names of these fields are ids or digests, which differ from run to run.
         let is_named = |path: &str| {
             !path
@@ -352,12 +353,12 @@ fn answer_as_the_first_release(directory: &std::path::Path) {
     std::fs::rename(&socket, &own).expect("its socket");
     let listener = UnixListener::bind(&socket).expect("a socket in its place");
     std::thread::spawn(move || {
-        for asked in listener.incoming().flatten() {
-            let (own, mut back) = (own.clone(), asked.try_clone().expect("a handle"));
+        for incoming in listener.incoming().flatten() {
+            let (own, mut back) = (own.clone(), incoming.try_clone().expect("a handle"));
             std::thread::spawn(move || {
                 let mut server = UnixStream::connect(own).expect("the server");
                 let mut answers = BufReader::new(server.try_clone().expect("a handle"));
-                for line in BufReader::new(asked).lines().map_while(Result::ok) {
+                for line in BufReader::new(incoming).lines().map_while(Result::ok) {
                     let mut answer =
                         "{\"error\":{\"message\":\"the request is not understood: unknown variant `run`\",\
                                       \"is_outcome_unknown\":false}}\n"
@@ -378,25 +379,25 @@ fn answer_as_the_first_release(directory: &std::path::Path) {
 
 #[test]
 fn data_commands_of_the_first_release_work_on_its_servers() {
-    let here = Here::running(1);
+    let loopback = Loopback::running(1);
     // The output has a list of digests, as in the first release, and reports the sizes separately.
-    let shown: Value = serde_json::from_str(&here.ok("status host -o json")).expect("JSON");
+    let shown: Value = serde_json::from_str(&loopback.ok("status host -o json")).expect("JSON");
     let facts = &shown[0]["facts"];
     let digest = facts["programs"][0].as_str().expect("a digest");
     assert!(facts["program_bytes"][digest].as_u64().is_some_and(|bytes| bytes > 0), "{facts}");
 
-    let server = std::path::PathBuf::from(here.data()).join("c0-0");
+    let server = std::path::PathBuf::from(loopback.data()).join("c0-0");
     let socket = server.join("run/control.sock");
     answer_as_the_first_release(&server);
-    here.ok("data set -n c0 k 1");
-    here.ok("data incr -n c0 k");
-    here.ok("data touch -n c0 k 1h");
-    assert!(here.ok("data print -n c0 k").contains("\"k\" => \"2\""));
-    assert!(here.ok("data keys -n c0").contains('k'));
-    let newer = here.exits("data attr -n c0 k", 4);
+    loopback.ok("data set -n c0 k 1");
+    loopback.ok("data incr -n c0 k");
+    loopback.ok("data touch -n c0 k 1h");
+    assert!(loopback.ok("data print -n c0 k").contains("\"k\" => \"2\""));
+    assert!(loopback.ok("data keys -n c0").contains('k'));
+    let newer = loopback.exits("data attr -n c0 k", 4);
     assert!(newer.contains("DKC-E0499") && newer.contains("upgrade -n c0"), "{newer}");
-    here.ok("data rm -n c0 k");
-    here.exits("data rm -n c0 k", 1);
-    here.ok("data count -n c0");
+    loopback.ok("data rm -n c0 k");
+    loopback.exits("data rm -n c0 k", 1);
+    loopback.ok("data count -n c0");
     std::fs::rename(socket.with_extension("own"), socket).expect("back in its place");
 }

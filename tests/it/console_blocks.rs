@@ -1,13 +1,13 @@
 //! Plays the console blocks of the manual. A test types the text after each prompt (`(dkc) `, `$ ` or
 //! `10.77.0.15$ `) into a terminal of 100 columns, and compares the output line by line.
 //!
-//! Times, sizes, ids and digests are masked. A line with only `…` matches any number of lines. An answer after
-//! a question, such as `[y/N] y`, is typed too. A comment such as `<!-- meanwhile: lose h3 -->` makes the test do
-//! something to the hosts between two blocks. `UPDATE=1` writes the actual output to the page.
+//! Times, sizes, ids and digests are masked. A line with only `…` matches any number of lines. An answer
+//! after a question, such as `[y/N] y`, is typed too. A comment such as `<!-- meanwhile: lose h3 -->` makes
+//! the test do something to the hosts between two blocks. `UPDATE=1` writes the actual output to the page.
 //!
-//! `tutorial` plays the tutorial in a playground, and `procedures` plays the operations pages in one lab. `tour`
-//! plays the README's first block, `prompt.md` and `maintenance.md`. `examples` plays the applications pages,
-//! where a block of source code names its file in its first comment.
+//! `tutorial` plays the tutorial in a playground, and `procedures` plays the operations pages in one lab.
+//! `tour` plays the README's first block, `prompt.md` and `maintenance.md`. `examples` plays the applications
+//! pages, where a block of source code names its file in its first comment.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -21,7 +21,7 @@ const CONSOLE: &str = "```console";
 const ELLIPSIS: &str = "…";
 /// The start of an instruction from a page to its test. It describes something that happens to the machines
 /// between two commands.
-const ASIDE: &str = "<!-- meanwhile: ";
+const DIRECTIVE: &str = "<!-- meanwhile: ";
 
 /// A command and its output.
 #[derive(Debug, Clone, Default)]
@@ -51,7 +51,7 @@ impl Step {
 enum Part {
     Prose(String),
     Step(Step),
-    Aside(String),
+    Directive(String),
 }
 
 impl Part {
@@ -74,7 +74,7 @@ pub trait Place {
     /// Returns the current prompt of dkc.
     fn prompt(&mut self) -> String;
     /// Triggers an event or waits for it.
-    fn aside(&mut self, what: &str);
+    fn run_directive(&mut self, directive: &str);
 }
 
 /// The instruction that makes a page wait until `status --short` reports no problem for any node. A slave may
@@ -85,8 +85,8 @@ pub const ALL_RUN: &str = "all nodes run";
 #[track_caller]
 pub fn wait_until_all_run(status: impl Fn() -> String) {
     wait_for("all nodes to run", Duration::from_secs(60), || {
-        let said = status();
-        (!said.is_empty() && said.lines().all(|line| line.ends_with(": running"))).then_some(())
+        let output = status();
+        (!output.is_empty() && output.lines().all(|line| line.ends_with(": running"))).then_some(())
     });
 }
 
@@ -123,8 +123,8 @@ impl Page {
     }
 
     fn position(&self, line: &str) -> usize {
-        let is_it = |part: &Part| part.step().is_some_and(|step| step.line.starts_with(line));
-        self.parts.iter().position(is_it).unwrap_or_else(|| panic!("the page has no line {line}"))
+        let is_match = |part: &Part| part.step().is_some_and(|step| step.line.starts_with(line));
+        self.parts.iter().position(is_match).unwrap_or_else(|| panic!("the page has no line {line}"))
     }
 
     #[track_caller]
@@ -133,8 +133,8 @@ impl Page {
         for at in parts {
             let changed = match &self.parts[at] {
                 Part::Prose(_) => None,
-                Part::Aside(line) => {
-                    place.aside(line[ASIDE.len()..].trim_end_matches("-->").trim());
+                Part::Directive(line) => {
+                    place.run_directive(line[DIRECTIVE.len()..].trim_end_matches("-->").trim());
                     None
                 }
                 Part::Step(step) => {
@@ -155,7 +155,7 @@ impl Page {
 
     fn text(&self) -> String {
         let lines = self.parts.iter().flat_map(|part| match part {
-            Part::Prose(line) | Part::Aside(line) => vec![line.clone()],
+            Part::Prose(line) | Part::Directive(line) => vec![line.clone()],
             Part::Step(step) => [vec![format!("{}{}", step.prompt, step.line)], step.seen.clone()].concat(),
         });
         lines.map(|line| format!("{line}\n")).collect()
@@ -181,8 +181,8 @@ fn parts(text: &str) -> Vec<Part> {
         if line.starts_with(FENCE) {
             is_console = line == CONSOLE;
             parts.push(Part::Prose(line.to_owned()));
-        } else if !is_console && line.starts_with(ASIDE) {
-            parts.push(Part::Aside(line.to_owned()));
+        } else if !is_console && line.starts_with(DIRECTIVE) {
+            parts.push(Part::Directive(line.to_owned()));
         } else if !is_console {
             parts.push(Part::Prose(line.to_owned()));
         } else if let Some((prompt, typed)) = prompt_of(line) {

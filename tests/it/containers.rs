@@ -6,7 +6,7 @@ use std::process::{Child, Stdio};
 
 use crate::applications::{LIMIT, ask};
 use crate::clients::runs;
-use crate::loopback::{Here, talk};
+use crate::loopback::{Loopback, exchange};
 use crate::support::lab::Lab;
 use crate::support::program::preinstall;
 use crate::support::shared::free_port;
@@ -14,7 +14,7 @@ use crate::support::{cluster, wait_for, wait_for_slowly};
 
 /// `serve` or `sidecar` with a directory and ports of its own. It is killed when it is dropped.
 struct Foreground<'h> {
-    here: &'h Here,
+    loopback: &'h Loopback,
     line: String,
     child: Child,
     redis: String,
@@ -22,22 +22,22 @@ struct Foreground<'h> {
 }
 
 impl<'h> Foreground<'h> {
-    fn start(here: &'h Here, command: &str, directory: &str) -> Foreground<'h> {
+    fn start(loopback: &'h Loopback, command: &str, directory: &str) -> Foreground<'h> {
         let (redis, memcached) = (free_port().to_string(), free_port());
-        let line = format!("{command} --dir {}", here.stage.state().join(directory).display());
-        let mut program = here.stage.program();
+        let line = format!("{command} --dir {}", loopback.stage.state().join(directory).display());
+        let mut program = loopback.stage.program();
         program
             .args(line.split(' '))
             .env("DKC_REDIS_LISTEN", &redis)
             .args(["--memcached", &memcached.to_string()]);
         let child = program.stderr(Stdio::null()).spawn().unwrap();
-        let started = Foreground { here, line, child, redis, memcached };
+        let started = Foreground { loopback, line, child, redis, memcached };
         wait_for("readiness", LIMIT, || started.is_ready().then_some(()));
         started
     }
 
     fn is_ready(&self) -> bool {
-        self.here.run(&format!("{} --check", self.line)).status.success()
+        self.loopback.run(&format!("{} --check", self.line)).status.success()
     }
 
     fn terminate(&self) {
@@ -54,41 +54,42 @@ impl Drop for Foreground<'_> {
 
 #[test]
 fn serve_answers_both_protocols_and_keeps_its_data() {
-    let here = Here::bare(0);
-    let mut store = Foreground::start(&here, "serve", "store");
+    let loopback = Loopback::bare(0);
+    let mut store = Foreground::start(&loopback, "serve", "store");
     assert_eq!(
         ["set a 1", "rename a b", "-n 7 incr n"].map(|line| ask(&store.redis, line)),
         ["OK", "OK", "1"]
     );
-    assert_eq!(talk(store.memcached, "set m 0 0 1\r\nx\r\nquit\r\n"), "STORED\r\n");
-    let second = here.run(&format!("{} --redis {} --memcached off", store.line, free_port()));
+    assert_eq!(exchange(store.memcached, "set m 0 0 1\r\nx\r\nquit\r\n"), "STORED\r\n");
+    let second = loopback.run(&format!("{} --redis {} --memcached off", store.line, free_port()));
     assert!(!second.status.success(), "a second process must not open the directory");
-    here.exits(&format!("{} --emulate cluster --announce 127.0.0.1", store.line), 2);
+    loopback.exits(&format!("{} --emulate cluster --announce 127.0.0.1", store.line), 2);
     store.terminate();
     assert!(store.child.wait().unwrap().success() && !store.is_ready());
     // The first restart follows SIGTERM, and the second one SIGKILL.
     for count in ["2", "3"] {
-        let store = Foreground::start(&here, "serve", "store");
+        let store = Foreground::start(&loopback, "serve", "store");
         assert_eq!(["get b", "-n 7 incr n"].map(|line| ask(&store.redis, line)), ["1", count]);
-        assert_eq!(talk(store.memcached, "get m\r\nquit\r\n"), "VALUE m 0 1\r\nx\r\nEND\r\n");
+        assert_eq!(exchange(store.memcached, "get m\r\nquit\r\n"), "VALUE m 0 1\r\nx\r\nEND\r\n");
     }
 }
 
 #[test]
 fn sidecars_share_a_token_drain_and_leave_nothing_behind() {
-    let here = Here::running(1);
-    let file = here.stage.state().join("token");
+    let loopback = Loopback::running(1);
+    let file = loopback.stage.state().join("token");
     let issue = || {
-        let issued = here.run("token issue -n c0 --namespace {shop} --databases --reusable-for 400d --yes");
+        let issued =
+            loopback.run("token issue -n c0 --namespace {shop} --databases --reusable-for 400d --yes");
         std::fs::write(&file, issued.stdout).unwrap();
     };
     issue();
     let command = format!("sidecar --drain-seconds 600 --token-file {}", file.display());
-    let [mut first, second] = ["first", "second"].map(|name| Foreground::start(&here, &command, name));
+    let [mut first, second] = ["first", "second"].map(|name| Foreground::start(&loopback, &command, name));
     assert_eq!([&first, &second].map(|slave| ask(&slave.redis, "-n 15 incr n")), ["1", "2"]);
     let wait_for_listed = |count: usize| {
         wait_for("the list of slaves", LIMIT, || {
-            (here.ok("status --short").matches("slave ").count() == count).then_some(())
+            (loopback.ok("status --short").matches("slave ").count() == count).then_some(())
         });
     };
     wait_for_listed(2);
@@ -108,34 +109,34 @@ fn sidecars_share_a_token_drain_and_leave_nothing_behind() {
     wait_for_listed(1);
 
     // A container that restarts finds its directory.
-    let again = Foreground::start(&here, &command, "first");
+    let again = Foreground::start(&loopback, &command, "first");
     assert_eq!(ask(&again.redis, "get drained"), "2");
     drop(again);
-    let wrong = here.exits(
-        &format!("{command} --dir {} --namespace shop", here.stage.state().join("first").display()),
+    let wrong = loopback.exits(
+        &format!("{command} --dir {} --namespace shop", loopback.stage.state().join("first").display()),
         78,
     );
     assert!(wrong.contains("for namespace {shop} or {shop}-1..15, not shop"), "{wrong}");
     wait_for_listed(1);
-    let list = here.ok("token list -n c0");
+    let list = loopback.ok("token list -n c0");
     assert!(list.contains("unlimited") && list.contains("{shop}-1..15"), "{list}");
     let id = list.split_whitespace().find(|word| word.parse::<uuid::Uuid>().is_ok()).expect("an id");
-    here.ok(&format!("token revoke -n c0 {id} --yes"));
+    loopback.ok(&format!("token revoke -n c0 {id} --yes"));
     wait_for("the revocation", LIMIT, || (!second.is_ready()).then_some(()));
     assert_ne!(ask(&second.redis, "get drained"), "2");
-    let late = here.run(&format!("{command} --dir {}", here.stage.state().join("late").display()));
+    let late = loopback.run(&format!("{command} --dir {}", loopback.stage.state().join("late").display()));
     assert!(!late.status.success() && String::from_utf8_lossy(&late.stderr).contains("revoked"), "{late:?}");
     drop(second);
     issue();
-    assert_eq!(ask(&Foreground::start(&here, &command, "second").redis, "get drained"), "2");
+    assert_eq!(ask(&Foreground::start(&loopback, &command, "second").redis, "get drained"), "2");
 }
 
 /// Process 1 gets only the signals that it handles. An exit status shows that the program has handled one.
 #[test]
 fn both_commands_handle_a_signal_while_their_start_is_blocked() {
-    let here = Here::bare(0);
+    let loopback = Loopback::bare(0);
     for signal in ["-TERM", "-INT"] {
-        let directory = |command: &str| here.stage.state().join(format!("{command}{signal}"));
+        let directory = |command: &str| loopback.stage.state().join(format!("{command}{signal}"));
         // `serve` waits for its configuration from a pipe, and `sidecar` for its token.
         let server = directory("serve").join("server");
         std::fs::create_dir_all(&server).unwrap();
@@ -143,11 +144,16 @@ fn both_commands_handle_a_signal_while_their_start_is_blocked() {
         for (command, options, made) in
             [("serve", &[][..], "run"), ("sidecar", &["--token-file", "-"][..], "")]
         {
-            let mut program = here.stage.program();
+            let mut program = loopback.stage.program();
             program.args([command, "--dir"]).arg(directory(command)).args(options);
             let child = program.stdin(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
-            let mut blocked =
-                Foreground { here: &here, line: String::new(), child, redis: String::new(), memcached: 0 };
+            let mut blocked = Foreground {
+                loopback: &loopback,
+                line: String::new(),
+                child,
+                redis: String::new(),
+                memcached: 0,
+            };
             wait_for("the start", LIMIT, || directory(command).join(made).exists().then_some(()));
             runs("kill", &[signal, &blocked.child.id().to_string()]);
             let status = wait_for("the exit", LIMIT, || blocked.child.try_wait().unwrap());
@@ -159,17 +165,17 @@ fn both_commands_handle_a_signal_while_their_start_is_blocked() {
 #[test]
 fn a_token_in_place_of_its_file_is_not_printed() {
     const TOKEN: &str = "dkc-token-1.S3CRET";
-    let here = Here::bare(0);
-    let sidecar = format!("sidecar --dir {}", here.stage.state().join("data").display());
+    let loopback = Loopback::bare(0);
+    let sidecar = format!("sidecar --dir {}", loopback.stage.state().join("data").display());
     let misplaced = format!("sidecar {TOKEN}");
     for (line, status, want) in
         [(&*sidecar, 74, "may be the secret"), ("sidecar --help", 0, "DKC_TOKEN_FILE"), (&*misplaced, 2, "…")]
     {
         let output =
-            here.stage.program().args(line.split(' ')).env("DKC_TOKEN_FILE", TOKEN).output().unwrap();
-        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert_eq!(output.status.code(), Some(status), "{line}: {said}");
-        assert!(said.contains(want) && !said.contains("S3CRET"), "{line}: {said}");
+            loopback.stage.program().args(line.split(' ')).env("DKC_TOKEN_FILE", TOKEN).output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert_eq!(output.status.code(), Some(status), "{line}: {text}");
+        assert!(text.contains(want) && !text.contains("S3CRET"), "{line}: {text}");
     }
 }
 
@@ -205,7 +211,7 @@ fn the_image_runs_in_both_roles_without_privileges_on_a_read_only_root() {
                 (is_ready || running.is_finished()).then_some(())
             });
             let redis = lab.sh("admin", "redis-cli incr n");
-            let memcached = cluster::talk(lab, "admin", 11211, "version\r\nquit\r\n");
+            let memcached = cluster::exchange(lab, "admin", 11211, "version\r\nquit\r\n");
             let stopped = lab.sh("admin", &format!("pkill -TERM -u {user} -x dkc"));
             let logged = running.join().unwrap().ok();
             assert!(logged.stdout.is_empty() && !logged.stderr.is_empty(), "it logs to standard error");

@@ -4,21 +4,21 @@
 
 use std::fs;
 
-use crate::loopback::Here;
+use crate::loopback::Loopback;
 
 /// Returns the lines of an export, indexed by key.
 #[track_caller]
-fn is_exported(here: &Here, want: &str) {
-    let text = here.ok("data export -n c0");
+fn is_exported(loopback: &Loopback, want: &str) {
+    let text = loopback.ok("data export -n c0");
     assert!(text.contains(want), "{want} is not in {text}");
 }
 
 #[test]
 fn sub_keys_queues_and_numbers_are_ordinary_data_for_other_clients() {
-    let here = Here::running(1);
+    let loopback = Loopback::running(1);
     let (ok, exits) = (
-        |line: &str| here.ok(&format!("data {line} -n c0")),
-        |line: &str, status: i32| here.exits(&format!("data {line} -n c0"), status),
+        |line: &str| loopback.ok(&format!("data {line} -n c0")),
+        |line: &str, status: i32| loopback.exits(&format!("data {line} -n c0"), status),
     );
 
     // Sub-keys are stored as a set of names beside the parent. The keys themselves may be in any slot.
@@ -36,7 +36,7 @@ fn sub_keys_queues_and_numbers_are_ordinary_data_for_other_clients() {
         "    +\"user/mail/old\" => \"bob@example.org\"",
     ];
     assert_eq!(tree.lines().collect::<Vec<_>>(), want);
-    is_exported(&here, r#"{"key":{"text":"{user}:subkeys"},"type":"set","value":[{"text":"elsewhere"}"#);
+    is_exported(&loopback, r#"{"key":{"text":"{user}:subkeys"},"type":"set","value":[{"text":"elsewhere"}"#);
     assert!(ok("sub rm user elsewhere --keep").contains("1 sub-key removed"));
     assert!(exits("sub rm user elsewhere", 1).contains("had no such sub-keys"));
     assert!(exits("sub add 'a}b' x", 2).contains("no {tag}"));
@@ -50,7 +50,7 @@ fn sub_keys_queues_and_numbers_are_ordinary_data_for_other_clients() {
     assert_eq!(ok("queue length q").trim(), "5");
     assert_eq!(ok("queue pop q").trim(), "\"q\" => \"a\"");
     assert_eq!(ok("queue pop q --lifo --count 2 --raw"), "e\nd\n");
-    is_exported(&here, r#"{"key":{"text":"q"},"type":"list","value":[{"text":"b"},{"text":"c"}]}"#);
+    is_exported(&loopback, r#"{"key":{"text":"q"},"type":"list","value":[{"text":"b"},{"text":"c"}]}"#);
     assert!(ok("queue dump q --hex").contains("|b|"));
     assert!(ok("queue remove q 1 --lifo").contains("1 element removed, 1 left"));
     assert!(ok("queue remove q 7").contains("1 element removed, 0 left"));
@@ -59,7 +59,7 @@ fn sub_keys_queues_and_numbers_are_ordinary_data_for_other_clients() {
     ok("keyqueue push kq k1 v1");
     ok("kqueue push kq k2 v2");
     ok("kqueue push kq k3 v3");
-    is_exported(&here, r#""value":[{"text":"k1"},{"text":"v1"},{"text":"k2"},{"text":"v2"},"#);
+    is_exported(&loopback, r#""value":[{"text":"k1"},{"text":"v1"},{"text":"k2"},{"text":"v2"},"#);
     assert_eq!(ok("kqueue pop kq").trim(), "\"k1\" => \"v1\"");
     assert_eq!(ok("kqueue dump kq").trim(), "\"k2\" => \"v2\"\n\"k3\" => \"v3\"");
     assert_eq!(ok("kqueue pop kq --lifo").trim(), "\"k3\" => \"v3\"");
@@ -88,10 +88,10 @@ fn sub_keys_queues_and_numbers_are_ordinary_data_for_other_clients() {
 
 #[test]
 fn attributes_history_and_encrypted_values_belong_to_a_key_and_are_deleted_with_it() {
-    let here = Here::running(1);
+    let loopback = Loopback::running(1);
     let (ok, exits) = (
-        |line: &str| here.ok(&format!("data {line} -n c0")),
-        |line: &str, status: i32| here.exits(&format!("data {line} -n c0"), status),
+        |line: &str| loopback.ok(&format!("data {line} -n c0")),
+        |line: &str, status: i32| loopback.exits(&format!("data {line} -n c0"), status),
     );
     for value in ["one", "two", "three", "four"] {
         ok(&format!("set {{a}}k {value} --history 2"));
@@ -116,34 +116,34 @@ fn attributes_history_and_encrypted_values_belong_to_a_key_and_are_deleted_with_
     ok("rm {a}new");
     assert_eq!(ok("keys").trim(), "{a}parent::subkeys", "a key's companions go with it");
 
-    let passphrase = here.stage.state().join("passphrase");
-    let wrong = here.stage.state().join("wrong");
-    let (plain, copy) = (here.stage.state().join("plain"), here.stage.state().join("copy"));
+    let passphrase = loopback.stage.state().join("passphrase");
+    let wrong = loopback.stage.state().join("wrong");
+    let (plain, copy) = (loopback.stage.state().join("plain"), loopback.stage.state().join("copy"));
     fs::write(&passphrase, "correct horse\n").unwrap();
     fs::write(&wrong, "battery staple\n").unwrap();
     fs::write(&plain, [0, 0xff, b'S', b'3']).unwrap();
-    let with = |file: &std::path::Path| format!("--passphrase-file {}", file.display());
-    ok(&format!("set sealed --file {} {}", plain.display(), with(&passphrase)));
+    let with_passphrase = |file: &std::path::Path| format!("--passphrase-file {}", file.display());
+    ok(&format!("set sealed --file {} {}", plain.display(), with_passphrase(&passphrase)));
     assert_eq!(ok("print sealed").trim(), "\"sealed\" => encrypted value of 60 bytes (--decrypt)");
     assert!(ok("attr sealed").contains("AES-256-GCM, PBKDF2-HMAC-SHA256"));
-    let output = here.run(&format!("data print -n c0 sealed --raw {}", with(&passphrase)));
+    let output = loopback.run(&format!("data print -n c0 sealed --raw {}", with_passphrase(&passphrase)));
     fs::write(&copy, &output.stdout).unwrap();
     assert_eq!(fs::read(&copy).unwrap(), fs::read(&plain).unwrap());
-    assert!(exits(&format!("print sealed {}", with(&wrong)), 1).contains("DKC-E0734"));
+    assert!(exits(&format!("print sealed {}", with_passphrase(&wrong)), 1).contains("DKC-E0734"));
     assert!(exits("print sealed --decrypt", 5).contains("no passphrase was given"));
     fs::write(&wrong, "\n").unwrap();
-    assert!(exits(&format!("print sealed {}", with(&wrong)), 1).contains("must be text"));
-    ok(&format!("queue push q {} secret", with(&passphrase)));
+    assert!(exits(&format!("print sealed {}", with_passphrase(&wrong)), 1).contains("must be text"));
+    ok(&format!("queue push q {} secret", with_passphrase(&passphrase)));
     assert!(!ok("export").contains("secret"));
-    assert_eq!(ok(&format!("queue pop q {}", with(&passphrase))).trim(), "\"q\" => \"secret\"");
+    assert_eq!(ok(&format!("queue pop q {}", with_passphrase(&passphrase))).trim(), "\"q\" => \"secret\"");
 }
 
 #[test]
 fn the_data_prompt_knows_its_cluster_completes_keys_and_leaves_no_value_behind() {
-    let here = Here::running(1);
-    here.ok("data set -n c0 user:1:mail ann@example.org");
-    here.ok("data set -n c0 user:2 two");
-    let mut terminal = here.prompt();
+    let loopback = Loopback::running(1);
+    loopback.ok("data set -n c0 user:1:mail ann@example.org");
+    loopback.ok("data set -n c0 user:2 two");
+    let mut terminal = loopback.prompt();
     terminal.line("use cluster c0").expect("(dkc:c0) ");
     terminal.line("data").expect("Tab completes keys").expect("(dkc data c0) ");
     terminal
@@ -171,7 +171,7 @@ fn the_data_prompt_knows_its_cluster_completes_keys_and_leaves_no_value_behind()
     terminal.line("count").expect("0").expect("(dkc data c0/other) ").type_text("\x04").expect("(dkc:c0) ");
     terminal.line("quit");
     assert_eq!(terminal.ends(), 0);
-    let audit = fs::read_to_string(here.stage.inventory().join("audit.jsonl")).unwrap_or_default();
+    let audit = fs::read_to_string(loopback.stage.inventory().join("audit.jsonl")).unwrap_or_default();
     assert!(audit.contains("queue push jobs") && !audit.contains("S3CRET"), "{audit}");
-    assert!(here.exits("data -n c0", 2).contains("which operation?"));
+    assert!(loopback.exits("data -n c0", 2).contains("which operation?"));
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::support::cluster::{founded, registered, start_unchecked, talk};
+use crate::support::cluster::{bootstrapped, exchange, registered, start_unchecked};
 use crate::support::lab::Lab;
 use crate::support::manual::is_in_the_manual;
 use crate::support::{wait_for, wait_for_slowly};
@@ -13,7 +13,7 @@ use crate::support::{wait_for, wait_for_slowly};
 /// Measurements stay relevant for half a minute, and a busy machine adds more time.
 const LIMIT: Duration = Duration::from_secs(120);
 /// Starts a cluster of three servers and a slave for the Redis protocol. Each node has its own clock.
-fn founded_with_clocks() -> Lab {
+fn bootstrapped_with_clocks() -> Lab {
     let lab = Lab::up(4, &[]);
     for host in ["h1", "h2", "h3", "h4"] {
         set_clock(&lab, host, 0);
@@ -29,31 +29,31 @@ fn set_clock(lab: &Lab, host: &str, ahead_s: i64) {
 }
 
 /// Returns the reported problems, such as `No.2: clock 300 s behind`.
-fn troubles(lab: &Lab) -> Vec<String> {
+fn problems(lab: &Lab) -> Vec<String> {
     // The exit status of `status` indicates a problem, so it is not checked.
-    let said: Value = serde_json::from_str(&lab.dkc("status cluster -n c0 -o json").stdout).expect("JSON");
-    let troubles = said[0]["troubles"].as_array().cloned().unwrap_or_default();
+    let output: Value = serde_json::from_str(&lab.dkc("status cluster -n c0 -o json").stdout).expect("JSON");
+    let problems = output[0]["troubles"].as_array().cloned().unwrap_or_default();
     let text = |value: &Value| value.as_str().expect("text").to_owned();
-    troubles
+    problems
         .iter()
-        .map(|trouble| format!("{}: {}", text(&trouble["subject"]), text(&trouble["what"])))
+        .map(|problem| format!("{}: {}", text(&problem["subject"]), text(&problem["what"])))
         .collect()
 }
 
 /// Waits until this is the only problem. A `#` in the text stands for a number.
 #[track_caller]
-fn wait_for_trouble(lab: &Lab, want: &str) {
+fn wait_for_problem(lab: &Lab, want: &str) {
     is_in_the_manual(want);
     let mut last = Vec::new();
-    let shape = |trouble: &String| {
-        let words = trouble.split(' ').map(|word| match word.trim_end_matches(')').parse::<u64>() {
+    let shape = |problem: &String| {
+        let words = problem.split(' ').map(|word| match word.trim_end_matches(')').parse::<u64>() {
             Ok(_) => "#",
             Err(_) => word,
         });
         words.collect::<Vec<_>>().join(" ")
     };
     wait_for_slowly(want, LIMIT, || {
-        let found = troubles(lab);
+        let found = problems(lab);
         if found != last {
             println!("{found:?}");
             last.clone_from(&found);
@@ -63,19 +63,19 @@ fn wait_for_trouble(lab: &Lab, want: &str) {
 }
 
 fn wait_until_well(lab: &Lab) {
-    wait_for_slowly("no trouble", LIMIT, || troubles(lab).is_empty().then_some(()));
+    wait_for_slowly("no trouble", LIMIT, || problems(lab).is_empty().then_some(()));
 }
 
 /// Returns the measurements of the server with this number.
 fn health(lab: &Lab, number: usize) -> Value {
-    let said: Value =
+    let output: Value =
         serde_json::from_str(&lab.dkc("status cluster -n c0 --long -o json").ok().stdout).expect("JSON");
-    said[0]["server"][number]["long"]["role"]["health"].clone()
+    output[0]["server"][number]["long"]["role"]["health"].clone()
 }
 
 #[test]
 fn a_slow_disk_a_bad_link_and_a_hung_server_are_reported_until_they_recover() {
-    let lab = founded(4, &[]);
+    let lab = bootstrapped(4, &[]);
     wait_until_well(&lab);
     for number in 0..3 {
         let health = health(&lab, number);
@@ -85,22 +85,22 @@ fn a_slow_disk_a_bad_link_and_a_hung_server_are_reported_until_they_recover() {
     }
     // No client writes, because an idle disk must be measured too.
     lab.run(&["slowsync", "h3", "2"]).ok();
-    wait_for_trouble(&lab, "No.2: a disk sync takes # ms (others # ms)");
+    wait_for_problem(&lab, "No.2: a disk sync takes # ms (others # ms)");
     lab.run(&["slowsync", "h3", "0"]).ok();
     wait_until_well(&lab);
 
     lab.run(&["loss", "h1", "h3", "40"]).ok();
-    wait_for_trouble(&lab, "No.0 and No.2: # % of packets from No.0 to No.2 are lost");
+    wait_for_problem(&lab, "No.0 and No.2: # % of packets from No.0 to No.2 are lost");
     lab.run(&["heal"]).ok();
     wait_until_well(&lab);
 
     lab.run(&["oneway", "h1", "h3"]).ok();
-    wait_for_trouble(&lab, "No.0 and No.2: no packet from No.0 gets to No.2");
+    wait_for_problem(&lab, "No.0 and No.2: no packet from No.0 gets to No.2");
     lab.run(&["heal"]).ok();
     wait_until_well(&lab);
 
     lab.run(&["freeze", "h2"]).ok();
-    wait_for_trouble(&lab, "No.1: 10.77.0.12 hangs: its ssh port opens, but sshd is silent");
+    wait_for_problem(&lab, "No.1: 10.77.0.12 hangs: its ssh port opens, but sshd is silent");
     lab.run(&["thaw", "h2"]).ok();
     wait_until_well(&lab);
 }
@@ -110,13 +110,13 @@ const KEYS: usize = 60;
 
 /// Checks that keys that are set now live for their TTL, measured by the correct clock of the slave's host.
 #[track_caller]
-fn keys_live_as_long_as_was_said(lab: &Lab, round: &str) {
+fn keys_expire_after_their_ttl(lab: &Lab, round: &str) {
     let each = |line: &dyn Fn(usize) -> String| -> Vec<String> {
         let question: String = (0..KEYS).map(|key| line(key) + "\r\n").collect();
-        let said = talk(lab, "h4", 6379, &(question + "QUIT\r\n"));
-        said.lines().take(KEYS).map(str::to_owned).collect()
+        let output = exchange(lab, "h4", 6379, &(question + "QUIT\r\n"));
+        output.lines().take(KEYS).map(str::to_owned).collect()
     };
-    let set = |life_s: u32| each(&move |key| format!("SET {round}:{life_s}:{key} v EX {life_s}"));
+    let set = |ttl_s: u32| each(&move |key| format!("SET {round}:{ttl_s}:{key} v EX {ttl_s}"));
     assert_eq!(set(1000), vec!["+OK"; KEYS]);
     for left in each(&|key| format!("TTL {round}:1000:{key}")) {
         let left_s: i64 = left.trim_start_matches(':').parse().expect("a number");
@@ -131,17 +131,17 @@ fn keys_live_as_long_as_was_said(lab: &Lab, round: &str) {
 
 #[test]
 fn keys_expire_in_time_while_the_clock_of_one_server_is_off_and_after_it() {
-    let lab = founded_with_clocks();
-    keys_live_as_long_as_was_said(&lab, "right");
-    for (ahead_s, way) in [(-300, "behind"), (300, "ahead")] {
+    let lab = bootstrapped_with_clocks();
+    keys_expire_after_their_ttl(&lab, "right");
+    for (ahead_s, direction) in [(-300, "behind"), (300, "ahead")] {
         set_clock(&lab, "h1", ahead_s);
-        keys_live_as_long_as_was_said(&lab, way);
-        wait_for_trouble(&lab, &format!("No.0: clock # s {way}"));
+        keys_expire_after_their_ttl(&lab, direction);
+        wait_for_problem(&lab, &format!("No.0: clock # s {direction}"));
         let shown_ms = health(&lab, 0)["clock_ahead_ms"].as_i64().expect("a number");
         assert!((shown_ms - ahead_s * 1000).abs() < 5_000, "{shown_ms}");
-        keys_live_as_long_as_was_said(&lab, &format!("still-{way}"));
+        keys_expire_after_their_ttl(&lab, &format!("still-{direction}"));
         set_clock(&lab, "h1", 0);
-        keys_live_as_long_as_was_said(&lab, &format!("after-{way}"));
+        keys_expire_after_their_ttl(&lab, &format!("after-{direction}"));
         wait_until_well(&lab);
     }
 }

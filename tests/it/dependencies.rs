@@ -72,39 +72,39 @@ fn is_of(skipped: &str, package: &Package) -> bool {
 /// which old crates use for `OR`.
 fn satisfied(expression: &str, is_allowed: &dyn Fn(&str) -> bool) -> bool {
     let spaced = expression.replace('/', " OR ").replace('(', " ( ").replace(')', " ) ");
-    let mut words = spaced.split_whitespace().peekable();
-    let is_satisfied = either(&mut words, is_allowed);
-    assert_eq!(words.next(), None, "{expression}");
+    let mut tokens = spaced.split_whitespace().peekable();
+    let is_satisfied = either(&mut tokens, is_allowed);
+    assert_eq!(tokens.next(), None, "{expression}");
     is_satisfied
 }
 
-type Words<'a, 'b> = &'b mut std::iter::Peekable<std::str::SplitWhitespace<'a>>;
+type Tokens<'a, 'b> = &'b mut std::iter::Peekable<std::str::SplitWhitespace<'a>>;
 
-fn either(words: Words<'_, '_>, is_allowed: &dyn Fn(&str) -> bool) -> bool {
-    let mut any = both(words, is_allowed);
-    while words.next_if_eq(&"OR").is_some() {
-        any |= both(words, is_allowed);
+fn either(tokens: Tokens<'_, '_>, is_allowed: &dyn Fn(&str) -> bool) -> bool {
+    let mut any = both(tokens, is_allowed);
+    while tokens.next_if_eq(&"OR").is_some() {
+        any |= both(tokens, is_allowed);
     }
     any
 }
 
-fn both(words: Words<'_, '_>, is_allowed: &dyn Fn(&str) -> bool) -> bool {
-    let mut all = license(words, is_allowed);
-    while words.next_if_eq(&"AND").is_some() {
-        all &= license(words, is_allowed);
+fn both(tokens: Tokens<'_, '_>, is_allowed: &dyn Fn(&str) -> bool) -> bool {
+    let mut all = license(tokens, is_allowed);
+    while tokens.next_if_eq(&"AND").is_some() {
+        all &= license(tokens, is_allowed);
     }
     all
 }
 
-fn license(words: Words<'_, '_>, is_allowed: &dyn Fn(&str) -> bool) -> bool {
-    if words.next_if_eq(&"(").is_some() {
-        let inner = either(words, is_allowed);
-        assert_eq!(words.next(), Some(")"));
+fn license(tokens: Tokens<'_, '_>, is_allowed: &dyn Fn(&str) -> bool) -> bool {
+    if tokens.next_if_eq(&"(").is_some() {
+        let inner = either(tokens, is_allowed);
+        assert_eq!(tokens.next(), Some(")"));
         return inner;
     }
-    let name = words.next().expect("a licence");
-    if words.next_if_eq(&"WITH").is_some() {
-        is_allowed(&format!("{name} WITH {}", words.next().expect("an exception")))
+    let name = tokens.next().expect("a licence");
+    if tokens.next_if_eq(&"WITH").is_some() {
+        is_allowed(&format!("{name} WITH {}", tokens.next().expect("an exception")))
     } else {
         is_allowed(name)
     }
@@ -144,10 +144,10 @@ fn packages() -> Vec<Package> {
 /// Parses a line of the form `name v1.2.3 (proc-macro) (where it comes from);licence`.
 fn package(line: &str) -> Package {
     let (package, license) = line.split_once(';').expect("a licence");
-    let mut words = package.split_whitespace();
-    let name = words.next().expect("a name").to_owned();
-    let version = words.next().and_then(|word| word.strip_prefix('v')).expect("a version").to_owned();
-    let source = words.find(|word| *word != "(proc-macro)").map(str::to_owned);
+    let mut tokens = package.split_whitespace();
+    let name = tokens.next().expect("a name").to_owned();
+    let version = tokens.next().and_then(|word| word.strip_prefix('v')).expect("a version").to_owned();
+    let source = tokens.find(|word| *word != "(proc-macro)").map(str::to_owned);
     Package { name, version, license: license.trim_end_matches(" (*)").to_owned(), source }
 }
 

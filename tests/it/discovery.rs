@@ -2,7 +2,7 @@
 
 use crate::applications::{LIMIT, ask, pair, slaves};
 use crate::clients::{LIBRARIES, PYTHON};
-use crate::loopback::Here;
+use crate::loopback::Loopback;
 use crate::support::lab::Lab;
 use crate::support::program::preinstall;
 use crate::support::shared::free_port;
@@ -38,9 +38,8 @@ fn clients_of_cluster_and_sentinel_move_to_a_sibling_when_their_slave_is_killed(
     let environment = LIBRARIES.map(|(name, value)| format!("{name}={value}")).join(" ");
     let environment = format!("{environment} PYTHONPATH={}/target/python/newer", env!("CARGO_MANIFEST_DIR"));
     let (lab, clients) = (&lab, concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients"));
-    let has_counted = |password: &str, words: &str| {
-        let line =
-            format!("REDISCLI_AUTH={password} redis-cli --tls --cacert /root/ca -h 10.77.0.11 {words}");
+    let has_counted = |password: &str, text: &str| {
+        let line = format!("REDISCLI_AUTH={password} redis-cli --tls --cacert /root/ca -h 10.77.0.11 {text}");
         lab.sh("admin", &line).stdout.lines().all(|count| count.parse().is_ok_and(|count: u32| count > 5))
     };
     std::thread::scope(|scope| {
@@ -64,8 +63,8 @@ fn clients_of_cluster_and_sentinel_move_to_a_sibling_when_their_slave_is_killed(
 
 #[test]
 fn every_database_can_be_selected_unless_another_pair_protects_it() {
-    let here = Here::registered(1);
-    let [plain, one_slot] = slaves(&here, [("c0", "default"), ("c0", "{app}")]);
+    let loopback = Loopback::registered(1);
+    let [plain, one_slot] = slaves(&loopback, [("c0", "default"), ("c0", "{app}")]);
     for port in [&plain, &one_slot] {
         for database in 0..16 {
             assert_eq!(ask(port, &format!("-n {database} incr first")), "1", "{database}");
@@ -75,22 +74,22 @@ fn every_database_can_be_selected_unless_another_pair_protects_it() {
     assert!(ask(&plain, "cluster slots").contains("cluster support disabled"));
 
     let guarded = free_port();
-    here.ok(&format!(
+    loopback.ok(&format!(
         "register pair --id 1 --protocol redis --namespace default-3 --listen 127.0.0.1:{guarded} --password"
     ));
-    let cluster = pair(&here, "--protocol redis --emulate cluster");
+    let cluster = pair(&loopback, "--protocol redis --emulate cluster");
     assert!(
-        here.ok("token issue -n c0 --namespace {app}-5 --yes").contains("is a Redis database of slave 1")
+        loopback.ok("token issue -n c0 --namespace {app}-5 --yes").contains("is a Redis database of slave 1")
     );
-    here.ok("deploy --yes");
+    loopback.ok("deploy --yes");
     for (port, line) in [(&plain, "select 3"), (&cluster, "select 3"), (&one_slot, "select 5")] {
         assert!(ask(port, line).starts_with("ERR"), "{line}: {}", ask(port, line));
     }
     // The pairs of slave 0 do not change here.
-    here.ok(&format!("register pair --id 1 --namespace default-6 --listen 127.0.0.1:{}", free_port()));
-    here.ok("apply config -n c0 --yes");
+    loopback.ok(&format!("register pair --id 1 --namespace default-6 --listen 127.0.0.1:{}", free_port()));
+    loopback.ok("apply config -n c0 --yes");
     assert!(ask(&plain, "select 6").starts_with("ERR"));
-    assert!(here.ok("deploy --yes").contains("nothing to do"));
+    assert!(loopback.ok("deploy --yes").contains("nothing to do"));
     assert_eq!(ask(&plain, "-n 4 get first"), "1");
     assert!(ask(&cluster, "cluster slots").starts_with(&format!("0\n16383\n127.0.0.1\n{cluster}\n")));
     assert!(ask(&cluster, "cluster nodes").ends_with("myself,master - 0 0 1 connected 0-16383"));

@@ -166,7 +166,7 @@ fn obstacles_on_hardened_and_minimal_images_are_reported() {
     let daemon = |name: &str| format!("cp /bin/sleep /tmp/{name}; setsid -f /tmp/{name} 600 >/dev/null 2>&1");
     let ufw = "iptables -A INPUT -p tcp --dport 8020 -j REJECT --reject-with icmp-host-prohibited
         mkdir -p /etc/ufw; echo ENABLED=yes > /etc/ufw/ufw.conf";
-    for (line, words) in [
+    for (line, text) in [
         (ufw, "on h2: ufw allow 8020/tcp"),
         (&daemon("firewalld"), "on h2: firewall-cmd --permanent --add-port=8020/tcp"),
         (&daemon("fapolicyd"), "allow perm=any all : dir=/var/lib/dkc/bin/"),
@@ -174,9 +174,9 @@ fn obstacles_on_hardened_and_minimal_images_are_reported() {
         ("rm /usr/bin/crontab", "or install cron"),
         ("rm /usr/bin/awk", "h2 lacks tools that dkc needs: awk"),
     ] {
-        lab.dkc("check").never_says(words);
+        lab.dkc("check").never_says(text);
         lab.run(&["service", "root", "h2", "sh", "-c", line]).ok();
-        lab.dkc("check").says(words);
+        lab.dkc("check").says(text);
     }
     lab.dkc("deploy --yes").exits(4).says("install awk on h2").never_says("MiB");
     lab.sh("h1", "ls -A /var/lib/dkc").prints("lost+found");

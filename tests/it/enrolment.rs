@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::support::cluster::{founded, talk};
+use crate::support::cluster::{bootstrapped, exchange};
 use crate::support::lab::Lab;
 use crate::support::shared::free_port;
 use crate::support::wait_for_slowly;
@@ -31,13 +31,13 @@ ssh -o BatchMode=yes -o StrictHostKeyChecking=accept-new dkc@{host} 'cat > /tmp/
 }
 
 fn serves(lab: &Lab, host: &str) {
-    let said = talk(lab, host, 11211, SET_AND_GET);
-    assert_eq!(said, "STORED\r\nVALUE joined 0 3\r\nyes\r\nEND\r\n", "{host}");
+    let output = exchange(lab, host, 11211, SET_AND_GET);
+    assert_eq!(output, "STORED\r\nVALUE joined 0 3\r\nyes\r\nEND\r\n", "{host}");
 }
 
 #[test]
 fn a_bare_machine_becomes_a_slave_with_the_printed_script_and_is_adopted_and_revoked() {
-    let lab = founded(6, &[5]);
+    let lab = bootstrapped(6, &[5]);
     let text = issue(&lab, "--label web");
     lab.dkc("token list -n c0").ok().says("alive").says("1 of 1 left").says("web");
     // The script runs as on a cloud machine at its first boot: as root, with systemd and with almost no
@@ -94,23 +94,23 @@ fn a_bare_machine_becomes_a_slave_with_the_printed_script_and_is_adopted_and_rev
     lab.dkc("deploy --yes").ok().says("nothing to do");
 
     lab.dkc("tls revoke -n c0 --slave 1000000 --yes").ok();
-    let said = talk(&lab, "h5", 11211, "get joined\r\nquit\r\n");
-    assert!(said.contains("SERVER_ERROR"), "{said}");
+    let output = exchange(&lab, "h5", 11211, "get joined\r\nquit\r\n");
+    assert!(output.contains("SERVER_ERROR"), "{output}");
     lab.dkc("status --short").ok().never_says("slave 1000000");
     serves(&lab, "h6");
 }
 
 #[test]
 fn a_slave_that_was_started_by_hand_in_any_directory_is_stopped_and_adopted() {
-    let here = crate::loopback::Here::registered(1);
-    here.ok("-y -c 'deploy; start cluster'");
-    let (state, listen) = (here.stage.state(), format!("127.0.0.1:{}", free_port()));
-    std::fs::write(state.join("token"), here.run("token issue --yes").stdout).unwrap();
+    let loopback = crate::loopback::Loopback::registered(1);
+    loopback.ok("-y -c 'deploy; start cluster'");
+    let (state, listen) = (loopback.stage.state(), format!("127.0.0.1:{}", free_port()));
+    std::fs::write(state.join("token"), loopback.run("token issue --yes").stdout).unwrap();
     let dir = state.join("my proxy").display().to_string();
     let mut slave = std::process::Command::new("timeout");
     slave.args([
         "300",
-        &format!("{}/c0-0/dkcd", here.data()),
+        &format!("{}/c0-0/dkcd", loopback.data()),
         "slave",
         "--join",
         "token",
@@ -120,18 +120,18 @@ fn a_slave_that_was_started_by_hand_in_any_directory_is_stopped_and_adopted() {
         &listen,
     ]);
     let mut slave = slave.current_dir(&state).stderr(std::process::Stdio::null()).spawn().unwrap();
-    let runs = || here.ok("status --short").contains("slave 1000000: running").then_some(());
+    let runs = || loopback.ok("status --short").contains("slave 1000000: running").then_some(());
     crate::support::wait_for("the slave", std::time::Duration::from_secs(90), runs);
     let adopt = |dir: &str, status| {
-        here.exits(&format!("adopt slave --id 1000000 --host 127.0.0.1 --dir '{dir}' --yes"), status)
+        loopback.exits(&format!("adopt slave --id 1000000 --host 127.0.0.1 --dir '{dir}' --yes"), status)
     };
     assert!(adopt(&dir, 4).contains(&format!("runs in {dir}")));
-    here.exits("stop slave --id 1000000", 5);
-    here.ok("stop slave --id 1000000 --yes");
+    loopback.exits("stop slave --id 1000000", 5);
+    loopback.ok("stop slave --id 1000000 --yes");
     assert!(slave.wait().unwrap().success());
-    assert!(adopt(&format!("{}/c0-0", here.data()), 7).contains("not that slave's directory"));
+    assert!(adopt(&format!("{}/c0-0", loopback.data()), 7).contains("not that slave's directory"));
     adopt(&dir, 0);
-    here.ok("-y -c 'deploy; start slave'");
+    loopback.ok("-y -c 'deploy; start slave'");
     std::net::TcpStream::connect(listen).unwrap();
 }
 

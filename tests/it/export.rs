@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::loopback::Here;
+use crate::loopback::Loopback;
 use crate::support::shared::free_port;
 use crate::support::wait_for;
 use crate::transcripts;
@@ -75,72 +75,72 @@ pub fn content(export: &str) -> BTreeMap<String, (String, Vec<String>, String)> 
 }
 
 /// Returns what the export writes to standard output.
-fn exported(here: &Here, words: &str) -> String {
-    let output = here.run(&format!("data export -n c0 {words}"));
+fn exported(loopback: &Loopback, words: &str) -> String {
+    let output = loopback.run(&format!("data export -n c0 {words}"));
     assert!(output.status.success(), "{words}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
 }
 
-fn file(here: &Here, name: &str) -> PathBuf {
-    here.stage.state().join(name)
+fn file(loopback: &Loopback, name: &str) -> PathBuf {
+    loopback.stage.state().join(name)
 }
 
 #[test]
 fn an_export_matches_the_import_and_truncated_files_change_nothing() {
-    let here = Here::running(1);
-    let (from, to) = (file(&here, "from.jsonl"), file(&here, "to.jsonl"));
+    let loopback = Loopback::running(1);
+    let (from, to) = (file(&loopback, "from.jsonl"), file(&loopback, "to.jsonl"));
     fs::write(&from, records()).unwrap();
     let import = format!("data import -n c0 {}", from.display());
-    assert!(here.ok(&format!("{import} --dry-run")).contains("would store 12 records in c0"));
-    here.exits(&format!("{import} --dry-run --exit-code"), 10);
-    assert_eq!(content(&exported(&here, "")).len(), 0);
-    assert!(here.ok(&import).contains("12 records"));
-    here.ok(&format!("data export -n c0 --to {}", to.display()));
+    assert!(loopback.ok(&format!("{import} --dry-run")).contains("would store 12 records in c0"));
+    loopback.exits(&format!("{import} --dry-run --exit-code"), 10);
+    assert_eq!(content(&exported(&loopback, "")).len(), 0);
+    assert!(loopback.ok(&import).contains("12 records"));
+    loopback.ok(&format!("data export -n c0 --to {}", to.display()));
     let written = fs::read_to_string(&to).unwrap();
     assert_eq!(content(&written), content(&records()));
-    assert_eq!(here.ok("data print -n c0 plain").trim(), "\"plain\" => \"v\"");
+    assert_eq!(loopback.ok("data print -n c0 plain").trim(), "\"plain\" => \"v\"");
 
     // An existing file is not overwritten, and no temporary file is left beside it.
-    assert!(here.exits(&format!("data export -n c0 --to {}", to.display()), 1).contains("DKC-E0727"));
+    assert!(loopback.exits(&format!("data export -n c0 --to {}", to.display()), 1).contains("DKC-E0727"));
     assert_eq!(fs::read_to_string(&to).unwrap(), written);
-    assert!(!file(&here, "to.jsonl.part").exists());
+    assert!(!file(&loopback, "to.jsonl.part").exists());
 
     // Import into another namespace. A second import changes nothing, and keys that already exist there can
     // be kept.
     let import =
-        |words: &str| here.ok(&format!("data import -n c0 --namespace other {words} {}", to.display()));
+        |words: &str| loopback.ok(&format!("data import -n c0 --namespace other {words} {}", to.display()));
     import("");
-    here.ok("data set -n c0 --namespace other plain changed");
+    loopback.ok("data set -n c0 --namespace other plain changed");
     assert!(import("--keep-existing").contains("kept as they were"));
-    assert_eq!(here.ok("data print -n c0 --namespace other plain").trim(), "\"plain\" => \"changed\"");
+    assert_eq!(loopback.ok("data print -n c0 --namespace other plain").trim(), "\"plain\" => \"changed\"");
     import("");
-    assert_eq!(content(&exported(&here, "--namespace other")), content(&written));
-    assert_eq!(content(&exported(&here, "--prefix large-")).len(), 2);
+    assert_eq!(content(&exported(&loopback, "--namespace other")), content(&written));
+    assert_eq!(content(&exported(&loopback, "--prefix large-")).len(), 2);
 
     // A file that is truncated or damaged on its last line is refused before the first record is imported.
-    let torn = file(&here, "torn.jsonl");
+    let torn = file(&loopback, "torn.jsonl");
     let lines: Vec<&str> = written.lines().collect();
-    for (text, why) in [
+    for (text, reason) in [
         (lines[..lines.len() - 1].join("\n"), "cut short"),
         (written.replace(r#"{"end":{"records":"#, r#"{"end":{"records":1"#), "records, but"),
         (format!("{}\n{{\"key\":", lines[0]), "line 2"),
     ] {
         fs::write(&torn, text).unwrap();
-        let said = here.exits(&format!("data import -n c0 --namespace third {}", torn.display()), 2);
+        let output = loopback.exits(&format!("data import -n c0 --namespace third {}", torn.display()), 2);
         assert!(
-            said.contains("DKC-E0728") && said.contains(why) && said.contains("nothing changed"),
-            "{said}"
+            output.contains("DKC-E0728") && output.contains(reason) && output.contains("nothing changed"),
+            "{output}"
         );
     }
-    assert_eq!(content(&exported(&here, "--namespace third")).len(), 0);
-    assert!(here.exits("data import -n c0 /nonexistent", 1).contains("DKC-E0727"));
-    an_import_that_was_killed_ends_the_same_when_it_is_repeated(&here, &from);
-    transcripts::play(Path::new("tests/transcripts/running/data.dkc"), &here.stage);
+    assert_eq!(content(&exported(&loopback, "--namespace third")).len(), 0);
+    assert!(loopback.exits("data import -n c0 /nonexistent", 1).contains("DKC-E0727"));
+    a_killed_import_gives_the_same_result_when_repeated(&loopback, &from);
+    transcripts::play(Path::new("tests/transcripts/running/data.dkc"), &loopback.stage);
 }
 
 /// Kill the import between two parts of a list. Afterwards the list must not contain any part twice.
-fn an_import_that_was_killed_ends_the_same_when_it_is_repeated(here: &Here, from: &Path) {
-    let mut shell = here.stage.program();
+fn a_killed_import_gives_the_same_result_when_repeated(loopback: &Loopback, from: &Path) {
+    let mut shell = loopback.stage.program();
     let mut shell = shell
         .args(["data", "import", "-n", "c0", "--namespace", "killed", "-"])
         .stdin(Stdio::piped())
@@ -154,17 +154,19 @@ fn an_import_that_was_killed_ends_the_same_when_it_is_repeated(here: &Here, from
     input.write_all(begin.as_bytes()).unwrap();
     let list = r#"{"text":"large-list"}"#;
     wait_for("two parts of the list", Duration::from_secs(60), || {
-        let there = content(&exported(here, "--namespace killed --prefix large-list"));
-        there.get(list).filter(|(_, elements, _)| elements.len() == 18_000).map(|_| ())
+        let imported = content(&exported(loopback, "--namespace killed --prefix large-list"));
+        imported.get(list).filter(|(_, elements, _)| elements.len() == 18_000).map(|_| ())
     });
     assert!(shell.try_wait().unwrap().is_none(), "it is in the middle");
     shell.kill().unwrap();
     shell.wait().unwrap();
     drop(input);
     assert!(
-        here.ok(&format!("data import -n c0 --namespace killed {}", from.display())).contains("12 records")
+        loopback
+            .ok(&format!("data import -n c0 --namespace killed {}", from.display()))
+            .contains("12 records")
     );
-    assert_eq!(content(&exported(here, "--namespace killed")), content(&records()));
+    assert_eq!(content(&exported(loopback, "--namespace killed")), content(&records()));
 }
 
 /// A local Redis process on its own port.
@@ -176,16 +178,16 @@ pub struct Redis {
 
 impl Redis {
     pub fn start() -> Redis {
-        Redis::with("save \"\"")
+        Redis::with_config("save \"\"")
     }
 
     /// Starts a Redis with these lines in its configuration.
-    pub fn with(lines: &str) -> Redis {
-        Redis::of("redis-server", lines, None)
+    pub fn with_config(lines: &str) -> Redis {
+        Redis::start_program("redis-server", lines, None)
     }
 
     /// Starts this program, which first loads the RDB file if there is one.
-    pub fn of(program: &str, lines: &str, file: Option<&Path>) -> Redis {
+    pub fn start_program(program: &str, lines: &str, file: Option<&Path>) -> Redis {
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join("redis.conf"), lines).unwrap();
         if let Some(file) = file {
@@ -226,11 +228,11 @@ impl Drop for Redis {
 
 #[test]
 fn redis_and_memcached_load_the_exports_in_their_formats() {
-    let here = Here::running(1);
-    let (from, resp) = (file(&here, "from.jsonl"), file(&here, "c0.resp"));
+    let loopback = Loopback::running(1);
+    let (from, resp) = (file(&loopback, "from.jsonl"), file(&loopback, "c0.resp"));
     fs::write(&from, records()).unwrap();
-    here.ok(&format!("data import -n c0 {}", from.display()));
-    here.ok(&format!("data export -n c0 --format redis --to {}", resp.display()));
+    loopback.ok(&format!("data import -n c0 {}", from.display()));
+    loopback.ok(&format!("data export -n c0 --format redis --to {}", resp.display()));
     let redis = Redis::start();
     assert!(redis.cli(&["--pipe"], &fs::read(&resp).unwrap()).contains("errors: 0"));
     for (words, want) in [
@@ -249,9 +251,9 @@ fn redis_and_memcached_load_the_exports_in_their_formats() {
 
     // memcached has only strings, and its protocol cannot express keys with arbitrary bytes. The export skips
     // seven records and reports that.
-    let text = file(&here, "c0.memcached");
-    let said = here.exits(&format!("data export -n c0 --format memcached --to {}", text.display()), 1);
-    assert!(said.contains("left out"), "{said}");
+    let text = file(&loopback, "c0.memcached");
+    let output = loopback.exits(&format!("data export -n c0 --format memcached --to {}", text.display()), 1);
+    assert!(output.contains("left out"), "{output}");
     assert_eq!(load_into_memcached(&fs::read(&text).unwrap()), "VALUE plain 7 1\r\nv\r\nEND\r\n");
 }
 
@@ -266,11 +268,11 @@ fn load_into_memcached(commands: &[u8]) -> String {
         wait_for("memcached", Duration::from_secs(20), || TcpStream::connect(("127.0.0.1", port)).ok());
     stream.write_all(commands).unwrap();
     stream.write_all(b"get plain\r\n").unwrap();
-    let (mut reader, mut said) = (BufReader::new(stream), String::new());
-    while !said.ends_with("END\r\n") {
-        assert!(reader.read_line(&mut said).unwrap() > 0, "closed after: {said}");
+    let (mut reader, mut output) = (BufReader::new(stream), String::new());
+    while !output.ends_with("END\r\n") {
+        assert!(reader.read_line(&mut output).unwrap() > 0, "closed after: {output}");
     }
     child.kill().unwrap();
     child.wait().unwrap();
-    said
+    output
 }

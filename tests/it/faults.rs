@@ -4,37 +4,38 @@
 
 use std::time::Duration;
 
-use crate::loopback::Here;
-use crate::support::cluster::{founded_on_disks, registered, start};
+use crate::loopback::Loopback;
+use crate::support::cluster::{bootstrapped_on_disks, registered, start};
 use crate::support::lab::{DISK, Lab};
 use crate::support::writer::{
-    Writer, acknowledged, all_acknowledged_are_there, end_writer, start_fast_writer, wait_until_acknowledged,
+    Writer, acknowledged, assert_acknowledged_writes_present, end_writer, start_fast_writer,
+    wait_until_acknowledged,
 };
 use crate::support::{wait_for, wait_for_state};
 
 #[test]
 fn a_server_killed_during_writes_loses_nothing_and_service_resumes() {
-    let (here, port) = Here::founded();
+    let (loopback, port) = Loopback::bootstrapped();
     let writer = Writer::start_fast(port);
     writer.wait_for_more(200);
-    let server = |number| here.ask(number, r#"{"do":"status"}"#)["status"]["role"]["server"].take();
+    let server = |number| loopback.ask(number, r#"{"do":"status"}"#)["status"]["role"]["server"].take();
     let killed = server(1)["node_id"].take();
-    here.kill_node("c0-1");
+    loopback.kill_node("c0-1");
     writer.wait_for_more(200);
     // Writes do not wait for the meta group, so its election may still be running.
     wait_for("a leader of the meta group", Duration::from_secs(30), || {
         let leaders = [0, 2].map(|number| server(number)["meta_leader"].take());
         leaders.iter().all(|leader| !leader.is_null() && *leader != killed).then_some(())
     });
-    here.dkc("status cluster --short").says("c0: degraded");
+    loopback.dkc("status cluster --short").says("c0: degraded");
     writer.end_and_verify();
-    here.ok("start cluster -n c0 --yes");
-    wait_for_state("running", Duration::from_secs(30), |line| here.dkc(line));
+    loopback.ok("start cluster -n c0 --yes");
+    wait_for_state("running", Duration::from_secs(30), |line| loopback.dkc(line));
 }
 
 #[test]
 fn a_leader_partitioned_from_its_peers_loses_nothing_and_serves_no_stale_read() {
-    let lab = founded_on_disks();
+    let lab = bootstrapped_on_disks();
     start_fast_writer(&lab);
     wait_until_acknowledged(&lab, 200);
     // h1 leads a third of the tablets, and the slave can still reach it.
@@ -43,7 +44,7 @@ fn a_leader_partitioned_from_its_peers_loses_nothing_and_serves_no_stale_read() 
     let before = acknowledged(&lab).len();
     wait_until_acknowledged(&lab, before + 200);
     // Read while h1 is still cut off. A reply from its old state would lack the later writes.
-    all_acknowledged_are_there(&lab);
+    assert_acknowledged_writes_present(&lab);
     // The requests that were sent to h1 did not wait there until their deadline. The slave asked the other
     // servers, which executed them.
     lab.sh("h4", "cat /tmp/refused 2>/dev/null || true").ok().prints("");
@@ -51,7 +52,7 @@ fn a_leader_partitioned_from_its_peers_loses_nothing_and_serves_no_stale_read() 
     let before = acknowledged(&lab).len();
     wait_until_acknowledged(&lab, before + 200);
     end_writer(&lab);
-    all_acknowledged_are_there(&lab);
+    assert_acknowledged_writes_present(&lab);
     wait_for_state("running", Duration::from_secs(30), |line| lab.dkc(line));
 }
 
@@ -59,12 +60,12 @@ fn a_leader_partitioned_from_its_peers_loses_nothing_and_serves_no_stale_read() 
 /// runs on the host itself.
 fn wait_for_an_ingestion(lab: &Lab) {
     // The loop starts no process, so that it leaves the processors to the servers.
-    let look = r#"exec 4<> <(:); n=0
+    let script = r#"exec 4<> <(:); n=0
         look() { tables=(/var/lib/dkc/c0-*/data/state/fjall/keyspaces/*/tables/*); }
         look; before=${tables[*]}
         while look; [ "${tables[*]}" = "$before" ]; do
             n=$((n+1)); [ $n -lt 30000 ] || exit 1; read -r -t 0.005 -u 4; done; true"#;
-    lab.on("h1", &["bash", "-c", look]).ok();
+    lab.on("h1", &["bash", "-c", script]).ok();
 }
 
 /// With values of this size, a server with the minimum memory fills a generation within seconds.
@@ -96,5 +97,5 @@ fn power_cuts_of_all_servers_while_they_ingest_lose_nothing_acknowledged() {
     }
     end_writer(&lab);
     lab.dkc("status cluster --short").ok().prints("c0: running");
-    all_acknowledged_are_there(&lab);
+    assert_acknowledged_writes_present(&lab);
 }

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::export::{content, records};
-use crate::kill_and_resume::cut_after_each_step;
-use crate::loopback::Here;
-use crate::support::cluster::{preinstall_on, talk};
+use crate::kill_and_resume::kill_after_each_step;
+use crate::loopback::Loopback;
+use crate::support::cluster::{exchange, preinstall_on};
 use crate::support::lab::Lab;
 use crate::support::shared::free_port;
 use crate::support::wait_for;
@@ -21,58 +21,64 @@ fn chunk(backup: &Path) -> PathBuf {
 }
 
 fn damage(file: &Path) -> Vec<u8> {
-    let whole = fs::read(file).unwrap();
-    let mut damaged = whole.clone();
-    damaged[whole.len() / 2] ^= 1;
+    let original = fs::read(file).unwrap();
+    let mut damaged = original.clone();
+    damaged[original.len() / 2] ^= 1;
     fs::write(file, damaged).unwrap();
-    whole
+    original
 }
 
 #[test]
 fn a_restore_into_new_members_is_killed_after_each_step_and_ends_in_the_same_records() {
-    let here = Here::running(1);
-    let from = here.stage.state().join("from.jsonl");
+    let loopback = Loopback::running(1);
+    let from = loopback.stage.state().join("from.jsonl");
     fs::write(&from, records()).unwrap();
-    here.ok(&format!("data import -n c0 {}", from.display()));
-    here.ok("data set -n c0 --namespace other k v");
-    here.ok("token issue -n c0 --yes");
-    here.ok("backup create -n c0 --backup one --yes");
+    loopback.ok(&format!("data import -n c0 {}", from.display()));
+    loopback.ok("data set -n c0 --namespace other k v");
+    loopback.ok("token issue -n c0 --yes");
+    loopback.ok("backup create -n c0 --backup one --yes");
 
     let port = free_port();
     let line = format!("restore -n c1 --backup one --replicas 1 --tablets 3 127.0.0.1:{port}");
-    let chunk = chunk(&here.stage.inventory().join("backups/one"));
-    let (whole, before) = (damage(&chunk), here.ok("history -o json"));
-    let said = here.exits(&format!("{line} --yes"), 4);
-    assert!(said.contains("DKC-E0732") && said.contains("nothing changed"), "{said}");
-    fs::write(&chunk, whole).unwrap();
-    assert!(here.exits("restore -n c1 --backup one --replicas 1", 2).contains("restore needs <HOST:PORT>"));
-    let plan = here.exits(&format!("{line} --dry-run --exit-code"), 10);
+    let chunk = chunk(&loopback.stage.inventory().join("backups/one"));
+    let (original, before) = (damage(&chunk), loopback.ok("history -o json"));
+    let text = loopback.exits(&format!("{line} --yes"), 4);
+    assert!(text.contains("DKC-E0732") && text.contains("nothing changed"), "{text}");
+    fs::write(&chunk, original).unwrap();
+    assert!(
+        loopback.exits("restore -n c1 --backup one --replicas 1", 2).contains("restore needs <HOST:PORT>")
+    );
+    let plan = loopback.exits(&format!("{line} --dry-run --exit-code"), 10);
     assert!(plan.contains("create the ring through c1-0") && plan.contains("c1 begins with"), "{plan}");
-    assert_eq!(here.ok("history -o json"), before, "neither a refusal nor a dry run writes the inventory");
-    assert!(!fs::exists(format!("{}/c1-0", here.data())).unwrap());
+    assert_eq!(
+        loopback.ok("history -o json"),
+        before,
+        "neither a refusal nor a dry run writes the inventory"
+    );
+    assert!(!fs::exists(format!("{}/c1-0", loopback.data())).unwrap());
 
-    let steps = cut_after_each_step(&here, &format!("{line} --yes"));
+    let steps = kill_after_each_step(&loopback, &format!("{line} --yes"));
     assert!(steps > 10, "only {steps} steps");
     let export = |cluster: &str, namespace: &str| {
-        let output = here.run(&format!("data export -n {cluster} --namespace {namespace}"));
+        let output = loopback.run(&format!("data export -n {cluster} --namespace {namespace}"));
         content(&String::from_utf8(output.stdout).unwrap())
     };
     assert_eq!(export("c1", "default"), content(&records()));
     assert_eq!(export("c1", "other"), export("c0", "other"));
-    let tokens = |cluster: &str| here.ok(&format!("token list -n {cluster}")).matches("alive").count();
+    let tokens = |cluster: &str| loopback.ok(&format!("token list -n {cluster}")).matches("alive").count();
     assert_eq!((tokens("c0"), tokens("c1")), (1, 0), "a token is of the cluster that issued it");
-    here.ok("data set -n c1 later v");
-    assert!(here.ok(&format!("{line} --yes")).contains("nothing to do"));
-    assert!(here.ok("data print -n c1 later").contains('v'), "nothing was restored twice");
-    let said = here.exits(&format!("{} --namespace other --yes", line), 4);
-    assert!(said.contains("DKC-E0451"), "{said}");
+    loopback.ok("data set -n c1 later v");
+    assert!(loopback.ok(&format!("{line} --yes")).contains("nothing to do"));
+    assert!(loopback.ok("data print -n c1 later").contains('v'), "nothing was restored twice");
+    let text = loopback.exits(&format!("{} --namespace other --yes", line), 4);
+    assert!(text.contains("DKC-E0451"), "{text}");
 
     // Create the cluster again, with only some of the keys.
-    let plan = here.ok("destroy cluster -n c1 --dry-run");
+    let plan = loopback.ok("destroy cluster -n c1 --dry-run");
     let word = plan.split_whitespace().find(|word| word.starts_with("c1@g")).expect("a word to confirm");
-    here.ok(&format!("destroy cluster -n c1 --confirm {word}"));
-    assert!(here.exits(&format!("{line} --prefix no-such --yes"), 3).contains("DKC-E0313"));
-    here.ok(&format!("{line} --prefix large- --prefix pla --yes"));
+    loopback.ok(&format!("destroy cluster -n c1 --confirm {word}"));
+    assert!(loopback.exits(&format!("{line} --prefix no-such --yes"), 3).contains("DKC-E0313"));
+    loopback.ok(&format!("{line} --prefix large- --prefix pla --yes"));
     let mut wanted = content(&records());
     wanted.retain(|key, _| key.contains("\"large-") || key.contains("\"plain"));
     assert_eq!((export("c1", "default"), wanted.len()), (wanted, 3));
@@ -115,5 +121,5 @@ fn a_cluster_is_launched_with_a_backup_on_three_hosts_and_its_slave_starts_last(
     lab.dkc("status cluster -n c1 --short").ok().prints("c1: running");
     let counted = lab.dkc("data count -n c1 -o json").ok().stdout;
     assert!(counted.contains("\"records\": 50"), "{counted}");
-    assert_eq!(talk(&lab, "h5", 11211, "get user:7\r\nquit\r\n"), "VALUE user:7 0 2\r\nv7\r\nEND\r\n");
+    assert_eq!(exchange(&lab, "h5", 11211, "get user:7\r\nquit\r\n"), "VALUE user:7 0 2\r\nv7\r\nEND\r\n");
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use dkc_inventory::error_ids::STALE_RING;
 
-use crate::support::cluster::{founded, preinstall_on};
+use crate::support::cluster::{bootstrapped, preinstall_on};
 use crate::support::elastic::{
-    ends_well, is_merging, press_ctrl_c, with_a_spare_that_is_cut_off, writes_go_on,
+    assert_writes_continue, ends_well, is_merging, press_ctrl_c, with_a_partitioned_spare,
 };
 use crate::support::lab::Lab;
 use crate::support::wait_for;
@@ -38,10 +38,10 @@ fn one_server_grows_to_three_without_a_pause_and_then_survives_the_loss_of_one()
     lab.dkc("grow -n c0 10.77.0.12 10.77.0.13 --yes").ok().says("nothing to do");
     lab.dkc("deploy --dry-run --exit-code").ok().says("nothing to do");
     lab.dkc("check cluster -n c0").ok().says("OK  No.2 10.77.0.13:8020").never_says("NG");
-    writes_go_on(&lab);
+    assert_writes_continue(&lab);
     // The original server is lost. It once held the only copy of the data.
     lab.run(&["kill", "h1"]).ok();
-    writes_go_on(&lab);
+    assert_writes_continue(&lab);
     lab.dkc("status cluster -n c0").says("[SERVICE IN] [DOWN]").says("degraded");
     lab.dkc("check cluster -n c0").says("NG  No.0 10.77.0.11:8020");
     ends_well(&lab);
@@ -49,11 +49,11 @@ fn one_server_grows_to_three_without_a_pause_and_then_survives_the_loss_of_one()
 
 #[test]
 fn after_ctrl_c_the_merge_continues_a_second_operator_is_informed_and_resume_finishes() {
-    let lab = with_a_spare_that_is_cut_off();
+    let lab = with_a_partitioned_spare();
     start_writer(&lab);
     let mut shell = lab.terminal(&["grow", "-n", "c0", "10.77.0.15:8020", "--yes"]);
     is_merging(&lab);
-    writes_go_on(&lab);
+    assert_writes_continue(&lab);
     lab.dkc("status cluster -n c0").ok().says("grow c0 by 10.77.0.15:8020").says("[ADD] [Doing]");
     let other = format!("hostname desk2; {} shrink -n c0 --no 0 --yes", lab.dkc_line());
     // The first operator's inventory is locked. The second operator uses a separate copy.
@@ -87,7 +87,7 @@ fn steps_done(lab: &Lab) -> usize {
 
 #[test]
 fn a_grow_killed_at_any_moment_is_continued_by_the_same_command() {
-    let lab = founded(5, &[]);
+    let lab = bootstrapped(5, &[]);
     lab.dkc("register host --accept-new 10.77.0.15").ok();
     start_writer(&lab);
     for steps in [1, 3, 8, 5, 2] {

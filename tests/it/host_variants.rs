@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 use crate::applications::LIMIT;
-use crate::loopback::Here;
-use crate::support::cluster::talk;
+use crate::loopback::Loopback;
+use crate::support::cluster::exchange;
 use crate::support::lab::{Lab, PASSWORD};
 use crate::support::shared::free_port;
 use crate::support::wait_for;
@@ -31,19 +31,19 @@ fn a_key_of_any_type_may_be_the_pinned_one_beside_a_certificate_unless_it_is_rev
     });
     lab.sh("admin", "printf 'Host 10.77.0.12\\nProxyJump dkc@10.77.0.11\\n' > /root/.ssh/config").ok();
     lab.dkc("register host --accept-new 10.77.0.11 10.77.0.12").ok();
-    let both_say = |status, words: &str| {
+    let assert_both_print = |status, text: &str| {
         for host in ["10.77.0.11", "10.77.0.12"] {
-            lab.dkc(&format!("exec {host} -- echo here")).exits(status).says(words);
+            lab.dkc(&format!("exec {host} -- echo here")).exits(status).says(text);
         }
     };
     lab.dkc(&format!("modify host --host-key SHA256:{} 10.77.0.11", "A".repeat(43))).ok();
-    both_say(7, &format!("presented {}", fingerprint(&lab, "ed25519")));
+    assert_both_print(7, &format!("presented {}", fingerprint(&lab, "ed25519")));
     for kind in ["rsa", "ecdsa", "ed25519"] {
         lab.dkc(&format!("modify host --host-key {} 10.77.0.11", fingerprint(&lab, kind))).ok();
-        both_say(0, "here");
+        assert_both_print(0, "here");
     }
     lab.sh("admin", "ssh-keyscan -t ed25519 h1 | sed 's/^h1/@revoked */' > /root/.ssh/known_hosts").ok();
-    both_say(7, "is revoked in known_hosts");
+    assert_both_print(7, "is revoked in known_hosts");
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn obstacles_on_a_host_are_reported() {
         ssh-keygen -q -t ed25519 -N '' -f $n; echo IdentityFile $PWD/$n >> config; done";
     let late_clock = "printf '#!/bin/sh\\nexec /bin/date -d +100sec \"$@\"\\n' > /usr/local/bin/date
         chmod +x /usr/local/bin/date";
-    for (host, line, words) in [
+    for (host, line, text) in [
         ("h1", late_clock, "synchronise the clock of 10.77.0.11"),
         ("h1", "rm /usr/bin/pkcheck", "sudo loginctl enable-linger dkc"),
         ("h1", "mount -t tmpfs -o nr_inodes=9,uid=2000,mode=755 few /var/lib/dkc", "8 inodes free"),
@@ -75,7 +75,7 @@ fn obstacles_on_a_host_are_reported() {
         ("admin", many_keys, "IdentitiesOnly yes"),
     ] {
         lab.sh(host, line).ok();
-        lab.dkc("check host").says(words);
+        lab.dkc("check host").says(text);
     }
 }
 
@@ -124,19 +124,19 @@ fn servers_find_each_other_where_a_hosts_own_name_means_loopback() {
 
 #[test]
 fn a_cluster_is_recreated_under_its_name_and_the_first_authority_key_is_kept() {
-    let here = Here::bare(1);
+    let loopback = Loopback::bare(1);
     for _ in 0..2 {
-        here.ok(&format!("register cluster -n c0 --tablets 1 127.0.0.1:{}", here.port(0)));
-        here.ok("deploy --yes");
-        here.ok("start cluster -n c0 --yes");
-        assert!(here.ok("data count -n c0 -o json").contains("\"records\": 0"));
-        here.ok("data set -n c0 k v");
-        let plan = here.exits("destroy cluster -n c0 --yes", 5);
+        loopback.ok(&format!("register cluster -n c0 --tablets 1 127.0.0.1:{}", loopback.port(0)));
+        loopback.ok("deploy --yes");
+        loopback.ok("start cluster -n c0 --yes");
+        assert!(loopback.ok("data count -n c0 -o json").contains("\"records\": 0"));
+        loopback.ok("data set -n c0 k v");
+        let plan = loopback.exits("destroy cluster -n c0 --yes", 5);
         let word = plan.lines().find_map(|line| line.trim().strip_prefix("to confirm: ")).expect(&plan);
-        here.ok(&format!("destroy cluster -n c0 --confirm {word}"));
-        here.ok("unregister cluster -n c0");
+        loopback.ok(&format!("destroy cluster -n c0 --confirm {word}"));
+        loopback.ok("unregister cluster -n c0");
     }
-    let kept = std::fs::read_dir(here.stage.inventory().join("authority")).unwrap().flatten();
+    let kept = std::fs::read_dir(loopback.stage.inventory().join("authority")).unwrap().flatten();
     assert_eq!(kept.filter(|one| one.path().join("ca.key").exists()).count(), 2);
 }
 
@@ -228,7 +228,7 @@ fn a_unit_for_selinux_starts_and_a_missing_directory_keeps_only_its_own_pair_dow
     }
     lab.dkc("check host").says("with SELinux");
     lab.sh("h1", "systemctl cat dkcd@c0-0").says("ExecStart=/usr/bin/env /var/lib/dkc/c0-0/dkcd run");
-    assert_eq!(talk(&lab, "h1", 11211, "set k 0 0 1\r\nv\r\nquit\r\n"), "STORED\r\n");
+    assert_eq!(exchange(&lab, "h1", 11211, "set k 0 0 1\r\nv\r\nquit\r\n"), "STORED\r\n");
     lab.dkc("check").says("create /run/shop on h1, then: restart slave --id 0");
     lab.sh("h1", "install -d -o dkc /run/shop").ok();
     lab.dkc("restart slave --id 0 --yes").ok();
@@ -253,37 +253,39 @@ fn a_host_gets_the_build_of_its_architecture_which_is_tested_before_a_node_is_cr
 
 #[test]
 fn a_detached_server_joins_another_cluster_and_its_old_data_is_deleted_on_confirmation() {
-    let here = Here::registered(2);
-    here.ok(&format!("register cluster -n c1 --replicas 1 --tablets 2 127.0.0.1:{}", free_port()));
+    let loopback = Loopback::registered(2);
+    loopback.ok(&format!("register cluster -n c1 --replicas 1 --tablets 2 127.0.0.1:{}", free_port()));
     for line in
         ["deploy --yes", "start cluster -n c0 --yes", "start cluster -n c1 --yes", "data set -n c0 k v"]
     {
-        here.ok(line);
+        loopback.ok(line);
     }
-    let attach = format!("attach -n c1 127.0.0.1:{} --yes", here.port(1));
-    assert!(!here.run(&attach).status.success(), "it has data of c0");
-    here.ok("detach -n c0 --no 1 --yes");
-    assert!(here.ok(&format!("{attach} --dry-run")).contains("joins c1 as a new server"));
-    assert!(here.ok(&attach).contains("c1: running, 2 servers"));
+    let attach = format!("attach -n c1 127.0.0.1:{} --yes", loopback.port(1));
+    assert!(!loopback.run(&attach).status.success(), "it has data of c0");
+    loopback.ok("detach -n c0 --no 1 --yes");
+    assert!(loopback.ok(&format!("{attach} --dry-run")).contains("joins c1 as a new server"));
+    assert!(loopback.ok(&attach).contains("c1: running, 2 servers"));
 
-    let root = PathBuf::from(here.data());
-    let [old, young] = ["a", "b"].map(|name| root.join(format!("bin/{name}/dkc.part-op-0000002a")));
-    for (part, written) in [(&old, SystemTime::UNIX_EPOCH), (&young, SystemTime::now())] {
+    let root = PathBuf::from(loopback.data());
+    let [old, recent] = ["a", "b"].map(|name| root.join(format!("bin/{name}/dkc.part-op-0000002a")));
+    for (part, written) in [(&old, SystemTime::UNIX_EPOCH), (&recent, SystemTime::now())] {
         fs::create_dir(part.parent().unwrap()).unwrap();
         fs::File::create(part).unwrap().set_modified(written).unwrap();
     }
     assert!(
-        here.ok("check host").contains("bin/a/dkc.part-op-0000002a is left over from an interrupted step")
+        loopback
+            .ok("check host")
+            .contains("bin/a/dkc.part-op-0000002a is left over from an interrupted step")
     );
-    let said = here.ok("check host --fix --yes");
-    assert!(!old.exists() && young.exists() && root.join("c0-1/data").exists());
-    here.ok(&format!("check host --fix --confirm {}", word_after(&said, "add --confirm ")));
+    let output = loopback.ok("check host --fix --yes");
+    assert!(!old.exists() && recent.exists() && root.join("c0-1/data").exists());
+    loopback.ok(&format!("check host --fix --confirm {}", word_after(&output, "add --confirm ")));
     assert!(!root.join("c0-1").exists());
-    assert!(here.ok("data print -n c0 k").contains("\"v\""));
+    assert!(loopback.ok("data print -n c0 k").contains("\"v\""));
 
-    let authority = here.stage.inventory().join("authority/c0");
+    let authority = loopback.stage.inventory().join("authority/c0");
     for (path, mode) in [(authority.join("ca.key"), 0o644), (authority, 0o755)] {
         fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
     }
-    assert!(here.exits("deploy --yes", 1).contains("chmod 600"));
+    assert!(loopback.exits("deploy --yes", 1).contains("chmod 600"));
 }

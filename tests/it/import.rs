@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::applications::{LIMIT, ask, slaves};
 use crate::export::Redis;
-use crate::loopback::Here;
+use crate::loopback::Loopback;
 use crate::support::wait_for;
 
 const BEFORE_REWRITE: &str = "set kept 1; set changed old; set deleted x; rpush list a b c; hset hash f 1; \
@@ -21,20 +21,20 @@ const READS: &str = "dbsize; mget kept renamed changed deleted moved number a b;
     expiretime expiring";
 
 struct Target {
-    here: Here,
+    loopback: Loopback,
     port: String,
 }
 
 impl Target {
     fn start() -> Target {
-        let here = Here::registered(1);
-        here.ok("modify config -n c0 quotas=small:1MiB:lru");
-        let [port] = slaves(&here, [("c0", "default")]);
-        Target { here, port }
+        let loopback = Loopback::registered(1);
+        loopback.ok("modify config -n c0 quotas=small:1MiB:lru");
+        let [port] = slaves(&loopback, [("c0", "default")]);
+        Target { loopback, port }
     }
 
     fn file(&self, name: &str, bytes: impl AsRef<[u8]>) -> PathBuf {
-        let path = self.here.stage.state().join(name);
+        let path = self.loopback.stage.state().join(name);
         fs::write(&path, bytes).unwrap();
         path
     }
@@ -42,30 +42,31 @@ impl Target {
     /// Imports into the emptied namespace, and returns the output.
     fn import(&self, path: &Path, status: i32) -> String {
         ask(&self.port, "flushall");
-        self.here.exits(&format!("data import -n c0 {}", path.display()), status)
+        self.loopback.exits(&format!("data import -n c0 {}", path.display()), status)
     }
 
     fn assert_equals(&self, redis: &Redis) {
         for line in READS.split("; ") {
-            assert_eq!(ask(&self.port, line), tell(redis, line), "{line}");
+            assert_eq!(ask(&self.port, line), run_commands(redis, line), "{line}");
         }
     }
 }
 
 /// Runs commands that are separated by semicolons, and returns the last answer.
-fn tell(redis: &Redis, lines: &str) -> String {
+fn run_commands(redis: &Redis, lines: &str) -> String {
     lines.split("; ").fold(String::new(), |_, line| ask(&redis.port.to_string(), line))
 }
 
 /// A Redis whose append-only directory has a base file and later commands, and these two files.
 fn redis_with_log(preamble: &str) -> (Redis, [PathBuf; 2]) {
-    let redis = Redis::with(&format!("appendonly yes\nappendfsync always\naof-use-rdb-preamble {preamble}"));
-    tell(&redis, &format!("{BEFORE_REWRITE}; bgrewriteaof"));
+    let redis =
+        Redis::with_config(&format!("appendonly yes\nappendfsync always\naof-use-rdb-preamble {preamble}"));
+    run_commands(&redis, &format!("{BEFORE_REWRITE}; bgrewriteaof"));
     wait_for("the rewrite", LIMIT, || {
-        let info = tell(&redis, "info persistence");
+        let info = run_commands(&redis, "info persistence");
         (info.contains("aof_rewrite_in_progress:0") && info.contains("aof_rewrites:1")).then_some(())
     });
-    tell(&redis, AFTER_REWRITE);
+    run_commands(&redis, AFTER_REWRITE);
     let directory = redis.directory.path().join("appendonlydir");
     let base = if preamble == "yes" { "base.rdb" } else { "base.aof" };
     let files = [base, "incr.aof"].map(|kind| directory.join(format!("appendonly.aof.2.{kind}")));
@@ -80,7 +81,7 @@ fn redis_files_and_hand_written_json_are_imported_and_exported() {
     append_only_files_give_the_data_that_redis_has(&target);
     a_replay_keeps_prolonged_keys_and_reports_keys_that_it_cannot_follow(&target);
     compressed_and_old_rdb_files_are_read(&target);
-    json_is_read_as_people_write_it_or_the_line_and_field_are_named(&target);
+    hand_written_json_is_read_or_the_line_and_field_are_reported(&target);
     an_import_over_a_quota_warns_and_reports_the_evictions(&target);
 }
 
@@ -89,12 +90,12 @@ fn an_import_over_a_quota_warns_and_reports_the_evictions(target: &Target) {
     for number in 0..40 {
         ask(&target.port, &format!("setrange k{number} 60000 x"));
     }
-    let file = target.here.stage.state().join("large.jsonl");
-    target.here.ok(&format!("data export -n c0 --to {}", file.display()));
+    let file = target.loopback.stage.state().join("large.jsonl");
+    target.loopback.ok(&format!("data export -n c0 --to {}", file.display()));
     let line = format!("data import -n c0 --namespace small {}", file.display());
-    assert!(target.here.ok(&format!("{line} --dry-run")).contains("has a quota of"));
-    let said = target.here.ok(&line);
-    assert!(said.contains("has a quota of") && said.contains("has evicted"), "{said}");
+    assert!(target.loopback.ok(&format!("{line} --dry-run")).contains("has a quota of"));
+    let output = target.loopback.ok(&line);
+    assert!(output.contains("has a quota of") && output.contains("has evicted"), "{output}");
 }
 
 fn append_only_files_give_the_data_that_redis_has(target: &Target) {
@@ -106,12 +107,12 @@ fn append_only_files_give_the_data_that_redis_has(target: &Target) {
         target.assert_equals(&redis);
 
         // Redis 6 keeps both parts in one file. Its last command may be cut short by a crash.
-        let whole = [fs::read(&base).unwrap(), fs::read(&commands).unwrap()].concat();
+        let complete = [fs::read(&base).unwrap(), fs::read(&commands).unwrap()].concat();
         let torn =
-            [&whole[..], b"*1\r\n$5\r\nMULTI\r\n*2\r\n$3\r\nDEL\r\n$4\r\nlist\r\n*2\r\n$3\r\nDE"].concat();
+            [&complete[..], b"*1\r\n$5\r\nMULTI\r\n*2\r\n$3\r\nDEL\r\n$4\r\nlist\r\n*2\r\n$3\r\nDE"].concat();
         assert!(target.import(&target.file("torn.aof", torn), 0).contains("cut short"));
         target.assert_equals(&redis);
-        let damaged = [&whole[..], b"garbage\r\n"].concat();
+        let damaged = [&complete[..], b"garbage\r\n"].concat();
         assert!(target.import(&target.file("damaged.aof", damaged), 2).contains("redis-check-aof"));
         assert_eq!(ask(&target.port, "dbsize"), "0");
     }
@@ -119,22 +120,24 @@ fn append_only_files_give_the_data_that_redis_has(target: &Target) {
 
 fn a_replay_keeps_prolonged_keys_and_reports_keys_that_it_cannot_follow(target: &Target) {
     let command = |line: &str| {
-        let words: String = line.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
-        format!("*{}\r\n{words}", line.split(' ').count())
+        let encoded: String = line.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
+        format!("*{}\r\n{encoded}", line.split(' ').count())
     };
     let lines = "SET prolonged v PXAT 1000; PERSIST prolonged; SET expired v PXAT 1000; SET lost v; JSON.SET lost $ 1";
     let log: String = lines.split("; ").map(command).collect();
-    let said = target.import(&target.file("module.aof", log), 1);
+    let output = target.import(&target.file("module.aof", log), 1);
     assert!(
-        said.contains("JSON.SET") && said.contains("\"lost\"") && said.contains("1 of them already expired"),
-        "{said}"
+        output.contains("JSON.SET")
+            && output.contains("\"lost\"")
+            && output.contains("1 of them already expired"),
+        "{output}"
     );
     assert_eq!(ask(&target.port, "keys *"), "prolonged");
 }
 
 fn compressed_and_old_rdb_files_are_read(target: &Target) {
     let redis = Redis::start();
-    tell(&redis, &format!("{BEFORE_REWRITE}; {AFTER_REWRITE}; save"));
+    run_commands(&redis, &format!("{BEFORE_REWRITE}; {AFTER_REWRITE}; save"));
     let dump = fs::read(redis.directory.path().join("dump.rdb")).unwrap();
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), Default::default());
     gzip.write_all(&dump).unwrap();
@@ -154,7 +157,7 @@ fn compressed_and_old_rdb_files_are_read(target: &Target) {
     assert_eq!([ask(&target.port, "get k"), ask(&target.port, "hget h f")], ["v", "w"]);
 }
 
-fn json_is_read_as_people_write_it_or_the_line_and_field_are_named(target: &Target) {
+fn hand_written_json_is_read_or_the_line_and_field_are_reported(target: &Target) {
     let record = |key: &str, more: &str| format!(r#"{{"key":"{key}","type":"string","value":"v"{more}}}"#);
     let numbers = [r#","flags":12.0"#, r#","flags":"12""#, r#","flags":null,"expires_at_ms":null"#];
     let records: Vec<String> =
@@ -166,15 +169,15 @@ fn json_is_read_as_people_write_it_or_the_line_and_field_are_named(target: &Targ
         (r#","expires_at_ms":1900000000"#, "looks like seconds"),
         (r#","flags":-1"#, r#""flags" must be a whole number"#),
     ] {
-        let said =
+        let output =
             target.import(&target.file("bad.jsonl", [record("a", ""), record("b", more)].join("\n")), 2);
-        let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
-        assert!(said.contains("line 2") && said.contains(cause), "{said}");
+        let output = output.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(output.contains("line 2") && output.contains(cause), "{output}");
         assert_eq!(ask(&target.port, "dbsize"), "0");
     }
-    let (here, export) = (&target.here, target.here.stage.state().join("app.jsonl"));
-    here.ok("data set -n c0 --namespace {app} k v");
-    here.ok(&format!("data export -n c0 --namespace {{app}} --to {}", export.display()));
+    let (loopback, export) = (&target.loopback, target.loopback.stage.state().join("app.jsonl"));
+    loopback.ok("data set -n c0 --namespace {app} k v");
+    loopback.ok(&format!("data export -n c0 --namespace {{app}} --to {}", export.display()));
     assert!(target.import(&export, 0).contains("namespace default (exported from {app})"));
 }
 
@@ -183,9 +186,9 @@ fn an_export_for_redis_keeps_pending_entries_that_were_trimmed(target: &Target) 
     let fill = "xadd s 1-1 f v; xadd s 2-1 f v; xadd s 3-1 f v; xadd s 4-1 f v; xgroup create s g 0; \
                 xreadgroup group g c streams s >; xtrim s maxlen 3; xdel s 3-1";
     fill.split("; ").for_each(|line| drop(ask(&target.port, line)));
-    let path = target.here.stage.state().join("s.redis");
-    target.here.ok(&format!("data export -n c0 --format redis --to {}", path.display()));
+    let path = target.loopback.stage.state().join("s.redis");
+    target.loopback.ok(&format!("data export -n c0 --format redis --to {}", path.display()));
     assert!(redis.cli(&["--pipe"], &fs::read(path).unwrap()).contains("errors: 0"));
-    assert_eq!(tell(&redis, "xpending s g"), "4\n1-1\n4-1\nc\n4");
-    assert_eq!(tell(&redis, "xrange s - +"), ask(&target.port, "xrange s - +"));
+    assert_eq!(run_commands(&redis, "xpending s g"), "4\n1-1\n4-1\nc\n4");
+    assert_eq!(run_commands(&redis, "xrange s - +"), ask(&target.port, "xrange s - +"));
 }

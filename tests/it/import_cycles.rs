@@ -1,6 +1,6 @@
-//! Checks that sibling modules never import each other in a cycle, in any crate and at any depth. Cargo checks the
-//! same between crates. The `mod` lines of the sources give the tree, and the `use` lines and paths give the
-//! imports. Test code may import anything.
+//! Checks that sibling modules never import each other in a cycle, in any crate and at any depth. Cargo
+//! checks the same between crates. The `mod` lines of the sources give the tree, and the `use` lines and
+//! paths give the imports. Test code may import anything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -93,8 +93,8 @@ fn declared_modules(text: &str) -> Vec<(String, Option<String>)> {
             path = attribute.strip_prefix("path = \"").and_then(|rest| rest.split('"').next()).or(path);
             continue;
         }
-        let words = line.strip_suffix(';').and_then(|line| line.rsplit_once("mod "));
-        if let Some((visibility, name)) = words
+        let declaration = line.strip_suffix(';').and_then(|line| line.rsplit_once("mod "));
+        if let Some((visibility, name)) = declaration
             && (visibility.is_empty() || visibility.starts_with("pub"))
             && !is_test
         {

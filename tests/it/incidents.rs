@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::support::cluster::{crash, founded};
+use crate::support::cluster::{bootstrapped, crash};
 use crate::support::lab::Lab;
 use crate::support::manual::is_in_the_manual;
 use crate::support::wait_for;
@@ -29,7 +29,7 @@ fn remedies(screen: &str) -> Vec<String> {
     let mut is_remedy = false;
     for line in screen.lines() {
         match (line.strip_prefix("    → "), line.strip_prefix("      ")) {
-            (Some(begun), _) => found.push(begun.to_owned()),
+            (Some(first_line), _) => found.push(first_line.to_owned()),
             (None, Some(rest)) if is_remedy => found.last_mut().unwrap().push_str(&format!(" {rest}")),
             _ => {
                 is_remedy = false;
@@ -48,7 +48,7 @@ fn first_remedy(screen: &str) -> Option<String> {
 /// Runs the advised commands in order until nothing is left to do. The test itself does the tasks that no
 /// command can do. It skips advice to read a log, because it has killed the process itself.
 #[track_caller]
-fn is_mended_as_told(lab: &Lab, causes: &[&str], by_hand: &[(&str, &dyn Fn())]) {
+fn follow_advice_until_healthy(lab: &Lab, causes: &[&str], manual_fixes: &[(&str, &dyn Fn())]) {
     let mut shown = String::new();
     wait_for(&format!("{causes:?} on the screen"), LIMIT, || {
         shown = screen(lab);
@@ -58,7 +58,7 @@ fn is_mended_as_told(lab: &Lab, causes: &[&str], by_hand: &[(&str, &dyn Fn())]) 
     causes.iter().for_each(|cause| is_in_the_manual(cause));
     let mut typed = 0;
     while let Some(remedy) = first_remedy(&shown) {
-        match by_hand.iter().find(|(task, _)| remedy.starts_with(task)) {
+        match manual_fixes.iter().find(|(task, _)| remedy.starts_with(task)) {
             Some((_, task)) => task(),
             None => {
                 typed += 1;
@@ -94,9 +94,9 @@ cat new.pem; openssl pkey -in old.pem"#;
 
 #[test]
 fn status_shows_the_cause_and_the_fix_of_each_incident_on_its_first_screen() {
-    let lab = founded(4, &[2]);
+    let lab = bootstrapped(4, &[2]);
     assert!(screen(&lab).starts_with(WELL), "{}", screen(&lab));
-    let nothing: &[(&str, &dyn Fn())] = &[];
+    let no_fixes: &[(&str, &dyn Fn())] = &[];
 
     // A full disk counts as a failure. Together with a frozen server, that is one failure too many.
     lab.run(&["filldisk", "h1"]).ok();
@@ -117,37 +117,45 @@ fn status_shows_the_cause_and_the_fix_of_each_incident_on_its_first_screen() {
     };
     let tasks: [(&str, &dyn Fn()); 2] =
         [("free space below /var/lib/dkc on 10.77.0.11", &clear), ("restart 10.77.0.13", &power_cycle)];
-    is_mended_as_told(&lab, &causes, &tasks);
+    follow_advice_until_healthy(&lab, &causes, &tasks);
 
     lab.run(&["cut", "h4", "h1"]).ok();
     let heal = || drop(lab.run(&["heal"]).ok());
     let causes = ["slave 0: cut off from server 0, which runs"];
-    let told = lab.dkc("check slave --id 0");
-    assert!(!told.stdout.contains("nothing listens"), "{}", told.stdout);
-    is_mended_as_told(&lab, &causes, &[("allow connections from 10.77.0.14 to 10.77.0.11:8020", &heal)]);
+    let reply = lab.dkc("check slave --id 0");
+    assert!(!reply.stdout.contains("nothing listens"), "{}", reply.stdout);
+    follow_advice_until_healthy(
+        &lab,
+        &causes,
+        &[("allow connections from 10.77.0.14 to 10.77.0.11:8020", &heal)],
+    );
 
     let slave = "/var/lib/dkc/c0-slave0";
     lab.sh("h4", &format!("sed -i 's/^version: .*/version: soon/' {slave}/node.yaml")).ok();
     crash(&lab, "h4", "c0-slave0");
     let causes = ["requests through slave 0 fail", "slave 0: does not run: node.yaml:2:10: version:"];
-    is_mended_as_told(&lab, &causes, nothing);
+    follow_advice_until_healthy(&lab, &causes, no_fixes);
 
     lab.sh("h4", &format!("rm {slave}/tls/node.pem")).ok();
     crash(&lab, "h4", "c0-slave0");
-    is_mended_as_told(&lab, &["slave 0: does not run: it has no readable certificate"], nothing);
+    follow_advice_until_healthy(&lab, &["slave 0: does not run: it has no readable certificate"], no_fixes);
 
     expire_certificate(&lab, "h4", slave);
     crash(&lab, "h4", "c0-slave0");
-    is_mended_as_told(&lab, &["its certificate has expired"], nothing);
+    follow_advice_until_healthy(&lab, &["its certificate has expired"], no_fixes);
 
     // Test this under systemd, and with dkcd's own supervisor.
     lab.sh("h2", "rm /var/lib/dkc/c0-1/node.yaml").ok();
     crash(&lab, "h2", "c0-1");
-    is_mended_as_told(&lab, &["No.1: does not run: its node.yaml is gone"], nothing);
+    follow_advice_until_healthy(&lab, &["No.1: does not run: its node.yaml is gone"], no_fixes);
 
     lab.sh("h3", "sed -i 's/^\\( *listen: 10.77.0.13:\\)8020/\\18999/' /var/lib/dkc/c0-2/node.yaml").ok();
     crash(&lab, "h3", "c0-2");
-    is_mended_as_told(&lab, &["No.2: listens on 10.77.0.13:8999 instead of its registered address"], nothing);
+    follow_advice_until_healthy(
+        &lab,
+        &["No.2: listens on 10.77.0.13:8999 instead of its registered address"],
+        no_fixes,
+    );
 
     for times in ["was killed once", "was killed 2 times"] {
         crash(&lab, "h1", "c0-0");

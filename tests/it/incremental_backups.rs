@@ -12,7 +12,7 @@ use nix::unistd::Pid;
 
 use crate::backup::Two;
 use crate::export::content;
-use crate::loopback::Here;
+use crate::loopback::Loopback;
 use crate::transcripts;
 
 /// Returns the total size of the files in a directory.
@@ -22,33 +22,34 @@ fn bytes(directory: &Path) -> u64 {
 }
 
 /// Sets these keys of `small-…` to values of some length.
-fn set(here: &Here, keys: impl Iterator<Item = u32>, value: &str) {
+fn set(loopback: &Loopback, keys: impl Iterator<Item = u32>, value: &str) {
     let mut text = String::new();
     for key in keys {
         let value = format!("{value}-{key}-{:x}", u64::from(key).wrapping_mul(0x9e37_79b9_7f4a_7c15));
         writeln!(text, r#"{{"key":{{"text":"small-{key}"}},"type":"string","value":{{"text":"{value}"}}}}"#)
             .unwrap();
     }
-    let from = here.stage.state().join("changes.jsonl");
+    let from = loopback.stage.state().join("changes.jsonl");
     fs::write(&from, text).unwrap();
-    here.ok(&format!("data import -n c0 {}", from.display()));
+    loopback.ok(&format!("data import -n c0 {}", from.display()));
 }
 
 #[test]
 fn an_increment_stores_only_changes_restores_everything_and_protects_its_base() {
     let two = Two::started(0);
-    let (here, at) = (&two.here, two.here.stage.state().join("backups"));
-    set(here, 0..20_000, "first");
-    let create =
-        |words: &str| here.ok(&format!("backup create -n c0 --to {} --yes --backup {words}", at.display()));
+    let (loopback, at) = (&two.loopback, two.loopback.stage.state().join("backups"));
+    set(loopback, 0..20_000, "first");
+    let create = |options: &str| {
+        loopback.ok(&format!("backup create -n c0 --to {} --yes --backup {options}", at.display()))
+    };
     let from = format!("--from {}", at.display());
     assert!(create("one --incremental").contains("it becomes a full one"));
 
     // Change 1 % of the keys, add some keys and delete some.
-    set(here, (0..20_000).step_by(100), "second");
-    set(here, 30_000..30_005, "new");
-    here.ok("data rm -n c0 small-1 small-2 hash");
-    let plan = here.ok(&format!("backup create -n c0 --to {} --incremental --dry-run", at.display()));
+    set(loopback, (0..20_000).step_by(100), "second");
+    set(loopback, 30_000..30_005, "new");
+    loopback.ok("data rm -n c0 small-1 small-2 hash");
+    let plan = loopback.ok(&format!("backup create -n c0 --to {} --incremental --dry-run", at.display()));
     assert!(
         plan.contains("as an increment to one") && plan.contains("cannot be restored without it"),
         "{plan}"
@@ -56,26 +57,26 @@ fn an_increment_stores_only_changes_restores_everything_and_protects_its_base() 
     assert!(create("two --incremental").contains("beside those of one"));
     let (full, increment) = (bytes(&at.join("one")), bytes(&at.join("two")));
     assert!(increment * 4 < full, "{increment} of {full} bytes");
-    here.ok("data set -n c0 later v");
+    loopback.ok("data set -n c0 later v");
     create("three --parent two");
 
     // A missing or damaged file affects every backup that needs it.
     let chunk = fs::read_dir(at.join("one")).unwrap().map(|entry| entry.unwrap().path());
     let chunk = chunk.filter(|path| path.extension().is_some_and(|end| end == "zst")).max().unwrap();
-    let whole = fs::read(&chunk).unwrap();
-    fs::write(&chunk, &whole[..whole.len() - 1]).unwrap();
+    let original = fs::read(&chunk).unwrap();
+    fs::write(&chunk, &original[..original.len() - 1]).unwrap();
     for name in ["one", "two", "three"] {
-        assert!(here.exits(&format!("backup verify {name} {from}"), 4).contains("DKC-E0732"));
+        assert!(loopback.exits(&format!("backup verify {name} {from}"), 4).contains("DKC-E0732"));
     }
-    fs::write(&chunk, &whole).unwrap();
-    assert!(here.ok(&format!("backup verify three {from}")).contains("three: whole"));
+    fs::write(&chunk, &original).unwrap();
+    assert!(loopback.ok(&format!("backup verify three {from}")).contains("three: whole"));
 
     // A backup that another backup needs is not deleted.
-    let said = here.exits(&format!("backup delete one {from} --confirm one"), 4);
-    assert!(said.contains("DKC-E0738") && said.contains("three, two"), "{said}");
-    let prune = |words: &str| format!("backup prune {from} {words}");
-    assert!(here.exits(&prune(""), 2).contains("no rule says what to keep"));
-    let plan = here.ok(&prune("--keep-last 1 --dry-run --exit-code"));
+    let output = loopback.exits(&format!("backup delete one {from} --confirm one"), 4);
+    assert!(output.contains("DKC-E0738") && output.contains("three, two"), "{output}");
+    let prune = |options: &str| format!("backup prune {from} {options}");
+    assert!(loopback.exits(&prune(""), 2).contains("no rule says what to keep"));
+    let plan = loopback.ok(&prune("--keep-last 1 --dry-run --exit-code"));
     let line =
         |name: &str| plan.lines().find(|line| line.starts_with(name)).unwrap_or_else(|| panic!("{plan}"));
     assert!(line("three").contains("last") && line("one").contains("needed by t"), "{plan}");
@@ -90,65 +91,67 @@ fn an_increment_stores_only_changes_restores_everything_and_protects_its_base() 
     }
     create("four --incremental");
     assert!(bytes(&at.join("four")) * 2 > full);
-    let key = here.stage.state().join("key").display().to_string();
-    here.ok(&format!("backup key {key}"));
+    let key = loopback.stage.state().join("key").display().to_string();
+    loopback.ok(&format!("backup key {key}"));
     let sealed = format!("--encrypt-to {}", two.recipients(&key));
-    let other = here.exits(&format!("backup create -n c0 --to {} --parent four {sealed}", at.display()), 4);
+    let other =
+        loopback.exits(&format!("backup create -n c0 --to {} --parent four {sealed}", at.display()), 4);
     assert!(other.contains("other recipients"), "{other}");
     assert!(create(&format!("five --incremental {sealed}")).contains("it becomes a full one"));
-    set(here, 0..30, "third");
+    set(loopback, 0..30, "third");
     create(&format!("six --incremental {sealed}"));
     assert!(bytes(&at.join("six")) * 4 < bytes(&at.join("five")));
 
     let wanted = two.export("c0", "default");
     assert!(content(&wanted).len() > 19_900);
-    here.ok(&format!("restore -n c1 --backup six {from} --identity {key} --yes"));
+    loopback.ok(&format!("restore -n c1 --backup six {from} --identity {key} --yes"));
     two.equal("c1", "default", &wanted);
     two.equal("c1", "other", &two.export("c0", "other"));
 
     // A backup that was abandoned long ago is pruned too. Files that other programs put there stay.
-    let manifest = here.ok(&format!("backup show one {from} -o json"));
+    let manifest = loopback.ok(&format!("backup show one {from} -o json"));
     let manifest: serde_json::Value = serde_json::from_str(&manifest).unwrap();
-    let mut begun = serde_json::json!({ "cut": 1, "parts": [], "done": [], "manifest": manifest[0] });
-    begun["manifest"]["taken_at_ms"] = 5.into();
+    let mut unfinished = serde_json::json!({ "cut": 1, "parts": [], "done": [], "manifest": manifest[0] });
+    unfinished["manifest"]["taken_at_ms"] = 5.into();
     fs::create_dir(at.join("given-up.part")).unwrap();
-    fs::write(at.join("given-up.part/progress.json"), begun.to_string()).unwrap();
+    fs::write(at.join("given-up.part/progress.json"), unfinished.to_string()).unwrap();
     fs::create_dir(at.join("thesis")).unwrap();
-    transcripts::play(Path::new("tests/transcripts/running/prune.dkc"), &here.stage);
-    here.exits(&prune("--keep-last 1 --yes"), 5);
-    here.ok(&prune("-n c0 --keep-last 1 --confirm prune"));
+    transcripts::play(Path::new("tests/transcripts/running/prune.dkc"), &loopback.stage);
+    loopback.exits(&prune("--keep-last 1 --yes"), 5);
+    loopback.ok(&prune("-n c0 --keep-last 1 --confirm prune"));
     let mut left: Vec<String> =
         fs::read_dir(&at).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
     left.sort();
     assert_eq!(left, ["five", "six", "thesis"]);
-    assert!(here.ok(&format!("backup verify six {from} --identity {key}")).contains("six: whole"));
-    assert!(here.ok(&prune("--keep-last 1 --confirm prune")).contains("nothing to remove"));
+    assert!(loopback.ok(&format!("backup verify six {from} --identity {key}")).contains("six: whole"));
+    assert!(loopback.ok(&prune("--keep-last 1 --confirm prune")).contains("nothing to remove"));
 }
 
 #[test]
 fn a_schedule_is_a_timer_and_a_service_that_systemd_accepts() {
-    let here = Here::registered(1);
-    let units = here.stage.state().join("units");
-    let line = |words: &str| format!("backup schedule {words} --units {}", units.display());
+    let loopback = Loopback::registered(1);
+    let units = loopback.stage.state().join("units");
+    let line = |options: &str| format!("backup schedule {options} --units {}", units.display());
     let daily = line("-n c0 --every daily --to '/mnt/my backups' --keep-daily 7 --incremental");
-    assert!(here.exits(&line("-n c9 --every daily"), 3).contains("c9 is not registered"));
-    here.exits(&line("-n c0"), 2);
-    assert!(here.ok(&format!("{daily} --dry-run")).contains("OnCalendar=daily"));
-    here.exits(&daily, 5);
+    assert!(loopback.exits(&line("-n c9 --every daily"), 3).contains("c9 is not registered"));
+    loopback.exits(&line("-n c0"), 2);
+    assert!(loopback.ok(&format!("{daily} --dry-run")).contains("OnCalendar=daily"));
+    loopback.exits(&daily, 5);
     assert!(!units.exists(), "nobody said yes");
-    here.ok(&format!("{daily} --yes"));
-    let listed = here.ok(&line("list"));
+    loopback.ok(&format!("{daily} --yes"));
+    let listed = loopback.ok(&line("list"));
     assert!(listed.contains("daily") && listed.contains("backup prune -n c0"), "{listed}");
 
     assert!(
-        here.exits(&line("-n c0 --every 'every full moon' --yes"), 2)
+        loopback
+            .exits(&line("-n c0 --every 'every full moon' --yes"), 2)
             .contains("not a calendar time of systemd")
     );
     let verify = |unit: &str| {
         let ran = Command::new("systemd-analyze").arg("verify").arg(units.join(unit)).output();
         let ran = ran.expect("tests/install installs systemd-analyze");
-        let said = String::from_utf8_lossy(&ran.stderr).into_owned();
-        assert!(ran.status.success() && !said.contains("dkc-backup"), "{unit}: {said}");
+        let output = String::from_utf8_lossy(&ran.stderr).into_owned();
+        assert!(ran.status.success() && !output.contains("dkc-backup"), "{unit}: {output}");
     };
     verify("dkc-backup-c0.service");
     verify("dkc-backup-c0.timer");
@@ -158,40 +161,41 @@ fn a_schedule_is_a_timer_and_a_service_that_systemd_accepts() {
     let commands: Vec<&str> = service.lines().filter_map(|line| line.strip_prefix("ExecStart=")).collect();
     assert_eq!(commands.len(), 2, "{service}");
     assert!(commands[0].contains("--retries 3"), "{service}");
-    for (command, status, says) in [(commands[0], 4, "DKC-E0440"), (commands[1], 0, "nothing to remove")] {
-        let (program, words) = command.split_once(' ').unwrap();
+    for (command, status, expected) in [(commands[0], 4, "DKC-E0440"), (commands[1], 0, "nothing to remove")]
+    {
+        let (program, options) = command.split_once(' ').unwrap();
         assert!(Path::new(program).exists());
-        assert!(here.exits(words, status).contains(says), "{command}");
+        assert!(loopback.exits(options, status).contains(expected), "{command}");
     }
 
     // A schedule with another time replaces the existing one. A schedule from another inventory does not.
-    here.ok(&line("-n c0 --every 'Mon..Fri 02:30' --yes"));
-    assert!(here.ok(&line("list -o json")).contains("\"every\": \"Mon..Fri 02:30\""));
-    let other = Here::registered(1);
+    loopback.ok(&line("-n c0 --every 'Mon..Fri 02:30' --yes"));
+    assert!(loopback.ok(&line("list -o json")).contains("\"every\": \"Mon..Fri 02:30\""));
+    let other = Loopback::registered(1);
     let taken = other.exits(&line("-n c0 --every daily --yes"), 1);
     assert!(taken.contains("DKC-E0737") && taken.contains("of another inventory"), "{taken}");
     let kept = other.exits(&line("remove -n c0 --yes"), 5);
     assert!(kept.contains("of another inventory") && kept.contains("--confirm c0"), "{kept}");
-    here.exits(&line("remove -n c1 --yes"), 3);
-    here.ok(&line("remove -n c0 --yes"));
+    loopback.exits(&line("remove -n c1 --yes"), 3);
+    loopback.ok(&line("remove -n c0 --yes"));
     assert_eq!(fs::read_dir(&units).unwrap().count(), 0);
 }
 
 #[test]
 fn a_failed_backup_is_retried_a_bounded_number_of_times() {
-    let here = Here::running(1);
+    let loopback = Loopback::running(1);
     // A file occupies the path of the backup directory.
-    let obstacle = here.stage.state().join("share");
+    let obstacle = loopback.stage.state().join("share");
     fs::write(&obstacle, "").unwrap();
     let create =
-        |words: &str| format!("backup create -n c0 --name b --to {} --yes {words}", obstacle.display());
-    assert!(!here.exits(&create(""), 1).contains("retry"));
-    let failed = here.exits(&create("--retries 2 --retry-pause 1ms"), 1);
+        |options: &str| format!("backup create -n c0 --name b --to {} --yes {options}", obstacle.display());
+    assert!(!loopback.exits(&create(""), 1).contains("retry"));
+    let failed = loopback.exits(&create("--retries 2 --retry-pause 1ms"), 1);
     assert_eq!(failed.matches("error[").count(), 3, "{failed}");
 
-    let after_first_failure = |words: &str, action: &dyn Fn(u32)| {
-        let mut command = here.stage.program();
-        command.args(shlex::split(&create(words)).unwrap()).stdout(Stdio::null()).stderr(Stdio::piped());
+    let after_first_failure = |options: &str, action: &dyn Fn(u32)| {
+        let mut command = loopback.stage.program();
+        command.args(shlex::split(&create(options)).unwrap()).stdout(Stdio::null()).stderr(Stdio::piped());
         let mut shell = command.spawn().unwrap();
         let mut lines = BufReader::new(shell.stderr.take().unwrap()).lines().map(Result::unwrap);
         assert!(lines.any(|line| line.contains("retry 1 of")));
@@ -203,9 +207,9 @@ fn a_failed_backup_is_retried_a_bounded_number_of_times() {
     assert_eq!(after_first_failure("--retries 1", &stop), Some(130));
     let repair = |_| fs::remove_file(&obstacle).unwrap();
     assert_eq!(after_first_failure("--retries 100 --retry-pause 500ms", &repair), Some(0));
-    here.ok(&format!("backup verify b --from {}", obstacle.display()));
+    loopback.ok(&format!("backup verify b --from {}", obstacle.display()));
     assert!(
-        !here.exits(&create("--retries 1 --retry-pause 1ms"), 4).contains("retry 1"),
+        !loopback.exits(&create("--retries 1 --retry-pause 1ms"), 4).contains("retry 1"),
         "a refusal is final"
     );
 }

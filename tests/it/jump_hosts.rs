@@ -11,11 +11,11 @@ fn hosts_are_reached_through_a_jump_host() {
     let lab = Lab::up(2, &[]);
     // h2 answers the admin only through h1.
     lab.run(&["cut", "admin", "h2"]).ok();
-    a_server_behind_a_jump_host_is_looked_after_like_any_other(&lab);
-    a_jump_host_that_is_in_the_way_is_spoken_of_and_leaves_nothing_behind(&lab);
+    a_server_behind_a_jump_host_is_managed_like_any_other(&lab);
+    a_failing_jump_host_is_reported_and_leaves_nothing_behind(&lab);
     the_key_of_a_jump_host_is_pinned_and_a_changed_one_is_a_hard_stop(&lab);
     // This check comes last, because it removes the admin's key.
-    a_jump_host_with_a_password_asks_in_its_own_name_and_waits_for_a_slow_typist(&lab);
+    a_jump_host_prompts_in_its_own_name_and_waits_for_a_slow_typist(&lab);
 }
 
 /// Begins a new inventory that has only h2.
@@ -29,7 +29,7 @@ fn knowing_the_jump_host(lab: &Lab) {
     lab.sh("admin", "ssh-keyscan -t ed25519 10.77.0.11 > /root/.ssh/known_hosts").ok();
 }
 
-fn a_server_behind_a_jump_host_is_looked_after_like_any_other(lab: &Lab) {
+fn a_server_behind_a_jump_host_is_managed_like_any_other(lab: &Lab) {
     register_behind_the_jump_host(lab);
     knowing_the_jump_host(lab);
     lab.dkc("register cluster -n c0 10.77.0.12:8020").ok();
@@ -45,7 +45,7 @@ fn a_server_behind_a_jump_host_is_looked_after_like_any_other(lab: &Lab) {
     lab.sh("admin", "pgrep -a ssh || true").prints("");
 }
 
-fn a_jump_host_with_a_password_asks_in_its_own_name_and_waits_for_a_slow_typist(lab: &Lab) {
+fn a_jump_host_prompts_in_its_own_name_and_waits_for_a_slow_typist(lab: &Lab) {
     register_behind_the_jump_host(lab);
     lab.dkc("modify host --accept-new=false 10.77.0.12").ok();
     lab.sh("admin", "rm -f /root/.ssh/id_ed25519*").ok();
@@ -95,7 +95,7 @@ fn the_key_of_a_jump_host_is_pinned_and_a_changed_one_is_a_hard_stop(lab: &Lab) 
     lab.dkc("exec 10.77.0.12 -- hostname").ok().says("h2");
 }
 
-fn a_jump_host_that_is_in_the_way_is_spoken_of_and_leaves_nothing_behind(lab: &Lab) {
+fn a_failing_jump_host_is_reported_and_leaves_nothing_behind(lab: &Lab) {
     register_behind_the_jump_host(lab);
     lab.sh("admin", "sed -i s/dkc@/nobody@/ /root/.ssh/config").ok();
     lab.dkc("exec 10.77.0.12 -- true").exits(7).says("10.77.0.12").says("connected via jump host");

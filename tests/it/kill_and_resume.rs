@@ -9,25 +9,25 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 
-use crate::loopback::Here;
+use crate::loopback::Loopback;
 
 /// Short, because several steps may follow each other at once.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// An operation counts as stuck if it is resumed this many times in a row without completing a step.
-const IN_VAIN_MAX: usize = 2;
+const NO_PROGRESS_MAX: usize = 2;
 
 /// Returns the path and the length of the newest operation's journal.
-fn newest_journal(here: &Here) -> Option<(PathBuf, u64)> {
-    let dir = std::fs::read_dir(here.stage.inventory().join("journal")).ok()?;
+fn newest_journal(loopback: &Loopback) -> Option<(PathBuf, u64)> {
+    let dir = std::fs::read_dir(loopback.stage.inventory().join("journal")).ok()?;
     let newest = dir.flatten().max_by_key(|entry| entry.metadata().and_then(|m| m.modified()).ok())?;
     Some((newest.path(), newest.metadata().ok()?.len()))
 }
 
 /// Returns the journal of the newest operation, the number of steps that it records as done, and the number
 /// of steps in its plan. Returns `None` until the operation has written its journal.
-pub fn steps(here: &Here) -> Option<(PathBuf, usize, usize)> {
-    let (newest, _) = newest_journal(here)?;
+pub fn steps(loopback: &Loopback) -> Option<(PathBuf, usize, usize)> {
+    let (newest, _) = newest_journal(loopback)?;
     let text = std::fs::read_to_string(&newest).ok()?;
     let mut lines = text.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
     let all = lines.next()?["plan"]["steps"].as_array()?.len();
@@ -37,49 +37,49 @@ pub fn steps(here: &Here) -> Option<(PathBuf, usize, usize)> {
 
 /// Starts a command, and repeatedly kills the shell after one more step and resumes the operation until it is
 /// complete. Returns the number of steps.
-pub fn cut_after_each_step(here: &Here, line: &str) -> usize {
-    cut_after_each_step_of(here, line, "--yes")
+pub fn kill_after_each_step(loopback: &Loopback, line: &str) -> usize {
+    kill_after_each_step_with(loopback, line, "--yes")
 }
 
-/// Like `cut_after_each_step`, but each resume is confirmed with the options in `consent`.
-pub fn cut_after_each_step_of(here: &Here, line: &str, consent: &str) -> usize {
-    cut_after_one_more_step(here, line).unwrap_or_else(|why| panic!("{why}"));
-    let (file, _, all) = steps(here).expect("a journal");
+/// Like `kill_after_each_step`, but each resume is confirmed with the options in `consent`.
+pub fn kill_after_each_step_with(loopback: &Loopback, line: &str, consent: &str) -> usize {
+    kill_after_one_more_step(loopback, line).unwrap_or_else(|reason| panic!("{reason}"));
+    let (file, _, all) = steps(loopback).expect("a journal");
     let operation = file.file_stem().and_then(|stem| stem.to_str()).expect("its name").to_owned();
-    let (mut cuts, mut in_vain) = (1, 0);
-    while steps(here).is_some_and(|(_, done, all)| done < all) {
-        match cut_after_one_more_step(here, &format!("resume {operation} {consent}")) {
-            Ok(()) => (cuts, in_vain) = (cuts + 1, 0),
+    let (mut kills, mut no_progress) = (1, 0);
+    while steps(loopback).is_some_and(|(_, done, all)| done < all) {
+        match kill_after_one_more_step(loopback, &format!("resume {operation} {consent}")) {
+            Ok(()) => (kills, no_progress) = (kills + 1, 0),
             // A node that the killed shell was starting may come up during the resumed step, which then
             // reports that the node is already running.
-            Err(why) => {
-                in_vain += 1;
-                assert!(in_vain <= IN_VAIN_MAX, "{why}");
+            Err(reason) => {
+                no_progress += 1;
+                assert!(no_progress <= NO_PROGRESS_MAX, "{reason}");
             }
         }
     }
-    assert!(cuts > all / 4, "only {cuts} cuts of {all} steps");
-    here.ok(&format!("resume {operation} {consent}"));
+    assert!(kills > all / 4, "only {kills} cuts of {all} steps");
+    loopback.ok(&format!("resume {operation} {consent}"));
     all
 }
 
 /// Starts a command, and kills the shell as soon as one more step is recorded as done. If the shell exits
 /// before that, returns its output as the error.
-pub fn cut_after_one_more_step(here: &Here, line: &str) -> Result<(), String> {
-    let before = steps(here);
-    let words = shlex::split(line).expect("words");
-    let said = here.stage.inventory().with_extension("said");
-    let file = std::fs::File::create(&said).expect("a file");
+pub fn kill_after_one_more_step(loopback: &Loopback, line: &str) -> Result<(), String> {
+    let before = steps(loopback);
+    let args = shlex::split(line).expect("words");
+    let output_file = loopback.stage.inventory().with_extension("said");
+    let file = std::fs::File::create(&output_file).expect("a file");
     let both = || Stdio::from(file.try_clone().expect("a handle"));
-    let shell = here.stage.program().args(words).stdout(both()).stderr(both()).process_group(0).spawn();
+    let shell = loopback.stage.program().args(args).stdout(both()).stderr(both()).process_group(0).spawn();
     let mut shell = shell.expect("the program runs");
     let until = Instant::now() + Duration::from_secs(60);
     let mut parsed = None;
     let has_gone_on = loop {
         let has_ended = shell.try_wait().expect("a child").is_some();
         // Parsing a whole plan at every poll would keep a processor busy, so only a changed journal is read.
-        let journal = newest_journal(here);
-        let latest = if journal == parsed { None } else { steps(here) };
+        let journal = newest_journal(loopback);
+        let latest = if journal == parsed { None } else { steps(loopback) };
         parsed = journal;
         let is_more = match (&before, latest) {
             (Some((file, done, _)), Some((now_file, now, _))) if *file == now_file => now > *done,
@@ -99,6 +99,9 @@ pub fn cut_after_one_more_step(here: &Here, line: &str) -> Result<(), String> {
     if has_gone_on {
         Ok(())
     } else {
-        Err(format!("{line} ended without a step: {}", std::fs::read_to_string(&said).unwrap_or_default()))
+        Err(format!(
+            "{line} ended without a step: {}",
+            std::fs::read_to_string(&output_file).unwrap_or_default()
+        ))
     }
 }

@@ -5,8 +5,8 @@ use std::io::Write as _;
 use std::process::Stdio;
 use std::time::Duration;
 
-use crate::loopback::Here;
-use crate::support::cluster::{self, founded};
+use crate::loopback::Loopback;
+use crate::support::cluster::{self, bootstrapped};
 use crate::support::lab::Lab;
 use crate::support::terminal::Terminal;
 use crate::support::{wait_for, wait_for_state};
@@ -75,11 +75,11 @@ fn the_documented_session_works_at_a_terminal() {
 /// Each check begins with all nodes running. Only h2 has systemd.
 #[test]
 fn a_cluster_serves_and_is_killed_destroyed_and_restarted() {
-    let lab = founded(4, &[2]);
+    let lab = bootstrapped(4, &[2]);
     an_application_beside_a_slave_needs_to_know_nothing_of_the_servers(&lab);
-    under_systemd_a_killed_daemon_comes_back_by_itself_and_stop_and_start_go_through_its_unit(&lab);
+    under_systemd_a_killed_daemon_restarts_and_stop_and_start_use_its_unit(&lab);
     lab.dkc("start slave --id 0 --yes").ok();
-    a_destroyed_cluster_leaves_nothing_and_is_made_anew_empty(&lab);
+    a_destroyed_cluster_leaves_nothing_and_is_recreated_empty(&lab);
     lab.dkc("start slave --id 0 --yes").ok();
     a_restarted_cluster_keeps_its_data(&lab);
 }
@@ -88,9 +88,9 @@ fn an_application_beside_a_slave_needs_to_know_nothing_of_the_servers(lab: &Lab)
     lab.sh("h4", "printf hello > /tmp/greeting && memccp --servers=127.0.0.1:11211 /tmp/greeting").ok();
     lab.sh("h4", "memccat --servers=127.0.0.1:11211 greeting").ok().prints("hello");
     lab.dkc("data print -n c0 greeting").ok().prints("\"greeting\" => \"hello\"");
-    let talk = "set a 5 0 3\r\nabc\r\ngets a\r\nincr a 1\r\nset n 0 0 2\r\n41\r\nincr n 1\r\ndelete a\r\nget a\r\nquit\r\n";
-    let said = cluster::talk(lab, "h4", 11211, talk);
-    let version = said
+    let requests = "set a 5 0 3\r\nabc\r\ngets a\r\nincr a 1\r\nset n 0 0 2\r\n41\r\nincr n 1\r\ndelete a\r\nget a\r\nquit\r\n";
+    let output = cluster::exchange(lab, "h4", 11211, requests);
+    let version = output
         .lines()
         .find(|l| l.starts_with("VALUE a"))
         .and_then(|l| l.split(' ').nth(4))
@@ -100,7 +100,7 @@ fn an_application_beside_a_slave_needs_to_know_nothing_of_the_servers(lab: &Lab)
         "STORED\r\nVALUE a 5 3 {version}\r\nabc\r\nEND\r\n\
          CLIENT_ERROR cannot increment or decrement non-numeric value\r\nSTORED\r\n42\r\nDELETED\r\nEND\r\n"
     );
-    assert_eq!(said, want);
+    assert_eq!(output, want);
 }
 
 /// Runs on a terminal. h3 is frozen, so it accepts a connection but never answers.
@@ -111,7 +111,7 @@ fn replies_are_shown_while_another_host_is_waited_for(lab: &Lab) {
     shell.line("status cluster -n c0 --timeout 20s");
     wait_for("h1's reply beside h3's absent one", Duration::from_secs(30), || {
         let screen = shell.screen();
-        let shows = |host: &str, words: &str| screen.contains(&format!("{host:20} {words}"));
+        let shows = |host: &str, text: &str| screen.contains(&format!("{host:20} {text}"));
         (shows("10.77.0.11", "c0-0 running") && shows("10.77.0.13", "…")).then_some(())
     });
     lab.run(&["thaw", "h3"]).ok();
@@ -136,12 +136,12 @@ fn a_restarted_cluster_keeps_its_data(lab: &Lab) {
     // The shell does not wait for a host without power once the other servers report its server as DOWN.
     lab.run(&["kill", "h3"]).ok();
     wait_for("status to go by what the ring says of h3", Duration::from_secs(60), || {
-        let said = lab.dkc("status cluster -n c0 -o json").stdout;
-        (said.contains("the ring has it DOWN") && said.contains("\"degraded\"")).then_some(())
+        let output = lab.dkc("status cluster -n c0 -o json").stdout;
+        (output.contains("the ring has it DOWN") && output.contains("\"degraded\"")).then_some(())
     });
 }
 
-fn a_destroyed_cluster_leaves_nothing_and_is_made_anew_empty(lab: &Lab) {
+fn a_destroyed_cluster_leaves_nothing_and_is_recreated_empty(lab: &Lab) {
     lab.dkc("data set -n c0 k v").ok();
     lab.dkc("destroy cluster -n c0 --yes").exits(4).says("destroy slave --id 0");
     lab.dkc("destroy slave --id 0 --yes").ok();
@@ -163,11 +163,11 @@ fn a_destroyed_cluster_leaves_nothing_and_is_made_anew_empty(lab: &Lab) {
     lab.dkc("data print -n c0 k").exits(1).says("value is not found");
 }
 
-fn under_systemd_a_killed_daemon_comes_back_by_itself_and_stop_and_start_go_through_its_unit(lab: &Lab) {
+fn under_systemd_a_killed_daemon_restarts_and_stop_and_start_use_its_unit(lab: &Lab) {
     const UNIT: &str = "dkcd@c0-1.service";
-    let shown = |what: &str| {
+    let shown = |message: &str| {
         // The node uses the login user's own service manager, so nothing on the host runs as root for it.
-        let words = [
+        let text = [
             "env",
             "XDG_RUNTIME_DIR=/run/user/2000",
             "systemctl",
@@ -175,10 +175,10 @@ fn under_systemd_a_killed_daemon_comes_back_by_itself_and_stop_and_start_go_thro
             "show",
             "--value",
             "-p",
-            what,
+            message,
             UNIT,
         ];
-        lab.run(&[&["as", "dkc", "h2"], &words[..]].concat()).ok().stdout.trim().to_owned()
+        lab.run(&[&["as", "dkc", "h2"], &text[..]].concat()).ok().stdout.trim().to_owned()
     };
     lab.dkc("data set -n c0 kept yes").ok();
     let killed = shown("MainPID");
@@ -200,32 +200,32 @@ fn under_systemd_a_killed_daemon_comes_back_by_itself_and_stop_and_start_go_thro
 
 #[test]
 fn the_same_lines_work_as_arguments_from_a_file_and_from_standard_input() {
-    let (here, _) = Here::founded();
+    let (loopback, _) = Loopback::bootstrapped();
     let file = |name: &str, lines: &str| {
-        let path = here.stage.state().join(name);
+        let path = loopback.stage.state().join(name);
         std::fs::write(&path, lines).expect("written");
         path.display().to_string()
     };
     let lines = file("lines.dkc", "data set -n c0 k v\n# a comment\ndata print -n c0 k\n");
-    assert!(here.ok(&format!("-f {lines}")).contains("\"k\" => \"v\""));
+    assert!(loopback.ok(&format!("-f {lines}")).contains("\"k\" => \"v\""));
 
-    let mut program = here.stage.program();
+    let mut program = loopback.stage.program();
     program.args(["-f", "-"]).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut shell = program.spawn().expect("it starts");
     let input = b"data print -n c0 k\nstatus cluster --short\n";
     shell.stdin.take().expect("a pipe").write_all(input).expect("written");
     let piped = shell.wait_with_output().expect("it ends");
-    let said = String::from_utf8_lossy(&piped.stdout);
+    let output = String::from_utf8_lossy(&piped.stdout);
     assert!(
-        piped.status.success() && said.contains("\"k\" => \"v\"") && said.contains("c0: running"),
-        "{said}"
+        piped.status.success() && output.contains("\"k\" => \"v\"") && output.contains("c0: running"),
+        "{output}"
     );
 
     let bad = file("bad.dkc", "show host\nnonsense\nshow cluster\n");
-    let said = here.exits(&format!("-f {bad}"), 2);
-    assert!(said.contains("bad.dkc:2") && !said.contains("name: c0"), "{said}");
+    let output = loopback.exits(&format!("-f {bad}"), 2);
+    assert!(output.contains("bad.dkc:2") && !output.contains("name: c0"), "{output}");
 
-    assert_eq!(here.ok("status css --short").trim(), "c0: running");
-    assert_eq!(here.ok("status memcache --short").trim(), "slave 0: running");
-    assert!(here.ok("status cluster -o json").contains("\"running\""));
+    assert_eq!(loopback.ok("status css --short").trim(), "c0: running");
+    assert_eq!(loopback.ok("status memcache --short").trim(), "slave 0: running");
+    assert!(loopback.ok("status cluster -o json").contains("\"running\""));
 }

@@ -9,9 +9,9 @@ fn passwords_are_asked_for_only_as_often_as_needed() {
     lab.sh("admin", "rm -f /root/.ssh/id_ed25519*").ok();
     one_password_serves_several_hosts(&lab);
     lab.reset_admin();
-    a_wrong_password_is_asked_for_again_and_ctrl_c_gives_the_terminal_back(&lab);
+    a_wrong_password_is_asked_for_again_and_ctrl_c_restores_the_terminal(&lab);
     lab.reset_admin();
-    without_a_terminal_no_password_is_asked_and_the_exit_status_says_login(&lab);
+    without_a_terminal_no_password_is_asked_and_the_exit_status_is_login(&lab);
 }
 
 fn one_password_serves_several_hosts(lab: &Lab) {
@@ -25,7 +25,7 @@ fn one_password_serves_several_hosts(lab: &Lab) {
     assert!(!shown.contains(PASSWORD), "the password is on the screen:\n{shown}");
 }
 
-fn a_wrong_password_is_asked_for_again_and_ctrl_c_gives_the_terminal_back(lab: &Lab) {
+fn a_wrong_password_is_asked_for_again_and_ctrl_c_restores_the_terminal(lab: &Lab) {
     lab.dkc("register host --accept-new 10.77.0.11").ok();
     let mut shell = lab.terminal(&["check", "host"]);
     shell.expect("[dkc@10.77.0.11] Login password for 'dkc':").line("wrong-horse");
@@ -47,7 +47,7 @@ fn a_wrong_password_is_asked_for_again_and_ctrl_c_gives_the_terminal_back(lab: &
     shell.ends();
 }
 
-fn without_a_terminal_no_password_is_asked_and_the_exit_status_says_login(lab: &Lab) {
+fn without_a_terminal_no_password_is_asked_and_the_exit_status_is_login(lab: &Lab) {
     lab.dkc("register host --accept-new 10.77.0.11").ok();
     lab.dkc("exec 10.77.0.11 -- true").exits(7).says("10.77.0.11");
 }
@@ -59,7 +59,7 @@ fn host_keys_are_pinned_and_silent_hosts_are_reported() {
     lab.reset_admin();
     keys_of_several_new_hosts_are_one_list_and_one_question(&lab);
     lab.reset_admin();
-    a_host_that_does_not_answer_costs_its_limit_once(&lab);
+    an_unreachable_host_costs_one_timeout(&lab);
     lab.reset_admin();
     the_operators_own_configuration_cannot_lead_past_the_pinned_key(&lab);
 }
@@ -94,7 +94,7 @@ fn keys_of_several_new_hosts_are_one_list_and_one_question(lab: &Lab) {
     lab.dkc("exec 10.77.0.11 10.77.0.12 -- hostname").ok().says("h1").says("h2");
 }
 
-fn a_host_that_does_not_answer_costs_its_limit_once(lab: &Lab) {
+fn an_unreachable_host_costs_one_timeout(lab: &Lab) {
     lab.dkc("register host --accept-new 10.77.0.11 10.77.0.12 10.77.0.99").ok();
     lab.run(&["freeze", "h2"]).ok();
     let checked = lab.dkc("check host");

@@ -8,63 +8,63 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::support::cluster::PACE;
+pub use crate::support::exchange;
 use crate::support::program::preinstall;
 use crate::support::shared::free_port;
-pub use crate::support::talk;
 use crate::support::terminal::Terminal;
 use crate::support::{Ran, STATE_WAIT_MAX, wait_for_state};
 use crate::transcripts::Stage;
 
 /// An inventory whose nodes run on this machine, below the stage's directory.
-pub struct Here {
+pub struct Loopback {
     pub stage: Stage,
     ports: Vec<u16>,
 }
 
-impl Here {
+impl Loopback {
     /// Registers one host, and reserves a port for each server of a cluster `c0`.
-    pub fn bare(servers: usize) -> Here {
+    pub fn bare(servers: usize) -> Loopback {
         let stage = Stage::empty();
         let ports = (0..servers).map(|_| free_port()).collect();
-        let here = Here { stage, ports };
-        here.ok(&format!("register host --local --data-dir {} 127.0.0.1", here.data()));
+        let loopback = Loopback { stage, ports };
+        loopback.ok(&format!("register host --local --data-dir {} 127.0.0.1", loopback.data()));
         // This keeps the test from touching this machine's systemd.
-        std::fs::write(here.stage.inventory().join(".supervised"), "").expect("written");
-        here
+        std::fs::write(loopback.stage.inventory().join(".supervised"), "").expect("written");
+        loopback
     }
 
     /// Registers one host and a cluster `c0` with this many servers on it, but does not deploy them.
-    pub fn registered(servers: usize) -> Here {
-        let here = Here::bare(servers);
-        let members: Vec<String> = here.ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-        here.ok(&format!("register cluster -n c0 --replicas 1 --tablets 2 {}", members.join(" ")));
-        here
+    pub fn registered(servers: usize) -> Loopback {
+        let loopback = Loopback::bare(servers);
+        let members: Vec<String> = loopback.ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+        loopback.ok(&format!("register cluster -n c0 --replicas 1 --tablets 2 {}", members.join(" ")));
+        loopback
     }
 
     /// Like `registered`, but also deploys and starts the cluster.
     #[track_caller]
-    pub fn running(servers: usize) -> Here {
-        let here = Here::registered(servers);
-        here.deploy();
-        here.ok("start cluster -n c0 --yes");
-        here
+    pub fn running(servers: usize) -> Loopback {
+        let loopback = Loopback::registered(servers);
+        loopback.deploy();
+        loopback.ok("start cluster -n c0 --yes");
+        loopback
     }
 
     /// The cluster of `support::cluster::founded` on loopback: three servers with three replicas, and a
     /// slave. Also returns the port of the slave's memcached pair.
     #[track_caller]
-    pub fn founded() -> (Here, u16) {
-        let here = Here::bare(4);
-        let [members @ .., pair] = [0, 1, 2, 3].map(|number| format!("127.0.0.1:{}", here.port(number)));
-        here.ok(&format!("register cluster -n c0 {PACE} {}", members.join(" ")));
-        here.ok("register slave --cluster c0 --host 127.0.0.1");
-        here.ok(&format!("register pair --id 0 --listen {pair}"));
-        here.deploy();
-        here.ok("start cluster -n c0 --yes");
-        assert_eq!(here.ok("status cluster --short").trim(), "c0: running");
-        here.ok("start slave --id 0 --yes");
-        let port = here.port(3);
-        (here, port)
+    pub fn bootstrapped() -> (Loopback, u16) {
+        let loopback = Loopback::bare(4);
+        let [members @ .., pair] = [0, 1, 2, 3].map(|number| format!("127.0.0.1:{}", loopback.port(number)));
+        loopback.ok(&format!("register cluster -n c0 {PACE} {}", members.join(" ")));
+        loopback.ok("register slave --cluster c0 --host 127.0.0.1");
+        loopback.ok(&format!("register pair --id 0 --listen {pair}"));
+        loopback.deploy();
+        loopback.ok("start cluster -n c0 --yes");
+        assert_eq!(loopback.ok("status cluster --short").trim(), "c0: running");
+        loopback.ok("start slave --id 0 --yes");
+        let port = loopback.port(3);
+        (loopback, port)
     }
 
     /// Deploys without uploading the program. A test of `deploy` itself runs the command instead.
@@ -112,18 +112,18 @@ impl Here {
     /// Kills the daemon of a node as a crash does. Its supervisor keeps running.
     #[track_caller]
     pub fn crash(&self, node: &str) {
-        self.kill_holder(node, "run/daemon.lock");
+        self.kill_lock_holder(node, "run/daemon.lock");
     }
 
     /// Kills the supervisor and the daemon of a node, so that the node stays down.
     #[track_caller]
     pub fn kill_node(&self, node: &str) {
-        self.kill_holder(node, "run/dkcd.pid");
+        self.kill_lock_holder(node, "run/dkcd.pid");
         self.crash(node);
     }
 
     #[track_caller]
-    fn kill_holder(&self, node: &str, lock_file: &str) {
+    fn kill_lock_holder(&self, node: &str, lock_file: &str) {
         let lock = std::fs::read_to_string(self.dir(node).join(lock_file)).expect("a lock file");
         let pid = lock.lines().next().and_then(|line| line.trim().parse().ok()).expect("a process id");
         kill(Pid::from_raw(pid), Signal::SIGKILL).expect("the process runs");
@@ -140,17 +140,17 @@ impl Here {
     }
 
     /// Runs `dkc` with these arguments at a terminal.
-    pub fn terminal(&self, words: &[&str]) -> Terminal {
+    pub fn terminal(&self, args: &[&str]) -> Terminal {
         let inventory = self.stage.inventory().display().to_string();
         let state = self.stage.state().display().to_string();
         let environment =
             [("DKC_INVENTORY", inventory.as_str()), ("XDG_STATE_HOME", &state), ("NO_COLOR", "1")];
-        Terminal::start(&[&[env!("CARGO_BIN_EXE_dkc")], words].concat(), &environment)
+        Terminal::start(&[&[env!("CARGO_BIN_EXE_dkc")], args].concat(), &environment)
     }
 
     pub fn run(&self, line: &str) -> Output {
-        let words = shlex::split(line).expect("words");
-        self.stage.program().args(words).output().expect("the program runs")
+        let args = shlex::split(line).expect("words");
+        self.stage.program().args(args).output().expect("the program runs")
     }
 
     /// Runs a command, and returns its result in the same form as a lab does.
@@ -162,11 +162,11 @@ impl Here {
     #[track_caller]
     pub fn exits(&self, line: &str, status: i32) -> String {
         let output = self.run(line);
-        let said =
+        let text =
             format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-        assert_eq!(output.status.code(), Some(status), "{line}\n{said}");
-        crate::support::advice::every_error_has_a_line_that_works(line, &said);
-        said
+        assert_eq!(output.status.code(), Some(status), "{line}\n{text}");
+        crate::support::advice::every_error_has_a_line_that_works(line, &text);
+        text
     }
 
     #[track_caller]
@@ -175,7 +175,7 @@ impl Here {
     }
 }
 
-impl Drop for Here {
+impl Drop for Loopback {
     fn drop(&mut self) {
         self.run("stop cluster -n c0 --yes --confirm c0");
         let program = format!("{}/c0-0/dkcd", self.data());

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::support::cluster::{PACE, preinstall_on};
 use crate::support::lab::Lab;
 use crate::support::writer::{
-    acknowledged, all_acknowledged_are_there, end_writer, start_writer, wait_until_acknowledged,
+    acknowledged, assert_acknowledged_writes_present, end_writer, start_writer, wait_until_acknowledged,
 };
 
 const SERVERS: [&str; 3] = ["h1", "h2", "h3"];
@@ -36,7 +36,7 @@ fn hosts_leave_return_and_reboot_without_an_error_for_clients() {
     lab.sh("h4", "cat /tmp/refused 2>/dev/null || true").ok().prints("");
     let numbers = acknowledged(&lab);
     assert_eq!(numbers.last(), Some(&(numbers.len() as u64)), "every write was answered");
-    all_acknowledged_are_there(&lab);
+    assert_acknowledged_writes_present(&lab);
     assert_eq!(placement(), before, "no replica has moved");
     lab.dkc("status c0 --short").ok().prints("c0: running");
 }

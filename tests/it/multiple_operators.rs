@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::support::cluster::{founded, talk};
+use crate::support::cluster::{bootstrapped, exchange};
 use crate::support::lab::Lab;
 use crate::support::program::preinstall;
 use crate::support::{Ran, wait_for};
@@ -14,7 +14,7 @@ const LIMIT: Duration = Duration::from_secs(90);
 const COLLEAGUE: &str = "/tmp/colleague";
 const MONITOR: &str = "/tmp/monitor";
 
-fn with(lab: &Lab, inventory: &str, line: &str) -> Ran {
+fn with_inventory(lab: &Lab, inventory: &str, line: &str) -> Ran {
     lab.dkc(&format!("--inventory {inventory} {line}"))
 }
 
@@ -22,40 +22,44 @@ fn with(lab: &Lab, inventory: &str, line: &str) -> Ran {
 #[track_caller]
 fn follow_advice(lab: &Lab, inventory: &str) -> Vec<String> {
     let status: Vec<Value> =
-        serde_json::from_str(&with(lab, inventory, "status -o json").ok().stdout).expect("JSON");
+        serde_json::from_str(&with_inventory(lab, inventory, "status -o json").ok().stdout).expect("JSON");
     let problems = status.iter().filter_map(|entry| entry["troubles"].as_array()).flatten();
     let problems = problems.filter(|problem| problem["severity"] != "slow");
     let mut advice: Vec<String> = problems.filter_map(|it| Some(it["advice"].as_str()?.to_owned())).collect();
     advice.dedup();
-    advice.iter().for_each(|line| drop(with(lab, inventory, &format!("{line} --yes")).ok()));
+    advice.iter().for_each(|line| drop(with_inventory(lab, inventory, &format!("{line} --yes")).ok()));
     advice
 }
 
 fn wait_until_status_exits(lab: &Lab, inventory: &str, status: i32) {
     wait_for(&format!("status exits with {status}"), LIMIT, || {
-        (with(lab, inventory, "status cluster --quiet").status == status).then_some(())
+        (with_inventory(lab, inventory, "status cluster --quiet").status == status).then_some(())
     });
 }
 
 #[test]
 fn every_operator_sees_the_real_state_after_other_operators_changes() {
-    let lab = founded(5, &[]);
+    let lab = bootstrapped(5, &[]);
     for line in ["status cluster --quiet", "status", "check"] {
-        with(&lab, "/tmp/mistyped", line).exits(3).says("/tmp/mistyped/inventory.yaml does not exist");
+        with_inventory(&lab, "/tmp/mistyped", line)
+            .exits(3)
+            .says("/tmp/mistyped/inventory.yaml does not exist");
     }
 
     // One server's address is enough to find the others and the slave.
-    with(&lab, COLLEAGUE, "fetch --follow --accept-new 10.77.0.11").ok().says("slave 0 of c0 on 10.77.0.14");
+    with_inventory(&lab, COLLEAGUE, "fetch --follow --accept-new 10.77.0.11")
+        .ok()
+        .says("slave 0 of c0 on 10.77.0.14");
     assert_eq!(
-        with(&lab, COLLEAGUE, "show cluster --spec").ok().stdout,
+        with_inventory(&lab, COLLEAGUE, "show cluster --spec").ok().stdout,
         lab.dkc("show cluster --spec").ok().stdout
     );
     assert_eq!(follow_advice(&lab, COLLEAGUE), [""; 0]);
     lab.sh("admin", &format!("cp -r {COLLEAGUE} {MONITOR}")).ok();
 
     // The colleague changes a parameter.
-    with(&lab, COLLEAGUE, "modify config -c c0 log_level=warn").ok();
-    with(&lab, COLLEAGUE, "apply config -c c0 --yes").ok();
+    with_inventory(&lab, COLLEAGUE, "modify config -c c0 log_level=warn").ok();
+    with_inventory(&lab, COLLEAGUE, "apply config -c c0 --yes").ok();
     lab.dkc("status").ok().says("set log_level=warn").never_says("by hand");
     lab.dkc("status --drift").ok().says("wrote this file").never_says("deploy");
     for line in ["deploy --yes", "apply config -c c0 --yes", "check --fix --yes"] {
@@ -72,31 +76,31 @@ fn every_operator_sees_the_real_state_after_other_operators_changes() {
     wait_until_status_exits(&lab, MONITOR, 0);
     lab.dkc("stop cluster -n c0 --no 3 --yes").ok();
     wait_until_status_exits(&lab, MONITOR, 20);
-    with(&lab, MONITOR, "status").ok().says("is down at 10.77.0.15:8020");
-    with(&lab, MONITOR, "check").exits(1).says("is down at 10.77.0.15:8020");
+    with_inventory(&lab, MONITOR, "status").ok().says("is down at 10.77.0.15:8020");
+    with_inventory(&lab, MONITOR, "check").exits(1).says("is down at 10.77.0.15:8020");
     assert_eq!(follow_advice(&lab, COLLEAGUE), ["fetch -n c0"]);
     assert_eq!(follow_advice(&lab, COLLEAGUE), ["start cluster -n c0 --no 3"]);
     wait_until_status_exits(&lab, MONITOR, 0);
-    with(&lab, COLLEAGUE, "deploy --dry-run --exit-code").ok();
+    with_inventory(&lab, COLLEAGUE, "deploy --dry-run --exit-code").ok();
 
     // A removed server does not count as a failure.
-    with(&lab, COLLEAGUE, "shrink -n c0 --no 0 --yes").ok();
+    with_inventory(&lab, COLLEAGUE, "shrink -n c0 --no 0 --yes").ok();
     wait_until_status_exits(&lab, MONITOR, 0);
-    with(&lab, MONITOR, "check cluster").ok().says("No.0 was removed");
+    with_inventory(&lab, MONITOR, "check cluster").ok().says("No.0 was removed");
     lab.dkc("fetch").ok().says("No.0 was removed");
     lab.dkc("deploy --dry-run --exit-code").ok();
     assert_eq!(follow_advice(&lab, MONITOR), ["fetch -n c0"]);
     assert_eq!(
-        with(&lab, MONITOR, "show cluster --spec").ok().stdout,
+        with_inventory(&lab, MONITOR, "show cluster --spec").ok().stdout,
         lab.dkc("show cluster --spec").ok().stdout
     );
 
     // A script that unregisters a serving slave with `--forget` disconnects it, unless it passes
     // `--keep-serving`.
-    with(&lab, MONITOR, "unregister slave --id 0 --forget --keep-serving").ok();
-    assert_eq!(talk(&lab, "h4", 11211, "set k 0 0 1\r\nv\r\nquit\r\n"), "STORED\r\n");
+    with_inventory(&lab, MONITOR, "unregister slave --id 0 --forget --keep-serving").ok();
+    assert_eq!(exchange(&lab, "h4", 11211, "set k 0 0 1\r\nv\r\nquit\r\n"), "STORED\r\n");
     assert_eq!(follow_advice(&lab, MONITOR), ["fetch -n c0"]);
-    with(&lab, MONITOR, "unregister slave --id 0 --forget").ok();
+    with_inventory(&lab, MONITOR, "unregister slave --id 0 --forget").ok();
     lab.dkc("status").ok().says("was revoked by").never_says("firewall");
     assert_eq!(follow_advice(&lab, COLLEAGUE), ["destroy slave --id 0"]);
     assert_eq!(follow_advice(&lab, COLLEAGUE), ["unregister slave --id 0"]);

@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
-use crate::loopback::Here;
+use crate::loopback::Loopback;
 use crate::support::Ran;
 
 /// The source of a name service module, with users and hosts that no file lists.
@@ -54,12 +54,12 @@ impl Machine {
     fn new() -> Machine {
         let machine = Machine { dir: tempfile::tempdir().unwrap() };
         fs::write(machine.path("module.c"), MODULE).unwrap();
-        let made = Command::new("cc")
+        let created = Command::new("cc")
             .args(["-shared", "-fPIC", "-o"])
             .args([machine.path("libnss_dkctest.so.2"), machine.path("module.c")])
             .output()
             .unwrap();
-        assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+        assert!(created.status.success(), "{}", String::from_utf8_lossy(&created.stderr));
         let services =
             "passwd: files dkctest\ngroup: files dkctest\nhosts: files dkctest [NOTFOUND=return] dns\n";
         fs::write(machine.path("nsswitch.conf"), services).unwrap();
@@ -94,9 +94,9 @@ impl Machine {
     #[track_caller]
     fn ok(&self, uid: u32, line: &str) -> String {
         let output = self.run(uid, line);
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
+        let text = String::from_utf8_lossy(&output.stdout).into_owned();
         assert!(output.status.success(), "{line}: {output:?}");
-        said
+        text
     }
 }
 
@@ -112,8 +112,8 @@ fn a_user_known_only_to_an_nss_module_or_not_at_all_works_and_is_named() {
     assert!(machine.ok(54321, "dkc audit list -o json").contains("\"ann\""));
 
     let unknown = machine.run(54322, "dkc list host");
-    let said = String::from_utf8_lossy(&unknown.stderr);
-    assert!(unknown.status.code() == Some(1) && said.contains("no home directory"), "{unknown:?}");
+    let output = String::from_utf8_lossy(&unknown.stderr);
+    assert!(unknown.status.code() == Some(1) && output.contains("no home directory"), "{unknown:?}");
     machine.ok(54322, "dkc --inventory $PWD/other register host 10.0.0.1");
     assert!(machine.ok(54322, "dkc --inventory $PWD/other audit list -o json").contains("\"uid 54322\""));
 }
@@ -134,13 +134,13 @@ fn a_server_whose_host_name_needs_an_nss_module_bootstraps_and_stores_data() {
          dkc data set -n c0 k v
          dkc data print -n c0 k"
     );
-    let said = machine.ok(0, &lines);
-    assert!(said.contains("\"k\" => \"v\""), "{said}");
+    let output = machine.ok(0, &lines);
+    assert!(output.contains("\"k\" => \"v\""), "{output}");
 }
 
 #[test]
 fn an_ssh_alias_gives_its_user_and_is_refused_as_the_name_of_a_server() {
-    let here = Here::running(1);
+    let loopback = Loopback::running(1);
     let home = tempfile::tempdir().unwrap();
     let config = "Host db4.invalid db5.invalid db6.invalid\n  HostName 127.0.0.4\n\
                   Host db5.invalid db6.invalid plain.invalid\n  User ann\n";
@@ -152,14 +152,14 @@ fn an_ssh_alias_gives_its_user_and_is_refused_as_the_name_of_a_server() {
     fs::set_permissions(home.path().join("getent"), fs::Permissions::from_mode(0o755)).unwrap();
     let path = format!("{}:{}", home.path().display(), std::env::var("PATH").unwrap());
     let dkc = |line: &str| {
-        let mut program = here.stage.program();
+        let mut program = loopback.stage.program();
         let output =
             program.env("HOME", home.path()).env("PATH", &path).args(line.split(' ')).output().unwrap();
         Ran::of(format!("dkc {line}"), &output)
     };
 
     // The host is local, so the shell reaches it without resolving its name, as it does through an alias.
-    dkc(&format!("register host --local --data-dir {}-2 db4.invalid", here.data())).ok();
+    dkc(&format!("register host --local --data-dir {}-2 db4.invalid", loopback.data())).ok();
     dkc("check host").says("cannot take a server: its name is unknown on 127.0.0.1");
     let advice = "modify host db4.invalid --address 127.0.0.4";
     let port = crate::support::shared::free_port();
@@ -167,7 +167,7 @@ fn an_ssh_alias_gives_its_user_and_is_refused_as_the_name_of_a_server() {
         let line = format!("{verb} db4.invalid:{port}");
         dkc(&line).exits(4).says("the name db4.invalid is unknown on 127.0.0.1").says(advice);
     }
-    assert_eq!(here.ok("status cluster --short").trim(), "c0: running");
+    assert_eq!(loopback.ok("status cluster --short").trim(), "c0: running");
     dkc("register cluster -n c1 --replicas 1 db4.invalid").ok();
     dkc("deploy -n c1 --yes").exits(4).says(advice);
     dkc(advice).ok();
@@ -175,7 +175,7 @@ fn an_ssh_alias_gives_its_user_and_is_refused_as_the_name_of_a_server() {
 
     dkc("register host db5.invalid plain.invalid").ok().says("db5.invalid: registered with user ann");
     dkc("register host --user dkc db6.invalid").ok();
-    let of_ann = here.ok("list host --user ann");
+    let of_ann = loopback.ok("list host --user ann");
     let found = ["db5.invalid", "db6.invalid", "plain.invalid"].map(|host| of_ann.contains(host));
     assert_eq!(found, [true, false, false], "{of_ann}");
 }

@@ -2,25 +2,26 @@
 
 use serde_json::{Value, json};
 
-use crate::loopback::{Here, talk};
+use crate::loopback::{Loopback, exchange};
 use crate::support::shared::free_port;
 
 #[test]
 fn the_keys_of_a_one_slot_pair_are_found_and_printed_whatever_their_type() {
-    let (here, port) = (Here::registered(2), free_port());
-    here.ok("modify cluster -n c0 --config quotas=cache:2GiB:lru");
-    here.ok("register slave --cluster c0 --host 127.0.0.1");
-    here.ok(&format!(
+    let (loopback, port) = (Loopback::registered(2), free_port());
+    loopback.ok("modify cluster -n c0 --config quotas=cache:2GiB:lru");
+    loopback.ok("register slave --cluster c0 --host 127.0.0.1");
+    loopback.ok(&format!(
         "register pair --id 0 --protocol redis --one-slot --namespace app --listen 127.0.0.1:{port}"
     ));
-    here.deploy();
-    here.ok("start cluster -n c0 --yes");
-    here.ok("start slave --id 0 --yes");
+    loopback.deploy();
+    loopback.ok("start cluster -n c0 --yes");
+    loopback.ok("start slave --id 0 --yes");
     let writes =
         "HSET h b 2 a 1\r\nSADD s y x\r\nZADD z 1.5 m -inf n\r\nRPUSH l 1 2 3\r\nXADD x 1-1 f v\r\nQUIT\r\n";
-    assert!(!talk(port, writes).contains("-ERR"));
-    here.ok("data set --namespace '{lost}' k v");
-    let document = |line: &str| -> Value { serde_json::from_slice(&here.run(line).stdout).expect("JSON") };
+    assert!(!exchange(port, writes).contains("-ERR"));
+    loopback.ok("data set --namespace '{lost}' k v");
+    let document =
+        |line: &str| -> Value { serde_json::from_slice(&loopback.run(line).stdout).expect("JSON") };
 
     let listed = document("list namespace -o json");
     let row = |it: &Value| {
@@ -32,11 +33,11 @@ fn the_keys_of_a_one_slot_pair_are_found_and_printed_whatever_their_type() {
         [(json!("cache"), json!(0), 0), (json!("{app}"), json!(5), 1), (json!("{lost}"), json!(1), 0)]
     );
     assert_eq!(listed[0]["quota"], json!({ "bytes_max": 2u64 << 30, "policy": "lru" }));
-    assert!(here.ok("list namespace").contains(&format!("127.0.0.1:{port} (slave 0)")));
+    assert!(loopback.ok("list namespace").contains(&format!("127.0.0.1:{port} (slave 0)")));
 
-    assert!(here.ok("data count").contains("searched the namespace default; pairs also use {app}"));
-    assert!(here.exits("data print --namespace app h", 1).contains("--namespace '{app}'"));
-    let print = |rest: &str| here.ok(&format!("data print --namespace '{{app}}' {rest}"));
+    assert!(loopback.ok("data count").contains("searched the namespace default; pairs also use {app}"));
+    assert!(loopback.exits("data print --namespace app h", 1).contains("--namespace '{app}'"));
+    let print = |rest: &str| loopback.ok(&format!("data print --namespace '{{app}}' {rest}"));
     assert_eq!(print("h"), "\"h\" => hash of 2 elements\n  \"a\" => \"1\"\n  \"b\" => \"2\"\n");
     assert_eq!(print("s"), "\"s\" => set of 2 elements\n  \"x\"\n  \"y\"\n");
     assert_eq!(print("z"), "\"z\" => zset of 2 elements\n  \"n\" => -inf\n  \"m\" => 1.5\n");
@@ -47,25 +48,25 @@ fn the_keys_of_a_one_slot_pair_are_found_and_printed_whatever_their_type() {
     assert_eq!(document("data print --all --namespace '{app}' h -o json")[0]["key"], "h");
 
     // The advice for a key of another type works as printed.
-    let said = here.exits("data incr --namespace '{app}' x", 1);
-    let advice = said.lines().find_map(|line| line.trim().strip_prefix("try:")).expect("advice");
-    assert!(here.ok(advice).contains("type: stream"), "{advice}");
+    let output = loopback.exits("data incr --namespace '{app}' x", 1);
+    let advice = output.lines().find_map(|line| line.trim().strip_prefix("try:")).expect("advice");
+    assert!(loopback.ok(advice).contains("type: stream"), "{advice}");
 }
 
 #[test]
 fn an_unpaired_cluster_serves_and_backs_up_the_namespace_that_a_standby_reserves() {
-    let (here, port) = (Here::registered(1), free_port());
-    here.ok("register slave --cluster c0 --host 127.0.0.1");
-    here.ok(&format!(
+    let (loopback, port) = (Loopback::registered(1), free_port());
+    loopback.ok("register slave --cluster c0 --host 127.0.0.1");
+    loopback.ok(&format!(
         "register pair --id 0 --protocol redis --namespace dkc-standby --listen 127.0.0.1:{port}"
     ));
-    here.deploy();
-    here.ok("start cluster -n c0 --yes");
-    here.ok("start slave --id 0 --yes");
-    assert_eq!(talk(port, "SET k v\r\nGET k\r\nQUIT\r\n"), "+OK\r\n$1\r\nv\r\n+OK\r\n");
-    assert!(here.ok("list namespace").contains("dkc-standby"));
-    assert!(here.ok("backup create -n c0 --name one --yes").contains("1 record in 1 file"));
-    here.ok("data rm --namespace dkc-standby k");
-    here.ok("restore -n c0 --backup one --yes");
-    assert!(talk(port, "GET k\r\nQUIT\r\n").starts_with("$1\r\nv\r\n"));
+    loopback.deploy();
+    loopback.ok("start cluster -n c0 --yes");
+    loopback.ok("start slave --id 0 --yes");
+    assert_eq!(exchange(port, "SET k v\r\nGET k\r\nQUIT\r\n"), "+OK\r\n$1\r\nv\r\n+OK\r\n");
+    assert!(loopback.ok("list namespace").contains("dkc-standby"));
+    assert!(loopback.ok("backup create -n c0 --name one --yes").contains("1 record in 1 file"));
+    loopback.ok("data rm --namespace dkc-standby k");
+    loopback.ok("restore -n c0 --backup one --yes");
+    assert!(exchange(port, "GET k\r\nQUIT\r\n").starts_with("$1\r\nv\r\n"));
 }

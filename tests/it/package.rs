@@ -16,10 +16,10 @@ const LEGAL_FILES: [&str; 6] = [
     "notices/libgcc.txt",
 ];
 
-fn run(program: &str, words: &[&str]) -> String {
+fn run(program: &str, args: &[&str]) -> String {
     // Compressing a debug build well would take longer than the rest.
-    let ran = Command::new(program).args(words).env("DKC_DEB_COMPRESSION", "none").output().unwrap();
-    assert!(ran.status.success(), "{program} {words:?}: {}", String::from_utf8_lossy(&ran.stderr));
+    let ran = Command::new(program).args(args).env("DKC_DEB_COMPRESSION", "none").output().unwrap();
+    assert!(ran.status.success(), "{program} {args:?}: {}", String::from_utf8_lossy(&ran.stderr));
     String::from_utf8(ran.stdout).unwrap()
 }
 
@@ -39,7 +39,7 @@ fn package_version(repository: &Path, version_line: &str) -> String {
 
 /// Creates a repository with `count` commits and returns their short hashes, oldest first.
 fn commits_in(repository: &str, count: usize) -> Vec<String> {
-    let git = |words: &[&str]| run("git", &[&["-C", repository][..], words].concat());
+    let git = |args: &[&str]| run("git", &[&["-C", repository][..], args].concat());
     git(&["init", "--quiet"]);
     for (key, value) in [("user.name", "test"), ("user.email", "test@localhost"), ("commit.gpgsign", "false")]
     {
@@ -163,8 +163,8 @@ fn a_crash_report_gets_function_names(program: &str, report: &Path) {
 fn packaging_a_missing_program_is_refused() {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/deb");
     let folder = tempfile::tempdir().unwrap();
-    let words = ["--program", "/nonexistent/dkc", "--to", folder.path().to_str().unwrap()];
-    let ran = Command::new(script).args(words).output().unwrap();
+    let args = ["--program", "/nonexistent/dkc", "--to", folder.path().to_str().unwrap()];
+    let ran = Command::new(script).args(args).output().unwrap();
     assert!(!ran.status.success() && String::from_utf8_lossy(&ran.stderr).contains("no program"));
     assert_eq!(folder.path().read_dir().unwrap().count(), 0);
 }

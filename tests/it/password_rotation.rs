@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
 
-use crate::loopback::Here;
+use crate::loopback::Loopback;
 use crate::support::shared::free_port;
 
 /// An application with one TLS connection. It sends each line of its input, and prints the reply.
@@ -40,16 +40,16 @@ impl Drop for Application {
 
 #[test]
 fn both_passwords_work_until_the_old_one_is_dropped() {
-    let (here, port) = (Here::registered(1), free_port());
-    let printed = |line: &str| String::from_utf8(here.run(line).stdout).expect("text").trim().to_owned();
-    here.ok("register slave --cluster c0 --host 127.0.0.1");
+    let (loopback, port) = (Loopback::registered(1), free_port());
+    let printed = |line: &str| String::from_utf8(loopback.run(line).stdout).expect("text").trim().to_owned();
+    loopback.ok("register slave --cluster c0 --host 127.0.0.1");
     let old = printed(&format!("register pair --id 0 --protocol redis --listen 127.0.0.1:{port} --password"));
-    here.deploy();
-    here.ok("start cluster -n c0 --yes");
-    here.ok("start slave --id 0 --yes");
+    loopback.deploy();
+    loopback.ok("start cluster -n c0 --yes");
+    loopback.ok("start slave --id 0 --yes");
     let connect = |password: &str| {
         let mut python = Command::new("/usr/bin/python3");
-        python.args(["-c", APPLICATION, &port.to_string(), &format!("{}/c0-0/tls/ca.pem", here.data())]);
+        python.args(["-c", APPLICATION, &port.to_string(), &format!("{}/c0-0/tls/ca.pem", loopback.data())]);
         let mut application =
             Application(python.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it runs"));
         (application.ask(&format!("AUTH {password}")) == "+OK").then_some(application)
@@ -57,22 +57,24 @@ fn both_passwords_work_until_the_old_one_is_dropped() {
     let mut before = connect(&old).expect("the first password works");
 
     let new = printed("modify pair --id 0 --password --keep-old-password");
-    assert!(!here.ok("deploy --yes").contains("are closed"));
+    assert!(!loopback.ok("deploy --yes").contains("are closed"));
     assert_eq!(before.ask("SET k 1"), "+OK");
     let mut after = connect(&new).expect("the new password works");
     assert!(connect(&old).is_some());
-    assert!(here.ok("show pair -o table").contains("also accepts its old password"));
+    assert!(loopback.ok("show pair -o table").contains("also accepts its old password"));
     assert!(
-        here.exits("modify pair --id 0 --password --keep-old-password", 2).contains("--reset old-password")
+        loopback
+            .exits("modify pair --id 0 --password --keep-old-password", 2)
+            .contains("--reset old-password")
     );
     // A description neither shows the rotation nor ends it, and no output has a digest.
-    let description = here.stage.state().join("cluster.yaml");
+    let description = loopback.stage.state().join("cluster.yaml");
     std::fs::write(&description, printed("show cluster c0 --spec")).expect("written");
-    here.ok(&format!("apply {} --dry-run --exit-code", description.display()));
-    assert!(!here.ok("status --long -o json").contains("password_sha256"));
+    loopback.ok(&format!("apply {} --dry-run --exit-code", description.display()));
+    assert!(!loopback.ok("status --long -o json").contains("password_sha256"));
 
-    here.ok("modify pair --id 0 --reset old-password");
-    assert!(here.ok("deploy --yes").contains("that use the dropped password are closed"));
+    loopback.ok("modify pair --id 0 --reset old-password");
+    assert!(loopback.ok("deploy --yes").contains("that use the dropped password are closed"));
     assert_eq!([before.ask("PING"), after.ask("INCR k")], ["closed", ":2"]);
     assert!(connect(&old).is_none());
 }

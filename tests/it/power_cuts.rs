@@ -4,7 +4,7 @@
 use std::fs::OpenOptions;
 use std::time::Duration;
 
-use crate::loopback::Here;
+use crate::loopback::Loopback;
 use crate::support::lab::{DISK, Lab};
 use crate::support::wait_for;
 
@@ -35,11 +35,11 @@ fn deploy_until(lab: &Lab, step: usize) {
     let begin = format!("{} deploy --yes > /root/said 2>&1 & echo $! > /root/pid", lab.dkc_line());
     lab.run(&["service", "root", "admin", "sh", "-c", &begin]).ok();
     // Poll on the host itself, so that the receipt is noticed without delay.
-    let look = format!(
+    let script = format!(
         "exec 4<> <(:); n=0; until compgen -G '/var/lib/dkc/receipts/*-{step}' >/dev/null; do
             n=$((n+1)); [ $n -lt 12000 ] || exit 1; read -r -t 0.005 -u 4; done; true"
     );
-    lab.on("h1", &["bash", "-c", &look]).ok();
+    lab.on("h1", &["bash", "-c", &script]).ok();
     lab.run(&["powercut", "h1"]).ok();
     lab.sh("admin", "kill -9 $(cat /root/pid); true").ok();
     lab.run(&["boot", "h1"]).ok();
@@ -75,13 +75,13 @@ fn a_power_cut_after_any_step_of_a_deploy_leads_to_the_same_result() {
 
 #[test]
 fn a_deploy_repairs_files_that_a_power_cut_left_empty_and_leaves_data_alone() {
-    let here = Here::bare(1);
-    here.ok(&format!("register cluster -n c0 127.0.0.1:{}", here.port(0)));
+    let loopback = Loopback::bare(1);
+    loopback.ok(&format!("register cluster -n c0 127.0.0.1:{}", loopback.port(0)));
     // `Here::deploy` would link the program that all tests share, and this test empties the program.
-    here.ok("deploy --yes");
+    loopback.ok("deploy --yes");
     let empty = |files: &[&str]| {
         for file in files {
-            OpenOptions::new().write(true).truncate(true).open(here.dir("c0-0").join(file)).expect(file);
+            OpenOptions::new().write(true).truncate(true).open(loopback.dir("c0-0").join(file)).expect(file);
         }
     };
     // Simulate what an earlier version could leave behind: files that exist but are empty. `dkcd` is a link
@@ -95,19 +95,19 @@ fn a_deploy_repairs_files_that_a_power_cut_left_empty_and_leaves_data_alone() {
         "data/identity",
         "dkcd",
     ]);
-    here.dkc("deploy --yes").ok().says("upload");
-    here.ok("deploy --dry-run --exit-code");
-    here.ok("start cluster -n c0 --yes");
-    here.ok("data set -n c0 kept yes");
-    here.ok("stop cluster -n c0 --yes");
+    loopback.dkc("deploy --yes").ok().says("upload");
+    loopback.ok("deploy --dry-run --exit-code");
+    loopback.ok("start cluster -n c0 --yes");
+    loopback.ok("data set -n c0 kept yes");
+    loopback.ok("stop cluster -n c0 --yes");
     empty(&[".dkc-node", "node.yaml", "tls/node.pem"]);
-    here.ok("deploy --yes");
-    here.ok("start cluster -n c0 --yes");
-    here.dkc("data print -n c0 kept").ok().prints("\"kept\" => \"yes\"");
-    here.ok("stop cluster -n c0 --yes");
+    loopback.ok("deploy --yes");
+    loopback.ok("start cluster -n c0 --yes");
+    loopback.dkc("data print -n c0 kept").ok().prints("\"kept\" => \"yes\"");
+    loopback.ok("stop cluster -n c0 --yes");
     // dkc does not repair a node that has data but no complete identity. An operator must decide.
     empty(&["data/identity"]);
-    here.exits("deploy --yes", 4);
+    loopback.exits("deploy --yes", 4);
 }
 
 /// Starts a process on each processor that appends to `/ticks`. Where the kernel allows it, they get

@@ -8,7 +8,7 @@ use crate::support::lab::Lab;
 use crate::support::terminal::Terminal;
 use crate::support::wait_for;
 use crate::tutorial::BOOK_COLUMNS;
-use crate::upgrade::TOLD_RELEASE;
+use crate::upgrade::RELEASE_JSON;
 
 /// The pages with console blocks, in the order in which they are played. The pages for applications are
 /// played by `examples`.
@@ -44,19 +44,19 @@ pub fn played_in(directory: &str) -> impl Iterator<Item = &'static str> {
 const SERVERS_OF_C0: [(&str, &str); 3] = [("h1", "c0-0"), ("h2", "c0-1"), ("h5", "c0-3")];
 
 /// An operator on the admin's machine, with a prompt and a shell, who may log in to hosts as `dkc`.
-pub struct Desk {
+pub struct Operator {
     pub lab: Lab,
     prompt: Option<Terminal>,
 }
 
-impl Desk {
-    pub fn at(lab: Lab) -> Desk {
-        Desk { lab, prompt: None }
+impl Operator {
+    pub fn at(lab: Lab) -> Operator {
+        Operator { lab, prompt: None }
     }
 
     pub fn open(&mut self) -> String {
         let mut terminal = self.lab.terminal_wide(BOOK_COLUMNS, &[]);
-        let seen = terminal.seen_until_asked(|| panic!("nothing is asked"));
+        let seen = terminal.read_until_prompt(|| panic!("nothing is asked"));
         self.prompt = Some(terminal);
         seen
     }
@@ -71,8 +71,8 @@ impl Desk {
     fn lose(&self, host: &str) {
         self.lab.run(&["kill", host]).ok();
         wait_for("the ring to have the server of the lost host DOWN", Duration::from_secs(60), || {
-            let said = self.lab.dkc("status cluster -n c0 -o json").stdout;
-            said.contains("[DOWN]").then_some(())
+            let output = self.lab.dkc("status cluster -n c0 -o json").stdout;
+            output.contains("[DOWN]").then_some(())
         });
     }
 
@@ -101,7 +101,7 @@ impl Desk {
     /// Writes a copy of the hosts' program that reports another release.
     fn make_release(&self, file: &str) {
         const NEXT: &str = "0.4.0";
-        let (from, to) = (TOLD_RELEASE, TOLD_RELEASE.replace(env!("CARGO_PKG_VERSION"), NEXT));
+        let (from, to) = (RELEASE_JSON, RELEASE_JSON.replace(env!("CARGO_PKG_VERSION"), NEXT));
         let get =
             "ssh -o BatchMode=yes -o StrictHostKeyChecking=accept-new dkc@h1 cat /var/lib/dkc/c0-0/dkcd";
         // The host prints a greeting first, which must be removed.
@@ -113,8 +113,8 @@ impl Desk {
     /// Runs a line in a shell on a host, as its login user.
     fn on(&self, host: &str, line: &str) -> String {
         let line = format!("exec 2>&1; cd /home/dkc; {line}");
-        let words = ["service", "dkc", host, "env", "HOME=/home/dkc", "sh", "-c", &line];
-        self.lab.run(&words).stdout
+        let args = ["service", "dkc", host, "env", "HOME=/home/dkc", "sh", "-c", &line];
+        self.lab.run(&args).stdout
     }
 }
 
@@ -124,7 +124,7 @@ fn host_of(prompt: &str) -> String {
     format!("h{}", last.unwrap_or_else(|| panic!("no host has the prompt {prompt}")) - 10)
 }
 
-impl Place for Desk {
+impl Place for Operator {
     fn run(&mut self, step: &Step) -> String {
         let mut answers = step.answers().into_iter();
         let mut answer = || answers.next().unwrap_or_else(|| "y".into());
@@ -141,11 +141,11 @@ impl Place for Desk {
         self.prompt.as_mut().expect("a prompt").shell_prompt()
     }
 
-    fn aside(&mut self, what: &str) {
-        if what == ALL_RUN {
+    fn run_directive(&mut self, directive: &str) {
+        if directive == ALL_RUN {
             return wait_until_all_run(|| self.lab.dkc("status --short").stdout);
         }
-        match what.split(' ').collect::<Vec<_>>().as_slice() {
+        match directive.split(' ').collect::<Vec<_>>().as_slice() {
             ["lose", host] => self.lose(host),
             ["only", "No.0", "of", "c0", "is", "left"] => self.lose_all_but_one(),
             ["all", "servers", "of", "c0", "are", "back"] => self.bring_back(),
@@ -157,17 +157,17 @@ impl Place for Desk {
                 );
                 self.lab.sh("admin", &copy).ok();
             }
-            _ => panic!("unknown: {what}"),
+            _ => panic!("unknown: {directive}"),
         }
     }
 }
 
 #[test]
 fn every_procedure_works_as_documented() {
-    let mut desk = Desk::at(Lab::up(6, &[]));
+    let mut operator = Operator::at(Lab::up(6, &[]));
     for path in played_in("docs/src/operations") {
         let page = Page::read(path);
         assert!(!page.steps().is_empty(), "{path}");
-        page.play(&mut desk);
+        page.play(&mut operator);
     }
 }

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::support::cluster::founded;
+use crate::support::cluster::bootstrapped;
 use crate::support::lab::Lab;
 use crate::support::wait_for_slowly;
 
 const LIMIT: Duration = Duration::from_secs(120);
 /// The alerts that depend on the speed, the load or the disk of the machine that runs the tests.
-const ABOUT_THE_MACHINE: &[&str] = &[
+const MACHINE_DEPENDENT: &[&str] = &[
     "DkcWritesSlow",
     "DkcDiskSlow",
     "DkcDiskStuck",
@@ -49,7 +49,7 @@ fn wait_for_series(lab: &Lab, expression: &str, count: usize) {
 fn firing(lab: &Lab) -> BTreeSet<String> {
     let alerts = query(lab, r#"ALERTS{alertstate="firing", cluster="c0"}"#);
     let names = alerts.iter().filter_map(|alert| alert["alertname"].as_str());
-    names.filter(|name| !ABOUT_THE_MACHINE.contains(name)).map(str::to_owned).collect()
+    names.filter(|name| !MACHINE_DEPENDENT.contains(name)).map(str::to_owned).collect()
 }
 
 #[track_caller]
@@ -62,7 +62,7 @@ fn wait_until_firing(lab: &Lab, wanted: &[&str]) {
 
 #[test]
 fn a_central_prometheus_scrapes_a_protected_cluster_and_alerts_on_real_outages() {
-    let lab = founded(4, &[]);
+    let lab = bootstrapped(4, &[]);
     lab.dkc("modify cluster -n c0 --config metrics_address=0.0.0.0").exits(2).says("need a token");
     lab.dkc("prometheus -n c0 --to /tmp/monitoring").ok().says("apply config -c c0");
     lab.dkc("apply config -c c0 --yes").ok().says("reload, no restart");

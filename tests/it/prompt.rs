@@ -181,10 +181,10 @@ fn a_playground_whose_port_is_taken_while_it_starts_tries_other_ports() {
         let taken = TcpListener::bind(&address);
         shell.stdin.take().unwrap().write_all(b"data set k v\n").unwrap();
         let ended = shell.wait_with_output().unwrap();
-        let said = String::from_utf8([ended.stdout, ended.stderr].concat()).unwrap();
-        assert!(ended.status.success() && said.contains("stored"), "{said}");
+        let output = String::from_utf8([ended.stdout, ended.stderr].concat()).unwrap();
+        assert!(ended.status.success() && output.contains("stored"), "{output}");
         if taken.is_ok() {
-            assert!(said.contains("trying other ports"), "{said}");
+            assert!(output.contains("trying other ports"), "{output}");
             return;
         }
     }

@@ -12,55 +12,55 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::export::{content, records};
-use crate::kill_and_resume::cut_after_each_step_of;
-use crate::loopback::Here;
-use crate::support::cluster::founded;
+use crate::kill_and_resume::kill_after_each_step_with;
+use crate::loopback::Loopback;
+use crate::support::cluster::bootstrapped;
 use crate::support::lab::Lab;
 use crate::support::shared::free_port;
 use crate::support::wait_for;
 use crate::support::writer::{
-    all_acknowledged_are_there, end_writer, start_fast_writer, wait_until_acknowledged,
+    assert_acknowledged_writes_present, end_writer, start_fast_writer, wait_until_acknowledged,
 };
 
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// Servers on this machine, each with a replica of every tablet.
 pub struct Ring {
-    pub here: Here,
+    pub loopback: Loopback,
     servers: usize,
 }
 
 impl Ring {
     pub fn started(servers: usize) -> Ring {
-        let here = Here::bare(servers);
-        let members: Vec<String> = (0..servers).map(|n| format!("127.0.0.1:{}", here.port(n))).collect();
+        let loopback = Loopback::bare(servers);
+        let members: Vec<String> = (0..servers).map(|n| format!("127.0.0.1:{}", loopback.port(n))).collect();
         let members = members.join(" ");
-        here.ok(&format!("register cluster -n c0 --replicas {servers} --tablets 2 {members}"));
-        here.deploy();
-        here.ok("start cluster -n c0 --yes");
-        Ring { here, servers }
+        loopback.ok(&format!("register cluster -n c0 --replicas {servers} --tablets 2 {members}"));
+        loopback.deploy();
+        loopback.ok("start cluster -n c0 --yes");
+        Ring { loopback, servers }
     }
 
     pub fn dir(&self, number: usize) -> PathBuf {
-        PathBuf::from(format!("{}/c0-{number}", self.here.data()))
+        PathBuf::from(format!("{}/c0-{number}", self.loopback.data()))
     }
 
     pub fn import(&self, text: &str) {
-        let from = self.here.stage.state().join("from.jsonl");
+        let from = self.loopback.stage.state().join("from.jsonl");
         fs::write(&from, text).unwrap();
-        self.here.ok(&format!("data import -n c0 {}", from.display()));
+        self.loopback.ok(&format!("data import -n c0 {}", from.display()));
     }
 
     pub fn exported(&self) -> String {
-        let output = self.here.run("data export -n c0");
+        let output = self.loopback.run("data export -n c0");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).unwrap()
     }
 
     /// Waits until each of these servers has applied every entry that any of them has.
-    pub fn wait_until_alike(&self, numbers: &[usize]) {
+    pub fn wait_until_caught_up(&self, numbers: &[usize]) {
         let applied = |number: usize| -> Vec<(u64, u64)> {
-            let status = self.here.ask(number, r#"{"do":"status"}"#);
+            let status = self.loopback.ask(number, r#"{"do":"status"}"#);
             let tablets =
                 status["status"]["role"]["server"]["tablets"].as_array().cloned().unwrap_or_default();
             let number = |tablet: &serde_json::Value, field: &str| tablet[field].as_u64().unwrap();
@@ -78,7 +78,7 @@ impl Ring {
     /// Kills these servers, as a power cut would.
     pub fn kill(&self, numbers: &[usize]) {
         for number in numbers {
-            let daemon = self.here.pid(*number);
+            let daemon = self.loopback.pid(*number);
             let file = self.dir(*number).join("run/dkcd.pid");
             let supervisor = fs::read_to_string(file).unwrap().trim().parse().unwrap();
             for pid in [supervisor, daemon as i32] {
@@ -112,65 +112,66 @@ impl Drop for Ring {
 #[test]
 fn one_of_three_servers_is_recovered_with_a_shell_that_is_killed_after_each_step() {
     let ring = Ring::started(3);
-    let here = &ring.here;
+    let loopback = &ring.loopback;
     ring.import(&records());
     let before = content(&ring.exported());
-    ring.wait_until_alike(&[0, 1, 2]);
+    ring.wait_until_caught_up(&[0, 1, 2]);
 
-    let runs = here.exits("recover -n c0", 4);
+    let runs = loopback.exits("recover -n c0", 4);
     assert!(runs.contains("DKC-E0471") && runs.contains("No.0, No.1, No.2 still run"), "{runs}");
     assert!(runs.contains("can serve all data"), "{runs}");
     ring.kill(&[0, 1, 2]);
-    let majority = here.exits("recover -n c0", 4);
+    let majority = loopback.exits("recover -n c0", 4);
     assert!(majority.contains("are a majority") && majority.contains("start cluster -n c0"), "{majority}");
     ring.wipe(1);
-    here.exits("recover -n c0", 4);
+    loopback.exits("recover -n c0", 4);
     ring.wipe(2);
-    assert!(here.exits("recover -n c9", 3).contains("c9 is not registered"));
-    assert!(here.exits("recover -n c0 --lost 0", 4).contains("answers"));
+    assert!(loopback.exits("recover -n c9", 3).contains("c9 is not registered"));
+    assert!(loopback.exits("recover -n c0 --lost 0", 4).contains("answers"));
     // A server with unreadable data does not count as a survivor.
     let state = ring.dir(0).join("data/state");
     fs::rename(&state, state.with_extension("away")).unwrap();
-    let nothing = here.exits("recover -n c0", 4);
+    let nothing = loopback.exits("recover -n c0", 4);
     assert!(
         nothing.contains("no server has data that can be read") && nothing.contains("state"),
         "{nothing}"
     );
     fs::rename(state.with_extension("away"), &state).unwrap();
 
-    let plan = here.exits("recover -n c0 --dry-run --exit-code", 10);
+    let plan = loopback.exits("recover -n c0 --dry-run --exit-code", 10);
     assert!(plan.contains("MAY BE LOST: writes to tablets 0 (term ") && plan.contains("c0-0"), "{plan}");
     assert!(!plan.contains("LOST: all records"), "{plan}");
     let word = word(&plan);
-    assert!(here.exits("recover -n c0 --yes", 5).contains(&word));
-    here.exits("recover -n c0 --confirm c1@g1", 5);
+    assert!(loopback.exits("recover -n c0 --yes", 5).contains(&word));
+    loopback.exits("recover -n c0 --confirm c1@g1", 5);
     assert!(plan.contains("the backup is not encrypted"), "{plan}");
-    let (key, recipient) = crate::authority::key(here, "key");
-    fs::write(here.stage.inventory().join("backup-recipients.txt"), &recipient).unwrap();
-    let only = here.ok("recover -n c0 --only-backup --backup left --unencrypted --yes");
+    let (key, recipient) = crate::authority::key(loopback, "key");
+    fs::write(loopback.stage.inventory().join("backup-recipients.txt"), &recipient).unwrap();
+    let only = loopback.ok("recover -n c0 --only-backup --backup left --unencrypted --yes");
     assert!(only.contains("back it up"), "{only}");
-    assert!(here.ok("backup verify left").contains("of a recovery"));
-    assert!(here.exits("recover -n c0 --backup left", 4).contains("DKC-E0733"));
+    assert!(loopback.ok("backup verify left").contains("of a recovery"));
+    assert!(loopback.exits("recover -n c0 --backup left", 4).contains("DKC-E0733"));
 
     let confirm = format!("--confirm {word}");
-    let steps = cut_after_each_step_of(here, &format!("recover -n c0 --backup all {confirm}"), &confirm);
+    let steps =
+        kill_after_each_step_with(loopback, &format!("recover -n c0 --backup all {confirm}"), &confirm);
     assert!(steps > 10, "only {steps} steps");
     assert_eq!(content(&ring.exported()), before);
-    assert!(here.ok("backup show all -o json").contains("MAY BE LOST"));
-    assert!(!here.ok("backup show left -o json").contains(&recipient));
-    assert!(here.ok("backup show all -o json").contains(&recipient));
-    here.ok(&format!("backup verify all --identity {key}"));
-    let (status, said) = ring.started_again(0);
-    assert_eq!(status, Some(78), "{said}");
+    assert!(loopback.ok("backup show all -o json").contains("MAY BE LOST"));
+    assert!(!loopback.ok("backup show left -o json").contains(&recipient));
+    assert!(loopback.ok("backup show all -o json").contains(&recipient));
+    loopback.ok(&format!("backup verify all --identity {key}"));
+    let (status, output) = ring.started_again(0);
+    assert_eq!(status, Some(78), "{output}");
     assert!(ring.dir(0).join("data/state").exists(), "the old directory stays");
-    here.ok("deploy --dry-run --exit-code");
-    here.exits("recover -n c0", 4);
+    loopback.ok("deploy --dry-run --exit-code");
+    loopback.exits("recover -n c0", 4);
 }
 
 #[test]
 fn the_more_advanced_of_two_survivors_is_read_and_no_acknowledged_write_is_lost() {
     let ring = Ring::started(4);
-    let here = &ring.here;
+    let loopback = &ring.loopback;
     let record = |n: u32| {
         format!("{{\"key\":{{\"text\":\"k{n}\"}},\"type\":\"string\",\"value\":{{\"text\":\"v{n}\"}}}}\n")
     };
@@ -178,25 +179,25 @@ fn the_more_advanced_of_two_survivors_is_read_and_no_acknowledged_write_is_lost(
     ring.kill(&[3]);
     ring.import(&(25..100).map(record).collect::<String>());
     let before = content(&ring.exported());
-    ring.wait_until_alike(&[0, 1, 2]);
+    ring.wait_until_caught_up(&[0, 1, 2]);
     ring.kill(&[0, 1, 2]);
     ring.wipe(0);
     ring.wipe(1);
-    let plan = here.exits("recover -n c0 --dry-run --exit-code", 10);
+    let plan = loopback.exits("recover -n c0 --dry-run --exit-code", 10);
     assert!(plan.contains("no acknowledged write is lost"), "{plan}");
     assert!(plan.contains("from No.2: tablet") && !plan.contains("from No.3: tablet"), "{plan}");
-    let (key, recipient) = crate::authority::key(here, "key");
-    let said =
-        here.ok(&format!("recover -n c0 --backup all --encrypt-to {recipient} --confirm {}", word(&plan)));
-    assert!(said.contains("readable only with") && !said.contains("not encrypted"), "{said}");
-    assert!(here.ok(&format!("backup verify all --identity {key}")).contains("encrypted"));
-    for entry in fs::read_dir(here.stage.inventory().join("authority")).unwrap() {
+    let (key, recipient) = crate::authority::key(loopback, "key");
+    let output = loopback
+        .ok(&format!("recover -n c0 --backup all --encrypt-to {recipient} --confirm {}", word(&plan)));
+    assert!(output.contains("readable only with") && !output.contains("not encrypted"), "{output}");
+    assert!(loopback.ok(&format!("backup verify all --identity {key}")).contains("encrypted"));
+    for entry in fs::read_dir(loopback.stage.inventory().join("authority")).unwrap() {
         let path = entry.unwrap().path();
         assert!(path.extension().is_none_or(|extension| extension != "key"), "{path:?} is left");
     }
     assert_eq!(before.len(), 100);
     assert_eq!(content(&ring.exported()), before);
-    assert!(here.ok("status cluster --short").contains("c0: running"));
+    assert!(loopback.ok("status cluster --short").contains("c0: running"));
 }
 
 /// Damages a record in the middle of the log, so that other records follow it.
@@ -211,17 +212,20 @@ pub fn damage_the_log(ring: &Ring, number: usize) {
 #[test]
 fn a_server_with_a_damaged_log_is_replaced_on_its_own_host_and_not_recovered() {
     let ring = Ring::started(3);
-    let here = &ring.here;
+    let loopback = &ring.loopback;
     ring.import(&records());
     let before = content(&ring.exported());
-    here.ok("stop cluster -n c0 --no 2 --yes");
+    loopback.ok("stop cluster -n c0 --no 2 --yes");
     damage_the_log(&ring, 2);
-    let said = here.exits("start cluster -n c0 --no 2 --yes", 8);
-    assert!(said.contains("the Raft log is damaged") && said.contains("`dkc rescue` replaces it"), "{said}");
-    assert!(here.exits("recover -n c0", 4).contains("No.0, No.1, No.2 still run"));
+    let output = loopback.exits("start cluster -n c0 --no 2 --yes", 8);
+    assert!(
+        output.contains("the Raft log is damaged") && output.contains("`dkc rescue` replaces it"),
+        "{output}"
+    );
+    assert!(loopback.exits("recover -n c0", 4).contains("No.0, No.1, No.2 still run"));
     let port = free_port();
-    here.ok(&format!("replace -n c0 --no 2 --address 127.0.0.1:{port} --yes"));
-    assert!(here.ok("status cluster -n c0 --short").contains("c0: running"));
+    loopback.ok(&format!("replace -n c0 --no 2 --address 127.0.0.1:{port} --yes"));
+    assert!(loopback.ok("status cluster -n c0 --short").contains("c0: running"));
     assert_eq!(content(&ring.exported()), before);
     assert_eq!(ring.started_again(2).0, Some(78));
     assert!(ring.dir(2).join("data/log").exists(), "its directory stays");
@@ -230,14 +234,14 @@ fn a_server_with_a_damaged_log_is_replaced_on_its_own_host_and_not_recovered() {
 /// Returns the applied index of each tablet, as the server on this host reports it.
 fn applied(lab: &Lab, host: &str, number: usize) -> Vec<u64> {
     let dir = format!("/var/lib/dkc/c0-{number}");
-    let said = lab.sh(host, &format!("{dir}/dkcd ctl --dir {dir} '{{\"do\":\"status\"}}'")).stdout;
-    let status: serde_json::Value = serde_json::from_str(&said).unwrap_or_default();
+    let output = lab.sh(host, &format!("{dir}/dkcd ctl --dir {dir} '{{\"do\":\"status\"}}'")).stdout;
+    let status: serde_json::Value = serde_json::from_str(&output).unwrap_or_default();
     let tablets = status["status"]["role"]["server"]["tablets"].as_array().cloned().unwrap_or_default();
     tablets.iter().filter_map(|tablet| tablet["applied_index"].as_u64()).collect()
 }
 
 /// Waits until each of the three servers of `founded` has applied every entry that any of them has.
-pub fn wait_until_alike(lab: &Lab) {
+pub fn wait_until_caught_up(lab: &Lab) {
     wait_for("replicas that are alike", LIMIT, || {
         let all = [applied(lab, "h1", 0), applied(lab, "h2", 1), applied(lab, "h3", 2)];
         (!all[0].is_empty() && all[0] == all[1] && all[1] == all[2]).then_some(())
@@ -251,11 +255,11 @@ pub fn word(plan: &str) -> String {
 
 #[test]
 fn on_real_hosts_every_acknowledged_write_comes_back_through_the_slave_and_old_servers_stay_out() {
-    let lab = founded(4, &[]);
+    let lab = bootstrapped(4, &[]);
     start_fast_writer(&lab);
     wait_until_acknowledged(&lab, 200);
     end_writer(&lab);
-    wait_until_alike(&lab);
+    wait_until_caught_up(&lab);
     lab.run(&["kill", "h3"]).ok();
     for host in ["h1", "h2"] {
         lab.sh(host, "pkill -9 -f '[d]kcd'").ok();
@@ -267,7 +271,7 @@ fn on_real_hosts_every_acknowledged_write_comes_back_through_the_slave_and_old_s
     lab.dkc(&format!("recover -n c0 --lost 2 --timeout 1s --confirm {}", word(&plan)))
         .ok()
         .says("c0: running");
-    all_acknowledged_are_there(&lab);
+    assert_acknowledged_writes_present(&lab);
 
     // One old server is marked and refuses to start. The other returns with its host, but no server accepts
     // it.
@@ -280,5 +284,5 @@ fn on_real_hosts_every_acknowledged_write_comes_back_through_the_slave_and_old_s
     });
     lab.dkc("grow -n c0 10.77.0.12:8020 --yes").ok();
     lab.wait_until_running();
-    all_acknowledged_are_there(&lab);
+    assert_acknowledged_writes_present(&lab);
 }

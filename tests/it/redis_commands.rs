@@ -3,23 +3,23 @@
 use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
 
-use crate::loopback::Here;
+use crate::loopback::Loopback;
+use crate::support::exchange;
 use crate::support::shared::free_port;
-use crate::support::talk;
 
 /// Returns a cluster whose slave also has a one-slot Redis pair, and that pair's port.
-fn with_redis_pair() -> (Here, u16) {
-    let ((here, _), port) = (Here::founded(), free_port());
-    here.ok(&format!("register pair --id 0 --protocol redis --one-slot --listen 127.0.0.1:{port}"));
-    here.ok("deploy --yes");
-    (here, port)
+fn with_redis_pair() -> (Loopback, u16) {
+    let ((loopback, _), port) = (Loopback::bootstrapped(), free_port());
+    loopback.ok(&format!("register pair --id 0 --protocol redis --one-slot --listen 127.0.0.1:{port}"));
+    loopback.ok("deploy --yes");
+    (loopback, port)
 }
 
 #[test]
 fn redis_commands_at_the_prompt_see_the_applications_data() {
-    let (here, port) = with_redis_pair();
-    let redis = |command: &str| talk(port, &format!("{command}\r\nQUIT\r\n"));
-    let mut terminal = here.terminal(&[]);
+    let (loopback, port) = with_redis_pair();
+    let redis = |command: &str| exchange(port, &format!("{command}\r\nQUIT\r\n"));
+    let mut terminal = loopback.terminal(&[]);
     terminal.prompt();
     assert_eq!(terminal.shell_prompt(), "(dkc {default}) ");
     let mut check = |line: &str, want: &str| {
@@ -66,36 +66,41 @@ fn redis_commands_at_the_prompt_see_the_applications_data() {
     });
     assert!(redis("RPUSH jobs one\r\nLLEN jobs").starts_with(":1\r\n:1"));
     terminal.line("quit").ends();
-    let history = std::fs::read_to_string(here.stage.state().join("dkc/history")).unwrap();
-    let audit = here.ok("audit list");
+    let history = std::fs::read_to_string(loopback.stage.state().join("dkc/history")).unwrap();
+    let audit = loopback.ok("audit list");
     assert!(
         history.contains("hset user:1") && !history.contains("Ann") && !audit.contains("Ann"),
         "{history}"
     );
 
-    scripts_keep_their_namespace_and_need_the_word(&here, port);
-    questions_have_answers(&here);
+    scripts_keep_their_namespace_and_need_confirmation(&loopback, port);
+    questions_have_answers(&loopback);
 }
 
-fn scripts_keep_their_namespace_and_need_the_word(here: &Here, port: u16) {
+fn scripts_keep_their_namespace_and_need_confirmation(loopback: &Loopback, port: u16) {
     // The namespace `default` has no Redis pair, so a server runs these.
-    here.dkc("-c 'set k v EX 600; data get k; rpush l a b; lrange l 0 -1'").ok().says("\"v\"").says("a\nb\n");
-    assert!(talk(port, "EXISTS k\r\nQUIT\r\n").starts_with(":0"));
-    here.dkc("llen l -o json").ok().says("\"reply\": 2");
-    here.dkc("flushdb --namespace {default} --yes").exits(5).says("--confirm c0");
-    here.dkc("llen jobs --namespace {default}").ok().prints("1");
-    here.dkc("-c 'set before 1; hset k'")
+    loopback
+        .dkc("-c 'set k v EX 600; data get k; rpush l a b; lrange l 0 -1'")
+        .ok()
+        .says("\"v\"")
+        .says("a\nb\n");
+    assert!(exchange(port, "EXISTS k\r\nQUIT\r\n").starts_with(":0"));
+    loopback.dkc("llen l -o json").ok().says("\"reply\": 2");
+    loopback.dkc("flushdb --namespace {default} --yes").exits(5).says("--confirm c0");
+    loopback.dkc("llen jobs --namespace {default}").ok().prints("1");
+    loopback
+        .dkc("-c 'set before 1; hset k'")
         .exits(2)
         .says("its form is HSET key field value")
         .says("no command was run");
 
     // A reply that needs several requests arrives whole.
     let fill = "for i = 1, 30 do redis.call('rpush', KEYS[1], string.rep('x', 100000)) end";
-    here.dkc(&format!("eval \"{fill}\" 1 large --namespace {{default}}")).ok();
-    assert_eq!(here.dkc("lrange large 0 -1 --namespace {default}").ok().stdout.len(), 30 * 100_001);
+    loopback.dkc(&format!("eval \"{fill}\" 1 large --namespace {{default}}")).ok();
+    assert_eq!(loopback.dkc("lrange large 0 -1 --namespace {default}").ok().stdout.len(), 30 * 100_001);
 
     // Each command of a pipe runs before the next is written.
-    let mut dkc = here.stage.program().stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut dkc = loopback.stage.program().stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let (mut input, mut output) =
         (dkc.stdin.take().unwrap(), BufReader::new(dkc.stdout.take().unwrap()).lines());
     for number in ["1", "2"] {
@@ -106,26 +111,27 @@ fn scripts_keep_their_namespace_and_need_the_word(here: &Here, port: u16) {
     assert!(dkc.wait().unwrap().success());
 }
 
-fn questions_have_answers(here: &Here) {
-    let json = |line: &str| serde_json::from_str::<serde_json::Value>(&here.dkc(line).ok().stdout).unwrap();
+fn questions_have_answers(loopback: &Loopback) {
+    let json =
+        |line: &str| serde_json::from_str::<serde_json::Value>(&loopback.dkc(line).ok().stdout).unwrap();
     let (tablets, place) = (json("ring -o json"), json("where k -o json")[0].take());
     let tablet = tablets.as_array().unwrap().iter().find(|it| it["tablet"] == place["tablet"]).unwrap();
     assert!((tablet["first_slot"].as_u64()..=tablet["last_slot"].as_u64()).contains(&place["slot"].as_u64()));
     assert_eq!((&place["replicas"], place["leader"].is_u64()), (&serde_json::json!([0, 1, 2]), true));
 
-    here.dkc("logs 127.0.0.1 --tail 1").ok().says("[c0-2]").says("[c0-slave0]");
-    here.dkc("logs server 1 --since 1h").ok().says("INFO").never_says("[c0-0]");
-    here.dkc("logs slave 0 --since 1ms").ok().prints("");
-    here.dkc("events").ok().says("start cluster -n c0");
-    here.dkc("status c0 --long").ok().says("leader_no:");
+    loopback.dkc("logs 127.0.0.1 --tail 1").ok().says("[c0-2]").says("[c0-slave0]");
+    loopback.dkc("logs server 1 --since 1h").ok().says("INFO").never_says("[c0-0]");
+    loopback.dkc("logs slave 0 --since 1ms").ok().prints("");
+    loopback.dkc("events").ok().says("start cluster -n c0");
+    loopback.dkc("status c0 --long").ok().says("leader_no:");
     let long = json("status --long -o json");
     for (node, name) in [(&long[0]["server"][2], "persist"), (&long[1], "saved-ring")] {
         assert!(node["workers"].as_array().unwrap().iter().any(|worker| worker["name"] == name), "{node}");
     }
-    here.dkc("status --long").ok().says("WORKERS").says("c0-slave0").says(" idle");
-    here.dkc("maintenance reboot 127.0.0.1 --yes").exits(4).says("this machine");
+    loopback.dkc("status --long").ok().says("WORKERS").says("c0-slave0").says(" idle");
+    loopback.dkc("maintenance reboot 127.0.0.1 --yes").exits(4).says("this machine");
 
-    let mut terminal = here.terminal(&["status", "c0", "--long"]);
+    let mut terminal = loopback.terminal(&["status", "c0", "--long"]);
     terminal.ends();
     assert!(terminal.screen().contains("c0 is serving"), "{}", terminal.screen());
 }

@@ -5,25 +5,25 @@ use std::fs;
 use crate::applications::{LIMIT, ask, pair, slaves};
 use crate::clients::runs;
 use crate::export::Redis;
-use crate::loopback::Here;
+use crate::loopback::Loopback;
 use crate::support::shared::free_port;
 use crate::support::wait_for;
 
-fn tell(redis: &Redis, line: &str) -> String {
+fn run_command(redis: &Redis, line: &str) -> String {
     ask(&redis.port.to_string(), line)
 }
 
 /// A command that needs its key is refused while the upstream is slow, and may be repeated.
 #[track_caller]
-fn says(port: &str, line: &str, want: &str) {
+fn wait_for_reply(port: &str, line: &str, want: &str) {
     wait_for(&format!("{want} to {line}"), LIMIT, || ask(port, line).contains(want).then_some(()));
 }
 
 #[test]
 fn an_upstream_is_reached_with_tls_a_user_and_a_database_or_the_cause_is_named() {
-    let here = Here::registered(1);
-    slaves(&here, [("c0", "default")]);
-    let (at, port) = (here.stage.state().display().to_string(), free_port());
+    let loopback = Loopback::registered(1);
+    slaves(&loopback, [("c0", "default")]);
+    let (at, port) = (loopback.stage.state().display().to_string(), free_port());
     let certificates = "new='openssl req -x509 -newkey ed25519 -nodes'
         for name in ca other; do $new -subj /CN=$name -keyout $name.key -out $name; done
         $new -subj /CN=redis -keyout key -out crt -CA ca -CAkey ca.key \
@@ -32,17 +32,17 @@ fn an_upstream_is_reached_with_tls_a_user_and_a_database_or_the_cause_is_named()
     let utf16: Vec<u8> = "\u{feff}word\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
     fs::write(format!("{at}/right"), utf16).unwrap();
     fs::write(format!("{at}/wrong"), "guess").unwrap();
-    let redis = Redis::with(&format!(
+    let redis = Redis::with_config(&format!(
         "tls-port {port}\ntls-cert-file {at}/crt\ntls-key-file {at}/key\ntls-auth-clients no
         user mover on >word ~* +@all"
     ));
     ["xadd s 1-1 f v", "xgroup create s g 0", "xreadgroup group g c streams s >"]
         .iter()
-        .for_each(|line| drop(tell(&redis, &format!("-n 3 {line}"))));
-    let [good, guessed, untrusted] =
+        .for_each(|line| drop(run_command(&redis, &format!("-n 3 {line}"))));
+    let [valid, guessed, untrusted] =
         [("right", "ca"), ("wrong", "ca"), ("right", "other")].map(|(password, ca)| {
             pair(
-                &here,
+                &loopback,
                 &format!(
                     "--protocol redis --namespace {password}-{ca} --upstream 127.0.0.1:{port} \
             --upstream-database 3 --upstream-writes both --upstream-user mover \
@@ -50,40 +50,42 @@ fn an_upstream_is_reached_with_tls_a_user_and_a_database_or_the_cause_is_named()
                 ),
             )
         });
-    here.ok("deploy --yes");
-    says(&good, "xpending s g", "1\n1-1\n1-1\nc\n1");
-    says(&good, "xadd s * later v", "-0");
-    says(&redis.port.to_string(), "-n 3 xrange s - +", "later");
-    says(&guessed, "incr n", "refuses the password");
-    says(&untrusted, "incr n", "invalid peer certificate");
+    loopback.ok("deploy --yes");
+    wait_for_reply(&valid, "xpending s g", "1\n1-1\n1-1\nc\n1");
+    wait_for_reply(&valid, "xadd s * later v", "-0");
+    wait_for_reply(&redis.port.to_string(), "-n 3 xrange s - +", "later");
+    wait_for_reply(&guessed, "incr n", "refuses the password");
+    wait_for_reply(&untrusted, "incr n", "invalid peer certificate");
 }
 
 #[test]
 fn keys_come_from_every_master_of_a_cluster_and_from_the_one_that_a_sentinel_names() {
-    let here = Here::registered(1);
-    slaves(&here, [("c0", "default")]);
+    let loopback = Loopback::registered(1);
+    slaves(&loopback, [("c0", "default")]);
     let buses = [free_port(), free_port()];
-    let nodes = buses.map(|bus| Redis::with(&format!("cluster-enabled yes\ncluster-port {bus}")));
-    tell(&nodes[0], "cluster addslotsrange 0 8000");
-    tell(&nodes[1], "cluster addslotsrange 8001 16383");
-    tell(&nodes[0], &format!("cluster meet 127.0.0.1 {} {}", nodes[1].port, buses[1]));
+    let nodes = buses.map(|bus| Redis::with_config(&format!("cluster-enabled yes\ncluster-port {bus}")));
+    run_command(&nodes[0], "cluster addslotsrange 0 8000");
+    run_command(&nodes[1], "cluster addslotsrange 8001 16383");
+    run_command(&nodes[0], &format!("cluster meet 127.0.0.1 {} {}", nodes[1].port, buses[1]));
     let (masters, sentinel) =
-        ([Redis::start(), Redis::start()], Redis::with("sentinel announce-ip 127.0.0.1"));
+        ([Redis::start(), Redis::start()], Redis::with_config("sentinel announce-ip 127.0.0.1"));
     let before = |redis: &Redis, more: &str| {
-        pair(&here, &format!("--protocol redis --upstream 127.0.0.1:{} {more}", redis.port))
+        pair(&loopback, &format!("--protocol redis --upstream 127.0.0.1:{} {more}", redis.port))
     };
     let spread = before(&nodes[0], "--namespace spread --upstream-cluster");
     let watched = before(&sentinel, "--namespace watched --upstream-sentinel main");
-    here.ok("deploy --yes");
-    nodes.iter().for_each(|node| says(&node.port.to_string(), "cluster info", "cluster_state:ok"));
-    ["a", "b", "c", "{a}x"].iter().for_each(|key| drop(tell(&nodes[0], &format!("-c set {key} {key}"))));
-    assert_eq!(nodes.each_ref().map(|node| tell(node, "dbsize")), ["2", "2"]);
-    says(&spread, "mget a b none c {a}x", "a\nb\n\nc\n{a}x");
+    loopback.ok("deploy --yes");
+    nodes.iter().for_each(|node| wait_for_reply(&node.port.to_string(), "cluster info", "cluster_state:ok"));
+    ["a", "b", "c", "{a}x"]
+        .iter()
+        .for_each(|key| drop(run_command(&nodes[0], &format!("-c set {key} {key}"))));
+    assert_eq!(nodes.each_ref().map(|node| run_command(node, "dbsize")), ["2", "2"]);
+    wait_for_reply(&spread, "mget a b none c {a}x", "a\nb\n\nc\n{a}x");
     for (number, master) in masters.into_iter().enumerate() {
-        tell(&master, &format!("set {number} there"));
-        tell(&sentinel, "sentinel remove main");
-        tell(&sentinel, &format!("sentinel monitor main 127.0.0.1 {} 1", master.port));
-        says(&watched, &format!("get {number}"), "there");
+        run_command(&master, &format!("set {number} there"));
+        run_command(&sentinel, "sentinel remove main");
+        run_command(&sentinel, &format!("sentinel monitor main 127.0.0.1 {} 1", master.port));
+        wait_for_reply(&watched, &format!("get {number}"), "there");
     }
 }
 
@@ -99,29 +101,29 @@ const FILL: &str = "for _, size in ipairs{3, 700} do for n = 1, size do
 
 #[test]
 fn an_rdb_file_is_imported_and_skipped_data_is_reported() {
-    let (here, redis) = (Here::registered(1), Redis::start());
-    let [port] = slaves(&here, [("c0", "default")]);
+    let (loopback, redis) = (Loopback::registered(1), Redis::start());
+    let [port] = slaves(&loopback, [("c0", "default")]);
     redis.cli(&["eval", FILL, "0"], b"");
     for line in
         ["xdel stream3 2", "expireat hash3 9000000000", "setrange huge 9999999 x", "-n 2 set far v", "save"]
     {
-        tell(&redis, line);
+        run_command(&redis, line);
     }
     let path = redis.directory.path().join("dump.rdb");
-    let (whole, import) = (fs::read(&path).unwrap(), format!("data import -n c0 {}", path.display()));
-    let end = whole.len() - 1;
+    let (complete, import) = (fs::read(&path).unwrap(), format!("data import -n c0 {}", path.display()));
+    let end = complete.len() - 1;
     for (bytes, cause) in
-        [(&whole[..end / 2], "cut short"), (&[&whole[..end], &[!whole[end]]].concat(), "checksum")]
+        [(&complete[..end / 2], "cut short"), (&[&complete[..end], &[!complete[end]]].concat(), "checksum")]
     {
         fs::write(&path, bytes).unwrap();
-        assert!(here.exits(&import, 2).contains(cause));
+        assert!(loopback.exits(&import, 2).contains(cause));
     }
     assert_eq!(ask(&port, "dbsize"), "0");
-    fs::write(&path, whole).unwrap();
-    let said = here.exits(&import, 1);
+    fs::write(&path, complete).unwrap();
+    let output = loopback.exits(&import, 1);
     assert!(
-        said.contains("(value_max_bytes): \"huge\"") && said.contains("--database 2 imports it"),
-        "{said}"
+        output.contains("(value_max_bytes): \"huge\"") && output.contains("--database 2 imports it"),
+        "{output}"
     );
     for size in ["3", "700"] {
         for line in [
@@ -135,9 +137,9 @@ fn an_rdb_file_is_imported_and_skipped_data_is_reported() {
             "pfcount sketch#",
         ] {
             let line = line.replace('#', size);
-            assert!(ask(&port, &line) == tell(&redis, &line), "{line}");
+            assert!(ask(&port, &line) == run_command(&redis, &line), "{line}");
         }
     }
-    here.ok(&format!("{import} --database 2"));
+    loopback.ok(&format!("{import} --database 2"));
     assert_eq!([ask(&port, "get far"), ask(&port, "dbsize")], ["v", "13"]);
 }

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::cluster::{registered, start_unchecked, talk};
+use crate::support::cluster::{exchange, registered, start_unchecked};
 use crate::support::lab::Lab;
 use crate::support::wait_for_slowly;
 
@@ -15,10 +15,10 @@ const KEYS: usize = 30;
 fn is_served(lab: &Lab, round: &str) -> Duration {
     let since = Instant::now();
     let set: String = (0..KEYS).map(|key| format!("set {round}{key} 0 0 2\r\nok\r\n")).collect();
-    assert_eq!(talk(lab, "h4", 11211, &format!("{set}quit\r\n")), "STORED\r\n".repeat(KEYS));
+    assert_eq!(exchange(lab, "h4", 11211, &format!("{set}quit\r\n")), "STORED\r\n".repeat(KEYS));
     let get: String = (0..KEYS).map(|key| format!("get {round}{key}\r\n")).collect();
-    let said = talk(lab, "h4", 11211, &format!("{get}quit\r\n"));
-    assert_eq!(said.matches("\r\nok\r\nEND").count(), KEYS, "{said}");
+    let output = exchange(lab, "h4", 11211, &format!("{get}quit\r\n"));
+    assert_eq!(output.matches("\r\nok\r\nEND").count(), KEYS, "{output}");
     since.elapsed()
 }
 
@@ -38,21 +38,21 @@ fn regions_are_served_at_80_ms_and_at_200_with_the_parameter_that_status_names()
 
     lab.run(&["far", "200", "h1", "h2", "h3"]).ok();
     println!("200 ms: {:?}", is_served(&lab, "far"));
-    let said = wait_for_slowly("the parameter to be named", LIMIT, || {
-        let said = lab.dkc("status cluster -n c0").stdout;
+    let output = wait_for_slowly("the parameter to be named", LIMIT, || {
+        let output = lab.dkc("status cluster -n c0").stdout;
         // The median covers half a minute, so at first it includes samples from while the lab changed the
         // hosts one by one.
-        let (before, _) = said.split_once(" ms apart: reads wait for their leader's lease")?;
-        (before.rsplit(' ').next()?.parse::<u32>().ok()? >= 200).then_some(said)
+        let (before, _) = output.split_once(" ms apart: reads wait for their leader's lease")?;
+        (before.rsplit(' ').next()?.parse::<u32>().ok()? >= 200).then_some(output)
     });
-    let remedy = said.split('"').find(|words| words.starts_with("modify config")).expect(&said);
+    let remedy = output.split('"').find(|text| text.starts_with("modify config")).expect(&output);
     println!("{remedy}");
     lab.dkc(remedy).ok().says("apply config -c c0");
     lab.dkc("apply config -c c0 --yes").ok();
     println!("200 ms, allowed for: {:?}", is_served(&lab, "allowed"));
     wait_for_slowly("nothing to be named any more", LIMIT, || {
-        let said = lab.dkc("status cluster -n c0").stdout;
-        let named = said.lines().find(|line| line.contains("ms apart"));
+        let output = lab.dkc("status cluster -n c0").stdout;
+        let named = output.lines().find(|line| line.contains("ms apart"));
         named.inspect(|line| println!("{line}")).is_none().then_some(())
     });
 }

@@ -4,7 +4,7 @@ use std::process::Command;
 
 /// Returns the compiler's messages for the daemon's sources with the feature `simulation`. The dependencies
 /// are missing, so the compiler can evaluate only the check that forbids the build.
-fn said(debug_assertions: &str) -> String {
+fn compiler_output(debug_assertions: &str) -> String {
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/runtime/platform/src/lib.rs");
     let place = tempfile::tempdir().expect("a folder");
     let output = Command::new("rustc")
@@ -25,6 +25,6 @@ fn said(debug_assertions: &str) -> String {
 #[test]
 fn the_feature_simulation_is_not_allowed_in_a_release() {
     let forbidden = "the feature `simulation` is for tests only";
-    assert!(said("off").contains(forbidden));
-    assert!(!said("on").contains(forbidden));
+    assert!(compiler_output("off").contains(forbidden));
+    assert!(!compiler_output("on").contains(forbidden));
 }

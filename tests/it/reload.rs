@@ -2,33 +2,33 @@
 
 use std::time::Duration;
 
-use crate::loopback::Here;
+use crate::loopback::Loopback;
 use crate::support::wait_for;
 
-fn is_automerge(here: &Here) -> bool {
-    here.ask(0, r#"{"do":"meta"}"#)["meta"]["is_automerge"].as_bool().expect("it is founded")
+fn is_automerge(loopback: &Loopback) -> bool {
+    loopback.ask(0, r#"{"do":"meta"}"#)["meta"]["is_automerge"].as_bool().expect("it is founded")
 }
 
 #[test]
 fn a_reloadable_parameter_takes_effect_without_a_restart_and_others_do_not() {
-    let here = Here::running(1);
-    let before = here.pid(0);
-    assert!(is_automerge(&here));
-    here.ok("modify cluster -n c0 --config automerge=off");
-    let said = here.ok("deploy --config-only --yes");
-    assert!(said.contains("reload, no restart: automerge on c0-0"), "{said}");
-    wait_for("automerge is off", Duration::from_secs(30), || (!is_automerge(&here)).then_some(()));
-    assert_eq!(here.pid(0), before, "the same process");
-    assert!(here.ok("deploy --config-only --yes").contains("nothing to do"));
+    let loopback = Loopback::running(1);
+    let before = loopback.pid(0);
+    assert!(is_automerge(&loopback));
+    loopback.ok("modify cluster -n c0 --config automerge=off");
+    let output = loopback.ok("deploy --config-only --yes");
+    assert!(output.contains("reload, no restart: automerge on c0-0"), "{output}");
+    wait_for("automerge is off", Duration::from_secs(30), || (!is_automerge(&loopback)).then_some(()));
+    assert_eq!(loopback.pid(0), before, "the same process");
+    assert!(loopback.ok("deploy --config-only --yes").contains("nothing to do"));
 
-    here.ok("modify cluster -n c0 --config automerge=on --config heartbeat_ms=70");
-    let said = here.ok("deploy --config-only --yes");
-    assert!(said.contains("restart needed") && !said.contains("reload"), "{said}");
-    let answer = here.ask(0, r#"{"do":"reload"}"#);
+    loopback.ok("modify cluster -n c0 --config automerge=on --config heartbeat_ms=70");
+    let output = loopback.ok("deploy --config-only --yes");
+    assert!(output.contains("restart needed") && !output.contains("reload"), "{output}");
+    let answer = loopback.ask(0, r#"{"do":"reload"}"#);
     let refusal = answer["error"]["message"].as_str().unwrap_or_default();
     assert!(refusal.contains("heartbeat_ms differ from what is in use and need a restart"), "{answer}");
-    assert!(!is_automerge(&here), "nothing of it is in use before the restart");
-    here.ok("restart cluster -n c0 --yes");
-    assert_ne!(here.pid(0), before);
-    wait_for("automerge is on", Duration::from_secs(30), || is_automerge(&here).then_some(()));
+    assert!(!is_automerge(&loopback), "nothing of it is in use before the restart");
+    loopback.ok("restart cluster -n c0 --yes");
+    assert_ne!(loopback.pid(0), before);
+    wait_for("automerge is on", Duration::from_secs(30), || is_automerge(&loopback).then_some(()));
 }

@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use dkc_cluster::meta::{HOLDER_SILENT_MS, HOLDER_SPEAKS_MS};
 
-use crate::loopback::Here;
+use crate::loopback::Loopback;
 use crate::support::Ran;
-use crate::support::cluster::{founded, preinstall_on};
+use crate::support::cluster::{bootstrapped, preinstall_on};
 use crate::support::lab::Lab;
 use crate::support::shared::free_port;
 use crate::support::writer::{
-    Writer, all_acknowledged_are_there, end_writer, start_fast_writer, start_writer, wait_until_acknowledged,
+    Writer, assert_acknowledged_writes_present, end_writer, start_fast_writer, start_writer,
+    wait_until_acknowledged,
 };
 use crate::support::{wait_for, wait_for_slowly};
 
@@ -25,51 +26,52 @@ fn is_written(file: &Path) -> bool {
     fs::metadata(file).is_ok_and(|file| file.len() > 0)
 }
 
-fn gave_up(here: &Here, node: &str) {
+fn gave_up(loopback: &Loopback, node: &str) {
     wait_for(&format!("the supervisor of {node} to give up"), LIMIT, || {
-        is_written(&here.dir(node).join("run/gave-up")).then_some(())
+        is_written(&loopback.dir(node).join("run/gave-up")).then_some(())
     });
 }
 
-fn edit_config(here: &Here, node: &str, edit: impl FnOnce(String) -> String) {
-    let file = here.dir(node).join("node.yaml");
+fn edit_config(loopback: &Loopback, node: &str, edit: impl FnOnce(String) -> String) {
+    let file = loopback.dir(node).join("node.yaml");
     fs::write(&file, edit(fs::read_to_string(&file).expect("a configuration"))).expect("written");
 }
 
 #[test]
 fn a_deploy_starts_repaired_nodes_and_leaves_deliberately_stopped_ones_alone() {
-    let (here, port) = Here::founded();
+    let (loopback, port) = Loopback::bootstrapped();
     let writer = Writer::start(port);
     writer.wait_for_more(100);
-    fs::remove_file(here.dir("c0-slave0").join("tls/node.pem")).expect("removed");
-    fs::remove_file(here.dir("c0-2").join("node.yaml")).expect("removed");
-    let [registered, other] = [here.port(1), free_port()].map(|port| format!("127.0.0.1:{port}"));
-    edit_config(&here, "c0-1", |text| text.replace(&registered, &other));
+    fs::remove_file(loopback.dir("c0-slave0").join("tls/node.pem")).expect("removed");
+    fs::remove_file(loopback.dir("c0-2").join("node.yaml")).expect("removed");
+    let [registered, other] = [loopback.port(1), free_port()].map(|port| format!("127.0.0.1:{port}"));
+    edit_config(&loopback, "c0-1", |text| text.replace(&registered, &other));
     for node in ["c0-slave0", "c0-2", "c0-1"] {
-        here.crash(node);
+        loopback.crash(node);
     }
-    gave_up(&here, "c0-slave0");
-    gave_up(&here, "c0-2");
+    gave_up(&loopback, "c0-slave0");
+    gave_up(&loopback, "c0-2");
     wait_for("No.1 at the other port", LIMIT, || {
-        let answers = !here.ask(1, r#"{"do":"status"}"#)["status"].is_null();
-        (answers && here.dkc("status cluster -n c0 --drift").stdout.contains("c0-1")).then_some(())
+        let answers = !loopback.ask(1, r#"{"do":"status"}"#)["status"].is_null();
+        (answers && loopback.dkc("status cluster -n c0 --drift").stdout.contains("c0-1")).then_some(())
     });
-    here.dkc("deploy -n c0 --config-only --yes")
+    loopback
+        .dkc("deploy -n c0 --config-only --yes")
         .ok()
         .says("started, because this fixes the cause of the failure");
-    here.wait_until_running();
-    here.ok("status --short");
+    loopback.wait_until_running();
+    loopback.ok("status --short");
     writer.end_and_verify();
-    here.dkc("deploy -n c0 --config-only --dry-run --exit-code").ok().says("nothing to do");
+    loopback.dkc("deploy -n c0 --config-only --dry-run --exit-code").ok().says("nothing to do");
 
-    edit_config(&here, "c0-slave0", |text| text + ": [\n");
-    here.crash("c0-slave0");
-    gave_up(&here, "c0-slave0");
-    here.ok("stop slave --id 0 --yes");
-    let said = here.dkc("deploy -n c0 --config-only --yes").ok();
-    said.says("c0-slave0 is repaired, but stopped → start slave --id 0");
-    here.ok("start slave --id 0 --yes");
-    here.ok("status --short");
+    edit_config(&loopback, "c0-slave0", |text| text + ": [\n");
+    loopback.crash("c0-slave0");
+    gave_up(&loopback, "c0-slave0");
+    loopback.ok("stop slave --id 0 --yes");
+    let output = loopback.dkc("deploy -n c0 --config-only --yes").ok();
+    output.says("c0-slave0 is repaired, but stopped → start slave --id 0");
+    loopback.ok("start slave --id 0 --yes");
+    loopback.ok("status --short");
 }
 
 /// Runs `dkc` on a colleague's machine, with an earlier copy of the inventory.
@@ -95,18 +97,19 @@ fn grow_is_killed(lab: &Lab, node: &str) {
     lab.run(&["heal"]).ok();
 }
 
-/// Calls `ask` once while the killed shell still counts as alive, and again only when it can count as silent.
-fn wait_for_silence<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
-    if let Some(answer) = ask() {
+/// Calls `probe` once while the killed shell still counts as alive, and again only when it can count as
+/// silent.
+fn wait_for_silence<T>(text: &str, mut probe: impl FnMut() -> Option<T>) -> T {
+    if let Some(answer) = probe() {
         return answer;
     }
     std::thread::sleep(Duration::from_millis(HOLDER_SILENT_MS - HOLDER_SPEAKS_MS));
-    wait_for_slowly(what, SILENT_LIMIT, ask)
+    wait_for_slowly(text, SILENT_LIMIT, probe)
 }
 
 #[test]
 fn a_colleagues_unfinished_operation_is_continued_or_aborted_from_another_machine() {
-    let lab = founded(5, &[]);
+    let lab = bootstrapped(5, &[]);
     lab.dkc("register host --accept-new 10.77.0.15").ok();
     preinstall_on(&lab, &["h5"]);
     lab.sh("admin", "cp -r /root/inventory /root/copy; rm -f /root/copy/lock").ok();
@@ -147,7 +150,7 @@ fn a_colleagues_unfinished_operation_is_continued_or_aborted_from_another_machin
     .ok();
     colleague(&lab, "shrink -n c0 --no 2 --dry-run").ok();
     end_writer(&lab);
-    all_acknowledged_are_there(&lab);
+    assert_acknowledged_writes_present(&lab);
 }
 
 /// A host comes back with an empty disk.
@@ -158,11 +161,11 @@ fn lose_disk(lab: &Lab, host: &str) {
 
 #[test]
 fn two_of_three_servers_lost_with_their_disks_are_restored_by_recover_and_its_advice() {
-    let lab = founded(4, &[]);
+    let lab = bootstrapped(4, &[]);
     start_fast_writer(&lab);
     wait_until_acknowledged(&lab, 200);
     end_writer(&lab);
-    crate::recover::wait_until_alike(&lab);
+    crate::recover::wait_until_caught_up(&lab);
     for host in ["h2", "h3"] {
         lab.run(&["kill", host]).ok();
     }
@@ -175,13 +178,13 @@ fn two_of_three_servers_lost_with_their_disks_are_restored_by_recover_and_its_ad
     let needed = lab.dkc("recover -n c0 --lost 2 --timeout 1s --yes").exits(5);
     lab.dkc("status cluster -n c0").says("10.77.0.11");
     let word = crate::recover::word(&needed.stderr);
-    let said = lab.dkc(&format!("recover -n c0 --lost 2 --timeout 1s --confirm {word}")).ok().stderr;
-    let last = said.lines().last().expect("a last line");
+    let output = lab.dkc(&format!("recover -n c0 --lost 2 --timeout 1s --confirm {word}")).ok().stderr;
+    let last = output.lines().last().expect("a last line");
     let next = last.strip_prefix("1 server for 3 replicas → ").expect(last);
     assert_eq!(next, "grow -n c0 10.77.0.12:8020 HOST:PORT");
     lose_disk(&lab, "h3");
     lab.dkc(&format!("{} --yes", next.replace("HOST:PORT", "10.77.0.13:8020"))).ok();
     lab.wait_until_running();
     lab.dkc("status cluster -n c0").ok().says("tolerates 1 failure");
-    all_acknowledged_are_there(&lab);
+    assert_acknowledged_writes_present(&lab);
 }

@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::path::Path;
 
-use crate::loopback::Here;
+use crate::loopback::Loopback;
 
 fn unpacked(path: &Path) -> Vec<(String, String)> {
     let file = std::fs::File::open(path).expect("the archive");
@@ -19,9 +19,10 @@ fn unpacked(path: &Path) -> Vec<(String, String)> {
 }
 
 /// Returns the lines of every private key of the cluster, from its authority and from its nodes.
-fn key_lines(here: &Here) -> Vec<String> {
-    let authority = std::fs::read_dir(here.stage.inventory().join("authority/c0")).expect("it is there");
-    let nodes = ["c0-0/tls/node.pem", "c0-0/tls/issuer.pem"].map(|file| format!("{}/{file}", here.data()));
+fn key_lines(loopback: &Loopback) -> Vec<String> {
+    let authority = std::fs::read_dir(loopback.stage.inventory().join("authority/c0")).expect("it is there");
+    let nodes =
+        ["c0-0/tls/node.pem", "c0-0/tls/issuer.pem"].map(|file| format!("{}/{file}", loopback.data()));
     let files = authority.flatten().map(|entry| entry.path()).chain(nodes.into_iter().map(Into::into));
     let mut lines = Vec::new();
     for file in files {
@@ -36,27 +37,27 @@ fn key_lines(here: &Here) -> Vec<String> {
 
 #[test]
 fn the_report_archive_has_the_diagnostics_and_no_key_token_or_password() {
-    let here = Here::running(1);
-    here.ok("data set -n c0 a-secret-key a-secret-value");
-    let token = here.ok("token issue -n c0 --namespace default --yes");
+    let loopback = Loopback::running(1);
+    loopback.ok("data set -n c0 a-secret-key a-secret-value");
+    let token = loopback.ok("token issue -n c0 --namespace default --yes");
     let token = token.split_whitespace().find(|word| word.starts_with("dkc-token-1.")).expect("a token");
     // Plant secrets that a careless operator or another program might leave in the files that a report
     // collects.
-    let log = format!("{}/c0-0/log/dkcd.log", here.data());
+    let log = format!("{}/c0-0/log/dkcd.log", loopback.data());
     let mut log = std::fs::OpenOptions::new().append(true).open(log).expect("its log");
-    let key = std::fs::read_to_string(format!("{}/c0-0/tls/node.pem", here.data())).expect("a key");
+    let key = std::fs::read_to_string(format!("{}/c0-0/tls/node.pem", loopback.data())).expect("a key");
     let left = format!("password: hunter2\nAuthorization: Bearer geheim\njoin {token}\n{key}\nthe end\n");
     std::io::Write::write_all(&mut log, left.as_bytes()).expect("written");
 
-    let path = here.stage.state().join("report.tar.gz");
+    let path = loopback.stage.state().join("report.tar.gz");
     let line = format!("report --to {} --lines 500", path.display());
-    let said: serde_json::Value =
-        serde_json::from_str(&here.ok(&format!("{line} -o json"))).expect("one array");
-    assert_eq!(said[0]["left_out"].as_array().map(Vec::len), Some(0), "{said}");
-    here.exits(&line, 1);
+    let output: serde_json::Value =
+        serde_json::from_str(&loopback.ok(&format!("{line} -o json"))).expect("one array");
+    assert_eq!(output[0]["left_out"].as_array().map(Vec::len), Some(0), "{output}");
+    loopback.exits(&line, 1);
 
     let files = unpacked(&path);
-    let keys = key_lines(&here);
+    let keys = key_lines(&loopback);
     assert!(keys.len() > 6, "{keys:?}");
     let secrets = keys.iter().map(String::as_str).chain([
         "hunter2",

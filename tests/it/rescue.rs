@@ -5,7 +5,7 @@ use std::fs;
 use std::time::Duration;
 
 use crate::export::{content, records};
-use crate::kill_and_resume::cut_after_each_step;
+use crate::kill_and_resume::kill_after_each_step;
 use crate::recover::{Ring, damage_the_log};
 use crate::support::wait_for;
 
@@ -14,10 +14,10 @@ fn damaged(damage: impl Fn(&Ring)) -> (Ring, String) {
     let ring = Ring::started(3);
     ring.import(&records());
     let before = now(&ring);
-    ring.here.ok("stop cluster -n c0 --no 2 --yes");
+    ring.loopback.ok("stop cluster -n c0 --no 2 --yes");
     damage(&ring);
-    let said = ring.here.exits("start cluster -n c0 --no 2 --yes", 8);
-    assert!(said.contains("`dkc rescue` replaces it"), "{said}");
+    let output = ring.loopback.exits("start cluster -n c0 --no 2 --yes", 8);
+    assert!(output.contains("`dkc rescue` replaces it"), "{output}");
     (ring, before)
 }
 
@@ -29,29 +29,29 @@ fn now(ring: &Ring) -> String {
 #[test]
 fn a_rescue_killed_after_each_step_keeps_the_damaged_log_and_restores_the_server() {
     let (ring, before) = damaged(|ring| damage_the_log(ring, 2));
-    let here = &ring.here;
-    let healthy = here.exits("rescue -n c0 --no 1", 4);
+    let loopback = &ring.loopback;
+    let healthy = loopback.exits("rescue -n c0 --no 1", 4);
     assert!(healthy.contains("DKC-E0473") && healthy.contains("replace -n c0 --no 1"), "{healthy}");
-    let shown = here.run("status cluster -n c0");
+    let shown = loopback.run("status cluster -n c0");
     assert!(String::from_utf8_lossy(&shown.stdout).contains("the Raft log is damaged"), "{shown:?}");
-    assert!(here.exits("check cluster -n c0", 1).contains("rescue -n c0 --no 2"));
-    let taken = here.exits(&format!("rescue -n c0 --no 2 --port {}", here.port(2)), 4);
+    assert!(loopback.exits("check cluster -n c0", 1).contains("rescue -n c0 --no 2"));
+    let taken = loopback.exits(&format!("rescue -n c0 --no 2 --port {}", loopback.port(2)), 4);
     assert!(taken.contains("DKC-E0446"), "{taken}");
-    let plan = here.exits("rescue -n c0 --no 2 --dry-run --exit-code", 10);
+    let plan = loopback.exits("rescue -n c0 --no 2 --dry-run --exit-code", 10);
     let kept = ring.dir(2);
     assert!(plan.contains(&format!("{} is kept as it is", kept.display())), "{plan}");
-    assert!(!here.ok("show cluster c0").contains("No.: 3"), "a dry run registers nothing");
+    assert!(!loopback.ok("show cluster c0").contains("No.: 3"), "a dry run registers nothing");
 
     let log = fs::read(kept.join("data/log/0000000000000001.seg")).expect("the damaged log");
-    let steps = cut_after_each_step(here, "rescue -n c0 --no 2 --yes");
+    let steps = kill_after_each_step(loopback, "rescue -n c0 --no 2 --yes");
     assert!(steps > 10, "only {steps} steps");
-    let state = here.ok("status cluster -n c0");
+    let state = loopback.ok("status cluster -n c0");
     assert!(state.contains("every tablet has 3 of 3 replicas; tolerates 1 failure"), "{state}");
     assert_eq!(now(&ring), before);
     assert!(fs::read(kept.join("data/log/0000000000000001.seg")).expect("it is kept") == log);
     assert_eq!(ring.started_again(2).0, Some(78), "the old server never returns");
-    assert!(here.ok("rescue -n c0 --no 2").contains("nothing to do"));
-    here.ok("deploy --dry-run --exit-code");
+    assert!(loopback.ok("rescue -n c0 --no 2").contains("nothing to do"));
+    loopback.ok("deploy --dry-run --exit-code");
 }
 
 #[test]
@@ -67,12 +67,12 @@ fn a_repeated_rescue_continues_with_the_same_new_server() {
         }
         assert!(count > 0, "nothing was damaged");
     });
-    let here = &ring.here;
+    let loopback = &ring.loopback;
     for steps in [1, 2, 6, 12] {
         // Without a journal, the command can learn only from the inventory and the ring what is already done.
-        let journal = here.stage.inventory().join("journal");
+        let journal = loopback.stage.inventory().join("journal");
         let _ = fs::remove_dir_all(&journal);
-        let mut shell = here.stage.program();
+        let mut shell = loopback.stage.program();
         let mut shell = shell.args(["rescue", "-n", "c0", "--no", "2", "--yes"]).spawn().expect("it starts");
         wait_for("some steps, or the end", Duration::from_secs(60), || {
             let files = fs::read_dir(&journal).into_iter().flatten().flatten();
@@ -83,21 +83,21 @@ fn a_repeated_rescue_continues_with_the_same_new_server() {
         let _ = shell.kill();
         shell.wait().expect("ended");
     }
-    here.ok("rescue -n c0 --no 2 --yes");
-    let shown = here.ok("show cluster c0");
+    loopback.ok("rescue -n c0 --no 2 --yes");
+    let shown = loopback.ok("show cluster c0");
     assert!(shown.contains("No.: 3") && !shown.contains("No.: 4"), "{shown}");
-    assert!(here.ok("status cluster -n c0").contains("tolerates 1 failure"));
+    assert!(loopback.ok("status cluster -n c0").contains("tolerates 1 failure"));
     assert_eq!(now(&ring), before);
 }
 
 #[test]
 fn without_a_remaining_majority_rescue_advises_recover_and_changes_nothing() {
     let (ring, _) = damaged(|ring| damage_the_log(ring, 2));
-    let here = &ring.here;
+    let loopback = &ring.loopback;
     ring.kill(&[1]);
-    let refused = here.exits("rescue -n c0 --no 2 --yes", 4);
+    let refused = loopback.exits("rescue -n c0 --no 2 --yes", 4);
     assert!(refused.contains("DKC-E0472") && refused.contains("recover -n c0"), "{refused}");
-    assert!(!here.ok("show cluster c0").contains("No.: 3"), "something was registered");
-    here.ok("start cluster -n c0 --no 1 --yes");
-    here.ok("rescue -n c0 --no 2 --yes");
+    assert!(!loopback.ok("show cluster c0").contains("No.: 3"), "something was registered");
+    loopback.ok("start cluster -n c0 --no 1 --yes");
+    loopback.ok("rescue -n c0 --no 2 --yes");
 }

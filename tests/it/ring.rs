@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::support::elastic::{
-    ends_well, is_merging, press_ctrl_c, with_a_spare_that_is_cut_off, writes_go_on,
+    assert_writes_continue, ends_well, is_merging, press_ctrl_c, with_a_partitioned_spare,
 };
 use crate::support::lab::Lab;
 use crate::support::wait_for;
@@ -11,13 +11,13 @@ use crate::support::writer::start_writer;
 
 #[test]
 fn merges_are_aborted_and_run_manually() {
-    let lab = with_a_spare_that_is_cut_off();
-    abortmerge_goes_back_and_the_same_command_begins_again(&lab);
-    merges_held_by_suspendmerge_or_without_automerge_are_led_by_hand(&lab);
+    let lab = with_a_partitioned_spare();
+    abortmerge_reverts_and_the_same_command_starts_again(&lab);
+    merges_held_by_suspendmerge_or_without_automerge_are_run_manually(&lab);
 }
 
 /// Ends with four servers in service.
-fn abortmerge_goes_back_and_the_same_command_begins_again(lab: &Lab) {
+fn abortmerge_reverts_and_the_same_command_starts_again(lab: &Lab) {
     let mut shell = lab.terminal(&["grow", "-n", "c0", "10.77.0.15:8020", "--yes"]);
     is_merging(lab);
     shell.expect("merging");
@@ -33,12 +33,12 @@ fn abortmerge_goes_back_and_the_same_command_begins_again(lab: &Lab) {
     lab.dkc("grow -n c0 10.77.0.15:8020 --yes").ok().says("c0: running, 4 servers");
 }
 
-fn merges_held_by_suspendmerge_or_without_automerge_are_led_by_hand(lab: &Lab) {
+fn merges_held_by_suspendmerge_or_without_automerge_are_run_manually(lab: &Lab) {
     start_writer(lab);
     lab.dkc("ring suspendmerge -n c0 --yes").ok();
     lab.dkc("ring serviceout -n c0 --no 3 --yes").ok();
     lab.dkc("status cluster -n c0").says("merges are suspended").says("[DELETE] [Pending]");
-    writes_go_on(lab);
+    assert_writes_continue(lab);
     lab.dkc("status cluster -n c0").says("[DELETE] [Pending]");
     lab.dkc("ring compmerge -n c0 --yes").exits(4).says("MERGE");
     // Watch the status as an operator would in a second terminal.
@@ -50,7 +50,7 @@ fn merges_held_by_suspendmerge_or_without_automerge_are_led_by_hand(lab: &Lab) {
     wait_for("all to be caught up", Duration::from_secs(60), || {
         lab.dkc("status cluster -n c0").stdout.contains("[DELETE] [Done]").then_some(())
     });
-    writes_go_on(lab);
+    assert_writes_continue(lab);
     lab.dkc("status cluster -n c0").says("[DELETE] [Done]");
     lab.dkc("ring compmerge -n c0 --yes").ok();
     watch.expect("SERVICE OUT");
@@ -61,7 +61,7 @@ fn merges_held_by_suspendmerge_or_without_automerge_are_led_by_hand(lab: &Lab) {
 
     lab.dkc("--yes -c 'modify cluster -n c0 --config automerge=off; deploy; restart cluster -n c0'").ok();
     lab.dkc("ring servicein -n c0 --no 3 --yes").ok();
-    writes_go_on(lab);
+    assert_writes_continue(lab);
     lab.dkc("status cluster -n c0").says("[ADD] [Pending]");
     // `grow` itself issues the merge commands that automerge does not.
     lab.dkc("grow -n c0 10.77.0.15 --yes").ok().says("c0: running, 4 servers");

@@ -5,11 +5,11 @@ use crate::transcripts::Stage;
 
 const ROWS: u16 = 24;
 
-fn open(stage: &Stage, words: &[&str], pager: &str) -> Terminal {
+fn open(stage: &Stage, args: &[&str], pager: &str) -> Terminal {
     let (inventory, state) = (stage.inventory().display().to_string(), stage.state().display().to_string());
     let environment =
         [("DKC_INVENTORY", &*inventory), ("XDG_STATE_HOME", &state), ("NO_COLOR", "1"), ("DKC_PAGER", pager)];
-    let mut terminal = Terminal::start(&[&[env!("CARGO_BIN_EXE_dkc")], words].concat(), &environment);
+    let mut terminal = Terminal::start(&[&[env!("CARGO_BIN_EXE_dkc")], args].concat(), &environment);
     terminal.prompt().resize(80, ROWS);
     terminal
 }
@@ -81,13 +81,13 @@ fn a_line_with_several_commands_and_files_runs_nothing_if_one_is_invalid() {
         &mut shell,
         &format!("register host h1; help > '{file}'; list host > '{file}'; list host >> '{file}' # twice"),
     );
-    for mistake in [
+    for bad_line in [
         format!("list hots > '{file}'"),
         "register host h2;h3".into(),
         format!("list host '>' '{file}'"),
         format!("playground > '{file}'"),
     ] {
-        assert!(seen(&mut shell, &mistake).contains("error["), "{mistake}");
+        assert!(seen(&mut shell, &bad_line).contains("error["), "{bad_line}");
     }
     assert_eq!(std::fs::read_to_string(&file).unwrap(), "h1\nh1\n");
     assert!(seen(&mut shell, "list host > /dev/full").contains("No space left"));

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::loopback::Here;
+use crate::loopback::Loopback;
 
 fn names(place: &Path) -> Vec<String> {
     let entries = fs::read_dir(place).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
@@ -16,19 +16,19 @@ fn names(place: &Path) -> Vec<String> {
 }
 
 /// Returns the first digits of the cluster id of a backup.
-fn short_id(here: &Here, place: &Path, backup: &str) -> String {
-    let shown = here.run(&format!("backup show {backup} --from {} -o json", place.display())).stdout;
+fn short_id(loopback: &Loopback, place: &Path, backup: &str) -> String {
+    let shown = loopback.run(&format!("backup show {backup} --from {} -o json", place.display())).stdout;
     serde_json::from_slice::<Value>(&shown).unwrap()[0]["cluster_id"].as_str().unwrap()[..8].to_owned()
 }
 
 #[test]
 fn prune_spares_the_backups_of_another_cluster_with_the_same_name() {
-    let (production, staging) = (Here::running(1), Here::running(1));
+    let (production, staging) = (Loopback::running(1), Loopback::running(1));
     let place = production.stage.state().join("place");
     let (to, from) = (format!("--to {} --yes", place.display()), format!("--from {}", place.display()));
-    for (here, name) in [(&production, "p1"), (&production, "p2"), (&staging, "s1"), (&staging, "s2")] {
-        here.ok(&format!("data set -n c0 who {name}"));
-        here.ok(&format!("backup create -n c0 --name {name} {to}"));
+    for (loopback, name) in [(&production, "p1"), (&production, "p2"), (&staging, "s1"), (&staging, "s2")] {
+        loopback.ok(&format!("data set -n c0 who {name}"));
+        loopback.ok(&format!("backup create -n c0 --name {name} {to}"));
     }
     let id = short_id(&staging, &place, "p1");
     let owner = format!("c0 (id {id})");
@@ -38,26 +38,26 @@ fn prune_spares_the_backups_of_another_cluster_with_the_same_name() {
             .ok(&format!("backup create -n c0 {to} --dry-run"))
             .contains(&short_id(&staging, &place, "s1"))
     );
-    let said = staging.ok(&format!("restore -n c0 --into-live --backup p1 {from} --dry-run"));
-    assert!(said.contains(&format!("p1 belongs to {owner}")), "{said}");
+    let output = staging.ok(&format!("restore -n c0 --into-live --backup p1 {from} --dry-run"));
+    assert!(output.contains(&format!("p1 belongs to {owner}")), "{output}");
 
     for only in ["-n c0", ""] {
-        let said = staging.ok(&format!("backup prune {only} {from} --keep-daily 1 --confirm prune"));
-        assert!(said.contains(&format!("--cluster-id {id}")), "{said}");
+        let output = staging.ok(&format!("backup prune {only} {from} --keep-daily 1 --confirm prune"));
+        assert!(output.contains(&format!("--cluster-id {id}")), "{output}");
         assert_eq!(names(&place), ["p1", "p2", "s2"]);
     }
     // Without an inventory that has the cluster, the name is ambiguous.
-    let said = Here::bare(0).ok(&format!("backup prune -n c0 {from} --keep-last 1 --confirm prune"));
-    assert!(said.contains("nothing to remove"), "{said}");
+    let output = Loopback::bare(0).ok(&format!("backup prune -n c0 {from} --keep-last 1 --confirm prune"));
+    assert!(output.contains("nothing to remove"), "{output}");
 
     // A newer backup that has lost its files replaces no older one, and is no parent.
     let files = fs::read_dir(place.join("p2")).unwrap().map(|entry| entry.unwrap().path());
     files.filter(|file| !file.ends_with("manifest.json")).for_each(|file| fs::remove_file(file).unwrap());
     assert_eq!(production.ok(&format!("backup list {from}")).matches("files are missing").count(), 1);
-    let said = production.ok(&format!("backup prune {from} --keep-last 1 --confirm prune"));
-    assert!(said.contains("the newer ones are empty or lack files"), "{said}");
-    let said = production.ok(&format!("backup create -n c0 {to} --incremental --dry-run"));
-    assert!(said.contains("as an increment to p1"), "{said}");
+    let output = production.ok(&format!("backup prune {from} --keep-last 1 --confirm prune"));
+    assert!(output.contains("the newer ones are empty or lack files"), "{output}");
+    let output = production.ok(&format!("backup create -n c0 {to} --incremental --dry-run"));
+    assert!(output.contains("as an increment to p1"), "{output}");
 
     let last = format!("p1, the last restorable backup of {owner}");
     assert!(staging.ok(&format!("backup delete p1 {from} --dry-run")).contains(&last));
@@ -71,44 +71,44 @@ fn prune_spares_the_backups_of_another_cluster_with_the_same_name() {
 
 #[test]
 fn the_empty_backups_of_a_cluster_that_was_created_again_do_not_replace_its_earlier_ones() {
-    let here = Here::running(1);
-    let place = here.stage.inventory().join("backups");
+    let loopback = Loopback::running(1);
+    let place = loopback.stage.inventory().join("backups");
     for number in 0..30 {
-        here.ok(&format!("data set -n c0 --namespace app k {number}"));
+        loopback.ok(&format!("data set -n c0 --namespace app k {number}"));
     }
-    let said = here.ok("data export -n c0 --namespace ap");
-    assert!(said.contains("the export is empty") && said.contains("have keys: app"), "{said}");
-    let empty = here.stage.state().join("empty.jsonl").display().to_string();
-    assert!(here.ok(&format!("data export -n c0 --to {empty}")).contains("the export is empty"));
-    assert!(here.ok(&format!("data import -n c0 {empty}")).contains("nothing is imported"));
-    here.ok("backup create -n c0 --name old --yes");
+    let output = loopback.ok("data export -n c0 --namespace ap");
+    assert!(output.contains("the export is empty") && output.contains("have keys: app"), "{output}");
+    let empty = loopback.stage.state().join("empty.jsonl").display().to_string();
+    assert!(loopback.ok(&format!("data export -n c0 --to {empty}")).contains("the export is empty"));
+    assert!(loopback.ok(&format!("data import -n c0 {empty}")).contains("nothing is imported"));
+    loopback.ok("backup create -n c0 --name old --yes");
 
-    here.ok("stop cluster -n c0 --yes");
-    let plan = here.ok("destroy cluster -n c0 --dry-run");
+    loopback.ok("stop cluster -n c0 --yes");
+    let plan = loopback.ok("destroy cluster -n c0 --dry-run");
     let word = plan.split("to confirm: ").nth(1).and_then(|rest| rest.split_whitespace().next()).unwrap();
-    here.ok(&format!("destroy cluster -n c0 --confirm {word}"));
-    here.deploy();
-    here.ok("start cluster -n c0 --yes");
+    loopback.ok(&format!("destroy cluster -n c0 --confirm {word}"));
+    loopback.deploy();
+    loopback.ok("start cluster -n c0 --yes");
     for name in ["new1", "new2", "new3"] {
-        let said = here.ok(&format!("backup create -n c0 --name {name} --yes"));
-        assert!(said.contains(&format!("{name} is empty")), "{said}");
+        let output = loopback.ok(&format!("backup create -n c0 --name {name} --yes"));
+        assert!(output.contains(&format!("{name} is empty")), "{output}");
     }
     let [old, new] = ["old", "new1"].map(|name| {
-        let shown = here.run(&format!("backup show {name} -o json")).stdout;
+        let shown = loopback.run(&format!("backup show {name} -o json")).stdout;
         serde_json::from_slice::<Value>(&shown).unwrap()[0]["bootstrap"]["operation"].clone()
     });
     assert!(old.is_string() && new.is_string() && old != new, "{old} and {new}");
-    let said = here.ok("backup prune -n c0 --keep-last 1 --confirm prune");
-    assert!(said.contains("before it was created again"), "{said}");
+    let output = loopback.ok("backup prune -n c0 --keep-last 1 --confirm prune");
+    assert!(output.contains("before it was created again"), "{output}");
     let left: Vec<String> = names(&place).into_iter().filter(|name| !name.starts_with('.')).collect();
     assert_eq!(left, ["new1", "new3", "old"]);
 
-    let said = here.exits("restore -n c0 --backup new3 --yes", 3);
-    assert!(said.contains("new3 is empty") && said.contains("--backup old"), "{said}");
-    here.ok("restore -n c0 --backup old --yes");
-    assert!(here.ok("data print -n c0 --namespace app k").contains("29"));
+    let output = loopback.exits("restore -n c0 --backup new3 --yes", 3);
+    assert!(output.contains("new3 is empty") && output.contains("--backup old"), "{output}");
+    loopback.ok("restore -n c0 --backup old --yes");
+    assert!(loopback.ok("data print -n c0 --namespace app k").contains("29"));
 
-    let id = short_id(&here, &place, "old");
-    let said = here.ok(&format!("backup prune --cluster-id {id} --keep-last 1 --confirm {id}"));
-    assert!(said.contains("old, the last restorable backup") && !place.join("old").exists(), "{said}");
+    let id = short_id(&loopback, &place, "old");
+    let output = loopback.ok(&format!("backup prune --cluster-id {id} --keep-last 1 --confirm {id}"));
+    assert!(output.contains("old, the last restorable backup") && !place.join("old").exists(), "{output}");
 }

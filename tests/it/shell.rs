@@ -30,14 +30,14 @@ fn registered() -> Stage {
 }
 
 fn check_exit(stage: &Stage, line: &str, want: i32) {
-    let words = shlex::split(line).expect("words");
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    let output = run(stage, &words, b"");
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert_eq!(output.status.code(), Some(want), "{line}: {said}");
+    let args = shlex::split(line).expect("words");
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    let output = run(stage, &args, b"");
+    let text = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert_eq!(output.status.code(), Some(want), "{line}: {text}");
     if want != 0 {
         assert!(output.stdout.is_empty(), "{line}: an error belongs to standard error");
-        assert!(said.starts_with("error[DKC-E") || want == 10, "{line}: {said}");
+        assert!(text.starts_with("error[DKC-E") || want == 10, "{line}: {text}");
     }
 }
 
@@ -106,17 +106,17 @@ fn a_dry_run_changes_nothing() {
 fn with_json_every_refusal_is_an_object() {
     let stage = registered();
     let check = |line: &str, input: &str, id: &str, exit: i32| {
-        let words = shlex::split(line).expect("words");
-        let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        let output = run(&stage, &words, input.as_bytes());
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
+        let args = shlex::split(line).expect("words");
+        let args: Vec<&str> = args.iter().map(String::as_str).collect();
+        let output = run(&stage, &args, input.as_bytes());
+        let reply = String::from_utf8_lossy(&output.stderr).into_owned();
         let object =
-            said.lines().find(|line| line.starts_with('{')).unwrap_or_else(|| panic!("{line}: {said}"));
+            reply.lines().find(|line| line.starts_with('{')).unwrap_or_else(|| panic!("{line}: {reply}"));
         for member in [&format!("\"id\":\"{id}\""), "\"cause\":[", "\"now\":", "\"try\":", "\"what\":\""] {
             assert!(object.contains(member), "{line}: {member} is not in {object}");
         }
-        assert_eq!(output.status.code(), Some(exit), "{line}: {said}");
-        assert!(!said.contains("error["), "{line}: {said}");
+        assert_eq!(output.status.code(), Some(exit), "{line}: {reply}");
+        assert!(!reply.contains("error["), "{line}: {reply}");
     };
     check("show cluster c9 -o json", "", "DKC-E0302", 3);
     check("-o json unregister cluster -n c0", "", "DKC-E0402", 4);
@@ -125,7 +125,7 @@ fn with_json_every_refusal_is_an_object() {
     check("-f - -o json", "show cluster c9\n", "DKC-E0302", 3);
     check("", "set output json\nshow cluster c9\n", "DKC-E0302", 3);
     check("-o json -f /nonexistent", "", "DKC-E0106", 1);
-    let text = |words: &[&str]| String::from_utf8_lossy(&run(&stage, words, b"").stdout).into_owned();
+    let text = |args: &[&str]| String::from_utf8_lossy(&run(&stage, args, b"").stdout).into_owned();
     assert_eq!(text(&["lock", "show", "-o", "json"]), "[]\n");
     let settings = text(&["set", "-o", "jsonl", "--timeout", "7s"]);
     assert!(settings.starts_with("{\"setting\":\"output\",\"value\":\"jsonl\"}\n"), "{settings}");
@@ -141,8 +141,8 @@ fn the_only_cluster_needs_no_name_except_in_destructive_commands() {
     check_exit(&stage, "unregister cluster", 2);
     check_exit(&stage, "register cluster -n c1 10.0.0.4", 0);
     let output = run(&stage, &["modify", "config", "heartbeat_ms=70"], b"");
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(said.contains("registered are c0, c1") && output.status.code() == Some(2), "{said}");
+    let text = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(text.contains("registered are c0, c1") && output.status.code() == Some(2), "{text}");
 }
 
 #[test]
@@ -150,8 +150,8 @@ fn a_batch_stops_at_the_first_failure_and_names_its_line() {
     let stage = Stage::empty();
     let output = run(&stage, &[], b"register host a\n\n# what follows fails\nshow host b\nregister host c\n");
     assert_eq!(output.status.code(), Some(3));
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(said.contains("(standard input):4:"), "{said}");
+    let text = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(text.contains("(standard input):4:"), "{text}");
     let hosts = run(&stage, &["list", "host"], b"");
     assert_eq!(String::from_utf8_lossy(&hosts.stdout), "a\n");
 }
@@ -185,9 +185,9 @@ fn malformed_lines_are_refused_and_not_run() {
     ];
     for (input, want) in table {
         let output = run(&stage, &[], input);
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert_eq!(output.status.code(), Some(2), "{said}");
-        assert!(said.contains(want), "{said}");
+        let text = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert_eq!(output.status.code(), Some(2), "{text}");
+        assert!(text.contains(want), "{text}");
     }
     assert!(run(&stage, &["list", "host"], b"").stdout.is_empty());
 }
@@ -202,9 +202,9 @@ fn a_broken_inventory_is_reported_with_its_line_and_replaced_only_on_request() {
     {
         std::fs::write(&file, &broken).expect("written");
         let output = run(&stage, &["show", "host"], b"");
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert_eq!(output.status.code(), Some(3), "{said}");
-        assert!(said.contains("inventory.yaml:") && said.contains("undo --broken"), "{said}");
+        let reply = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert_eq!(output.status.code(), Some(3), "{reply}");
+        assert!(reply.contains("inventory.yaml:") && reply.contains("undo --broken"), "{reply}");
         assert_eq!(std::fs::read_to_string(&file).expect("untouched"), broken);
         check_exit(&stage, "register host 10.0.0.77", 3);
         check_exit(&stage, "undo --broken", 0);
@@ -239,8 +239,8 @@ fn json_output_is_valid_and_standard_output_has_only_data() {
     for verb in
         ["show host", "show cluster", "show slave", "show config -c c0", "list host", "history", "audit list"]
     {
-        let words: Vec<&str> = verb.split(' ').chain(["-o", "json"]).collect();
-        let output = run(&stage, &words, b"");
+        let args: Vec<&str> = verb.split(' ').chain(["-o", "json"]).collect();
+        let output = run(&stage, &args, b"");
         let parsed: Result<serde_json::Value, _> = serde_json::from_slice(&output.stdout);
         assert!(parsed.is_ok_and(|value| value.is_array()), "{verb}");
     }
@@ -307,8 +307,8 @@ fn empty_variables_count_as_unset_and_an_invalid_one_is_named() {
     };
     let names = "DKC_INVENTORY DKC_REDIS_LISTEN DKC_MEMCACHED_LISTEN DKC_BIND DKC_EMULATE DKC_ANNOUNCE";
     let empty: Vec<_> = names.split(' ').map(|name| (name, "")).collect();
-    let (status, said) = check("serve", &empty);
-    assert_eq!(status, Some(1), "only not ready: {said}");
-    let (status, said) = check("serve", &[("DKC_REDIS_LISTEN", "many")]);
-    assert!(status == Some(2) && said.contains("from DKC_REDIS_LISTEN"), "{said}");
+    let (status, text) = check("serve", &empty);
+    assert_eq!(status, Some(1), "only not ready: {text}");
+    let (status, text) = check("serve", &[("DKC_REDIS_LISTEN", "many")]);
+    assert!(status == Some(2) && text.contains("from DKC_REDIS_LISTEN"), "{text}");
 }

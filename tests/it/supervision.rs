@@ -7,7 +7,7 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::loopback::Here;
+use crate::loopback::Loopback;
 use crate::support::lab::Lab;
 use crate::support::wait_for;
 
@@ -101,12 +101,12 @@ fn failures_under_systemd_and_sudo_are_reported() {
     let lab = Lab::up(1, &[1]);
     may_become_root(&lab, "ALL");
     one_host_with_both(&lab);
-    under_systemd_the_cause_of_an_exit_is_told_where_somebody_looks(&lab);
+    under_systemd_the_cause_of_an_exit_is_reported(&lab);
     lab.dkc("start slave --id 0 --yes").ok();
-    what_sudo_refuses_is_never_said_to_be_done(&lab);
+    a_step_that_sudo_refuses_is_never_reported_as_done(&lab);
 }
 
-fn what_sudo_refuses_is_never_said_to_be_done(lab: &Lab) {
+fn a_step_that_sudo_refuses_is_never_reported_as_done(lab: &Lab) {
     let (slave, server) = ("dkcd@c0-slave0.service", "dkcd@c0-0.service");
     let process =
         |unit: &str| lab.on("h1", &["systemctl", "show", "--value", "-p", "MainPID", unit]).ok().stdout;
@@ -138,8 +138,8 @@ fn what_sudo_refuses_is_never_said_to_be_done(lab: &Lab) {
     // inaccessible directory.
     let old = "for n in 1 2 3 4; do install -D -o dkc -m 755 /bin/true /var/lib/dkc/bin/old$n/dkc; chown dkc /var/lib/dkc/bin/old$n; done";
     lab.sh("h1", old).ok();
-    let told = |release: &str| format!(r#"{{"release":"{release}","wire"#);
-    let (from, to) = (told(env!("CARGO_PKG_VERSION")), told("9.9.9"));
+    let version_text = |release: &str| format!(r#"{{"release":"{release}","wire"#);
+    let (from, to) = (version_text(env!("CARGO_PKG_VERSION")), version_text("9.9.9"));
     let newer =
         format!("cp {} /root/newer && sed -i 's/{from}/{to}/' /root/newer", env!("CARGO_BIN_EXE_dkc"));
     lab.sh("admin", &newer).ok();
@@ -148,7 +148,7 @@ fn what_sudo_refuses_is_never_said_to_be_done(lab: &Lab) {
     assert_eq!(left.trim(), "2");
 }
 
-fn under_systemd_the_cause_of_an_exit_is_told_where_somebody_looks(lab: &Lab) {
+fn under_systemd_the_cause_of_an_exit_is_reported(lab: &Lab) {
     lab.dkc("stop slave --id 0 --yes").ok();
     lab.dkc("stop cluster -n c0 --yes").ok();
     lab.sh("h1", UNREADABLE).ok();
@@ -161,65 +161,65 @@ fn under_systemd_the_cause_of_an_exit_is_told_where_somebody_looks(lab: &Lab) {
 }
 
 /// Returns the process id in a file of a server's `run` directory.
-fn process_in(here: &Here, number: usize, file: &str) -> i32 {
+fn process_in(loopback: &Loopback, number: usize, file: &str) -> i32 {
     let text =
-        std::fs::read_to_string(format!("{}/c0-{number}/run/{file}", here.data())).expect("a pid file");
+        std::fs::read_to_string(format!("{}/c0-{number}/run/{file}", loopback.data())).expect("a pid file");
     text.trim().parse().expect("a process id")
 }
 
-fn kill_process_in(here: &Here, number: usize, file: &str) {
-    kill(Pid::from_raw(process_in(here, number, file)), Signal::SIGKILL).expect("it runs");
+fn kill_process_in(loopback: &Loopback, number: usize, file: &str) {
+    kill(Pid::from_raw(process_in(loopback, number, file)), Signal::SIGKILL).expect("it runs");
 }
 
 #[test]
 fn all_servers_killed_at_once_restart_automatically_and_are_counted() {
-    let (here, _) = Here::founded();
-    let shown = |line: &str| String::from_utf8(here.run(line).stdout).expect("text");
-    (0..3).for_each(|number| kill_process_in(&here, number, "daemon.lock"));
-    here.wait_until_running();
-    let status = here.ok("status cluster -n c0");
+    let (loopback, _) = Loopback::bootstrapped();
+    let shown = |line: &str| String::from_utf8(loopback.run(line).stdout).expect("text");
+    (0..3).for_each(|number| kill_process_in(&loopback, number, "daemon.lock"));
+    loopback.wait_until_running();
+    let status = loopback.ok("status cluster -n c0");
     assert!(status.contains("restarts: 1"), "{status}");
     // The daemon applies the restrictions that systemd would otherwise apply.
-    let daemon = process_in(&here, 0, "daemon.lock");
+    let daemon = process_in(&loopback, 0, "daemon.lock");
     let confined = std::fs::read_to_string(format!("/proc/{daemon}/status")).expect("it runs");
     assert!(confined.contains("NoNewPrivs:\t1") && confined.contains("Seccomp:\t2"), "{confined}");
 
     // Kill only the supervisor. Its daemon keeps serving, `status` reports the problem, and `start` repairs
     // it.
-    let daemon = process_in(&here, 1, "daemon.lock");
-    kill_process_in(&here, 1, "dkcd.pid");
+    let daemon = process_in(&loopback, 1, "daemon.lock");
+    kill_process_in(&loopback, 1, "dkcd.pid");
     let status = wait_for("status to miss the supervisor", LIMIT, || {
         Some(shown("status cluster -n c0")).filter(|status| status.contains("supervisor has exited"))
     });
     assert!(status.contains("after a crash: run start"), "{status}");
-    here.ok("start cluster -n c0 --yes");
-    assert_ne!(process_in(&here, 1, "daemon.lock"), daemon);
-    let status = here.ok("status cluster -n c0");
+    loopback.ok("start cluster -n c0 --yes");
+    assert_ne!(process_in(&loopback, 1, "daemon.lock"), daemon);
+    let status = loopback.ok("status cluster -n c0");
     assert!(!status.contains("supervisor has exited"), "{status}");
 
     // Repeat this, but stop the node instead of starting it.
-    let pattern = format!("run --dir {}/c0-2", here.data());
+    let pattern = format!("run --dir {}/c0-2", loopback.data());
     let is_running =
         || Command::new("pgrep").args(["-f", &pattern]).output().expect("pgrep").status.success();
-    kill_process_in(&here, 2, "dkcd.pid");
+    kill_process_in(&loopback, 2, "dkcd.pid");
     assert!(is_running(), "the daemon outlives its supervisor");
-    here.ok("stop slave --id 0 --yes");
-    here.ok("stop cluster -n c0 --yes");
+    loopback.ok("stop slave --id 0 --yes");
+    loopback.ok("stop cluster -n c0 --yes");
     assert!(!is_running(), "the daemon was left running");
-    here.ok("start cluster -n c0 --yes");
-    assert_eq!(here.ok("status cluster --short").trim(), "c0: running");
+    loopback.ok("start cluster -n c0 --yes");
+    assert_eq!(loopback.ok("status cluster --short").trim(), "c0: running");
 }
 
 #[test]
 fn a_minority_of_servers_is_reported_as_started_only_if_it_runs() {
-    let (here, _) = Here::founded();
-    here.ok("stop slave --id 0 --yes");
-    here.ok("stop cluster -n c0 --yes");
-    let said = here.ok("start cluster -n c0 --no 0 --yes");
-    assert!(said.contains("some keys of c0 remain unavailable"), "{said}");
-    here.ok("stop cluster -n c0 --yes");
+    let (loopback, _) = Loopback::bootstrapped();
+    loopback.ok("stop slave --id 0 --yes");
+    loopback.ok("stop cluster -n c0 --yes");
+    let output = loopback.ok("start cluster -n c0 --no 0 --yes");
+    assert!(output.contains("some keys of c0 remain unavailable"), "{output}");
+    loopback.ok("stop cluster -n c0 --yes");
     // The supervisor starts the daemon, which exits at once.
-    std::fs::write(format!("{}/c0-0/data/state/catalog", here.data()), "nonsense\n").expect("written");
-    let said = here.exits("start cluster -n c0 --no 0 --yes", 1);
-    assert!(said.contains("c0-0 did not become ready: it keeps crashing"), "{said}");
+    std::fs::write(format!("{}/c0-0/data/state/catalog", loopback.data()), "nonsense\n").expect("written");
+    let output = loopback.exits("start cluster -n c0 --no 0 --yes", 1);
+    assert!(output.contains("c0-0 did not become ready: it keeps crashing"), "{output}");
 }

@@ -19,7 +19,7 @@ fn allow_sudo(lab: &Lab) {
 
 /// Runs the whole life cycle of a cluster with one server on h1, where the shell logs in as `user`.
 #[track_caller]
-fn lives_under_the_systems_manager(lab: &Lab, user: &str) {
+fn check_lifecycle_as_system_service(lab: &Lab, user: &str) {
     lab.dkc(&format!("register host --user {user} --accept-new 10.77.0.11")).ok();
     lab.dkc("register cluster -n c0 10.77.0.11:8020").ok();
     lab.dkc("check").says("systemd").never_says("user systemd");
@@ -64,27 +64,27 @@ fn as_root_a_server_runs_as_a_systemd_system_service() {
     lab.sh("h1", "install -d -m 700 /root/.ssh && install -m 600 /home/dkc/.ssh/authorized_keys /root/.ssh/")
         .ok();
     lab.sh("h1", "chown root:root /var/lib/dkc").ok();
-    lives_under_the_systems_manager(&lab, "root");
+    check_lifecycle_as_system_service(&lab, "root");
 }
 
 #[test]
 fn with_sudo_a_server_runs_as_a_systemd_system_service() {
     let lab = Lab::up(1, &[1]);
     allow_sudo(&lab);
-    lives_under_the_systems_manager(&lab, "dkc");
+    check_lifecycle_as_system_service(&lab, "dkc");
 }
 
 /// The first check deploys a cluster, and the other two begin with that cluster stopped.
 #[test]
 fn without_sudo_a_server_runs_as_a_systemd_user_service() {
     let lab = Lab::up(1, &[1]);
-    sudo_that_is_refused_is_tried_once_for_a_deploy_and_never_to_look(&lab);
-    a_server_that_the_users_systemd_keeps_is_stopped_there_after_sudo_has_come(&lab);
+    refused_sudo_is_tried_once_for_a_deploy_and_never_for_status(&lab);
+    a_user_service_is_still_stopped_as_one_after_sudo_is_granted(&lab);
     lab.sh("h1", "rm /etc/sudoers.d/dkc").ok();
-    the_users_systemd_puts_a_server_into_a_sandbox_where_the_system_lets_it(&lab);
+    a_user_service_is_sandboxed_where_the_system_allows_it(&lab);
 }
 
-fn sudo_that_is_refused_is_tried_once_for_a_deploy_and_never_to_look(lab: &Lab) {
+fn refused_sudo_is_tried_once_for_a_deploy_and_never_for_status(lab: &Lab) {
     note_sudo(lab);
     lab.dkc("register host --accept-new 10.77.0.11").ok();
     lab.dkc("register cluster -n c0 10.77.0.11:8020").ok();
@@ -111,7 +111,7 @@ fn sudo_that_is_refused_is_tried_once_for_a_deploy_and_never_to_look(lab: &Lab) 
     assert_eq!(sudo_attempts(lab), Vec::<String>::new());
 }
 
-fn a_server_that_the_users_systemd_keeps_is_stopped_there_after_sudo_has_come(lab: &Lab) {
+fn a_user_service_is_still_stopped_as_one_after_sudo_is_granted(lab: &Lab) {
     lab.dkc("start cluster -n c0 --yes").ok();
     let daemon = lab.sh("h1", "pgrep -u dkc -x dkcd").ok().stdout.trim().to_owned();
     allow_sudo(lab);
@@ -127,7 +127,7 @@ fn as_user(lab: &Lab, line: &str) -> crate::support::Ran {
     lab.on("h1", &["runuser", "-u", "dkc", "--", "env", "HOME=/home/dkc", "sh", "-c", &all])
 }
 
-fn the_users_systemd_puts_a_server_into_a_sandbox_where_the_system_lets_it(lab: &Lab) {
+fn a_user_service_is_sandboxed_where_the_system_allows_it(lab: &Lab) {
     lab.dkc("start cluster -n c0 --yes").ok();
     lab.dkc("data set -n c0 kept yes").ok();
     as_user(lab, &format!("systemd-analyze --user security --no-pager --threshold=20 {UNIT}")).ok();
@@ -154,8 +154,8 @@ fn note_sudo(lab: &Lab) {
 
 /// Returns the attempts to use `sudo` since the last call.
 fn sudo_attempts(lab: &Lab) -> Vec<String> {
-    let said = lab.sh("h1", "cat /tmp/sudo.log 2>/dev/null; rm -f /tmp/sudo.log").stdout;
-    said.lines().filter(|line| line.starts_with("-n ")).map(str::to_owned).collect()
+    let output = lab.sh("h1", "cat /tmp/sudo.log 2>/dev/null; rm -f /tmp/sudo.log").stdout;
+    output.lines().filter(|line| line.starts_with("-n ")).map(str::to_owned).collect()
 }
 
 fn user_of(lab: &Lab, node: &str) -> String {
@@ -186,7 +186,7 @@ fn clusters_of_one_host_run_as_users_who_cannot_read_each_others_keys() {
     assert_eq!(user_of(&lab, "c1-slave0"), other);
     assert_eq!(lab.on("h1", &["pgrep", "-c", "-u", &one, "-x", "dkcd"]).stdout.trim(), "1");
 
-    let as_one = |words: &[&str]| lab.on("h1", &[&["runuser", "-u", one.as_str(), "--"], words].concat());
+    let as_one = |args: &[&str]| lab.on("h1", &[&["runuser", "-u", one.as_str(), "--"], args].concat());
     as_one(&["cat", "/var/lib/dkc/c0-0/tls/node.pem"]).ok().says("PRIVATE KEY");
     for file in ["tls/node.pem", "tls/issuer.pem", "node.yaml", "run/control.sock"] {
         let refused = as_one(&["cat", &format!("/var/lib/dkc/c1-0/{file}")]).exits(1);

@@ -4,9 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::kill_and_resume::{cut_after_one_more_step, steps};
-use crate::loopback::Here;
-use crate::support::cluster::{founded, registered, start, talk};
+use crate::kill_and_resume::{kill_after_one_more_step, steps};
+use crate::loopback::Loopback;
+use crate::support::cluster::{bootstrapped, exchange, registered, start};
 use crate::support::elastic::ends_well;
 use crate::support::lab::Lab;
 use crate::support::writer::{Writer, acknowledged, start_writer, wait_until_acknowledged};
@@ -35,9 +35,9 @@ fn all_differ(before: &[(String, String)], after: &[(String, String)], from: usi
 
 #[test]
 fn certificates_are_replaced_and_revoked() {
-    let lab = founded(4, &[]);
+    let lab = bootstrapped(4, &[]);
     certificates_and_their_authority_are_replaced_while_an_application_writes_and_a_slave_is_revoked(&lab);
-    what_is_taken_from_a_slave_is_taken_from_every_copy_of_its_directory_too(&lab);
+    removed_access_is_revoked_for_every_copy_of_a_slaves_directory(&lab);
 }
 
 /// Ends with a new slave 0 that serves.
@@ -69,8 +69,8 @@ fn certificates_and_their_authority_are_replaced_while_an_application_writes_and
     ends_well(lab);
 
     lab.dkc("tls revoke -n c0 --slave 0 --yes").ok();
-    let said = talk(lab, "h4", 11211, "get w:1\r\nquit\r\n");
-    assert!(said.contains("SERVER_ERROR"), "{said}");
+    let output = exchange(lab, "h4", 11211, "get w:1\r\nquit\r\n");
+    assert!(output.contains("SERVER_ERROR"), "{output}");
     lab.dkc("tls show -n c0").ok().says("revoked");
     lab.dkc("tls revoke -n c0 --slave 0 --yes").ok().says("nothing to do");
     lab.dkc("data set -n c0 k v").ok();
@@ -81,8 +81,8 @@ fn certificates_and_their_authority_are_replaced_while_an_application_writes_and
     lab.dkc("register pair --id 0 --listen 127.0.0.1:11211").ok();
     lab.dkc("deploy --yes").ok();
     lab.dkc("start slave --id 0 --yes").ok();
-    let said = talk(lab, "h4", 11211, "get k\r\nquit\r\n");
-    assert!(said.contains("VALUE k 0 1"), "{said}");
+    let output = exchange(lab, "h4", 11211, "get k\r\nquit\r\n");
+    assert!(output.contains("VALUE k 0 1"), "{output}");
 }
 
 /// Copies the slave and gives the copy its own ports. This is what an attacker gets from a backup of the
@@ -102,17 +102,17 @@ for i in $(seq 200); do (exec 3<>/dev/tcp/127.0.0.1/7379) 2>/dev/null && exit; s
     lab.on("h4", &["bash", "-c", &line]).ok();
 }
 
-fn what_is_taken_from_a_slave_is_taken_from_every_copy_of_its_directory_too(lab: &Lab) {
+fn removed_access_is_revoked_for_every_copy_of_a_slaves_directory(lab: &Lab) {
     const SELECT_AND_GET: &str = "SELECT 1\r\nGET k\r\nQUIT\r\n";
     for (port, namespace) in [(6379, "app"), (6380, "app-1")] {
         let listen = format!("--listen 127.0.0.1:{port} --protocol redis --namespace {namespace}");
         lab.dkc(&format!("register pair --id 0 {listen}")).ok();
     }
     lab.dkc("deploy --yes").ok();
-    assert_eq!(talk(lab, "h4", 6379, "SELECT 1\r\nSET k v\r\nQUIT\r\n"), "+OK\r\n+OK\r\n+OK\r\n");
+    assert_eq!(exchange(lab, "h4", 6379, "SELECT 1\r\nSET k v\r\nQUIT\r\n"), "+OK\r\n+OK\r\n+OK\r\n");
     copy_slave(lab, "/var/lib/dkc/copy");
     start_copy(lab, "/var/lib/dkc/copy");
-    assert_eq!(talk(lab, "h4", 7379, SELECT_AND_GET), "+OK\r\n$1\r\nv\r\n+OK\r\n");
+    assert_eq!(exchange(lab, "h4", 7379, SELECT_AND_GET), "+OK\r\n$1\r\nv\r\n+OK\r\n");
 
     lab.dkc("unregister pair --id 0 --listen 127.0.0.1:6380").ok();
     // Unless a token or another slave claims app-1, it would remain database 1 of the other pair.
@@ -120,13 +120,13 @@ fn what_is_taken_from_a_slave_is_taken_from_every_copy_of_its_directory_too(lab:
     lab.dkc("deploy --yes")
         .ok()
         .says("revoke access to app-1, app-1-1..15 for earlier certificates of slave 0");
-    let said = talk(lab, "h4", 6379, "SELECT 1\r\nSET k w\r\nQUIT\r\n");
+    let output = exchange(lab, "h4", 6379, "SELECT 1\r\nSET k w\r\nQUIT\r\n");
     assert!(
-        said.starts_with("-ERR database 1 is the namespace app-1, which this slave may not use"),
-        "{said}"
+        output.starts_with("-ERR database 1 is the namespace app-1, which this slave may not use"),
+        "{output}"
     );
-    let said = talk(lab, "h4", 7379, "GET k\r\nQUIT\r\n");
-    assert!(said.contains("replaced by one for fewer namespaces"), "{said}");
+    let output = exchange(lab, "h4", 7379, "GET k\r\nQUIT\r\n");
+    assert!(output.contains("replaced by one for fewer namespaces"), "{output}");
     lab.sh("h4", "kill $(head -n 1 /var/lib/dkc/copy/run/daemon.lock)").ok();
 
     // The slave is unregistered while no server is reachable. The shell later shows it, and it can be revoked
@@ -138,14 +138,14 @@ fn what_is_taken_from_a_slave_is_taken_from_every_copy_of_its_directory_too(lab:
     lab.dkc("start cluster -n c0 --yes").ok();
     start_copy(lab, "/var/lib/dkc/second");
     let revoke = wait_for("the copy is seen", Duration::from_secs(20), || {
-        let said = lab.dkc("status -n c0").stdout;
+        let output = lab.dkc("status -n c0").stdout;
         let (_, command) =
-            said.split_once("not in this inventory; to adopt it: fetch -n c0; to disconnect it: ")?;
+            output.split_once("not in this inventory; to adopt it: fetch -n c0; to disconnect it: ")?;
         Some(command.lines().next()?.trim().to_owned())
     });
     lab.dkc(&format!("{revoke} --yes")).ok();
     wait_for("it is told", Duration::from_secs(10), || {
-        talk(lab, "h4", 7379, "GET k\r\nQUIT\r\n").contains("was revoked by").then_some(())
+        exchange(lab, "h4", 7379, "GET k\r\nQUIT\r\n").contains("was revoked by").then_some(())
     });
     lab.dkc("status -n c0").ok().never_says("not in this inventory");
     lab.sh("h4", "kill $(head -n 1 /var/lib/dkc/second/run/daemon.lock)").ok();
@@ -158,16 +158,16 @@ fn what_is_taken_from_a_slave_is_taken_from_every_copy_of_its_directory_too(lab:
     lab.dkc("destroy slave --id 0 --yes").ok();
     lab.dkc("unregister slave --id 0").ok().says("revoke the identity of slave 0");
     start_copy(lab, "/var/lib/dkc/third");
-    let said = talk(lab, "h4", 7379, "GET k\r\nQUIT\r\n");
-    assert!(said.contains("was revoked by"), "{said}");
+    let output = exchange(lab, "h4", 7379, "GET k\r\nQUIT\r\n");
+    assert!(output.contains("was revoked by"), "{output}");
 }
 
 const NODES: [(&str, &str); 4] = [("h1", "c0-0"), ("h2", "c0-1"), ("h3", "c0-2"), ("h4", "c0-slave0")];
 
 /// Kills and restarts a server and the slave, so that all nodes present their current certificates to each
 /// other.
-fn everybody_connects_anew(lab: &Lab, turn: usize) {
-    let (host, node) = NODES[turn % 3];
+fn force_reconnections(lab: &Lab, round: usize) {
+    let (host, node) = NODES[round % 3];
     for (host, node) in [(host, node), NODES[3]] {
         let dir = format!("/var/lib/dkc/{node}");
         lab.sh(host, &format!("kill -9 $(head -n 1 {dir}/run/daemon.lock)")).ok();
@@ -192,13 +192,16 @@ fn logs(dir: &Path) -> String {
 
 #[test]
 fn a_revocation_warns_about_a_server_that_is_down() {
-    let (here, _) = Here::founded();
-    let revoke = || here.ok(&format!("tls revoke -n c0 --slave {} --yes", uuid::Uuid::new_v4()));
-    let said = revoke();
-    assert!(!said.contains("not confirmed"), "{said}");
-    here.kill_node("c0-2");
-    let said = revoke();
-    assert!(said.contains(&format!("not confirmed by No.2 (127.0.0.1:{}). ", here.port(2))), "{said}");
+    let (loopback, _) = Loopback::bootstrapped();
+    let revoke = || loopback.ok(&format!("tls revoke -n c0 --slave {} --yes", uuid::Uuid::new_v4()));
+    let output = revoke();
+    assert!(!output.contains("not confirmed"), "{output}");
+    loopback.kill_node("c0-2");
+    let output = revoke();
+    assert!(
+        output.contains(&format!("not confirmed by No.2 (127.0.0.1:{}). ", loopback.port(2))),
+        "{output}"
+    );
 }
 
 /// A supervisor doubles its pause after each crash, unless the daemon has run for this long.
@@ -206,47 +209,47 @@ const RAN_WELL: Duration = Duration::from_secs(3);
 
 #[test]
 fn an_authority_rotation_killed_after_each_step_resumes_without_refused_connections() {
-    let (here, port) = Here::founded();
+    let (loopback, port) = Loopback::bootstrapped();
     let writer = Writer::start(port);
     writer.wait_for_more(50);
     // A server and the slave are killed and come back, so that all nodes present their current certificates.
-    let reconnect = |turn: usize| {
-        here.crash(NODES[turn % 3].1);
-        here.crash("c0-slave0");
+    let reconnect = |round: usize| {
+        loopback.crash(NODES[round % 3].1);
+        loopback.crash("c0-slave0");
         writer.wait_for_more(20);
-        here.wait_until_running();
+        loopback.wait_until_running();
     };
-    let before = fingerprints(here.dkc(SHOW));
-    cut_after_one_more_step(&here, "tls rotate -n c0 --ca --yes").expect("a step");
-    let (_, mut done, all) = steps(&here).expect("a journal");
+    let before = fingerprints(loopback.dkc(SHOW));
+    kill_after_one_more_step(&loopback, "tls rotate -n c0 --ca --yes").expect("a step");
+    let (_, mut done, all) = steps(&loopback).expect("a journal");
     assert_eq!(all, 3 + 6 * 4, "three steps on the admin's machine, six on each node");
-    let mut cuts = 1;
+    let mut kills = 1;
     while done < all {
         // This keeps the pause before the slave's restart short.
-        if cuts % 8 == 7 {
+        if kills % 8 == 7 {
             std::thread::sleep(RAN_WELL);
         }
         // Reconnect both within a round over all nodes and between two rounds. A round has one or four steps.
-        if cuts % 2 == 1 {
-            reconnect(cuts);
+        if kills % 2 == 1 {
+            reconnect(kills);
         }
-        cut_after_one_more_step(&here, "resume --yes").expect("a step");
-        let now = steps(&here).expect("a journal").1;
+        kill_after_one_more_step(&loopback, "resume --yes").expect("a step");
+        let now = steps(&loopback).expect("a journal").1;
         assert!(now > done, "{now} of {all}");
-        (done, cuts) = (now, cuts + 1);
+        (done, kills) = (now, kills + 1);
     }
-    assert!(cuts > 12, "{cuts} cuts of {all} steps");
-    reconnect(cuts);
-    all_differ(&before, &fingerprints(here.dkc(SHOW)), 0);
+    assert!(kills > 12, "{kills} cuts of {all} steps");
+    reconnect(kills);
+    all_differ(&before, &fingerprints(loopback.dkc(SHOW)), 0);
     for (_, node) in NODES {
-        assert_eq!(trusted_authorities(&here.dir(node)), 1, "{node}");
-        let log = logs(&here.dir(node));
+        assert_eq!(trusted_authorities(&loopback.dir(node)), 1, "{node}");
+        let log = logs(&loopback.dir(node));
         let is_refusal =
             |line: &&str| line.contains("signed by a CA that") || line.contains("not trust the CA");
         let refused: Vec<&str> = log.lines().filter(is_refusal).collect();
         assert!(refused.is_empty(), "{node}: {refused:?}");
     }
-    here.dkc("deploy --yes").ok().says("nothing to do");
+    loopback.dkc("deploy --yes").ok().says("nothing to do");
     writer.wait_for_more(200);
     writer.end_and_verify();
 }
@@ -263,8 +266,8 @@ fn first_day(lab: &Lab, host: &str, node: &str) -> i64 {
     let line = format!(
         "openssl x509 -noout -startdate -in {dir}/tls/node.crt | cut -d= -f2 | date -f - +%s; date +%s"
     );
-    let said = lab.sh(host, &line).ok().stdout;
-    let times: Vec<i64> = said.lines().map(|line| line.parse().expect("seconds")).collect();
+    let output = lab.sh(host, &line).ok().stdout;
+    let times: Vec<i64> = output.lines().map(|line| line.parse().expect("seconds")).collect();
     (times[0] - times[1] + 7200) / 86_400
 }
 
@@ -289,13 +292,13 @@ fn hosts_whose_clocks_jump_get_certificates_valid_for_their_time_and_reconnect()
     // are replaced.
     moves(&NODES[2..3], 60);
     moves(&NODES[2..3], 0);
-    for turn in 0..3 {
-        everybody_connects_anew(&lab, turn);
+    for round in 0..3 {
+        force_reconnections(&lab, round);
     }
     // Advance the clocks of all nodes.
     moves(&NODES, 60);
-    for turn in 0..3 {
-        everybody_connects_anew(&lab, turn);
+    for round in 0..3 {
+        force_reconnections(&lab, round);
     }
     ends_well(&lab);
 }

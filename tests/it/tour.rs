@@ -2,8 +2,8 @@
 //! cluster. The other comes from the manual of the PAXOS memcache shell.
 
 use crate::console_blocks::Page;
-use crate::procedures::Desk;
-use crate::support::cluster::{preinstall_on, talk};
+use crate::procedures::Operator;
+use crate::support::cluster::{exchange, preinstall_on};
 use crate::support::lab::Lab;
 
 /// The pages that use the README's cluster, in the order in which they are played.
@@ -11,12 +11,12 @@ pub const PAGES: [&str; 2] = ["docs/src/operations/prompt.md", "docs/src/operati
 
 #[test]
 fn the_readme_goes_from_hosts_to_a_cluster_and_the_tour_continues_there() {
-    let mut desk = Desk::at(Lab::up(5, &[]));
-    preinstall_on(&desk.lab, &["h1", "h2", "h3", "h4", "h5"]);
-    desk.open();
-    Page::read("README.md").play_before("dkc playground", &mut desk);
-    assert_eq!(talk(&desk.lab, "h4", 6379, "GET greeting\r\nQUIT\r\n"), "$5\r\nhello\r\n+OK\r\n");
-    PAGES.into_iter().for_each(|path| Page::read(path).play(&mut desk));
+    let mut operator = Operator::at(Lab::up(5, &[]));
+    preinstall_on(&operator.lab, &["h1", "h2", "h3", "h4", "h5"]);
+    operator.open();
+    Page::read("README.md").play_before("dkc playground", &mut operator);
+    assert_eq!(exchange(&operator.lab, "h4", 6379, "GET greeting\r\nQUIT\r\n"), "$5\r\nhello\r\n+OK\r\n");
+    PAGES.into_iter().for_each(|path| Page::read(path).play(&mut operator));
 }
 
 /// Types the commands from the manual of the PAXOS memcache shell, with the lab's addresses and user. The

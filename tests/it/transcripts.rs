@@ -55,7 +55,7 @@ impl Stage {
         let line = line.replace(INVENTORY, &self.inventory.display().to_string());
         let line = self.names.iter().fold(line, |line, (name, value)| line.replace(name, value));
         let seen = tempfile::NamedTempFile::new().expect("a file for the output");
-        let both = |what: &tempfile::NamedTempFile| what.reopen().expect("the same file");
+        let both = |file: &tempfile::NamedTempFile| file.reopen().expect("the same file");
         let append = || std::fs::OpenOptions::new().append(true).open(seen.path()).expect("the same file");
         let mut command = self.program();
         if line.contains(';') {

@@ -19,16 +19,16 @@ const FIRST_PORT: u16 = 18_020;
 const REDIS_PORT: &str = "6379";
 
 /// A user on one machine, with `dkc` in the path and a second terminal.
-struct Here {
+struct LocalUser {
     stage: Stage,
     prompt: Option<Terminal>,
     /// Pairs of a text in the page and its actual value in this test.
     names: Vec<(String, String)>,
 }
 
-impl Here {
-    fn new() -> Here {
-        Here { stage: Stage::empty(), prompt: None, names: Vec::new() }
+impl LocalUser {
+    fn new() -> LocalUser {
+        LocalUser { stage: Stage::empty(), prompt: None, names: Vec::new() }
     }
 
     fn path() -> String {
@@ -51,12 +51,12 @@ impl Here {
 
     /// Opens the playground and records its ports.
     fn open(&mut self, line: &str) -> String {
-        let words = line.split(' ').map(|word| if word == "dkc" { env!("CARGO_BIN_EXE_dkc") } else { word });
+        let args = line.split(' ').map(|word| if word == "dkc" { env!("CARGO_BIN_EXE_dkc") } else { word });
         let environment = self.environment();
         let environment: Vec<(&str, &str)> =
             environment.iter().map(|(name, value)| (*name, value.as_str())).collect();
-        let mut terminal = Terminal::start_wide(BOOK_COLUMNS, &words.collect::<Vec<_>>(), &environment);
-        let seen = terminal.seen_until_asked(|| panic!("nothing is asked"));
+        let mut terminal = Terminal::start_wide(BOOK_COLUMNS, &args.collect::<Vec<_>>(), &environment);
+        let seen = terminal.read_until_prompt(|| panic!("nothing is asked"));
         let directory = seen.split("runs in ").nth(1).and_then(|rest| rest.split_whitespace().next());
         let directory = directory.unwrap_or_else(|| panic!("no directory in {seen}")).to_owned();
         let free = TcpListener::bind("127.0.0.1:0")
@@ -65,7 +65,7 @@ impl Here {
             .port();
         let ports = self.ports(&directory).into_iter().chain([free]);
         self.names =
-            (FIRST_PORT..).zip(ports).map(|(page, here)| (page.to_string(), here.to_string())).collect();
+            (FIRST_PORT..).zip(ports).map(|(page, local)| (page.to_string(), local.to_string())).collect();
         let redis = seen.split("redis-cli -p ").nth(1).and_then(|rest| rest.split(')').next());
         let redis = redis.unwrap_or_else(|| panic!("no Redis port in {seen}"));
         self.names.push((REDIS_PORT.into(), redis.to_owned()));
@@ -77,9 +77,9 @@ impl Here {
     /// Returns the ports of the servers and of the slave, in ascending order.
     fn ports(&self, directory: &str) -> Vec<u16> {
         let inventory = format!("{directory}/inventory");
-        let asked = ["-c", "show cluster -o jsonl; show pair -o jsonl"];
+        let query = ["-c", "show cluster -o jsonl; show pair -o jsonl"];
         let shown =
-            self.stage.program().args(["--inventory", &inventory]).args(asked).output().expect("it runs");
+            self.stage.program().args(["--inventory", &inventory]).args(query).output().expect("it runs");
         let shown = String::from_utf8_lossy(&shown.stdout).into_owned();
         let numbers = shown.split(|c: char| !c.is_ascii_digit()).filter_map(|digits| digits.parse().ok());
         numbers.filter(|port| *port >= FIRST_PORT).collect()
@@ -89,7 +89,7 @@ impl Here {
     fn shell(&self, line: &str) -> String {
         let (mut reader, writer) = std::io::pipe().expect("a pipe");
         let mut command = Command::new("sh");
-        command.args(["-c", line]).env("PATH", Here::path()).envs(self.environment());
+        command.args(["-c", line]).env("PATH", LocalUser::path()).envs(self.environment());
         // Makes redis-cli format its replies as it does on a terminal.
         command.env("FAKETTY", "1");
         command.stdout(writer.try_clone().expect("a copy")).stderr(writer);
@@ -119,7 +119,7 @@ fn translate<'a>(text: &str, names: impl Iterator<Item = (&'a String, &'a String
     translated
 }
 
-impl Place for Here {
+impl Place for LocalUser {
     fn run(&mut self, step: &Step) -> String {
         let names_port = step.line.contains(&format!("redis-cli -p {REDIS_PORT}"));
         assert!(
@@ -127,7 +127,7 @@ impl Place for Here {
             "it could reach another Redis: {}",
             step.line
         );
-        let line = translate(&step.line, self.names.iter().map(|(page, here)| (page, here)));
+        let line = translate(&step.line, self.names.iter().map(|(page, local)| (page, local)));
         let mut answers = step.answers().into_iter();
         let mut answer = || answers.next().unwrap_or_else(|| "y".into());
         let seen = match (&mut self.prompt, step.prompt.as_str()) {
@@ -136,15 +136,15 @@ impl Place for Here {
             (Some(terminal), _) => terminal.run(&line, &mut answer),
             (None, prompt) => panic!("no prompt {prompt}"),
         };
-        translate(&seen, self.names.iter().map(|(page, here)| (here, page)))
+        translate(&seen, self.names.iter().map(|(page, local)| (local, page)))
     }
 
     fn prompt(&mut self) -> String {
         self.prompt.as_mut().expect("a prompt").shell_prompt()
     }
 
-    fn aside(&mut self, what: &str) {
-        assert_eq!(what, ALL_RUN, "nothing else happens meanwhile");
+    fn run_directive(&mut self, directive: &str) {
+        assert_eq!(directive, ALL_RUN, "nothing else happens meanwhile");
         let directory =
             self.names.iter().find(|(page, _)| page == DIRECTORY).expect("a playground").1.clone();
         let inventory = format!("{directory}/inventory");
@@ -155,7 +155,7 @@ impl Place for Here {
     }
 }
 
-impl Drop for Here {
+impl Drop for LocalUser {
     /// If the test fails, this terminates the playground's program, which then removes the playground.
     fn drop(&mut self) {
         if let Some(terminal) = self.prompt.as_mut().filter(|_| std::thread::panicking()) {
@@ -169,14 +169,14 @@ impl Drop for Here {
 fn every_line_of_the_tutorial_works_as_documented() {
     let page = Page::read("docs/src/tutorial.md");
     assert!(page.steps().len() > 15, "only {} lines", page.steps().len());
-    page.play(&mut Here::new());
+    page.play(&mut LocalUser::new());
 }
 
 #[test]
 fn the_session_of_the_readme_reads_a_key_after_a_server_was_killed() {
-    let mut here = Here::new();
-    Page::read("README.md").play_from("dkc playground", &mut here);
-    let terminal = here.prompt.as_mut().expect("the session starts a playground");
+    let mut local = LocalUser::new();
+    Page::read("README.md").play_from("dkc playground", &mut local);
+    let terminal = local.prompt.as_mut().expect("the session starts a playground");
     let shown = terminal.run("show instance c0/1", || panic!("nothing is asked"));
     assert!(shown.contains("stopped"), "{shown}");
     terminal.line("quit").ends();
@@ -184,9 +184,9 @@ fn the_session_of_the_readme_reads_a_key_after_a_server_was_killed() {
 
 #[test]
 fn a_script_registers_its_own_redis_pair_on_the_port_of_the_playground() {
-    let mut here = Here::new();
+    let mut local = LocalUser::new();
     let mut run = |prompt: &str, line: &str| {
-        here.run(&Step { prompt: prompt.into(), line: line.into(), ..Step::default() })
+        local.run(&Step { prompt: prompt.into(), line: line.into(), ..Step::default() })
     };
     run("$ ", "dkc playground");
     let registered = run("(dkc) ", "register pair --id 0 --protocol redis --listen 127.0.0.1:6379");
@@ -214,7 +214,7 @@ fn a_script_registers_its_own_redis_pair_on_the_port_of_the_playground() {
 }
 
 /// Splits a page's text at its console blocks, so that prose and blocks alternate.
-fn cut_at_blocks(text: &str) -> Vec<String> {
+fn split_at_blocks(text: &str) -> Vec<String> {
     let mut pieces = vec![String::new()];
     let mut is_console = false;
     for line in text.lines() {
@@ -234,7 +234,7 @@ fn the_japanese_tutorial_has_the_same_console_blocks() {
     const JAPANESE: &str = "docs/ja/src/tutorial.md";
     let english = std::fs::read_to_string("docs/src/tutorial.md").expect("text");
     let japanese = std::fs::read_to_string(JAPANESE).expect("text");
-    let (english, mut pieces) = (cut_at_blocks(&english), cut_at_blocks(&japanese));
+    let (english, mut pieces) = (split_at_blocks(&english), split_at_blocks(&japanese));
     assert_eq!(pieces.len(), english.len(), "as many blocks");
     let blocks = pieces.iter_mut().zip(&english).skip(1).step_by(2);
     blocks.for_each(|(piece, block)| piece.clone_from(block));

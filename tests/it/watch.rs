@@ -7,16 +7,16 @@ use std::process::Stdio;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::loopback::Here;
+use crate::loopback::Loopback;
 
 #[test]
 fn without_a_terminal_the_state_is_printed_each_time_as_plain_lines() {
-    let here = Here::registered(1);
+    let loopback = Loopback::registered(1);
     for (form, want) in [("", "name: c0"), ("--short", "c0: stopped")] {
         let line = format!("status cluster -n c0 --watch=50ms {form}");
-        let mut program = here.stage.program();
-        let words = shlex::split(&line).expect("words");
-        let mut watching = program.args(words).stdout(Stdio::piped()).spawn().expect("it starts");
+        let mut program = loopback.stage.program();
+        let args = shlex::split(&line).expect("words");
+        let mut watching = program.args(args).stdout(Stdio::piped()).spawn().expect("it starts");
         let mut lines = BufReader::new(watching.stdout.take().expect("a pipe"));
         let (mut seen, mut text) = (0, String::new());
         while seen < 3 {

@@ -94,8 +94,8 @@ fn banned_phrases_stay_out_of_help_errors_and_man_pages() {
     for file in &files {
         // Man pages escape the hyphen.
         let text = std::fs::read_to_string(file).expect("a text file").replace("\\-", "-");
-        for (phrase, instead) in BANISHED.iter().filter(|(phrase, _)| text.contains(phrase)) {
-            found.push(format!("{}: '{phrase}', write '{instead}'", file.display()));
+        for (phrase, replacement) in BANISHED.iter().filter(|(phrase, _)| text.contains(phrase)) {
+            found.push(format!("{}: '{phrase}', write '{replacement}'", file.display()));
         }
     }
     assert!(files.len() > 100 && found.is_empty(), "{}", found.join("\n"));

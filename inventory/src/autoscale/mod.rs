@@ -58,44 +58,50 @@ pub struct Scaler {
 
 impl Scaler {
     /// Decides what to do about a sample, given the number of spare hosts. Sample times must not decrease.
-    pub fn decide(&mut self, rules: &Rules, look: &UsageSample, spares: usize) -> Decision {
-        let high = look.high(rules);
-        remember(&mut self.high_since_ms, high.is_some(), look.at_ms);
-        remember(&mut self.low_since_ms, high.is_none() && look.is_low(rules), look.at_ms);
-        let decision = self.judge(rules, look, spares, high);
+    pub fn decide(&mut self, rules: &Rules, sample: &UsageSample, spares: usize) -> Decision {
+        let high = sample.high(rules);
+        remember(&mut self.high_since_ms, high.is_some(), sample.at_ms);
+        remember(&mut self.low_since_ms, high.is_none() && sample.is_low(rules), sample.at_ms);
+        let decision = self.choose_action(rules, sample, spares, high);
         if !matches!(decision, Decision::Wait(_)) {
-            *self = Scaler { changed_ms: Some(look.at_ms), ..Scaler::default() };
+            *self = Scaler { changed_ms: Some(sample.at_ms), ..Scaler::default() };
         }
         decision
     }
 
-    fn judge(&self, rules: &Rules, look: &UsageSample, spares: usize, high: Option<String>) -> Decision {
-        if let Some(why) = &look.busy {
-            return Decision::Wait(why.clone());
+    fn choose_action(
+        &self,
+        rules: &Rules,
+        sample: &UsageSample,
+        spares: usize,
+        high: Option<String>,
+    ) -> Decision {
+        if let Some(reason) = &sample.busy {
+            return Decision::Wait(reason.clone());
         }
-        let silent: Vec<&ServerUsage> = look.servers.iter().filter(|server| !server.is_up).collect();
+        let silent: Vec<&ServerUsage> = sample.servers.iter().filter(|server| !server.is_up).collect();
         if let [dead] = silent.as_slice() {
-            return self.about_dead(rules, dead, spares);
+            return self.decide_on_dead(rules, dead, spares);
         }
         if !silent.is_empty() {
             // The shell itself may be cut off, or a whole rack may be down temporarily.
             return Decision::Wait(format!("{} servers are silent: an operator must decide", silent.len()));
         }
-        if let Some(rest_ms) = self.rest_of_cooldown_ms(rules, look.at_ms) {
+        if let Some(rest_ms) = self.cooldown_left_ms(rules, sample.at_ms) {
             return Decision::Wait(format!("cool-down ends in {} s", rest_ms / 1000));
         }
-        let count = look.servers.len();
+        let count = sample.servers.len();
         if count < rules.min {
-            let why = format!("{}, but --min is {}", servers(count), rules.min);
-            return grow(why, spares);
+            let reason = format!("{}, but --min is {}", servers(count), rules.min);
+            return grow(reason, spares);
         }
-        if let Some(why) = high {
-            return self.about_high(rules, look, spares, why);
+        if let Some(reason) = high {
+            return self.decide_on_high_load(rules, sample, spares, reason);
         }
-        self.about_low(rules, look)
+        self.decide_on_low_load(rules, sample)
     }
 
-    fn about_dead(&self, rules: &Rules, dead: &ServerUsage, spares: usize) -> Decision {
+    fn decide_on_dead(&self, rules: &Rules, dead: &ServerUsage, spares: usize) -> Decision {
         let silent_s = dead.silent_ms.unwrap_or(0) / 1000;
         if dead.silent_ms.is_none_or(|silent| silent < rules.serviceout_after_ms) {
             return Decision::Wait(format!(
@@ -116,40 +122,46 @@ impl Scaler {
         }
     }
 
-    fn about_high(&self, rules: &Rules, look: &UsageSample, spares: usize, why: String) -> Decision {
-        if let Some(rest_ms) = rest_ms(self.high_since_ms, look.at_ms, rules.for_ms) {
-            return Decision::Wait(format!("{why}; growing if this lasts another {} s", rest_ms / 1000));
+    fn decide_on_high_load(
+        &self,
+        rules: &Rules,
+        sample: &UsageSample,
+        spares: usize,
+        reason: String,
+    ) -> Decision {
+        if let Some(rest_ms) = remaining_ms(self.high_since_ms, sample.at_ms, rules.for_ms) {
+            return Decision::Wait(format!("{reason}; growing if this lasts another {} s", rest_ms / 1000));
         }
-        if look.servers.len() >= rules.max {
-            Decision::Wait(format!("{why}, but --max is {}", servers(rules.max)))
+        if sample.servers.len() >= rules.max {
+            Decision::Wait(format!("{reason}, but --max is {}", servers(rules.max)))
         } else {
-            grow(why, spares)
+            grow(reason, spares)
         }
     }
 
-    fn about_low(&self, rules: &Rules, look: &UsageSample) -> Decision {
-        let count = look.servers.len();
+    fn decide_on_low_load(&self, rules: &Rules, sample: &UsageSample) -> Decision {
+        let count = sample.servers.len();
         if self.low_since_ms.is_none() {
             return Decision::Wait("no change needed".into());
         }
         if count <= rules.min {
             return Decision::Wait(format!("usage is low, but --min is {}", servers(rules.min)));
         }
-        if let Some(rest_ms) = rest_ms(self.low_since_ms, look.at_ms, rules.for_ms) {
+        if let Some(rest_ms) = remaining_ms(self.low_since_ms, sample.at_ms, rules.for_ms) {
             return Decision::Wait(format!(
                 "{} would be enough; shrinking if this lasts another {} s",
                 servers(count - 1),
                 rest_ms / 1000
             ));
         }
-        let Some(last) = look.servers.iter().max_by_key(|server| server.number) else {
+        let Some(last) = sample.servers.iter().max_by_key(|server| server.number) else {
             return Decision::Wait("no server".into());
         };
         Decision::Shrink { number: last.number, why: format!("{} would be enough", servers(count - 1)) }
     }
 
-    fn rest_of_cooldown_ms(&self, rules: &Rules, now_ms: u64) -> Option<u64> {
-        self.changed_ms.and_then(|changed| rest_ms(Some(changed), now_ms, rules.cooldown_ms))
+    fn cooldown_left_ms(&self, rules: &Rules, now_ms: u64) -> Option<u64> {
+        self.changed_ms.and_then(|changed| remaining_ms(Some(changed), now_ms, rules.cooldown_ms))
     }
 }
 
@@ -169,10 +181,10 @@ fn remember(since: &mut Option<u64>, is_so: bool, now_ms: u64) {
     *since = if is_so { since.or(Some(now_ms)) } else { None };
 }
 
-/// Returns how much of a period of `whole_ms` that began at `since_ms` is left, or `None` if it is over.
-fn rest_ms(since_ms: Option<u64>, now_ms: u64, whole_ms: u64) -> Option<u64> {
+/// Returns how much of a period of `saturating_ms` that began at `since_ms` is left, or `None` if it is over.
+fn remaining_ms(since_ms: Option<u64>, now_ms: u64, period_ms: u64) -> Option<u64> {
     let passed = now_ms.saturating_sub(since_ms.unwrap_or(now_ms));
-    whole_ms.checked_sub(passed).filter(|rest| *rest > 0)
+    period_ms.checked_sub(passed).filter(|rest| *rest > 0)
 }
 
 // Names that releases up to 0.2.0 made public.

@@ -52,7 +52,7 @@ impl Rules {
 
     /// Validates the rules and returns the first error.
     pub fn check(&self) -> Result<(), BadRules> {
-        let bad = |what: String| Err(BadRules(what));
+        let bad = |message: String| Err(BadRules(message));
         if self.min == 0 || self.max < self.min {
             return bad(format!("--min {} --max {}: --min must be between 1 and --max", self.min, self.max));
         }

@@ -55,9 +55,9 @@ impl Model {
             operations_per_s: dead.is_none().then_some(operations / up),
         };
         let busy = (self.now_ms < self.merging_until_ms).then(|| "data moves".to_owned());
-        let look =
+        let sample =
             UsageSample { at_ms: self.now_ms, servers: self.servers.iter().map(server).collect(), busy };
-        let decision = self.scaler.decide(&self.rules, &look, self.spares);
+        let decision = self.scaler.decide(&self.rules, &sample, self.spares);
         self.carry_out(&decision);
         decision
     }
@@ -65,14 +65,14 @@ impl Model {
     fn carry_out(&mut self, decision: &Decision) {
         match decision {
             Decision::Wait(_) => return,
-            Decision::Grow { .. } => self.come(),
+            Decision::Grow { .. } => self.add_server(),
             Decision::Shrink { number, .. } => {
                 self.servers.retain(|(other, _)| other != number);
                 self.spares += 1;
             }
             Decision::Replace { number, .. } => {
                 self.servers.retain(|(other, _)| other != number);
-                self.come();
+                self.add_server();
             }
         }
         assert!(self.now_ms >= self.merging_until_ms, "a change while data moves: {decision:?}");
@@ -80,7 +80,7 @@ impl Model {
         self.changes.push((self.now_ms, decision.clone()));
     }
 
-    fn come(&mut self) {
+    fn add_server(&mut self) {
         assert!(self.spares > 0, "no spare is left");
         self.spares -= 1;
         self.servers.push((MemberNo(self.next), None));
@@ -143,8 +143,8 @@ fn autoscaling_follows_a_week_of_load_within_its_bounds_and_never_flaps() {
     }
     // The cluster grows and shrinks once a day, and never reverses direction within an hour.
     for pair in model.changes.windows(2) {
-        let turns = grows(&pair[0].1) != grows(&pair[1].1);
-        assert!(!turns || pair[1].0 - pair[0].0 > HOUR_MS, "it flaps: {pair:?}");
+        let reverses = grows(&pair[0].1) != grows(&pair[1].1);
+        assert!(!reverses || pair[1].0 - pair[0].0 > HOUR_MS, "it flaps: {pair:?}");
     }
 }
 
@@ -205,8 +205,8 @@ fn one_dead_server_is_replaced_after_the_timeout_even_in_cool_down_but_two_are_n
         let decision = model.step(25_000, 30);
         assert!(matches!(decision, Decision::Wait(_)));
     }
-    let Decision::Wait(why) = model.step(25_000, 30) else { panic!("a change") };
-    assert!(why.ends_with("there is no spare"), "{why}");
+    let Decision::Wait(reason) = model.step(25_000, 30) else { panic!("a change") };
+    assert!(reason.ends_with("there is no spare"), "{reason}");
 
     let mut model = Model::of(by_load(3, 9), 5, 4);
     (model.servers[0].1, model.servers[1].1) = (Some(0), Some(0));
@@ -260,8 +260,8 @@ fn missing_measurements_never_cause_a_shrink() {
         operations_per_s: None,
     };
     for at_ms in (0..DAY_MS).step_by(STEP_MS as usize) {
-        let look = UsageSample { at_ms, servers: (0..5).map(server).collect(), busy: None };
-        let decision = scaler.decide(&by_load(3, 9), &look, 3);
+        let sample = UsageSample { at_ms, servers: (0..5).map(server).collect(), busy: None };
+        let decision = scaler.decide(&by_load(3, 9), &sample, 3);
         assert_eq!(decision, Decision::Wait("no change needed".into()));
     }
 }
@@ -269,8 +269,8 @@ fn missing_measurements_never_cause_a_shrink() {
 #[test]
 fn rules_that_contradict_themselves_are_refused() {
     let check = |rules: Rules, want: &str| {
-        let said = rules.check().map_err(|bad| bad.to_string());
-        assert!(said.as_ref().is_err_and(|said| said.contains(want)), "{said:?}");
+        let result = rules.check().map_err(|bad| bad.to_string());
+        assert!(result.as_ref().is_err_and(|result| result.contains(want)), "{result:?}");
     };
     check(Rules::between(0, 3), "--min 0");
     check(Rules::between(4, 3), "--max 3");

@@ -81,8 +81,8 @@ impl UsageSample {
             && load
     }
 
-    fn fullest(&self, of: impl Fn(&ServerUsage) -> Option<u64>) -> Option<(MemberNo, u64)> {
-        let known = self.servers.iter().filter_map(|server| Some((server.number, of(server)?)));
+    fn fullest(&self, metric: impl Fn(&ServerUsage) -> Option<u64>) -> Option<(MemberNo, u64)> {
+        let known = self.servers.iter().filter_map(|server| Some((server.number, metric(server)?)));
         known.max_by_key(|(_, percent)| *percent)
     }
 
@@ -131,8 +131,8 @@ pub fn look(
 fn busy(facts: &RingFacts<'_>) -> Option<String> {
     let view = facts.view;
     if let Some(operation) = &view.operation {
-        let (holder, what) = (&operation.holder, &operation.what);
-        return Some(format!("{holder} is changing members: {what}; if that was interrupted: resume"));
+        let (holder, text) = (&operation.holder, &operation.what);
+        return Some(format!("{holder} is changing members: {text}; if that was interrupted: resume"));
     }
     if view.merge.is_some() || !view.splits.pending.is_empty() {
         return Some("data is moving".into());

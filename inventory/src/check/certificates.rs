@@ -4,7 +4,7 @@ use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_cluster::certificate::ISSUER_RENEW_DAYS;
 
 use super::{Finding, Grade, finding};
-use crate::certificate_expiry::{certificate_words, days_left};
+use crate::certificate_expiry::{days_left, describe_certificate};
 use crate::edit::counted;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostFacts, NodeView, ObservedState};
@@ -30,8 +30,8 @@ pub(super) fn certificates(inventory: &Inventory, address: &HostAddress, facts: 
         installed.iter().filter_map(|node| renewal(address, node, &facts.node(node))).collect();
     let found = |node: NodeName| {
         let days = facts.node(&node).certificate_days;
-        let (grade, words) = (grade(days), certificate_words(days));
-        let finding = finding(address, grade, "certificate", format!("{node}: {words}"));
+        let (grade, text) = (grade(days), describe_certificate(days));
+        let finding = finding(address, grade, "certificate", format!("{node}: {text}"));
         match grade {
             Grade::Ok => finding,
             _ => finding.advise(renew_command(&node, &facts.node(&node))),
@@ -52,8 +52,8 @@ pub fn joined(
         let address = slave.address.as_deref()?.parse().ok()?;
         let days = Some(days_left(slave.certificate_until_s?, now_s));
         let node = NodeName::Slave(cluster.clone(), slave.id);
-        let (grade, words) = (grade(days), certificate_words(days));
-        let found = finding(&address, grade, "certificate", format!("{node}, not adopted: {words}"));
+        let (grade, text) = (grade(days), describe_certificate(days));
+        let found = finding(&address, grade, "certificate", format!("{node}, not adopted: {text}"));
         Some(match grade {
             Grade::Ok => found,
             _ => found.advise(format!("see its log on {address}: a slave renews its certificate by itself; or adopt slave -n {cluster} --id {} --host {address}", slave.id)),
@@ -64,9 +64,9 @@ pub fn joined(
 
 /// Returns a warning if the node's certificate would not be renewed automatically.
 fn renewal(address: &HostAddress, node: &NodeName, view: &NodeView) -> Option<Finding> {
-    let trouble = view.status.as_ref().and_then(|status| status.certificate.as_ref()?.trouble.clone());
-    let why = match (trouble, node.is_server(), view.issuer_days) {
-        (Some(trouble), ..) => format!("its certificate was not renewed: {trouble}"),
+    let problem = view.status.as_ref().and_then(|status| status.certificate.as_ref()?.trouble.clone());
+    let reason = match (problem, node.is_server(), view.issuer_days) {
+        (Some(problem), ..) => format!("its certificate was not renewed: {problem}"),
         (None, true, None) => "it has no issuer, so only deploy renews certificates".into(),
         (None, true, Some(days)) if days < ISSUER_RENEW_DAYS => {
             format!(
@@ -79,5 +79,5 @@ fn renewal(address: &HostAddress, node: &NodeName, view: &NodeView) -> Option<Fi
     let name = node.cluster();
     let renew = renew_command(node, view);
     let advice = format!("{renew}; if an earlier release created the authority: tls rotate -n {name} --ca");
-    Some(finding(address, Grade::Warn, "certificate", format!("{node}: {why}")).advise(advice))
+    Some(finding(address, Grade::Warn, "certificate", format!("{node}: {reason}")).advise(advice))
 }

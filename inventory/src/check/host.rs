@@ -14,7 +14,7 @@ use crate::system_user::runs_as;
 /// A larger clock offset gets a warning, although everything works.
 const CLOCK_OFFSET_WARN_MS: i64 = 500;
 /// The uncertainty of the clock offset is shown only if it is at least this many milliseconds.
-const CLOCK_DOUBT_TOLD_MS: i64 = 100;
+const CLOCK_UNCERTAINTY_SHOWN_MS: i64 = 100;
 /// Below this a busy cluster may fill the disk before an operator notices.
 const DISK_FREE_WARN_BYTES: u64 = 2 * 1024 * 1024 * 1024;
 /// Below this a server cannot create its log.
@@ -25,8 +25,8 @@ const INODES_FREE_FAIL: u64 = 1000;
 
 pub(super) fn login(address: &HostAddress, facts: &HostFacts, host: Option<&Host>) -> Vec<Finding> {
     let is_local = host.is_some_and(|host| host.local);
-    let way = if is_local { "this machine" } else { "over SSH" };
-    let mut findings = vec![finding(address, Grade::Ok, "login", format!("as {}, {way}", facts.user))];
+    let method = if is_local { "this machine" } else { "over SSH" };
+    let mut findings = vec![finding(address, Grade::Ok, "login", format!("as {}, {method}", facts.user))];
     if let Some(host) = host.filter(|_| !is_local) {
         findings.push(if !host.host_key.is_empty() {
             finding(address, Grade::Ok, "host key", "pinned")
@@ -39,7 +39,7 @@ pub(super) fn login(address: &HostAddress, facts: &HostFacts, host: Option<&Host
 
 pub(super) fn architecture_of(address: &HostAddress, facts: &HostFacts, program: &Program) -> Finding {
     match program.refusal(address, facts) {
-        Some(refusal) => Finding::of(address, "architecture", &refusal),
+        Some(refusal) => Finding::from_refusal(address, "architecture", &refusal),
         None => {
             finding(address, Grade::Ok, "architecture", format!("{}, {}", facts.architecture, facts.kernel))
         }
@@ -49,11 +49,13 @@ pub(super) fn architecture_of(address: &HostAddress, facts: &HostFacts, program:
 pub(super) fn clock(address: &HostAddress, facts: &HostFacts) -> Finding {
     let offset_ms = facts.clock_offset_ms;
     let detail = match facts.clock_doubt_ms {
-        ..CLOCK_DOUBT_TOLD_MS => format!("{offset_ms:+} ms from ours"),
-        doubt_ms => format!("{offset_ms:+} ms from ours, give or take {doubt_ms} ms"),
+        ..CLOCK_UNCERTAINTY_SHOWN_MS => format!("{offset_ms:+} ms from ours"),
+        uncertainty_ms => format!("{offset_ms:+} ms from ours, give or take {uncertainty_ms} ms"),
     };
     match facts.clock_is_off_by_ms() {
-        n if n > CLOCK_OFFSET_MAX_MS => Finding::of(address, "clock", &Refusal::clock(address, offset_ms)),
+        n if n > CLOCK_OFFSET_MAX_MS => {
+            Finding::from_refusal(address, "clock", &Refusal::clock(address, offset_ms))
+        }
         n if n > CLOCK_OFFSET_WARN_MS => finding(address, Grade::Warn, "clock", detail)
             .advise(format!("synchronise the clock of {address} (chrony or systemd-timesyncd)")),
         _ => finding(address, Grade::Ok, "clock", detail),
@@ -61,7 +63,8 @@ pub(super) fn clock(address: &HostAddress, facts: &HostFacts) -> Finding {
 }
 
 pub(super) fn directory(inventory: &Inventory, address: &HostAddress, facts: &HostFacts) -> Vec<Finding> {
-    let (root, failure) = (&facts.root, |refusal: Refusal| Finding::of(address, "directory", &refusal));
+    let (root, failure) =
+        (&facts.root, |refusal: Refusal| Finding::from_refusal(address, "directory", &refusal));
     if facts.root_is_foreign {
         return vec![failure(Refusal::foreign_root(address, root))];
     }
@@ -91,23 +94,23 @@ pub(super) fn directory(inventory: &Inventory, address: &HostAddress, facts: &Ho
 /// and may still serve the old cluster.
 pub(super) fn left_behind(inventory: &Inventory, address: &HostAddress, facts: &HostFacts) -> Vec<Finding> {
     let removed = inventory.clusters.keys().flat_map(|name| inventory.removed_of(name));
-    let here = removed.filter(|node| inventory.host_of(node).as_ref() == Some(address));
+    let on_host = removed.filter(|node| inventory.host_of(node).as_ref() == Some(address));
     let fix = format!("check host {address} --fix");
-    let told = here.filter(|node| facts.node(node).exists).map(|node| {
+    let findings = on_host.filter(|node| facts.node(node).exists).map(|node| {
         let (name, dir) = (node.cluster(), node_dir(&facts.root, &node));
         if facts.node(&node).is_running() {
-            let what = format!("{node} runs, but was removed from {name}");
-            return finding(address, Grade::Warn, "directory", what)
+            let message = format!("{node} runs, but was removed from {name}");
+            return finding(address, Grade::Warn, "directory", message)
                 .advise(format!("on {address}: {dir}/dkcd stop --dir {dir}, then delete {dir}"));
         }
-        let what = format!("{node} was removed from {name}: delete {dir} when its data is not needed");
-        finding(address, Grade::Ok, "directory", what).advise(&fix)
+        let message = format!("{node} was removed from {name}: delete {dir} when its data is not needed");
+        finding(address, Grade::Ok, "directory", message).advise(&fix)
     });
     let parts = facts.leftovers.iter().map(|path| {
         finding(address, Grade::Ok, "directory", format!("{path} is left over from an interrupted step"))
             .advise(&fix)
     });
-    told.chain(parts).collect()
+    findings.chain(parts).collect()
 }
 
 /// Warns if different clusters on one host are not isolated from each other. Nodes that run as the login user
@@ -123,7 +126,7 @@ pub(super) fn isolation(inventory: &Inventory, address: &HostAddress, facts: &Ho
     };
     let (own, shared, user) = (names(&own), names(&shared), &facts.user);
     let others: Vec<&str> = own.iter().filter(|name| !shared.contains(name)).map(String::as_str).collect();
-    let what = match (shared.len(), others.is_empty()) {
+    let message = match (shared.len(), others.is_empty()) {
         (0, _) | (1, true) => return None,
         (1, false) => format!(
             "nodes of {} run as the login user {user}: an attacker who controls one can control the \
@@ -137,13 +140,15 @@ pub(super) fn isolation(inventory: &Inventory, address: &HostAddress, facts: &Ho
         ),
     };
     let advice = match &facts.login_user_only {
-        Some(why) => format!("put clusters that must not trust each other on different hosts; here {why}"),
+        Some(reason) => {
+            format!("put clusters that must not trust each other on different hosts; here {reason}")
+        }
         None if facts.service == ServiceManager::SystemdSystem => {
             "replace these servers one by one: a newly installed node gets a user of its own".into()
         }
         None => "put clusters that must not trust each other on different hosts".into(),
     };
-    Some(finding(address, Grade::Warn, "isolation", what).advise(advice))
+    Some(finding(address, Grade::Warn, "isolation", message).advise(advice))
 }
 
 pub(super) fn disk(address: &HostAddress, facts: &HostFacts) -> Finding {
@@ -152,13 +157,13 @@ pub(super) fn disk(address: &HostAddress, facts: &HostFacts) -> Finding {
             .advise("delete small files on that file system");
     }
     let free = facts.disk_free_bytes;
-    let what = format!("{} free below {}", dkc_base::units::format_size(free), facts.root);
+    let message = format!("{} free below {}", dkc_base::units::format_size(free), facts.root);
     let grade = match free {
         n if n < DISK_FREE_FAIL_BYTES => Grade::Fail,
         n if n < DISK_FREE_WARN_BYTES => Grade::Warn,
         _ => Grade::Ok,
     };
-    let found = finding(address, grade, "disk", what);
+    let found = finding(address, grade, "disk", message);
     match grade {
         Grade::Ok => found,
         _ => found.advise(format!("free space below {} on {address}", facts.root)),
@@ -166,10 +171,11 @@ pub(super) fn disk(address: &HostAddress, facts: &HostFacts) -> Finding {
 }
 
 pub(super) fn service(address: &HostAddress, facts: &HostFacts) -> Finding {
-    let ok = |what: &str| finding(address, Grade::Ok, "service", what);
-    let warn = |why: &str| finding(address, Grade::Warn, "service", format!("no usable systemd: {why}"));
+    let ok = |message: &str| finding(address, Grade::Ok, "service", message);
+    let warn =
+        |reason: &str| finding(address, Grade::Warn, "service", format!("no usable systemd: {reason}"));
     let cron = facts.obstacles.iter().find_map(|obstacle| match obstacle {
-        Obstacle::Cron(lack) => Some(way_to_cron(*lack, &facts.user)),
+        Obstacle::Cron(problem) => Some(cron_advice(*problem, &facts.user)),
         _ => None,
     });
     match facts.service {
@@ -189,15 +195,15 @@ pub(super) fn service(address: &HostAddress, facts: &HostFacts) -> Finding {
                 .advise(format!("once, before the deploy: sudo loginctl enable-linger {}", facts.user))
         }
         ServiceManager::Cron | ServiceManager::Supervise => {
-            let cron = cron.map(|way| format!(", or {way}")).unwrap_or_default();
+            let cron = cron.map(|method| format!(", or {method}")).unwrap_or_default();
             warn("dkcd runs its own supervisor")
                 .advise(format!("nodes do not restart after a reboot; run start cluster{cron}"))
         }
     }
 }
 
-fn way_to_cron(lack: CronProblem, user: &str) -> String {
-    match lack {
+fn cron_advice(problem: CronProblem, user: &str) -> String {
+    match problem {
         CronProblem::Missing => "install cron".into(),
         CronProblem::Refused => {
             format!("allow {user} a crontab (cron.allow; on Alpine: apk add busybox-suid)")
@@ -209,14 +215,14 @@ fn way_to_cron(lack: CronProblem, user: &str) -> String {
 }
 
 pub(super) fn tools(address: &HostAddress, facts: &HostFacts) -> Option<Finding> {
-    missing_tools(address, facts).map(|refusal| Finding::of(address, "tools", &refusal))
+    missing_tools(address, facts).map(|refusal| Finding::from_refusal(address, "tools", &refusal))
 }
 
 /// Reports the obstacles that no other finding covers.
 pub(super) fn obstacles(address: &HostAddress, facts: &HostFacts) -> Vec<Finding> {
     let HostFacts { root, user, .. } = facts;
-    let told = facts.obstacles.iter().filter_map(|obstacle| {
-        let (topic, what, advice) = match obstacle {
+    let findings = facts.obstacles.iter().filter_map(|obstacle| {
+        let (topic, message, advice) = match obstacle {
             Obstacle::RootInMemory => (
                 "disk",
                 format!("{root} is in memory: a reboot deletes the nodes and their data"),
@@ -250,9 +256,9 @@ pub(super) fn obstacles(address: &HostAddress, facts: &HostFacts) -> Vec<Finding
                 return None;
             }
         };
-        Some(finding(address, Grade::Warn, topic, what).advise(advice))
+        Some(finding(address, Grade::Warn, topic, message).advise(advice))
     });
-    told.collect()
+    findings.collect()
 }
 
 /// Warns if two host addresses belong to one machine. They look like independent hosts but fail together.

@@ -49,8 +49,8 @@ pub struct Finding {
     pub advice: Option<String>,
 }
 
-fn finding(host: &HostAddress, grade: Grade, topic: &'static str, what: impl Into<String>) -> Finding {
-    Finding { host: host.clone(), grade, topic, what: what.into(), advice: None }
+fn finding(host: &HostAddress, grade: Grade, topic: &'static str, message: impl Into<String>) -> Finding {
+    Finding { host: host.clone(), grade, topic, what: message.into(), advice: None }
 }
 
 impl Finding {
@@ -60,10 +60,10 @@ impl Finding {
     }
 
     /// Converts a plan's refusal into a `fail` finding with the same message and its first line of advice.
-    fn of(host: &HostAddress, topic: &'static str, refusal: &Refusal) -> Finding {
-        let what = refusal.to_string();
-        let what = what.strip_prefix(&format!("{host}: ")).unwrap_or(&what).to_owned();
-        Finding { advice: refusal.advice().into_iter().next(), ..finding(host, Grade::Fail, topic, what) }
+    fn from_refusal(host: &HostAddress, topic: &'static str, refusal: &Refusal) -> Finding {
+        let message = refusal.to_string();
+        let message = message.strip_prefix(&format!("{host}: ")).unwrap_or(&message).to_owned();
+        Finding { advice: refusal.advice().into_iter().next(), ..finding(host, Grade::Fail, topic, message) }
     }
 }
 
@@ -79,10 +79,12 @@ pub fn check(
     for address in hosts {
         match observed.hosts.get(address) {
             None => findings.push(finding(address, Grade::Fail, "login", "not queried")),
-            Some(HostView::Silent { kind, message }) => findings.push(silence(address, *kind, message)),
+            Some(HostView::Silent { kind, message }) => {
+                findings.push(unreachable_finding(address, *kind, message))
+            }
             Some(HostView::Facts(facts)) => {
                 let entry = inventory.host(address);
-                let begun = findings.len();
+                let first_index = findings.len();
                 findings.extend(host::login(address, facts, entry.as_deref()));
                 findings.push(host::architecture_of(address, facts, program));
                 findings.push(host::clock(address, facts));
@@ -95,10 +97,11 @@ pub fn check(
                 findings.extend(network::ports(inventory, address, facts));
                 findings.extend(certificates::certificates(inventory, address, facts));
                 findings.extend(network::mesh(inventory, observed, address, facts));
-                let known: Vec<String> = findings[begun..].iter().map(|found| found.what.clone()).collect();
-                let is_new = |found: &&Finding| !known.iter().any(|what| found.what.ends_with(what.as_str()));
-                let here = of_nodes.iter().filter(|found| found.host == *address);
-                findings.extend(here.filter(is_new).cloned());
+                let known: Vec<String> =
+                    findings[first_index..].iter().map(|found| found.what.clone()).collect();
+                let is_new = |found: &&Finding| !known.iter().any(|text| found.what.ends_with(text.as_str()));
+                let on_host = of_nodes.iter().filter(|found| found.host == *address);
+                findings.extend(on_host.filter(is_new).cloned());
                 findings.extend(host::isolation(inventory, address, facts));
                 findings.extend(host::same_machine(observed, address, facts));
             }
@@ -112,11 +115,11 @@ pub fn worst(findings: &[Finding]) -> Grade {
     findings.iter().map(|finding| finding.grade).max().unwrap_or(Grade::Ok)
 }
 
-fn silence(address: &HostAddress, kind: Silence, message: &str) -> Finding {
+fn unreachable_finding(address: &HostAddress, kind: Silence, message: &str) -> Finding {
     let topic = match kind {
         Silence::HostKeyUnknown | Silence::HostKeyChanged => "host key",
         _ => "login",
     };
     let refusal = Refusal::silent(address, kind, message);
-    Finding::of(address, topic, &refusal).advise(silent_advice(address, kind, message))
+    Finding::from_refusal(address, topic, &refusal).advise(silent_advice(address, kind, message))
 }

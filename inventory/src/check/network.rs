@@ -20,7 +20,8 @@ pub(super) fn ports(inventory: &Inventory, address: &HostAddress, facts: &HostFa
     for node in inventory.nodes_on(address) {
         for (place, port) in listeners(inventory, &node) {
             let runs = facts.node(&node).is_running();
-            let found = |grade, what: String| finding(address, grade, "port", format!("{port}: {what}"));
+            let found =
+                |grade, message: String| finding(address, grade, "port", format!("{port}: {message}"));
             findings.push(match facts.listener_on(&place, port) {
                 Some(_) if runs => found(Grade::Ok, format!("{node} is listening")),
                 // If the host lists no ports at all, not even sshd's, it cannot report them.
@@ -37,7 +38,9 @@ pub(super) fn ports(inventory: &Inventory, address: &HostAddress, facts: &HostFa
                         .advise(format!("use a higher port, or: {sysctl}"))
                 }
                 None => found(Grade::Ok, format!("free for {node}")),
-                Some(by) => Finding::of(address, "port", &Refusal::port_taken(address, port, by)),
+                Some(listener) => {
+                    Finding::from_refusal(address, "port", &Refusal::port_taken(address, port, listener))
+                }
             });
         }
     }
@@ -60,8 +63,8 @@ pub fn wanted_reaches(inventory: &Inventory, host: &HostAddress) -> BTreeSet<Nod
     let clusters: BTreeSet<_> = inventory.nodes_on(host).iter().map(|node| node.cluster().clone()).collect();
     let clusters = clusters.iter().filter_map(|name| inventory.clusters.get(name));
     let servers = clusters.flat_map(|cluster| tried_by(inventory, host, &cluster.servers));
-    let is_asked = |address: &NodeAddress| address.host != *host || host.ip().is_none();
-    servers.map(|server| server.address.clone()).filter(is_asked).collect()
+    let is_probed = |address: &NodeAddress| address.host != *host || host.ip().is_none();
+    servers.map(|server| server.address.clone()).filter(is_probed).collect()
 }
 
 /// Selects the servers that `host` probes. In a large cluster these are an evenly spaced sample plus all
@@ -86,26 +89,26 @@ pub(super) fn mesh(
     facts: &HostFacts,
 ) -> Vec<Finding> {
     let wanted = wanted_reaches(inventory, address);
-    let asked: BTreeMap<&NodeAddress, bool> =
+    let probed: BTreeMap<&NodeAddress, bool> =
         wanted.iter().filter_map(|to| Some((to, *facts.reaches.get(&to.to_string())?))).collect();
     // Only the target host can report whether a process listens on that port.
-    let standing = |to: &NodeAddress| {
+    let state_of = |to: &NodeAddress| {
         let facts = observed.facts(&to.host).filter(|facts| !facts.listening.is_empty())?;
         Some(match facts.listener_on(to.host.as_str(), to.port) {
             Some(_) => ", which is listening",
             None => ", where nothing listens yet",
         })
     };
-    let mut findings: Vec<Finding> = asked
+    let mut findings: Vec<Finding> = probed
         .iter()
         .filter(|(_, reaches)| !**reaches)
         .map(|(to, _)| {
-            let told = finding(address, Grade::Fail, "mesh", format!("cannot reach {to}"));
-            let standing = standing(to).unwrap_or_default();
-            let opening = opening(observed, to).unwrap_or_default();
+            let failure = finding(address, Grade::Fail, "mesh", format!("cannot reach {to}"));
+            let state_of = state_of(to).unwrap_or_default();
+            let opening = open_port_command(observed, to).unwrap_or_default();
             let allow =
-                format!("allow connections from {address} to {to}{standing} (firewall, routing){opening}");
-            told.advise(match to.host.ip() {
+                format!("allow connections from {address} to {to}{state_of} (firewall, routing){opening}");
+            failure.advise(match to.host.ip() {
                 Some(_) => allow,
                 None => {
                     format!("make sure that {address} resolves {} (DNS, /etc/hosts), and {allow}", to.host)
@@ -113,20 +116,20 @@ pub(super) fn mesh(
             })
         })
         .collect();
-    if findings.is_empty() && !asked.is_empty() {
+    if findings.is_empty() && !probed.is_empty() {
         let is_large = |node: &NodeName| inventory.clusters[node.cluster()].servers.len() > TRIED_MAX;
         let of_more = if inventory.nodes_on(address).iter().any(is_large) { " that it tried" } else { "" };
-        let what = match asked.len() {
+        let message = match probed.len() {
             1 => "can reach the 1 server that it needs".to_owned(),
             count => format!("can reach all {count} servers{of_more}"),
         };
-        findings.push(finding(address, Grade::Ok, "mesh", what));
+        findings.push(finding(address, Grade::Ok, "mesh", message));
     }
     findings
 }
 
 /// Returns the command that opens a server's port, if its host runs a known firewall.
-fn opening(observed: &ObservedState, NodeAddress { host, port }: &NodeAddress) -> Option<String> {
+fn open_port_command(observed: &ObservedState, NodeAddress { host, port }: &NodeAddress) -> Option<String> {
     let command = observed.facts(host)?.obstacles.iter().find_map(|obstacle| match obstacle {
         Obstacle::Firewall(Firewall::Firewalld) => {
             Some(format!("firewall-cmd --permanent --add-port={port}/tcp && firewall-cmd --reload"))

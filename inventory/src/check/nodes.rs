@@ -18,31 +18,31 @@ pub(super) fn nodes(
 ) -> Vec<Finding> {
     let nodes = hosts.iter().flat_map(|host| inventory.nodes_on(host));
     let clusters: BTreeSet<ClusterName> = nodes.map(|node| node.cluster().clone()).collect();
-    let is_founded = |name: &ClusterName| inventory.clusters.get(name).is_some_and(|c| c.founded);
+    let is_bootstrapped = |name: &ClusterName| inventory.clusters.get(name).is_some_and(|c| c.founded);
     let of_cluster = |name: ClusterName| {
-        let troubles = troubles_of(inventory, observed, &name).into_iter();
+        let problems = troubles_of(inventory, observed, &name).into_iter();
         let found: Vec<Finding> =
-            troubles.filter_map(|trouble| found(inventory, observed, hosts, &name, trouble)).collect();
+            problems.filter_map(|problem| to_finding(inventory, observed, hosts, &name, problem)).collect();
         found
     };
-    clusters.into_iter().filter(is_founded).flat_map(of_cluster).collect()
+    clusters.into_iter().filter(is_bootstrapped).flat_map(of_cluster).collect()
 }
 
-fn found(
+fn to_finding(
     inventory: &Inventory,
     observed: &ObservedState,
     hosts: &BTreeSet<HostAddress>,
     name: &ClusterName,
-    trouble: HealthProblem,
+    problem: HealthProblem,
 ) -> Option<Finding> {
-    let node = trouble.node(name);
+    let node = problem.node(name);
     let nodes = match &node {
         Some(node) if inventory.host_of(node).is_some() => vec![node.clone()],
         // A member that the inventory lacks has no host to list it under.
         _ => inventory.servers_of(name),
     };
-    let mut places = nodes.iter().filter_map(|node| inventory.host_of(node));
-    let host = places.find(|host| hosts.contains(host) && observed.facts(host).is_some())?;
+    let mut node_hosts = nodes.iter().filter_map(|node| inventory.host_of(node));
+    let host = node_hosts.find(|host| hosts.contains(host) && observed.facts(host).is_some())?;
     let (topic, subject) = match &node {
         Some(node @ NodeName::Server(..)) => ("server", node.to_string()),
         Some(node @ NodeName::Slave(..)) => ("slave", node.to_string()),
@@ -55,13 +55,13 @@ fn found(
         })
     };
     let is_stopped_on_purpose = nodes.iter().all(is_at_rest);
-    let grade = match trouble.severity {
+    let grade = match problem.severity {
         Severity::Outage if !is_stopped_on_purpose => Grade::Fail,
         Severity::Weak if topic != "slave" && !is_stopped_on_purpose => Grade::Fail,
         _ => Grade::Warn,
     };
     Some(Finding {
-        advice: trouble.advice,
-        ..finding(&host, grade, topic, format!("{subject}: {}", trouble.what))
+        advice: problem.advice,
+        ..finding(&host, grade, topic, format!("{subject}: {}", problem.what))
     })
 }

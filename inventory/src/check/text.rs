@@ -28,19 +28,19 @@ pub fn brief_text(findings: &[Finding]) -> String {
     if hosts <= LISTED_MAX {
         return text(findings);
     }
-    let mut alike: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    let mut groups: BTreeMap<_, Vec<&str>> = BTreeMap::new();
     for found in findings.iter().filter(|found| found.grade != Grade::Ok) {
-        let words = lines(found).replace(&format!(" {} ", found.host), " <host> ");
-        alike.entry((Reverse(found.grade), words)).or_default().push(found.host.as_str());
+        let message = lines(found).replace(&format!(" {} ", found.host), " <host> ");
+        groups.entry((Reverse(found.grade), message)).or_default().push(found.host.as_str());
     }
     let mut out = String::new();
-    for ((_, words), hosts) in alike {
+    for ((_, message), hosts) in groups {
         match hosts[..] {
-            [host] => out.push_str(&format!("{host}\n{}", words.replace("<host>", host))),
+            [host] => out.push_str(&format!("{host}\n{}", message.replace("<host>", host))),
             [first, second, _, _, ..] => {
-                out.push_str(&format!("{first}, {second} and {} more\n{words}", hosts.len() - 2));
+                out.push_str(&format!("{first}, {second} and {} more\n{message}", hosts.len() - 2));
             }
-            _ => out.push_str(&format!("{}\n{words}", hosts.join(", "))),
+            _ => out.push_str(&format!("{}\n{message}", hosts.join(", "))),
         }
     }
     format!("{out}{hosts} hosts (--long lists all): {}", totals(findings))

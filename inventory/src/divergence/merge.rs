@@ -17,12 +17,13 @@ pub(super) fn with_own_changes(
     wanted: &NodeConfig,
 ) -> Option<NodeConfig> {
     let [base, written, wanted] = [base, written, wanted].map(|config| serde_yaml::to_value(config).ok());
-    let text = serde_yaml::to_string(&merged(base.as_ref(), written.as_ref(), wanted.as_ref())?).ok()?;
+    let text =
+        serde_yaml::to_string(&merge_values(base.as_ref(), written.as_ref(), wanted.as_ref())?).ok()?;
     NodeConfig::parse(&text, layout::CONFIG).ok()
 }
 
 /// Merges maps by key and pairs by their listen address. `None` stands for an absent value.
-fn merged(base: Option<&Value>, theirs: Option<&Value>, ours: Option<&Value>) -> Option<Value> {
+fn merge_values(base: Option<&Value>, theirs: Option<&Value>, ours: Option<&Value>) -> Option<Value> {
     if ours == base {
         return theirs.cloned();
     }
@@ -31,7 +32,7 @@ fn merged(base: Option<&Value>, theirs: Option<&Value>, ours: Option<&Value>) ->
             let keys = ours.keys().chain(theirs.keys().filter(|key| !ours.contains_key(*key)));
             let field = |key: &Value| {
                 let base = base.and_then(|base| base.get(key));
-                Some((key.clone(), merged(base, theirs.get(key), ours.get(key))?))
+                Some((key.clone(), merge_values(base, theirs.get(key), ours.get(key))?))
             };
             Some(Value::Mapping(keys.filter_map(field).collect()))
         }
@@ -39,7 +40,8 @@ fn merged(base: Option<&Value>, theirs: Option<&Value>, ours: Option<&Value>) ->
             if our_pairs.iter().chain(their_pairs).all(|item| item.get(LISTEN).is_some()) =>
         {
             let added = their_pairs.iter().filter(|pair| same_pair(ours, pair).is_none());
-            let merge = |pair| merged(same_pair(base, pair), same_pair(theirs, pair), same_pair(ours, pair));
+            let merge =
+                |pair| merge_values(same_pair(base, pair), same_pair(theirs, pair), same_pair(ours, pair));
             Some(Value::Sequence(our_pairs.iter().chain(added).filter_map(merge).collect()))
         }
         _ => ours.cloned(),
@@ -63,6 +65,6 @@ mod tests {
             "[{listen: a, x: 1, y: 2}, {listen: e}, {listen: d}]",
         ]
         .map(|text| serde_yaml::from_str::<Value>(text).ok());
-        assert_eq!(merged(base.as_ref(), theirs.as_ref(), ours.as_ref()), both);
+        assert_eq!(merge_values(base.as_ref(), theirs.as_ref(), ours.as_ref()), both);
     }
 }

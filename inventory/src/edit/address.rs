@@ -29,7 +29,7 @@ pub fn change_addresses(
     after.hosts.retain(|host, _| !changes.contains_key(host));
     for (old, new) in &changes {
         if after.hosts.insert((*new).clone(), inventory.hosts[*old].clone()).is_some() {
-            return Err(taken(new, "another host"));
+            return Err(address_taken(new, "another host"));
         }
     }
     for (name, cluster) in &mut after.clusters {
@@ -45,7 +45,10 @@ pub fn change_addresses(
         let mut stayed =
             inventory.clusters[name].removed.iter().filter(|gone| !changes.contains_key(&gone.address.host));
         if let Some(gone) = stayed.find(|gone| moved.contains(&gone.address)) {
-            return Err(taken(&gone.address.host, &format!("the removed No.{} of {name}", gone.number)));
+            return Err(address_taken(
+                &gone.address.host,
+                &format!("the removed No.{} of {name}", gone.number),
+            ));
         }
     }
     for slave in after.slaves.values_mut() {
@@ -65,8 +68,8 @@ pub fn change_addresses(
     Ok(EditOutcome::from(inventory, after, lines.into_iter().collect()))
 }
 
-fn taken(address: &HostAddress, by: &str) -> EditError {
-    EditError::BadValue { what: format!("address {address}"), rule: format!("it belongs to {by}") }
+fn address_taken(address: &HostAddress, owner: &str) -> EditError {
+    EditError::BadValue { what: format!("address {address}"), rule: format!("it belongs to {owner}") }
 }
 
 /// Moves a slave to a new host address, together with its pairs that listen on the old non-loopback address.

@@ -73,7 +73,7 @@ fn set_parameter(inventory: &mut Inventory, name: &ClusterName, row: &Parameter,
     let is_shared = group.as_ref().is_some_and(|group| inventory.attached_to(group).len() > 1);
     let is_from_group = in_group.is_some() && !cluster.parameters.contains_key(row.name);
     if let Some(set) =
-        group.filter(|_| is_from_group && !is_shared).and_then(|it| inventory.configs.get_mut(&it))
+        group.filter(|_| is_from_group && !is_shared).and_then(|item| inventory.configs.get_mut(&item))
     {
         set.insert(row.name.to_owned(), value);
     } else if let Some(cluster) = inventory.clusters.get_mut(name) {
@@ -86,10 +86,11 @@ fn set_parameter(inventory: &mut Inventory, name: &ClusterName, row: &Parameter,
 }
 
 /// Returns the addresses of the servers that a running membership operation adds.
-pub(super) fn joining(ring: Option<&MetaView>) -> Vec<NodeAddress> {
+pub(super) fn joining_addresses(ring: Option<&MetaView>) -> Vec<NodeAddress> {
     let running = ring.and_then(|ring| ring.operation.as_ref());
     // The lock's text ends with these addresses (`MembershipChange::words` in `plan/membership_lock.rs`).
-    let words = running.into_iter().flat_map(|running| running.what.split(' ').skip_while(|it| *it != "by"));
+    let words =
+        running.into_iter().flat_map(|running| running.what.split(' ').skip_while(|item| *item != "by"));
     words.filter(|word| word.contains(':')).filter_map(|word| word.parse().ok()).collect()
 }
 
@@ -98,8 +99,8 @@ pub(super) fn joining(ring: Option<&MetaView>) -> Vec<NodeAddress> {
 fn record_files(inventory: &mut Inventory, observed: &ObservedState, name: &ClusterName) {
     let ring = RingFacts::of(inventory, observed, name);
     let is_member =
-        |uuid: NodeUuid| ring.iter().flat_map(|ring| &ring.view.ring.nodes).any(|it| it.uuid == uuid);
-    let joining = joining(ring.as_ref().map(|ring| ring.view));
+        |uuid: NodeUuid| ring.iter().flat_map(|ring| &ring.view.ring.nodes).any(|item| item.uuid == uuid);
+    let joining = joining_addresses(ring.as_ref().map(|ring| ring.view));
     for node in inventory.nodes_of(name) {
         if let NodeName::Server(_, number) = &node
             && inventory.server(name, *number).is_some_and(|server| joining.contains(&server.address))
@@ -115,8 +116,8 @@ fn record_files(inventory: &mut Inventory, observed: &ObservedState, name: &Clus
         let is_installed = inventory.deployed_of(&node).is_some()
             || is_member(uuid)
             || (!node.is_server() && view.is_running());
-        let is_written =
-            render::installed_config(inventory, &node, view).is_some_and(|it| render::is_written(&it, view));
+        let is_written = render::installed_config(inventory, &node, view)
+            .is_some_and(|item| render::is_written(&item, view));
         let is_adopted = foreign_author(inventory, &node, view).is_some();
         if is_adopted || (is_installed && is_written) {
             set_deployed(inventory, &node, view.files.get(layout::CONFIG).cloned());

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dkc_base::ids::{ClusterId, ClusterName, ConfigName, MemberNo, NodeAddress, NodeId, NodeUuid};
 use dkc_cluster::ring::{REPLICAS_MAX, SERVERS_MAX, tablets_wanted};
 
-use super::parameters::{apply_words, change, check_cluster, check_new};
+use super::parameters::{apply_hint, change, check_cluster, check_new};
 use super::unknown::{unknown_cluster, unknown_config};
 use super::{Change, EditError, EditOutcome, UuidSource, counted, known_cluster};
 use crate::model::{Cluster, Host, Inventory, Overrides, Server};
@@ -82,7 +82,7 @@ pub fn register_cluster(
     fresh: UuidSource<'_>,
 ) -> Result<EditOutcome, EditError> {
     let mut lines = Vec::new();
-    let addresses = once_each(&request.servers, &mut lines)?;
+    let addresses = deduplicate(&request.servers, &mut lines)?;
     check_config_known(inventory, request.config.as_ref())?;
     if let Some(present) = inventory.clusters.get(&request.name) {
         check_same(present, &addresses, request)?;
@@ -101,7 +101,7 @@ pub fn register_cluster(
             id: ClusterId(fresh()),
             replicas,
             tablets,
-            servers: founders(&addresses, fresh),
+            servers: initial_members(&addresses, fresh),
             removed: Vec::new(),
             next_node_id: NodeId(addresses.len() as u64 + 1),
             config: request.config.clone(),
@@ -116,8 +116,8 @@ pub fn register_cluster(
     Ok(EditOutcome::from(inventory, after, lines))
 }
 
-fn founders(addresses: &[NodeAddress], fresh: UuidSource<'_>) -> Vec<Server> {
-    let founder = |(index, address): (usize, &NodeAddress)| Server {
+fn initial_members(addresses: &[NodeAddress], fresh: UuidSource<'_>) -> Vec<Server> {
+    let initial_member = |(index, address): (usize, &NodeAddress)| Server {
         number: MemberNo(index as u32),
         node_id: NodeId(index as u64 + 1),
         node_uuid: NodeUuid(fresh()),
@@ -127,13 +127,13 @@ fn founders(addresses: &[NodeAddress], fresh: UuidSource<'_>) -> Vec<Server> {
         joins: Vec::new(),
         deployed: None,
     };
-    addresses.iter().enumerate().map(founder).collect()
+    addresses.iter().enumerate().map(initial_member).collect()
 }
 
 /// Returns the typed addresses, and refuses an empty list or duplicates. A list in which every address
 /// appears twice in a row is accepted, because the PAXOS shell requires that form (for UDP and TCP) and its
 /// scripts must keep working.
-pub(super) fn once_each(
+pub(super) fn deduplicate(
     typed: &[NodeAddress],
     lines: &mut Vec<String>,
 ) -> Result<Vec<NodeAddress>, EditError> {
@@ -145,7 +145,7 @@ pub(super) fn once_each(
         lines.push(
             "each server is listed twice (UDP and TCP, as in the PAXOS shell); duplicates ignored".into(),
         );
-        return once_each(&pairs.map(|pair| pair[0].clone()).collect::<Vec<_>>(), lines);
+        return deduplicate(&pairs.map(|pair| pair[0].clone()).collect::<Vec<_>>(), lines);
     }
     let mut seen = BTreeSet::new();
     match typed.iter().find(|address| !seen.insert(*address)) {
@@ -244,8 +244,11 @@ fn warn_of_weakness(replicas: u32, addresses: &[NodeAddress], lines: &mut Vec<St
         lines.push("every address is a server: leave out those that are meant for UDP".into());
     }
     if hosts.len() < addresses.len() {
-        let few = counted(hosts.len(), "host");
-        lines.push(format!("{} servers on {few}: losing one host loses several servers", addresses.len()));
+        let host_count = counted(hosts.len(), "host");
+        lines.push(format!(
+            "{} servers on {host_count}: losing one host loses several servers",
+            addresses.len()
+        ));
     }
 }
 
@@ -259,8 +262,8 @@ fn check_same(
     let is_same_set =
         registered.len() == addresses.len() && addresses.iter().all(|a| registered.contains(&a));
     if !is_same_set {
-        let words: Vec<String> = registered.iter().map(|a| a.to_string()).collect();
-        differences.push(format!("current servers: {}", words.join(" ")));
+        let addresses_text: Vec<String> = registered.iter().map(|a| a.to_string()).collect();
+        differences.push(format!("current servers: {}", addresses_text.join(" ")));
     }
     if request.replicas.is_some_and(|r| r != present.replicas) {
         differences.push(format!("it has {}", counted(present.replicas, "replica")));
@@ -313,7 +316,7 @@ pub fn modify_cluster(inventory: &Inventory, request: &ModifyCluster) -> Result<
     let lines = if *inventory == after {
         Vec::new()
     } else {
-        apply_words(&after, &request.name).into_iter().collect()
+        apply_hint(&after, &request.name).into_iter().collect()
     };
     Ok(EditOutcome::from(inventory, after, lines))
 }

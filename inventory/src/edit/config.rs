@@ -6,7 +6,7 @@
 
 use dkc_base::ids::ConfigName;
 
-use super::parameters::{apply_words, change, check_cluster, check_new, check_parameters};
+use super::parameters::{apply_hint, change, check_cluster, check_new, check_parameters};
 use super::unknown::unknown_config;
 use super::{EditError, EditOutcome};
 use crate::model::{Inventory, Overrides};
@@ -80,7 +80,7 @@ pub fn modify_config(inventory: &Inventory, request: &ModifyConfig) -> Result<Ed
     }
     let mut lines = Vec::new();
     if *inventory != after {
-        lines.extend(attached.into_iter().filter_map(|cluster| apply_words(&after, cluster)));
+        lines.extend(attached.into_iter().filter_map(|cluster| apply_hint(&after, cluster)));
     }
     Ok(EditOutcome::from(inventory, after, lines))
 }

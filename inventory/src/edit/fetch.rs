@@ -10,7 +10,7 @@ use dkc_base::ids::{ClusterName, HostAddress, NodeId, NodeUuid};
 use dkc_cluster::config::{NodeConfig, PARAMETERS, Parameters, Role, ServerEntry, ServerRole, layout};
 use dkc_cluster::control::{MetaView, RoleStatus};
 
-use super::catch_up::{catch_up, joining};
+use super::catch_up::{catch_up, joining_addresses};
 use super::{EditError, EditOutcome, counted};
 use crate::model::{
     CONTACTS_MAX, Cluster, DEPLOYED_UNSEEN, Host, Inventory, NodeName, Overrides, Server, Slave,
@@ -49,7 +49,7 @@ impl FetchedNode<'_> {
 /// Adds the clusters, servers and slaves that are installed on the queried hosts.
 pub fn fetch(inventory: &Inventory, request: &Fetch) -> Result<EditOutcome, EditError> {
     let mut lines = Vec::new();
-    let found = found(&request.observed, &mut lines);
+    let found = usable_nodes(&request.observed, &mut lines);
     let mut by_cluster: BTreeMap<&ClusterName, Vec<&FetchedNode<'_>>> = BTreeMap::new();
     for node in &found {
         by_cluster.entry(&node.config.cluster).or_default().push(node);
@@ -64,8 +64,9 @@ pub fn fetch(inventory: &Inventory, request: &Fetch) -> Result<EditOutcome, Edit
     let mut after = inventory.clone();
     for (name, nodes) in &by_cluster {
         check_one_id(inventory, name, nodes)?;
-        let is_told = !inventory.clusters.contains_key(*name) || nodes.iter().any(|it| it.server().is_some());
-        let fetched = fetched_cluster(nodes).filter(|_| is_told);
+        let is_described =
+            !inventory.clusters.contains_key(*name) || nodes.iter().any(|item| item.server().is_some());
+        let fetched = fetched_cluster(nodes).filter(|_| is_described);
         merge_cluster(&mut after, name, fetched, &mut lines);
         // This comes before the new slaves, because one of them may have the id of a removed slave.
         if inventory.clusters.contains_key(name) {
@@ -89,14 +90,14 @@ pub fn fetch(inventory: &Inventory, request: &Fetch) -> Result<EditOutcome, Edit
 
 /// Returns the nodes whose configuration is readable and matches their directory name and marker. Adds a
 /// message to `lines` for every other node.
-fn found<'a>(observed: &'a ObservedState, lines: &mut Vec<String>) -> Vec<FetchedNode<'a>> {
+fn usable_nodes<'a>(observed: &'a ObservedState, lines: &mut Vec<String>) -> Vec<FetchedNode<'a>> {
     let mut found = Vec::new();
     for (host, view) in &observed.hosts {
         let HostView::Facts(facts) = view else { continue };
         for (name, view) in facts.nodes.iter().filter(|(_, view)| view.exists) {
             match read(name, view) {
                 Ok(config) => found.push(FetchedNode { host, config, view }),
-                Err(why) => lines.push(format!("{host}: {name} is left out: {why}")),
+                Err(reason) => lines.push(format!("{host}: {name} is left out: {reason}")),
             }
         }
     }
@@ -157,7 +158,7 @@ fn newest_ring<'a>(nodes: &[&'a FetchedNode<'_>]) -> Option<&'a MetaView> {
 
 fn fetched_cluster(nodes: &[&FetchedNode<'_>]) -> Option<Cluster> {
     let ring = newest_ring(nodes);
-    let founders: BTreeSet<NodeId> = nodes
+    let initial_members: BTreeSet<NodeId> = nodes
         .iter()
         .filter(|node| node.server().is_some_and(|server| server.is_founder))
         .flat_map(|node| node.config.servers.iter().map(|entry| entry.node_id))
@@ -171,25 +172,25 @@ fn fetched_cluster(nodes: &[&FetchedNode<'_>]) -> Option<Cluster> {
         ring.map(|ring| ring.ring.nodes.iter().map(ServerEntry::from).collect()).unwrap_or_default();
     // Ring entries come last and win, because they are newer than the seed lists in configuration files.
     for entry in named.chain(&in_ring) {
-        servers.insert(entry.node_id, unseen(entry, &founders));
+        servers.insert(entry.node_id, server_from_entry(entry, &initial_members));
     }
     for node in nodes {
         // A directory that an interrupted grow has left can have the id of a member that joined later.
         let is_outdated = |role: &&ServerRole| {
-            in_ring.iter().any(|it| it.node_id == role.node_id && it.node_uuid != node.config.node_uuid)
+            in_ring.iter().any(|item| item.node_id == role.node_id && item.node_uuid != node.config.node_uuid)
         };
         if let Some(role) = node.server().filter(|role| !is_outdated(role)) {
-            servers.insert(role.node_id, seen(node, role));
+            servers.insert(role.node_id, server_from_node(node, role));
         }
     }
     // The operation that adds these servers has not recorded them yet, and its rollback relies on that.
-    let joining = joining(ring);
-    servers.values_mut().filter(|it| joining.contains(&it.address)).for_each(|it| it.deployed = None);
+    let joining = joining_addresses(ring);
+    servers.values_mut().filter(|item| joining.contains(&item.address)).for_each(|item| item.deployed = None);
     let others: Vec<NodeId> = servers.keys().copied().collect();
     for server in servers.values_mut().filter(|server| !server.is_founder && server.joins.is_empty()) {
         server.joins = others.iter().copied().filter(|id| *id != server.node_id).take(CONTACTS_MAX).collect();
     }
-    let gone = gone(nodes, ring, &founders);
+    let gone = removed_servers(nodes, ring, &initial_members);
     let (removed, present): (Vec<Server>, Vec<Server>) =
         servers.into_values().partition(|server| gone.contains_key(&server.node_uuid));
     let mut all_removed = gone;
@@ -218,29 +219,29 @@ fn by_number(mut servers: Vec<Server>) -> Vec<Server> {
 /// Returns whether the node shows any sign that the ring was bootstrapped. A false positive is harmless, but
 /// a false negative would lead to a second certificate authority.
 fn has_served(node: &FetchedNode<'_>) -> bool {
-    let says_so = node
+    let reports_bootstrap = node
         .view
         .status
         .as_ref()
         .is_some_and(|status| matches!(&status.role, RoleStatus::Server(server) if server.is_founded));
-    says_so || node.view.meta.is_some() || node.view.has_run || node.view.is_removed
+    reports_bootstrap || node.view.meta.is_some() || node.view.has_run || node.view.is_removed
 }
 
 /// Builds the entry of a member that is known only from other nodes, because its own host was not queried.
-fn unseen(entry: &ServerEntry, founders: &BTreeSet<NodeId>) -> Server {
+fn server_from_entry(entry: &ServerEntry, initial_members: &BTreeSet<NodeId>) -> Server {
     Server {
         number: entry.number,
         node_id: entry.node_id,
         node_uuid: entry.node_uuid,
         address: entry.address.clone(),
         has_moved: false,
-        is_founder: founders.contains(&entry.node_id),
+        is_founder: initial_members.contains(&entry.node_id),
         joins: Vec::new(),
         deployed: Some(DEPLOYED_UNSEEN.into()),
     }
 }
 
-fn seen(node: &FetchedNode<'_>, role: &ServerRole) -> Server {
+fn server_from_node(node: &FetchedNode<'_>, role: &ServerRole) -> Server {
     let joins = if role.is_founder {
         Vec::new()
     } else {
@@ -259,10 +260,10 @@ fn seen(node: &FetchedNode<'_>, role: &ServerRole) -> Server {
 }
 
 /// Returns the removed members, according to the ring and to the members' own directories.
-fn gone(
+fn removed_servers(
     nodes: &[&FetchedNode<'_>],
     ring: Option<&MetaView>,
-    founders: &BTreeSet<NodeId>,
+    initial_members: &BTreeSet<NodeId>,
 ) -> BTreeMap<NodeUuid, Server> {
     let remembered = ring.into_iter().flat_map(|ring| &ring.removed).map(|(uuid, gone)| {
         let entry = ServerEntry {
@@ -272,10 +273,10 @@ fn gone(
             address: gone.address.clone(),
             zone: None,
         };
-        (*uuid, Server { deployed: None, ..unseen(&entry, founders) })
+        (*uuid, Server { deployed: None, ..server_from_entry(&entry, initial_members) })
     });
     let marked = nodes.iter().filter(|node| node.view.is_removed).filter_map(|node| {
-        Some((node.config.node_uuid, Server { deployed: None, ..seen(node, node.server()?) }))
+        Some((node.config.node_uuid, Server { deployed: None, ..server_from_node(node, node.server()?) }))
     });
     remembered.chain(marked).collect()
 }
@@ -438,7 +439,7 @@ fn add_hosts(after: &mut Inventory, request: &Fetch, found: &[FetchedNode<'_>], 
     };
     // Seed lists keep removed servers with their zones. Without the zone, every server's file would change.
     let removed: BTreeSet<NodeUuid> =
-        after.clusters.values().flat_map(|it| &it.removed).map(|it| it.node_uuid).collect();
+        after.clusters.values().flat_map(|item| &item.removed).map(|item| item.node_uuid).collect();
     let seeds = found.iter().filter(|node| node.server().is_some()).flat_map(|node| &node.config.servers);
     for seed in seeds.filter(|seed| seed.zone.is_some() && removed.contains(&seed.node_uuid)) {
         after
@@ -454,12 +455,12 @@ fn add_hosts(after: &mut Inventory, request: &Fetch, found: &[FetchedNode<'_>], 
         .filter(|host| after.host(host).is_none())
         .collect();
     for host in missing {
-        let asked = request.hosts.get(&host);
-        let why = if asked.is_some() { "did not show its server" } else { "was not asked" };
-        lines.push(format!("{host} {why}: run fetch {host} to complete the entry of its server"));
+        let requested = request.hosts.get(&host);
+        let reason = if requested.is_some() { "did not show its server" } else { "was not asked" };
+        lines.push(format!("{host} {reason}: run fetch {host} to complete the entry of its server"));
         let entries =
             found.iter().filter(|node| node.server().is_some()).flat_map(|node| &node.config.servers);
         let zone = entries.filter(|seed| seed.address.host == host).find_map(|seed| seed.zone.clone());
-        after.hosts.insert(host, Host { zone, ..asked.unwrap_or(&login).clone() });
+        after.hosts.insert(host, Host { zone, ..requested.unwrap_or(&login).clone() });
     }
 }

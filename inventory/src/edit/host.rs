@@ -91,8 +91,8 @@ fn wanted_host(request: &RegisterHosts) -> Result<Host, EditError> {
     let host = Host {
         user: request.user.clone().unwrap_or_else(|| DEFAULT_USER.into()),
         port: request.port.unwrap_or(DEFAULT_SSH_PORT),
-        group: ordered(&request.group),
-        host_key: ordered(&request.host_key),
+        group: sorted_unique(&request.group),
+        host_key: sorted_unique(&request.host_key),
         accept_new: request.accept_new,
         sudo_password: request.sudo_password,
         data_dir: request.data_dir.clone(),
@@ -105,8 +105,8 @@ fn wanted_host(request: &RegisterHosts) -> Result<Host, EditError> {
 }
 
 /// Sorts `validation` and removes duplicates. The order of groups and keys has no meaning.
-fn ordered(words: &[String]) -> Vec<String> {
-    words.iter().cloned().collect::<BTreeSet<_>>().into_iter().collect()
+fn sorted_unique(entries: &[String]) -> Vec<String> {
+    entries.iter().cloned().collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// Validates a host's fields, both for commands and for the inventory file.
@@ -141,7 +141,7 @@ fn check_same(address: &HostAddress, present: &Host, request: &RegisterHosts) ->
     );
     compare("zone", present.zone.clone().unwrap_or("none".into()), request.zone.clone());
     compare("sudo password", present.sudo_password.to_string(), request.sudo_password.then(|| "true".into()));
-    let list = |words: &[String]| (!words.is_empty()).then(|| ordered(words).join(","));
+    let list = |entries: &[String]| (!entries.is_empty()).then(|| sorted_unique(entries).join(","));
     compare("group", present.group.join(","), list(&request.group));
     compare("host key", present.host_key.join(","), list(&request.host_key));
     if request.local && !present.local {
@@ -197,8 +197,8 @@ pub(crate) fn apply(host: &mut Host, request: &ModifyHost) {
     request.port.apply(&mut host.port, DEFAULT_SSH_PORT);
     request.group.apply(&mut host.group, Vec::new());
     request.host_key.apply(&mut host.host_key, Vec::new());
-    host.group = ordered(&host.group);
-    host.host_key = ordered(&host.host_key);
+    host.group = sorted_unique(&host.group);
+    host.host_key = sorted_unique(&host.host_key);
     request.accept_new.apply(&mut host.accept_new, false);
     request.sudo_password.apply(&mut host.sudo_password, false);
     request.data_dir.apply_optional(&mut host.data_dir);
@@ -219,7 +219,7 @@ pub fn unregister_hosts(inventory: &Inventory, hosts: &[HostAddress]) -> Result<
             return Err(EditError::InUse {
                 what: format!("host {address}"),
                 by: nodes.iter().map(|node| node.spoken()).collect(),
-                first: nodes.iter().map(unregister_words).collect::<BTreeSet<_>>().into_iter().collect(),
+                first: nodes.iter().map(unregister_command).collect::<BTreeSet<_>>().into_iter().collect(),
             });
         }
         after.hosts.remove(address);
@@ -245,12 +245,12 @@ pub fn set_pins(
 pub fn set_jump_pins(inventory: &Inventory, name: &str, pins: &[String]) -> Result<EditOutcome, EditError> {
     pins.iter().try_for_each(|pin| check_pin(pin))?;
     let mut after = inventory.clone();
-    after.jump_hosts.insert(name.to_owned(), ordered(pins));
+    after.jump_hosts.insert(name.to_owned(), sorted_unique(pins));
     Ok(EditOutcome::from(inventory, after, Vec::new()))
 }
 
 /// Returns the command that unregisters a node.
-fn unregister_words(node: &NodeName) -> String {
+fn unregister_command(node: &NodeName) -> String {
     match node {
         NodeName::Server(cluster, _) => format!("unregister cluster -n {cluster}"),
         NodeName::Slave(_, id) => format!("unregister slave --id {id}"),

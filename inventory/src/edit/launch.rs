@@ -80,14 +80,14 @@ fn choose(inventory: &Inventory, request: &LaunchCluster) -> Result<Vec<NodeAddr
         return Err(EditError::Nothing { noun: "server" });
     }
     if free.len() < request.servers {
-        let by = |host: &&HostAddress| {
+        let describe_host = |host: &&HostAddress| {
             let nodes: Vec<String> = inventory.nodes_on(host).iter().map(ToString::to_string).collect();
             format!("{host} has {}", nodes.join(", "))
         };
         return Err(EditError::TooFewHosts {
             wanted: request.servers,
             free: free.iter().map(ToString::to_string).collect(),
-            taken: taken.iter().map(by).collect(),
+            taken: taken.iter().map(describe_host).collect(),
         });
     }
     // A host without a zone is a zone of its own.
@@ -98,29 +98,29 @@ fn choose(inventory: &Inventory, request: &LaunchCluster) -> Result<Vec<NodeAddr
     }
     let mut chosen = Vec::new();
     while chosen.len() < request.servers {
-        let turn = zones.values_mut().filter_map(VecDeque::pop_front);
-        chosen.extend(turn.take(request.servers - chosen.len()));
+        let round = zones.values_mut().filter_map(VecDeque::pop_front);
+        chosen.extend(round.take(request.servers - chosen.len()));
     }
     let address = |host: &HostAddress| NodeAddress { host: host.clone(), port: request.port };
     Ok(chosen.into_iter().map(address).collect())
 }
 
-/// Returns the hosts in `of` that have no registered node. Hosts in the zones where the cluster has the
-/// fewest servers come first.
+/// Returns the hosts in `candidates` that have no registered node. Hosts in the zones where the cluster has
+/// the fewest servers come first.
 pub fn spare_hosts(
     inventory: &Inventory,
     name: &ClusterName,
-    of: &BTreeSet<HostAddress>,
+    candidates: &BTreeSet<HostAddress>,
 ) -> Vec<HostAddress> {
     let zone = |host: &HostAddress| inventory.host(host).and_then(|entry| entry.zone.clone());
     let servers = inventory.clusters.get(name).map(|cluster| cluster.servers.as_slice()).unwrap_or_default();
-    let beside = |host: &HostAddress| {
+    let servers_in_zone = |host: &HostAddress| {
         let own = zone(host);
         servers.iter().filter(|server| own.is_some() && zone(&server.address.host) == own).count()
     };
     let mut free: Vec<HostAddress> =
-        of.iter().filter(|host| inventory.nodes_on(host).is_empty()).cloned().collect();
-    free.sort_by_key(|host| beside(host));
+        candidates.iter().filter(|host| inventory.nodes_on(host).is_empty()).cloned().collect();
+    free.sort_by_key(|host| servers_in_zone(host));
     free
 }
 
@@ -131,8 +131,8 @@ fn with_slave(
     fresh: UuidSource<'_>,
     lines: &mut Vec<String>,
 ) -> Result<Inventory, EditError> {
-    let is_there = |id: &SlaveId| inventory.slaves.get(id).is_some_and(|s| s.host.as_ref() == Some(host));
-    if inventory.slaves_of(cluster).iter().any(is_there) {
+    let is_on_host = |id: &SlaveId| inventory.slaves.get(id).is_some_and(|s| s.host.as_ref() == Some(host));
+    if inventory.slaves_of(cluster).iter().any(is_on_host) {
         return Ok(inventory.clone());
     }
     let request = RegisterSlave { cluster: cluster.clone(), id: None, host: Some(host.clone()) };

@@ -43,7 +43,7 @@ pub use pair::{
     register_pair_with, unregister_pair,
 };
 pub(crate) use pair::{
-    PROTECTED, ROTATING, check_free, check_own, is_same_listener, near_words, upstream_word,
+    PROTECTED, ROTATING, check_free, check_own, describe_read_options, is_same_listener, upstream_word,
 };
 pub(crate) use parameters::check_parameters;
 pub(crate) use quotas::MisnamedQuota;

@@ -176,7 +176,7 @@ fn same_or_different(
         differences.push(format!("current upstream: {current}"));
     }
     if (present.staleness_max_ms, &present.cache) != (wanted.staleness_max_ms, &wanted.cache) {
-        let current = near_words(present).join("; ");
+        let current = describe_read_options(present).join("; ");
         differences
             .push(format!("currently: {}", if current.is_empty() { "read by the leader" } else { &current }));
     }
@@ -208,7 +208,7 @@ pub(crate) fn upstream_word(upstream: &Upstream) -> String {
 pub(crate) const PROTECTED: &str = "TLS and a password";
 
 /// Describes a pair's read options: stale reads and the cache. The list is empty if it uses neither.
-pub(crate) fn near_words(pair: &Pair) -> Vec<String> {
+pub(crate) fn describe_read_options(pair: &Pair) -> Vec<String> {
     let any = pair.staleness_max_ms.map(|ms| format!("read any, {ms} ms stale at most"));
     let cache =
         pair.cache.as_ref().map(|cache| format!("cache {} bytes for {} ms", cache.bytes, cache.ttl_ms));
@@ -372,7 +372,7 @@ pub(crate) fn check_free(inventory: &Inventory, id: SlaveId, listen: &str) -> Re
     let listens = |slave: &Slave| slave.pairs.iter().any(|pair| overlap(&pair.listen, listen));
     let mut others = inventory.slaves.iter().filter(|(other, s)| **other != id && Some(&s.host) == host);
     match others.find(|(_, slave)| listens(slave)) {
-        Some((by, _)) => Err(EditError::ListenTaken { listen: listen.into(), by: *by }),
+        Some((owner, _)) => Err(EditError::ListenTaken { listen: listen.into(), by: *owner }),
         None => Ok(()),
     }
 }

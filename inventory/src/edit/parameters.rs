@@ -56,9 +56,9 @@ pub(super) fn check_cluster(
 
 /// Returns a message that names the command that applies a parameter change to a cluster's nodes. Returns
 /// `None` if no server is installed.
-pub(super) fn apply_words(inventory: &Inventory, name: &ClusterName) -> Option<String> {
+pub(super) fn apply_hint(inventory: &Inventory, name: &ClusterName) -> Option<String> {
     let cluster: &Cluster = inventory.clusters.get(name)?;
     let is_installed = cluster.servers.iter().any(|server| server.deployed.is_some());
-    let how = if cluster.founded { format!("apply config -c {name}") } else { "deploy".into() };
-    is_installed.then(|| format!("cluster {name}: run {how} to apply the change"))
+    let command = if cluster.founded { format!("apply config -c {name}") } else { "deploy".into() };
+    is_installed.then(|| format!("cluster {name}: run {command} to apply the change"))
 }

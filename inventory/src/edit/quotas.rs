@@ -28,23 +28,25 @@ impl MisnamedQuota {
     /// Finds quotas that miss a pair's namespace only by its braces, such as `jobs` for `{jobs}`.
     pub fn among(limited: &BTreeSet<Namespace>, used: &BTreeSet<Namespace>) -> Vec<MisnamedQuota> {
         let bare = |namespace: &Namespace| namespace.as_str().replace(['{', '}'], "");
-        let twin = |named: &Namespace| {
+        let find_misnamed = |named: &Namespace| {
             let used = used.difference(limited).find(|used| bare(used) == bare(named))?;
             Some(MisnamedQuota { named: named.clone(), used: used.clone() })
         };
-        limited.difference(used).filter_map(twin).collect()
+        limited.difference(used).filter_map(find_misnamed).collect()
     }
 
     /// Returns the misnamed quotas of a cluster, and the command that corrects all of them.
     pub fn of_cluster(inventory: &Inventory, name: &ClusterName) -> Option<(Vec<MisnamedQuota>, String)> {
         let quotas = inventory.parameters_of(inventory.clusters.get(name)?).ok()?.quotas().ok();
         let quotas = quotas.filter(|quotas| !quotas.is_empty())?;
-        let pairs = inventory.slaves.values().filter(|slave| slave.cluster == *name).flat_map(|it| &it.pairs);
+        let pairs =
+            inventory.slaves.values().filter(|slave| slave.cluster == *name).flat_map(|entry| &entry.pairs);
         let used = pairs.map(|pair| pair.namespace.clone()).collect();
         let found = MisnamedQuota::among(&quotas.keys().cloned().collect(), &used);
         let entries = quotas.iter().map(|(namespace, quota)| {
-            let meant = found.iter().find(|it| it.named == *namespace).map_or(namespace, |it| &it.used);
-            format!("{meant}:{}:{}", Unit::Bytes.spell(quota.bytes_max), quota.policy)
+            let intended =
+                found.iter().find(|entry| entry.named == *namespace).map_or(namespace, |entry| &entry.used);
+            format!("{intended}:{}:{}", Unit::Bytes.spell(quota.bytes_max), quota.policy)
         });
         let command = format!("modify config -c {name} quotas='{}'", entries.collect::<Vec<_>>().join(","));
         (!found.is_empty()).then_some((found, command))

@@ -31,8 +31,11 @@ pub fn forget_deployed(inventory: &Inventory, nodes: &[NodeName]) -> EditOutcome
         {
             // The present servers bootstrap the next ring, whichever servers bootstrapped the last one.
             cluster.founded = false;
-            cluster.servers.iter_mut().for_each(|it| (it.is_founder, it.joins) = (true, Vec::new()));
-            cluster.removed.iter_mut().for_each(|it| (it.is_founder, it.joins) = (false, Vec::new()));
+            cluster.servers.iter_mut().for_each(|entry| (entry.is_founder, entry.joins) = (true, Vec::new()));
+            cluster
+                .removed
+                .iter_mut()
+                .for_each(|entry| (entry.is_founder, entry.joins) = (false, Vec::new()));
         }
     }
     EditOutcome::from(inventory, after, Vec::new())

@@ -4,7 +4,7 @@
 
 use dkc_base::ids::{ClusterId, ClusterName, NodeAddress, NodeId, NodeUuid};
 
-use super::cluster::once_each;
+use super::cluster::deduplicate;
 use super::unknown::unknown_cluster;
 use super::{EditError, EditOutcome, UuidSource};
 use crate::model::{Inventory, Server};
@@ -25,7 +25,7 @@ pub fn recover_cluster(
     fresh: UuidSource<'_>,
 ) -> Result<EditOutcome, EditError> {
     let mut lines = Vec::new();
-    let addresses = once_each(&request.servers, &mut lines)?;
+    let addresses = deduplicate(&request.servers, &mut lines)?;
     super::cluster::check_size(addresses.len())?;
     super::cluster::check_addresses_free(inventory, &addresses, Some(&request.name))?;
     if let Some(unknown) = addresses.iter().find(|address| inventory.host(&address.host).is_none()) {

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeAddress, NodeId, NodeUuid};
 
-use super::cluster::{check_addresses_free, once_each, register_unknown_hosts};
+use super::cluster::{check_addresses_free, deduplicate, register_unknown_hosts};
 use super::{EditError, EditOutcome, UuidSource, known_cluster};
 use crate::model::{CONTACTS_MAX, Cluster, Inventory, Server};
 
@@ -21,7 +21,7 @@ pub fn add_members(
     fresh: UuidSource<'_>,
 ) -> Result<EditOutcome, EditError> {
     let mut lines = Vec::new();
-    let addresses = once_each(typed, &mut lines)?;
+    let addresses = deduplicate(typed, &mut lines)?;
     let present = known_cluster(inventory, name)?;
     let is_member = |address: &&NodeAddress| present.servers.iter().any(|s| s.address == **address);
     let new: Vec<NodeAddress> = addresses.iter().filter(|address| !is_member(address)).cloned().collect();
@@ -32,7 +32,7 @@ pub fn add_members(
         let joins: Vec<NodeId> =
             cluster.servers.iter().take(CONTACTS_MAX).map(|server| server.node_id).collect();
         for address in &new {
-            let server = newcomer(cluster, address, joins.clone(), fresh);
+            let server = new_server(cluster, address, joins.clone(), fresh);
             cluster.next_node_id = NodeId(server.node_id.0 + 1);
             cluster.servers.push(server);
         }
@@ -41,7 +41,7 @@ pub fn add_members(
     Ok(EditOutcome::from(inventory, after, lines))
 }
 
-fn newcomer(cluster: &Cluster, address: &NodeAddress, joins: Vec<NodeId>, fresh: UuidSource<'_>) -> Server {
+fn new_server(cluster: &Cluster, address: &NodeAddress, joins: Vec<NodeId>, fresh: UuidSource<'_>) -> Server {
     Server {
         number: cluster.next_number(),
         node_id: cluster.next_node_id,
@@ -59,9 +59,9 @@ pub fn remove_members(inventory: &Inventory, name: &ClusterName, numbers: &[Memb
     let mut after = inventory.clone();
     let mut hosts = BTreeSet::new();
     if let Some(cluster) = after.clusters.get_mut(name) {
-        let (leave, stay): (Vec<Server>, Vec<Server>) =
+        let (leave, staying): (Vec<Server>, Vec<Server>) =
             cluster.servers.drain(..).partition(|server| numbers.contains(&server.number));
-        cluster.servers = stay;
+        cluster.servers = staying;
         hosts.extend(leave.iter().map(|server| server.address.host.clone()));
         hosts.retain(|host| !cluster.servers.iter().any(|server| server.address.host == *host));
         cluster.removed.extend(leave.into_iter().map(|server| Server { deployed: None, ..server }));

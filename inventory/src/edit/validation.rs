@@ -11,38 +11,43 @@ use crate::render::SOCKET_PATH_MAX_BYTES;
 /// The maximum length of a login user, host group or zone name.
 const WORD_MAX_BYTES: usize = 64;
 
-fn bad(what: &str, word: &str, rule: &str) -> EditError {
+fn bad(subject: &str, word: &str, rule: &str) -> EditError {
     let word: String = word.chars().take(80).collect();
-    EditError::BadValue { what: format!("{what} '{word}'"), rule: rule.into() }
+    EditError::BadValue { what: format!("{subject} '{word}'"), rule: rule.into() }
 }
 
 /// Refuses `word` unless it is valid. `rule` describes the valid values.
-fn require(is_valid: bool, what: &str, word: &str, rule: &str) -> Result<(), EditError> {
-    if is_valid { Ok(()) } else { Err(bad(what, word, rule)) }
+fn require(is_valid: bool, subject: &str, word: &str, rule: &str) -> Result<(), EditError> {
+    if is_valid { Ok(()) } else { Err(bad(subject, word, rule)) }
 }
 
 pub fn check_user(user: &str) -> Result<(), EditError> {
     let begins_well = user.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_');
-    let is_made_well = user.chars().all(|c| c.is_ascii_alphanumeric() || "_.-$@".contains(c));
+    let is_well_formed = user.chars().all(|c| c.is_ascii_alphanumeric() || "_.-$@".contains(c));
     let rule = "letters, digits and _ . - @ $, starting with a letter, digit or _";
-    require(begins_well && is_made_well && user.len() <= WORD_MAX_BYTES, "user", user, rule)
+    require(begins_well && is_well_formed && user.len() <= WORD_MAX_BYTES, "user", user, rule)
 }
 
 /// Validates the name of a host group or a zone.
 pub fn check_group(group: &str) -> Result<(), EditError> {
-    let is_made_well = group.chars().all(|c| c.is_ascii_alphanumeric() || "_.:-".contains(c));
+    let is_well_formed = group.chars().all(|c| c.is_ascii_alphanumeric() || "_.:-".contains(c));
     let rule = "letters, digits and _ . : -, at most 64";
-    require(is_made_well && !group.is_empty() && group.len() <= WORD_MAX_BYTES, "group or zone", group, rule)
+    require(
+        is_well_formed && !group.is_empty() && group.len() <= WORD_MAX_BYTES,
+        "group or zone",
+        group,
+        rule,
+    )
 }
 
 /// Validates a directory path. Paths appear in systemd units, argument lists and links, so characters with a
 /// special meaning there are refused.
 pub fn check_data_dir(dir: &str) -> Result<(), EditError> {
-    let is_made_well = dir.chars().all(|c| c.is_ascii_alphanumeric() || "/_.+-=@,~".contains(c));
+    let is_well_formed = dir.chars().all(|c| c.is_ascii_alphanumeric() || "/_.+-=@,~".contains(c));
     let climbs = dir.split('/').any(|part| part == ".." || part == ".");
     let is_deep = dir.trim_matches('/').contains(|c: char| c != '/');
     let rule = "an absolute path without spaces or '..', not '/' itself";
-    require(dir.starts_with('/') && is_deep && is_made_well && !climbs, "data directory", dir, rule)
+    require(dir.starts_with('/') && is_deep && is_well_formed && !climbs, "data directory", dir, rule)
 }
 
 /// Validates a host key fingerprint, in the form that `ssh-keygen -l` prints.

@@ -3,7 +3,7 @@
 use dkc_base::ids::{MemberNo, SlaveId, TabletId};
 use dkc_cluster::control::{Latency, NodeStatus, TabletStatus};
 
-use super::sample::{ClusterSample, slave_said};
+use super::sample::{ClusterSample, slave_status};
 use crate::ring_facts::MergeProgress;
 use crate::status::{ServerReport, SlaveReport, State};
 
@@ -125,7 +125,7 @@ impl SampleInterval {
 }
 
 impl Dashboard {
-    pub(super) fn of(before: Option<&ClusterSample>, now: &ClusterSample) -> Dashboard {
+    pub(super) fn from_samples(before: Option<&ClusterSample>, now: &ClusterSample) -> Dashboard {
         let elapsed = before.map(|before| SampleInterval(now.at_ms.saturating_sub(before.at_ms)));
         let server_before = |number| before?.cluster.server.iter().find(|server| server.number == number);
         let slave_before = |id| before?.slaves.iter().find(|slave| slave.id == id);
@@ -133,20 +133,21 @@ impl Dashboard {
             .cluster
             .server
             .iter()
-            .map(|server| ServerLine::of(elapsed, server_before(server.number), server))
+            .map(|server| ServerLine::from_reports(elapsed, server_before(server.number), server))
             .collect();
         if servers.len() > crate::LISTED_MAX {
             servers.sort_by_key(|server| server.state == State::Running);
         }
-        let slaves = now.slaves.iter().map(|slave| SlaveLine::of(elapsed, slave_before(slave.id), slave));
+        let slaves =
+            now.slaves.iter().map(|slave| SlaveLine::from_reports(elapsed, slave_before(slave.id), slave));
         let ring = now.cluster.ring.as_ref();
         Dashboard {
             name: now.cluster.name.clone(),
             state: now.cluster.status,
             words: now.cluster.words(),
-            trouble: now.trouble(),
+            trouble: now.worst_problem(),
             ring_version: now.cluster.ring_version,
-            rates: together(&servers),
+            rates: total_rates(&servers),
             slaves: slaves.collect(),
             tablets: tablets(elapsed, before, now),
             merge: ring.and_then(|ring| ring.merge.clone()),
@@ -156,7 +157,7 @@ impl Dashboard {
     }
 }
 
-fn together(servers: &[ServerLine]) -> Option<Rates> {
+fn total_rates(servers: &[ServerLine]) -> Option<Rates> {
     servers.iter().filter_map(|server| server.rates.as_ref()).cloned().reduce(|sum, one| Rates {
         reads_per_s: sum.reads_per_s + one.reads_per_s,
         writes_per_s: sum.writes_per_s + one.writes_per_s,
@@ -166,20 +167,24 @@ fn together(servers: &[ServerLine]) -> Option<Rates> {
 
 /// Returns whether both statuses come from the same process, so that their counters can be subtracted.
 fn is_same_process(before: Option<&NodeStatus>, now: Option<&NodeStatus>) -> bool {
-    let process = |said: &NodeStatus| (said.pid, said.node_uuid);
+    let process = |status: &NodeStatus| (status.pid, status.node_uuid);
     matches!((before, now), (Some(before), Some(now)) if process(before) == process(now) && before.uptime_s <= now.uptime_s)
 }
 
 impl ServerLine {
-    fn of(elapsed: Option<SampleInterval>, before: Option<&ServerReport>, now: &ServerReport) -> ServerLine {
+    fn from_reports(
+        elapsed: Option<SampleInterval>,
+        before: Option<&ServerReport>,
+        now: &ServerReport,
+    ) -> ServerLine {
         let rates = || {
             let (before, elapsed) = (before?, elapsed?);
             let is_same = is_same_process(before.long.as_deref(), now.long.as_deref());
-            let (then, said) = (before.said()?, now.said()?);
+            let (previous, status) = (before.said()?, now.said()?);
             is_same.then(|| Rates {
-                reads_per_s: elapsed.per_s(then.served.reads, said.served.reads),
-                writes_per_s: elapsed.per_s(then.served.writes, said.served.writes),
-                write_latency: said.served.write_latency.since(&then.served.write_latency),
+                reads_per_s: elapsed.per_s(previous.served.reads, status.served.reads),
+                writes_per_s: elapsed.per_s(previous.served.writes, status.served.writes),
+                write_latency: status.served.write_latency.since(&previous.served.write_latency),
             })
         };
         ServerLine {
@@ -197,22 +202,26 @@ impl ServerLine {
 }
 
 impl SlaveLine {
-    fn of(elapsed: Option<SampleInterval>, before: Option<&SlaveReport>, now: &SlaveReport) -> SlaveLine {
-        let said = slave_said(now);
-        let then = before.and_then(slave_said).filter(|_| {
+    fn from_reports(
+        elapsed: Option<SampleInterval>,
+        before: Option<&SlaveReport>,
+        now: &SlaveReport,
+    ) -> SlaveLine {
+        let status = slave_status(now);
+        let previous = before.and_then(slave_status).filter(|_| {
             is_same_process(before.and_then(|before| before.long.as_deref()), now.long.as_deref())
         });
-        let both = then.zip(said);
-        let links = said.map(|said| said.servers.as_slice()).unwrap_or_default();
+        let both = previous.zip(status);
+        let links = status.map(|status| status.servers.as_slice()).unwrap_or_default();
         SlaveLine {
             id: now.id,
             address: now.address.clone().unwrap_or_default(),
             state: now.status,
             operations_per_s: both
                 .zip(elapsed)
-                .map(|((then, said), elapsed)| elapsed.per_s(then.operations, said.operations)),
-            latency: both.map(|(then, said)| said.latency.since(&then.latency)),
-            connections: said.map_or(0, |said| said.client_connections),
+                .map(|((previous, status), elapsed)| elapsed.per_s(previous.operations, status.operations)),
+            latency: both.map(|(previous, status)| status.latency.since(&previous.latency)),
+            connections: status.map_or(0, |status| status.client_connections),
             servers: (links.iter().filter(|link| link.is_connected).count(), links.len()),
             what: now.why.iter().chain(&now.notice).cloned().collect::<Vec<_>>().join("; "),
             said: now.long.clone(),
@@ -227,10 +236,10 @@ fn tablets(
 ) -> Vec<TabletLine> {
     let leaders = now.leaders();
     let ring = now.ring.iter();
-    let places = ring.flat_map(|ring| &ring.tablets);
+    let placements = ring.flat_map(|ring| &ring.tablets);
     let numbers =
         |nodes: &[dkc_base::ids::NodeId]| nodes.iter().filter_map(|node| now.number_of(*node)).collect();
-    places
+    placements
         .map(|place| {
             let held: Vec<&TabletStatus> = replicas(now, place.tablet).map(|(_, held)| held).collect();
             let ends = held.iter().map(|tablet| tablet.last_index).max().unwrap_or(0);
@@ -253,8 +262,11 @@ fn tablets(
         .collect()
 }
 
-fn replicas(look: &ClusterSample, tablet: TabletId) -> impl Iterator<Item = (&ServerReport, &TabletStatus)> {
-    look.cluster.server.iter().filter_map(move |server| {
+fn replicas(
+    sample: &ClusterSample,
+    tablet: TabletId,
+) -> impl Iterator<Item = (&ServerReport, &TabletStatus)> {
+    sample.cluster.server.iter().filter_map(move |server| {
         let mut held = server.said()?.tablets.iter();
         Some((server, held.find(|held| held.tablet == tablet)?))
     })
@@ -270,10 +282,10 @@ fn operations_per_s(
 ) -> u64 {
     replicas(now, tablet)
         .filter_map(|(server, held)| {
-            let (earlier, then) =
+            let (earlier, previous) =
                 replicas(before, tablet).find(|(other, _)| other.number == server.number)?;
             let is_same = is_same_process(earlier.long.as_deref(), server.long.as_deref());
-            is_same.then(|| elapsed.per_s(then.operations, held.operations))
+            is_same.then(|| elapsed.per_s(previous.operations, held.operations))
         })
         .sum()
 }

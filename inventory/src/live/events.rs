@@ -26,20 +26,20 @@ struct Events {
 }
 
 impl Events {
-    fn say(&mut self, is_bad: bool, words: String) {
+    fn add(&mut self, is_bad: bool, words: String) {
         self.all.push(Event { at_ms: self.at_ms, is_bad, words });
     }
 
-    fn state(&mut self, who: impl fmt::Display, before: State, now: State, why: Option<&String>) {
+    fn state(&mut self, subject: impl fmt::Display, before: State, now: State, reason: Option<&String>) {
         if before != now {
-            let why = why.map(|why| format!(" ({why})")).unwrap_or_default();
-            self.say(is_bad(now), format!("{who}: {before} -> {now}{why}"));
+            let reason = reason.map(|reason| format!(" ({reason})")).unwrap_or_default();
+            self.add(is_bad(now), format!("{subject}: {before} -> {now}{reason}"));
         }
     }
 
-    fn restarts(&mut self, who: impl fmt::Display, before: u64, now: u64) {
+    fn restarts(&mut self, subject: impl fmt::Display, before: u64, now: u64) {
         if now > before {
-            self.say(true, format!("{who}: exited unexpectedly and was restarted"));
+            self.add(true, format!("{subject}: exited unexpectedly and was restarted"));
         }
     }
 }
@@ -55,18 +55,23 @@ pub(super) fn between(before: &ClusterSample, now: &ClusterSample) -> Vec<Event>
     leaders(&mut events, before, now);
     slaves(&mut events, before, now);
     if let (Some(before), Some(now)) = (&before.cluster.ring, &now.cluster.ring) {
-        ring(&mut events, before, now);
+        ring_events(&mut events, before, now);
     }
     events.all
 }
 
 fn cluster(events: &mut Events, before: &ClusterSample, now: &ClusterSample) {
-    let (then, cluster) = (&before.cluster, &now.cluster);
-    events.state(format_args!("cluster {}", cluster.name), then.status, cluster.status, cluster.why.as_ref());
-    if let (Some(then), Some(tolerates)) = (then.tolerates, cluster.tolerates)
-        && then != tolerates
+    let (previous, cluster) = (&before.cluster, &now.cluster);
+    events.state(
+        format_args!("cluster {}", cluster.name),
+        previous.status,
+        cluster.status,
+        cluster.why.as_ref(),
+    );
+    if let (Some(previous), Some(tolerates)) = (previous.tolerates, cluster.tolerates)
+        && previous != tolerates
     {
-        events.say(tolerates < then, format!("tolerates {then} -> {tolerates} failures"));
+        events.add(tolerates < previous, format!("tolerates {previous} -> {tolerates} failures"));
     }
 }
 
@@ -74,33 +79,33 @@ fn servers(events: &mut Events, before: &ClusterSample, now: &ClusterSample) {
     let known: BTreeMap<MemberNo, &ServerReport> =
         before.cluster.server.iter().map(|server| (server.number, server)).collect();
     for server in &now.cluster.server {
-        let who = format!("server {}", server.number);
-        let Some(then) = known.get(&server.number) else {
-            events.say(false, format!("{who}: registered"));
+        let subject = format!("server {}", server.number);
+        let Some(previous) = known.get(&server.number) else {
+            events.add(false, format!("{subject}: registered"));
             continue;
         };
-        events.state(&who, then.status, server.status, server.why.as_ref());
-        events.restarts(&who, then.restarts, server.restarts);
-        if let (Some(then), Some(state)) = (&then.state, &server.state)
-            && then != state
+        events.state(&subject, previous.status, server.status, server.why.as_ref());
+        events.restarts(&subject, previous.restarts, server.restarts);
+        if let (Some(previous), Some(state)) = (&previous.state, &server.state)
+            && previous != state
         {
-            events.say(state.contains("[DOWN]"), format!("{who}: {state}"));
+            events.add(state.contains("[DOWN]"), format!("{subject}: {state}"));
         }
     }
 }
 
 fn leaders(events: &mut Events, before: &ClusterSample, now: &ClusterSample) {
-    let (then, leaders) = (before.leaders(), now.leaders());
+    let (previous, leaders) = (before.leaders(), now.leaders());
     for (tablet, leader) in &leaders {
-        match then.get(tablet) {
+        match previous.get(tablet) {
             Some(old) if old != leader => {
-                events.say(false, format!("tablet {tablet}: leader is server {leader} (was {old})"));
+                events.add(false, format!("tablet {tablet}: leader is server {leader} (was {old})"));
             }
             _ => {}
         }
     }
-    for tablet in then.keys().filter(|tablet| !leaders.contains_key(tablet)) {
-        events.say(true, format!("tablet {tablet}: no leader known"));
+    for tablet in previous.keys().filter(|tablet| !leaders.contains_key(tablet)) {
+        events.add(true, format!("tablet {tablet}: no leader known"));
     }
 }
 
@@ -108,33 +113,33 @@ fn slaves(events: &mut Events, before: &ClusterSample, now: &ClusterSample) {
     let known: BTreeMap<SlaveId, &SlaveReport> =
         before.slaves.iter().map(|slave| (slave.id, slave)).collect();
     for slave in &now.slaves {
-        if let Some(then) = known.get(&slave.id) {
-            let who = format!("slave {}", slave.id);
-            events.state(&who, then.status, slave.status, slave.why.as_ref());
-            events.restarts(&who, then.restarts, slave.restarts);
+        if let Some(previous) = known.get(&slave.id) {
+            let subject = format!("slave {}", slave.id);
+            events.state(&subject, previous.status, slave.status, slave.why.as_ref());
+            events.restarts(&subject, previous.restarts, slave.restarts);
         }
     }
 }
 
-fn ring(events: &mut Events, before: &RingReport, now: &RingReport) {
+fn ring_events(events: &mut Events, before: &RingReport, now: &RingReport) {
     if before.tablets != now.tablets {
-        events.say(false, format!("{} -> {} tablets", before.tablets, now.tablets));
+        events.add(false, format!("{} -> {} tablets", before.tablets, now.tablets));
     }
     match (&before.merge, &now.merge) {
         (None, Some(merge)) => {
-            events.say(false, format!("merge of {} begins", counted(merge.tablets, "tablet")))
+            events.add(false, format!("merge of {} begins", counted(merge.tablets, "tablet")))
         }
-        (Some(_), None) => events.say(false, "merge ended".into()),
+        (Some(_), None) => events.add(false, "merge ended".into()),
         _ => {}
     }
     for split in now.splits.iter().filter(|split| !before.splits.contains(split)) {
-        events.say(false, format!("splitting {split}"));
+        events.add(false, format!("splitting {split}"));
     }
     match (&before.operation, &now.operation) {
-        (then, Some(running)) if then.as_ref() != Some(running) => {
-            events.say(false, format!("{}: {}", running.holder, running.what));
+        (previous, Some(running)) if previous.as_ref() != Some(running) => {
+            events.add(false, format!("{}: {}", running.holder, running.what));
         }
-        (Some(then), None) => events.say(false, format!("{}: ended: {}", then.holder, then.what)),
+        (Some(previous), None) => events.add(false, format!("{}: ended: {}", previous.holder, previous.what)),
         _ => {}
     }
 }

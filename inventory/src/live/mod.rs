@@ -43,23 +43,23 @@ pub struct ClusterMonitor {
 impl ClusterMonitor {
     /// Returns the time of the latest sample.
     pub fn now_ms(&self) -> Option<u64> {
-        self.last.as_ref().map(|look| look.at_ms)
+        self.last.as_ref().map(|sample| sample.at_ms)
     }
 
     /// Adds the next sample. The first sample yields no rates.
-    pub fn take(&mut self, look: ClusterSample) {
-        let picture = Dashboard::of(self.last.as_ref(), &look);
-        if let Some(rates) = &picture.rates {
+    pub fn take(&mut self, sample: ClusterSample) {
+        let dashboard = Dashboard::from_samples(self.last.as_ref(), &sample);
+        if let Some(rates) = &dashboard.rates {
             keep(&mut self.operations, rates.reads_per_s + rates.writes_per_s, HISTORY_MAX);
             let p99_us = rates.write_latency.per_mille_us(990).unwrap_or(0);
             keep(&mut self.write_p99_us, p99_us, HISTORY_MAX);
         }
         if let Some(last) = &self.last {
-            for event in events::between(last, &look) {
+            for event in events::between(last, &sample) {
                 keep(&mut self.events, event, EVENTS_MAX);
             }
         }
-        (self.last, self.picture) = (Some(look), Some(picture));
+        (self.last, self.picture) = (Some(sample), Some(dashboard));
     }
 }
 

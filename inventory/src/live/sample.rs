@@ -41,11 +41,11 @@ impl ClusterSample {
     }
 
     /// Describes the worst problem of the cluster and its slaves, and counts the other problems.
-    pub(super) fn trouble(&self) -> Option<String> {
+    pub(super) fn worst_problem(&self) -> Option<String> {
         let of_slaves = self.slaves.iter().flat_map(|slave| &slave.troubles);
-        let troubles = self.cluster.troubles.iter().chain(of_slaves);
-        let worst = troubles.clone().min_by_key(|trouble| trouble.severity)?;
-        Some(match troubles.count() {
+        let problems = self.cluster.troubles.iter().chain(of_slaves);
+        let worst = problems.clone().min_by_key(|problem| problem.severity)?;
+        Some(match problems.count() {
             1 => worst.sentence(),
             count => format!("{}, and {} more: status", worst.sentence(), count - 1),
         })
@@ -55,7 +55,7 @@ impl ClusterSample {
     pub(super) fn leaders(&self) -> BTreeMap<u16, MemberNo> {
         let mut newest: BTreeMap<u16, (u64, NodeId)> = BTreeMap::new();
         for tablet in
-            self.cluster.server.iter().filter_map(|server| server.said()).flat_map(|said| &said.tablets)
+            self.cluster.server.iter().filter_map(|server| server.said()).flat_map(|status| &status.tablets)
         {
             let Some(leader) = tablet.leader else { continue };
             let known = newest.entry(tablet.tablet.0).or_insert((tablet.term, leader));
@@ -68,13 +68,13 @@ impl ClusterSample {
     }
 
     pub(super) fn number_of(&self, node: NodeId) -> Option<MemberNo> {
-        let mut said = self.cluster.server.iter().filter_map(|server| server.said());
-        let own = said.find(|said| said.node_id == node).map(|said| said.number);
+        let mut status = self.cluster.server.iter().filter_map(|server| server.said());
+        let own = status.find(|status| status.node_id == node).map(|status| status.number);
         own.or_else(|| self.ring.as_ref()?.node(node).map(|node| node.number))
     }
 }
 
 /// Returns the status that a slave's daemon reported.
-pub(super) fn slave_said(slave: &SlaveReport) -> Option<&SlaveStatus> {
+pub(super) fn slave_status(slave: &SlaveReport) -> Option<&SlaveStatus> {
     slave.long.as_ref()?.slave()
 }

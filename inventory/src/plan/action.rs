@@ -545,8 +545,8 @@ impl Action {
     /// Returns a one-line description of the action, for plans and progress output.
     pub fn words(&self) -> String {
         match self {
-            Action::Host(action) => action.words(),
-            Action::Cluster { endpoints, action } => action.words(endpoints),
+            Action::Host(action) => action.describe(),
+            Action::Cluster { endpoints, action } => action.describe(endpoints),
         }
     }
 
@@ -629,7 +629,7 @@ impl HostAction {
         }
     }
 
-    fn words(&self) -> String {
+    fn describe(&self) -> String {
         use HostAction::*;
         match self {
             MakeRoot { root } => format!("create {root}"),
@@ -711,7 +711,7 @@ impl ClusterAction {
         )
     }
 
-    fn words(&self, endpoints: &[Endpoint]) -> String {
+    fn describe(&self, endpoints: &[Endpoint]) -> String {
         let first = endpoints.first().map_or("no server", |endpoint| last(&endpoint.dir));
         match self {
             ClusterAction::BeginOperation { .. } => format!("acquire the ring's lock through {first}"),
@@ -743,7 +743,7 @@ impl ClusterAction {
                 "check that every tablet has its quorum".into()
             }
             ClusterAction::RequireTolerance { failures } => {
-                format!("check that {} still tolerated", are(*failures))
+                format!("check that {} still tolerated", failures_with_verb(*failures))
             }
             ClusterAction::BackUp { cluster, directory, encrypt_to, parent, .. } => {
                 let sealed = if encrypt_to.is_empty() { "" } else { ", encrypted" };
@@ -766,7 +766,7 @@ impl ClusterAction {
                 )
             }
             ClusterAction::SalvageEncrypted { salvage, .. } => {
-                format!("{}, encrypted", salvage.words(endpoints))
+                format!("{}, encrypted", salvage.describe(endpoints))
             }
             ClusterAction::RestoreSalvaged { directory, .. } => {
                 format!("store and count the records of {directory}")
@@ -794,14 +794,17 @@ impl ClusterAction {
             ClusterAction::MergeZones { .. } => "merge: move replicas to match the zones".into(),
             ClusterAction::WaitHealthy { failures: 0 } => "wait until every replica is complete".into(),
             ClusterAction::WaitHealthy { failures } => {
-                format!("wait until every replica is complete and {} tolerated", are(*failures))
+                format!(
+                    "wait until every replica is complete and {} tolerated",
+                    failures_with_verb(*failures)
+                )
             }
         }
     }
 }
 
 /// Formats a count as `1 failure is` or `2 failures are`.
-fn are(count: u32) -> String {
+fn failures_with_verb(count: u32) -> String {
     format!("{} {}", failures(count as usize), if count == 1 { "is" } else { "are" })
 }
 

@@ -15,9 +15,9 @@ use super::gate::Gate;
 use super::grants;
 use super::header::ring_version;
 use super::restart::{meta_leader_last, restart_steps};
-use super::revoke_access::take_back_steps;
+use super::revoke_access::revocation_steps;
 use super::staleness::divergence_refusals;
-use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, places};
+use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, nodes_with_facts};
 use super::timeouts::{timeouts_refusal, wanted_timeouts};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal};
 use crate::config_drift::{ConfigAction, closed_by_reload};
@@ -69,31 +69,31 @@ pub(super) fn apply_to(
     let mut refusals = parameter_refusals(inventory, nodes);
     refusals.extend(divergence_refusals(inventory, observed, nodes));
     refusals.extend(replaced_authorities(inventory, observed, &request.authorities));
-    let places = places(inventory, observed, nodes, &mut refusals);
+    let observed_nodes = nodes_with_facts(inventory, observed, nodes, &mut refusals);
     let mut plan = Draft::new(inventory, &request.operation, Danger::Reversible);
     plan.accepted.no_quorum = Some(request.allow_no_quorum);
     if request.allow_silent {
         plan.impact = leave_out_silent(&mut refusals);
     }
-    let authorities = Authorities::of(inventory, &request.authorities, &places);
+    let authorities = Authorities::new(inventory, &request.authorities, &observed_nodes);
     let mut by_cluster: BTreeMap<&ClusterName, Vec<(ObservedNode<'_>, ConfigAction)>> = BTreeMap::new();
-    for place in places {
-        let way = ConfigAction::of(inventory, &place.node, &place.view());
+    for place in observed_nodes {
+        let action = ConfigAction::of(inventory, &place.node, &place.view());
         refusals.extend(unreadable(inventory, &place));
         if !request.authorities.contains_key(place.node.cluster()) && lacks_access(inventory, &place) {
             refusals.push(Refusal::authority_lost(place.node.cluster()));
         }
         let name = request.clusters.iter().find(|name| *name == place.node.cluster());
-        by_cluster.entry(name.expect("nodes of these clusters")).or_default().push((place, way));
+        by_cluster.entry(name.expect("nodes of these clusters")).or_default().push((place, action));
     }
     let mut rolling =
-        RollingApply { inventory, observed, request, authorities, steps: Steps::default(), turn: 0 };
+        RollingApply { inventory, observed, request, authorities, steps: Steps::default(), next_turn: 0 };
     for (name, nodes) in by_cluster {
         refusals.extend(rolling.cluster(name, nodes, &mut plan));
     }
     PlanRefusals::unless_empty(refusals).map_err(|refused| refused.or_without_silent(&request.operation))?;
 
-    plan.steps = rolling.steps.numbered();
+    plan.steps = rolling.steps.into_numbered();
     // Even a plan without restarts depends on the ring, because its health checks query these servers.
     plan.ring_version = ring_version(observed, nodes);
     plan.target =
@@ -109,7 +109,7 @@ struct RollingApply<'a> {
     request: &'a ApplyRequest,
     authorities: Authorities<'a>,
     steps: Steps,
-    turn: usize,
+    next_turn: usize,
 }
 
 impl RollingApply<'_> {
@@ -121,16 +121,16 @@ impl RollingApply<'_> {
         nodes: Vec<(ObservedNode<'_>, ConfigAction)>,
         plan: &mut Plan,
     ) -> Vec<Refusal> {
-        if nodes.iter().all(|(_, way)| *way == ConfigAction::NotInstalled) {
+        if nodes.iter().all(|(_, action)| *action == ConfigAction::NotInstalled) {
             return nodes.iter().map(|(place, _)| Refusal::not_installed(&place.host, &place.node)).collect();
         }
-        plan.impact.extend(words(&nodes));
-        let reloaded = nodes.iter().filter(|(_, way)| matches!(way, ConfigAction::Reload(_)));
+        plan.impact.extend(impact_lines(&nodes));
+        let reloaded = nodes.iter().filter(|(_, action)| matches!(action, ConfigAction::Reload(_)));
         plan.impact.extend(
             reloaded.filter_map(|(place, _)| closed_by_reload(self.inventory, &place.node, &place.view())),
         );
         let mut refusals = Vec::new();
-        let restarted = || nodes.iter().filter(|(_, way)| matches!(way, ConfigAction::Restart(_)));
+        let restarted = || nodes.iter().filter(|(_, action)| matches!(action, ConfigAction::Restart(_)));
         if restarted().next().is_some() {
             plan.danger = Danger::Disruptive;
         }
@@ -139,36 +139,37 @@ impl RollingApply<'_> {
             let changes = servers.filter_map(|(place, _)| wanted_timeouts(self.inventory, place));
             refusals.extend(timeouts_refusal(name, changes, false));
         }
-        let gate = Gate::of(self.inventory, self.observed, name);
+        let gate = Gate::for_cluster(self.inventory, self.observed, name);
         let (mut servers, slaves): (Vec<_>, Vec<_>) =
             nodes.into_iter().partition(|(place, _)| place.node.is_server());
         meta_leader_last(self.inventory, self.observed, name, &mut servers, |(place, _)| &place.node);
-        for (place, way) in servers.iter().chain(&slaves) {
-            self.node(place, way, gate.as_ref());
+        for (place, action) in servers.iter().chain(&slaves) {
+            self.node(place, action, gate.as_ref());
         }
         for (place, _) in &slaves {
             if self.steps.issues_certificate(&place.node) {
                 let (state, operation) = ((self.inventory, self.observed), &self.request.operation);
-                take_back_steps(&mut self.steps, Phase::Turn(self.turn), state, operation, place);
+                revocation_steps(&mut self.steps, Phase::Sequential(self.next_turn), state, operation, place);
             }
         }
-        self.turn += 1;
+        self.next_turn += 1;
         refusals
     }
 
-    fn node(&mut self, place: &ObservedNode<'_>, way: &ConfigAction, gate: Option<&Gate>) {
+    fn node(&mut self, place: &ObservedNode<'_>, action: &ConfigAction, gate: Option<&Gate>) {
         let view = place.view();
         let Some(config) = render::installed_config(self.inventory, &place.node, &view) else { return };
         // A new pair of another slave can take a database away from this one.
         let loses_access = || {
-            grants::present(place).is_some_and(|it| !it.is_subset(&grants::namespaces(self.inventory, place)))
+            grants::present(place)
+                .is_some_and(|granted| !granted.is_subset(&grants::namespaces(self.inventory, place)))
         };
-        let phase = match way {
+        let phase = match action {
             ConfigAction::Nothing if loses_access() && self.needs_certificate(place) => Phase::InstallNodes,
             ConfigAction::Nothing | ConfigAction::NotInstalled => return,
             // Stopped nodes get their files before any running node is touched.
             ConfigAction::Write => Phase::InstallNodes,
-            ConfigAction::Reload(_) | ConfigAction::Restart(_) => Phase::Turn(self.turn),
+            ConfigAction::Reload(_) | ConfigAction::Restart(_) => Phase::Sequential(self.next_turn),
         };
         // Install the unit before the configuration file. Once the file is written, a stopped node looks up
         // to date, so a second run would miss an outdated unit.
@@ -183,20 +184,20 @@ impl RollingApply<'_> {
             self.steps.node(phase, place, HostAction::CheckConfiguration { dir: place.dir() });
         }
         reload_access_step(&mut self.steps, phase, self.inventory, place);
-        match way {
+        match action {
             ConfigAction::Reload(_) => {
                 self.steps.node(phase, place, HostAction::ReloadNode { dir: place.dir() })
             }
             ConfigAction::Restart(_) => restart_steps(&mut self.steps, phase, place),
             _ => return,
         }
-        self.turn += 1;
+        self.next_turn += 1;
         let Some(gate) = gate else { return };
         // Within a phase, only steps on the same host run in order. The health check after a slave runs on a
         // server's host, so it needs a phase of its own.
-        let phase = if place.node.is_server() { phase } else { Phase::Turn(self.turn) };
+        let phase = if place.node.is_server() { phase } else { Phase::Sequential(self.next_turn) };
         gate.steps(&mut self.steps, phase, place);
-        self.turn += 1;
+        self.next_turn += 1;
     }
 
     /// Returns whether a slave needs a new certificate and can get one. Its certificate lists the namespaces
@@ -209,10 +210,10 @@ impl RollingApply<'_> {
 }
 
 /// Returns impact lines that say which nodes reload, restart or only get their file.
-fn words(nodes: &[(ObservedNode<'_>, ConfigAction)]) -> Vec<String> {
-    let mut by_words: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for (place, way) in nodes {
-        let words = match way {
+fn impact_lines(nodes: &[(ObservedNode<'_>, ConfigAction)]) -> Vec<String> {
+    let mut by_description: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for (place, action) in nodes {
+        let text = match action {
             ConfigAction::Nothing => continue,
             ConfigAction::NotInstalled => "not installed, left out (deploy)".into(),
             ConfigAction::Write => "configuration written only".into(),
@@ -220,7 +221,7 @@ fn words(nodes: &[(ObservedNode<'_>, ConfigAction)]) -> Vec<String> {
             ConfigAction::Restart(Some(change)) => format!("restart: {}", change.restart_needed.join(", ")),
             ConfigAction::Restart(None) => "restart: it does not report its configuration".into(),
         };
-        by_words.entry(words).or_default().push(place.node.to_string());
+        by_description.entry(text).or_default().push(place.node.to_string());
     }
-    by_words.into_iter().map(|(words, nodes)| format!("{words} on {}", nodes.join(", "))).collect()
+    by_description.into_iter().map(|(text, nodes)| format!("{text} on {}", nodes.join(", "))).collect()
 }

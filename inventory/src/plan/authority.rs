@@ -38,40 +38,41 @@ pub struct AuthorityView {
 pub(super) struct Authorities<'a> {
     inventory: &'a Inventory,
     views: &'a BTreeMap<ClusterName, AuthorityView>,
-    founded: BTreeSet<ClusterName>,
+    bootstrapped: BTreeSet<ClusterName>,
 }
 
 impl<'a> Authorities<'a> {
-    pub fn of(
+    pub fn new(
         inventory: &'a Inventory,
         views: &'a BTreeMap<ClusterName, AuthorityView>,
-        places: &[ObservedNode<'_>],
+        nodes: &[ObservedNode<'_>],
     ) -> Authorities<'a> {
-        let is_founded = |place: &&ObservedNode<'_>| {
+        let is_bootstrapped = |place: &&ObservedNode<'_>| {
             let status = place.view().status;
             let cluster = inventory.clusters.get(place.node.cluster());
             // Also ask the nodes, because the inventory may be an old copy or belong to another operator.
             cluster.is_some_and(|cluster| cluster.founded)
-                || status.is_some_and(|status| says_founded(&status))
+                || status.is_some_and(|status| reports_bootstrapped(&status))
         };
-        let founded = places.iter().filter(is_founded).map(|place| place.node.cluster().clone()).collect();
-        Authorities { inventory, views, founded }
+        let bootstrapped =
+            nodes.iter().filter(is_bootstrapped).map(|place| place.node.cluster().clone()).collect();
+        Authorities { inventory, views, bootstrapped }
     }
 
     /// Returns whether the node's certificate is missing, torn, about to expire or does not match the
     /// authority and the inventory.
     pub fn needs_certificate(&self, place: &ObservedNode<'_>) -> bool {
         let view = place.view();
-        let ends_soon = view.certificate_days.is_none_or(|days| days < CERTIFICATE_RENEW_DAYS);
+        let expires_soon = view.certificate_days.is_none_or(|days| days < CERTIFICATE_RENEW_DAYS);
         let present = view.files.get(layout::TLS_CA);
         let view_of = self.views.get(place.node.cluster());
         let fits = match view_of {
             Some(authority) => present == Some(&authority.anchors),
             // If the authority is lost, nothing can replace the certificate, so it stays in use.
-            None => present.is_some() && self.founded.contains(place.node.cluster()),
+            None => present.is_some() && self.bootstrapped.contains(place.node.cluster()),
         };
         // The following defects count only if the authority is available to fix them.
-        let lacks = view_of.is_some_and(|authority| {
+        let is_incomplete = view_of.is_some_and(|authority| {
             if place.node.is_server() {
                 authority.is_delegating && view.issuer_days.is_none_or(|days| days < ISSUER_RENEW_DAYS)
             } else {
@@ -82,29 +83,29 @@ impl<'a> Authorities<'a> {
                 view.certificate.as_ref().is_none_or(differs)
             }
         });
-        ends_soon || !fits || lacks || view.torn.contains(layout::TLS_CERT)
+        expires_soon || !fits || is_incomplete || view.torn.contains(layout::TLS_CERT)
     }
 
     /// Returns a refusal for each bootstrapped cluster that needs a certificate but has lost its authority.
-    pub fn refusals(&self, places: &[ObservedNode<'_>]) -> Vec<Refusal> {
-        let is_hindered = |place: &&ObservedNode<'_>| {
+    pub fn refusals(&self, nodes: &[ObservedNode<'_>]) -> Vec<Refusal> {
+        let is_blocked = |place: &&ObservedNode<'_>| {
             let cluster = place.node.cluster();
             !self.views.contains_key(cluster)
-                && self.founded.contains(cluster)
+                && self.bootstrapped.contains(cluster)
                 && self.needs_certificate(place)
         };
-        let hindered: BTreeSet<&ClusterName> =
-            places.iter().filter(is_hindered).map(|place| place.node.cluster()).collect();
-        hindered.into_iter().map(Refusal::authority_lost).collect()
+        let blocked: BTreeSet<&ClusterName> =
+            nodes.iter().filter(is_blocked).map(|place| place.node.cluster()).collect();
+        blocked.into_iter().map(Refusal::authority_lost).collect()
     }
 
     /// Adds steps that create the missing authorities, before any certificate is issued.
-    pub fn steps(&self, steps: &mut Steps, places: &[ObservedNode<'_>]) {
-        let mut made = BTreeSet::new();
-        for place in places {
+    pub fn steps(&self, steps: &mut Steps, nodes: &[ObservedNode<'_>]) {
+        let mut created = BTreeSet::new();
+        for place in nodes {
             let cluster = place.node.cluster();
-            let is_missing = !self.views.contains_key(cluster) && !self.founded.contains(cluster);
-            if is_missing && made.insert(cluster) {
+            let is_missing = !self.views.contains_key(cluster) && !self.bootstrapped.contains(cluster);
+            if is_missing && created.insert(cluster) {
                 let (root, cluster) = (place.facts.root.clone(), cluster.clone());
                 let action = HostAction::MakeAuthority { root, cluster, instead_of: None };
                 steps.host(Phase::PrepareHosts, &place.host, action);
@@ -125,15 +126,17 @@ pub(super) fn replaced_authorities(
         let running = servers.iter().filter_map(|node| observed.node(node)).filter(|view| view.is_running());
         let is_signed_by_another = |view: &NodeView| {
             let signer = view.certificate.as_ref().map_or("", |certificate| &certificate.authority);
-            let trusts_others = view.files.get(layout::TLS_CA).is_some_and(|it| *it != authority.anchors);
+            let trusts_others =
+                view.files.get(layout::TLS_CA).is_some_and(|anchors| *anchors != authority.anchors);
             trusts_others && !signer.is_empty() && signer != authority.key_id
         };
         let verdicts: Vec<bool> = running.map(is_signed_by_another).collect();
-        let what = format!("the servers of {name} use a newer certificate authority than this inventory has");
+        let message =
+            format!("the servers of {name} use a newer certificate authority than this inventory has");
         let advice =
             format!("move authority/{name} out of the inventory, then: authority import --from FILE");
         (!verdicts.is_empty() && !verdicts.contains(&false))
-            .then(|| Refusal::new(error_ids::AUTHORITY_LOST, what).advise([advice]))
+            .then(|| Refusal::new(error_ids::AUTHORITY_LOST, message).advise([advice]))
     };
     views.iter().filter_map(refusal).collect()
 }
@@ -173,14 +176,14 @@ pub(super) fn issue_certificate(
     }
 }
 
-fn says_founded(status: &NodeStatus) -> bool {
+fn reports_bootstrapped(status: &NodeStatus) -> bool {
     matches!(&status.role, RoleStatus::Server(server) if server.is_founded)
 }
 
 impl Refusal {
     pub(crate) fn authority_lost(cluster: &ClusterName) -> Refusal {
-        let why = format!("the certificate authority of {cluster} is not on this machine");
-        Refusal::new(error_ids::AUTHORITY_LOST, format!("cannot issue certificates: {why}"))
+        let reason = format!("the certificate authority of {cluster} is not on this machine");
+        Refusal::new(error_ids::AUTHORITY_LOST, format!("cannot issue certificates: {reason}"))
             .because("the cluster was created with it; its nodes trust no other authority")
             .advise([
                 "authority import --from FILE, with the file that authority export wrote".into(),

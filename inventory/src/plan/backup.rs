@@ -42,7 +42,7 @@ pub fn backup(
 ) -> Result<Plan, PlanRefusals> {
     let BackupRequest { operation, cluster, name, description, directory, encrypt_to, parent, blocks_key } =
         request;
-    let facts = serving(inventory, observed, cluster)?;
+    let facts = serving_ring(inventory, observed, cluster)?;
     let bytes = facts.view.ring.tablets.iter().map(|place| facts.tablet_bytes(place.tablet)).sum();
     let mut plan = Draft::new(inventory, operation, Danger::Reversible);
     plan.ring_version = Some(facts.view.ring.version);
@@ -72,7 +72,7 @@ pub fn backup(
 }
 
 /// Returns the observed ring. Refuses if no server answers or a tablet has no leader.
-pub(super) fn serving<'a>(
+pub(super) fn serving_ring<'a>(
     inventory: &Inventory,
     observed: &'a ObservedState,
     cluster: &ClusterName,
@@ -80,24 +80,24 @@ pub(super) fn serving<'a>(
     Target::Servers { cluster: cluster.clone(), numbers: Vec::new() }.nodes(inventory)?;
     let facts = require_ring(inventory, observed, cluster)?;
     if facts.lacks_leader() {
-        let why = "a tablet has no leader".to_owned();
-        Err(Refusal::not_serving(cluster, &why).into())
+        let reason = "a tablet has no leader".to_owned();
+        Err(Refusal::not_serving(cluster, &reason).into())
     } else {
         Ok(facts)
     }
 }
 
-/// Like [`serving`], but also refuses a standby and a fenced cluster.
+/// Like [`serving_ring`], but also refuses a standby and a fenced cluster.
 pub(super) fn writable<'a>(
     inventory: &Inventory,
     observed: &'a ObservedState,
     cluster: &ClusterName,
 ) -> Result<RingFacts<'a>, PlanRefusals> {
-    let facts = serving(inventory, observed, cluster)?;
+    let facts = serving_ring(inventory, observed, cluster)?;
     match facts.standby().filter(|status| status.role != ClusterRole::Primary) {
         Some(status) => {
-            let what = format!("{cluster} accepts no writes, because {} is the primary", status.partner);
-            Err(Refusal::new(error_ids::STANDBY, what)
+            let message = format!("{cluster} accepts no writes, because {} is the primary", status.partner);
+            Err(Refusal::new(error_ids::STANDBY, message)
                 .advise([format!("standby status -n {cluster}")])
                 .into())
         }
@@ -114,6 +114,6 @@ pub(super) fn one_step(
     action: ClusterAction,
 ) {
     let mut steps = Steps::default();
-    steps.ring(Phase::Finish, endpoints(inventory, observed, cluster), action);
-    plan.steps = steps.numbered();
+    steps.cluster_action(Phase::Finish, endpoints(inventory, observed, cluster), action);
+    plan.steps = steps.into_numbered();
 }

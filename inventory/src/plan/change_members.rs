@@ -16,7 +16,7 @@ use super::authority::{AuthorityView, replaced_authorities};
 use super::deploy::config_step;
 use super::forecast::Draft;
 use super::header::endpoints_among;
-use super::membership_lock::{MembershipChange, left_words};
+use super::membership_lock::{MembershipChange, describe_abandoned};
 use super::ring_rules::require_ring;
 use super::splitting::SplitPlan;
 use super::steps::{ObservedNode, Phase, Steps};
@@ -101,7 +101,7 @@ pub(super) fn draft_members(
     let mut plan = Draft::new(inventory, &request.operation, Danger::Disruptive);
     plan.base = request.base;
     plan.ring_version = Some(planning.facts.view.ring.version);
-    plan.steps = steps.numbered();
+    plan.steps = steps.into_numbered();
     let removed = planning.leaving.iter().filter(|_| !request.is_detached);
     plan.leaves = removed.map(|server| planning.node_name(server.number)).collect();
     let is_recorded = !plan.leaves.is_empty() || plan.steps.iter().any(records);
@@ -123,7 +123,7 @@ pub(super) struct Membership<'a> {
     pub(super) observed: &'a ObservedState,
     pub(super) request: &'a MembersRequest,
     pub(super) facts: RingFacts<'a>,
-    pub(super) coming: Vec<&'a Server>,
+    pub(super) joining: Vec<&'a Server>,
     pub(super) leaving: Vec<&'a Server>,
     pub(super) splitting: SplitPlan,
     pub(super) reshape: RebalanceEstimate,
@@ -147,33 +147,33 @@ impl<'a> Membership<'a> {
             Target::Servers { cluster: name.clone(), numbers: all }.nodes(inventory)?;
         }
         let server = |number: &MemberNo| inventory.server(name, *number);
-        let coming: Vec<&Server> = request.come.iter().filter_map(server).collect();
+        let joining: Vec<&Server> = request.come.iter().filter_map(server).collect();
         let leaving: Vec<&Server> = request.leave.iter().filter_map(server).collect();
         let facts = require_ring(inventory, observed, name)?;
-        let places: Vec<PlaceNode> = coming.iter().map(|server| place_node(inventory, server)).collect();
+        let nodes: Vec<PlaceNode> = joining.iter().map(|server| place_node(inventory, server)).collect();
         let leave: Vec<NodeId> = leaving.iter().map(|server| server.node_id).collect();
-        let servers_after = members_after(&facts.view.ring, &places, &leave).len();
+        let servers_after = members_after(&facts.view.ring, &nodes, &leave).len();
         // Split tablets only when the cluster grows and no merge is running.
-        let grows = coming.len() > leaving.len() && facts.view.merge.is_none();
+        let grows = joining.len() > leaving.len() && facts.view.merge.is_none();
         let wanted = if grows { tablets_wanted(servers_after) } else { 0 };
         let splitting = SplitPlan::to(&facts, wanted);
         let mut planning = Membership {
-            reshape: facts.reshape(&splitting.ring, &splitting.bytes, &places, &leave),
+            reshape: facts.reshape(&splitting.ring, &splitting.bytes, &nodes, &leave),
             splitting,
             inventory,
             observed,
             request,
             facts,
-            coming,
+            joining,
             leaving,
             operation: request.lock.id,
             is_continued: false,
             taken_over: None,
         };
         if let Some(running) = &planning.facts.view.operation
-            && running.what == planning.what()
+            && running.what == planning.lock_description()
         {
-            match take_over::goes_on(&planning.facts, running, &request.lock.holder) {
+            match take_over::continuation(&planning.facts, running, &request.lock.holder) {
                 Some(Continuation::Own(id)) => (planning.operation, planning.is_continued) = (id, true),
                 Some(Continuation::Left { for_ms }) => {
                     (planning.taken_over, planning.is_continued) = (Some((running, for_ms)), true);
@@ -190,9 +190,9 @@ impl<'a> Membership<'a> {
 
     /// Returns the description that the ring's lock stores. Other operators see it, and it identifies the
     /// same change when the command is repeated.
-    fn what(&self) -> String {
+    fn lock_description(&self) -> String {
         let doing = MembershipChange {
-            come: self.coming.iter().map(|server| server.address.clone()).collect(),
+            come: self.joining.iter().map(|server| server.address.clone()).collect(),
             leave: self.leaving.iter().map(|server| server.number).collect(),
             is_detached: self.request.is_detached,
         };
@@ -218,11 +218,11 @@ impl<'a> Membership<'a> {
         undone.retain(|found| matches!(found, Divergence::Settings(_)));
         let limit = || value_limit_refusal(self.inventory, self.observed, &cluster());
         refusals.extend(Refusal::out_of_date(&cluster(), &undone).or_else(limit));
-        if !self.coming.is_empty() {
+        if !self.joining.is_empty() {
             refusals.extend(replaced_authorities(self.inventory, self.observed, &self.request.authorities));
         }
-        if let Some(why) = self.facts.trouble() {
-            refusals.push(Refusal::not_serving(&cluster(), &why));
+        if let Some(reason) = self.facts.trouble() {
+            refusals.push(Refusal::not_serving(&cluster(), &reason));
         }
         refusals
     }
@@ -233,20 +233,20 @@ impl<'a> Membership<'a> {
 
     /// Returns whether any member still has to enter or leave service.
     pub(super) fn moves(&self) -> bool {
-        !self.to_bring_in().is_empty() || !self.to_take_out().is_empty()
+        !self.pending_joins().is_empty() || !self.pending_departures().is_empty()
     }
 
     /// Returns the servers that answered, with the remaining members first. Any of them can change the ring.
     /// All are listed because only the server that sends a replica knows the progress of that copy.
     fn endpoints(&self) -> Vec<Endpoint> {
         let nodes = self.inventory.servers_of(&self.request.cluster);
-        let (leave, stay): (Vec<&NodeName>, Vec<&NodeName>) =
+        let (leave, staying): (Vec<&NodeName>, Vec<&NodeName>) =
             nodes.iter().partition(|node| self.leaving.iter().any(|s| self.node_name(s.number) == **node));
-        endpoints_among(self.inventory, self.observed, stay.into_iter().chain(leave), usize::MAX)
+        endpoints_among(self.inventory, self.observed, staying.into_iter().chain(leave), usize::MAX)
     }
 
     fn ring_step(&self, steps: &mut Steps, phase: Phase, action: ClusterAction) {
-        steps.ring(phase, self.endpoints(), action);
+        steps.cluster_action(phase, self.endpoints(), action);
     }
 
     pub(super) fn change(&self, steps: &mut Steps, phase: Phase, change: MemberChange, about: String) {
@@ -266,7 +266,7 @@ impl<'a> Membership<'a> {
             }
         } else if self.needs_operation() {
             let (cluster, id) = (self.request.cluster.clone(), self.operation);
-            let (holder, what) = (self.request.lock.holder.clone(), self.what());
+            let (holder, what) = (self.request.lock.holder.clone(), self.lock_description());
             self.ring_step(
                 steps,
                 Phase::TakeLock,
@@ -279,9 +279,9 @@ impl<'a> Membership<'a> {
     /// Adds the tablet splits. They run before the members change, so that a split moves no data.
     fn split_steps(&self, steps: &mut Steps) {
         for round in &self.splitting.rounds {
-            for (Split { tablet, child, .. }, words) in round.splits.iter().filter(|_| !round.is_begun) {
+            for (Split { tablet, child, .. }, text) in round.splits.iter().filter(|_| !round.is_begun) {
                 let change = MemberChange::SplitTablet { tablet: *tablet, child: *child };
-                self.change(steps, Phase::Split, change, format!("split: {words}"));
+                self.change(steps, Phase::Split, change, format!("split: {text}"));
             }
             let tablets = round.splits.iter().map(|(split, _)| split.child).collect();
             self.ring_step(steps, Phase::Split, ClusterAction::WaitSplit { tablets });
@@ -289,7 +289,7 @@ impl<'a> Membership<'a> {
     }
 
     fn merge_steps(&self, steps: &mut Steps) {
-        let (come, leave) = (self.to_bring_in(), self.to_take_out());
+        let (come, leave) = (self.pending_joins(), self.pending_departures());
         if come.len() + leave.len() > 0 {
             // A running merge was checked when it started and only needs to complete.
             if self.facts.view.merge.is_none() {
@@ -325,8 +325,8 @@ impl<'a> Membership<'a> {
         }
         for server in self.leaving.iter().filter(|_| !self.request.is_detached) {
             if self.facts.view.ring.node(server.node_id).is_some() {
-                let about = format!("remove No.{} from the ring permanently", server.number);
-                self.change(steps, Phase::Merge, MemberChange::RemoveNode { node: server.node_id }, about);
+                let text = format!("remove No.{} from the ring permanently", server.number);
+                self.change(steps, Phase::Merge, MemberChange::RemoveNode { node: server.node_id }, text);
             }
         }
     }
@@ -373,13 +373,13 @@ impl<'a> Membership<'a> {
 
     fn impact(&self, plan: &mut Plan) {
         if self.moves() {
-            plan.impact.extend(self.split_words());
-            plan.impact.push(self.moved_words());
-            plan.impact.push(self.share_words());
+            plan.impact.extend(self.describe_splits());
+            plan.impact.push(self.describe_moves());
+            plan.impact.push(self.describe_shares());
         }
         match self.taken_over {
             Some((MembershipOperation { holder, what, .. }, for_ms)) => {
-                plan.impact.push(format!("continues {}", left_words(what, holder, for_ms)));
+                plan.impact.push(format!("continues {}", describe_abandoned(what, holder, for_ms)));
             }
             None if self.is_continued => plan.impact.push("continues the running operation".into()),
             None => {}
@@ -391,7 +391,7 @@ impl<'a> Membership<'a> {
             ));
             return;
         }
-        plan.impact.extend(self.departure_words());
+        plan.impact.extend(self.describe_departures());
         let silent = self.inventory.slaves_of(&self.request.cluster).into_iter().filter(|id| {
             let node = NodeName::Slave(self.request.cluster.clone(), *id);
             let host = self.inventory.host_of(&node);
@@ -402,7 +402,7 @@ impl<'a> Membership<'a> {
         }
     }
 
-    fn split_words(&self) -> Option<String> {
+    fn describe_splits(&self) -> Option<String> {
         let (before, after) = (self.facts.view.ring.tablets.len(), self.splitting.ring.tablets.len());
         (after > before).then(|| {
             let count = self.splitting.count();
@@ -411,7 +411,7 @@ impl<'a> Membership<'a> {
         })
     }
 
-    fn moved_words(&self) -> String {
+    fn describe_moves(&self) -> String {
         let RebalanceEstimate { tablets, replicas, bytes, .. } = self.reshape;
         let all = self.splitting.ring.tablets.len();
         if replicas == 0 {
@@ -437,7 +437,7 @@ impl<'a> Membership<'a> {
     }
 
     /// Returns an impact line such as `replicas per server: No.0 6 → 4, No.3 0 → 4`.
-    fn share_words(&self) -> String {
+    fn describe_shares(&self) -> String {
         let before = ring::Assignment::from(&self.splitting.ring);
         let all = self.inventory.clusters.get(&self.request.cluster).map(|c| c.servers.as_slice());
         let shares = all.unwrap_or_default().iter().filter_map(|server| {
@@ -455,7 +455,7 @@ impl<'a> Membership<'a> {
 
     fn undo(&self) -> String {
         let before = format!("before completion: ring abortmerge -n {}", self.request.cluster);
-        let after = match (self.coming.is_empty(), self.leaving.is_empty()) {
+        let after = match (self.joining.is_empty(), self.leaving.is_empty()) {
             (true, false) if self.request.is_detached => {
                 let numbers: Vec<String> =
                     self.leaving.iter().map(|s| format!("--no {}", s.number)).collect();

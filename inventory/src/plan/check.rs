@@ -21,9 +21,9 @@ use super::deploy::{
 };
 use super::forecast::Draft;
 use super::header::ring_version;
-use super::revoke_access::take_back_steps;
+use super::revoke_access::revocation_steps;
 use super::staleness::divergence_refusals;
-use super::steps::{ObservedNode, Phase, Steps, places};
+use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Program};
 use crate::edit::record_deployed;
 use crate::model::{Inventory, NodeName};
@@ -52,55 +52,55 @@ pub fn mend(
     request: &RepairRequest,
 ) -> Result<Plan, PlanRefusals> {
     // Unreachable hosts are skipped. `check` reports them.
-    let all = places(inventory, observed, &request.nodes, &mut Vec::new());
-    let places: Vec<ObservedNode<'_>> =
-        all.into_iter().filter(|place| is_mendable(inventory, place)).collect();
-    let nodes: Vec<NodeName> = places.iter().map(|place| place.node.clone()).collect();
+    let all = nodes_with_facts(inventory, observed, &request.nodes, &mut Vec::new());
+    let observed_nodes: Vec<ObservedNode<'_>> =
+        all.into_iter().filter(|place| is_repairable(inventory, place)).collect();
+    let nodes: Vec<NodeName> = observed_nodes.iter().map(|place| place.node.clone()).collect();
     let mut refusals = parameter_refusals(inventory, &nodes);
     refusals.extend(divergence_refusals(inventory, observed, &nodes));
     refusals.extend(replaced_authorities(inventory, observed, &request.authorities));
-    refusals.extend(timeouts_refusals(inventory, &nodes, &places));
+    refusals.extend(timeouts_refusals(inventory, &nodes, &observed_nodes));
     PlanRefusals::unless_empty(refusals)?;
 
-    let authorities = Authorities::of(inventory, &request.authorities, &places);
+    let authorities = Authorities::new(inventory, &request.authorities, &observed_nodes);
     let mut steps = Steps::default();
-    mend_roots(&mut steps, observed, request);
-    bring_programs(&mut steps, request, &places);
-    for place in &places {
+    repair_roots(&mut steps, observed, request);
+    upload_programs(&mut steps, request, &observed_nodes);
+    for place in &observed_nodes {
         node_steps(&mut steps, inventory, request, &authorities, place);
         reload_step(&mut steps, inventory, place);
         if steps.issues_certificate(&place.node) {
-            take_back_steps(&mut steps, Phase::Finish, (inventory, observed), &request.operation, place);
+            revocation_steps(&mut steps, Phase::Finish, (inventory, observed), &request.operation, place);
         }
     }
     let mut plan = Draft::new(inventory, &request.operation, Danger::Reversible);
     plan.ring_version = ring_version(observed, &nodes);
-    plan.steps = steps.numbered();
+    plan.steps = steps.into_numbered();
     plan.target =
         record_deployed(inventory, &plan.recorded(super::RecordedFact::Deployed)).inventory.generation;
-    plan.impact = impact(inventory, &plan, &places);
+    plan.impact = impact(inventory, &plan, &observed_nodes);
     plan.undo = "not needed: it only makes the nodes match the inventory".into();
     plan.check(inventory, observed)
 }
 
 /// Returns whether the node is installed, owns its directory and was not restored from an old disk image.
-fn is_mendable(inventory: &Inventory, place: &ObservedNode<'_>) -> bool {
+fn is_repairable(inventory: &Inventory, place: &ObservedNode<'_>) -> bool {
     let view = place.view();
     let Some(uuid) = inventory.uuid_of(&place.node) else { return false };
-    let is_ours = ownership_refusal(&place.host, &place.dir(), &view, uuid).is_none();
-    is_ours && view.exists && view.identity.is_some() && view.put_back.is_none()
+    let is_owned = ownership_refusal(&place.host, &place.dir(), &view, uuid).is_none();
+    is_owned && view.exists && view.identity.is_some() && view.put_back.is_none()
 }
 
 /// Removes leftovers from the root directories and fixes unsafe permissions. A directory that is unsafe
 /// because another user owns it is left unchanged.
-fn mend_roots(steps: &mut Steps, observed: &ObservedState, request: &RepairRequest) {
+fn repair_roots(steps: &mut Steps, observed: &ObservedState, request: &RepairRequest) {
     for host in &request.hosts {
         let Some(facts) = observed.facts(host).filter(|facts| facts.root_has_marker) else { continue };
         for path in &facts.leftovers {
             let action = HostAction::RemoveLeftover { root: facts.root.clone(), path: path.clone() };
             steps.host(Phase::PrepareHosts, host, action);
         }
-        if facts.root_exposure.as_ref().is_some_and(|why| why.starts_with(EXPOSED_BY_MODE)) {
+        if facts.root_exposure.as_ref().is_some_and(|reason| reason.starts_with(EXPOSED_BY_MODE)) {
             steps.host(Phase::PrepareHosts, host, HostAction::CloseRoot { root: facts.root.clone() });
         }
     }
@@ -111,9 +111,9 @@ fn lacks_program(place: &ObservedNode<'_>, view: &NodeView) -> bool {
     view.program.as_ref().is_none_or(|digest| !place.facts.programs.contains_key(digest))
 }
 
-fn bring_programs(steps: &mut Steps, request: &RepairRequest, places: &[ObservedNode<'_>]) {
-    let lacking = places.iter().filter(|place| lacks_program(place, &place.view()));
-    let wanted = lacking.filter(|place| !request.program.is_on(place.facts));
+fn upload_programs(steps: &mut Steps, request: &RepairRequest, nodes: &[ObservedNode<'_>]) {
+    let missing = nodes.iter().filter(|place| lacks_program(place, &place.view()));
+    let wanted = missing.filter(|place| !request.program.is_on(place.facts));
     let hosts: BTreeMap<_, _> = wanted.map(|place| (&place.host, place.facts)).collect();
     for (host, facts) in hosts {
         steps.host(Phase::PrepareHosts, host, request.program.upload(facts));

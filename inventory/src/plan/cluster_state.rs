@@ -12,13 +12,17 @@ use crate::observed::{NodeView, ObservedState, RunState};
 
 /// Returns whether the cluster is bootstrapped. It also asks the servers, because the inventory may not have
 /// recorded it yet.
-pub(super) fn is_founded(inventory: &Inventory, observed: &ObservedState, cluster: &ClusterName) -> bool {
-    let says_so = |node: &NodeName| {
+pub(super) fn is_bootstrapped(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    cluster: &ClusterName,
+) -> bool {
+    let reports_bootstrap = |node: &NodeName| {
         let status = observed.node(node).and_then(|view| view.status.as_ref());
         matches!(status.map(|s| &s.role), Some(RoleStatus::Server(server)) if server.is_founded)
     };
     inventory.clusters.get(cluster).is_some_and(|c| c.founded)
-        || inventory.servers_of(cluster).iter().any(says_so)
+        || inventory.servers_of(cluster).iter().any(reports_bootstrap)
 }
 
 /// Returns whether the node is running or its service manager is restarting it. A node that was restored from
@@ -38,7 +42,7 @@ pub(super) fn members_up(
         let name = NodeName::Server(cluster.clone(), server.number);
         let host_answers = observed.facts(&server.address.host).is_some();
         let runs = observed.node(&name).is_some_and(NodeView::is_running);
-        if runs || (!host_answers && is_heard(inventory, observed, cluster, server.number)) {
+        if runs || (!host_answers && is_seen_up(inventory, observed, cluster, server.number)) {
             up.insert(server.number);
         }
     }
@@ -56,7 +60,7 @@ pub(super) fn stops_all(
     members_up(inventory, observed, cluster).into_iter().all(is_stopped)
 }
 
-fn is_heard(
+fn is_seen_up(
     inventory: &Inventory,
     observed: &ObservedState,
     cluster: &ClusterName,
@@ -69,7 +73,7 @@ fn is_heard(
 }
 
 /// Returns the number of server failures that a healthy tablet tolerates. Health checks wait for this number.
-pub(crate) fn tolerated(replicas: u32) -> usize {
+pub(crate) fn tolerated_failures(replicas: u32) -> usize {
     (replicas.saturating_sub(1) / 2) as usize
 }
 

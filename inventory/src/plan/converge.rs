@@ -31,7 +31,7 @@ use super::header::endpoints;
 use super::replica_count::ReplicaChange;
 use super::ring_rules::require_ring;
 use super::start::{is_kept, port_refusals, start_action};
-use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, places};
+use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, nodes_with_facts};
 use super::{
     ClusterAction, Danger, DeployRequest, HostAction, Lock, MembersRequest, MembershipChange, Operation,
     Plan, PlanRefusals, Program, RecordedFact, Refusal, Selection,
@@ -79,7 +79,7 @@ pub fn converge(
 ) -> Result<Plan, PlanRefusals> {
     let name = &request.cluster;
     let ring = require_ring(inventory, observed, name)?;
-    let (come, leave) = member_changes(inventory, &ring, request);
+    let (joining, leave) = member_changes(inventory, &ring, request);
     let mut stages = Stages {
         request,
         observed: Cow::Borrowed(observed),
@@ -92,19 +92,19 @@ pub fn converge(
         let absent = cluster.servers.extract_if(.., |server| ring.view.ring.node(server.node_id).is_none());
         cluster.removed.extend(absent);
     }
-    let is_going = |node: &NodeName| match node {
+    let is_leaving = |node: &NodeName| match node {
         NodeName::Server(_, number) => leave.contains(number),
         NodeName::Slave(_, id) => request.retired.contains(id),
     };
-    let staying = present.nodes_of(name).into_iter().filter(|node| !is_going(node));
+    let remaining = present.nodes_of(name).into_iter().filter(|node| !is_leaving(node));
     let (new, installed): (Vec<_>, Vec<_>) =
-        staying.partition(|node| is_new_slave(inventory, observed, node));
+        remaining.partition(|node| is_new_slave(inventory, observed, node));
     stages.reconfigure(&present, &installed)?;
     stages.add_slaves(&present, &new)?;
     stages.remove_slaves(&present)?;
-    let members = (!come.is_empty() || !leave.is_empty()).then_some((&come[..], &leave[..]));
+    let members = (!joining.is_empty() || !leave.is_empty()).then_some((&joining[..], &leave[..]));
     if members.is_some() {
-        stages.change_members(inventory, come.clone(), leave.clone())?;
+        stages.change_members(inventory, joining.clone(), leave.clone())?;
     }
     let mut plan = stages.plan;
     plan.base = request.base;
@@ -126,7 +126,7 @@ pub fn converge(
     let stopped = installed.iter().filter(|node| observed.node(node).is_some_and(|view| !view.is_running()));
     plan.impact.extend(stopped.map(|node| format!("{node} is not running, and apply does not start it")));
     let is_revoked =
-        |node: &&NodeName| inventory.uuid_of(node).is_some_and(|it| ring.view.revoked.contains_key(&it));
+        |node: &&NodeName| inventory.uuid_of(node).is_some_and(|item| ring.view.revoked.contains_key(&item));
     let revoked = installed.iter().filter(is_revoked);
     plan.impact.extend(
         revoked.map(|node| format!("{node} is revoked: destroy and unregister it, then apply again")),
@@ -160,7 +160,7 @@ fn is_new_slave(inventory: &Inventory, observed: &ObservedState, node: &NodeName
     let facts = inventory.host_of(node).and_then(|host| observed.facts(&host));
     let view = facts.map(|facts| facts.node(node));
     let is_unrecorded =
-        inventory.deployed_of(node).is_none() && !view.as_ref().is_some_and(|it| it.is_running());
+        inventory.deployed_of(node).is_none() && !view.as_ref().is_some_and(|item| item.is_running());
     !node.is_server() && (is_unrecorded || view.is_some_and(|view| !view.exists))
 }
 
@@ -196,19 +196,19 @@ impl Stages<'_> {
             past: Vec::new(),
         };
         let mut refusals = Vec::new();
-        let places = places(inventory, &self.observed, nodes, &mut refusals);
-        let authorities = Authorities::of(inventory, &deploy.authorities, &places);
-        refusals.extend(host_refusals(&deploy.program, &places));
-        refusals.extend(places.iter().filter_map(|place| node_refusal(inventory, &deploy, place)));
-        refusals.extend(places.iter().flat_map(|place| port_refusals(inventory, place)));
-        refusals.extend(authorities.refusals(&places));
+        let observed_nodes = nodes_with_facts(inventory, &self.observed, nodes, &mut refusals);
+        let authorities = Authorities::new(inventory, &deploy.authorities, &observed_nodes);
+        refusals.extend(host_refusals(&deploy.program, &observed_nodes));
+        refusals.extend(observed_nodes.iter().filter_map(|place| node_refusal(inventory, &deploy, place)));
+        refusals.extend(observed_nodes.iter().flat_map(|place| port_refusals(inventory, place)));
+        refusals.extend(authorities.refusals(&observed_nodes));
         PlanRefusals::unless_empty(refusals)?;
 
         let mut stage = Draft::new(inventory, &deploy.operation, Danger::Reversible);
         let mut steps = Steps::default();
-        program_steps(&mut steps, &deploy, &places);
-        user_steps(&mut steps, inventory, &places);
-        for place in &places {
+        program_steps(&mut steps, &deploy, &observed_nodes);
+        user_steps(&mut steps, inventory, &observed_nodes);
+        for place in &observed_nodes {
             node_steps(&mut steps, inventory, &deploy, &authorities, place);
             // This step records the slave as deployed, even if an interrupted run has written all its files.
             if !steps.is_written(&place.node) {
@@ -220,7 +220,7 @@ impl Stages<'_> {
             steps.node(Phase::Ready, place, HostAction::WaitReady { dir: place.dir() });
             stage.impact.push(format!("adds {} on {}", place.node.spoken(), place.host));
         }
-        stage.steps = steps.numbered();
+        stage.steps = steps.into_numbered();
         self.append(stage);
         Ok(())
     }
@@ -233,7 +233,7 @@ impl Stages<'_> {
         }
         let mut stage = Draft::new(inventory, &self.request.operation, Danger::Disruptive);
         let (mut steps, mut refusals) = (Steps::default(), Vec::new());
-        for place in places(inventory, &self.observed, &nodes, &mut refusals) {
+        for place in nodes_with_facts(inventory, &self.observed, &nodes, &mut refusals) {
             refusals.extend(removal_steps(&mut steps, inventory, &place));
         }
         // The host of a slave that is removed may be gone for good, and the revocation does not need it.
@@ -247,7 +247,7 @@ impl Stages<'_> {
                 continue;
             };
             let revoke = ClusterAction::RevokeSlave { uuid, id: *id, by: lock.holder.clone() };
-            steps.ring(Phase::Finish, endpoints.clone(), revoke);
+            steps.cluster_action(Phase::Finish, endpoints.clone(), revoke);
             endpoints.truncate(REVOKE_ENDPOINTS_MAX);
             stage.impact.push(format!("removes slave {id} on {host}; its applications lose their listeners"));
             stage.impact.extend(partner.map(|partner| {
@@ -257,7 +257,7 @@ impl Stages<'_> {
         if silent > 0 {
             stage.impact.push("slaves on hosts that do not answer are only revoked; their files stay".into());
         }
-        stage.steps = steps.numbered();
+        stage.steps = steps.into_numbered();
         stage.leaves = nodes;
         self.append(stage);
         Ok(())

@@ -16,9 +16,9 @@ use super::header::ring_version;
 use super::ownership::has_lost_data;
 pub(super) use super::ownership::ownership_refusal;
 use super::revive::{listens_elsewhere, move_steps, revive_steps};
-use super::revoke_access::{owed_steps, take_back_steps};
+use super::revoke_access::{pending_revocation_steps, revocation_steps};
 use super::staleness::divergence_refusals;
-use super::steps::{ObservedNode, Phase, Steps, places};
+use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::timeouts::{timeouts_refusal, wanted_timeouts};
 use super::{
     Danger, HostAction, Operation, PastPlan, Plan, PlanRefusals, Program, Refusal, Selection, unified,
@@ -83,36 +83,42 @@ pub fn deploy(
     let mut refusals = parameter_refusals(inventory, &nodes);
     refusals.extend(divergence_refusals(inventory, observed, &nodes));
     refusals.extend(replaced_authorities(inventory, observed, &request.authorities));
-    let places = places(inventory, observed, &nodes, &mut refusals);
-    refusals.extend(host_refusals(&request.program, &places));
-    refusals.extend(places.iter().filter_map(|place| node_refusal(inventory, request, place)));
-    refusals.extend(timeouts_refusals(inventory, &nodes, &places));
-    let authorities = Authorities::of(inventory, &request.authorities, &places);
-    refusals.extend(authorities.refusals(&places));
+    let observed_nodes = nodes_with_facts(inventory, observed, &nodes, &mut refusals);
+    refusals.extend(host_refusals(&request.program, &observed_nodes));
+    refusals.extend(observed_nodes.iter().filter_map(|place| node_refusal(inventory, request, place)));
+    refusals.extend(timeouts_refusals(inventory, &nodes, &observed_nodes));
+    let authorities = Authorities::new(inventory, &request.authorities, &observed_nodes);
+    refusals.extend(authorities.refusals(&observed_nodes));
     PlanRefusals::unless_empty(refusals)?;
 
     let mut steps = Steps::default();
-    authorities.steps(&mut steps, &places);
+    authorities.steps(&mut steps, &observed_nodes);
     if !request.config_only {
-        program_steps(&mut steps, request, &places);
-        user_steps(&mut steps, inventory, &places);
+        program_steps(&mut steps, request, &observed_nodes);
+        user_steps(&mut steps, inventory, &observed_nodes);
     }
-    for place in &places {
+    for place in &observed_nodes {
         node_steps(&mut steps, inventory, request, &authorities, place);
         reload_step(&mut steps, inventory, place);
     }
-    revive_steps(&mut steps, inventory, observed, &places);
-    for place in places.iter().filter(|place| authorities.needs_certificate(place)) {
-        take_back_steps(&mut steps, Phase::Finish, (inventory, observed), &request.operation, place);
+    revive_steps(&mut steps, inventory, observed, &observed_nodes);
+    for place in observed_nodes.iter().filter(|place| authorities.needs_certificate(place)) {
+        revocation_steps(&mut steps, Phase::Finish, (inventory, observed), &request.operation, place);
     }
-    owed_steps(&mut steps, (inventory, observed), &request.operation, &request.past, &places);
+    pending_revocation_steps(
+        &mut steps,
+        (inventory, observed),
+        &request.operation,
+        &request.past,
+        &observed_nodes,
+    );
     let mut plan = Draft::new(inventory, &request.operation, Danger::Reversible);
-    move_steps(&mut steps, (inventory, observed), &places, &mut plan);
+    move_steps(&mut steps, (inventory, observed), &observed_nodes, &mut plan);
     plan.ring_version = ring_version(observed, &nodes);
     plan.target = record_deployed(inventory, &nodes).inventory.generation;
-    plan.steps = steps.numbered();
-    plan.impact = impact(inventory, &plan, &places);
-    plan.undo = undo(inventory, &places);
+    plan.steps = steps.into_numbered();
+    plan.impact = impact(inventory, &plan, &observed_nodes);
+    plan.undo = undo(inventory, &observed_nodes);
     plan.check(inventory, observed)
 }
 
@@ -120,8 +126,8 @@ pub(super) fn parameter_refusals(inventory: &Inventory, nodes: &[NodeName]) -> V
     let clusters: BTreeSet<&ClusterName> = nodes.iter().map(|node| node.cluster()).collect();
     let refusal = |name: &ClusterName| {
         let message = inventory.parameters_of(inventory.clusters.get(name)?).err()?;
-        let what = format!("invalid parameters of {name}: {message}");
-        Some(Refusal::new(error_ids::PARAMETERS, what).advise([format!("modify cluster -n {name} …")]))
+        let text = format!("invalid parameters of {name}: {message}");
+        Some(Refusal::new(error_ids::PARAMETERS, text).advise([format!("modify cluster -n {name} …")]))
     };
     clusters.into_iter().filter_map(refusal).collect()
 }
@@ -131,18 +137,19 @@ pub(super) fn parameter_refusals(inventory: &Inventory, nodes: &[NodeName]) -> V
 pub(super) fn timeouts_refusals(
     inventory: &Inventory,
     nodes: &[NodeName],
-    places: &[ObservedNode<'_>],
+    observed_nodes: &[ObservedNode<'_>],
 ) -> Vec<Refusal> {
     let clusters: BTreeSet<&ClusterName> = nodes.iter().map(|node| node.cluster()).collect();
     let refusal = |name: &ClusterName| {
-        let servers = places.iter().filter(|place| place.node.is_server() && place.node.cluster() == name);
+        let servers =
+            observed_nodes.iter().filter(|place| place.node.is_server() && place.node.cluster() == name);
         timeouts_refusal(name, servers.filter_map(|place| wanted_timeouts(inventory, place)), false)
     };
     clusters.into_iter().filter_map(refusal).collect()
 }
 
-pub(super) fn host_refusals(program: &Program, places: &[ObservedNode<'_>]) -> Vec<Refusal> {
-    let hosts: BTreeMap<&HostAddress, &HostFacts> = places.iter().map(|p| (&p.host, p.facts)).collect();
+pub(super) fn host_refusals(program: &Program, nodes: &[ObservedNode<'_>]) -> Vec<Refusal> {
+    let hosts: BTreeMap<&HostAddress, &HostFacts> = nodes.iter().map(|p| (&p.host, p.facts)).collect();
     let mut refusals = Vec::new();
     for (host, facts) in hosts {
         refusals.extend(root_refusal(host, facts));
@@ -165,12 +172,12 @@ fn root_refusal(host: &HostAddress, facts: &HostFacts) -> Option<Refusal> {
 
 /// Returns a refusal for each of dkc's directories in which another user could replace files.
 pub(crate) fn exposures(host: &HostAddress, facts: &HostFacts) -> Vec<Refusal> {
-    let exposed = |(dir, why): (String, String)| {
-        Refusal::new(error_ids::EXPOSED, format!("{host}: {dir} is not safe: {why}"))
+    let exposed = |(dir, reason): (String, String)| {
+        Refusal::new(error_ids::EXPOSED, format!("{host}: {dir} is not safe: {reason}"))
             .because("anyone who can write there could replace the program")
             .advise([format!("on {host}: chown {} {dir} && chmod go-w {dir}", facts.user)])
     };
-    let root = facts.root_exposure.clone().map(|why| (facts.root.clone(), why));
+    let root = facts.root_exposure.clone().map(|reason| (facts.root.clone(), reason));
     let runtime = facts.runtime_exposure.clone().map(|exposure| (exposure.dir, exposure.why));
     root.into_iter().chain(runtime).map(exposed).collect()
 }
@@ -199,8 +206,8 @@ pub(super) fn node_refusal(
     })
 }
 
-pub(super) fn program_steps(steps: &mut Steps, request: &DeployRequest, places: &[ObservedNode<'_>]) {
-    let hosts: BTreeMap<&HostAddress, &HostFacts> = places.iter().map(|p| (&p.host, p.facts)).collect();
+pub(super) fn program_steps(steps: &mut Steps, request: &DeployRequest, nodes: &[ObservedNode<'_>]) {
+    let hosts: BTreeMap<&HostAddress, &HostFacts> = nodes.iter().map(|p| (&p.host, p.facts)).collect();
     for (host, facts) in hosts {
         if !facts.root_has_marker {
             steps.host(Phase::PrepareHosts, host, HostAction::MakeRoot { root: facts.root.clone() });
@@ -212,9 +219,9 @@ pub(super) fn program_steps(steps: &mut Steps, request: &DeployRequest, places: 
 }
 
 /// Adds steps that create the system users of new nodes. They run before the node directories are created.
-pub(super) fn user_steps(steps: &mut Steps, inventory: &Inventory, places: &[ObservedNode<'_>]) {
+pub(super) fn user_steps(steps: &mut Steps, inventory: &Inventory, nodes: &[ObservedNode<'_>]) {
     let is_new = |place: &&ObservedNode<'_>| !place.view().exists;
-    let wanted = places
+    let wanted = nodes
         .iter()
         .filter(is_new)
         .filter_map(|place| Some((&place.host, place.facts.root.clone(), runs_as(inventory, place)?)));
@@ -299,8 +306,8 @@ pub(super) fn config_step(
 /// Refuses a configuration with settings that the node's program does not support.
 pub(super) fn unreadable(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<Refusal> {
     let (view, config) = (place.view(), render::node_config(inventory, &place.node)?);
-    let what = render::config_text_for(&config, view.vocabulary(), view.config_text.as_deref()).err()?;
-    Some(Refusal::program_too_old(&place.host, &place.node, &what))
+    let text = render::config_text_for(&config, view.vocabulary(), view.config_text.as_deref()).err()?;
+    Some(Refusal::program_too_old(&place.host, &place.node, &text))
 }
 
 /// Returns the difference between a running node's configuration and the wanted one. Returns `None` if the
@@ -367,21 +374,21 @@ pub(crate) fn restart_command(node: &NodeName) -> String {
 
 /// Returns impact lines that say which nodes reload, which are started, and which keep their old version
 /// until the operator restarts them.
-pub(super) fn impact(inventory: &Inventory, plan: &Plan, places: &[ObservedNode<'_>]) -> Vec<String> {
-    let mut lines = reloads(inventory, plan, places);
-    let started = places.iter().filter(|place| is_started(plan, &place.node));
-    let (moved, mended): (Vec<_>, Vec<_>) =
+pub(super) fn impact(inventory: &Inventory, plan: &Plan, observed_nodes: &[ObservedNode<'_>]) -> Vec<String> {
+    let mut lines = reloads(inventory, plan, observed_nodes);
+    let started = observed_nodes.iter().filter(|place| is_started(plan, &place.node));
+    let (moved, repaired): (Vec<_>, Vec<_>) =
         started.partition(|place| listens_elsewhere(inventory, place, &place.view()));
-    for (places, why) in [
-        (mended, "started, because this fixes the cause of the failure"),
+    for (observed_nodes, reason) in [
+        (repaired, "started, because this fixes the cause of the failure"),
         (moved, "restarted at the inventory's address"),
     ] {
-        let names: Vec<String> = places.iter().map(|place| place.node.to_string()).collect();
+        let names: Vec<String> = observed_nodes.iter().map(|place| place.node.to_string()).collect();
         if !names.is_empty() {
-            lines.push(format!("{why}: {}", names.join(", ")));
+            lines.push(format!("{reason}: {}", names.join(", ")));
         }
     }
-    let running = places.iter().filter(|place| place.view().is_running());
+    let running = observed_nodes.iter().filter(|place| place.view().is_running());
     let mut by_command: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for place in running.filter(|place| needs_restart(inventory, plan, place)) {
         by_command.entry(restart_command(&place.node)).or_default().push(place.node.to_string());
@@ -396,10 +403,10 @@ pub(super) fn impact(inventory: &Inventory, plan: &Plan, places: &[ObservedNode<
     lines
 }
 
-fn reloads(inventory: &Inventory, plan: &Plan, places: &[ObservedNode<'_>]) -> Vec<String> {
+fn reloads(inventory: &Inventory, plan: &Plan, observed_nodes: &[ObservedNode<'_>]) -> Vec<String> {
     let mut by_parameters: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let (mut writes_replicas, mut writes_zones) = (false, false);
-    let reloaded = || places.iter().filter(|place| is_reloaded(plan, &place.node));
+    let reloaded = || observed_nodes.iter().filter(|place| is_reloaded(plan, &place.node));
     for place in reloaded() {
         let Some(change) = change_of(inventory, place) else { continue };
         by_parameters.entry(change.dynamic.join(", ")).or_default().push(place.node.to_string());
@@ -443,30 +450,30 @@ fn needs_restart(inventory: &Inventory, plan: &Plan, place: &ObservedNode<'_>) -
     }
     let is_reloaded = is_reloaded(plan, &place.node);
     // The write may only revert a manual edit, so that the file matches the running configuration again.
-    let goes_by_it = || change_of(inventory, place) == Some(ConfigChange::default());
+    let is_config_in_use = || change_of(inventory, place) == Some(ConfigChange::default());
     actions_of(plan, &place.node).any(|action| match action {
         HostAction::LinkProgram { .. } => true,
         // A reloadable parameter in a unit needs no restart. It either matters only at the next start, or
         // systemd applies it immediately.
         HostAction::InstallService { .. } => !is_reloaded,
-        HostAction::WriteFile { .. } => !is_reloaded && !goes_by_it(),
+        HostAction::WriteFile { .. } => !is_reloaded && !is_config_in_use(),
         _ => false,
     })
 }
 
-fn undo(inventory: &Inventory, places: &[ObservedNode<'_>]) -> String {
+fn undo(inventory: &Inventory, nodes: &[ObservedNode<'_>]) -> String {
     let is_new = |place: &&ObservedNode<'_>| !place.view().exists;
-    let new: BTreeSet<&NodeName> = places.iter().filter(is_new).map(|place| &place.node).collect();
+    let new: BTreeSet<&NodeName> = nodes.iter().filter(is_new).map(|place| &place.node).collect();
     // `destroy` cannot remove a single server, only its whole cluster.
-    let was_there = |server: &NodeName| !new.contains(server) && inventory.deployed_of(server).is_some();
+    let was_deployed = |server: &NodeName| !new.contains(server) && inventory.deployed_of(server).is_some();
     let command = |place: &ObservedNode<'_>| match &place.node {
-        NodeName::Server(cluster, _) if inventory.servers_of(cluster).iter().any(was_there) => {
+        NodeName::Server(cluster, _) if inventory.servers_of(cluster).iter().any(was_deployed) => {
             format!("destroy cluster -n {cluster}, which also removes servers installed before")
         }
         NodeName::Server(cluster, _) => format!("destroy cluster -n {cluster}"),
         NodeName::Slave(_, id) => format!("destroy slave --id {id}"),
     };
-    let commands: BTreeSet<String> = places.iter().filter(is_new).map(command).collect();
+    let commands: BTreeSet<String> = nodes.iter().filter(is_new).map(command).collect();
     if !commands.is_empty() {
         // Slaves first: a cluster with installed slaves cannot be destroyed.
         commands.into_iter().rev().collect::<Vec<_>>().join("; ")

@@ -10,7 +10,7 @@ use super::cluster_state::is_up;
 use super::deploy::ownership_refusal;
 use super::forecast::Draft;
 use super::header::ring_version;
-use super::steps::{ObservedNode, Phase, Steps, places};
+use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal};
 use crate::edit::forget_deployed;
 use crate::error_ids;
@@ -111,11 +111,11 @@ pub fn destroy(
 ) -> Result<Plan, PlanRefusals> {
     let nodes = request.target.nodes(inventory)?;
     let mut refusals = Vec::new();
-    let mut places = places(inventory, observed, &nodes, &mut refusals);
-    places.extend(left_behind(inventory, observed, &request.target));
-    let is_ours = |place: &&ObservedNode<'_>| place.view().marker == inventory.uuid_of(&place.node);
-    let present: Vec<&ObservedNode<'_>> = places.iter().filter(is_ours).collect();
-    refusals.extend(places.iter().filter_map(|place| {
+    let mut observed_nodes = nodes_with_facts(inventory, observed, &nodes, &mut refusals);
+    observed_nodes.extend(left_behind(inventory, observed, &request.target));
+    let is_owned = |place: &&ObservedNode<'_>| place.view().marker == inventory.uuid_of(&place.node);
+    let present: Vec<&ObservedNode<'_>> = observed_nodes.iter().filter(is_owned).collect();
+    refusals.extend(observed_nodes.iter().filter_map(|place| {
         let uuid = inventory.uuid_of(&place.node)?;
         ownership_refusal(&place.host, &place.dir(), &place.view(), uuid)
     }));
@@ -136,12 +136,12 @@ pub fn destroy(
         steps.node(remove, place, HostAction::RemoveNode { dir: place.dir(), uuid, manager });
     }
     if request.with_roots {
-        root_steps(&mut steps, &places);
+        root_steps(&mut steps, &observed_nodes);
     }
     let mut plan = Draft::new(inventory, &request.operation, Danger::Disruptive);
     plan.ring_version = ring_version(observed, &nodes);
     plan.target = forget_deployed(inventory, &nodes).inventory.generation;
-    plan.steps = steps.numbered();
+    plan.steps = steps.into_numbered();
     plan.undo = "none".into();
     match &request.target {
         DestroyTarget::Slave { id } => {
@@ -159,12 +159,12 @@ pub fn destroy(
     plan.check(inventory, observed)
 }
 
-fn root_steps(steps: &mut Steps, places: &[ObservedNode<'_>]) {
-    let hosts: BTreeMap<&HostAddress, &HostFacts> = places.iter().map(|p| (&p.host, p.facts)).collect();
-    let going: BTreeSet<&NodeName> = places.iter().map(|place| &place.node).collect();
+fn root_steps(steps: &mut Steps, nodes: &[ObservedNode<'_>]) {
+    let hosts: BTreeMap<&HostAddress, &HostFacts> = nodes.iter().map(|p| (&p.host, p.facts)).collect();
+    let removed: BTreeSet<&NodeName> = nodes.iter().map(|place| &place.node).collect();
     for (host, facts) in hosts {
-        let stays = facts.nodes.iter().any(|(node, view)| view.exists && !going.contains(node));
-        if facts.root_has_marker && !stays {
+        let has_other_nodes = facts.nodes.iter().any(|(node, view)| view.exists && !removed.contains(node));
+        if facts.root_has_marker && !has_other_nodes {
             steps.host(Phase::RemoveRoots, host, HostAction::RemoveRoot { root: facts.root.clone() });
         }
     }

@@ -30,13 +30,17 @@ pub(super) struct Gate {
 
 impl Gate {
     /// Returns `None` if no server of a bootstrapped ring answers, because such a cluster cannot be checked.
-    pub fn of(inventory: &Inventory, observed: &ObservedState, cluster: &ClusterName) -> Option<Gate> {
+    pub fn for_cluster(
+        inventory: &Inventory,
+        observed: &ObservedState,
+        cluster: &ClusterName,
+    ) -> Option<Gate> {
         let facts = RingFacts::of(inventory, observed, cluster)?;
         let endpoints =
             endpoints_among(inventory, observed, inventory.servers_of(cluster).iter(), WATCHED_BRIEF_MAX);
         let wanted = facts.copies_wanted();
-        let is_whole = facts.view.ring.tablets.iter().all(|place| place.voters.len() >= wanted);
-        let is_at_rest = facts.view.merge.is_none() && is_whole;
+        let is_fully_replicated = facts.view.ring.tablets.iter().all(|place| place.voters.len() >= wanted);
+        let is_at_rest = facts.view.merge.is_none() && is_fully_replicated;
         let failures = is_at_rest.then(|| facts.tolerates().unwrap_or(0));
         Some(Gate { endpoints, failures })
     }
@@ -56,9 +60,9 @@ impl Gate {
             others.collect()
         };
         if let Some(failures) = self.failures {
-            steps.ring(phase, endpoints.clone(), ClusterAction::WaitHealthy { failures });
+            steps.cluster_action(phase, endpoints.clone(), ClusterAction::WaitHealthy { failures });
         }
         endpoints.truncate(CANARY_ENDPOINTS_MAX);
-        steps.ring(phase, endpoints, ClusterAction::Canary);
+        steps.cluster_action(phase, endpoints, ClusterAction::Canary);
     }
 }

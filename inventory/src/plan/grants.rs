@@ -54,11 +54,17 @@ fn databases(inventory: &Inventory, place: &ObservedNode<'_>, own: &Pair) -> BTr
     }
     let mut reports = views(inventory, place.observed, cluster).peekable();
     // If no server can list the tokens, an existing pair gains nothing.
-    if let (None, Some(present)) = (reports.peek(), present(place).filter(|it| it.contains(&own.namespace))) {
+    if let (None, Some(present)) =
+        (reports.peek(), present(place).filter(|namespaces_held| namespaces_held.contains(&own.namespace)))
+    {
         databases.retain(|database| present.contains(database));
     }
     for report in reports {
-        let of_tokens = report.tokens.iter().filter(|token| may_have_slaves(token)).map(|it| &it.namespaces);
+        let of_tokens = report
+            .tokens
+            .iter()
+            .filter(|token| may_have_slaves(token))
+            .map(|namespaces_held| &namespaces_held.namespaces);
         let claims = of_tokens.chain(report.enrolled.values().map(|slave| &slave.namespaces));
         for namespace in claims.filter(|claim| !claim.contains(&own.namespace)).flatten() {
             databases.remove(namespace);

@@ -11,48 +11,50 @@ use super::authority::Authorities;
 use super::change_members::Membership;
 use super::deploy::{host_refusals, node_refusal, node_steps, parameter_refusals, program_steps, user_steps};
 use super::start::{is_running, port_refusals, start_action};
-use super::steps::{ObservedNode, Phase, Steps, places};
+use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::{DeployRequest, HostAction, Refusal};
 use crate::model::{NodeName, Server};
 
 impl<'a> Membership<'a> {
     pub(super) fn grow_undo(&self) -> String {
-        let come: Vec<String> = self.coming.iter().map(|server| format!("--no {}", server.number)).collect();
+        let joining: Vec<String> =
+            self.joining.iter().map(|server| format!("--no {}", server.number)).collect();
         // If the servers were detached members before, the undo detaches them again instead of removing them.
         let is_member = |server: &&Server| self.facts.view.ring.node(server.node_id).is_some();
-        let verb = if !self.is_continued && self.coming.iter().all(is_member) { "detach" } else { "shrink" };
-        format!("{verb} -n {} {}", self.request.cluster, come.join(" "))
+        let verb = if !self.is_continued && self.joining.iter().all(is_member) { "detach" } else { "shrink" };
+        format!("{verb} -n {} {}", self.request.cluster, joining.join(" "))
     }
 
     /// Returns the joining members that are not fully in service yet.
-    pub(super) fn to_bring_in(&self) -> Vec<&'a Server> {
+    pub(super) fn pending_joins(&self) -> Vec<&'a Server> {
         let is_in = |server: &&&Server| {
             !self.facts.view.ring.node(server.node_id).is_some_and(|node| {
                 node.in_ring == ServiceState::ServiceIn && node.action == ring::MemberAction::None
             })
         };
-        self.coming.iter().filter(is_in).copied().collect()
+        self.joining.iter().filter(is_in).copied().collect()
     }
 
     /// Returns the joining members with their hosts' facts. Adds the refusals that `deploy` and `start` would
     /// raise for them.
     pub(super) fn new_places(&self, refusals: &mut Vec<Refusal>) -> Vec<ObservedNode<'a>> {
-        let bring_in = self.to_bring_in();
-        let nodes: Vec<NodeName> = bring_in.iter().map(|server| self.node_name(server.number)).collect();
+        let pending_joins = self.pending_joins();
+        let nodes: Vec<NodeName> = pending_joins.iter().map(|server| self.node_name(server.number)).collect();
         if nodes.is_empty() {
             return Vec::new();
         }
-        let places = places(self.inventory, self.observed, &nodes, refusals);
+        let observed_nodes = nodes_with_facts(self.inventory, self.observed, &nodes, refusals);
         let deploy = self.deploy_request();
         refusals.extend(parameter_refusals(self.inventory, &nodes));
-        refusals.extend(host_refusals(&deploy.program, &places));
-        refusals.extend(places.iter().filter_map(|place| node_refusal(self.inventory, &deploy, place)));
-        let authorities = Authorities::of(self.inventory, &deploy.authorities, &places);
-        refusals.extend(authorities.refusals(&places));
-        for place in places.iter().filter(|place| !is_running(place)) {
+        refusals.extend(host_refusals(&deploy.program, &observed_nodes));
+        refusals
+            .extend(observed_nodes.iter().filter_map(|place| node_refusal(self.inventory, &deploy, place)));
+        let authorities = Authorities::new(self.inventory, &deploy.authorities, &observed_nodes);
+        refusals.extend(authorities.refusals(&observed_nodes));
+        for place in observed_nodes.iter().filter(|place| !is_running(place)) {
             refusals.extend(port_refusals(self.inventory, place));
         }
-        places
+        observed_nodes
     }
 
     fn deploy_request(&self) -> DeployRequest {
@@ -62,18 +64,18 @@ impl<'a> Membership<'a> {
     /// Installs new members, registers them in the ring, starts them and waits until they have joined.
     pub(super) fn join_steps(&self, steps: &mut Steps, new: &[ObservedNode<'_>]) {
         let deploy = self.deploy_request();
-        let authorities = Authorities::of(self.inventory, &deploy.authorities, new);
+        let authorities = Authorities::new(self.inventory, &deploy.authorities, new);
         authorities.steps(steps, new);
         program_steps(steps, &deploy, new);
         user_steps(steps, self.inventory, new);
         for place in new {
             node_steps(steps, self.inventory, &deploy, &authorities, place);
         }
-        for server in self.to_bring_in() {
+        for server in self.pending_joins() {
             if self.facts.view.ring.node(server.node_id).is_none() {
                 let change = MemberChange::register(&self.inventory.server_entry(server));
-                let about = format!("register No.{} ({}) in the ring", server.number, server.address);
-                self.change(steps, Phase::Register, change, about);
+                let text = format!("register No.{} ({}) in the ring", server.number, server.address);
+                self.change(steps, Phase::Register, change, text);
             }
         }
         for place in new {

@@ -30,7 +30,9 @@ impl Plan {
         let mut endpoints = BTreeSet::new();
         for step in &self.steps {
             match (&step.action, &step.node) {
-                (Action::Cluster { endpoints: asked, .. }, _) => endpoints.extend(asked.iter().cloned()),
+                (Action::Cluster { endpoints: step_endpoints, .. }, _) => {
+                    endpoints.extend(step_endpoints.iter().cloned())
+                }
                 (Action::Host(action), Some(node)) if node.is_server() => {
                     let dir = action.node_dir().map(str::to_owned);
                     endpoints.extend(dir.map(|dir| Endpoint { host: step.host.clone(), dir }));
@@ -79,13 +81,13 @@ pub(super) fn endpoints_among<'a>(
     nodes: impl Iterator<Item = &'a NodeName>,
     brief_max: usize,
 ) -> Vec<Endpoint> {
-    let mut brief = 0;
+    let mut brief_count = 0;
     let endpoint = |node: &NodeName| {
         let host = inventory.host_of(node)?;
         let facts = observed.facts(&host)?;
         let view = facts.nodes.get(node)?;
-        brief += usize::from(view.is_brief());
-        let is_taken = if view.is_brief() { brief <= brief_max } else { view.meta.is_some() };
+        brief_count += usize::from(view.is_brief());
+        let is_taken = if view.is_brief() { brief_count <= brief_max } else { view.meta.is_some() };
         is_taken.then(|| Endpoint { dir: node_dir(&facts.root, node), host })
     };
     nodes.filter_map(endpoint).collect()

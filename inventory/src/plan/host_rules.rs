@@ -33,14 +33,14 @@ impl Refusal {
     }
 
     pub(crate) fn socket_path(host: &HostAddress, path: &str) -> Refusal {
-        let what = format!("{host}: control socket path {path} exceeds {SOCKET_PATH_MAX_BYTES} bytes");
-        Refusal::new(error_ids::SOCKET_PATH, what)
+        let message = format!("{host}: control socket path {path} exceeds {SOCKET_PATH_MAX_BYTES} bytes");
+        Refusal::new(error_ids::SOCKET_PATH, message)
             .advise([format!("modify host --data-dir /a/shorter/path {host}")])
     }
 
-    pub(crate) fn port_taken(host: &HostAddress, port: u16, by: &str) -> Refusal {
-        let what = format!("{host}: port {port} is in use by another program (listening on {by})");
-        Refusal::new(error_ids::PORT_TAKEN, what).advise([
+    pub(crate) fn port_taken(host: &HostAddress, port: u16, listener: &str) -> Refusal {
+        let message = format!("{host}: port {port} is in use by another program (listening on {listener})");
+        Refusal::new(error_ids::PORT_TAKEN, message).advise([
             format!("on {host}: ss -ltnp 'sport = :{port}' shows the program"),
             "stop it, or register another port".into(),
         ])
@@ -60,9 +60,9 @@ impl Refusal {
         .advise([format!("free space below {root} on {host}, then run the command again")])
     }
 
-    pub(crate) fn disk_format(host: &HostAddress, node: &NodeName, why: &str) -> Refusal {
-        let what = format!("{host}: the program cannot open {}: {why}", node.spoken());
-        Refusal::new(error_ids::DISK_FORMAT, what).advise([
+    pub(crate) fn disk_format(host: &HostAddress, node: &NodeName, reason: &str) -> Refusal {
+        let message = format!("{host}: the program cannot open {}: {reason}", node.spoken());
+        Refusal::new(error_ids::DISK_FORMAT, message).advise([
             "use a program that can read it: the current one or a newer one".into(),
             format!(
                 "status cluster -n {}   (names a server that is linked to a wrong program)",
@@ -71,8 +71,8 @@ impl Refusal {
         ])
     }
 
-    pub(crate) fn program_too_old(host: &HostAddress, node: &NodeName, what: &str) -> Refusal {
-        let what = format!("{host}: the program of {} does not support {what}", node.spoken());
-        Refusal::new(error_ids::PROGRAM_TOO_OLD, what).advise([format!("upgrade -n {}", node.cluster())])
+    pub(crate) fn program_too_old(host: &HostAddress, node: &NodeName, message: &str) -> Refusal {
+        let message = format!("{host}: the program of {} does not support {message}", node.spoken());
+        Refusal::new(error_ids::PROGRAM_TOO_OLD, message).advise([format!("upgrade -n {}", node.cluster())])
     }
 }

@@ -9,7 +9,7 @@ use dkc_cluster::config::{NodeConfig, Role, Vocabulary};
 use super::deploy::{config_step, host_refusals, node_refusal, program_steps, service_step, user_steps};
 use super::forecast::Draft;
 use super::start::{is_kept, is_running, port_refusals, start_action};
-use super::steps::{ObservedNode, Phase, Steps, places};
+use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::{Danger, DeployRequest, HostAction, Operation, Plan, PlanRefusals, Program};
 use crate::generation::Generation;
 use crate::model::{Cluster, Inventory, NodeName, Server, Slave};
@@ -77,21 +77,21 @@ pub fn join(observed: &ObservedState, request: &JoinRequest) -> Result<Plan, Pla
     inventory.generation = request.generation;
     let deploy = DeployRequest::to_install(&request.operation, &request.program, &Default::default());
     let mut refusals = Vec::new();
-    let places = places(&inventory, observed, &[node], &mut refusals);
-    refusals.extend(host_refusals(&deploy.program, &places));
-    refusals.extend(places.iter().filter_map(|place| node_refusal(&inventory, &deploy, place)));
-    refusals.extend(places.iter().flat_map(|place| port_refusals(&inventory, place)));
+    let nodes = nodes_with_facts(&inventory, observed, &[node], &mut refusals);
+    refusals.extend(host_refusals(&deploy.program, &nodes));
+    refusals.extend(nodes.iter().filter_map(|place| node_refusal(&inventory, &deploy, place)));
+    refusals.extend(nodes.iter().flat_map(|place| port_refusals(&inventory, place)));
     PlanRefusals::unless_empty(refusals)?;
     let mut steps = Steps::default();
-    program_steps(&mut steps, &deploy, &places);
-    user_steps(&mut steps, &inventory, &places);
-    for place in &places {
+    program_steps(&mut steps, &deploy, &nodes);
+    user_steps(&mut steps, &inventory, &nodes);
+    for place in &nodes {
         node_steps(&mut steps, &inventory, request, place);
     }
     let mut plan = Draft::new(&inventory, &request.operation, Danger::Reversible);
     // The plan does not depend on the content of this machine's inventory.
     plan.content = None;
-    plan.steps = steps.numbered();
+    plan.steps = steps.into_numbered();
     plan.undo =
         "on the operator's machine: tls revoke; here: stop the service and remove its directory".into();
     plan.check(&inventory, observed)

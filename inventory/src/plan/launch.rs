@@ -11,14 +11,14 @@ use std::collections::BTreeMap;
 use dkc_base::ids::ClusterName;
 
 use super::authority::{Authorities, AuthorityView, replaced_authorities};
-use super::cluster_state::{is_founded, tolerated};
+use super::cluster_state::{is_bootstrapped, tolerated_failures};
 use super::deploy::{host_refusals, node_refusal, node_steps, parameter_refusals, program_steps, user_steps};
 use super::forecast::{Draft, Growth};
 use super::header::ring_version;
 use super::restore::is_left;
 use super::staleness::divergence_refusals;
 use super::start::{has_started, is_kept, is_running, port_refusals, start_action};
-use super::steps::{ObservedNode, Phase, Steps, places};
+use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::{
     ClusterAction, Danger, DeployRequest, Endpoint, HostAction, Operation, PastPlan, Plan, PlanRefusals,
     Program, Restoration, Target,
@@ -66,7 +66,7 @@ pub fn launch_sized(
     mut growth: Growth,
 ) -> Result<Plan, PlanRefusals> {
     let mut plan = draft_launch(inventory, observed, request)?;
-    growth.is_whole = true;
+    growth.restores_all = true;
     plan.inputs.restored_bytes = growth;
     plan.check(inventory, observed)
 }
@@ -82,17 +82,18 @@ pub(super) fn draft_launch(
     let mut refusals = parameter_refusals(inventory, &nodes);
     refusals.extend(divergence_refusals(inventory, observed, &nodes));
     refusals.extend(replaced_authorities(inventory, observed, &request.authorities));
-    let places = places(inventory, observed, &nodes, &mut refusals);
+    let observed_nodes = nodes_with_facts(inventory, observed, &nodes, &mut refusals);
     let deploy = DeployRequest::to_install(&request.operation, &request.program, &request.authorities);
-    refusals.extend(host_refusals(&request.program, &places));
-    refusals.extend(places.iter().filter_map(|place| node_refusal(inventory, &deploy, place)));
-    for place in places.iter().filter(|place| !is_running(place)) {
+    refusals.extend(host_refusals(&request.program, &observed_nodes));
+    refusals.extend(observed_nodes.iter().filter_map(|place| node_refusal(inventory, &deploy, place)));
+    for place in observed_nodes.iter().filter(|place| !is_running(place)) {
         refusals.extend(port_refusals(inventory, place));
     }
-    let authorities = Authorities::of(inventory, &deploy.authorities, &places);
-    refusals.extend(authorities.refusals(&places));
-    let is_new = !is_founded(inventory, observed, name);
-    let servers: Vec<Endpoint> = places.iter().filter(|place| place.node.is_server()).map(endpoint).collect();
+    let authorities = Authorities::new(inventory, &deploy.authorities, &observed_nodes);
+    refusals.extend(authorities.refusals(&observed_nodes));
+    let is_new = !is_bootstrapped(inventory, observed, name);
+    let servers: Vec<Endpoint> =
+        observed_nodes.iter().filter(|place| place.node.is_server()).map(endpoint).collect();
     let mut restored = request.restore.as_ref();
     if let Some(records) = restored.filter(|_| !is_new) {
         match is_left(inventory, observed, name, (records, &request.past), &servers) {
@@ -104,17 +105,17 @@ pub(super) fn draft_launch(
     PlanRefusals::unless_empty(refusals)?;
 
     let mut steps = Steps::default();
-    authorities.steps(&mut steps, &places);
-    program_steps(&mut steps, &deploy, &places);
-    user_steps(&mut steps, inventory, &places);
-    for place in &places {
+    authorities.steps(&mut steps, &observed_nodes);
+    program_steps(&mut steps, &deploy, &observed_nodes);
+    user_steps(&mut steps, inventory, &observed_nodes);
+    for place in &observed_nodes {
         node_steps(&mut steps, inventory, &deploy, &authorities, place);
     }
-    start_steps(&mut steps, inventory, name, &places, (is_new, restored));
+    start_steps(&mut steps, inventory, name, &observed_nodes, (is_new, restored));
     let mut plan = Draft::new(inventory, &request.operation, Danger::Disruptive);
     plan.base = request.base;
     plan.ring_version = ring_version(observed, &nodes);
-    plan.steps = steps.numbered();
+    plan.steps = steps.into_numbered();
     plan.target = inventory.generation.next_if(plan.steps.iter().any(|step| step.records().is_some()));
     if let Some(Restoration { records, directory, .. }) = restored {
         plan.impact.push(format!("{name} begins with {records} records of {directory}"));
@@ -137,18 +138,18 @@ fn start_steps(
     steps: &mut Steps,
     inventory: &Inventory,
     name: &ClusterName,
-    places: &[ObservedNode<'_>],
+    nodes: &[ObservedNode<'_>],
     (is_new, restored): (bool, Option<&Restoration>),
 ) {
-    let (servers, slaves): (Vec<_>, Vec<_>) = places.iter().partition(|place| place.node.is_server());
+    let (servers, slaves): (Vec<_>, Vec<_>) = nodes.iter().partition(|place| place.node.is_server());
     let endpoints: Vec<Endpoint> = servers.iter().copied().map(endpoint).collect();
     let copies = inventory.clusters.get(name).map_or(0, |cluster| cluster.copies());
-    let healthy = ClusterAction::WaitHealthy { failures: tolerated(copies) as u32 };
+    let healthy = ClusterAction::WaitHealthy { failures: tolerated_failures(copies) as u32 };
     let mut is_changed = is_new;
-    for (places, start, ready) in
-        [(&servers, Phase::Start, Phase::Ready), (&slaves, Phase::Turn(0), Phase::Turn(1))]
+    for (nodes, start, ready) in
+        [(&servers, Phase::Start, Phase::Ready), (&slaves, Phase::Sequential(0), Phase::Sequential(1))]
     {
-        for place in places.iter().filter(|place| !has_started(place)) {
+        for place in nodes.iter().filter(|place| !has_started(place)) {
             is_changed = true;
             if !is_kept(place) {
                 steps.node(start, place, start_action(place));
@@ -161,11 +162,11 @@ fn start_steps(
     }
     if let Some(records) = restored {
         is_changed = true;
-        steps.ring(Phase::Restore, endpoints.clone(), healthy.clone());
-        steps.ring(Phase::Restore, endpoints.clone(), ClusterAction::Restore(records.clone()));
+        steps.cluster_action(Phase::Restore, endpoints.clone(), healthy.clone());
+        steps.cluster_action(Phase::Restore, endpoints.clone(), ClusterAction::Restore(records.clone()));
     }
     if is_changed {
-        steps.ring(Phase::Turn(2), endpoints.clone(), healthy);
-        steps.ring(Phase::Turn(2), endpoints, ClusterAction::Canary);
+        steps.cluster_action(Phase::Sequential(2), endpoints.clone(), healthy);
+        steps.cluster_action(Phase::Sequential(2), endpoints, ClusterAction::Canary);
     }
 }

@@ -17,7 +17,7 @@ use super::gate::Gate;
 use super::header::{endpoints_among, ring_version};
 use super::restart::{gate_of, stop_action};
 use super::start::{is_kept, is_running, start_action, start_refusals};
-use super::steps::{ObservedNode, Phase, Steps, facts, leave_out_silent, places};
+use super::steps::{ObservedNode, Phase, Steps, facts, leave_out_silent, nodes_with_facts};
 use super::{ClusterAction, Danger, HostAction, Operation, Plan, PlanRefusals, Refusal, Target};
 use crate::error_ids;
 use crate::model::{Inventory, NodeName};
@@ -100,7 +100,7 @@ pub fn maintenance(
         MaintenanceAction::Rolling { .. } => refused,
         _ => refused.or_without_silent(&request.operation),
     })?;
-    plan.steps = steps.numbered();
+    plan.steps = steps.into_numbered();
     let nodes = nodes_on(inventory, &request.hosts);
     // A plan has one ring version, so a plan for several clusters cannot name it.
     if let [cluster] = Vec::from_iter(clusters_of(&nodes))[..] {
@@ -120,43 +120,44 @@ struct Planner<'a> {
 impl<'a> Planner<'a> {
     fn enter(&mut self, hosts: &BTreeSet<HostAddress>, allow_silent: bool) {
         let nodes = nodes_on(self.inventory, hosts);
-        let running = self.running(&nodes);
+        let running = self.running_nodes(&nodes);
         self.accept_silence(allow_silent);
         // A server that is already down is recorded too, so that it keeps its replicas.
-        let is_recorded = |node: &&NodeName| node.is_server() || running.iter().any(|it| it.node == **node);
+        let is_recorded =
+            |node: &&NodeName| node.is_server() || running.iter().any(|item| item.node == **node);
         let new: Vec<NodeName> =
             nodes.iter().filter(is_recorded).filter(|node| !self.is_in_maintenance(node)).cloned().collect();
         for cluster in clusters_of(&nodes) {
             let has_running = running.iter().any(|place| place.node.cluster() == cluster);
-            if has_running && self.ring(cluster).is_none() {
+            if has_running && self.ring_facts(cluster).is_none() {
                 self.refusals.push(refuse_no_ring(cluster));
             }
         }
         self.check_clusters(&new);
         self.record(Phase::Register, &new, true);
         self.stop(Phase::Stop, &running);
-        self.plan.undo = format!("maintenance exit {}", joined(hosts));
+        self.plan.undo = format!("maintenance exit {}", join_names(hosts));
     }
 
     fn exit(&mut self, hosts: &BTreeSet<HostAddress>, allow_silent: bool) {
         let mut nodes = nodes_on(self.inventory, hosts);
         for cluster in clusters_of(&nodes) {
-            if self.inventory.clusters.get(cluster).is_some_and(|it| it.founded)
-                && self.ring(cluster).is_none()
+            if self.inventory.clusters.get(cluster).is_some_and(|item| item.founded)
+                && self.ring_facts(cluster).is_none()
             {
                 self.refusals.push(refuse_no_ring(cluster));
             }
         }
         nodes.retain(|node| self.is_in_maintenance(node));
-        let places = places(self.inventory, self.observed, &nodes, &mut self.refusals);
+        let observed_nodes = nodes_with_facts(self.inventory, self.observed, &nodes, &mut self.refusals);
         self.accept_silence(allow_silent);
-        for place in places.iter().filter(|place| !is_kept(place)) {
+        for place in observed_nodes.iter().filter(|place| !is_kept(place)) {
             self.refusals.extend(start_refusals(self.inventory, self.observed, place));
         }
-        self.start(Phase::Start, &places, |place| !is_kept(place));
+        self.start(Phase::Start, &observed_nodes, |place| !is_kept(place));
         self.record(Phase::Join, &nodes, false);
         for cluster in clusters_of(&nodes) {
-            let of_cluster = || places.iter().filter(|place| place.node.cluster() == cluster);
+            let of_cluster = || observed_nodes.iter().filter(|place| place.node.cluster() == cluster);
             let numbers = of_cluster().filter_map(ObservedNode::number);
             let started = Target::Servers { cluster: cluster.clone(), numbers: numbers.collect() };
             if let Some(server) = of_cluster().find(|place| place.node.is_server())
@@ -166,13 +167,13 @@ impl<'a> Planner<'a> {
             }
         }
         let returned: BTreeSet<_> = nodes.iter().filter_map(|node| self.inventory.host_of(node)).collect();
-        self.plan.undo = format!("maintenance enter {}", joined(returned));
+        self.plan.undo = format!("maintenance enter {}", join_names(returned));
     }
 
     fn roll(&mut self, hosts: &BTreeSet<HostAddress>, program: &[String], reboots: bool, limit_s: u64) {
         let all = nodes_on(self.inventory, hosts);
         self.check_clusters(&all);
-        for (turn, host) in hosts.iter().enumerate() {
+        for (index, host) in hosts.iter().enumerate() {
             let root = match facts(self.observed, host) {
                 Ok(facts) => facts.root.clone(),
                 Err(refusal) => {
@@ -180,8 +181,8 @@ impl<'a> Planner<'a> {
                     continue;
                 }
             };
-            let phase = |offset: usize| Phase::Turn(turn * PHASES_PER_HOST + offset);
-            let running = self.running(&self.inventory.nodes_on(host));
+            let phase = |offset: usize| Phase::Sequential(index * PHASES_PER_HOST + offset);
+            let running = self.running_nodes(&self.inventory.nodes_on(host));
             let nodes: Vec<NodeName> = running.iter().map(|place| place.node.clone()).collect();
             self.record(phase(0), &nodes, true);
             self.stop(phase(1), &running);
@@ -201,7 +202,9 @@ impl<'a> Planner<'a> {
             self.record(phase(2), &nodes, false);
             for cluster in clusters_of(&nodes) {
                 let first = running.iter().find(|place| place.node.cluster() == cluster);
-                if let Some((gate, first)) = Gate::of(self.inventory, self.observed, cluster).zip(first) {
+                if let Some((gate, first)) =
+                    Gate::for_cluster(self.inventory, self.observed, cluster).zip(first)
+                {
                     gate.steps(&mut self.steps, phase(3), first);
                 }
             }
@@ -209,18 +212,18 @@ impl<'a> Planner<'a> {
         self.plan.undo = "none; if a host fails, the plan stops before the next one".into();
     }
 
-    fn ring(&self, cluster: &ClusterName) -> Option<RingFacts<'a>> {
+    fn ring_facts(&self, cluster: &ClusterName) -> Option<RingFacts<'a>> {
         RingFacts::of(self.inventory, self.observed, cluster)
     }
 
     fn is_in_maintenance(&self, node: &NodeName) -> bool {
-        self.ring(node.cluster()).is_some_and(|ring| ring.is_in_maintenance(self.inventory, node))
+        self.ring_facts(node.cluster()).is_some_and(|ring| ring.is_in_maintenance(self.inventory, node))
     }
 
-    fn running(&mut self, nodes: &[NodeName]) -> Vec<ObservedNode<'a>> {
-        let mut places = places(self.inventory, self.observed, nodes, &mut self.refusals);
-        places.retain(|place| is_up(&place.view()));
-        places
+    fn running_nodes(&mut self, nodes: &[NodeName]) -> Vec<ObservedNode<'a>> {
+        let mut observed_nodes = nodes_with_facts(self.inventory, self.observed, nodes, &mut self.refusals);
+        observed_nodes.retain(|place| is_up(&place.view()));
+        observed_nodes
     }
 
     fn accept_silence(&mut self, allow_silent: bool) {
@@ -232,7 +235,7 @@ impl<'a> Planner<'a> {
     /// Refuses clusters that cannot record a maintenance or are moving data, and announces the new format.
     fn check_clusters(&mut self, nodes: &[NodeName]) {
         for cluster in clusters_of(nodes) {
-            let Some(ring) = self.ring(cluster) else { continue };
+            let Some(ring) = self.ring_facts(cluster) else { continue };
             let servers = self.inventory.servers_of(cluster);
             let programs = || {
                 servers.iter().filter_map(|node| self.observed.node(node)?.status.as_ref()?.program.as_ref())
@@ -240,18 +243,21 @@ impl<'a> Planner<'a> {
             if programs().all(|program| program.versions.wire.newest >= WIRE_VERSION_MAINTENANCE.into())
                 && programs().next().is_some()
             {
-                if programs().any(|it| it.disk.is_some_and(|it| it.meta < META_STATE_NEWEST.into())) {
+                if programs().any(|item| item.disk.is_some_and(|item| item.meta < META_STATE_NEWEST.into())) {
                     self.plan.impact.push(format!("afterwards {cluster} cannot be rolled back to 0.2.0"));
                 }
             } else {
-                let what = format!("servers of {cluster} run an earlier release, which has no maintenance");
+                let message =
+                    format!("servers of {cluster} run an earlier release, which has no maintenance");
                 let advice = format!("upgrade -n {cluster}");
-                self.refusals.push(Refusal::new(error_ids::PROGRAM_TOO_OLD, what).advise([advice]));
+                self.refusals.push(Refusal::new(error_ids::PROGRAM_TOO_OLD, message).advise([advice]));
             }
-            if ring.view.merge.is_some() && nodes.iter().any(|it| it.is_server() && it.cluster() == cluster) {
-                let what = format!("{cluster} is moving data, which needs its servers");
+            if ring.view.merge.is_some()
+                && nodes.iter().any(|item| item.is_server() && item.cluster() == cluster)
+            {
+                let message = format!("{cluster} is moving data, which needs its servers");
                 let advice = format!("status -n {cluster} --watch     (wait until the merge has ended)");
-                self.refusals.push(Refusal::new(error_ids::MERGING, what).advise([advice]));
+                self.refusals.push(Refusal::new(error_ids::MERGING, message).advise([advice]));
             }
         }
     }
@@ -264,11 +270,11 @@ impl<'a> Planner<'a> {
             let endpoints =
                 endpoints_among(self.inventory, self.observed, servers.iter(), ENDPOINTS_BRIEF_MAX);
             let verb = if is_on { "begin" } else { "end" };
-            let about = format!("{verb} the maintenance of {}", joined(own()));
+            let about = format!("{verb} the maintenance of {}", join_names(own()));
             let nodes = own().filter_map(|node| self.inventory.uuid_of(node)).collect();
             let change = MemberChange::SetMaintenance { nodes, is_on };
             let action = ClusterAction::ChangeMembers { operation: None, change, about };
-            self.steps.ring(phase, endpoints, action);
+            self.steps.cluster_action(phase, endpoints, action);
         }
     }
 
@@ -291,13 +297,13 @@ impl<'a> Planner<'a> {
     fn start(
         &mut self,
         phase: Phase,
-        places: &[ObservedNode<'_>],
+        nodes: &[ObservedNode<'_>],
         needs_start: fn(&ObservedNode<'_>) -> bool,
     ) {
-        for place in places.iter().filter(|place| needs_start(place)) {
+        for place in nodes.iter().filter(|place| needs_start(place)) {
             self.steps.node(phase, place, start_action(place));
         }
-        for place in places {
+        for place in nodes {
             self.steps.node(phase, place, HostAction::WaitReady { dir: place.dir() });
         }
     }
@@ -311,7 +317,7 @@ fn clusters_of(nodes: &[NodeName]) -> BTreeSet<&ClusterName> {
     nodes.iter().map(NodeName::cluster).collect()
 }
 
-fn joined(names: impl IntoIterator<Item = impl ToString>) -> String {
+fn join_names(names: impl IntoIterator<Item = impl ToString>) -> String {
     names.into_iter().map(|name| name.to_string()).collect::<Vec<_>>().join(" ")
 }
 

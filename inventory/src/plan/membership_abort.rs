@@ -26,22 +26,22 @@ pub(super) struct AbortedJoins<'a> {
     undone: Vec<&'a Server>,
     /// The ids of all servers that are registered in the ring.
     members: BTreeSet<NodeId>,
-    stay: Vec<&'a Server>,
+    staying: Vec<&'a Server>,
 }
 
 impl<'a> AbortedJoins<'a> {
-    pub fn of(
+    pub fn new(
         inventory: &'a Inventory,
         observed: &'a ObservedState,
         ring: &RingFacts<'_>,
         cluster: &'a ClusterName,
         running: &MembershipOperation,
     ) -> AbortedJoins<'a> {
-        let come = MembershipChange::parse(&running.what).come;
+        let joining = MembershipChange::parse(&running.what).come;
         let servers =
             inventory.clusters.get(cluster).map(|found| found.servers.as_slice()).unwrap_or_default();
         let new = servers.iter().filter(|server| {
-            come.contains(&server.address)
+            joining.contains(&server.address)
                 && server.deployed.is_none()
                 && !server.is_founder
                 && !ring.view.removed.contains_key(&server.node_uuid)
@@ -51,9 +51,9 @@ impl<'a> AbortedJoins<'a> {
                 node.in_ring == ServiceState::ServiceIn && node.action == MemberAction::None
             })
         };
-        let (stay, undone): (Vec<&Server>, Vec<&Server>) = new.partition(has_data);
+        let (staying, undone): (Vec<&Server>, Vec<&Server>) = new.partition(has_data);
         let members = ring.view.ring.nodes.iter().map(|node| node.node_id).collect();
-        AbortedJoins { cluster, observed, undone, members, stay }
+        AbortedJoins { cluster, observed, undone, members, staying }
     }
 
     fn node(&self, server: &Server) -> NodeName {
@@ -70,8 +70,8 @@ impl<'a> AbortedJoins<'a> {
     pub fn steps(&self, changes: &mut RingChangeBuilder<'_>) {
         for server in &self.undone {
             if self.members.contains(&server.node_id) {
-                let about = format!("remove No.{} from the ring permanently", server.number);
-                changes.change(MemberChange::RemoveNode { node: server.node_id }, about);
+                let text = format!("remove No.{} from the ring permanently", server.number);
+                changes.change(MemberChange::RemoveNode { node: server.node_id }, text);
             }
             let (node, host) = (self.node(server), server.address.host.clone());
             let Some(facts) = self.observed.facts(&host) else { continue };
@@ -88,7 +88,7 @@ impl<'a> AbortedJoins<'a> {
         }
     }
 
-    pub fn words(&self) -> Vec<String> {
+    pub fn impact_lines(&self) -> Vec<String> {
         let silent = self.undone.iter().filter(|server| self.observed.facts(&server.address.host).is_none());
         let silent = silent.map(|server| {
             let (node, host) = (self.node(server), &server.address.host);
@@ -96,12 +96,12 @@ impl<'a> AbortedJoins<'a> {
                 "{host} does not answer: {node} is not stopped there; if it comes back, the ring refuses it"
             )
         });
-        let stay = self.stay.iter().map(|server| {
+        let staying = self.staying.iter().map(|server| {
             format!(
                 "No.{0} already has its data and stays; to remove it: shrink -n {1} --no {0}",
                 server.number, self.cluster
             )
         });
-        silent.chain(stay).collect()
+        silent.chain(staying).collect()
     }
 }

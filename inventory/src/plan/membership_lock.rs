@@ -35,16 +35,16 @@ impl MembershipChange {
     }
 
     /// Parses a text that [`MembershipChange::words`] produced.
-    pub fn parse(what: &str) -> MembershipChange {
+    pub fn parse(text: &str) -> MembershipChange {
         let number = |word: &str| word.strip_prefix("No.")?.parse().ok().map(MemberNo);
-        let after_by = what.split(' ').skip_while(|word| *word != "by").skip(1);
+        let after_by = text.split(' ').skip_while(|word| *word != "by").skip(1);
         MembershipChange {
             come: after_by
                 .filter(|word| number(word).is_none())
                 .filter_map(|word| word.parse().ok())
                 .collect(),
-            leave: what.split(' ').filter_map(number).collect(),
-            is_detached: what.starts_with("detach "),
+            leave: text.split(' ').filter_map(number).collect(),
+            is_detached: text.starts_with("detach "),
         }
     }
 
@@ -63,11 +63,11 @@ impl MembershipChange {
 }
 
 /// Returns the command that starts or continues the operation with this text.
-pub(super) fn command_for(what: &str, cluster: &ClusterName) -> String {
-    if is_replica_change(what) || is_zone_change(what) {
+pub(super) fn command_for(text: &str, cluster: &ClusterName) -> String {
+    if is_replica_change(text) || is_zone_change(text) {
         format!("apply config -c {cluster}")
     } else {
-        MembershipChange::parse(what).command(cluster)
+        MembershipChange::parse(text).command(cluster)
     }
 }
 
@@ -91,10 +91,16 @@ impl RingFacts<'_> {
         let Some(id) = self.view.operation.as_ref().map(|running| running.id) else {
             return HolderState::Unknown;
         };
-        let of_it = |status: &&&dkc_cluster::control::ServerStatus| {
+        let reports_operation = |status: &&&dkc_cluster::control::ServerStatus| {
             status.operation.as_ref().is_some_and(|running| running.id == id)
         };
-        match self.statuses.iter().filter(of_it).filter_map(|status| status.holder_silent_ms).min() {
+        match self
+            .statuses
+            .iter()
+            .filter(reports_operation)
+            .filter_map(|status| status.holder_silent_ms)
+            .min()
+        {
             Some(for_ms) if for_ms >= HOLDER_SILENT_MS => HolderState::Silent { for_ms },
             Some(_) => HolderState::Lives,
             // All servers have just started and cannot report a heartbeat yet. Assume that the holder is
@@ -111,20 +117,24 @@ pub fn operation_words(facts: &RingFacts<'_>, cluster: &ClusterName) -> Option<S
     let MembershipOperation { holder, what, .. } = facts.view.operation.as_ref()?;
     Some(match facts.holder_state() {
         HolderState::Silent { for_ms } => {
-            format!("{} → {}", left_words(what, holder, for_ms), ways(what, cluster).join("; "))
+            format!(
+                "{} → {}",
+                describe_abandoned(what, holder, for_ms),
+                resume_or_abort_advice(what, cluster).join("; ")
+            )
         }
         HolderState::Lives | HolderState::Unknown => format!("{holder}: {what}"),
     })
 }
 
 /// Describes an abandoned operation: the change, who started it and the time since the last heartbeat.
-pub(super) fn left_words(what: &str, holder: &str, silent_ms: u64) -> String {
-    format!("{what}, started by {holder}, silent for {}", age(silent_ms))
+pub(super) fn describe_abandoned(text: &str, holder: &str, silent_ms: u64) -> String {
+    format!("{text}, started by {holder}, silent for {}", age(silent_ms))
 }
 
 /// Returns two lines of advice: how to continue an abandoned operation, and how to abort it.
-pub(super) fn ways(what: &str, cluster: &ClusterName) -> [String; 2] {
-    let command = command_for(what, cluster);
+pub(super) fn resume_or_abort_advice(text: &str, cluster: &ClusterName) -> [String; 2] {
+    let command = command_for(text, cluster);
     [format!("{command} continues it"), format!("ring abortmerge -n {cluster} undoes it")]
 }
 
@@ -142,12 +152,12 @@ mod tests {
 
     #[test]
     fn a_lock_description_parses_and_yields_the_command_that_resumes_it() {
-        let check = |what: &str, command: &str| {
+        let check = |text: &str, command: &str| {
             let cluster = "c0".parse().unwrap();
-            let doing = MembershipChange::parse(what);
+            let doing = MembershipChange::parse(text);
             assert_eq!(
                 (doing.words(&cluster), doing.command(&cluster)),
-                (what.to_owned(), command.to_owned())
+                (text.to_owned(), command.to_owned())
             );
         };
         check("grow c0 by 10.0.0.14:8020 h5:8021", "grow -n c0 10.0.0.14:8020 h5:8021");
@@ -159,7 +169,7 @@ mod tests {
 
     #[test]
     fn an_age_is_formatted_in_a_single_unit() {
-        let told: Vec<String> = [0, 119_999, 120_000, 7_199_000, 7_200_000].map(age).to_vec();
-        assert_eq!(told, ["0 s", "119 s", "2 min", "119 min", "2 h"]);
+        let ages: Vec<String> = [0, 119_999, 120_000, 7_199_000, 7_200_000].map(age).to_vec();
+        assert_eq!(ages, ["0 s", "119 s", "2 min", "119 min", "2 h"]);
     }
 }

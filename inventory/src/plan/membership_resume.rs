@@ -29,24 +29,24 @@ struct Identity {
 /// Returns `None` if nothing differs or the ring does not answer.
 ///
 /// `planned` is the inventory with the joining members, and `before` is the inventory from which it was
-/// derived. `come` holds the addresses of the joining members.
+/// derived. `joining` holds the addresses of the joining members.
 pub fn as_begun(
     before: &Inventory,
     planned: &Inventory,
     observed: &ObservedState,
     name: &ClusterName,
-    come: &[NodeAddress],
+    joining: &[NodeAddress],
     fresh: UuidSource<'_>,
 ) -> Option<Inventory> {
     let ring = RingFacts::of(planned, observed, name)?;
     let is_gone =
-        |server: &&Server| come.contains(&server.address) && has_left(observed, name, Some(&ring), server);
+        |server: &&Server| joining.contains(&server.address) && has_left(observed, name, Some(&ring), server);
     let gone: Vec<MemberNo> =
         planned.clusters.get(name)?.servers.iter().filter(is_gone).map(|server| server.number).collect();
     let mut after = planned.clone();
     if !gone.is_empty() {
         after = remove_members(&after, name, &gone).inventory;
-        after = add_members(&after, name, come, fresh).ok()?.inventory;
+        after = add_members(&after, name, joining, fresh).ok()?.inventory;
     }
     let known: BTreeSet<NodeUuid> =
         before.clusters.get(name)?.servers.iter().map(|server| server.node_uuid).collect();
@@ -58,7 +58,7 @@ pub fn as_begun(
     for index in new {
         let identity = in_ring(&ring, &cluster.servers[index].address)
             .or_else(|| on_host(&ring, observed, name, id, &cluster.servers[index]))
-            .unwrap_or_else(|| free(&ring, &cluster.servers[index]));
+            .unwrap_or_else(|| unused_identity(&ring, &cluster.servers[index]));
         let is_taken = cluster.servers.iter().chain(&cluster.removed).any(|other| {
             other.node_uuid != cluster.servers[index].node_uuid
                 && (other.number == identity.number || other.node_id == identity.node_id)
@@ -78,7 +78,7 @@ pub fn as_begun(
 
 /// Returns the members that the inventory still lists although another machine has removed them or aborted
 /// their join.
-pub(super) fn gone(
+pub(super) fn gone_servers(
     inventory: &Inventory,
     observed: &ObservedState,
     ring: &RingFacts<'_>,
@@ -105,12 +105,12 @@ fn on_host(
     server: &Server,
 ) -> Option<Identity> {
     let facts = observed.facts(&server.address.host)?;
-    let is_begun = ring
+    let is_started = ring
         .view
         .operation
         .as_ref()
         .is_some_and(|running| MembershipChange::parse(&running.what).come.contains(&server.address));
-    let next = free(ring, server).node_id;
+    let next = unused_identity(ring, server).node_id;
     facts.nodes.iter().find_map(|(node, view)| {
         let NodeName::Server(cluster, number) = node else { return None };
         let uuid = view.marker.filter(|uuid| !view.is_removed && !ring.view.removed.contains_key(uuid))?;
@@ -120,15 +120,15 @@ fn on_host(
         match view.config_text.as_deref().and_then(|text| NodeConfig::parse(text, layout::CONFIG).ok()) {
             Some(config) => {
                 let Role::Server(role) = &config.role else { return None };
-                let is_it =
+                let is_match =
                     config.cluster_id == id && role.listen == server.address && config.node_uuid == uuid;
                 let joins = config.servers.iter().map(|entry| entry.node_id).collect();
                 let node_id = role.node_id.max(next);
-                is_it.then_some(Identity { number: *number, node_id, uuid, joins: Some(joins) })
+                is_match.then_some(Identity { number: *number, node_id, uuid, joins: Some(joins) })
             }
             // The operation was interrupted before it wrote the configuration. The description in the ring's
             // lock shows that the directory belongs to it.
-            None if is_begun && *number == server.number => {
+            None if is_started && *number == server.number => {
                 Some(Identity { number: *number, node_id: next, uuid, joins: None })
             }
             None => None,
@@ -138,7 +138,7 @@ fn on_host(
 
 /// Returns the server's identity with a number and node id that the ring has never assigned. Other members
 /// may have joined since the inventory chose them.
-fn free(ring: &RingFacts<'_>, server: &Server) -> Identity {
+fn unused_identity(ring: &RingFacts<'_>, server: &Server) -> Identity {
     let members = ring.view.ring.nodes.iter().map(|node| (node.number, node.node_id));
     let gone = ring.view.removed.values().map(|gone| (gone.number, gone.node_id));
     let (mut number, mut node_id) = (server.number, server.node_id);

@@ -6,7 +6,7 @@
 //! needs. Every other node is named in the plan's text, or the command is refused.
 
 use super::ownership::{has_lost_data, ownership_refusal};
-use super::steps::{ObservedNode, places};
+use super::steps::{ObservedNode, nodes_with_facts};
 use super::{Plan, PlanRefusals, Refusal};
 use crate::model::{Inventory, NodeName};
 use crate::observed::ObservedState;
@@ -40,7 +40,7 @@ impl Plan {
             return Ok(());
         }
         let (mut refused, mut left_out) = (Vec::new(), Vec::new());
-        for place in places(inventory, observed, nodes, &mut left_out) {
+        for place in nodes_with_facts(inventory, observed, nodes, &mut left_out) {
             if evidence == Evidence::Seen {
                 continue;
             }

@@ -34,9 +34,9 @@ pub(crate) fn ownership_refusal(
 /// acknowledged writes.
 pub(super) fn has_lost_data(inventory: &Inventory, node: &NodeName, view: &NodeView) -> bool {
     let (NodeName::Server(cluster, number), None) = (node, view.identity) else { return false };
-    let is_founded = inventory.clusters.get(cluster).is_some_and(|c| c.founded);
+    let is_bootstrapped = inventory.clusters.get(cluster).is_some_and(|c| c.founded);
     let server = inventory.server(cluster, *number);
-    is_founded && server.is_some_and(|server| server.is_founder || server.deployed.is_some())
+    is_bootstrapped && server.is_some_and(|server| server.is_founder || server.deployed.is_some())
 }
 
 impl Refusal {
@@ -52,9 +52,9 @@ impl Refusal {
 
     /// Refuses a server whose daemon has detected that its data was restored from an old disk image.
     pub(crate) fn put_back(host: &HostAddress, node: &NodeName, view: &NodeView) -> Option<Refusal> {
-        let (NodeName::Server(cluster, number), Some(words)) = (node, &view.put_back) else { return None };
+        let (NodeName::Server(cluster, number), Some(message)) = (node, &view.put_back) else { return None };
         let reason = "it has lost writes that it acknowledged, so it must not vote or acknowledge new ones";
-        Some(Refusal::new(error_ids::PUT_BACK, format!("{host}: {words}")).because(reason).advise([
+        Some(Refusal::new(error_ids::PUT_BACK, format!("{host}: {message}")).because(reason).advise([
             format!("rescue -n {cluster} --no {number}"),
             format!("or, on another host: replace -n {cluster} --no {number} --address HOST:PORT"),
             "if every server was restored from an older copy: explain DKC-E0470".into(),
@@ -63,8 +63,8 @@ impl Refusal {
 
     /// Refuses a server whose daemon cannot read its data.
     pub(crate) fn damaged(host: &HostAddress, node: &NodeName, view: &NodeView) -> Option<Refusal> {
-        let (NodeName::Server(cluster, number), Some(words)) = (node, &view.damaged) else { return None };
-        Some(Refusal::new(error_ids::DAMAGED, format!("{host}: {words}")).advise([
+        let (NodeName::Server(cluster, number), Some(message)) = (node, &view.damaged) else { return None };
+        Some(Refusal::new(error_ids::DAMAGED, format!("{host}: {message}")).advise([
             format!("rescue -n {cluster} --no {number}"),
             format!("or, on another host: replace -n {cluster} --no {number} --address HOST:PORT"),
         ]))

@@ -63,10 +63,10 @@ impl Program {
             (what, format!("modify host --data-dir /another/directory {host}"))
         } else {
             let (major, minor) = build.glibc.filter(|needed| glibc_of(&facts.libc) < Some(*needed))?;
-            let why = format!("it needs glibc {major}.{minor}, and the host has {}", facts.libc);
+            let reason = format!("it needs glibc {major}.{minor}, and the host has {}", facts.libc);
             let next =
                 "use a package of dkc, or build it where the static C library (glibc-static) is installed";
-            (format!("{host} cannot run the program: {why}"), next.into())
+            (format!("{host} cannot run the program: {reason}"), next.into())
         };
         Some(Refusal::new(error_ids::ARCHITECTURE, what).advise([next]))
     }

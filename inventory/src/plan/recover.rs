@@ -21,7 +21,7 @@ use super::authority::Authorities;
 use super::deploy::{host_refusals, node_refusal, node_steps, parameter_refusals, program_steps, user_steps};
 use super::forecast::Draft;
 use super::start::{port_refusals, start_action};
-use super::steps::{ObservedNode, Phase, Steps, facts, places};
+use super::steps::{ObservedNode, Phase, Steps, facts, nodes_with_facts};
 use super::{
     Action, ClusterAction, Danger, DeployRequest, Endpoint, HostAction, Operation, Plan, PlanRefusals,
     Program, Refusal, SalvageSource, Selection,
@@ -89,8 +89,8 @@ impl SalvageFindings {
     }
 }
 
-pub(super) fn not_recoverable(cluster: &ClusterName, why: String, next: String) -> Refusal {
-    refuse_not_recoverable(cluster, &why, &next)
+pub(super) fn not_recoverable(cluster: &ClusterName, reason: String, next: String) -> Refusal {
+    refuse_not_recoverable(cluster, &reason, &next)
 }
 
 /// Returns the parts to salvage. Refuses if no data is readable, or if the readable servers form a majority
@@ -98,9 +98,10 @@ pub(super) fn not_recoverable(cluster: &ClusterName, why: String, next: String) 
 pub fn check_found(name: &ClusterName, found: &SalvageFindings) -> Result<SalvagePlan, PlanRefusals> {
     let salvage = found.salvage();
     if salvage.parts.is_empty() {
-        let whys = found.damaged.iter().map(|(number, why)| format!("; No.{number}: {why}"));
-        let why = format!("no server has data that can be read{}", whys.collect::<String>());
-        let refusal = Refusal::new(error_ids::NOT_RECOVERABLE, format!("{name} cannot be recovered: {why}"));
+        let whys = found.damaged.iter().map(|(number, reason)| format!("; No.{number}: {reason}"));
+        let reason = format!("no server has data that can be read{}", whys.collect::<String>());
+        let refusal =
+            Refusal::new(error_ids::NOT_RECOVERABLE, format!("{name} cannot be recovered: {reason}"));
         let advice = [
             format!("destroy cluster -n {name}, then deploy and start it: it is empty again"),
             format!("then, if you have a backup: restore -n {name} --backup BACKUP"),
@@ -109,8 +110,8 @@ pub fn check_found(name: &ClusterName, found: &SalvageFindings) -> Result<Salvag
     }
     if salvage.has_quorum {
         let numbers: Vec<String> = found.read.keys().map(|number| format!("No.{number}")).collect();
-        let why = format!("{} are a majority and can serve without losing data", numbers.join(", "));
-        return Err(not_recoverable(name, why, format!("start cluster -n {name}")).into());
+        let reason = format!("{} are a majority and can serve without losing data", numbers.join(", "));
+        return Err(not_recoverable(name, reason, format!("start cluster -n {name}")).into());
     }
     Ok(salvage)
 }
@@ -121,8 +122,8 @@ pub fn salvage(inventory: &Inventory, request: &RecoverRequest) -> Result<Plan, 
     let mut steps = Steps::default();
     salvage_step(&mut steps, request, &salvage);
     let mut plan = Draft::new(inventory, &request.operation, Danger::Reversible);
-    plan.steps = steps.numbered();
-    plan.impact = read_words(request, &salvage);
+    plan.steps = steps.into_numbered();
+    plan.impact = describe_sources(request, &salvage);
     plan.impact.push(NOT_ENCRYPTED.into());
     plan.undo = format!("backup delete {}", request.backup);
     plan.check(inventory, &ObservedState::default())
@@ -138,19 +139,19 @@ pub fn recover(
     let salvage = check_found(name, &request.found)?;
     let servers = inventory.servers_of(name);
     let mut refusals = parameter_refusals(inventory, &servers);
-    let mut places = places(inventory, observed, &servers, &mut refusals);
+    let mut nodes = nodes_with_facts(inventory, observed, &servers, &mut refusals);
     let slaves: Vec<NodeName> =
         inventory.slaves_of(name).into_iter().map(|id| NodeName::Slave(name.clone(), id)).collect();
     let mut silent = Vec::new();
-    let slaves = super::steps::places(inventory, observed, &slaves, &mut silent);
+    let slaves = super::steps::nodes_with_facts(inventory, observed, &slaves, &mut silent);
     let deploy = deploy_request(request);
     // Installed slaves are reconfigured for the new cluster. Other slaves are left to a later deploy.
     let slaves: Vec<ObservedNode<'_>> =
         slaves.into_iter().filter(|place| place.facts.node(&place.node).exists).collect();
-    places.extend(slaves);
-    refusals.extend(host_refusals(&request.program, &places));
-    refusals.extend(places.iter().filter_map(|place| node_refusal(inventory, &deploy, place)));
-    for place in places.iter().filter(|place| place.node.is_server()) {
+    nodes.extend(slaves);
+    refusals.extend(host_refusals(&request.program, &nodes));
+    refusals.extend(nodes.iter().filter_map(|place| node_refusal(inventory, &deploy, place)));
+    for place in nodes.iter().filter(|place| place.node.is_server()) {
         refusals.extend(port_refusals(inventory, place));
     }
     PlanRefusals::unless_empty(refusals)?;
@@ -158,15 +159,15 @@ pub fn recover(
     let mut steps = Steps::default();
     salvage_step(&mut steps, request, &salvage);
     fence_steps(&mut steps, observed, request);
-    install_steps(&mut steps, inventory, request, &deploy, &places);
-    start_steps(&mut steps, request, &places);
+    install_steps(&mut steps, inventory, request, &deploy, &nodes);
+    start_steps(&mut steps, request, &nodes);
     let mut plan = Draft::new(inventory, &request.operation, Danger::LosesData);
     plan.base = request.base;
     plan.confirm = Some(format!("{name}@g{}", request.base));
-    plan.steps = steps.numbered();
+    plan.steps = steps.into_numbered();
     plan.target = inventory.generation.next();
-    plan.impact = read_words(request, &salvage);
-    plan.impact.extend(left_words(inventory, observed, request));
+    plan.impact = describe_sources(request, &salvage);
+    plan.impact.extend(describe_leftovers(inventory, observed, request));
     plan.impact.push(NOT_ENCRYPTED.into());
     plan.undo = format!("none; the records that were found stay in the backup {}", request.backup);
     plan.check(inventory, observed)
@@ -223,9 +224,9 @@ fn salvage_step(steps: &mut Steps, request: &RecoverRequest, salvage: &SalvagePl
         directory: request.directory.clone(),
         operation: request.operation.id.clone(),
         sources,
-        missing: missing_words(request, salvage),
+        missing: describe_losses(request, salvage),
     };
-    steps.ring(Phase::Salvage, endpoints.into_iter().collect(), action);
+    steps.cluster_action(Phase::Salvage, endpoints.into_iter().collect(), action);
 }
 
 /// Stops the reachable old servers and marks them as removed, so that they can never start again.
@@ -249,9 +250,9 @@ fn install_steps(
     inventory: &Inventory,
     request: &RecoverRequest,
     deploy: &DeployRequest,
-    places: &[ObservedNode<'_>],
+    nodes: &[ObservedNode<'_>],
 ) {
-    if let Some(first) = places.first() {
+    if let Some(first) = nodes.first() {
         let action = HostAction::MakeAuthority {
             root: first.facts.root.clone(),
             cluster: request.cluster.clone(),
@@ -259,10 +260,10 @@ fn install_steps(
         };
         steps.host(Phase::PrepareHosts, &first.host, action);
     }
-    let authorities = Authorities::of(inventory, &deploy.authorities, places);
-    program_steps(steps, deploy, places);
-    user_steps(steps, inventory, places);
-    for place in places {
+    let authorities = Authorities::new(inventory, &deploy.authorities, nodes);
+    program_steps(steps, deploy, nodes);
+    user_steps(steps, inventory, nodes);
+    for place in nodes {
         if !place.node.is_server() && place.facts.node(&place.node).is_running() {
             let manager = place.facts.service;
             steps.node(Phase::StopOldSlaves, place, HostAction::StopNode { dir: place.dir(), manager });
@@ -273,12 +274,12 @@ fn install_steps(
 
 /// Adds the steps that start all servers together, bootstrap the ring and restore the records. The slaves
 /// start only after that.
-fn start_steps(steps: &mut Steps, request: &RecoverRequest, places: &[ObservedNode<'_>]) {
-    let (servers, slaves): (Vec<_>, Vec<_>) = places.iter().partition(|place| place.node.is_server());
-    for (places, start, ready) in
-        [(&servers, Phase::Start, Phase::Ready), (&slaves, Phase::Turn(1), Phase::Turn(2))]
+fn start_steps(steps: &mut Steps, request: &RecoverRequest, nodes: &[ObservedNode<'_>]) {
+    let (servers, slaves): (Vec<_>, Vec<_>) = nodes.iter().partition(|place| place.node.is_server());
+    for (nodes, start, ready) in
+        [(&servers, Phase::Start, Phase::Ready), (&slaves, Phase::Sequential(1), Phase::Sequential(2))]
     {
-        for place in places.iter() {
+        for place in nodes.iter() {
             steps.node(start, place, start_action(place));
             steps.node(ready, place, HostAction::WaitReady { dir: place.dir() });
         }
@@ -292,34 +293,38 @@ fn start_steps(steps: &mut Steps, request: &RecoverRequest, places: &[ObservedNo
         directory: request.directory.clone(),
         operation: request.operation.id.clone(),
     };
-    steps.ring(Phase::Finish, endpoints.clone(), restore);
-    steps.ring(Phase::Turn(0), endpoints, ClusterAction::Canary);
+    steps.cluster_action(Phase::Finish, endpoints.clone(), restore);
+    steps.cluster_action(Phase::Sequential(0), endpoints, ClusterAction::Canary);
 }
 
 /// Returns impact lines that say which tablets are read from which server, and which data may be missing.
-fn read_words(request: &RecoverRequest, salvage: &SalvagePlan) -> Vec<String> {
+fn describe_sources(request: &RecoverRequest, salvage: &SalvagePlan) -> Vec<String> {
     let mut by_server: BTreeMap<MemberNo, Vec<&SalvagePart>> = BTreeMap::new();
     for part in &salvage.parts {
         if let Some((number, _)) = request.found.source(part) {
             by_server.entry(number).or_default().push(part);
         }
     }
-    let mut words: Vec<String> = by_server
+    let mut lines: Vec<String> = by_server
         .into_iter()
         .map(|(number, parts)| {
             let records: u64 = parts.iter().map(|part| part.records).sum();
-            format!("reads about {} from No.{number}: {}", counted(records, "record"), tablets_words(&parts))
+            format!(
+                "reads about {} from No.{number}: {}",
+                counted(records, "record"),
+                describe_tablets(&parts)
+            )
         })
         .collect();
-    words.extend(missing_words(request, salvage));
-    words.push("unacknowledged writes may be recovered too, as after any leader change".into());
-    words
+    lines.extend(describe_losses(request, salvage));
+    lines.push("unacknowledged writes may be recovered too, as after any leader change".into());
+    lines
 }
 
 /// The most tablets that one impact line lists.
 const TABLETS_NAMED_MAX: usize = 8;
 
-fn tablets_words(parts: &[&SalvagePart]) -> String {
+fn describe_tablets(parts: &[&SalvagePart]) -> String {
     let name = |part: &&SalvagePart| {
         let state = if part.is_damaged() { "damaged".to_owned() } else { part.end.to_string() };
         format!("{} ({state})", part.tablet)
@@ -335,13 +340,13 @@ fn plural_tablets(count: usize) -> &'static str {
 }
 
 /// Returns one line for each kind of data loss, or a line saying that nothing is lost.
-fn missing_words(request: &RecoverRequest, salvage: &SalvagePlan) -> Vec<String> {
-    let mut words = Vec::new();
+fn describe_losses(request: &RecoverRequest, salvage: &SalvagePlan) -> Vec<String> {
+    let mut lines = Vec::new();
     if !salvage.lost.is_empty() {
         let count: u32 = salvage.lost.iter().map(slots).sum();
         let share = f64::from(count) * 100.0 / f64::from(SLOTS);
         let ranges: Vec<String> = salvage.lost.iter().map(SlotRange::to_string).collect();
-        words.push(format!(
+        lines.push(format!(
             "LOST: all records of {count} slots ({share:.1} % of all keys): no server that can be read has slots {}",
             ranges.join(", ")
         ));
@@ -349,38 +354,38 @@ fn missing_words(request: &RecoverRequest, salvage: &SalvagePlan) -> Vec<String>
     let (damaged, doubtful): (Vec<&SalvagePart>, Vec<&SalvagePart>) =
         salvage.parts.iter().filter(|part| !part.is_complete).partition(|part| part.is_damaged());
     if !damaged.is_empty() {
-        words.push(format!(
+        lines.push(format!(
             "LOST: some values of {}: their keys will be missing, incomplete or out of date",
-            tablets_words(&damaged)
+            describe_tablets(&damaged)
         ));
     }
     if let Some(oldest_ms) = doubtful.iter().map(|part| part.clock_ms).min() {
         // The clock of a replica without any write is 0.
-        let when = if oldest_ms == 0 {
+        let timing = if oldest_ms == 0 {
             "at any time".into()
         } else {
             format!("after about {}", (request.time_of)(oldest_ms))
         };
-        words.push(format!(
-            "MAY BE LOST: writes to {} acknowledged {when}: they may have reached only the lost servers",
-            tablets_words(&doubtful),
+        lines.push(format!(
+            "MAY BE LOST: writes to {} acknowledged {timing}: they may have reached only the lost servers",
+            describe_tablets(&doubtful),
         ));
     }
-    if words.is_empty() {
-        words.push("no acknowledged write is lost: every majority included one of these servers".into());
+    if lines.is_empty() {
+        lines.push("no acknowledged write is lost: every majority included one of these servers".into());
     }
-    for (number, why) in &request.found.damaged {
-        words.push(format!("No.{number} is not read: {why}"));
+    for (number, reason) in &request.found.damaged {
+        lines.push(format!("No.{number} is not read: {reason}"));
     }
     for (number, (_, server)) in &request.found.read {
         if server.is_put_back {
-            words.push(format!(
+            lines.push(format!(
                 "No.{number} is an older copy of itself: its data is read, but may lack acknowledged \
                  writes"
             ));
         }
     }
-    words
+    lines
 }
 
 fn slots(range: &SlotRange) -> u32 {
@@ -388,9 +393,13 @@ fn slots(range: &SlotRange) -> u32 {
 }
 
 /// Returns impact lines about the old directories, the unreachable nodes and the operator's remaining tasks.
-fn left_words(inventory: &Inventory, observed: &ObservedState, request: &RecoverRequest) -> Vec<String> {
+fn describe_leftovers(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &RecoverRequest,
+) -> Vec<String> {
     let name = &request.cluster;
-    let mut words = Vec::new();
+    let mut lines = Vec::new();
     let (mut kept, mut away) = (Vec::new(), Vec::new());
     for server in &request.old.servers {
         let node = NodeName::Server(name.clone(), server.number);
@@ -403,10 +412,10 @@ fn left_words(inventory: &Inventory, observed: &ObservedState, request: &Recover
         }
     }
     if !kept.is_empty() {
-        words.push(format!("old directories are kept, but can no longer be started: {}", kept.join(", ")));
+        lines.push(format!("old directories are kept, but can no longer be started: {}", kept.join(", ")));
     }
     if !away.is_empty() {
-        words.push(format!(
+        lines.push(format!(
             "do not restart the unreachable servers ({}): they belong to the old cluster and cannot \
              join the new one",
             away.join(", ")
@@ -420,13 +429,13 @@ fn left_words(inventory: &Inventory, observed: &ObservedState, request: &Recover
         inventory.slaves_of(name).iter().filter(|id| is_left(id)).map(ToString::to_string).collect();
     if !left.is_empty() {
         let verb = plural(left.len(), "slave");
-        words.push(format!("{verb} {} cannot be reached: deploy and restart later", left.join(", ")));
+        lines.push(format!("{verb} {} cannot be reached: deploy and restart later", left.join(", ")));
     }
-    words.push("slaves that joined with a token and are not registered here need a new token".into());
-    words
+    lines.push("slaves that joined with a token and are not registered here need a new token".into());
+    lines
 }
 
-fn refuse_not_recoverable(cluster: &ClusterName, why: &str, next: &str) -> Refusal {
-    Refusal::new(error_ids::NOT_RECOVERABLE, format!("{cluster} does not need `recover`: {why}"))
+fn refuse_not_recoverable(cluster: &ClusterName, reason: &str, next: &str) -> Refusal {
+    Refusal::new(error_ids::NOT_RECOVERABLE, format!("{cluster} does not need `recover`: {reason}"))
         .advise([next.to_owned()])
 }

@@ -12,11 +12,11 @@ use crate::problem::{Problem, ProblemKind};
 
 /// One reason not to make or carry out a plan. A refusal means that nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{what}")]
+#[error("{message}")]
 pub struct Refusal {
     code: &'static str,
     kind: ProblemKind,
-    what: Box<str>,
+    message: Box<str>,
     reason: Option<&'static str>,
     advice: Vec<String>,
     /// For an unreachable host, its address and the error message of ssh.
@@ -24,11 +24,11 @@ pub struct Refusal {
 }
 
 impl Refusal {
-    pub(crate) fn new(code: &'static str, what: String) -> Refusal {
+    pub(crate) fn new(code: &'static str, message: String) -> Refusal {
         Refusal {
             code,
             kind: ProblemKind::Refused,
-            what: what.into(),
+            message: message.into(),
             reason: None,
             advice: Vec::new(),
             silence: None,
@@ -131,14 +131,14 @@ impl PlanRefusals {
 
     /// Returns the most informative reason: the first that is not an unreachable host, or else the first of
     /// all.
-    fn leading(&self) -> &Refusal {
+    fn main_reason(&self) -> &Refusal {
         let loud = self.reasons.iter().find(|r| r.kind() != ProblemKind::Unreachable);
         loud.unwrap_or(&self.reasons[0])
     }
 
     /// Returns the kind of the most informative reason.
     pub fn kind(&self) -> ProblemKind {
-        self.leading().kind()
+        self.main_reason().kind()
     }
 
     /// Combines all reasons into one problem. `command` is the verb and its target.
@@ -157,7 +157,7 @@ impl PlanRefusals {
         }
         advice.extend(self.instead.iter().cloned());
         Problem {
-            code: self.leading().code(),
+            code: self.main_reason().code(),
             kind: self.kind(),
             what,
             cause: once(cause),

@@ -12,7 +12,7 @@ use dkc_base::ids::{ClusterName, MemberNo};
 use dkc_cluster::meta::{MemberChange, MembershipOperation, OperationId};
 
 use super::apply::{ApplyRequest, draft_apply};
-use super::cluster_state::tolerated;
+use super::cluster_state::tolerated_failures;
 use super::forecast::Draft;
 use super::steps::{Phase, Steps};
 use super::take_over::{self, Continuation};
@@ -22,7 +22,7 @@ use crate::edit::counted;
 use crate::error_ids;
 use crate::model::{Inventory, NodeName, node_dir};
 use crate::observed::ObservedState;
-use crate::ring_facts::{RingFacts, amount, replica_change_words};
+use crate::ring_facts::{RingFacts, amount, replica_change_description};
 
 /// The failures that the meta group survives in every release. Up to 0.2.0 it always had three voters.
 const META_TOLERATES: u32 = 1;
@@ -62,30 +62,31 @@ impl ReplicaChange<'_> {
         else {
             return Ok(None);
         };
-        let (wanted, what) = (cluster.replicas, replica_change_words(name, cluster.replicas));
+        let (wanted, text) = (cluster.replicas, replica_change_description(name, cluster.replicas));
         // An earlier stage that changes the members also finishes their operation.
         let running = facts.view.operation.as_ref().filter(|_| self.members.is_none());
-        let begun = running.filter(|running| running.what == what);
-        if facts.view.ring.replicas == wanted && begun.is_none() {
+        let started = running.filter(|running| running.what == text);
+        if facts.view.ring.replicas == wanted && started.is_none() {
             return Ok(None);
         }
-        let continuation = begun.and_then(|begun| take_over::goes_on(&facts, begun, &self.lock.holder));
+        let continuation =
+            started.and_then(|started| take_over::continuation(&facts, started, &self.lock.holder));
         if let Some(running) = running.filter(|_| continuation.is_none()) {
             return Err(take_over::refusal(&facts, name, running).into());
         }
-        let mut staying = inventory.servers_of(name);
-        staying
+        let mut remaining = inventory.servers_of(name);
+        remaining
             .retain(|node| !matches!(node, NodeName::Server(_, number) if self.leaving().contains(number)));
         // A running merge has already chosen its placement.
-        if begun.is_none() || (facts.view.merge.is_none() && facts.view.ring.needs_other_replicas()) {
-            self.check(&facts, observed, &staying)?;
+        if started.is_none() || (facts.view.merge.is_none() && facts.view.ring.needs_other_replicas()) {
+            self.check(&facts, observed, &remaining)?;
         }
 
         let (before, after) = self.copies(&facts, wanted);
-        let (id, mut actions) = self.lock_actions(begun.zip(continuation), what, before);
+        let (id, mut actions) = self.lock_actions(started.zip(continuation), text, before);
         actions.extend(change_actions(id, wanted, after));
         let mut plan = Draft::new(inventory, self.operation, Danger::Disruptive);
-        plan.steps = merge_steps(inventory, observed, &staying, actions);
+        plan.steps = merge_steps(inventory, observed, &remaining, actions);
         plan.impact.push(self.impact(&facts, wanted));
         Ok(Some(plan))
     }
@@ -102,8 +103,8 @@ impl ReplicaChange<'_> {
         let begin = |id| ClusterAction::BeginOperation { cluster, id, holder, what };
         match interrupted {
             Some((_, Continuation::Own(id))) => (id, vec![begin(id)]),
-            Some((begun, Continuation::Left { .. })) => {
-                (self.lock.id, Vec::from(take_over::take_over(begun, self.cluster, self.lock)))
+            Some((started, Continuation::Left { .. })) => {
+                (self.lock.id, Vec::from(take_over::take_over(started, self.cluster, self.lock)))
             }
             None => (self.lock.id, vec![wait_healthy(copies), begin(self.lock.id)]),
         }
@@ -115,10 +116,10 @@ impl ReplicaChange<'_> {
 
     /// Returns the replicas of each tablet before and after this stage, which the number of servers limits.
     fn copies(&self, facts: &RingFacts<'_>, wanted: u32) -> (u32, u32) {
-        let (ring, come) = (&facts.view.ring, self.members.map_or(&[][..], |(come, _)| come));
-        let is_changed = |number| come.contains(number) || self.leaving().contains(number);
+        let (ring, joining) = (&facts.view.ring, self.members.map_or(&[][..], |(joining, _)| joining));
+        let is_changed = |number| joining.contains(number) || self.leaving().contains(number);
         let unchanged = ring.nodes.iter().filter(|node| node.stays() && !is_changed(&node.number));
-        let servers = (unchanged.count() + come.len()) as u32;
+        let servers = (unchanged.count() + joining.len()) as u32;
         // After an interruption, the ring already has the new number, but the tablets do not.
         let voters = ring.tablets.iter().map(|place| place.voters.len() as u32).max();
         let before = voters.filter(|_| self.members.is_none()).unwrap_or(ring.replicas);
@@ -129,7 +130,7 @@ impl ReplicaChange<'_> {
         &self,
         facts: &RingFacts<'_>,
         observed: &ObservedState,
-        staying: &[NodeName],
+        remaining: &[NodeName],
     ) -> Result<(), Refusal> {
         let name = self.cluster;
         if let Some(merge) = facts.view.merge.as_ref().filter(|_| self.members.is_none()) {
@@ -137,17 +138,17 @@ impl ReplicaChange<'_> {
         }
         let mut members = facts.view.ring.nodes.iter().filter(|node| !self.leaving().contains(&node.number));
         if let Some(down) = members.find(|node| !facts.takes_writes(node.node_id)) {
-            let what =
+            let text =
                 format!("the replicas of {name} cannot change while No.{} accepts no writes", down.number);
-            return Err(Refusal::new(error_ids::DEGRADED, what).advise([format!("status cluster -n {name}")]));
+            return Err(Refusal::new(error_ids::DEGRADED, text).advise([format!("status cluster -n {name}")]));
         }
         let is_old = |node: &&NodeName| {
             observed.node(node).is_some_and(|view| view.status.is_some() && !can_change_replicas(view))
         };
-        match staying.iter().find(is_old) {
+        match remaining.iter().find(is_old) {
             Some(node) => {
-                let what = format!("{node} runs a release that cannot change the number of replicas");
-                Err(Refusal::new(error_ids::ILLEGAL_WORD, what).advise([format!("upgrade -n {name}")]))
+                let text = format!("{node} runs a release that cannot change the number of replicas");
+                Err(Refusal::new(error_ids::ILLEGAL_WORD, text).advise([format!("upgrade -n {name}")]))
             }
             None => Ok(()),
         }
@@ -157,14 +158,14 @@ impl ReplicaChange<'_> {
         let (name, (before, after)) = (self.cluster, self.copies(facts, wanted));
         let data_bytes: u64 =
             facts.view.ring.tablets.iter().map(|place| facts.tablet_bytes(place.tablet)).sum();
-        let mut words = format!("every tablet of {name} then has {}", counted(after, "replica"));
+        let mut line = format!("every tablet of {name} then has {}", counted(after, "replica"));
         if after > before {
-            words += &format!("; {} to copy", amount(data_bytes * u64::from(after - before)));
+            line += &format!("; {} to copy", amount(data_bytes * u64::from(after - before)));
         }
         if after < wanted {
-            words += &format!("; {wanted} replicas need more servers");
+            line += &format!("; {wanted} replicas need more servers");
         }
-        words + "; after this, the servers cannot be rolled back to 0.1.0"
+        line + "; after this, the servers cannot be rolled back to 0.1.0"
     }
 }
 
@@ -184,7 +185,7 @@ fn change_actions(id: OperationId, wanted: u32, copies: u32) -> [ClusterAction; 
 }
 
 fn wait_healthy(copies: u32) -> ClusterAction {
-    ClusterAction::WaitHealthy { failures: (tolerated(copies) as u32).min(META_TOLERATES) }
+    ClusterAction::WaitHealthy { failures: (tolerated_failures(copies) as u32).min(META_TOLERATES) }
 }
 
 /// Turns the actions into steps that are sent to these servers.
@@ -200,6 +201,6 @@ fn merge_steps(
         Some(Endpoint { dir: node_dir(&observed.facts(&host)?.root, node), host })
     };
     let (mut steps, endpoints) = (Steps::default(), Vec::from_iter(servers.iter().filter_map(endpoint)));
-    actions.into_iter().for_each(|action| steps.ring(Phase::Merge, endpoints.clone(), action));
-    steps.numbered()
+    actions.into_iter().for_each(|action| steps.cluster_action(Phase::Merge, endpoints.clone(), action));
+    steps.into_numbered()
 }

@@ -11,7 +11,7 @@ use dkc_base::ids::{ClusterName, MemberNo, NodeAddress, NodeId};
 
 use super::membership_lock::MembershipChange;
 use super::ownership::has_lost_data;
-use super::steps::{ObservedNode, places};
+use super::steps::{ObservedNode, nodes_with_facts};
 use super::{PlanRefusals, Refusal, Target, take_over};
 use crate::error_ids;
 use crate::listeners::listeners;
@@ -61,7 +61,7 @@ pub fn rescue(
     let RescueRequest { cluster, number, .. } = request;
     let target = Target::Servers { cluster: cluster.clone(), numbers: vec![*number] };
     let mut refusals = Vec::new();
-    let found = places(inventory, observed, &target.nodes(inventory)?, &mut refusals);
+    let found = nodes_with_facts(inventory, observed, &target.nodes(inventory)?, &mut refusals);
     PlanRefusals::unless_empty(refusals)?;
     let (Some(place), Some(server)) = (found.first(), inventory.server(cluster, *number)) else {
         return Err(Refusal::ring_silent(cluster, "its host is not known").into());
@@ -72,11 +72,11 @@ pub fn rescue(
     };
     let kept = place.dir();
     let free_bytes = place.facts.disk_free_bytes;
-    let begun = goes_on(&ring, request, server);
+    let resumed = resumable_address(&ring, request, server);
     if ring.view.ring.node(server.node_id).is_none() {
         // An earlier rescue was interrupted near its end. Return the same new member, so that the change
         // matches the description in the ring's lock.
-        return Ok(Rescue { address: begun, why: "it has left the ring".into(), kept, free_bytes });
+        return Ok(Rescue { address: resumed, why: "it has left the ring".into(), kept, free_bytes });
     }
     let view = place.view();
     let why = damage(inventory, &place.node, &view)
@@ -84,10 +84,12 @@ pub fn rescue(
     let Some(why) = why else {
         return Err(refuse_not_damaged(cluster, *number, view.is_running()).into());
     };
-    if let Some(lacking) = missing_without(&ring, server.node_id) {
-        return Err(unsafe_now(lacking).into());
+    if let Some(missing) = missing_without(&ring, server.node_id) {
+        return Err(unsafe_now(missing).into());
     }
-    let address = match begun.or_else(|| unheard_of(&ring, beside(inventory, cluster, server))) {
+    let address = match resumed
+        .or_else(|| unregistered_address(&ring, servers_on_same_host(inventory, cluster, server)))
+    {
         Some(address) => address,
         None => free_address(inventory, place, server, request.port)?,
     };
@@ -107,11 +109,11 @@ fn damage(inventory: &Inventory, node: &NodeName, view: &NodeView) -> Option<Str
 fn missing_without(ring: &RingFacts<'_>, damaged: NodeId) -> Option<String> {
     let is_left = |node: &&NodeId| **node != damaged && ring.is_up(**node);
     let tablets = &ring.view.ring.tablets;
-    let lacking = tablets
+    let missing = tablets
         .iter()
         .filter(|place| place.voters.iter().filter(is_left).count() < place.voters.len() / 2 + 1)
         .count();
-    match lacking {
+    match missing {
         0 => ring.trouble(),
         count => Some(format!(
             "without it {count} of {} tablets have no majority of their replicas",
@@ -122,26 +124,29 @@ fn missing_without(ring: &RingFacts<'_>, damaged: NodeId) -> Option<String> {
 
 /// Returns the new member's address from an earlier attempt that still holds the ring's lock. That attempt
 /// may have been started on another machine.
-fn goes_on(ring: &RingFacts<'_>, request: &RescueRequest, damaged: &Server) -> Option<NodeAddress> {
+fn resumable_address(ring: &RingFacts<'_>, request: &RescueRequest, damaged: &Server) -> Option<NodeAddress> {
     let running = ring.view.operation.as_ref()?;
-    take_over::goes_on(ring, running, &request.holder)?;
+    take_over::continuation(ring, running, &request.holder)?;
     let MembershipChange { come, leave, .. } = MembershipChange::parse(&running.what);
-    let is_it = leave == [request.number] && come.len() == 1;
-    come.into_iter().find(|address| is_it && address.host == damaged.address.host)
+    let is_match = leave == [request.number] && come.len() == 1;
+    come.into_iter().find(|address| is_match && address.host == damaged.address.host)
 }
 
 /// Returns the new member's address from an earlier attempt that reached the inventory but not the ring.
-fn unheard_of<'a>(ring: &RingFacts<'_>, mut beside: impl Iterator<Item = &'a Server>) -> Option<NodeAddress> {
-    let is_unheard_of = |server: &&Server| {
+fn unregistered_address<'a>(
+    ring: &RingFacts<'_>,
+    mut neighbours: impl Iterator<Item = &'a Server>,
+) -> Option<NodeAddress> {
+    let is_unregistered = |server: &&Server| {
         !server.is_founder
             && ring.view.ring.node(server.node_id).is_none()
             && !ring.view.removed.contains_key(&server.node_uuid)
     };
-    beside.find(is_unheard_of).map(|server| server.address.clone())
+    neighbours.find(is_unregistered).map(|server| server.address.clone())
 }
 
 /// Returns the cluster's other servers on the damaged server's host.
-fn beside<'a>(
+fn servers_on_same_host<'a>(
     inventory: &'a Inventory,
     cluster: &ClusterName,
     damaged: &'a Server,
@@ -173,8 +178,8 @@ fn free_address(
     }
     let next = (1..=PORTS_TRIED).filter_map(|step| old.port.checked_add(step)).find(is_free);
     next.map(at).ok_or_else(|| {
-        let why = format!("on {} no port after {} is free", place.host, old.port);
-        refuse_not_rescuable(place.node.cluster(), damaged.number, &why).into()
+        let reason = format!("on {} no port after {} is free", place.host, old.port);
+        refuse_not_rescuable(place.node.cluster(), damaged.number, &reason).into()
     })
 }
 
@@ -183,8 +188,8 @@ fn ports_taken(inventory: &Inventory, place: &ObservedNode<'_>) -> Vec<u16> {
     nodes.iter().flat_map(|node| listeners(inventory, node)).map(|(_, port)| port).collect()
 }
 
-fn refuse_not_rescuable(cluster: &ClusterName, number: MemberNo, why: &str) -> Refusal {
-    let what = format!("No.{number} of {cluster} cannot be rebuilt from the other servers: {why}");
+fn refuse_not_rescuable(cluster: &ClusterName, number: MemberNo, reason: &str) -> Refusal {
+    let what = format!("No.{number} of {cluster} cannot be rebuilt from the other servers: {reason}");
     Refusal::new(error_ids::NOT_RESCUABLE, what).advise([
         format!("start cluster -n {cluster}   (if other servers are down)"),
         format!("recover -n {cluster} --dry-run   (if they are lost: shows what can be saved)"),

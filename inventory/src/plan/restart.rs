@@ -6,11 +6,11 @@
 use dkc_base::ids::{ClusterName, NodeId};
 use dkc_cluster::ring::Node;
 
-use super::cluster_state::{is_founded, is_up, stops_all, tolerated};
+use super::cluster_state::{is_bootstrapped, is_up, stops_all, tolerated_failures};
 use super::forecast::Draft;
 use super::gate::Gate;
-use super::start::{is_kept, is_running, ring_version_of, start_action, start_refusals, words_about};
-use super::steps::{ObservedNode, Phase, Steps, places};
+use super::start::{command_for_nodes, is_kept, is_running, ring_version_of, start_action, start_refusals};
+use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::timeouts::{timeouts, timeouts_refusal};
 use super::waves::{Wave, waves};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Target};
@@ -45,33 +45,34 @@ pub fn restart(
 ) -> Result<Plan, PlanRefusals> {
     let nodes = request.target.nodes(inventory)?;
     let mut refusals = Vec::new();
-    let mut places = places(inventory, observed, &nodes, &mut refusals);
-    for place in places.iter().filter(|place| !is_kept(place)) {
+    let mut observed_nodes = nodes_with_facts(inventory, observed, &nodes, &mut refusals);
+    for place in observed_nodes.iter().filter(|place| !is_kept(place)) {
         refusals.extend(start_refusals(inventory, observed, place));
     }
     let mut plan = Draft::new(inventory, &request.operation, Danger::Disruptive);
     plan.accepted.no_quorum = Some(request.allow_no_quorum);
     if let (Target::Servers { cluster, .. }, true) = (&request.target, request.rolling) {
-        refusals.extend(timeouts_refusal(cluster, places.iter().filter_map(timeouts), true));
-        meta_leader_last(inventory, observed, cluster, &mut places, |place| &place.node);
+        refusals.extend(timeouts_refusal(cluster, observed_nodes.iter().filter_map(timeouts), true));
+        meta_leader_last(inventory, observed, cluster, &mut observed_nodes, |place| &place.node);
     }
     PlanRefusals::unless_empty(refusals)?;
     plan.ring_version = ring_version_of(inventory, observed, &request.target, &nodes);
     plan.steps = if request.rolling {
-        let waves = waves_of(inventory, observed, request, &places);
+        let waves = waves_of(inventory, observed, request, &observed_nodes);
         if request.at_once > 1 {
-            plan.impact.push(words_of(&waves));
+            plan.impact.push(describe_waves(&waves));
         }
-        rolling_steps(&places, &waves, gate_of(inventory, observed, &request.target))
+        rolling_steps(&observed_nodes, &waves, gate_of(inventory, observed, &request.target))
     } else {
         let has_successor = |cluster| {
-            is_founded(inventory, observed, cluster) && !stops_all(inventory, observed, cluster, &nodes)
+            is_bootstrapped(inventory, observed, cluster) && !stops_all(inventory, observed, cluster, &nodes)
         };
-        let hands_over = matches!(&request.target, Target::Servers { cluster, .. } if has_successor(cluster));
-        steps_at_once(&places, hands_over)
+        let transfers_leadership =
+            matches!(&request.target, Target::Servers { cluster, .. } if has_successor(cluster));
+        steps_at_once(&observed_nodes, transfers_leadership)
     };
-    let stopped = places.iter().filter(|place| !is_up(&place.facts.node(&place.node)));
-    plan.undo = match words_about(inventory, "stop", stopped.map(|place| &place.node)) {
+    let stopped = observed_nodes.iter().filter(|place| !is_up(&place.facts.node(&place.node)));
+    plan.undo = match command_for_nodes(inventory, "stop", stopped.map(|place| &place.node)) {
         Some(stop) => format!("{stop}   (stopped before)"),
         None => "not needed: a restart changes no data and no configuration".into(),
     };
@@ -92,8 +93,9 @@ pub(super) fn gate_of(
     };
     let (able, in_service) = facts.able();
     let unable = in_service - able - facts.down().into_iter().filter(is_revived).count();
-    let failures = tolerated(facts.copies_wanted().min(META_VOTERS_MIN) as u32).saturating_sub(unable);
-    Some((Gate::of(inventory, observed, cluster)?, failures as u32))
+    let failures =
+        tolerated_failures(facts.copies_wanted().min(META_VOTERS_MIN) as u32).saturating_sub(unable);
+    Some((Gate::for_cluster(inventory, observed, cluster)?, failures as u32))
 }
 
 /// Groups the nodes into waves that restart together. Each node gets its own wave unless the voters of all
@@ -102,9 +104,9 @@ fn waves_of(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &RestartRequest,
-    places: &[ObservedNode<'_>],
+    nodes: &[ObservedNode<'_>],
 ) -> Vec<Wave> {
-    let together = || {
+    let grouped = || {
         let Target::Servers { cluster, .. } = &request.target else { return None };
         let facts = RingFacts::of(inventory, observed, cluster)?;
         let (ring, meta_voters) = (&facts.view.ring, &facts.speaker.meta_voters);
@@ -113,14 +115,14 @@ fn waves_of(
             NodeName::Server(_, number) => Some(facts.node(*number)?.node_id),
             NodeName::Slave(..) => None,
         };
-        let servers: Vec<NodeId> = places.iter().map(node_id).collect::<Option<_>>()?;
+        let servers: Vec<NodeId> = nodes.iter().map(node_id).collect::<Option<_>>()?;
         (request.at_once > 1 && is_at_rest && !meta_voters.is_empty())
             .then(|| waves(ring, meta_voters, &servers, request.at_once))
     };
-    together().unwrap_or_else(|| (0..places.len()).map(|at| vec![at]).collect())
+    grouped().unwrap_or_else(|| (0..nodes.len()).map(|at| vec![at]).collect())
 }
 
-fn words_of(waves: &[Wave]) -> String {
+fn describe_waves(waves: &[Wave]) -> String {
     match waves.iter().map(Vec::len).max().unwrap_or(0) {
         0 | 1 => {
             "one server at a time: restarting several needs a healthy ring and servers of one zone that \
@@ -137,24 +139,28 @@ fn words_of(waves: &[Wave]) -> String {
 ///
 /// The next restart may rely on a server that was down, so the check then requires that it stays up.
 fn rolling_steps(
-    places: &[ObservedNode<'_>],
+    nodes: &[ObservedNode<'_>],
     waves: &[Wave],
     mut gate: Option<(Gate, u32)>,
 ) -> Vec<super::Step> {
     let mut steps = Steps::default();
-    let mut down = places.iter().filter(|place| !is_running(place)).count();
+    let mut down_count = nodes.iter().filter(|place| !is_running(place)).count();
     for (index, wave) in waves.iter().enumerate() {
-        wave.iter().for_each(|at| restart_steps(&mut steps, Phase::Turn(2 * index), &places[*at]));
-        let started = wave.iter().filter(|at| !is_running(&places[**at])).count();
-        down -= started;
-        if started > 0 && down == 0 {
+        wave.iter().for_each(|at| restart_steps(&mut steps, Phase::Sequential(2 * index), &nodes[*at]));
+        let started = wave.iter().filter(|at| !is_running(&nodes[**at])).count();
+        down_count -= started;
+        if started > 0 && down_count == 0 {
             gate = gate.map(|(gate, failures)| (gate.at_least(failures), failures));
         }
         if let Some((gate, _)) = &gate {
-            gate.steps(&mut steps, Phase::Turn(2 * index + usize::from(wave.len() > 1)), &places[wave[0]]);
+            gate.steps(
+                &mut steps,
+                Phase::Sequential(2 * index + usize::from(wave.len() > 1)),
+                &nodes[wave[0]],
+            );
         }
     }
-    steps.numbered()
+    steps.into_numbered()
 }
 
 /// Adds the steps that stop a node, start it and wait until it is ready. A stopped node is only started.
@@ -169,13 +175,13 @@ pub(super) fn restart_steps(steps: &mut Steps, phase: Phase, place: &ObservedNod
     steps.node(phase, place, HostAction::WaitReady { dir: place.dir() });
 }
 
-/// Returns the steps that stop all nodes and then start them. With `hands_over`, servers first transfer their
-/// leaderships to the servers that keep running.
-fn steps_at_once(places: &[ObservedNode<'_>], hands_over: bool) -> Vec<super::Step> {
+/// Returns the steps that stop all nodes and then start them. With `transfers_leadership`, servers first
+/// transfer their leaderships to the servers that keep running.
+fn steps_at_once(nodes: &[ObservedNode<'_>], transfers_leadership: bool) -> Vec<super::Step> {
     let mut steps = Steps::default();
-    for place in places {
-        if hands_over && is_running(place) {
-            steps.node(Phase::HandOver, place, HostAction::PrepareStop { dir: place.dir() });
+    for place in nodes {
+        if transfers_leadership && is_running(place) {
+            steps.node(Phase::TransferLeadership, place, HostAction::PrepareStop { dir: place.dir() });
         }
         if is_up(&place.facts.node(&place.node)) {
             steps.node(Phase::Stop, place, stop_action(place));
@@ -183,19 +189,19 @@ fn steps_at_once(places: &[ObservedNode<'_>], hands_over: bool) -> Vec<super::St
         steps.node(Phase::Start, place, start_action(place));
         steps.node(Phase::Ready, place, HostAction::WaitReady { dir: place.dir() });
     }
-    steps.numbered()
+    steps.into_numbered()
 }
 
 pub(super) fn stop_action(place: &ObservedNode<'_>) -> HostAction {
     HostAction::StopNode { dir: place.dir(), manager: place.facts.service }
 }
 
-/// Moves the meta group's leader to the end of `places`, so that its leadership changes only once.
+/// Moves the meta group's leader to the end of `nodes`, so that its leadership changes only once.
 pub(super) fn meta_leader_last<T>(
     inventory: &Inventory,
     observed: &ObservedState,
     cluster: &ClusterName,
-    places: &mut [T],
+    nodes: &mut [T],
     node_of: impl Fn(&T) -> &NodeName,
 ) {
     let leader = inventory
@@ -208,5 +214,5 @@ pub(super) fn meta_leader_last<T>(
             NodeName::Slave(..) => None,
         }
     };
-    places.sort_by_key(|place| leader.is_some() && node_id(node_of(place)) == leader);
+    nodes.sort_by_key(|place| leader.is_some() && node_id(node_of(place)) == leader);
 }

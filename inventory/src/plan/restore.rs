@@ -66,9 +66,9 @@ pub fn restore_sized(
 ) -> Result<Plan, PlanRefusals> {
     let RestoreRequest { operation, cluster, records, past } = request;
     let facts = writable(inventory, observed, cluster)?;
-    let earlier = EarlierRestore::of(past, records, &endpoints(inventory, observed, cluster));
+    let earlier = EarlierRestore::from_history(past, records, &endpoints(inventory, observed, cluster));
     let present = present_records(&facts);
-    if present > 0 && earlier != EarlierRestore::Begun {
+    if present > 0 && earlier != EarlierRestore::Started {
         return Err(refuse_not_empty(cluster, present).into());
     }
     let mut plan = Draft::new(inventory, operation, Danger::Disruptive);
@@ -82,7 +82,7 @@ pub fn restore_sized(
     plan.impact.push(format!("do not use {cluster} until all records are stored and counted"));
     plan.undo = format!("destroy cluster -n {cluster}, then deploy and start it: it is empty again");
     one_step(&mut plan, inventory, observed, cluster, ClusterAction::Restore(records.clone()));
-    growth.is_whole = true;
+    growth.restores_all = true;
     plan.inputs.restored_bytes = growth;
     plan.check(inventory, observed)
 }
@@ -157,9 +157,9 @@ pub fn restore_live_sized(
         encrypt_to: encrypt_to.clone(),
     };
     let (mut steps, servers) = (Steps::default(), endpoints(inventory, observed, cluster));
-    steps.ring(Phase::Salvage, servers.clone(), save);
-    steps.ring(Phase::Restore, servers, ClusterAction::RestoreLive(records.clone()));
-    plan.steps = steps.numbered();
+    steps.cluster_action(Phase::Salvage, servers.clone(), save);
+    steps.cluster_action(Phase::Restore, servers, ClusterAction::RestoreLive(records.clone()));
+    plan.steps = steps.into_numbered();
     plan.inputs.restored_bytes = growth;
     let mut plan = plan.check(inventory, observed)?;
     // The check asks for the confirmation word whenever a quota may evict other keys.
@@ -173,10 +173,12 @@ pub fn restore_live_sized(
 
 /// Returns a warning if the cluster's last restore stopped while it wrote keys. Another restore would save
 /// the values that it has written, not the original ones.
-fn interrupted_live_restore(past: &[PastPlan], of: &ClusterName) -> Option<String> {
+fn interrupted_live_restore(past: &[PastPlan], cluster_name: &ClusterName) -> Option<String> {
     let (last, name) =
         past.iter().find_map(|past| match past.plan.steps.first()?.action.on_cluster()? {
-            ClusterAction::SaveReplaced { cluster, name, .. } if cluster == of && !past.done.is_empty() => {
+            ClusterAction::SaveReplaced { cluster, name, .. }
+                if cluster == cluster_name && !past.done.is_empty() =>
+            {
                 Some((past, name))
             }
             _ => None,
@@ -198,13 +200,13 @@ pub(super) fn is_left(
     (records, past): (&Restoration, &[PastPlan]),
     endpoints: &[Endpoint],
 ) -> Result<bool, Refusal> {
-    match EarlierRestore::of(past, records, endpoints) {
+    match EarlierRestore::from_history(past, records, endpoints) {
         EarlierRestore::Done => Ok(false),
-        EarlierRestore::Begun => Ok(true),
+        EarlierRestore::Started => Ok(true),
         EarlierRestore::Never => {
             let Some(facts) = RingFacts::of(inventory, observed, cluster) else {
-                let why = "it was started before, and no server reports whether it has records".to_owned();
-                return Err(Refusal::ring_silent(cluster, &why));
+                let reason = "it was started before, and no server reports whether it has records".to_owned();
+                return Err(Refusal::ring_silent(cluster, &reason));
             };
             match present_records(&facts) {
                 0 => Ok(true),
@@ -219,20 +221,20 @@ pub(super) fn is_left(
 enum EarlierRestore {
     Never,
     /// The restore was planned but did not complete. It may not have started at all.
-    Begun,
+    Started,
     Done,
 }
 
 impl EarlierRestore {
     /// Decides from the latest step that restored into these servers, bootstrapped them or removed them.
-    fn of(past: &[PastPlan], records: &Restoration, servers: &[Endpoint]) -> EarlierRestore {
-        let judge = |step: &Step, is_done: bool| match &step.action {
-            Action::Cluster { endpoints, action: ClusterAction::Restore(theirs) }
+    fn from_history(past: &[PastPlan], records: &Restoration, servers: &[Endpoint]) -> EarlierRestore {
+        let classify = |step: &Step, is_done: bool| match &step.action {
+            Action::Cluster { endpoints, action: ClusterAction::Restore(earlier) }
                 if endpoints.iter().any(|endpoint| servers.contains(endpoint)) =>
             {
-                Some(match (theirs.is_same(records), is_done) {
+                Some(match (earlier.is_same(records), is_done) {
                     (false, _) => EarlierRestore::Never,
-                    (true, false) => EarlierRestore::Begun,
+                    (true, false) => EarlierRestore::Started,
                     (true, true) => EarlierRestore::Done,
                 })
             }
@@ -244,7 +246,7 @@ impl EarlierRestore {
             _ => None,
         };
         let steps = |past: &PastPlan| {
-            past.plan.steps.iter().rev().find_map(|step| judge(step, past.done.contains(&step.number)))
+            past.plan.steps.iter().rev().find_map(|step| classify(step, past.done.contains(&step.number)))
         };
         past.iter().find_map(steps).unwrap_or(EarlierRestore::Never)
     }

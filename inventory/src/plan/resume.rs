@@ -23,7 +23,7 @@ impl Plan {
     /// Returns the completed steps that need not be repeated.
     pub fn still_done(&self, mut done: BTreeSet<u32>) -> BTreeSet<u32> {
         let again: Vec<u32> = self
-            .starts_in_vain(&done)
+            .failed_starts(&done)
             .chain(self.ring_changes_to_repeat(&done))
             .chain(self.stops_before_work(&done))
             .collect();
@@ -40,7 +40,7 @@ impl Plan {
     }
 
     /// Returns the start steps of nodes that never became ready. Their processes may have exited since.
-    fn starts_in_vain(&self, done: &BTreeSet<u32>) -> impl Iterator<Item = u32> {
+    fn failed_starts(&self, done: &BTreeSet<u32>) -> impl Iterator<Item = u32> {
         let is_wait = |action: &Action| {
             matches!(action.on_host(), Some(HostAction::WaitReady { .. } | HostAction::WaitJoined { .. }))
         };
@@ -133,8 +133,8 @@ mod tests {
 
     /// Asserts that a resume skips the steps `want` if the first `done` actions are complete.
     fn check(actions: Vec<Action>, done: u32, want: &[u32]) {
-        let still = plan(actions).still_done((1..=done).collect());
-        assert_eq!(Vec::from_iter(still), want);
+        let still_done = plan(actions).still_done((1..=done).collect());
+        assert_eq!(Vec::from_iter(still_done), want);
     }
 
     #[test]

@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 
 use dkc_cluster::config::{Role, layout};
 
-use super::cluster_state::{members_up, tolerated};
+use super::cluster_state::{members_up, tolerated_failures};
 use super::gate::Gate;
 use super::restart::{restart_steps, stop_action};
-use super::start::{start_action, words_about};
-use super::steps::{ObservedNode, Phase, Steps, places};
+use super::start::{command_for_nodes, start_action};
+use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::{Danger, DeployRequest, HostAction, Plan};
 use crate::config_drift::in_use;
 use crate::model::{Inventory, NodeName};
@@ -27,14 +27,14 @@ pub(super) fn revive_steps(
     steps: &mut Steps,
     inventory: &Inventory,
     observed: &ObservedState,
-    places: &[ObservedNode<'_>],
+    nodes: &[ObservedNode<'_>],
 ) {
-    for place in places {
+    for place in nodes {
         let view = place.view();
         if is_to_start(steps, place, &view) {
             // Do not wait until a server is ready, because it may lack a quorum. The start step itself waits
             // until the server answers.
-            let phase = if place.node.is_server() { Phase::Turn(0) } else { Phase::Turn(1) };
+            let phase = if place.node.is_server() { Phase::Sequential(0) } else { Phase::Sequential(1) };
             steps.node(phase, place, start_action(place));
             if !place.node.is_server() {
                 steps.node(phase, place, HostAction::WaitReady { dir: place.dir() });
@@ -42,14 +42,14 @@ pub(super) fn revive_steps(
         } else if listens_elsewhere(inventory, place, &view) && !serves(inventory, observed, place) {
             let NodeName::Server(name, number) = &place.node else { continue };
             if inventory.server(name, *number).is_some_and(|server| !server.has_moved) {
-                restart_steps(steps, Phase::Turn(0), place);
+                restart_steps(steps, Phase::Sequential(0), place);
                 continue;
             }
             // Do not wait for it: it may have no quorum until the other servers have moved too.
 
             steps.node(Phase::Stop, place, stop_action(place));
-            steps.node(Phase::Turn(0), place, start_action(place));
-        } else if has_no_use_for_its_certificate(&view) && steps.issues_certificate(&place.node) {
+            steps.node(Phase::Sequential(0), place, start_action(place));
+        } else if has_unusable_certificate(&view) && steps.issues_certificate(&place.node) {
             steps.node(Phase::Reload, place, HostAction::ReloadCertificates { dir: place.dir() });
         }
     }
@@ -60,19 +60,20 @@ pub(super) fn revive_steps(
 pub(super) fn move_steps(
     steps: &mut Steps,
     (inventory, observed): (&Inventory, &ObservedState),
-    places: &[ObservedNode<'_>],
+    nodes: &[ObservedNode<'_>],
     plan: &mut Plan,
 ) {
     let moves = |place: &&ObservedNode<'_>| {
         listens_elsewhere(inventory, place, &place.view()) && serves(inventory, observed, place)
     };
-    for (turn, place) in places.iter().filter(moves).enumerate() {
-        let (name, phase) = (place.node.cluster(), Phase::Turn(turn + 2));
+    for (index, place) in nodes.iter().filter(moves).enumerate() {
+        let (name, phase) = (place.node.cluster(), Phase::Sequential(index + 2));
         plan.danger = Danger::Disruptive;
         let cluster = &inventory.clusters[name];
-        let down = cluster.servers.len() - members_up(inventory, observed, name).len();
-        if let Some(gate) = Gate::of(inventory, observed, name) {
-            gate.at_least(tolerated(cluster.copies()).saturating_sub(down) as u32).steps(steps, phase, place);
+        let down_count = cluster.servers.len() - members_up(inventory, observed, name).len();
+        if let Some(gate) = Gate::for_cluster(inventory, observed, name) {
+            gate.at_least(tolerated_failures(cluster.copies()).saturating_sub(down_count) as u32)
+                .steps(steps, phase, place);
         }
         restart_steps(steps, phase, place);
     }
@@ -81,7 +82,9 @@ pub(super) fn move_steps(
 /// Returns whether any of these servers appears to serve at an old address. The plan relies on that, although
 /// the host may have just lost the address.
 pub fn has_moving_servers(inventory: &Inventory, observed: &ObservedState, nodes: &[NodeName]) -> bool {
-    places(inventory, observed, nodes, &mut Vec::new()).iter().any(|place| serves(inventory, observed, place))
+    nodes_with_facts(inventory, observed, nodes, &mut Vec::new())
+        .iter()
+        .any(|place| serves(inventory, observed, place))
 }
 
 /// Returns whether the server has a new address in the inventory but still serves at the old one in the ring.
@@ -114,7 +117,7 @@ pub(super) fn listens_elsewhere(inventory: &Inventory, place: &ObservedNode<'_>,
     now.is_some() && now != render::node_config(inventory, &place.node).and_then(role)
 }
 
-fn has_no_use_for_its_certificate(view: &NodeView) -> bool {
+fn has_unusable_certificate(view: &NodeView) -> bool {
     view.is_running() && view.certificate_days.is_none_or(|days| days < 0)
 }
 
@@ -127,7 +130,7 @@ pub fn still_stopped(
     plan: &Plan,
 ) -> Vec<String> {
     let nodes = request.selection.nodes(inventory).unwrap_or_default();
-    let places = places(inventory, observed, &nodes, &mut Vec::new());
+    let observed_nodes = nodes_with_facts(inventory, observed, &nodes, &mut Vec::new());
     let written: BTreeSet<NodeName> = plan.nodes().into_iter().collect();
     let is_left = |place: &&ObservedNode<'_>| {
         let view = place.view();
@@ -136,7 +139,7 @@ pub fn still_stopped(
             && !view.is_removed
             && was_broken(&view)
     };
-    let left: Vec<&NodeName> = places.iter().filter(is_left).map(|place| &place.node).collect();
+    let left: Vec<&NodeName> = observed_nodes.iter().filter(is_left).map(|place| &place.node).collect();
     let is_of = |one: &NodeName, other: &NodeName| {
         one.is_server() == other.is_server() && (!one.is_server() || one.cluster() == other.cluster())
     };
@@ -145,10 +148,10 @@ pub fn still_stopped(
         if left[..index].iter().any(|earlier| is_of(earlier, first)) {
             continue;
         }
-        let together: Vec<&NodeName> = left.iter().copied().filter(|node| is_of(node, first)).collect();
-        let names: Vec<String> = together.iter().map(|node| node.to_string()).collect();
+        let group: Vec<&NodeName> = left.iter().copied().filter(|node| is_of(node, first)).collect();
+        let names: Vec<String> = group.iter().map(|node| node.to_string()).collect();
         let verb = if names.len() == 1 { "is" } else { "are" };
-        if let Some(start) = words_about(inventory, "start", together.into_iter()) {
+        if let Some(start) = command_for_nodes(inventory, "start", group.into_iter()) {
             lines.push(format!("{} {verb} repaired, but stopped → {start}", names.join(", ")));
         }
     }

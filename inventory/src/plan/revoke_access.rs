@@ -15,7 +15,7 @@ use crate::ring_facts::RingFacts;
 /// Adds a step that revokes the slave's current certificate and its renewals, if the slave loses a namespace.
 /// Otherwise, anyone with a copy could still access that namespace and renew the certificate forever. `phase`
 /// must come after the slave has received its new certificate.
-pub(super) fn take_back_steps(
+pub(super) fn revocation_steps(
     steps: &mut Steps,
     phase: Phase,
     (inventory, observed): (&Inventory, &ObservedState),
@@ -29,18 +29,22 @@ pub(super) fn take_back_steps(
     let endpoints = endpoints(inventory, observed, cluster);
     if !lost.is_empty() && !endpoints.is_empty() {
         let by = operation.id.clone();
-        steps.ring(phase, endpoints, ClusterAction::TakeBack { access, slave: *id, namespaces: lost, by });
+        steps.cluster_action(
+            phase,
+            endpoints,
+            ClusterAction::TakeBack { access, slave: *id, namespaces: lost, by },
+        );
     }
 }
 
 /// Adds the revocations that interrupted operations did not complete. Only the journals still show them,
 /// because the slaves already have their new certificates.
-pub(super) fn owed_steps(
+pub(super) fn pending_revocation_steps(
     steps: &mut Steps,
     (inventory, observed): (&Inventory, &ObservedState),
     operation: &Operation,
     past: &[PastPlan],
-    places: &[ObservedNode<'_>],
+    nodes: &[ObservedNode<'_>],
 ) {
     let mut taken = BTreeSet::new();
     let left =
@@ -49,9 +53,9 @@ pub(super) fn owed_steps(
         let Some(ClusterAction::TakeBack { access, slave, namespaces, .. }) = step.action.on_cluster() else {
             continue;
         };
-        let is_meant =
+        let is_selected =
             |place: &&ObservedNode<'_>| matches!(place.node, NodeName::Slave(_, id) if id == *slave);
-        let Some(place) = places.iter().find(is_meant) else { continue };
+        let Some(place) = nodes.iter().find(is_selected) else { continue };
         let cluster = place.node.cluster();
         let Some(ring) = RingFacts::of(inventory, observed, cluster) else { continue };
         let in_use = place.view().certificate.and_then(|certificate| certificate.access);
@@ -61,6 +65,10 @@ pub(super) fn owed_steps(
         }
         let (access, slave, namespaces, by) = (*access, *slave, namespaces.clone(), operation.id.clone());
         let endpoints = endpoints(inventory, observed, cluster);
-        steps.ring(Phase::Finish, endpoints, ClusterAction::TakeBack { access, slave, namespaces, by });
+        steps.cluster_action(
+            Phase::Finish,
+            endpoints,
+            ClusterAction::TakeBack { access, slave, namespaces, by },
+        );
     }
 }

@@ -13,7 +13,7 @@ use super::forecast::Draft;
 use super::header::endpoints;
 use super::membership_abort::AbortedJoins;
 use super::membership_lock::command_for;
-use super::membership_resume::gone;
+use super::membership_resume::gone_servers;
 use super::ring_changes::RingChangeBuilder;
 use super::ring_rules::require_ring;
 use super::steps::{Phase, Steps};
@@ -80,11 +80,15 @@ pub fn ring(
     }
     let running = facts.view.operation.as_ref();
     let is_abort = request.word == RingSubcommand::AbortMerge;
-    let goes_on = running.and_then(|running| take_over::goes_on(&facts, running, &request.lock.holder));
-    let is_left = matches!(goes_on, Some(Continuation::Left { .. }));
-    let may_go_on =
-        if is_abort { goes_on.is_some() || request.take_over } else { goes_on.is_some() && !is_left };
-    if let Some(running) = running.filter(|_| !may_go_on) {
+    let continuation =
+        running.and_then(|running| take_over::continuation(&facts, running, &request.lock.holder));
+    let is_left = matches!(continuation, Some(Continuation::Left { .. }));
+    let may_continue = if is_abort {
+        continuation.is_some() || request.take_over
+    } else {
+        continuation.is_some() && !is_left
+    };
+    if let Some(running) = running.filter(|_| !may_continue) {
         return Err(take_over::refusal(&facts, name, running).into());
     }
     let mut plan = Draft::new(inventory, &request.operation, Danger::Disruptive);
@@ -95,21 +99,21 @@ pub fn ring(
     let operation = running.map(|running| if is_left { request.lock.id } else { running.id });
     if let Some(running) = running.filter(|_| is_left) {
         for action in take_over::take_over(running, name, &request.lock) {
-            steps.ring(Phase::TakeLock, endpoints.clone(), action);
+            steps.cluster_action(Phase::TakeLock, endpoints.clone(), action);
         }
     }
     let mut changes = RingChangeBuilder { steps: &mut steps, endpoints: &endpoints, operation };
     match request.word {
         RingSubcommand::AbortMerge => {
-            plan.leaves = gone(inventory, observed, &facts, name);
+            plan.leaves = gone_servers(inventory, observed, &facts, name);
             // Skip the abort if another machine has already done it and only this inventory is out of date.
             if running.is_some() || plan.leaves.is_empty() {
                 abort(&facts, &mut changes);
             }
             if let Some(running) = running {
-                let undone = AbortedJoins::of(inventory, observed, &facts, name, running);
+                let undone = AbortedJoins::new(inventory, observed, &facts, name, running);
                 undone.steps(&mut changes);
-                plan.impact.extend(undone.words());
+                plan.impact.extend(undone.impact_lines());
                 plan.leaves.extend(undone.nodes());
             }
             changes.end();
@@ -121,7 +125,7 @@ pub fn ring(
         plan.impact.push(format!("aborts the operation of {}: {}", running.holder, running.what));
     }
     plan.target = inventory.generation.next_if(!plan.leaves.is_empty());
-    plan.steps = steps.numbered();
+    plan.steps = steps.into_numbered();
     check_legal(&plan, &facts, name)?;
     plan.impact.extend(impact(request.word, &facts));
     plan.undo = match running.filter(|_| is_abort) {
@@ -147,16 +151,16 @@ fn check_legal(plan: &Plan, facts: &RingFacts<'_>, cluster: &ClusterName) -> Res
             }
             _ => continue,
         };
-        if let MetaReply::Refused(why) = state.apply(&command) {
-            return Err(refuse_illegal(cluster, &why.to_string()).into());
+        if let MetaReply::Refused(reason) = state.apply(&command) {
+            return Err(refuse_illegal(cluster, &reason.to_string()).into());
         }
     }
     Ok(())
 }
 
 fn not_in_ring(cluster: &ClusterName, number: MemberNo) -> PlanRefusals {
-    let why = format!("No.{number} has not joined it");
-    Refusal::not_serving(cluster, &why).into()
+    let reason = format!("No.{number} has not joined it");
+    Refusal::not_serving(cluster, &reason).into()
 }
 
 fn simple(word: RingSubcommand, nodes: &[&Node], changes: &mut RingChangeBuilder<'_>) {
@@ -165,8 +169,8 @@ fn simple(word: RingSubcommand, nodes: &[&Node], changes: &mut RingChangeBuilder
             RingSubcommand::ServiceIn => MemberChange::ServiceIn { node: node.node_id },
             _ => MemberChange::ServiceOut { node: node.node_id },
         };
-        let about = format!("{} No.{} ({})", change.word(), node.number, node.address);
-        changes.change(change, about);
+        let text = format!("{} No.{} ({})", change.word(), node.number, node.address);
+        changes.change(change, text);
     }
     let change = match word {
         RingSubcommand::ServiceIn
@@ -178,8 +182,8 @@ fn simple(word: RingSubcommand, nodes: &[&Node], changes: &mut RingChangeBuilder
         RingSubcommand::SuspendMerge => MemberChange::SuspendMerge,
         RingSubcommand::NoSuspendMerge => MemberChange::NoSuspendMerge,
     };
-    let about = change.word().to_owned();
-    changes.change(change, about);
+    let text = change.word().to_owned();
+    changes.change(change, text);
 }
 
 fn split_one(facts: &RingFacts<'_>, tablet: Option<TabletId>, changes: &mut RingChangeBuilder<'_>) {
@@ -189,8 +193,8 @@ fn split_one(facts: &RingFacts<'_>, tablet: Option<TabletId>, changes: &mut Ring
     let Some(tablet) = tablet.or(largest.map(|place| place.tablet)) else { return };
     let child = ring.next_tablet(facts.view.splits.pending.len());
     // If the tablet does not exist, `check_legal` refuses the plan.
-    let about = ring.place_of(tablet).map_or("split".into(), |place| splitting::words(place, child));
-    changes.change(MemberChange::SplitTablet { tablet, child }, about);
+    let text = ring.place_of(tablet).map_or("split".into(), |place| splitting::describe_split(place, child));
+    changes.change(MemberChange::SplitTablet { tablet, child }, text);
     changes.step(ClusterAction::WaitSplit { tablets: vec![child] });
 }
 
@@ -198,7 +202,7 @@ fn split_one(facts: &RingFacts<'_>, tablet: Option<TabletId>, changes: &mut Ring
 /// service.
 fn abort(facts: &RingFacts<'_>, changes: &mut RingChangeBuilder<'_>) {
     let view = facts.view;
-    let (come, leave): (Vec<&Node>, Vec<&Node>) = view
+    let (joining, leave): (Vec<&Node>, Vec<&Node>) = view
         .ring
         .nodes
         .iter()
@@ -209,12 +213,12 @@ fn abort(facts: &RingFacts<'_>, changes: &mut RingChangeBuilder<'_>) {
         || MetaState::from(view).has_pending_replicas();
     // If no operation is running, submit the abort anyway. The meta group's refusal then explains why there
     // is nothing to abort.
-    if is_merging || (changes.operation.is_none() && come.is_empty()) {
+    if is_merging || (changes.operation.is_none() && joining.is_empty()) {
         changes.change(MemberChange::AbortMerge, MemberChange::AbortMerge.word().into());
     }
-    for node in come {
-        let about = format!("SERVICEOUT No.{} ({}): it has no data yet", node.number, node.address);
-        changes.change(MemberChange::ServiceOut { node: node.node_id }, about);
+    for node in joining {
+        let text = format!("SERVICEOUT No.{} ({}): it has no data yet", node.number, node.address);
+        changes.change(MemberChange::ServiceOut { node: node.node_id }, text);
     }
     if changes.operation.is_some() && view.is_merge_suspended {
         changes.change(MemberChange::NoSuspendMerge, "NOSUSPENDMERGE".into());
@@ -259,7 +263,7 @@ fn undo(request: &RingRequest) -> String {
     format!("ring {next} -n {name}{members}")
 }
 
-fn refuse_illegal(cluster: &ClusterName, why: &str) -> Refusal {
-    Refusal::new(error_ids::ILLEGAL_WORD, why.to_owned())
+fn refuse_illegal(cluster: &ClusterName, reason: &str) -> Refusal {
+    Refusal::new(error_ids::ILLEGAL_WORD, reason.to_owned())
         .advise([format!("status cluster -n {cluster}   (shows each member's state)")])
 }

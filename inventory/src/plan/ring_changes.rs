@@ -18,12 +18,16 @@ impl RingChangeBuilder<'_> {
     }
 
     pub(super) fn step(&mut self, action: ClusterAction) {
-        self.steps.ring(Phase::Merge, self.endpoints.to_vec(), action);
+        self.steps.cluster_action(Phase::Merge, self.endpoints.to_vec(), action);
     }
 
     pub(super) fn end(&mut self) {
         if let Some(id) = self.operation {
-            self.steps.ring(Phase::Finish, self.endpoints.to_vec(), ClusterAction::EndOperation { id });
+            self.steps.cluster_action(
+                Phase::Finish,
+                self.endpoints.to_vec(),
+                ClusterAction::EndOperation { id },
+            );
         }
     }
 }

@@ -26,16 +26,15 @@ pub(super) fn require_ring<'a>(
 }
 
 impl Refusal {
-    pub(crate) fn ring_silent(cluster: &ClusterName, why: &str) -> Refusal {
-        Refusal::new(error_ids::RING_SILENT, format!("the ring of {cluster} is unreachable: {why}")).advise([
-            format!(
+    pub(crate) fn ring_silent(cluster: &ClusterName, reason: &str) -> Refusal {
+        Refusal::new(error_ids::RING_SILENT, format!("the ring of {cluster} is unreachable: {reason}"))
+            .advise([format!(
                 "start cluster -n {cluster}   (members change only while it runs), then run the command again"
-            ),
-        ])
+            )])
     }
 
-    pub(crate) fn not_serving(cluster: &ClusterName, why: &str) -> Refusal {
-        Refusal::new(error_ids::NOT_SERVING, format!("{cluster} does not serve all data: {why}")).advise([
+    pub(crate) fn not_serving(cluster: &ClusterName, reason: &str) -> Refusal {
+        Refusal::new(error_ids::NOT_SERVING, format!("{cluster} does not serve all data: {reason}")).advise([
             format!("status cluster -n {cluster}"),
             format!("start cluster -n {cluster}"),
             format!("or, if a majority of its servers is lost for good: recover -n {cluster} --dry-run"),

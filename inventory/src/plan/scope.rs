@@ -43,11 +43,11 @@ impl Selection {
     pub fn nodes(&self, inventory: &Inventory) -> Result<Vec<NodeName>, PlanRefusals> {
         self.check_names(inventory)?;
         let all = self.clusters.is_empty() && self.groups.is_empty() && self.hosts.is_empty();
-        let is_meant = |node: &NodeName| {
+        let is_selected = |node: &NodeName| {
             all || self.clusters.contains(node.cluster())
                 || inventory.host_of(node).is_some_and(|host| self.means_host(inventory, &host))
         };
-        Ok(inventory.node_names().into_iter().filter(is_meant).collect())
+        Ok(inventory.node_names().into_iter().filter(is_selected).collect())
     }
 
     fn means_host(&self, inventory: &Inventory, address: &HostAddress) -> bool {
@@ -132,17 +132,17 @@ pub(super) fn hosts_of(inventory: &Inventory, nodes: &[NodeName]) -> BTreeSet<Ho
     nodes.iter().filter_map(|node| inventory.host_of(node)).collect()
 }
 
-fn unknown(what: &'static str, name: &impl ToString, known: impl Iterator<Item: ToString>) -> Refusal {
-    Refusal::unknown_name(what, &name.to_string(), &Vec::from_iter(known.map(|it| it.to_string())))
+fn unknown(kind: &'static str, name: &impl ToString, known: impl Iterator<Item: ToString>) -> Refusal {
+    Refusal::unknown_name(kind, &name.to_string(), &Vec::from_iter(known.map(|it| it.to_string())))
 }
 
 impl Refusal {
-    pub(crate) fn unknown_name(what: &'static str, name: &str, known: &[String]) -> Refusal {
-        Refusal::new(error_ids::UNKNOWN_NAME, format!("{what} {name} is not registered"))
+    pub(crate) fn unknown_name(kind: &'static str, name: &str, known: &[String]) -> Refusal {
+        Refusal::new(error_ids::UNKNOWN_NAME, format!("{kind} {name} is not registered"))
             .of_kind(ProblemKind::UnknownName)
-            .advise(match what {
+            .advise(match kind {
                 "token" => vec!["token list".to_owned()],
-                "cluster" | "host" | "slave" => suggestion(name, known.iter().cloned(), what),
+                "cluster" | "host" | "slave" => suggestion(name, known.iter().cloned(), kind),
                 _ => vec![format!("known: {}", known.join(", "))],
             })
     }

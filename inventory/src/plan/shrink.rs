@@ -24,7 +24,7 @@ impl<'a> Membership<'a> {
     }
 
     /// Returns the leaving members that are still in service.
-    pub(super) fn to_take_out(&self) -> Vec<&'a Server> {
+    pub(super) fn pending_departures(&self) -> Vec<&'a Server> {
         let is_in = |server: &&&Server| {
             let node = self.facts.view.ring.node(server.node_id);
             node.is_some_and(|node| node.in_ring == ServiceState::ServiceIn)
@@ -52,8 +52,8 @@ impl<'a> Membership<'a> {
     }
 
     /// Returns an impact line for each leaving member that says what happens to it.
-    pub(super) fn departure_words(&self) -> Vec<String> {
-        let words = |server: &&Server| {
+    pub(super) fn describe_departures(&self) -> Vec<String> {
+        let describe = |server: &&Server| {
             let (node, host) = (self.node_name(server.number), &server.address.host);
             match self.observed.hosts.get(host) {
                 Some(HostView::Facts(_)) => {
@@ -64,6 +64,6 @@ impl<'a> Membership<'a> {
                 ),
             }
         };
-        self.leaving.iter().map(words).collect()
+        self.leaving.iter().map(describe).collect()
     }
 }

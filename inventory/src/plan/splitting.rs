@@ -47,8 +47,8 @@ impl SplitPlan {
         }
         splitting.end_round(&mut state, true);
         while splitting.ring.tablets.len() < wanted {
-            let lacking = wanted - splitting.ring.tablets.len();
-            let round: Vec<TabletId> = splitting.widest().into_iter().take(lacking).collect();
+            let missing = wanted - splitting.ring.tablets.len();
+            let round: Vec<TabletId> = splitting.widest().into_iter().take(missing).collect();
             for tablet in round {
                 let child = splitting.ring.next_tablet(state.splits().len());
                 let change = MemberChange::SplitTablet { tablet, child };
@@ -72,8 +72,9 @@ impl SplitPlan {
         if round.is_empty() {
             return;
         }
-        let told = |split: &Split| Some((*split, words(self.ring.place_of(split.tablet)?, split.child)));
-        let splits = round.iter().filter_map(told).collect();
+        let with_description =
+            |split: &Split| Some((*split, describe_split(self.ring.place_of(split.tablet)?, split.child)));
+        let splits = round.iter().filter_map(with_description).collect();
         for split in &round {
             state.apply(&MetaCommand::TabletSplit { child: split.child });
             let bytes = self.bytes.get(&split.tablet).copied().unwrap_or(0) / 2;
@@ -100,7 +101,7 @@ impl SplitPlan {
 }
 
 /// Describes a split, for example `tablet 3 (slots 5461-8191) becomes tablets 3 and 12`.
-pub fn words(place: &TabletPlace, child: TabletId) -> String {
+pub fn describe_split(place: &TabletPlace, child: TabletId) -> String {
     let TabletPlace { tablet, first_slot, last_slot, .. } = place;
     format!("tablet {tablet} (slots {}-{}) becomes tablets {tablet} and {child}", first_slot.0, last_slot.0)
 }

@@ -98,28 +98,28 @@ pub(super) fn divergence_refusals(
 impl Refusal {
     /// Returns `None` if there are no differences.
     pub(super) fn out_of_date(cluster: &ClusterName, found: &[Divergence<'_>]) -> Option<Refusal> {
-        let what = format!("{cluster} differs from this inventory: {}", divergence::summary(found));
+        let message = format!("{cluster} differs from this inventory: {}", divergence::summary(found));
         let advice = format!("{}     (adopts the changes)", divergence::fetch_command(cluster));
-        (!found.is_empty()).then(|| Refusal::new(error_ids::OUT_OF_DATE, what).advise([advice]))
+        (!found.is_empty()).then(|| Refusal::new(error_ids::OUT_OF_DATE, message).advise([advice]))
     }
 
     pub(crate) fn stale_generation(planned: Generation, now: Generation) -> Refusal {
-        let what = format!("the inventory is at generation {now}, the plan was made at {planned}");
-        refuse_stale(error_ids::STALE_GENERATION, what)
+        let message = format!("the inventory is at generation {now}, the plan was made at {planned}");
+        refuse_stale(error_ids::STALE_GENERATION, message)
     }
 }
 
-fn refuse_stale(code: &'static str, what: String) -> Refusal {
-    Refusal::new(code, what)
+fn refuse_stale(code: &'static str, message: String) -> Refusal {
+    Refusal::new(code, message)
         .of_kind(ProblemKind::Stale)
         .advise(["run the command again to make a new plan".into()])
 }
 
 fn refuse_stale_content(now: Generation) -> Refusal {
-    let what = format!(
+    let message = format!(
         "the inventory is still at generation {now}, but its content has changed since the plan was made"
     );
-    refuse_stale(error_ids::STALE_GENERATION, what)
+    refuse_stale(error_ids::STALE_GENERATION, message)
 }
 
 fn refuse_stale_ring(planned: u64, now: u64) -> Refusal {
@@ -149,11 +149,11 @@ mod tests {
         );
         plan.check_content(&before).unwrap();
         // Simulate a manual edit that keeps the generation.
-        let by_hand = Inventory { generation: before.generation, ..with_host(&before, "h2") };
-        plan.check_fresh(by_hand.generation, None).unwrap();
-        let refused = plan.check_content(&by_hand).unwrap_err();
+        let edited_by_hand = Inventory { generation: before.generation, ..with_host(&before, "h2") };
+        plan.check_fresh(edited_by_hand.generation, None).unwrap();
+        let refused = plan.check_content(&edited_by_hand).unwrap_err();
         assert_eq!(refused.reasons, [refuse_stale_content(before.generation)]);
-        assert!(check_unchanged(&before, &by_hand).is_err());
+        assert!(check_unchanged(&before, &edited_by_hand).is_err());
         assert!(check_unchanged(&before, &with_host(&before, "h2")).is_err());
 
         let host = "h1".parse().unwrap();

@@ -9,7 +9,7 @@ use dkc_base::ids::ClusterName;
 use dkc_cluster::feed::{ClusterRole, StandbyStatus};
 use dkc_cluster::promotion::{PAUSE_MAX, WIRE_VERSION_BOUNDED_PROMOTION};
 
-use super::backup::{one_step, serving};
+use super::backup::{one_step, serving_ring};
 use super::forecast::Draft;
 use super::header::endpoints;
 use super::launch::draft_launch;
@@ -40,25 +40,25 @@ pub struct StandbyRequest {
     pub backup: ClusterAction,
 }
 
-fn refuse(what: String, advice: String) -> PlanRefusals {
-    Refusal::new(error_ids::STANDBY, what).advise([advice]).into()
+fn refuse(message: String, advice: String) -> PlanRefusals {
+    Refusal::new(error_ids::STANDBY, message).advise([advice]).into()
 }
 
 /// Adds the next step for a cluster's pair to a refusal. It replaces the advice to look at `standby status`,
 /// which would only print the same.
-fn with_way_out(
+fn with_pair_advice(
     inventory: &Inventory,
     observed: &ObservedState,
     cluster: &ClusterName,
     mut refused: PlanRefusals,
 ) -> PlanRefusals {
-    let Some(way_out) = observed.pair_advice(inventory, cluster) else { return refused };
+    let Some(pair_advice) = observed.pair_advice(inventory, cluster) else { return refused };
     for reason in &mut refused.reasons {
         let mut advice = reason.advice();
         advice.retain(|line| !line.starts_with("standby status"));
         *reason = reason.clone().advise(advice);
     }
-    refused.instead.push(way_out);
+    refused.instead.push(pair_advice);
     refused
 }
 
@@ -80,36 +80,37 @@ pub fn create_standby(
     observed: &ObservedState,
     request: &StandbyRequest,
 ) -> Result<Plan, PlanRefusals> {
-    pairing(inventory, observed, request)
-        .map_err(|refused| with_way_out(inventory, observed, &request.primary, refused))
+    plan_pairing(inventory, observed, request)
+        .map_err(|refused| with_pair_advice(inventory, observed, &request.primary, refused))
 }
 
-fn pairing(
+fn plan_pairing(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &StandbyRequest,
 ) -> Result<Plan, PlanRefusals> {
     let StandbyRequest { operation, primary, standby, holder, .. } = request;
-    let source = serving(inventory, observed, primary)?;
-    if let Some(StandbyStatus { partner, .. }) = source.standby().filter(|it| it.role != ClusterRole::Primary)
+    let source = serving_ring(inventory, observed, primary)?;
+    if let Some(StandbyStatus { partner, .. }) =
+        source.standby().filter(|reported| reported.role != ClusterRole::Primary)
     {
-        let what = format!("only a primary can have a standby, and the primary of {primary} is {partner}");
-        return Err(refuse(what, format!("standby status -n {primary}")));
+        let message = format!("only a primary can have a standby, and the primary of {primary} is {partner}");
+        return Err(refuse(message, format!("standby status -n {primary}")));
     }
     if let Some(other) = source.standby().filter(|status| !is_partner(inventory, status, standby)) {
-        let what = format!("{primary} is already paired with {}", other.partner);
+        let message = format!("{primary} is already paired with {}", other.partner);
         let advice = format!("a primary has one standby; to replace it: standby remove -n {primary}");
-        return Err(refuse(what, advice));
+        return Err(refuse(message, advice));
     }
     let target = RingFacts::of(inventory, observed, standby).and_then(|facts| facts.standby());
-    if source.standby().is_none() && target.is_some_and(|it| is_partner(inventory, it, primary)) {
-        let what = format!(
+    if source.standby().is_none() && target.is_some_and(|reported| is_partner(inventory, reported, primary)) {
+        let message = format!(
             "{primary} no longer knows {standby}; if it was rebuilt, {standby} has the only copy of the data"
         );
         let advice = format!(
             "to keep that data: standby remove -n {standby}; to discard it: destroy cluster -n {standby}"
         );
-        return Err(refuse(what, advice));
+        return Err(refuse(message, advice));
     }
     check_value_limit(inventory, primary, standby)?;
     let mut plan = match &request.launch {
@@ -123,7 +124,8 @@ fn pairing(
     let servers = launched.unwrap_or_else(|| endpoints(inventory, observed, standby));
     if request.launch.is_none() || RingFacts::of(inventory, observed, standby).is_some() {
         let was_forced = source.standby().is_none_or(|status| status.was_forced);
-        if is_former_primary(inventory, &serving(inventory, observed, standby)?, request)? && was_forced {
+        if is_former_primary(inventory, &serving_ring(inventory, observed, standby)?, request)? && was_forced
+        {
             plan.impact.push(format!(
                 "{standby} may have writes that {primary} never got; they are saved in a backup first"
             ));
@@ -188,20 +190,20 @@ fn is_former_primary(
         None => match present_records(facts) {
             0 => Ok(false),
             present => {
-                let what = format!("{standby} is not empty: it has {}", counted(present, "record"));
+                let message = format!("{standby} is not empty: it has {}", counted(present, "record"));
                 let advice = format!("name a new cluster: standby create -n {primary} --as NEW HOST:PORT…");
-                Err(Refusal::new(error_ids::NOT_EMPTY, what).advise([advice]).into())
+                Err(Refusal::new(error_ids::NOT_EMPTY, message).advise([advice]).into())
             }
         },
     }
 }
 
-fn paired<'a>(
+fn pair_status<'a>(
     inventory: &Inventory,
     observed: &'a ObservedState,
     cluster: &ClusterName,
 ) -> Result<&'a StandbyStatus, PlanRefusals> {
-    serving(inventory, observed, cluster)?.standby().ok_or_else(|| {
+    serving_ring(inventory, observed, cluster)?.standby().ok_or_else(|| {
         refuse(
             format!("{cluster} is not paired with another cluster"),
             format!("standby create -n {cluster} --as NEW HOST:PORT…"),
@@ -217,12 +219,12 @@ pub fn promote_standby(
     cluster: &ClusterName,
     is_forced: bool,
 ) -> Result<Plan, PlanRefusals> {
-    let way_out = |refused| with_way_out(inventory, observed, cluster, refused);
-    let status = paired(inventory, observed, cluster).map_err(way_out)?;
+    let pair_advice = |refused| with_pair_advice(inventory, observed, cluster, refused);
+    let status = pair_status(inventory, observed, cluster).map_err(pair_advice)?;
     if status.role == ClusterRole::Primary {
         return Draft::new(inventory, operation, Danger::Read).check(inventory, observed);
     }
-    check_promotion(cluster, status, is_forced).map_err(way_out)?;
+    check_promotion(cluster, status, is_forced).map_err(pair_advice)?;
     let partner = &status.partner;
     let mut plan = Draft::new(inventory, operation, Danger::Disruptive);
     if is_forced {
@@ -248,7 +250,7 @@ fn check_promotion(
     is_forced: bool,
 ) -> Result<(), PlanRefusals> {
     let partner = &status.partner;
-    let (what, advice) = match (status.role, status.moment_ms, &status.trouble) {
+    let (message, advice) = match (status.role, status.moment_ms, &status.trouble) {
         (ClusterRole::Standby, None, _) => {
             (format!("{cluster} has no complete copy yet"), format!("standby status -n {cluster}"))
         }
@@ -261,15 +263,15 @@ fn check_promotion(
             format!("{cluster} is still comparing its keys with those of {partner}"),
             format!("wait until it follows again: standby status -n {cluster}"),
         ),
-        (_, _, Some(trouble)) => (
-            format!("{cluster} cannot follow {partner}: {trouble}"),
+        (_, _, Some(problem)) => (
+            format!("{cluster} cannot follow {partner}: {problem}"),
             format!(
                 "if {partner} is lost, accept the loss of its last writes: standby promote -n {cluster} --force"
             ),
         ),
         _ => return Ok(()),
     };
-    Err(refuse(what, advice))
+    Err(refuse(message, advice))
 }
 
 /// Describes the pause of a planned promotion. Only servers of release 0.3.0 or later limit it.
@@ -282,7 +284,8 @@ fn planned_impact(
     let is_old = |node: &NodeName| {
         let program = observed.node(node).and_then(|view| view.status.as_ref()?.program.as_ref());
         node.is_server()
-            && program.is_some_and(|it| it.versions.wire.newest < u32::from(WIRE_VERSION_BOUNDED_PROMOTION))
+            && program
+                .is_some_and(|status| status.versions.wire.newest < u32::from(WIRE_VERSION_BOUNDED_PROMOTION))
     };
     let old = [cluster, partner].into_iter().flat_map(|name| inventory.nodes_of(name)).find(is_old);
     let pause = match old {
@@ -335,10 +338,10 @@ pub fn remove_standby(
     operation: &Operation,
     cluster: &ClusterName,
 ) -> Result<Plan, PlanRefusals> {
-    let own = paired(inventory, observed, cluster)
-        .map_err(|refused| with_way_out(inventory, observed, cluster, refused))?;
+    let own = pair_status(inventory, observed, cluster)
+        .map_err(|refused| with_pair_advice(inventory, observed, cluster, refused))?;
     let partner = &own.partner;
-    let other = paired(inventory, observed, partner).ok();
+    let other = pair_status(inventory, observed, partner).ok();
     let other =
         other.filter(|status| is_partner(inventory, own, partner) && is_partner(inventory, status, cluster));
     let mut plan = Draft::new(inventory, operation, Danger::Disruptive);

@@ -9,11 +9,11 @@ use std::collections::BTreeSet;
 use dkc_base::ids::{ClusterName, RingVersion};
 use dkc_cluster::config::layout;
 
-use super::cluster_state::{is_founded, members_up, tolerated};
+use super::cluster_state::{is_bootstrapped, members_up, tolerated_failures};
 use super::forecast::Draft;
 use super::header::ring_version;
 use super::ownership::{has_lost_data, ownership_refusal};
-use super::steps::{ObservedNode, Phase, Steps, places};
+use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal, Target};
 use crate::edit::record_founded;
 use crate::listeners::listeners;
@@ -38,37 +38,39 @@ pub fn start(
 ) -> Result<Plan, PlanRefusals> {
     let nodes = request.target.nodes(inventory)?;
     let mut refusals = Vec::new();
-    let places = places(inventory, observed, &nodes, &mut refusals);
-    for place in places.iter().filter(|place| !is_kept(place)) {
+    let observed_nodes = nodes_with_facts(inventory, observed, &nodes, &mut refusals);
+    for place in observed_nodes.iter().filter(|place| !is_kept(place)) {
         refusals.extend(start_refusals(inventory, observed, place));
     }
-    let unfounded = match &request.target {
-        Target::Servers { cluster, .. } if !is_founded(inventory, observed, cluster) => Some(cluster),
+    let unbootstrapped = match &request.target {
+        Target::Servers { cluster, .. } if !is_bootstrapped(inventory, observed, cluster) => Some(cluster),
         _ => None,
     };
-    if let Some(cluster) = unfounded {
-        refusals.extend(founders_refusal(inventory, observed, cluster, &nodes));
+    if let Some(cluster) = unbootstrapped {
+        refusals.extend(initial_members_refusal(inventory, observed, cluster, &nodes));
     }
     PlanRefusals::unless_empty(refusals).map_err(|mut refused| {
-        refused.instead.extend(unfounded.is_none().then(|| those_that_answer(&refused, &places)).flatten());
+        refused.instead.extend(
+            unbootstrapped.is_none().then(|| start_reachable_command(&refused, &observed_nodes)).flatten(),
+        );
         refused
     })?;
 
     let mut steps = Steps::default();
     let mut plan = Draft::new(inventory, &request.operation, Danger::Disruptive);
-    let too_few = too_few_words(inventory, observed, request, &places);
-    let waiting: Vec<&ObservedNode<'_>> = places.iter().filter(|place| !has_started(place)).collect();
-    for (turn, place) in waiting.iter().enumerate() {
+    let too_few = too_few_warning(inventory, observed, request, &observed_nodes);
+    let waiting: Vec<&ObservedNode<'_>> = observed_nodes.iter().filter(|place| !has_started(place)).collect();
+    for (index, place) in waiting.iter().enumerate() {
         // The new supervisor stops a daemon that has lost its own. Such servers restart one at a time, after
         // the others have started, and first transfer their leaderships.
         let is_restarted = is_running(place) && !is_kept(place) && place.node.is_server();
-        let [hand_over, start, ready] = if is_restarted && waiting.len() > 1 && unfounded.is_none() {
-            [Phase::Turn(turn); 3]
+        let [transfer, start, ready] = if is_restarted && waiting.len() > 1 && unbootstrapped.is_none() {
+            [Phase::Sequential(index); 3]
         } else {
-            [Phase::HandOver, Phase::Start, Phase::Ready]
+            [Phase::TransferLeadership, Phase::Start, Phase::Ready]
         };
         if is_restarted {
-            steps.node(hand_over, place, HostAction::PrepareStop { dir: place.dir() });
+            steps.node(transfer, place, HostAction::PrepareStop { dir: place.dir() });
         }
         if !is_kept(place) {
             steps.node(start, place, start_action(place));
@@ -79,7 +81,7 @@ pub fn start(
         }
     }
     plan.impact.extend(too_few);
-    if let (Some(_), Some(first)) = (unfounded, places.first()) {
+    if let (Some(_), Some(first)) = (unbootstrapped, observed_nodes.first()) {
         steps.node(Phase::Found, first, HostAction::FoundCluster { dir: first.dir() });
     }
     if let Target::Servers { cluster, .. } = &request.target {
@@ -88,41 +90,42 @@ pub fn start(
         plan.target = record_founded(inventory, cluster).inventory.generation;
     }
     plan.ring_version = ring_version_of(inventory, observed, &request.target, &nodes);
-    plan.impact.extend(places.iter().filter(|p| !is_running(p)).filter_map(|p| drift_words(inventory, p)));
-    plan.impact.extend(slave_words(inventory, &places));
+    plan.impact
+        .extend(observed_nodes.iter().filter(|p| !is_running(p)).filter_map(|p| drift_warning(inventory, p)));
+    plan.impact.extend(slave_warning(inventory, &observed_nodes));
     // The undo stops only the nodes that this plan starts.
-    let stopped = places.iter().filter(|place| !is_running(place) && !is_kept(place));
-    let stop = words_about(inventory, "stop", stopped.map(|place| &place.node));
+    let stopped = observed_nodes.iter().filter(|place| !is_running(place) && !is_kept(place));
+    let stop = command_for_nodes(inventory, "stop", stopped.map(|place| &place.node));
     plan.undo = stop.unwrap_or_else(|| "not needed: these nodes were already running".into());
-    plan.steps = steps.numbered();
+    plan.steps = steps.into_numbered();
     plan.check(inventory, observed)
 }
 
 /// If unreachable hosts are the only reason to refuse, returns the command that starts the reachable members.
-fn those_that_answer(refused: &PlanRefusals, places: &[ObservedNode<'_>]) -> Option<String> {
+fn start_reachable_command(refused: &PlanRefusals, nodes: &[ObservedNode<'_>]) -> Option<String> {
     let is_silence = |reason: &Refusal| reason.silence.is_some();
-    let members = places.iter().filter_map(ObservedNode::number);
+    let members = nodes.iter().filter_map(ObservedNode::number);
     let members: Vec<String> = members.map(|number| format!("--no {number}")).collect();
-    let cluster = places.first()?.node.cluster();
+    let cluster = nodes.first()?.node.cluster();
     let is_possible = refused.reasons.iter().all(is_silence) && !members.is_empty();
     is_possible
         .then(|| format!("or start the reachable ones: start cluster -n {cluster} {}", members.join(" ")))
 }
 
 /// Returns a warning if too few members of a bootstrapped cluster will run after this start.
-fn too_few_words(
+fn too_few_warning(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &StartRequest,
-    places: &[ObservedNode<'_>],
+    nodes: &[ObservedNode<'_>],
 ) -> Option<String> {
     let Target::Servers { cluster: name, .. } = &request.target else { return None };
     let cluster = inventory.clusters.get(name)?;
     let mut up = members_up(inventory, observed, name);
-    up.extend(places.iter().filter_map(ObservedNode::number));
+    up.extend(nodes.iter().filter_map(ObservedNode::number));
     let servers = cluster.servers.len();
-    let is_few = up.len() + tolerated(cluster.copies()) < servers;
-    (is_few && is_founded(inventory, observed, name))
+    let is_few = up.len() + tolerated_failures(cluster.copies()) < servers;
+    (is_few && is_bootstrapped(inventory, observed, name))
         .then(|| format!("with {} of {servers} servers, some keys of {name} remain unavailable", up.len()))
 }
 
@@ -160,10 +163,11 @@ pub(super) fn start_refusals(
         return vec![refusal];
     }
     let mut refusals = port_refusals(inventory, place);
-    if node.is_server() && differs(inventory, place) && !is_founded(inventory, observed, node.cluster()) {
-        let what = format!("{host}: the configuration of {} differs from the inventory", node.spoken());
+    if node.is_server() && differs(inventory, place) && !is_bootstrapped(inventory, observed, node.cluster())
+    {
+        let message = format!("{host}: the configuration of {} differs from the inventory", node.spoken());
         let reason = "the first start creates the ring with the parameters in this file";
-        refusals.push(Refusal::new(error_ids::DRIFT, what).because(reason).advise(["deploy".into()]));
+        refusals.push(Refusal::new(error_ids::DRIFT, message).because(reason).advise(["deploy".into()]));
     }
     refusals
 }
@@ -200,7 +204,7 @@ pub(super) fn port_refusals(inventory: &Inventory, place: &ObservedNode<'_>) -> 
 }
 
 /// Refuses a first start unless every initial member is running or is started by this plan.
-fn founders_refusal(
+fn initial_members_refusal(
     inventory: &Inventory,
     observed: &ObservedState,
     cluster: &ClusterName,
@@ -208,32 +212,35 @@ fn founders_refusal(
 ) -> Option<Refusal> {
     let entry = inventory.clusters.get(cluster)?;
     // Releases up to 0.2.0 kept the initial members of a destroyed cluster, although they may have left it.
-    if entry.servers.iter().any(|it| !it.is_founder) || entry.removed.iter().any(|it| it.is_founder) {
-        let what =
+    if entry.servers.iter().any(|member| !member.is_founder)
+        || entry.removed.iter().any(|member| member.is_founder)
+    {
+        let message =
             format!("the inventory still has the initial servers of {cluster} from before it was destroyed");
         let advice = format!("destroy cluster -n {cluster}, then deploy and start it");
-        return Some(Refusal::new(error_ids::FOUNDERS_MISSING, what).advise([advice]));
+        return Some(Refusal::new(error_ids::FOUNDERS_MISSING, message).advise([advice]));
     }
-    let founders = entry.servers.iter();
-    let names = founders.map(|server| NodeName::Server(cluster.clone(), server.number));
+    let initial_members = entry.servers.iter();
+    let names = initial_members.map(|server| NodeName::Server(cluster.clone(), server.number));
     let is_missing =
         |node: &NodeName| !nodes.contains(node) && !observed.node(node).is_some_and(NodeView::is_running);
     let missing: Vec<String> = names.filter(is_missing).map(|node| node.to_string()).collect();
     let missing = (!missing.is_empty()).then(|| missing.join(", "))?;
-    let what = format!("the first start of {cluster} needs all its initial servers; not included: {missing}");
-    Some(Refusal::new(error_ids::FOUNDERS_MISSING, what).advise([format!("start cluster -n {cluster}")]))
+    let message =
+        format!("the first start of {cluster} needs all its initial servers; not included: {missing}");
+    Some(Refusal::new(error_ids::FOUNDERS_MISSING, message).advise([format!("start cluster -n {cluster}")]))
 }
 
-fn drift_words(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<String> {
+fn drift_warning(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<String> {
     let node = &place.node;
     differs(inventory, place).then(|| format!("{node} starts with an outdated configuration; run deploy"))
 }
 
-fn slave_words(inventory: &Inventory, places: &[ObservedNode<'_>]) -> Option<String> {
-    let starts = places.iter().find(|place| !place.node.is_server() && !is_running(place))?;
+fn slave_warning(inventory: &Inventory, nodes: &[ObservedNode<'_>]) -> Option<String> {
+    let starts = nodes.iter().find(|place| !place.node.is_server() && !is_running(place))?;
     let cluster = starts.node.cluster();
-    let is_founded = inventory.clusters.get(cluster).is_some_and(|c| c.founded);
-    (!is_founded).then(|| format!("{cluster} has not been started; applications get errors until it is"))
+    let is_bootstrapped = inventory.clusters.get(cluster).is_some_and(|c| c.founded);
+    (!is_bootstrapped).then(|| format!("{cluster} has not been started; applications get errors until it is"))
 }
 
 /// Returns the ring version for the plan. For servers, it considers the whole cluster, because the stopped
@@ -252,7 +259,7 @@ pub(super) fn ring_version_of(
 
 /// Returns the `start` or `stop` command for exactly these nodes, or `None` if there are none. The nodes must
 /// be either servers of one cluster or slaves.
-pub(super) fn words_about<'a>(
+pub(super) fn command_for_nodes<'a>(
     inventory: &Inventory,
     verb: &str,
     nodes: impl Iterator<Item = &'a NodeName>,

@@ -15,7 +15,7 @@ use serde::Serialize;
 use super::authority::{Authorities, AuthorityView};
 use super::deploy::{config_step, ownership_refusal, restart_command, service_step};
 use super::diff::unified;
-use super::steps::{ObservedNode, places};
+use super::steps::{ObservedNode, nodes_with_facts};
 use super::{HostAction, Program, Refusal};
 use crate::config_drift::ConfigAction;
 use crate::divergence::{fetch_command, foreign_author};
@@ -95,12 +95,12 @@ pub struct FileDrift {
 /// Returns all differences, node by node. The result is empty if a deploy would have nothing to do.
 pub fn drift(inventory: &Inventory, observed: &ObservedState, request: &DriftRequest) -> Vec<FileDrift> {
     let mut silent = Vec::new();
-    let places = places(inventory, observed, &request.nodes, &mut silent);
-    let authorities = Authorities::of(inventory, &request.authorities, &places);
-    let judge = DriftChecker { inventory, request, authorities: &authorities };
-    let of_places = places.iter().flat_map(|place| judge.node(place));
+    let nodes = nodes_with_facts(inventory, observed, &request.nodes, &mut silent);
+    let authorities = Authorities::new(inventory, &request.authorities, &nodes);
+    let checker = DriftChecker { inventory, request, authorities: &authorities };
+    let of_places = nodes.iter().flat_map(|place| checker.node(place));
     let mut found: Vec<FileDrift> = silent.iter().filter_map(unknown).chain(of_places).collect();
-    found.extend(request.hosts.iter().flat_map(|host| unregistered(observed, host)));
+    found.extend(request.hosts.iter().flat_map(|host| unregistered_nodes(observed, host)));
     found
 }
 
@@ -116,7 +116,7 @@ fn unknown(silence: &Refusal) -> Option<FileDrift> {
     })
 }
 
-fn unregistered(observed: &ObservedState, host: &HostAddress) -> Vec<FileDrift> {
+fn unregistered_nodes(observed: &ObservedState, host: &HostAddress) -> Vec<FileDrift> {
     let Some(facts) = observed.facts(host) else { return Vec::new() };
     let found = |name: &String| FileDrift {
         node: name.clone(),
@@ -146,11 +146,11 @@ impl DriftChecker<'_> {
         let deploy = format!("deploy -n {}", place.node.cluster());
         if let Some(refusal) = ownership_refusal(&place.host, &place.dir(), &view, uuid) {
             let advice = refusal.advice().into_iter().next().unwrap_or_default();
-            return vec![of(place, "", DriftCause::Foreign, format!("{refusal}\n"), advice)];
+            return vec![file_drift(place, "", DriftCause::Foreign, format!("{refusal}\n"), advice)];
         }
         if !view.exists || view.identity.is_none() {
             let diff = format!("{} is not installed\n", place.node);
-            return vec![of(place, "", DriftCause::Missing, diff, deploy)];
+            return vec![file_drift(place, "", DriftCause::Missing, diff, deploy)];
         }
         let config_only = format!("{deploy} --config-only");
         let mut found: Vec<FileDrift> =
@@ -160,7 +160,7 @@ impl DriftChecker<'_> {
         found.extend(self.program(place, &view, &deploy));
         found.extend(self.unit(place, &config, &view, &deploy));
         if is_written {
-            found.extend(self.not_taken_over(place, &view, &deploy));
+            found.extend(self.unapplied_config(place, &view, &deploy));
         }
         found
     }
@@ -177,7 +177,7 @@ impl DriftChecker<'_> {
         if let Some(author) = foreign_author(self.inventory, &place.node, view) {
             let diff = format!("{} wrote this file at {}\n{diff}", author.who, author.time);
             let advice = fetch_command(place.node.cluster());
-            return Some(of(place, layout::CONFIG, DriftCause::Differs, diff, advice));
+            return Some(file_drift(place, layout::CONFIG, DriftCause::Differs, diff, advice));
         }
         let cause = match (view.files.get(layout::CONFIG), self.inventory.deployed_of(&place.node)) {
             (None, _) => DriftCause::Missing,
@@ -186,7 +186,7 @@ impl DriftChecker<'_> {
             (Some(_), Some(_)) => DriftCause::ChangedByHand,
             (Some(_), None) => DriftCause::Differs,
         };
-        Some(of(place, layout::CONFIG, cause, diff, advice.to_owned()))
+        Some(file_drift(place, layout::CONFIG, cause, diff, advice.to_owned()))
     }
 
     /// Reports a certificate only if a deploy would replace it. Nodes renew their own certificates, so a
@@ -196,16 +196,16 @@ impl DriftChecker<'_> {
             return None;
         }
         let wanted = self.request.authorities.get(place.node.cluster()).map(|authority| &authority.anchors);
-        let (file, cause, words) = match (view.files.get(layout::TLS_CA), wanted) {
+        let (file, cause, text) = match (view.files.get(layout::TLS_CA), wanted) {
             (None, _) => (layout::TLS_CA, DriftCause::Missing, "the trust anchors are missing".into()),
             (Some(present), Some(wanted)) if present != wanted => {
                 (layout::TLS_CA, DriftCause::Differs, format!("-sha256 {present}\n+sha256 {wanted}"))
             }
-            _ => (layout::TLS_CERT, DriftCause::Differs, certificate_words(view)),
+            _ => (layout::TLS_CERT, DriftCause::Differs, describe_certificate(view)),
         };
         let upgrade = format!("upgrade -n {}", place.node.cluster());
         let advice = if view.takes_certificates() { advice.to_owned() } else { upgrade };
-        Some(of(place, file, cause, format!("{words}\n"), advice))
+        Some(file_drift(place, file, cause, format!("{text}\n"), advice))
     }
 
     fn program(&self, place: &ObservedNode<'_>, view: &NodeView, advice: &str) -> Option<FileDrift> {
@@ -218,7 +218,7 @@ impl DriftChecker<'_> {
             }
             None => (DriftCause::Missing, format!("+program {wanted}\n"), advice.to_owned()),
         };
-        Some(of(place, layout::PROGRAM_LINK, cause, diff, advice))
+        Some(file_drift(place, layout::PROGRAM_LINK, cause, diff, advice))
     }
 
     fn unit(
@@ -238,11 +238,11 @@ impl DriftChecker<'_> {
             Some(Some(false)) => DriftCause::ChangedByHand,
             Some(None) => DriftCause::Differs,
         };
-        Some(of(place, UNIT_FILE, cause, unified(present, &text), advice.to_owned()))
+        Some(file_drift(place, UNIT_FILE, cause, unified(present, &text), advice.to_owned()))
     }
 
     /// Reports a running daemon that does not use its up-to-date configuration file yet.
-    fn not_taken_over(&self, place: &ObservedNode<'_>, view: &NodeView, deploy: &str) -> Option<FileDrift> {
+    fn unapplied_config(&self, place: &ObservedNode<'_>, view: &NodeView, deploy: &str) -> Option<FileDrift> {
         let (parameters, advice) = match ConfigAction::of(self.inventory, &place.node, view) {
             ConfigAction::Reload(change) => (change.dynamic, deploy.to_owned()),
             ConfigAction::Restart(Some(change)) => {
@@ -251,12 +251,12 @@ impl DriftChecker<'_> {
             }
             _ => return None,
         };
-        let words = format!("the running node still uses earlier values of {}\n", parameters.join(", "));
-        Some(of(place, "", DriftCause::NotTakenOver, words, advice))
+        let text = format!("the running node still uses earlier values of {}\n", parameters.join(", "));
+        Some(file_drift(place, "", DriftCause::NotTakenOver, text, advice))
     }
 }
 
-fn certificate_words(view: &NodeView) -> String {
+fn describe_certificate(view: &NodeView) -> String {
     let defect = match view.certificate_days {
         Some(days) => format!("expires in {}, or does not match the inventory", counted(days, "day")),
         None => "cannot be read".into(),
@@ -264,7 +264,13 @@ fn certificate_words(view: &NodeView) -> String {
     format!("{defect}; deploy issues a new one")
 }
 
-fn of(place: &ObservedNode<'_>, file: &str, cause: DriftCause, diff: String, advice: String) -> FileDrift {
+fn file_drift(
+    place: &ObservedNode<'_>,
+    file: &str,
+    cause: DriftCause,
+    diff: String,
+    advice: String,
+) -> FileDrift {
     let (node, host) = (place.node.to_string(), place.host.clone());
     FileDrift { node, host, file: file.into(), cause, diff, advice }
 }
@@ -274,12 +280,12 @@ fn of(place: &ObservedNode<'_>, file: &str, cause: DriftCause, diff: String, adv
 pub fn drift_text(found: &[FileDrift]) -> String {
     let mut out = String::new();
     for drift in found {
-        let what = [drift.node.as_str(), drift.file.as_str()];
-        let what: Vec<&str> = what.into_iter().filter(|word| !word.is_empty()).collect();
-        let name = if what.is_empty() {
+        let fields = [drift.node.as_str(), drift.file.as_str()];
+        let fields: Vec<&str> = fields.into_iter().filter(|word| !word.is_empty()).collect();
+        let name = if fields.is_empty() {
             drift.host.to_string()
         } else {
-            format!("{} on {}", what.join(" "), drift.host)
+            format!("{} on {}", fields.join(" "), drift.host)
         };
         out.push_str(&format!("{name}: {}     → {}\n", drift.cause.words(), drift.advice));
         drift.diff.lines().for_each(|line| out.push_str(&format!("    {line}\n")));

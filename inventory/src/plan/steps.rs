@@ -29,7 +29,7 @@ pub(super) enum Phase {
     /// Registers new members in the ring before they start.
     Register,
     /// Transfers leaderships away from servers that are about to stop.
-    HandOver,
+    TransferLeadership,
     /// Stops slaves before servers, so that applications see closed connections instead of timeouts.
     StopSlaves,
     RemoveSlaves,
@@ -51,7 +51,7 @@ pub(super) enum Phase {
     ConfigureSlaves,
     Finish,
     /// Numbered phases, starting at 0, for work that must run in sequence, such as a rolling restart.
-    Turn(usize),
+    Sequential(usize),
 }
 
 /// A builder for the steps of a plan. Steps can be added in any order of phases.
@@ -71,7 +71,7 @@ impl Steps {
 
     /// Adds a cluster action, listed under the host of the first endpoint. Without endpoints, the step is
     /// omitted.
-    pub fn ring(&mut self, phase: Phase, endpoints: Vec<Endpoint>, action: ClusterAction) {
+    pub fn cluster_action(&mut self, phase: Phase, endpoints: Vec<Endpoint>, action: ClusterAction) {
         if let Some(host) = endpoints.first().map(|endpoint| endpoint.host.clone()) {
             self.list.push((phase, host, None, Action::Cluster { endpoints, action }));
         }
@@ -90,12 +90,12 @@ impl Steps {
     }
 
     fn actions_of<'a>(&'a self, node: &'a NodeName) -> impl Iterator<Item = &'a HostAction> {
-        let steps = self.list.iter().filter(move |(_, _, of, _)| of.as_ref() == Some(node));
+        let steps = self.list.iter().filter(move |(_, _, step_node, _)| step_node.as_ref() == Some(node));
         steps.filter_map(|(.., action)| action.on_host())
     }
 
     /// Sorts and numbers the steps. Steps and phases both count from 1, and unused phases leave no gap.
-    pub fn numbered(mut self) -> Vec<Step> {
+    pub fn into_numbered(mut self) -> Vec<Step> {
         self.list.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
         let mut phase = 0;
         let mut last = None;
@@ -140,22 +140,22 @@ impl ObservedNode<'_> {
 }
 
 /// Pairs each node with its host's facts. For an unreachable host, it skips the nodes and adds one refusal.
-pub(super) fn places<'a>(
+pub(super) fn nodes_with_facts<'a>(
     inventory: &Inventory,
     observed: &'a ObservedState,
     nodes: &[NodeName],
     refusals: &mut Vec<Refusal>,
 ) -> Vec<ObservedNode<'a>> {
-    let mut places = Vec::new();
+    let mut observed_nodes = Vec::new();
     for node in nodes {
         let Some(host) = inventory.host_of(node) else { continue };
         match facts(observed, &host) {
-            Ok(facts) => places.push(ObservedNode { node: node.clone(), host, facts, observed }),
+            Ok(facts) => observed_nodes.push(ObservedNode { node: node.clone(), host, facts, observed }),
             Err(refusal) if refusals.contains(&refusal) => {}
             Err(refusal) => refusals.push(refusal),
         }
     }
-    places
+    observed_nodes
 }
 
 /// Removes the unreachable hosts from `refusals`, and returns an impact line for each.

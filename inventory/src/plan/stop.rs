@@ -4,11 +4,11 @@
 
 use dkc_base::ids::ClusterName;
 
-use super::cluster_state::{is_founded, is_up, stops_all};
+use super::cluster_state::{is_bootstrapped, is_up, stops_all};
 use super::forecast::Draft;
 use super::restart::stop_action;
-use super::start::{ring_version_of, words_about};
-use super::steps::{ObservedNode, Phase, Steps, facts, places};
+use super::start::{command_for_nodes, ring_version_of};
+use super::steps::{ObservedNode, Phase, Steps, facts, nodes_with_facts};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal, Target};
 use crate::error_ids;
 use crate::model::{Inventory, NodeName};
@@ -35,19 +35,22 @@ pub fn stop(
 ) -> Result<Plan, PlanRefusals> {
     let nodes = request.target.nodes(inventory)?;
     let mut refusals = Vec::new();
-    let places = places(inventory, observed, &nodes, &mut refusals);
+    let observed_nodes = nodes_with_facts(inventory, observed, &nodes, &mut refusals);
     if request.allow_silent {
         refusals.retain(|refusal| refusal.silence.is_none());
     }
     let mut plan = Draft::new(inventory, &request.operation, Danger::Disruptive);
     plan.accepted.no_quorum = Some(request.allow_no_quorum);
-    let running: Vec<&ObservedNode<'_>> = places.iter().filter(|place| is_up(&place.view())).collect();
-    let is_whole = match &request.target {
+    let running: Vec<&ObservedNode<'_>> =
+        observed_nodes.iter().filter(|place| is_up(&place.view())).collect();
+    let is_whole_cluster = match &request.target {
         Target::Servers { cluster, .. } => stops_all(inventory, observed, cluster, &nodes),
         Target::Slaves { .. } => false,
     };
-    plan.accepted.partial_stop = is_whole && request.allow_silent;
-    if let (Target::Servers { cluster, .. }, true) = (&request.target, is_whole && !running.is_empty()) {
+    plan.accepted.partial_stop = is_whole_cluster && request.allow_silent;
+    if let (Target::Servers { cluster, .. }, true) =
+        (&request.target, is_whole_cluster && !running.is_empty())
+    {
         refusals.extend(slave_refusals(inventory, observed, cluster, request.allow_silent));
     }
     PlanRefusals::unless_empty(refusals).map_err(|refused| refused.or_without_silent(&request.operation))?;
@@ -55,22 +58,26 @@ pub fn stop(
     let mut steps = Steps::default();
     for place in &running {
         // Transfer leaderships only if servers remain to take them.
-        if place.node.is_server() && !is_whole && is_founded(inventory, observed, place.node.cluster()) {
-            steps.node(Phase::HandOver, place, HostAction::PrepareStop { dir: place.dir() });
+        if place.node.is_server()
+            && !is_whole_cluster
+            && is_bootstrapped(inventory, observed, place.node.cluster())
+        {
+            steps.node(Phase::TransferLeadership, place, HostAction::PrepareStop { dir: place.dir() });
         }
         steps.node(Phase::Stop, place, stop_action(place));
     }
     plan.ring_version = ring_version_of(inventory, observed, &request.target, &nodes);
-    plan.steps = steps.numbered();
+    plan.steps = steps.into_numbered();
     match &request.target {
         _ if plan.is_empty() => {}
         Target::Servers { cluster, .. } => {
-            plan.impact.extend(joined_words(inventory, observed, cluster).filter(|_| is_whole));
+            plan.impact
+                .extend(joined_slaves_warning(inventory, observed, cluster).filter(|_| is_whole_cluster));
         }
         Target::Slaves { .. } => plan.impact.push("applications on these hosts lose their listener".into()),
     }
     let stopped = running.iter().map(|place| &place.node);
-    plan.undo = words_about(inventory, "start", stopped).unwrap_or_else(|| "not needed".into());
+    plan.undo = command_for_nodes(inventory, "start", stopped).unwrap_or_else(|| "not needed".into());
     plan.check(inventory, observed)
 }
 
@@ -105,7 +112,11 @@ fn slave_refusals(
 
 /// Returns a warning about connected slaves that joined with a token. They are no reason to refuse, because
 /// the operator may have no login with which to stop them.
-fn joined_words(inventory: &Inventory, observed: &ObservedState, cluster: &ClusterName) -> Option<String> {
+fn joined_slaves_warning(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    cluster: &ClusterName,
+) -> Option<String> {
     let view = crate::enrolled::tokens(inventory, observed, cluster)?;
     let connected = view.enrolled.iter().filter(|(uuid, _)| view.connected.contains_key(uuid));
     let ids: Vec<_> = connected.map(|(_, slave)| slave.id.to_string()).collect();

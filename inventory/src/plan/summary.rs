@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::text::words_of_any;
+use super::text::generic_description;
 use super::{Detail, Plan};
 use crate::edit::counted;
 
@@ -33,7 +33,7 @@ impl Screen {
         text.lines().map(|line| line.chars().count().div_ceil(self.columns.max(1)).max(1)).sum()
     }
 
-    fn cut(self, line: &str) -> String {
+    fn truncate(self, line: &str) -> String {
         if line.chars().count() <= self.columns {
             return format!("{line}\n");
         }
@@ -45,7 +45,7 @@ impl Screen {
 struct StepGroup {
     key: String,
     /// The description of the group's first step.
-    words: String,
+    description: String,
     count: usize,
     changes: Vec<String>,
 }
@@ -63,9 +63,9 @@ impl Plan {
     }
 
     fn text_with_hint(&self, screen: Screen, hint: &str) -> String {
-        let whole = self.text_in(Detail::Grouped);
-        if self.is_empty() || screen.fits(&whole) {
-            return whole;
+        let full_text = self.text_in(Detail::Grouped);
+        if self.is_empty() || screen.fits(&full_text) {
+            return full_text;
         }
         let hosts = self.steps.iter().map(|step| &step.host).collect::<BTreeSet<_>>().len();
         let [steps, phases, hosts] =
@@ -73,39 +73,45 @@ impl Plan {
                 .map(|(count, noun)| counted(count, noun));
         let head = format!("{}  {steps} in {phases} on {hosts}{hint}\n", self.head());
         let foot = self.foot();
-        let room = screen.rows.saturating_sub(screen.rows_of(&head) + screen.rows_of(&foot) + ROWS_AROUND);
-        let room = room.max(STEP_ROWS_MIN);
+        let free_rows =
+            screen.rows.saturating_sub(screen.rows_of(&head) + screen.rows_of(&foot) + ROWS_AROUND);
+        let free_rows = free_rows.max(STEP_ROWS_MIN);
         let (kinds, mut lines) = (self.kinds(), Vec::new());
         // Steps have priority. Diffs get only the rows that remain.
-        let mut spare = room.saturating_sub(kinds.len());
-        for StepGroup { words, count, changes, .. } in kinds {
+        let mut spare = free_rows.saturating_sub(kinds.len());
+        for StepGroup { description, count, changes, .. } in kinds {
             lines.push(if count == 1 {
-                format!("    {words}")
+                format!("    {description}")
             } else {
-                format!("    {words} (and {} similar)", count - 1)
+                format!("    {description} (and {} similar)", count - 1)
             });
             if let Some(left) = spare.checked_sub(changes.len()) {
                 spare = left;
                 lines.extend(changes.iter().map(|change| format!("        {change}")));
             }
         }
-        if lines.len() > room {
+        if lines.len() > free_rows {
             // Keep more of the end than of the start, because the last steps show the plan's purpose.
-            let (first, hidden) = (room / 4, lines.len() - room + 1);
+            let (first, hidden) = (free_rows / 4, lines.len() - free_rows + 1);
             lines.splice(first..first + hidden, [format!("    ({hidden} more lines)")]);
         }
-        head + &lines.iter().map(|line| screen.cut(line)).collect::<String>() + &foot
+        head + &lines.iter().map(|line| screen.truncate(line)).collect::<String>() + &foot
     }
 
     fn kinds(&self) -> Vec<StepGroup> {
         let mut kinds: Vec<StepGroup> = Vec::new();
         for step in &self.steps {
-            let text = words_of_any(step);
+            let text = generic_description(step);
             let mut lines = text.lines();
-            let words = lines.next().unwrap_or_default().split([' ', '/']);
-            let key: String = words.filter(|word| !word.contains(|c: char| c.is_ascii_digit())).collect();
+            let message = lines.next().unwrap_or_default().split([' ', '/']);
+            let key: String = message.filter(|word| !word.contains(|c: char| c.is_ascii_digit())).collect();
             let at = kinds.iter().position(|kind| kind.key == key).unwrap_or_else(|| {
-                kinds.push(StepGroup { key, words: step.action.words(), count: 0, changes: Vec::new() });
+                kinds.push(StepGroup {
+                    key,
+                    description: step.action.words(),
+                    count: 0,
+                    changes: Vec::new(),
+                });
                 kinds.len() - 1
             });
             let kind = &mut kinds[at];

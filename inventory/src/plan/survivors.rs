@@ -10,7 +10,7 @@ use dkc_base::ids::{ClusterName, MemberNo, NodeAddress, NodeId};
 use super::cluster_state::is_up;
 use super::forecast::Draft;
 use super::recover::not_recoverable;
-use super::start::words_about;
+use super::start::command_for_nodes;
 use super::steps::{ObservedNode, Phase, Steps, facts};
 use super::{Danger, Endpoint, HostAction, Operation, Plan, PlanRefusals};
 use crate::edit::counted;
@@ -60,27 +60,27 @@ pub fn survivors(
     nodes.nodes(inventory)?;
     let Some(cluster) = inventory.clusters.get(name) else { return Ok(Survivors::default()) };
     if !cluster.founded {
-        let (why, next) = ("it was never started".to_owned(), format!("start cluster -n {name}"));
-        return Err(not_recoverable(name, why, next).into());
+        let (reason, next) = ("it was never started".to_owned(), format!("start cluster -n {name}"));
+        return Err(not_recoverable(name, reason, next).into());
     }
     let mut refusals = Vec::new();
     for server in cluster.servers.iter().filter(|server| lost.contains(&server.number)) {
         let host = &server.address.host;
         let Ok(facts) = facts(observed, host) else { continue };
         if facts.node(&NodeName::Server(name.clone(), server.number)).marker == Some(server.node_uuid) {
-            let why = format!("the host of No.{}, {host}, answers, and has its data", server.number);
-            refusals.push(not_recoverable(name, why, format!("leave out --lost {}", server.number)));
+            let reason = format!("the host of No.{}, {host}, answers, and has its data", server.number);
+            refusals.push(not_recoverable(name, reason, format!("leave out --lost {}", server.number)));
         }
     }
     let silent = silent_servers(inventory, observed, name, lost);
     if !silent.is_empty() {
         refusals.extend(silent.iter().filter_map(|(_, address)| facts(observed, &address.host).err()));
-        refusals.push(not_given_up(name, &silent));
+        refusals.push(refuse_not_declared_lost(name, &silent));
     }
     PlanRefusals::unless_empty(refusals)?;
     let (found, startable) = find_survivors(observed, cluster, name);
     if !found.running.is_empty() {
-        let can = TabletAvailability::of(inventory, observed, cluster, name, &found.running, &startable);
+        let can = TabletAvailability::new(inventory, observed, cluster, name, &found.running, &startable);
         PlanRefusals::unless_empty(
             can.refusal(name, &found.running, &startable, allow_serving).into_iter().collect(),
         )?;
@@ -97,7 +97,7 @@ pub(crate) fn startable_majority(
 ) -> Option<BTreeSet<MemberNo>> {
     let cluster = inventory.clusters.get(name)?;
     let (Survivors { running, .. }, startable) = find_survivors(observed, cluster, name);
-    let can = TabletAvailability::of(inventory, observed, cluster, name, &running, &startable);
+    let can = TabletAvailability::new(inventory, observed, cluster, name, &running, &startable);
     (!running.is_empty() && can.needs_only_a_start()).then_some(startable)
 }
 
@@ -118,23 +118,23 @@ fn find_survivors(
         } else if view.marker == Some(server.node_uuid) {
             let dir = node_dir(&facts.root, &node);
             found.stopped.insert(server.number, Endpoint { host: host.clone(), dir });
-            startable.extend(is_whole(&view).then_some(server.number));
+            startable.extend(is_intact(&view).then_some(server.number));
         }
     }
     (found, startable)
 }
 
 /// Returns whether the server's data is intact, so that it could be started.
-fn is_whole(view: &NodeView) -> bool {
+fn is_intact(view: &NodeView) -> bool {
     view.damaged.is_none() && view.put_back.is_none() && !view.is_removed && view.identity.is_some()
 }
 
-fn not_given_up(name: &ClusterName, silent: &[(MemberNo, NodeAddress)]) -> super::Refusal {
+fn refuse_not_declared_lost(name: &ClusterName, silent: &[(MemberNo, NodeAddress)]) -> super::Refusal {
     let numbers: Vec<String> = silent.iter().map(|(number, _)| format!("No.{number}")).collect();
     let flags: Vec<String> = silent.iter().map(|(number, _)| format!("--lost {number}")).collect();
     let (do_not, are) = if silent.len() == 1 { ("does not", "it is") } else { ("do not", "they are") };
-    let why = format!("{} {do_not} answer, but may still be serving", numbers.join(", "));
-    not_recoverable(name, why, format!("if {are} lost for good, add {}", flags.join(" ")))
+    let reason = format!("{} {do_not} answer, but may still be serving", numbers.join(", "));
+    not_recoverable(name, reason, format!("if {are} lost for good, add {}", flags.join(" ")))
 }
 
 /// Counts of the tablets that have a majority of their replicas.
@@ -149,7 +149,7 @@ struct TabletAvailability {
 }
 
 impl TabletAvailability {
-    fn of(
+    fn new(
         inventory: &Inventory,
         observed: &ObservedState,
         cluster: &Cluster,
@@ -194,29 +194,33 @@ impl TabletAvailability {
         allow_serving: bool,
     ) -> Option<super::Refusal> {
         let verb = if running.len() == 1 { "runs" } else { "run" };
-        let still = format!("{} still {verb}", listed(running));
+        let still_running = format!("{} still {verb}", list_numbers(running));
         if self.served == self.tablets && self.has_meta_leader {
-            let why = format!("{still}, and can serve all data");
+            let reason = format!("{still_running}, and can serve all data");
             let next = format!(
                 "status cluster -n {name}; for a server that is lost: replace -n {name} --no NO --address HOST:PORT"
             );
-            return Some(not_recoverable(name, why, next));
+            return Some(not_recoverable(name, reason, next));
         }
         if self.needs_only_a_start() {
             let are = if startable.len() == 1 { "is" } else { "are" };
-            let why = format!("{still}; there is a majority when {} {are} started", listed(startable));
-            return Some(not_recoverable(name, why, format!("start cluster -n {name}")));
+            let reason = format!(
+                "{still_running}; there is a majority when {} {are} started",
+                list_numbers(startable)
+            );
+            return Some(not_recoverable(name, reason, format!("start cluster -n {name}")));
         }
         if self.served > 0 && !allow_serving {
-            let why = format!("{still}, and can serve {} of {} tablets", self.served, self.tablets);
+            let reason =
+                format!("{still_running}, and can serve {} of {} tablets", self.served, self.tablets);
             let next = "to stop these servers and recover what is left of all tablets, add --allow-serving";
-            return Some(not_recoverable(name, why, next.into()));
+            return Some(not_recoverable(name, reason, next.into()));
         }
         None
     }
 }
 
-fn listed(numbers: &BTreeSet<MemberNo>) -> String {
+fn list_numbers(numbers: &BTreeSet<MemberNo>) -> String {
     numbers.iter().map(|number| format!("No.{number}")).collect::<Vec<_>>().join(", ")
 }
 
@@ -253,14 +257,14 @@ pub fn stop_survivors(
             )
         }));
     }
-    let it = if stopped.len() == 1 { "it is" } else { "they are" };
+    let subject = if stopped.len() == 1 { "it is" } else { "they are" };
     plan.impact.push(format!(
-        "{} cannot serve without a majority; {it} stopped so that the data can be read",
-        listed(&survivors.running)
+        "{} cannot serve without a majority; {subject} stopped so that the data can be read",
+        list_numbers(&survivors.running)
     ));
     plan.impact.push("a second plan then says what is lost, before anything else changes".into());
-    plan.undo = words_about(inventory, "start", stopped.iter()).unwrap_or_else(|| "not needed".into());
-    plan.steps = steps.numbered();
+    plan.undo = command_for_nodes(inventory, "start", stopped.iter()).unwrap_or_else(|| "not needed".into());
+    plan.steps = steps.into_numbered();
     plan.check_or_confirm(inventory, observed)
 }
 

@@ -6,7 +6,7 @@
 use dkc_base::ids::ClusterName;
 use dkc_cluster::meta::{HOLDER_SILENT_MS, MembershipOperation, OperationId};
 
-use super::membership_lock::{HolderState, left_words, ways};
+use super::membership_lock::{HolderState, describe_abandoned, resume_or_abort_advice};
 use super::{ClusterAction, Lock, Refusal};
 use crate::error_ids;
 use crate::problem::ProblemKind;
@@ -20,12 +20,14 @@ pub(super) fn refusal(
 ) -> Refusal {
     let (MembershipOperation { holder, what, .. }, state) = (running, facts.holder_state());
     let text = match state {
-        HolderState::Silent { for_ms } => format!("not finished: {}", left_words(what, holder, for_ms)),
+        HolderState::Silent { for_ms } => {
+            format!("not finished: {}", describe_abandoned(what, holder, for_ms))
+        }
         HolderState::Lives | HolderState::Unknown => format!("{holder} is running '{what}' on {cluster}"),
     };
     let if_own = format!("or, if it was yours: resume, or ring abortmerge -n {cluster}");
     Refusal::new(error_ids::OPERATION_RUNS, text).of_kind(ProblemKind::Stale).advise(match state {
-        HolderState::Silent { .. } => ways(what, cluster).into(),
+        HolderState::Silent { .. } => resume_or_abort_advice(what, cluster).into(),
         HolderState::Lives => vec![
             "wait for it".into(),
             format!(
@@ -51,16 +53,16 @@ pub(super) fn take_over(
     lock: &Lock,
 ) -> [ClusterAction; 2] {
     let MembershipOperation { id, holder, what } = running.clone();
-    let (new, ours) = (lock.id, lock.holder.clone());
+    let (new, own_holder) = (lock.id, lock.holder.clone());
     [
         ClusterAction::TakeOver { id, holder },
-        ClusterAction::BeginOperation { cluster: cluster.clone(), id: new, holder: ours, what },
+        ClusterAction::BeginOperation { cluster: cluster.clone(), id: new, holder: own_holder, what },
     ]
 }
 
 /// Returns how `holder` may continue the running operation, or `None` if another operator may still be
 /// working on it.
-pub(super) fn goes_on(
+pub(super) fn continuation(
     facts: &RingFacts<'_>,
     running: &MembershipOperation,
     holder: &str,

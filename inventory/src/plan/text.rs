@@ -64,7 +64,7 @@ impl Plan {
 
     /// Returns the risk class for the plan's header. Several kinds of plan share each [`Danger`], so the
     /// steps decide the wording.
-    fn class_words(&self) -> &'static str {
+    fn risk_class(&self) -> &'static str {
         match (self.danger, self.loss()) {
             (Danger::Disruptive, _) if self.is_merge() => "online (data moves, the cluster keeps serving)",
             (Danger::LosesData, Loss::Redundancy) => "reduces redundancy",
@@ -158,7 +158,7 @@ impl Plan {
             "plan {}: {}\n  inventory: generation {generation}\n  ring:      {ring}\n  class:     {}\n",
             self.operation,
             self.command,
-            self.class_words()
+            self.risk_class()
         )
     }
 
@@ -193,7 +193,7 @@ fn write_grouped<'a>(out: &mut String, steps: impl Iterator<Item = &'a Step>) {
     let mut groups: Vec<(Vec<String>, Vec<&HostAddress>)> = Vec::new();
     let steps: Vec<&Step> = steps.collect();
     for of_host in steps.chunk_by(|a, b| a.host == b.host) {
-        let done: Vec<String> = of_host.iter().map(|step| words_of_any(step)).collect();
+        let done: Vec<String> = of_host.iter().map(|step| generic_description(step)).collect();
         match groups.iter_mut().find(|(same, _)| *same == done) {
             Some((_, hosts)) => hosts.push(&of_host[0].host),
             None => groups.push((done, vec![&of_host[0].host])),
@@ -212,18 +212,18 @@ fn write_group(out: &mut String, done: &[String], hosts: &[&HostAddress]) {
     let named: Vec<&str> = hosts.iter().take(HOSTS_NAMED_MAX).map(|host| host.as_str()).collect();
     let last = hosts.last().map(|host| host.as_str()).unwrap_or_default();
     let _ = writeln!(out, "    {} … {last}     (each step: --long)", named.join(", "));
-    for words in done {
-        let _ = write!(out, "          on {} hosts: {words}", hosts.len());
+    for text in done {
+        let _ = write!(out, "          on {} hosts: {text}", hosts.len());
     }
 }
 
 /// Returns a step's description and diff, with the node's name replaced by [`ANY_NODE`].
-pub(super) fn words_of_any(step: &Step) -> String {
-    let mut words = format!("{}\n", step.action.words());
-    write_diff(&mut words, &step.action);
+pub(super) fn generic_description(step: &Step) -> String {
+    let mut text = format!("{}\n", step.action.words());
+    write_diff(&mut text, &step.action);
     match &step.node {
-        Some(node) => words.replace(&node.to_string(), ANY_NODE),
-        None => words,
+        Some(node) => text.replace(&node.to_string(), ANY_NODE),
+        None => text,
     }
 }
 

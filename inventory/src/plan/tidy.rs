@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use dkc_base::ids::HostAddress;
 
 use super::forecast::Draft;
-use super::steps::{Phase, Steps, places};
+use super::steps::{Phase, Steps, nodes_with_facts};
 use super::{Danger, HostAction, Operation, Plan};
 use crate::model::Inventory;
 use crate::observed::ObservedState;
@@ -23,7 +23,7 @@ pub fn remove_leftovers(
     let removed: Vec<_> = inventory.clusters.keys().flat_map(|name| inventory.removed_of(name)).collect();
     let mut plan = Draft::new(inventory, operation, Danger::LosesData);
     let mut steps = Steps::default();
-    for place in places(inventory, observed, &removed, &mut Vec::new()) {
+    for place in nodes_with_facts(inventory, observed, &removed, &mut Vec::new()) {
         let view = place.view();
         let Some(uuid) = inventory.uuid_of(&place.node) else { continue };
         if hosts.contains(&place.host) && view.marker == Some(uuid) && !view.is_running() {
@@ -31,7 +31,7 @@ pub fn remove_leftovers(
             steps.host(Phase::Remove, &place.host, action);
         }
     }
-    plan.steps = steps.numbered();
+    plan.steps = steps.into_numbered();
     plan.confirm = Some(format!("removed@g{}", inventory.generation));
     plan.undo = "none".into();
     plan.check_or_confirm(inventory, observed)

@@ -21,8 +21,8 @@ pub(super) fn timeouts_refusal(
 ) -> Option<Refusal> {
     let changes: Vec<(Parameters, Parameters)> = changes.collect();
     let pairs = changes.iter().flat_map(|(old, _)| changes.iter().map(move |(_, new)| (old, new)));
-    let why = pairs.filter_map(|(old, new)| old.check_beside(new).err()).next()?;
-    let what = format!("{name} cannot restart one server at a time with these timeouts: {why}");
+    let cause = pairs.filter_map(|(old, new)| old.check_beside(new).err()).next()?;
+    let what = format!("{name} cannot restart one server at a time with these timeouts: {cause}");
     let reason = "an old leader could answer a read with stale data after a new one is elected";
     let in_two_steps = "apply the change in two steps: to raise them, election_timeout_max_ms first; to \
                         lower them, election_timeout_min_ms first";

@@ -17,10 +17,10 @@ use dkc_cluster::meta::TokenView;
 use super::authority::{AuthorityView, issue_certificate, replaced_authorities};
 use super::forecast::Draft;
 use super::header::{endpoints, ring_version};
-use super::revoke_access::take_back_steps;
+use super::revoke_access::revocation_steps;
 use super::ring_rules::require_ring;
 use super::start::is_running;
-use super::steps::{ObservedNode, Phase, Steps, places};
+use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::{
     AuthorityStep, ClusterAction, Danger, HostAction, Operation, Plan, PlanRefusals, Refusal, Target,
     UNREGISTERED,
@@ -98,10 +98,10 @@ pub fn rotate(
     Target::Servers { cluster: name.clone(), numbers: Vec::new() }.nodes(inventory)?;
     let nodes = inventory.nodes_of(name);
     let mut refusals = Vec::new();
-    let places = places(inventory, observed, &nodes, &mut refusals);
+    let observed_nodes = nodes_with_facts(inventory, observed, &nodes, &mut refusals);
     PlanRefusals::unless_empty(refusals)?;
     let (installed, others): (Vec<ObservedNode<'_>>, Vec<ObservedNode<'_>>) =
-        places.into_iter().partition(|place| place.facts.node(&place.node).exists);
+        observed_nodes.into_iter().partition(|place| place.facts.node(&place.node).exists);
     if installed.is_empty() {
         let refusal = |place: ObservedNode<'_>| Refusal::not_installed(&place.host, &place.node);
         PlanRefusals::unless_empty(others.into_iter().map(refusal).collect())?;
@@ -112,20 +112,20 @@ pub fn rotate(
     }
     PlanRefusals::unless_empty(replaced_authorities(inventory, observed, &request.authorities))?;
 
-    let mut turns = RotationBuilder { inventory, places: &installed, steps: Steps::default(), turn: 0 };
+    let mut builder = RotationBuilder { inventory, nodes: &installed, steps: Steps::default(), next_turn: 0 };
     if request.ca {
-        turns.authority(name)
+        builder.authority(name)
     } else {
-        turns.leaves()
+        builder.leaves()
     }
     for place in &installed {
-        let phase = Phase::Turn(turns.turn);
-        take_back_steps(&mut turns.steps, phase, (inventory, observed), &request.operation, place);
+        let phase = Phase::Sequential(builder.next_turn);
+        revocation_steps(&mut builder.steps, phase, (inventory, observed), &request.operation, place);
     }
     let danger = if request.ca { Danger::Disruptive } else { Danger::Reversible };
     let mut plan = Draft::new(inventory, &request.operation, danger);
     plan.ring_version = ring_version(observed, &nodes);
-    plan.steps = turns.steps.numbered();
+    plan.steps = builder.steps.into_numbered();
     plan.impact = impact(request, &nodes, &installed);
     if request.ca {
         plan.impact.extend(left_out(inventory, observed, name));
@@ -146,9 +146,9 @@ pub fn rotate(
 /// Refuses a node that runs the first release. That program reads its key from a separate file, where it
 /// would find the old key. The key would not match the new certificate, so the node could not start again.
 fn cannot_read_key(place: &ObservedNode<'_>) -> Option<Refusal> {
-    let what = "a key stored in the certificate file".to_owned();
+    let text = "a key stored in the certificate file".to_owned();
     let (host, node) = (place.host.clone(), place.node.clone());
-    (!place.facts.node(&node).takes_certificates()).then_some(Refusal::program_too_old(&host, &node, &what))
+    (!place.facts.node(&node).takes_certificates()).then_some(Refusal::program_too_old(&host, &node, &text))
 }
 
 fn impact(request: &RotateRequest, nodes: &[NodeName], installed: &[ObservedNode<'_>]) -> Vec<String> {
@@ -194,9 +194,9 @@ fn left_out(inventory: &Inventory, observed: &ObservedState, name: &ClusterName)
 /// next.
 struct RotationBuilder<'a> {
     inventory: &'a Inventory,
-    places: &'a [ObservedNode<'a>],
+    nodes: &'a [ObservedNode<'a>],
     steps: Steps,
-    turn: usize,
+    next_turn: usize,
 }
 
 impl RotationBuilder<'_> {
@@ -218,41 +218,45 @@ impl RotationBuilder<'_> {
     }
 
     fn each(&mut self, action: impl Fn(&ObservedNode<'_>) -> HostAction) {
-        for place in self.places {
-            self.steps.node(Phase::Turn(self.turn), place, action(place));
+        for place in self.nodes {
+            self.steps.node(Phase::Sequential(self.next_turn), place, action(place));
         }
-        self.turn += 1;
+        self.next_turn += 1;
     }
 
     fn issue(&mut self) {
-        for place in self.places {
+        for place in self.nodes {
             let Some(uuid) = self.inventory.uuid_of(&place.node) else { continue };
-            self.steps.node(Phase::Turn(self.turn), place, issue_certificate(self.inventory, place, uuid));
+            self.steps.node(
+                Phase::Sequential(self.next_turn),
+                place,
+                issue_certificate(self.inventory, place, uuid),
+            );
         }
-        self.turn += 1;
+        self.next_turn += 1;
     }
 
     /// Makes the running nodes reload their certificates. A stopped node reads them when it starts.
     fn reload(&mut self) {
-        for place in self.places.iter().filter(|place| is_running(place)) {
+        for place in self.nodes.iter().filter(|place| is_running(place)) {
             self.steps.node(
-                Phase::Turn(self.turn),
+                Phase::Sequential(self.next_turn),
                 place,
                 HostAction::ReloadCertificates { dir: place.dir() },
             );
         }
-        self.turn += 1;
+        self.next_turn += 1;
     }
 
     /// Adds one stage of the authority's rotation. It runs on the operator's machine but is listed under the
     /// first host.
     fn rotate(&mut self, cluster: &ClusterName, step: AuthorityStep) {
-        if let Some(place) = self.places.first() {
+        if let Some(place) = self.nodes.first() {
             let (root, cluster) = (place.facts.root.clone(), cluster.clone());
             let action = HostAction::RotateAuthority { root, cluster, step };
-            self.steps.host(Phase::Turn(self.turn), &place.host, action);
+            self.steps.host(Phase::Sequential(self.next_turn), &place.host, action);
         }
-        self.turn += 1;
+        self.next_turn += 1;
     }
 }
 
@@ -272,7 +276,7 @@ pub fn revoke(
     let facts = require_ring(inventory, observed, name)?;
     let mut plan = Draft::new(inventory, &request.operation, Danger::Disruptive);
     plan.ring_version = Some(facts.view.ring.version);
-    let token = living_token(inventory, observed, name, uuid);
+    let token = valid_token(inventory, observed, name, uuid);
     let mut builder =
         RevocationBuilder { inventory, observed, request, uuid, id, plan, steps: Steps::default() };
     if !facts.view.revoked.contains_key(&uuid) {
@@ -290,7 +294,7 @@ pub fn revoke(
         builder.revoke_in_partner(partner);
     }
     let RevocationBuilder { mut plan, steps, .. } = builder;
-    plan.steps = steps.numbered();
+    plan.steps = steps.into_numbered();
     if plan.steps.is_empty() {
         return plan.check(inventory, observed);
     }
@@ -359,7 +363,7 @@ impl RevocationBuilder<'_> {
     }
 
     fn step(&mut self, cluster: &ClusterName, action: ClusterAction) {
-        self.steps.ring(Phase::Finish, endpoints(self.inventory, self.observed, cluster), action);
+        self.steps.cluster_action(Phase::Finish, endpoints(self.inventory, self.observed, cluster), action);
     }
 }
 
@@ -393,7 +397,7 @@ fn revocation_undo(inventory: &Inventory, id: SlaveId, has_valid_token: bool) ->
 }
 
 /// Returns the token with which the slave joined, if that token can still enrol other slaves.
-fn living_token(
+fn valid_token(
     inventory: &Inventory,
     observed: &ObservedState,
     cluster: &ClusterName,
@@ -412,17 +416,18 @@ fn identity_of(
     cluster: &ClusterName,
     named: NamedSlave,
 ) -> Option<(NodeUuid, SlaveId)> {
-    let is_meant = |id: SlaveId, uuid: NodeUuid| match named {
+    let is_selected = |id: SlaveId, uuid: NodeUuid| match named {
         NamedSlave::Id(wanted) => id == wanted,
         NamedSlave::Identity(wanted) => uuid == wanted,
     };
-    if let Some((id, slave)) = inventory.slaves.iter().find(|(id, slave)| is_meant(**id, slave.node_uuid)) {
+    if let Some((id, slave)) = inventory.slaves.iter().find(|(id, slave)| is_selected(**id, slave.node_uuid))
+    {
         let partner = RingFacts::of(inventory, observed, cluster).and_then(|facts| facts.partner(inventory));
         return (slave.cluster == *cluster || partner == Some(&slave.cluster))
             .then_some((slave.node_uuid, *id));
     }
     let enrolled = tokens(inventory, observed, cluster).map(|view| view.enrolled).unwrap_or_default();
-    let joined = enrolled.into_iter().find(|(uuid, slave)| is_meant(slave.id, *uuid));
+    let joined = enrolled.into_iter().find(|(uuid, slave)| is_selected(slave.id, *uuid));
     joined.map(|(uuid, slave)| (uuid, slave.id)).or(match named {
         NamedSlave::Id(_) => None,
         NamedSlave::Identity(uuid) => Some((uuid, UNREGISTERED)),

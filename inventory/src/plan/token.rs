@@ -8,7 +8,7 @@ use dkc_cluster::feed::is_link;
 use dkc_cluster::meta::{NewToken, TokenEnd};
 use dkc_cluster::token::TokenId;
 
-use super::backup::{one_step, serving};
+use super::backup::{one_step, serving_ring};
 use super::forecast::Draft;
 use super::{ClusterAction, Danger, Operation, Plan, PlanRefusals, Refusal};
 use crate::edit::counted;
@@ -50,7 +50,7 @@ pub fn issue_token(
     request: &IssueTokenRequest,
 ) -> Result<Plan, PlanRefusals> {
     let (cluster, token) = (&request.cluster, &request.token);
-    let facts = serving(inventory, observed, cluster)?;
+    let facts = serving_ring(inventory, observed, cluster)?;
     let mut plan = Draft::new(inventory, &request.operation, Danger::Reversible);
     plan.ring_version = Some(facts.view.ring.version);
     let namespaces: Vec<String> = token.namespaces.iter().map(ToString::to_string).collect();
@@ -70,7 +70,8 @@ pub fn issue_token(
     }
     for (id, slave) in inventory.slaves.iter().filter(|(_, slave)| slave.cluster == *cluster) {
         let others = slave.pairs.iter().filter(|pair| !token.namespaces.contains(&pair.namespace));
-        if let Some(shared) = others.flat_map(Pair::other_databases).find(|it| token.namespaces.contains(it))
+        if let Some(shared) =
+            others.flat_map(Pair::other_databases).find(|namespace| token.namespaces.contains(namespace))
         {
             plan.impact.push(format!(
                 "{shared} is a Redis database of slave {id}, until the next deploy takes it away"
@@ -89,7 +90,7 @@ pub fn revoke_token(
     request: &RevokeTokenRequest,
 ) -> Result<Plan, PlanRefusals> {
     let (cluster, id) = (&request.cluster, request.id);
-    let facts = serving(inventory, observed, cluster)?;
+    let facts = serving_ring(inventory, observed, cluster)?;
     let known = tokens(inventory, observed, cluster).map(|view| view.tokens).unwrap_or_default();
     let Some(token) = known.iter().find(|token| token.id == id) else {
         let known = known.iter().filter(|token| token.end.is_none()).map(|token| token.id.to_string());

@@ -15,9 +15,9 @@ use std::collections::BTreeMap;
 use dkc_base::ids::ClusterName;
 use dkc_cluster::config::Vocabulary;
 use dkc_cluster::versions::{DiskFormats, ProgramVersions, STATE_FORMAT_TREES};
-use goal::Goal;
+use goal::TargetProgram;
 
-use super::cluster_state::{is_up, members_up, tolerated};
+use super::cluster_state::{is_up, members_up, tolerated_failures};
 use super::deploy::{config_step, host_refusals};
 use super::forecast::Draft;
 use super::gate::Gate;
@@ -25,7 +25,7 @@ use super::header::ring_version;
 use super::restart::{meta_leader_last, stop_action};
 use super::staleness::divergence_refusals;
 use super::start::{is_running, start_action, start_refusals};
-use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, places};
+use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, nodes_with_facts};
 use super::timeouts::{timeouts, timeouts_refusal};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Program, Target};
 use crate::model::Inventory;
@@ -84,46 +84,49 @@ pub fn upgrade(
     let mut nodes = inventory.nodes_of(name);
     nodes.retain(|node| node.is_server() || !request.without_slaves);
     let mut refusals = divergence_refusals(inventory, observed, &nodes);
-    let places = places(inventory, observed, &nodes, &mut refusals);
+    let observed_nodes = nodes_with_facts(inventory, observed, &nodes, &mut refusals);
     let mut plan = Draft::new(inventory, &request.operation, Danger::Disruptive);
     if request.allow_silent {
         plan.impact = leave_out_silent(&mut refusals);
     }
     if let UpgradeTarget::Program { program, .. } = &request.to {
-        refusals.extend(host_refusals(program, &places));
+        refusals.extend(host_refusals(program, &observed_nodes));
     }
-    let goals = goal::of(name, &request.to, &places)?;
+    let goals = goal::target_programs(name, &request.to, &observed_nodes)?;
     let is_serving = !members_up(inventory, observed, name).is_empty();
-    let turn = |(place, goal)| NodeUpgrade::of(place, goal, is_serving, request);
-    let mut turns: Vec<NodeUpgrade<'_>> = places.into_iter().zip(goals).filter_map(turn).collect();
-    if turns.is_empty() {
+    let upgrade = |(place, target)| NodeUpgrade::new(place, target, is_serving, request);
+    let mut upgrades: Vec<NodeUpgrade<'_>> =
+        observed_nodes.into_iter().zip(goals).filter_map(upgrade).collect();
+    if upgrades.is_empty() {
         PlanRefusals::unless_empty(refusals)?;
         plan.undo = "not needed".into();
         return plan.check(inventory, observed);
     }
-    refusals.extend(refusals::of(inventory, observed, request, &turns));
-    order(inventory, observed, name, &mut turns);
-    for turn in turns.iter().filter(|turn| turn.is_started && !is_up(&turn.place.view())) {
-        refusals.extend(start_refusals(inventory, observed, &turn.place));
+    refusals.extend(refusals::all_refusals(inventory, observed, request, &upgrades));
+    order(inventory, observed, name, &mut upgrades);
+    for upgrade in upgrades.iter().filter(|upgrade| upgrade.is_started && !is_up(&upgrade.place.view())) {
+        refusals.extend(start_refusals(inventory, observed, &upgrade.place));
     }
-    let restarted = turns.iter().filter(|turn| turn.is_started && turn.place.node.is_server());
-    refusals.extend(timeouts_refusal(name, restarted.filter_map(|turn| timeouts(&turn.place)), true));
+    let restarted = upgrades.iter().filter(|upgrade| upgrade.is_started && upgrade.place.node.is_server());
+    refusals.extend(timeouts_refusal(name, restarted.filter_map(|upgrade| timeouts(&upgrade.place)), true));
     PlanRefusals::unless_empty(refusals).map_err(|refused| refused.or_without_silent(&request.operation))?;
 
-    let gate = gate(inventory, observed, name, &turns);
+    let gate = gate(inventory, observed, name, &upgrades);
     plan.ring_version = ring_version(observed, &nodes);
-    plan.impact.extend(impact(name, &turns));
-    plan.undo = undo(name, request, &turns);
-    let goals = turns.iter().filter_map(|turn| Some((turn.goal.digest.clone(), turn.goal.versions.clone()?)));
+    plan.impact.extend(impact(name, &upgrades));
+    plan.undo = undo(name, request, &upgrades);
+    let goals = upgrades
+        .iter()
+        .filter_map(|upgrade| Some((upgrade.target.digest.clone(), upgrade.target.versions.clone()?)));
     plan.inputs.programs = goals.collect();
-    plan.steps = steps(inventory, request, &turns, gate.as_ref());
+    plan.steps = steps(inventory, request, &upgrades, gate.as_ref());
     plan.check(inventory, observed)
 }
 
 /// The work that the upgrade has to do on one node.
 struct NodeUpgrade<'a> {
     place: ObservedNode<'a>,
-    goal: Goal,
+    target: TargetProgram,
     /// Whether the plan changes the node's program link.
     is_linked: bool,
     /// Whether the plan starts the node, after stopping it if it is running.
@@ -136,20 +139,20 @@ impl<'a> NodeUpgrade<'a> {
     /// A stopped node stays stopped, with two exceptions in a running cluster. A stopped server is started,
     /// because the cluster would otherwise lack it during every restart. A rollback also starts the slaves
     /// that it switches, because the newer program may have failed to start them.
-    fn of(
+    fn new(
         place: ObservedNode<'a>,
-        goal: Goal,
+        target: TargetProgram,
         is_serving: bool,
         request: &UpgradeRequest,
     ) -> Option<NodeUpgrade<'a>> {
         let view = place.view();
-        let is_linked = view.program.as_ref() != Some(&goal.digest);
+        let is_linked = view.program.as_ref() != Some(&target.digest);
         let runs = view.status.as_ref().and_then(|status| status.program.as_ref());
-        let runs_goal = runs.and_then(|program| program.digest.as_ref()) == Some(&goal.digest);
+        let runs_target = runs.and_then(|program| program.digest.as_ref()) == Some(&target.digest);
         let is_wanted = place.node.is_server() || (request.to == UpgradeTarget::Before && is_linked);
         // A node that keeps crashing or does not report its program is not running the target.
-        let is_started = if is_up(&view) { !runs_goal } else { is_serving && is_wanted };
-        (is_linked || is_started).then_some(NodeUpgrade { place, goal, is_linked, is_started })
+        let is_started = if is_up(&view) { !runs_target } else { is_serving && is_wanted };
+        (is_linked || is_started).then_some(NodeUpgrade { place, target, is_linked, is_started })
     }
 
     /// Returns whether this is a server that is not running, or that runs only between two crashes.
@@ -167,22 +170,27 @@ fn gate(
     inventory: &Inventory,
     observed: &ObservedState,
     name: &ClusterName,
-    turns: &[NodeUpgrade<'_>],
+    upgrades: &[NodeUpgrade<'_>],
 ) -> Option<Gate> {
-    let gate = Gate::of(inventory, observed, name)?;
-    let is_down = turns.iter().any(NodeUpgrade::is_server_down);
+    let gate = Gate::for_cluster(inventory, observed, name)?;
+    let is_down = upgrades.iter().any(NodeUpgrade::is_server_down);
     let copies = inventory.clusters.get(name)?.copies();
-    Some(if is_down { gate.at_least(tolerated(copies) as u32) } else { gate })
+    Some(if is_down { gate.at_least(tolerated_failures(copies) as u32) } else { gate })
 }
 
 /// Sorts the nodes: first the servers that are down, because the others need them, then those between two
 /// crashes, then the running servers, then the slaves. The meta group's leader is the last server, so that
 /// its leadership changes only once.
-fn order(inventory: &Inventory, observed: &ObservedState, name: &ClusterName, turns: &mut [NodeUpgrade<'_>]) {
-    meta_leader_last(inventory, observed, name, turns, |turn| &turn.place.node);
-    turns.sort_by_key(|turn| {
-        let runs = is_running(&turn.place);
-        (!turn.place.node.is_server(), runs && !turn.is_server_down(), runs && turn.is_server_down())
+fn order(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    name: &ClusterName,
+    upgrades: &mut [NodeUpgrade<'_>],
+) {
+    meta_leader_last(inventory, observed, name, upgrades, |upgrade| &upgrade.place.node);
+    upgrades.sort_by_key(|upgrade| {
+        let runs = is_running(&upgrade.place);
+        (!upgrade.place.node.is_server(), runs && !upgrade.is_server_down(), runs && upgrade.is_server_down())
     });
 }
 
@@ -191,48 +199,58 @@ fn order(inventory: &Inventory, observed: &ObservedState, name: &ClusterName, tu
 fn steps(
     inventory: &Inventory,
     request: &UpgradeRequest,
-    turns: &[NodeUpgrade<'_>],
+    upgrades: &[NodeUpgrade<'_>],
     gate: Option<&Gate>,
 ) -> Vec<super::Step> {
     let mut steps = Steps::default();
-    let hosts: BTreeMap<_, _> = turns.iter().map(|turn| (&turn.place.host, turn.place.facts)).collect();
+    let hosts: BTreeMap<_, _> =
+        upgrades.iter().map(|upgrade| (&upgrade.place.host, upgrade.place.facts)).collect();
     if let UpgradeTarget::Program { program, .. } = &request.to {
         for (host, facts) in hosts.iter().filter(|(_, facts)| !program.is_on(facts)) {
             steps.host(Phase::PrepareHosts, host, program.upload(facts));
         }
     }
-    for NodeUpgrade { place, goal, .. } in turns {
-        if let Some(write) = readable_config(inventory, place, goal) {
+    for NodeUpgrade { place, target, .. } in upgrades {
+        if let Some(write) = readable_config(inventory, place, target) {
             steps.node(Phase::InstallNodes, place, write);
         }
-        let check = HostAction::CheckProgram { dir: place.dir(), digest: goal.digest.clone() };
+        let check = HostAction::CheckProgram { dir: place.dir(), digest: target.digest.clone() };
         steps.node(Phase::InstallNodes, place, check);
     }
     let mut at = 0;
-    for (index, turn) in turns.iter().enumerate() {
-        turn_steps(&mut steps, Phase::Turn(at), request, turn);
+    for (index, upgrade) in upgrades.iter().enumerate() {
+        turn_steps(&mut steps, Phase::Sequential(at), request, upgrade);
         at += 1;
         // The cluster cannot pass the health check before all servers that are down have been started.
-        let is_next_down = turns.get(index + 1).is_some_and(|next| next.is_started && next.is_server_down());
-        if let Some(gate) = gate.filter(|_| turn.is_started && !is_next_down) {
+        let is_next_down =
+            upgrades.get(index + 1).is_some_and(|next| next.is_started && next.is_server_down());
+        if let Some(gate) = gate.filter(|_| upgrade.is_started && !is_next_down) {
             // Within a phase, only steps on the same host run in order. The health check after a slave runs
             // on a server's host, so it needs a phase of its own.
-            let phase = if turn.place.node.is_server() { Phase::Turn(at - 1) } else { Phase::Turn(at) };
-            gate.steps(&mut steps, phase, &turn.place);
+            let phase = if upgrade.place.node.is_server() {
+                Phase::Sequential(at - 1)
+            } else {
+                Phase::Sequential(at)
+            };
+            gate.steps(&mut steps, phase, &upgrade.place);
             at += 1;
         }
     }
     for (host, facts) in hosts {
         let root = facts.root.clone();
-        steps.host(Phase::Turn(at), host, HostAction::PrunePrograms { root, keep: PROGRAMS_KEPT });
+        steps.host(Phase::Sequential(at), host, HostAction::PrunePrograms { root, keep: PROGRAMS_KEPT });
     }
-    steps.numbered()
+    steps.into_numbered()
 }
 
 /// Returns the action that rewrites the configuration in the target program's vocabulary, if that program
 /// cannot read the current file. Newer programs can read the older vocabulary too.
-fn readable_config(inventory: &Inventory, place: &ObservedNode<'_>, goal: &Goal) -> Option<HostAction> {
-    let vocabulary = goal.versions.as_ref()?.vocabulary;
+fn readable_config(
+    inventory: &Inventory,
+    place: &ObservedNode<'_>,
+    target: &TargetProgram,
+) -> Option<HostAction> {
+    let vocabulary = target.versions.as_ref()?.vocabulary;
     let view = place.view();
     let is_read = view.config_text.as_ref().is_none_or(|text| vocabulary.reads(text));
     let config = render::node_config(inventory, &place.node).filter(|_| !is_read)?;
@@ -241,23 +259,23 @@ fn readable_config(inventory: &Inventory, place: &ObservedNode<'_>, goal: &Goal)
 
 /// Adds the steps for one node. The link changes while the node still serves, so the downtime is only one
 /// restart.
-fn turn_steps(steps: &mut Steps, phase: Phase, request: &UpgradeRequest, turn: &NodeUpgrade<'_>) {
-    let NodeUpgrade { place, goal, .. } = turn;
-    if turn.is_linked {
-        let (dir, digest) = (place.dir(), goal.digest.clone());
+fn turn_steps(steps: &mut Steps, phase: Phase, request: &UpgradeRequest, upgrade: &NodeUpgrade<'_>) {
+    let NodeUpgrade { place, target, .. } = upgrade;
+    if upgrade.is_linked {
+        let (dir, digest) = (place.dir(), target.digest.clone());
         let link = match request.to {
             UpgradeTarget::Before => HostAction::ReturnProgram { dir, digest },
             _ => HostAction::LinkProgram { dir, digest },
         };
         steps.node(phase, place, link);
     }
-    if !turn.is_started {
+    if !upgrade.is_started {
         return;
     }
-    if place.node.is_server() && !turn.is_server_down() {
+    if place.node.is_server() && !upgrade.is_server_down() {
         steps.node(phase, place, HostAction::PrepareStop { dir: place.dir() });
     }
-    if is_up(&turn.place.view()) {
+    if is_up(&upgrade.place.view()) {
         steps.node(phase, place, stop_action(place));
     }
     steps.node(phase, place, start_action(place));
@@ -265,46 +283,48 @@ fn turn_steps(steps: &mut Steps, phase: Phase, request: &UpgradeRequest, turn: &
 }
 
 /// Returns impact lines with each node's old and new program, and the effects on applications.
-fn impact(name: &ClusterName, turns: &[NodeUpgrade<'_>]) -> Vec<String> {
-    let mut lines: Vec<String> = turns.iter().map(from_to).collect();
-    let down = turns.iter().filter(|turn| turn.is_started && turn.is_server_down()).count();
-    if down > 1 {
+fn impact(name: &ClusterName, upgrades: &[NodeUpgrade<'_>]) -> Vec<String> {
+    let mut lines: Vec<String> = upgrades.iter().map(from_to).collect();
+    let down_count = upgrades.iter().filter(|upgrade| upgrade.is_started && upgrade.is_server_down()).count();
+    if down_count > 1 {
         lines.push(format!(
-            "{down} servers of {name} are down; they are started first, and the health check follows the last one"
+            "{down_count} servers of {name} are down; they are started first, and the health check follows the last one"
         ));
     }
-    let slaves = turns.iter().filter(|turn| turn.is_started && !turn.place.node.is_server());
-    let slaves: Vec<String> = slaves.map(|turn| turn.place.node.to_string()).collect();
+    let slaves = upgrades.iter().filter(|upgrade| upgrade.is_started && !upgrade.place.node.is_server());
+    let slaves: Vec<String> = slaves.map(|upgrade| upgrade.place.node.to_string()).collect();
     if !slaves.is_empty() {
         lines.push(format!("applications lose their connections to {} for a moment", slaves.join(", ")));
     }
     lines
 }
 
-fn from_to(turn: &NodeUpgrade<'_>) -> String {
-    let view = turn.place.view();
-    let told = view.status.as_ref().and_then(|status| status.program.as_ref());
+fn from_to(upgrade: &NodeUpgrade<'_>) -> String {
+    let view = upgrade.place.view();
+    let running_program = view.status.as_ref().and_then(|status| status.program.as_ref());
     let release = view.status.as_ref().map(|status| status.release.clone());
-    let digest = told.and_then(|program| program.digest.clone()).or(view.program.clone());
+    let digest = running_program.and_then(|program| program.digest.clone()).or(view.program.clone());
     let from = match (release, digest) {
         (Some(release), Some(digest)) => format!("{release} ({digest})"),
         (release, digest) => release.or(digest).unwrap_or_else(|| "no program".into()),
     };
-    let what = if turn.is_started { "" } else { ", at its next start" };
-    format!("{}: {from} -> {}{what}", turn.place.node, turn.goal)
+    let timing = if upgrade.is_started { "" } else { ", at its next start" };
+    format!("{}: {from} -> {}{timing}", upgrade.place.node, upgrade.target)
 }
 
-fn undo(name: &ClusterName, request: &UpgradeRequest, turns: &[NodeUpgrade<'_>]) -> String {
-    match (&request.to, turns.iter().find_map(|turn| turn.place.view().program)) {
+fn undo(name: &ClusterName, request: &UpgradeRequest, upgrades: &[NodeUpgrade<'_>]) -> String {
+    match (&request.to, upgrades.iter().find_map(|upgrade| upgrade.place.view().program)) {
         (UpgradeTarget::Before, Some(digest)) => format!("upgrade -n {name} --to {digest}"),
         _ => {
-            let back = format!("upgrade -n {name} --rollback");
-            match turns.iter().find_map(one_way) {
-                Some(RollbackLimit::AtOnce(why)) => {
-                    format!("none: {why}; first stop {name} and copy the directory of each server")
+            let rollback_command = format!("upgrade -n {name} --rollback");
+            match upgrades.iter().find_map(rollback_limit) {
+                Some(RollbackLimit::AtOnce(reason)) => {
+                    format!("none: {reason}; first stop {name} and copy the directory of each server")
                 }
-                Some(RollbackLimit::Later(why)) => format!("{back}; refused as soon as {why}"),
-                None => back,
+                Some(RollbackLimit::Later(reason)) => {
+                    format!("{rollback_command}; refused as soon as {reason}")
+                }
+                None => rollback_command,
             }
         }
     }
@@ -320,25 +340,25 @@ enum RollbackLimit {
 
 /// Returns whether and when the upgrade prevents a rollback of this server. That happens if the new program
 /// writes a disk format that the old one cannot read.
-fn one_way(turn: &NodeUpgrade<'_>) -> Option<RollbackLimit> {
-    let (view, new) = (turn.place.view(), turn.goal.versions.as_ref()?);
-    if !turn.is_linked || !turn.place.node.is_server() {
+fn rollback_limit(upgrade: &NodeUpgrade<'_>) -> Option<RollbackLimit> {
+    let (view, new) = (upgrade.place.view(), upgrade.target.versions.as_ref()?);
+    if !upgrade.is_linked || !upgrade.place.node.is_server() {
         return None;
     }
     let running = view.status.as_ref().and_then(|status| status.program.as_ref());
-    let old = turn.place.facts.program_versions.get(view.program.as_ref()?);
+    let old = upgrade.place.facts.program_versions.get(view.program.as_ref()?);
     let old = old.or(running.map(|program| &program.versions));
     let written = DiskFormats { state: new.state.newest, log: new.log.newest, meta: new.meta.newest };
     match old {
         Some(old) if old.state.newest < STATE_FORMAT_TREES && new.state.contains(STATE_FORMAT_TREES) => {
-            let when = "lists, hashes, sets, streams and large edited strings are converted once the last \
+            let timing = "lists, hashes, sets, streams and large edited strings are converted once the last \
                         server is upgraded, so take a backup first if you have any";
-            old.cannot_read(&written).map(|why| RollbackLimit::Later(format!("{why}; {when}")))
+            old.cannot_read(&written).map(|reason| RollbackLimit::Later(format!("{reason}; {timing}")))
         }
         Some(old) => old.cannot_read(&written).map(RollbackLimit::Later),
         None if view.reads == Some(Vocabulary::FIRST) => {
-            let why = ProgramVersions::first().cannot_read(&written)?;
-            Some(RollbackLimit::AtOnce(format!("when {} has started, {why}", turn.place.node)))
+            let reason = ProgramVersions::first().cannot_read(&written)?;
+            Some(RollbackLimit::AtOnce(format!("when {} has started, {reason}", upgrade.place.node)))
         }
         None => None,
     }

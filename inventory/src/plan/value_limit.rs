@@ -30,8 +30,8 @@ pub(super) fn value_limit_refusal(
     let highest = servers.iter().filter_map(|node| limit_of(inventory, observed, node)).max()?;
     if highest > wanted {
         let highest = Unit::Bytes.spell(highest);
-        let what = format!("value_max_bytes of {name} cannot be lowered from {highest}");
-        let refusal = Refusal::new(error_ids::FIXED, what).because("larger values may already be stored");
+        let message = format!("value_max_bytes of {name} cannot be lowered from {highest}");
+        let refusal = Refusal::new(error_ids::FIXED, message).because("larger values may already be stored");
         return Some(refusal.advise([format!("modify config -c {name} value_max_bytes={highest}")]));
     }
     // Once a server has the new limit, an earlier plan has made this check and its rollout must go on.
@@ -45,11 +45,11 @@ pub(super) fn value_limit_refusal(
     let is_installed = |node: &&NodeName| inventory.deployed_of(node).is_some();
     let unable =
         servers.iter().filter(is_installed).find(|node| !observed.node(node).is_some_and(is_able))?;
-    let what = format!(
+    let message = format!(
         "value_max_bytes of {name} cannot be raised while {unable} is down or runs an earlier release"
     );
     let advice = "keep the old value for now (undo), then start, replace or upgrade that server first";
-    Some(Refusal::new(error_ids::FIXED, what).because("replicas could diverge").advise([advice.into()]))
+    Some(Refusal::new(error_ids::FIXED, message).because("replicas could diverge").advise([advice.into()]))
 }
 
 /// Refuses to switch to an earlier release while a server's `value_max_bytes` differs from the inventory's.

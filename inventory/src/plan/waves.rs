@@ -30,10 +30,10 @@ pub(super) fn waves(ring: &RingMap, meta_voters: &[NodeId], servers: &[NodeId], 
     for (at, node) in servers.iter().enumerate() {
         let zone = ring.node(*node).and_then(|node| node.zone.as_deref());
         let groups = groups_of.remove(node).unwrap_or_default();
-        let takes_it = |wave: &&mut WaveBuilder<'_>| {
+        let has_capacity = |wave: &&mut WaveBuilder<'_>| {
             wave.zone == zone && wave.servers.len() < at_once && wave.groups.is_disjoint(&groups)
         };
-        match all.iter_mut().find(takes_it) {
+        match all.iter_mut().find(has_capacity) {
             Some(wave) => {
                 wave.groups.extend(groups);
                 wave.servers.push(at);

@@ -47,8 +47,8 @@ fn field(name: &str, value: impl Into<Document>) -> (String, Document) {
     (name.to_owned(), value.into())
 }
 
-fn flow(words: &[String]) -> Document {
-    Document::Flow(words.iter().map(|word| Document::Text(word.clone())).collect())
+fn flow(items: &[String]) -> Document {
+    Document::Flow(items.iter().map(|word| Document::Text(word.clone())).collect())
 }
 
 // Names that releases up to 0.2.0 made public.

@@ -7,7 +7,9 @@ use dkc_cluster::config::Pair;
 
 use super::{ShowOutput, field};
 use crate::document::Document;
-use crate::edit::{EditError, PROTECTED, ROTATING, known_cluster, known_slave, near_words, upstream_word};
+use crate::edit::{
+    EditError, PROTECTED, ROTATING, describe_read_options, known_cluster, known_slave, upstream_word,
+};
 use crate::model::{Inventory, Slave, this_machine};
 
 /// Selects the slaves that match all fields that are set.
@@ -193,5 +195,11 @@ fn options(pair: &Pair) -> Vec<String> {
     let upstream = pair.upstream.iter().map(|upstream| format!("upstream {}", upstream_word(upstream)));
     let rotating = pair.old_password_sha256.map(|_| ROTATING.to_owned());
     let emulation = pair.emulate.iter().map(|emulation| format!("emulates {emulation}"));
-    protected.into_iter().chain(rotating).chain(emulation).chain(upstream).chain(near_words(pair)).collect()
+    protected
+        .into_iter()
+        .chain(rotating)
+        .chain(emulation)
+        .chain(upstream)
+        .chain(describe_read_options(pair))
+        .collect()
 }

@@ -9,7 +9,7 @@ use dkc_cluster::ring::Node;
 use dkc_cluster::versions::{ProgramVersions, STATE_FORMAT_TREES};
 use dkc_cluster::wire::WIRE_VERSION_FEED;
 
-use super::disk_space::Room;
+use super::disk_space::DiskSpace;
 use super::quotas::Excess;
 use super::ring::{Ring, is_in_service};
 use super::{Formats, NodeState, Situation};
@@ -70,7 +70,7 @@ pub struct Assessment {
     /// The host and the zone that contain all members in service, if there are such.
     pub only: BTreeSet<Domain>,
     /// The nodes whose disk is full or nearly full.
-    pub short_of_room: BTreeMap<NodeName, Room>,
+    pub short_of_room: BTreeMap<NodeName, DiskSpace>,
     /// The servers whose next start would fail, because their program cannot read their disk. Each has the
     /// reason.
     pub unreadable: BTreeMap<NodeName, String>,
@@ -79,7 +79,7 @@ pub struct Assessment {
     /// The servers that are linked to each release.
     pub releases: BTreeMap<String, Vec<MemberNo>>,
     /// The nodes that return to an earlier release at their next start, each with that release.
-    pub going_back: BTreeMap<NodeName, String>,
+    pub rolling_back: BTreeMap<NodeName, String>,
     /// The namespaces that exceed their quota, or may do so.
     pub over_quota: BTreeMap<Namespace, Excess>,
     /// The continuous backups that can follow the cluster.
@@ -96,7 +96,7 @@ impl Assessment {
     pub(crate) fn mixed_releases(&self) -> Option<String> {
         let of_release = |(release, numbers): (&String, &Vec<MemberNo>)| match &numbers[..] {
             [_, _, _, _, ..] => format!("{release} on {} servers", numbers.len()),
-            few => format!("{release} on {}", crate::replicas::listed(few)),
+            nodes => format!("{release} on {}", crate::replicas::listed(nodes)),
         };
         (self.releases.len() > 1).then(|| self.releases.iter().map(of_release).collect::<Vec<_>>().join("; "))
     }
@@ -106,45 +106,45 @@ impl Situation {
     /// Measures the situation. `used_bytes` is the space that a plan has taken on each host since it was
     /// observed.
     pub fn assess(&self, used_bytes: &BTreeMap<HostAddress, u64>) -> Assessment {
-        let mut it = self.ring.as_ref().map(of_ring).unwrap_or_default();
+        let mut assessment = self.ring.as_ref().map(of_ring).unwrap_or_default();
         let mut digests = BTreeSet::from_iter(&self.observed_programs);
         for (name, node) in self.nodes.iter().filter(|(_, node)| node.is_installed) {
-            let room = room(node, used_bytes.get(&node.host).copied().unwrap_or(0));
-            let room = room.filter(|room| room.left_bytes().is_none() || room.filling().is_some());
-            it.short_of_room.extend(room.map(|room| (name.clone(), room)));
+            let space = disk_space(node, used_bytes.get(&node.host).copied().unwrap_or(0));
+            let space = space.filter(|space| space.left_bytes().is_none() || space.left_if_low().is_some());
+            assessment.short_of_room.extend(space.map(|space| (name.clone(), space)));
             digests.extend(node.running.iter().chain(&node.linked));
-            self.assess_program(name, node, &mut it);
+            self.assess_program(name, node, &mut assessment);
         }
         let mut digests = Vec::from_iter(digests);
         // The reason names a new program first.
         digests.sort_by_key(|digest| self.observed_programs.contains(*digest));
         let programs = || digests.iter().filter_map(|digest| self.programs.get(*digest));
-        it.wire_conflict =
+        assessment.wire_conflict =
             programs().find_map(|one| programs().find_map(|other| one.cannot_speak_with(other)));
-        it.over_quota = self.quotas.exceeded(self.has_trees());
+        assessment.over_quota = self.quotas.over_quota(self.has_trees());
         if self.has_feed() {
-            it.followers.clone_from(&self.followers);
+            assessment.followers.clone_from(&self.followers);
         }
-        it
+        assessment
     }
 
-    fn assess_program(&self, name: &NodeName, node: &NodeState, it: &mut Assessment) {
+    fn assess_program(&self, name: &NodeName, node: &NodeState, assessment: &mut Assessment) {
         let Some(linked) = self.versions(&node.linked) else { return };
-        let why = match &node.formats {
+        let reason = match &node.formats {
             Formats::Any => None,
             Formats::Reported(formats) => linked.cannot_read(formats),
-            Formats::AtMost(formats) => {
-                linked.cannot_read(formats).map(|why| why.replacen(" has format ", " may have format ", 1))
-            }
+            Formats::AtMost(formats) => linked
+                .cannot_read(formats)
+                .map(|reason| reason.replacen(" has format ", " may have format ", 1)),
         };
-        it.unreadable.extend(why.map(|why| (name.clone(), why)));
+        assessment.unreadable.extend(reason.map(|reason| (name.clone(), reason)));
         if self.versions(&node.running).is_some_and(|running| linked.wire.newest < running.wire.newest) {
-            it.going_back.insert(name.clone(), linked.release.clone());
+            assessment.rolling_back.insert(name.clone(), linked.release.clone());
         }
         if let NodeName::Server(_, number) = name {
-            match it.releases.get_mut(&linked.release) {
+            match assessment.releases.get_mut(&linked.release) {
                 Some(numbers) => numbers.push(*number),
-                None => _ = it.releases.insert(linked.release.clone(), vec![*number]),
+                None => _ = assessment.releases.insert(linked.release.clone(), vec![*number]),
             }
         }
     }
@@ -152,19 +152,23 @@ impl Situation {
     /// Returns whether the cluster accepts writes as a primary, and can report them to followers.
     fn has_feed(&self) -> bool {
         let is_primary = self.pairing.as_ref().is_none_or(|(role, _)| *role == ClusterRole::Primary);
-        self.ring.is_some() && is_primary && self.all_servers_speak(WIRE_VERSION_FEED)
+        self.ring.is_some() && is_primary && self.all_servers_support(WIRE_VERSION_FEED)
     }
 
     /// Returns whether no server is known to run a program without this wire version.
-    pub fn all_servers_speak(&self, version: u8) -> bool {
+    pub fn all_servers_support(&self, version: u8) -> bool {
         let servers = self.nodes.values().filter(|node| node.node_id.is_some());
-        servers.filter_map(|node| self.versions(&node.running)).all(|it| it.wire.newest >= version.into())
+        servers
+            .filter_map(|node| self.versions(&node.running))
+            .all(|assessment| assessment.wire.newest >= version.into())
     }
 
     /// Returns whether no server is known to run, or to start with, a program that cannot store trees.
     pub(super) fn has_trees(&self) -> bool {
         let servers = self.nodes.values().filter(|node| node.node_id.is_some());
-        let mut programs = servers.filter_map(|it| self.versions(&it.running).or(self.versions(&it.linked)));
+        let mut programs = servers.filter_map(|assessment| {
+            self.versions(&assessment.running).or(self.versions(&assessment.linked))
+        });
         programs.all(|program| program.state.newest >= STATE_FORMAT_TREES)
     }
 
@@ -173,9 +177,9 @@ impl Situation {
     }
 }
 
-fn room(node: &NodeState, used_bytes: u64) -> Option<Room> {
+fn disk_space(node: &NodeState, used_bytes: u64) -> Option<DiskSpace> {
     let NodeState { free_bytes, reserve_bytes, stored_bytes, .. } = *node;
-    Some(Room { free_bytes: free_bytes?, used_bytes, reserve_bytes, stored_bytes })
+    Some(DiskSpace { free_bytes: free_bytes?, used_bytes, reserve_bytes, stored_bytes })
 }
 
 fn of_ring(ring: &Ring) -> Assessment {
@@ -183,7 +187,7 @@ fn of_ring(ring: &Ring) -> Assessment {
     let quorums = ring.quorums(&can_write);
     let in_service: Vec<&Node> = map.nodes.iter().filter(|node| is_in_service(node)).collect();
     let down = in_service.iter().filter(|node| !ring.up.contains(&node.node_id));
-    let mut it = Assessment {
+    let mut assessment = Assessment {
         members: map.nodes.len(),
         in_service: in_service.len(),
         running: map.nodes.iter().filter(|node| ring.up.contains(&node.node_id)).count(),
@@ -200,17 +204,17 @@ fn of_ring(ring: &Ring) -> Assessment {
     };
     let host_of = |node: &Node| Some(Domain::Host(node.address.host.clone()));
     let zone_of = |node: &Node| node.zone.clone().map(Domain::Zone);
-    it.hosts = BTreeSet::from_iter(in_service.iter().map(|node| host_of(node))).len();
-    it.zones =
+    assessment.hosts = BTreeSet::from_iter(in_service.iter().map(|node| host_of(node))).len();
+    assessment.zones =
         BTreeSet::from_iter(in_service.iter().map(|node| zone_of(node).or_else(|| host_of(node)))).len();
     for domain_of in [host_of, zone_of] {
-        if it.tolerates > Some(0) {
-            it.critical.extend(quorums.critical(domain_of));
+        if assessment.tolerates > Some(0) {
+            assessment.critical.extend(quorums.critical(domain_of));
         }
         let first = in_service.first().and_then(|node| domain_of(node));
-        it.only.extend(
+        assessment.only.extend(
             first.filter(|first| in_service.iter().all(|node| domain_of(node).as_ref() == Some(first))),
         );
     }
-    it
+    assessment
 }

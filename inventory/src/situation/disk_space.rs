@@ -2,7 +2,7 @@
 
 /// The disk space of one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Room {
+pub struct DiskSpace {
     /// The host's free space when it was observed.
     pub free_bytes: u64,
     /// The part of it that a plan has used up since.
@@ -13,7 +13,7 @@ pub struct Room {
     pub stored_bytes: u64,
 }
 
-impl Room {
+impl DiskSpace {
     /// Returns the free space that the host must have had when it was observed.
     pub fn needed_bytes(&self) -> u64 {
         self.used_bytes.saturating_add(self.reserve_bytes)
@@ -25,7 +25,7 @@ impl Room {
     }
 
     /// Returns the space for more data if the server's state can grow by less than a quarter.
-    pub fn filling(&self) -> Option<u64> {
+    pub fn left_if_low(&self) -> Option<u64> {
         self.left_bytes().filter(|left| *left < self.stored_bytes / 4)
     }
 }

@@ -13,14 +13,14 @@ mod ring;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use assessment::{Assessment, Domain};
-pub use disk_space::Room;
+pub use disk_space::DiskSpace;
 use dkc_base::ids::{ClusterName, HostAddress, MemberNo, NodeId};
 use dkc_cluster::config::Vocabulary;
 use dkc_cluster::control::StateSize;
 use dkc_cluster::feed::{ClusterRole, ConsumerKind, LAG_WARNING_MS};
 use dkc_cluster::versions::{DiskFormats, ProgramVersions};
 pub use quotas::{Cause, Excess, Growth};
-pub(crate) use quotas::{Quotas, raised};
+pub(crate) use quotas::{Quotas, raised_quotas};
 pub(crate) use ring::Ring;
 
 use crate::model::{Inventory, NodeName};
@@ -81,25 +81,26 @@ pub(crate) enum Formats {
 
 impl Situation {
     /// Describes a cluster as it was observed.
-    pub fn of(
+    pub fn from_observed(
         inventory: &Inventory,
         observed: &ObservedState,
         cluster: &ClusterName,
         facts: Option<&RingFacts<'_>>,
     ) -> Situation {
         let follows = facts.iter().flat_map(|facts| facts.consumers());
-        let follows = follows.filter(|it| it.kind == ConsumerKind::Backup && it.silent_ms <= LAG_WARNING_MS);
+        let follows =
+            follows.filter(|item| item.kind == ConsumerKind::Backup && item.silent_ms <= LAG_WARNING_MS);
         let mut situation = Situation {
-            ring: facts.map(|facts| Ring::reported(inventory, observed, cluster, facts)),
+            ring: facts.map(|facts| Ring::from_reports(inventory, observed, cluster, facts)),
             nodes: BTreeMap::new(),
             programs: BTreeMap::new(),
             observed_programs: BTreeSet::new(),
-            quotas: facts.map(Quotas::reported).unwrap_or_default(),
+            quotas: facts.map(Quotas::from_reports).unwrap_or_default(),
             followers: follows.map(|consumer| consumer.name.clone()).collect(),
-            pairing: facts.and_then(RingFacts::standby).map(|it| (it.role, it.partner.clone())),
+            pairing: facts.and_then(RingFacts::standby).map(|item| (item.role, item.partner.clone())),
         };
         let servers = inventory.clusters.get(cluster).into_iter().flat_map(|found| &found.servers);
-        let node_ids: BTreeMap<MemberNo, NodeId> = servers.map(|it| (it.number, it.node_id)).collect();
+        let node_ids: BTreeMap<MemberNo, NodeId> = servers.map(|item| (item.number, item.node_id)).collect();
         for node in inventory.nodes_of(cluster) {
             let Some(host) = inventory.host_of(&node) else { continue };
             let Some(facts) = observed.facts(&host) else { continue };
@@ -133,7 +134,8 @@ impl Situation {
         }
         // Only the first release cannot report its versions, but neither can a program that is missing.
         let is_first = view.reads == Some(Vocabulary::FIRST) && running.is_none();
-        if let Some(linked) = view.program.as_ref().filter(|it| is_first && facts.programs.contains_key(*it))
+        if let Some(linked) =
+            view.program.as_ref().filter(|item| is_first && facts.programs.contains_key(*item))
         {
             self.programs.entry(linked.clone()).or_insert_with(ProgramVersions::first);
         }
@@ -146,7 +148,7 @@ impl Situation {
         facts: &HostFacts,
         view: &NodeView,
     ) -> NodeState {
-        let said = view.server_status();
+        let role_status = view.server_status();
         let reported = view.status.as_ref().and_then(|status| status.program.as_ref()?.disk);
         let linked = view.program.as_ref().and_then(|digest| self.programs.get(digest));
         let formats = match (reported, linked) {
@@ -158,7 +160,7 @@ impl Situation {
         };
         // A host that answered only the roll call has no root and reports no free space.
         let of_host = (!facts.root.is_empty()).then_some(facts.disk_free_bytes);
-        let replicas = said.iter().flat_map(|said| &said.tablets);
+        let replicas = role_status.iter().flat_map(|role_status| &role_status.tablets);
         NodeState {
             host,
             node_id,
@@ -167,12 +169,12 @@ impl Situation {
             linked: view.program.clone(),
             running: running_digest(view).cloned(),
             formats,
-            free_bytes: of_host.or(said.map(|said| said.disk_free_bytes)),
-            stored_bytes: match said.map_or(0, |said| said.state.disk_bytes) {
+            free_bytes: of_host.or(role_status.map(|role_status| role_status.disk_free_bytes)),
+            stored_bytes: match role_status.map_or(0, |role_status| role_status.state.disk_bytes) {
                 0 => replicas.map(|replica| replica.bytes).sum(),
                 measured => measured,
             },
-            reserve_bytes: said.map_or(0, |said| said.state.reserve_bytes),
+            reserve_bytes: role_status.map_or(0, |role_status| role_status.state.reserve_bytes),
         }
     }
 }

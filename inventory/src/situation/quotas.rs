@@ -30,7 +30,7 @@ pub struct Growth {
     #[doc(hidden)]
     pub undone: BTreeSet<Namespace>,
     /// Whether all records that the cluster has are among the restored ones.
-    pub(crate) is_whole: bool,
+    pub(crate) restores_all: bool,
 }
 
 impl Growth {
@@ -51,7 +51,7 @@ impl Growth {
     pub(crate) fn disk_bytes(&self, present_bytes: u64) -> u64 {
         let counted = self.by_slot.values().flat_map(BTreeMap::values).sum::<i64>().max(0) as u64;
         let bytes = counted.min(self.compressed_bytes.unwrap_or(u64::MAX));
-        if self.is_whole { bytes.saturating_sub(present_bytes) } else { bytes }
+        if self.restores_all { bytes.saturating_sub(present_bytes) } else { bytes }
     }
 }
 
@@ -63,7 +63,7 @@ pub(crate) struct Quotas {
     reported: BTreeMap<Namespace, u64>,
     /// The size of all other namespaces together.
     unreported_bytes: u64,
-    restored: BTreeMap<Namespace, Restored>,
+    restored: BTreeMap<Namespace, RestoreEffect>,
     /// Whether the sizes were reported by the primary that this cluster copies.
     is_copied: bool,
     /// Whether the sizes were observed while a server kept collections from becoming trees.
@@ -72,7 +72,7 @@ pub(crate) struct Quotas {
 
 /// The effect of a restore on one namespace.
 #[derive(Debug, Clone, Copy)]
-struct Restored {
+struct RestoreEffect {
     bytes: i64,
     /// The quota whose share just holds the growth of the tablet that grows most. It is 0 if none grows.
     needed_bytes: u64,
@@ -122,14 +122,14 @@ impl Excess {
 
 impl Quotas {
     /// Sums the servers' reports. Each server reports only the tablets that it leads.
-    pub fn reported(facts: &RingFacts<'_>) -> Quotas {
+    pub fn from_reports(facts: &RingFacts<'_>) -> Quotas {
         let mut quotas = Quotas::default();
-        for part in facts.statuses.iter().flat_map(|said| &said.quotas) {
+        for part in facts.statuses.iter().flat_map(|status| &status.quotas) {
             quotas.in_force.insert(part.namespace.clone(), part.quota);
             *quotas.reported.entry(part.namespace.clone()).or_default() += part.bytes;
         }
         let mut tablets = BTreeMap::<TabletId, u64>::new();
-        for replica in facts.statuses.iter().flat_map(|said| &said.tablets) {
+        for replica in facts.statuses.iter().flat_map(|status| &status.tablets) {
             let largest = tablets.entry(replica.tablet).or_default();
             *largest = (*largest).max(replica.bytes + replica.records * KEY_OVERHEAD_BYTES);
         }
@@ -149,17 +149,18 @@ impl Quotas {
 
     /// Stores the records of a restore in the tablets of `ring`.
     pub fn restore(&mut self, growth: &Growth, ring: &RingMap) {
-        if growth.is_whole {
+        if growth.restores_all {
             (self.reported, self.unreported_bytes) = (BTreeMap::new(), 0);
         }
         for (namespace, slots) in &growth.by_slot {
             let needed = ring.tablets.iter().map(|place| {
-                let added: i64 = slots.range(place.first_slot..=place.last_slot).map(|(_, it)| it).sum();
+                let added: i64 = slots.range(place.first_slot..=place.last_slot).map(|(_, item)| item).sum();
                 let own_slots = u128::from(place.last_slot.0 - place.first_slot.0) + 1;
                 let all_slots = if namespace.tag().is_some() { own_slots } else { u128::from(SLOTS) };
                 (added.max(0) as u128 * all_slots / own_slots) as u64
             });
-            let restored = Restored { bytes: slots.values().sum(), needed_bytes: needed.max().unwrap_or(0) };
+            let restored =
+                RestoreEffect { bytes: slots.values().sum(), needed_bytes: needed.max().unwrap_or(0) };
             self.restored.insert(namespace.clone(), restored);
         }
     }
@@ -172,7 +173,7 @@ impl Quotas {
 
     /// Returns the namespaces that exceed their quota, or may do so. `has_trees` says whether all servers can
     /// store collections as trees.
-    pub fn exceeded(&self, has_trees: bool) -> BTreeMap<Namespace, Excess> {
+    pub fn over_quota(&self, has_trees: bool) -> BTreeMap<Namespace, Excess> {
         let excess = |(namespace, quota): (&Namespace, &Quota)| {
             let excess = self.measure(namespace, *quota, self.predates_trees && has_trees);
             (excess.needed_bytes > quota.bytes_max).then(|| (namespace.clone(), excess))
@@ -187,10 +188,10 @@ impl Quotas {
         let present = reported.unwrap_or(self.unreported_bytes);
         let is_bound = reported.is_none() && present > 0;
         let restored = self.restored.get(namespace);
-        let bytes = present.saturating_add_signed(restored.map_or(0, |it| it.bytes));
+        let bytes = present.saturating_add_signed(restored.map_or(0, |item| item.bytes));
         let cause = if self.is_copied { Cause::Standby } else { Cause::Present };
         let unchanged = Excess { quota, bytes, is_bound, needed_bytes: with_margin(bytes), cause };
-        if let Some(restored) = restored.filter(|it| it.needed_bytes > 0) {
+        if let Some(restored) = restored.filter(|item| item.needed_bytes > 0) {
             let cause = if present == 0 { Cause::Restore } else { Cause::LiveRestore };
             Excess { needed_bytes: with_margin(present) + restored.needed_bytes, cause, ..unchanged }
         } else if is_converted {
@@ -210,7 +211,7 @@ impl Quotas {
 
 /// Returns the value of the parameter `quotas` that is large enough for these namespaces, quoted for a shell.
 /// The parameter lists all quotas, so it repeats the others in `configured`.
-pub(crate) fn raised<'a>(
+pub(crate) fn raised_quotas<'a>(
     mut configured: BTreeMap<Namespace, Quota>,
     exceeded: impl IntoIterator<Item = (&'a Namespace, &'a Excess)>,
 ) -> String {

@@ -26,7 +26,7 @@ pub(crate) struct Ring {
     /// The servers that run.
     pub up: BTreeSet<NodeId>,
     /// The servers that run but cannot acknowledge writes.
-    pub hindered: BTreeSet<NodeId>,
+    pub unwritable: BTreeSet<NodeId>,
     /// The hindered servers that a restart does not help, because their disk is full or their network is cut.
     stuck: BTreeSet<NodeId>,
     stopped_replicas: BTreeSet<(TabletId, NodeId)>,
@@ -36,7 +36,7 @@ pub(crate) struct Ring {
 
 impl Ring {
     /// Describes the ring that the servers report.
-    pub fn reported(
+    pub fn from_reports(
         inventory: &Inventory,
         observed: &ObservedState,
         cluster: &ClusterName,
@@ -54,21 +54,26 @@ impl Ring {
         };
         let up: Vec<&Node> =
             map.nodes.iter().filter(|node| facts.is_up(node.node_id) && !has_stopped(node)).collect();
-        let hindered: Vec<&Node> =
+        let unwritable: Vec<&Node> =
             up.iter().copied().filter(|node| !facts.takes_writes(node.node_id)).collect();
         let is_stuck = |node: &&&Node| {
-            let said = facts.statuses.iter().find(|said| said.node_id == node.node_id);
-            let is_full =
-                said.is_some_and(|said| said.trouble.as_ref().is_some_and(|why| why.contains("space")));
+            let status = facts.statuses.iter().find(|status| status.node_id == node.node_id);
+            let is_full = status
+                .is_some_and(|status| status.trouble.as_ref().is_some_and(|reason| reason.contains("space")));
             let wanted = servers.get(&node.node_id).map_or(&node.address, |server| &server.address);
-            let has_moved = *wanted != node.address || said.is_some_and(|said| said.address != *wanted);
+            let has_moved = *wanted != node.address || status.is_some_and(|status| status.address != *wanted);
             is_full || (facts.unheard_ms(node.node_id).is_some() && !has_moved)
         };
-        let sizes =
-            facts.statuses.iter().map(|said| said.state).filter(|it| it.live_bytes >= MEASURABLE_BYTES);
+        let sizes = facts
+            .statuses
+            .iter()
+            .map(|status| status.state)
+            .filter(|state| state.live_bytes >= MEASURABLE_BYTES);
         // Files also hold obsolete data, which is not copied, so the smallest ratio is the best estimate.
-        let ratio =
-            sizes.map(|it| it.disk_bytes as f64 / it.live_bytes as f64).reduce(f64::min).unwrap_or(1.0);
+        let ratio = sizes
+            .map(|state| state.disk_bytes as f64 / state.live_bytes as f64)
+            .reduce(f64::min)
+            .unwrap_or(1.0);
         let on_disk = |tablet| (tablet, (facts.tablet_bytes(tablet) as f64 * ratio) as u64);
         // A server that already runs takes part as soon as it is registered.
         let waiting = servers.values().filter(|server| {
@@ -86,15 +91,15 @@ impl Ring {
                 voters => voters.to_vec(),
             },
             up: up.iter().map(|node| node.node_id).chain(waiting.map(|server| server.node_id)).collect(),
-            stuck: hindered.iter().filter(is_stuck).map(|node| node.node_id).collect(),
-            hindered: hindered.iter().map(|node| node.node_id).collect(),
+            stuck: unwritable.iter().filter(is_stuck).map(|node| node.node_id).collect(),
+            unwritable: unwritable.iter().map(|node| node.node_id).collect(),
             stopped_replicas: facts.stopped_replicas().clone(),
             tablet_bytes: map.tablets.iter().map(|place| on_disk(place.tablet)).collect(),
         }
     }
 
     /// Returns the ring that the inventory's servers would bootstrap, of which those in `up` run.
-    pub fn bootstrapped(inventory: &Inventory, name: &ClusterName, up: BTreeSet<NodeId>) -> Option<Ring> {
+    pub fn after_bootstrap(inventory: &Inventory, name: &ClusterName, up: BTreeSet<NodeId>) -> Option<Ring> {
         let cluster = inventory.clusters.get(name)?;
         let nodes = inventory.server_entries(name).iter().map(InitialMember::from).collect();
         let (tablets, replicas) = (cluster.tablets, cluster.replicas);
@@ -104,7 +109,7 @@ impl Ring {
             meta_voters: voters_of_meta(&meta.ring()?.nodes),
             meta,
             up,
-            hindered: BTreeSet::new(),
+            unwritable: BTreeSet::new(),
             stuck: BTreeSet::new(),
             stopped_replicas: BTreeSet::new(),
             tablet_bytes: BTreeMap::new(),
@@ -116,7 +121,7 @@ impl Ring {
     }
 
     pub fn can_write(&self, node: NodeId) -> bool {
-        self.up.contains(&node) && !self.hindered.contains(&node)
+        self.up.contains(&node) && !self.unwritable.contains(&node)
     }
 
     /// Returns the Raft groups, with `can_write` as the state of their voters.
@@ -132,7 +137,7 @@ impl Ring {
     pub fn start(&mut self, node: NodeId) {
         self.up.insert(node);
         if !self.stuck.contains(&node) {
-            self.hindered.remove(&node);
+            self.unwritable.remove(&node);
         }
     }
 

@@ -34,7 +34,10 @@ pub fn spec_hosts(inventory: &Inventory, spec: &ClusterSpec) -> Result<EditOutco
     for address in spec.node_hosts().into_iter().chain(spec.hosts.keys().cloned()) {
         let is_here = address.as_str() == THIS_MACHINE;
         // A slave on this machine needs no host entry.
-        if !is_here || spec.hosts.contains_key(&address) || spec.servers.iter().any(|it| it.host == address) {
+        if !is_here
+            || spec.hosts.contains_key(&address)
+            || spec.servers.iter().any(|item| item.host == address)
+        {
             after.hosts.entry(address).or_insert_with(|| Host { local: is_here, ..Host::with_defaults() });
         }
     }
@@ -59,7 +62,7 @@ fn host_change(address: &HostAddress, present: &Host, wanted: &HostSpec) -> Resu
     let is_pinned = !present.host_key.is_empty();
     if is_pinned
         && !wanted.host_key.is_empty()
-        && !wanted.host_key.iter().any(|it| present.host_key.contains(it))
+        && !wanted.host_key.iter().any(|item| present.host_key.contains(item))
     {
         return Err(EditError::Different {
             what: format!("host {address}"),
@@ -94,12 +97,12 @@ pub fn match_spec(
     let name = &spec.cluster;
     let mut edited = spec_hosts(inventory, spec)?;
     check_local_slaves(&edited.inventory, spec)?;
-    let is_founded = inventory.clusters.get(name).is_some_and(|cluster| cluster.founded);
+    let is_bootstrapped = inventory.clusters.get(name).is_some_and(|cluster| cluster.founded);
     if inventory.clusters.contains_key(name) {
         let settings = match_settings(&edited.inventory, spec)?;
         edited = edited.and(settings);
     }
-    let servers = if is_founded {
+    let servers = if is_bootstrapped {
         add_members(&edited.inventory, name, &spec.servers, fresh)?
     } else {
         let is_new = !inventory.clusters.contains_key(name);
@@ -116,7 +119,7 @@ pub fn match_spec(
     edited = edited.and(servers);
     let mut after = edited.inventory.clone();
     let mut retired = match_slaves(&mut after, spec, fresh, new_password)?;
-    if !is_founded {
+    if !is_bootstrapped {
         for id in retired.drain(..) {
             after = unregister_slave(&after, &UnregisterSlave { id, forget: false })?.inventory;
         }
@@ -128,14 +131,15 @@ pub fn match_spec(
 /// Refuses a new slave on `localhost` for a cluster elsewhere. The name means another machine to each
 /// operator, so their runs would remove each other's slaves.
 fn check_local_slaves(inventory: &Inventory, spec: &ClusterSpec) -> Result<(), EditError> {
-    let here = this_machine();
-    let is_listed = spec.slaves.iter().any(|slave| slave.hosts.contains(&here));
-    let is_known = inventory.nodes_on(&here).iter().any(|node| *node.cluster() == spec.cluster);
-    let is_remote = spec.servers.iter().any(|it| inventory.host(&it.host).is_some_and(|host| !host.local));
+    let local_host = this_machine();
+    let is_listed = spec.slaves.iter().any(|slave| slave.hosts.contains(&local_host));
+    let is_known = inventory.nodes_on(&local_host).iter().any(|node| *node.cluster() == spec.cluster);
+    let is_remote =
+        spec.servers.iter().any(|item| inventory.host(&item.host).is_some_and(|host| !host.local));
     if is_listed && is_remote && !is_known {
         let rule =
             "it is another machine for each operator; use the address under which the servers see it".into();
-        return Err(EditError::BadValue { what: format!("slave host {here}"), rule });
+        return Err(EditError::BadValue { what: format!("slave host {local_host}"), rule });
     }
     Ok(())
 }
@@ -183,11 +187,11 @@ fn match_slaves(
     // A slave is identified by its host. Among several on one host, a shared listen address decides.
     for needs_listener in [true, false] {
         for (host, _, pairs, id) in wanted.iter_mut().filter(|(.., id)| id.is_none()) {
-            let is_meant = |slave: &Slave| {
+            let is_selected = |slave: &Slave| {
                 slave.host.clone().unwrap_or_else(this_machine) == **host
                     && (!needs_listener || pairs.iter().any(|pair| listener(&slave.pairs, pair).is_some()))
             };
-            *id = left.iter().copied().find(|id| is_meant(&inventory.slaves[id]));
+            *id = left.iter().copied().find(|id| is_selected(&inventory.slaves[id]));
             left.retain(|other| Some(*other) != *id);
         }
     }

@@ -20,7 +20,7 @@ pub fn locate(
     inventory: &Inventory,
     error: &EditError,
 ) -> Option<(usize, usize)> {
-    let fails_alike = |count: usize| {
+    let has_same_error = |count: usize| {
         let mut last = 0;
         let mut fresh = || {
             last += 1;
@@ -32,7 +32,7 @@ pub fn locate(
     };
     let paths = first_entries(spec, usize::MAX).1;
     let counts: Vec<usize> = (1..=paths.len()).collect();
-    let path = paths.get(counts.partition_point(|count| !fails_alike(*count)))?;
+    let path = paths.get(counts.partition_point(|count| !has_same_error(*count)))?;
     let source = Source::new(text, "");
     let found = source.tree(source.value().ok()?).ok()?.error(path, String::new());
     Some((found.line, found.column))

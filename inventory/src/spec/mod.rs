@@ -26,7 +26,7 @@ use crate::edit::MisnamedQuota;
 use crate::error_ids;
 use crate::model::Overrides;
 use crate::problem::{Problem, ProblemKind};
-use crate::yaml::{Source, Tree, YamlError, truth};
+use crate::yaml::{Source, Tree, YamlError, parse_bool};
 
 /// The largest description, in bytes.
 pub const SPEC_MAX_BYTES: usize = 4 << 20;
@@ -122,7 +122,7 @@ fn parse_source(at: &Source<'_>) -> Result<ClusterSpec, YamlError> {
         return Err(tree.error(&["generation"], message.into()));
     }
     tree.remove_fields(EXTENSION);
-    let mut spec: ClusterSpec = tree.typed()?;
+    let mut spec: ClusterSpec = tree.deserialize()?;
     let refuse = |path: &[&str], message: String| Err(tree.error(path, message));
     let mut seen = BTreeSet::new();
     if let Some((index, twice)) = spec.servers.iter().enumerate().find(|(_, address)| !seen.insert(*address))
@@ -146,9 +146,13 @@ fn parse_source(at: &Source<'_>) -> Result<ClusterSpec, YamlError> {
         Parameters::with_overrides(&spec.parameters).and(Parameters::check_new(&spec.parameters))
     {
         let named = spec.parameters.keys().filter(|name| message.contains(*name));
-        let near = named.min_by_key(|name| message.find(*name)).map_or(QUOTAS, String::as_str);
-        let is_section = near == QUOTAS && !spec.quotas.is_empty();
-        return if is_section { refuse(&[QUOTAS], message) } else { refuse(&["parameters", near], message) };
+        let anchor = named.min_by_key(|name| message.find(*name)).map_or(QUOTAS, String::as_str);
+        let is_section = anchor == QUOTAS && !spec.quotas.is_empty();
+        return if is_section {
+            refuse(&[QUOTAS], message)
+        } else {
+            refuse(&["parameters", anchor], message)
+        };
     }
     if let Some(quota) = quota_missed_by_one_slot(&spec) {
         let message = format!("{quota} because of one_slot; name the quota {}", quota.used);
@@ -178,11 +182,12 @@ fn respell(name: &str, value: &mut Setting) {
     *value = match (parameter.range, &*value) {
         (Range::Number { .. }, Setting::Text(text)) => text.parse().map_or(value.clone(), Setting::Number),
         (Range::Text { .. }, Setting::Number(number)) => Setting::Text(number.to_string()),
-        (Range::Words(words), Setting::Text(text)) => {
-            let is_meant = |word: &&&str| {
-                word.eq_ignore_ascii_case(text) || truth(text).is_some_and(|it| truth(word) == Some(it))
+        (Range::Words(choices), Setting::Text(text)) => {
+            let is_match = |word: &&&str| {
+                word.eq_ignore_ascii_case(text)
+                    || parse_bool(text).is_some_and(|flag| parse_bool(word) == Some(flag))
             };
-            words.iter().find(is_meant).map_or(value.clone(), |word| Setting::Text((*word).to_owned()))
+            choices.iter().find(is_match).map_or(value.clone(), |word| Setting::Text((*word).to_owned()))
         }
         _ => return,
     };
@@ -193,8 +198,8 @@ fn joined_quotas(tree: &Tree<'_>, spec: &ClusterSpec) -> Result<Option<String>, 
     let mut entries = Vec::new();
     for (name, quota) in &spec.quotas {
         let entry = format!("{name}:{}:{}", quota.size, quota.policy);
-        let alone = Overrides::from([(QUOTAS.to_owned(), Setting::Text(entry.clone()))]);
-        Parameters::with_overrides(&alone)
+        let single_entry = Overrides::from([(QUOTAS.to_owned(), Setting::Text(entry.clone()))]);
+        Parameters::with_overrides(&single_entry)
             .map_err(|message| tree.error(&[QUOTAS, name.as_str()], message))?;
         entries.push(entry);
     }

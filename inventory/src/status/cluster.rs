@@ -88,19 +88,21 @@ impl ClusterReport {
     /// Builds a cluster's report. Returns `None` if the cluster is not registered.
     pub fn of(inventory: &Inventory, observed: &ObservedState, name: &ClusterName) -> Option<ClusterReport> {
         let mut server = members(inventory, observed, name)?;
-        let founded: Vec<(u64, &ServerStatus)> = server.iter().filter_map(ServerReport::founded).collect();
-        let all: Vec<&ServerStatus> = founded.iter().map(|(_, said)| *said).collect();
+        let bootstrapped: Vec<(u64, &ServerStatus)> =
+            server.iter().filter_map(ServerReport::bootstrapped_status).collect();
+        let all: Vec<&ServerStatus> = bootstrapped.iter().map(|(_, reported)| *reported).collect();
         let quotas = quotas(&all);
-        let hearing = ClusterLiveness::of(&all);
-        let rank =
-            |(ring, said): &(u64, &ServerStatus)| (*ring, hearing.is_in_touch(said.node_id), !said.is_brief);
-        let speaker = founded.iter().copied().max_by_key(rank);
-        let ring_version = speaker.map(|(ring, _)| ring).filter(|ring| *ring > 0);
+        let liveness = ClusterLiveness::of(&all);
+        let rank = |(ring, reported): &(u64, &ServerStatus)| {
+            (*ring, liveness.is_in_touch(reported.node_id), !reported.is_brief)
+        };
+        let newest_status = bootstrapped.iter().copied().max_by_key(rank);
+        let ring_version = newest_status.map(|(ring, _)| ring).filter(|ring| *ring > 0);
         let ring = RingReport::of(inventory, observed, name);
-        let mut troubles = troubles_of(inventory, observed, name);
+        let mut problems = troubles_of(inventory, observed, name);
         // Problems of slaves belong in the slaves' own reports.
-        troubles.retain(|trouble| trouble.node(name).is_none_or(|node| node.is_server()));
-        let (status, why) = judge(&server, speaker.map(|(_, status)| status), &troubles);
+        problems.retain(|problem| problem.node(name).is_none_or(|node| node.is_server()));
+        let (status, why) = assess(&server, newest_status.map(|(_, status)| status), &problems);
         let is_merging = ring.as_ref().is_some_and(|ring| ring.merge.is_some());
         let status = match status {
             // Show the merge that the operator is waiting for. Members that are down are listed separately.
@@ -116,14 +118,14 @@ impl ClusterReport {
         }
         let is_serving = status <= State::Degraded;
         let tolerates = ring.as_ref().and_then(|ring| ring.tolerates).filter(|_| is_serving);
-        let what = what(ring.as_ref(), tolerates);
+        let what = summary(ring.as_ref(), tolerates);
         Some(ClusterReport {
             name: name.to_string(),
             status,
             why,
             ring_version,
             what,
-            troubles,
+            troubles: problems,
             tolerates,
             ring,
             server,
@@ -156,7 +158,7 @@ impl ClusterReport {
                 None => format!("{name} is serving"),
             },
             State::Error => match &self.why {
-                Some(why) => format!("{name} is NOT fully serving: {why}"),
+                Some(reason) => format!("{name} is NOT fully serving: {reason}"),
                 None => format!("{name} is NOT fully serving"),
             },
             State::Stopped => format!("{name} is not serving: it is stopped"),
@@ -171,8 +173,8 @@ impl ClusterReport {
     /// Joins the reason for the state, the current activity and the number of failures tolerated into one
     /// line.
     pub fn words(&self) -> String {
-        let why = self.why.iter().cloned();
-        why.chain((!self.what.is_empty()).then(|| self.what.clone())).collect::<Vec<_>>().join("; ")
+        let reason = self.why.iter().cloned();
+        reason.chain((!self.what.is_empty()).then(|| self.what.clone())).collect::<Vec<_>>().join("; ")
     }
 }
 
@@ -182,7 +184,7 @@ fn members(inventory: &Inventory, observed: &ObservedState, name: &ClusterName) 
     let listed = inventory.clusters.get(name)?.servers.iter();
     let listed = listed.filter(|server| !has_left(observed, name, ring.as_ref(), server));
     let mut reports: Vec<_> =
-        listed.map(|server| ServerReport::of(inventory, observed, name, server)).collect();
+        listed.map(|server| ServerReport::new(inventory, observed, name, server)).collect();
     if let Some(ring) = &ring {
         for report in reports.iter_mut().filter(|report| report.status != State::Running) {
             if ring.is_in_maintenance(inventory, &NodeName::Server(name.clone(), report.number)) {
@@ -198,7 +200,7 @@ fn members(inventory: &Inventory, observed: &ObservedState, name: &ClusterName) 
 /// Sums quota usage by namespace. Each server reports only the tablets that it leads.
 fn quotas(servers: &[&ServerStatus]) -> Vec<QuotaStatus> {
     let mut sums: Vec<QuotaStatus> = Vec::new();
-    for part in servers.iter().flat_map(|said| &said.quotas) {
+    for part in servers.iter().flat_map(|status| &status.quotas) {
         match sums.iter_mut().find(|sum| sum.namespace == part.namespace) {
             Some(sum) => (sum.bytes, sum.evicted) = (sum.bytes + part.bytes, sum.evicted + part.evicted),
             None => sums.push(part.clone()),
@@ -208,12 +210,12 @@ fn quotas(servers: &[&ServerStatus]) -> Vec<QuotaStatus> {
 }
 
 /// Summarises activity and failure tolerance. The result is empty for a cluster that is not serving.
-fn what(ring: Option<&RingReport>, tolerates: Option<u32>) -> String {
+fn summary(ring: Option<&RingReport>, tolerates: Option<u32>) -> String {
     let Some(count) = tolerates else { return String::new() };
     let failures = if count == 1 { "failure" } else { "failures" };
-    let mut words = ring.map(RingReport::words).unwrap_or_default();
-    words.push(format!("tolerates {count} {failures}"));
-    words.join("; ")
+    let mut parts = ring.map(RingReport::words).unwrap_or_default();
+    parts.push(format!("tolerates {count} {failures}"));
+    parts.join("; ")
 }
 
 impl ServerReport {
@@ -223,15 +225,15 @@ impl ServerReport {
         if address.contains(':') { format!("[{address}]:{port}") } else { format!("{address}:{port}") }
     }
 
-    fn of(
+    fn new(
         inventory: &Inventory,
         observed: &ObservedState,
         cluster: &ClusterName,
         server: &Server,
     ) -> ServerReport {
         let node = NodeName::Server(cluster.clone(), server.number);
-        let NodeCondition { state, why, notice, said, restarts } =
-            NodeCondition::of(inventory, observed, &node);
+        let NodeCondition { state, reason: why, notice, status, restarts } =
+            NodeCondition::for_node(inventory, observed, &node);
         let mut report = ServerReport {
             number: server.number,
             address: server.address.host.to_string(),
@@ -244,11 +246,11 @@ impl ServerReport {
             notice,
             silent_s: None,
             restarts,
-            long: said,
+            long: status,
         };
-        let load = report.said().map(|said| {
-            let led = said.tablets.iter().filter(|tablet| tablet.leader == Some(said.node_id)).count();
-            (led, said.tablets.len())
+        let load = report.said().map(|status| {
+            let led = status.tablets.iter().filter(|tablet| tablet.leader == Some(status.node_id)).count();
+            (led, status.tablets.len())
         });
         (report.leads, report.replicas) = load.unzip();
         report
@@ -278,50 +280,53 @@ impl ServerReport {
     }
 
     /// Returns the server's ring version and status, if it knows a bootstrapped ring.
-    fn founded(&self) -> Option<(u64, &ServerStatus)> {
-        let said = self.said().filter(|said| said.is_founded)?;
-        Some((self.long.as_ref()?.ring_version.0, said))
+    fn bootstrapped_status(&self) -> Option<(u64, &ServerStatus)> {
+        let status = self.said().filter(|status| status.is_founded)?;
+        Some((self.long.as_ref()?.ring_version.0, status))
     }
 }
 
-/// Derives the cluster's state and its reason. `speaker` is the status of the server with the newest ring.
-fn judge(
+/// Derives the cluster's state and its reason. `newest_status` is the status of the server with the newest
+/// ring.
+fn assess(
     servers: &[ServerReport],
-    speaker: Option<&ServerStatus>,
-    troubles: &[HealthProblem],
+    newest_status: Option<&ServerStatus>,
+    problems: &[HealthProblem],
 ) -> (State, Option<String>) {
     let count = |state: State| servers.iter().filter(|server| server.status == state).count();
-    let of = servers.len();
+    let total = servers.len();
     let (running, stopped, unknown) = (count(State::Running), count(State::Stopped), count(State::Unknown));
-    let Some(speaker) = speaker else {
+    let Some(newest_status) = newest_status else {
         return match (running, stopped, unknown) {
-            _ if of == 0 => (State::Unknown, Some("this inventory lists none of its current servers".into())),
-            (_, stopped, _) if stopped == of => (State::Stopped, None),
+            _ if total == 0 => {
+                (State::Unknown, Some("this inventory lists none of its current servers".into()))
+            }
+            (_, stopped, _) if stopped == total => (State::Stopped, None),
             (0, _, unknown) if unknown > 0 => {
-                (State::Unknown, Some(format!("{unknown} of {of} servers do not answer")))
+                (State::Unknown, Some(format!("{unknown} of {total} servers do not answer")))
             }
             (0, _, _) => (State::Error, first_reason(servers)),
             _ => (State::Error, Some("servers run, but the ring has not been created: start cluster".into())),
         };
     };
-    let without = speaker.tablets_without_leader.len();
-    if without > 0 || speaker.meta_leader.is_none() {
-        let why = format!("{}; {running} of {of} servers running", leaderless(without));
-        return (State::Error, Some(why));
+    let without = newest_status.tablets_without_leader.len();
+    if without > 0 || newest_status.meta_leader.is_none() {
+        let reason = format!("{}; {running} of {total} servers running", leaderless(without));
+        return (State::Error, Some(reason));
     }
-    if let Some(outage) = troubles.iter().find(|trouble| trouble.severity == Severity::Outage) {
+    if let Some(outage) = problems.iter().find(|problem| problem.severity == Severity::Outage) {
         return (State::Error, Some(outage.sentence()));
     }
     let maintained = count(State::Maintenance);
-    if running + maintained < of {
-        return (State::Degraded, Some(format!("{running} of {of} servers running")));
+    if running + maintained < total {
+        return (State::Degraded, Some(format!("{running} of {total} servers running")));
     }
     match servers.iter().find_map(|server| server.why.clone()) {
-        Some(why) => (State::Degraded, Some(why)),
-        None => match troubles.iter().find(|trouble| trouble.severity == Severity::Weak) {
-            Some(trouble) => (State::Degraded, Some(trouble.sentence())),
+        Some(reason) => (State::Degraded, Some(reason)),
+        None => match problems.iter().find(|problem| problem.severity == Severity::Weak) {
+            Some(problem) => (State::Degraded, Some(problem.sentence())),
             None if maintained > 0 => {
-                (State::Maintenance, Some(format!("{maintained} of {of} servers in maintenance")))
+                (State::Maintenance, Some(format!("{maintained} of {total} servers in maintenance")))
             }
             None => (State::Running, None),
         },
@@ -355,7 +360,7 @@ mod tests {
         }
     }
 
-    fn speaker(leader: Option<u64>, without_leader: usize) -> ServerStatus {
+    fn status_with(leader: Option<u64>, without_leader: usize) -> ServerStatus {
         ServerStatus {
             number: MemberNo(0),
             node_id: NodeId(1),
@@ -386,17 +391,17 @@ mod tests {
     #[test]
     fn the_state_of_a_cluster_follows_from_its_servers() {
         use State::*;
-        let check = |servers: &[State], speaker: Option<ServerStatus>, want: State| {
+        let check = |servers: &[State], newest_status: Option<ServerStatus>, want: State| {
             let reports: Vec<_> = servers.iter().map(|state| server(*state)).collect();
-            assert_eq!(judge(&reports, speaker.as_ref(), &[]).0, want, "{servers:?}");
+            assert_eq!(assess(&reports, newest_status.as_ref(), &[]).0, want, "{servers:?}");
         };
-        check(&[Running, Running, Running], Some(speaker(Some(1), 0)), Running);
-        check(&[Running, Stopped, Running], Some(speaker(Some(1), 0)), Degraded);
-        check(&[Running, Maintenance, Running], Some(speaker(Some(1), 0)), Maintenance);
-        check(&[Running, Maintenance, Stopped], Some(speaker(Some(1), 0)), Degraded);
-        check(&[Running, Unknown, Running], Some(speaker(Some(1), 0)), Degraded);
-        check(&[Running, Running, Running], Some(speaker(Some(1), 2)), Error);
-        check(&[Running, Stopped, Stopped], Some(speaker(None, 0)), Error);
+        check(&[Running, Running, Running], Some(status_with(Some(1), 0)), Running);
+        check(&[Running, Stopped, Running], Some(status_with(Some(1), 0)), Degraded);
+        check(&[Running, Maintenance, Running], Some(status_with(Some(1), 0)), Maintenance);
+        check(&[Running, Maintenance, Stopped], Some(status_with(Some(1), 0)), Degraded);
+        check(&[Running, Unknown, Running], Some(status_with(Some(1), 0)), Degraded);
+        check(&[Running, Running, Running], Some(status_with(Some(1), 2)), Error);
+        check(&[Running, Stopped, Stopped], Some(status_with(None, 0)), Error);
         check(&[Running, Running, Running], None, Error);
         check(&[Stopped, Stopped, Stopped], None, Stopped);
         check(&[Stopped, Stopped, Unknown], None, Unknown);

@@ -39,14 +39,14 @@ pub(super) fn describe(consumer: &ConsumerStatus) -> String {
 }
 
 fn window_text(window: &RestoreWindow) -> String {
-    let whole = format!("restorable from {} to {}", time_text(window.from_ms), time_text(window.to_ms));
-    let Some(last) = window.holes.last() else { return whole };
+    let full_text = format!("restorable from {} to {}", time_text(window.from_ms), time_text(window.to_ms));
+    let Some(last) = window.holes.last() else { return full_text };
     let holes = match window.omitted_holes.saturating_add(window.holes.len() as u64) {
         1 => "a hole".into(),
         count => format!("{count} holes, the last"),
     };
     format!(
-        "{whole} with {holes} from {} to {} ({})",
+        "{full_text} with {holes} from {} to {} ({})",
         time_text(last.from_ms),
         time_text(last.to_ms),
         last.cause
@@ -72,14 +72,17 @@ mod tests {
         let check = |holes: usize| {
             let window =
                 RestoreWindow { from_ms: 10_000, to_ms: 40_000, holes: vec![hole; holes], omitted_holes: 0 };
-            Some(BackupCheck { checked_ms: 41_000, window: Some(window), ..BackupCheck::default() }.limited())
+            Some(
+                BackupCheck { checked_ms: 41_000, window: Some(window), ..BackupCheck::default() }
+                    .truncated(),
+            )
         };
-        let whole = "b is 4 s behind, restorable from 10 to 40";
-        assert_eq!(text(0, check(0)), whole);
-        assert_eq!(text(61_000, check(0)), format!("{whole}, not checked since 41"));
+        let full_text = "b is 4 s behind, restorable from 10 to 40";
+        assert_eq!(text(0, check(0)), full_text);
+        assert_eq!(text(61_000, check(0)), format!("{full_text}, not checked since 41"));
         let last = "from 20 to 30 (files are missing or damaged)";
-        assert_eq!(text(0, check(1)), format!("{whole} with a hole {last}"));
-        assert_eq!(text(0, check(40)), format!("{whole} with 40 holes, the last {last}"));
+        assert_eq!(text(0, check(1)), format!("{full_text} with a hole {last}"));
+        assert_eq!(text(0, check(40)), format!("{full_text} with 40 holes, the last {last}"));
 
         let lost = BackupCheck { problem: Some("p".into()), lost_ms: Some(50_000), ..BackupCheck::default() };
         assert_eq!(

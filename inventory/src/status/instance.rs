@@ -53,11 +53,11 @@ impl InstanceReport {
         };
         nodes
             .iter()
-            .filter_map(|node| InstanceReport::of(inventory, observed, node, is_detached(node)))
+            .filter_map(|node| InstanceReport::new(inventory, observed, node, is_detached(node)))
             .collect()
     }
 
-    fn of(
+    fn new(
         inventory: &Inventory,
         observed: &ObservedState,
         node: &NodeName,
@@ -65,7 +65,7 @@ impl InstanceReport {
     ) -> Option<InstanceReport> {
         let cluster = inventory.clusters.get(node.cluster())?;
         let host = inventory.host_of(node)?;
-        let condition = NodeCondition::of(inventory, observed, node);
+        let condition = NodeCondition::for_node(inventory, observed, node);
         let (role, address) = match node {
             NodeName::Server(name, number) => {
                 ("server", inventory.server(name, *number)?.address.to_string())
@@ -78,11 +78,11 @@ impl InstanceReport {
             cluster: node.cluster().to_string(),
             config: cluster.config.as_ref().filter(|_| !is_detached).map(ToString::to_string),
             address,
-            version: condition.said.as_ref().map(|said| said.release.clone()),
+            version: condition.status.as_ref().map(|status| status.release.clone()),
             program: observed.node(node).and_then(|view| view.program.clone()),
-            uptime_s: condition.said.as_ref().map(|said| said.uptime_s),
+            uptime_s: condition.status.as_ref().map(|status| status.uptime_s),
             status: condition.state,
-            why: condition.why.or(is_detached.then(|| DETACHED.to_owned())).or(condition.notice),
+            why: condition.reason.or(is_detached.then(|| DETACHED.to_owned())).or(condition.notice),
         })
     }
 }

@@ -62,7 +62,7 @@ pub struct OperationReport {
     pub what: String,
 }
 
-fn split_words(split: &Split) -> String {
+fn describe_split(split: &Split) -> String {
     format!("tablet {} into {} and {}", split.tablet, split.tablet, split.child)
 }
 
@@ -85,7 +85,7 @@ impl RingReport {
             tablets: ring.tablets.len(),
             tablets_below_replicas: facts.tablets_below_target(),
             merge: facts.progress(),
-            splits: facts.view.splits.pending.iter().map(split_words).collect(),
+            splits: facts.view.splits.pending.iter().map(describe_split).collect(),
             is_merge_suspended: facts.view.is_merge_suspended,
             operation: facts.view.operation.as_ref().map(|running| OperationReport {
                 holder: running.holder.clone(),
@@ -117,32 +117,32 @@ impl RingReport {
 
     /// Returns the phrases of [`RingReport::activity`], followed by a phrase about replica counts.
     pub fn words(&self) -> Vec<String> {
-        let mut words = self.activity();
-        words.push(match self.tablets_below_replicas {
+        let mut parts = self.activity();
+        parts.push(match self.tablets_below_replicas {
             0 => format!("every tablet has {} of {} replicas", self.replicas, self.replicas),
             below => format!("{below} of {} tablets below {} replicas", self.tablets, self.replicas),
         });
-        words
+        parts
     }
 
     /// Returns a short phrase for each current activity: a merge, splits, a membership operation or suspended
     /// merges.
     pub fn activity(&self) -> Vec<String> {
-        let mut words = Vec::new();
-        words.extend(self.merge.as_ref().map(MergeProgress::words));
-        words.extend((!self.splits.is_empty()).then(|| format!("splitting {}", self.splits.join(", "))));
-        words.extend(self.operation.as_ref().map(|running| format!("{}: {}", running.holder, running.what)));
+        let mut parts = Vec::new();
+        parts.extend(self.merge.as_ref().map(MergeProgress::words));
+        parts.extend((!self.splits.is_empty()).then(|| format!("splitting {}", self.splits.join(", "))));
+        parts.extend(self.operation.as_ref().map(|running| format!("{}: {}", running.holder, running.what)));
         if self.is_merge_suspended {
-            words.push("merges are suspended".into());
+            parts.push("merges are suspended".into());
         }
         match self.standby.as_ref().map(|status| (status.role, &status.partner, status.lag_ms)) {
             Some((ClusterRole::Standby, partner, lag_ms)) => {
-                words.push(format!("read-only standby of {partner}, {}", consumer::lag_text(lag_ms)))
+                parts.push(format!("read-only standby of {partner}, {}", consumer::lag_text(lag_ms)))
             }
             Some((ClusterRole::Fenced, ..)) if self.is_paused() => {}
-            Some((ClusterRole::Fenced, partner, _)) => words.push(format!("{partner} is the primary")),
-            _ => words.extend(self.consumers.iter().map(consumer::describe)),
+            Some((ClusterRole::Fenced, partner, _)) => parts.push(format!("{partner} is the primary")),
+            _ => parts.extend(self.consumers.iter().map(consumer::describe)),
         }
-        words
+        parts
     }
 }

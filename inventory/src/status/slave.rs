@@ -12,7 +12,7 @@ use crate::duration::duration;
 use crate::model::{Inventory, NodeName};
 use crate::observed::ObservedState;
 use crate::ring_facts::RingFacts;
-use crate::troubles::{HealthProblem, Severity, link_trouble, troubles_of_slaves};
+use crate::troubles::{HealthProblem, Severity, link_problem, troubles_of_slaves};
 
 /// The status of one registered slave.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -46,56 +46,57 @@ impl SlaveReport {
     /// Returns the reports of `ids`, in the order given. Slaves that are not registered are skipped. The
     /// servers' answers are combined only once per cluster.
     pub fn all(inventory: &Inventory, observed: &ObservedState, ids: &[SlaveId]) -> Vec<SlaveReport> {
-        let mut troubles = troubles_of_slaves(inventory, observed, ids);
+        let mut problems = troubles_of_slaves(inventory, observed, ids);
         let mut rings = BTreeMap::new();
         let report = |id: &SlaveId| {
             let cluster = &inventory.slaves.get(id)?.cluster;
             let ring = rings.entry(cluster).or_insert_with(|| RingFacts::of(inventory, observed, cluster));
-            SlaveReport::of(inventory, observed, *id, troubles.remove(id)?, ring.as_ref())
+            SlaveReport::new(inventory, observed, *id, problems.remove(id)?, ring.as_ref())
         };
         ids.iter().filter_map(report).collect()
     }
 
-    fn of(
+    fn new(
         inventory: &Inventory,
         observed: &ObservedState,
         id: SlaveId,
-        troubles: Vec<HealthProblem>,
+        problems: Vec<HealthProblem>,
         ring: Option<&RingFacts<'_>>,
     ) -> Option<SlaveReport> {
         let entry = inventory.slaves.get(&id)?;
         let node = inventory.slave_node(id)?;
-        let NodeCondition { state, why, notice, said, restarts } =
-            NodeCondition::of(inventory, observed, &node);
+        let NodeCondition { state, reason: why, notice, status: reported, restarts } =
+            NodeCondition::for_node(inventory, observed, &node);
         let is_maintained =
             |node: &NodeName| ring.is_some_and(|ring| ring.is_in_maintenance(inventory, node));
-        let lacks_only_maintained = |slave: &SlaveStatus| {
-            let is_excused = |link: &ServerLink| {
+        let misses_only_maintained = |slave: &SlaveStatus| {
+            let is_expected_down = |link: &ServerLink| {
                 link.is_connected || is_maintained(&NodeName::Server(entry.cluster.clone(), link.number))
             };
-            slave.servers.iter().any(|link| link.is_connected) && slave.servers.iter().all(is_excused)
+            slave.servers.iter().any(|link| link.is_connected) && slave.servers.iter().all(is_expected_down)
         };
-        let links = said.as_ref().and_then(|status| match &status.role {
+        let links = reported.as_ref().and_then(|status| match &status.role {
             // After a promotion, a slave does not need the servers of its own cluster.
             RoleStatus::Slave(slave) if observed.uses_partner(&node) && !slave.listeners.is_empty() => None,
-            RoleStatus::Slave(slave) if lacks_only_maintained(slave) && !slave.listeners.is_empty() => None,
-            RoleStatus::Slave(slave) => link_trouble(inventory, observed, &entry.cluster, slave),
+            RoleStatus::Slave(slave) if misses_only_maintained(slave) && !slave.listeners.is_empty() => None,
+            RoleStatus::Slave(slave) => link_problem(inventory, observed, &entry.cluster, slave),
             RoleStatus::Server(_) => None,
         });
-        let hindered = troubles.iter().find(|trouble| trouble.severity <= Severity::Weak);
+        let serious_problem = problems.iter().find(|problem| problem.severity <= Severity::Weak);
         let (status, why) = match (state, links) {
             (state, _) if state != State::Running && is_maintained(&node) => (State::Maintenance, None),
-            (State::Running, Some(trouble)) => (State::Degraded, Some(trouble)),
+            (State::Running, Some(problem)) => (State::Degraded, Some(problem)),
             // The certificate has expired, so the slave works only while its existing connections last.
             (State::Running, None) if why.is_some() => (State::Degraded, why),
-            (State::Running, None) if hindered.is_some() => {
-                (State::Degraded, hindered.map(|trouble| trouble.what.clone()))
+            (State::Running, None) if serious_problem.is_some() => {
+                (State::Degraded, serious_problem.map(|problem| problem.what.clone()))
             }
             (state, _) => (state, why),
         };
         let address = inventory.host_of(&node).map(|host| host.to_string());
-        let upstreams = said.as_ref().and_then(|status| upstream_words(&status.slave()?.upstreams));
-        let refusing = said.iter().filter_map(|status| status.slave()).flat_map(|slave| &slave.cross_slot);
+        let upstreams = reported.as_ref().and_then(|status| describe_upstreams(&status.slave()?.upstreams));
+        let refusing =
+            reported.iter().filter_map(|status| status.slave()).flat_map(|slave| &slave.cross_slot);
         let cross_slot = refusing.map(|listen| {
             format!("{listen} has refused CROSSSLOT: its application needs register pair --one-slot")
         });
@@ -107,16 +108,16 @@ impl SlaveReport {
             address,
             status,
             why,
-            troubles,
+            troubles: problems,
             notice,
             restarts,
-            long: said,
+            long: reported,
         })
     }
 }
 
 /// Describes when each upstream last supplied a key, so the operator can see whether it is still needed.
-fn upstream_words(upstreams: &[UpstreamStatus]) -> Option<String> {
+fn describe_upstreams(upstreams: &[UpstreamStatus]) -> Option<String> {
     let each = upstreams.iter().map(|upstream| {
         let address = &upstream.address;
         match (&upstream.error, upstream.found) {

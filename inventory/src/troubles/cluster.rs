@@ -10,73 +10,74 @@ use crate::plan::operation_words;
 
 /// Reports a cluster whose servers are all stopped and undamaged. One command then fixes all servers, so this
 /// problem replaces the per-server problems.
-pub(super) fn at_rest(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
-    let (name, cluster) = (look.cluster, look.inventory.clusters.get(look.cluster)?);
-    let servers = look.inventory.servers_of(name);
-    let facts = |node: &NodeName| look.observed.facts(&look.host_of(node));
-    let places: Option<Vec<(&NodeName, &HostFacts)>> =
+pub(super) fn stopped_cluster(context: &DiagnosisContext<'_>) -> Option<HealthProblem> {
+    let (name, cluster) = (context.cluster, context.inventory.clusters.get(context.cluster)?);
+    let servers = context.inventory.servers_of(name);
+    let facts = |node: &NodeName| context.observed.facts(&context.host_of(node));
+    let node_facts: Option<Vec<(&NodeName, &HostFacts)>> =
         servers.iter().map(|node| Some((node, facts(node)?))).collect();
-    let views: Vec<_> = places?.into_iter().map(|(node, facts)| facts.node(node)).collect();
+    let views: Vec<_> = node_facts?.into_iter().map(|(node, facts)| facts.node(node)).collect();
     let is_idle = views.iter().all(|view| {
         view.run == RunState::Stopped && view.put_back.is_none() && view.damaged.is_none() && !view.is_closed
     });
     let is_installed = views.iter().all(|view| view.exists && view.identity.is_some());
-    let told = |what: &str, advice: String| HealthProblem::new(Severity::Outage, "", what).advise(advice);
+    let outage =
+        |message: &str, advice: String| HealthProblem::new(Severity::Outage, "", message).advise(advice);
     match (is_idle, is_installed, cluster.founded) {
         (false, ..) | (_, false, true) => None,
         (_, false, false) => {
-            Some(told("is not serving: it is not installed yet", format!("deploy -n {name}")))
+            Some(outage("is not serving: it is not installed yet", format!("deploy -n {name}")))
         }
         (_, true, false) => {
-            Some(told("is not serving: it was never started", format!("start cluster -n {name}")))
+            Some(outage("is not serving: it was never started", format!("start cluster -n {name}")))
         }
         (_, true, true) => {
-            let what = if views.iter().any(|view| view.is_wanted) {
+            let message = if views.iter().any(|view| view.is_wanted) {
                 "is not serving: all its servers are down unexpectedly"
             } else {
                 "is not serving: it was stopped"
             };
-            Some(told(what, format!("start cluster -n {name}")))
+            Some(outage(message, format!("start cluster -n {name}")))
         }
     }
 }
 
 /// Reports a lost quorum, too few members for the replicas, and an abandoned operation.
-pub(super) fn cluster(look: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
-    quorum(look).into_iter().chain(replicas(look)).chain(abandoned(look)).collect()
+pub(super) fn cluster(context: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
+    quorum(context).into_iter().chain(replicas(context)).chain(abandoned_operation(context)).collect()
 }
 
 /// Reports a membership operation whose shell has gone. It blocks all other changes of the members.
-fn abandoned(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
-    let words = operation_words(look.ring.as_ref()?, look.cluster)?;
-    let (what, advice) = words.split_once(" → ")?;
+fn abandoned_operation(context: &DiagnosisContext<'_>) -> Option<HealthProblem> {
+    let text = operation_words(context.ring.as_ref()?, context.cluster)?;
+    let (message, advice) = text.split_once(" → ")?;
     Some(
-        HealthProblem::new(Severity::Notice, "", format!("has an unfinished operation: {what}"))
+        HealthProblem::new(Severity::Notice, "", format!("has an unfinished operation: {message}"))
             .advise(advice),
     )
 }
 
 /// Reports a missing ring or a lost quorum. The latter has no advice, because the servers' own problems
 /// explain the cause and the fix.
-fn quorum(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
-    let cluster = look.inventory.clusters.get(look.cluster)?;
-    let Some(ring) = &look.ring else {
-        let is_asked = |node: &NodeName| look.observed.hosts.contains_key(&look.host_of(node));
-        let servers = look.inventory.servers_of(look.cluster);
-        if !cluster.founded && servers.iter().any(|node| awaits_bootstrap(look, node)) {
+fn quorum(context: &DiagnosisContext<'_>) -> Option<HealthProblem> {
+    let cluster = context.inventory.clusters.get(context.cluster)?;
+    let Some(ring) = &context.ring else {
+        let is_queried = |node: &NodeName| context.observed.hosts.contains_key(&context.host_of(node));
+        let servers = context.inventory.servers_of(context.cluster);
+        if !cluster.founded && servers.iter().any(|node| awaits_bootstrap(context, node)) {
             let problem =
                 HealthProblem::new(Severity::Outage, "", "is not serving: its ring has not been created");
-            return Some(problem.advise(format!("start cluster -n {}", look.cluster)));
+            return Some(problem.advise(format!("start cluster -n {}", context.cluster)));
         }
-        let what = "is NOT serving: no server answers";
-        return (cluster.founded && !look.is_answered() && servers.iter().all(is_asked))
-            .then(|| HealthProblem::new(Severity::Outage, "", what));
+        let message = "is NOT serving: no server answers";
+        return (cluster.founded && !context.is_answered() && servers.iter().all(is_queried))
+            .then(|| HealthProblem::new(Severity::Outage, "", message));
     };
     let (able, all) = ring.able();
     let count = format!("only {able} of {} can accept writes", counted(all, "server"));
-    let what = match (ring.trouble(), ring.tablets_without_writers()) {
+    let message = match (ring.trouble(), ring.tablets_without_writers()) {
         (None, 0) => return None,
-        (Some(words), _) => format!("is NOT fully serving: {words}, because {count}"),
+        (Some(text), _) => format!("is NOT fully serving: {text}, because {count}"),
         (None, tablets) if tablets == ring.view.ring.tablets.len() => {
             format!("refuses writes, because {count}; reads still work")
         }
@@ -85,19 +86,19 @@ fn quorum(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
             format!("refuses writes to {tablets} of {all} tablets, because {count}; reads still work")
         }
     };
-    Some(HealthProblem::new(Severity::Outage, "", what))
+    Some(HealthProblem::new(Severity::Outage, "", message))
 }
 
-fn awaits_bootstrap(look: &DiagnosisContext<'_>, node: &NodeName) -> bool {
-    let status = look.observed.node(node).and_then(|view| view.status.as_ref());
+fn awaits_bootstrap(context: &DiagnosisContext<'_>, node: &NodeName) -> bool {
+    let status = context.observed.node(node).and_then(|view| view.status.as_ref());
     status.is_some_and(|status| matches!(&status.role, RoleStatus::Server(said) if !said.is_founded))
 }
 
 /// Reports a cluster with fewer than three servers that is configured for more replicas than it has servers,
 /// for example after `recover`.
-fn replicas(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
-    let cluster = look.inventory.clusters.get(look.cluster).filter(|cluster| cluster.founded)?;
-    let (servers, replicas) = match &look.ring {
+fn replicas(context: &DiagnosisContext<'_>) -> Option<HealthProblem> {
+    let cluster = context.inventory.clusters.get(context.cluster).filter(|cluster| cluster.founded)?;
+    let (servers, replicas) = match &context.ring {
         Some(ring) => (ring.view.ring.nodes.len(), ring.view.ring.replicas as usize),
         None => (cluster.servers.len(), cluster.replicas as usize),
     };
@@ -105,7 +106,7 @@ fn replicas(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
         1 => "losing it loses the data",
         _ => "losing one stops the cluster",
     };
-    let what = format!("has {} for {replicas} replicas: {risk}", counted(servers, "server"));
-    let advice = format!("grow -n {} HOST:PORT", look.cluster);
-    (servers < replicas.min(3)).then(|| HealthProblem::new(Severity::Notice, "", what).advise(advice))
+    let message = format!("has {} for {replicas} replicas: {risk}", counted(servers, "server"));
+    let advice = format!("grow -n {} HOST:PORT", context.cluster);
+    (servers < replicas.min(3)).then(|| HealthProblem::new(Severity::Notice, "", message).advise(advice))
 }

@@ -7,17 +7,18 @@ use dkc_cluster::feed::{ConsumerStatus, LAG_WARNING_MS};
 
 use super::{DiagnosisContext, HealthProblem, Severity};
 
-pub(super) fn continuous_backups(look: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
-    let consumers = look.ring.iter().flat_map(|ring| ring.consumers());
-    consumers.filter_map(|consumer| problem_of(look.cluster, consumer)).collect()
+pub(super) fn continuous_backups(context: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
+    let consumers = context.ring.iter().flat_map(|ring| ring.consumers());
+    consumers.filter_map(|consumer| problem_of(context.cluster, consumer)).collect()
 }
 
 /// Skips a follower that has stopped. That is reported as a problem of its own, and its check is outdated.
 fn problem_of(cluster: &ClusterName, consumer: &ConsumerStatus) -> Option<HealthProblem> {
-    let why = consumer.check.as_ref()?.problem.as_ref().filter(|_| consumer.silent_ms <= LAG_WARNING_MS)?;
-    let what = format!("{} does not protect the newest writes: {why}", consumer.name);
+    let reason =
+        consumer.check.as_ref()?.problem.as_ref().filter(|_| consumer.silent_ms <= LAG_WARNING_MS)?;
+    let message = format!("{} does not protect the newest writes: {reason}", consumer.name);
     let advice = format!("fix that cause, and backup follow continues; its service is dkc-follow-{cluster}");
-    Some(HealthProblem::new(Severity::Notice, "", what).advise(advice))
+    Some(HealthProblem::new(Severity::Notice, "", message).advise(advice))
 }
 
 #[cfg(test)]

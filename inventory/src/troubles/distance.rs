@@ -12,16 +12,16 @@ const STEP_MS: u64 = 10;
 
 /// Reports a problem if some server's round trip to a majority is too long for a leader to hold its lease
 /// continuously.
-pub(super) fn far_apart(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
-    let name = look.cluster;
-    let cluster = look.inventory.clusters.get(name)?;
-    let parameters = look.inventory.parameters_of(cluster).ok()?;
+pub(super) fn high_latency(context: &DiagnosisContext<'_>) -> Option<HealthProblem> {
+    let name = context.cluster;
+    let cluster = context.inventory.clusters.get(name)?;
+    let parameters = context.inventory.parameters_of(cluster).ok()?;
     let nodes: Vec<NodeId> = cluster.servers.iter().map(|server| server.node_id).collect();
     let replicas = (cluster.replicas as usize).min(nodes.len());
     let farthest_us = cluster
         .servers
         .iter()
-        .filter_map(|server| to_majority_us(look.health(server.number)?, &nodes, replicas))
+        .filter_map(|server| to_majority_us(context.health(server.number)?, &nodes, replicas))
         .max()?;
     let round_trip_ms = farthest_us.div_ceil(1_000);
     // A busy host inflates the measurement. An excess of up to 25 % is not worth the restart that a change
@@ -29,7 +29,7 @@ pub(super) fn far_apart(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
     if parameters.has_lease_over(round_trip_ms) || round_trip_ms <= parameters.round_trip_ms * 5 / 4 {
         return None;
     }
-    let what = format!("its servers are {round_trip_ms} ms apart: reads wait for their leader's lease");
+    let message = format!("its servers are {round_trip_ms} ms apart: reads wait for their leader's lease");
     let allows = |proposed_ms: &u64| {
         let parameters = Parameters { round_trip_ms: *proposed_ms, ..parameters.clone() };
         parameters.has_lease_over(round_trip_ms)
@@ -37,7 +37,7 @@ pub(super) fn far_apart(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
     let nearest_ms = (round_trip_ms + STEP_MS / 2) / STEP_MS * STEP_MS;
     let proposed_ms = (nearest_ms..).step_by(STEP_MS as usize).find(allows)?;
     let advice = format!("modify config -c {name} round_trip_ms={proposed_ms}");
-    Some(HealthProblem::new(Severity::Slow, "", what).advise(advice))
+    Some(HealthProblem::new(Severity::Slow, "", message).advise(advice))
 }
 
 /// Returns the round-trip time that a server needs to reach a majority of the replicas, counting itself. It

@@ -5,14 +5,18 @@ use crate::condition::{NodeCondition, State};
 use crate::model::NodeName;
 
 /// Returns the notice that replaces all other problems of a node in maintenance.
-pub(super) fn notice(look: &DiagnosisContext<'_>, node: &NodeName, subject: String) -> Option<HealthProblem> {
-    if !look.ring.as_ref()?.is_in_maintenance(look.inventory, node) {
+pub(super) fn notice(
+    context: &DiagnosisContext<'_>,
+    node: &NodeName,
+    subject: String,
+) -> Option<HealthProblem> {
+    if !context.ring.as_ref()?.is_in_maintenance(context.inventory, node) {
         return None;
     }
-    let host = look.host_of(node);
-    let what = match NodeCondition::of(look.inventory, look.observed, node).state {
+    let host = context.host_of(node);
+    let message = match NodeCondition::for_node(context.inventory, context.observed, node).state {
         State::Running => format!("runs, but the maintenance of {host} has not been ended"),
         _ => format!("is stopped for the maintenance of {host}"),
     };
-    Some(HealthProblem::new(Severity::Notice, subject, what).advise(format!("maintenance exit {host}")))
+    Some(HealthProblem::new(Severity::Notice, subject, message).advise(format!("maintenance exit {host}")))
 }

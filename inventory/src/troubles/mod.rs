@@ -28,7 +28,7 @@ pub use node::RESTARTED_LATELY_S;
 pub(crate) use node::renew_command;
 pub use screen::screen;
 use serde::Serialize;
-pub(crate) use slave::link_trouble;
+pub(crate) use slave::link_problem;
 pub(crate) use unreachable::silent_advice;
 
 use crate::divergence;
@@ -83,8 +83,8 @@ impl HealthProblem {
 
     /// Returns the first node that `subject` names, or `None` for a problem of the whole cluster.
     pub fn node(&self, cluster: &ClusterName) -> Option<NodeName> {
-        let mut words = self.subject.split_whitespace();
-        match (words.next()?, words.next()) {
+        let mut parts = self.subject.split_whitespace();
+        match (parts.next()?, parts.next()) {
             ("slave", Some(id)) => Some(NodeName::Slave(cluster.clone(), id.parse().ok()?)),
             (word, _) => Some(NodeName::Server(cluster.clone(), word.strip_prefix("No.")?.parse().ok()?)),
         }
@@ -93,9 +93,9 @@ impl HealthProblem {
 
 /// Sorts problems worst first, and keeps only the worst of those that have the same advice.
 fn each_remedy_once(mut found: Vec<HealthProblem>) -> Vec<HealthProblem> {
-    found.sort_by_key(|trouble| trouble.severity);
+    found.sort_by_key(|problem| problem.severity);
     let mut seen = BTreeSet::new();
-    found.retain(|trouble| trouble.advice.as_ref().is_none_or(|advice| seen.insert(advice.clone())));
+    found.retain(|problem| problem.advice.as_ref().is_none_or(|advice| seen.insert(advice.clone())));
     found
 }
 
@@ -109,7 +109,7 @@ struct DiagnosisContext<'a> {
 }
 
 impl<'a> DiagnosisContext<'a> {
-    fn of(
+    fn new(
         inventory: &'a Inventory,
         observed: &'a ObservedState,
         cluster: &'a ClusterName,
@@ -157,13 +157,14 @@ pub fn troubles_of_slaves(
     observed: &ObservedState,
     ids: &[SlaveId],
 ) -> BTreeMap<SlaveId, Vec<HealthProblem>> {
-    let mut looks = BTreeMap::new();
-    let troubles = |id: &SlaveId| {
+    let mut contexts = BTreeMap::new();
+    let problems = |id: &SlaveId| {
         let cluster = &inventory.slaves.get(id)?.cluster;
-        let look = looks.entry(cluster).or_insert_with(|| DiagnosisContext::of(inventory, observed, cluster));
-        Some((*id, slave::slave(look, *id)))
+        let context =
+            contexts.entry(cluster).or_insert_with(|| DiagnosisContext::new(inventory, observed, cluster));
+        Some((*id, slave::slave(context, *id)))
     };
-    ids.iter().filter_map(troubles).collect()
+    ids.iter().filter_map(problems).collect()
 }
 
 /// Returns all problems of a cluster, its servers and its slaves, worst first.
@@ -174,32 +175,33 @@ pub fn troubles_of(
     observed: &ObservedState,
     cluster: &ClusterName,
 ) -> Vec<HealthProblem> {
-    let look = DiagnosisContext::of(inventory, observed, cluster);
-    let mut found = match out_of_date::all_replaced(&look).or_else(|| cluster::at_rest(&look)) {
+    let context = DiagnosisContext::new(inventory, observed, cluster);
+    let mut found = match out_of_date::all_replaced(&context).or_else(|| cluster::stopped_cluster(&context)) {
         Some(rest) => vec![rest],
         None => {
-            let mut found: Vec<HealthProblem> = cluster::cluster(&look);
-            found.extend(replicas::replicas(&look));
-            found.extend(out_of_date::out_of_date(&look));
-            found.extend(risks::risks(&look));
-            found.extend(inventory.servers_of(cluster).iter().flat_map(|node| server::server(&look, node)));
-            found.extend(inventory.slaves_of(cluster).into_iter().flat_map(|id| slave::slave(&look, id)));
+            let mut found: Vec<HealthProblem> = cluster::cluster(&context);
+            found.extend(replicas::replicas(&context));
+            found.extend(out_of_date::out_of_date(&context));
+            found.extend(risks::risks(&context));
+            found
+                .extend(inventory.servers_of(cluster).iter().flat_map(|node| server::server(&context, node)));
+            found.extend(inventory.slaves_of(cluster).into_iter().flat_map(|id| slave::slave(&context, id)));
             found
         }
     };
-    found.extend(slave::strangers(&look));
-    found.extend(quotas::misnamed(&look));
+    found.extend(slave::unknown_slave_problems(&context));
+    found.extend(quotas::misnamed_quotas(&context));
     // Skip a measured problem if the same server already has a problem of equal or higher severity.
-    let is_told = |slow: &HealthProblem| {
+    let is_reported = |slow: &HealthProblem| {
         found.iter().any(|known| known.subject == slow.subject && known.severity <= slow.severity)
     };
-    let slow = slow::slow(&look);
-    let slow: Vec<HealthProblem> = slow.into_iter().filter(|slow| !is_told(slow)).collect();
+    let slow = slow::slow(&context);
+    let slow: Vec<HealthProblem> = slow.into_iter().filter(|slow| !is_reported(slow)).collect();
     found.extend(slow);
-    found.extend(distance::far_apart(&look));
-    found.extend(feed::feed(&look));
-    found.extend(continuous_backup::continuous_backups(&look));
-    found.sort_by_key(|trouble| trouble.severity);
+    found.extend(distance::high_latency(&context));
+    found.extend(feed::feed_problems(&context));
+    found.extend(continuous_backup::continuous_backups(&context));
+    found.sort_by_key(|problem| problem.severity);
     found
 }
 

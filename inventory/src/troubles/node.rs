@@ -4,7 +4,7 @@
 use dkc_cluster::config::{NodeConfig, layout};
 
 use super::{DiagnosisContext, HealthProblem, Severity};
-use crate::certificate_expiry::certificate_words;
+use crate::certificate_expiry::describe_certificate;
 use crate::duration::duration;
 use crate::edit::DEPLOYED_UNSEEN;
 use crate::model::NodeName;
@@ -16,27 +16,27 @@ use crate::render;
 pub const RESTARTED_LATELY_S: u64 = 120;
 
 /// The seconds that a node needs after its start to connect to its peers, even on busy hosts.
-const HEARD_WITHIN_S: u64 = 15;
+const CONNECTED_WITHIN_S: u64 = 15;
 /// The prefix of the error message that a daemon prints when it exits.
-const DAEMON_SAYS: &str = "dkcd: ";
+const DAEMON_ERROR_PREFIX: &str = "dkcd: ";
 
 /// A node's problem and its advice, before a subject and a severity are attached.
 pub(super) struct NodeProblem {
-    pub what: String,
+    pub message: String,
     pub since_s: Option<u64>,
     pub advice: Option<String>,
 }
 
 impl NodeProblem {
-    pub fn new(what: impl Into<String>, advice: impl Into<String>) -> NodeProblem {
-        NodeProblem { what: what.into(), since_s: None, advice: Some(advice.into()) }
+    pub fn new(text: impl Into<String>, advice: impl Into<String>) -> NodeProblem {
+        NodeProblem { message: text.into(), since_s: None, advice: Some(advice.into()) }
     }
 
-    pub fn of(self, subject: impl Into<String>, severity: Severity) -> HealthProblem {
+    pub fn into_health_problem(self, subject: impl Into<String>, severity: Severity) -> HealthProblem {
         HealthProblem {
             since_s: self.since_s,
             advice: self.advice,
-            ..HealthProblem::new(severity, subject, self.what)
+            ..HealthProblem::new(severity, subject, self.message)
         }
     }
 }
@@ -46,7 +46,7 @@ pub(super) fn has_settled(observed: &ObservedState, node: &NodeName) -> bool {
     observed
         .node(node)
         .and_then(|view| view.status.as_ref())
-        .is_some_and(|status| status.uptime_s >= HEARD_WITHIN_S)
+        .is_some_and(|status| status.uptime_s >= CONNECTED_WITHIN_S)
 }
 
 pub(super) fn start(node: &NodeName) -> String {
@@ -86,17 +86,17 @@ pub(crate) fn renew_command(node: &NodeName, view: &NodeView) -> String {
 
 /// Returns the command for a node that has lost its data. `rescue` rebuilds a server from the others if a
 /// majority of them runs or can be started. Otherwise `recover` salvages the remaining data.
-fn rescue(look: &DiagnosisContext<'_>, node: &NodeName) -> String {
+fn rescue(context: &DiagnosisContext<'_>, node: &NodeName) -> String {
     match node {
-        NodeName::Server(cluster, number) if look.ring.is_some() && !look.has_lost_majority() => {
+        NodeName::Server(cluster, number) if context.ring.is_some() && !context.has_lost_majority() => {
             format!("rescue -n {cluster} --no {number}")
         }
-        _ => match startable_majority(look.inventory, look.observed, look.cluster) {
+        _ => match startable_majority(context.inventory, context.observed, context.cluster) {
             Some(stopped) => {
                 let numbers: String = stopped.iter().map(|number| format!(" --no {number}")).collect();
-                format!("restore the majority first: start cluster -n {}{numbers}", look.cluster)
+                format!("restore the majority first: start cluster -n {}{numbers}", context.cluster)
             }
-            None => format!("recover -n {} --dry-run", look.cluster),
+            None => format!("recover -n {} --dry-run", context.cluster),
         },
     }
 }
@@ -111,19 +111,19 @@ fn certificate(view: &NodeView) -> Option<String> {
     match view.certificate_days {
         _ if view.is_closed => None,
         None => Some("it has no readable certificate".into()),
-        Some(days) => (days < 0).then(|| certificate_words(Some(days))),
+        Some(days) => (days < 0).then(|| describe_certificate(Some(days))),
     }
 }
 
 /// Describes how a `node.yaml` that was changed by hand affects the next start. Returns `None` if dkc wrote
 /// the file, or if its deployed digest is unknown.
-fn changed_configuration(look: &DiagnosisContext<'_>, node: &NodeName, view: &NodeView) -> Option<String> {
-    let (present, deployed) = (view.files.get(layout::CONFIG)?, look.inventory.deployed_of(node)?);
+fn changed_configuration(context: &DiagnosisContext<'_>, node: &NodeName, view: &NodeView) -> Option<String> {
+    let (present, deployed) = (view.files.get(layout::CONFIG)?, context.inventory.deployed_of(node)?);
     if present == deployed
         || deployed == DEPLOYED_UNSEEN
         || view.other_author.is_some()
         || view.config_written_at.is_some()
-        || is_written(look, node, view)
+        || is_written(context, node, view)
     {
         return None;
     }
@@ -135,141 +135,158 @@ fn changed_configuration(look: &DiagnosisContext<'_>, node: &NodeName, view: &No
 }
 
 /// Returns whether `node.yaml` equals the file that a deploy would write.
-pub(super) fn is_written(look: &DiagnosisContext<'_>, node: &NodeName, view: &NodeView) -> bool {
-    render::installed_config(look.inventory, node, view)
+pub(super) fn is_written(context: &DiagnosisContext<'_>, node: &NodeName, view: &NodeView) -> bool {
+    render::installed_config(context.inventory, node, view)
         .is_some_and(|wanted| render::is_written(&wanted, view))
 }
 
 /// Explains why a node is not serving. Returns `None` if its daemon answers and its data was not rolled back.
-pub(super) fn idle(look: &DiagnosisContext<'_>, node: &NodeName, facts: &HostFacts) -> Option<NodeProblem> {
+pub(super) fn not_serving(
+    context: &DiagnosisContext<'_>,
+    node: &NodeName,
+    facts: &HostFacts,
+) -> Option<NodeProblem> {
     let view = facts.node(node);
-    if let Some(words) = &view.put_back {
-        return Some(NodeProblem::new(words, rescue(look, node)));
+    if let Some(parts) = &view.put_back {
+        return Some(NodeProblem::new(parts, rescue(context, node)));
     }
     if view.status.is_some() {
         return None;
     }
-    if let Some(words) = &view.damaged {
-        return Some(NodeProblem::new(words, rescue(look, node)));
+    if let Some(parts) = &view.damaged {
+        return Some(NodeProblem::new(parts, rescue(context, node)));
     }
     if !view.exists || (view.identity.is_none() && !view.is_closed) {
         let deploy = format!("deploy -n {}", node.cluster());
-        return Some(if node.is_server() && look.inventory.deployed_of(node).is_some() {
-            NodeProblem::new("has lost its data", rescue(look, node))
+        return Some(if node.is_server() && context.inventory.deployed_of(node).is_some() {
+            NodeProblem::new("has lost its data", rescue(context, node))
         } else {
             NodeProblem::new("is not installed", deploy)
         });
     }
-    let ill = match &view.run {
+    let problem = match &view.run {
         RunState::Running { pid } | RunState::Orphaned { pid } => match &view.waits_for {
-            Some(what) => NodeProblem { what: format!("waits for {what}"), since_s: None, advice: None },
+            Some(text) => NodeProblem { message: format!("waits for {text}"), since_s: None, advice: None },
             None => NodeProblem::new(format!("process {pid} runs and does not answer"), restart(node)),
         },
         RunState::Stopped => {
-            let what = if view.is_wanted { "is down unexpectedly" } else { "is stopped" };
-            unusable_files(node, &view).unwrap_or_else(|| NodeProblem::new(what, start(node)))
+            let text = if view.is_wanted { "is down unexpectedly" } else { "is stopped" };
+            unusable_files(node, &view).unwrap_or_else(|| NodeProblem::new(text, start(node)))
         }
-        RunState::Failing { message } => failing(look, node, &view, message),
+        RunState::Failing { message } => crash_problem(context, node, &view, message),
     };
-    Some(NodeProblem { since_s: ill.since_s.or(view.ended_s), ..ill })
+    Some(NodeProblem { since_s: problem.since_s.or(view.ended_s), ..problem })
 }
 
 /// Diagnoses a node that cannot start because its configuration or its certificate is unusable.
 fn unusable_files(node: &NodeName, view: &NodeView) -> Option<NodeProblem> {
     if lacks_configuration(view) {
-        let what = format!("does not run: its {} is gone", layout::CONFIG);
-        return Some(NodeProblem::new(what, write_files(node)));
+        let text = format!("does not run: its {} is gone", layout::CONFIG);
+        return Some(NodeProblem::new(text, write_files(node)));
     }
     Some(NodeProblem::new(format!("does not run: {}", certificate(view)?), renew_command(node, view)))
 }
 
 /// Diagnoses a daemon that has exited unexpectedly or keeps crashing.
-fn failing(look: &DiagnosisContext<'_>, node: &NodeName, view: &NodeView, message: &str) -> NodeProblem {
-    let is_written = is_written(look, node, view) && certificate(view).is_none();
+fn crash_problem(
+    context: &DiagnosisContext<'_>,
+    node: &NodeName,
+    view: &NodeView,
+    message: &str,
+) -> NodeProblem {
+    let is_written = is_written(context, node, view) && certificate(view).is_none();
     if is_written && view.is_changed_since {
         return NodeProblem::new("is repaired, but not started yet", start(node));
     }
     if let Some(problem) = unusable_files(node, view) {
         return problem;
     }
-    let what = format!("does not run: {}", cause(message, node));
+    let text = format!("does not run: {}", cause(message, node));
     match (is_written, message.starts_with(KEEPS_CRASHING)) {
-        (false, _) => NodeProblem::new(what, write_files(node)),
-        (true, true) => NodeProblem::new(what, logs(node)),
-        (true, false) => NodeProblem::new(what, start(node)),
+        (false, _) => NodeProblem::new(text, write_files(node)),
+        (true, true) => NodeProblem::new(text, logs(node)),
+        (true, false) => NodeProblem::new(text, start(node)),
     }
 }
 
 /// Extracts the daemon's own exit message from the supervisor's `message`, and shortens paths in the node's
 /// directory. If the daemon printed no exit message, it returns the supervisor's text.
 fn cause(message: &str, node: &NodeName) -> String {
-    let said = message.split_once(DAEMON_SAYS).map(|(_, said)| said);
-    let said = said.or_else(|| message.split_once("exit-code: ").map(|(_, said)| said));
-    let Some(said) = said else { return without_log_line(message).to_owned() };
+    let daemon_error = message.split_once(DAEMON_ERROR_PREFIX).map(|(_, daemon_error)| daemon_error);
+    let daemon_error =
+        daemon_error.or_else(|| message.split_once("exit-code: ").map(|(_, daemon_error)| daemon_error));
+    let Some(daemon_error) = daemon_error else { return without_log_line(message).to_owned() };
     // systemd's message has the daemon's text in parentheses. Remove the closing one.
-    let said = if message.starts_with("systemd") { said.strip_suffix(')').unwrap_or(said) } else { said };
+    let daemon_error = if message.starts_with("systemd") {
+        daemon_error.strip_suffix(')').unwrap_or(daemon_error)
+    } else {
+        daemon_error
+    };
     let directory = format!("/{node}/");
-    let words = said.split(' ').map(|word| word.split_once(&directory).map_or(word, |(_, file)| file));
-    words.collect::<Vec<_>>().join(" ")
+    let text = daemon_error.split(' ').map(|word| word.split_once(&directory).map_or(word, |(_, file)| file));
+    text.collect::<Vec<_>>().join(" ")
 }
 
 /// Removes a trailing log line from a message such as `signal: 9 (SIGKILL): 2026-12-24T03:59:41Z INFO
 /// connected …`. The last log line is not the cause of the exit.
-fn without_log_line(why: &str) -> &str {
+fn without_log_line(reason: &str) -> &str {
     let is_logged = |rest: &str| {
         let year = rest.split('-').next().unwrap_or_default();
         rest.starts_with("{\"") || (year.len() == 4 && year.parse::<u16>().is_ok())
     };
-    let mut ends = why.match_indices(": ").map(|(at, _)| at);
-    ends.find(|at| is_logged(&why[at + 2..])).map_or(why, |at| &why[..at])
+    let mut ends = reason.match_indices(": ").map(|(at, _)| at);
+    ends.find(|at| is_logged(&reason[at + 2..])).map_or(reason, |at| &reason[..at])
 }
 
 /// Returns the problems of a server or slave whose daemon answers.
-pub(super) fn working(
-    look: &DiagnosisContext<'_>,
+pub(super) fn running_problems(
+    context: &DiagnosisContext<'_>,
     node: &NodeName,
     view: &NodeView,
 ) -> Vec<(Severity, NodeProblem)> {
     use Severity::{Notice, Weak};
     let mut found = Vec::new();
     if lacks_configuration(view) {
-        let what = format!("its {} is gone: it would not start again", layout::CONFIG);
-        found.push((Notice, NodeProblem::new(what, write_files(node))));
+        let text = format!("its {} is gone: it would not start again", layout::CONFIG);
+        found.push((Notice, NodeProblem::new(text, write_files(node))));
     }
-    let changed = changed_configuration(look, node, view);
-    found.extend(changed.map(|what| (Notice, NodeProblem::new(what, write_files(node)))));
+    let changed = changed_configuration(context, node, view);
+    found.extend(changed.map(|text| (Notice, NodeProblem::new(text, write_files(node)))));
     match (certificate(view), view.certificate_days) {
-        (Some(words), _) => found.push((Weak, NodeProblem::new(words, renew_command(node, view)))),
+        (Some(parts), _) => found.push((Weak, NodeProblem::new(parts, renew_command(node, view)))),
         (None, Some(days)) if days < CERTIFICATE_RENEW_DAYS => {
-            found.push((Notice, NodeProblem::new(certificate_words(Some(days)), renew_command(node, view))));
+            found.push((
+                Notice,
+                NodeProblem::new(describe_certificate(Some(days)), renew_command(node, view)),
+            ));
         }
         _ => {}
     }
     if matches!(view.run, RunState::Orphaned { .. }) {
-        let what = "its supervisor has exited, so it would not restart after a crash";
-        found.push((Notice, NodeProblem::new(what, start(node))));
+        let text = "its supervisor has exited, so it would not restart after a crash";
+        found.push((Notice, NodeProblem::new(text, start(node))));
     }
     let up_s = view.status.as_ref().map_or(u64::MAX, |status| status.uptime_s);
     if view.restarts > 0 && up_s < RESTARTED_LATELY_S {
-        found.push((Notice, NodeProblem::new(restarted(view, up_s), logs(node))));
+        found.push((Notice, NodeProblem::new(describe_restarts(view, up_s), logs(node))));
     }
     found
 }
 
 /// Describes recent restarts, for example as `was killed 3 times, the last time 12 s ago`.
-fn restarted(view: &NodeView, up_s: u64) -> String {
-    let why = view.last_end.as_deref().map(without_log_line);
+fn describe_restarts(view: &NodeView, up_s: u64) -> String {
+    let reason = view.last_end.as_deref().map(without_log_line);
     let times = match view.restarts {
         1 => "once".to_owned(),
         times => format!("{times} times, the last time"),
     };
     let ago = duration(up_s);
-    match why {
+    match reason {
         // Only root, the node's own user or the kernel's OOM killer can send this signal.
-        Some(why) if why.contains("SIGKILL") => {
+        Some(reason) if reason.contains("SIGKILL") => {
             format!("was killed {times} {ago} ago, by a user or the out-of-memory killer")
         }
-        Some(why) => format!("exited {times} {ago} ago, and was restarted: {why}"),
+        Some(reason) => format!("exited {times} {ago} ago, and was restarted: {reason}"),
         None => format!("exited {times} {ago} ago, and was restarted"),
     }
 }

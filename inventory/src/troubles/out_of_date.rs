@@ -7,47 +7,53 @@ use super::{DiagnosisContext, HealthProblem, Severity};
 use crate::divergence::{self, divergences, fetch_command, unlisted_members};
 use crate::zones::{self, zone_differences};
 
-pub(super) fn out_of_date(look: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
-    let fetch = || fetch_command(look.cluster);
+pub(super) fn out_of_date(context: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
+    let fetch = || fetch_command(context.cluster);
     let mut found = Vec::new();
-    if let Some(ring) = &look.ring {
-        let is_hindered = |node: &&Node| !ring.takes_writes(node.node_id) && !ring.holds_nothing(node.number);
-        for node in unlisted_members(look.inventory, look.cluster, ring).into_iter().filter(is_hindered) {
+    if let Some(ring) = &context.ring {
+        let is_unwritable =
+            |node: &&Node| !ring.takes_writes(node.node_id) && !ring.holds_nothing(node.number);
+        for node in
+            unlisted_members(context.inventory, context.cluster, ring).into_iter().filter(is_unwritable)
+        {
             let state = if ring.is_up(node.node_id) { "cannot accept writes" } else { "is down" };
-            let what = format!("{state} at {}, and is not in this inventory", node.address);
-            let problem = HealthProblem::new(Severity::Weak, format!("No.{}", node.number), what);
+            let message = format!("{state} at {}, and is not in this inventory", node.address);
+            let problem = HealthProblem::new(Severity::Weak, format!("No.{}", node.number), message);
             found.push(problem.since(ring.silent_ms(node.node_id).map(|ms| ms / 1_000)).advise(fetch()));
         }
     }
-    let differences = divergences(look.inventory, look.observed, look.cluster);
+    let differences = divergences(context.inventory, context.observed, context.cluster);
     if !differences.is_empty() {
-        let what = format!("differs from this inventory: {}", divergence::summary(&differences));
-        found.push(HealthProblem::new(Severity::Notice, "", what).advise(fetch()));
+        let message = format!("differs from this inventory: {}", divergence::summary(&differences));
+        found.push(HealthProblem::new(Severity::Notice, "", message).advise(fetch()));
     } else {
-        found.extend(unapplied_edits(look));
+        found.extend(unapplied_edits(context));
     }
     found
 }
 
 /// Reports zones and a number of replicas that are in the inventory but not yet in the ring.
-fn unapplied_edits(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
-    let (view, wanted) = (look.ring.as_ref()?.view, look.inventory.clusters.get(look.cluster)?.replicas);
+fn unapplied_edits(context: &DiagnosisContext<'_>) -> Option<HealthProblem> {
+    let (view, wanted) =
+        (context.ring.as_ref()?.view, context.inventory.clusters.get(context.cluster)?.replicas);
     let replicas = (view.ring.replicas != wanted)
         .then(|| format!("keeps {} replicas, but this inventory asks for {wanted}", view.ring.replicas));
-    let moved = zone_differences(look.inventory, look.cluster, &view.ring);
+    let moved = zone_differences(context.inventory, context.cluster, &view.ring);
     let moved = (!moved.is_empty()).then(|| format!("has not yet moved {}", zones::summary(&moved)));
-    let what = replicas.into_iter().chain(moved).reduce(|first, second| format!("{first}; it {second}"))?;
+    let message =
+        replicas.into_iter().chain(moved).reduce(|first, second| format!("{first}; it {second}"))?;
     view.operation.is_none().then(|| {
-        HealthProblem::new(Severity::Notice, "", what).advise(format!("apply config -c {}", look.cluster))
+        HealthProblem::new(Severity::Notice, "", message)
+            .advise(format!("apply config -c {}", context.cluster))
     })
 }
 
 /// Reports an inventory that lists only servers which the cluster has removed. Nothing else can be known
 /// about such a cluster.
-pub(super) fn all_replaced(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
-    let servers = &look.inventory.clusters.get(look.cluster)?.servers;
-    let what = "has removed all servers that this inventory lists";
-    let advice = format!("{} HOST     (the host of a current server)", fetch_command(look.cluster));
-    (!servers.is_empty() && servers.iter().all(|server| look.has_left(server)))
-        .then(|| HealthProblem::new(Severity::Outage, "", what).advise(advice))
+pub(super) fn all_replaced(context: &DiagnosisContext<'_>) -> Option<HealthProblem> {
+    let servers = &context.inventory.clusters.get(context.cluster)?.servers;
+    let message = "has removed all servers that this inventory lists";
+    let advice = format!("{} HOST     (the host of a current server)", fetch_command(context.cluster));
+    (!servers.is_empty() && servers.iter().all(|server| context.has_left(server)))
+        .then(|| HealthProblem::new(Severity::Outage, "", message).advise(advice))
 }

@@ -3,9 +3,9 @@
 use super::{DiagnosisContext, HealthProblem, Severity};
 use crate::edit::MisnamedQuota;
 
-pub(super) fn misnamed(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
-    let (found, command) = MisnamedQuota::of_cluster(look.inventory, look.cluster)?;
+pub(super) fn misnamed_quotas(context: &DiagnosisContext<'_>) -> Option<HealthProblem> {
+    let (found, command) = MisnamedQuota::of_cluster(context.inventory, context.cluster)?;
     let found: Vec<String> = found.iter().map(ToString::to_string).collect();
-    let what = format!("has a misnamed quota: {}", found.join("; "));
-    Some(HealthProblem::new(Severity::Notice, "", what).advise(command))
+    let message = format!("has a misnamed quota: {}", found.join("; "));
+    Some(HealthProblem::new(Severity::Notice, "", message).advise(command))
 }

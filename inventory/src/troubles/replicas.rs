@@ -7,48 +7,50 @@ use dkc_cluster::control::RECENT_ELECTIONS_S;
 use super::{DiagnosisContext, HealthProblem, Severity};
 use crate::replicas::{TabletReplicas, listed};
 
-pub(super) fn replicas(look: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
-    let tablets = look.ring.iter().flat_map(TabletReplicas::with_problems);
-    tablets.flat_map(|replicas| of_tablet(look, &replicas)).chain(elections(look)).collect()
+pub(super) fn replicas(context: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
+    let tablets = context.ring.iter().flat_map(TabletReplicas::with_problems);
+    tablets.flat_map(|replicas| of_tablet(context, &replicas)).chain(elections(context)).collect()
 }
 
-fn elections(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
-    let statuses = look.ring.as_ref()?.statuses.iter();
+fn elections(context: &DiagnosisContext<'_>) -> Option<HealthProblem> {
+    let statuses = context.ring.as_ref()?.statuses.iter();
     let count = statuses.filter_map(|status| status.replica_problems.frequent_elections).max()?;
-    let what = format!(
+    let message = format!(
         "keeps electing leaders: {count} elections in one group within {RECENT_ELECTIONS_S} s, although its \
          leaders were running"
     );
     let advice =
         "give the servers more processor time, or raise election_timeout_min_ms and election_timeout_max_ms";
-    Some(HealthProblem::new(Severity::Slow, "", what).advise(advice))
+    Some(HealthProblem::new(Severity::Slow, "", message).advise(advice))
 }
 
-fn of_tablet(look: &DiagnosisContext<'_>, replicas: &TabletReplicas) -> Vec<HealthProblem> {
-    let (cluster, tablet) = (look.cluster, replicas.tablet);
+fn of_tablet(context: &DiagnosisContext<'_>, replicas: &TabletReplicas) -> Vec<HealthProblem> {
+    let (cluster, tablet) = (context.cluster, replicas.tablet);
     if let Some((index, failure)) = replicas.blocking_entry() {
-        let what = format!("is NOT fully serving: tablet {tablet} has stopped at entry {index}: {failure}");
+        let message =
+            format!("is NOT fully serving: tablet {tablet} has stopped at entry {index}: {failure}");
         let advice = format!("repair skip -n {cluster} --tablet {tablet} --entry {index}");
-        return vec![HealthProblem::new(Severity::Outage, "", what).advise(advice)];
+        return vec![HealthProblem::new(Severity::Outage, "", message).advise(advice)];
     }
     let unreadable = replicas.stopped.iter().filter(|(_, stopped)| stopped.is_unreadable());
     let unreadable: Vec<MemberNo> = unreadable.map(|(number, _)| *number).collect();
     if !unreadable.is_empty() && replicas.running.is_empty() {
-        let what = format!("is NOT fully serving: tablet {tablet} cannot be read on {}", listed(&unreadable));
+        let message =
+            format!("is NOT fully serving: tablet {tablet} cannot be read on {}", listed(&unreadable));
         let advice = match replicas.silent.first() {
             Some(number) => format!("start cluster -n {cluster} --no {number}"),
             None => format!(
                 "no intact replica is left: restore a backup, or stop {cluster} and run recover -n {cluster}"
             ),
         };
-        return vec![HealthProblem::new(Severity::Outage, "", what).advise(advice)];
+        return vec![HealthProblem::new(Severity::Outage, "", message).advise(advice)];
     }
     let rebuild = format!("repair rebuild -n {cluster} --tablet {tablet}");
-    let of_replica = |number: MemberNo, what: String| {
+    let of_replica = |number: MemberNo, message: String| {
         HealthProblem::new(
             Severity::Weak,
             format!("No.{number}"),
-            format!("its replica of tablet {tablet} {what}"),
+            format!("its replica of tablet {tablet} {message}"),
         )
     };
     let mut found = Vec::new();
@@ -69,15 +71,15 @@ fn of_tablet(look: &DiagnosisContext<'_>, replicas: &TabletReplicas) -> Vec<Heal
     let index = difference.index;
     if difference.majority.is_empty() {
         let all = listed(&difference.odd);
-        let what = format!("tablet {tablet} differs between {all} at entry {index}, with no majority");
+        let message = format!("tablet {tablet} differs between {all} at entry {index}, with no majority");
         let advice = format!("decide which replica is right, then: {rebuild} --no WRONG --from RIGHT");
-        found.push(HealthProblem::new(Severity::Weak, "", what).advise(advice));
+        found.push(HealthProblem::new(Severity::Weak, "", message).advise(advice));
         return found;
     }
     let is_running = |number: &&MemberNo| replicas.stopped.iter().all(|(stopped, _)| stopped != *number);
     for number in difference.odd.iter().filter(is_running) {
-        let what = format!("differs from {} at entry {index}", listed(&difference.majority));
-        found.push(of_replica(*number, what).advise(format!("{rebuild} --no {number}")));
+        let message = format!("differs from {} at entry {index}", listed(&difference.majority));
+        found.push(of_replica(*number, message).advise(format!("{rebuild} --no {number}")));
     }
     found
 }

@@ -9,26 +9,28 @@ use dkc_kv::quota::Policy;
 use super::{DiagnosisContext, HealthProblem, Severity};
 use crate::model::NodeName;
 use crate::ring_facts::amount;
-use crate::situation::{Assessment, Domain, Excess, Situation, raised};
+use crate::situation::{Assessment, Domain, Excess, Situation, raised_quotas};
 
-pub(super) fn risks(look: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
-    let (cluster, mut found) = (look.cluster, Vec::new());
-    let situation = Situation::of(look.inventory, look.observed, cluster, look.ring.as_ref());
+pub(super) fn risks(context: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
+    let (cluster, mut found) = (context.cluster, Vec::new());
+    let situation =
+        Situation::from_observed(context.inventory, context.observed, cluster, context.ring.as_ref());
     let now = situation.assess(&BTreeMap::new());
     // While a server is down, its own problem explains why the others are needed.
     for domain in now.critical.difference(&now.only).filter(|_| now.unable == 0) {
-        let what = format!("does not survive the loss of {domain}, which has half or more of some replicas");
+        let message =
+            format!("does not survive the loss of {domain}, which has half or more of some replicas");
         let advice = spreading_advice(cluster, domain, &now);
-        found.push(HealthProblem::new(Severity::Notice, "", what).advise(advice));
+        found.push(HealthProblem::new(Severity::Notice, "", message).advise(advice));
     }
-    for (node, why) in &now.unreadable {
+    for (node, reason) in &now.unreadable {
         let (NodeName::Server(_, number), Some(running)) = (node, &situation.nodes[node].running) else {
             continue;
         };
         let problem = HealthProblem::new(
             Severity::Weak,
             format!("No.{number}"),
-            format!("would not start again: {why}"),
+            format!("would not start again: {reason}"),
         );
         found.push(problem.advise(format!("upgrade -n {cluster} --to {running}")));
     }
@@ -36,19 +38,21 @@ pub(super) fn risks(look: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
         let problem = HealthProblem::new(Severity::Notice, "", format!("has mixed releases: {releases}"));
         found.push(problem.advise(format!("with the newest dkc: upgrade -n {cluster}")));
     }
-    for (namespace, excess) in now.over_quota.iter().filter(|(_, it)| it.quota.policy == Policy::Refuse) {
+    for (namespace, excess) in now.over_quota.iter().filter(|(_, usage)| usage.quota.policy == Policy::Refuse)
+    {
         let (bytes, quota) = (amount(excess.bytes), amount(excess.quota.bytes_max));
         let verb = if excess.is_certain() { "refuses" } else { "may refuse" };
-        let what =
+        let message =
             format!("{verb} writes to namespace {namespace}, which has {bytes} and a quota of {quota}");
-        let parameters = look.inventory.clusters.get(cluster).map(|it| look.inventory.parameters_of(it));
-        let configured = parameters.and_then(|it| it.ok()?.quotas().ok()).unwrap_or_default();
+        let parameters =
+            context.inventory.clusters.get(cluster).map(|usage| context.inventory.parameters_of(usage));
+        let configured = parameters.and_then(|usage| usage.ok()?.quotas().ok()).unwrap_or_default();
         // A namespace that has stopped at its quota needs room to grow, not only room for its present keys.
         let roomy = Excess { needed_bytes: excess.needed_bytes + excess.needed_bytes / 4, ..*excess };
-        let quotas = raised(configured, [(namespace, &roomy)]);
+        let quotas = raised_quotas(configured, [(namespace, &roomy)]);
         let advice =
             format!("delete keys, or: modify config -c {cluster} {quotas}, then apply config -c {cluster}");
-        found.push(HealthProblem::new(Severity::Notice, "", what).advise(advice));
+        found.push(HealthProblem::new(Severity::Notice, "", message).advise(advice));
     }
     found
 }

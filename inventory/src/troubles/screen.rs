@@ -9,30 +9,31 @@ const COLUMNS: usize = 80;
 /// The maximum number of lines. The node table needs the other half of a 24-line screen.
 const LINES_MAX: usize = 12;
 
-/// Formats the verdict, followed by `troubles`, which must be sorted worst first. An outage of the whole
+/// Formats the verdict, followed by `problems`, which must be sorted worst first. An outage of the whole
 /// cluster is more informative than the verdict, so it replaces the verdict.
-pub fn screen(cluster: &str, verdict: &str, troubles: &[HealthProblem]) -> String {
-    let of_whole = troubles.first().filter(|first| {
+pub fn screen(cluster: &str, headline: &str, problems: &[HealthProblem]) -> String {
+    let cluster_problem = problems.first().filter(|first| {
         let is_of_cluster = first.subject.is_empty();
         is_of_cluster && first.severity == Severity::Outage
     });
-    let refused = troubles.iter().filter(|trouble| trouble.severity == Severity::Outage);
+    let refused = problems.iter().filter(|problem| problem.severity == Severity::Outage);
     let refused: Vec<&str> =
-        refused.map(|trouble| trouble.subject.as_str()).filter(|s| !s.is_empty()).collect();
-    let mut lines = match of_whole {
-        Some(whole) => {
-            let mut lines = wrapped(&format!("{cluster} {}", whole.sentence()), "", "  ");
-            lines.extend(whole.advice.iter().flat_map(|advice| wrapped(advice, "    → ", "      ")));
+        refused.map(|problem| problem.subject.as_str()).filter(|s| !s.is_empty()).collect();
+    let mut lines = match cluster_problem {
+        Some(problem_of_cluster) => {
+            let mut lines = wrap(&format!("{cluster} {}", problem_of_cluster.sentence()), "", "  ");
+            lines
+                .extend(problem_of_cluster.advice.iter().flat_map(|advice| wrap(advice, "    → ", "      ")));
             lines
         }
         None if !refused.is_empty() => {
-            wrapped(&format!("{verdict}; requests through {} fail", refused.join(", ")), "", "  ")
+            wrap(&format!("{headline}; requests through {} fail", refused.join(", ")), "", "  ")
         }
-        None => wrapped(verdict, "", "  "),
+        None => wrap(headline, "", "  "),
     };
-    let others = &troubles[usize::from(of_whole.is_some())..];
-    for (i, trouble) in others.iter().enumerate() {
-        let own = lines_of(trouble);
+    let others = &problems[usize::from(cluster_problem.is_some())..];
+    for (i, problem) in others.iter().enumerate() {
+        let own = lines_of(problem);
         if i > 0 && lines.len() + own.len() >= LINES_MAX {
             lines.push(format!("  … and {} more: -o yaml shows all", others.len() - i));
             break;
@@ -42,14 +43,14 @@ pub fn screen(cluster: &str, verdict: &str, troubles: &[HealthProblem]) -> Strin
     lines.iter().map(|line| format!("{line}\n")).collect()
 }
 
-fn lines_of(trouble: &HealthProblem) -> Vec<String> {
-    let mut lines = wrapped(&trouble.sentence(), "  ", "    ");
-    lines.extend(trouble.advice.iter().flat_map(|advice| wrapped(advice, "    → ", "      ")));
+fn lines_of(problem: &HealthProblem) -> Vec<String> {
+    let mut lines = wrap(&problem.sentence(), "  ", "    ");
+    lines.extend(problem.advice.iter().flat_map(|advice| wrap(advice, "    → ", "      ")));
     lines
 }
 
 /// Wraps `text` at spaces. `first` and `rest` are the line prefixes. An overlong word gets a line of its own.
-fn wrapped(text: &str, first: &str, rest: &str) -> Vec<String> {
+fn wrap(text: &str, first: &str, rest: &str) -> Vec<String> {
     let mut lines = vec![first.to_owned()];
     let mut is_empty = true;
     for word in text.split_whitespace() {

@@ -39,7 +39,7 @@ struct ServerMeasurements {
     node: NodeId,
     address: NodeAddress,
     /// Whether the server's host answered.
-    is_host_there: bool,
+    is_host_reachable: bool,
     /// The uptime of the server's process, if it answered.
     uptime_s: Option<u64>,
     health: Option<Health>,
@@ -50,8 +50,8 @@ impl ServerMeasurements {
         format!("No.{}", self.number)
     }
 
-    fn problem(&self, severity: Severity, what: impl Into<String>) -> HealthProblem {
-        HealthProblem::new(severity, self.name(), what)
+    fn problem(&self, severity: Severity, message: impl Into<String>) -> HealthProblem {
+        HealthProblem::new(severity, self.name(), message)
     }
 
     fn peer(&self, other: &ServerMeasurements) -> Option<&PeerHealth> {
@@ -74,28 +74,29 @@ impl ServerMeasurements {
 }
 
 /// Returns the problems found in the servers' measurements of themselves and of each other.
-pub(super) fn slow(look: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
-    let cluster = look.cluster;
-    let servers = look.inventory.clusters.get(cluster).map(|of| of.servers.as_slice()).unwrap_or_default();
-    let ring = look.ring.as_ref();
+pub(super) fn slow(context: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
+    let cluster = context.cluster;
+    let servers =
+        context.inventory.clusters.get(cluster).map(|entry| entry.servers.as_slice()).unwrap_or_default();
+    let ring = context.ring.as_ref();
     let is_missed = |server: &&Server| !ring.is_some_and(|ring| ring.holds_nothing(server.number));
     let seen = servers.iter().filter(is_missed).map(|server| ServerMeasurements {
         number: server.number,
         node: server.node_id,
         address: server.address.clone(),
-        is_host_there: look.observed.facts(&server.address.host).is_some(),
-        health: look.health(server.number).cloned(),
-        uptime_s: look
+        is_host_reachable: context.observed.facts(&server.address.host).is_some(),
+        health: context.health(server.number).cloned(),
+        uptime_s: context
             .observed
             .node(&NodeName::Server(cluster.clone(), server.number))
             .and_then(|view| Some(view.status.as_ref()?.uptime_s)),
     });
     let mut seen: Vec<ServerMeasurements> = seen.collect();
     seen.sort_by_key(|server| server.number);
-    judge(cluster, &seen)
+    assess(cluster, &seen)
 }
 
-fn judge(cluster: &ClusterName, servers: &[ServerMeasurements]) -> Vec<HealthProblem> {
+fn assess(cluster: &ClusterName, servers: &[ServerMeasurements]) -> Vec<HealthProblem> {
     let own = servers.iter().flat_map(|server| {
         [hang(cluster, servers, server), disk(cluster, servers, server), clock(server)].into_iter().flatten()
     });
@@ -118,14 +119,14 @@ fn hang(
         silent_ms = silent_ms.min(other.silence_ms(server)?);
         is_hanging |= other.peer(server)?.hangs;
     }
-    let advice = if server.is_host_there {
+    let advice = if server.is_host_reachable {
         format!("restart cluster -n {cluster} --no {}", server.number)
     } else {
         format!("restart the host {}", server.address.host)
     };
     let silent_s = silent_ms / 1000;
-    let what = format!("hangs: it has not answered for {silent_s} s");
-    is_hanging.then(|| server.problem(Severity::Weak, what).since(Some(silent_s)).advise(advice))
+    let message = format!("hangs: it has not answered for {silent_s} s");
+    is_hanging.then(|| server.problem(Severity::Weak, message).since(Some(silent_s)).advise(advice))
 }
 
 fn disk(
@@ -139,20 +140,20 @@ fn disk(
         format!("find out what else uses its disk, or: replace -n {cluster} --no {number} --address HOST");
     if let Some(waits_ms) = health.disk_waits_ms.filter(|waits_ms| *waits_ms >= SYNC_STUCK_MS) {
         let waits_s = waits_ms / 1000;
-        let what = format!("its disk has not completed a sync for {waits_s} s");
-        return Some(server.problem(Severity::Weak, what).since(Some(waits_s)).advise(advice));
+        let message = format!("its disk has not completed a sync for {waits_s} s");
+        return Some(server.problem(Severity::Weak, message).since(Some(waits_s)).advise(advice));
     }
-    health.disk_sync_us.filter(|took_us| *took_us >= SYNC_SLOW_US)?;
+    health.disk_sync_us.filter(|duration_us| *duration_us >= SYNC_SLOW_US)?;
     let others = servers.iter().filter(|other| other.node != server.node);
-    let usual_us = median(others.filter_map(|other| other.health.as_ref()?.disk_sync_us).collect())?;
-    let is_slow = |took_us: &u64| *took_us >= usual_us.saturating_mul(SYNC_SLOW_TIMES);
-    let took_us = health.disk_sync_us.filter(is_slow)?;
-    let what = format!("a disk sync takes {} (others {})", in_ms(took_us), in_ms(usual_us));
-    Some(server.problem(Severity::Slow, what).advise(advice))
+    let median_us = median(others.filter_map(|other| other.health.as_ref()?.disk_sync_us).collect())?;
+    let is_slow = |duration_us: &u64| *duration_us >= median_us.saturating_mul(SYNC_SLOW_TIMES);
+    let duration_us = health.disk_sync_us.filter(is_slow)?;
+    let message = format!("a disk sync takes {} (others {})", in_ms(duration_us), in_ms(median_us));
+    Some(server.problem(Severity::Slow, message).advise(advice))
 }
 
-fn in_ms(took_us: u64) -> String {
-    format!("{} ms", (took_us + 500).max(1_000) / 1_000)
+fn in_ms(duration_us: u64) -> String {
+    format!("{} ms", (duration_us + 500).max(1_000) / 1_000)
 }
 
 fn median(mut values: Vec<u64>) -> Option<u64> {
@@ -162,35 +163,35 @@ fn median(mut values: Vec<u64>) -> Option<u64> {
 
 fn clock(server: &ServerMeasurements) -> Option<HealthProblem> {
     let ahead_ms = server.health.as_ref()?.clock_ahead_ms;
-    let way = if ahead_ms < 0 { "behind" } else { "ahead" };
-    let what = format!("clock {} s {way}", (ahead_ms.abs() + 500) / 1000);
+    let direction = if ahead_ms < 0 { "behind" } else { "ahead" };
+    let message = format!("clock {} s {direction}", (ahead_ms.abs() + 500) / 1000);
     let host = &server.address.host;
     let advice = format!("set the clock of {host}, and let chrony or systemd-timesyncd keep it right");
-    (ahead_ms.abs() >= CLOCK_OFF_MS).then(|| server.problem(Severity::Notice, what).advise(advice))
+    (ahead_ms.abs() >= CLOCK_OFF_MS).then(|| server.problem(Severity::Notice, message).advise(advice))
 }
 
 /// Returns the problems of the links between servers that answered the shell.
 fn links(servers: &[ServerMeasurements]) -> Vec<HealthProblem> {
     let alive: Vec<&ServerMeasurements> = servers.iter().filter(|server| server.health.is_some()).collect();
-    let is_cut_off = |server: &&ServerMeasurements| {
+    let is_isolated = |server: &&ServerMeasurements| {
         let mut others = alive.iter().filter(|other| server.peer(other).is_some());
-        others.clone().nth(1).is_some() && others.all(|other| is_cut(server, other))
+        others.clone().nth(1).is_some() && others.all(|other| is_partitioned(server, other))
     };
-    let alone: Vec<&ServerMeasurements> = alive.iter().copied().filter(is_cut_off).collect();
+    let isolated: Vec<&ServerMeasurements> = alive.iter().copied().filter(is_isolated).collect();
     let mut found = Vec::new();
     // If every server is isolated, report each link instead.
-    let alone = if alone.len() == alive.len() { Vec::new() } else { alone };
-    for server in &alone {
+    let isolated = if isolated.len() == alive.len() { Vec::new() } else { isolated };
+    for server in &isolated {
         let silent_s = alive.iter().filter_map(|other| other.silence_ms(server)).min().map(|ms| ms / 1000);
         let problem = server.problem(Severity::Weak, "reaches no other server").since(silent_s);
         found.push(problem.advise(format!("check the network of {}", server.address.host)));
     }
     for (at, one) in alive.iter().enumerate() {
         let peers: BTreeSet<NodeId> =
-            one.health.iter().flat_map(|it| &it.peers).map(|peer| peer.node).collect();
+            one.health.iter().flat_map(|health| &health.peers).map(|peer| peer.node).collect();
         // Peer sets are symmetric except while they change, so checking one direction is enough.
         for other in alive[at + 1..].iter().filter(|other| peers.contains(&other.node)) {
-            if !alone.iter().any(|server| [one.node, other.node].contains(&server.node)) {
+            if !isolated.iter().any(|server| [one.node, other.node].contains(&server.node)) {
                 found.extend(link(one, other));
             }
         }
@@ -198,53 +199,54 @@ fn links(servers: &[ServerMeasurements]) -> Vec<HealthProblem> {
     found
 }
 
-fn is_cut(one: &ServerMeasurements, other: &ServerMeasurements) -> bool {
+fn is_partitioned(one: &ServerMeasurements, other: &ServerMeasurements) -> bool {
     one.silence_ms(other).is_some() && other.silence_ms(one).is_some()
 }
 
 fn link(one: &ServerMeasurements, other: &ServerMeasurements) -> Vec<HealthProblem> {
-    let trouble = |severity, what: String, since_ms: Option<u64>, advice: String| {
+    let problem = |severity, message: String, since_ms: Option<u64>, advice: String| {
         let subject = format!("{} and {}", one.name(), other.name());
-        HealthProblem::new(severity, subject, what).since(since_ms.map(|ms| ms / 1000)).advise(advice)
+        HealthProblem::new(severity, subject, message).since(since_ms.map(|ms| ms / 1000)).advise(advice)
     };
     let (from, to) = (&one.address.host, &other.address.host);
     let network = format!("check the network between {from} and {to}");
-    let is_deaf = |deaf: &ServerMeasurements, heard: &ServerMeasurements| {
-        heard.peer(deaf).is_some_and(|peer| peer.is_deaf)
+    let cannot_receive = |receiver: &ServerMeasurements, sender: &ServerMeasurements| {
+        sender.peer(receiver).is_some_and(|peer| peer.is_deaf)
     };
     let lost = |from: &ServerMeasurements, to: &ServerMeasurements| {
         format!("no packet from {} gets to {}", from.name(), to.name())
     };
     match (one.silence_ms(other), other.silence_ms(one)) {
         (Some(one_ms), Some(other_ms)) => {
-            let what = match (is_deaf(one, other), is_deaf(other, one)) {
+            let message = match (cannot_receive(one, other), cannot_receive(other, one)) {
                 (true, false) => lost(other, one),
                 (false, true) => lost(one, other),
                 _ => "do not reach each other".into(),
             };
-            vec![trouble(Severity::Weak, what, Some(one_ms.min(other_ms)), network)]
+            vec![problem(Severity::Weak, message, Some(one_ms.min(other_ms)), network)]
         }
         (None, None) => {
-            let (there, back) = (one.loss_permille(other), other.loss_permille(one));
+            let (outbound, inbound) = (one.loss_permille(other), other.loss_permille(one));
             // A lost ACK also causes a retransmission, so the opposite direction appears to lose some packets
             // too.
             let is_lossy =
                 |permille: u32, opposite: u32| permille >= LOSS_PERMILLE && permille * 2 > opposite;
             let loss = |from: &ServerMeasurements, to: &ServerMeasurements, permille: u32| {
                 let percent = (permille + 5) / 10;
-                let what = format!("{percent} % of packets from {} to {} are lost", from.name(), to.name());
-                trouble(Severity::Slow, what, None, network.clone())
+                let message =
+                    format!("{percent} % of packets from {} to {} are lost", from.name(), to.name());
+                problem(Severity::Slow, message, None, network.clone())
             };
-            let there_is = is_lossy(there, back).then(|| loss(one, other, there));
-            let back_is = is_lossy(back, there).then(|| loss(other, one, back));
-            there_is.into_iter().chain(back_is).collect()
+            let outbound_problem = is_lossy(outbound, inbound).then(|| loss(one, other, outbound));
+            let back_is = is_lossy(inbound, outbound).then(|| loss(other, one, inbound));
+            outbound_problem.into_iter().chain(back_is).collect()
         }
         (one_ms, other_ms) => {
             let (from, to) = if one_ms.is_some() { (one, other) } else { (other, one) };
-            let what =
+            let message =
                 format!("{} does not reach {}, but the opposite direction works", from.name(), to.name());
             let advice = format!("let {} connect to {}", from.address.host, to.address);
-            vec![trouble(Severity::Weak, what, one_ms.or(other_ms), advice)]
+            vec![problem(Severity::Weak, message, one_ms.or(other_ms), advice)]
         }
     }
 }
@@ -265,12 +267,12 @@ mod tests {
     }
 
     /// Returns three healthy servers. No.0 is node 1.
-    fn well() -> Vec<ServerMeasurements> {
+    fn healthy_servers() -> Vec<ServerMeasurements> {
         let seen = |node: u64| ServerMeasurements {
             number: MemberNo(node as u32 - 1),
             node: NodeId(node),
             address: format!("10.77.0.1{node}:8020").parse().unwrap(),
-            is_host_there: true,
+            is_host_reachable: true,
             uptime_s: Some(600),
             health: Some(Health {
                 disk_sync_us: Some(900),
@@ -287,19 +289,19 @@ mod tests {
         servers[node as usize - 1].health.as_mut().unwrap()
     }
 
-    fn way(servers: &mut [ServerMeasurements], from: u64, to: u64) -> &mut PeerHealth {
+    fn peer_health(servers: &mut [ServerMeasurements], from: u64, to: u64) -> &mut PeerHealth {
         health(servers, from).peers.iter_mut().find(|peer| peer.node == NodeId(to)).unwrap()
     }
 
     #[track_caller]
     fn check(change: impl FnOnce(&mut Vec<ServerMeasurements>), want: &[&str]) {
-        let mut servers = well();
+        let mut servers = healthy_servers();
         change(&mut servers);
-        let said: Vec<String> = judge(&"c0".parse().unwrap(), &servers)
+        let messages: Vec<String> = assess(&"c0".parse().unwrap(), &servers)
             .iter()
-            .map(|trouble| format!("{}: {}", trouble.subject, trouble.what))
+            .map(|problem| format!("{}: {}", problem.subject, problem.what))
             .collect();
-        assert_eq!(said, want);
+        assert_eq!(messages, want);
     }
 
     #[test]
@@ -307,8 +309,8 @@ mod tests {
         check(
             |servers| {
                 servers[2].uptime_s = Some(1);
-                way(servers, 1, 3).unanswered_ms = Some(40_000);
-                way(servers, 2, 3).sent_again_permille = 300;
+                peer_health(servers, 1, 3).unanswered_ms = Some(40_000);
+                peer_health(servers, 2, 3).sent_again_permille = 300;
             },
             &[],
         );
@@ -341,27 +343,27 @@ mod tests {
     fn a_link_that_loses_packets_is_reported_with_its_direction() {
         check(
             |servers| {
-                way(servers, 1, 3).sent_again_permille = 398;
-                way(servers, 3, 1).sent_again_permille = 120;
+                peer_health(servers, 1, 3).sent_again_permille = 398;
+                peer_health(servers, 3, 1).sent_again_permille = 120;
             },
             &["No.0 and No.2: 40 % of packets from No.0 to No.2 are lost"],
         );
         check(
             |servers| {
-                way(servers, 1, 3).sent_again_permille = 400;
-                way(servers, 3, 1).sent_again_permille = 300;
+                peer_health(servers, 1, 3).sent_again_permille = 400;
+                peer_health(servers, 3, 1).sent_again_permille = 300;
             },
             &[
                 "No.0 and No.2: 40 % of packets from No.0 to No.2 are lost",
                 "No.0 and No.2: 30 % of packets from No.2 to No.0 are lost",
             ],
         );
-        check(|servers| way(servers, 1, 3).sent_again_permille = 20, &[]);
+        check(|servers| peer_health(servers, 1, 3).sent_again_permille = 20, &[]);
         // A short silence on a lossy link is reported only as packet loss.
         check(
             |servers| {
-                way(servers, 1, 3).sent_again_permille = 400;
-                way(servers, 1, 3).unanswered_ms = Some(8_000);
+                peer_health(servers, 1, 3).sent_again_permille = 400;
+                peer_health(servers, 1, 3).unanswered_ms = Some(8_000);
             },
             &["No.0 and No.2: 40 % of packets from No.0 to No.2 are lost"],
         );
@@ -369,27 +371,27 @@ mod tests {
 
     #[test]
     fn servers_that_do_not_reach_each_other_are_named() {
-        let cut = |servers: &mut Vec<ServerMeasurements>, one, other| {
-            way(servers, one, other).unanswered_ms = Some(9_000);
-            way(servers, other, one).unanswered_ms = Some(8_000);
+        let partition = |servers: &mut Vec<ServerMeasurements>, one, other| {
+            peer_health(servers, one, other).unanswered_ms = Some(9_000);
+            peer_health(servers, other, one).unanswered_ms = Some(8_000);
         };
-        check(|servers| cut(servers, 1, 3), &["No.0 and No.2: do not reach each other"]);
+        check(|servers| partition(servers, 1, 3), &["No.0 and No.2: do not reach each other"]);
         check(
             |servers| {
-                cut(servers, 1, 3);
-                way(servers, 1, 3).is_deaf = true;
+                partition(servers, 1, 3);
+                peer_health(servers, 1, 3).is_deaf = true;
             },
             &["No.0 and No.2: no packet from No.0 gets to No.2"],
         );
         check(
-            |servers| way(servers, 3, 1).unanswered_ms = Some(8_000),
+            |servers| peer_health(servers, 3, 1).unanswered_ms = Some(8_000),
             &["No.0 and No.2: No.2 does not reach No.0, but the opposite direction works"],
         );
-        check(|servers| way(servers, 3, 1).unanswered_ms = Some(3_000), &[]);
+        check(|servers| peer_health(servers, 3, 1).unanswered_ms = Some(3_000), &[]);
         check(
             |servers| {
-                cut(servers, 1, 3);
-                cut(servers, 1, 2);
+                partition(servers, 1, 3);
+                partition(servers, 1, 2);
             },
             &["No.0: reaches no other server"],
         );
@@ -400,7 +402,8 @@ mod tests {
         let silent = |servers: &mut Vec<ServerMeasurements>, hangs: bool| {
             servers[2].health = None;
             for node in [1, 2] {
-                *way(servers, node, 3) = PeerHealth { unanswered_ms: Some(12_000 + node), hangs, ..peer(3) };
+                *peer_health(servers, node, 3) =
+                    PeerHealth { unanswered_ms: Some(12_000 + node), hangs, ..peer(3) };
             }
         };
         check(|servers| silent(servers, true), &["No.2: hangs: it has not answered for 12 s"]);
@@ -409,7 +412,7 @@ mod tests {
         check(
             |servers| {
                 silent(servers, true);
-                way(servers, 1, 3).unanswered_ms = None;
+                peer_health(servers, 1, 3).unanswered_ms = None;
             },
             &[],
         );

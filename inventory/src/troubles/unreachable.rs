@@ -24,41 +24,45 @@ pub(crate) fn silent_advice(host: &HostAddress, kind: Silence, message: &str) ->
     }
 }
 
-/// Returns the problem of a node whose host does not answer. `is_heard` says whether the cluster's servers
+/// Returns the problem of a node whose host does not answer. `is_seen_up` says whether the cluster's servers
 /// are still connected to the node.
 pub(super) fn silent(
-    look: &DiagnosisContext<'_>,
+    context: &DiagnosisContext<'_>,
     node: &NodeName,
     subject: String,
     (kind, message): (Silence, &str),
-    is_heard: bool,
+    is_seen_up: bool,
 ) -> HealthProblem {
-    let host = look.host_of(node);
-    let what = match kind {
+    let host = context.host_of(node);
+    let text = match kind {
         Silence::Hangs => format!("{host} hangs: its ssh port opens, but sshd is silent"),
         Silence::Timeout => format!("{host} does not answer: it is off or disconnected"),
         Silence::Unreachable => format!("{host} is unreachable: {message}"),
         _ => format!("{host}: {message}"),
     };
     let advice = silent_advice(&host, kind, message);
-    let is_way_lost = matches!(kind, Silence::Unreachable | Silence::Timeout);
-    if is_heard {
-        let what = if is_way_lost { format!("works, but {host} does not answer this machine") } else { what };
-        let advice =
-            if is_way_lost { format!("allow ssh connections from this machine to {host}") } else { advice };
-        return HealthProblem::new(Severity::Notice, subject, what).advise(advice);
+    let is_unreachable = matches!(kind, Silence::Unreachable | Silence::Timeout);
+    if is_seen_up {
+        let text =
+            if is_unreachable { format!("works, but {host} does not answer this machine") } else { text };
+        let advice = if is_unreachable {
+            format!("allow ssh connections from this machine to {host}")
+        } else {
+            advice
+        };
+        return HealthProblem::new(Severity::Notice, subject, text).advise(advice);
     }
     let severity = if node.is_server() { Severity::Weak } else { Severity::Outage };
     let lost = match node {
-        NodeName::Server(cluster, number) if look.has_quorum() => {
+        NodeName::Server(cluster, number) if context.has_quorum() => {
             Some(format!("if it is lost: replace -n {cluster} --no {number} --address HOST:PORT"))
         }
-        NodeName::Server(cluster, _) if look.has_lost_majority() => {
+        NodeName::Server(cluster, _) if context.has_lost_majority() => {
             Some(format!("if a majority is lost for good: recover -n {cluster} --dry-run"))
         }
         _ => None,
     };
-    let advice = [Some(advice), lost.filter(|_| is_way_lost || kind == Silence::Hangs)];
+    let advice = [Some(advice), lost.filter(|_| is_unreachable || kind == Silence::Hangs)];
     let advice: Vec<String> = advice.into_iter().flatten().collect();
-    HealthProblem::new(severity, subject, what).advise(advice.join("; "))
+    HealthProblem::new(severity, subject, text).advise(advice.join("; "))
 }

@@ -34,12 +34,12 @@ impl Mismatch {
     }
 }
 
-pub(super) fn typed<T: DeserializeOwned>(root: &Node) -> Result<T, Mismatch> {
+pub(super) fn deserialize<T: DeserializeOwned>(root: &Node) -> Result<T, Mismatch> {
     T::deserialize(Lenient(root))
 }
 
 /// Reads the words of YAML 1.1 for true and false, which Ansible and Compose files use, in any case.
-pub(crate) fn truth(text: &str) -> Option<bool> {
+pub(crate) fn parse_bool(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" => Some(true),
         "false" | "no" | "off" => Some(false),
@@ -47,10 +47,10 @@ pub(crate) fn truth(text: &str) -> Option<bool> {
     }
 }
 
-fn whole_number(text: &str) -> Option<u64> {
+fn parse_integer(text: &str) -> Option<u64> {
     let float = text.trim().parse::<f64>().ok();
-    let whole = float.filter(|it| (0.0..=EXACT_MAX).contains(it) && it.fract() == 0.0);
-    text.trim().parse().ok().or(whole.map(|it| it as u64))
+    let integer = float.filter(|number| (0.0..=EXACT_MAX).contains(number) && number.fract() == 0.0);
+    text.trim().parse().ok().or(integer.map(|number| number as u64))
 }
 
 fn read<'de, S: DeserializeSeed<'de>>(seed: S, node: &Node) -> Result<S::Value, Mismatch> {
@@ -77,19 +77,19 @@ impl<'de> Deserializer<'de> for Lenient<'_> {
             Content::Scalar { number: Some(number), .. } => visitor.visit_u64(*number),
             Content::Scalar { text, .. } => visitor.visit_str(text),
             Content::List(items) => visitor.visit_seq(Items(items.iter())),
-            Content::Map(entries) => visitor.visit_map(Entries::of(entries)),
+            Content::Map(entries) => visitor.visit_map(Entries::new(entries)),
         }
     }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mismatch> {
-        match self.0.text().as_deref().and_then(truth) {
+        match self.0.text().as_deref().and_then(parse_bool) {
             Some(value) => visitor.visit_bool(value),
             None => self.deserialize_any(visitor),
         }
     }
 
     fn deserialize_u64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mismatch> {
-        match self.0.text().as_deref().and_then(whole_number) {
+        match self.0.text().as_deref().and_then(parse_integer) {
             Some(number) => visitor.visit_u64(number),
             None => self.deserialize_any(visitor),
         }
@@ -118,7 +118,7 @@ impl<'de> Deserializer<'de> for Lenient<'_> {
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mismatch> {
         match self.0.content {
-            Content::Null => visitor.visit_map(Entries::of(&[])),
+            Content::Null => visitor.visit_map(Entries::new(&[])),
             // A struct would take the items of a list for its fields.
             Content::List(_) => Err(Mismatch::invalid_type(serde::de::Unexpected::Seq, &visitor)),
             _ => self.deserialize_any(visitor),
@@ -149,8 +149,8 @@ impl<'de> Deserializer<'de> for Lenient<'_> {
         visitor: V,
     ) -> Result<V::Value, Mismatch> {
         let Some(text) = self.0.text() else { return self.deserialize_any(visitor) };
-        let meant = variants.iter().copied().find(|variant| variant.eq_ignore_ascii_case(&text));
-        visitor.visit_enum(StrDeserializer::<Mismatch>::new(meant.unwrap_or(&text)))
+        let matched = variants.iter().copied().find(|variant| variant.eq_ignore_ascii_case(&text));
+        visitor.visit_enum(StrDeserializer::<Mismatch>::new(matched.unwrap_or(&text)))
     }
 
     forward!(deserialize_u64: deserialize_u8 deserialize_u16 deserialize_u32);
@@ -179,7 +179,7 @@ struct Entries<'a> {
 }
 
 impl<'a> Entries<'a> {
-    fn of(entries: &'a [(Node, Node)]) -> Entries<'a> {
+    fn new(entries: &'a [(Node, Node)]) -> Entries<'a> {
         Entries { rest: entries.iter(), value: None, seen: BTreeSet::new() }
     }
 }

@@ -58,11 +58,11 @@ impl Node {
         for step in path.iter().map(AsRef::as_ref) {
             let next = match &inside.content {
                 Content::Map(entries) => {
-                    let is_meant = |key: &Node| key.text().is_some_and(|key| key.eq_ignore_ascii_case(step));
-                    entries.iter().find(|(key, _)| is_meant(key)).map(|(key, value)| (key, value))
+                    let is_match = |key: &Node| key.text().is_some_and(|key| key.eq_ignore_ascii_case(step));
+                    entries.iter().find(|(key, _)| is_match(key)).map(|(key, value)| (key, value))
                 }
                 Content::List(items) => {
-                    step.parse().ok().and_then(|at: usize| items.get(at)).map(|it| (it, it))
+                    step.parse().ok().and_then(|at: usize| items.get(at)).map(|item| (item, item))
                 }
                 Content::Null | Content::Scalar { .. } => None,
             };
@@ -139,7 +139,7 @@ impl<'de> Visitor<'de> for Walk<'_> {
         for (key, value) in self.shape.as_mapping().into_iter().flatten() {
             entries.extend(from.next_entry_seed(Walk { shape: key, ..self }, Walk { shape: value, ..self })?);
         }
-        Ok(Content::Map(merged(entries)))
+        Ok(Content::Map(expand_merge_keys(entries)))
     }
 }
 
@@ -157,7 +157,7 @@ impl Visitor<'_> for Stop {
 /// Expands a merge key (`<<`) into the fields of the maps that it refers to. The map's own fields override
 /// merged fields, and earlier maps override later maps. A merge key whose value is not a map or a list of
 /// maps stays, and is refused as an unknown field.
-fn merged(mut entries: Vec<(Node, Node)>) -> Vec<(Node, Node)> {
+fn expand_merge_keys(mut entries: Vec<(Node, Node)>) -> Vec<(Node, Node)> {
     let is_map = |node: &Node| matches!(node.content, Content::Map(_));
     let is_merge = |(key, value): &(Node, Node)| {
         key.text().as_deref() == Some(MERGE)

@@ -10,7 +10,7 @@ use dkc_inventory::plan::{self, ApplyRequest, Plan, PlanRefusals, RestartRequest
 
 use crate::change_members::Stage;
 use crate::lab::{self, operation, refused, servers, with_parameters};
-use crate::plans::all_go_by_their_files;
+use crate::plans::mark_configs_in_use;
 use crate::symbolic_executor::apply;
 
 /// Returns a running cluster with its ring. Every node uses the configuration in its file.
@@ -20,7 +20,7 @@ fn running() -> (Inventory, ObservedState) {
     let host = stage.inventory.host_of(&slave).unwrap();
     let view = lab::facts_mut(&mut stage.observed, host.as_str()).nodes.get_mut(&slave).unwrap();
     view.status = Some(Box::new(lab::slave_status(&stage.inventory, &slave)));
-    all_go_by_their_files(&stage.inventory, &mut stage.observed);
+    mark_configs_in_use(&stage.inventory, &mut stage.observed);
     (stage.inventory, stage.observed)
 }
 
@@ -35,7 +35,7 @@ fn planned(inventory: &Inventory, observed: &ObservedState) -> Result<Plan, Plan
     plan::apply(inventory, observed, &request)
 }
 
-fn words(plan: &Plan) -> Vec<String> {
+fn descriptions(plan: &Plan) -> Vec<String> {
     plan.steps.iter().map(|step| format!("{}: {}", step.phase, step.action.words())).collect()
 }
 
@@ -55,7 +55,7 @@ fn reloadable_changes_are_applied_node_by_node_with_a_health_check() {
     assert!(planned(&inventory, &observed).unwrap().is_empty(), "everybody goes by it");
     let changed = with_parameters(&inventory, &[("merge_incoming_max", 3)]);
     let plan = planned(&changed, &observed).unwrap();
-    let turn = |phase: usize, node: &str| {
+    let node_steps = |phase: usize, node: &str| {
         [
             format!("{phase}: replace /var/lib/dkc/{node}/node.yaml"),
             format!("{phase}: check the configuration in /var/lib/dkc/{node}"),
@@ -71,25 +71,25 @@ fn reloadable_changes_are_applied_node_by_node_with_a_health_check() {
     // The leader of the meta group, c0-0, is the last server. The health check after a slave runs on a
     // server.
     let want: Vec<String> = [
-        turn(1, "c0-1").to_vec(),
+        node_steps(1, "c0-1").to_vec(),
         gate(1, "c0-1").to_vec(),
-        turn(2, "c0-2").to_vec(),
+        node_steps(2, "c0-2").to_vec(),
         gate(2, "c0-2").to_vec(),
-        turn(3, "c0-0").to_vec(),
+        node_steps(3, "c0-0").to_vec(),
         gate(3, "c0-0").to_vec(),
-        turn(4, "c0-slave0").to_vec(),
+        node_steps(4, "c0-slave0").to_vec(),
         gate(5, "c0-0").to_vec(),
     ]
     .concat();
-    assert_eq!(words(&plan), want);
+    assert_eq!(descriptions(&plan), want);
     assert_eq!(plan.impact, ["reload, no restart: merge_incoming_max on c0-0, c0-1, c0-2, c0-slave0"]);
     assert_eq!(plan.danger, plan::Danger::Reversible);
 
     // After any number of steps, the remaining plan leads to the same final state.
     for count in 0..plan.steps.len() {
-        let there = crate::symbolic_executor::apply_some(&observed, &plan, count);
-        let rest = planned(&changed, &there).unwrap();
-        let end = apply(&there, &rest);
+        let partial = crate::symbolic_executor::apply_some(&observed, &plan, count);
+        let rest = planned(&changed, &partial).unwrap();
+        let end = apply(&partial, &rest);
         assert!(planned(&changed, &end).unwrap().is_empty(), "after {count} steps: {}", rest.text());
     }
 }
@@ -101,9 +101,9 @@ fn other_changes_restart_one_node_at_a_time_and_stopped_nodes_only_get_their_fil
     let view = view_mut(&inventory, &mut observed, 3);
     (view.run, view.status) = (RunState::Stopped, None);
     let plan = planned(&changed, &observed).unwrap();
-    let words = words(&plan);
-    assert_eq!(words[0], "1: replace /var/lib/dkc/c0-slave0/node.yaml");
-    let first: Vec<&str> = words.iter().filter_map(|w| w.strip_prefix("2: ")).collect();
+    let steps = descriptions(&plan);
+    assert_eq!(steps[0], "1: replace /var/lib/dkc/c0-slave0/node.yaml");
+    let first: Vec<&str> = steps.iter().filter_map(|w| w.strip_prefix("2: ")).collect();
     assert_eq!(
         first,
         [
@@ -199,17 +199,18 @@ fn running_under_systemd() -> (Inventory, ObservedState) {
 #[test]
 fn unit_parameters_reinstall_the_unit_even_after_an_interruption() {
     let (inventory, observed) = running_under_systemd();
-    let installs = |words: Vec<String>| -> Vec<String> {
-        words.into_iter().filter(|words| words.contains(": install ")).collect()
+    let installs = |steps: Vec<String>| -> Vec<String> {
+        steps.into_iter().filter(|steps| steps.contains(": install ")).collect()
     };
-    let elsewhere = with_parameters(&inventory, &[("merge_incoming_max", 3)]);
-    let plan = planned(&elsewhere, &observed).unwrap();
+    let non_unit_change = with_parameters(&inventory, &[("merge_incoming_max", 3)]);
+    let plan = planned(&non_unit_change, &observed).unwrap();
     assert!(!plan.is_empty());
-    assert_eq!(installs(words(&plan)), Vec::<String>::new());
+    assert_eq!(installs(descriptions(&plan)), Vec::<String>::new());
 
     let changed = with_parameters(&inventory, &[("stop_max_s", 90)]);
     let plan = planned(&changed, &observed).unwrap();
-    let of_first: Vec<String> = words(&plan).into_iter().filter(|words| words.starts_with("2: ")).collect();
+    let of_first: Vec<String> =
+        descriptions(&plan).into_iter().filter(|steps| steps.starts_with("2: ")).collect();
     assert_eq!(
         of_first[..4],
         [
@@ -220,7 +221,7 @@ fn unit_parameters_reinstall_the_unit_even_after_an_interruption() {
         ]
     );
     assert_eq!(
-        installs(words(&plan)),
+        installs(descriptions(&plan)),
         [
             "1: install dkcd@c0-slave0.service (systemd)",
             "2: install dkcd@c0-1.service (systemd)",
@@ -229,8 +230,8 @@ fn unit_parameters_reinstall_the_unit_even_after_an_interruption() {
         ]
     );
     for count in 0..=plan.steps.len() {
-        let there = crate::symbolic_executor::apply_some(&observed, &plan, count);
-        let end = apply(&there, &planned(&changed, &there).unwrap());
+        let partial = crate::symbolic_executor::apply_some(&observed, &plan, count);
+        let end = apply(&partial, &planned(&changed, &partial).unwrap());
         let left = plan::deploy(&changed, &end, &lab::deploy_request()).unwrap();
         assert!(left.is_empty(), "after {count} steps: {}", left.text());
     }
@@ -261,8 +262,9 @@ fn changes_that_would_endanger_the_cluster_are_refused() {
     assert!(text.contains("c0 cannot restart one server at a time with these timeouts"), "{text}");
     assert!(text.contains("election_timeout_min_ms (1000)") && text.contains("_max_ms (450)"), "{text}");
     planned(&with_parameters(&inventory, &slow[1..]), &observed).expect("the first of two changes");
-    let brief = [("heartbeat_ms", 10), ("election_timeout_min_ms", 50), ("election_timeout_max_ms", 200)];
-    let text = refused(planned(&with_parameters(&inventory, &brief), &observed));
+    let short_timeouts =
+        [("heartbeat_ms", 10), ("election_timeout_min_ms", 50), ("election_timeout_max_ms", 200)];
+    let text = refused(planned(&with_parameters(&inventory, &short_timeouts), &observed));
     assert!(text.contains("election_timeout_min_ms (250)") && text.contains("_max_ms (200)"), "{text}");
 }
 

@@ -49,7 +49,7 @@ fn restore(stage: &Stage, cluster: &str) -> Result<Plan, PlanRefusals> {
 }
 
 /// Makes every replica report this number of records.
-fn holding(mut stage: Stage, records: u64) -> Stage {
+fn with_records(mut stage: Stage, records: u64) -> Stage {
     for view in stage.observed.hosts.values_mut() {
         let HostView::Facts(facts) = view else { continue };
         for status in facts.nodes.values_mut().filter_map(|node| node.status.as_mut()) {
@@ -62,7 +62,7 @@ fn holding(mut stage: Stage, records: u64) -> Stage {
 
 #[test]
 fn backup_and_restore_plans_have_one_descriptive_step() {
-    let stage = holding(Stage::three(), 0);
+    let stage = with_records(Stage::three(), 0);
     assert_eq!(
         backup(&stage).unwrap().text(),
         "\
@@ -103,7 +103,7 @@ fn a_restore_never_mixes_its_records_with_existing_ones() {
 #[test]
 fn an_interrupted_restore_restarts_only_if_the_existing_records_are_its_own() {
     let full = Stage::three();
-    let plan = restore(&holding(Stage::three(), 0), "c0").unwrap();
+    let plan = restore(&with_records(Stage::three(), 0), "c0").unwrap();
     let past = |is_done: bool| PastPlan {
         plan: plan.clone(),
         done: (0..u32::from(is_done)).map(|n| n + 1).collect(),
@@ -125,11 +125,11 @@ fn an_interrupted_restore_restarts_only_if_the_existing_records_are_its_own() {
     assert!(refuses(vec![other.clone(), past(false)]), "the newest one counts");
 
     // The servers have been bootstrapped again since then.
-    let mut founded = past(true);
-    founded.plan.steps[0].action = HostAction::FoundCluster { dir }.into();
-    assert!(refuses(vec![founded.clone(), past(false)]));
-    founded.done.clear();
-    assert!(!refuses(vec![founded, past(false)]), "that never happened");
+    let mut bootstrapped = past(true);
+    bootstrapped.plan.steps[0].action = HostAction::FoundCluster { dir }.into();
+    assert!(refuses(vec![bootstrapped.clone(), past(false)]));
+    bootstrapped.done.clear();
+    assert!(!refuses(vec![bootstrapped, past(false)]), "that never happened");
 }
 
 fn backup_of_unknown() -> Result<Plan, PlanRefusals> {

@@ -42,7 +42,7 @@ impl Stage {
 
     pub fn three_with_replicas(replicas: u32) -> Stage {
         let (inventory, observed) = running();
-        let founders: Vec<InitialMember> =
+        let initial_members: Vec<InitialMember> =
             inventory.server_entries(&"c0".parse().unwrap()).iter().map(InitialMember::from).collect();
         let cluster = inventory.clusters[&"c0".parse().unwrap()].id;
         let mut uuids = Box::new(lab::counter());
@@ -50,19 +50,19 @@ impl Stage {
         (0..10).for_each(|_| _ = uuids());
         let up = vec![0, 1, 2];
         let mut stage = Stage { inventory, observed, meta: MetaState::default(), up, silent_ms: None, uuids };
-        stage.tell(MetaCommand::Found { cluster, nodes: founders, tablets: 6, replicas });
+        stage.submit(MetaCommand::Found { cluster, nodes: initial_members, tablets: 6, replicas });
         stage
     }
 
-    pub fn tell(&mut self, command: MetaCommand) {
+    pub fn submit(&mut self, command: MetaCommand) {
         let reply = self.meta.apply(&command);
         assert!(!matches!(reply, MetaReply::Refused(_)), "{reply:?}");
-        self.look();
+        self.refresh_statuses();
     }
 
     pub fn change(&mut self, change: MemberChange) {
         let operation = self.meta.operation().map(|running| running.id);
-        self.tell(MetaCommand::Change { operation, change });
+        self.submit(MetaCommand::Change { operation, change });
     }
 
     pub fn register(&mut self, server: Server) {
@@ -71,7 +71,7 @@ impl Stage {
     }
 
     /// Makes every running server report the current ring.
-    pub fn look(&mut self) {
+    pub fn refresh_statuses(&mut self) {
         let view = MetaView::of(&self.meta).expect("a founded ring");
         let meta_leader = u64::from(self.up.first().copied().unwrap_or(0)) + 1;
         for server in self.inventory.clusters[&"c0".parse().unwrap()].servers.clone() {
@@ -92,10 +92,11 @@ impl Stage {
                 certificates_until_s: Default::default(),
             };
             found.tokens = Some(Box::new(tokens));
-            if let RoleStatus::Server(said) = &mut status.role {
-                said.members.retain(|member| view.ring.node(member.node.node_id).is_some());
-                said.tablets = (0..6).map(tablet).collect();
-                (said.operation, said.holder_silent_ms) = (self.meta.operation().cloned(), self.silent_ms);
+            if let RoleStatus::Server(server_status) = &mut status.role {
+                server_status.members.retain(|member| view.ring.node(member.node.node_id).is_some());
+                server_status.tablets = (0..6).map(tablet).collect();
+                (server_status.operation, server_status.holder_silent_ms) =
+                    (self.meta.operation().cloned(), self.silent_ms);
             }
             found.run = RunState::Running { pid: 100 };
             found.status = Some(Box::new(status));
@@ -103,20 +104,20 @@ impl Stage {
         }
     }
 
-    pub fn down(mut self, number: u32) -> Stage {
+    pub fn with_server_down(mut self, number: u32) -> Stage {
         self.up.retain(|up| *up != number);
-        self.look();
+        self.refresh_statuses();
         self
     }
 
     /// Prepares and plans a change as the shell does. The new servers are registered first, and their hosts
     /// answer.
-    pub fn plan(&mut self, come: &str, leave: &[u32]) -> Result<Plan, PlanRefusals> {
-        self.plan_with(come, leave, false)
+    pub fn plan(&mut self, joining: &str, leave: &[u32]) -> Result<Plan, PlanRefusals> {
+        self.plan_with(joining, leave, false)
     }
 
-    fn plan_with(&mut self, come: &str, leave: &[u32], allow: bool) -> Result<Plan, PlanRefusals> {
-        let request = self.request(come, leave, allow);
+    fn plan_with(&mut self, joining: &str, leave: &[u32], allow: bool) -> Result<Plan, PlanRefusals> {
+        let request = self.request(joining, leave, allow);
         plan::change_members(&self.inventory, &self.observed, &request).map(|(plan, _)| plan)
     }
 
@@ -125,9 +126,9 @@ impl Stage {
         plan::change_members(&self.inventory, &self.observed, &request).map(|(plan, _)| plan)
     }
 
-    fn request(&mut self, come: &str, leave: &[u32], allow: bool) -> MembersRequest {
+    fn request(&mut self, joining: &str, leave: &[u32], allow: bool) -> MembersRequest {
         let base = self.inventory.generation;
-        let addresses: Vec<_> = come.split_whitespace().map(|word| word.parse().unwrap()).collect();
+        let addresses: Vec<_> = joining.split_whitespace().map(|word| word.parse().unwrap()).collect();
         let name = "c0".parse().unwrap();
         if !addresses.is_empty() {
             let edited = edit::add_members(&self.inventory, &name, &addresses, &mut self.uuids).unwrap();
@@ -157,7 +158,12 @@ impl Stage {
         }
     }
 
-    pub fn ring(&self, word: RingSubcommand, numbers: &[u32], take_over: bool) -> Result<Plan, PlanRefusals> {
+    pub fn ring_command(
+        &self,
+        word: RingSubcommand,
+        numbers: &[u32],
+        take_over: bool,
+    ) -> Result<Plan, PlanRefusals> {
         let request = RingRequest {
             operation: operation("ring"),
             cluster: "c0".parse().unwrap(),
@@ -172,7 +178,7 @@ impl Stage {
 
     pub fn begin(&mut self, holder: &str, what: &str) {
         let (holder, what) = (holder.to_owned(), what.to_owned());
-        self.tell(MetaCommand::BeginOperation { id: OperationId(Uuid::from_u128(7)), holder, what });
+        self.submit(MetaCommand::BeginOperation { id: OperationId(Uuid::from_u128(7)), holder, what });
     }
 }
 
@@ -325,7 +331,7 @@ to confirm: c0@g6
 
 #[test]
 fn a_dead_member_on_a_dead_host_is_replaced() {
-    let mut stage = Stage::three().down(2);
+    let mut stage = Stage::three().with_server_down(2);
     lab::silence(&mut stage.observed, "10.77.0.13");
     let plan = stage.plan("10.77.0.14", &[2]).unwrap();
     check(
@@ -390,18 +396,18 @@ undo:   before completion: ring abortmerge -n c0; after: grow -n c0 HOST:PORT (a
 /// silent for 90 s.
 #[test]
 fn a_server_that_has_been_dead_for_too_long_is_replaced_by_a_registered_spare() {
-    let mut stage = Stage::three().down(2);
+    let mut stage = Stage::three().with_server_down(2);
     lab::silence(&mut stage.observed, "10.77.0.13");
     stage.inventory = lab::register_hosts(&stage.inventory, "10.77.0.14").unwrap().inventory;
     let name = "c0".parse().unwrap();
     let pool = lab::hosts("10.77.0.12 10.77.0.21 10.77.0.14").into_iter().collect();
     let spares = edit::spare_hosts(&stage.inventory, &name, &pool);
     assert_eq!(spares, lab::hosts("10.77.0.14"), "the others have nodes");
-    let look = autoscale::look(&stage.inventory, &name, None, (&stage.observed, 0)).expect("a ring");
+    let sample = autoscale::look(&stage.inventory, &name, None, (&stage.observed, 0)).expect("a ring");
     let decide = |serviceout_after_ms| {
         let rules = Rules { serviceout_after_ms, ..Rules::between(3, 3) };
         rules.check().unwrap();
-        Scaler::default().decide(&rules, &look, spares.len())
+        Scaler::default().decide(&rules, &sample, spares.len())
     };
     assert_eq!(
         decide(100_000),
@@ -409,14 +415,14 @@ fn a_server_that_has_been_dead_for_too_long_is_replaced_by_a_registered_spare() 
     );
     let Decision::Replace { number, .. } = decide(60_000) else { panic!("{:?}", decide(60_000)) };
     let plan = stage.plan(&format!("{}:8020", spares[0]), &[number.0]).unwrap();
-    let words: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
+    let steps: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
     for want in ["register No.3 (10.77.0.14:8020) in the ring", "remove No.2 from the ring permanently"] {
-        assert!(words.iter().any(|words| words == want), "no {want}: {words:?}");
+        assert!(steps.iter().any(|steps| steps == want), "no {want}: {steps:?}");
     }
     // The new server is registered, but has never joined the ring.
     assert_eq!(stage.inventory.clusters[&name].servers.len(), 4);
-    let look = autoscale::look(&stage.inventory, &name, None, (&stage.observed, 0)).expect("a ring");
-    assert_eq!(look.servers.len(), 3);
+    let sample = autoscale::look(&stage.inventory, &name, None, (&stage.observed, 0)).expect("a ring");
+    assert_eq!(sample.servers.len(), 3);
 }
 
 /// If an interrupted command is run again, it performs only the steps that the ring does not yet reflect.
@@ -514,25 +520,25 @@ fn adding_an_existing_member_plans_nothing() {
 
 #[test]
 fn a_change_of_members_is_refused_where_data_or_quorum_would_be_lost() {
-    let check = |stage: &mut Stage, come: &str, leave: &[u32], want: &str| {
-        assert_eq!(refused(stage.plan(come, leave)), want);
+    let check = |stage: &mut Stage, joining: &str, leave: &[u32], want: &str| {
+        assert_eq!(refused(stage.plan(joining, leave)), want);
     };
     check(&mut Stage::three(), "", &[0, 1, 2], "Refused: c0 would be left without a server");
     check(&mut Stage::three(), "", &[9], "UnknownName: server No. 9 is not registered");
-    let mut stopped = Stage::three().down(0).down(1).down(2);
+    let mut stopped = Stage::three().with_server_down(0).with_server_down(1).with_server_down(2);
     let silent = "Refused: the ring of c0 is unreachable: no server that knows the ring answers";
     check(&mut stopped, "10.77.0.14", &[2], silent);
-    let mut unanswered = Stage::three().down(0).down(1).down(2);
+    let mut unanswered = Stage::three().with_server_down(0).with_server_down(1).with_server_down(2);
     lab::silence(&mut unanswered.observed, "10.77.0.12");
     check(&mut unanswered, "", &[2], &format!("{silent} (10.77.0.12: no reply within 5 s)"));
     check(
-        &mut Stage::three().down(2),
+        &mut Stage::three().with_server_down(2),
         "10.77.0.14",
         &[],
         "Refused: No.2 of c0 is down; c0 would tolerate 0 failures while data moves",
     );
     check(
-        &mut Stage::three().down(2),
+        &mut Stage::three().with_server_down(2),
         "",
         &[1],
         "Refused: c0 would lose its quorum: 6 tablets would have too few running replicas\n\
@@ -550,7 +556,7 @@ fn a_change_of_members_is_refused_where_data_or_quorum_would_be_lost() {
 
 #[test]
 fn a_degraded_cluster_grows_only_with_an_explicit_override() {
-    let plan = Stage::three().down(2).plan_with("10.77.0.14", &[], true).unwrap();
+    let plan = Stage::three().with_server_down(2).plan_with("10.77.0.14", &[], true).unwrap();
     assert!(plan.text().contains("tolerates 0 further failures"), "{}", plan.text());
 }
 
@@ -567,7 +573,7 @@ fn a_new_host_gets_the_same_checks_as_in_a_deploy() {
     assert_eq!(refused(stage.plan("10.77.0.14", &[])), "Unreachable: 10.77.0.14: no reply within 5 s");
 }
 
-fn words(plan: Result<Plan, PlanRefusals>) -> Vec<String> {
+fn descriptions(plan: Result<Plan, PlanRefusals>) -> Vec<String> {
     plan.unwrap().steps.iter().map(|step| step.action.words()).collect()
 }
 
@@ -575,15 +581,15 @@ fn words(plan: Result<Plan, PlanRefusals>) -> Vec<String> {
 fn ring_subcommands_are_plans_of_one_step() {
     let stage = Stage::three();
     assert_eq!(
-        words(stage.ring(RingSubcommand::ServiceOut, &[1], false)),
+        descriptions(stage.ring_command(RingSubcommand::ServiceOut, &[1], false)),
         ["SERVICEOUT No.1 (10.77.0.12:8020)"]
     );
-    assert_eq!(words(stage.ring(RingSubcommand::SuspendMerge, &[], false)), ["SUSPENDMERGE"]);
+    assert_eq!(descriptions(stage.ring_command(RingSubcommand::SuspendMerge, &[], false)), ["SUSPENDMERGE"]);
     let mut stage = Stage::three();
     stage.change(MemberChange::SuspendMerge);
     stage.change(MemberChange::ServiceOut { node: NodeId(3) });
-    assert_eq!(words(stage.ring(RingSubcommand::Merge, &[], false)), ["MERGE"]);
-    assert_eq!(words(stage.ring(RingSubcommand::AbortMerge, &[], false)), ["ABORTMERGE"]);
+    assert_eq!(descriptions(stage.ring_command(RingSubcommand::Merge, &[], false)), ["MERGE"]);
+    assert_eq!(descriptions(stage.ring_command(RingSubcommand::AbortMerge, &[], false)), ["ABORTMERGE"]);
 }
 
 #[test]
@@ -591,7 +597,7 @@ fn a_subcommand_that_the_ring_would_refuse_is_refused_before_confirmation() {
     let mut stage = Stage::three();
     let idle = "nothing is merging; next: SERVICEIN or SERVICEOUT";
     let check = |stage: &Stage, word: RingSubcommand, numbers: &[u32], want: &str| {
-        assert_eq!(refused(stage.ring(word, numbers, false)), format!("Refused: {want}"));
+        assert_eq!(refused(stage.ring_command(word, numbers, false)), format!("Refused: {want}"));
     };
     check(
         &stage,
@@ -608,7 +614,7 @@ fn a_subcommand_that_the_ring_would_refuse_is_refused_before_confirmation() {
     stage.change(MemberChange::Merge);
     let done = "a merge is Done (6 of 6 tablets have caught up); next: COMPMERGE, or ABORTMERGE";
     check(&stage, RingSubcommand::ServiceOut, &[0], &format!("SERVICEOUT is not possible: {done}"));
-    assert_eq!(words(stage.ring(RingSubcommand::CompleteMerge, &[], false)), ["COMPMERGE"]);
+    assert_eq!(descriptions(stage.ring_command(RingSubcommand::CompleteMerge, &[], false)), ["COMPMERGE"]);
 }
 
 #[test]
@@ -618,21 +624,21 @@ fn abortmerge_restores_the_state_before_the_merge() {
     stage.change(MemberChange::SuspendMerge);
     stage.change(MemberChange::ServiceOut { node: NodeId(3) });
     let held = "Stale: ann@admin1 is running 'replace No.2 of c0 by 10.77.0.14:8020' on c0";
-    assert_eq!(refused(stage.ring(RingSubcommand::AbortMerge, &[], false)), held);
-    assert_eq!(refused(stage.ring(RingSubcommand::Merge, &[], true)), held);
+    assert_eq!(refused(stage.ring_command(RingSubcommand::AbortMerge, &[], false)), held);
+    assert_eq!(refused(stage.ring_command(RingSubcommand::Merge, &[], true)), held);
     let back = ["ABORTMERGE", "NOSUSPENDMERGE", "release the ring's lock"];
-    assert_eq!(words(stage.ring(RingSubcommand::AbortMerge, &[], true)), back);
+    assert_eq!(descriptions(stage.ring_command(RingSubcommand::AbortMerge, &[], true)), back);
 }
 
 #[test]
 fn the_cross_check_compares_all_servers_views_of_each_server() {
-    let told = |stage: &Stage| {
+    let cross_check_text = |stage: &Stage| {
         let name = "c0".parse().unwrap();
         cross_check::text(&name, &cross_check::sides(&stage.inventory, &stage.observed, &name))
     };
     let mut stage = Stage::three();
     assert_eq!(
-        told(&stage),
+        cross_check_text(&stage),
         "\
 c0: each server as the others see it
   OK  No.0 10.77.0.11:8020
@@ -644,11 +650,11 @@ c0: each server as the others see it
 "
     );
     stage.up = vec![0, 1];
-    stage.look();
+    stage.refresh_statuses();
     let view = lab::facts_mut(&mut stage.observed, "10.77.0.12").nodes.get_mut(&node(1)).unwrap();
     view.status.as_mut().unwrap().ring_version.0 = 0;
     assert_eq!(
-        told(&stage),
+        cross_check_text(&stage),
         "\
 c0: each server as the others see it
   OK  No.0 10.77.0.11:8020
@@ -707,9 +713,9 @@ fn destroy_also_removes_what_members_that_left_have_left_behind() {
         target: plan::DestroyTarget::Cluster { name, with_slaves: true },
         with_roots: true,
     };
-    let removed: Vec<String> = words(plan::destroy(&inventory, &observed, &request))
+    let removed: Vec<String> = descriptions(plan::destroy(&inventory, &observed, &request))
         .into_iter()
-        .filter(|words| words.contains("with all its data"))
+        .filter(|steps| steps.contains("with all its data"))
         .collect();
     assert_eq!(
         removed,
@@ -733,12 +739,12 @@ fn a_merge_reports_its_progress() {
     let moves = stage.meta.merge().unwrap().moves.clone();
     let merge = stage.meta.merge().unwrap().id;
     for tablet in [moves[0].tablet, moves[1].tablet] {
-        stage.tell(MetaCommand::MoveStarted { merge, tablet });
+        stage.submit(MetaCommand::MoveStarted { merge, tablet });
     }
-    stage.tell(MetaCommand::CaughtUp { merge, tablet: moves[0].tablet });
+    stage.submit(MetaCommand::CaughtUp { merge, tablet: moves[0].tablet });
     let first = lab::facts_mut(&mut stage.observed, "10.77.0.11").nodes.get_mut(&node(0)).unwrap();
-    if let RoleStatus::Server(said) = &mut first.status.as_mut().unwrap().role {
-        said.transfers = vec![dkc_cluster::control::Transfer {
+    if let RoleStatus::Server(server_status) = &mut first.status.as_mut().unwrap().role {
+        server_status.transfers = vec![dkc_cluster::control::Transfer {
             tablet: moves[1].tablet,
             to: node_id,
             bytes_sent: TABLET_BYTES / 2,
@@ -760,15 +766,15 @@ fn a_merge_reports_its_progress() {
 fn a_detached_server_gives_its_data_away_and_is_neither_stopped_nor_removed() {
     let mut stage = Stage::three();
     let plan = stage.detach(&[2]).unwrap();
-    let words: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
-    assert!(words.contains(&"SERVICEOUT No.2".to_owned()), "{words:?}");
-    assert!(words.last().is_some_and(|last| last == "release the ring's lock"), "{words:?}");
-    let is_final = |words: &String| ["stop", "mark", "remove"].iter().any(|word| words.starts_with(word));
-    assert!(!words.iter().any(is_final), "{words:?}");
+    let steps: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
+    assert!(steps.contains(&"SERVICEOUT No.2".to_owned()), "{steps:?}");
+    assert!(steps.last().is_some_and(|last| last == "release the ring's lock"), "{steps:?}");
+    let is_final = |steps: &String| ["stop", "mark", "remove"].iter().any(|word| steps.starts_with(word));
+    assert!(!steps.iter().any(is_final), "{steps:?}");
     assert!(plan.leaves.is_empty() && plan.target == plan.running, "the inventory stays as it is");
     assert!(plan.undo.ends_with("after: attach -n c0 --no 2"), "{}", plan.undo);
-    let words = "No.2 keeps running without data; it stays a member but does not vote";
-    assert!(plan.impact.iter().any(|line| line == words), "{:?}", plan.impact);
+    let steps = "No.2 keeps running without data; it stays a member but does not vote";
+    assert!(plan.impact.iter().any(|line| line == steps), "{:?}", plan.impact);
     assert_eq!(plan.danger, Danger::LosesData, "two servers for three replicas");
     assert_eq!(plan.warning(), "This operation reduces redundancy.");
     assert!(plan.confirm.is_some());
@@ -777,7 +783,7 @@ fn a_detached_server_gives_its_data_away_and_is_neither_stopped_nor_removed() {
     let plan = detached.plan("10.77.0.13:8020", &[]).unwrap();
     assert!(plan.undo.ends_with("after: detach -n c0 --no 2"), "{}", plan.undo);
     assert!(refused(stage.detach(&[0, 1, 2])).contains("would be left without a server"));
-    let text = refused(stage.down(0).detach(&[2]));
+    let text = refused(stage.with_server_down(0).detach(&[2]));
     assert!(text.starts_with("Refused: c0 would lose its quorum"), "{text}");
 }
 
@@ -823,13 +829,15 @@ fn merge_progress_is_polled_from_every_server_even_with_brief_statuses() {
     for number in 0..9 {
         let host = stage.inventory.host_of(&node(number)).unwrap();
         let view = lab::facts_mut(&mut stage.observed, host.as_str()).nodes.get_mut(&node(number)).unwrap();
-        let RoleStatus::Server(said) = &mut view.status.as_mut().unwrap().role else { unreachable!() };
-        said.is_brief = true;
+        let RoleStatus::Server(server_status) = &mut view.status.as_mut().unwrap().role else {
+            unreachable!()
+        };
+        server_status.is_brief = true;
     }
     let plan = stage.plan("10.77.0.30:8020", &[]).unwrap();
-    let asked = plan.steps.iter().filter_map(|step| match &step.action {
+    let queried = plan.steps.iter().filter_map(|step| match &step.action {
         plan::Action::Cluster { endpoints, .. } => Some(endpoints.len()),
         _ => None,
     });
-    assert_eq!(asked.max(), Some(9));
+    assert_eq!(queried.max(), Some(9));
 }

@@ -10,13 +10,13 @@ use dkc_inventory::status::{ClusterReport, SlaveReport, State};
 
 use crate::lab::{self, three_servers};
 
-fn text_of(observed: &ObservedState, words: &str) -> String {
-    let hosts = lab::hosts(words).into_iter().collect();
+fn text_of(observed: &ObservedState, text: &str) -> String {
+    let hosts = lab::hosts(text).into_iter().collect();
     check::text(&check::check(&three_servers(), observed, &hosts, &lab::deploy_request().program))
 }
 
-fn check(observed: &ObservedState, words: &str, want: &str) {
-    let text = text_of(observed, words);
+fn check(observed: &ObservedState, hosts: &str, want: &str) {
+    let text = text_of(observed, hosts);
     assert_eq!(text, want, "\n{text}");
 }
 
@@ -48,18 +48,18 @@ fn a_healthy_host_gets_one_line_per_topic() {
 
 #[test]
 fn clock_skew_is_reported_only_beyond_the_latency_and_rounding_error() {
-    let said = |offset_ms: i64, doubt_ms: i64| {
+    let finding_text = |offset_ms: i64, uncertainty_ms: i64| {
         let mut observed = lab::bare_hosts(&three_servers());
         let facts = lab::facts_mut(&mut observed, "10.77.0.11");
-        (facts.clock_offset_ms, facts.clock_doubt_ms) = (offset_ms, doubt_ms);
+        (facts.clock_offset_ms, facts.clock_doubt_ms) = (offset_ms, uncertainty_ms);
         let text = text_of(&observed, "10.77.0.11");
         text.lines().find(|line| line.contains("clock  ")).expect("a line of the clock").to_owned()
     };
-    assert_eq!(said(502, 510), "  ok   clock        +502 ms from ours, give or take 510 ms");
-    assert_eq!(said(-1_011, 510), "  warn clock        -1011 ms from ours, give or take 510 ms");
-    assert_eq!(said(503, 2), "  warn clock        +503 ms from ours");
-    assert!(said(31_000, 2_000).starts_with("  warn"));
-    assert!(said(33_000, 2_000).starts_with("  FAIL"));
+    assert_eq!(finding_text(502, 510), "  ok   clock        +502 ms from ours, give or take 510 ms");
+    assert_eq!(finding_text(-1_011, 510), "  warn clock        -1011 ms from ours, give or take 510 ms");
+    assert_eq!(finding_text(503, 2), "  warn clock        +503 ms from ours");
+    assert!(finding_text(31_000, 2_000).starts_with("  warn"));
+    assert!(finding_text(33_000, 2_000).starts_with("  FAIL"));
 }
 
 #[test]
@@ -124,14 +124,14 @@ fn a_node_that_runs_may_listen_on_its_own_port() {
 fn a_certificate_is_reported_from_thirty_days_before_it_expires() {
     let (inventory, mut observed) = crate::plans::running();
     let (cluster, node) = ("c0".parse().unwrap(), "c0-0".to_owned());
-    let mut check = |days: Option<i64>, grade: Grade, what: &str, status: (State, Option<&str>)| {
+    let mut check = |days: Option<i64>, grade: Grade, text: &str, status: (State, Option<&str>)| {
         let facts = lab::facts_mut(&mut observed, "10.77.0.11");
         let view = facts.nodes.iter_mut().find(|(name, _)| name.to_string() == node).unwrap().1;
         view.certificate_days = days;
         let hosts = lab::hosts("10.77.0.11").into_iter().collect();
         let findings = check::check(&inventory, &observed, &hosts, &lab::deploy_request().program);
         let found = findings.iter().find(|finding| finding.topic == "certificate").unwrap();
-        assert_eq!((found.grade, found.what.as_str()), (grade, format!("c0-0: {what}").as_str()));
+        assert_eq!((found.grade, found.what.as_str()), (grade, format!("c0-0: {text}").as_str()));
         let report = ClusterReport::of(&inventory, &observed, &cluster).unwrap();
         assert_eq!((report.status, report.server[0].notice.as_deref()), status);
     };
@@ -226,8 +226,8 @@ fn the_isolation_check_reports_only_nodes_that_run_as_the_login_user() {
         let found = found.map(|found| (found.what, found.advice.unwrap_or_default()));
         match (&found, want) {
             (None, None) => {}
-            (Some((what, advice)), Some((in_what, in_advice))) => {
-                assert!(what.contains(in_what) && advice.contains(in_advice), "{found:?}");
+            (Some((text, advice)), Some((in_description, in_advice))) => {
+                assert!(text.contains(in_description) && advice.contains(in_advice), "{found:?}");
             }
             _ => panic!("{found:?}"),
         }
@@ -297,15 +297,15 @@ fn a_slave_that_cannot_reach_a_server_is_reported() {
 fn leftovers_of_a_removed_server_are_reported() {
     let (inventory, mut observed) = crate::plans::running();
     let inventory = edit::remove_members(&inventory, &"c0".parse().unwrap(), &[MemberNo(1)]).inventory;
-    let told = |observed: &ObservedState, host: &str| {
+    let check_text = |observed: &ObservedState, host: &str| {
         let hosts = lab::hosts(host).into_iter().collect();
         let findings = check::check(&inventory, observed, &hosts, &lab::deploy_request().program);
-        findings.into_iter().map(|found| found.what).find(|what| what.contains("removed"))
+        findings.into_iter().map(|found| found.what).find(|text| text.contains("removed"))
     };
-    assert_eq!(told(&observed, "10.77.0.12").as_deref(), Some("c0-1 runs, but was removed from c0"));
-    assert_eq!(told(&observed, "10.77.0.11"), None);
+    assert_eq!(check_text(&observed, "10.77.0.12").as_deref(), Some("c0-1 runs, but was removed from c0"));
+    assert_eq!(check_text(&observed, "10.77.0.11"), None);
     let facts = lab::facts_mut(&mut observed, "10.77.0.12");
     facts.nodes.values_mut().for_each(|view| view.run = RunState::Stopped);
     let want = "c0-1 was removed from c0: delete /var/lib/dkc/c0-1 when its data is not needed";
-    assert_eq!(told(&observed, "10.77.0.12").as_deref(), Some(want));
+    assert_eq!(check_text(&observed, "10.77.0.12").as_deref(), Some(want));
 }

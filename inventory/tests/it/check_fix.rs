@@ -66,12 +66,12 @@ fn damaged_or_missing_node_files_are_repaired() {
         node.config_text = None;
     };
     check(gone, &[&written, &checked]);
-    let by_hand = |observed: &mut ObservedState| {
+    let edit_manually = |observed: &mut ObservedState| {
         let node = view(observed);
         node.files.insert(layout::CONFIG.into(), render::digest("x"));
         node.config_text = Some("x".into());
     };
-    check(by_hand, &[&format!("replace {DIR}/node.yaml"), &checked]);
+    check(edit_manually, &[&format!("replace {DIR}/node.yaml"), &checked]);
     let issued = format!("issue a server certificate into {DIR}/tls");
     check(|observed| view(observed).certificate_days = Some(2), &[&issued, &checked]);
     let uploaded = "upload dkcd 0123456789abcdef to /var/lib/dkc/bin (29 MiB)";

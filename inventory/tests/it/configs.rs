@@ -7,12 +7,12 @@ use dkc_inventory::{render, yaml};
 
 use crate::lab::three_servers;
 
-fn overrides(words: &str) -> dkc_inventory::model::Overrides {
+fn overrides(assignments: &str) -> dkc_inventory::model::Overrides {
     let pair = |word: &str| {
         let (name, value) = word.split_once('=').unwrap();
         (name.to_owned(), value.parse().unwrap())
     };
-    words.split_whitespace().map(pair).collect()
+    assignments.split_whitespace().map(pair).collect()
 }
 
 fn register(inventory: &Inventory, name: &str, set: &str) -> Result<Inventory, EditError> {
@@ -43,7 +43,7 @@ fn attached() -> Inventory {
 }
 
 #[track_caller]
-fn refused(result: Result<Inventory, EditError>, want: &str) {
+fn assert_refused(result: Result<Inventory, EditError>, want: &str) {
     let problem = result.expect_err(want).problem();
     let text = format!("{} {} {}", problem.code, problem.what, problem.cause.join(" "));
     assert!(text.contains(want), "{text}");
@@ -52,8 +52,8 @@ fn refused(result: Result<Inventory, EditError>, want: &str) {
 #[test]
 fn cluster_parameters_override_the_group_and_the_group_overrides_the_default() {
     let inventory = attached();
-    let shown = |of: Vec<dkc_inventory::parameters::ResolvedParameter>, name: &str| {
-        let found = of.into_iter().find(|resolved| resolved.parameter.name == name).unwrap();
+    let shown = |parameters: Vec<dkc_inventory::parameters::ResolvedParameter>, name: &str| {
+        let found = parameters.into_iter().find(|resolved| resolved.parameter.name == name).unwrap();
         format!("{} ({})", found.value, found.origin)
     };
     let of_cluster = |name| shown(inventory.resolved_of_cluster(&"c0".parse().unwrap()), name);
@@ -102,36 +102,42 @@ fn a_group_round_trips_and_an_unknown_one_is_refused_with_its_position() {
 #[test]
 fn bad_values_are_refused_with_their_range_also_when_only_a_cluster_makes_them_bad() {
     let inventory = attached();
-    refused(
+    assert_refused(
         register(&inventory, "test", "heartbeat_ms=9000"),
         "DKC-E0210 invalid parameter: heartbeat_ms is a time from 10ms to 5s, not 9s",
     );
-    refused(register(&inventory, "test", "hartbeat=9"), "'hartbeat' is not a parameter");
+    assert_refused(register(&inventory, "test", "hartbeat=9"), "'hartbeat' is not a parameter");
     let levels = "DKC-E0210 invalid parameter: log_level is off or error or warn";
-    refused(register(&inventory, "test", "log_level=warning"), levels);
-    refused(modify(&inventory, "prod", "log_level=warning", &[]), levels);
-    refused(cluster(&inventory, Change::Keep, "log_level=warning"), levels);
-    refused(
+    assert_refused(register(&inventory, "test", "log_level=warning"), levels);
+    assert_refused(modify(&inventory, "prod", "log_level=warning", &[]), levels);
+    assert_refused(cluster(&inventory, Change::Keep, "log_level=warning"), levels);
+    assert_refused(
         register(&inventory, "c0", ""),
         "a cluster has this name; its own parameters: modify config -c c0",
     );
-    refused(
+    assert_refused(
         register(&inventory, "prod", "heartbeat_ms=61"),
         "DKC-E0401 configuration group prod is already registered with different values heartbeat_ms differs",
     );
     assert_eq!(register(&inventory, "prod", "heartbeat_ms=60").unwrap(), inventory, "the same again");
-    refused(modify(&inventory, "prod", "", &["hartbeat"]), "invalid parameter 'hartbeat': known parameters");
-    refused(modify(&inventory, "test", "", &[]), "DKC-E0306 configuration group test is not registered");
-    refused(
+    assert_refused(
+        modify(&inventory, "prod", "", &["hartbeat"]),
+        "invalid parameter 'hartbeat': known parameters",
+    );
+    assert_refused(
+        modify(&inventory, "test", "", &[]),
+        "DKC-E0306 configuration group test is not registered",
+    );
+    assert_refused(
         cluster(&inventory, Change::Set("test"), ""),
         "DKC-E0306 configuration group test is not registered",
     );
     // The value is valid for the group, but not for a cluster with a different heartbeat.
     let slow = cluster(&inventory, Change::Keep, "heartbeat_ms=80").unwrap();
-    let words = "election_timeout_min_ms=230";
-    modify(&inventory, "prod", words, &[]).unwrap();
-    refused(
-        modify(&slow, "prod", words, &[]),
+    let assignments = "election_timeout_min_ms=230";
+    modify(&inventory, "prod", assignments, &[]).unwrap();
+    assert_refused(
+        modify(&slow, "prod", assignments, &[]),
         "invalid parameter of cluster c0: election_timeout_min_ms is 230, but must be at least 3 heartbeats (240 ms)",
     );
 }
@@ -140,21 +146,24 @@ fn bad_values_are_refused_with_their_range_also_when_only_a_cluster_makes_them_b
 fn an_attached_group_cannot_be_removed_or_lower_the_limit_of_a_bootstrapped_cluster() {
     let inventory = attached();
     let prod = "prod".parse().unwrap();
-    refused(
+    assert_refused(
         edit::unregister_config(&inventory, &prod).map(|e| e.inventory),
         "DKC-E0402 configuration group prod is in use used by cluster c0",
     );
     let limit = "value_max_bytes=524288";
     modify(&inventory, "prod", limit, &[]).unwrap();
-    let founded = edit::record_founded(&inventory, &"c0".parse().unwrap()).inventory;
-    refused(modify(&founded, "prod", limit, &[]), "DKC-E0407 value_max_bytes of c0 can no longer be lowered");
-    let small = register(&founded, "small", limit).unwrap();
-    refused(
+    let bootstrapped = edit::record_founded(&inventory, &"c0".parse().unwrap()).inventory;
+    assert_refused(
+        modify(&bootstrapped, "prod", limit, &[]),
+        "DKC-E0407 value_max_bytes of c0 can no longer be lowered",
+    );
+    let small = register(&bootstrapped, "small", limit).unwrap();
+    assert_refused(
         cluster(&small, Change::Set("small"), ""),
         "DKC-E0407 value_max_bytes of c0 can no longer be lowered",
     );
     let detached = cluster(&inventory, Change::Reset, "").unwrap();
     let gone = edit::unregister_config(&detached, &prod).unwrap().inventory;
     assert!(gone.configs.is_empty());
-    refused(edit::unregister_config(&gone, &prod).map(|e| e.inventory), "DKC-E0306");
+    assert_refused(edit::unregister_config(&gone, &prod).map(|e| e.inventory), "DKC-E0306");
 }

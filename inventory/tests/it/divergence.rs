@@ -70,10 +70,11 @@ fn a_colleagues_parameter_is_named_kept_and_adopted() {
     for node in theirs.nodes_of(&c0()) {
         write_from(&mut stage, &theirs, &node);
     }
-    let said = problems(&stage).join("\n");
+    let problem_text = problems(&stage).join("\n");
     assert!(
-        said.contains("ann@admin1 set connections_max=100 → fetch -n c0") && !said.contains("by hand"),
-        "{said}"
+        problem_text.contains("ann@admin1 set connections_max=100 → fetch -n c0")
+            && !problem_text.contains("by hand"),
+        "{problem_text}"
     );
     assert!(deploy_refusal(&stage).contains("ann@admin1 set connections_max=100"));
     stage.inventory = fetched(&stage);
@@ -138,10 +139,11 @@ fn a_colleagues_number_of_replicas_is_named_kept_and_adopted() {
     theirs.clusters.get_mut(&c0()).unwrap().replicas = 5;
     theirs.servers_of(&c0()).iter().for_each(|node| write_from(&mut stage, &theirs, node));
     stage.change(dkc_cluster::meta::MemberChange::SetReplicas { replicas: 5 });
-    let said = problems(&stage).join("\n");
+    let problem_text = problems(&stage).join("\n");
     assert!(
-        said.contains("ann@admin1 set replicas=5 → fetch -n c0") && !said.contains("apply config"),
-        "{said}"
+        problem_text.contains("ann@admin1 set replicas=5 → fetch -n c0")
+            && !problem_text.contains("apply config"),
+        "{problem_text}"
     );
     assert!(deploy_refusal(&stage).contains("ann@admin1 set replicas=5"));
     assert_eq!(fetched(&stage).clusters[&c0()].replicas, 5);
@@ -152,7 +154,7 @@ fn a_revoked_slave_is_named_as_such_and_forgotten_once_it_is_gone() {
     let mut stage = Stage::three();
     let (id, slave) = (SlaveId(0), stage.inventory.slave_node(SlaveId(0)).unwrap());
     let uuid = stage.inventory.uuid_of(&slave).unwrap();
-    stage.tell(MetaCommand::RevokeSlave { uuid, id, by: "ann@admin1".into() });
+    stage.submit(MetaCommand::RevokeSlave { uuid, id, by: "ann@admin1".into() });
     let want = "slave 0 was revoked by ann@admin1, and can never connect again → destroy slave --id 0";
     assert!(problems(&stage).contains(&want.to_owned()), "{:?}", problems(&stage));
     assert!(fetched(&stage).slaves.contains_key(&id));
@@ -195,7 +197,7 @@ fn a_revoked_slave_and_the_remains_of_a_recovered_cluster_are_not_adopted() {
     let mut stage = Stage::three();
     let slave = stage.inventory.slave_node(SlaveId(0)).unwrap();
     let uuid = stage.inventory.uuid_of(&slave).unwrap();
-    stage.tell(MetaCommand::RevokeSlave { uuid, id: SlaveId(0), by: "ann@admin1".into() });
+    stage.submit(MetaCommand::RevokeSlave { uuid, id: SlaveId(0), by: "ann@admin1".into() });
     let (old, id) = (stage.inventory.servers_of(&c0()).remove(0), stage.inventory.clusters[&c0()].id);
     let remains = view(&mut stage, &old);
     let other_id = uuid::Uuid::from_u128(99).to_string();

@@ -21,9 +21,9 @@ fn found(inventory: &Inventory, observed: &ObservedState) -> Vec<FileDrift> {
     drift(inventory, observed, &request)
 }
 
-fn words(inventory: &Inventory, observed: &ObservedState) -> Vec<String> {
-    let words = |drift: FileDrift| format!("{} {}: {}", drift.node, drift.file, drift.cause.words());
-    found(inventory, observed).into_iter().map(words).collect()
+fn descriptions(inventory: &Inventory, observed: &ObservedState) -> Vec<String> {
+    let describe = |drift: FileDrift| format!("{} {}: {}", drift.node, drift.file, drift.cause.words());
+    found(inventory, observed).into_iter().map(describe).collect()
 }
 
 /// Returns a fully deployed cluster whose service manager uses units.
@@ -49,9 +49,9 @@ fn write(view: &mut NodeView, text: String) {
 #[test]
 fn a_deployed_node_has_no_drift_and_an_undeployed_one_is_missing() {
     let (inventory, observed) = deployed();
-    assert_eq!(words(&inventory, &observed), Vec::<String>::new());
+    assert_eq!(descriptions(&inventory, &observed), Vec::<String>::new());
     let inventory = three_servers();
-    let bare = words(&inventory, &bare_hosts(&inventory));
+    let bare = descriptions(&inventory, &bare_hosts(&inventory));
     assert_eq!(bare, ["c0-0 : missing", "c0-1 : missing", "c0-2 : missing", "c0-slave0 : missing"]);
 }
 
@@ -61,7 +61,7 @@ fn a_manual_edit_is_distinguished_from_a_newer_inventory() {
     let node = view(&mut observed);
     let text = node.config_text.clone().unwrap().replace("log_level: info", "log_level: debug");
     write(node, text);
-    assert_eq!(words(&inventory, &observed), ["c0-0 node.yaml: changed by hand"]);
+    assert_eq!(descriptions(&inventory, &observed), ["c0-0 node.yaml: changed by hand"]);
     let diff = &found(&inventory, &observed)[0].diff;
     assert!(diff.contains("-  log_level: debug\n+  log_level: info\n"), "{diff}");
 
@@ -70,7 +70,7 @@ fn a_manual_edit_is_distinguished_from_a_newer_inventory() {
     let want: Vec<String> = ["c0-0", "c0-1", "c0-2", "c0-slave0"]
         .map(|node| format!("{node} node.yaml: inventory is newer"))
         .into();
-    assert_eq!(words(&newer, &observed), want);
+    assert_eq!(descriptions(&newer, &observed), want);
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn without_a_record_of_the_last_deploy_drift_is_not_blamed_on_a_manual_edit() {
     let (mut inventory, mut observed) = deployed();
     inventory.clusters.values_mut().for_each(|cluster| cluster.servers[0].deployed = None);
     write(view(&mut observed), "version: 1\n".into());
-    assert_eq!(words(&inventory, &observed), ["c0-0 node.yaml: differs"]);
+    assert_eq!(descriptions(&inventory, &observed), ["c0-0 node.yaml: differs"]);
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn a_manual_edit_of_a_unit_is_detected_from_the_unit_alone() {
         let text = change(node.unit_text.as_deref().unwrap());
         node.files.insert("unit".into(), render::digest(&text));
         node.unit_text = Some(text);
-        assert_eq!(words(&inventory, &observed), [format!("c0-0 unit: {want}")]);
+        assert_eq!(descriptions(&inventory, &observed), [format!("c0-0 unit: {want}")]);
     };
     check(&|text| text.replace("WatchdogSec=30", "WatchdogSec=0"), "changed by hand");
     // A unit from an earlier release lacks the first line, so the shell cannot tell whether it was edited.

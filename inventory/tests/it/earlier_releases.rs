@@ -169,10 +169,10 @@ fn a_file_with_every_parameter_is_not_rewritten() {
     let (mut inventory, mut observed) = deployed();
     let node = inventory.slave_node(dkc_base::ids::SlaveId(0)).unwrap();
     let config = render::node_config(&inventory, &node).unwrap();
-    let brief = render::config_text(&config);
+    let minimal = render::config_text(&config);
     let body = dkc_inventory::document::Document::from(serde_yaml::to_value(&config).unwrap()).file_text();
-    let full = format!("{}\n{body}", brief.lines().next().unwrap());
-    assert_ne!(full, brief);
+    let full = format!("{}\n{body}", minimal.lines().next().unwrap());
+    assert_ne!(full, minimal);
     let digest = render::digest(&full);
     inventory.slaves.values_mut().for_each(|slave| slave.deployed = Some(digest.clone()));
     let view = view(&inventory, &mut observed, &node);
@@ -214,9 +214,12 @@ fn an_upgrade_warns_of_irreversible_changes() {
     let (inventory, mut observed) = of_the_first_release();
     let undo =
         |observed: &ObservedState| upgrade(&inventory, observed, &request(to_this_release())).unwrap().undo;
-    let said = undo(&observed);
-    assert!(said.starts_with("none: when c0-0 has started, the state on disk has format"), "{said}");
-    assert!(said.ends_with("first stop c0 and copy the directory of each server"), "{said}");
+    let undo_text = undo(&observed);
+    assert!(
+        undo_text.starts_with("none: when c0-0 has started, the state on disk has format"),
+        "{undo_text}"
+    );
+    assert!(undo_text.ends_with("first stop c0 and copy the directory of each server"), "{undo_text}");
     // This program supports the same formats.
     let same = dkc_cluster::versions::ProgramVersions::own("0.1.9");
     for host in ["10.77.0.11", "10.77.0.12", "10.77.0.13", "10.77.0.21"] {

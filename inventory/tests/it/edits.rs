@@ -15,7 +15,7 @@ fn check_shown(text: String, want: &str) {
 }
 
 /// Returns the output of an edit. A refusal shows its kind, message, causes and advice on separate lines.
-fn told(result: Result<EditOutcome, EditError>) -> String {
+fn refusal_text(result: Result<EditOutcome, EditError>) -> String {
     match result {
         Ok(edited) => edited.lines.join("\n"),
         Err(error) => {
@@ -29,7 +29,7 @@ fn told(result: Result<EditOutcome, EditError>) -> String {
 }
 
 fn check(result: Result<EditOutcome, EditError>, want: &str) {
-    assert_eq!(told(result), want);
+    assert_eq!(refusal_text(result), want);
 }
 
 #[test]
@@ -322,8 +322,8 @@ fn two_slaves_on_one_host_do_not_share_a_listener() {
         "Refused DKC-E0404: slave 0 on the same host already listens on 127.0.0.1:11211\n  \
          try: use another port\n  try: show slave --id 0",
     );
-    let here = edit::register_slave(&inventory, &slave_request("c0", None), &mut fresh).unwrap();
-    assert!(edit::register_pair(&here.inventory, &pair_request(1)).is_ok());
+    let local_slave = edit::register_slave(&inventory, &slave_request("c0", None), &mut fresh).unwrap();
+    assert!(edit::register_pair(&local_slave.inventory, &pair_request(1)).is_ok());
 }
 
 #[test]
@@ -401,19 +401,19 @@ fn destroy_resets_a_cluster_to_undeployed_and_an_undo_keeps_it_so() {
     let c0 = "c0".parse().unwrap();
     let fresh = three_servers();
     let installed = edit::record_deployed(&fresh, &fresh.node_names()).inventory;
-    let founded = edit::record_founded(&installed, &c0).inventory;
-    assert_eq!(edit::keep_recorded(fresh.clone(), &founded).clusters, founded.clusters);
-    let destroyed = edit::forget_deployed(&founded, &founded.nodes_of(&c0)).inventory;
+    let bootstrapped = edit::record_founded(&installed, &c0).inventory;
+    assert_eq!(edit::keep_recorded(fresh.clone(), &bootstrapped).clusters, bootstrapped.clusters);
+    let destroyed = edit::forget_deployed(&bootstrapped, &bootstrapped.nodes_of(&c0)).inventory;
     assert_eq!((&destroyed.clusters, &destroyed.slaves), (&fresh.clusters, &fresh.slaves));
-    assert_eq!(edit::keep_recorded(founded.clone(), &destroyed).clusters, fresh.clusters);
-    let one_gone = edit::forget_deployed(&founded, &founded.nodes_of(&c0)[..1]).inventory;
+    assert_eq!(edit::keep_recorded(bootstrapped.clone(), &destroyed).clusters, fresh.clusters);
+    let one_gone = edit::forget_deployed(&bootstrapped, &bootstrapped.nodes_of(&c0)[..1]).inventory;
     assert!(one_gone.clusters[&c0].founded);
 }
 
 #[test]
 fn a_bootstrapped_cluster_keeps_its_tablet_count_but_accepts_parameters() {
     let c0 = "c0".parse().unwrap();
-    let founded = edit::record_founded(&three_servers(), &c0).inventory;
+    let bootstrapped = edit::record_founded(&three_servers(), &c0).inventory;
     let request = ModifyCluster {
         name: c0,
         replicas: None,
@@ -427,35 +427,36 @@ fn a_bootstrapped_cluster_keeps_its_tablet_count_but_accepts_parameters() {
         ..request.clone()
     };
     check(
-        edit::modify_cluster(&founded, &ModifyCluster { tablets: Some(16), ..request.clone() }),
+        edit::modify_cluster(&bootstrapped, &ModifyCluster { tablets: Some(16), ..request.clone() }),
         "Refused DKC-E0407: the number of tablets of c0 can no longer change\n  \
          cause: it was set when the cluster first started; ring split and grow add tablets",
     );
     check(
-        edit::modify_cluster(&founded, &set("value_max_bytes", 1 << 19)),
+        edit::modify_cluster(&bootstrapped, &set("value_max_bytes", 1 << 19)),
         "Refused DKC-E0407: value_max_bytes of c0 can no longer be lowered\n  \
          cause: larger values may already be stored",
     );
     edit::modify_cluster(&three_servers(), &set("value_max_bytes", 1 << 19)).unwrap();
-    edit::modify_cluster(&founded, &set("value_max_bytes", 2 << 20)).unwrap();
-    edit::modify_cluster(&founded, &set("value_max_bytes", 1 << 20)).unwrap();
-    let faster = edit::modify_cluster(&founded, &set("heartbeat_ms", 50)).unwrap().inventory;
+    edit::modify_cluster(&bootstrapped, &set("value_max_bytes", 2 << 20)).unwrap();
+    edit::modify_cluster(&bootstrapped, &set("value_max_bytes", 1 << 20)).unwrap();
+    let faster = edit::modify_cluster(&bootstrapped, &set("heartbeat_ms", 50)).unwrap().inventory;
     assert_eq!(faster.parameters_of(&faster.clusters[&request.name]).unwrap().heartbeat_ms, 50);
     let back = edit::modify_cluster(
         &faster,
         &ModifyCluster { unset: vec!["heartbeat_ms".into()], ..request.clone() },
     );
-    assert_eq!(back.unwrap().inventory.clusters, founded.clusters);
+    assert_eq!(back.unwrap().inventory.clusters, bootstrapped.clusters);
     check(
-        edit::modify_cluster(&founded, &set("heartbeat_ms", 1)),
+        edit::modify_cluster(&bootstrapped, &set("heartbeat_ms", 1)),
         "Usage DKC-E0210: invalid parameter of cluster c0: heartbeat_ms is a time from 10ms to 5s, not 1ms",
     );
     assert!(
-        told(edit::modify_cluster(&founded, &set("hartbeat", 1))).contains("'hartbeat' is not a parameter")
+        refusal_text(edit::modify_cluster(&bootstrapped, &set("hartbeat", 1)))
+            .contains("'hartbeat' is not a parameter")
     );
     let unknown = ModifyCluster { unset: vec!["hartbeat".into()], ..request };
     assert!(
-        told(edit::modify_cluster(&founded, &unknown))
+        refusal_text(edit::modify_cluster(&bootstrapped, &unknown))
             .starts_with("Usage DKC-E0210: invalid parameter 'hartbeat'")
     );
 }

@@ -27,8 +27,8 @@ fn request(inventory: &Inventory, observed: &ObservedState) -> Fetch {
     Fetch { hosts: observed.hosts.keys().map(login).collect(), observed: observed.clone() }
 }
 
-fn only(observed: &ObservedState, words: &str) -> ObservedState {
-    let hosts = words.split(' ').map(|word| (host(word), observed.hosts[&host(word)].clone()));
+fn only(observed: &ObservedState, addresses: &str) -> ObservedState {
+    let hosts = addresses.split(' ').map(|word| (host(word), observed.hosts[&host(word)].clone()));
     ObservedState { hosts: hosts.collect() }
 }
 
@@ -65,12 +65,12 @@ fn one_host_leads_to_the_others_which_complete_the_inventory() {
         "{lines}"
     );
     let rest = only(&observed, "10.77.0.11 10.77.0.13 10.77.0.21");
-    let whole = edit::fetch(&fetched.inventory, &request(&lost, &rest)).unwrap().inventory;
+    let complete = edit::fetch(&fetched.inventory, &request(&lost, &rest)).unwrap().inventory;
     assert_eq!(
-        whole.clusters.values().next().unwrap().servers,
+        complete.clusters.values().next().unwrap().servers,
         lost.clusters.values().next().unwrap().servers
     );
-    assert_eq!(whole.slaves, lost.slaves);
+    assert_eq!(complete.slaves, lost.slaves);
 }
 
 /// Returns the ring of the cluster's servers, with one removed server.

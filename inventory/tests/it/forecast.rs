@@ -28,14 +28,14 @@ fn restart(numbers: &[u32], rolling: bool) -> RestartRequest {
 
 #[test]
 fn a_restart_is_refused_while_another_server_is_down() {
-    let stage = Stage::three().down(2);
-    let said = refused(plan::restart(&stage.inventory, &stage.observed, &restart(&[1], false)));
-    assert_eq!(said, "Refused: c0 would lose its quorum: 2 of 3 servers down, it tolerates 1");
+    let stage = Stage::three().with_server_down(2);
+    let message = refused(plan::restart(&stage.inventory, &stage.observed, &restart(&[1], false)));
+    assert_eq!(message, "Refused: c0 would lose its quorum: 2 of 3 servers down, it tolerates 1");
 }
 
 #[test]
 fn a_rolling_restart_requires_that_the_server_it_has_started_stays_up() {
-    let stage = Stage::three().down(0);
+    let stage = Stage::three().with_server_down(0);
     let plan = plan::restart(&stage.inventory, &stage.observed, &restart(&[], true)).unwrap();
     let required = plan.steps.iter().filter_map(|step| match step.action.on_cluster() {
         Some(ClusterAction::WaitHealthy { failures }) => Some(*failures),
@@ -59,7 +59,7 @@ fn a_cluster_stop_skips_a_running_server_on_an_unreachable_host() {
 
 #[test]
 fn a_server_without_a_supervisor_restarts_after_the_stopped_ones_have_started() {
-    let mut stage = Stage::three().down(1);
+    let mut stage = Stage::three().with_server_down(1);
     view(&mut stage, 0).run = RunState::Orphaned { pid: 100 };
     let request = StartRequest { operation: operation("start"), target: servers(&[]) };
     let plan = plan::start(&stage.inventory, &stage.observed, &request).unwrap();
@@ -73,16 +73,17 @@ fn a_new_server_needs_room_for_three_large_log_segments() {
     cluster.parameters.insert("log_segment_bytes".into(), Setting::Number(1 << 30));
     let mut observed = lab::bare_hosts(&inventory);
     lab::facts_mut(&mut observed, "10.77.0.11").disk_free_bytes = 3 << 30;
-    let said = refused(plan::deploy(&inventory, &observed, &lab::deploy_request()));
-    assert!(said.ends_with("has 3072 MiB free, but needs 3164 MiB"), "{said}");
+    let message = refused(plan::deploy(&inventory, &observed, &lab::deploy_request()));
+    assert!(message.ends_with("has 3072 MiB free, but needs 3164 MiB"), "{message}");
 }
 
 #[test]
 fn a_server_that_has_lost_its_directory_is_down_although_its_peers_reach_it() {
     let mut stage = Stage::three();
     *view(&mut stage, 2) = NodeView::default();
-    let said = refused(plan::stop(&stage.inventory, &stage.observed, &stop_request(servers(&[0]), "stop")));
-    assert_eq!(said, "Refused: c0 would lose its quorum: 2 of 3 servers down, it tolerates 1");
+    let message =
+        refused(plan::stop(&stage.inventory, &stage.observed, &stop_request(servers(&[0]), "stop")));
+    assert_eq!(message, "Refused: c0 would lose its quorum: 2 of 3 servers down, it tolerates 1");
     let report = ClusterReport::of(&stage.inventory, &stage.observed, &"c0".parse().unwrap()).unwrap();
     assert_eq!(report.verdict(), "c0 is serving, and tolerates 0 more failures");
 }
@@ -93,9 +94,9 @@ fn the_rest_of_a_plan_is_checked_against_the_servers_that_run_now() {
     let plan = plan::restart(&stage.inventory, &stage.observed, &restart(&[], true)).unwrap();
     let first_turn = plan.steps.iter().filter(|step| step.phase == 1).map(|step| step.number).collect();
     assert_eq!(plan.check_rest(&stage.inventory, &stage.observed, &first_turn).unwrap(), plan);
-    let later = stage.down(1);
-    let said = refused(plan.check_rest(&later.inventory, &later.observed, &first_turn));
-    assert_eq!(said, "Refused: c0 would lose its quorum: 2 of 3 servers down, it tolerates 1");
+    let later = stage.with_server_down(1);
+    let message = refused(plan.check_rest(&later.inventory, &later.observed, &first_turn));
+    assert_eq!(message, "Refused: c0 would lose its quorum: 2 of 3 servers down, it tolerates 1");
 }
 
 #[test]

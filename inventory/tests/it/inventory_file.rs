@@ -93,15 +93,15 @@ fn tabs_and_no_break_spaces_are_reported_and_merge_keys_are_read() {
 
 #[test]
 fn a_retired_parameter_is_dropped_and_an_unknown_one_is_refused() {
-    let with = |parameter: &str| {
+    let with_parameter = |parameter: &str| {
         THREE_SERVERS.replacen(
             "    replicas: 3\n",
             &format!("    replicas: 3\n    parameters:\n      {parameter}\n"),
             1,
         )
     };
-    assert_eq!(yaml::parse(&with("cache_bytes: 16777216"), "inv.yaml").unwrap(), three_servers());
-    let error = yaml::parse(&with("cached_bytes: 16777216"), "inv.yaml").unwrap_err();
+    assert_eq!(yaml::parse(&with_parameter("cache_bytes: 16777216"), "inv.yaml").unwrap(), three_servers());
+    let error = yaml::parse(&with_parameter("cached_bytes: 16777216"), "inv.yaml").unwrap_err();
     assert!(error.message.contains("'cached_bytes' is not a parameter"), "{error}");
 }
 
@@ -239,8 +239,9 @@ fn the_schema_lists_the_fields_that_the_reader_knows() {
             _ => "    ",
         };
         let text = THREE_SERVERS.replacen(after, &format!("{after}{indent}colour: red\n"), 1);
-        let told = yaml::parse(&text, "f").unwrap_err().message;
-        let (_, expected) = told.split_once("expected one of ").unwrap_or_else(|| panic!("{name}: {told}"));
+        let message = yaml::parse(&text, "f").unwrap_err().message;
+        let (_, expected) =
+            message.split_once("expected one of ").unwrap_or_else(|| panic!("{name}: {message}"));
         let mut read: Vec<&str> = expected.split(", ").map(|word| word.trim_matches('`')).collect();
         read.sort_unstable();
         let mut written: Vec<&str> = fields_of(&schema, name).keys().map(String::as_str).collect();

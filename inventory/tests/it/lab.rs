@@ -28,16 +28,16 @@ pub fn counter() -> impl FnMut() -> Uuid {
     }
 }
 
-pub fn hosts(words: &str) -> Vec<HostAddress> {
-    words.split_whitespace().map(|word| word.parse().unwrap()).collect()
+pub fn hosts(addresses: &str) -> Vec<HostAddress> {
+    addresses.split_whitespace().map(|word| word.parse().unwrap()).collect()
 }
 
 pub fn host(word: &str) -> HostAddress {
     word.parse().unwrap()
 }
 
-pub fn register_hosts(inventory: &Inventory, words: &str) -> Result<EditOutcome, EditError> {
-    edit::register_hosts(inventory, &RegisterHosts { hosts: hosts(words), ..RegisterHosts::default() })
+pub fn register_hosts(inventory: &Inventory, addresses: &str) -> Result<EditOutcome, EditError> {
+    edit::register_hosts(inventory, &RegisterHosts { hosts: hosts(addresses), ..RegisterHosts::default() })
 }
 
 pub fn cluster_request(name: &str, servers: &str) -> RegisterCluster {

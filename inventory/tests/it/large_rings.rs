@@ -49,8 +49,8 @@ fn running(servers: u16, meta_voters: &[NodeId]) -> (Inventory, ObservedState, M
         (found.exists, found.run) = (true, RunState::Running { pid: 100 });
         if at == 0 {
             let mut status = lab::server_status(&inventory, &node, &Vec::from_iter(0..servers.into()), 1);
-            let RoleStatus::Server(said) = &mut status.role else { unreachable!() };
-            said.meta_voters = meta_voters.into();
+            let RoleStatus::Server(server_status) = &mut status.role else { unreachable!() };
+            server_status.meta_voters = meta_voters.into();
             (found.status, found.meta) = (Some(Box::new(status)), Some(Box::new(view.clone())));
         }
     }
@@ -63,8 +63,8 @@ fn answering_briefly(servers: u16, down: &[u64]) -> (Inventory, ObservedState) {
     let (inventory, mut observed, view) = running(servers, &META_VOTERS);
     let names = inventory.node_names();
     let up = Vec::from_iter((0..servers.into()).filter(|number| !down.contains(&(u64::from(*number) + 1))));
-    let mut whole = lab::server_status(&inventory, &names[0], &up, 1);
-    let RoleStatus::Server(all) = &mut whole.role else { unreachable!() };
+    let mut full_status = lab::server_status(&inventory, &names[0], &up, 1);
+    let RoleStatus::Server(all) = &mut full_status.role else { unreachable!() };
     let members = std::mem::take(&mut all.members);
     for (name, member) in names.iter().zip(&members) {
         let (host, id) = (inventory.host_of(name).unwrap(), member.node.node_id);
@@ -75,13 +75,14 @@ fn answering_briefly(servers: u16, down: &[u64]) -> (Inventory, ObservedState) {
         }
         let own = view.ring.tablets.iter().filter(|place| place.voters.contains(&id));
         let circle = BTreeSet::from_iter(own.flat_map(|place| &place.voters).chain(&META_VOTERS));
-        let mut status = NodeStatus { node_uuid: member.node.uuid, ..whole.clone() };
-        let RoleStatus::Server(said) = &mut status.role else { unreachable!() };
-        (said.node_id, said.number, said.is_brief) = (id, member.node.number, !META_VOTERS.contains(&id));
-        let is_named = |other: &&MemberView| !said.is_brief || circle.contains(&other.node.node_id);
-        said.members = members.iter().filter(is_named).cloned().collect();
-        said.meta_voters = META_VOTERS.into();
-        found.meta = (!said.is_brief).then(|| Box::new(view.clone()));
+        let mut status = NodeStatus { node_uuid: member.node.uuid, ..full_status.clone() };
+        let RoleStatus::Server(server_status) = &mut status.role else { unreachable!() };
+        (server_status.node_id, server_status.number, server_status.is_brief) =
+            (id, member.node.number, !META_VOTERS.contains(&id));
+        let is_named = |other: &&MemberView| !server_status.is_brief || circle.contains(&other.node.node_id);
+        server_status.members = members.iter().filter(is_named).cloned().collect();
+        server_status.meta_voters = META_VOTERS.into();
+        found.meta = (!server_status.is_brief).then(|| Box::new(view.clone()));
         found.status = Some(Box::new(status));
     }
     (inventory, observed)
@@ -94,7 +95,7 @@ fn restart(inventory: &Inventory, observed: &ObservedState, at_once: usize) -> P
 }
 
 /// Returns the nodes that each phase stops, omitting the phases that stop none.
-fn stopped(plan: &Plan) -> BTreeMap<u32, Vec<NodeId>> {
+fn stopped_by_phase(plan: &Plan) -> BTreeMap<u32, Vec<NodeId>> {
     let mut phases: BTreeMap<u32, Vec<NodeId>> = BTreeMap::new();
     for step in
         plan.steps.iter().filter(|step| matches!(step.action.on_host(), Some(HostAction::StopNode { .. })))
@@ -109,7 +110,7 @@ fn stopped(plan: &Plan) -> BTreeMap<u32, Vec<NodeId>> {
 fn servers_restart_together_by_zone_and_no_group_loses_two_replicas() {
     let (inventory, observed, view) = running(300, &META_VOTERS);
     let plan = restart(&inventory, &observed, 16);
-    let phases = stopped(&plan);
+    let phases = stopped_by_phase(&plan);
     assert_eq!(BTreeSet::from_iter(phases.values().flatten()).len(), 300);
     assert_eq!(plan.impact[0], "21 rounds of up to 16 servers of one zone that share no tablet");
     let groups = view.ring.tablets.iter().map(|place| &place.voters[..]).chain([&META_VOTERS[..]]);
@@ -131,7 +132,7 @@ fn servers_restart_together_by_zone_and_no_group_loses_two_replicas() {
 fn servers_of_a_release_that_names_no_meta_voters_restart_one_by_one() {
     let (inventory, observed, _) = running(12, &[]);
     let plan = restart(&inventory, &observed, 16);
-    assert!(stopped(&plan).values().all(|wave| wave.len() == 1));
+    assert!(stopped_by_phase(&plan).values().all(|wave| wave.len() == 1));
     assert!(plan.impact[0].starts_with("one server at a time"));
 }
 
@@ -159,8 +160,8 @@ fn each_of_a_thousand_servers_and_a_thousand_slaves_has_its_report() {
         .slaves
         .extend((1..1000).map(|id| (SlaveId(id), Slave { node_uuid: NodeUuid(fresh()), ..first.clone() })));
     let (ids, nodes) = (inventory.slaves_of(&name), inventory.node_names());
-    let beside = &mut lab::facts_mut(&mut observed, "server-3").nodes;
-    beside.extend(
+    let other_nodes = &mut lab::facts_mut(&mut observed, "server-3").nodes;
+    other_nodes.extend(
         nodes.iter().filter(|node| !node.is_server()).map(|node| (node.clone(), NodeView::default())),
     );
     let slaves = SlaveReport::all(&inventory, &observed, &ids);
@@ -181,7 +182,7 @@ fn a_server_omitted_from_a_brief_status_is_not_missing_from_the_ring() {
 fn a_rolling_restart_of_a_thousand_servers_is_a_plan_of_a_few_megabytes() {
     let (inventory, observed) = answering_briefly(1000, &[]);
     let plan = restart(&inventory, &observed, 1);
-    assert_eq!(stopped(&plan).len(), 1000);
+    assert_eq!(stopped_by_phase(&plan).len(), 1000);
     let bytes = serde_json::to_vec(&plan).unwrap().len();
     assert!(bytes < 5_000_000, "{bytes} bytes");
 }
@@ -194,8 +195,8 @@ fn a_cluster_has_1024_servers_at_most() {
     let addresses = Vec::from_iter((0..1025).map(|number| format!("server-{number}:8020")));
     let request = lab::cluster_request("c0", &addresses.join(" "));
     for refused in [grown, edit::register_cluster(&Inventory::empty(), &request, &mut lab::counter())] {
-        let words = refused.expect_err("it is refused").to_string();
-        assert!(words.contains("number of servers '1025'"), "{words}");
+        let message = refused.expect_err("it is refused").to_string();
+        assert!(message.contains("number of servers '1025'"), "{message}");
     }
 }
 
@@ -218,13 +219,13 @@ fn each_of_many_hosts_probes_a_few_servers_and_each_server_is_probed() {
 fn with_many_hosts_check_lists_unusual_findings_and_counts_the_rest() {
     let found = |number: usize| {
         let host: HostAddress = format!("server-{number}").parse().unwrap();
-        let (grade, topic, what) = match number {
+        let (grade, topic, text) = match number {
             7 => (Grade::Fail, "login", "refused"),
             10..20 => (Grade::Warn, "clock", "late"),
             _ => (Grade::Ok, "disk", "enough"),
         };
         let advice = (grade != Grade::Ok).then(|| format!("log in to {host} and look"));
-        Finding { host, grade, topic, what: what.into(), advice }
+        Finding { host, grade, topic, what: text.into(), advice }
     };
     let findings = Vec::from_iter((0..1000).map(found));
     let want = "server-7
@@ -274,14 +275,14 @@ fn configurations_list_sixteen_seed_servers_and_a_new_member_changes_few_files()
     let (name, mut fresh) = ("c0".parse().unwrap(), lab::counter());
     // These UUIDs are sequential. Choose one for the new server that sorts among those of the existing
     // servers, as a random UUID would.
-    let newcomer = std::iter::repeat_with(&mut fresh).nth(201).unwrap();
+    let new_member = std::iter::repeat_with(&mut fresh).nth(201).unwrap();
     (202..10_000).for_each(|_| _ = fresh());
     let mut before = inventory;
     for _ in 0..200 {
         before =
             edit::register_slave(&before, &lab::slave_request("c0", None), &mut fresh).unwrap().inventory;
     }
-    let grown = edit::add_members(&before, &name, &["server-200:8020".parse().unwrap()], &mut || newcomer);
+    let grown = edit::add_members(&before, &name, &["server-200:8020".parse().unwrap()], &mut || new_member);
     let after = grown.unwrap().inventory;
     let named =
         |inventory: &Inventory, node: &NodeName| render::node_config(inventory, node).unwrap().servers;

@@ -22,7 +22,7 @@ fn with_free_hosts() -> Inventory {
 }
 
 fn request(servers: usize, from: &str, slaves: &str) -> LaunchCluster {
-    let set = |words: &str| -> BTreeSet<HostAddress> { lab::hosts(words).into_iter().collect() };
+    let set = |text: &str| -> BTreeSet<HostAddress> { lab::hosts(text).into_iter().collect() };
     LaunchCluster {
         name: "c1".parse().unwrap(),
         servers,
@@ -79,21 +79,25 @@ fn free_hosts_are_chosen_zone_by_zone_and_those_with_a_node_are_left_out() {
     };
     assert_eq!(chosen(3), ["10.77.1.3:8020", "10.77.1.4:8020", "10.77.1.1:8020"]);
     assert_eq!(chosen(4).last().unwrap(), "10.77.1.2:8020", "the second one of its zone");
-    let told = |request: &LaunchCluster| {
+    let refusal_of = |request: &LaunchCluster| {
         let problem = launched(&inventory, request).unwrap_err().problem();
         format!("{} {}: {}", problem.code, problem.what, problem.cause.join("; "))
     };
     assert_eq!(
-        told(&request(2, "10.77.0.11 10.77.1.1", "")),
+        refusal_of(&request(2, "10.77.0.11 10.77.1.1", "")),
         "DKC-E0409 too few free hosts: 2 wanted, 1 free: free: 10.77.1.1; 10.77.0.11 has c0-0"
     );
-    assert!(told(&request(0, ALL, "")).starts_with("DKC-E0211"));
+    assert!(refusal_of(&request(0, ALL, "")).starts_with("DKC-E0211"));
     assert!(
-        told(&LaunchCluster { replicas: Some(9), ..request(3, ALL, "") }).contains("a number from 1 to 7")
+        refusal_of(&LaunchCluster { replicas: Some(9), ..request(3, ALL, "") })
+            .contains("a number from 1 to 7")
     );
-    assert!(told(&request(3, ALL, "10.77.0.21")).starts_with("DKC-E0404"), "a slave listens there already");
+    assert!(
+        refusal_of(&request(3, ALL, "10.77.0.21")).starts_with("DKC-E0404"),
+        "a slave listens there already"
+    );
     let nowhere = LaunchCluster { config: Some("nope".parse().unwrap()), ..request(3, ALL, "") };
-    assert!(told(&nowhere).starts_with("DKC-E0306"));
+    assert!(refusal_of(&nowhere).starts_with("DKC-E0306"));
 }
 
 #[test]
@@ -116,12 +120,9 @@ fn one_plan_leads_from_bare_hosts_to_a_cluster_that_serves_after_any_interruptio
     let inventory = launched(&with_free_hosts(), &request(3, ALL, "10.77.1.2")).unwrap().inventory;
     let bare = bare_hosts(&inventory);
     let plan = planned(&inventory, &bare).unwrap();
-    let words: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
+    let text: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
     let at = |want: &str| {
-        words
-            .iter()
-            .position(|words| words.starts_with(want))
-            .unwrap_or_else(|| panic!("no {want}: {words:?}"))
+        text.iter().position(|text| text.starts_with(want)).unwrap_or_else(|| panic!("no {want}: {text:?}"))
     };
     let order = [
         at("upload dkcd"),
@@ -133,13 +134,13 @@ fn one_plan_leads_from_bare_hosts_to_a_cluster_that_serves_after_any_interruptio
         at("wait until every replica is complete and 1 failure"),
         at("write and read back a key of every tablet"),
     ];
-    assert!(order.is_sorted(), "{words:?}");
+    assert!(order.is_sorted(), "{text:?}");
     assert_eq!(plan.impact, ["creates c1: 3 servers, 3 tablets, 3 replicas each; tolerates 1 failure"]);
     assert!(plan.target > plan.running, "its result is recorded");
     for count in 0..=plan.steps.len() {
-        let there = apply_some(&bare, &plan, count);
-        let rest = planned(&inventory, &there).unwrap();
-        let end = apply(&there, &rest);
+        let partial = apply_some(&bare, &plan, count);
+        let rest = planned(&inventory, &partial).unwrap();
+        let end = apply(&partial, &rest);
         let recorded = record(&record(&inventory, &plan), &rest);
         assert!(recorded.clusters[&"c1".parse().unwrap()].founded);
         let left = planned(&recorded, &end).unwrap();
@@ -154,25 +155,25 @@ fn a_backup_is_restored_before_any_slave_starts_and_only_once() {
     let launch =
         |inventory, observed, digest, past| planned_with(inventory, observed, Some(records(digest)), past);
     let plan = launch(&inventory, &bare, "d", Vec::new()).unwrap();
-    let words: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
-    let at = |want: &str| words.iter().position(|words| words.starts_with(want)).expect(want);
+    let text: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
+    let at = |want: &str| text.iter().position(|text| text.starts_with(want)).expect(want);
     let restore = at("store and count the 5 records of /b/one");
     let order = [at("create the ring"), at("wait until every replica"), restore, at("start c1-slave1")];
-    assert!(order.is_sorted(), "{words:?}");
+    assert!(order.is_sorted(), "{text:?}");
     assert_eq!(plan.impact[1], "c1 begins with 5 records of /b/one");
 
-    let (after, there) = (record(&inventory, &plan), apply(&bare, &plan));
+    let (after, partial) = (record(&inventory, &plan), apply(&bare, &plan));
     let past = |done: usize| vec![PastPlan { plan: plan.clone(), done: (1..=done as u32).collect() }];
-    assert!(launch(&after, &there, "d", past(plan.steps.len())).unwrap().is_empty());
-    let rest = launch(&after, &there, "d", past(restore)).unwrap();
+    assert!(launch(&after, &partial, "d", past(plan.steps.len())).unwrap().is_empty());
+    let rest = launch(&after, &partial, "d", past(restore)).unwrap();
     let left: Vec<String> = rest.steps.iter().map(|step| step.action.words()).collect();
-    assert_eq!(left[..2], words[restore - 1..=restore]);
+    assert_eq!(left[..2], text[restore - 1..=restore]);
     assert_eq!(left.len(), 4, "and a look at the whole: {left:?}");
     // The cluster was already bootstrapped, by another operator or for another backup. Its servers would have
     // to confirm that it is empty.
     for (digest, past) in [("d", Vec::new()), ("other", past(plan.steps.len()))] {
-        let said = refused(launch(&after, &there, digest, past));
-        assert!(said.contains("no server reports whether it has records"), "{said}");
+        let message = refused(launch(&after, &partial, digest, past));
+        assert!(message.contains("no server reports whether it has records"), "{message}");
     }
 }
 

@@ -14,7 +14,7 @@ fn node(number: u32) -> NodeName {
 }
 
 /// Changes the status that a server reports.
-fn say(
+fn edit_status(
     inventory: &Inventory,
     observed: &mut ObservedState,
     number: u32,
@@ -23,11 +23,11 @@ fn say(
     let host = inventory.host_of(&node(number)).unwrap();
     let view = lab::facts_mut(observed, host.as_str()).nodes.get_mut(&node(number)).unwrap();
     let Some(status) = &mut view.status else { panic!("server {number} says nothing") };
-    let RoleStatus::Server(said) = &mut status.role else { panic!("not a server") };
-    change(said);
+    let RoleStatus::Server(server_status) = &mut status.role else { panic!("not a server") };
+    change(server_status);
 }
 
-fn look(inventory: &Inventory, observed: &ObservedState, at_ms: u64) -> ClusterSample {
+fn sample(inventory: &Inventory, observed: &ObservedState, at_ms: u64) -> ClusterSample {
     ClusterSample::of(inventory, observed, &"c0".parse().unwrap(), at_ms).expect("it is registered")
 }
 
@@ -44,7 +44,7 @@ fn tablet(leader: u64, term: u64) -> TabletStatus {
     }
 }
 
-fn words(live: &ClusterMonitor) -> Vec<&str> {
+fn event_texts(live: &ClusterMonitor) -> Vec<&str> {
     live.events.iter().map(|event| event.words.as_str()).collect()
 }
 
@@ -52,18 +52,18 @@ fn words(live: &ClusterMonitor) -> Vec<&str> {
 fn rates_and_latencies_are_computed_between_two_samples() {
     let (inventory, mut observed) = running();
     let serve = |observed: &mut ObservedState, reads: u64, writes: u64, counts: &[u64]| {
-        say(&inventory, observed, 0, |said| {
-            (said.served.reads, said.served.writes) = (reads, writes);
-            said.served.write_latency = Latency { counts: counts.to_vec(), sum_us: 0 };
+        edit_status(&inventory, observed, 0, |server_status| {
+            (server_status.served.reads, server_status.served.writes) = (reads, writes);
+            server_status.served.write_latency = Latency { counts: counts.to_vec(), sum_us: 0 };
         });
     };
     let mut live = ClusterMonitor::default();
     serve(&mut observed, 1_000, 500, &[500]);
-    live.take(look(&inventory, &observed, 0));
+    live.take(sample(&inventory, &observed, 0));
     assert_eq!(live.picture.as_ref().unwrap().rates, None, "one look has no rate");
 
     serve(&mut observed, 3_000, 600, &[500, 0, 90, 10]);
-    live.take(look(&inventory, &observed, 2_000));
+    live.take(sample(&inventory, &observed, 2_000));
     let rates = live.picture.as_ref().unwrap().rates.as_ref().unwrap();
     assert_eq!((rates.reads_per_s, rates.writes_per_s), (1_000, 50));
     assert_eq!(rates.write_latency.per_mille_us(500), Some(500));
@@ -76,15 +76,15 @@ fn rates_and_latencies_are_computed_between_two_samples() {
 fn a_restarted_server_has_no_rate_until_its_second_sample() {
     let (inventory, mut observed) = running();
     let mut live = ClusterMonitor::default();
-    live.take(look(&inventory, &observed, 0));
+    live.take(sample(&inventory, &observed, 0));
     let host = inventory.host_of(&node(1)).unwrap();
     let view = lab::facts_mut(&mut observed, host.as_str()).nodes.get_mut(&node(1)).unwrap();
     view.status.as_mut().unwrap().pid = 101;
-    live.take(look(&inventory, &observed, 1_000));
+    live.take(sample(&inventory, &observed, 1_000));
     let rates =
         |live: &ClusterMonitor, number: usize| live.picture.as_ref().unwrap().servers[number].rates.clone();
     assert_eq!((rates(&live, 0).is_some(), rates(&live, 1)), (true, None));
-    live.take(look(&inventory, &observed, 2_000));
+    live.take(sample(&inventory, &observed, 2_000));
     assert!(rates(&live, 1).is_some());
 }
 
@@ -93,18 +93,20 @@ fn events_describe_changes_and_mark_degradations() {
     let (inventory, mut observed) = running();
     let mut live = ClusterMonitor::default();
     for number in 0..3 {
-        say(&inventory, &mut observed, number, |said| said.tablets = vec![tablet(1, 4)]);
+        edit_status(&inventory, &mut observed, number, |server_status| {
+            server_status.tablets = vec![tablet(1, 4)]
+        });
     }
-    live.take(look(&inventory, &observed, 0));
+    live.take(sample(&inventory, &observed, 0));
 
     // Server 0 (node 1) stops. Server 1 (node 2) leads in a higher term, which server 2 does not know of yet.
     let host = inventory.host_of(&node(0)).unwrap();
     let view = lab::facts_mut(&mut observed, host.as_str()).nodes.get_mut(&node(0)).unwrap();
     (view.run, view.status) = (RunState::Stopped, None);
-    say(&inventory, &mut observed, 1, |said| said.tablets = vec![tablet(2, 5)]);
-    live.take(look(&inventory, &observed, 1_000));
+    edit_status(&inventory, &mut observed, 1, |server_status| server_status.tablets = vec![tablet(2, 5)]);
+    live.take(sample(&inventory, &observed, 1_000));
     assert_eq!(
-        words(&live),
+        event_texts(&live),
         [
             "cluster c0: running -> degraded (2 of 3 servers running)",
             "server 0: running -> stopped",
@@ -114,10 +116,12 @@ fn events_describe_changes_and_mark_degradations() {
     assert!(live.events[1].is_bad && !live.events[2].is_bad);
 
     for number in 1..3 {
-        say(&inventory, &mut observed, number, |said| said.tablets[0].leader = None);
+        edit_status(&inventory, &mut observed, number, |server_status| {
+            server_status.tablets[0].leader = None
+        });
     }
-    live.take(look(&inventory, &observed, 2_000));
-    assert_eq!(words(&live)[3..], ["tablet 0: no leader known"]);
+    live.take(sample(&inventory, &observed, 2_000));
+    assert_eq!(event_texts(&live)[3..], ["tablet 0: no leader known"]);
 }
 
 #[test]
@@ -127,7 +131,7 @@ fn the_monitors_history_is_bounded() {
     lab::silence(&mut silent, "10.77.0.12");
     let mut live = ClusterMonitor::default();
     for at in 0..1_000 {
-        live.take(look(&inventory, if at % 2 == 0 { &observed } else { &silent }, at * 1_000));
+        live.take(sample(&inventory, if at % 2 == 0 { &observed } else { &silent }, at * 1_000));
     }
     assert_eq!(live.operations.len(), HISTORY_MAX);
     assert_eq!(live.write_p99_us.len(), HISTORY_MAX);
@@ -139,12 +143,12 @@ fn the_monitors_history_is_bounded() {
 fn a_slow_disk_is_listed_among_the_clusters_problems() {
     let (inventory, mut observed) = running();
     for number in 0..3 {
-        say(&inventory, &mut observed, number, |said| {
+        edit_status(&inventory, &mut observed, number, |server_status| {
             let took_us = if number == 2 { 480_000 } else { 1_200 };
-            said.health = Some(Health { disk_sync_us: Some(took_us), ..Health::default() });
+            server_status.health = Some(Health { disk_sync_us: Some(took_us), ..Health::default() });
         });
     }
-    let troubles = look(&inventory, &observed, 0).cluster.troubles;
-    let told: Vec<String> = troubles.iter().map(|trouble| trouble.sentence()).collect();
-    assert!(told.contains(&"No.2: a disk sync takes 480 ms (others 1 ms)".to_owned()), "{told:?}");
+    let problems = sample(&inventory, &observed, 0).cluster.troubles;
+    let sentences: Vec<String> = problems.iter().map(|problem| problem.sentence()).collect();
+    assert!(sentences.contains(&"No.2: a disk sync takes 480 ms (others 1 ms)".to_owned()), "{sentences:?}");
 }

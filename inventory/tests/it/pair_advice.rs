@@ -48,7 +48,7 @@ fn note(role: ClusterRole, generation: u64) -> Note {
 struct Pair {
     notes: [Option<Note>; 2],
     power: [Power; 2],
-    is_cut: bool,
+    is_partitioned: bool,
 }
 
 fn name(side: usize) -> ClusterName {
@@ -67,7 +67,7 @@ fn inventory() -> Inventory {
 
 impl Pair {
     fn is_linked(&self) -> bool {
-        self.power == [Power::Up; 2] && !self.is_cut && self.notes.iter().all(Option::is_some)
+        self.power == [Power::Up; 2] && !self.is_partitioned && self.notes.iter().all(Option::is_some)
     }
 
     /// Returns whether the remaining clusters either form a primary with a following standby, or accept
@@ -106,18 +106,18 @@ impl Pair {
 
     fn status(&self, inventory: &Inventory, side: usize, note: Note) -> StandbyStatus {
         let (partner, is_standby) = (name(1 - side), note.role == Standby);
-        let has_trouble = !self.is_linked() && (is_standby || note.must_fence);
+        let has_problem = !self.is_linked() && (is_standby || note.must_fence);
         StandbyStatus {
             role: note.role,
             generation: note.generation,
             partner_id: inventory.clusters[&partner].id,
             partner,
             moment_ms: (is_standby && note.has_copy).then_some(1),
-            lag_ms: (is_standby && note.has_copy).then_some(if has_trouble { 3_600_000 } else { 1 }),
+            lag_ms: (is_standby && note.has_copy).then_some(if has_problem { 3_600_000 } else { 1 }),
             copied_percent: (is_standby && !note.has_copy).then_some(0),
             must_fence: note.must_fence,
             was_forced: false,
-            trouble: has_trouble.then(|| "no answer".into()),
+            trouble: has_problem.then(|| "no answer".into()),
             order: note.order.map(|stage| OpenOrder { stage, ends_in_ms: None }),
         }
     }
@@ -184,12 +184,13 @@ impl Pair {
         let side = usize::from(command.contains("-n c1"));
         match command.split(' ').next().unwrap() {
             "wait" => {}
-            "allow" => self.is_cut = false,
+            "allow" => self.is_partitioned = false,
             "start" => self.power[side] = Power::Up,
             "destroy" => (self.power[side], self.notes[side]) = (Power::Lost, None),
             "recover" => (self.power[side], self.notes[side]) = (Power::Up, None),
             _ => {
-                let plan = self.plan(inventory, command).unwrap_or_else(|why| panic!("{self:?}: {why:?}"));
+                let plan =
+                    self.plan(inventory, command).unwrap_or_else(|reason| panic!("{self:?}: {reason:?}"));
                 plan.steps.iter().for_each(|step| self.step(side, step.action.on_cluster().unwrap()));
             }
         }
@@ -223,25 +224,25 @@ impl Pair {
             return stopped.map_or("wait".into(), |side| format!("start cluster -n c{side}"));
         };
         for side in 0..2 {
-            let troubles = troubles_of(inventory, &observed, &name(side));
-            for said in troubles.iter().filter_map(|trouble| trouble.advice.as_ref()) {
-                let is_about_pair = said.contains("standby") || said.starts_with("stop");
-                assert!(!is_about_pair || *said == advice, "{self:?}: {said}, but {advice}");
+            let problems = troubles_of(inventory, &observed, &name(side));
+            for advice_line in problems.iter().filter_map(|problem| problem.advice.as_ref()) {
+                let is_about_pair = advice_line.contains("standby") || advice_line.starts_with("stop");
+                assert!(!is_about_pair || *advice_line == advice, "{self:?}: {advice_line}, but {advice}");
             }
             let other = 1 - side;
             for command in
                 [format!("standby promote -n c{side}"), format!("standby create -n c{side} --as c{other}")]
             {
                 let Err(refused) = self.plan(inventory, &command) else { continue };
-                let said = refused.problem("standby").advice;
-                assert!(said.contains(&advice), "{self:?}: {command}: {said:?} lacks {advice}");
+                let advice_line = refused.problem("standby").advice;
+                assert!(advice_line.contains(&advice), "{self:?}: {command}: {advice_line:?} lacks {advice}");
             }
         }
         advice
     }
 
     /// Follows the advice until the pair is healthy, and returns the commands.
-    fn way_out(mut self, inventory: &Inventory) -> Vec<String> {
+    fn follow_advice(mut self, inventory: &Inventory) -> Vec<String> {
         let (start, mut commands) = (self, Vec::new());
         while !self.is_healthy() {
             let command = self.choice(&self.advice(inventory)).to_owned();
@@ -256,18 +257,18 @@ impl Pair {
 /// Returns every combination of a role and an unfinished order.
 fn notes(generation: u64) -> [Option<Note>; 10] {
     let [primary, standby, fenced] = [Primary, Standby, Fenced].map(|role| note(role, generation));
-    let with = |note: Note, stage| Some(Note { order: Some(stage), ..note });
+    let with_order = |note: Note, stage| Some(Note { order: Some(stage), ..note });
     [
         None,
         Some(primary),
         Some(Note { must_fence: true, ..primary }),
-        with(primary, ChangingRole),
+        with_order(primary, ChangingRole),
         Some(standby),
         Some(Note { has_copy: false, ..standby }),
-        with(standby, CatchingUp),
-        with(standby, TakingOver),
+        with_order(standby, CatchingUp),
+        with_order(standby, TakingOver),
         Some(fenced),
-        with(fenced, Paused),
+        with_order(fenced, Paused),
     ]
 }
 
@@ -278,8 +279,10 @@ fn the_advice_leads_from_every_state_of_a_pair_to_a_healthy_one() {
     let powers = [[Up, Up], [Up, Stopped], [Stopped, Up], [Up, Lost], [Lost, Up]];
     for first in notes(1) {
         for second in notes(1).into_iter().chain(notes(2)) {
-            for (power, is_cut) in powers.map(|power| (power, false)).into_iter().chain([([Up, Up], true)]) {
-                Pair { notes: [first, second], power, is_cut }.way_out(&inventory);
+            for (power, is_partitioned) in
+                powers.map(|power| (power, false)).into_iter().chain([([Up, Up], true)])
+            {
+                Pair { notes: [first, second], power, is_partitioned }.follow_advice(&inventory);
             }
         }
     }
@@ -288,16 +291,16 @@ fn the_advice_leads_from_every_state_of_a_pair_to_a_healthy_one() {
 #[test]
 fn a_primary_that_a_lost_standby_has_fenced_is_promoted_by_force() {
     let notes = [Some(note(Fenced, 1)), Some(Note { order: Some(TakingOver), ..note(Standby, 1) })];
-    let pair = Pair { notes, power: [Power::Up, Power::Lost], is_cut: false };
-    assert_eq!(pair.way_out(&inventory()), ["standby promote -n c0 --force", "standby remove -n c0"]);
+    let pair = Pair { notes, power: [Power::Up, Power::Lost], is_partitioned: false };
+    assert_eq!(pair.follow_advice(&inventory()), ["standby promote -n c0 --force", "standby remove -n c0"]);
 }
 
 #[test]
 fn after_a_forced_promotion_the_old_primary_is_started_and_its_slave_is_not_degraded() {
     let inventory = inventory();
     let notes = [Some(note(Primary, 0)), Some(Note { must_fence: true, ..note(Primary, 1) })];
-    let pair = Pair { notes, power: [Power::Stopped, Power::Up], is_cut: false };
-    assert_eq!(pair.way_out(&inventory), ["start cluster -n c0", "standby create -n c1 --as c0"]);
+    let pair = Pair { notes, power: [Power::Stopped, Power::Up], is_partitioned: false };
+    assert_eq!(pair.follow_advice(&inventory), ["start cluster -n c0", "standby create -n c1 --as c0"]);
 
     let (mut observed, node) = (pair.observed(&inventory), inventory.slave_node(SlaveId(0)).unwrap());
     let mut state = |is_reached| {

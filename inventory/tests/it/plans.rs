@@ -214,7 +214,7 @@ plan op-0000002a: deploy
 }
 
 /// Makes every running node report that it uses the configuration in its file.
-pub fn all_go_by_their_files(inventory: &Inventory, observed: &mut ObservedState) {
+pub fn mark_configs_in_use(inventory: &Inventory, observed: &mut ObservedState) {
     for node in inventory.node_names() {
         let host = inventory.host_of(&node).unwrap();
         let view = lab::facts_mut(observed, host.as_str()).nodes.get_mut(&node).unwrap();
@@ -228,7 +228,7 @@ pub fn all_go_by_their_files(inventory: &Inventory, observed: &mut ObservedState
 #[test]
 fn reloadable_parameters_are_reloaded_and_others_need_a_restart() {
     let (deployed, mut observed) = running();
-    all_go_by_their_files(&deployed, &mut observed);
+    mark_configs_in_use(&deployed, &mut observed);
     let check = |set: &[(&str, u64)], want: &[&str]| {
         let inventory = lab::with_parameters(&deployed, set);
         let request = DeployRequest {
@@ -238,12 +238,12 @@ fn reloadable_parameters_are_reloaded_and_others_need_a_restart() {
         };
         let plan = plan::deploy(&inventory, &observed, &request).unwrap();
         let reload = |step: &plan::Step| {
-            let words = step.action.words();
-            words.starts_with("reload").then(|| format!("phase {}: {words}", step.phase))
+            let steps = step.action.words();
+            steps.starts_with("reload").then(|| format!("phase {}: {steps}", step.phase))
         };
-        let said: Vec<String> =
+        let descriptions: Vec<String> =
             plan.impact.iter().cloned().chain(plan.steps.iter().filter_map(reload)).collect();
-        assert_eq!(said, want, "{set:?}");
+        assert_eq!(descriptions, want, "{set:?}");
     };
     let old_in_use =
         "restart needed (restart cluster -n c0 --rolling); until then the old version is used by c0-1, c0-2";
@@ -265,14 +265,14 @@ fn restoring_the_file_that_a_node_runs_with_needs_no_restart() {
     let impact =
         |observed: &ObservedState| plan::deploy(&inventory, observed, &deploy_request()).unwrap().impact;
     assert!(impact(&observed)[0].starts_with("restart needed"), "nobody knows what it goes by");
-    all_go_by_their_files(&inventory, &mut observed);
+    mark_configs_in_use(&inventory, &mut observed);
     assert_eq!(impact(&observed), ["running nodes are not touched"]);
 }
 
 #[test]
 fn a_reload_that_an_interrupted_deploy_missed_is_planned_again() {
     let (inventory, mut observed) = running();
-    all_go_by_their_files(&inventory, &mut observed);
+    mark_configs_in_use(&inventory, &mut observed);
     let node = NodeName::Server("c0".parse().unwrap(), MemberNo(1));
     let view = lab::facts_mut(&mut observed, "10.77.0.12").nodes.get_mut(&node).unwrap();
     let in_use = |view: &dkc_inventory::observed::NodeView| {
@@ -280,15 +280,15 @@ fn a_reload_that_an_interrupted_deploy_missed_is_planned_again() {
     };
     let older = in_use(view).replace("merge_incoming_max: 2", "merge_incoming_max: 1");
     view.status.as_mut().unwrap().config_in_use = Some(older.clone());
-    let words = |observed: &ObservedState| -> Vec<String> {
+    let steps = |observed: &ObservedState| -> Vec<String> {
         let plan = plan::deploy(&inventory, observed, &deploy_request()).unwrap();
         plan.steps.iter().map(|step| step.action.words()).collect()
     };
-    assert_eq!(words(&observed), ["reload the configuration of c0-1"]);
+    assert_eq!(steps(&observed), ["reload the configuration of c0-1"]);
     // The daemon is from another release, so the shell cannot know how it would interpret the file.
     let view = lab::facts_mut(&mut observed, "10.77.0.12").nodes.get_mut(&node).unwrap();
     view.status.as_mut().unwrap().config_in_use = Some(format!("{older}  unheard_of: 1\n"));
-    assert_eq!(words(&observed), Vec::<String>::new());
+    assert_eq!(steps(&observed), Vec::<String>::new());
 }
 
 #[test]
@@ -297,9 +297,9 @@ fn a_certificate_that_expires_soon_is_reissued() {
     let node = NodeName::Server("c0".parse().unwrap(), MemberNo(2));
     lab::facts_mut(&mut observed, "10.77.0.13").nodes.get_mut(&node).unwrap().certificate_days = Some(29);
     let plan = plan::deploy(&inventory, &observed, &deploy_request()).unwrap();
-    let words: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
+    let steps: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
     assert_eq!(
-        words,
+        steps,
         [
             "issue a server certificate into /var/lib/dkc/c0-2/tls",
             "check the configuration in /var/lib/dkc/c0-2"
@@ -313,11 +313,11 @@ fn a_missing_authority_is_created_before_any_certificate_is_signed() {
     let bare = lab::bare_hosts(&inventory);
     let request = DeployRequest { authorities: Default::default(), ..deploy_request() };
     let plan = plan::deploy(&inventory, &bare, &request).unwrap();
-    let words: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
-    let made = "create the certificate authority of c0, on this machine next to the inventory";
-    assert_eq!(words.iter().filter(|word| *word == made).count(), 1, "{words:?}");
+    let steps: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
+    let creation = "create the certificate authority of c0, on this machine next to the inventory";
+    assert_eq!(steps.iter().filter(|word| *word == creation).count(), 1, "{steps:?}");
     let phase = |part: &str| plan.steps.iter().find(|s| s.action.words().contains(part)).unwrap().phase;
-    assert!(phase(made) < phase("issue a server certificate"));
+    assert!(phase(creation) < phase("issue a server certificate"));
     // The cluster was deployed but never bootstrapped. Every certificate that the lost authority signed is
     // issued again.
     let (inventory, observed) = deployed();
@@ -350,12 +350,12 @@ fn a_deploy_of_configuration_renews_certificates_and_leaves_the_program() {
     (view.certificate_days, view.program) = (Some(29), Some("older".into()));
     let request = DeployRequest { config_only: true, ..deploy_request() };
     let plan = plan::deploy(&inventory, &observed, &request).unwrap();
-    let words: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
+    let steps: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
     let want = [
         "issue a server certificate into /var/lib/dkc/c0-2/tls",
         "check the configuration in /var/lib/dkc/c0-2",
     ];
-    assert_eq!(words, want);
+    assert_eq!(steps, want);
 }
 
 #[test]
@@ -409,11 +409,11 @@ fn a_start_waits_for_servers_in_their_before_start_hook_and_then_bootstraps() {
     let start = |observed: &ObservedState| {
         plan::start(&inventory, observed, &start_request(servers(&[]), "start cluster -n c0")).unwrap()
     };
-    let words = |plan: &Plan| -> Vec<String> { plan.steps.iter().map(|step| step.action.words()).collect() };
+    let steps = |plan: &Plan| -> Vec<String> { plan.steps.iter().map(|step| step.action.words()).collect() };
     // An earlier `start` was interrupted after its first two steps.
-    let mut begun = apply_some(&observed, &start(&observed), 2);
+    let mut interrupted = apply_some(&observed, &start(&observed), 2);
     let first = NodeName::Server("c0".parse().unwrap(), MemberNo(0));
-    lab::facts_mut(&mut begun, "10.77.0.11").nodes.get_mut(&first).unwrap().waits_for =
+    lab::facts_mut(&mut interrupted, "10.77.0.11").nodes.get_mut(&first).unwrap().waits_for =
         Some("the pause before its start (60 s)".into());
     let want = [
         "start c0-2 (dkcd's own supervisor)",
@@ -421,7 +421,7 @@ fn a_start_waits_for_servers_in_their_before_start_hook_and_then_bootstraps() {
         "wait until c0-2 is ready",
         "create the ring through c0-0",
     ];
-    assert_eq!(words(&start(&begun)), want);
+    assert_eq!(steps(&start(&interrupted)), want);
 }
 
 #[test]
@@ -571,9 +571,9 @@ fn a_slave_restarts_in_place() {
         allow_no_quorum: false,
     };
     let plan = plan::restart(&inventory, &observed, &request).unwrap();
-    let words: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
+    let steps: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
     assert_eq!(
-        words,
+        steps,
         [
             "stop c0-slave0 (dkcd's own supervisor)",
             "start c0-slave0 (dkcd's own supervisor)",

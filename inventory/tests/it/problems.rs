@@ -40,9 +40,9 @@ fn well() -> (Inventory, ObservedState) {
         is_relayed: false,
     };
     let mut status = lab::slave_status(&inventory, &slave());
-    let RoleStatus::Slave(said) = &mut status.role else { panic!("a slave") };
-    said.listeners = vec!["127.0.0.1:11211 (memcache)".into()];
-    said.servers = (0..3).map(link).collect();
+    let RoleStatus::Slave(reported) = &mut status.role else { panic!("a slave") };
+    reported.listeners = vec!["127.0.0.1:11211 (memcache)".into()];
+    reported.servers = (0..3).map(link).collect();
     view(&inventory, &mut observed, &slave()).status = Some(Box::new(status));
     (inventory, observed)
 }
@@ -52,10 +52,14 @@ fn view<'a>(inventory: &Inventory, observed: &'a mut ObservedState, node: &NodeN
     lab::facts_mut(observed, host.as_str()).nodes.get_mut(node).unwrap()
 }
 
-fn said<'a>(inventory: &Inventory, observed: &'a mut ObservedState, number: u32) -> &'a mut ServerStatus {
+fn server_status_mut<'a>(
+    inventory: &Inventory,
+    observed: &'a mut ObservedState,
+    number: u32,
+) -> &'a mut ServerStatus {
     let status = view(inventory, observed, &server(number)).status.as_mut().unwrap();
-    let RoleStatus::Server(said) = &mut status.role else { panic!("a server") };
-    said
+    let RoleStatus::Server(reported) = &mut status.role else { panic!("a server") };
+    reported
 }
 
 /// Makes the other servers that answer report this server as DOWN.
@@ -64,7 +68,7 @@ fn lose(inventory: &Inventory, observed: &mut ObservedState, number: u32) {
         if observed.node(&server(other)).is_none_or(|view| view.status.is_none()) {
             continue;
         }
-        let members = &mut said(inventory, observed, other).members;
+        let members = &mut server_status_mut(inventory, observed, other).members;
         let member = members.iter_mut().find(|member| member.node.number == MemberNo(number)).unwrap();
         (member.is_up, member.silent_ms) = (false, Some(90_000));
     }
@@ -80,11 +84,11 @@ fn fail(view: &mut NodeView, message: &str) {
 }
 
 /// Returns one line per problem, in the form `SEVERITY SENTENCE → ADVICE`.
-fn told(inventory: &Inventory, observed: &ObservedState) -> String {
-    let line = |trouble: dkc_inventory::troubles::HealthProblem| {
-        let severity = format!("{:?}", trouble.severity).to_lowercase();
-        let advice = trouble.advice.as_ref().map(|advice| format!(" → {advice}")).unwrap_or_default();
-        format!("{severity} {}{advice}", trouble.sentence())
+fn problem_lines(inventory: &Inventory, observed: &ObservedState) -> String {
+    let line = |problem: dkc_inventory::troubles::HealthProblem| {
+        let severity = format!("{:?}", problem.severity).to_lowercase();
+        let advice = problem.advice.as_ref().map(|advice| format!(" → {advice}")).unwrap_or_default();
+        format!("{severity} {}{advice}", problem.sentence())
     };
     let found = troubles_of(inventory, observed, &"c0".parse().unwrap());
     found.into_iter().map(line).collect::<Vec<_>>().join("\n")
@@ -94,7 +98,7 @@ fn told(inventory: &Inventory, observed: &ObservedState) -> String {
 fn check(change: impl FnOnce(&Inventory, &mut ObservedState), want: &str) -> ClusterReport {
     let (inventory, mut observed) = well();
     change(&inventory, &mut observed);
-    assert_eq!(told(&inventory, &observed), want);
+    assert_eq!(problem_lines(&inventory, &observed), want);
     ClusterReport::of(&inventory, &observed, &"c0".parse().unwrap()).unwrap()
 }
 
@@ -111,14 +115,17 @@ const FULL: &str =
 #[test]
 fn only_writable_servers_count_towards_fault_tolerance() {
     let full = "weak No.1: refuses writes: its disk is full (0 MiB free) → free space below /var/lib/dkc on 10.77.0.12";
-    let report = check(|inventory, observed| said(inventory, observed, 1).trouble = Some(FULL.into()), full);
+    let report = check(
+        |inventory, observed| server_status_mut(inventory, observed, 1).trouble = Some(FULL.into()),
+        full,
+    );
     assert_eq!((report.status, report.tolerates), (State::Degraded, Some(0)));
 
     let hangs = "weak No.2: 10.77.0.13 hangs: its ssh port opens, but sshd is silent, for 1 min → restart 10.77.0.13 (power off and on)";
     let outage = "outage refuses writes, because only 1 of 3 servers can accept writes; reads still work";
     let report = check(
         |inventory, observed| {
-            said(inventory, observed, 1).trouble = Some(FULL.into());
+            server_status_mut(inventory, observed, 1).trouble = Some(FULL.into());
             silence(observed, "10.77.0.13", Silence::Hangs);
             lose(inventory, observed, 2);
         },
@@ -160,14 +167,14 @@ fn a_node_that_failed_on_its_configuration_gets_advice_to_restore_it_and_start()
         fail(view, message);
         view.files.insert(layout::CONFIG.into(), "another".into());
     };
-    let what = "outage slave 0: does not run: node.yaml:30:15: heartbeat_ms: invalid, for 4 min → deploy -n c0 --config-only";
-    check(broken, what);
-    let mended = |inventory: &Inventory, observed: &mut ObservedState| {
+    let text = "outage slave 0: does not run: node.yaml:30:15: heartbeat_ms: invalid, for 4 min → deploy -n c0 --config-only";
+    check(broken, text);
+    let repaired = |inventory: &Inventory, observed: &mut ObservedState| {
         let view = view(inventory, observed, &slave());
         fail(view, message);
         view.is_changed_since = true;
     };
-    check(mended, "outage slave 0: is repaired, but not started yet, for 4 min → start slave --id 0");
+    check(repaired, "outage slave 0: is repaired, but not started yet, for 4 min → start slave --id 0");
     let gone = |inventory: &Inventory, observed: &mut ObservedState| {
         let view = view(inventory, observed, &server(1));
         fail(view, "systemd gave up (exit-code)");
@@ -187,7 +194,7 @@ fn a_missing_or_expired_certificate_is_the_cause_of_a_disconnected_slave() {
             panic!("a slave")
         };
         servers.iter_mut().for_each(|link| link.is_connected = is_connected);
-        assert_eq!(told(&inventory, &observed), want);
+        assert_eq!(problem_lines(&inventory, &observed), want);
         let report = SlaveReport::all(&inventory, &observed, &[SlaveId(0)]).remove(0);
         assert_eq!((report.status, report.troubles.len()), (State::Degraded, 1));
     };
@@ -202,19 +209,19 @@ fn a_missing_or_expired_certificate_is_the_cause_of_a_disconnected_slave() {
 fn a_server_on_the_wrong_port_does_not_count_as_a_voter_although_it_answers() {
     let moved = |inventory: &Inventory, observed: &mut ObservedState| {
         lose(inventory, observed, 1);
-        said(inventory, observed, 1).address = "10.77.0.12:8999".parse().unwrap();
+        server_status_mut(inventory, observed, 1).address = "10.77.0.12:8999".parse().unwrap();
         // This server's view of the other servers is ignored.
-        said(inventory, observed, 1).meta_leader = None;
+        server_status_mut(inventory, observed, 1).meta_leader = None;
         view(inventory, observed, &server(1)).files.insert(layout::CONFIG.into(), "another".into());
     };
-    let what = "listens on 10.77.0.12:8999 instead of its registered address 10.77.0.12:8020";
-    let report = check(moved, &format!("weak No.1: {what} → deploy -n c0 --config-only"));
+    let text = "listens on 10.77.0.12:8999 instead of its registered address 10.77.0.12:8020";
+    let report = check(moved, &format!("weak No.1: {text} → deploy -n c0 --config-only"));
     assert_eq!((report.status, report.tolerates), (State::Degraded, Some(0)));
     let written = |inventory: &Inventory, observed: &mut ObservedState| {
         lose(inventory, observed, 1);
-        said(inventory, observed, 1).address = "10.77.0.12:8999".parse().unwrap();
+        server_status_mut(inventory, observed, 1).address = "10.77.0.12:8999".parse().unwrap();
     };
-    check(written, &format!("weak No.1: {what} → restart cluster -n c0 --no 1"));
+    check(written, &format!("weak No.1: {text} → restart cluster -n c0 --no 1"));
 }
 
 #[test]
@@ -227,8 +234,8 @@ fn a_killed_server_is_reported_until_it_has_stayed_up_for_a_while() {
             view.status.as_mut().unwrap().uptime_s = up_s;
         }
     };
-    let what = "notice No.1: was killed 3 times, the last time 12 s ago, by a user or the out-of-memory killer → logs -n c0 --no 1";
-    assert_eq!(check(killed(12), what).status, State::Running);
+    let text = "notice No.1: was killed 3 times, the last time 12 s ago, by a user or the out-of-memory killer → logs -n c0 --no 1";
+    assert_eq!(check(killed(12), text).status, State::Running);
     check(killed(120), "");
 }
 
@@ -265,7 +272,7 @@ fn lost_disks_lead_to_rescue_and_a_lost_majority_to_recover() {
     check(lose_disks(2..3), "weak No.2: has lost its data → rescue -n c0 --no 2");
     let lost = |inventory: &Inventory, observed: &mut ObservedState| {
         lose_disks(1..3)(inventory, observed);
-        said(inventory, observed, 0).meta_leader = None;
+        server_status_mut(inventory, observed, 0).meta_leader = None;
     };
     check(
         lost,
@@ -279,7 +286,7 @@ fn lost_disks_lead_to_rescue_and_a_lost_majority_to_recover() {
 fn check_never_passes_a_node_that_status_reports_as_broken() {
     let (inventory, mut observed) = well();
     fail(view(&inventory, &mut observed, &slave()), "supervisor ended");
-    said(&inventory, &mut observed, 1).trouble = Some(FULL.into());
+    server_status_mut(&inventory, &mut observed, 1).trouble = Some(FULL.into());
     silence(&mut observed, "10.77.0.13", Silence::Timeout);
     let facts = lab::facts_mut(&mut observed, "10.77.0.11");
     (facts.listening, facts.reaches) =
@@ -309,7 +316,7 @@ fn check_never_passes_a_node_that_status_reports_as_broken() {
 
 #[test]
 fn servers_in_different_regions_get_the_one_parameter_that_they_need() {
-    let apart = |round_trips_ms: [u64; 2], allowed_ms: u64| {
+    let with_latency = |round_trips_ms: [u64; 2], allowed_ms: u64| {
         let (mut inventory, mut observed) = well();
         let node = |number: u32| inventory.servers_of(&"c0".parse().unwrap())[number as usize].clone();
         assert_eq!(node(2), server(2));
@@ -325,7 +332,7 @@ fn servers_in_different_regions_get_the_one_parameter_that_they_need() {
                 hangs: false,
                 is_deaf: false,
             };
-            said(&inventory, &mut observed, number).health = Some(Health {
+            server_status_mut(&inventory, &mut observed, number).health = Some(Health {
                 disk_sync_us: Some(900),
                 disk_sync_max_us: Some(4_000),
                 disk_waits_ms: None,
@@ -335,30 +342,30 @@ fn servers_in_different_regions_get_the_one_parameter_that_they_need() {
         }
         let cluster = inventory.clusters.get_mut(&"c0".parse().unwrap()).unwrap();
         cluster.parameters.insert("round_trip_ms".into(), Setting::Number(allowed_ms));
-        told(&inventory, &observed)
+        problem_lines(&inventory, &observed)
     };
-    assert_eq!(apart([100, 100], 0), "");
+    assert_eq!(with_latency([100, 100], 0), "");
     // A majority of the servers is close together, whichever server leads.
-    assert_eq!(apart([5, 180], 0), "");
-    let what = "its servers are 143 ms apart: reads wait for their leader's lease";
-    assert_eq!(apart([143, 180], 0), format!("slow {what} → modify config -c c0 round_trip_ms=140"));
-    assert_eq!(apart([143, 180], 140), "");
-    assert_eq!(apart([230, 230], 200), "");
-    assert!(apart([260, 260], 200).contains("260 ms apart"));
-    assert!(apart([202, 202], 0).ends_with("=200"));
+    assert_eq!(with_latency([5, 180], 0), "");
+    let text = "its servers are 143 ms apart: reads wait for their leader's lease";
+    assert_eq!(with_latency([143, 180], 0), format!("slow {text} → modify config -c c0 round_trip_ms=140"));
+    assert_eq!(with_latency([143, 180], 140), "");
+    assert_eq!(with_latency([230, 230], 200), "");
+    assert!(with_latency([260, 260], 200).contains("260 ms apart"));
+    assert!(with_latency([202, 202], 0).ends_with("=200"));
 }
 
 #[test]
 fn a_server_that_uses_more_memory_than_its_budget_and_overhead_is_named() {
     let (inventory, mut observed) = well();
-    let replicas = said(&inventory, &mut observed, 1).tablets.len() as u64;
+    let replicas = server_status_mut(&inventory, &mut observed, 1).tablets.len() as u64;
     let mut found_at = |used_mib: u64| {
         let status = view(&inventory, &mut observed, &server(1)).status.as_mut().unwrap();
         (status.memory_bytes, status.memory_max_bytes) = (used_mib << 20, 256 << 20);
         troubles_of(&inventory, &observed, &"c0".parse().unwrap())
     };
     assert_eq!(found_at(320 + replicas), []);
-    let [trouble] = &found_at(321 + replicas)[..] else { panic!("one trouble is expected") };
-    assert_eq!((trouble.severity, trouble.subject.as_str()), (Severity::Notice, "No.1"));
-    assert_eq!(trouble.what, format!("uses {} MiB of memory, and memory_bytes is 256 MiB", 321 + replicas));
+    let [problem] = &found_at(321 + replicas)[..] else { panic!("one trouble is expected") };
+    assert_eq!((problem.severity, problem.subject.as_str()), (Severity::Notice, "No.1"));
+    assert_eq!(problem.what, format!("uses {} MiB of memory, and memory_bytes is 256 MiB", 321 + replicas));
 }

@@ -37,7 +37,7 @@ fn a_dynamic_program_is_refused_for_an_older_or_another_c_library() {
     ] {
         facts_mut(&mut observed, host).libc = libc.into();
     }
-    let said = lab::refused(plan::deploy(&inventory, &observed, &request));
-    assert_eq!(said.matches("it needs glibc 2.34").count(), 2, "{said}");
-    assert!(said.contains("10.77.0.11 cannot run") && said.contains("10.77.0.12 cannot run"));
+    let message = lab::refused(plan::deploy(&inventory, &observed, &request));
+    assert_eq!(message.matches("it needs glibc 2.34").count(), 2, "{message}");
+    assert!(message.contains("10.77.0.11 cannot run") && message.contains("10.77.0.12 cannot run"));
 }

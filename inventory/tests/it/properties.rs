@@ -26,7 +26,7 @@ const REJECTS_PER_CASE: u32 = 20;
 /// The names deliberately include some that YAML parsers would read as another type.
 const NAMES: [&str; 6] = ["c0", "no", "1e3", "0x1f", "123", "2024-01-31"];
 const HOSTS: [&str; 6] = ["10.0.0.1", "10.0.0.2", "on", "::1", "db1.example", "localhost"];
-const WORDS: [&str; 5] = ["dkc", "yes", "12:30", "null", "rack-1"];
+const TRICKY_STRINGS: [&str; 5] = ["dkc", "yes", "12:30", "null", "rack-1"];
 const LISTENERS: [&str; 4] = ["127.0.0.1:11211", "[::1]:11211", "127.0.0.1:6379", "/run/app.sock"];
 
 /// One command line. The numbers index the short lists above, so that commands often refer to the same
@@ -45,13 +45,13 @@ enum Line {
     DropSlave { id: u32 },
     DropPair { id: u32, listen: usize },
     Deployed,
-    Founded { name: usize },
+    Bootstrapped { name: usize },
 }
 
 fn line() -> impl Strategy<Value = Line> {
     let name = 0..NAMES.len();
     let host = 0..HOSTS.len();
-    let word = 0..WORDS.len();
+    let word = 0..TRICKY_STRINGS.len();
     let listen = 0..LISTENERS.len();
     prop_oneof![
         3 => (host.clone(), word.clone(), word.clone(), any::<bool>())
@@ -70,7 +70,7 @@ fn line() -> impl Strategy<Value = Line> {
         1 => (0_u32..4).prop_map(|id| Line::DropSlave { id }),
         1 => (0_u32..4, listen).prop_map(|(id, listen)| Line::DropPair { id, listen }),
         1 => Just(Line::Deployed),
-        1 => name.prop_map(|name| Line::Founded { name }),
+        1 => name.prop_map(|name| Line::Bootstrapped { name }),
     ]
 }
 
@@ -86,14 +86,14 @@ fn carry_out(
             inventory,
             &edit::RegisterHosts {
                 hosts: vec![host(*index)],
-                user: (!local).then(|| WORDS[*user].into()),
-                group: vec![WORDS[*group].into()],
+                user: (!local).then(|| TRICKY_STRINGS[*user].into()),
+                group: vec![TRICKY_STRINGS[*group].into()],
                 local: *local,
                 ..Default::default()
             },
         ),
         Line::Cluster { name, servers, replicas } => {
-            let words: Vec<String> = servers
+            let addresses: Vec<String> = servers
                 .iter()
                 .map(|(index, port)| {
                     if HOSTS[*index].contains(':') {
@@ -103,7 +103,7 @@ fn carry_out(
                     }
                 })
                 .collect();
-            let request = lab::cluster_request(NAMES[*name], &words.join(" "));
+            let request = lab::cluster_request(NAMES[*name], &addresses.join(" "));
             edit::register_cluster(
                 inventory,
                 &edit::RegisterCluster { replicas: *replicas, ..request },
@@ -126,7 +126,7 @@ fn carry_out(
             inventory,
             &edit::ModifyHost {
                 hosts: vec![host(*index)],
-                zone: Change::Set(WORDS[*zone].into()),
+                zone: Change::Set(TRICKY_STRINGS[*zone].into()),
                 ..Default::default()
             },
         ),
@@ -162,7 +162,7 @@ fn carry_out(
             &edit::UnregisterPair { id: SlaveId(*id), listen: Some(LISTENERS[*listen].into()) },
         ),
         Line::Deployed => Ok(edit::record_deployed(inventory, &inventory.node_names())),
-        Line::Founded { name } => Ok(edit::record_founded(inventory, &cluster(*name))),
+        Line::Bootstrapped { name } => Ok(edit::record_founded(inventory, &cluster(*name))),
     }
 }
 
@@ -239,7 +239,7 @@ proptest! {
 
     #[test]
     fn a_cluster_goes_through_its_whole_life(servers in 1_u32..6, slaves in 0_u32..3, cut in 0_usize..100) {
-        let inventory = life(servers, slaves);
+        let inventory = inventory_of_size(servers, slaves);
         let observed = lab::bare_hosts(&inventory);
         let deploy = plan::deploy(&inventory, &observed, &lab::deploy_request()).unwrap();
         let (observed, inventory) = (apply(&observed, &deploy), record(&inventory, &deploy));
@@ -280,10 +280,10 @@ proptest! {
     }
 }
 
-fn life(servers: u32, slaves: u32) -> Inventory {
+fn inventory_of_size(servers: u32, slaves: u32) -> Inventory {
     let mut fresh = lab::counter();
-    let words: Vec<String> = (0..servers).map(|n| format!("10.0.0.{}:8020", n + 1)).collect();
-    let request = lab::cluster_request("c0", &words.join(" "));
+    let addresses: Vec<String> = (0..servers).map(|n| format!("10.0.0.{}:8020", n + 1)).collect();
+    let request = lab::cluster_request("c0", &addresses.join(" "));
     let mut inventory = edit::register_cluster(&Inventory::empty(), &request, &mut fresh).unwrap().inventory;
     assert!(inventory.server(&request.name, MemberNo(0)).is_some());
     for id in 0..slaves {

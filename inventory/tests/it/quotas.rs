@@ -17,7 +17,7 @@ use dkc_kv::quota::{Policy, Quota};
 use crate::backup::records;
 use crate::change_members::Stage;
 use crate::lab::{self, PROGRAM, operation, refused};
-use crate::plans::all_go_by_their_files;
+use crate::plans::mark_configs_in_use;
 
 const MIB: u64 = 1 << 20;
 const UNTOUCHED: &str = "other keys stay as they are";
@@ -36,7 +36,7 @@ fn statuses(stage: &mut Stage) -> impl Iterator<Item = &mut NodeStatus> {
 
 fn servers(stage: &mut Stage) -> impl Iterator<Item = &mut ServerStatus> {
     statuses(stage).filter_map(|status| match &mut status.role {
-        RoleStatus::Server(said) => Some(said),
+        RoleStatus::Server(server_status) => Some(server_status),
         RoleStatus::Slave(_) => None,
     })
 }
@@ -48,7 +48,7 @@ fn running() -> Stage {
     let host = stage.inventory.host_of(&slave).unwrap();
     let view = lab::facts_mut(&mut stage.observed, host.as_str()).nodes.get_mut(&slave).unwrap();
     view.status = Some(Box::new(lab::slave_status(&stage.inventory, &slave)));
-    all_go_by_their_files(&stage.inventory, &mut stage.observed);
+    mark_configs_in_use(&stage.inventory, &mut stage.observed);
     stage
 }
 
@@ -132,7 +132,9 @@ fn restore_live(stage: &Stage, growth: Growth) -> Result<Plan, PlanRefusals> {
 }
 
 fn restore(mut stage: Stage, growth: Growth) -> Result<Plan, PlanRefusals> {
-    servers(&mut stage).flat_map(|said| &mut said.tablets).for_each(|tablet| tablet.records = 0);
+    servers(&mut stage)
+        .flat_map(|server_status| &mut server_status.tablets)
+        .for_each(|tablet| tablet.records = 0);
     let request = RestoreRequest {
         operation: operation("restore -n c0 --backup one"),
         cluster: "c0".parse().unwrap(),
@@ -209,8 +211,8 @@ fn a_restore_that_would_stop_at_a_quota_is_refused_and_an_undo_is_not() {
     let too_much = || growth("{app}", 11, MIB, 0);
     let full = filled("{app}", Policy::Refuse, 11 * MIB);
     for plan in [restore_live(&full, too_much()), restore(filled("{app}", Policy::Refuse, 0), too_much())] {
-        let why = refused(plan);
-        assert!(why.starts_with("Refused: c0 has a quota of 10 MiB for {app}"), "{why}");
+        let message = refused(plan);
+        assert!(message.starts_with("Refused: c0 has a quota of 10 MiB for {app}"), "{message}");
     }
     let (impact, needs_word) = outcome(restore_live(&full, growth("{app}", 1, 0, 1024)));
     assert!(!needs_word && !impact.contains("quota"), "{impact}");
@@ -225,8 +227,8 @@ fn a_restore_into_an_empty_cache_warns_of_eviction_without_a_confirmation_word()
 #[test]
 fn a_restore_is_refused_if_even_its_compressed_size_exceeds_the_disks() {
     let mut large = growth("app", 60_000, MIB, 0);
-    let why = refused(restore(running(), large.clone()));
-    assert!(why.starts_with("Refused: ") && why.contains("10.77.0.11"), "{why}");
+    let message = refused(restore(running(), large.clone()));
+    assert!(message.starts_with("Refused: ") && message.contains("10.77.0.11"), "{message}");
     large.compressed_bytes = Some(1000 * MIB);
     restore(running(), large).expect("the data is compressible");
 }
@@ -247,8 +249,8 @@ fn a_launch_checks_its_backup_against_the_quotas_with_which_the_servers_start() 
     };
     let hosts = lab::bare_hosts(&stage.inventory);
     let launch = |keys| plan::launch_sized(&stage.inventory, &hosts, &request, growth("{app}", keys, MIB, 0));
-    let why = refused(launch(11));
-    assert!(why.starts_with("Refused: c0 has a quota of 10 MiB for {app}"), "{why}");
+    let message = refused(launch(11));
+    assert!(message.starts_with("Refused: c0 has a quota of 10 MiB for {app}"), "{message}");
     assert!(!outcome(launch(9)).0.contains("quota"));
 }
 
@@ -283,7 +285,7 @@ fn a_restart_names_a_quota_that_an_earlier_plan_has_written() {
 fn an_exceeded_quota_is_named_by_status_and_not_by_unrelated_plans() {
     let problems = |stage: &Stage| {
         let all = troubles::troubles_of(&stage.inventory, &stage.observed, &"c0".parse().unwrap());
-        all.into_iter().map(|it| it.what).filter(|what| what.contains("quota")).collect::<Vec<_>>()
+        all.into_iter().map(|it| it.what).filter(|text| text.contains("quota")).collect::<Vec<_>>()
     };
     let full = filled("app", Policy::Refuse, 11 * MIB);
     assert_eq!(problems(&full), ["refuses writes to namespace app, which has 11 MiB and a quota of 10 MiB"]);

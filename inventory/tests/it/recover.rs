@@ -133,25 +133,25 @@ fn only_stopped_servers_are_read_and_unreachable_ones_must_be_declared_lost() {
     assert_eq!(recoverable(&inventory, &observed, &[]).unwrap(), [0, 2]);
     let mut silent = observed.clone();
     lab::silence(&mut silent, "10.77.0.12");
-    let check = |observed: &ObservedState, lost: &[u32], why: &str| {
-        let said = refused(recoverable(&inventory, observed, lost));
-        assert!(said.contains(why), "{said}");
+    let check = |observed: &ObservedState, lost: &[u32], message: &str| {
+        let text = refused(recoverable(&inventory, observed, lost));
+        assert!(text.contains(message), "{text}");
     };
     check(&silent, &[], "No.1 does not answer, but may still be serving");
     assert_eq!(recoverable(&inventory, &silent, &[1]).unwrap(), [0, 2]);
     check(&observed, &[0], "the host of No.0, 10.77.0.11, answers");
     check(&observed, &[9], "9 is not registered");
-    let (founded, all_run) = running();
+    let (bootstrapped, all_run) = running();
     check(&all_run, &[], "No.0, No.1, No.2 still run");
     let mut restarting = observed.clone();
     let node = NodeName::Server(name(), MemberNo(0));
     lab::facts_mut(&mut restarting, "10.77.0.11").nodes.get_mut(&node).unwrap().run =
         RunState::Running { pid: 7 };
     check(&restarting, &[], "No.0 still runs");
-    let (never, nothing) = deployed();
-    assert!(refused(recoverable(&never, &nothing, &[])).contains("it was never started"));
+    let (never, undeployed_state) = deployed();
+    assert!(refused(recoverable(&never, &undeployed_state, &[])).contains("it was never started"));
     assert!(refused(recoverable(&Inventory::empty(), &observed, &[])).contains("c0 is not registered"));
-    drop(founded);
+    drop(bootstrapped);
 }
 
 #[test]
@@ -160,8 +160,8 @@ fn a_reachable_host_without_data_counts_as_lost() {
     lab::silence(&mut observed, "10.77.0.13");
     assert_eq!(recoverable(&inventory, &observed, &[1, 2]).unwrap(), [0]);
     lab::silence(&mut observed, "10.77.0.12");
-    let said = refused(recoverable(&inventory, &observed, &[]));
-    assert!(said.contains("No.1, No.2 do not answer, but may still be serving"), "{said}");
+    let message = refused(recoverable(&inventory, &observed, &[]));
+    assert!(message.contains("No.1, No.2 do not answer, but may still be serving"), "{message}");
     let problem = plan::survivors(&inventory, &observed, &name(), &BTreeSet::new(), false)
         .unwrap_err()
         .problem("recover");
@@ -174,7 +174,7 @@ fn a_reachable_host_without_data_counts_as_lost() {
 /// Returns a cluster in which only No.0 is up. With `are_lost`, the other servers have also lost their
 /// directories.
 fn only_one_runs(are_lost: bool) -> Stage {
-    let mut stage = Stage::three().down(1).down(2);
+    let mut stage = Stage::three().with_server_down(1).with_server_down(2);
     for (number, host) in [(1, "10.77.0.12"), (2, "10.77.0.13")].into_iter().filter(|_| are_lost) {
         lab::facts_mut(&mut stage.observed, host).nodes.remove(&NodeName::Server(name(), MemberNo(number)));
     }
@@ -200,10 +200,10 @@ fn running_servers_are_stopped_only_if_they_cannot_serve() {
     );
 
     for allow in [false, true] {
-        let said = refused(survivors(&only_one_runs(false), allow));
-        assert!(said.contains("there is a majority when No.1, No.2 are started"), "{said}");
-        let said = refused(survivors(&Stage::three().down(2), allow));
-        assert!(said.contains("No.0, No.1 still run, and can serve all data"), "{said}");
+        let message = refused(survivors(&only_one_runs(false), allow));
+        assert!(message.contains("there is a majority when No.1, No.2 are started"), "{message}");
+        let message = refused(survivors(&Stage::three().with_server_down(2), allow));
+        assert!(message.contains("No.0, No.1 still run, and can serve all data"), "{message}");
     }
 }
 
@@ -227,11 +227,11 @@ fn the_last_line_names_hosts_that_can_take_the_servers_back() {
 fn recovery_is_refused_with_a_surviving_majority_or_without_readable_data() {
     let (inventory, observed) = stopped(&[0, 1]);
     let two = found(&inventory, &[(0, &[0, 1], 5), (1, &[0, 1], 6)]);
-    let said = refused(planned(&inventory, &observed, two));
-    assert!(said.contains("No.0, No.1 are a majority and can serve without losing data"), "{said}");
+    let message = refused(planned(&inventory, &observed, two));
+    assert!(message.contains("No.0, No.1 are a majority and can serve without losing data"), "{message}");
     let none = SalvageFindings { read: BTreeMap::new(), damaged: [(MemberNo(0), "torn".to_owned())].into() };
-    let said = refused(planned(&inventory, &observed, none));
-    assert!(said.contains("no server has data that can be read; No.0: torn"), "{said}");
+    let message = refused(planned(&inventory, &observed, none));
+    assert!(message.contains("no server has data that can be read; No.0: torn"), "{message}");
 }
 
 #[test]
@@ -242,8 +242,11 @@ fn the_plan_states_possible_data_loss_and_reads_before_any_change() {
     assert_eq!((plan.danger, plan.confirm.as_ref()), (plan::Danger::LosesData, Some(&word)));
     assert_eq!((plan.base, plan.running), (inventory.generation, inventory.generation.next()));
     let steps: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
-    let place = |words: &str| {
-        steps.iter().position(|step| step.contains(words)).unwrap_or_else(|| panic!("{words}: {steps:#?}"))
+    let place = |fragment: &str| {
+        steps
+            .iter()
+            .position(|step| step.contains(fragment))
+            .unwrap_or_else(|| panic!("{fragment}: {steps:#?}"))
     };
     let order = [
         "read what is left of c0 in c0-0",
@@ -256,18 +259,18 @@ fn the_plan_states_possible_data_loss_and_reads_before_any_change() {
         "write and read back a key of every tablet through c0-3",
         "start c0-slave0",
     ];
-    let places: Vec<usize> = order.iter().map(|words| place(words)).collect();
-    assert!(places.is_sorted(), "{steps:#?}");
-    let said = plan.impact.join("\n");
-    for words in [
+    let positions: Vec<usize> = order.iter().map(|fragment| place(fragment)).collect();
+    assert!(positions.is_sorted(), "{steps:#?}");
+    let message = plan.impact.join("\n");
+    for fragment in [
         "reads about 20 records from No.0: tablets 0 (term 2, entry 5), 1 (term 2, entry 5)",
         "MAY BE LOST: writes to tablets 0 (term 2, entry 5), 1 (term 2, entry 5) acknowledged after about 1000 ms",
         "old directories are kept, but can no longer be started: 10.77.0.11:/var/lib/dkc/c0-0",
     ] {
-        assert!(said.contains(words), "{said}");
+        assert!(message.contains(fragment), "{message}");
     }
-    assert!(!said.contains("LOST: all"), "{said}");
-    assert!(said.contains("the backup is not encrypted"), "{said}");
+    assert!(!message.contains("LOST: all"), "{message}");
+    assert!(message.contains("the backup is not encrypted"), "{message}");
 }
 
 #[test]
@@ -277,14 +280,14 @@ fn lost_slots_are_reported_and_unreachable_hosts_are_left_unchanged() {
     lab::silence(&mut observed, "10.77.0.21");
     let mut half = found(&inventory, &[(0, &[1], 5)]);
     half.damaged.insert(MemberNo(1), "a log segment is torn".into());
-    let said = planned(&inventory, &observed, half.clone()).unwrap().impact.join("\n");
-    for words in [
+    let message = planned(&inventory, &observed, half.clone()).unwrap().impact.join("\n");
+    for fragment in [
         "LOST: all records of 8192 slots (50.0 % of all keys): no server that can be read has slots 0-8191",
         "No.1 is not read: a log segment is torn",
         "do not restart the unreachable servers (No.2 on 10.77.0.13)",
         "slave 0 cannot be reached: deploy and restart later",
     ] {
-        assert!(said.contains(words), "{said}");
+        assert!(message.contains(fragment), "{message}");
     }
     let only = plan::salvage(&inventory, &request(&inventory, half)).unwrap();
     assert_eq!((only.steps.len(), only.danger), (1, plan::Danger::Reversible));

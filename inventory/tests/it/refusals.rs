@@ -47,14 +47,14 @@ fn deploy_is_refused_on_an_unsuitable_host() {
         |host| host.root_is_writable = false,
         "Refused: 10.77.0.11: dkc cannot write to /var/lib/dkc",
     );
-    let why = "others may write there (drwxrwxrwx)";
+    let reason = "others may write there (drwxrwxrwx)";
     check_deploy(
-        |host| host.root_exposure = Some(why.into()),
-        &format!("Refused: 10.77.0.11: /var/lib/dkc is not safe: {why}"),
+        |host| host.root_exposure = Some(reason.into()),
+        &format!("Refused: 10.77.0.11: /var/lib/dkc is not safe: {reason}"),
     );
     check_deploy(
-        |host| host.runtime_exposure = Some(Exposure { dir: "/run/user/1000".into(), why: why.into() }),
-        &format!("Refused: 10.77.0.11: /run/user/1000 is not safe: {why}"),
+        |host| host.runtime_exposure = Some(Exposure { dir: "/run/user/1000".into(), why: reason.into() }),
+        &format!("Refused: 10.77.0.11: /run/user/1000 is not safe: {reason}"),
     );
     check_deploy(
         |host| host.root = format!("/{}", "x".repeat(90)),
@@ -67,14 +67,15 @@ fn deploy_is_refused_on_an_unsuitable_host() {
 
 #[test]
 fn deploy_never_writes_into_a_foreign_directory() {
-    let with = |view: NodeView| move |host: &mut HostFacts| drop(host.nodes.insert(node(0), view.clone()));
+    let with_view =
+        |view: NodeView| move |host: &mut HostFacts| drop(host.nodes.insert(node(0), view.clone()));
     check_deploy(
-        with(NodeView { exists: true, marker: Some(other_uuid()), ..NodeView::default() }),
+        with_view(NodeView { exists: true, marker: Some(other_uuid()), ..NodeView::default() }),
         "Refused: 10.77.0.11: /var/lib/dkc/c0-0 belongs to another node \
          (00000000-0000-0000-0000-000000000007)",
     );
     check_deploy(
-        with(NodeView {
+        with_view(NodeView {
             exists: true,
             files: [("node.yaml".into(), "x".into())].into(),
             ..NodeView::default()
@@ -83,7 +84,12 @@ fn deploy_never_writes_into_a_foreign_directory() {
     );
     let uuid = three_servers().uuid_of(&node(0));
     check_deploy(
-        with(NodeView { exists: true, marker: uuid, identity: Some(other_uuid()), ..NodeView::default() }),
+        with_view(NodeView {
+            exists: true,
+            marker: uuid,
+            identity: Some(other_uuid()),
+            ..NodeView::default()
+        }),
         "Refused: 10.77.0.11: the data in /var/lib/dkc/c0-0 belongs to another node \
          (00000000-0000-0000-0000-000000000007)",
     );
@@ -95,8 +101,8 @@ fn the_refusals_of_all_hosts_are_reported_together() {
     let mut observed = lab::bare_hosts(&inventory);
     lab::silence(&mut observed, "10.77.0.12");
     lab::facts_mut(&mut observed, "10.77.0.13").root_is_foreign = true;
-    let told = plan::deploy(&inventory, &observed, &deploy_request()).unwrap_err();
-    let problem = told.problem("deploy");
+    let message = plan::deploy(&inventory, &observed, &deploy_request()).unwrap_err();
+    let problem = message.problem("deploy");
     assert_eq!(problem.what, "deploy: refused for 2 reasons");
     assert_eq!(
         problem.cause,
@@ -116,13 +122,13 @@ fn the_refusals_of_all_hosts_are_reported_together() {
 #[test]
 fn unknown_names_are_reported_with_a_suggestion() {
     let inventory = three_servers();
-    let check = |selection: Selection, what: &str, advice: &[&str]| {
+    let check = |selection: Selection, text: &str, advice: &[&str]| {
         let request = DeployRequest { selection, ..deploy_request() };
         let problem =
             plan::deploy(&inventory, &ObservedState::default(), &request).unwrap_err().problem("deploy");
         assert_eq!(
             (problem.what.as_str(), problem.advice),
-            (what, advice.iter().map(|a| a.to_string()).collect())
+            (text, advice.iter().map(|a| a.to_string()).collect())
         );
     };
     check(
@@ -152,9 +158,9 @@ fn a_member_that_lost_its_data_is_neither_deployed_nor_started() {
     let (inventory, mut observed) = running();
     *lab::facts_mut(&mut observed, "10.77.0.11").nodes.get_mut(&node(0)).unwrap() = NodeView::default();
     let want = "Refused: 10.77.0.11: server 0 of c0 has lost its data";
-    let told = plan::deploy(&inventory, &observed, &deploy_request());
-    let advice = told.as_ref().unwrap_err().problem("deploy").advice;
-    assert_eq!(refused(told), want);
+    let message = plan::deploy(&inventory, &observed, &deploy_request());
+    let advice = message.as_ref().unwrap_err().problem("deploy").advice;
+    assert_eq!(refused(message), want);
     assert_eq!(
         advice,
         [
@@ -171,9 +177,9 @@ fn a_server_on_an_older_copy_of_its_data_is_not_started() {
     let view = lab::facts_mut(&mut observed, "10.77.0.11").nodes.get_mut(&node(0)).unwrap();
     view.put_back = Some("the data was put back, says 10.77.0.12:8020".into());
     (view.run, view.status) = (RunState::Stopped, None);
-    let told = start(&inventory, &observed, servers(&[0]));
-    let problem = told.as_ref().unwrap_err().problem("start");
-    assert_eq!(refused(told), "Refused: 10.77.0.11: the data was put back, says 10.77.0.12:8020");
+    let message = start(&inventory, &observed, servers(&[0]));
+    let problem = message.as_ref().unwrap_err().problem("start");
+    assert_eq!(refused(message), "Refused: 10.77.0.11: the data was put back, says 10.77.0.12:8020");
     assert_eq!(
         (problem.code, problem.advice),
         (
@@ -321,8 +327,8 @@ fn a_daemon_without_its_supervisor_is_taken_over_by_start() {
     facts.nodes.get_mut(&node(0)).unwrap().run = RunState::Orphaned { pid: 7 };
     let request = plan::StartRequest { operation: operation("start cluster -n c0"), target: servers(&[]) };
     let plan = plan::start(&inventory, &observed, &request).unwrap();
-    let words: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
-    assert_eq!(words.len(), 3, "{words:?}");
+    let steps: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
+    assert_eq!(steps.len(), 3, "{steps:?}");
     assert!(plan.steps.iter().all(|step| step.node == Some(node(0))));
 }
 
@@ -382,13 +388,13 @@ fn reachable_members_start_without_the_unreachable_one() {
         problem.advice,
         ["check host 10.77.0.12", "or start the reachable ones: start cluster -n c0 --no 0 --no 2"]
     );
-    let words = |numbers: &[u32]| {
+    let descriptions = |numbers: &[u32]| {
         let plan = start(&inventory, &observed, servers(numbers)).unwrap();
         let steps = plan.steps.iter().map(|step| step.action.words());
         steps.chain(plan.impact).collect::<Vec<_>>()
     };
     assert_eq!(
-        words(&[0, 2]),
+        descriptions(&[0, 2]),
         [
             "start c0-0 (dkcd's own supervisor)",
             "start c0-2 (dkcd's own supervisor)",
@@ -397,7 +403,7 @@ fn reachable_members_start_without_the_unreachable_one() {
         ]
     );
     assert_eq!(
-        words(&[0]),
+        descriptions(&[0]),
         ["start c0-0 (dkcd's own supervisor)", "with 1 of 3 servers, some keys of c0 remain unavailable"]
     );
 }

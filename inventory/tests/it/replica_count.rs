@@ -53,7 +53,7 @@ fn only_a_plan_that_removes_replicas_needs_the_confirmation_word() {
 
 #[test]
 fn a_server_that_is_down_or_old_or_another_operation_prevents_the_change() {
-    assert!(refused(planned(Stage::three().down(2), 1)).contains("while No.2 accepts no writes"));
+    assert!(refused(planned(Stage::three().with_server_down(2), 1)).contains("while No.2 accepts no writes"));
     let old = refused(planned_as_observed(Stage::three(), 1));
     assert!(old.contains("runs a release that cannot change the number of replicas"), "{old}");
     let mut stage = Stage::three();
@@ -73,7 +73,7 @@ fn an_interrupted_change_can_be_continued_or_aborted() {
     assert!(continued.text().contains("merge: add or remove replicas") && continued.confirm.is_some());
     let locks = |step: &Step| matches!(step.action.on_cluster(), Some(ClusterAction::BeginOperation { .. }));
     assert!(continued.steps.iter().any(locks), "without this step, the shell sends no heartbeats");
-    assert!(refused(planned(interrupted().down(2), 1)).contains("while No.2 accepts no writes"));
-    let abort = interrupted().ring(RingSubcommand::AbortMerge, &[], true).unwrap();
+    assert!(refused(planned(interrupted().with_server_down(2), 1)).contains("while No.2 accepts no writes"));
+    let abort = interrupted().ring_command(RingSubcommand::AbortMerge, &[], true).unwrap();
     assert!(abort.text().contains("ABORTMERGE") && abort.undo == "apply config -c c0", "{}", abort.text());
 }

@@ -32,14 +32,14 @@ fn check(node: &NodeName, hurt: impl Fn(&mut NodeView), starts: &[&str], left: &
     let (inventory, mut observed) = running();
     hurt(view(&inventory, &mut observed, node));
     let plan = deploy(&inventory, &observed, &request()).unwrap();
-    let words: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
+    let steps: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
     let writes = ["write", "replace", "issue", "check"];
-    let after: Vec<&str> = words
+    let after: Vec<&str> = steps
         .iter()
         .map(String::as_str)
         .filter(|step| !writes.iter().any(|word| step.starts_with(word)))
         .collect();
-    assert_eq!(after, starts, "{words:?}");
+    assert_eq!(after, starts, "{steps:?}");
     assert_eq!(still_stopped(&inventory, &observed, &request(), &plan), left);
     plan
 }
@@ -68,8 +68,8 @@ fn a_failed_node_is_started_when_the_plan_fixes_the_cause() {
             &SLAVE,
             &[],
         );
-        let told = "started, because this fixes the cause of the failure: c0-slave0";
-        assert!(plan.impact.contains(&told.to_owned()), "{:?}", plan.impact);
+        let message = "started, because this fixes the cause of the failure: c0-slave0";
+        assert!(plan.impact.contains(&message.to_owned()), "{:?}", plan.impact);
     }
     let expired = |view: &mut NodeView| {
         view.certificate_days = Some(-1);
@@ -111,8 +111,8 @@ fn a_deliberately_stopped_node_is_reported_and_not_started() {
 
 #[test]
 fn the_replacement_of_an_expired_certificate_is_loaded_at_once() {
-    let words = "use the certificates of c0-slave0 for new connections";
-    check(&slave(), |view| view.certificate_days = Some(-1), &[words], &[]);
+    let steps = "use the certificates of c0-slave0 for new connections";
+    check(&slave(), |view| view.certificate_days = Some(-1), &[steps], &[]);
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn a_server_that_listens_on_the_wrong_port_is_restarted() {
     let (inventory, _) = running();
     let config = dkc_inventory::render::node_config(&inventory, &server()).unwrap();
     let text = dkc_inventory::render::config_text(&config).replace("10.77.0.12:8020", "10.77.0.12:8021");
-    let elsewhere = |view: &mut NodeView| {
+    let wrong_port = |view: &mut NodeView| {
         view.files.insert(layout::CONFIG.into(), "another".into());
         view.config_text = Some(text.clone());
         view.status.as_mut().unwrap().config_in_use = Some(text.clone());
@@ -131,6 +131,6 @@ fn a_server_that_listens_on_the_wrong_port_is_restarted() {
         "start c0-1 (dkcd's own supervisor)",
         "wait until c0-1 is ready",
     ];
-    let plan = check(&server(), elsewhere, &restart, &[]);
+    let plan = check(&server(), wrong_port, &restart, &[]);
     assert!(!plan.impact.iter().any(|line| line.contains("restart needed")), "{:?}", plan.impact);
 }

@@ -247,11 +247,12 @@ fn one_plan_reconfigures_moves_a_slave_and_replaces_a_server() {
     let text = "cluster: c0\nservers: [10.77.0.11, 10.77.0.12, 10.77.0.15]\nparameters: {log_level: warn}\n\
                 slaves: [{host: 10.77.0.16, pairs: [{}]}]";
     let plan = converge(&mut stage, text).unwrap();
-    let whole = plan.text();
-    let places =
-        ["log_level: warn", "start c0-slave1", "stop c0-slave0", "SERVICEIN No.3", "SERVICEOUT No.2"]
-            .map(|words| whole.find(words).unwrap_or_else(|| panic!("no {words} in\n{whole}")));
-    assert!(places.is_sorted(), "{whole}");
+    let full_text = plan.text();
+    let positions =
+        ["log_level: warn", "start c0-slave1", "stop c0-slave0", "SERVICEIN No.3", "SERVICEOUT No.2"].map(
+            |fragment| full_text.find(fragment).unwrap_or_else(|| panic!("no {fragment} in\n{full_text}")),
+        );
+    assert!(positions.is_sorted(), "{full_text}");
     assert_eq!(plan.leaves.iter().map(ToString::to_string).collect::<Vec<_>>(), ["c0-slave0", "c0-2"]);
     assert!(plan.steps.iter().map(|step| step.number).eq(1..=plan.steps.len() as u32));
     // The new slave's file is written twice, and the second write must expect the first.
@@ -261,7 +262,9 @@ fn one_plan_reconfigures_moves_a_slave_and_replaces_a_server() {
         }
         _ => None,
     });
-    let [(first, None), (second, Some(replaced))] = writes.collect::<Vec<_>>()[..] else { panic!("{whole}") };
+    let [(first, None), (second, Some(replaced))] = writes.collect::<Vec<_>>()[..] else {
+        panic!("{full_text}")
+    };
     assert_eq!(*replaced, render::digest(first));
     assert!(second.contains("10.77.0.15") && !second.contains("10.77.0.13"), "{second}");
 }

@@ -43,8 +43,8 @@ fn on_all(phase: u32, servers: &str, slave: &str) -> Vec<String> {
 }
 
 fn reload(phase: u32) -> Vec<String> {
-    let words = "use the certificates of c0-% for new connections";
-    on_all(phase, words, "use the certificates of c0-slave0 for new connections")
+    let fragment = "use the certificates of c0-% for new connections";
+    on_all(phase, fragment, "use the certificates of c0-slave0 for new connections")
 }
 
 fn issue(phase: u32) -> Vec<String> {
@@ -78,7 +78,7 @@ fn a_new_authority_is_trusted_first_then_used_and_then_the_old_one_is_dropped() 
         let servers = "write the trust anchors into /var/lib/dkc/c0-%/tls";
         on_all(phase, servers, "write the trust anchors into /var/lib/dkc/c0-slave0/tls")
     };
-    let one = |words: &str| vec![words.to_owned()];
+    let one = |fragment: &str| vec![fragment.to_owned()];
     let want = [
         one("1 create the next certificate authority of c0, on this machine next to the inventory"),
         trust(2),
@@ -106,9 +106,9 @@ fn an_unreachable_node_or_a_missing_authority_prevents_the_rotation() {
     check(&observed, &nowhere, &format!("Refused: {lost}"));
     let unknown = RotateRequest { cluster: "c1".parse().unwrap(), ..rotate_request(false) };
     check(&observed, &unknown, "UnknownName: cluster c1 is not registered");
-    let nothing = "Refused: 10.77.0.11: server 0 of c0 is not installed\n10.77.0.12: server 1 of c0 is not installed\n\
+    let not_installed = "Refused: 10.77.0.11: server 0 of c0 is not installed\n10.77.0.12: server 1 of c0 is not installed\n\
                    10.77.0.13: server 2 of c0 is not installed\n10.77.0.21: slave 0 is not installed";
-    check(&lab::bare_hosts(&inventory), &nowhere, nothing);
+    check(&lab::bare_hosts(&inventory), &nowhere, not_installed);
     lab::silence(&mut observed, "10.77.0.12");
     for ca in [false, true] {
         check(&observed, &rotate_request(ca), "Unreachable: 10.77.0.12: no reply within 5 s");
@@ -125,10 +125,10 @@ fn programs_that_would_not_find_their_new_key_get_no_certificate() {
         .for_each(|view| view.reads = Some(Vocabulary::FIRST));
     for ca in [false, true] {
         let refusal = plan::rotate(&inventory, &observed, &rotate_request(ca)).unwrap_err();
-        let what = "a key stored in the certificate file";
+        let text = "a key stored in the certificate file";
         assert_eq!(
             refusal.to_string(),
-            format!("10.77.0.13: the program of server 2 of c0 does not support {what}")
+            format!("10.77.0.13: the program of server 2 of c0 does not support {text}")
         );
         assert_eq!(refusal.problem("tls rotate").advice, ["upgrade -n c0"]);
     }
@@ -196,7 +196,7 @@ fn a_repeated_deploy_revokes_the_access_that_a_killed_one_had_yet_to_revoke() {
     has(&mut stage, certificate(6, &["default"]));
     assert_eq!((deploy(&stage, last - 1), deploy(&stage, last)), (1, 0));
     let uuid = NodeUuid(Uuid::from_u128(5));
-    stage.tell(MetaCommand::RevokeSlave { uuid, id: SlaveId(0), by: "ann@admin1".into() });
+    stage.submit(MetaCommand::RevokeSlave { uuid, id: SlaveId(0), by: "ann@admin1".into() });
     assert_eq!(deploy(&stage, last - 1), 0, "somebody has done it");
 }
 
@@ -214,7 +214,7 @@ fn a_slave_is_revoked_once_through_any_server_that_answers() {
     let silent = refused(plan::revoke(&inventory, &observed, &revoke_request(0)));
     assert_eq!(silent, "Refused: the ring of c0 is unreachable: no server that knows the ring answers");
 
-    stage.tell(MetaCommand::RevokeSlave { uuid, id: SlaveId(0), by: "ann@admin1".into() });
+    stage.submit(MetaCommand::RevokeSlave { uuid, id: SlaveId(0), by: "ann@admin1".into() });
     let again = plan::revoke(&stage.inventory, &stage.observed, &revoke_request(0)).unwrap();
     assert!(again.is_empty());
     let rows = rows(&stage.inventory, &stage.observed);

@@ -66,9 +66,9 @@ fn slave() -> NodeUuid {
 /// Returns a cluster that has issued a token, with which one slave has joined.
 fn joined() -> Stage {
     let mut stage = Stage::three();
-    stage.tell(MetaCommand::IssueToken { token: token(), now_ms: NOW_MS });
+    stage.submit(MetaCommand::IssueToken { token: token(), now_ms: NOW_MS });
     let NewToken { id, hash, .. } = token();
-    stage.tell(MetaCommand::RedeemToken { id, hash, slave: slave(), now_ms: NOW_MS });
+    stage.submit(MetaCommand::RedeemToken { id, hash, slave: slave(), now_ms: NOW_MS });
     stage
 }
 
@@ -101,7 +101,7 @@ fn a_token_is_revoked_once_and_an_unknown_one_never() {
         plan.impact[1],
         "1 slave that joined with it stays connected: tls revoke -n c0 --slave ID disconnects one"
     );
-    stage.tell(MetaCommand::RevokeToken { id: token().id, by: "ann@admin1".into() });
+    stage.submit(MetaCommand::RevokeToken { id: token().id, by: "ann@admin1".into() });
     assert!(revoke(&stage).unwrap().is_empty());
 }
 
@@ -118,8 +118,9 @@ fn a_slave_that_joined_is_shown_until_it_is_adopted_or_revoked_and_can_be_revoke
         holder: "ann@admin1".into(),
     };
     let plan = plan::revoke(&stage.inventory, &stage.observed, &request).unwrap();
-    let words = format!("1 revoke the identity of slave {ENROLLED_ID_FIRST} ({}) at every server", slave());
-    assert_eq!(steps(&plan), std::slice::from_ref(&words));
+    let fragment =
+        format!("1 revoke the identity of slave {ENROLLED_ID_FIRST} ({}) at every server", slave());
+    assert_eq!(steps(&plan), std::slice::from_ref(&fragment));
     let alive = format!(
         "its token {} is still valid (1 of 2 uses left): anyone who has it can join again; --with-token",
         token().id
@@ -128,10 +129,10 @@ fn a_slave_that_joined_is_shown_until_it_is_adopted_or_revoked_and_can_be_revoke
     assert!(plan.undo.ends_with("join again with its token"), "{}", plan.undo);
     let both = RevokeRequest { with_token: true, ..request.clone() };
     let both = plan::revoke(&stage.inventory, &stage.observed, &both).unwrap();
-    assert_eq!(steps(&both), [words, format!("1 revoke the token {}", token().id)]);
+    assert_eq!(steps(&both), [fragment, format!("1 revoke the token {}", token().id)]);
     assert_eq!(both.impact[2], format!("the token {} is permanently revoked", token().id));
     let mut used_up = joined();
-    used_up.tell(MetaCommand::RevokeToken { id: token().id, by: "ann@admin1".into() });
+    used_up.submit(MetaCommand::RevokeToken { id: token().id, by: "ann@admin1".into() });
     let plan = plan::revoke(&used_up.inventory, &used_up.observed, &request).unwrap();
     assert!(plan.impact.len() == 2 && plan.undo.ends_with("with another token"), "{:?}", plan.impact);
 
@@ -148,7 +149,7 @@ fn a_slave_that_joined_is_shown_until_it_is_adopted_or_revoked_and_can_be_revoke
     assert!(!edit::adopt_slave(&adopted.inventory, &adopt).unwrap().is_changed, "the same again");
     let other = AdoptSlave { node_uuid: NodeUuid(Uuid::from_u128(78)), ..adopt };
     assert!(edit::adopt_slave(&adopted.inventory, &other).is_err(), "another slave under its id");
-    stage.tell(MetaCommand::RevokeSlave { uuid: slave(), id: ENROLLED_ID_FIRST, by: "ann@admin1".into() });
+    stage.submit(MetaCommand::RevokeSlave { uuid: slave(), id: ENROLLED_ID_FIRST, by: "ann@admin1".into() });
     assert!(joined_slaves(&stage.inventory, &stage.observed, &cluster()).is_empty());
 }
 
@@ -177,7 +178,7 @@ fn a_slave_that_is_connected_and_in_no_inventory_is_shown_and_revoked_by_its_ide
     };
     let plan = plan::revoke(&stage.inventory, &stage.observed, &request).unwrap();
     assert_eq!(steps(&plan), [format!("1 revoke the identity {} at every server", slave())]);
-    stage.tell(MetaCommand::RevokeSlave { uuid: slave(), id: UNREGISTERED, by: "ann@admin1".into() });
+    stage.submit(MetaCommand::RevokeSlave { uuid: slave(), id: UNREGISTERED, by: "ann@admin1".into() });
     assert!(unknown(&stage).is_empty());
     assert!("c0-slave7".parse::<NamedSlave>().is_err());
 }
@@ -204,17 +205,17 @@ fn join_request() -> JoinRequest {
     }
 }
 
-fn here() -> ObservedState {
+fn local_host() -> ObservedState {
     ObservedState { hosts: [(this_machine(), HostView::Facts(Box::new(lab::bare_host())))].into() }
 }
 
 #[test]
 fn a_joining_machine_gets_the_same_layout_as_from_a_deploy() {
-    let plan = plan::join(&here(), &join_request()).unwrap();
+    let plan = plan::join(&local_host(), &join_request()).unwrap();
     let dir = format!("/var/lib/dkc/c0-slave{ENROLLED_ID_FIRST}");
     let all = steps(&plan);
-    let position = |words: &str| {
-        all.iter().position(|step| step.contains(words)).unwrap_or_else(|| panic!("{words}: {all:?}"))
+    let position = |fragment: &str| {
+        all.iter().position(|step| step.contains(fragment)).unwrap_or_else(|| panic!("{fragment}: {all:?}"))
     };
     let order = [
         "upload dkcd".to_owned(),
@@ -227,8 +228,8 @@ fn a_joining_machine_gets_the_same_layout_as_from_a_deploy() {
         "start c0-slave1000000".to_owned(),
         "wait until c0-slave1000000 is ready".to_owned(),
     ];
-    let places: Vec<usize> = order.iter().map(|words| position(words)).collect();
-    assert!(places.is_sorted(), "{all:?}");
+    let positions: Vec<usize> = order.iter().map(|fragment| position(fragment)).collect();
+    assert!(positions.is_sorted(), "{all:?}");
     assert_eq!((plan.base, plan.target), (Generation::new(4), Generation::new(4)), "the inventory stays");
 
     let (_, node) = inventory_of(&config()).unwrap();
@@ -241,7 +242,7 @@ fn a_joining_machine_gets_the_same_layout_as_from_a_deploy() {
 #[test]
 fn local_checks_refuse_a_join_before_the_token_is_sent() {
     let check = |change: &dyn Fn(&mut dkc_inventory::observed::HostFacts), want: &str| {
-        let mut observed = here();
+        let mut observed = local_host();
         change(lab::facts_mut(&mut observed, this_machine().as_str()));
         let got = refused(plan::join(&observed, &join_request()));
         assert!(got.contains(want), "{got}");
@@ -255,7 +256,7 @@ fn local_checks_refuse_a_join_before_the_token_is_sent() {
 
 #[test]
 fn a_machine_that_has_joined_has_nothing_left_to_do() {
-    let mut observed = here();
+    let mut observed = local_host();
     let (_, node) = inventory_of(&config()).unwrap();
     let facts = lab::facts_mut(&mut observed, this_machine().as_str());
     let program = join_request().program;
@@ -321,7 +322,7 @@ fn the_certificate_of_a_slave_that_joined_and_is_not_adopted_is_shown_and_checke
     let unknown = "joined with a token, not adopted; not connected".to_owned();
     assert_eq!(row(&stage), (holder.clone(), None, None, "sessions".into(), unknown));
     assert_eq!(checked(&stage), None);
-    for (days, grade, words) in [
+    for (days, grade, fragment) in [
         (90, Grade::Ok, "its certificate expires in 90 days"),
         (29, Grade::Warn, "its certificate expires in 29 days"),
         (-1, Grade::Fail, "its certificate has expired: new connections fail"),
@@ -330,6 +331,6 @@ fn the_certificate_of_a_slave_that_joined_and_is_not_adopted_is_shown_and_checke
         let host = "10.77.0.30".to_owned();
         let notice = "joined with a token, not adopted".to_owned();
         assert_eq!(row(&stage), (holder.clone(), Some(host.clone()), Some(days), "sessions".into(), notice));
-        assert_eq!(checked(&stage), Some((host, grade, format!("{holder}, not adopted: {words}"))));
+        assert_eq!(checked(&stage), Some((host, grade, format!("{holder}, not adopted: {fragment}"))));
     }
 }

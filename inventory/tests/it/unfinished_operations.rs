@@ -13,7 +13,7 @@ use dkc_inventory::{edit, render};
 use crate::change_members::Stage;
 use crate::lab::{self, refused};
 
-const WHAT: &str = "grow c0 by 10.77.0.14:8020";
+const OPERATION: &str = "grow c0 by 10.77.0.14:8020";
 const ADDRESS: &str = "10.77.0.14:8020";
 
 fn name() -> ClusterName {
@@ -22,39 +22,39 @@ fn name() -> ClusterName {
 
 /// Returns a cluster in which a colleague has begun a `grow`. The servers have had no heartbeat from that
 /// shell for `silent_ms`.
-fn begun(silent_ms: Option<u64>) -> Stage {
+fn stage_with_unfinished_grow(silent_ms: Option<u64>) -> Stage {
     let mut stage = Stage::three();
     stage.silent_ms = silent_ms;
-    stage.begin("eve@admin3", WHAT);
+    stage.begin("eve@admin3", OPERATION);
     stage
 }
 
-fn words(plan: &plan::Plan) -> Vec<String> {
+fn descriptions(plan: &plan::Plan) -> Vec<String> {
     plan.steps.iter().map(|step| step.action.words()).collect()
 }
 
 #[test]
 fn the_lock_is_taken_over_only_after_a_long_time_without_heartbeats() {
-    for (silent_ms, way) in
+    for (silent_ms, hint) in
         [(None, "--take-over"), (Some(HOLDER_SILENT_MS - 1), "run the command again in 30 s")]
     {
-        let mut stage = begun(silent_ms);
+        let mut stage = stage_with_unfinished_grow(silent_ms);
         let refusal = stage.plan(ADDRESS, &[]).unwrap_err();
-        assert_eq!(refusal.to_string(), format!("eve@admin3 is running '{WHAT}' on c0"));
-        assert!(refusal.problem("grow").advice.iter().any(|line| line.contains(way)), "{refusal:?}");
+        assert_eq!(refusal.to_string(), format!("eve@admin3 is running '{OPERATION}' on c0"));
+        assert!(refusal.problem("grow").advice.iter().any(|line| line.contains(hint)), "{refusal:?}");
         assert!(
-            refused(stage.ring(RingSubcommand::AbortMerge, &[], false))
+            refused(stage.ring_command(RingSubcommand::AbortMerge, &[], false))
                 .starts_with("Stale: eve@admin3 is running")
         );
         let facts = RingFacts::of(&stage.inventory, &stage.observed, &name()).unwrap();
-        assert_eq!(operation_words(&facts, &name()).unwrap(), format!("eve@admin3: {WHAT}"));
+        assert_eq!(operation_words(&facts, &name()).unwrap(), format!("eve@admin3: {OPERATION}"));
     }
-    let mut stage = begun(Some(240_000));
+    let mut stage = stage_with_unfinished_grow(Some(240_000));
     let plan = stage.plan(ADDRESS, &[]).unwrap();
     let take = "take the ring's lock from eve@admin3, unless their shell is active again";
-    assert_eq!(words(&plan)[..2], [take, "acquire the ring's lock through c0-0"]);
+    assert_eq!(descriptions(&plan)[..2], [take, "acquire the ring's lock through c0-0"]);
     assert!(
-        plan.impact.contains(&format!("continues {WHAT}, started by eve@admin3, silent for 4 min")),
+        plan.impact.contains(&format!("continues {OPERATION}, started by eve@admin3, silent for 4 min")),
         "{:?}",
         plan.impact
     );
@@ -62,14 +62,17 @@ fn the_lock_is_taken_over_only_after_a_long_time_without_heartbeats() {
 
 #[test]
 fn another_operation_is_refused_with_advice_to_continue_or_abort_the_unfinished_one() {
-    let mut stage = begun(Some(240_000));
-    let ways = ["grow -n c0 10.77.0.14:8020 continues it", "ring abortmerge -n c0 undoes it"];
+    let mut stage = stage_with_unfinished_grow(Some(240_000));
+    let advice = ["grow -n c0 10.77.0.14:8020 continues it", "ring abortmerge -n c0 undoes it"];
     let refusal = stage.plan("", &[2]).unwrap_err();
-    assert_eq!(refusal.to_string(), format!("not finished: {WHAT}, started by eve@admin3, silent for 4 min"));
-    assert_eq!(refusal.problem("shrink").advice, ways);
-    assert!(stage.ring(RingSubcommand::ServiceOut, &[2], false).is_err());
+    assert_eq!(
+        refusal.to_string(),
+        format!("not finished: {OPERATION}, started by eve@admin3, silent for 4 min")
+    );
+    assert_eq!(refusal.problem("shrink").advice, advice);
+    assert!(stage.ring_command(RingSubcommand::ServiceOut, &[2], false).is_err());
     let facts = RingFacts::of(&stage.inventory, &stage.observed, &name()).unwrap();
-    let want = format!("{WHAT}, started by eve@admin3, silent for 4 min → {}", ways.join("; "));
+    let want = format!("{OPERATION}, started by eve@admin3, silent for 4 min → {}", advice.join("; "));
     assert_eq!(operation_words(&facts, &name()).unwrap(), want);
 }
 
@@ -79,7 +82,7 @@ fn a_shrink_started_on_another_machine_is_continued() {
     stage.silent_ms = Some(3 * 3_600_000);
     stage.begin("eve@admin3", "shrink c0 by No.2");
     let plan = stage.plan("", &[2]).unwrap();
-    assert!(words(&plan)[0].starts_with("take the ring's lock from eve@admin3"));
+    assert!(descriptions(&plan)[0].starts_with("take the ring's lock from eve@admin3"));
     assert!(
         plan.impact
             .contains(&"continues shrink c0 by No.2, started by eve@admin3, silent for 3 h".to_owned())
@@ -88,7 +91,7 @@ fn a_shrink_started_on_another_machine_is_continued() {
 }
 
 /// Returns the new server as the colleague's inventory records it.
-fn theirs(stage: &Stage) -> Server {
+fn colleagues_server(stage: &Stage) -> Server {
     let mut fresh = || uuid::Uuid::from_u128(0x5000_0000_0000_4000_8000_0000_0000_0000);
     let grown =
         edit::add_members(&stage.inventory, &name(), &[ADDRESS.parse().unwrap()], &mut fresh).unwrap();
@@ -96,30 +99,30 @@ fn theirs(stage: &Stage) -> Server {
 }
 
 /// Returns what a second admin machine registers for the same command.
-fn ours(stage: &mut Stage) -> (edit::EditOutcome, Option<Server>) {
+fn register_locally(stage: &mut Stage) -> (edit::EditOutcome, Option<Server>) {
     let mut fresh = || uuid::Uuid::from_u128(0x6000_0000_0000_4000_8000_0000_0000_0000);
-    let come = [ADDRESS.parse().unwrap()];
-    let edited = edit::add_members(&stage.inventory, &name(), &come, &mut fresh).unwrap();
+    let joining = [ADDRESS.parse().unwrap()];
+    let edited = edit::add_members(&stage.inventory, &name(), &joining, &mut fresh).unwrap();
     let begun =
-        plan::as_begun(&edited.before, &edited.inventory, &stage.observed, &name(), &come, &mut fresh);
+        plan::as_begun(&edited.before, &edited.inventory, &stage.observed, &name(), &joining, &mut fresh);
     let server = begun.map(|after| after.clusters[&name()].servers.last().unwrap().clone());
     (edited, server)
 }
 
 #[test]
 fn a_continued_grow_reuses_the_server_that_the_first_machine_installed() {
-    let mut stage = begun(Some(240_000));
-    let server = theirs(&stage);
+    let mut stage = stage_with_unfinished_grow(Some(240_000));
+    let server = colleagues_server(&stage);
     let host = lab::host("10.77.0.14");
     stage.observed.hosts.insert(host, dkc_inventory::observed::HostView::Facts(Box::new(lab::bare_host())));
-    assert_eq!(ours(&mut stage).1, None, "nothing is there yet");
+    assert_eq!(register_locally(&mut stage).1, None, "nothing is there yet");
 
     // The server's identity is taken first from its directory, then from its configuration, and then from the
     // ring.
     let node = NodeName::Server(name(), MemberNo(3));
     let view = NodeView { exists: true, marker: Some(server.node_uuid), ..NodeView::default() };
     lab::facts_mut(&mut stage.observed, "10.77.0.14").nodes.insert(node.clone(), view);
-    assert_eq!(ours(&mut stage).1.as_ref(), Some(&server));
+    assert_eq!(register_locally(&mut stage).1.as_ref(), Some(&server));
 
     let mut fresh = || server.node_uuid.0;
     let grown =
@@ -129,32 +132,32 @@ fn a_continued_grow_reuses_the_server_that_the_first_machine_installed() {
     let view = lab::facts_mut(&mut stage.observed, "10.77.0.14").nodes.get_mut(&node).unwrap();
     view.files.insert(layout::CONFIG.into(), render::digest(&text));
     view.config_text = Some(other);
-    assert_eq!(ours(&mut stage).1, None, "it is for another address");
+    assert_eq!(register_locally(&mut stage).1, None, "it is for another address");
     lab::facts_mut(&mut stage.observed, "10.77.0.14").nodes.get_mut(&node).unwrap().config_text = Some(text);
-    assert_eq!(ours(&mut stage).1.as_ref(), Some(&server));
+    assert_eq!(register_locally(&mut stage).1.as_ref(), Some(&server));
 
     lab::facts_mut(&mut stage.observed, "10.77.0.14").nodes.clear();
     stage.register(server.clone());
-    assert_eq!(ours(&mut stage).1.as_ref(), Some(&server));
+    assert_eq!(register_locally(&mut stage).1.as_ref(), Some(&server));
 }
 
 #[test]
 fn others_that_joined_meanwhile_keep_their_numbers() {
     let mut stage = Stage::three();
-    let mut other = theirs(&stage);
+    let mut other = colleagues_server(&stage);
     other.address = "10.77.0.15:8020".parse().unwrap();
     stage.register(other.clone());
-    let server = ours(&mut stage).1.unwrap();
+    let server = register_locally(&mut stage).1.unwrap();
     assert_eq!((server.number, server.node_id.0), (MemberNo(4), other.node_id.0 + 1));
 }
 
 #[test]
 fn abortmerge_reverts_ring_directory_and_inventory_and_keeps_earlier_members() {
-    let mut stage = begun(Some(240_000));
-    let server = theirs(&stage);
-    let come = [ADDRESS.parse().unwrap()];
+    let mut stage = stage_with_unfinished_grow(Some(240_000));
+    let server = colleagues_server(&stage);
+    let joining = [ADDRESS.parse().unwrap()];
     let mut fresh = || server.node_uuid.0;
-    stage.inventory = edit::add_members(&stage.inventory, &name(), &come, &mut fresh).unwrap().inventory;
+    stage.inventory = edit::add_members(&stage.inventory, &name(), &joining, &mut fresh).unwrap().inventory;
     let node = NodeName::Server(name(), MemberNo(3));
     let mut facts = lab::bare_host();
     let view = NodeView { exists: true, marker: Some(server.node_uuid), ..NodeView::default() };
@@ -165,7 +168,7 @@ fn abortmerge_reverts_ring_directory_and_inventory_and_keeps_earlier_members() {
     stage.change(MemberChange::ServiceIn { node: server.node_id });
     let view = lab::facts_mut(&mut stage.observed, "10.77.0.14").nodes.get_mut(&node).unwrap();
     view.run = RunState::Running { pid: 7 };
-    let plan = stage.ring(RingSubcommand::AbortMerge, &[], false).unwrap();
+    let plan = stage.ring_command(RingSubcommand::AbortMerge, &[], false).unwrap();
     let want = [
         "take the ring's lock from eve@admin3, unless their shell is active again",
         "acquire the ring's lock through c0-0",
@@ -175,30 +178,32 @@ fn abortmerge_reverts_ring_directory_and_inventory_and_keeps_earlier_members() {
         "mark /var/lib/dkc/c0-3 as removed; its data stays",
         "release the ring's lock",
     ];
-    assert_eq!(words(&plan), want);
+    assert_eq!(descriptions(&plan), want);
     assert_eq!((plan.leaves.clone(), plan.target), (vec![node.clone()], plan.running.next()));
 
     // The server was already deployed before an operator tried to put it into service.
     let servers = &mut stage.inventory.clusters.get_mut(&name()).unwrap().servers;
     servers.last_mut().unwrap().deployed = Some("as it was".into());
-    let plan = stage.ring(RingSubcommand::AbortMerge, &[], false).unwrap();
-    assert_eq!(words(&plan), [&want[..3], &want[6..]].concat());
+    let plan = stage.ring_command(RingSubcommand::AbortMerge, &[], false).unwrap();
+    assert_eq!(descriptions(&plan), [&want[..3], &want[6..]].concat());
     assert!(plan.leaves.is_empty());
 }
 
 #[test]
 fn abortmerge_updates_the_inventory_after_an_abort_on_another_machine() {
     let mut stage = Stage::three();
-    let server = theirs(&stage);
+    let server = colleagues_server(&stage);
     let mut fresh = || server.node_uuid.0;
-    let come = [ADDRESS.parse().unwrap()];
-    stage.inventory = edit::add_members(&stage.inventory, &name(), &come, &mut fresh).unwrap().inventory;
-    assert!(refused(stage.ring(RingSubcommand::AbortMerge, &[], false)).contains("nothing is merging"));
+    let joining = [ADDRESS.parse().unwrap()];
+    stage.inventory = edit::add_members(&stage.inventory, &name(), &joining, &mut fresh).unwrap().inventory;
+    assert!(
+        refused(stage.ring_command(RingSubcommand::AbortMerge, &[], false)).contains("nothing is merging")
+    );
     stage.register(server.clone());
     stage.change(MemberChange::RemoveNode { node: server.node_id });
-    let plan = stage.ring(RingSubcommand::AbortMerge, &[], false).unwrap();
+    let plan = stage.ring_command(RingSubcommand::AbortMerge, &[], false).unwrap();
     assert_eq!((plan.steps.len(), plan.leaves), (0, vec![NodeName::Server(name(), MemberNo(3))]));
     // Repeating the grow creates another server, because the first server's identity is never reused.
-    let again = ours(&mut stage).1.unwrap();
+    let again = register_locally(&mut stage).1.unwrap();
     assert_eq!((again.number, again.node_id.0), (MemberNo(4), server.node_id.0 + 1));
 }

@@ -12,7 +12,7 @@ use dkc_inventory::plan::{
 
 use crate::change_members::Stage;
 use crate::lab::{self, PROGRAM, operation, refused};
-use crate::plans::all_go_by_their_files;
+use crate::plans::mark_configs_in_use;
 use crate::symbolic_executor::apply_some;
 
 const NEW: &str = "fedcba9876543210";
@@ -38,7 +38,7 @@ fn running() -> (Inventory, ObservedState) {
     let slave = stage.inventory.node_names().pop().unwrap();
     let status = lab::slave_status(&stage.inventory, &slave);
     view_mut(&stage.inventory, &mut stage.observed, 3).status = Some(Box::new(status));
-    all_go_by_their_files(&stage.inventory, &mut stage.observed);
+    mark_configs_in_use(&stage.inventory, &mut stage.observed);
     for (number, node) in stage.inventory.node_names().iter().enumerate() {
         let view = view_mut(&stage.inventory, &mut stage.observed, number);
         view.status.as_mut().unwrap().program = Some(runs(PROGRAM, "0.1.0", node.is_server()));
@@ -79,19 +79,19 @@ fn planned(inventory: &Inventory, observed: &ObservedState, to: UpgradeTarget) -
     plan::upgrade(inventory, observed, &request(to))
 }
 
-fn words(plan: &Plan) -> Vec<String> {
+fn descriptions(plan: &Plan) -> Vec<String> {
     plan.steps.iter().map(|step| format!("{}: {}", step.phase, step.action.words())).collect()
 }
 
 /// Returns the state of the hosts after `count` steps, including the status of the nodes. A node that was
 /// started runs the program that its link names.
 fn after(inventory: &Inventory, observed: &ObservedState, plan: &Plan, count: usize) -> ObservedState {
-    let mut there = apply_some(observed, plan, count);
+    let mut partial = apply_some(observed, plan, count);
     for (number, node) in inventory.node_names().iter().enumerate() {
-        let said = node_status(node);
-        let view = view_mut(inventory, &mut there, number);
+        let reported = node_status(node);
+        let view = view_mut(inventory, &mut partial, number);
         if view.run == (RunState::Running { pid: 1 }) {
-            let mut status = said;
+            let mut status = reported;
             let digest = view.program.clone().unwrap();
             let release = if digest == NEW { "0.2.0" } else { "0.1.0" };
             status.program = Some(runs(&digest, release, node.is_server()));
@@ -99,13 +99,13 @@ fn after(inventory: &Inventory, observed: &ObservedState, plan: &Plan, count: us
             view.run = RunState::Running { pid: 100 };
         }
     }
-    for facts in there.hosts.values_mut() {
+    for facts in partial.hosts.values_mut() {
         let dkc_inventory::observed::HostView::Facts(facts) = facts else { panic!("silent") };
         facts.program_versions = [(PROGRAM, "0.1.0"), (NEW, "0.2.0"), (OTHER, "0.0.9")]
             .map(|(digest, release)| (digest.to_owned(), versions(release)))
             .into();
     }
-    there
+    partial
 }
 
 /// Returns the status of a running node.
@@ -120,7 +120,7 @@ fn all_nodes_are_checked_first_and_a_health_check_follows_each_upgrade() {
     let plan = planned(&inventory, &observed, new_program()).unwrap();
     let upload = |_| format!("1: upload dkcd {NEW} to /var/lib/dkc/bin (29 MiB)");
     let check = |node: &str| format!("2: check that {NEW} can read the configuration and data of {node}");
-    let turn = |phase: usize, node: &str| {
+    let node_steps = |phase: usize, node: &str| {
         [
             format!("{phase}: link /var/lib/dkc/{node}/dkcd to {NEW}"),
             format!("{phase}: transfer leaderships away from {node}"),
@@ -137,16 +137,16 @@ fn all_nodes_are_checked_first_and_a_health_check_follows_each_upgrade() {
     };
     let prune = |_| "8: remove unused programs from /var/lib/dkc/bin (keeps the newest 2)".to_owned();
     let slave: Vec<String> =
-        turn(6, "c0-slave0").into_iter().filter(|words| !words.contains("transfer")).collect();
+        node_steps(6, "c0-slave0").into_iter().filter(|steps| !steps.contains("transfer")).collect();
     // The leader of the meta group, c0-0, is the last server. The slave follows the servers.
     let want: Vec<String> = [
         (0..4).map(upload).collect(),
         ["c0-0", "c0-1", "c0-2", "c0-slave0"].map(check).to_vec(),
-        turn(3, "c0-1").to_vec(),
+        node_steps(3, "c0-1").to_vec(),
         gate(3, "c0-1").to_vec(),
-        turn(4, "c0-2").to_vec(),
+        node_steps(4, "c0-2").to_vec(),
         gate(4, "c0-2").to_vec(),
-        turn(5, "c0-0").to_vec(),
+        node_steps(5, "c0-0").to_vec(),
         gate(5, "c0-0").to_vec(),
         slave,
         gate(7, "c0-0").to_vec(),
@@ -154,15 +154,15 @@ fn all_nodes_are_checked_first_and_a_health_check_follows_each_upgrade() {
     ]
     .concat();
     let got: Vec<String> =
-        words(&plan).iter().map(|words| words.replace(plan_manager(), "dkcd supervise")).collect();
+        descriptions(&plan).iter().map(|steps| steps.replace(plan_manager(), "dkcd supervise")).collect();
     assert_eq!(got, want);
     assert_eq!(plan.danger, plan::Danger::Disruptive);
     assert_eq!(plan.impact[0], format!("c0-1: 0.1.0 ({PROGRAM}) -> 0.2.0 ({NEW})"));
     assert!(plan.impact.iter().any(|line| line.starts_with("c0 keeps serving")), "{:?}", plan.impact);
     assert!(plan.undo.starts_with("upgrade -n c0 --rollback"));
 
-    let alone = UpgradeRequest { without_slaves: true, ..request(new_program()) };
-    let plan = plan::upgrade(&inventory, &observed, &alone).unwrap();
+    let without_slaves = UpgradeRequest { without_slaves: true, ..request(new_program()) };
+    let plan = plan::upgrade(&inventory, &observed, &without_slaves).unwrap();
     assert!(!plan.text().contains("slave0"), "{}", plan.text());
 }
 
@@ -181,11 +181,11 @@ fn an_upgrade_interrupted_at_any_step_can_be_finished_or_rolled_back() {
     };
     let all = |digest: &str| vec![(Some(digest.to_owned()), Some(digest.to_owned())); 4];
     for count in 0..=plan.steps.len() {
-        let there = after(&inventory, &observed, &plan, count);
+        let partial = after(&inventory, &observed, &plan, count);
         // An interruption can leave a server stopped, and the next plan must not overlook it.
-        let rest = planned(&inventory, &there, new_program());
+        let rest = planned(&inventory, &partial, new_program());
         let rest = rest.unwrap_or_else(|refused| panic!("after {count} steps: {refused}"));
-        let mut end = after(&inventory, &there, &rest, rest.steps.len());
+        let mut end = after(&inventory, &partial, &rest, rest.steps.len());
         // A stopped slave that already has the right program stays stopped, because only the interrupted plan
         // knew that it had been running.
         let slave = view_mut(&inventory, &mut end, 3);
@@ -194,15 +194,15 @@ fn an_upgrade_interrupted_at_any_step_can_be_finished_or_rolled_back() {
             slave.status.as_mut().unwrap().program = Some(runs(NEW, "0.2.0", false));
         }
         assert_eq!(programs(&end), all(NEW), "after {count} steps\n{}", rest.text());
-        match planned(&inventory, &there, UpgradeTarget::Before) {
-            Ok(back) => {
-                let end = after(&inventory, &there, &back, back.steps.len());
-                assert_eq!(programs(&end), all(PROGRAM), "after {count} steps\n{}", back.text());
+        match planned(&inventory, &partial, UpgradeTarget::Before) {
+            Ok(rollback) => {
+                let end = after(&inventory, &partial, &rollback, rollback.steps.len());
+                assert_eq!(programs(&end), all(PROGRAM), "after {count} steps\n{}", rollback.text());
                 let again = refused(planned(&inventory, &end, UpgradeTarget::Before));
                 assert!(again.contains("no node of c0 had another program before"), "{again}");
             }
             Err(refused) => {
-                let has_changed = programs(&there) != all(PROGRAM);
+                let has_changed = programs(&partial) != all(PROGRAM);
                 assert!(!has_changed, "after {count} steps: {refused}");
             }
         }
@@ -212,39 +212,41 @@ fn an_upgrade_interrupted_at_any_step_can_be_finished_or_rolled_back() {
 #[test]
 fn a_rollback_reverts_only_the_last_change() {
     let (inventory, observed) = running();
-    let mut there = after(
+    let mut partial = after(
         &inventory,
         &observed,
         &Plan { steps: Vec::new(), ..planned(&inventory, &observed, new_program()).unwrap() },
         0,
     );
-    for facts in there.hosts.values_mut() {
+    for facts in partial.hosts.values_mut() {
         let dkc_inventory::observed::HostView::Facts(facts) = facts else { panic!("silent") };
         facts.programs.extend([NEW, OTHER].map(|digest| (digest.to_owned(), 30_000_000)));
     }
     // All nodes previously ran OTHER. One node has moved on to NEW, and the upgrade has paused there.
     (0..4).for_each(|number| {
-        view_mut(&inventory, &mut there, number).program_before = Some(OTHER.into());
+        view_mut(&inventory, &mut partial, number).program_before = Some(OTHER.into());
     });
-    let first = view_mut(&inventory, &mut there, 1);
+    let first = view_mut(&inventory, &mut partial, 1);
     (first.program, first.program_before) = (Some(NEW.into()), Some(PROGRAM.into()));
     first.status.as_mut().unwrap().program = Some(runs(NEW, "0.2.0", true));
-    let plan = planned(&inventory, &there, UpgradeTarget::Before).unwrap();
+    let plan = planned(&inventory, &partial, UpgradeTarget::Before).unwrap();
     assert_eq!(plan.nodes(), [inventory.node_names()[1].clone()]);
     assert!(
-        words(&plan).iter().any(|w| w.contains(&format!("link /var/lib/dkc/c0-1/dkcd to {PROGRAM} again")))
+        descriptions(&plan)
+            .iter()
+            .any(|w| w.contains(&format!("link /var/lib/dkc/c0-1/dkcd to {PROGRAM} again")))
     );
     assert_eq!(plan.undo, format!("upgrade -n c0 --to {NEW}"));
     // Another node has moved in the opposite direction, so it is unclear which program came first.
-    let second = view_mut(&inventory, &mut there, 2);
+    let second = view_mut(&inventory, &mut partial, 2);
     second.program_before = Some(NEW.into());
     assert_eq!(
-        refused(planned(&inventory, &there, UpgradeTarget::Before)),
+        refused(planned(&inventory, &partial, UpgradeTarget::Before)),
         format!("Refused: it is not clear which program c0 had before: one of {OTHER}, {PROGRAM}, {NEW}")
     );
-    let plan = planned(&inventory, &there, UpgradeTarget::Kept { digest: PROGRAM.into() }).unwrap();
+    let plan = planned(&inventory, &partial, UpgradeTarget::Kept { digest: PROGRAM.into() }).unwrap();
     assert_eq!(plan.nodes(), [inventory.node_names()[1].clone()]);
-    let unknown = refused(planned(&inventory, &there, UpgradeTarget::Kept { digest: "feed".into() }));
+    let unknown = refused(planned(&inventory, &partial, UpgradeTarget::Kept { digest: "feed".into() }));
     assert!(unknown.contains("10.77.0.11 does not keep the program feed"), "{unknown}");
 }
 
@@ -252,19 +254,19 @@ fn a_rollback_reverts_only_the_last_change() {
 fn a_server_that_failed_with_the_new_program_is_rolled_back_first_and_started() {
     let (inventory, observed) = running();
     let plan = planned(&inventory, &observed, new_program()).unwrap();
-    let is_start = |words: &String| words.contains("start c0-1");
-    let count = words(&plan).iter().position(is_start).unwrap() + 1;
-    let mut there = after(&inventory, &observed, &plan, count);
-    let failing = view_mut(&inventory, &mut there, 1);
+    let is_start = |steps: &String| steps.contains("start c0-1");
+    let count = descriptions(&plan).iter().position(is_start).unwrap() + 1;
+    let mut partial = after(&inventory, &observed, &plan, count);
+    let failing = view_mut(&inventory, &mut partial, 1);
     failing.run = RunState::Failing { message: "it keeps crashing".into() };
     failing.status = None;
-    let plan = planned(&inventory, &there, UpgradeTarget::Before).unwrap();
+    let plan = planned(&inventory, &partial, UpgradeTarget::Before).unwrap();
     assert_eq!(plan.nodes(), [inventory.node_names()[1].clone()]);
-    let text = words(&plan).join("\n");
+    let text = descriptions(&plan).join("\n");
     assert!(text.contains("stop c0-1") && text.contains("start c0-1"), "{text}");
     // The operator may upgrade to a fixed program instead. The server that is down gets it first.
-    let plan = planned(&inventory, &there, new_program());
-    assert!(plan.is_ok_and(|plan| words(&plan).iter().any(|words| words.starts_with("2: stop c0-1"))));
+    let plan = planned(&inventory, &partial, new_program());
+    assert!(plan.is_ok_and(|plan| descriptions(&plan).iter().any(|steps| steps.starts_with("2: stop c0-1"))));
 }
 
 #[test]
@@ -280,7 +282,7 @@ fn no_health_check_runs_between_servers_that_keep_crashing() {
         let kept = plan.steps.iter().filter_map(|step| match &step.action {
             Action::Cluster { action: ClusterAction::Canary, .. } => Some("check".to_owned()),
             action => Some(action.words().replace(&format!(" ({})", plan_manager()), ""))
-                .filter(|words| words.starts_with("start c0-")),
+                .filter(|steps| steps.starts_with("start c0-")),
         });
         kept.collect()
     };
@@ -315,18 +317,18 @@ fn incompatible_protocol_or_format_versions_are_refused_before_any_change() {
         let text = refused(planned(&inventory, observed, to));
         assert!(text.contains(want), "{text}");
     };
-    let says = |change: fn(&mut ProgramVersions)| {
+    let with_versions = |change: fn(&mut ProgramVersions)| {
         let UpgradeTarget::Program { program, mut versions } = new_program() else { unreachable!() };
         change(&mut versions);
         UpgradeTarget::Program { program, versions }
     };
     check(
-        says(|versions| versions.state = VersionRange::new(3, 4)),
+        with_versions(|versions| versions.state = VersionRange::new(3, 4)),
         &observed,
         "cannot open server 0 of c0: the state on disk has format 2, and 0.2.0 reads 3 to 4",
     );
     check(
-        says(|versions| {
+        with_versions(|versions| {
             versions.wire = VersionRange::new(u32::from(WIRE_VERSION) + 1, u32::from(WIRE_VERSION) + 2)
         }),
         &observed,
@@ -381,14 +383,14 @@ fn incompatible_protocol_or_format_versions_are_refused_before_any_change() {
 fn an_up_to_date_cluster_needs_no_upgrade_and_a_stopped_one_only_gets_links() {
     let (inventory, observed) = running();
     let plan = planned(&inventory, &observed, new_program()).unwrap();
-    let there = after(&inventory, &observed, &plan, plan.steps.len());
-    assert!(planned(&inventory, &there, new_program()).unwrap().is_empty());
+    let partial = after(&inventory, &observed, &plan, plan.steps.len());
+    assert!(planned(&inventory, &partial, new_program()).unwrap().is_empty());
     // A server that is down is started before another server is stopped, whichever program it has.
     let mut down = observed.clone();
     let view = view_mut(&inventory, &mut down, 2);
     (view.run, view.status) = (RunState::Stopped, None);
     let plan = planned(&inventory, &down, new_program()).unwrap();
-    let text = words(&plan).join("\n");
+    let text = descriptions(&plan).join("\n");
     assert!(text.contains("3: start c0-2") && !text.contains("stop c0-2"), "{text}");
     assert!(text.contains("3: wait until every replica is complete and 1 failure is tolerated"), "{text}");
 
@@ -398,7 +400,7 @@ fn an_up_to_date_cluster_needs_no_upgrade_and_a_stopped_one_only_gets_links() {
         (view.run, view.status, view.meta) = (RunState::Stopped, None, None);
     });
     let plan = planned(&inventory, &stopped, new_program()).unwrap();
-    let text = words(&plan).join("\n");
+    let text = descriptions(&plan).join("\n");
     assert!(text.contains("link /var/lib/dkc/c0-2/dkcd") && !text.contains("start"), "{text}");
     assert!(plan.impact.iter().all(|line| line.ends_with("at its next start")), "{:?}", plan.impact);
 }
@@ -408,8 +410,8 @@ fn a_server_that_would_restart_below_its_disk_reserve_is_refused() {
     let (inventory, mut observed) = running();
     let first = inventory.host_of(&inventory.node_names()[0]).unwrap();
     crate::lab::facts_mut(&mut observed, first.as_str()).disk_free_bytes = 250 << 20;
-    let said = crate::lab::refused(planned(&inventory, &observed, new_program()));
-    assert!(said.contains("has 250 MiB free"), "{said}");
+    let reported = crate::lab::refused(planned(&inventory, &observed, new_program()));
+    assert!(reported.contains("has 250 MiB free"), "{reported}");
     crate::lab::facts_mut(&mut observed, first.as_str()).disk_free_bytes = 400 << 20;
     planned(&inventory, &observed, new_program()).unwrap();
 }

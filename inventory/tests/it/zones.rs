@@ -102,7 +102,7 @@ fn write_files(stage: &mut Stage, zone: Option<&str>, author: Option<&str>) {
         view.files.insert("node.yaml".into(), digest.clone());
         view.config_text = Some(text);
         let (inventory, time) = ("theirs".into(), "2026-01-01T00:00:00Z".into());
-        view.other_author = author.map(|who| Author { digest, inventory, who: who.into(), time });
+        view.other_author = author.map(|user| Author { digest, inventory, who: user.into(), time });
     }
 }
 
@@ -127,7 +127,7 @@ fn an_edited_zone_is_reported_until_a_plan_sets_it_in_the_ring() {
 
 #[test]
 fn a_server_that_is_down_or_old_or_another_change_prevents_a_change_of_zones() {
-    let down = refused(planned(edited().down(1)));
+    let down = refused(planned(edited().with_server_down(1)));
     assert!(down.contains("the zones of c0 cannot change while No.1 accepts no writes"), "{down}");
     let old = ProgramVersions { wire: VersionRange::new(1, 15), ..ProgramVersions::own("0.2.0") };
     let refusal = planned_for(edited(), &old).unwrap_err().reasons.remove(0);
@@ -144,14 +144,14 @@ fn a_server_that_is_down_or_old_or_another_change_prevents_a_change_of_zones() {
 #[test]
 fn an_interrupted_change_of_zones_can_be_continued_corrected_or_aborted() {
     let (lock, keep) = ("set the zones of c0", "keep the zones of the running change");
-    for stage in [interrupted(), interrupted().down(1)] {
+    for stage in [interrupted(), interrupted().with_server_down(1)] {
         assert_eq!(ring_steps(&planned(stage).unwrap()), [lock, keep, "merge", "end"]);
     }
     let mut corrected = interrupted();
     set_zone(&mut corrected.inventory, Some("c"));
     let want = [lock, keep, "merge", "move No.2 from zone b to zone c", "merge", "end"];
     assert_eq!(ring_steps(&planned(corrected).unwrap()), want);
-    let abort = interrupted().ring(RingSubcommand::AbortMerge, &[], true).unwrap();
+    let abort = interrupted().ring_command(RingSubcommand::AbortMerge, &[], true).unwrap();
     assert!(abort.text().contains("ABORTMERGE") && abort.undo == "apply config -c c0", "{}", abort.text());
 }
 
@@ -181,8 +181,11 @@ fn a_colleagues_zone_is_named_kept_and_adopted() {
         set_zone(&mut stage.inventory, ours);
         stage.inventory = edit::record_deployed(&stage.inventory, &stage.inventory.node_names()).inventory;
         write_files(&mut stage, theirs, Some("bob@admin2"));
-        let said = problems(&stage);
-        assert!(said.contains("bob@admin2 moved No.2 to ") && !said.contains("apply config"), "{said}");
+        let problem_text = problems(&stage);
+        assert!(
+            problem_text.contains("bob@admin2 moved No.2 to ") && !problem_text.contains("apply config"),
+            "{problem_text}"
+        );
         assert_eq!(fetched_zone(&stage, &stage.inventory).as_deref(), theirs);
         assert!(refused(planned(stage)).contains("bob@admin2 moved No.2"));
     }

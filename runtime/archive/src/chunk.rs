@@ -54,11 +54,11 @@ impl Chunk {
     /// Returns whether the file names follow dkc's pattern, so that they cannot point outside the backup's
     /// location.
     pub fn is_name_sound(&self) -> bool {
-        let is_kept_sound = |kept: &ChunkReference| {
+        let is_kept_valid = |kept: &ChunkReference| {
             super::check_name(&kept.of).is_ok()
                 && kept.runs.as_ref().is_none_or(|runs| stem(&runs.file, &[KEPT_SUFFIX]).is_some())
         };
-        stem(&self.file, &[SUFFIX, SEALED_SUFFIX]).is_some() && self.kept.as_ref().is_none_or(is_kept_sound)
+        stem(&self.file, &[SUFFIX, SEALED_SUFFIX]).is_some() && self.kept.as_ref().is_none_or(is_kept_valid)
     }
 
     /// Returns the name of the file with this chunk's block digests.
@@ -79,8 +79,8 @@ pub fn kept_file(tablet: TabletId, number: usize) -> String {
 
 fn stem<'n>(name: &'n str, suffixes: &[&str]) -> Option<&'n str> {
     let stem = suffixes.iter().find_map(|suffix| name.strip_suffix(suffix))?;
-    let is_ours = !stem.is_empty() && stem.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-');
-    is_ours.then_some(stem)
+    let is_chunk_stem = !stem.is_empty() && stem.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-');
+    is_chunk_stem.then_some(stem)
 }
 
 /// Returns whether this is the name of a chunk or of one of its companion files.
@@ -91,13 +91,13 @@ pub fn is_name_of_chunk(name: &str) -> bool {
 /// The running size and digests of the data so far.
 #[derive(Default)]
 struct Total {
-    noted: PieceRecorder,
+    pieces: PieceRecorder,
     bytes: u64,
 }
 
 impl Total {
     fn digest(&self) -> String {
-        hex::encode(self.noted.digest())
+        hex::encode(self.pieces.digest())
     }
 }
 
@@ -113,9 +113,9 @@ impl<F> HashingStream<F> {
         HashingStream { inner, total: Arc::default() }
     }
 
-    fn took(&mut self, bytes: &[u8]) {
+    fn record(&mut self, bytes: &[u8]) {
         let mut total = self.total.lock();
-        total.noted.took(bytes);
+        total.pieces.record(bytes);
         total.bytes += bytes.len() as u64;
     }
 }
@@ -123,7 +123,7 @@ impl<F> HashingStream<F> {
 impl<F: Write> Write for HashingStream<F> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.inner.write(bytes)?;
-        self.took(&bytes[..written]);
+        self.record(&bytes[..written]);
         Ok(written)
     }
 
@@ -135,7 +135,7 @@ impl<F: Write> Write for HashingStream<F> {
 impl<F: Read> Read for HashingStream<F> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let read = self.inner.read(into)?;
-        self.took(&into[..read]);
+        self.record(&into[..read]);
         Ok(read)
     }
 }
@@ -220,7 +220,7 @@ pub fn check_sum(store: &dyn Store, chunk: &Chunk) -> Result<(), ArchiveError> {
     let (path, file) = file_of(store, chunk)?;
     let mut sum = HashingStream::new(file);
     io::copy(&mut sum, &mut io::sink()).map_err(ArchiveError::file("read", &path))?;
-    is_as_said(chunk, &sum.total.lock()).map_err(|why| ArchiveError::Damaged { path, why })
+    check_size_and_digest(chunk, &sum.total.lock()).map_err(|why| ArchiveError::Damaged { path, why })
 }
 
 fn file_of(store: &dyn Store, chunk: &Chunk) -> Result<(PathBuf, Box<dyn Read + Send>), ArchiveError> {
@@ -231,7 +231,7 @@ fn file_of(store: &dyn Store, chunk: &Chunk) -> Result<(PathBuf, Box<dyn Read + 
     }
 }
 
-fn is_as_said(chunk: &Chunk, total: &Total) -> Result<(), String> {
+fn check_size_and_digest(chunk: &Chunk, total: &Total) -> Result<(), String> {
     if total.bytes == chunk.bytes && total.digest() == chunk.sha256 {
         Ok(())
     } else {
@@ -290,19 +290,21 @@ impl<'c> ChunkReader<'c> {
 
     /// Returns the digests of the file's pieces. They are valid once the end was reached without an error.
     pub fn pieces(&self) -> Pieces {
-        self.total.lock().noted.pieces()
+        self.total.lock().pieces.pieces()
     }
 
     /// Refuses the record that was read last if no cluster could store it.
     pub fn check(&self, record: &ExportedRecord) -> Result<(), ArchiveError> {
         match record.writes(&self.chunk.namespace, false, VALUE_MAX_BYTES_LIMIT) {
             Ok(_) => Ok(()),
-            Err(why) => Err(self.damaged(format!("line {} cannot be restored: {why}", self.number))),
+            Err(reason) => {
+                Err(self.damaged_error(format!("line {} cannot be restored: {reason}", self.number)))
+            }
         }
     }
 
-    fn damaged(&self, why: impl Into<String>) -> ArchiveError {
-        ArchiveError::Damaged { path: self.path.clone(), why: why.into() }
+    fn damaged_error(&self, reason: impl Into<String>) -> ArchiveError {
+        ArchiveError::Damaged { path: self.path.clone(), why: reason.into() }
     }
 
     /// Returns the next record and the length of its line in bytes.
@@ -311,15 +313,15 @@ impl<'c> ChunkReader<'c> {
             let mut line = Vec::new();
             let read = (&mut self.from).take(LINE_MAX_BYTES + 1).read_until(b'\n', &mut line);
             // Report read errors as damage, because that is how the decompressor signals a corrupt file.
-            let bytes = read.map_err(|error| self.damaged(error.to_string()))?;
+            let bytes = read.map_err(|error| self.damaged_error(error.to_string()))?;
             if bytes == 0 {
                 return self.end().map(|()| None);
             }
             self.number += 1;
             if bytes as u64 > LINE_MAX_BYTES {
-                return Err(self.damaged(format!("line {} is too long", self.number)));
+                return Err(self.damaged_error(format!("line {} is too long", self.number)));
             }
-            let record = self.lines.take(self.number, &line).map_err(|why| self.damaged(why))?;
+            let record = self.lines.take(self.number, &line).map_err(|reason| self.damaged_error(reason))?;
             if let Some(record) = record.filter(|_| self.kept.as_mut().is_none_or(Runs::has_next)) {
                 self.records += 1;
                 return Ok(Some((record, bytes)));
@@ -328,17 +330,17 @@ impl<'c> ChunkReader<'c> {
     }
 
     fn end(&self) -> Result<(), ArchiveError> {
-        self.lines.end().map_err(|why| self.damaged(why))?;
+        self.lines.end().map_err(|reason| self.damaged_error(reason))?;
         let header = self.lines.header();
         if header
             .is_none_or(|header| header.cluster != *self.cluster || header.namespace != self.chunk.namespace)
         {
-            return Err(self.damaged("it belongs to another backup"));
+            return Err(self.damaged_error("it belongs to another backup"));
         }
         if self.records != self.chunk.records {
-            return Err(self.damaged("it does not match the manifest"));
+            return Err(self.damaged_error("it does not match the manifest"));
         }
-        is_as_said(self.chunk, &self.total.lock()).map_err(|why| self.damaged(why))
+        check_size_and_digest(self.chunk, &self.total.lock()).map_err(|reason| self.damaged_error(reason))
     }
 }
 
@@ -401,22 +403,22 @@ mod tests {
         assert_eq!(read(directory, &chunk), Ok(records));
 
         let path = directory.join(&chunk.file);
-        let whole = std::fs::read(&path).unwrap();
-        for at in 0..whole.len() {
-            let mut changed = whole.clone();
+        let intact = std::fs::read(&path).unwrap();
+        for at in 0..intact.len() {
+            let mut changed = intact.clone();
             changed[at] ^= 0x10;
             std::fs::write(&path, changed).unwrap();
             assert!(read(directory, &chunk).is_err(), "byte {at}");
         }
-        for length in (0..whole.len()).step_by(7) {
-            std::fs::write(&path, &whole[..length]).unwrap();
+        for length in (0..intact.len()).step_by(7) {
+            std::fs::write(&path, &intact[..length]).unwrap();
             assert!(read(directory, &chunk).is_err(), "cut to {length}");
         }
-        std::fs::write(&path, [&whole[..], b"x"].concat()).unwrap();
+        std::fs::write(&path, [&intact[..], b"x"].concat()).unwrap();
         assert!(read(directory, &chunk).is_err(), "one byte more");
-        std::fs::write(&path, &whole).unwrap();
-        let foreign = Chunk { namespace: "default".parse().unwrap(), ..chunk.clone() };
-        assert!(read(directory, &foreign).unwrap_err().contains("belongs to another backup"));
+        std::fs::write(&path, &intact).unwrap();
+        let other_namespace = Chunk { namespace: "default".parse().unwrap(), ..chunk.clone() };
+        assert!(read(directory, &other_namespace).unwrap_err().contains("belongs to another backup"));
         std::fs::remove_file(&path).unwrap();
         assert!(read(directory, &chunk).unwrap_err().contains("it is missing"));
     }

@@ -77,8 +77,8 @@ impl Backup {
         if !self.is_encrypted() {
             return Ok(());
         }
-        let is_ours = |key: &String| self.manifest.encrypted_to.contains(key);
-        if !identities.recipients().iter().any(is_ours) {
+        let is_recipient = |key: &String| self.manifest.encrypted_to.contains(key);
+        if !identities.recipients().iter().any(is_recipient) {
             return Err(ArchiveError::WrongKey { path: self.place.shown() });
         }
         self.identities = Some(identities);

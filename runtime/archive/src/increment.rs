@@ -24,7 +24,7 @@ struct ReusedChunk {
     /// The chunk's entry in the parent's manifest.
     chunk: Chunk,
     /// The name of the backup that holds the chunk's file.
-    of: String,
+    backup: String,
     /// Total number of records in the file.
     records: u64,
     ranges: Vec<(u32, u32)>,
@@ -32,7 +32,7 @@ struct ReusedChunk {
 }
 
 impl Reuse {
-    pub fn of(parent: &Backup, tablet: TabletId) -> Result<Reuse, ArchiveError> {
+    pub fn from_parent(parent: &Backup, tablet: TabletId) -> Result<Reuse, ArchiveError> {
         let mut reuse = Reuse { chunks: Vec::new(), known: HashMap::new() };
         for chunk in parent.manifest.chunks.iter().filter(|chunk| chunk.tablet == tablet) {
             let Some(blocks) = parent.blocks(chunk)? else { continue };
@@ -43,8 +43,8 @@ impl Reuse {
             let kept: Option<Vec<(u64, u64)>> = parent.runs(chunk)?.map(|runs| runs.ranges().collect());
             let has = |first: u64, count: u64| {
                 kept.as_ref().is_none_or(|ranges| {
-                    let behind = ranges.partition_point(|(begin, _)| *begin <= first);
-                    behind > 0 && first + count <= ranges[behind - 1].1
+                    let next_index = ranges.partition_point(|(begin, _)| *begin <= first);
+                    next_index > 0 && first + count <= ranges[next_index - 1].1
                 })
             };
             let number = reuse.chunks.len();
@@ -52,7 +52,10 @@ impl Reuse {
             reuse.known.extend(known.map(|(digest, first, _)| (digest, (number, first as u32))));
             reuse.chunks.push(ReusedChunk {
                 chunk: chunk.clone(),
-                of: chunk.kept.as_ref().map_or_else(|| parent.manifest.name.clone(), |kept| kept.of.clone()),
+                backup: chunk
+                    .kept
+                    .as_ref()
+                    .map_or_else(|| parent.manifest.name.clone(), |kept| kept.of.clone()),
                 records,
                 ranges: Vec::new(),
                 counted: RecordCounts::default(),
@@ -82,7 +85,7 @@ impl Reuse {
             } else {
                 Some(Runs::of(reused.ranges).write(store, kept_file(reused.chunk.tablet, number))?)
             };
-            let kept = Some(ChunkReference { of: reused.of, runs });
+            let kept = Some(ChunkReference { of: reused.backup, runs });
             Ok(Chunk { records, keys, expiring, kept, ..reused.chunk })
         };
         kept.zip(number..).map(chunk).collect()

@@ -150,12 +150,12 @@ pub fn list(place: &BackupLocation) -> Result<Vec<BackupEntry>, ArchiveError> {
 
 /// Returns the backups in `place` that depend on the backup `name`, including unfinished ones.
 pub fn dependants(place: &BackupLocation, name: &str) -> Result<Vec<String>, ArchiveError> {
-    let whole = list(place)?.into_iter().filter_map(|(other, read)| Some((other, read.ok()?)));
-    let begun = list_unfinished(place)?.into_iter();
-    let is_begun_on = |manifest: &Manifest| manifest.parent.as_deref() == Some(name);
-    let needing = whole.filter(|(_, manifest)| manifest.needs().contains(name));
-    let needing =
-        needing.chain(begun.filter(|(_, manifest)| is_begun_on(manifest) || manifest.needs().contains(name)));
+    let finished = list(place)?.into_iter().filter_map(|(other, read)| Some((other, read.ok()?)));
+    let unfinished = list_unfinished(place)?.into_iter();
+    let is_child = |manifest: &Manifest| manifest.parent.as_deref() == Some(name);
+    let needing = finished.filter(|(_, manifest)| manifest.needs().contains(name));
+    let needing = needing
+        .chain(unfinished.filter(|(_, manifest)| is_child(manifest) || manifest.needs().contains(name)));
     Ok(needing.map(|(other, _)| other).collect())
 }
 
@@ -172,7 +172,7 @@ pub fn remove(place: &BackupLocation) -> Result<(), ArchiveError> {
         BackupLocation::Bucket { .. } | BackupLocation::Host { .. } => store
             .names()?
             .iter()
-            .filter(|name| unfinished::is_ours(name))
+            .filter(|name| unfinished::is_backup_file(name))
             .try_for_each(|name| store.remove(name)),
     }
 }

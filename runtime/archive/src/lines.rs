@@ -75,8 +75,8 @@ impl Lines {
         let bad = |error: serde_json::Error| {
             // Drop the position from serde's message, because it always says line 1.
             let text = error.to_string();
-            let why = text.split(" at line ").next().unwrap_or(&text);
-            format!("line {number}, column {}: {why}", error.column())
+            let reason = text.split(" at line ").next().unwrap_or(&text);
+            format!("line {number}, column {}: {reason}", error.column())
         };
         if line.starts_with(b"{\"dkc_export\"") {
             let HeaderLine { dkc_export } = serde_json::from_slice(line).map_err(bad)?;
@@ -176,9 +176,9 @@ mod tests {
 
     #[test]
     fn truncated_foreign_or_newer_exports_are_refused() {
-        let check = |text: String, why: &str| {
+        let check = |text: String, reason: &str| {
             let refused = read(&text).unwrap_err();
-            assert!(refused.contains(why), "{text}: {refused}");
+            assert!(refused.contains(reason), "{text}: {refused}");
         };
         check(format!("{}{RECORD}\n", header()), "cut short after 1 records");
         check(String::new(), "neither a record nor");

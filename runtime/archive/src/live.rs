@@ -103,16 +103,16 @@ fn request<'k>(
 }
 
 /// Filters out the records and hash fields that had expired when the plan was made.
-struct Remains {
+struct ExpiryFilter {
     is_undo: bool,
     /// Whether nothing has remained of the current key so far. Its next part must then replace the live key.
     is_key_empty: bool,
 }
 
-impl Remains {
+impl ExpiryFilter {
     /// An expired record would delete the live key, which only an undo may do. So would a hash whose fields
     /// have all expired. An undo gets a tombstone for both.
-    fn of(&mut self, records: Vec<ExportedRecord>, wanted: &LiveRestoration) -> Vec<ExportedRecord> {
+    fn filter(&mut self, records: Vec<ExportedRecord>, wanted: &LiveRestoration) -> Vec<ExportedRecord> {
         let mut left: Vec<ExportedRecord> = Vec::with_capacity(records.len());
         for mut record in records {
             if let ExportedContent::ExpiringHash(fields) = &mut record.content {
@@ -143,7 +143,7 @@ pub struct Batches<'b> {
     backup: &'b Backup,
     wanted: &'b LiveRestoration,
     is_verified: bool,
-    remains: Remains,
+    remains: ExpiryFilter,
     chunks: std::slice::Iter<'b, Chunk>,
     reading: Option<(Namespace, ChunkBatches<'b>)>,
 }
@@ -152,7 +152,7 @@ impl<'b> Batches<'b> {
     /// Starts at the first record. A damaged file is noticed at its end.
     pub fn of(backup: &'b Backup, wanted: &'b LiveRestoration) -> Batches<'b> {
         let chunks = backup.manifest.chunks.iter();
-        let remains = Remains { is_undo: backup.manifest.is_undo, is_key_empty: false };
+        let remains = ExpiryFilter { is_undo: backup.manifest.is_undo, is_key_empty: false };
         Batches { backup, wanted, is_verified: false, remains, chunks, reading: None }
     }
 
@@ -168,7 +168,7 @@ impl<'b> Batches<'b> {
                 && let Some(batch) = batches.next_batch(|record| self.is_wanted(record))?
             {
                 self.reading = Some((namespace.clone(), batches));
-                let batch = self.remains.of(batch, self.wanted);
+                let batch = self.remains.filter(batch, self.wanted);
                 if batch.is_empty() {
                     continue;
                 }
@@ -219,8 +219,8 @@ mod tests {
             identity: None,
         };
         let wanted = LiveRestoration { from, keys: Vec::new(), as_namespace: None, planned_at_ms: NOW_MS };
-        let mut remains = Remains { is_undo, is_key_empty: false };
-        batches.iter().flat_map(|batch| remains.of(batch.to_vec(), &wanted)).collect()
+        let mut remains = ExpiryFilter { is_undo, is_key_empty: false };
+        batches.iter().flat_map(|batch| remains.filter(batch.to_vec(), &wanted)).collect()
     }
 
     #[test]

@@ -269,9 +269,9 @@ mod tests {
         check(text.lines().next().unwrap().into(), "cut short");
         check(format!("{}\n", text.lines().next().unwrap()), "not a checksum");
         check(text[..40].into(), "cut short");
-        let mut foreign = manifest();
-        foreign.chunks[0].file = "../../etc/passwd".into();
-        foreign.write(&*store).unwrap();
+        let mut other = manifest();
+        other.chunks[0].file = "../../etc/passwd".into();
+        other.write(&*store).unwrap();
         let error = Manifest::read(&*store).unwrap_err().to_string();
         assert!(error.contains("is not the name of a chunk"), "{error}");
     }

@@ -110,7 +110,7 @@ impl<'a> Owners<'a> {
     /// that name does not replace it.
     pub fn missing_parent<'m>(&self, manifest: &'m Manifest) -> Option<&'m str> {
         let is_here = |needed: &str| {
-            self.backups.iter().any(|&(name, it)| name == needed && it.cluster_id == manifest.cluster_id)
+            self.backups.iter().any(|&(name, item)| name == needed && item.cluster_id == manifest.cluster_id)
         };
         manifest.needs().into_iter().find(|needed| !is_here(needed))
     }
@@ -147,8 +147,8 @@ impl<'a> Owners<'a> {
         let mut last = Vec::new();
         for owner in losing {
             let newest = |is_removed: bool| {
-                self.newest_restorable(|name, it| {
-                    self.of(it) == owner && it.records() > 0 && removed.contains(name) == is_removed
+                self.newest_restorable(|name, item| {
+                    self.of(item) == owner && item.records() > 0 && removed.contains(name) == is_removed
                 })
             };
             if newest(false)?.is_none() {
@@ -173,9 +173,9 @@ impl<'a> Listings<'a> {
     /// Returns whether all files of a backup exist, and all its chunks have their recorded sizes.
     pub fn has_files_of(&mut self, name: &str, manifest: &Manifest) -> Result<bool, ArchiveError> {
         for chunk in &manifest.chunks {
-            let holder = chunk.kept.as_ref().map_or(name, |kept| kept.of.as_str());
+            let containing_backup = chunk.kept.as_ref().map_or(name, |kept| kept.of.as_str());
             let runs = chunk.kept.as_ref().and_then(|kept| kept.runs.as_ref());
-            if !self.has(holder, &chunk.file, |bytes| bytes == chunk.bytes)?
+            if !self.has(containing_backup, &chunk.file, |bytes| bytes == chunk.bytes)?
                 || !runs.map_or(Ok(true), |runs| self.has(name, &runs.file, |bytes| bytes > 0))?
             {
                 return Ok(false);
@@ -204,11 +204,11 @@ fn starts_over(earlier: &Manifest, later: &Manifest) -> bool {
         return true;
     }
     let position = |manifest: &Manifest| manifest.position.as_deref().and_then(FeedPosition::of_word);
-    let goes_back = match (position(earlier), position(later)) {
+    let is_rewound = match (position(earlier), position(later)) {
         (Some(earlier), Some(later)) => !later.is_at_least(&earlier),
         _ => later.ring_version < earlier.ring_version,
     };
-    goes_back && later.taken_at_ms - earlier.taken_at_ms >= HISTORY_GAP_MIN_MS
+    is_rewound && later.taken_at_ms - earlier.taken_at_ms >= HISTORY_GAP_MIN_MS
 }
 
 #[cfg(test)]
@@ -258,7 +258,7 @@ mod tests {
         let place = BackupLocation::Directory("unused".into());
         let owners = Owners::new(&place, &found, None);
         let later: Vec<usize> =
-            owners.backups().iter().map(|(_, it)| owners.of(it).later_histories).collect();
+            owners.backups().iter().map(|(_, item)| owners.of(item).later_histories).collect();
         assert_eq!(later, [2, 1, 0, 1, 1, 1, 0, 0]);
         assert_eq!(owners.first_of_histories().collect::<Vec<_>>(), ["lower-ring", "lower-log"]);
         assert_eq!(owners.ids_named(&"c0".parse().unwrap()).len(), 2);

@@ -26,7 +26,7 @@ pub struct PieceRecorder {
 }
 
 impl PieceRecorder {
-    pub fn took(&mut self, mut bytes: &[u8]) {
+    pub fn record(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let (now, rest) = bytes.split_at(bytes.len().min(PIECE_BYTES - self.piece_bytes));
             self.hash.update(now);
@@ -109,11 +109,11 @@ impl<F: Read> Read for VerifyingReader<F> {
 mod tests {
     use super::*;
 
-    fn noted(bytes: &[u8], step: usize) -> Pieces {
-        let mut noted = PieceRecorder::default();
-        bytes.chunks(step).for_each(|part| noted.took(part));
-        assert_eq!(noted.digest(), <[u8; 32]>::from(Sha256::digest(bytes)));
-        noted.pieces()
+    fn pieces_of(bytes: &[u8], step: usize) -> Pieces {
+        let mut recorder = PieceRecorder::default();
+        bytes.chunks(step).for_each(|part| recorder.record(part));
+        assert_eq!(recorder.digest(), <[u8; 32]>::from(Sha256::digest(bytes)));
+        recorder.pieces()
     }
 
     /// Returns the number of bytes that could be read, and whether the read succeeded.
@@ -137,11 +137,11 @@ mod tests {
         for length in
             [0, 1, PIECE_BYTES - 1, PIECE_BYTES, PIECE_BYTES + 1, 3 * PIECE_BYTES, 3 * PIECE_BYTES + 9]
         {
-            let whole: Vec<u8> = (0..length as u32).map(|n| (n ^ (n >> 9)) as u8).collect();
-            let wanted = noted(&whole, 99_991);
-            assert_eq!(wanted, noted(&whole, PIECE_BYTES * 2));
-            assert_eq!(read(&whole, &wanted), (length, true));
-            let longer = [&whole[..], b"x"].concat();
+            let data: Vec<u8> = (0..length as u32).map(|n| (n ^ (n >> 9)) as u8).collect();
+            let wanted = pieces_of(&data, 99_991);
+            assert_eq!(wanted, pieces_of(&data, PIECE_BYTES * 2));
+            assert_eq!(read(&data, &wanted), (length, true));
+            let longer = [&data[..], b"x"].concat();
             assert_eq!(
                 read(&longer, &wanted),
                 (length / PIECE_BYTES * PIECE_BYTES, false),
@@ -149,10 +149,10 @@ mod tests {
             );
             for at in [0, length / 2, length.saturating_sub(1)].into_iter().filter(|at| *at < length) {
                 let before = at / PIECE_BYTES * PIECE_BYTES;
-                let mut changed = whole.clone();
+                let mut changed = data.clone();
                 changed[at] ^= 1;
                 assert_eq!(read(&changed, &wanted), (before, false), "{length}, byte {at}");
-                assert_eq!(read(&whole[..at], &wanted), (before, false), "{length}, cut at {at}");
+                assert_eq!(read(&data[..at], &wanted), (before, false), "{length}, cut at {at}");
             }
         }
     }

@@ -69,16 +69,19 @@ pub fn pins_of<'a>(held: &'a BTreeSet<String>, first_bases: &'a BTreeSet<String>
 #[doc(hidden)]
 pub fn decide_with_pins(rules: &Rules, backups: &[Candidate], pins: &[Pin<'_>]) -> Vec<Reasons> {
     let mut reasons = by_rules(rules, backups);
-    for (backup, why) in backups.iter().zip(&mut reasons) {
-        why.extend(
+    for (backup, cause) in backups.iter().zip(&mut reasons) {
+        cause.extend(
             pins.iter().filter(|(name, _)| *name == backup.name).map(|&(_, reason)| reason.to_owned()),
         );
     }
     // Keep dependencies transitively, so that every kept backup can be restored.
     loop {
-        let kept = backups.iter().zip(&reasons).filter(|(_, why)| !why.is_empty());
-        let needed: BTreeMap<&str, &str> =
-            kept.flat_map(|(by, _)| by.needs.iter().map(|name| (name.as_str(), by.name.as_str()))).collect();
+        let kept = backups.iter().zip(&reasons).filter(|(_, cause)| !cause.is_empty());
+        let needed: BTreeMap<&str, &str> = kept
+            .flat_map(|(dependant, _)| {
+                dependant.needs.iter().map(|name| (name.as_str(), dependant.name.as_str()))
+            })
+            .collect();
         let is_missed =
             |index: &usize| reasons[*index].is_empty() && needed.contains_key(backups[*index].name.as_str());
         let Some(index) = (0..backups.len()).find(is_missed) else { return reasons };
@@ -186,11 +189,17 @@ mod tests {
     #[test]
     fn the_bases_of_kept_backups_are_kept_transitively() {
         let name = |hours: u64| format!("c0-{}", hours * HOUR_MS);
-        let on = |hours: u64, needs: &[u64]| {
+        let incremental = |hours: u64, needs: &[u64]| {
             let needs = needs.iter().map(|&hours| name(hours)).collect();
             Candidate { needs, ..candidate("c0", hours * HOUR_MS) }
         };
-        let backups = [on(1, &[]), on(2, &[1]), on(3, &[]), on(4, &[2]), on(5, &[])];
+        let backups = [
+            incremental(1, &[]),
+            incremental(2, &[1]),
+            incremental(3, &[]),
+            incremental(4, &[2]),
+            incremental(5, &[]),
+        ];
         let rules = Rules { last: 2, ..Rules::default() };
         let reasons = super::decide(&rules, &backups, &BTreeSet::new());
         let want = [vec![format!("needed by {}", name(2))], vec![format!("needed by {}", name(4))], vec![]];

@@ -74,7 +74,8 @@ impl Runs {
     }
 
     pub fn read(store: &dyn Store, from: &RunsFile) -> Result<Runs, ArchiveError> {
-        let damaged = |why: &str| ArchiveError::Damaged { path: store.path(&from.file), why: why.into() };
+        let damaged =
+            |reason: &str| ArchiveError::Damaged { path: store.path(&from.file), why: reason.into() };
         let bytes = store::read_small(store, &from.file, RUNS_MAX_BYTES)?;
         let bytes = bytes.ok_or_else(|| damaged("it is missing"))?;
         if hex::encode(Sha256::digest(&bytes)) != from.sha256 {

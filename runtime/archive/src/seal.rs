@@ -31,8 +31,8 @@ pub fn parse_recipient(word: &str) -> Result<String, String> {
         Err(_) if word.starts_with("AGE-SECRET-KEY-") => {
             Err("that is a secret key, which may now be exposed; a recipient begins with age1".into())
         }
-        Err(why) => {
-            Err(format!("not an age X25519 recipient ({why}): it begins with age1 and has 62 characters"))
+        Err(reason) => {
+            Err(format!("not an age X25519 recipient ({reason}): it begins with age1 and has 62 characters"))
         }
     }
 }
@@ -49,13 +49,13 @@ pub fn read_recipients(path: &Path) -> Result<Vec<String>, ArchiveError> {
     match recipients.len() {
         0 => Err(bad("it names no recipient".into())),
         1..=RECIPIENTS_MAX => Ok(recipients),
-        many => Err(bad(format!("it names {many} recipients; the limit is {RECIPIENTS_MAX}"))),
+        count => Err(bad(format!("it names {count} recipients; the limit is {RECIPIENTS_MAX}"))),
     }
 }
 
 /// Reads a file of keys. An error calls the file `shown`.
 fn read_key_file(path: &Path, shown: &Path) -> Result<Zeroizing<String>, ArchiveError> {
-    let bad = |why: &str| ArchiveError::BadKeys { path: shown.into(), why: why.into() };
+    let bad = |reason: &str| ArchiveError::BadKeys { path: shown.into(), why: reason.into() };
     let read = secrets::read_file(path, KEY_FILE_MAX_BYTES as usize);
     let bytes = Zeroizing::new(read.map_err(|error| bad(&error.to_string()))?);
     if bytes.len() as u64 > KEY_FILE_MAX_BYTES {
@@ -211,8 +211,8 @@ mod tests {
         };
         assert_eq!(read(&sealed, &one).unwrap().unwrap(), b"what nobody else may read");
         assert!(read(&sealed, &other).unwrap().is_none());
-        for cut in [0, 10, sealed.len() / 2, sealed.len() - 1] {
-            assert!(read(&sealed[..cut], &one).is_err(), "cut at {cut}");
+        for length in [0, 10, sealed.len() / 2, sealed.len() - 1] {
+            assert!(read(&sealed[..length], &one).is_err(), "cut at {length}");
         }
         let mut longer = sealed.clone();
         longer.push(0);

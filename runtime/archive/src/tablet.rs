@@ -40,7 +40,7 @@ impl<'a> TabletWriter<'a> {
         tablet: TabletId,
         form: ChunkOptions<'a>,
     ) -> Result<Self, ArchiveError> {
-        let reuse = form.parent.map(|parent| Reuse::of(parent, tablet)).transpose()?;
+        let reuse = form.parent.map(|parent| Reuse::from_parent(parent, tablet)).transpose()?;
         let namespace = Namespace::default();
         let (block, writer, chunks) = (Block::default(), None, Vec::new());
         Ok(TabletWriter { store, tablet, form, reuse, namespace, block, writer, chunks })

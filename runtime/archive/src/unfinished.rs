@@ -36,7 +36,7 @@ pub struct BackupProgress {
 }
 
 /// Returns whether a file name belongs to a backup, finished or not.
-pub fn is_ours(name: &str) -> bool {
+pub fn is_backup_file(name: &str) -> bool {
     let name = name.trim_start_matches('.');
     [PROGRESS, MANIFEST].iter().any(|known| name.starts_with(known)) || super::chunk::is_name_of_chunk(name)
 }
@@ -44,7 +44,7 @@ pub fn is_ours(name: &str) -> bool {
 /// A backup that is being written.
 pub struct UnfinishedBackup {
     /// The location of the finished backup.
-    whole: BackupLocation,
+    destination: BackupLocation,
     part: BackupLocation,
     /// The opened `part`, where the files are written.
     store: Box<dyn Store>,
@@ -53,11 +53,11 @@ pub struct UnfinishedBackup {
 }
 
 /// Returns whether the backup's name is already in use.
-pub fn is_taken(whole: &BackupLocation) -> Result<bool, ArchiveError> {
-    match whole {
+pub fn is_taken(destination: &BackupLocation) -> Result<bool, ArchiveError> {
+    match destination {
         BackupLocation::Directory(path) => Ok(path.symlink_metadata().is_ok()),
         BackupLocation::Bucket { .. } | BackupLocation::Host { .. } => {
-            match Manifest::read(&*whole.open()?) {
+            match Manifest::read(&*destination.open()?) {
                 Err(ArchiveError::NoBackup { .. }) => Ok(false),
                 Err(error @ (ArchiveError::File { .. } | ArchiveError::NoAccess { .. })) => Err(error),
                 _ => Ok(true),
@@ -76,8 +76,8 @@ pub fn list_unfinished(place: &BackupLocation) -> Result<Vec<(String, Manifest)>
             BackupLocation::Bucket { .. } | BackupLocation::Host { .. } => Some(folder.as_str()),
         };
         let Some(name) = name.filter(|name| super::check_name(name).is_ok()) else { continue };
-        let is_whole = || Ok(store.read(&format!("{folder}/{MANIFEST}"))?.is_some());
-        if !matches!(place, BackupLocation::Directory(_)) && is_whole()? {
+        let is_finished = || Ok(store.read(&format!("{folder}/{MANIFEST}"))?.is_some());
+        if !matches!(place, BackupLocation::Directory(_)) && is_finished()? {
             continue;
         }
         if let Some(progress) = read_progress(&*store, &format!("{folder}/"))? {
@@ -88,24 +88,24 @@ pub fn list_unfinished(place: &BackupLocation) -> Result<Vec<(String, Manifest)>
 }
 
 /// Removes an unfinished backup. Files that do not belong to a backup are kept.
-pub fn remove_unfinished(whole: &BackupLocation) -> Result<(), ArchiveError> {
-    let part = part_of(whole);
+pub fn remove_unfinished(destination: &BackupLocation) -> Result<(), ArchiveError> {
+    let part = part_of(destination);
     let store = part.open()?;
-    store.names()?.iter().filter(|name| is_ours(name)).try_for_each(|name| store.remove(name))?;
+    store.names()?.iter().filter(|name| is_backup_file(name)).try_for_each(|name| store.remove(name))?;
     match &part {
         BackupLocation::Directory(path) => fs::remove_dir(path).map_err(ArchiveError::file("remove", path)),
         BackupLocation::Bucket { .. } | BackupLocation::Host { .. } => Ok(()),
     }
 }
 
-fn part_of(whole: &BackupLocation) -> BackupLocation {
-    match whole {
+fn part_of(destination: &BackupLocation) -> BackupLocation {
+    match destination {
         BackupLocation::Directory(path) => {
             let mut part = path.as_os_str().to_owned();
             part.push(PART);
             BackupLocation::Directory(part.into())
         }
-        BackupLocation::Bucket { .. } | BackupLocation::Host { .. } => whole.clone(),
+        BackupLocation::Bucket { .. } | BackupLocation::Host { .. } => destination.clone(),
     }
 }
 
@@ -120,25 +120,29 @@ fn read_progress(store: &dyn Store, folder: &str) -> Result<Option<BackupProgres
 
 impl UnfinishedBackup {
     /// Starts or resumes a backup. Returns `None` if this operation has already finished it.
-    pub fn open(whole: &BackupLocation, operation: &str) -> Result<Option<UnfinishedBackup>, ArchiveError> {
-        UnfinishedBackup::open_for(whole, operation, None)
+    pub fn open(
+        destination: &BackupLocation,
+        operation: &str,
+    ) -> Result<Option<UnfinishedBackup>, ArchiveError> {
+        UnfinishedBackup::open_for(destination, operation, None)
     }
 
     /// Like [`Self::open`], but fails if a cluster with another id has begun a backup of this name.
     #[doc(hidden)]
     pub fn open_for(
-        whole: &BackupLocation,
+        destination: &BackupLocation,
         operation: &str,
         cluster_id: Option<ClusterId>,
     ) -> Result<Option<UnfinishedBackup>, ArchiveError> {
-        if is_taken(whole)? {
-            return match Manifest::read(&*whole.open()?) {
+        if is_taken(destination)? {
+            return match Manifest::read(&*destination.open()?) {
                 Ok(manifest) if manifest.operation == operation => Ok(None),
-                _ => Err(ArchiveError::Exists { path: whole.shown() }),
+                _ => Err(ArchiveError::Exists { path: destination.shown() }),
             };
         }
-        let part = part_of(whole);
-        let unfinished = UnfinishedBackup { whole: whole.clone(), store: part.open()?, part, cluster_id };
+        let part = part_of(destination);
+        let unfinished =
+            UnfinishedBackup { destination: destination.clone(), store: part.open()?, part, cluster_id };
         if unfinished.progress()?.is_none_or(|progress| progress.manifest.operation != operation) {
             unfinished.begin_again()?;
         }
@@ -175,7 +179,7 @@ impl UnfinishedBackup {
                     "another cluster {} (id {}) has begun a backup of this name; choose another name",
                     other.cluster, other.cluster_id
                 );
-                Err(ArchiveError::NoAccess { path: self.whole.shown(), why })
+                Err(ArchiveError::NoAccess { path: self.destination.shown(), why })
             }
             _ => Ok(progress),
         }
@@ -204,8 +208,8 @@ impl UnfinishedBackup {
         }
         durable_file::if_exists(fs::remove_dir(path)).map_err(ArchiveError::file("replace", path))?;
         let make = |recursive: bool, path: &Path| {
-            let made = DirBuilder::new().recursive(recursive).mode(DIRECTORY_MODE).create(path);
-            made.map_err(ArchiveError::file("create", path))
+            let created = DirBuilder::new().recursive(recursive).mode(DIRECTORY_MODE).create(path);
+            created.map_err(ArchiveError::file("create", path))
         };
         path.parent().map_or(Ok(()), |parent| make(true, parent))?;
         make(false, path)
@@ -214,8 +218,8 @@ impl UnfinishedBackup {
     /// Removes all files written so far. Fails if the location contains other files.
     pub fn begin_again(&self) -> Result<(), ArchiveError> {
         let names = self.store.names()?;
-        if let Some(foreign) = names.iter().find(|name| !is_ours(name)) {
-            return Err(ArchiveError::Exists { path: self.store.path(foreign) });
+        if let Some(unrelated) = names.iter().find(|name| !is_backup_file(name)) {
+            return Err(ArchiveError::Exists { path: self.store.path(unrelated) });
         }
         names.iter().try_for_each(|name| self.store.remove(name))
     }
@@ -225,20 +229,22 @@ impl UnfinishedBackup {
         manifest.write(self.store())?;
         self.store.remove(PROGRESS)?;
         self.store.sync()?;
-        match (&self.part, &self.whole) {
-            (BackupLocation::Directory(part), BackupLocation::Directory(whole)) => rename(part, whole),
+        match (&self.part, &self.destination) {
+            (BackupLocation::Directory(part), BackupLocation::Directory(destination)) => {
+                rename(part, destination)
+            }
             _ => Ok(()),
         }
     }
 }
 
-fn rename(part: &Path, whole: &Path) -> Result<(), ArchiveError> {
-    if whole.symlink_metadata().is_ok() {
-        return Err(ArchiveError::Exists { path: whole.into() });
+fn rename(part: &Path, destination: &Path) -> Result<(), ArchiveError> {
+    if destination.symlink_metadata().is_ok() {
+        return Err(ArchiveError::Exists { path: destination.into() });
     }
-    fs::rename(part, whole)
-        .and_then(|()| durable_file::sync_backup_directory_of(whole))
-        .map_err(ArchiveError::file("name", whole))
+    fs::rename(part, destination)
+        .and_then(|()| durable_file::sync_backup_directory_of(destination))
+        .map_err(ArchiveError::file("name", destination))
 }
 
 #[cfg(test)]
@@ -274,8 +280,8 @@ mod tests {
     #[test]
     fn a_resumed_backup_continues_its_own_files_and_touches_no_others() {
         let directory = tempfile::tempdir().unwrap();
-        let whole = BackupLocation::Directory(directory.path().join("n"));
-        let open = |operation: &str| UnfinishedBackup::open(&whole, operation);
+        let destination = BackupLocation::Directory(directory.path().join("n"));
+        let open = |operation: &str| UnfinishedBackup::open(&destination, operation);
         let unfinished = open("op-00000001").unwrap().unwrap();
         unfinished.save(&progress("op-00000001")).unwrap();
         assert_eq!(open("op-00000001").unwrap().unwrap().progress().unwrap(), Some(progress("op-00000001")));
@@ -290,8 +296,8 @@ mod tests {
         fs::write(part.join("thesis.txt"), "years of work").unwrap();
         let place = BackupLocation::Directory(directory.path().into());
         assert_eq!(list_unfinished(&place).unwrap(), []);
-        let begun = UnfinishedBackup::open(&place.join("k"), "op-00000001").unwrap().unwrap();
-        begun.save(&progress("op-00000001")).unwrap();
+        let started = UnfinishedBackup::open(&place.join("k"), "op-00000001").unwrap().unwrap();
+        started.save(&progress("op-00000001")).unwrap();
         assert_eq!(list_unfinished(&place).unwrap(), [("k".to_owned(), progress("op-00000001").manifest)]);
         remove_unfinished(&place.join("k")).unwrap();
         assert!(!directory.path().join("k.part").exists());
@@ -304,15 +310,15 @@ mod tests {
     #[test]
     fn the_unfinished_backup_of_another_cluster_is_neither_continued_nor_replaced() {
         let directory = tempfile::tempdir().unwrap();
-        let whole = BackupLocation::Directory(directory.path().join("n"));
-        let (begun, other) = (progress("op-00000001"), ClusterId(uuid::Uuid::nil()));
-        let open = |operation: &str, id| UnfinishedBackup::open_for(&whole, operation, Some(id));
-        let first = open("op-00000001", begun.manifest.cluster_id).unwrap().unwrap();
+        let destination = BackupLocation::Directory(directory.path().join("n"));
+        let (started, other) = (progress("op-00000001"), ClusterId(uuid::Uuid::nil()));
+        let open = |operation: &str, id| UnfinishedBackup::open_for(&destination, operation, Some(id));
+        let first = open("op-00000001", started.manifest.cluster_id).unwrap().unwrap();
         let concurrent = open("op-00000002", other).unwrap().unwrap();
-        first.save(&begun).unwrap();
+        first.save(&started).unwrap();
         assert!(matches!(concurrent.save(&progress("op-00000002")), Err(ArchiveError::NoAccess { .. })));
         assert!(matches!(open("op-00000003", other), Err(ArchiveError::NoAccess { .. })));
-        assert_eq!(first.progress().unwrap(), Some(begun));
+        assert_eq!(first.progress().unwrap(), Some(started));
     }
 
     #[test]
@@ -323,19 +329,19 @@ mod tests {
         let part = directory.path().join("n.part");
         fs::create_dir(&part).unwrap();
         fs::set_permissions(&part, fs::Permissions::from_mode(0o777)).unwrap();
-        let whole = BackupLocation::Directory(directory.path().join("n"));
-        let unfinished = UnfinishedBackup::open(&whole, "op-00000001").unwrap().unwrap();
+        let destination = BackupLocation::Directory(directory.path().join("n"));
+        let unfinished = UnfinishedBackup::open(&destination, "op-00000001").unwrap().unwrap();
         unfinished.save(&progress("op-00000001")).unwrap();
         assert_eq!(fs::metadata(&part).unwrap().permissions().mode() & 0o777, DIRECTORY_MODE);
         unfinished.save(&progress("op-00000001")).unwrap();
 
         // A symlink to a directory is not used either.
-        let elsewhere = directory.path().join("elsewhere");
-        fs::create_dir(&elsewhere).unwrap();
-        std::os::unix::fs::symlink(&elsewhere, directory.path().join("m.part")).unwrap();
-        let whole = BackupLocation::Directory(directory.path().join("m"));
-        let unfinished = UnfinishedBackup::open(&whole, "op-00000001").unwrap().unwrap();
+        let other_dir = directory.path().join("elsewhere");
+        fs::create_dir(&other_dir).unwrap();
+        std::os::unix::fs::symlink(&other_dir, directory.path().join("m.part")).unwrap();
+        let destination = BackupLocation::Directory(directory.path().join("m"));
+        let unfinished = UnfinishedBackup::open(&destination, "op-00000001").unwrap().unwrap();
         assert!(matches!(unfinished.save(&progress("op-00000001")), Err(ArchiveError::File { .. })));
-        assert_eq!(fs::read_dir(&elsewhere).unwrap().count(), 0);
+        assert_eq!(fs::read_dir(&other_dir).unwrap().count(), 0);
     }
 }

@@ -73,14 +73,14 @@ fn is_of_a_name(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_' || c == '-'
 }
 
-fn check_name(word: &str, what: &'static str) -> Result<Arc<str>, BadWord> {
+fn check_name(word: &str, text: &'static str) -> Result<Arc<str>, BadWord> {
     let starts_well = word.starts_with(|c: char| c.is_ascii_alphanumeric());
-    let is_made_of = word.chars().all(is_of_a_name);
-    if word.is_empty() || !starts_well || !is_made_of {
-        return Err(bad(word, what, "letters, digits, '_' and '-', beginning with a letter or digit"));
+    let has_valid_chars = word.chars().all(is_of_a_name);
+    if word.is_empty() || !starts_well || !has_valid_chars {
+        return Err(bad(word, text, "letters, digits, '_' and '-', beginning with a letter or digit"));
     }
     if word.len() > NAME_MAX_BYTES {
-        return Err(bad(word, what, format!("at most {NAME_MAX_BYTES} bytes")));
+        return Err(bad(word, text, format!("at most {NAME_MAX_BYTES} bytes")));
     }
     Ok(word.into())
 }
@@ -116,21 +116,21 @@ checked_string!(
 impl FromStr for Namespace {
     type Err = BadWord;
     fn from_str(word: &str) -> Result<Self, BadWord> {
-        const WHAT: &str = "a namespace";
+        const DESCRIPTION: &str = "a namespace";
         if let Some(owner) = word.strip_suffix(SETTINGS).filter(|owner| !owner.contains('.')) {
             return Ok(owner.parse::<Namespace>()?.settings());
         }
         let Some((tag, rest)) = word.strip_prefix('{').and_then(|word| word.split_once('}')) else {
-            return check_name(word, WHAT).map(Namespace);
+            return check_name(word, DESCRIPTION).map(Namespace);
         };
-        let is_made_of = check_name(tag, WHAT).is_ok() && rest.chars().all(is_of_a_name);
-        if is_made_of && word.len() <= NAME_MAX_BYTES {
+        let has_valid_chars = check_name(tag, DESCRIPTION).is_ok() && rest.chars().all(is_of_a_name);
+        if has_valid_chars && word.len() <= NAME_MAX_BYTES {
             Ok(Namespace(word.into()))
         } else {
             let rule = format!(
                 "a name in braces, then letters, digits, '_' and '-'; at most {NAME_MAX_BYTES} bytes"
             );
-            Err(bad(word, WHAT, rule))
+            Err(bad(word, DESCRIPTION, rule))
         }
     }
 }
@@ -226,7 +226,7 @@ impl fmt::Display for NodeAddress {
 impl FromStr for NodeAddress {
     type Err = BadWord;
     fn from_str(word: &str) -> Result<Self, BadWord> {
-        let what = "an address HOST:PORT";
+        let text = "an address HOST:PORT";
         if let Ok(IpAddr::V6(_)) = word.parse::<IpAddr>() {
             return Ok(NodeAddress { host: word.parse()?, port: DEFAULT_NODE_PORT });
         }
@@ -238,10 +238,10 @@ impl FromStr for NodeAddress {
             None => DEFAULT_NODE_PORT,
             Some(p) => match p.parse::<u16>() {
                 Ok(n) if n > 0 => n,
-                _ => return Err(bad(word, what, "the port is a number from 1 to 65535")),
+                _ => return Err(bad(word, text, "the port is a number from 1 to 65535")),
             },
         };
-        let host = host.parse().map_err(|e: BadWord| bad(word, what, e.rule))?;
+        let host = host.parse().map_err(|e: BadWord| bad(word, text, e.rule))?;
         Ok(NodeAddress { host, port })
     }
 }

@@ -39,9 +39,9 @@ fn main() -> Result<(), Box<dyn Error>> {
             range(&nodes, |id| next.replicas_of(id)),
             range(&nodes, |id| next.leaders_of(id)),
             percent(1.0, count as f64),
-            percent(copied(&previous, &next, &keys) as f64, all_copies(count)),
+            percent(keys_to_copy(&previous, &next, &keys) as f64, all_copies(count)),
             percent(1.0, count as f64),
-            percent(copied(&next, &shrunk, &keys) as f64, all_copies(count)),
+            percent(keys_to_copy(&next, &shrunk, &keys) as f64, all_copies(count)),
         )?;
         previous = next;
     }
@@ -71,7 +71,7 @@ fn copies_of(assignment: &Assignment, keys: &[u64], is_counted: impl Fn(&[NodeId
 }
 
 /// Counts the keys that must be copied to get from `before` to `after`, once for each new replica.
-fn copied(before: &Assignment, after: &Assignment, keys: &[u64]) -> u64 {
+fn keys_to_copy(before: &Assignment, after: &Assignment, keys: &[u64]) -> u64 {
     let added = |(new, old): (&dkc_cluster::ring::TabletAssignment, &dkc_cluster::ring::TabletAssignment)| {
         new.voters.iter().filter(|node| !old.voters.contains(node)).count() as u64
     };
@@ -87,6 +87,6 @@ fn range(nodes: &[PlaceNode], count: impl Fn(NodeId) -> usize) -> String {
     }
 }
 
-fn percent(part: f64, of: f64) -> f64 {
-    100.0 * part / of
+fn percent(part: f64, total: f64) -> f64 {
+    100.0 * part / total
 }

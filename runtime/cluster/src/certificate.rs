@@ -84,18 +84,18 @@ impl fmt::Display for CertificateRole {
 }
 
 /// Returns the SAN URI that identifies a certificate's holder.
-pub fn holder_uri(cluster: ClusterId, holder: CertificateRole, node: NodeUuid) -> String {
-    format!("dkc://{cluster}/{holder}/{node}")
+pub fn holder_uri(cluster: ClusterId, role: CertificateRole, node: NodeUuid) -> String {
+    format!("dkc://{cluster}/{role}/{node}")
 }
 
 /// Parses a SAN URI from [`holder_uri`]. Returns `None` for any other URI.
 pub fn holder_of_uri(uri: &str) -> Option<(ClusterId, CertificateRole, NodeUuid)> {
-    let mut words = uri.strip_prefix("dkc://")?.split('/');
-    let (cluster, holder, node) = (words.next()?, words.next()?, words.next()?);
-    if words.next().is_some() {
+    let mut parts = uri.strip_prefix("dkc://")?.split('/');
+    let (cluster, role, node) = (parts.next()?, parts.next()?, parts.next()?);
+    if parts.next().is_some() {
         return None;
     }
-    Some((cluster.parse().ok()?, CertificateRole::from_word(holder)?, node.parse().ok()?))
+    Some((cluster.parse().ok()?, CertificateRole::from_word(role)?, node.parse().ok()?))
 }
 
 /// Returns the SAN URIs that restrict a slave to these namespaces. There is always at least one URI, so that
@@ -217,9 +217,9 @@ mod tests {
 
     #[test]
     fn a_holder_uri_is_parsed_strictly() {
-        let check = |uri: String, is_good: bool| {
-            let read = holder_of_uri(&uri).map(|(cluster, holder, node)| holder_uri(cluster, holder, node));
-            assert_eq!(read, is_good.then_some(uri));
+        let check = |uri: String, is_valid: bool| {
+            let read = holder_of_uri(&uri).map(|(cluster, role, node)| holder_uri(cluster, role, node));
+            assert_eq!(read, is_valid.then_some(uri));
         };
         check(format!("dkc://{UUID}/server/{UUID}"), true);
         check(format!("dkc://{UUID}/slave/{UUID}"), true);
@@ -261,14 +261,14 @@ mod tests {
 
     #[test]
     fn a_ninety_day_leaf_is_renewed_with_36_days_left_and_never_gets_a_longer_lifetime() {
-        let begun = 1_800_000_000;
-        let leaf = Validity::days(begun, LEAF_DAYS);
+        let start_s = 1_800_000_000;
+        let leaf = Validity::days(start_s, LEAF_DAYS);
         assert_eq!((leaf.until_s - leaf.renew_at_s()) / DAY_S, 36);
         let renewed = leaf.renewed(leaf.renew_at_s(), i64::MAX);
         assert_eq!(renewed, Validity::days(leaf.renew_at_s(), LEAF_DAYS));
-        assert_eq!(leaf.renewed(begun, begun + 5).until_s, begun + 5);
+        assert_eq!(leaf.renewed(start_s, start_s + 5).until_s, start_s + 5);
         let long = Validity { from_s: 0, until_s: i64::MAX };
-        assert_eq!(long.renewed(begun, i64::MAX).lifetime_s(), LEAF_MAX_S);
+        assert_eq!(long.renewed(start_s, i64::MAX).lifetime_s(), LEAF_MAX_S);
         let short = Validity { from_s: 0, until_s: 10 };
         assert_eq!((short.renew_at_s(), short.renewed(6, 100)), (6, Validity { from_s: 5, until_s: 15 }));
         assert_eq!(Validity { from_s: 9, until_s: 3 }.lifetime_s(), 0);

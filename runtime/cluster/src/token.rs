@@ -131,10 +131,10 @@ impl JoinToken {
         }
         let (token, rest): (JoinToken, _) =
             postcard::take_from_bytes(bytes).map_err(|_| BadToken::Damaged)?;
-        let is_sound = rest.is_empty()
+        let is_valid = rest.is_empty()
             && (1..=TOKEN_AUTHORITIES_MAX).contains(&token.authorities.len())
             && (1..=TOKEN_SERVERS_MAX).contains(&token.servers.len());
-        if is_sound { Ok(token) } else { Err(BadToken::Damaged) }
+        if is_valid { Ok(token) } else { Err(BadToken::Damaged) }
     }
 }
 
@@ -156,9 +156,9 @@ mod tests {
     fn a_token_round_trips_and_a_truncated_or_changed_one_is_refused() {
         let text = token().encode();
         assert_eq!(JoinToken::decode(&format!(" {text}\n")), Ok(token()));
-        for cut in 0..text.len() {
-            let want = if cut < PREFIX.len() { BadToken::Prefix } else { BadToken::Damaged };
-            assert_eq!(JoinToken::decode(&text[..cut]), Err(want), "cut at {cut}");
+        for length in 0..text.len() {
+            let want = if length < PREFIX.len() { BadToken::Prefix } else { BadToken::Damaged };
+            assert_eq!(JoinToken::decode(&text[..length]), Err(want), "cut at {length}");
         }
         for at in PREFIX.len()..text.len() - 1 {
             let other = if text.as_bytes()[at] == b'A' { "B" } else { "A" };

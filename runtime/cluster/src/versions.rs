@@ -37,7 +37,7 @@ pub const STATE_FORMAT_NEWEST: u32 = Feature::NEWEST.state_format();
 /// reversed, a search in the executable would find this constant too.
 const MARK_BACKWARDS: &[u8] = b" :snoisrev-margorp-ckd";
 /// The maximum length of the JSON of `ProgramVersions` that is embedded in an executable.
-const TOLD_MAX_BYTES: usize = 1024;
+const EMBEDDED_MAX_BYTES: usize = 1024;
 
 /// An inclusive range of supported versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -157,8 +157,8 @@ impl ProgramVersions {
             ("meta state", self.meta, disk.meta),
         ];
         let unreadable = kinds.into_iter().find(|(_, reads, found)| !reads.contains(*found));
-        unreadable.map(|(what, reads, found)| {
-            format!("the {what} on disk has format {found}, and {} reads {reads}", self.release)
+        unreadable.map(|(subject, reads, found)| {
+            format!("the {subject} on disk has format {found}, and {} reads {reads}", self.release)
         })
     }
 
@@ -178,9 +178,9 @@ impl ProgramVersions {
     pub fn told_by(program: &[u8]) -> Option<ProgramVersions> {
         let mark: Vec<u8> = MARK_BACKWARDS.iter().rev().copied().collect();
         memchr::memmem::find_iter(program, &mark).find_map(|at| {
-            let told = &program[at + mark.len()..];
-            let end = told.iter().take(TOLD_MAX_BYTES).position(|byte| *byte == b'}')?;
-            serde_json::from_slice(&told[..=end]).ok()
+            let embedded = &program[at + mark.len()..];
+            let end = embedded.iter().take(EMBEDDED_MAX_BYTES).position(|byte| *byte == b'}')?;
+            serde_json::from_slice(&embedded[..=end]).ok()
         })
     }
 }
@@ -189,7 +189,7 @@ impl ProgramVersions {
 mod tests {
     use super::*;
 
-    fn told(json: &str) -> Vec<u8> {
+    fn program_with(json: &str) -> Vec<u8> {
         let mark: Vec<u8> = MARK_BACKWARDS.iter().rev().copied().collect();
         [b"\x7fELF..", &mark[..], b"not JSON", &mark, json.as_bytes(), b"\0more"].concat()
     }
@@ -198,7 +198,7 @@ mod tests {
     fn the_versions_of_a_program_are_found_in_its_binary() {
         let own = ProgramVersions::own("0.9.0");
         let json = serde_json::to_string(&own).unwrap();
-        assert_eq!(ProgramVersions::told_by(&told(&json)), Some(own));
+        assert_eq!(ProgramVersions::told_by(&program_with(&json)), Some(own));
         let [wire, state, meta] = [18, 10, 10].map(|newest| VersionRange::new(1, newest));
         let fixed =
             ProgramVersions { wire, state, meta, vocabulary: Vocabulary(8), ..ProgramVersions::own("0.9.0") };
@@ -206,7 +206,13 @@ mod tests {
             serde_json::to_string(&fixed).unwrap(),
             r#"{"release":"0.9.0","wire":[1,18],"state":[1,10],"log":[1,1],"meta":[1,10],"vocabulary":8}"#
         );
-        for silent in [&b""[..], b"#!/bin/sh\n", MARK_BACKWARDS, &told("{}"), &told("{\"release\":\"1\"")] {
+        for silent in [
+            &b""[..],
+            b"#!/bin/sh\n",
+            MARK_BACKWARDS,
+            &program_with("{}"),
+            &program_with("{\"release\":\"1\""),
+        ] {
             assert_eq!(ProgramVersions::told_by(silent), None);
         }
     }
@@ -247,8 +253,8 @@ mod tests {
         check(1, 1, 1, None);
         check(4, 1, 4, None);
         let (state, meta) = (STATE_FORMAT_NEWEST, u32::from(META_STATE_NEWEST));
-        let refusal = |what, found, newest| {
-            format!("the {what} on disk has format {found}, and 0.9.0 reads 1 to {newest}")
+        let refusal = |subject, found, newest| {
+            format!("the {subject} on disk has format {found}, and 0.9.0 reads 1 to {newest}")
         };
         check(state + 1, 1, 1, Some(&refusal("state", state + 1, state)));
         check(0, 1, 1, Some(&refusal("state", 0, state)));

@@ -577,8 +577,8 @@ mod tests {
         assert_eq!(hex(&out), want.replace(' ', ""), "{command:?}");
         let bytes = out.freeze();
         assert_eq!(decode_command(&bytes), Ok(command));
-        for cut in 0..bytes.len() {
-            assert!(decode_command(&bytes.slice(..cut)).is_err(), "cut at {cut} was accepted");
+        for length in 0..bytes.len() {
+            assert!(decode_command(&bytes.slice(..length)).is_err(), "cut at {length} was accepted");
         }
         let longer = Bytes::from([&bytes[..], b"x"].concat());
         assert_eq!(decode_command(&longer).map_err(|e| e.rule), Err("nothing may follow"));
@@ -590,8 +590,8 @@ mod tests {
         assert_eq!(hex(&out), want.replace(' ', ""), "{reply:?}");
         let bytes = out.freeze();
         assert_eq!(decode_reply(&bytes), Ok(reply));
-        for cut in 0..bytes.len() {
-            assert!(decode_reply(&bytes.slice(..cut)).is_err(), "cut at {cut} was accepted");
+        for length in 0..bytes.len() {
+            assert!(decode_reply(&bytes.slice(..length)).is_err(), "cut at {length} was accepted");
         }
     }
 

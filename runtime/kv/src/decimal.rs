@@ -44,7 +44,7 @@ pub fn sum(one: &[u8], other: &[u8]) -> Result<String, SumError> {
         (Some(one), Some(other)) => {
             one.checked_add(other).map_or(Err(SumError::Infinite), |sum| Ok(print(sum)))
         }
-        _ => Ok(trimmed(format!("{float_sum:.17}"))),
+        _ => Ok(trim_zeros(format!("{float_sum:.17}"))),
     }
 }
 
@@ -56,8 +56,8 @@ fn parse(text: &[u8]) -> Option<i128> {
         None => (text.as_str(), 0),
     };
     let unsigned = mantissa.strip_prefix(['-', '+']).unwrap_or(mantissa);
-    let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
-    let digits: i128 = format!("0{whole}{fraction}").parse().ok()?;
+    let (integer, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
+    let digits: i128 = format!("0{integer}{fraction}").parse().ok()?;
     let shift = exponent.checked_add(DIGITS as i32 - fraction.len() as i32)?;
     let scaled = if shift >= 0 {
         digits.checked_mul(10_i128.checked_pow(shift as u32)?)?
@@ -70,12 +70,12 @@ fn parse(text: &[u8]) -> Option<i128> {
 
 fn print(number: i128) -> String {
     let sign = if number < 0 { "-" } else { "" };
-    let (whole, fraction) = (number.unsigned_abs() / ONE as u128, number.unsigned_abs() % ONE as u128);
-    trimmed(format!("{sign}{whole}.{fraction:017}"))
+    let (integer, fraction) = (number.unsigned_abs() / ONE as u128, number.unsigned_abs() % ONE as u128);
+    trim_zeros(format!("{sign}{integer}.{fraction:017}"))
 }
 
 /// Removes trailing zeros and a trailing decimal point.
-fn trimmed(text: String) -> String {
+fn trim_zeros(text: String) -> String {
     let text = text.trim_end_matches('0').trim_end_matches('.');
     if text == "-0" { "0".to_owned() } else { text.to_owned() }
 }
@@ -140,7 +140,7 @@ mod tests {
         check("1", "0e2147483647", Ok("1"));
         check("1", "0.000000000000000000e-2147483648", Ok("1"));
         check("1e400", "1", Err(SumError::NotANumber));
-        check("1e300", "1", Ok(&trimmed(format!("{:.17}", 1e300_f64))));
+        check("1e300", "1", Ok(&trim_zeros(format!("{:.17}", 1e300_f64))));
     }
 
     #[test]

@@ -28,7 +28,7 @@ fn cell(degrees: f64, end: f64) -> u64 {
     ((degrees + end) / (2.0 * end) * CELLS) as u64
 }
 
-fn interleaved(column: u64, row: u64) -> u64 {
+fn interleave(column: u64, row: u64) -> u64 {
     (0..=BITS).map(|bit| ((column >> bit & 1) << 1 | row >> bit & 1) << (2 * bit)).sum()
 }
 
@@ -40,7 +40,7 @@ impl Point {
 
     /// Returns the score of the position's cell, which is at most 60 cm wide.
     pub fn score(self) -> f64 {
-        interleaved(cell(self.longitude, 180.0), cell(self.latitude, LATITUDE_MAX)) as f64
+        interleave(cell(self.longitude, 180.0), cell(self.latitude, LATITUDE_MAX)) as f64
     }
 
     /// Returns the centre of the cell with this score.
@@ -55,7 +55,7 @@ impl Point {
 
     /// Returns the standard geohash. Unlike scores, it covers latitudes up to the poles.
     pub fn hash(self) -> Vec<u8> {
-        let bits = interleaved(cell(self.longitude, 180.0), cell(self.latitude, 90.0));
+        let bits = interleave(cell(self.longitude, 180.0), cell(self.latitude, 90.0));
         let digits = (1..=10).map(|place| bits >> (2 * BITS - 5 * place) & 31).chain([0]);
         digits.map(|digit| b"0123456789bcdefghjkmnpqrstuvwxyz"[digit as usize]).collect()
     }
@@ -84,13 +84,13 @@ impl Point {
         let columns =
             (cell(self.longitude - east + 360.0, 180.0) - 1, cell(self.longitude + east + 360.0, 180.0) + 1);
         let shift = (rows.1 - rows.0).max(columns.1 - columns.0).ilog2().saturating_sub(1);
-        let turn = 1 << (BITS - shift);
+        let cells_per_row = 1 << (BITS - shift);
         let mut cells = BTreeSet::new();
-        for column in (columns.0 >> shift..=columns.1 >> shift).map(|column| column % turn) {
+        for column in (columns.0 >> shift..=columns.1 >> shift).map(|column| column % cells_per_row) {
             for row in rows.0 >> shift..=rows.1 >> shift {
                 cells.extend([
-                    interleaved(column, row),
-                    interleaved(if column == 0 { turn } else { column }, row),
+                    interleave(column, row),
+                    interleave(if column == 0 { cells_per_row } else { column }, row),
                 ]);
             }
         }

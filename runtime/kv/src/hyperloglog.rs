@@ -13,7 +13,7 @@ const RANK_BITS: usize = 64 - INDEX_BITS as usize;
 const HEADER: [u8; 16] = *b"HYLL\x01\0\0\0\0\0\0\0\0\0\0\x80";
 /// Redis's `hll-sparse-max-bytes`.
 const SPARSE_MAX_BYTES: usize = 3000;
-const NOT_ONE: &str = "WRONGTYPE Key is not a valid HyperLogLog string value.";
+const NOT_A_HYPERLOGLOG: &str = "WRONGTYPE Key is not a valid HyperLogLog string value.";
 const DAMAGED: &str = "INVALIDOBJ Corrupted HLL object detected";
 
 /// A HyperLogLog with one byte for each register. A register holds the longest run of zero bits seen in a
@@ -30,8 +30,10 @@ impl Default for HyperLogLog {
 impl HyperLogLog {
     /// Decodes the dense or the sparse form. The error is Redis's error message.
     pub fn decode(bytes: &[u8]) -> Result<HyperLogLog, &'static str> {
-        let (header, body) =
-            bytes.split_at_checked(HEADER.len()).filter(|_| bytes.starts_with(b"HYLL")).ok_or(NOT_ONE)?;
+        let (header, body) = bytes
+            .split_at_checked(HEADER.len())
+            .filter(|_| bytes.starts_with(b"HYLL"))
+            .ok_or(NOT_A_HYPERLOGLOG)?;
         let mut registers = Vec::with_capacity(REGISTERS);
         match header[4] {
             0 if body.len() == REGISTERS / 4 * 3 => {
@@ -51,7 +53,7 @@ impl HyperLogLog {
                     registers.resize(registers.len() + usize::from(u16::from_be_bytes(length)) + 1, value);
                 }
             }
-            _ => return Err(NOT_ONE),
+            _ => return Err(NOT_A_HYPERLOGLOG),
         }
         if registers.len() == REGISTERS { Ok(HyperLogLog(registers)) } else { Err(DAMAGED) }
     }

@@ -149,7 +149,7 @@ pub enum StoreMode {
 }
 
 impl StoreMode {
-    fn is_about_recache(self) -> bool {
+    fn affects_recache(self) -> bool {
         matches!(self, StoreMode::SetAs(_) | StoreMode::AddAs(_) | StoreMode::CasOrStale(_))
     }
 }
@@ -414,7 +414,7 @@ impl Write {
     /// Checks the sizes of the keys and the value. Only the tablet can check the result of an append.
     pub fn check_limits(&self, value_max_bytes: usize) -> Result<(), OverLimit> {
         self.key().map_or(Ok(()), Key::check_limit)?;
-        let room = match self {
+        let allowance = match self {
             Write::Operations(operations) => {
                 operations.check_limits()?;
                 OPERATIONS_ROOM_BYTES
@@ -426,7 +426,7 @@ impl Write {
             _ => 0,
         };
         let bytes = self.value_bytes();
-        if bytes > value_max_bytes + room && !self.is_large_restore(bytes, value_max_bytes) {
+        if bytes > value_max_bytes + allowance && !self.is_large_restore(bytes, value_max_bytes) {
             return Err(OverLimit::Value { bytes, limit_bytes: value_max_bytes });
         }
         Ok(())
@@ -508,7 +508,7 @@ impl Write {
             Write::Effects(effects) => effects.operations.feature().max(Feature::Scripts),
             Write::Operations(all) if all.feature() > Feature::Basic => all.feature(),
             Write::Invalidate { .. } | Write::Win { .. } => Feature::Recache,
-            Write::Store { mode, .. } if mode.is_about_recache() => Feature::Recache,
+            Write::Store { mode, .. } if mode.affects_recache() => Feature::Recache,
             write if write.namespace().tag().is_some() => Feature::Recache,
             _ => Feature::Basic,
         }

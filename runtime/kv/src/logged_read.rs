@@ -45,7 +45,8 @@ pub fn pack(reply: Reply) -> Value {
 /// Reverses [`pack`]. Returns `None` for any other reply, for example from a leader before wire version 11.
 pub fn unpack(reply: &Reply) -> Option<Reply> {
     let Reply::Value(Value::Array(parts)) = reply else { return None };
-    let number = |part: &Value| if let Value::Integer(it) = part { Some(it.cast_unsigned()) } else { None };
+    let number =
+        |part: &Value| if let Value::Integer(item) = part { Some(item.cast_unsigned()) } else { None };
     match &parts[..] {
         [] => Some(Reply::NotFound),
         [Value::Nil] => Some(Reply::WrongType),

@@ -79,9 +79,9 @@ pub fn parse_exact(text: &[u8]) -> Option<i64> {
 
 /// Applies memcached's `incr` or `decr`. Returns the new number and the padded value, or `None` if the value
 /// is not a number.
-pub fn increment(value: &[u8], by: u64, is_decrement: bool) -> Option<(u64, Vec<u8>)> {
+pub fn increment(value: &[u8], delta: u64, is_decrement: bool) -> Option<(u64, Vec<u8>)> {
     let old = parse(value)?;
-    let new = if is_decrement { old.saturating_sub(by) } else { old.wrapping_add(by) };
+    let new = if is_decrement { old.saturating_sub(delta) } else { old.wrapping_add(delta) };
     let mut bytes = Vec::with_capacity(value.len().max(DIGITS_MAX));
     let (digits, start) = decimal(new);
     bytes.extend_from_slice(&digits[start..]);
@@ -143,11 +143,11 @@ pub fn decimal(mut number: u64) -> ([u8; DIGITS_MAX], usize) {
 mod tests {
     use super::*;
 
-    fn check(value: &str, by: u64, is_decrement: bool, want: Option<(u64, &str)>) {
-        let got = increment(value.as_bytes(), by, is_decrement);
-        let got = got.map(|(number, bytes)| (number, String::from_utf8(bytes).unwrap()));
+    fn check(value: &str, delta: u64, is_decrement: bool, want: Option<(u64, &str)>) {
+        let actual = increment(value.as_bytes(), delta, is_decrement);
+        let actual = actual.map(|(number, bytes)| (number, String::from_utf8(bytes).unwrap()));
         let want = want.map(|(number, bytes)| (number, bytes.to_owned()));
-        assert_eq!(got, want, "{value:?} by {by}, decrement {is_decrement}");
+        assert_eq!(actual, want, "{value:?} by {delta}, decrement {is_decrement}");
     }
 
     #[test]
@@ -179,9 +179,9 @@ mod tests {
     #[test]
     fn redis_counters_are_signed_and_refuse_overflow() {
         let check = |value: &str, by: i64, want: Result<&str, CounterError>| {
-            let got = count(value.as_bytes(), Delta::Signed { by });
+            let actual = count(value.as_bytes(), Delta::Signed { by });
             let want = want.map(|text| CounterUpdate { number: text.into(), value: text.into() });
-            assert_eq!(got, want, "{value:?} by {by}");
+            assert_eq!(actual, want, "{value:?} by {by}");
         };
         check("5", -7, Ok("-2"));
         check("100", -91, Ok("9"));

@@ -75,12 +75,12 @@ pub fn parse(text: &str) -> Result<BTreeMap<Namespace, Quota>, String> {
         let bytes_max = bytes_of(size)
             .filter(|bytes| *bytes >= BYTES_MIN)
             .ok_or_else(|| format!("the size of a quota is 1MB or more, as in 500MB or 2GiB, not {size}"))?;
-        let is_meant = |known: &Policy| {
+        let is_match = |known: &Policy| {
             [&known.to_string(), known.in_redis()].iter().any(|word| word.eq_ignore_ascii_case(policy))
         };
         let policy = [Policy::Lru, Policy::Ttl, Policy::Refuse]
             .into_iter()
-            .find(is_meant)
+            .find(is_match)
             .ok_or_else(|| format!("the policy of a quota is lru, ttl or refuse, not {policy}"))?;
         if all.insert(namespace, Quota { bytes_max, policy }).is_some() {
             return Err(format!("{name} has two quotas"));
@@ -137,7 +137,7 @@ mod tests {
     #[test]
     fn quotas_are_parsed_or_refused_with_the_cause() {
         let read = |text| {
-            parse(text).map(|all| all.values().map(|it| (it.bytes_max, it.policy)).collect::<Vec<_>>())
+            parse(text).map(|all| all.values().map(|item| (item.bytes_max, item.policy)).collect::<Vec<_>>())
         };
         for text in ["a:1.5GiB:lru,{b}:2MB:refuse", " {b} = 2000000 : NoEviction; a:1536 mib:LRU, "] {
             assert_eq!(read(text), Ok(vec![(3 << 29, Policy::Lru), (2_000_000, Policy::Refuse)]), "{text}");

@@ -21,18 +21,18 @@ pub struct BadBytes {
 pub struct Reader<'a> {
     bytes: &'a Bytes,
     at: usize,
-    what: &'static str,
+    subject: &'static str,
 }
 
 impl<'a> Reader<'a> {
-    /// Creates a reader. `what` names the structure in error messages.
-    pub fn new(bytes: &'a Bytes, what: &'static str) -> Reader<'a> {
-        Reader { bytes, at: 0, what }
+    /// Creates a reader. `subject` names the structure in error messages.
+    pub fn new(bytes: &'a Bytes, subject: &'static str) -> Reader<'a> {
+        Reader { bytes, at: 0, subject }
     }
 
     /// Returns an error at the current position.
     pub fn bad(&self, rule: &'static str) -> BadBytes {
-        BadBytes { what: self.what, at: self.at, rule }
+        BadBytes { what: self.subject, at: self.at, rule }
     }
 
     /// Returns the number of unread bytes.

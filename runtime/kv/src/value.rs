@@ -195,8 +195,8 @@ impl Value {
     }
 
     /// Returns an error with this message.
-    pub fn error(words: impl Into<String>) -> Value {
-        Value::Error(words.into().into())
+    pub fn error(message: impl Into<String>) -> Value {
+        Value::Error(message.into().into())
     }
 
     /// Returns the message of an error, or `None` for any other value.
@@ -370,8 +370,8 @@ mod tests {
         let bytes = out.freeze();
         assert_eq!(Value::decode(&mut Reader::new(&bytes, "value")), Ok(value.clone()));
         assert_eq!(value.detached(), value);
-        for cut in 0..bytes.len() {
-            assert!(Value::decode(&mut Reader::new(&bytes.slice(..cut), "value")).is_err(), "{cut}");
+        for length in 0..bytes.len() {
+            assert!(Value::decode(&mut Reader::new(&bytes.slice(..length), "value")).is_err(), "{length}");
         }
         let deep = Bytes::from([tag::ARRAY, 0, 0, 0, 1].repeat(10_000));
         assert!(Value::decode(&mut Reader::new(&deep, "value")).is_err());

@@ -27,7 +27,7 @@ impl WrittenKeys {
         }
     }
 
-    pub async fn remove(&self, target: &str, protocol: Protocol, patience: Duration) -> io::Result<()> {
+    pub async fn remove(&self, target: &str, protocol: Protocol, timeout: Duration) -> io::Result<()> {
         let mut stream = BufReader::new(TcpStream::connect(target).await?);
         let verb = if protocol == Protocol::Memcache { "delete" } else { "DEL" };
         let (mut requests, mut count) = (Vec::new(), 0);
@@ -43,7 +43,7 @@ impl WrittenKeys {
             stream.write_all(&std::mem::take(&mut requests)).await?;
             for _ in 0..std::mem::take(&mut count) {
                 let mut reply = String::new();
-                tokio::time::timeout(patience, stream.read_line(&mut reply)).await??;
+                tokio::time::timeout(timeout, stream.read_line(&mut reply)).await??;
                 if !["DELETED", "NOT_FOUND", ":1", ":0"].contains(&reply.trim_end()) {
                     return Err(io::Error::other(format!("unexpected reply '{}'", reply.trim_end())));
                 }

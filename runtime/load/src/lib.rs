@@ -110,7 +110,7 @@ struct ReplyGaps {
 }
 
 impl ReplyGaps {
-    fn answered(&self, now_us: u64) {
+    fn record_reply(&self, now_us: u64) {
         let before = self.last_us.fetch_max(now_us, Ordering::Relaxed);
         self.longest_us.fetch_max(now_us.saturating_sub(before), Ordering::Relaxed);
     }
@@ -129,12 +129,12 @@ async fn run_clients(load: &Load) -> std::io::Result<LoadResult> {
     let written = Arc::new(WrittenKeys::below(if load.removes { load.keys } else { 0 }));
     let values = if load.has_random_values { Values::random } else { Values::repeated };
     let values = Arc::new(values(load.value_bytes));
-    let begun = Instant::now();
+    let started = Instant::now();
     let silence = Arc::new(ReplyGaps::default());
     let clients: Vec<_> = (0..load.clients)
         .map(|n| {
             let keys = Keys::new(load, n, written.clone(), values.clone());
-            tokio::spawn(client(load.clone(), keys, begun, silence.clone()))
+            tokio::spawn(client(load.clone(), keys, started, silence.clone()))
         })
         .collect();
     let mut sum = Tally::default();
@@ -145,7 +145,7 @@ async fn run_clients(load: &Load) -> std::io::Result<LoadResult> {
         sum.misses += tally.misses;
         sum.first_error = sum.first_error.or(tally.first_error);
     }
-    let seconds = begun.elapsed().as_secs_f64();
+    let seconds = started.elapsed().as_secs_f64();
     if load.removes
         && let Err(error) = written.remove(&load.target, load.protocol, ANSWER_LIMIT).await
     {
@@ -168,11 +168,11 @@ async fn run_clients(load: &Load) -> std::io::Result<LoadResult> {
     Ok(LoadResult { figures, first_error: sum.first_error })
 }
 
-async fn client(load: Load, mut keys: Keys, begun: Instant, silence: Arc<ReplyGaps>) -> Tally {
+async fn client(load: Load, mut keys: Keys, started: Instant, silence: Arc<ReplyGaps>) -> Tally {
     let mut tally = Tally::default();
 
-    while keys.are_left(begun) {
-        if let Err(error) = connection(&load, begun, &mut keys, &mut tally, &silence).await {
+    while keys.are_left(started) {
+        if let Err(error) = connection(&load, started, &mut keys, &mut tally, &silence).await {
             tally.errors += 1;
             tally.first_error.get_or_insert_with(|| error.to_string());
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -183,7 +183,7 @@ async fn client(load: Load, mut keys: Keys, begun: Instant, silence: Arc<ReplyGa
 
 async fn connection(
     load: &Load,
-    begun: Instant,
+    started: Instant,
     keys: &mut Keys,
     tally: &mut Tally,
     silence: &ReplyGaps,
@@ -191,10 +191,10 @@ async fn connection(
     let mut stream = TcpStream::connect(&load.target).await?;
     stream.set_nodelay(true)?;
     let (mut out, mut input) = (Vec::new(), Vec::with_capacity(64 * 1024));
-    while keys.are_left(begun) {
+    while keys.are_left(started) {
         out.clear();
         let mut open = 0;
-        while open < load.pipeline && keys.are_left(begun) {
+        while open < load.pipeline && keys.are_left(started) {
             keys.write_request(load, &mut out);
             open += 1;
         }
@@ -208,7 +208,7 @@ async fn connection(
             let answered = take_answers(load, &mut input, &mut open, tally);
             if answered > 0 {
                 tally.latencies.add(sent.elapsed().as_micros() as u64, answered);
-                silence.answered(begun.elapsed().as_micros() as u64);
+                silence.record_reply(started.elapsed().as_micros() as u64);
             }
         }
     }
@@ -240,10 +240,10 @@ impl Keys {
         }
     }
 
-    fn are_left(&self, begun: Instant) -> bool {
+    fn are_left(&self, started: Instant) -> bool {
         match self.fill {
             Some(_) => self.next_fill.is_some(),
-            None => begun.elapsed() < self.duration,
+            None => started.elapsed() < self.duration,
         }
     }
 
@@ -281,7 +281,7 @@ impl Keys {
 fn take_answers(load: &Load, input: &mut Vec<u8>, open: &mut u32, tally: &mut Tally) -> u64 {
     let (mut used, mut answered) = (0, 0);
     while let Some(answer) = next_answer(load.protocol, &input[used..]) {
-        let asked = if answer.is_read { u64::from(load.keys_per_read) } else { 1 };
+        let requested = if answer.is_read { u64::from(load.keys_per_read) } else { 1 };
         match answer.seen {
             ReplyStatus::Error => {
                 tally.errors += 1;
@@ -289,8 +289,8 @@ fn take_answers(load: &Load, input: &mut Vec<u8>, open: &mut u32, tally: &mut Ta
                 tally.first_error.get_or_insert(text);
             }
             ReplyStatus::Answered => {
-                tally.misses += if answer.is_read { asked.saturating_sub(answer.values) } else { 0 };
-                answered += asked;
+                tally.misses += if answer.is_read { requested.saturating_sub(answer.values) } else { 0 };
+                answered += requested;
             }
         }
         used += answer.length;

@@ -41,8 +41,8 @@ pub fn main(load: Result<Load, serde_json::Error>) -> ExitCode {
             println!("{line}");
             ExitCode::SUCCESS
         }
-        Err(why) => {
-            eprintln!("{why}");
+        Err(reason) => {
+            eprintln!("{reason}");
             ExitCode::FAILURE
         }
     }
@@ -72,13 +72,13 @@ mod tests {
             is_fill: false,
             duration: Duration::from_millis(1500),
         };
-        let words = |words: &[&str]| -> Vec<OsString> { words.iter().map(OsString::from).collect() };
+        let args = |args: &[&str]| -> Vec<OsString> { args.iter().map(OsString::from).collect() };
         let text = serde_json::to_string(&load).unwrap();
-        let read = asked(&words(&[WORD, &text])).expect("asked for").expect("as it was written");
+        let read = asked(&args(&[WORD, &text])).expect("asked for").expect("as it was written");
         assert_eq!(read, load);
-        assert!(asked(&words(&[WORD, "{"])).is_some_and(|load| load.is_err()));
+        assert!(asked(&args(&[WORD, "{"])).is_some_and(|load| load.is_err()));
         for other in [&["run", "--dir"][..], &[WORD], &[]] {
-            assert!(asked(&words(other)).is_none(), "{other:?}");
+            assert!(asked(&args(other)).is_none(), "{other:?}");
         }
     }
 }

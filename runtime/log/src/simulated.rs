@@ -88,8 +88,8 @@ impl SharedLog {
 
     pub fn synced_end(&self) -> LogEnd {
         let disk = self.open.disk.lock();
-        let untold = if is_active(Mutant::LogEndToldUnsynced) { disk.log.written.len() as u64 } else { 0 };
-        LogEnd(disk.log.synced_count + untold)
+        let unsynced = if is_active(Mutant::LogEndToldUnsynced) { disk.log.written.len() as u64 } else { 0 };
+        LogEnd(disk.log.synced_count + unsynced)
     }
 
     pub fn trouble(&self) -> Option<String> {
@@ -205,9 +205,10 @@ impl GroupLog {
         };
         match accepted {
             Ok(()) => self.open.enqueue(self.group, records, done),
-            Err(why) => {
-                done(Err(io::Error::new(io::ErrorKind::InvalidInput, format!("group {}: {why}", self.group))))
-            }
+            Err(reason) => done(Err(io::Error::new(
+                io::ErrorKind::InvalidInput,
+                format!("group {}: {reason}", self.group),
+            ))),
         }
     }
 

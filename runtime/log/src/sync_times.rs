@@ -34,20 +34,20 @@ pub struct SyncStats {
 /// A guard that times one sync. The sync counts as finished when the guard is dropped.
 pub struct SyncGuard<'a> {
     times: &'a SyncTimes,
-    began: Instant,
+    started: Instant,
 }
 
 impl SyncTimes {
     pub fn begin(&self) -> SyncGuard<'_> {
-        let began = Instant::now();
-        self.0.lock().running.push(began);
-        SyncGuard { times: self, began }
+        let started = Instant::now();
+        self.0.lock().running.push(started);
+        SyncGuard { times: self, started }
     }
 
     pub fn took(&self) -> SyncStats {
         let now = Instant::now();
         let times = self.0.lock();
-        let running = times.running.iter().min().map(|began| now.saturating_duration_since(*began));
+        let running = times.running.iter().min().map(|started| now.saturating_duration_since(*started));
         let usual = times.recent.usual_us(now).map(Duration::from_micros);
         let most = times.recent.most_us(now).map(Duration::from_micros).max(running);
         SyncStats { usual, most, running }
@@ -64,10 +64,10 @@ impl Drop for SyncGuard<'_> {
     fn drop(&mut self) {
         let now = Instant::now();
         let mut times = self.times.0.lock();
-        if let Some(place) = times.running.iter().position(|began| *began == self.began) {
+        if let Some(place) = times.running.iter().position(|started| *started == self.started) {
             times.running.swap_remove(place);
         }
-        times.recent.note(now, now.saturating_duration_since(self.began));
+        times.recent.note(now, now.saturating_duration_since(self.started));
         times.last_end = Some(now);
     }
 }

@@ -11,7 +11,7 @@ use dkc_kv::{Record, Reply, fingerprint};
 use crate::{Meta, Verb};
 
 /// The number of buckets, which take 128 KiB in total.
-const PLACES: usize = 16 * 1024;
+const BUCKETS: usize = 16 * 1024;
 /// The number of low bits of a bucket that hold the access time, in milliseconds since the Unix epoch. The
 /// high bits identify the key.
 const TIME_BITS: u32 = 44;
@@ -34,7 +34,7 @@ pub struct AccessTable(Box<[AtomicU64]>);
 
 impl Default for AccessTable {
     fn default() -> AccessTable {
-        AccessTable((0..PLACES).map(|_| AtomicU64::new(0)).collect())
+        AccessTable((0..BUCKETS).map(|_| AtomicU64::new(0)).collect())
     }
 }
 
@@ -54,12 +54,12 @@ impl AccessTable {
     /// [`crate::write_meta`] needs.
     pub fn note_meta(&self, meta: &Meta, key: &[u8], reply: &Reply, now_ms: u64) -> Usage {
         let usage = match reply {
-            Reply::Record(record) => self.of(key, record, now_ms),
+            Reply::Record(record) => self.usage_of(key, record, now_ms),
             _ => Usage::default(),
         };
         match (meta.verb, reply) {
             (Verb::Debug, _) => {}
-            (Verb::Get, _) if meta.is_unnoted => {}
+            (Verb::Get, _) if meta.skips_access_time => {}
             // An increment or an invalidation changes the record, but does not count as an access.
             (Verb::Arithmetic, Reply::Record(_)) | (Verb::Delete, Reply::Stored { .. }) => {
                 self.place(key).keep(now_ms);
@@ -69,7 +69,7 @@ impl AccessTable {
         usage
     }
 
-    fn of(&self, key: &[u8], record: &Record, now_ms: u64) -> Usage {
+    fn usage_of(&self, key: &[u8], record: &Record, now_ms: u64) -> Usage {
         let used_ms = self.place(key).last();
         let is_fetched = used_ms.is_some_and(|ms| ms + CLOCKS_DIFFER_MAX_MS >= record.modified_at_ms);
         let since_ms = record.modified_at_ms.max(used_ms.unwrap_or(0));
@@ -78,7 +78,7 @@ impl AccessTable {
 
     fn place(&self, key: &[u8]) -> AccessBucket<'_> {
         let fingerprint = fingerprint("", key);
-        AccessBucket { value: &self.0[fingerprint as usize % PLACES], key: fingerprint & !TIME }
+        AccessBucket { value: &self.0[fingerprint as usize % BUCKETS], key: fingerprint & !TIME }
     }
 }
 
@@ -122,7 +122,7 @@ mod tests {
 
     use super::*;
 
-    const BEGAN_MS: u64 = 1_800_000_000_000;
+    const START_MS: u64 = 1_800_000_000_000;
 
     fn modified_at(modified_at_ms: u64) -> Record {
         let value = Bytes::from_static(b"5");
@@ -138,22 +138,22 @@ mod tests {
 
     #[test]
     fn a_value_replaced_elsewhere_counts_as_unused() {
-        let (uses, old) = (AccessTable::default(), modified_at(BEGAN_MS));
-        assert_eq!(uses.of(b"a", &old, BEGAN_MS + 7_000), Usage { is_fetched: false, idle_s: 7 });
-        uses.note(b"a", &Reply::Record(old.clone()), BEGAN_MS + 7_000);
-        assert_eq!(uses.of(b"a", &old, BEGAN_MS + 9_900), Usage { is_fetched: true, idle_s: 2 });
-        assert_eq!(uses.of(b"b", &old, BEGAN_MS + 9_900), Usage { is_fetched: false, idle_s: 9 });
-        let new = modified_at(BEGAN_MS + 8_500);
-        assert_eq!(uses.of(b"a", &new, BEGAN_MS + 9_900), Usage { is_fetched: false, idle_s: 1 });
+        let (uses, old) = (AccessTable::default(), modified_at(START_MS));
+        assert_eq!(uses.usage_of(b"a", &old, START_MS + 7_000), Usage { is_fetched: false, idle_s: 7 });
+        uses.note(b"a", &Reply::Record(old.clone()), START_MS + 7_000);
+        assert_eq!(uses.usage_of(b"a", &old, START_MS + 9_900), Usage { is_fetched: true, idle_s: 2 });
+        assert_eq!(uses.usage_of(b"b", &old, START_MS + 9_900), Usage { is_fetched: false, idle_s: 9 });
+        let new = modified_at(START_MS + 8_500);
+        assert_eq!(uses.usage_of(b"a", &new, START_MS + 9_900), Usage { is_fetched: false, idle_s: 1 });
     }
 
     #[test]
     fn a_key_evicted_by_a_collision_counts_as_unused() {
-        let (uses, record) = (AccessTable::default(), modified_at(BEGAN_MS));
-        let keys: Vec<String> = (0..4 * PLACES).map(|number| format!("k{number}")).collect();
-        keys.iter().for_each(|key| uses.note(key.as_bytes(), &Reply::Touched, BEGAN_MS));
-        let is_known = |key: &&String| uses.of(key.as_bytes(), &record, BEGAN_MS).is_fetched;
+        let (uses, record) = (AccessTable::default(), modified_at(START_MS));
+        let keys: Vec<String> = (0..4 * BUCKETS).map(|number| format!("k{number}")).collect();
+        keys.iter().for_each(|key| uses.note(key.as_bytes(), &Reply::Touched, START_MS));
+        let is_known = |key: &&String| uses.usage_of(key.as_bytes(), &record, START_MS).is_fetched;
         let known = keys.iter().filter(is_known).count();
-        assert!((PLACES / 2..=PLACES).contains(&known), "{known}");
+        assert!((BUCKETS / 2..=BUCKETS).contains(&known), "{known}");
     }
 }

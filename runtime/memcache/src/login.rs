@@ -104,7 +104,7 @@ mod tests {
     /// Checks the results for these bytes in pieces of several sizes. A login is shown as `USER/PASSWORD`.
     fn check(sent: &str, want: &[&str]) {
         for piece_bytes in [1, 7, sent.len().max(1)] {
-            let (mut parser, mut buffer, mut got) = (LoginParser::default(), BytesMut::new(), Vec::new());
+            let (mut parser, mut buffer, mut actual) = (LoginParser::default(), BytesMut::new(), Vec::new());
             for piece in sent.as_bytes().chunks(piece_bytes) {
                 buffer.extend_from_slice(piece);
                 loop {
@@ -114,17 +114,17 @@ mod tests {
                             assert!((1..=LOGIN_MAX_BYTES + 2).contains(&bytes_min), "{bytes_min}");
                             break;
                         }
-                        Login::Close if got.last().is_some_and(|last| last == "close") => break,
-                        Login::Close => got.push("close".into()),
-                        Login::Refused(answer) => got.push(text(answer).replace("CLIENT_ERROR ", "")),
+                        Login::Close if actual.last().is_some_and(|last| last == "close") => break,
+                        Login::Close => actual.push("close".into()),
+                        Login::Refused(answer) => actual.push(text(answer).replace("CLIENT_ERROR ", "")),
                         Login::Shown { user, password } => {
-                            got.push(format!("{}/{}", text(&user), text(&password)));
+                            actual.push(format!("{}/{}", text(&user), text(&password)));
                         }
                     }
                 }
             }
-            let got: Vec<&str> = got.iter().map(|line| line.trim_end()).collect();
-            assert_eq!(got, want, "{:?} in pieces of {piece_bytes}", &sent[..sent.len().min(80)]);
+            let actual: Vec<&str> = actual.iter().map(|line| line.trim_end()).collect();
+            assert_eq!(actual, want, "{:?} in pieces of {piece_bytes}", &sent[..sent.len().min(80)]);
         }
     }
 

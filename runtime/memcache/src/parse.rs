@@ -53,7 +53,7 @@ pub struct Parser {
 /// The reason why a line is not a valid request.
 enum RequestLineError {
     /// The error to send. `noreply` suppresses it, unless it is the plain `ERROR`.
-    With(&'static [u8]),
+    Reply(&'static [u8]),
     /// The first word is unknown.
     Unknown,
 }
@@ -87,8 +87,8 @@ impl Parser {
         }
         if self.is_new && !buffer.is_empty() {
             self.is_new = false;
-            if let Some(foreign) = ForeignProtocol::of_first_byte(buffer[0]) {
-                return self.close(buffer, MemcacheParseOutcome::Foreign(foreign));
+            if let Some(protocol) = ForeignProtocol::of_first_byte(buffer[0]) {
+                return self.close(buffer, MemcacheParseOutcome::Foreign(protocol));
             }
         }
         loop {
@@ -97,7 +97,7 @@ impl Parser {
             }
             let Some(length) = memchr(b'\n', &buffer[self.searched_bytes..]) else {
                 self.searched_bytes = buffer.len();
-                return unfinished(buffer);
+                return incomplete_line(buffer);
             };
             let end = self.searched_bytes + length + 1;
             if let Some(parsed) = self.line(buffer, end) {
@@ -117,16 +117,16 @@ impl Parser {
             None => meta_value_bytes(buffer, &line)?,
         };
         self.searched_bytes = 0;
-        Some(match self.unstored(buffer, &line, mode, value_bytes, OUT_OF_MEMORY) {
+        Some(match self.refuse_store(buffer, &line, mode, value_bytes, OUT_OF_MEMORY) {
             Ok(parsed) => parsed,
-            Err(RequestLineError::With(answer)) if !line.noreply => MemcacheParseOutcome::Answer(answer),
+            Err(RequestLineError::Reply(answer)) if !line.noreply => MemcacheParseOutcome::Answer(answer),
             Err(_) => MemcacheParseOutcome::Answer(b""),
         })
     }
 
     /// Consumes the line of a refused store, and discards its value as it arrives. `mode` is `None` for `ms`.
     /// `set` and every mode of `ms` delete the old value, but the other storage commands do not.
-    fn unstored(
+    fn refuse_store(
         &mut self,
         buffer: &mut BytesMut,
         line: &Line,
@@ -138,9 +138,9 @@ impl Parser {
         self.swallow_bytes = value_bytes + 2;
         let key = match mode {
             Some(StoreMode::Set) => self.key(taken.slice(line.words[1].clone()))?,
-            Some(_) => return Err(RequestLineError::With(why)),
+            Some(_) => return Err(RequestLineError::Reply(why)),
             None => {
-                meta_line(&taken, line, Verb::Set).set(&self.namespace).map_err(RequestLineError::With)?.key
+                meta_line(&taken, line, Verb::Set).set(&self.namespace).map_err(RequestLineError::Reply)?.key
             }
         };
         Ok(request(RequestKind::Unstored { key, why }, line.noreply))
@@ -173,9 +173,9 @@ impl Parser {
         match parsed {
             Ok(MemcacheParseOutcome::Answer(OK)) if noreply => None,
             // memcached checks the number of words before `noreply`, so a plain `ERROR` is always sent.
-            Err(RequestLineError::With(answer)) if noreply && answer != ERROR => None,
+            Err(RequestLineError::Reply(answer)) if noreply && answer != ERROR => None,
             Ok(parsed) => Some(parsed),
-            Err(RequestLineError::With(answer)) => Some(MemcacheParseOutcome::Answer(answer)),
+            Err(RequestLineError::Reply(answer)) => Some(MemcacheParseOutcome::Answer(answer)),
             Err(RequestLineError::Unknown) => Some(MemcacheParseOutcome::Answer(ERROR)),
         }
     }
@@ -222,11 +222,11 @@ impl Parser {
                 return Err(refused);
             }
         };
-        let whole = head.value_bytes + 2;
+        let total_bytes = head.value_bytes + 2;
         if head.value_bytes > self.value_max_bytes {
-            return self.unstored(buffer, line, Some(mode), head.value_bytes, TOO_LARGE);
+            return self.refuse_store(buffer, line, Some(mode), head.value_bytes, TOO_LARGE);
         }
-        let total = line.end + whole;
+        let total = line.end + total_bytes;
         if buffer.len() < total {
             // The next call then finds the newline without searching the line again.
             self.searched_bytes = line.end - 1;
@@ -235,7 +235,7 @@ impl Parser {
         let taken = buffer.split_to(total).freeze();
         let value_end = line.end + head.value_bytes;
         if &taken[value_end..] != b"\r\n" {
-            return Err(RequestLineError::With(BAD_CHUNK));
+            return Err(RequestLineError::Reply(BAD_CHUNK));
         }
         let key = self.key(taken.slice(line.words[1].clone()))?;
         let StoreHead { mode, flags, expiry, .. } = head;
@@ -252,14 +252,14 @@ impl Parser {
             let answer = if line.count < 2 { ERROR } else { BAD_FORMAT };
             buffer.advance(line.end);
             return if line.count < 3 {
-                Err(RequestLineError::With(answer))
+                Err(RequestLineError::Reply(answer))
             } else {
                 // The end of the data block is unknown, so the connection cannot continue.
                 Ok(self.close(buffer, MemcacheParseOutcome::Answer(answer)))
             };
         };
         if value_bytes > self.value_max_bytes {
-            return self.unstored(buffer, line, None, value_bytes, TOO_LARGE);
+            return self.refuse_store(buffer, line, None, value_bytes, TOO_LARGE);
         }
         let total = line.end + value_bytes + 2;
         if buffer.len() < total {
@@ -267,9 +267,10 @@ impl Parser {
             return Ok(MemcacheParseOutcome::NeedMore { bytes_min: total - buffer.len() });
         }
         let taken = buffer.split_to(total).freeze();
-        let head = meta_line(&taken, line, Verb::Set).set(&self.namespace).map_err(RequestLineError::With)?;
+        let head =
+            meta_line(&taken, line, Verb::Set).set(&self.namespace).map_err(RequestLineError::Reply)?;
         if &taken[total - 2..] != b"\r\n" {
-            return Err(RequestLineError::With(BAD_CHUNK));
+            return Err(RequestLineError::Reply(BAD_CHUNK));
         }
         let SetHead { key, mode, flags, expiry, meta } = head;
         let value = taken.slice(line.end..total - 2);
@@ -295,18 +296,18 @@ impl Parser {
         with_version: bool,
     ) -> Result<MemcacheParseOutcome, RequestLineError> {
         let taken = get_line(buffer, line)?;
-        let expiry = expiry(&taken[line.words[1].clone()]).ok_or(RequestLineError::With(BAD_EXPTIME))?;
+        let expiry = expiry(&taken[line.words[1].clone()]).ok_or(RequestLineError::Reply(BAD_EXPTIME))?;
         let keys = self.keys(taken.slice(line.words[1].end..line.text_end))?;
         Ok(request(RequestKind::GetAndTouch { keys, expiry, with_version }, false))
     }
 
     fn keys(&self, words: Bytes) -> Result<Keys, RequestLineError> {
-        Keys::new(&self.namespace, words).ok_or(RequestLineError::With(BAD_FORMAT))
+        Keys::new(&self.namespace, words).ok_or(RequestLineError::Reply(BAD_FORMAT))
     }
 
     fn key(&self, bytes: Bytes) -> Result<Key, RequestLineError> {
         if bytes.len() > KEY_MAX_BYTES {
-            return Err(RequestLineError::With(BAD_FORMAT));
+            return Err(RequestLineError::Reply(BAD_FORMAT));
         }
         Ok(Key { namespace: self.namespace.clone(), bytes })
     }
@@ -326,27 +327,27 @@ impl Parser {
                     _ => is_zero && line.noreply,
                 };
                 if !is_right {
-                    return Err(RequestLineError::With(BAD_DELETE));
+                    return Err(RequestLineError::Reply(BAD_DELETE));
                 }
                 Ok(line.write(Write::Delete { key, version: None }))
             }
             command @ (b"incr" | b"decr") => {
                 line.expect(3..=4)?;
                 let key = key()?;
-                let by = number::parse(word(2)).ok_or(RequestLineError::With(BAD_DELTA))?;
+                let by = number::parse(word(2)).ok_or(RequestLineError::Reply(BAD_DELTA))?;
                 Ok(line.write(Write::Increment { key, by, is_decrement: command == b"decr" }))
             }
             b"touch" => {
                 line.expect(3..=4)?;
                 let key = key()?;
-                let expiry = expiry(word(2)).ok_or(RequestLineError::With(BAD_EXPTIME))?;
+                let expiry = expiry(word(2)).ok_or(RequestLineError::Reply(BAD_EXPTIME))?;
                 Ok(line.write(Write::Touch { key, expiry }))
             }
             b"flush_all" => {
                 line.expect(1..=3)?;
                 let has_delay = line.count > if line.noreply { 2 } else { 1 };
                 let seconds = if has_delay { number::parse_signed(word(1)) } else { Some(0) };
-                let seconds = seconds.ok_or(RequestLineError::With(BAD_EXPTIME))?;
+                let seconds = seconds.ok_or(RequestLineError::Reply(BAD_EXPTIME))?;
                 let when = match expiry_of(seconds) {
                     Expiry::Never => Expiry::After(0),
                     when => when,
@@ -359,19 +360,23 @@ impl Parser {
                 if is_level {
                     Ok(MemcacheParseOutcome::Answer(OK))
                 } else {
-                    Err(RequestLineError::With(BAD_FORMAT))
+                    Err(RequestLineError::Reply(BAD_FORMAT))
                 }
             }
             b"stats" => Ok(admin::stats(taken, line)),
             b"version" => Ok(request(RequestKind::Version, false)),
             b"mn" => Ok(MemcacheParseOutcome::Answer(b"MN\r\n")),
             command @ (b"mg" | b"md" | b"ma" | b"me") => {
-                let verb = Verb::of(command).ok_or(RequestLineError::Unknown)?;
+                let verb = Verb::parse(command).ok_or(RequestLineError::Unknown)?;
                 if line.count < 2 {
-                    return Err(RequestLineError::With(if verb == Verb::Debug { BAD_FORMAT } else { ERROR }));
+                    return Err(RequestLineError::Reply(if verb == Verb::Debug {
+                        BAD_FORMAT
+                    } else {
+                        ERROR
+                    }));
                 }
                 let read = meta_line(taken, line, verb).command(&self.namespace);
-                let (command, meta) = read.map_err(RequestLineError::With)?;
+                let (command, meta) = read.map_err(RequestLineError::Reply)?;
                 Ok(request(RequestKind::Meta { command, meta }, false))
             }
             b"quit" => Ok(MemcacheParseOutcome::Close),
@@ -383,7 +388,7 @@ impl Parser {
     /// block.
     fn unknown(&mut self, buffer: &mut BytesMut, taken: &[u8], line: &Line) -> MemcacheParseOutcome {
         match ForeignProtocol::of_line(taken, line) {
-            Some(foreign) => self.close(buffer, MemcacheParseOutcome::Foreign(foreign)),
+            Some(protocol) => self.close(buffer, MemcacheParseOutcome::Foreign(protocol)),
             None if announces_data(taken, line) => self.close(buffer, MemcacheParseOutcome::Answer(ERROR)),
             None => MemcacheParseOutcome::Answer(ERROR),
         }
@@ -392,7 +397,7 @@ impl Parser {
 
 impl Line {
     fn expect(&self, counts: RangeInclusive<usize>) -> Result<(), RequestLineError> {
-        if counts.contains(&self.count) { Ok(()) } else { Err(RequestLineError::With(ERROR)) }
+        if counts.contains(&self.count) { Ok(()) } else { Err(RequestLineError::Reply(ERROR)) }
     }
 
     fn write(&self, write: Write) -> MemcacheParseOutcome {
@@ -430,7 +435,7 @@ fn meta_line(taken: &Bytes, line: &Line, verb: Verb) -> MetaLine {
 /// Consumes the line of a get, which must have at least one word after the command.
 fn get_line(buffer: &mut BytesMut, line: &Line) -> Result<Bytes, RequestLineError> {
     let taken = buffer.split_to(line.end).freeze();
-    if line.count < 2 { Err(RequestLineError::With(ERROR)) } else { Ok(taken) }
+    if line.count < 2 { Err(RequestLineError::Reply(ERROR)) } else { Ok(taken) }
 }
 
 /// Returns whether an unknown line looks like `set` or `ms`. The data block that follows such a line would be
@@ -443,7 +448,7 @@ fn announces_data(taken: &[u8], line: &Line) -> bool {
 }
 
 /// Handles an unfinished line. It asks for more input, or closes the connection if the line is too long.
-fn unfinished(buffer: &BytesMut) -> MemcacheParseOutcome {
+fn incomplete_line(buffer: &BytesMut) -> MemcacheParseOutcome {
     if buffer.len() > LINE_MAX_BYTES {
         let spaces = buffer.iter().take_while(|byte| **byte == b' ').count();
         let text = &buffer[spaces..];
@@ -458,7 +463,7 @@ fn unfinished(buffer: &BytesMut) -> MemcacheParseOutcome {
 fn store_head(buffer: &[u8], line: &Line, mode: StoreMode) -> Result<StoreHead, RequestLineError> {
     let word = |n: usize| &buffer[line.words[n].clone()];
     if line.words[1].len() > KEY_MAX_BYTES {
-        return Err(RequestLineError::With(BAD_FORMAT));
+        return Err(RequestLineError::Reply(BAD_FORMAT));
     }
     let head = || {
         Some(StoreHead {
@@ -471,7 +476,7 @@ fn store_head(buffer: &[u8], line: &Line, mode: StoreMode) -> Result<StoreHead, 
             },
         })
     };
-    head().ok_or(RequestLineError::With(BAD_FORMAT))
+    head().ok_or(RequestLineError::Reply(BAD_FORMAT))
 }
 
 /// Parses the length of a value. As in memcached, the length plus CRLF must fit into an i32.

@@ -16,7 +16,7 @@ pub struct Server {
     parser: Parser,
     /// The binary parser, if the first byte selected the binary protocol.
     binary: Option<BinaryParser>,
-    has_begun: bool,
+    has_started: bool,
     input: BytesMut,
     output: BytesMut,
     replicas: Replicas,
@@ -30,7 +30,7 @@ impl Server {
         Server {
             parser: Parser::new(Namespace::default(), VALUE_MAX_BYTES_DEFAULT),
             binary: None,
-            has_begun: false,
+            has_started: false,
             input: BytesMut::new(),
             output: BytesMut::new(),
             replicas: Replicas::new(step_ms),
@@ -42,8 +42,8 @@ impl Server {
     /// Adds bytes to the input, and executes and answers all complete requests.
     pub fn receive(&mut self, bytes: &[u8]) {
         self.input.extend_from_slice(bytes);
-        if let (false, Some(first)) = (self.has_begun, self.input.first()) {
-            self.has_begun = true;
+        if let (false, Some(first)) = (self.has_started, self.input.first()) {
+            self.has_started = true;
             let parser = || BinaryParser::new(Namespace::default(), VALUE_MAX_BYTES_DEFAULT);
             self.binary = (*first == BINARY_REQUEST).then(parser);
         }

@@ -13,11 +13,11 @@ use crate::*;
 pub fn check(sent: &[u8], want: &[u8]) {
     let want = want.escape_ascii().to_string();
     let shown = sent[..sent.len().min(80)].escape_ascii();
-    for cut in 0..sent.len() {
+    for split_at in 0..sent.len() {
         let mut server = Server::new(0);
-        server.receive(&sent[..cut]);
-        server.receive(&sent[cut..]);
-        assert_eq!(server.said(), want, "{shown} cut at {cut}");
+        server.receive(&sent[..split_at]);
+        server.receive(&sent[split_at..]);
+        assert_eq!(server.said(), want, "{shown} cut at {split_at}");
     }
     let mut server = Server::new(0);
     for byte in sent {
@@ -27,7 +27,7 @@ pub fn check(sent: &[u8], want: &[u8]) {
 }
 
 /// Checks the reply to input that is too long to try every split.
-fn check_whole(sent: &[&[u8]], want: &[u8]) {
+fn check_unsplit(sent: &[&[u8]], want: &[u8]) {
     let mut server = Server::new(0);
     for piece in sent {
         server.receive(piece);
@@ -52,18 +52,18 @@ fn tuning_commands_are_answered_as_if_the_feature_were_disabled() {
 #[test]
 fn a_key_has_at_most_250_bytes() {
     let (longest, longer) = ("k".repeat(250), "k".repeat(251));
-    let with = |pattern: &str, key: &str| pattern.replace('K', key).into_bytes();
+    let with_key = |pattern: &str, key: &str| pattern.replace('K', key).into_bytes();
     check(
-        &with("set K 0 0 1\r\n1\r\nget K\r\n", &longest),
-        &with("STORED\r\nVALUE K 0 1\r\n1\r\nEND\r\n", &longest),
+        &with_key("set K 0 0 1\r\n1\r\nget K\r\n", &longest),
+        &with_key("STORED\r\nVALUE K 0 1\r\n1\r\nEND\r\n", &longest),
     );
     let bad = b"CLIENT_ERROR bad command line format\r\n";
     for pattern in
         ["get K\r\n", "get a K\r\n", "gat 0 K\r\n", "delete K\r\n", "incr K 1\r\n", "touch K 1\r\n"]
     {
-        check(&with(pattern, &longer), bad);
+        check(&with_key(pattern, &longer), bad);
     }
-    check(&with("set K 0 0 1\r\n1\r\n", &longer), b"CLIENT_ERROR bad command line format\r\nERROR\r\n");
+    check(&with_key("set K 0 0 1\r\n1\r\n", &longer), b"CLIENT_ERROR bad command line format\r\nERROR\r\n");
 }
 
 #[test]
@@ -71,23 +71,23 @@ fn an_oversized_value_is_discarded_and_the_old_one_is_deleted() {
     let value = vec![b'x'; VALUE_MAX_BYTES + 1];
     let head = format!("set a 0 0 {}\r\n", value.len());
     let refused = b"STORED\r\nSERVER_ERROR object too large for cache\r\nEND\r\n";
-    check_whole(&[b"set a 0 0 1\r\n1\r\n", head.as_bytes(), &value, b"\r\nget a\r\n"], refused);
+    check_unsplit(&[b"set a 0 0 1\r\n1\r\n", head.as_bytes(), &value, b"\r\nget a\r\n"], refused);
     let quiet = format!("set a 0 0 {} noreply\r\n", value.len());
-    check_whole(&[quiet.as_bytes(), &value[1..], b"x\r", b"\nget a\r\n"], b"END\r\n");
-    let whole = format!("set a 0 0 {VALUE_MAX_BYTES}\r\n");
-    check_whole(&[whole.as_bytes(), &value[1..], b"\r\ndelete a\r\n"], b"STORED\r\nDELETED\r\n");
+    check_unsplit(&[quiet.as_bytes(), &value[1..], b"x\r", b"\nget a\r\n"], b"END\r\n");
+    let header = format!("set a 0 0 {VALUE_MAX_BYTES}\r\n");
+    check_unsplit(&[header.as_bytes(), &value[1..], b"\r\ndelete a\r\n"], b"STORED\r\nDELETED\r\n");
 }
 
 #[test]
 fn an_endless_line_closes_the_connection_unless_it_is_a_get() {
-    check_whole(&[&[b'x'; 3000]], b"<closed>");
-    check_whole(&[&[b' '; 3000]], b"<closed>");
-    check_whole(&[b"get ", &b"y ".repeat(2000)], b"");
-    check_whole(&[b"gat 0 ", &b"y ".repeat(2000)], b"");
-    check_whole(&[b"gats 0 ", &b"y ".repeat(2000), b"\r\n"], b"END\r\n");
-    check_whole(&[b"get ", &b"y ".repeat(2000), b"\r\n"], b"END\r\n");
-    check_whole(&[b"get ", &b"y ".repeat(MULTIGET_LINE_MAX_BYTES / 2)], b"<closed>");
-    check_whole(&[&[&[b'x'; 3000][..], b"\r\n"].concat()], b"ERROR\r\n");
+    check_unsplit(&[&[b'x'; 3000]], b"<closed>");
+    check_unsplit(&[&[b' '; 3000]], b"<closed>");
+    check_unsplit(&[b"get ", &b"y ".repeat(2000)], b"");
+    check_unsplit(&[b"gat 0 ", &b"y ".repeat(2000)], b"");
+    check_unsplit(&[b"gats 0 ", &b"y ".repeat(2000), b"\r\n"], b"END\r\n");
+    check_unsplit(&[b"get ", &b"y ".repeat(2000), b"\r\n"], b"END\r\n");
+    check_unsplit(&[b"get ", &b"y ".repeat(MULTIGET_LINE_MAX_BYTES / 2)], b"<closed>");
+    check_unsplit(&[&[&[b'x'; 3000][..], b"\r\n"].concat()], b"ERROR\r\n");
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn a_hundred_thousand_keys_fit_in_one_get() {
     for command in ["get", "gat 0"] {
         let line = format!("set key-of-a-usual-length-99999 0 0 1\r\n1\r\n{command}{keys}\r\n");
         let pieces: Vec<&[u8]> = line.as_bytes().chunks(64 * 1024).collect();
-        check_whole(&pieces, b"STORED\r\nVALUE key-of-a-usual-length-99999 0 1\r\n1\r\nEND\r\n");
+        check_unsplit(&pieces, b"STORED\r\nVALUE key-of-a-usual-length-99999 0 1\r\n1\r\nEND\r\n");
     }
 }
 

@@ -272,10 +272,10 @@ impl Client {
     ) {
         let mut pending = self.shared.pending.lock();
         if pending.is_over || pending.len() >= PENDING_MAX {
-            let why =
+            let reason =
                 if pending.is_over { "the connection has ended" } else { "too many requests in flight" };
             drop(pending);
-            return receiver.receive(Err(NetError::not_sent(why)));
+            return receiver.receive(Err(NetError::not_sent(reason)));
         }
         // Hold the lock until the receiver is in its slot, so that the reply cannot be dispatched earlier.
         let id = pending.reserve();
@@ -348,8 +348,8 @@ impl Client {
         self.shared.sender.closed()
     }
 
-    pub fn close(&self, why: &str) {
-        self.shared.sender.close(why);
+    pub fn close(&self, reason: &str) {
+        self.shared.sender.close(reason);
     }
 
     pub fn peer(&self) -> Identity {
@@ -384,7 +384,7 @@ async fn connect(
     hello: &Hello,
     (quality, is_taken): (&Arc<Quality>, &AtomicBool),
 ) -> Result<Client, NetError> {
-    let at = |why: String| NetError::not_sent(format_args!("{}: {why}", target.address));
+    let at = |reason: String| NetError::not_sent(format_args!("{}: {reason}", target.address));
     let trust = TrustWatch::begin(tls);
     let (stream, wire, peer, address) = stream::open(tls, alpn, target, is_taken).await.map_err(at)?;
     let packets = stream::packet_counts(&stream);
@@ -400,7 +400,7 @@ async fn connect(
             _ => at(format!("node {} answered, expected node {wanted}", peer.node)),
         });
     }
-    let theirs = greeted.map_err(|error| match error {
+    let peer_hello = greeted.map_err(|error| match error {
         NetError::Refused(refusal) => NetError::Refused(refusal),
         other => at(other.to_string()),
     })?;
@@ -409,7 +409,7 @@ async fn connect(
         sender: sender.clone(),
         pending: Default::default(),
         peer,
-        hello: theirs,
+        hello: peer_hello,
         address,
         is_silent: AtomicBool::new(false),
         quality: quality.clone(),
@@ -434,7 +434,7 @@ async fn exchange_hello(
         Err(HelloError::Frame(error)) => return Err(NetError::not_sent(error)),
     };
     match answer.kind {
-        Kind::HelloAccepted => accepted(&answer.body, peer),
+        Kind::HelloAccepted => parse_accepted(&answer.body, peer),
         Kind::Refused => {
             let refusal = Refusal::decode(&answer.body);
             Err(NetError::Refused(
@@ -445,7 +445,7 @@ async fn exchange_hello(
     }
 }
 
-fn accepted(body: &Bytes, peer: Identity) -> Result<Hello, NetError> {
+fn parse_accepted(body: &Bytes, peer: Identity) -> Result<Hello, NetError> {
     let hello = Hello::decode(body).map_err(|_| NetError::not_sent("invalid Hello"))?;
     if hello.node != peer.node || hello.cluster != peer.cluster {
         return Err(NetError::not_sent(TlsError::OtherInHello(hello.node)));
@@ -458,7 +458,7 @@ fn accepted(body: &Bytes, peer: Identity) -> Result<Hello, NetError> {
 async fn read_answers(mut frames: FrameReader, shared: Arc<Shared>, packets: stream::PacketCounts) {
     let mut tick = grid::interval(TICK);
     let mut silence = IdleWatch::default();
-    let (mut look, mut ticks) = (QualitySampler::default(), 0_u32);
+    let (mut sampler, mut ticks) = (QualitySampler::default(), 0_u32);
     let end = loop {
         tokio::select! {
             biased;
@@ -470,25 +470,25 @@ async fn read_answers(mut frames: FrameReader, shared: Arc<Shared>, packets: str
                 // Do not catch up on missed ticks. After a local stall, the peer still gets its full time to
                 // answer.
                 tick.reset_at(grid::next(TICK));
-                if silence.is_excused(&shared) {
+                if silence.tolerates_tick(&shared) {
                     shared.quality.heard();
                     continue;
                 }
-                silence.look(&shared.sender);
+                silence.sample(&shared.sender);
                 shared.is_silent.store(silence.is_silent(), Ordering::Relaxed);
                 let counts = ticks.is_multiple_of(PACKETS_TICKS).then(|| packets.read()).flatten();
-                look.take(&shared.quality, shared.sender.received_count(), counts);
+                sampler.take(&shared.quality, shared.sender.received_count(), counts);
                 ticks = ticks.wrapping_add(1);
                 expire_overdue(&shared);
             }
         }
     };
-    let everybody = {
+    let outstanding = {
         let mut pending = shared.pending.lock();
         pending.is_over = true;
         std::mem::take(&mut pending.slots)
     };
-    for waiting in everybody.into_iter().filter_map(|(_, waiting)| waiting) {
+    for waiting in outstanding.into_iter().filter_map(|(_, waiting)| waiting) {
         waiting.receiver.receive(Err(end.clone()));
     }
     if let Some(unrequested) = shared.unrequested.get() {
@@ -546,29 +546,29 @@ struct IdleWatch {
     seen_count: u64,
     ticks: u32,
     /// The silent ticks that were not counted in `ticks`, because [`Quality::patience`] allowed them.
-    excused_ticks: u32,
+    tolerated_ticks: u32,
 }
 
 impl IdleWatch {
     /// Returns true if this tick does not count as silence. That is the case while no request is in flight,
     /// no silent tick has been counted, and the extra idle time of [`Quality::patience`] has not run out.
-    fn is_excused(&mut self, shared: &Shared) -> bool {
+    fn tolerates_tick(&mut self, shared: &Shared) -> bool {
         if shared.sender.received_count() != self.seen_count {
-            self.excused_ticks = 0;
+            self.tolerated_ticks = 0;
             return false;
         }
-        let is_excused = self.ticks == 0
-            && TICK * (self.excused_ticks + 1) <= shared.quality.patience()
+        let is_tolerated = self.ticks == 0
+            && TICK * (self.tolerated_ticks + 1) <= shared.quality.patience()
             && shared.pending.lock().len() == 0;
-        self.excused_ticks += u32::from(is_excused);
-        is_excused
+        self.tolerated_ticks += u32::from(is_tolerated);
+        is_tolerated
     }
 
     fn is_silent(&self) -> bool {
         self.ticks >= SILENT_TICKS
     }
 
-    fn look(&mut self, sender: &Sender) {
+    fn sample(&mut self, sender: &Sender) {
         let count = sender.received_count();
         self.ticks = if count == self.seen_count { self.ticks + 1 } else { 0 };
         self.seen_count = count;

@@ -49,7 +49,7 @@ const READ_BYTES: usize = 64 * 1024;
 const READ_MIN_BYTES: usize = 8 * 1024;
 /// The interval of keep-alives while a large frame arrives. It is well below the 1.75 s of silence after
 /// which a client closes its connection.
-const SIGN_OF_LIFE_INTERVAL: Duration = Duration::from_millis(500);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(500);
 /// The capacity in bytes above which a write buffer is freed instead of reused.
 const SPARE_MAX_BYTES: usize = 1024 * 1024;
 
@@ -76,7 +76,7 @@ struct Shared {
     /// Wakes the writer.
     work: Notify,
     /// Wakes senders that wait for room.
-    room: Notify,
+    space_freed: Notify,
     /// Wakes the tasks that wait for the connection to be closed.
     ended: Notify,
     /// The lock behind `BulkPermit`. Tasks with large replies take turns, so they do not overfill the queue.
@@ -91,14 +91,14 @@ struct Shared {
 }
 
 impl Shared {
-    fn close(&self, why: &str) {
+    fn close(&self, reason: &str) {
         let mut queue = self.queue.lock();
         if queue.closed.is_none() {
-            queue.closed = Some(why.into());
+            queue.closed = Some(reason.into());
         }
         drop(queue);
         self.work.notify_one();
-        self.room.notify_waiters();
+        self.space_freed.notify_waiters();
         self.ended.notify_waiters();
         self.reader.wake();
     }
@@ -120,8 +120,8 @@ impl Sender {
         body: impl FnOnce(&mut BytesMut),
     ) -> Result<(), NetError> {
         let mut queue = self.shared.queue.lock();
-        if let Some(why) = &queue.closed {
-            return Err(NetError::NotSent(why.clone()));
+        if let Some(reason) = &queue.closed {
+            return Err(NetError::NotSent(reason.clone()));
         }
         if queue.buffer.len() + queue.writing_bytes > QUEUE_MAX_BYTES {
             return Err(NetError::not_sent("send queue is full: the peer does not read"));
@@ -145,7 +145,7 @@ impl Sender {
     /// replies.
     pub async fn ready(&self) {
         loop {
-            let room = self.shared.room.notified();
+            let space_freed = self.shared.space_freed.notified();
             {
                 let queue = self.shared.queue.lock();
                 if queue.closed.is_some() || queue.buffer.len() + queue.writing_bytes <= QUEUE_SOFT_MAX_BYTES
@@ -153,16 +153,16 @@ impl Sender {
                     return;
                 }
             }
-            room.await;
+            space_freed.await;
         }
     }
 
     /// Waits until no other task holds this connection's `BulkPermit`, and then until `ready` completes. Call
     /// it before sending large replies.
     pub async fn turn_of_bulk(&self) -> BulkPermit {
-        let turn = self.shared.bulk.clone().lock_owned().await;
+        let guard = self.shared.bulk.clone().lock_owned().await;
         self.ready().await;
-        BulkPermit { _turn: turn }
+        BulkPermit { _guard: guard }
     }
 
     /// Returns false while the send queue is more than half full. The caller should then send only small
@@ -178,8 +178,8 @@ impl Sender {
     }
 
     /// Closes the connection in both directions. Frames that are already queued are still written.
-    pub fn close(&self, why: &str) {
-        self.shared.close(why);
+    pub fn close(&self, reason: &str) {
+        self.shared.close(reason);
     }
 
     /// Returns the reason why the connection was closed, or `None` while it is open.
@@ -218,7 +218,7 @@ impl Sender {
 /// The exclusive right to send large replies on a connection. Other callers of `turn_of_bulk` wait until it
 /// is dropped. Ordinary sends do not wait for it.
 pub struct BulkPermit {
-    _turn: tokio::sync::OwnedMutexGuard<()>,
+    _guard: tokio::sync::OwnedMutexGuard<()>,
 }
 
 /// Appends one frame to `out`. If the frame exceeds the size limit, returns an error and appends nothing.
@@ -247,7 +247,7 @@ pub struct FrameReader {
     decoder: FrameDecoder,
     sender: Sender,
     /// When the last keep-alive was sent for a large frame.
-    told_at: Instant,
+    keep_alive_at: Instant,
 }
 
 impl Drop for FrameReader {
@@ -265,18 +265,18 @@ impl FrameReader {
             if !frames.is_empty() {
                 return Ok(frames);
             }
-            self.tell_of_large_frame();
+            self.send_keep_alive();
             self.read_more().await?;
         }
     }
 
     /// Sends a keep-alive (an unrequested Pong) if a frame has been arriving for a while. The peer's own
     /// Pings get no reply meanwhile, because they are queued behind that frame.
-    fn tell_of_large_frame(&mut self) {
+    fn send_keep_alive(&mut self) {
         if self.buffer.is_empty() {
-            self.told_at = Instant::now();
-        } else if self.told_at.elapsed() >= SIGN_OF_LIFE_INTERVAL {
-            self.told_at = Instant::now();
+            self.keep_alive_at = Instant::now();
+        } else if self.keep_alive_at.elapsed() >= KEEP_ALIVE_INTERVAL {
+            self.keep_alive_at = Instant::now();
             // A failed send is noticed at the next read.
             let _ = self.sender.send(Kind::Pong, 0, GroupId::META, &[]);
         }
@@ -328,8 +328,8 @@ impl FrameReader {
 
     fn poll_read(&mut self, context: &mut std::task::Context<'_>) -> Poll<std::io::Result<usize>> {
         self.sender.shared.reader.register(context.waker());
-        if let Some(why) = self.sender.closed() {
-            return Poll::Ready(Err(std::io::Error::other(why.to_string())));
+        if let Some(reason) = self.sender.closed() {
+            return Poll::Ready(Err(std::io::Error::other(reason.to_string())));
         }
         // Reuse the buffer from its start, unless a frame still refers to it. Otherwise even an idle
         // connection, which carries only Pings, would eventually make the whole buffer resident in memory.
@@ -340,9 +340,9 @@ impl FrameReader {
         pin!(self.read.read_buf(&mut self.buffer)).poll(context)
     }
 
-    fn end(&self, why: String) -> NetError {
-        self.sender.close(&why);
-        NetError::Lost(self.sender.closed().unwrap_or_else(|| why.into()))
+    fn end(&self, reason: String) -> NetError {
+        self.sender.close(&reason);
+        NetError::Lost(self.sender.closed().unwrap_or_else(|| reason.into()))
     }
 }
 
@@ -365,7 +365,7 @@ pub(crate) fn open(stream: Stream, wire: u8) -> (FrameReader, Sender) {
         number: NEXT_NUMBER.fetch_add(1, Ordering::Relaxed),
         queue: Mutex::new(Queue { buffer: BytesMut::new(), writing_bytes: 0, closed: None }),
         work: Notify::new(),
-        room: Notify::new(),
+        space_freed: Notify::new(),
         ended: Notify::new(),
         bulk: Arc::default(),
         reader: AtomicWaker::new(),
@@ -377,8 +377,8 @@ pub(crate) fn open(stream: Stream, wire: u8) -> (FrameReader, Sender) {
     dkc_platform::task::spawn(write_all_queued(write, shared.clone()));
     let sender = Sender { shared };
     let decoder = FrameDecoder::new(wire, FRAME_MAX_BYTES_BEFORE_HELLO);
-    let told_at = Instant::now();
-    (FrameReader { read, buffer: BytesMut::new(), decoder, sender: sender.clone(), told_at }, sender)
+    let keep_alive_at = Instant::now();
+    (FrameReader { read, buffer: BytesMut::new(), decoder, sender: sender.clone(), keep_alive_at }, sender)
 }
 
 async fn write_all_queued(mut write: WriteHalf<Stream>, shared: Arc<Shared>) {
@@ -393,7 +393,7 @@ async fn write_all_queued(mut write: WriteHalf<Stream>, shared: Arc<Shared>) {
             return;
         }
         shared.queue.lock().writing_bytes = 0;
-        shared.room.notify_waiters();
+        shared.space_freed.notify_waiters();
         if is_closed {
             // The peer may be gone already.
             let _ = write.shutdown().await;

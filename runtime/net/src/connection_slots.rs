@@ -70,8 +70,8 @@ impl ConnectedSlaves {
     /// Records that a connected slave has received a certificate that expires at `until_s`.
     pub fn renewed(&self, slave: NodeUuid, until_s: i64) {
         let mut taken = self.0.0.taken.lock();
-        let of_it = taken.by_identity.iter_mut().filter(|((peer, _), _)| peer.node == slave);
-        of_it.flat_map(|(_, takers)| takers).for_each(|taker| taker.until_s = until_s);
+        let of_node = taken.by_identity.iter_mut().filter(|((peer, _), _)| peer.node == slave);
+        of_node.flat_map(|(_, takers)| takers).for_each(|taker| taker.until_s = until_s);
     }
 }
 
@@ -100,10 +100,10 @@ impl ConnectionSlots {
     }
 
     /// Maps each slave to a property of its newest connection.
-    fn slaves<T>(&self, told: impl Fn(&SlotHolder) -> T) -> BTreeMap<NodeUuid, T> {
+    fn slaves<T>(&self, property: impl Fn(&SlotHolder) -> T) -> BTreeMap<NodeUuid, T> {
         let taken = self.0.taken.lock();
         let slaves = taken.by_identity.iter().filter(|((peer, _), _)| peer.role == NodeRole::Slave);
-        slaves.filter_map(|((peer, _), takers)| Some((peer.node, told(takers.last()?)))).collect()
+        slaves.filter_map(|((peer, _), takers)| Some((peer.node, property(takers.last()?)))).collect()
     }
 
     /// Returns how many connections the slaves may have together if `connections_max` is `all`.
@@ -152,7 +152,7 @@ impl ConnectionSlots {
         same.push(SlotHolder { number, sender: sender.clone(), source, until_s, access });
         self.0.count.fetch_add(1, Ordering::Relaxed);
         drop(taken);
-        Ok(ConnectionSlot { number, peer, alpn, source, places: self.clone() })
+        Ok(ConnectionSlot { number, peer, alpn, source, slots: self.clone() })
     }
 }
 
@@ -162,13 +162,13 @@ pub(super) struct ConnectionSlot {
     peer: Identity,
     alpn: Alpn,
     source: IpAddr,
-    places: ConnectionSlots,
+    slots: ConnectionSlots,
 }
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        let mut taken = self.places.0.taken.lock();
-        self.places.0.count.fetch_sub(1, Ordering::Relaxed);
+        let mut taken = self.slots.0.taken.lock();
+        self.slots.0.count.fetch_sub(1, Ordering::Relaxed);
         if self.peer.role == NodeRole::Slave {
             taken.slaves -= 1;
             if let Some(count) = taken.slaves_by_source.get_mut(&self.source) {

@@ -84,7 +84,7 @@ async fn send(stream: &mut (impl AsyncWrite + Unpin), download: Download) -> std
 
 /// Reads the head of a GET request and returns the requested path.
 pub(super) async fn read_path(stream: &mut (impl AsyncRead + Unpin)) -> Result<String, TlsError> {
-    let failed = |why: &str| TlsError::Handshake(format!("newcomer: {why}"));
+    let failed = |reason: &str| TlsError::Handshake(format!("newcomer: {reason}"));
     match RequestHead::read(stream, HEAD_MAX_BYTES).await {
         Ok(head) if head.method == "GET" => Ok(head.target),
         Ok(_) | Err(HeadError::Malformed(_)) => Err(failed("not a GET of HTTP/1.1")),
@@ -132,7 +132,7 @@ mod tests {
         assert!(run(read_path(&mut &b"GET / HTTP/1.1\r\n"[..])).is_err(), "cut");
     }
 
-    async fn asked(downloads: &Downloads, file: Option<&[u8]>) -> String {
+    async fn response_for(downloads: &Downloads, file: Option<&[u8]>) -> String {
         let mut answer = Vec::new();
         let download = file.map(|content| {
             let mut file = tempfile::tempfile().expect("a file");
@@ -148,17 +148,17 @@ mod tests {
     fn a_file_is_sent_completely_and_clients_past_the_limit_are_asked_to_retry() {
         run(async {
             let downloads = Downloads::default();
-            let sent = asked(&downloads, Some(b"the program")).await;
+            let sent = response_for(&downloads, Some(b"the program")).await;
             assert!(
                 sent.starts_with("HTTP/1.1 200 OK\r\n") && sent.ends_with("\r\n\r\nthe program"),
                 "{sent}"
             );
             assert!(sent.contains("Content-Length: 11\r\n"), "{sent}");
-            assert!(asked(&downloads, None).await.starts_with("HTTP/1.1 404 "));
-            let turns = downloads.0.acquire_many(DOWNLOADS_MAX as u32).await.expect("open");
-            assert!(asked(&downloads, Some(b"x")).await.starts_with("HTTP/1.1 503 "));
-            drop(turns);
-            assert!(asked(&downloads, Some(b"x")).await.ends_with("\r\n\r\nx"));
+            assert!(response_for(&downloads, None).await.starts_with("HTTP/1.1 404 "));
+            let permits = downloads.0.acquire_many(DOWNLOADS_MAX as u32).await.expect("open");
+            assert!(response_for(&downloads, Some(b"x")).await.starts_with("HTTP/1.1 503 "));
+            drop(permits);
+            assert!(response_for(&downloads, Some(b"x")).await.ends_with("\r\n\r\nx"));
         });
     }
 }

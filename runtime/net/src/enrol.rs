@@ -87,13 +87,13 @@ async fn enrol_at(
     let (mut frames, sender) = connection::open(stream.into(), WIRE_VERSION_OLDEST);
     let anchors = next(&mut frames, Kind::AnchorsAre).await.map_err(broken)?.body;
     check_server(token, address, &anchors, &chain)?;
-    let asked = EnrolRequest {
+    let enrol_request = EnrolRequest {
         cluster: token.cluster,
         token: token.id,
         secret: token.secret.clone(),
         request: request.to_vec(),
     };
-    let sent = sender.send(Kind::Enrol, 1, GroupId::META, &asked.encode());
+    let sent = sender.send(Kind::Enrol, 1, GroupId::META, &enrol_request.encode());
     sent.map_err(|error| broken(error.to_string()))?;
     frames.allow_large_frames();
     let answer = next(&mut frames, Kind::EnrolAnswer).await.map_err(broken)?;
@@ -127,7 +127,7 @@ fn check_server(
         return Err(other("its CA is not the one that the token names".into()));
     }
     tls::verify_chain(anchors, chain).map_err(|error| {
-        let is_of_time = tls::is_of_time(&error);
+        let is_of_time = tls::is_validity_error(&error);
         let why = explain(&std::io::Error::other(error));
         if is_of_time { EnrolError::Clock { address: address.clone(), why } } else { other(why) }
     })?;

@@ -105,12 +105,12 @@ impl Handshakes {
     fn begin_within(&self, limits: Limits, source: IpAddr, is_member: bool) -> (HandshakeSlot, Eviction) {
         let (evict, evicted) = oneshot::channel();
         let source = source.to_canonical();
-        let mut under_way = self.0.lock();
-        under_way.make_room(limits, source, is_member);
-        let number = under_way.next;
-        under_way.next += 1;
-        under_way.all.insert(number, PendingHandshake { source, is_member, evict });
-        drop(under_way);
+        let mut in_progress = self.0.lock();
+        in_progress.make_room(limits, source, is_member);
+        let number = in_progress.next;
+        in_progress.next += 1;
+        in_progress.all.insert(number, PendingHandshake { source, is_member, evict });
+        drop(in_progress);
         (HandshakeSlot { number, all: self.clone() }, Eviction(evicted))
     }
 }
@@ -118,34 +118,34 @@ impl Handshakes {
 impl HandshakeTable {
     fn make_room(&mut self, limits: Limits, source: IpAddr, is_member: bool) {
         let others_max = limits.all - limits.reserved;
-        let others = self.all.values().filter(|begun| !begun.is_member).count();
-        let of_source = self.all.values().filter(|begun| begun.source == source).count();
+        let others = self.all.values().filter(|handshake| !handshake.is_member).count();
+        let of_source = self.all.values().filter(|handshake| handshake.source == source).count();
         let leaves = if of_source >= limits.per_source {
-            self.oldest(|begun| begun.source == source)
+            self.oldest(|handshake| handshake.source == source)
         } else if (!is_member && others >= others_max) || self.all.len() >= limits.all {
             let among_others = others > 0;
-            let most = self.most_crowded(|begun| !begun.is_member || !among_others);
-            self.oldest(|begun| Some(begun.source) == most)
+            let most = self.most_crowded(|handshake| !handshake.is_member || !among_others);
+            self.oldest(|handshake| Some(handshake.source) == most)
         } else {
             None
         };
-        if let Some(begun) = leaves.and_then(|number| self.all.remove(&number)) {
+        if let Some(handshake) = leaves.and_then(|number| self.all.remove(&number)) {
             self.evicted += 1;
             // The handshake may have just ended.
-            let _ = begun.evict.send(());
+            let _ = handshake.evict.send(());
         }
     }
 
-    fn oldest(&self, is_meant: impl Fn(&PendingHandshake) -> bool) -> Option<u64> {
-        self.all.iter().find(|(_, begun)| is_meant(begun)).map(|(number, _)| *number)
+    fn oldest(&self, is_match: impl Fn(&PendingHandshake) -> bool) -> Option<u64> {
+        self.all.iter().find(|(_, handshake)| is_match(handshake)).map(|(number, _)| *number)
     }
 
     /// Returns the source address with the most handshakes. In a tie, the address with the oldest handshake
     /// wins.
-    fn most_crowded(&self, is_meant: impl Fn(&PendingHandshake) -> bool) -> Option<IpAddr> {
+    fn most_crowded(&self, is_match: impl Fn(&PendingHandshake) -> bool) -> Option<IpAddr> {
         let mut counts: HashMap<IpAddr, (usize, u64)> = HashMap::new();
-        for (number, begun) in self.all.iter().filter(|(_, begun)| is_meant(begun)) {
-            counts.entry(begun.source).or_insert((0, *number)).0 += 1;
+        for (number, handshake) in self.all.iter().filter(|(_, handshake)| is_match(handshake)) {
+            counts.entry(handshake.source).or_insert((0, *number)).0 += 1;
         }
         let most = counts.into_iter().max_by_key(|(_, (count, first))| (*count, std::cmp::Reverse(*first)));
         most.map(|(source, _)| source)
@@ -172,9 +172,9 @@ impl Eviction {
 
 impl Drop for HandshakeSlot {
     fn drop(&mut self) {
-        let mut under_way = self.all.0.lock();
-        if under_way.all.remove(&self.number).is_none() {
-            under_way.evicted -= 1;
+        let mut in_progress = self.all.0.lock();
+        if in_progress.all.remove(&self.number).is_none() {
+            in_progress.evicted -= 1;
         }
     }
 }
@@ -199,8 +199,8 @@ mod tests {
         let mut other = all.begin(source(1), false);
         let mut silent: Vec<Handshake> = (0..1000).map(|_| all.begin(source(2), false)).collect();
         assert!(!is_lost(&mut other));
-        let standing = silent.iter_mut().filter_map(|one| (!is_lost(one)).then_some(one.0.number));
-        assert_eq!(standing.collect::<Vec<_>>(), (969..=1000).collect::<Vec<_>>());
+        let surviving = silent.iter_mut().filter_map(|one| (!is_lost(one)).then_some(one.0.number));
+        assert_eq!(surviving.collect::<Vec<_>>(), (969..=1000).collect::<Vec<_>>());
         drop(silent);
         assert_eq!(all.0.lock().all.len(), 1);
     }
@@ -245,8 +245,8 @@ mod tests {
         drop(place);
         let (place, eviction) = all.begin(source(2), false);
         drop(place);
-        let told = tokio::time::timeout(Duration::from_millis(10), eviction.evicted()).await;
-        assert!(told.is_err(), "who has given it back has not lost it");
+        let notified = tokio::time::timeout(Duration::from_millis(10), eviction.evicted()).await;
+        assert!(notified.is_err(), "who has given it back has not lost it");
     }
 
     #[test]

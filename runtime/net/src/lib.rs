@@ -119,8 +119,8 @@ pub enum NetError {
 }
 
 impl NetError {
-    pub fn not_sent(why: impl std::fmt::Display) -> NetError {
-        NetError::NotSent(why.to_string().into())
+    pub fn not_sent(reason: impl std::fmt::Display) -> NetError {
+        NetError::NotSent(reason.to_string().into())
     }
     /// Returns true if the request certainly never reached the peer.
     pub fn is_never_sent(&self) -> bool {
@@ -130,8 +130,8 @@ impl NetError {
 
 /// Builds the refusal for a slave whose identity was revoked. Slaves recognise it by its text, so the text
 /// must stay the same as in earlier releases.
-pub fn revocation(slave: SlaveId, by: &str) -> Refusal {
-    Refusal::Other(format!("{REVOKED_BEGIN}{slave}{REVOKED_BY}{by}"))
+pub fn revocation(slave: SlaveId, revoked_by: &str) -> Refusal {
+    Refusal::Other(format!("{REVOKED_BEGIN}{slave}{REVOKED_BY}{revoked_by}"))
 }
 
 /// Returns true if the refusal is permanent because this node's identity was revoked.
@@ -149,6 +149,6 @@ pub fn refusal_words(refusal: &Refusal) -> String {
         Refusal::Full { connections_max } => {
             format!("its connection limit is reached (connections_max = {connections_max})")
         }
-        Refusal::Other(why) => why.clone(),
+        Refusal::Other(reason) => reason.clone(),
     }
 }

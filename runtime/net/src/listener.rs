@@ -53,7 +53,7 @@ pub trait Admit: Send + Sync + 'static {
 pub struct Listener {
     socket: Socket,
     tls: Arc<Tls>,
-    places: ConnectionSlots,
+    slots: ConnectionSlots,
     members: MemberSources,
 }
 
@@ -67,7 +67,7 @@ impl Listener {
         Ok(Listener {
             socket,
             tls,
-            places: ConnectionSlots::new(connections_max),
+            slots: ConnectionSlots::new(connections_max),
             members: MemberSources::default(),
         })
     }
@@ -78,12 +78,12 @@ impl Listener {
 
     /// Returns a live counter of the open connections.
     pub fn connections(&self) -> Arc<AtomicU32> {
-        self.places.count()
+        self.slots.count()
     }
 
     /// Returns a live view of the connected slaves.
     pub fn connected_slaves(&self) -> ConnectedSlaves {
-        ConnectedSlaves(self.places.clone())
+        ConnectedSlaves(self.slots.clone())
     }
 
     /// Returns the shared set of the servers' IP addresses, for which handshake slots are reserved. The
@@ -94,7 +94,7 @@ impl Listener {
 
     /// Returns the shared connection limit. A change applies to new connections only.
     pub fn connections_max(&self) -> Arc<AtomicU32> {
-        self.places.connections_max()
+        self.slots.connections_max()
     }
 
     /// Accepts connections until the future is dropped. Calls `serve` for each admitted connection in a
@@ -110,8 +110,8 @@ impl Listener {
         loop {
             let (stream, address) = accept::next("node port", accept::PAUSE, || self.socket.accept()).await;
             let (place, eviction) = handshakes.begin(address.ip(), self.members.contains(address.ip()));
-            let (tls, places, members) = (self.tls.clone(), self.places.clone(), self.members.clone());
-            let handshake = Handshake { tls, places, members };
+            let (tls, slots, members) = (self.tls.clone(), self.slots.clone(), self.members.clone());
+            let handshake = Handshake { tls, slots, members };
             let (admit, serve, downloads) = (admit.clone(), serve.clone(), downloads.clone());
             dkc_platform::task::spawn(async move {
                 let outcome = tokio::select! {
@@ -178,7 +178,7 @@ enum HandshakeOutcome {
 
 struct Handshake {
     tls: Arc<Tls>,
-    places: ConnectionSlots,
+    slots: ConnectionSlots,
     members: MemberSources,
 }
 
@@ -190,7 +190,7 @@ impl Handshake {
         admit: &impl Admit,
     ) -> Result<HandshakeOutcome, TlsError> {
         let trust = TrustWatch::begin(&self.tls);
-        let (mut stream, wire, checked) = stream::shake_hands(&self.tls, stream).await?;
+        let (mut stream, wire, checked) = stream::handshake(&self.tls, stream).await?;
         if let Ok(Caller::Downloader) = checked {
             let path = download::read_path(&mut stream).await?;
             return Ok(HandshakeOutcome::Downloader(stream, path));
@@ -218,18 +218,18 @@ impl Handshake {
         admit: &impl Admit,
     ) -> Result<ConnectionSlot, TlsError> {
         let refused = |refusal: Refusal| {
-            let words = refusal_words(&refusal);
+            let message = refusal_words(&refusal);
             refuse(sender, refusal);
-            TlsError::Handshake(format!("{peer}: {words}"))
+            TlsError::Handshake(format!("{peer}: {message}"))
         };
         let hello = read_hello(frames).await.map_err(refused)?;
         let identity = peer.identity;
         if hello.cluster != identity.cluster || hello.node != identity.node {
             return Err(refused(Refusal::Other("Hello names another node than the certificate".into())));
         }
-        let place = self.places.take(peer, alpn, address.ip(), sender).map_err(refused)?;
-        let ours = admit.admit(peer, alpn, &hello).map_err(refused)?;
-        let sent = sender.send(Kind::HelloAccepted, 0, GroupId::META, &ours.encode());
+        let place = self.slots.take(peer, alpn, address.ip(), sender).map_err(refused)?;
+        let own_hello = admit.admit(peer, alpn, &hello).map_err(refused)?;
+        let sent = sender.send(Kind::HelloAccepted, 0, GroupId::META, &own_hello.encode());
         sent.map_err(|error: NetError| TlsError::Handshake(error.to_string()))?;
         Ok(place)
     }

@@ -18,18 +18,18 @@ const SENT_AGAIN: usize = 25;
 const SENT: usize = 39;
 /// The word index of `tcpi_dsack_dups`, available since Linux 4.19. It counts the retransmissions that the
 /// peer reported as duplicates.
-const SENT_IN_VAIN: usize = 54;
+const SPURIOUS_RETRANSMITS: usize = 54;
 
 impl PacketCounts {
     /// Duplicates the socket's file descriptor. If that fails, `read` always returns `None`.
-    pub fn of(socket: &impl AsFd) -> PacketCounts {
+    pub fn for_socket(socket: &impl AsFd) -> PacketCounts {
         PacketCounts(socket.as_fd().try_clone_to_owned().ok())
     }
 
     /// Returns the totals since the connection was opened, or `None` if the kernel does not provide them.
     pub fn read(&self) -> Option<Packets> {
         let (info, words) = tcp_info(self.0.as_ref()?)?;
-        let again = info[SENT_AGAIN].saturating_sub(info[SENT_IN_VAIN]);
+        let again = info[SENT_AGAIN].saturating_sub(info[SPURIOUS_RETRANSMITS]);
         (words > SENT).then(|| Packets { sent: info[SENT].into(), again: again.into() })
     }
 }
@@ -58,7 +58,7 @@ mod tests {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
         let mut stream = TcpStream::connect(listener.local_addr().expect("bound")).expect("it listens");
         let (mut other, _) = listener.accept().expect("a connection");
-        let counts = PacketCounts::of(&stream);
+        let counts = PacketCounts::for_socket(&stream);
         assert_eq!(counts.read(), Some(Packets::default()));
         let mut byte = [0];
         for _ in 0..5 {

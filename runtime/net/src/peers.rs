@@ -192,8 +192,8 @@ impl Link {
     }
 
     /// Sets how much longer the server may be silent before it gets a Ping, while no request is in flight.
-    pub fn set_patience(&self, patience: Duration) {
-        self.quality.set_patience(patience);
+    pub fn set_patience(&self, extra_silence: Duration) {
+        self.quality.set_patience(extra_silence);
     }
 
     /// Disconnects the link and clears its error and backoff, unless `note_use` was called since the last
@@ -301,8 +301,8 @@ impl Link {
         match &inner.state {
             State::Connected(client, _) => match client.closed() {
                 None => LinkState { is_connected: true, error: None, is_removed: false },
-                Some(why) => {
-                    LinkState { is_connected: false, error: Some(why.to_string()), is_removed: false }
+                Some(reason) => {
+                    LinkState { is_connected: false, error: Some(reason.to_string()), is_removed: false }
                 }
             },
             _ => LinkState {

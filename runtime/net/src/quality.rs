@@ -41,14 +41,14 @@ pub struct Quality {
     /// True if the last connection attempt established a TCP connection but timed out waiting for the server.
     hangs: AtomicBool,
     /// The extra silence in milliseconds that is allowed before a Ping. See [`Quality::set_patience`].
-    patience_ms: AtomicU64,
+    extra_silence_ms: AtomicU64,
 }
 
 struct State {
     round_trips: RecentDurations,
     /// The packet counts of each sampling interval within the last [`WINDOW`], with the end of the interval.
     packets: VecDeque<(Instant, Packets)>,
-    heard_at: Instant,
+    last_contact: Instant,
 }
 
 /// The measurements of one link at one moment.
@@ -69,33 +69,37 @@ impl Default for Quality {
         let state = State {
             round_trips: RecentDurations::default(),
             packets: VecDeque::new(),
-            heard_at: Instant::now(),
+            last_contact: Instant::now(),
         };
-        Quality { state: Mutex::new(state), hangs: AtomicBool::new(false), patience_ms: AtomicU64::new(0) }
+        Quality {
+            state: Mutex::new(state),
+            hangs: AtomicBool::new(false),
+            extra_silence_ms: AtomicU64::new(0),
+        }
     }
 }
 
 impl Quality {
     /// Sets how much longer the server may be silent before it gets a Ping. This applies only while no
     /// request is in flight.
-    pub fn set_patience(&self, patience: Duration) {
-        self.patience_ms.store(patience.as_millis() as u64, Ordering::Relaxed);
+    pub fn set_patience(&self, extra_silence: Duration) {
+        self.extra_silence_ms.store(extra_silence.as_millis() as u64, Ordering::Relaxed);
     }
 
     pub fn patience(&self) -> Duration {
-        Duration::from_millis(self.patience_ms.load(Ordering::Relaxed))
+        Duration::from_millis(self.extra_silence_ms.load(Ordering::Relaxed))
     }
 
     /// Records that the server counts as alive now, because data has arrived or its silence is still within
     /// `patience`.
     pub fn heard(&self) {
         self.hangs.store(false, Ordering::Relaxed);
-        self.state.lock().heard_at = Instant::now();
+        self.state.lock().last_contact = Instant::now();
     }
 
     /// Records a round-trip time. For a batch of replies, pass the shortest time.
-    pub fn answered(&self, now: Instant, took: Duration) {
-        self.state.lock().round_trips.note(now, took);
+    pub fn answered(&self, now: Instant, elapsed: Duration) {
+        self.state.lock().round_trips.note(now, elapsed);
     }
 
     /// Records the end of a connection attempt. `is_taken` is true if the attempt timed out after the host
@@ -122,7 +126,7 @@ impl Quality {
             sent: sum.sent + packets.sent,
             again: sum.again + packets.again,
         });
-        let silent = now.saturating_duration_since(state.heard_at);
+        let silent = now.saturating_duration_since(state.last_contact);
         LinkMeasurements {
             round_trip: state.round_trips.usual_us(now).map(Duration::from_micros),
             sent_again_permille: match sum.sent {
@@ -162,29 +166,29 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn packet_loss_needs_enough_packets_and_silence_is_reported_after_a_delay() {
         let quality = Quality::default();
-        let mut look = QualitySampler::default();
-        let nothing =
+        let mut sampler = QualitySampler::default();
+        let empty =
             LinkMeasurements { round_trip: None, sent_again_permille: 0, unanswered: None, hangs: false };
-        look.take(&quality, 1, Some(Packets { sent: 39, again: 20 }));
-        assert_eq!(quality.reached(), nothing, "too few");
-        look.take(&quality, 2, Some(Packets { sent: 100, again: 40 }));
+        sampler.take(&quality, 1, Some(Packets { sent: 39, again: 20 }));
+        assert_eq!(quality.reached(), empty, "too few");
+        sampler.take(&quality, 2, Some(Packets { sent: 100, again: 40 }));
         quality.answered(Instant::now(), Duration::from_millis(3));
         assert_eq!(
             quality.reached(),
             LinkMeasurements {
                 round_trip: Some(Duration::from_millis(3)),
                 sent_again_permille: 400,
-                ..nothing
+                ..empty
             }
         );
         tokio::time::sleep(Duration::from_secs(12)).await;
-        look.take(&quality, 2, Some(Packets { sent: 100, again: 40 }));
+        sampler.take(&quality, 2, Some(Packets { sent: 100, again: 40 }));
         quality.not_connected(true);
         let reached = quality.reached();
         assert_eq!((reached.unanswered, reached.hangs), (Some(Duration::from_secs(12)), true));
         // A new connection starts its counts at zero.
         tokio::time::sleep(Duration::from_secs(20)).await;
         QualitySampler::default().take(&quality, 1, Some(Packets { sent: 50, again: 0 }));
-        assert_eq!(quality.reached(), nothing, "what was long ago is forgotten");
+        assert_eq!(quality.reached(), empty, "what was long ago is forgotten");
     }
 }

@@ -35,7 +35,7 @@ pub struct ClientTls(rustls::ClientConfig);
 
 impl ClientTls {
     /// Trusts the certificates in this PEM text. Each is a CA, or the server's own certificate.
-    pub fn trusting(pem: &[u8]) -> Result<ClientTls, String> {
+    pub fn with_trusted(pem: &[u8]) -> Result<ClientTls, String> {
         let (listed, mut roots) = (certificates(pem)?, rustls::RootCertStore::empty());
         roots.add_parsable_certificates(listed.iter().cloned());
         let issuers = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider())
@@ -49,7 +49,7 @@ impl ClientTls {
     }
 
     /// Presents a client certificate. Both arguments are PEM texts.
-    pub fn presenting(mut self, chain: &[u8], key: &[u8]) -> Result<ClientTls, String> {
+    pub fn with_client_certificate(mut self, chain: &[u8], key: &[u8]) -> Result<ClientTls, String> {
         let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| "no unencrypted private key in PEM")?;
         let key = provider().key_provider.load_private_key(key).map_err(|error| error.to_string())?;
         let certified = CertifiedKey::new(certificates(chain)?, key);
@@ -163,9 +163,9 @@ pub async fn log_in(
     user: Option<&str>,
     password: &[u8],
 ) -> Result<Option<String>, String> {
-    let words: Vec<&[u8]> =
+    let args: Vec<&[u8]> =
         [Some(&b"AUTH"[..]), user.map(str::as_bytes), Some(password)].into_iter().flatten().collect();
-    send(stream, dkc_resp::command(&words)).await?;
+    send(stream, dkc_resp::command(&args)).await?;
     let first_word = |input: &mut BytesMut| match line(input, 0) {
         Some((reply, _)) => Ok(reply.split(|byte| *byte == b' ').next().map(spoken)),
         None if input.len() >= LOGIN_REPLY_MAX_BYTES => Err("its reply to AUTH is too long".to_owned()),

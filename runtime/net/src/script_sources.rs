@@ -24,7 +24,7 @@ impl ScriptSources {
 
     /// Appends the body of a request, without the script sources that the server already has.
     pub fn encode(&self, request: &Request, out: &mut BytesMut) {
-        self.stripped(request).encode(out);
+        self.without_known_sources(request).encode(out);
     }
 
     /// Appends the body of a run, without the script sources that the server already has.
@@ -34,12 +34,12 @@ impl ScriptSources {
         followers: impl Iterator<Item = &'r Request>,
         out: &mut BytesMut,
     ) {
-        let first = self.stripped(first);
-        let followers: Vec<_> = followers.map(|request| self.stripped(request)).collect();
+        let first = self.without_known_sources(first);
+        let followers: Vec<_> = followers.map(|request| self.without_known_sources(request)).collect();
         Run::encode(&first, followers.iter().map(Cow::as_ref), out);
     }
 
-    fn stripped<'r>(&self, request: &'r Request) -> Cow<'r, Request> {
+    fn without_known_sources<'r>(&self, request: &'r Request) -> Cow<'r, Request> {
         let Some(dictionary) = self.dictionary_for(&request.command) else { return Cow::Borrowed(request) };
         let mut request = request.clone();
         dictionary.lock().strip(&mut request.command);

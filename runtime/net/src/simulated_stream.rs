@@ -67,7 +67,7 @@ impl Pipe {
         }
     }
 
-    fn is_cut(&self) -> bool {
+    fn is_partitioned(&self) -> bool {
         world().network().is_cut(&self.from.host, &self.to.host)
     }
 
@@ -81,7 +81,7 @@ impl Pipe {
             }
             false => true,
         };
-        is_gone && !self.is_cut()
+        is_gone && !self.is_partitioned()
     }
 }
 
@@ -93,9 +93,9 @@ pub(crate) struct Stream {
 }
 
 fn pair(one: &Arc<Process>, other: &Arc<Process>) -> (Stream, Stream) {
-    let (there, back) = (Pipe::new(one, other), Pipe::new(other, one));
-    let ours = Stream { incoming: back.clone(), outgoing: there.clone(), until_due: None };
-    (ours, Stream { incoming: there, outgoing: back, until_due: None })
+    let (outbound, inbound) = (Pipe::new(one, other), Pipe::new(other, one));
+    let local_end = Stream { incoming: inbound.clone(), outgoing: outbound.clone(), until_due: None };
+    (local_end, Stream { incoming: outbound, outgoing: inbound, until_due: None })
 }
 
 fn reset() -> std::io::Error {
@@ -109,7 +109,7 @@ impl AsyncRead for Stream {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<std::io::Result<()>> {
         loop {
-            if self.incoming.is_cut() {
+            if self.incoming.is_partitioned() {
                 world().network().wait(context.waker());
                 return Poll::Pending;
             }
@@ -235,18 +235,18 @@ pub(super) async fn open(
     let network = world.network();
     tokio::time::sleep(network.delay(&process.host, host)).await;
     let acceptor = loop {
-        let is_cut = network.is_cut(&process.host, host) || network.is_cut(host, &process.host);
+        let is_partitioned = network.is_cut(&process.host, host) || network.is_cut(host, &process.host);
         match network.find(host) {
-            ConnectOutcome::Listening(acceptor) if !is_cut => break acceptor,
-            ConnectOutcome::Refused if !is_cut => return Err("connection refused".into()),
+            ConnectOutcome::Listening(acceptor) if !is_partitioned => break acceptor,
+            ConnectOutcome::Refused if !is_partitioned => return Err("connection refused".into()),
             // The caller's timeout ends this loop.
             _ => tokio::time::sleep(POLL_INTERVAL).await,
         }
     };
     let listening = network.process(host).ok_or("connection refused")?;
-    let (ours, theirs) = pair(&process, &listening);
+    let (local_end, remote_end) = pair(&process, &listening);
     let (answer, answered) = oneshot::channel();
-    let incoming = IncomingStream { stream: theirs, opener: tls.identity(), alpn, answer };
+    let incoming = IncomingStream { stream: remote_end, opener: tls.identity(), alpn, answer };
     let acceptor =
         acceptor.downcast_ref::<mpsc::UnboundedSender<IncomingStream>>().ok_or("connection refused")?;
     acceptor.send(incoming).map_err(|_| "connection refused")?;
@@ -254,7 +254,7 @@ pub(super) async fn open(
     let peer = answered.await.map_err(|_| "the peer closed the connection")?;
     tokio::time::sleep(network.delay(host, &process.host)).await;
     let peer = tls.check_identity(peer, alpn, NodeRole::Server).map_err(|error| error.to_string())?;
-    Ok((ours, WIRE_VERSION, peer, address_of(&target.address)))
+    Ok((local_end, WIRE_VERSION, peer, address_of(&target.address)))
 }
 
 /// A stub without counters, because a simulated stream delays bytes but never loses them.
@@ -301,7 +301,7 @@ pub(super) async fn resolve(address: &NodeAddress) -> Vec<IpAddr> {
     vec![address_of(address).ip()]
 }
 
-pub(super) async fn shake_hands(
+pub(super) async fn handshake(
     tls: &Tls,
     incoming: IncomingStream,
 ) -> Result<(Stream, u8, Result<Caller, TlsError>), TlsError> {

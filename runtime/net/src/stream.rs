@@ -47,7 +47,7 @@ pub(super) async fn open(
 }
 
 pub(super) fn packet_counts(stream: &Stream) -> PacketCounts {
-    PacketCounts::of(stream.get_ref().0.get_ref())
+    PacketCounts::for_socket(stream.get_ref().0.get_ref())
 }
 
 /// Returns the certificates that the peer has presented, starting with its own.
@@ -86,7 +86,7 @@ pub(super) async fn resolve(address: &NodeAddress) -> Vec<IpAddr> {
 
 /// Performs the TLS handshake on the accepting side. Returns the stream, its wire version, and the result of
 /// the identity check. If that check fails, the caller can still send a refusal on the stream.
-pub(super) async fn shake_hands(
+pub(super) async fn handshake(
     tls: &Tls,
     stream: IncomingStream,
 ) -> Result<(Stream, u8, Result<Caller, TlsError>), TlsError> {
@@ -103,7 +103,7 @@ pub(super) async fn shake_hands(
     names?;
     let stream = stream.map_err(failed)?;
     let checked = match opener {
-        Opener::Newcomer => Ok(Caller::Newcomer),
+        Opener::Enrolling => Ok(Caller::Enrolling),
         Opener::Downloader => Ok(Caller::Downloader),
         Opener::Node => tls.check_accepted(stream.get_ref().1).map(|(peer, alpn)| Caller::Node(peer, alpn)),
     };
@@ -115,7 +115,7 @@ pub(super) async fn shake_hands(
 /// that name is for enrolment or download.
 fn opener(names: &[&[u8]]) -> Opener {
     match names {
-        [name] if *name == ENROL_ALPN.as_bytes() => Opener::Newcomer,
+        [name] if *name == ENROL_ALPN.as_bytes() => Opener::Enrolling,
         [name] if *name == DOWNLOAD_ALPN.as_bytes() => Opener::Downloader,
         _ => Opener::Node,
     }

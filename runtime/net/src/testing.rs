@@ -126,7 +126,7 @@ impl Authority {
     /// Creates the TLS state of a new node that offers the given wire versions.
     pub fn tls_speaking(&self, wire: VersionRange, role: NodeRole) -> Arc<Tls> {
         let identity = self.identity(role);
-        Tls::load_speaking(wire, &self.node(identity), identity).unwrap()
+        Tls::load_with_versions(wire, &self.node(identity), identity).unwrap()
     }
 }
 

@@ -51,14 +51,14 @@ async fn open(tls: &Tls, alpn: Alpn, address: SocketAddr) -> Result<Client, NetE
     Client::connect(tls, alpn, &target(address), &hello_of(tls.identity())).await
 }
 
-async fn ask(client: &Client, body: &[u8]) -> Result<Bytes, NetError> {
+async fn request(client: &Client, body: &[u8]) -> Result<Bytes, NetError> {
     Ok(client.request(Kind::Request, GroupId(3), body, LIMIT).await?.body)
 }
 
 /// Connects, sends one request and returns the outcome as text.
 async fn outcome(tls: &Tls, alpn: Alpn, address: SocketAddr) -> String {
     match open(tls, alpn, address).await {
-        Ok(client) => match ask(&client, b"x").await {
+        Ok(client) => match request(&client, b"x").await {
             Ok(_) => "welcome".into(),
             Err(error) => error.to_string(),
         },
@@ -73,13 +73,13 @@ async fn small_frames_reuse_the_first_buffer_page_without_overwriting_frames_in_
     let client = open(&authority.tls(NodeRole::Slave), Alpn::Slave, address).await.unwrap();
     let mut places = std::collections::BTreeSet::new();
     for _ in 0..200 {
-        places.insert(ask(&client, &[0; 100]).await.unwrap().as_ptr().addr());
+        places.insert(request(&client, &[0; 100]).await.unwrap().as_ptr().addr());
     }
     let span = places.last().unwrap() - places.first().unwrap();
     assert!(span < 4096, "200 answers lay over {span} bytes");
     let mut kept = Vec::new();
     for number in 0..200 {
-        kept.push(ask(&client, &[number; 1_000]).await.unwrap());
+        kept.push(request(&client, &[number; 1_000]).await.unwrap());
     }
     assert!((0..).zip(kept).all(|(number, body)| body == [number; 1_000][..]));
 }
@@ -142,8 +142,8 @@ async fn an_issuer_vouches_for_its_own_server_and_for_slaves_only() {
     check(server, &[], "welcome").await;
     check(server, std::slice::from_ref(&own_issuer), "welcome").await;
     check(slave, std::slice::from_ref(&own_issuer), "welcome").await;
-    let words = format!("signed by the issuer of server {}", other.node);
-    check(server, std::slice::from_ref(&other_issuer), &words).await;
+    let message = format!("signed by the issuer of server {}", other.node);
+    check(server, std::slice::from_ref(&other_issuer), &message).await;
     check(server, &[own_issuer.clone(), own_issuer.clone()], "a chain of 3 certificates").await;
     check(slave, &[other_issuer.clone(), own_issuer.clone()], "a chain of 3 certificates").await;
     check(slave, &[server.to_string()], "is not an issuer of cluster").await;
@@ -152,8 +152,8 @@ async fn an_issuer_vouches_for_its_own_server_and_for_slaves_only() {
     check(slave, &[foreign], "is not an issuer of cluster").await;
 
     // Another CA signs the same kind of chain.
-    let stranger = Authority::of(authority.cluster);
-    let tls = Tls::load(&stranger.chained(server, &[own_issuer]), server).unwrap();
+    let untrusted = Authority::of(authority.cluster);
+    let tls = Tls::load(&untrusted.chained(server, &[own_issuer]), server).unwrap();
     let got = outcome(&tls, Alpn::Peer, address).await;
     assert!(got.contains("not signed by a CA that this node trusts"), "{got}");
 }
@@ -177,11 +177,11 @@ async fn an_expired_certificate_is_refused_on_both_sides() {
     let yesterday = time::OffsetDateTime::now_utc() - Duration::from_secs(86_400);
     let identity = authority.identity(NodeRole::Server);
     let expired = Tls::load(&authority.node_until(identity, yesterday), identity).unwrap();
-    let good = authority.tls(NodeRole::Server);
+    let valid = authority.tls(NodeRole::Server);
 
-    let got = outcome(&expired, Alpn::Peer, echo(good.clone(), 9).await).await;
+    let got = outcome(&expired, Alpn::Peer, echo(valid.clone(), 9).await).await;
     assert!(got.contains("says that this node's certificate has expired"), "{got}");
-    let got = outcome(&good, Alpn::Peer, echo(expired, 9).await).await;
+    let got = outcome(&valid, Alpn::Peer, echo(expired, 9).await).await;
     assert!(got.contains("the peer's certificate has expired"), "{got}");
 }
 
@@ -228,11 +228,11 @@ async fn each_side_closes_a_connection_when_it_stops_trusting_the_authority_of_t
         let (tls, directory) = &nodes[changing];
         for signer in [&old, &new] {
             rotate(tls, directory, signer, &[&old, &new]);
-            assert_eq!(ask(&client, b"x").await.unwrap(), b"x"[..], "the old authority is still trusted");
+            assert_eq!(request(&client, b"x").await.unwrap(), b"x"[..], "the old authority is still trusted");
         }
         rotate(tls, directory, &new, &[&new]);
         let until = Instant::now() + 3 * LIMIT;
-        while ask(&client, b"x").await.is_ok() {
+        while request(&client, b"x").await.is_ok() {
             assert!(Instant::now() < until, "side {changing} keeps the connection");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -263,10 +263,10 @@ async fn a_link_stays_connected_through_a_rotation_of_the_authority() {
     wait_for_replacement(first).await;
     let second = connection();
     rotate(&server, &server_dir, &new, &[&new]);
-    assert_eq!(ask(&link.current().unwrap(), b"x").await.unwrap(), b"x"[..]);
+    assert_eq!(request(&link.current().unwrap(), b"x").await.unwrap(), b"x"[..]);
     rotate(&slave, &slave_dir, &new, &[&new]);
     wait_for_replacement(second).await;
-    assert_eq!(ask(&link.current().unwrap(), b"x").await.unwrap(), b"x"[..]);
+    assert_eq!(request(&link.current().unwrap(), b"x").await.unwrap(), b"x"[..]);
 }
 
 #[test]
@@ -329,22 +329,22 @@ async fn a_refusal_reaches_the_other_side() {
 #[tokio::test]
 async fn an_unexpected_peer_is_not_used_but_may_report_that_this_node_was_removed() {
     let authority = Authority::new();
-    let (there, here) = (authority.tls(NodeRole::Server), authority.tls(NodeRole::Server));
+    let (remote, local) = (authority.tls(NodeRole::Server), authority.tls(NodeRole::Server));
     let wanted = authority.identity(NodeRole::Server).node;
     let check = async |refusal: Option<Refusal>| -> NetError {
         let address = match refusal {
-            Some(refusal) => serve_admitting(there.clone(), 9, RefuseAll(refusal)).await,
-            None => echo(there.clone(), 9).await,
+            Some(refusal) => serve_admitting(remote.clone(), 9, RefuseAll(refusal)).await,
+            None => echo(remote.clone(), 9).await,
         };
         let target = Target { node: Some(wanted), ..target(address) };
-        let opened = Client::connect(&here, Alpn::Peer, &target, &hello_of(here.identity())).await;
+        let opened = Client::connect(&local, Alpn::Peer, &target, &hello_of(local.identity())).await;
         opened.err().expect("another node answers there")
     };
     assert!(matches!(check(Some(Refusal::Removed)).await, NetError::Refused(Refusal::Removed)));
-    let words = format!("node {} answered, expected node {wanted}", there.identity().node);
+    let message = format!("node {} answered, expected node {wanted}", remote.identity().node);
     for refusal in [None, Some(Refusal::UnknownNode)] {
         let got = check(refusal).await.to_string();
-        assert!(got.ends_with(&words), "{got}");
+        assert!(got.ends_with(&message), "{got}");
     }
 }
 
@@ -397,25 +397,25 @@ async fn many_requests_share_a_connection_and_each_gets_its_own_answer() {
     let authority = Authority::new();
     let address = echo(authority.tls(NodeRole::Server), 9).await;
     let client = open(&authority.tls(NodeRole::Slave), Alpn::Slave, address).await.unwrap();
-    let asked = (0..500usize).map(|number| {
+    let requests = (0..500usize).map(|number| {
         let client = client.clone();
         async move {
             // Every fiftieth body is larger than any read buffer.
             let body = number.to_string().repeat(if number % 50 == 0 { 200_000 } else { 3 });
-            assert_eq!(ask(&client, body.as_bytes()).await.unwrap(), body.as_bytes());
+            assert_eq!(request(&client, body.as_bytes()).await.unwrap(), body.as_bytes());
         }
     });
-    futures::future::join_all(asked).await;
+    futures::future::join_all(requests).await;
 }
 
 /// Starts a proxy to `server` that forwards about 3 MB/s.
-async fn slow_way_to(server: SocketAddr) -> SocketAddr {
+async fn slow_proxy_to(server: SocketAddr) -> SocketAddr {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
-        let (there, _) = listener.accept().await.unwrap();
+        let (remote, _) = listener.accept().await.unwrap();
         let onward = TcpStream::connect(server).await.unwrap();
-        let ((read, write), (onward_read, onward_write)) = (there.into_split(), onward.into_split());
+        let ((read, write), (onward_read, onward_write)) = (remote.into_split(), onward.into_split());
         tokio::spawn(carry_slowly(read, onward_write));
         tokio::spawn(carry_slowly(onward_read, write));
     });
@@ -436,7 +436,7 @@ async fn carry_slowly(mut from: tokio::net::tcp::OwnedReadHalf, mut to: tokio::n
 #[tokio::test]
 async fn a_large_frame_on_a_slow_link_does_not_count_as_silence() {
     let authority = Authority::new();
-    let address = slow_way_to(echo(authority.tls(NodeRole::Server), 9).await).await;
+    let address = slow_proxy_to(echo(authority.tls(NodeRole::Server), 9).await).await;
     let client = open(&authority.tls(NodeRole::Server), Alpn::Peer, address).await.unwrap();
     let body = vec![7; 10 * 1024 * 1024];
     let answer = client.request(Kind::Request, GroupId(3), &body, Duration::from_secs(60)).await.unwrap();
@@ -444,14 +444,14 @@ async fn a_large_frame_on_a_slow_link_does_not_count_as_silence() {
 }
 
 /// Starts a proxy to `server`. Once its task is aborted, it stops forwarding without closing the sockets.
-async fn way_to_be_cut(server: SocketAddr) -> (SocketAddr, tokio::task::AbortHandle) {
+async fn breakable_proxy_to(server: SocketAddr) -> (SocketAddr, tokio::task::AbortHandle) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let carrying = tokio::spawn(async move {
-        let (there, _) = listener.accept().await.unwrap();
+        let (remote, _) = listener.accept().await.unwrap();
         let onward = TcpStream::connect(server).await.unwrap();
-        let (mut there, mut onward) = (ManuallyDrop::new(there), ManuallyDrop::new(onward));
-        tokio::io::copy_bidirectional(&mut *there, &mut *onward).await
+        let (mut remote, mut onward) = (ManuallyDrop::new(remote), ManuallyDrop::new(onward));
+        tokio::io::copy_bidirectional(&mut *remote, &mut *onward).await
     });
     (address, carrying.abort_handle())
 }
@@ -460,24 +460,24 @@ async fn way_to_be_cut(server: SocketAddr) -> (SocketAddr, tokio::task::AbortHan
 async fn a_connection_to_a_silent_server_times_out_sooner_with_a_request() {
     let authority = Authority::new();
     let (server, tls) = (echo(authority.tls(NodeRole::Server), 9).await, authority.tls(NodeRole::Server));
-    let cut_off = async |patience: Duration| {
-        let ((address, carrying), quality) = (way_to_be_cut(server).await, Arc::<Quality>::default());
-        quality.set_patience(patience);
+    let partitioned = async |timeout: Duration| {
+        let ((address, carrying), quality) = (breakable_proxy_to(server).await, Arc::<Quality>::default());
+        quality.set_patience(timeout);
         let (target, hello) = (target(address), hello_of(tls.identity()));
         let client = Client::connect_measured(&tls, Alpn::Peer, &target, &hello, quality.clone()).await;
         carrying.abort();
         (client.unwrap(), quality)
     };
-    let (patient, quality) = cut_off(Duration::from_secs(600)).await;
-    let (other, _) = cut_off(Duration::from_secs(1)).await;
+    let (long_timeout, quality) = partitioned(Duration::from_secs(600)).await;
+    let (other, _) = partitioned(Duration::from_secs(1)).await;
     let ending = async {
         while other.is_open() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
     tokio::time::timeout(6 * LIMIT, ending).await.expect("silence is noticed");
-    assert!(patient.is_open() && !patient.is_silent() && quality.reached().unanswered.is_none());
-    let lost = patient.request(Kind::Request, GroupId(3), b"x", 6 * LIMIT).await.unwrap_err();
+    assert!(long_timeout.is_open() && !long_timeout.is_silent() && quality.reached().unanswered.is_none());
+    let lost = long_timeout.request(Kind::Request, GroupId(3), b"x", 6 * LIMIT).await.unwrap_err();
     assert!(lost.to_string().contains("nothing received from the peer"), "{lost}");
 }
 
@@ -492,9 +492,9 @@ async fn closing_fails_pending_and_later_requests() {
         let _ = connection.frames.next_batch().await;
     }));
     let client = open(&authority.tls(NodeRole::Slave), Alpn::Slave, address).await.unwrap();
-    let lost = ask(&client, b"x").await.unwrap_err();
+    let lost = request(&client, b"x").await.unwrap_err();
     assert!(matches!(lost, NetError::Lost(_)) && !lost.is_never_sent(), "{lost}");
-    let after = ask(&client, b"x").await.unwrap_err();
+    let after = request(&client, b"x").await.unwrap_err();
     assert!(after.is_never_sent(), "{after}");
 }
 
@@ -516,7 +516,7 @@ async fn an_unanswered_request_fails_at_its_deadline_and_the_connection_stays_op
     let timeout = Duration::from_millis(2500);
     let hushed = client.request(Kind::Request, GroupId(1), b"hush", timeout).await;
     assert!(matches!(hushed, Err(NetError::NoAnswer { .. })), "{hushed:?}");
-    assert_eq!(ask(&client, b"still here").await.unwrap(), b"still here"[..]);
+    assert_eq!(request(&client, b"still here").await.unwrap(), b"still here"[..]);
 }
 
 #[tokio::test]
@@ -525,14 +525,14 @@ async fn garbage_on_the_node_port_does_not_affect_other_connections() {
     let address = echo(authority.tls(NodeRole::Server), 9).await;
     let client = open(&authority.tls(NodeRole::Slave), Alpn::Slave, address).await.unwrap();
     let check = async |garbage: &[u8]| {
-        let mut stranger = TcpStream::connect(address).await.unwrap();
+        let mut untrusted = TcpStream::connect(address).await.unwrap();
         // The server may close before all is sent.
-        let _ = stranger.write_all(garbage).await;
-        let _ = stranger.shutdown().await;
+        let _ = untrusted.write_all(garbage).await;
+        let _ = untrusted.shutdown().await;
         let mut rest = Vec::new();
-        let ended = tokio::time::timeout(LIMIT, stranger.read_to_end(&mut rest)).await;
+        let ended = tokio::time::timeout(LIMIT, untrusted.read_to_end(&mut rest)).await;
         assert!(ended.is_ok(), "the connection stays open after {garbage:?}");
-        assert_eq!(ask(&client, b"fine").await.unwrap(), b"fine"[..]);
+        assert_eq!(request(&client, b"fine").await.unwrap(), b"fine"[..]);
     };
     check(b"").await;
     check(b"GET / HTTP/1.1\r\n\r\n").await;
@@ -593,7 +593,7 @@ async fn a_link_connects_on_demand_reconnects_and_backs_off_after_failures() {
         }
         tokio::task::yield_now().await;
     };
-    assert_eq!(ask(&again, b"x").await.unwrap(), b"x"[..]);
+    assert_eq!(request(&again, b"x").await.unwrap(), b"x"[..]);
 
     let link = peers.link(&target(free_address()));
     let first = link.client().await.err().unwrap().to_string();
@@ -639,7 +639,7 @@ async fn a_link_that_reconnects_still_gets_the_answers_to_requests_in_flight() {
     drop(old);
     peers.reconnect().await;
     assert_eq!(accepted.load(Ordering::SeqCst), 2);
-    assert_eq!(ask(&link.client().await.unwrap(), b"x").await.unwrap(), b"x"[..]);
+    assert_eq!(request(&link.client().await.unwrap(), b"x").await.unwrap(), b"x"[..]);
     gate.add_permits(1);
     assert_eq!(answered.await.unwrap().unwrap().body, b"late"[..]);
 }
@@ -658,15 +658,15 @@ async fn another_node_behind_the_address_is_not_accepted() {
 #[tokio::test]
 async fn nodes_negotiate_the_newest_common_version_or_report_the_mismatch() {
     let authority = Authority::new();
-    let speaking =
+    let with_versions =
         |oldest, newest| authority.tls_speaking(VersionRange::new(oldest, newest), NodeRole::Server);
-    let (old, new, next) = (speaking(1, 1), speaking(1, 2), speaking(2, 3));
+    let (old, new, next) = (with_versions(1, 1), with_versions(1, 2), with_versions(2, 3));
     let check = async |opening: &Arc<Tls>, accepting: &Arc<Tls>, want: Option<u8>| {
         let address = echo(accepting.clone(), 9).await;
         match (open(opening, Alpn::Peer, address).await, want) {
             (Ok(client), Some(want)) => {
                 assert_eq!(client.wire_version(), want);
-                assert_eq!(ask(&client, b"frames").await.unwrap(), b"frames"[..], "they say it, too");
+                assert_eq!(request(&client, b"frames").await.unwrap(), b"frames"[..], "they say it, too");
             }
             (Err(error), None) => {
                 let error = error.to_string();
@@ -686,7 +686,7 @@ async fn nodes_negotiate_the_newest_common_version_or_report_the_mismatch() {
         check(one, other, want).await;
         check(other, one, want).await;
     }
-    let said = next.check_names(&[b"dkc-peer/1".as_slice()]).unwrap_err().to_string();
-    assert_eq!(said, "no common wire version: the peer speaks 1, this program 2 to 3");
+    let message = next.check_names(&[b"dkc-peer/1".as_slice()]).unwrap_err().to_string();
+    assert_eq!(message, "no common wire version: the peer speaks 1, this program 2 to 3");
     next.check_names(&[b"dkc-peer/9".as_slice(), b"dkc-peer/3"]).unwrap();
 }

@@ -38,9 +38,9 @@ const WIRE: VersionRange = VersionRange::new(WIRE_VERSION_OLDEST as u32, WIRE_VE
 pub const TEST_WIRE_NEWEST: &str = "DKCD_TEST_WIRE_NEWEST";
 
 /// Returns the wire versions that this process offers.
-fn spoken() -> VersionRange {
-    let told = if cfg!(debug_assertions) { std::env::var(TEST_WIRE_NEWEST).ok() } else { None };
-    let newest = told.and_then(|newest| newest.parse().ok()).unwrap_or(WIRE.newest);
+fn offered_versions() -> VersionRange {
+    let overridden = if cfg!(debug_assertions) { std::env::var(TEST_WIRE_NEWEST).ok() } else { None };
+    let newest = overridden.and_then(|newest| newest.parse().ok()).unwrap_or(WIRE.newest);
     VersionRange { newest, ..WIRE }
 }
 
@@ -93,7 +93,7 @@ pub(super) const DOWNLOAD_ALPN: &str = "http/1.1";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Opener {
     Node,
-    Newcomer,
+    Enrolling,
     Downloader,
 }
 
@@ -101,7 +101,7 @@ pub(crate) enum Opener {
 pub(crate) enum Caller {
     Node(Peer, Alpn),
     /// A client without a certificate, which may only enrol.
-    Newcomer,
+    Enrolling,
     /// A client without a certificate, which may only download the program.
     Downloader,
 }
@@ -161,8 +161,8 @@ impl Trust {
     pub fn authority_of(&self, chain: &[CertificateDer<'_>]) -> Option<&TrustAnchor<'static>> {
         let at_s = Peer::of_chain(chain).ok()?.validity.from_s;
         self.anchors.iter().find(|anchor| {
-            let alone = Arc::new(RootCertStore { roots: vec![TrustAnchor::clone(anchor)] });
-            verify(&alone, chain, at_s).is_ok()
+            let single_root = Arc::new(RootCertStore { roots: vec![TrustAnchor::clone(anchor)] });
+            verify(&single_root, chain, at_s).is_ok()
         })
     }
 }
@@ -176,7 +176,7 @@ struct LoadedTls {
     own: Peer,
     server: Arc<ServerConfig>,
     /// The configuration for peers that enrol.
-    newcomers: Arc<ServerConfig>,
+    enrolment: Arc<ServerConfig>,
     /// The configuration for peers that download the program.
     downloaders: Arc<ServerConfig>,
     /// The configuration for applications that connect to a slave.
@@ -211,11 +211,11 @@ impl Tls {
 
     /// Reads `tls/` in the node's directory, and checks that the certificate belongs to `identity`.
     pub fn load(directory: &Path, identity: Identity) -> Result<Arc<Tls>, TlsError> {
-        Tls::load_speaking(spoken(), directory, identity)
+        Tls::load_with_versions(offered_versions(), directory, identity)
     }
 
     /// Like [`Tls::load`], but offers the given wire versions.
-    pub(super) fn load_speaking(
+    pub(super) fn load_with_versions(
         wire: VersionRange,
         directory: &Path,
         identity: Identity,
@@ -227,7 +227,7 @@ impl Tls {
     /// Creates the value from certificates in memory, which are never reloaded. Both are in PEM, and `node`
     /// has the key and the chain.
     pub fn of_pem(identity: Identity, anchors: Vec<u8>, node: Vec<u8>) -> Result<Arc<Tls>, TlsError> {
-        let (directory, wire) = (PathBuf::new(), spoken());
+        let (directory, wire) = (PathBuf::new(), offered_versions());
         let loaded = load(wire, &directory, identity, Files { anchors, node, key: None })?;
         Ok(Tls::new(&directory, identity, wire, Some(loaded)))
     }
@@ -312,7 +312,7 @@ impl Tls {
         let current = self.current();
         match opener {
             Opener::Node => current.server.clone(),
-            Opener::Newcomer => current.newcomers.clone(),
+            Opener::Enrolling => current.enrolment.clone(),
             Opener::Downloader => current.downloaders.clone(),
         }
     }
@@ -359,8 +359,8 @@ impl Tls {
         if named.is_empty() || named.iter().any(|(_, version)| self.wire.contains(*version)) {
             return Ok(());
         }
-        let theirs: Vec<String> = named.iter().map(|(_, version)| version.to_string()).collect();
-        Err(TlsError::WireVersion { theirs: theirs.join(", "), ours: self.wire })
+        let peer_versions: Vec<String> = named.iter().map(|(_, version)| version.to_string()).collect();
+        Err(TlsError::WireVersion { theirs: peer_versions.join(", "), ours: self.wire })
     }
 
     /// Checks an outgoing connection after its handshake. Returns the peer's identity and the wire version.
@@ -466,7 +466,7 @@ pub(super) fn verify_chain(
 
 /// Returns true if the error says that a certificate is expired or not yet valid.
 #[cfg(not(feature = "simulation"))]
-pub(super) fn is_of_time(error: &rustls::Error) -> bool {
+pub(super) fn is_validity_error(error: &rustls::Error) -> bool {
     use rustls::CertificateError as Bad;
     matches!(
         error,
@@ -490,7 +490,7 @@ fn make(wire: VersionRange, directory: &Path, own: Peer, files: Files) -> Result
     let mut server = server_config(&roots, chain.clone(), key.clone_key()).map_err(bad_pair)?;
     server.alpn_protocols = Alpn::ALL.into_iter().flat_map(|alpn| alpn.names(wire)).collect();
     let anonymous = |alpn| anonymous_config(alpn, chain.clone(), key.clone_key()).map_err(bad_pair);
-    let newcomers = Arc::new(anonymous(Some(ENROL_ALPN))?);
+    let enrolment = Arc::new(anonymous(Some(ENROL_ALPN))?);
     let downloaders = Arc::new(anonymous(Some(DOWNLOAD_ALPN))?);
     let applications = Arc::new(anonymous(None)?);
     let trust = Trust::new(&roots, &chain);
@@ -501,7 +501,7 @@ fn make(wire: VersionRange, directory: &Path, own: Peer, files: Files) -> Result
         Arc::new(client)
     });
     let server = Arc::new(server);
-    Ok(LoadedTls { files, roots, trust, own, server, newcomers, downloaders, applications, clients })
+    Ok(LoadedTls { files, roots, trust, own, server, enrolment, downloaders, applications, clients })
 }
 
 fn roots(pem: &[u8]) -> Result<RootCertStore, String> {

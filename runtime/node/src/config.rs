@@ -82,7 +82,7 @@ impl ActiveConfig {
 
     /// Reads the file again without applying it. Fails if a changed setting needs a restart.
     pub async fn read_again(&self) -> Result<Reload<'_>, ReloadError> {
-        let alone = self.0.reloading.lock().await;
+        let guard = self.0.reloading.lock().await;
         let directory = self.0.directory.clone();
         // Reading a file may block on a slow disk.
         let read = dkc_platform::task::spawn_blocking(move || read(&directory)).await;
@@ -92,7 +92,7 @@ impl ActiveConfig {
         if !change.restart_needed.is_empty() {
             return Err(ReloadError::RestartNeeded(change.restart_needed));
         }
-        Ok(Reload { in_use: self, wanted: Arc::new(wanted), change, _alone: alone })
+        Ok(Reload { in_use: self, wanted: Arc::new(wanted), change, _guard: guard })
     }
 }
 
@@ -101,7 +101,7 @@ pub struct Reload<'a> {
     in_use: &'a ActiveConfig,
     pub wanted: Arc<NodeConfig>,
     pub change: ConfigChange,
-    _alone: MutexGuard<'a, ()>,
+    _guard: MutexGuard<'a, ()>,
 }
 
 impl Reload<'_> {
@@ -166,7 +166,7 @@ parameters:
             match (reload().await, want) {
                 (Ok(changed), Ok(want)) => assert_eq!(changed, want),
                 (Err(error), Err(want)) => assert!(error.to_string().contains(want), "{error}"),
-                (got, want) => panic!("{got:?}, not {want:?}"),
+                (actual, want) => panic!("{actual:?}, not {want:?}"),
             }
         };
         check(CONFIG, Ok(&[])).await;

@@ -181,8 +181,9 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("run/control.sock");
         let server = tokio::spawn(serve(open(&path).expect("the socket opens"), Arc::new(Echo)));
-        let asked = line.to_owned();
-        let answer = tokio::task::spawn_blocking(move || ask(&path, &asked, Duration::from_secs(10))).await;
+        let request_line = line.to_owned();
+        let answer =
+            tokio::task::spawn_blocking(move || ask(&path, &request_line, Duration::from_secs(10))).await;
         let answer = answer.expect("no panic").expect("an answer");
         assert!(answer.starts_with(want) && answer.ends_with('\n'), "{answer}");
         server.abort();
@@ -201,10 +202,10 @@ mod tests {
         let path = folder.path().join("control.sock");
         dkc_platform::unix_socket::abandon(open(&path).expect("opens the first time"));
         assert!(path.exists(), "dropping a listener leaves the file");
-        let living = open(&path).expect("the left-over is replaced");
+        let live = open(&path).expect("the left-over is replaced");
         assert!(matches!(open(&path), Err(ControlError::InUse(_))));
         assert_eq!(fs::metadata(&path).expect("the socket").permissions().mode() & 0o777, 0o600);
-        drop(living);
+        drop(live);
     }
 
     #[tokio::test]

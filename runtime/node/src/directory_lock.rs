@@ -13,7 +13,7 @@ use nix::fcntl::{Flock, FlockArg};
 
 /// The text that replaces the pid in the lock file on a clean release. The process may exist a moment longer,
 /// and a reader of the file must not mistake it for a running node.
-const LET_GO: &[u8] = b"-\n";
+const RELEASED: &[u8] = b"-\n";
 /// The text that replaces the pid in the lock file if the holder exits with an error.
 const FAILED: &[u8] = b"!\n";
 /// A locked file briefly contains no pid, just after locking and just before unlocking. A reader then retries
@@ -68,7 +68,11 @@ impl DirectoryLock {
         // Overwrite in place. On a full disk, a truncated file could not be written again.
         let line = format!("{}\n", std::process::id());
         file.write_all(line.as_bytes()).and_then(|()| file.set_len(line.len() as u64)).map_err(fail)?;
-        Ok(DirectoryLock { file, follows_failure: !before.is_empty() && before != LET_GO, last_line: LET_GO })
+        Ok(DirectoryLock {
+            file,
+            follows_failure: !before.is_empty() && before != RELEASED,
+            last_line: RELEASED,
+        })
     }
 
     /// Returns whether the previous holder crashed, was killed, or called [`Self::note_failure`].
@@ -84,13 +88,13 @@ impl DirectoryLock {
     /// Returns the pid of the process that holds the lock, if any.
     pub fn holder(path: &Path) -> io::Result<Option<u32>> {
         Retry::times(POLLS_MAX + 1, POLL_INTERVAL).run_blocking(
-            || look(path),
+            || read_holder(path),
             |holder| holder.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidData),
         )
     }
 }
 
-fn look(path: &Path) -> io::Result<Option<u32>> {
+fn read_holder(path: &Path) -> io::Result<Option<u32>> {
     let file = match OpenOptions::new().read(true).open(path) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -119,9 +123,9 @@ mod tests {
         let path = folder.path().join("run/lock");
         assert_eq!(DirectoryLock::holder(&path).expect("readable"), None);
         let lock = DirectoryLock::take(&path).expect("free");
-        let mine = std::process::id();
-        assert!(matches!(DirectoryLock::take(&path), Err(LockError::Held { pid, .. }) if pid == mine));
-        assert_eq!(DirectoryLock::holder(&path).expect("readable"), Some(mine));
+        let own_pid = std::process::id();
+        assert!(matches!(DirectoryLock::take(&path), Err(LockError::Held { pid, .. }) if pid == own_pid));
+        assert_eq!(DirectoryLock::holder(&path).expect("readable"), Some(own_pid));
         drop(lock);
         assert_eq!(DirectoryLock::holder(&path).expect("readable"), None);
         assert_eq!(
@@ -131,7 +135,7 @@ mod tests {
         );
         std::fs::write(&path, "12345678901\n").expect("written");
         let _lock = DirectoryLock::take(&path).expect("free");
-        assert_eq!(DirectoryLock::holder(&path).expect("readable"), Some(mine));
+        assert_eq!(DirectoryLock::holder(&path).expect("readable"), Some(own_pid));
     }
 
     #[test]

@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     /// Returns whether debug events of Raft, of the services and of the slave pass the filter.
-    fn debugged(level: &str) -> [bool; 3] {
+    fn debug_enabled(level: &str) -> [bool; 3] {
         let subscriber = tracing_subscriber::registry().with(filter(level, "error").unwrap());
         tracing::subscriber::with_default(subscriber, || {
             [
@@ -152,10 +152,10 @@ mod tests {
 
     #[test]
     fn parts_are_selected_by_their_released_names_and_by_their_crates() {
-        assert_eq!(debugged("info"), [false, false, false]);
-        assert_eq!(debugged("info,dkcd::raft=debug"), [true, true, false]);
-        assert_eq!(debugged("info,dkcd::slave::resp=debug"), [false, false, true]);
-        assert_eq!(debugged("warn,dkcd=debug,dkcd::raft=info"), [false, false, true]);
-        assert_eq!(debugged("info,dkc_raft=debug"), [true, false, false]);
+        assert_eq!(debug_enabled("info"), [false, false, false]);
+        assert_eq!(debug_enabled("info,dkcd::raft=debug"), [true, true, false]);
+        assert_eq!(debug_enabled("info,dkcd::slave::resp=debug"), [false, false, true]);
+        assert_eq!(debug_enabled("warn,dkcd=debug,dkcd::raft=info"), [false, false, true]);
+        assert_eq!(debug_enabled("info,dkc_raft=debug"), [true, false, false]);
     }
 }

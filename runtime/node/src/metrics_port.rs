@@ -110,13 +110,13 @@ async fn serve_at(settings: Option<Settings>, responder: &Arc<Responder>) {
 }
 
 async fn bind(address: SocketAddr) -> TcpListener {
-    let mut is_told = false;
+    let mut is_logged = false;
     loop {
         let error = match TcpListener::bind(address).await {
             Ok(listener) => return listener,
             Err(error) => error,
         };
-        if !std::mem::replace(&mut is_told, true) {
+        if !std::mem::replace(&mut is_logged, true) {
             tracing::warn!(%address, %error, "cannot listen on the metrics port; trying again");
         }
         worker::record_error(format_args!("cannot listen on {address}: {error}"));
@@ -203,8 +203,8 @@ mod tests {
 
     use super::*;
 
-    struct Said;
-    impl Handler for Said {
+    struct FixedHandler;
+    impl Handler for FixedHandler {
         fn handle(&self, request: ControlRequest) -> BoxFuture<'_, ControlReply> {
             assert_eq!(request, ControlRequest::Metrics);
             Box::pin(async { ControlReply::Text("dkc_uptime_seconds 7\n".into()) })
@@ -220,12 +220,13 @@ mod tests {
         client.write_all(request).await.unwrap();
         // Signal the end of the stream, so that an unterminated request does not block.
         client.shutdown().await.unwrap();
-        let responder = Responder { handler: Arc::new(Said), tls: None, responses: Semaphore::new(1) };
+        let responder =
+            Responder { handler: Arc::new(FixedHandler), tls: None, responses: Semaphore::new(1) };
         answer(server, &responder, token, || {}).await.unwrap();
-        let mut said = String::new();
-        client.read_to_string(&mut said).await.unwrap();
-        assert!(said.starts_with(&format!("HTTP/1.1 {want_status}\r\n")), "{said}");
-        let (head, body) = said.split_once("\r\n\r\n").unwrap();
+        let mut response = String::new();
+        client.read_to_string(&mut response).await.unwrap();
+        assert!(response.starts_with(&format!("HTTP/1.1 {want_status}\r\n")), "{response}");
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
         assert_eq!(body, want_body);
         assert!(head.contains(&format!("Content-Length: {}\r\n", body.len())), "{head}");
     }
@@ -235,19 +236,20 @@ mod tests {
         let token = Some(PasswordHash::of(b"secret"));
         let request = |header: &str| format!("GET /metrics HTTP/1.1\r\n{header}\r\n\r\n").into_bytes();
         check_with(token, &request("authorization: bearer secret"), "200 OK", "dkc_uptime_seconds 7\n").await;
-        for wrong in
+        for invalid in
             ["X: y", "Authorization: Bearer secre", "Authorization: Basic secret", "Authorization: secret"]
         {
-            check_with(token, &request(wrong), UNAUTHORIZED, "the bearer token is missing or wrong\n").await;
+            check_with(token, &request(invalid), UNAUTHORIZED, "the bearer token is missing or wrong\n")
+                .await;
         }
     }
 
     #[tokio::test]
     async fn the_port_serves_one_path_and_refuses_others() {
-        let said = "dkc_uptime_seconds 7\n";
-        check(b"GET /metrics HTTP/1.1\r\nHost: h\r\n\r\n", "200 OK", said).await;
-        check(b"GET /metrics?x=1 HTTP/1.0\r\n\r\n", "200 OK", said).await;
-        check(b"GET /metrics HTTP/1.0\n", "200 OK", said).await;
+        let response = "dkc_uptime_seconds 7\n";
+        check(b"GET /metrics HTTP/1.1\r\nHost: h\r\n\r\n", "200 OK", response).await;
+        check(b"GET /metrics?x=1 HTTP/1.0\r\n\r\n", "200 OK", response).await;
+        check(b"GET /metrics HTTP/1.0\n", "200 OK", response).await;
         let usage = "GET /metrics\n";
         check(b"GET / HTTP/1.1\r\n\r\n", "404 Not Found", usage).await;
         check(b"POST /metrics HTTP/1.1\r\n\r\n", "405 Method Not Allowed", usage).await;

@@ -14,7 +14,7 @@ use dkc_cluster::wire::{WIRE_VERSION, WIRE_VERSION_OLDEST};
 /// The embedded versions. `ProgramVersions::told_by` finds this text in the executable without running it, so
 /// that also works for another architecture.
 #[used]
-static TOLD: [u8; EMBEDDED_MAX_BYTES] = with_numbers(
+static EMBEDDED: [u8; EMBEDDED_MAX_BYTES] = with_numbers(
     concat!(
         "dkc-program-versions: ",
         r#"{"release":""#,
@@ -61,8 +61,8 @@ const fn with_numbers(template: &str, numbers: &[u32]) -> [u8; EMBEDDED_MAX_BYTE
 
 /// Returns the versions that are embedded in this executable.
 pub fn own() -> ProgramVersions {
-    let told = std::hint::black_box(&TOLD);
-    ProgramVersions::told_by(told).unwrap_or_else(|| ProgramVersions::own(env!("CARGO_PKG_VERSION")))
+    let embedded = std::hint::black_box(&EMBEDDED);
+    ProgramVersions::told_by(embedded).unwrap_or_else(|| ProgramVersions::own(env!("CARGO_PKG_VERSION")))
 }
 
 /// Describes the running executable for the status report. `disk` lists the formats of a server's data.
@@ -84,7 +84,10 @@ mod tests {
 
     #[test]
     fn the_embedded_version_string_matches_the_code() {
-        assert_eq!(ProgramVersions::told_by(&TOLD), Some(ProgramVersions::own(env!("CARGO_PKG_VERSION"))));
+        assert_eq!(
+            ProgramVersions::told_by(&EMBEDDED),
+            Some(ProgramVersions::own(env!("CARGO_PKG_VERSION")))
+        );
         let file = std::fs::read(std::env::current_exe().unwrap()).unwrap();
         assert_eq!(ProgramVersions::told_by(&file), Some(own()), "it is in the file");
     }

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 /// The most events in one sample. Later events are dropped.
 const EVENTS_MAX: usize = 12;
 /// The most elections that one sample lists as events. Further elections are only counted.
-const ELECTIONS_TOLD_MAX: u64 = 3;
+const ELECTIONS_LISTED_MAX: u64 = 3;
 
 static BYTES: AtomicU64 = AtomicU64::new(0);
 static ELECTIONS: AtomicU64 = AtomicU64::new(0);
@@ -36,16 +36,16 @@ pub fn refused(reason: &'static str) {
 
 /// Records that this server became the leader of `tablet`.
 pub fn elected(tablet: dkc_base::ids::TabletId) {
-    if ELECTIONS.fetch_add(1, Ordering::Relaxed) < ELECTIONS_TOLD_MAX {
+    if ELECTIONS.fetch_add(1, Ordering::Relaxed) < ELECTIONS_LISTED_MAX {
         happened(format!("elected leader of tablet {tablet}"));
     }
 }
 
 /// Records an event with the current time.
-pub fn happened(what: impl Into<String>) {
+pub fn happened(text: impl Into<String>) {
     let (at_s, mut events) = (crate::clock::now_ms() / 1000, EVENTS.lock());
     if events.len() < EVENTS_MAX {
-        events.push(PastEvent { at_s, what: what.into() });
+        events.push(PastEvent { at_s, what: text.into() });
     }
 }
 

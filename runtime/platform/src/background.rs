@@ -51,11 +51,11 @@ pub fn start(verb: &str, directory: &Path) -> Result<(), BackgroundError> {
     if line.trim() == BEGIN_MARK {
         return Ok(());
     }
-    let mut why = String::new();
+    let mut reason = String::new();
     if let Some(mut err) = child.stderr.take() {
-        err.read_to_string(&mut why).map_err(step("cannot read from the new process"))?;
+        err.read_to_string(&mut reason).map_err(step("cannot read from the new process"))?;
     }
-    Err(BackgroundError::NotBegun(why.trim().trim_start_matches("dkcd: ").to_owned()))
+    Err(BackgroundError::NotBegun(reason.trim().trim_start_matches("dkcd: ").to_owned()))
 }
 
 /// The child's side of [`start`]. It does nothing in a process that was started in another way.

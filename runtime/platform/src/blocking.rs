@@ -94,12 +94,12 @@ mod tests {
             let (mut held, other) = (lock.write(), lock.clone());
             // Repeat, in case the machine is so busy that no thread took over in time.
             (0..50).for_each(|_| leave_runtime());
-            let (tell, told) = mpsc::channel();
+            let (sender, receiver) = mpsc::channel();
             let waiting = tokio::spawn(async move {
-                tokio::spawn(async move { tell.send(7) });
+                tokio::spawn(async move { sender.send(7) });
                 *other.read()
             });
-            *held = told.recv_timeout(Duration::from_secs(60)).expect("a third task runs");
+            *held = receiver.recv_timeout(Duration::from_secs(60)).expect("a third task runs");
             Some(waiting)
         });
         assert_eq!(long.await.unwrap().unwrap().await.unwrap(), 7);

@@ -82,10 +82,10 @@ pub fn begin() {
 /// Returns whether this thread has `no_new_privs` set and any seccomp filter installed.
 fn is_confined() -> bool {
     let status = std::fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
-    let says = |name: &str, value: &str| {
-        status.lines().any(|line| line.strip_prefix(name).is_some_and(|said| said.trim() == value))
+    let has_field = |name: &str, value: &str| {
+        status.lines().any(|line| line.strip_prefix(name).is_some_and(|text| text.trim() == value))
     };
-    says("NoNewPrivs:", "1") && says("Seccomp:", "2")
+    has_field("NoNewPrivs:", "1") && has_field("Seccomp:", "2")
 }
 
 /// Installs the filter. seccompiler sets `no_new_privs` first, which the kernel requires of unprivileged
@@ -93,8 +93,9 @@ fn is_confined() -> bool {
 fn confine() -> Result<(), seccompiler::Error> {
     let refused = SeccompAction::Errno(Errno::EPERM as u32);
     let rules: BTreeMap<c_long, Vec<_>> = NEVER.iter().map(|call| (*call, Vec::new())).collect();
-    let here = std::env::consts::ARCH.try_into()?;
-    let program: BpfProgram = SeccompFilter::new(rules, SeccompAction::Allow, refused, here)?.try_into()?;
+    let architecture = std::env::consts::ARCH.try_into()?;
+    let program: BpfProgram =
+        SeccompFilter::new(rules, SeccompAction::Allow, refused, architecture)?.try_into()?;
     seccompiler::apply_filter(&program)
 }
 
@@ -118,8 +119,8 @@ mod tests {
             begin();
             assert!(is_confined());
             let refused = without_randomised_addresses();
-            let said = String::from_utf8_lossy(&refused.stderr);
-            assert!(!refused.status.success() && said.contains("Operation not permitted"), "{refused:?}");
+            let text = String::from_utf8_lossy(&refused.stderr);
+            assert!(!refused.status.success() && text.contains("Operation not permitted"), "{refused:?}");
             assert!(Command::new("true").status().expect("it runs").success());
         });
         confined.join().expect("as expected");

@@ -23,7 +23,7 @@ pub fn replace_in_backup(path: &Path, content: &[u8], mode: u32) -> io::Result<(
 }
 
 fn write_and_rename(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
-    let unfinished = beside(path);
+    let unfinished = temporary_path(path);
     let written = write_new(&unfinished, content, mode).and_then(|()| fs::rename(&unfinished, path));
     if written.is_err() {
         // Best-effort cleanup: the next writer removes it too.
@@ -65,7 +65,7 @@ fn accept_unsupported(synced: io::Result<()>) -> io::Result<()> {
     }
 }
 
-fn beside(path: &Path) -> PathBuf {
+fn temporary_path(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".part");
     name.into()
@@ -113,7 +113,7 @@ mod tests {
     fn a_file_is_replaced_atomically_with_its_mode_and_no_temporary_file_remains() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("key.pem");
-        fs::write(beside(&path), "left over, readable by all").unwrap();
+        fs::write(temporary_path(&path), "left over, readable by all").unwrap();
         replace(&path, b"one", 0o600).unwrap();
         replace(&path, b"two", 0o600).unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"two");
@@ -145,18 +145,18 @@ mod tests {
     #[test]
     fn a_symlink_or_another_users_file_is_not_written_to() {
         let folder = tempfile::tempdir().unwrap();
-        let (path, theirs) = (folder.path().join("new"), folder.path().join("theirs"));
-        fs::write(&theirs, "precious").unwrap();
-        std::os::unix::fs::symlink(&theirs, &path).unwrap();
+        let (path, other_path) = (folder.path().join("new"), folder.path().join("theirs"));
+        fs::write(&other_path, "precious").unwrap();
+        std::os::unix::fs::symlink(&other_path, &path).unwrap();
         create_new(&path, 0o600).unwrap().write_all(b"one").unwrap();
         assert_eq!(
-            (fs::read(&theirs).unwrap(), fs::read(&path).unwrap()),
+            (fs::read(&other_path).unwrap(), fs::read(&path).unwrap()),
             (b"precious".into(), b"one".into())
         );
-        fs::hard_link(&theirs, folder.path().join("other")).unwrap();
-        fs::set_permissions(&theirs, fs::Permissions::from_mode(0o666)).unwrap();
-        create_new(&theirs, 0o600).unwrap();
-        assert_eq!(fs::metadata(&theirs).unwrap().permissions().mode() & 0o777, 0o600);
+        fs::hard_link(&other_path, folder.path().join("other")).unwrap();
+        fs::set_permissions(&other_path, fs::Permissions::from_mode(0o666)).unwrap();
+        create_new(&other_path, 0o600).unwrap();
+        assert_eq!(fs::metadata(&other_path).unwrap().permissions().mode() & 0o777, 0o600);
         assert_eq!(fs::read(folder.path().join("other")).unwrap(), b"precious");
     }
 

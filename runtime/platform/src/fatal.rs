@@ -43,61 +43,62 @@ fn node_name() -> &'static str {
     NODE.get().map_or("dkcd", |node| &node.name)
 }
 
-fn end(status: i32, words: &str) -> ! {
-    tracing::error!(release = env!("CARGO_PKG_VERSION"), node = node_name(), "{words}");
-    crate::notify::ended(words);
+fn end(status: i32, message: &str) -> ! {
+    tracing::error!(release = env!("CARGO_PKG_VERSION"), node = node_name(), "{message}");
+    crate::notify::ended(message);
     #[cfg(feature = "simulation")]
-    crate::simulation::process::exit(status == EXIT_CONFIG, words);
+    crate::simulation::process::exit(status == EXIT_CONFIG, message);
     #[cfg(not(feature = "simulation"))]
     std::process::exit(status)
 }
 
-/// Exits because the cluster has removed this node, as reported by `by`.
+/// Exits because the cluster has removed this node, as reported by `removed_by`.
 ///
 /// A marker file is written first. Without it, the removed node would start again when its host boots, and
 /// take the port from its successor until it is refused again.
-pub fn removed(by: &dyn Display) -> ! {
-    if let Some(Err(error)) = NODE.get().map(|node| mark_removed(&node.directory, by)) {
+pub fn removed(removed_by: &dyn Display) -> ! {
+    if let Some(Err(error)) = NODE.get().map(|node| mark_removed(&node.directory, removed_by)) {
         tracing::warn!(%error, "removal mark not written");
     }
     end(
         EXIT_CONFIG,
         &format!(
-            "this node was removed from the cluster and can never return, says {by}; {HOW_TO_SERVE_AGAIN}"
+            "this node was removed from the cluster and can never return, says {removed_by}; {HOW_TO_SERVE_AGAIN}"
         ),
     )
 }
 
-fn mark_removed(directory: &Path, by: &dyn Display) -> io::Result<()> {
-    let words = format!(
-        "removed from its cluster, says {by}; it can never return, and this directory is no longer needed\n"
+fn mark_removed(directory: &Path, removed_by: &dyn Display) -> io::Result<()> {
+    let message = format!(
+        "removed from its cluster, says {removed_by}; it can never return, and this directory is no longer needed\n"
     );
-    write_mark(directory, layout::REMOVED, &words)
+    write_mark(directory, layout::REMOVED, &message)
 }
 
-fn write_mark(directory: &Path, name: &str, words: &str) -> io::Result<()> {
+fn write_mark(directory: &Path, name: &str, message: &str) -> io::Result<()> {
     let path = directory.join(name);
     if path.exists() {
         return Ok(());
     }
-    durable_file::replace(&path, words.as_bytes(), MARK_MODE)
+    durable_file::replace(&path, message.as_bytes(), MARK_MODE)
 }
 
 /// Exits because this node's data was rolled back to an older copy. A marker file is written first, so that
 /// the node also refuses to start while the servers that noticed the rollback are down.
-pub fn put_back(words: &dyn Display) -> ! {
-    let mark = |node: &ThisNode| write_mark(&node.directory, layout::PUT_BACK, &format!("{words}\n"));
+pub fn put_back(message: &dyn Display) -> ! {
+    let mark = |node: &ThisNode| write_mark(&node.directory, layout::PUT_BACK, &format!("{message}\n"));
     if let Some(Err(error)) = NODE.get().map(mark) {
         tracing::warn!(%error, "mark not written");
     }
-    end(EXIT_CONFIG, &words.to_string())
+    end(EXIT_CONFIG, &message.to_string())
 }
 
 /// Writes a marker file that says why the data is damaged, for the shell's `rescue` command. The marker does
 /// not block the next start, because the operator may have restored an image of the data.
-pub fn mark_damaged(directory: &Path, why: &dyn Display) {
-    let words = why.to_string().replace('\n', " ") + "\n";
-    if let Err(error) = durable_file::replace(&directory.join(layout::DAMAGED), words.as_bytes(), MARK_MODE) {
+pub fn mark_damaged(directory: &Path, reason: &dyn Display) {
+    let message = reason.to_string().replace('\n', " ") + "\n";
+    if let Err(error) = durable_file::replace(&directory.join(layout::DAMAGED), message.as_bytes(), MARK_MODE)
+    {
         tracing::warn!(%error, "mark not written");
     }
 }

@@ -13,12 +13,12 @@ pub struct Histogram {
 }
 
 impl Histogram {
-    /// Records a batch of `operations`, each of which counts with the duration `took`.
-    pub fn record(&self, took: Duration, operations: u64) {
-        let took_us = took.as_micros() as u64;
-        let bucket = LATENCY_BOUNDS_US.partition_point(|bound| *bound < took_us);
+    /// Records a batch of `operations`, each of which counts with the duration `elapsed`.
+    pub fn record(&self, elapsed: Duration, operations: u64) {
+        let elapsed_us = elapsed.as_micros() as u64;
+        let bucket = LATENCY_BOUNDS_US.partition_point(|bound| *bound < elapsed_us);
         self.counts[bucket].fetch_add(operations, Ordering::Relaxed);
-        self.sum_us.fetch_add(took_us.saturating_mul(operations), Ordering::Relaxed);
+        self.sum_us.fetch_add(elapsed_us.saturating_mul(operations), Ordering::Relaxed);
     }
 
     pub fn counted(&self) -> Latency {
@@ -33,12 +33,12 @@ mod tests {
 
     #[test]
     fn an_operation_is_counted_in_the_first_bucket_that_holds_it() {
-        let check = |took_us: u64, bucket: usize| {
+        let check = |elapsed_us: u64, bucket: usize| {
             let histogram = Histogram::default();
-            histogram.record(Duration::from_micros(took_us), 3);
+            histogram.record(Duration::from_micros(elapsed_us), 3);
             let counted = histogram.counted();
-            assert_eq!(counted.counts.iter().position(|count| *count == 3), Some(bucket), "{took_us} us");
-            assert_eq!((counted.total(), counted.sum_us), (3, 3 * took_us));
+            assert_eq!(counted.counts.iter().position(|count| *count == 3), Some(bucket), "{elapsed_us} us");
+            assert_eq!((counted.total(), counted.sum_us), (3, 3 * elapsed_us));
         };
         check(0, 0);
         check(125, 0);

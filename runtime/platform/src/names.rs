@@ -65,8 +65,8 @@ fn own_entry() -> Option<&'static Entry> {
 }
 
 fn of_modules(uid: Uid) -> Option<Entry> {
-    let asked = std::process::Command::new("getent").args(["passwd", &uid.to_string()]).output().ok()?;
-    parse_entry(&String::from_utf8_lossy(&asked.stdout))
+    let lookup = std::process::Command::new("getent").args(["passwd", &uid.to_string()]).output().ok()?;
+    parse_entry(&String::from_utf8_lossy(&lookup.stdout))
 }
 
 fn parse_entry(line: &str) -> Option<Entry> {
@@ -114,7 +114,7 @@ async fn addresses_of_modules(host: &str) -> Vec<IpAddr> {
     let mut getent = tokio::process::Command::new("getent");
     getent.args(["ahosts", host]).stdin(Stdio::null()).kill_on_drop(true);
     match tokio::time::timeout(MODULES_MAX, getent.output()).await {
-        Ok(Ok(said)) => parse_addresses(&String::from_utf8_lossy(&said.stdout)),
+        Ok(Ok(output)) => parse_addresses(&String::from_utf8_lossy(&output.stdout)),
         _ => Vec::new(),
     }
 }
@@ -135,9 +135,9 @@ fn has_modules_for_hosts(nsswitch: &str) -> bool {
 
 /// Parses the output of `getent ahosts`, which has one line for each address and socket type. Link-local
 /// addresses that name an interface are skipped.
-fn parse_addresses(said: &str) -> Vec<IpAddr> {
+fn parse_addresses(output: &str) -> Vec<IpAddr> {
     let mut found: Vec<IpAddr> = Vec::new();
-    for address in said.lines().filter_map(|line| line.split_whitespace().next()?.parse().ok()) {
+    for address in output.lines().filter_map(|line| line.split_whitespace().next()?.parse().ok()) {
         if !found.contains(&address) {
             found.push(address);
         }
@@ -164,9 +164,9 @@ mod tests {
 
     #[test]
     fn getent_output_is_parsed() {
-        let said = "::1             STREAM localhost\n::1             DGRAM  \n127.0.0.1 STREAM x\nfe80::1%eth0 STREAM\n";
+        let output = "::1             STREAM localhost\n::1             DGRAM  \n127.0.0.1 STREAM x\nfe80::1%eth0 STREAM\n";
         let want: Vec<IpAddr> = vec!["::1".parse().unwrap(), "127.0.0.1".parse().unwrap()];
-        assert_eq!(parse_addresses(said), want);
+        assert_eq!(parse_addresses(output), want);
         let ann = parse_entry("ann:x:54321:54321:Ann:/home/ann:/bin/sh\n").unwrap();
         assert_eq!((ann.name.as_str(), ann.home), ("ann", "/home/ann".into()));
         assert!(parse_entry("").is_none());

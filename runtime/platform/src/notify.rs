@@ -31,8 +31,8 @@ pub fn begins() {
 
 /// Sets the status text to the reason why the daemon exits. systemd keeps the text until the next start, and
 /// shows it even to users who may not read the journal.
-pub fn ended(why: &str) {
-    notify(NotifyState::Status(&why.replace('\n', "; ")));
+pub fn ended(reason: &str) {
+    notify(NotifyState::Status(&reason.replace('\n', "; ")));
 }
 
 /// Returns the interval at which to send [`WATCHDOG`], which is half of the unit's limit. Returns `None` if

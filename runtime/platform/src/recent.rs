@@ -20,31 +20,31 @@ struct Second {
 /// A sliding window of measured durations.
 #[derive(Debug)]
 pub struct RecentDurations {
-    began: Instant,
+    started: Instant,
     /// At most one element for each second, the newest last.
     seconds: VecDeque<Second>,
 }
 
 impl Default for RecentDurations {
     fn default() -> Self {
-        RecentDurations { began: Instant::now(), seconds: VecDeque::new() }
+        RecentDurations { started: Instant::now(), seconds: VecDeque::new() }
     }
 }
 
 impl RecentDurations {
     fn second(&self, now: Instant) -> u64 {
-        now.saturating_duration_since(self.began).as_secs()
+        now.saturating_duration_since(self.started).as_secs()
     }
 
-    pub fn note(&mut self, now: Instant, took: Duration) {
-        let (number, took_us) = (self.second(now), took.as_micros() as u64);
+    pub fn note(&mut self, now: Instant, elapsed: Duration) {
+        let (number, elapsed_us) = (self.second(now), elapsed.as_micros() as u64);
         match self.seconds.back_mut() {
             Some(last) if last.number >= number => {
-                last.least_us = last.least_us.min(took_us);
-                last.most_us = last.most_us.max(took_us);
+                last.least_us = last.least_us.min(elapsed_us);
+                last.most_us = last.most_us.max(elapsed_us);
             }
             _ => {
-                self.seconds.push_back(Second { number, least_us: took_us, most_us: took_us });
+                self.seconds.push_back(Second { number, least_us: elapsed_us, most_us: elapsed_us });
                 while self.seconds.front().is_some_and(|second| second.number + WINDOW.as_secs() <= number) {
                     self.seconds.pop_front();
                 }
@@ -52,18 +52,18 @@ impl RecentDurations {
         }
     }
 
-    fn counted(&self, now: Instant) -> impl Iterator<Item = &Second> {
+    fn in_window(&self, now: Instant) -> impl Iterator<Item = &Second> {
         let number = self.second(now);
         self.seconds.iter().filter(move |second| second.number + WINDOW.as_secs() > number)
     }
 
     /// Returns the median of each second's shortest duration. This estimates the duration without contention.
     pub fn usual_us(&self, now: Instant) -> Option<u64> {
-        median(self.counted(now).map(|second| second.least_us).collect())
+        median(self.in_window(now).map(|second| second.least_us).collect())
     }
 
     pub fn most_us(&self, now: Instant) -> Option<u64> {
-        self.counted(now).map(|second| second.most_us).max()
+        self.in_window(now).map(|second| second.most_us).max()
     }
 }
 
@@ -79,25 +79,25 @@ mod tests {
     #[test]
     fn the_typical_duration_follows_recent_seconds_and_expires_after_half_a_minute() {
         let mut recent = RecentDurations::default();
-        let (began, at) = (recent.began, Duration::from_secs);
-        assert_eq!(recent.usual_us(began), None);
+        let (started, at) = (recent.started, Duration::from_secs);
+        assert_eq!(recent.usual_us(started), None);
         for second in 0..10 {
             for _ in 0..100 {
-                recent.note(began + at(second), Duration::from_millis(1));
+                recent.note(started + at(second), Duration::from_millis(1));
             }
         }
-        recent.note(began + at(9), Duration::from_millis(101));
-        let now = began + at(9);
+        recent.note(started + at(9), Duration::from_millis(101));
+        let now = started + at(9);
         assert_eq!((recent.usual_us(now), recent.most_us(now)), (Some(1_000), Some(101_000)));
         // From now on the samples are slow. The slow value becomes the usual one once most seconds have it.
         for second in 10..25 {
-            recent.note(began + at(second), Duration::from_millis(500));
+            recent.note(started + at(second), Duration::from_millis(500));
         }
-        assert_eq!(recent.usual_us(began + at(24)), Some(500_000));
-        assert_eq!(recent.usual_us(began + at(53)), Some(500_000), "the last one");
-        assert_eq!(recent.usual_us(began + at(54)), None);
+        assert_eq!(recent.usual_us(started + at(24)), Some(500_000));
+        assert_eq!(recent.usual_us(started + at(53)), Some(500_000), "the last one");
+        assert_eq!(recent.usual_us(started + at(54)), None);
         for second in 100..10_000 {
-            recent.note(began + at(second), Duration::from_millis(1));
+            recent.note(started + at(second), Duration::from_millis(1));
         }
         assert_eq!(recent.seconds.len() as u64, WINDOW.as_secs());
     }

@@ -35,11 +35,11 @@ pub fn is_path(value: &Path) -> bool {
 
 /// Returns how a message names the file of a secret.
 pub fn file_name(value: &Path) -> String {
-    if is_path(value) { masked(&value.display().to_string()) } else { HIDDEN_NAME.into() }
+    if is_path(value) { mask(&value.display().to_string()) } else { HIDDEN_NAME.into() }
 }
 
 /// Replaces what follows each of the [`PREFIXES`] in a message with `…`.
-pub fn masked(text: &str) -> String {
+pub fn mask(text: &str) -> String {
     let is_of_secret = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
     PREFIXES.iter().fold(text.to_owned(), |text, prefix| {
         let mut parts = text.split(*prefix);
@@ -79,7 +79,7 @@ mod tests {
     #[test]
     fn tokens_and_keys_are_masked_and_a_bare_prefix_is_kept() {
         let text = "'dkc-token-1.a-B_9', AGE-SECRET-KEY-1AB: dkc-token-1.x";
-        assert_eq!(masked(text), "'dkc-token-1.…', AGE-SECRET-KEY-…: dkc-token-1.…");
-        assert_eq!(masked("it does not begin with dkc-token-1.\n"), "it does not begin with dkc-token-1.\n");
+        assert_eq!(mask(text), "'dkc-token-1.…', AGE-SECRET-KEY-…: dkc-token-1.…");
+        assert_eq!(mask("it does not begin with dkc-token-1.\n"), "it does not begin with dkc-token-1.\n");
     }
 }

@@ -24,10 +24,10 @@ pub fn half_open_to(port: u16) -> BTreeSet<IpAddr> {
         return BTreeSet::new();
     }
     let used = || {
-        let usage = getrusage(UsageWho::RUSAGE_THREAD).map(|it| it.user_time() + it.system_time());
+        let usage = getrusage(UsageWho::RUSAGE_THREAD).map(|item| item.user_time() + item.system_time());
         Duration::from_micros(usage.map_or(0, |time| time.num_microseconds().unsigned_abs()))
     };
-    LAST.lock().or_look(port, Instant::now(), || {
+    LAST.lock().get_or_scan(port, Instant::now(), || {
         let before = used();
         let texts = TABLES.map(|table| std::fs::read_to_string(table).unwrap_or_default());
         (texts.iter().flat_map(|text| half_open(text, port)).collect(), used().saturating_sub(before))
@@ -39,41 +39,47 @@ struct CachedScan(Option<(u16, Instant, BTreeSet<IpAddr>)>);
 
 impl CachedScan {
     /// A result stays valid for this multiple of the processor time that its scan took.
-    const STANDS_TIMES: u32 = 200;
-    const STANDS_MAX: Duration = Duration::from_secs(60);
+    const CACHE_TTL_FACTOR: u32 = 200;
+    const CACHE_TTL_MAX: Duration = Duration::from_secs(60);
 
-    fn or_look(
+    fn get_or_scan(
         &mut self,
         port: u16,
         now: Instant,
-        look: impl FnOnce() -> (BTreeSet<IpAddr>, Duration),
+        scan: impl FnOnce() -> (BTreeSet<IpAddr>, Duration),
     ) -> BTreeSet<IpAddr> {
-        if let Some((.., asking)) = self.0.as_ref().filter(|(of, until, _)| *of == port && now < *until) {
-            return asking.clone();
+        if let Some((.., connecting)) =
+            self.0.as_ref().filter(|(cached_port, until, _)| *cached_port == port && now < *until)
+        {
+            return connecting.clone();
         }
-        let (asking, took) = look();
-        self.0 = Some((port, now + (took * Self::STANDS_TIMES).min(Self::STANDS_MAX), asking.clone()));
-        asking
+        let (connecting, elapsed) = scan();
+        self.0 = Some((
+            port,
+            now + (elapsed * Self::CACHE_TTL_FACTOR).min(Self::CACHE_TTL_MAX),
+            connecting.clone(),
+        ));
+        connecting
     }
 }
 
 /// Finds the half-open connections in a table with the columns `sl local_address rem_address st …`.
 fn half_open(text: &str, port: u16) -> BTreeSet<IpAddr> {
-    let asking = |line: &str| {
+    let connecting = |line: &str| {
         let mut columns = line.split_ascii_whitespace().skip(1);
         let (local, remote, state) = (columns.next()?, columns.next()?, columns.next()?);
-        let is_asking = state == SYN_RECEIVED && address(local)?.port() == port;
-        is_asking.then(|| address(remote).map(|remote| remote.ip()))?
+        let is_connecting = state == SYN_RECEIVED && address(local)?.port() == port;
+        is_connecting.then(|| address(remote).map(|remote| remote.ip()))?
     };
-    text.lines().skip(1).filter_map(asking).collect()
+    text.lines().skip(1).filter_map(connecting).collect()
 }
 
 /// Parses an address from the table. The kernel prints each 32-bit word of the IP address as a hexadecimal
 /// number in the host's byte order.
 pub fn address(text: &str) -> Option<SocketAddr> {
-    let (words, port) = text.split_once(':')?;
-    let word = |at: usize| u32::from_str_radix(words.get(at..at + 8)?, 16).ok().map(u32::to_ne_bytes);
-    let ip: IpAddr = match words.len() {
+    let (hex_address, port) = text.split_once(':')?;
+    let word = |at: usize| u32::from_str_radix(hex_address.get(at..at + 8)?, 16).ok().map(u32::to_ne_bytes);
+    let ip: IpAddr = match hex_address.len() {
         8 => Ipv4Addr::from(word(0)?).into(),
         _ => {
             let all = [word(0)?, word(8)?, word(16)?, word(24)?].concat();
@@ -100,13 +106,13 @@ mod tests {
 
     #[test]
     fn a_slow_scan_of_the_socket_table_is_cached_for_longer() {
-        let (mut last, began) = (CachedScan(None), Instant::now());
+        let (mut last, started) = (CachedScan(None), Instant::now());
         // Each scan finds the next address, so a result shows which scan produced it.
-        let mut looks = 0;
+        let mut scans = 0;
         let mut check = |port: u16, at_ms: u64, takes_ms: u64, want: u8| {
-            let found = last.or_look(port, began + Duration::from_millis(at_ms), || {
-                looks += 1;
-                ([IpAddr::from([10, 0, 0, looks])].into(), Duration::from_millis(takes_ms))
+            let found = last.get_or_scan(port, started + Duration::from_millis(at_ms), || {
+                scans += 1;
+                ([IpAddr::from([10, 0, 0, scans])].into(), Duration::from_millis(takes_ms))
             });
             assert_eq!(found, [IpAddr::from([10, 0, 0, want])].into(), "at {at_ms} ms");
         };

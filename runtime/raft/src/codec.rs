@@ -45,77 +45,77 @@ pub enum CodecError {
     Membership(String),
 }
 
-type Decoded<T> = Result<T, CodecError>;
+type DecodeResult<T> = Result<T, CodecError>;
 
 /// A cursor over `bytes`. Its errors name the value that is being decoded.
 struct Reader {
-    what: &'static str,
+    subject: &'static str,
     bytes: Bytes,
 }
 
 impl Reader {
     /// Checks the version byte and returns a reader for the rest.
-    fn versioned(what: &'static str, bytes: Bytes) -> Decoded<Reader> {
-        let mut reader = Reader { what, bytes };
+    fn with_version(what: &'static str, bytes: Bytes) -> DecodeResult<Reader> {
+        let mut reader = Reader { subject: what, bytes };
         match reader.u8()? {
             VERSION => Ok(reader),
             found => Err(CodecError::Version { what, found }),
         }
     }
 
-    fn need(&self, count: usize) -> Decoded<()> {
-        if self.bytes.remaining() < count { Err(CodecError::Short { what: self.what }) } else { Ok(()) }
+    fn require_bytes(&self, count: usize) -> DecodeResult<()> {
+        if self.bytes.remaining() < count { Err(CodecError::Short { what: self.subject }) } else { Ok(()) }
     }
-    fn u8(&mut self) -> Decoded<u8> {
-        self.need(1)?;
+    fn u8(&mut self) -> DecodeResult<u8> {
+        self.require_bytes(1)?;
         Ok(self.bytes.get_u8())
     }
-    fn u16(&mut self) -> Decoded<u16> {
-        self.need(2)?;
+    fn u16(&mut self) -> DecodeResult<u16> {
+        self.require_bytes(2)?;
         Ok(self.bytes.get_u16())
     }
-    fn u32(&mut self) -> Decoded<u32> {
-        self.need(4)?;
+    fn u32(&mut self) -> DecodeResult<u32> {
+        self.require_bytes(4)?;
         Ok(self.bytes.get_u32())
     }
-    fn u64(&mut self) -> Decoded<u64> {
-        self.need(8)?;
+    fn u64(&mut self) -> DecodeResult<u64> {
+        self.require_bytes(8)?;
         Ok(self.bytes.get_u64())
     }
-    fn bool(&mut self) -> Decoded<bool> {
+    fn bool(&mut self) -> DecodeResult<bool> {
         match self.u8()? {
             0 => Ok(false),
             1 => Ok(true),
-            found => Err(CodecError::Kind { what: self.what, found }),
+            found => Err(CodecError::Kind { what: self.subject, found }),
         }
     }
-    fn slice(&mut self, count: usize) -> Decoded<Bytes> {
-        self.need(count)?;
+    fn slice(&mut self, count: usize) -> DecodeResult<Bytes> {
+        self.require_bytes(count)?;
         Ok(self.bytes.split_to(count))
     }
-    fn count(&mut self, max: usize) -> Decoded<usize> {
+    fn count(&mut self, max: usize) -> DecodeResult<usize> {
         let count = self.u16()? as usize;
-        if count > max { Err(CodecError::Count { what: self.what, count, max }) } else { Ok(count) }
+        if count > max { Err(CodecError::Count { what: self.subject, count, max }) } else { Ok(count) }
     }
-    fn end(self) -> Decoded<()> {
+    fn end(self) -> DecodeResult<()> {
         match self.bytes.remaining() {
             0 => Ok(()),
-            left => Err(CodecError::Left { what: self.what, left }),
+            left => Err(CodecError::Left { what: self.subject, left }),
         }
     }
 
-    fn vote(&mut self) -> Decoded<Vote> {
+    fn vote(&mut self) -> DecodeResult<Vote> {
         let (term, node) = (self.u64()?, self.u64()?);
         Ok(Vote { leader_id: RaftLeaderId::new(term, node), committed: self.bool()? })
     }
-    fn log_id(&mut self) -> Decoded<Option<LogId>> {
+    fn log_id(&mut self) -> DecodeResult<Option<LogId>> {
         if !self.bool()? {
             return Ok(None);
         }
         let (term, index) = (self.u64()?, self.u64()?);
         Ok(Some(log_id(term, index)))
     }
-    fn membership(&mut self) -> Decoded<Membership> {
+    fn membership(&mut self) -> DecodeResult<Membership> {
         let mut configurations = Vec::new();
         for _ in 0..self.count(CONFIGURATIONS_MAX)? {
             configurations.push(self.node_ids()?);
@@ -127,16 +127,16 @@ impl Reader {
         }
         Membership::new(configurations, nodes).map_err(|e| CodecError::Membership(e.to_string()))
     }
-    fn node_ids(&mut self) -> Decoded<BTreeSet<u64>> {
+    fn node_ids(&mut self) -> DecodeResult<BTreeSet<u64>> {
         (0..self.count(MEMBERS_MAX)?).map(|_| self.u64()).collect()
     }
-    fn stored_membership(&mut self) -> Decoded<StoredMembership> {
+    fn stored_membership(&mut self) -> DecodeResult<StoredMembership> {
         let at = self.log_id()?;
         Ok(StoredMembership::new(at, self.membership()?))
     }
 }
 
-fn versioned(capacity: usize) -> BytesMut {
+fn versioned_buffer(capacity: usize) -> BytesMut {
     let mut out = BytesMut::with_capacity(capacity + 1);
     out.put_u8(VERSION);
     out
@@ -172,36 +172,36 @@ fn put_stored_membership(out: &mut BytesMut, stored: &StoredMembership) {
 }
 
 pub fn encode_vote(vote: &Vote) -> Bytes {
-    let mut out = versioned(17);
+    let mut out = versioned_buffer(17);
     put_vote(&mut out, vote);
     out.freeze()
 }
-pub fn decode_vote(bytes: Bytes) -> Decoded<Vote> {
-    let mut reader = Reader::versioned("vote", bytes)?;
+pub fn decode_vote(bytes: Bytes) -> DecodeResult<Vote> {
+    let mut reader = Reader::with_version("vote", bytes)?;
     let vote = reader.vote()?;
     reader.end()?;
     Ok(vote)
 }
 
 pub fn encode_log_id(id: Option<&LogId>) -> Bytes {
-    let mut out = versioned(17);
+    let mut out = versioned_buffer(17);
     put_log_id(&mut out, id);
     out.freeze()
 }
-pub fn decode_log_id(bytes: Bytes) -> Decoded<Option<LogId>> {
-    let mut reader = Reader::versioned("log id", bytes)?;
+pub fn decode_log_id(bytes: Bytes) -> DecodeResult<Option<LogId>> {
+    let mut reader = Reader::with_version("log id", bytes)?;
     let id = reader.log_id()?;
     reader.end()?;
     Ok(id)
 }
 
 pub fn encode_stored_membership(stored: &StoredMembership) -> Bytes {
-    let mut out = versioned(64);
+    let mut out = versioned_buffer(64);
     put_stored_membership(&mut out, stored);
     out.freeze()
 }
-pub fn decode_stored_membership(bytes: Bytes) -> Decoded<StoredMembership> {
-    let mut reader = Reader::versioned("membership", bytes)?;
+pub fn decode_stored_membership(bytes: Bytes) -> DecodeResult<StoredMembership> {
+    let mut reader = Reader::with_version("membership", bytes)?;
     let stored = reader.stored_membership()?;
     reader.end()?;
     Ok(stored)
@@ -210,7 +210,7 @@ pub fn decode_stored_membership(bytes: Bytes) -> Decoded<StoredMembership> {
 /// Encodes an entry for the log or the network. The bytes do not include the entry's index, which the caller
 /// stores beside them.
 pub fn encode_entry(entry: &Entry) -> Bytes {
-    let mut out = versioned(9 + payload_bytes(entry));
+    let mut out = versioned_buffer(9 + payload_bytes(entry));
     put_entry(&mut out, entry);
     out.freeze()
 }
@@ -228,8 +228,8 @@ fn put_entry(out: &mut BytesMut, entry: &Entry) {
         Payload::Membership(membership) => put_membership(out, membership),
     }
 }
-pub fn decode_entry(index: u64, bytes: Bytes) -> Decoded<Entry> {
-    let mut reader = Reader::versioned("log entry", bytes)?;
+pub fn decode_entry(index: u64, bytes: Bytes) -> DecodeResult<Entry> {
+    let mut reader = Reader::with_version("log entry", bytes)?;
     let (kind, term) = (reader.u8()?, reader.u64()?);
     let payload = match kind {
         0 => Payload::Blank,
@@ -271,8 +271,8 @@ pub fn put_append(out: &mut BytesMut, request: &AppendEntriesRequest<Types>) {
         out[length_at..length_at + 4].copy_from_slice(&length.to_be_bytes());
     }
 }
-pub fn decode_append(bytes: Bytes) -> Decoded<AppendEntriesRequest<Types>> {
-    let mut reader = Reader::versioned("append request", bytes)?;
+pub fn decode_append(bytes: Bytes) -> DecodeResult<AppendEntriesRequest<Types>> {
+    let mut reader = Reader::with_version("append request", bytes)?;
     let vote = reader.vote()?;
     let prev_log_id = reader.log_id()?;
     let leader_commit = reader.log_id()?;
@@ -290,7 +290,7 @@ pub fn decode_append(bytes: Bytes) -> Decoded<AppendEntriesRequest<Types>> {
 
 /// Encodes a follower's reply. It omits the log ids, which the leader knows from its request.
 pub fn encode_append_answer(answer: &AppendResult<Types>) -> Bytes {
-    let mut out = versioned(19);
+    let mut out = versioned_buffer(19);
     match answer {
         Ok(_) => out.put_u8(0),
         Err(AppendError::Conflict { log_id: _, hint: _ }) => out.put_u8(2),
@@ -318,13 +318,13 @@ impl AppendedRange {
 
 /// Decodes a follower's reply without its request. A success then has no log id, and a conflict names the
 /// first entry of the log.
-pub fn decode_append_answer(bytes: Bytes) -> Decoded<AppendResult<Types>> {
+pub fn decode_append_answer(bytes: Bytes) -> DecodeResult<AppendResult<Types>> {
     decode_append_result(bytes, AppendedRange { previous: Some(crate::types::first_log_id()), last: None })
 }
 
 /// Decodes the reply to the request with this range.
-pub fn decode_append_result(bytes: Bytes, range: AppendedRange) -> Decoded<AppendResult<Types>> {
-    let mut reader = Reader::versioned("append answer", bytes)?;
+pub fn decode_append_result(bytes: Bytes, range: AppendedRange) -> DecodeResult<AppendResult<Types>> {
+    let mut reader = Reader::with_version("append answer", bytes)?;
     let answer = match (reader.u8()?, range.previous) {
         (0, _) => Ok(range.last),
         // The follower has accepted only a part.
@@ -341,7 +341,7 @@ pub fn decode_append_result(bytes: Bytes, range: AppendedRange) -> Decoded<Appen
 /// Encodes a request for a vote or a pre-vote. A pre-vote only asks whether the receiver would grant its
 /// vote, and starts no new term.
 pub fn encode_vote_request(request: &VoteRequest<Types>, is_pre_vote: bool) -> Bytes {
-    let mut out = versioned(36);
+    let mut out = versioned_buffer(36);
     out.put_u8(u8::from(is_pre_vote));
     out.put_u8(u8::from(request.leadership_transfer_from.is_some()));
     put_vote(&mut out, &request.vote);
@@ -350,8 +350,8 @@ pub fn encode_vote_request(request: &VoteRequest<Types>, is_pre_vote: bool) -> B
 }
 /// Decodes a request for a vote or a pre-vote. The bytes only say whether a leader has handed over, and not
 /// which one. `leadership_transfer_from` then holds the candidate's own vote, which overrides no lease.
-pub fn decode_vote_request(bytes: Bytes) -> Decoded<(VoteRequest<Types>, bool)> {
-    let mut reader = Reader::versioned("vote request", bytes)?;
+pub fn decode_vote_request(bytes: Bytes) -> DecodeResult<(VoteRequest<Types>, bool)> {
+    let mut reader = Reader::with_version("vote request", bytes)?;
     let (is_pre_vote, leadership_transfer) = (reader.bool()?, reader.bool()?);
     let vote = reader.vote()?;
     let mut request = VoteRequest::new(vote, reader.log_id()?);
@@ -361,14 +361,14 @@ pub fn decode_vote_request(bytes: Bytes) -> Decoded<(VoteRequest<Types>, bool)> 
 }
 
 pub fn encode_vote_answer(answer: &VoteResponse<Types>) -> Bytes {
-    let mut out = versioned(36);
+    let mut out = versioned_buffer(36);
     put_vote(&mut out, &answer.vote);
     out.put_u8(u8::from(answer.vote_granted));
     put_log_id(&mut out, answer.last_log_id.as_ref());
     out.freeze()
 }
-pub fn decode_vote_answer(bytes: Bytes) -> Decoded<VoteResponse<Types>> {
-    let mut reader = Reader::versioned("vote answer", bytes)?;
+pub fn decode_vote_answer(bytes: Bytes) -> DecodeResult<VoteResponse<Types>> {
+    let mut reader = Reader::with_version("vote answer", bytes)?;
     let vote = reader.vote()?;
     let is_granted = reader.bool()?;
     let answer = VoteResponse::new(vote, reader.log_id()?, is_granted);
@@ -377,14 +377,14 @@ pub fn decode_vote_answer(bytes: Bytes) -> Decoded<VoteResponse<Types>> {
 }
 
 pub fn encode_transfer(request: &TransferLeaderRequest<Types>) -> Bytes {
-    let mut out = versioned(43);
+    let mut out = versioned_buffer(43);
     put_vote(&mut out, request.from_leader());
     out.put_u64(*request.to_node_id());
     put_log_id(&mut out, request.last_log_id());
     out.freeze()
 }
-pub fn decode_transfer(bytes: Bytes) -> Decoded<TransferLeaderRequest<Types>> {
-    let mut reader = Reader::versioned("transfer request", bytes)?;
+pub fn decode_transfer(bytes: Bytes) -> DecodeResult<TransferLeaderRequest<Types>> {
+    let mut reader = Reader::with_version("transfer request", bytes)?;
     let (from, to) = (reader.vote()?, reader.u64()?);
     let request = TransferLeaderRequest::new(from, to, reader.log_id()?);
     reader.end()?;
@@ -392,7 +392,7 @@ pub fn decode_transfer(bytes: Bytes) -> Decoded<TransferLeaderRequest<Types>> {
 }
 
 pub fn encode_transfer_answer(answer: &Result<(), TransferLeaderError<Types>>) -> Bytes {
-    let mut out = versioned(36);
+    let mut out = versioned_buffer(36);
     match answer {
         Ok(()) => out.put_u8(0),
         Err(TransferLeaderError::VoteChanged { expected, actual }) => {
@@ -408,8 +408,8 @@ pub fn encode_transfer_answer(answer: &Result<(), TransferLeaderError<Types>>) -
     }
     out.freeze()
 }
-pub fn decode_transfer_answer(bytes: Bytes) -> Decoded<Result<(), TransferLeaderError<Types>>> {
-    let mut reader = Reader::versioned("transfer answer", bytes)?;
+pub fn decode_transfer_answer(bytes: Bytes) -> DecodeResult<Result<(), TransferLeaderError<Types>>> {
+    let mut reader = Reader::with_version("transfer answer", bytes)?;
     let answer = match reader.u8()? {
         0 => Ok(()),
         1 => Err(TransferLeaderError::VoteChanged { expected: reader.vote()?, actual: reader.vote()? }),
@@ -423,14 +423,14 @@ pub fn decode_transfer_answer(bytes: Bytes) -> Decoded<Result<(), TransferLeader
 /// Encodes the head of a snapshot stream, which holds the sender's vote and the snapshot's last log id and
 /// membership.
 pub fn encode_snapshot_head(vote: &Vote, meta: &SnapshotMeta) -> Bytes {
-    let mut out = versioned(128);
+    let mut out = versioned_buffer(128);
     put_vote(&mut out, vote);
     put_log_id(&mut out, meta.last_log_id.as_ref());
     put_stored_membership(&mut out, &meta.last_membership);
     out.freeze()
 }
-pub fn decode_snapshot_head(bytes: Bytes) -> Decoded<(Vote, SnapshotMeta)> {
-    let mut reader = Reader::versioned("snapshot head", bytes)?;
+pub fn decode_snapshot_head(bytes: Bytes) -> DecodeResult<(Vote, SnapshotMeta)> {
+    let mut reader = Reader::with_version("snapshot head", bytes)?;
     let vote = reader.vote()?;
     let meta = SnapshotMeta { last_log_id: reader.log_id()?, last_membership: reader.stored_membership()? };
     reader.end()?;
@@ -460,13 +460,16 @@ mod tests {
     fn check<T: PartialEq + std::fmt::Debug>(
         value: T,
         bytes: Bytes,
-        decode: impl Fn(Bytes) -> Decoded<T>,
+        decode: impl Fn(Bytes) -> DecodeResult<T>,
         golden: &str,
     ) {
         assert_eq!(hex(&bytes), golden.replace(' ', ""));
         assert_eq!(decode(bytes.clone()), Ok(value));
-        for cut in 0..bytes.len() {
-            assert!(decode(bytes.slice(..cut)).is_err() || cut == bytes.len(), "cut at {cut} was accepted");
+        for length in 0..bytes.len() {
+            assert!(
+                decode(bytes.slice(..length)).is_err() || length == bytes.len(),
+                "cut at {length} was accepted"
+            );
         }
     }
 
@@ -527,9 +530,12 @@ mod tests {
         let golden = "01 0000000000000007 0000000000000002 01 01 0000000000000006 0000000000000008 00 00000001 \
                       0000000000000009 0000000b 01 01 0000000000000007 78";
         assert_eq!(hex(&bytes), golden.replace(' ', ""));
-        let back = decode_append(bytes).expect("what was written is read");
-        assert_eq!((back.vote, back.prev_log_id, back.leader_commit), (vote(), Some(log_id(6, 8)), None));
-        assert_eq!(back.entries, request.entries);
+        let decoded = decode_append(bytes).expect("what was written is read");
+        assert_eq!(
+            (decoded.vote, decoded.prev_log_id, decoded.leader_commit),
+            (vote(), Some(log_id(6, 8)), None)
+        );
+        assert_eq!(decoded.entries, request.entries);
     }
 
     #[test]

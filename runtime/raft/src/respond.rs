@@ -56,7 +56,7 @@ struct Answers {
 }
 
 impl Answers {
-    fn give(&self, index: usize, answer: Answer) {
+    fn set(&self, index: usize, answer: Answer) {
         let mut given = self.given.lock();
         given.0[index] = answer;
         given.1 += 1;
@@ -196,7 +196,7 @@ impl ReplySender {
                 let answer = if is_large && !sender.has_room_for_large() { Answer::Unknown } else { answer };
                 report(sender.send_with(Kind::Answer, id, group, |out| answer.encode(out)));
             }
-            Some(Destination::Part { all, index }) => all.give(index, answer),
+            Some(Destination::Part { all, index }) => all.set(index, answer),
             Some(Destination::Task(sender)) => {
                 let _ = sender.send(answer);
             }
@@ -217,7 +217,7 @@ impl Drop for ReplySender {
 
 /// If `is_bounded` is set, replaces a reply whose values exceed `REPLY_BOUNDED_MAX_BYTES` with `TooLarge`,
 /// which carries only their size.
-pub(super) fn bounded(answer: Answer, is_bounded: bool) -> Answer {
+pub(super) fn bound_answer(answer: Answer, is_bounded: bool) -> Answer {
     match &answer {
         Answer::Reply(reply) if is_bounded && reply.value_bytes() > REPLY_BOUNDED_MAX_BYTES => {
             Answer::TooLarge { bytes: reply.value_bytes() }

@@ -58,7 +58,7 @@ impl ServiceHost for ReplicaHost {
     }
 
     fn evaluate(&self, batch: &Batch, leader: &dyn Leader) -> Option<EvaluatedBatch> {
-        self.machine.rehearse(batch, leader)
+        self.machine.evaluate(batch, leader)
     }
 
     fn next_index(&self) -> u64 {

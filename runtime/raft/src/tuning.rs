@@ -27,7 +27,7 @@ const LARGE_READS_MIN: u64 = 2;
 /// memory budget for writes, the quotas, the key events that wait to be published, and the change feed's
 /// buffer.
 pub struct Tuning {
-    asks_majority: AtomicBool,
+    uses_read_index: AtomicBool,
     queue_max: AtomicUsize,
     script_timeout_ms: AtomicU64,
     /// The memory budget for the pending writes of all tablets.
@@ -50,7 +50,7 @@ impl Tuning {
     pub fn of(parameters: &Parameters, queue_bytes_max: u64) -> Arc<Tuning> {
         let large_reads = (parameters.memory_bytes / MEMORY_PER_LARGE_READ_BYTES).max(LARGE_READS_MIN);
         let tuning = Tuning {
-            asks_majority: AtomicBool::default(),
+            uses_read_index: AtomicBool::default(),
             queue_max: AtomicUsize::default(),
             script_timeout_ms: AtomicU64::default(),
             write_budget: WriteBudget::new(queue_bytes_max),
@@ -67,7 +67,7 @@ impl Tuning {
 
     /// Applies reloaded parameters to all groups.
     pub fn set(&self, parameters: &Parameters) {
-        self.asks_majority.store(parameters.read == ReadPolicy::Index, Ordering::Relaxed);
+        self.uses_read_index.store(parameters.read == ReadPolicy::Index, Ordering::Relaxed);
         *self.leader_zone.lock() = parameters.zone_of_leaders().map(str::to_owned);
         self.quotas.set(parameters.quotas().unwrap_or_default());
         self.feed.set_limit(parameters.feed_buffer_bytes);
@@ -83,7 +83,7 @@ impl Tuning {
     /// Returns how reads are made linearizable. Each policy is correct on its own, so groups may switch at
     /// different times.
     pub fn read_policy(&self) -> ReadPolicy {
-        if self.asks_majority.load(Ordering::Relaxed) { ReadPolicy::Index } else { ReadPolicy::Lease }
+        if self.uses_read_index.load(Ordering::Relaxed) { ReadPolicy::Index } else { ReadPolicy::Lease }
     }
 
     /// Returns whether a queue that holds `queued` writes may take another.

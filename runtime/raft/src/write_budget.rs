@@ -14,7 +14,7 @@ pub struct WriteBudget {
 
 /// The part of the budget that one write has reserved. Dropping it releases the bytes.
 pub struct WriteReservation {
-    of: Arc<WriteBudget>,
+    budget: Arc<WriteBudget>,
     pub bytes: usize,
 }
 
@@ -28,13 +28,13 @@ impl WriteBudget {
     pub fn take(self: &Arc<Self>, bytes: usize) -> Option<WriteReservation> {
         let fits = |taken: usize| (taken == 0 || taken + bytes <= self.bytes_max).then_some(taken + bytes);
         self.taken_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).ok()?;
-        Some(WriteReservation { of: self.clone(), bytes })
+        Some(WriteReservation { budget: self.clone(), bytes })
     }
 }
 
 impl Drop for WriteReservation {
     fn drop(&mut self) {
-        self.of.taken_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.budget.taken_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
@@ -44,16 +44,16 @@ mod tests {
 
     #[test]
     fn the_write_budget_is_bounded_in_bytes_and_is_released() {
-        let room = WriteBudget::new(100);
-        let first = room.take(60).expect("it is empty");
-        assert!(room.take(41).is_none(), "beyond the bound");
-        let second = room.take(40).expect("just within it");
+        let budget = WriteBudget::new(100);
+        let first = budget.take(60).expect("it is empty");
+        assert!(budget.take(41).is_none(), "beyond the bound");
+        let second = budget.take(40).expect("just within it");
         drop(first);
-        assert!(room.take(61).is_none());
+        assert!(budget.take(61).is_none());
         drop(second);
-        let large = room.take(1_000).expect("alone, whatever its size");
-        assert!(room.take(1).is_none());
+        let large = budget.take(1_000).expect("alone, whatever its size");
+        assert!(budget.take(1).is_none());
         drop(large);
-        assert!(room.take(100).is_some());
+        assert!(budget.take(100).is_some());
     }
 }

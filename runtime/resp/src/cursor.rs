@@ -94,8 +94,8 @@ mod tests {
     fn a_cursor_is_a_number_that_any_client_can_hold() {
         for slot in 0..SLOTS {
             let key = slot.to_be_bytes();
-            let behind = Cursor::behind(SlotId(slot as u16), &key);
-            for cursor in [Cursor { slot, hash: 0 }, behind, Cursor::behind_in_one_slot(&key)] {
+            let after = Cursor::behind(SlotId(slot as u16), &key);
+            for cursor in [Cursor { slot, hash: 0 }, after, Cursor::behind_in_one_slot(&key)] {
                 assert_eq!(Cursor::of(cursor.number()), cursor);
                 assert!((1..1 << f64::MANTISSA_DIGITS).contains(&cursor.number()), "{cursor:?}");
             }

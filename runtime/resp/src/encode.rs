@@ -99,10 +99,10 @@ pub fn write_bulk_head(out: &mut BytesMut, length: usize) {
 }
 
 /// Encodes a command as a client sends it, which is an array of bulk strings.
-pub fn command(words: &[&[u8]]) -> BytesMut {
+pub fn command(args: &[&[u8]]) -> BytesMut {
     let mut out = BytesMut::new();
-    write_array_head(&mut out, words.len());
-    words.iter().for_each(|word| write_bulk(&mut out, word));
+    write_array_head(&mut out, args.len());
+    args.iter().for_each(|word| write_bulk(&mut out, word));
     out
 }
 

@@ -49,7 +49,7 @@ pub struct Parser {
     value_max_bytes: usize,
     state: State,
     /// Whether anything other than empty lines has arrived.
-    has_begun: bool,
+    has_started: bool,
     /// The limit that caused the latest `RespParseOutcome::TooLarge`.
     exceeded: Limit,
 }
@@ -75,7 +75,7 @@ enum State {
     Swallowing {
         missing: usize,
         bytes: usize,
-        why: RespParseOutcome,
+        outcome: RespParseOutcome,
     },
     Broken,
 }
@@ -89,7 +89,7 @@ enum Line {
 impl Parser {
     /// Creates a parser that refuses arguments longer than `value_max_bytes`, the cluster's parameter.
     pub fn new(value_max_bytes: usize) -> Parser {
-        Parser { value_max_bytes, state: State::Start, has_begun: false, exceeded: Limit::Value }
+        Parser { value_max_bytes, state: State::Start, has_started: false, exceeded: Limit::Value }
     }
 
     /// Returns the error message for the latest [`RespParseOutcome::TooLarge`]. It names the limit that the
@@ -127,7 +127,7 @@ impl Parser {
         let State::Strings { missing, at, .. } = &self.state else { return false };
         let (missing, at) = (*missing, *at);
         input.advance(at.min(input.len()));
-        self.state = State::Swallowing { missing, bytes: 0, why: RespParseOutcome::NoRoom };
+        self.state = State::Swallowing { missing, bytes: 0, outcome: RespParseOutcome::NoRoom };
         true
     }
 
@@ -149,14 +149,14 @@ impl Parser {
         };
         let line = input.split_to(end + 1).freeze();
         let line = line[..end].strip_suffix(b"\r").unwrap_or(&line[..end]);
-        let Some(words) = inline::words(line) else { return Some(broken("unbalanced quotes in request")) };
-        let first = words.first()?;
+        let Some(args) = inline::words(line) else { return Some(broken("unbalanced quotes in request")) };
+        let first = args.first()?;
         // Redis only checks for `POST` and `Host:`. That misses other methods in HTTP/1.0, which needs no
         // `Host` header, so the first line is also checked for a request line.
-        let is_http = !std::mem::replace(&mut self.has_begun, true) && is_request_line(&words)
+        let is_http = !std::mem::replace(&mut self.has_started, true) && is_request_line(&args)
             || first.eq_ignore_ascii_case(b"post")
             || first.eq_ignore_ascii_case(b"host:");
-        Some(if is_http { RespParseOutcome::Foreign } else { RespParseOutcome::Command(words) })
+        Some(if is_http { RespParseOutcome::Foreign } else { RespParseOutcome::Command(args) })
     }
 
     fn array(&mut self, input: &mut BytesMut) -> Option<RespParseOutcome> {
@@ -169,7 +169,7 @@ impl Parser {
             return Some(broken("invalid multibulk length"));
         };
         input.advance(end);
-        self.has_begun = true;
+        self.has_started = true;
         if count > 0 {
             self.state = State::Strings { found: Vec::new(), missing: count as usize, at: 0 };
         }
@@ -189,7 +189,7 @@ impl Parser {
                 self.state = State::Swallowing {
                     missing: *missing - 1,
                     bytes: length + 2,
-                    why: RespParseOutcome::TooLarge,
+                    outcome: RespParseOutcome::TooLarge,
                 };
                 return None;
             }
@@ -201,14 +201,14 @@ impl Parser {
             *missing -= 1;
             *at = end;
         }
-        let whole = input.split_to(*at).freeze();
-        let words = found.iter().map(|range| whole.slice(range.clone())).collect();
+        let frame = input.split_to(*at).freeze();
+        let args = found.iter().map(|range| frame.slice(range.clone())).collect();
         self.state = State::Start;
-        Some(RespParseOutcome::Command(words))
+        Some(RespParseOutcome::Command(args))
     }
 
     fn swallow(&mut self, input: &mut BytesMut) -> Option<RespParseOutcome> {
-        let State::Swallowing { missing, bytes, why } = &mut self.state else { return None };
+        let State::Swallowing { missing, bytes, outcome } = &mut self.state else { return None };
         loop {
             let now = (*bytes).min(input.len());
             input.advance(now);
@@ -217,9 +217,9 @@ impl Parser {
                 return Some(RespParseOutcome::NeedMore { bytes_min: 1 });
             }
             if *missing == 0 {
-                let why = why.clone();
+                let outcome = outcome.clone();
                 self.state = State::Start;
-                return Some(why);
+                return Some(outcome);
             }
             let (length, begin) = match string_head(input, 0) {
                 Ok(head) => head,
@@ -248,22 +248,22 @@ fn exceeded_limit(
         3 if is_restore => (Limit::Payload, RESTORE_MAX_BYTES),
         _ => (Limit::Value, value_max_bytes),
     };
-    let room = if is_restore { OPERATIONS_ROOM_BYTES } else { 0 };
+    let allowance = if is_restore { OPERATIONS_ROOM_BYTES } else { 0 };
     if next.len() > max_bytes {
         Some(limit)
     } else {
-        (next.end > COMMAND_MAX_BYTES + room).then_some(Limit::Command)
+        (next.end > COMMAND_MAX_BYTES + allowance).then_some(Limit::Command)
     }
 }
 
 /// Returns whether the words form an HTTP request line, such as `PUT /path HTTP/1.0`.
-fn is_request_line(words: &[Bytes]) -> bool {
-    let version = words.get(2..).and_then(<[Bytes]>::last).and_then(|last| last.strip_prefix(b"HTTP/1."));
+fn is_request_line(args: &[Bytes]) -> bool {
+    let version = args.get(2..).and_then(<[Bytes]>::last).and_then(|last| last.strip_prefix(b"HTTP/1."));
     version.is_some_and(|minor| minor.len() == 1 && minor[0].is_ascii_digit())
 }
 
-fn broken(why: &str) -> RespParseOutcome {
-    RespParseOutcome::Broken(format!("ERR Protocol error: {why}"))
+fn broken(reason: &str) -> RespParseOutcome {
+    RespParseOutcome::Broken(format!("ERR Protocol error: {reason}"))
 }
 
 /// Parses the header of the bulk string at `at`. Returns the string's length and the offset of its first

@@ -19,12 +19,12 @@ fn check(bytes: &str, want: &[RespParseOutcome]) {
     }
 }
 
-fn command(words: &[&str]) -> RespParseOutcome {
-    RespParseOutcome::Command(words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect())
+fn command(args: &[&str]) -> RespParseOutcome {
+    RespParseOutcome::Command(args.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect())
 }
 
-fn broken(why: &str) -> RespParseOutcome {
-    RespParseOutcome::Broken(format!("ERR Protocol error: {why}"))
+fn broken(reason: &str) -> RespParseOutcome {
+    RespParseOutcome::Broken(format!("ERR Protocol error: {reason}"))
 }
 
 #[test]
@@ -83,8 +83,8 @@ fn a_command_without_memory_for_its_remainder_is_discarded() {
 }
 
 fn refusal(line: &str) -> String {
-    let words: Vec<Bytes> = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-    request(&words, 1).map_or_else(|why| why.into_owned(), |request| format!("{request:?}"))
+    let args: Vec<Bytes> = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
+    request(&args, 1).map_or_else(|reason| reason.into_owned(), |request| format!("{request:?}"))
 }
 
 #[test]
@@ -99,14 +99,14 @@ fn invalid_commands_are_refused_by_the_parser() {
 
 #[test]
 fn resp2_has_no_doubles_sets_and_maps() {
-    let told = |value: &Value, version| {
+    let encoded = |value: &Value, version| {
         let mut out = BytesMut::new();
         write_value(&mut out, value, version, 1000);
         String::from_utf8(out.to_vec()).unwrap()
     };
     let check = |value: Value, two: &str, three: &str| {
-        assert_eq!(told(&value, Version::Two), two);
-        assert_eq!(told(&value, Version::Three), three);
+        assert_eq!(encoded(&value, Version::Two), two);
+        assert_eq!(encoded(&value, Version::Three), three);
     };
     let pair = || vec![Value::Text("a".into()), Value::Double(Score(1.5))];
     check(Value::Nil, "$-1\r\n", "_\r\n");

@@ -14,7 +14,7 @@ pub const CLUSTER_SLOTS: u16 = 16_384;
 /// The most Sentinels or cluster nodes that are asked at once. This covers all Sentinels of a usual
 /// deployment.
 #[doc(hidden)]
-pub const ASKED_MAX: usize = 5;
+pub const QUERIED_MAX: usize = 5;
 
 /// Parses `HOST` or `HOST:PORT` of a server that is not a node of dkc, so that the default port of nodes does
 /// not apply. An IPv6 address has a port only if it is in brackets.
@@ -62,10 +62,10 @@ impl Topology {
         }
     }
 
-    /// Parses the replies of the host `asked` to [`Topology::queries`]. Returns `None` if they name no
+    /// Parses the replies of the host `queried` to [`Topology::queries`]. Returns `None` if they name no
     /// primary.
-    pub fn of_replies(replies: &[ServerReply], asked: &HostAddress) -> Option<Topology> {
-        sentinel_topology(replies, asked).or_else(|| cluster_topology(replies, asked))
+    pub fn of_replies(replies: &[ServerReply], queried: &HostAddress) -> Option<Topology> {
+        sentinel_topology(replies, queried).or_else(|| cluster_topology(replies, queried))
     }
 
     /// Chooses the view with the highest epoch, because a server that has missed a failover still names the
@@ -78,10 +78,10 @@ impl Topology {
 }
 
 /// Parses a host and a port. An empty host stands for the node that was asked.
-fn address(host: &ServerReply, port: &ServerReply, asked: &HostAddress) -> Option<NodeAddress> {
+fn address(host: &ServerReply, port: &ServerReply, queried: &HostAddress) -> Option<NodeAddress> {
     let host = match host.text() {
         Some(host) if !host.is_empty() => host.parse().ok()?,
-        _ => asked.clone(),
+        _ => queried.clone(),
     };
     let port = match port {
         ServerReply::Integer(port) => (*port).try_into().ok()?,
@@ -91,16 +91,16 @@ fn address(host: &ServerReply, port: &ServerReply, asked: &HostAddress) -> Optio
 }
 
 /// Reads a list that starts with a host and a port.
-fn listed_address(node: &ServerReply, asked: &HostAddress) -> Option<NodeAddress> {
-    address(node.items().first()?, node.items().get(1)?, asked)
+fn listed_address(node: &ServerReply, queried: &HostAddress) -> Option<NodeAddress> {
+    address(node.items().first()?, node.items().get(1)?, queried)
 }
 
 /// Parses a Sentinel's replies. Only the primary's address is required, because an ACL may forbid the other
 /// two queries.
-fn sentinel_topology(all: &[ServerReply], asked: &HostAddress) -> Option<Topology> {
+fn sentinel_topology(all: &[ServerReply], queried: &HostAddress) -> Option<Topology> {
     let [state, sentinels, primary] = all else { return None };
-    let named_address = |server: &ServerReply| address(server.field("ip")?, server.field("port")?, asked);
-    let primary = listed_address(primary, asked)?;
+    let named_address = |server: &ServerReply| address(server.field("ip")?, server.field("port")?, queried);
+    let primary = listed_address(primary, queried)?;
     let flags = state.field("flags").and_then(ServerReply::text).unwrap_or_default();
     let is_failing = flags.split(',').any(|flag| matches!(flag, "o_down" | "failover_in_progress"));
     Some(Topology {
@@ -115,15 +115,15 @@ fn sentinel_topology(all: &[ServerReply], asked: &HostAddress) -> Option<Topolog
 
 /// Parses the replies to `CLUSTER INFO` and `CLUSTER SLOTS`. Each range lists its first slot, its last slot,
 /// its primary and its replicas.
-fn cluster_topology(all: &[ServerReply], asked: &HostAddress) -> Option<Topology> {
+fn cluster_topology(all: &[ServerReply], queried: &HostAddress) -> Option<Topology> {
     let [info, ranges] = all else { return None };
     let mut lines = info.text().unwrap_or_default().lines();
     let epoch = lines.find_map(|line| line.strip_prefix("cluster_current_epoch:")?.parse().ok());
     let (mut primaries, mut peers) = (Vec::new(), Vec::new());
     for range in ranges.items() {
         let [_, ServerReply::Integer(last), nodes @ ..] = range.items() else { return None };
-        primaries.push(((*last).try_into().ok()?, listed_address(nodes.first()?, asked)?));
-        peers.extend(nodes.iter().filter_map(|node| listed_address(node, asked)));
+        primaries.push(((*last).try_into().ok()?, listed_address(nodes.first()?, queried)?));
+        peers.extend(nodes.iter().filter_map(|node| listed_address(node, queried)));
     }
     let epoch = epoch.unwrap_or(0);
     (!primaries.is_empty()).then_some(Topology { epoch, primaries, is_failing_over: false, peers })

@@ -13,10 +13,10 @@ pub(super) struct ReadLatency(AtomicU32);
 
 impl ReadLatency {
     /// Adds a sample. One of two concurrent samples may be lost.
-    pub fn note(&self, took: Duration) {
-        let took_us = u32::try_from(took.as_micros()).unwrap_or(u32::MAX).max(1);
+    pub fn note(&self, elapsed: Duration) {
+        let elapsed_us = u32::try_from(elapsed.as_micros()).unwrap_or(u32::MAX).max(1);
         let before = self.0.load(Ordering::Relaxed);
-        let mean = if before == 0 { took_us } else { before - before / NEW_PART + took_us / NEW_PART };
+        let mean = if before == 0 { elapsed_us } else { before - before / NEW_PART + elapsed_us / NEW_PART };
         self.0.store(mean.max(1), Ordering::Relaxed);
     }
 

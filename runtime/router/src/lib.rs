@@ -165,7 +165,7 @@ impl From<Command> for Call {
 }
 
 impl Call {
-    fn on(tablet: TabletId, command: Command) -> Call {
+    fn for_tablet(tablet: TabletId, command: Command) -> Call {
         Call { tablet: Some(tablet), ..Call::from(command) }
     }
 }
@@ -248,9 +248,10 @@ impl Router {
         let identity = options.tls.identity();
         let (node_id, version) = (options.node_id, ring_version.clone());
         let hello = move || identity.hello(node_id, RingVersion(version.load(Ordering::Relaxed)));
-        let told = options.cache.clone().map(|cache| Arc::new(CacheListener(cache)) as Arc<dyn PushReceiver>);
+        let listener =
+            options.cache.clone().map(|cache| Arc::new(CacheListener(cache)) as Arc<dyn PushReceiver>);
         let shared = Arc::new(Shared {
-            peers: Peers::listening(options.tls, options.alpn, Arc::new(hello), told),
+            peers: Peers::listening(options.tls, options.alpn, Arc::new(hello), listener),
             cluster: identity.cluster,
             servers: options.servers,
             deadline_ms: AtomicU64::new(options.deadline.as_millis() as u64),
@@ -288,7 +289,7 @@ impl Router {
 
     /// Executes one command on the given tablet.
     pub async fn execute_on(&self, tablet: TabletId, command: Command) -> Result<Reply, RouteError> {
-        only(self.execute_all(vec![Call::on(tablet, command)]).await)
+        only(self.execute_all(vec![Call::for_tablet(tablet, command)]).await)
     }
 
     /// Executes commands concurrently, and returns the results in the order of the calls.
@@ -312,13 +313,13 @@ impl Router {
     ) -> impl Future<Output = Vec<Result<Reply, RouteError>>> + use<> {
         let batch = ReplyBatch::new(calls.len(), admit);
         self.shared.operations.fetch_add(calls.len() as u64, Ordering::Relaxed);
-        let (began, successor) = (Instant::now(), self.shared.successor());
+        let (started, successor) = (Instant::now(), self.shared.successor());
         let shared = successor.as_ref().unwrap_or(&self.shared);
-        let alone = |(index, call)| InFlightCommand::begin(shared, call, began, batch.clone(), index);
+        let send_alone = |(index, call)| InFlightCommand::begin(shared, call, started, batch.clone(), index);
         if read_batch::may_share(&calls) {
-            read_batch::send(shared, calls, began, &batch).into_iter().for_each(alone)
+            read_batch::send(shared, calls, started, &batch).into_iter().for_each(send_alone)
         } else {
-            calls.into_iter().enumerate().for_each(alone)
+            calls.into_iter().enumerate().for_each(send_alone)
         }
         batch::all_done(batch)
     }
@@ -362,7 +363,8 @@ impl Router {
             if tablets.len() <= results.len() {
                 return Ok(results);
             }
-            let calls = tablets[results.len()..].iter().map(|tablet| Call::on(*tablet, command.clone()));
+            let calls =
+                tablets[results.len()..].iter().map(|tablet| Call::for_tablet(*tablet, command.clone()));
             results.extend(self.execute_all(calls.collect()).await);
         }
     }
@@ -388,12 +390,12 @@ impl Router {
         if ring.borrow().is_none() {
             shared.ask_for_first_ring();
         }
-        let (began, deadline) = (Instant::now(), shared.deadline());
+        let (started, deadline) = (Instant::now(), shared.deadline());
         let known = tokio::select! {
             biased;
             known = tokio::time::timeout(deadline, ring.wait_for(Option::is_some)) => known,
             why = shared.is_revoked() => {
-                return Err(RouteError::Unreachable { after_ms: began.elapsed().as_millis() as u64, why });
+                return Err(RouteError::Unreachable { after_ms: started.elapsed().as_millis() as u64, why });
             }
         };
         match known {
@@ -468,10 +470,10 @@ impl Router {
             }
         };
         let targets = self.shared.targets();
-        let is_told = |link: &ServerLink| {
+        let is_reported = |link: &ServerLink| {
             !dkc_net::is_large(targets.len()) || link.is_connected || link.error.is_some()
         };
-        targets.iter().map(|(number, target)| link(*number, target)).filter(is_told).collect()
+        targets.iter().map(|(number, target)| link(*number, target)).filter(is_reported).collect()
     }
 }
 
@@ -502,7 +504,7 @@ impl Shared {
     /// Returns the reason if this node's identity was revoked. One server's refusal is enough, because a
     /// revocation is permanent. While any connection is still open, it returns `None`, because that server
     /// may not know yet and still serves this node.
-    fn revoked(&self) -> Option<String> {
+    fn revocation_reason(&self) -> Option<String> {
         let links: Vec<_> = self.targets().iter().map(|(_, target)| self.peers.link(target)).collect();
         let is_served = links.iter().any(|link| link.connected_for().is_some());
         if is_served { None } else { links.iter().find_map(|link| link.revoked()) }
@@ -511,8 +513,8 @@ impl Shared {
     /// Waits until this node's identity is revoked, and returns the reason.
     async fn is_revoked(&self) -> String {
         loop {
-            if let Some(why) = self.revoked() {
-                return why;
+            if let Some(reason) = self.revocation_reason() {
+                return reason;
             }
             tokio::time::sleep(REVOKED_POLL_INTERVAL).await;
         }

@@ -28,7 +28,7 @@ struct ReadsInFlight {
     state: Arc<TabletState>,
     /// The server to which the reads were sent.
     node: NodeId,
-    began: Instant,
+    started: Instant,
     deadline: Instant,
     /// The deadline has passed although the leader had just confirmed that it leads.
     is_leader_slow: bool,
@@ -38,14 +38,14 @@ struct ReadsInFlight {
 /// Returns true if at least two calls can be batched. This check saves the allocations of `send` for the
 /// common single call.
 pub(super) fn may_share(calls: &[Call]) -> bool {
-    calls.iter().filter(|call| may_go_together(call)).nth(1).is_some()
+    calls.iter().filter(|call| may_batch(call)).nth(1).is_some()
 }
 
 /// Sends the calls that can be batched, and returns the others.
 pub(super) fn send(
     shared: &Arc<Shared>,
     calls: Vec<Call>,
-    began: Instant,
+    started: Instant,
     batch: &Arc<ReplyBatch>,
 ) -> Vec<IndexedCall> {
     let calls = calls.into_iter().enumerate();
@@ -54,10 +54,10 @@ pub(super) fn send(
     let mut by_tablet: BTreeMap<usize, Vec<IndexedCall>> = BTreeMap::new();
     let mut rest = Vec::new();
     for (index, call) in calls {
-        match call.command.key().filter(|_| may_go_together(&call)) {
+        match call.command.key().filter(|_| may_batch(&call)) {
             Some(key) => {
-                let room = || Vec::with_capacity(share + share / 2);
-                by_tablet.entry(view.place_of_key(key)).or_insert_with(room).push((index, call));
+                let new_list = || Vec::with_capacity(share + share / 2);
+                by_tablet.entry(view.place_of_key(key)).or_insert_with(new_list).push((index, call));
             }
             None => rest.push((index, call)),
         }
@@ -70,18 +70,18 @@ pub(super) fn send(
                 while calls.peek().is_some() {
                     let some = calls.by_ref().take(READS_MAX).collect();
                     let (shared, state, batch) = (shared.clone(), route.state.clone(), batch.clone());
-                    let deadline = began + shared.deadline();
-                    let together = ReadsInFlight {
+                    let deadline = started + shared.deadline();
+                    let batched = ReadsInFlight {
                         shared,
                         calls: some,
                         state,
                         node,
-                        began,
+                        started,
                         deadline,
                         is_leader_slow: false,
                         batch,
                     };
-                    together.submit(&client, &route);
+                    batched.submit(&client, &route);
                 }
             }
             None => rest.extend(calls),
@@ -92,7 +92,7 @@ pub(super) fn send(
 
 /// Returns true for a read that goes to the leader of its key and sets `reply_is_bounded`. A read that may
 /// return a large value gets its own frame.
-fn may_go_together(call: &Call) -> bool {
+fn may_batch(call: &Call) -> bool {
     let is_read = matches!(call.command, Command::Read(_));
     is_read && call.reply_is_bounded && call.tablet.is_none() && call.staleness_max_ms.is_none()
 }
@@ -113,14 +113,14 @@ impl ReadsInFlight {
             (route.place.epoch, timeout.max(Duration::from_millis(1)).as_millis() as u32);
         let group = route.place.tablet.group();
         let are_tracked = self.calls.iter().any(|(_, call)| call.is_tracked);
-        client.submit_held(Kind::Reads, group, self.began + timeout, Box::new(self), |held, out| {
+        client.submit_held(Kind::Reads, group, self.started + timeout, Box::new(self), |held, out| {
             let commands = held.calls.iter().map(|(_, call)| &call.command);
             Reads::encode(epoch, timeout_ms, are_tracked, commands, out);
         });
     }
 
-    fn alone(&self, (index, call): IndexedCall) {
-        InFlightCommand::begin(&self.shared, call, self.began, self.batch.clone(), index);
+    fn send_alone(&self, (index, call): IndexedCall) {
+        InFlightCommand::begin(&self.shared, call, self.started, self.batch.clone(), index);
     }
 }
 
@@ -128,13 +128,13 @@ impl Receive for ReadsInFlight {
     fn receive(mut self: Box<Self>, answer: Result<Frame, NetError>) {
         let calls = std::mem::take(&mut self.calls);
         if self.is_leader_slow {
-            let after_ms = self.began.elapsed().as_millis() as u64;
-            let why = format!("{TOO_SLOW}: node {} is still working on it", self.node);
+            let after_ms = self.started.elapsed().as_millis() as u64;
+            let reason = format!("{TOO_SLOW}: node {} is still working on it", self.node);
             for (index, _) in calls {
                 refused("no server in time");
                 self.batch.complete(
                     index,
-                    Err(RouteError::Unreachable { after_ms, why: why.clone() }),
+                    Err(RouteError::Unreachable { after_ms, why: reason.clone() }),
                     false,
                 );
             }
@@ -150,7 +150,7 @@ impl Receive for ReadsInFlight {
         // The request may have failed, or the server may have sent one answer for the whole batch, such as a
         // redirect. Resend each read individually, so that the normal retry logic handles the cause.
         if answers.len() != calls.len() {
-            return calls.into_iter().for_each(|call| self.alone(call));
+            return calls.into_iter().for_each(|call| self.send_alone(call));
         }
         for ((index, call), answer) in calls.into_iter().zip(answers) {
             match answer {
@@ -158,7 +158,7 @@ impl Receive for ReadsInFlight {
                 Answer::TooLarge { bytes } => {
                     self.batch.complete(index, Err(RouteError::NoRoom { bytes }), false);
                 }
-                _ => self.alone((index, call)),
+                _ => self.send_alone((index, call)),
             }
         }
     }

@@ -20,7 +20,7 @@ pub struct RingAnswers {
     /// The maps, newest first. Each has its encoded difference to the newest map, once a watcher has needed
     /// it.
     maps: VecDeque<(Arc<RingMap>, Option<Bytes>)>,
-    whole: Option<Bytes>,
+    full_map: Option<Bytes>,
 }
 
 impl RingAnswers {
@@ -28,20 +28,20 @@ impl RingAnswers {
         self.maps.truncate(MAPS_MAX - 1);
         self.maps.iter_mut().for_each(|(_, difference)| *difference = None);
         self.maps.push_front((newest, None));
-        self.whole = None;
+        self.full_map = None;
     }
 
     /// Returns the reply for a watcher that has ring version `known` and uses wire version `wire`. Returns
     /// `None` while there is no map.
     pub fn answer(&mut self, known: RingVersion, wire: u8) -> Option<(Kind, Bytes)> {
         let newest = self.maps.front()?.0.clone();
-        let theirs = self.maps.iter_mut().find(|(map, _)| map.version == known);
-        Some(match theirs.filter(|_| wire >= WIRE_VERSION_RING_DIFFERS) {
-            Some((theirs, difference)) => {
-                let make = || encode_ring_difference(&RingDifference::between(theirs, &newest));
+        let known_map = self.maps.iter_mut().find(|(map, _)| map.version == known);
+        Some(match known_map.filter(|_| wire >= WIRE_VERSION_RING_DIFFERS) {
+            Some((known_map, difference)) => {
+                let make = || encode_ring_difference(&RingDifference::between(known_map, &newest));
                 (Kind::RingDiffers, difference.get_or_insert_with(make).clone())
             }
-            None => (Kind::RingIs, self.whole.get_or_insert_with(|| encode_ring(&newest)).clone()),
+            None => (Kind::RingIs, self.full_map.get_or_insert_with(|| encode_ring(&newest)).clone()),
         })
     }
 }

@@ -154,7 +154,8 @@ impl Cluster {
 
     /// Returns the number of connections of each node.
     pub fn connections(&self) -> Vec<usize> {
-        let open = |stop: &Arc<Stop>| stop.senders.lock().iter().filter(|it| it.closed().is_none()).count();
+        let open =
+            |stop: &Arc<Stop>| stop.senders.lock().iter().filter(|item| item.closed().is_none()).count();
         self.stops.iter().map(open).collect()
     }
 
@@ -247,17 +248,19 @@ async fn serve(
                         return;
                     }
                 }
-                Kind::Reads | Kind::Run => match together(&frame, &connection.sender, |request, tablet| {
-                    script(node, request, tablet)
-                }) {
-                    Ok(answers) => {
-                        let mut body = BytesMut::new();
-                        encode_answers(answers.iter(), &mut body);
-                        let _ = connection.sender.send(Kind::Answer, frame.id, frame.group, &body);
+                Kind::Reads | Kind::Run => {
+                    match batch_answers(&frame, &connection.sender, |request, tablet| {
+                        script(node, request, tablet)
+                    }) {
+                        Ok(answers) => {
+                            let mut body = BytesMut::new();
+                            encode_answers(answers.iter(), &mut body);
+                            let _ = connection.sender.send(Kind::Answer, frame.id, frame.group, &body);
+                        }
+                        Err(Act::Hang) => return,
+                        Err(_) => {}
                     }
-                    Err(Act::Hang) => return,
-                    Err(_) => {}
-                },
+                }
                 Kind::Request | Kind::Relay => {
                     // A relay always reaches its target.
                     let (answering, request) = match frame.kind {
@@ -314,7 +317,7 @@ impl Replies {
 
 /// Returns the script's answers to a batch of reads or a run. An action other than an immediate answer
 /// applies to the whole frame.
-fn together(
+fn batch_answers(
     frame: &Frame,
     sender: &Sender,
     script: impl Fn(&Request, TabletId) -> Act,

@@ -48,9 +48,9 @@ async fn check(
     want_seen: &str,
 ) {
     let seen = Seen::default();
-    let seeing = seen.clone();
+    let seen_by_servers = seen.clone();
     let cluster = Cluster::start(3, 4, move |node, request, _| {
-        let mut seen = seeing.lock();
+        let mut seen = seen_by_servers.lock();
         seen.push((node.0, request.clone()));
         script(node.0, seen.len() - 1)
     })
@@ -127,8 +127,8 @@ async fn a_write_with_an_unknown_outcome_is_resent_as_a_retry() {
 
 #[tokio::test]
 async fn a_write_is_sent_without_a_session_if_the_session_table_is_full() {
-    let after = |then: fn(usize) -> Act| {
-        move |_, count| if count == 0 { Act::Answer(Answer::NoSession) } else { then(count) }
+    let after = |afterwards: fn(usize) -> Act| {
+        move |_, count| if count == 0 { Act::Answer(Answer::NoSession) } else { afterwards(count) }
     };
     check(LONG, after(|_| stored()), "Stored", "1:1 1:0").await;
     let moved = |count| if count == 1 { not_leader(Some(3)) } else { stored() };
@@ -253,9 +253,9 @@ async fn many_calls_come_back_in_order_and_each_once() {
 #[tokio::test]
 async fn a_command_for_every_tablet_reaches_every_tablet() {
     let seen: Arc<Mutex<Vec<u16>>> = Arc::default();
-    let seeing = seen.clone();
+    let seen_by_servers = seen.clone();
     let cluster = Cluster::start(1, 6, move |_, _, tablet| {
-        seeing.lock().push(tablet.0);
+        seen_by_servers.lock().push(tablet.0);
         Act::Answer(Answer::Reply(Reply::Done))
     })
     .await;
@@ -293,10 +293,10 @@ fn led_by_the_first(node: NodeId, _: &Request, _: TabletId) -> Act {
 /// Starts three servers with node 1 as the leader. Also returns the requests that the leader sees.
 async fn seen_by_the_leader() -> (Cluster, Seen) {
     let seen = Seen::default();
-    let seeing = seen.clone();
+    let seen_by_servers = seen.clone();
     let cluster = Cluster::start(3, 1, move |node, request, tablet| {
         if node == NodeId(1) {
-            seeing.lock().push((node.0, request.clone()));
+            seen_by_servers.lock().push((node.0, request.clone()));
         }
         led_by_the_first(node, request, tablet)
     })
@@ -341,13 +341,13 @@ async fn servers_of_the_previous_release_are_not_used_as_relays() {
 #[tokio::test]
 async fn a_relay_that_does_not_reach_the_leader_either_is_not_the_last_try() {
     // Node 2 reports that it cannot reach the leader, and becomes the leader a little later.
-    let asked = Arc::new(Mutex::new(0));
+    let attempts = Arc::new(Mutex::new(0));
     let cluster = Cluster::start(3, 1, move |node, _, _| match node.0 {
         1 => {
-            *asked.lock() += 1;
-            if *asked.lock() == 1 { stored() } else { not_leader(None) }
+            *attempts.lock() += 1;
+            if *attempts.lock() == 1 { stored() } else { not_leader(None) }
         }
-        2 if *asked.lock() > 3 => stored(),
+        2 if *attempts.lock() > 3 => stored(),
         _ => not_leader(Some(1)),
     })
     .await;
@@ -403,8 +403,8 @@ async fn many_gets(
     tls: impl FnOnce(&Cluster) -> Arc<Tls>,
     script: impl Fn(u64, &Request) -> Act + Send + Sync + 'static,
 ) -> (usize, usize) {
-    let (together, alone) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
-    let counts = (together.clone(), alone.clone());
+    let (batched, single) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+    let counts = (batched.clone(), single.clone());
     let cluster = Cluster::start(3, 4, move |node, request, _| {
         // Only an individual request carries the ring version.
         let count = if request.ring_version.0 == 0 { &counts.0 } else { &counts.1 };
@@ -419,7 +419,7 @@ async fn many_gets(
         let want = Reply::Stored { version: number as u64 };
         assert_eq!(outcome, Ok(want), "each reply belongs to its call");
     }
-    (together.load(Ordering::SeqCst) as usize, alone.load(Ordering::SeqCst) as usize - 1)
+    (batched.load(Ordering::SeqCst) as usize, single.load(Ordering::SeqCst) as usize - 1)
 }
 
 /// Answers with the number in the key.
@@ -447,8 +447,8 @@ async fn gets_of_one_tablet_share_a_frame_and_unanswered_ones_are_resent_singly(
             number_of(request)
         }
     };
-    let (_, alone) = many_gets(Cluster::tls, moved).await;
-    assert!(alone >= 100, "{alone}");
+    let (_, single) = many_gets(Cluster::tls, moved).await;
+    assert!(single >= 100, "{single}");
     let hang =
         |_, request: &Request| if request.ring_version.0 == 0 { Act::Hang } else { number_of(request) };
     assert_eq!(many_gets(Cluster::tls, hang).await.1, 100);
@@ -456,8 +456,8 @@ async fn gets_of_one_tablet_share_a_frame_and_unanswered_ones_are_resent_singly(
 
 #[tokio::test]
 async fn a_command_that_an_older_server_cannot_decode_gets_the_advice_to_upgrade() {
-    let why = dkc_kv::codec::decode_command(&vec![u8::MAX].into()).unwrap_err().to_string();
-    let cluster = Cluster::start(3, 1, move |_, _, _| Act::Answer(Answer::Refused(why.clone()))).await;
+    let reason = dkc_kv::codec::decode_command(&vec![u8::MAX].into()).unwrap_err().to_string();
+    let cluster = Cluster::start(3, 1, move |_, _, _| Act::Answer(Answer::Refused(reason.clone()))).await;
     let router = cluster.router(LONG);
     let advice: Outcome = Err(RouteError::Refused(dkc_kv::NOT_EVERYWHERE.into()));
     assert_eq!(router.execute(set("k")).await, advice);

@@ -23,13 +23,13 @@ async fn get(router: &Router) {
     assert_eq!(router.execute(Command::Read(Read::Get { key })).await, Ok(Reply::NotFound));
 }
 
-async fn until(what: &str, is_so: impl Fn() -> bool) {
+async fn until(text: &str, is_so: impl Fn() -> bool) {
     let waiting = async {
         while !is_so() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(LONG, waiting).await.expect(what);
+    tokio::time::timeout(LONG, waiting).await.expect(text);
 }
 
 #[tokio::test]
@@ -57,15 +57,15 @@ async fn a_slave_whose_connections_take_long_gets_the_ring_without_trying_all_se
     let mut cluster = cluster(40).await;
     let tried = Arc::new(AtomicUsize::new(0));
     for server in &mut cluster.servers {
-        let far = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let near =
-            std::mem::replace(&mut server.address, far.local_addr().unwrap().to_string().parse().unwrap());
+        let remote = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let local =
+            std::mem::replace(&mut server.address, remote.local_addr().unwrap().to_string().parse().unwrap());
         let tried = tried.clone();
         tokio::spawn(async move {
-            let (mut slave, _) = far.accept().await?;
+            let (mut slave, _) = remote.accept().await?;
             tried.fetch_add(1, Ordering::Relaxed);
             tokio::time::sleep(Duration::from_millis(600)).await;
-            tokio::io::copy_bidirectional(&mut slave, &mut TcpStream::connect(near.to_string()).await?).await
+            tokio::io::copy_bidirectional(&mut slave, &mut TcpStream::connect(local.to_string()).await?).await
         });
     }
     let router = cluster.router(LONG);

@@ -20,9 +20,9 @@ fn done() -> Act {
 /// outcomes, and the sequences that the leader has seen, with an `r` for a retry.
 async fn run(wire_version: u8, script: impl Fn(usize) -> Act + Send + Sync + 'static) -> (String, String) {
     let seen = Arc::new(Mutex::new(Vec::new()));
-    let seeing = seen.clone();
+    let recorder = seen.clone();
     let cluster = Cluster::start(1, 1, move |_, request, _| {
-        let mut seen = seeing.lock();
+        let mut seen = recorder.lock();
         seen.push(format!("{}{}", request.sequence, if request.is_retry { "r" } else { "" }));
         script(seen.len() - 1)
     })
@@ -32,19 +32,19 @@ async fn run(wire_version: u8, script: impl Fn(usize) -> Act + Send + Sync + 'st
     let key = Key { namespace: Default::default(), bytes: "k".into() };
     let writes = vec![Command::Write(Write::Delete { key, version: None }); 4];
     let outcomes = router.execute_in_order(writes, None).await;
-    let words = outcomes.iter().map(|outcome| match outcome {
+    let labels = outcomes.iter().map(|outcome| match outcome {
         Ok(_) => "done",
         Err(RouteError::Refused(_)) => "refused",
         Err(RouteError::Unknown { .. }) => "unknown",
         Err(_) => "failed",
     });
-    (words.collect::<Vec<_>>().join(" "), seen.lock().join(" "))
+    (labels.collect::<Vec<_>>().join(" "), seen.lock().join(" "))
 }
 
 /// The leader does this with the third write that it sees.
 async fn check(wire_version: u8, third: fn() -> Act, outcomes: &str, seen: &str) {
-    let got = run(wire_version, move |before| if before == 2 { third() } else { done() }).await;
-    assert_eq!((got.0.as_str(), got.1.as_str()), (outcomes, seen));
+    let actual = run(wire_version, move |before| if before == 2 { third() } else { done() }).await;
+    assert_eq!((actual.0.as_str(), actual.1.as_str()), (outcomes, seen));
 }
 
 #[tokio::test]

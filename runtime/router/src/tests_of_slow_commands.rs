@@ -42,12 +42,12 @@ pub(super) async fn run(
     script: impl Fn(usize) -> Act + Send + Sync + 'static,
 ) -> (Vec<Outcome>, Vec<Request>) {
     let seen = Arc::new(Mutex::new(Vec::new()));
-    let seeing = seen.clone();
+    let recorder = seen.clone();
     let cluster = Cluster::start(1, 1, move |_, request, _| {
         if request.command.key().is_none() {
             return Act::Answer(done());
         }
-        let mut seen = seeing.lock();
+        let mut seen = recorder.lock();
         seen.push(request.clone());
         script(seen.len() - 1)
     })

@@ -54,7 +54,7 @@ pub(super) async fn follow(shared: Arc<Shared>) {
     let is_large = dkc_net::is_large(shared.ring_sources().len());
     let first = if is_large { dkc_platform::random::unique_u64() as u16 } else { 0 };
     let mut passed_over: VecDeque<Target> = VecDeque::new();
-    for turn in usize::from(first).. {
+    for attempt in usize::from(first).. {
         let targets = shared.ring_sources();
         if targets.is_empty() {
             set_ring_error(&shared, "no server is configured");
@@ -67,7 +67,7 @@ pub(super) async fn follow(shared: Arc<Shared>) {
         let is_connected =
             |target: &Target| targets.contains(target) && shared.peers.link(target).answering().is_some();
         let connected = passed_over.iter().position(is_connected).and_then(|at| passed_over.remove(at));
-        let target = connected.unwrap_or_else(|| targets[turn % targets.len()].clone());
+        let target = connected.unwrap_or_else(|| targets[attempt % targets.len()].clone());
         let link = shared.peers.link(&target);
         link.note_use();
         let Ok(client) = tokio::time::timeout(CONNECTED_MAX, link.client()).await else {
@@ -84,25 +84,26 @@ pub(super) async fn follow(shared: Arc<Shared>) {
     }
 }
 
-fn set_ring_error(shared: &Shared, why: &str) {
-    *shared.ring_error.lock() = why.to_owned();
+fn set_ring_error(shared: &Shared, reason: &str) {
+    *shared.ring_error.lock() = reason.to_owned();
 }
 
 /// Watches one server for as long as it replies. Returns if the server has left the ring, or if it does not
 /// deliver a version that another server has reported.
 async fn follow_one(shared: &Shared, link: &Link, client: Client) -> Result<(), NetError> {
     let target = link.target();
-    let mut wants_whole = false;
+    let mut wants_full_map = false;
     loop {
         link.note_use();
-        let known = shared.view().map(|view| view.ring.clone()).filter(|_| !std::mem::take(&mut wants_whole));
+        let known =
+            shared.view().map(|view| view.ring.clone()).filter(|_| !std::mem::take(&mut wants_full_map));
         let body = encode_ring_watch(known.as_ref().map_or(RingVersion(0), |known| known.version));
-        let asked = Instant::now();
-        let asking = client.request(Kind::RingWatch, GroupId::META, &body, WATCH_MAX);
-        tokio::pin!(asking);
+        let sent_at = Instant::now();
+        let pending = client.request(Kind::RingWatch, GroupId::META, &body, WATCH_MAX);
+        tokio::pin!(pending);
         let answer = tokio::select! {
-            answer = &mut asking => answer,
-            () = shared.ring_wanted.notified() => match tokio::time::timeout(NEWER_RING_MAX, asking).await {
+            answer = &mut pending => answer,
+            () = shared.ring_wanted.notified() => match tokio::time::timeout(NEWER_RING_MAX, pending).await {
                 Ok(answer) => answer,
                 Err(_) => return Ok(()),
             },
@@ -118,7 +119,7 @@ async fn follow_one(shared: &Shared, link: &Link, client: Client) -> Result<(), 
                 match known.filter(|known| known.version < difference.version()) {
                     Some(known) => {
                         let ring = difference.applied_to(&known);
-                        wants_whole = ring.is_none();
+                        wants_full_map = ring.is_none();
                         ring.is_some_and(|ring| shared.set_ring(ring))
                     }
                     None => false,
@@ -128,7 +129,7 @@ async fn follow_one(shared: &Shared, link: &Link, client: Client) -> Result<(), 
             Err(NetError::NoAnswer { .. }) => false,
             Err(error) => return Err(error),
         };
-        if !is_newer && asked.elapsed() < PAUSE {
+        if !is_newer && sent_at.elapsed() < PAUSE {
             tokio::time::sleep(PAUSE).await;
         }
         if !shared.ring_sources().contains(target) {

@@ -26,23 +26,23 @@ impl Arguments {
     }
 
     pub fn text(&self, place: usize) -> Result<LuaString> {
-        self.typed(place, "string expected")
+        self.get_as(place, "string expected")
     }
 
     pub fn number(&self, place: usize) -> Result<f64> {
-        self.typed(place, "number expected")
+        self.get_as(place, "number expected")
     }
 
     pub fn number_or(&self, place: usize, default: f64) -> Result<f64> {
-        Ok(self.typed::<Option<f64>>(place, "number expected")?.unwrap_or(default))
+        Ok(self.get_as::<Option<f64>>(place, "number expected")?.unwrap_or(default))
     }
 
-    fn typed<T: FromLua>(&self, place: usize, why: &str) -> Result<T> {
-        self.all.raw_get(place).map_err(|_| self.bad(place, why))
+    fn get_as<T: FromLua>(&self, place: usize, reason: &str) -> Result<T> {
+        self.all.raw_get(place).map_err(|_| self.bad(place, reason))
     }
 
-    pub fn bad(&self, place: usize, why: &str) -> Error {
-        Error::runtime(format!("bad argument #{place} to '{}' ({why})", self.name))
+    pub fn bad(&self, place: usize, reason: &str) -> Error {
+        Error::runtime(format!("bad argument #{place} to '{}' ({reason})", self.name))
     }
 }
 
@@ -105,6 +105,6 @@ pub fn append(out: &mut Vec<u8>, bytes: &[u8]) -> Result<()> {
     Ok(())
 }
 
-pub fn fail<T>(words: impl std::fmt::Display) -> Result<T> {
-    Err(Error::runtime(words))
+pub fn fail<T>(message: impl std::fmt::Display) -> Result<T> {
+    Err(Error::runtime(message))
 }

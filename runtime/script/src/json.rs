@@ -101,7 +101,7 @@ fn decode(lua: &Lua, all: &Arguments) -> Result<Value> {
     let text = text.as_bytes();
     let mut parser = Parser { lua, rest: &text, length: text.len() };
     let value = parser.value(1)?;
-    if parser.rest.trim_ascii().is_empty() { Ok(value) } else { parser.expected("the end") }
+    if parser.rest.trim_ascii().is_empty() { Ok(value) } else { parser.fail_expecting("the end") }
 }
 
 struct Parser<'a> {
@@ -111,9 +111,9 @@ struct Parser<'a> {
 }
 
 impl Parser<'_> {
-    fn expected<T>(&self, what: &str) -> Result<T> {
+    fn fail_expecting<T>(&self, expected: &str) -> Result<T> {
         fail(format_args!(
-            "Expected {what} but found invalid token at character {}",
+            "Expected {expected} but found invalid token at character {}",
             self.length - self.rest.len() + 1
         ))
     }
@@ -142,7 +142,7 @@ impl Parser<'_> {
         let length =
             self.rest.iter().take_while(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(byte)).count();
         let (digits, rest) = self.rest.split_at(length);
-        let Ok(number) = String::from_utf8_lossy(digits).parse() else { return self.expected("value") };
+        let Ok(number) = String::from_utf8_lossy(digits).parse() else { return self.fail_expecting("value") };
         self.rest = rest;
         Ok(Value::Number(number))
     }
@@ -154,7 +154,7 @@ impl Parser<'_> {
         let (table, mut count) = (self.lua.create_table()?, 0);
         while !self.takes(end) {
             if count > 0 && !self.takes(",") {
-                return self.expected("comma or end");
+                return self.fail_expecting("comma or end");
             }
             count += 1;
             let name = if end == "]" { Value::Integer(count) } else { self.name()? };
@@ -165,10 +165,10 @@ impl Parser<'_> {
 
     fn name(&mut self) -> Result<Value> {
         if !self.takes("\"") {
-            return self.expected("object key string");
+            return self.fail_expecting("object key string");
         }
         let name = self.text()?;
-        if self.takes(":") { Ok(name) } else { self.expected("colon") }
+        if self.takes(":") { Ok(name) } else { self.fail_expecting("colon") }
     }
 
     fn text(&mut self) -> Result<Value> {
@@ -176,17 +176,17 @@ impl Parser<'_> {
         loop {
             match self.rest.split_off_first() {
                 Some(b'"') => return self.lua.create_string(text).map(Value::String),
-                Some(b'\\') => match self.escaped() {
+                Some(b'\\') => match self.parse_escape() {
                     Some(letter) => text.extend(letter.encode_utf8(&mut [0; 4]).bytes()),
-                    None => return self.expected("escape code"),
+                    None => return self.fail_expecting("escape code"),
                 },
                 Some(byte) => text.push(*byte),
-                None => return self.expected("end of string"),
+                None => return self.fail_expecting("end of string"),
             }
         }
     }
 
-    fn escaped(&mut self) -> Option<char> {
+    fn parse_escape(&mut self) -> Option<char> {
         let letter = *self.rest.split_off_first()?;
         if letter != b'u' {
             return ESCAPES.iter().find(|(_, known)| *known == letter).map(|(byte, _)| char::from(*byte));

@@ -90,7 +90,7 @@ pub fn digest(source: &[u8]) -> Bytes {
 
 /// Checks that a script compiles. The error is the text for the client.
 pub fn check(source: &[u8]) -> Result<(), String> {
-    let lua = limited(StdLib::NONE).map_err(|error| format!("ERR {error}"))?;
+    let lua = limited_lua(StdLib::NONE).map_err(|error| format!("ERR {error}"))?;
     compile(&lua, split_header(source)?.1, lua.globals()).map(drop)
 }
 
@@ -111,7 +111,7 @@ impl Interpreter {
     }
 
     fn with_sandbox() -> mlua::Result<Interpreter> {
-        let lua = limited(StdLib::TABLE | StdLib::STRING | StdLib::MATH)?;
+        let lua = limited_lua(StdLib::TABLE | StdLib::STRING | StdLib::MATH)?;
         let given = lua.create_table()?;
         let sha1: &[(&str, Native)] = &[("sha1hex", |lua, all| {
             Ok(mlua::Value::String(lua.create_string(digest(&all.text(1)?.as_bytes()))?))
@@ -136,11 +136,11 @@ impl Interpreter {
             given.set(library, table)?;
         }
         let check_time = lua.create_function(|lua, ()| check_time(lua))?;
-        let words = lua.create_function(|_, error: mlua::Value| Ok(error.as_error().map(words_of)))?;
+        let parts = lua.create_function(|_, error: mlua::Value| Ok(error.as_error().map(error_message)))?;
         let line = lua.create_function(|lua, ()| Ok(line(lua)))?;
         let sandbox = lua.load(include_str!("sandbox.lua")).set_name("=sandbox");
         let (environment, run, register) =
-            sandbox.call((given, mlua::Value::NULL, check_time, words, line))?;
+            sandbox.call((given, mlua::Value::NULL, check_time, parts, line))?;
         lua.set_global_hook(HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_CHECK), |lua, _| {
             self::check_time(lua).map(|()| VmState::Continue)
         })?;
@@ -155,10 +155,10 @@ impl Interpreter {
     /// Runs a script or function, and returns its result. An error that the script raises is returned as an
     /// error value. `Err` means that the script was aborted, for example by the timeout.
     pub fn run(&self, script: &Script, timeout: Duration, host: &mut dyn Host) -> Result<Value, ScriptAbort> {
-        self.watched(timeout, || self.run_watched(script, host))
+        self.with_watch(timeout, || self.run_watched(script, host))
     }
 
-    fn watched<T>(
+    fn with_watch<T>(
         &self,
         timeout: Duration,
         work: impl FnOnce() -> mlua::Result<T>,
@@ -191,17 +191,17 @@ impl Interpreter {
         };
         let function = match function {
             Ok(function) => function,
-            Err(why) => return Ok(Value::error(why)),
+            Err(reason) => return Ok(Value::error(reason)),
         };
         let (keys, arguments) = (values::texts(lua, &script.keys)?, values::texts(lua, &script.arguments)?);
         let host = RefCell::new(host);
         let (returned, is_resp3): (mlua::Value, bool) = lua.scope(|scope| {
-            let call = scope.create_function(|lua, (all, count, is_resp3, only_asks)| {
+            let call = scope.create_function(|lua, (all, count, is_resp3, is_permission_check)| {
                 check_time(lua)?;
                 let answer = match values::command(&Arguments { name: "call", all, count }) {
-                    Ok(Ok(words)) if only_asks => host.borrow().may_call(&words),
-                    Ok(Ok(words)) => host.borrow_mut().call(&words).map_err(|ended| end(lua, ended))?,
-                    Ok(Err(why)) => Value::error(why),
+                    Ok(Ok(parts)) if is_permission_check => host.borrow().may_call(&parts),
+                    Ok(Ok(parts)) => host.borrow_mut().call(&parts).map_err(|ended| end(lua, ended))?,
+                    Ok(Err(reason)) => Value::error(reason),
                     Err(error) => return raised_by_lua(lua, Err(error)),
                 };
                 raised_by_lua(lua, values::to_lua(lua, answer, is_resp3))
@@ -219,7 +219,7 @@ impl Interpreter {
     }
 }
 
-fn limited(libraries: StdLib) -> mlua::Result<Lua> {
+fn limited_lua(libraries: StdLib) -> mlua::Result<Lua> {
     let lua = Lua::new_with(libraries, LuaOptions::new())?;
     lua.set_memory_limit(MEMORY_MAX_BYTES)?;
     Ok(lua)
@@ -232,7 +232,7 @@ fn compile(lua: &Lua, code: &[u8], environment: Table) -> Result<Function, Strin
     let chunk = lua.load(code).set_name(CHUNK_NAME).set_mode(ChunkMode::Text).set_environment(environment);
     chunk
         .into_function()
-        .map_err(|error| format!("ERR Error compiling script (new function): {}", words_of(&error)))
+        .map_err(|error| format!("ERR Error compiling script (new function): {}", error_message(&error)))
 }
 
 /// Passes a flag of the script or function that is about to run to the host. Only `no-writes` and `allow-oom`
@@ -253,12 +253,12 @@ fn split_header(source: &[u8]) -> Result<(Vec<&'static str>, &[u8]), String> {
     let (header, code) =
         source.split_at(source.iter().position(|byte| *byte == b'\n').ok_or("ERR Invalid script shebang")?);
     let header = String::from_utf8_lossy(header);
-    let mut words = header.split_whitespace();
-    if let Some(engine) = words.next().filter(|engine| *engine != "#!lua") {
+    let mut parts = header.split_whitespace();
+    if let Some(engine) = parts.next().filter(|engine| *engine != "#!lua") {
         return Err(format!("ERR Unexpected engine in script shebang: {engine}"));
     }
     let mut given = Vec::new();
-    for word in words {
+    for word in parts {
         let flags =
             word.strip_prefix("flags=").ok_or_else(|| format!("ERR Unknown lua shebang option: {word}"))?;
         for flag in flags.split_terminator(',') {
@@ -278,7 +278,7 @@ fn raised_by_lua(
 ) -> mlua::Result<(mlua::Value, Option<String>)> {
     let error = match result {
         Ok(value) => return Ok((value, None)),
-        Err(error) => words_of(&error),
+        Err(error) => error_message(&error),
     };
     let error = match line(lua) {
         Some(line) if error != NO_MEMORY => format!("user_script:{line}: {error}"),
@@ -288,18 +288,18 @@ fn raised_by_lua(
 }
 
 fn failure(error: mlua::Error) -> ScriptAbort {
-    match words_of(&error) {
-        words if words.starts_with(NO_MEMORY) => {
+    match error_message(&error) {
+        parts if parts.starts_with(NO_MEMORY) => {
             ScriptAbort::because(format_args!("needs more than {MEMORY_MAX_BYTES} bytes of memory"))
         }
-        words => ScriptAbort::because(format_args!("failed: {}", words.lines().next().unwrap_or_default())),
+        parts => ScriptAbort::because(format_args!("failed: {}", parts.lines().next().unwrap_or_default())),
     }
 }
 
 /// Returns an error's message without mlua's wrapping and traceback.
-fn words_of(error: &mlua::Error) -> String {
+fn error_message(error: &mlua::Error) -> String {
     match error {
-        mlua::Error::CallbackError { cause, .. } => words_of(cause),
+        mlua::Error::CallbackError { cause, .. } => error_message(cause),
         mlua::Error::RuntimeError(message) | mlua::Error::SyntaxError { message, .. } => message.clone(),
         mlua::Error::MemoryError(_) => NO_MEMORY.to_owned(),
         other => other.to_string(),

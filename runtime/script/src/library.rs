@@ -27,9 +27,9 @@ fn split_header(source: &[u8]) -> Result<(&str, &str), String> {
     let source = std::str::from_utf8(source).map_err(|_| "ERR the code of a library is UTF-8")?;
     let source = source.strip_prefix("#!").ok_or("ERR Missing library metadata")?;
     let (header, code) = source.split_at(source.find('\n').ok_or("ERR Invalid library metadata")?);
-    let (mut words, mut name) = (header.split_whitespace(), None);
-    let engine = words.next().unwrap_or_default();
-    for word in words {
+    let (mut parts, mut name) = (header.split_whitespace(), None);
+    let engine = parts.next().unwrap_or_default();
+    for word in parts {
         let (_, given) = word
             .split_once('=')
             .filter(|(key, _)| key.eq_ignore_ascii_case("name"))
@@ -48,7 +48,7 @@ fn split_header(source: &[u8]) -> Result<(&str, &str), String> {
 /// Copies the name, description and flags of one registered function out of Lua, and adds their size to
 /// `bytes`. Fails if that exceeds `DESCRIBED_MAX_BYTES`. Lua stores a string only once, however many
 /// functions or flags refer to it, so Lua's memory limit does not bound the copies.
-fn described(function: &Table, bytes: &mut usize) -> mlua::Result<settings::Function> {
+fn describe_function(function: &Table, bytes: &mut usize) -> mlua::Result<settings::Function> {
     let mut copy = |text: LuaString| {
         *bytes += size_of::<String>() + text.as_bytes().len();
         if *bytes > DESCRIBED_MAX_BYTES { fail("too large") } else { Ok(text.to_str()?.to_owned()) }
@@ -67,12 +67,12 @@ pub fn library(source: &[u8]) -> Result<(String, Library), String> {
     let name = split_header(source)?.0.to_owned();
     let interpreter = Interpreter::new().map_err(|ended| ended.0)?;
     let registered = interpreter
-        .watched(LOAD_TIMEOUT, || interpreter.registered(source))
+        .with_watch(LOAD_TIMEOUT, || interpreter.register_functions(source))
         .map_err(|_| "ERR FUNCTION LOAD timeout")??;
     let mut bytes = 0;
     let functions: mlua::Result<Vec<_>> =
-        registered.sequence_values().map(|function| described(&function?, &mut bytes)).collect();
-    let refused = |why: &str| Err(format!("ERR Error registering functions: ERR {why}"));
+        registered.sequence_values().map(|function| describe_function(&function?, &mut bytes)).collect();
+    let refused = |reason: &str| Err(format!("ERR Error registering functions: ERR {reason}"));
     match functions {
         Err(_) if bytes > DESCRIBED_MAX_BYTES => {
             refused(&format!("names, descriptions and flags have more than {DESCRIBED_MAX_BYTES} bytes"))
@@ -98,16 +98,16 @@ pub fn library(source: &[u8]) -> Result<(String, Library), String> {
 impl Interpreter {
     /// Runs a library's code, and returns a table of its functions, indexed both by position and by lowercase
     /// name. Each function is a list of name, callback, description and flags.
-    fn registered(&self, source: &[u8]) -> mlua::Result<Result<Table, String>> {
+    fn register_functions(&self, source: &[u8]) -> mlua::Result<Result<Table, String>> {
         let code = match split_header(source)
             .and_then(|(_, code)| compile(&self.lua, code.as_bytes(), self.environment.clone()))
         {
             Ok(code) => code,
-            Err(why) => return Ok(Err(why.replacen("script (new function)", "function", 1))),
+            Err(reason) => return Ok(Err(reason.replacen("script (new function)", "function", 1))),
         };
-        let (registered, why): (Option<Table>, LuaString) = self.register.call(code)?;
+        let (registered, reason): (Option<Table>, LuaString) = self.register.call(code)?;
         Ok(registered
-            .ok_or_else(|| format!("ERR Error registering functions: ERR {}", why.to_string_lossy())))
+            .ok_or_else(|| format!("ERR Error registering functions: ERR {}", reason.to_string_lossy())))
     }
 
     pub(super) fn function(
@@ -117,11 +117,15 @@ impl Interpreter {
         host: &mut dyn Host,
     ) -> mlua::Result<Result<Function, String>> {
         let digest = self.lua.create_string(&script.digest)?;
-        let registered =
-            match self.compiled.raw_get(&digest).map(Ok).or_else(|_| self.registered(&script.source))? {
-                Ok(registered) => registered,
-                Err(why) => return Ok(Err(why)),
-            };
+        let registered = match self
+            .compiled
+            .raw_get(&digest)
+            .map(Ok)
+            .or_else(|_| self.register_functions(&script.source))?
+        {
+            Ok(registered) => registered,
+            Err(reason) => return Ok(Err(reason)),
+        };
         self.compiled.raw_set(digest, &registered)?;
         let Ok(function) = registered.raw_get::<Table>(name.to_ascii_lowercase()) else {
             return Ok(Err("ERR Function not found".into()));

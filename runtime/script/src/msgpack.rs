@@ -58,12 +58,12 @@ fn put(lua: &Lua, value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> 
 }
 
 fn put_number(number: f64, out: &mut Vec<u8>) {
-    let is_whole = number.fract() == 0.0 && (i64::MIN as f64..i64::MAX as f64).contains(&number);
+    let is_integer = number.fract() == 0.0 && (i64::MIN as f64..i64::MAX as f64).contains(&number);
     match number as i64 {
-        _ if !is_whole && f64::from(number as f32) == number => {
+        _ if !is_integer && f64::from(number as f32) == number => {
             put_marked(0xca, 2, (number as f32).to_bits().into(), out)
         }
-        _ if !is_whole => put_marked(0xcb, 3, number.to_bits(), out),
+        _ if !is_integer => put_marked(0xcb, 3, number.to_bits(), out),
         small @ -32..128 => out.push(small as u8),
         positive @ 0.. => put_unsigned(0xcc, 0, positive as u64, out),
         negative => {
@@ -122,7 +122,7 @@ impl<'a> Parser<'a> {
         self.rest.split_off(..length as usize).ok_or_else(|| Error::runtime("Missing bytes in input."))
     }
 
-    fn unsigned(&mut self, power: u8) -> Result<u64> {
+    fn read_unsigned(&mut self, power: u8) -> Result<u64> {
         Ok(self.take(1 << power)?.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)))
     }
 
@@ -132,19 +132,21 @@ impl<'a> Parser<'a> {
             ..0x80 | 0xe0.. => Value::Number((mark as i8).into()),
             0xc0 => Value::Nil,
             0xc2 | 0xc3 => Value::Boolean(mark == 0xc3),
-            0xca => Value::Number(f32::from_bits(self.unsigned(2)? as u32).into()),
-            0xcb => Value::Number(f64::from_bits(self.unsigned(3)?)),
-            0xcc..=0xcf => Value::Number(self.unsigned(mark - 0xcc)? as f64),
+            0xca => Value::Number(f32::from_bits(self.read_unsigned(2)? as u32).into()),
+            0xcb => Value::Number(f64::from_bits(self.read_unsigned(3)?)),
+            0xcc..=0xcf => Value::Number(self.read_unsigned(mark - 0xcc)? as f64),
             0xd0..=0xd3 => {
                 let unused = 64 - (8 << (mark - 0xd0));
-                Value::Number(((self.unsigned(mark - 0xd0)? << unused) as i64 >> unused) as f64)
+                Value::Number(((self.read_unsigned(mark - 0xd0)? << unused) as i64 >> unused) as f64)
             }
             0xa0..=0xbf | 0xd9..=0xdb => {
-                let length = if mark < 0xc0 { (mark & 0x1f).into() } else { self.unsigned(mark - 0xd9)? };
+                let length =
+                    if mark < 0xc0 { (mark & 0x1f).into() } else { self.read_unsigned(mark - 0xd9)? };
                 Value::String(self.lua.create_string(self.take(length)?)?)
             }
             0x80..=0x9f | 0xdc..=0xdf if depth < DEPTH_MAX => {
-                let count = if mark < 0xc0 { (mark & 0x0f).into() } else { self.unsigned(1 + (mark & 1))? };
+                let count =
+                    if mark < 0xc0 { (mark & 0x0f).into() } else { self.read_unsigned(1 + (mark & 1))? };
                 let table = self.lua.create_table()?;
                 for index in 1..=count {
                     let name = if matches!(mark, 0x90..=0xdd) {

@@ -16,11 +16,11 @@ impl Host for Echo {
         Value::Boolean(true)
     }
 
-    fn call(&mut self, words: &[Bytes]) -> Result<Value, ScriptAbort> {
-        if words[0] == "end" {
+    fn call(&mut self, message: &[Bytes]) -> Result<Value, ScriptAbort> {
+        if message[0] == "end" {
             Err(ScriptAbort::because("was asked to"))
         } else {
-            Ok(Value::texts(words.to_vec()))
+            Ok(Value::texts(message.to_vec()))
         }
     }
 
@@ -65,27 +65,27 @@ fn memory_is_bounded_inside_and_outside_lua() {
         ("return {err = table.concat(t, '', 1, 33)}", "answer is too large"),
     ] {
         let source = format!("local s, t = ('x'):rep(2^20), {{}} for i = 1, 5000 do t[i] = s end {rest}");
-        let Err(ScriptAbort(why)) = run(&source, vec![], LONG) else { panic!("{rest} was not ended") };
-        assert!(why.contains(want), "{rest}: {why}");
+        let Err(ScriptAbort(reason)) = run(&source, vec![], LONG) else { panic!("{rest} was not ended") };
+        assert!(reason.contains(want), "{rest}: {reason}");
     }
 }
 
 #[test]
 fn a_script_that_continues_after_running_out_of_memory_does_not_end_the_process() {
-    for spared in [0, 10, 100, 300, 1000] {
+    for spare_bytes in [0, 10, 100, 300, 1000] {
         let source = format!(
             "local json, kept, deep = ('['):rep(120) .. (']'):rep(120), nil, {{}}
             for _ = 1, 120 do deep = {{a = deep}} end
             local large = ('x'):rep(2^18)
             pcall(function() for n = 1, 1e9 do kept = {{kept, n .. large}} end end)
             pcall(function() while true do kept = {{kept}} end end)
-            for _ = 1, {spared} do kept = kept[1] end
+            for _ = 1, {spare_bytes} do kept = kept[1] end
             collectgarbage()
             pcall(cjson.encode, deep) pcall(cjson.decode, json) pcall(redis.call, 'a', 1)
             return deep"
         );
         match run(&source, vec![], LONG) {
-            Err(ScriptAbort(why)) => assert!(why.contains("bytes of memory"), "{why}"),
+            Err(ScriptAbort(reason)) => assert!(reason.contains("bytes of memory"), "{reason}"),
             Ok(returned) => assert_eq!(returned, Value::Array(vec![])),
         }
     }
@@ -94,7 +94,7 @@ fn a_script_that_continues_after_running_out_of_memory_does_not_end_the_process(
 #[test]
 fn sandbox_escapes_and_stack_overflows_are_errors() {
     let check = |source: &str, want: &str| match run(source, vec![], LONG) {
-        Ok(Value::Error(words)) if String::from_utf8_lossy(&words).contains(want) => {}
+        Ok(Value::Error(message)) if String::from_utf8_lossy(&message).contains(want) => {}
         other => panic!("{source}: {other:?}"),
     };
     for name in "os io debug package require load loadstring loadfile dofile getfenv setfenv newproxy print"
@@ -188,12 +188,12 @@ fn iterating_over_emptied_tables_is_aborted() {
         return all";
     let all: mlua::Value = lua.load(source).eval().unwrap();
     let timeout = Duration::from_millis(20);
-    let returned = interpreter.watched(timeout, || values::from_lua(lua, all.clone(), false));
+    let returned = interpreter.with_watch(timeout, || values::from_lua(lua, all.clone(), false));
     assert_eq!(returned, Err(too_slow(timeout)));
     for (name, native) in [json::NATIVES[0], msgpack::NATIVES[0]] {
         let arguments = Arguments { name, all: lua.create_sequence_from([&all]).unwrap(), count: 1 };
         assert_eq!(
-            interpreter.watched(timeout, || native(lua, &arguments)),
+            interpreter.with_watch(timeout, || native(lua, &arguments)),
             Err(too_slow(timeout)),
             "{name}"
         );
@@ -266,7 +266,7 @@ proptest! {
 /// depends on which of them was inserted first.
 #[test]
 fn every_byte_of_a_string_counts_for_its_hash() {
-    let lua = limited(StdLib::NONE).unwrap();
+    let lua = limited_lua(StdLib::NONE).unwrap();
     let listed_first = |keys: [&[u8]; 2]| {
         let table = lua.create_table_with_capacity(0, 4096).unwrap();
         keys.iter().for_each(|key| table.raw_set(lua.create_string(key).unwrap(), true).unwrap());

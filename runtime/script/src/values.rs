@@ -27,7 +27,7 @@ fn list(lua: &Lua, all: impl ExactSizeIterator<Item = Result<Value>>) -> Result<
 
 /// Converts the arguments of `redis.call` into a command. The inner error is the reply for invalid arguments.
 pub fn command(arguments: &Arguments) -> Result<std::result::Result<Vec<Bytes>, &'static str>> {
-    let (mut words, mut bytes) = (Vec::with_capacity(arguments.count), 0);
+    let (mut parts, mut bytes) = (Vec::with_capacity(arguments.count), 0);
     for place in 1..=arguments.count {
         let value = arguments.value(place)?;
         check_size(bytes + value.as_string().map_or(0, |text| text.as_bytes().len()))?;
@@ -37,12 +37,12 @@ pub fn command(arguments: &Arguments) -> Result<std::result::Result<Vec<Bytes>, 
             return Ok(Err("ERR Lua redis lib command arguments must be strings or integers"));
         };
         bytes += word.len();
-        words.push(word);
+        parts.push(word);
     }
-    Ok(if words.is_empty() {
+    Ok(if parts.is_empty() {
         Err("ERR Please specify at least one argument for this redis lib call")
     } else {
-        Ok(words)
+        Ok(parts)
     })
 }
 
@@ -60,7 +60,7 @@ pub fn to_lua(lua: &Lua, answer: Answer, is_resp3: bool) -> Result<Value> {
         Answer::Remaining { .. } => fail("the host returns TTLs as numbers"),
         Answer::Text(bytes) => text(&bytes),
         Answer::Word(word) => marked("ok", text(&word)?),
-        Answer::Error(words) => marked("err", text(&words)?),
+        Answer::Error(parts) => marked("err", text(&parts)?),
         Answer::Fault(fault) => marked("err", text(fault.to_string().as_bytes())?),
         Answer::Double(score) if is_resp3 => marked("double", Value::Number(score.0)),
         Answer::Double(score) => text(score_text(score.0).as_bytes()),
@@ -119,12 +119,12 @@ impl ReturnConverter<'_> {
 
     fn table(&mut self, table: &Table, depth: u8) -> Result<Answer> {
         check_time(self.lua)?;
-        if let Value::String(words) = table.raw_get("err")? {
-            return Ok(Answer::Error(self.text(&words)?));
+        if let Value::String(parts) = table.raw_get("err")? {
+            return Ok(Answer::Error(self.text(&parts)?));
         }
-        if let Value::String(words) = table.raw_get("ok")? {
+        if let Value::String(parts) = table.raw_get("ok")? {
             let in_one_line = |byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte };
-            return Ok(Answer::Word(self.text(&words)?.into_iter().map(in_one_line).collect()));
+            return Ok(Answer::Word(self.text(&parts)?.into_iter().map(in_one_line).collect()));
         }
         if let Some(number) = number_of(&table.raw_get("double")?) {
             return Ok(Answer::Double(Score(number)));

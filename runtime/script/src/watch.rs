@@ -7,14 +7,14 @@ use mlua::Lua;
 
 /// Stored in the interpreter while a script runs.
 pub struct Watch {
-    began: Instant,
+    started: Instant,
     timeout: Duration,
     pub ended: Option<ScriptAbort>,
 }
 
 impl Watch {
     pub fn start(timeout: Duration) -> Watch {
-        Watch { began: Instant::now(), timeout, ended: None }
+        Watch { started: Instant::now(), timeout, ended: None }
     }
 }
 
@@ -23,7 +23,7 @@ impl Watch {
 pub fn check_time(lua: &Lua) -> mlua::Result<()> {
     let over = lua
         .app_data_ref::<Watch>()
-        .filter(|watch| watch.ended.is_some() || watch.began.elapsed() > watch.timeout)
+        .filter(|watch| watch.ended.is_some() || watch.started.elapsed() > watch.timeout)
         .map(|watch| watch.timeout);
     over.map_or(Ok(()), |timeout| Err(end(lua, too_slow(timeout))))
 }

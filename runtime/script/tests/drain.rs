@@ -48,9 +48,9 @@ impl Leader for Lua {
     }
 }
 
-fn command(words: Vec<String>) -> Operation {
-    let words: Vec<Bytes> = words.into_iter().map(Bytes::from).collect();
-    let Ok(Request::Operation(operation)) = request(&words, 0) else { panic!("{words:?}") };
+fn command(args: Vec<String>) -> Operation {
+    let args: Vec<Bytes> = args.into_iter().map(Bytes::from).collect();
+    let Ok(Request::Operation(operation)) = request(&args, 0) else { panic!("{args:?}") };
     operation
 }
 

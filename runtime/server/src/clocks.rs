@@ -28,12 +28,12 @@ const ASK_MAX: Duration = Duration::from_millis(1_000);
 pub struct Clocks {
     agreed: Arc<AgreedClock>,
     transport: Arc<Transport>,
-    heard: Mutex<BTreeMap<NodeId, Instant>>,
+    last_contact: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
 impl Clocks {
     pub fn new(agreed: Arc<AgreedClock>, transport: Arc<Transport>) -> Clocks {
-        Clocks { agreed, transport, heard: Mutex::default() }
+        Clocks { agreed, transport, last_contact: Mutex::default() }
     }
 
     /// Keeps reading the clocks of other servers and updating the agreed time. It also tells the agreed clock
@@ -43,9 +43,9 @@ impl Clocks {
         loop {
             let peer_set = self.transport.peer_set();
             self.agreed.retain(|node| peer_set.is_near(node));
-            self.heard.lock().retain(|node, _| peer_set.is_near(*node));
+            self.last_contact.lock().retain(|node, _| peer_set.is_near(*node));
             let due = peer_set.near().filter(|node| self.is_due(*node));
-            futures::future::join_all(due.map(|node| self.ask(node, ASK_MAX))).await;
+            futures::future::join_all(due.map(|node| self.query_time(node, ASK_MAX))).await;
             replicas.tablets().iter().for_each(|group| self.agreed.note_logged(group.machine.clock_ms()));
             self.agreed.compare();
             worker::tick(POLL_INTERVAL).await;
@@ -54,17 +54,18 @@ impl Clocks {
 
     fn is_due(&self, node: NodeId) -> bool {
         let is_connected = self.transport.link(node).is_some_and(|link| link.state().is_connected);
-        is_connected && self.heard.lock().get(&node).is_none_or(|at| at.elapsed() >= ASK_AGAIN)
+        is_connected && self.last_contact.lock().get(&node).is_none_or(|at| at.elapsed() >= ASK_AGAIN)
     }
 
     /// Asks a server for its time and records the reading. A delayed reply makes that server's clock appear
     /// behind, never ahead.
-    pub async fn ask(&self, node: NodeId, timeout: Duration) {
-        let asking = self.transport.ask_control(node, TIME.into(), timeout);
-        let Ok(Ok(answer)) = tokio::time::timeout(timeout, asking).await else { return };
-        let told = answer.strip_prefix(TIME).and_then(|told| told.try_into().ok()).map(u64::from_be_bytes);
-        self.agreed.hear(node, told);
-        self.heard.lock().insert(node, Instant::now());
+    pub async fn query_time(&self, node: NodeId, timeout: Duration) {
+        let pending = self.transport.ask_control(node, TIME.into(), timeout);
+        let Ok(Ok(answer)) = tokio::time::timeout(timeout, pending).await else { return };
+        let reported =
+            answer.strip_prefix(TIME).and_then(|reported| reported.try_into().ok()).map(u64::from_be_bytes);
+        self.agreed.hear(node, reported);
+        self.last_contact.lock().insert(node, Instant::now());
     }
 
     /// Answers a request for the time with this host's own clock, not the agreed time. Returns `None` for

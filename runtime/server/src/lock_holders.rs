@@ -16,7 +16,7 @@ use tokio::time::Instant;
 /// The limit on operations whose last heartbeat is remembered. Beyond it, the operation with the oldest
 /// heartbeat is forgotten. A few are enough, because only one operation holds the lock. The others have
 /// ended, or belong to shells that will find the lock taken.
-const HEARD_MAX: usize = 16;
+const OPERATIONS_MAX: usize = 16;
 
 /// The time of the last heartbeat for each operation.
 #[derive(Default)]
@@ -25,11 +25,11 @@ pub struct LockHeartbeats(Mutex<BTreeMap<OperationId, Instant>>);
 impl LockHeartbeats {
     /// Records a heartbeat from the shell that runs this operation or is about to begin it.
     pub fn speaks(&self, id: OperationId) {
-        let mut heard = self.0.lock();
-        heard.insert(id, Instant::now());
-        if heard.len() > HEARD_MAX {
-            let oldest = heard.iter().min_by_key(|(_, at)| **at).map(|(id, _)| *id);
-            oldest.and_then(|id| heard.remove(&id));
+        let mut heartbeats = self.0.lock();
+        heartbeats.insert(id, Instant::now());
+        if heartbeats.len() > OPERATIONS_MAX {
+            let oldest = heartbeats.iter().min_by_key(|(_, at)| **at).map(|(id, _)| *id);
+            oldest.and_then(|id| heartbeats.remove(&id));
         }
     }
 
@@ -40,8 +40,8 @@ impl LockHeartbeats {
         if !id.has_speaking_holder() {
             return None;
         }
-        let heard = self.0.lock().get(&id).map(Instant::elapsed);
-        heard.or_else(|| (uptime >= Duration::from_millis(HOLDER_SILENT_MS)).then_some(uptime))
+        let heartbeats = self.0.lock().get(&id).map(Instant::elapsed);
+        heartbeats.or_else(|| (uptime >= Duration::from_millis(HOLDER_SILENT_MS)).then_some(uptime))
     }
 }
 
@@ -51,7 +51,7 @@ mod tests {
 
     use super::*;
 
-    fn speaking(number: u128) -> OperationId {
+    fn operation_id(number: u128) -> OperationId {
         OperationId::of_speaking_holder(Uuid::from_u128(number))
     }
 
@@ -60,17 +60,17 @@ mod tests {
         let (holders, day, second) =
             (LockHeartbeats::default(), Duration::from_secs(86_400), Duration::from_secs(1));
         assert_eq!(holders.silent_for(OperationId(Uuid::from_u128(1)), day), None, "of an earlier release");
-        assert_eq!(holders.silent_for(speaking(1), second), None, "this process has just started");
-        assert_eq!(holders.silent_for(speaking(1), day), Some(day));
-        holders.speaks(speaking(1));
+        assert_eq!(holders.silent_for(operation_id(1), second), None, "this process has just started");
+        assert_eq!(holders.silent_for(operation_id(1), day), Some(day));
+        holders.speaks(operation_id(1));
         tokio::time::advance(second).await;
-        assert_eq!(holders.silent_for(speaking(1), day), Some(second));
+        assert_eq!(holders.silent_for(operation_id(1), day), Some(second));
         for other in 2..100 {
             tokio::time::advance(second).await;
-            holders.speaks(speaking(1));
-            holders.speaks(speaking(other));
+            holders.speaks(operation_id(1));
+            holders.speaks(operation_id(other));
         }
-        assert_eq!(holders.silent_for(speaking(1), day), Some(Duration::ZERO), "forgotten for others");
-        assert_eq!(holders.0.lock().len(), HEARD_MAX);
+        assert_eq!(holders.silent_for(operation_id(1), day), Some(Duration::ZERO), "forgotten for others");
+        assert_eq!(holders.0.lock().len(), OPERATIONS_MAX);
     }
 }

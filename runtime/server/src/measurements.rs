@@ -31,7 +31,7 @@ pub struct HealthMonitor {
     clock: Arc<AgreedClock>,
     /// The servers that try to connect to this one but do not receive its replies. They appear as half-open
     /// TCP connections.
-    deaf: Mutex<BTreeSet<NodeId>>,
+    one_way_peers: Mutex<BTreeSet<NodeId>>,
 }
 
 impl HealthMonitor {
@@ -41,7 +41,7 @@ impl HealthMonitor {
         transport: Arc<Transport>,
         clock: Arc<AgreedClock>,
     ) -> HealthMonitor {
-        HealthMonitor { local, disk, transport, clock, deaf: Mutex::default() }
+        HealthMonitor { local, disk, transport, clock, one_way_peers: Mutex::default() }
     }
 
     /// Syncs the disk for a measurement while no writes do. Never returns.
@@ -61,7 +61,7 @@ impl HealthMonitor {
     }
 
     /// Checks for one-way links. Never returns.
-    pub async fn keep_looking_for_the_deaf(self: Arc<Self>) {
+    pub async fn watch_one_way_peers(self: Arc<Self>) {
         loop {
             worker::tick(POLL_INTERVAL).await;
             let target_if_silent = |node: &NodeId| {
@@ -70,30 +70,30 @@ impl HealthMonitor {
             };
             let silent: Vec<_> =
                 self.transport.peer_set().watched.iter().filter_map(target_if_silent).collect();
-            let mut deaf = BTreeSet::new();
+            let mut one_way_peers = BTreeSet::new();
             if !silent.is_empty() {
                 let port = self.local.role().listen.port;
-                let asking =
+                let connecting =
                     dkc_platform::task::spawn_blocking(move || half_open_to(port)).await.unwrap_or_default();
                 for (node, target) in silent {
-                    if asking.is_empty() {
+                    if connecting.is_empty() {
                         break;
                     }
                     let (host, port) = (target.address.host.as_str(), target.address.port);
                     let addresses = names::addresses(host, port).await.unwrap_or_default();
-                    if addresses.iter().any(|address| asking.contains(&address.ip().to_canonical())) {
-                        deaf.insert(node);
+                    if addresses.iter().any(|address| connecting.contains(&address.ip().to_canonical())) {
+                        one_way_peers.insert(node);
                     }
                 }
             }
-            *self.deaf.lock() = deaf;
+            *self.one_way_peers.lock() = one_way_peers;
         }
     }
 
     pub fn health(&self) -> Health {
-        let took = self.disk.log().syncs().took();
-        let in_us = |took: Duration| took.as_micros() as u64;
-        let deaf = self.deaf.lock().clone();
+        let elapsed = self.disk.log().syncs().took();
+        let in_us = |elapsed: Duration| elapsed.as_micros() as u64;
+        let one_way_peers = self.one_way_peers.lock().clone();
         let peer = |node: NodeId| {
             let reached = self.transport.link(node)?.reached();
             Some(PeerHealth {
@@ -102,13 +102,16 @@ impl HealthMonitor {
                 sent_again_permille: reached.sent_again_permille,
                 unanswered_ms: reached.unanswered.map(|silent| silent.as_millis() as u64),
                 hangs: reached.hangs,
-                is_deaf: reached.unanswered.is_some() && deaf.contains(&node),
+                is_deaf: reached.unanswered.is_some() && one_way_peers.contains(&node),
             })
         };
         Health {
-            disk_sync_us: took.usual.map(in_us),
-            disk_sync_max_us: took.most.map(in_us),
-            disk_waits_ms: took.running.map(|running| running.as_millis() as u64).filter(|waits| *waits > 0),
+            disk_sync_us: elapsed.usual.map(in_us),
+            disk_sync_max_us: elapsed.most.map(in_us),
+            disk_waits_ms: elapsed
+                .running
+                .map(|running| running.as_millis() as u64)
+                .filter(|waits| *waits > 0),
             clock_ahead_ms: self.clock.ahead_ms(),
             peers: self.transport.peer_set().watched.iter().copied().filter_map(peer).collect(),
         }

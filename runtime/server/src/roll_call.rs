@@ -29,13 +29,15 @@ pub async fn call(transport: &Transport, nodes: &[NodeId]) -> ControlReply {
     if nodes.len() > ROLL_CALL_MAX {
         return ControlReply::refusal(format!("a roll call names {ROLL_CALL_MAX} servers at most"));
     }
-    let ask = async |node: &NodeId| {
+    let query = async |node: &NodeId| {
         transport.link(*node).filter(|link| link.state().is_connected)?;
         let body = Bytes::from_static(ROLL_CALL);
         let answer = transport.ask_control(*node, body, ANSWER_MAX).await.ok()?;
         serde_json::from_slice(&answer).ok()
     };
-    ControlReply::Roll(futures::future::join_all(nodes.iter().map(ask)).await.into_iter().flatten().collect())
+    ControlReply::Roll(
+        futures::future::join_all(nodes.iter().map(query)).await.into_iter().flatten().collect(),
+    )
 }
 
 /// The directory of this node, and how its last process ended.

@@ -65,7 +65,7 @@ pub struct RollbackCheck {
     clocks: Arc<Clocks>,
     takes_part: watch::Sender<bool>,
     /// The log end that was last reported to each server, and the time of that report.
-    told: Mutex<BTreeMap<NodeId, (LogEnd, Instant)>>,
+    reported: Mutex<BTreeMap<NodeId, (LogEnd, Instant)>>,
 }
 
 impl RollbackCheck {
@@ -78,7 +78,7 @@ impl RollbackCheck {
         clocks: Arc<Clocks>,
         takes_part: watch::Sender<bool>,
     ) -> RollbackCheck {
-        RollbackCheck { local, disk, ring, transport, clocks, takes_part, told: Mutex::default() }
+        RollbackCheck { local, disk, ring, transport, clocks, takes_part, reported: Mutex::default() }
     }
 
     pub fn takes_part(&self) -> bool {
@@ -86,9 +86,9 @@ impl RollbackCheck {
     }
 
     /// Returns the reason why this server does not participate in Raft yet, for the status report.
-    pub fn trouble(&self) -> Option<String> {
-        let words = "it has just started and is checking its data with the other servers";
-        (!self.takes_part()).then(|| words.into())
+    pub fn problem(&self) -> Option<String> {
+        let message = "it has just started and is checking its data with the other servers";
+        (!self.takes_part()).then(|| message.into())
     }
 
     pub fn subscribe(&self) -> watch::Receiver<bool> {
@@ -98,7 +98,7 @@ impl RollbackCheck {
     /// Runs the initial check, enables participation in Raft, and then keeps reporting. Never returns.
     pub async fn run(self: Arc<Self>) {
         if !mutant::is_active(Mutant::TakesPartUntold) {
-            self.ask_everybody().await;
+            self.query_all().await;
         }
         self.takes_part.send_replace(true);
         let mut persisted = Instant::now();
@@ -107,19 +107,19 @@ impl RollbackCheck {
             worker::sleep(REPORT_INTERVAL).await;
             let before = std::mem::replace(&mut peer_set, self.transport.peer_set());
             if before != peer_set {
-                self.told.lock().clear();
+                self.reported.lock().clear();
             }
             let due = peer_set.near().filter(|node| self.is_due(*node, peer_set.partners.contains(node)));
-            futures::future::join_all(due.map(|node| self.tell(node, REPORT_TIMEOUT))).await;
+            futures::future::join_all(due.map(|node| self.report_to(node, REPORT_TIMEOUT))).await;
             if persisted.elapsed() >= PERSIST {
-                self.forget_strangers();
+                self.forget_non_members();
                 self.disk.lineage().persist().await;
                 persisted = Instant::now();
             }
         }
     }
 
-    async fn ask_everybody(&self) {
+    async fn query_all(&self) {
         let until = Instant::now() + ANSWERS_MAX;
         let peer_set = self.transport.peer_set();
         let silent = futures::future::join_all(peer_set.near().map(|node| self.ask_until(node, until))).await;
@@ -137,10 +137,10 @@ impl RollbackCheck {
             if left.is_zero() {
                 return Some(node);
             }
-            if self.tell(node, left).await {
+            if self.report_to(node, left).await {
                 // Read the peer's clock now, so that the agreed time does not rest on the local clock alone
                 // when this server first leads and writes timestamps to a log.
-                self.clocks.ask(node, until.saturating_duration_since(Instant::now())).await;
+                self.clocks.query_time(node, until.saturating_duration_since(Instant::now())).await;
                 return None;
             }
             tokio::time::sleep(ASK_AGAIN.min(left)).await;
@@ -154,7 +154,7 @@ impl RollbackCheck {
         let Some(connected_for) = self.transport.link(node).and_then(|link| link.connected_for()) else {
             return false;
         };
-        match self.told.lock().get(&node) {
+        match self.reported.lock().get(&node) {
             Some((end, at)) => {
                 let is_time = is_partner || at.elapsed() >= VOTERS_REPORT_INTERVAL;
                 (is_time && *end < self.disk.log().synced_end()) || connected_for < at.elapsed()
@@ -165,12 +165,12 @@ impl RollbackCheck {
 
     /// Reports this server's runs (starts) and log end to `node`. Ends the process if the reply shows that
     /// this server was rolled back. Returns whether `node` answered.
-    async fn tell(&self, node: NodeId, timeout: Duration) -> bool {
+    async fn report_to(&self, node: NodeId, timeout: Duration) -> bool {
         let (end, at) = (self.disk.log().synced_end(), Instant::now());
         let body: Bytes = [RUNS, &self.disk.lineage().tell(end).encode()].concat().into();
-        let asking = self.transport.ask_control(node, body, timeout);
-        let Ok(Ok(answer)) = tokio::time::timeout(timeout, asking).await else { return false };
-        self.told.lock().insert(node, (end, at));
+        let pending = self.transport.ask_control(node, body, timeout);
+        let Ok(Ok(answer)) = tokio::time::timeout(timeout, pending).await else { return false };
+        self.reported.lock().insert(node, (end, at));
         let remembered = answer.strip_prefix(REMEMBERED).map(RunMark::decode_answer);
         match remembered {
             Some(Ok(Some(mark))) => self.compare(node, &mark),
@@ -185,12 +185,12 @@ impl RollbackCheck {
     /// Ends the process if `node` has recorded a run or log position of this server that this server's disk
     /// lacks.
     fn compare(&self, node: NodeId, remembered: &RunMark) {
-        if let Err(what) = self.disk.lineage().check(remembered, self.disk.log().synced_end()) {
+        if let Err(evidence) = self.disk.lineage().check(remembered, self.disk.log().synced_end()) {
             let (cluster, number) = (&self.local.config().cluster, self.local.role().number);
             let address = self.transport.target(node).map(|target| target.address.to_string());
-            let by = address.unwrap_or_else(|| format!("node {node}"));
+            let reporter = address.unwrap_or_else(|| format!("node {node}"));
             dkc_platform::fatal::put_back(&format_args!(
-                "the data of server No.{number} was restored from an older copy: {by} remembers {what}. It may lack writes it \
+                "the data of server No.{number} was restored from an older copy: {reporter} remembers {evidence}. It may lack writes it \
                  acknowledged, so it can no longer serve; replace it: dkc replace -n {cluster} --no {number} --address HOST:PORT"
             ));
         }
@@ -201,7 +201,7 @@ impl RollbackCheck {
     pub async fn answer(&self, from: NodeUuid, body: &[u8]) -> Option<Bytes> {
         let body = body.strip_prefix(RUNS)?;
         let remembered = match LineageReport::decode(body) {
-            Ok(told) => self.disk.lineage().hear(from, &told).await,
+            Ok(report) => self.disk.lineage().hear(from, &report).await,
             Err(error) => {
                 tracing::warn!(%from, %error, "the runs of a server are invalid");
                 None
@@ -212,7 +212,7 @@ impl RollbackCheck {
 
     /// Removes the records of servers that are not in the ring map from the lineage. This is safe, because a
     /// removed server can never rejoin the cluster.
-    fn forget_strangers(&self) {
+    fn forget_non_members(&self) {
         let Some(ring) = self.ring.map() else { return };
         let members: BTreeSet<NodeUuid> = ring.nodes.iter().map(|member| member.uuid).collect();
         self.disk.lineage().retain(|node| members.contains(&node));

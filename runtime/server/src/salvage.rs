@@ -40,7 +40,7 @@ const LOCK_ATTEMPTS_MAX: u32 = 30;
 const LOCK_PAUSE: Duration = Duration::from_millis(100);
 /// A node id that no server has. Salvage replays logs under this id, so that a split in a log does not create
 /// the child tablet on disk.
-const NOBODY: NodeId = NodeId(u64::MAX);
+const UNUSED_NODE_ID: NodeId = NodeId(u64::MAX);
 
 #[derive(Debug, thiserror::Error)]
 pub enum SalvageFailed {
@@ -63,10 +63,10 @@ pub enum SalvageFailed {
 /// The opened data of a stopped server, and the handler of its control socket.
 pub struct Salvager {
     found: SalvagedServer,
-    cuts: BTreeMap<TabletId, FrozenTablet>,
+    snapshots: BTreeMap<TabletId, FrozenTablet>,
     /// The tablet that the shell read last, with its reader, which is reused for the next page.
     open: Mutex<Option<(TabletId, Arc<FrozenTabletReader>)>>,
-    asked: watch::Sender<SalvageActivity>,
+    activity: watch::Sender<SalvageActivity>,
     _lock: DirectoryLock,
     _files: (SharedLog, Storage),
 }
@@ -95,31 +95,32 @@ impl Salvager {
         let lock = take_lock(directory)?;
         let (log, store) = Disk::open_log_and_store(directory, &config, &role)?;
         let is_put_back = directory.join(layout::PUT_BACK).exists();
-        let (found, cuts) = read(&config, &role, &log, &store, is_put_back)?;
-        let (open, asked) = (Mutex::default(), watch::channel(SalvageActivity::Times(0)).0);
-        Ok(Salvager { found, cuts, open, asked, _lock: lock, _files: (log, store) })
+        let (found, snapshots) = read(&config, &role, &log, &store, is_put_back)?;
+        let (open, activity) = (Mutex::default(), watch::channel(SalvageActivity::Times(0)).0);
+        Ok(Salvager { found, snapshots, open, activity, _lock: lock, _files: (log, store) })
     }
 
-    fn opened(&self, tablet: TabletId) -> Result<Arc<FrozenTabletReader>, String> {
-        if let Some((open, cut)) = &*self.open.lock()
+    fn reader_for(&self, tablet: TabletId) -> Result<Arc<FrozenTabletReader>, String> {
+        if let Some((open, snapshot)) = &*self.open.lock()
             && *open == tablet
         {
-            return Ok(cut.clone());
+            return Ok(snapshot.clone());
         }
-        let cut = self.cuts.get(&tablet).ok_or_else(|| format!("tablet {tablet} is not here"))?;
-        let cut = Arc::new(cut.open().map_err(|error| format!("tablet {tablet} cannot be read: {error}"))?);
-        *self.open.lock() = Some((tablet, cut.clone()));
-        Ok(cut)
+        let snapshot = self.snapshots.get(&tablet).ok_or_else(|| format!("tablet {tablet} is not here"))?;
+        let snapshot =
+            Arc::new(snapshot.open().map_err(|error| format!("tablet {tablet} cannot be read: {error}"))?);
+        *self.open.lock() = Some((tablet, snapshot.clone()));
+        Ok(snapshot)
     }
 
     async fn page(&self, tablet: TabletId, slots: &[SlotRange], cursor: Option<&str>) -> ControlReply {
-        match self.opened(tablet) {
+        match self.reader_for(tablet) {
             Ok(open) => {
                 let found = self.found.tablets.iter().find(|found| found.tablet == tablet);
                 let is_damaged = found.is_some_and(|found| found.replica == SalvagedReplica::damaged());
                 page_of_salvaged((&open, is_damaged), tablet, slots, cursor).await
             }
-            Err(why) => ControlReply::refusal(why),
+            Err(reason) => ControlReply::refusal(reason),
         }
     }
 }
@@ -141,22 +142,26 @@ fn read(
     store: &Storage,
     is_put_back: bool,
 ) -> Result<Read, SalvageFailed> {
-    let mut founding = role.tablets;
+    let mut initial_tablets = role.tablets;
     let mut meta = None;
     if store.has_group(GroupId::META) {
-        let bounds = TabletBounds { value_max_bytes: 0, slots: ALL_SLOTS, node: NOBODY };
+        let bounds = TabletBounds { value_max_bytes: 0, slots: ALL_SLOTS, node: UNUSED_NODE_ID };
         let opened = store.meta().map_err(DiskError::from)?;
         let machine = Machine::open(GroupId::META, opened, bounds).map_err(SalvageError::from)?;
         meta = replay_meta(&machine, log.group(GroupId::META))?;
         let state = machine.meta().borrow().clone();
         if state.founding_tablets() > 0 {
-            founding = state.founding_tablets();
+            initial_tablets = state.founding_tablets();
         }
     }
-    let (mut tablets, mut cuts) = (Vec::new(), BTreeMap::new());
+    let (mut tablets, mut snapshots) = (Vec::new(), BTreeMap::new());
     for tablet in store.tablets() {
         let value_max_bytes = config.parameters.value_max_bytes as usize;
-        let bounds = TabletBounds { value_max_bytes, slots: founding_slots(tablet, founding), node: NOBODY };
+        let bounds = TabletBounds {
+            value_max_bytes,
+            slots: founding_slots(tablet, initial_tablets),
+            node: UNUSED_NODE_ID,
+        };
         let opened = store.tablet(tablet).map_err(DiskError::from)?;
         let replay = || {
             let machine = Machine::open(tablet.group(), opened.clone(), bounds.clone())?;
@@ -179,19 +184,19 @@ fn read(
             }
         };
         for found in replayed {
-            cuts.insert(found.tablet.tablet, found.cut);
+            snapshots.insert(found.tablet.tablet, found.cut);
             tablets.push(found.tablet);
         }
     }
     let (cluster_id, node_id, node_uuid) = (config.cluster_id, role.node_id, config.node_uuid);
-    Ok((SalvagedServer { cluster_id, node_id, node_uuid, is_put_back, meta, tablets }, cuts))
+    Ok((SalvagedServer { cluster_id, node_id, node_uuid, is_put_back, meta, tablets }, snapshots))
 }
 
 impl Handler for Salvager {
     fn handle(&self, request: ControlRequest) -> BoxFuture<'_, ControlReply> {
         Box::pin(async move {
-            self.asked.send_modify(|asked| {
-                if let SalvageActivity::Times(times) = asked {
+            self.activity.send_modify(|activity| {
+                if let SalvageActivity::Times(times) = activity {
                     *times += 1;
                 }
             });
@@ -201,7 +206,7 @@ impl Handler for Salvager {
                     self.page(tablet, &slots, cursor.as_deref()).await
                 }
                 ControlRequest::EndSalvage => {
-                    self.asked.send_replace(SalvageActivity::ToEnd);
+                    self.activity.send_replace(SalvageActivity::ToEnd);
                     ControlReply::Ok
                 }
                 _ => ControlReply::refusal(
@@ -222,11 +227,11 @@ pub async fn run(directory: &Path, ready: impl FnOnce()) -> Result<(), SalvageFa
     let salvager = Arc::new(salvager?);
     let socket = directory.join(layout::CONTROL_SOCKET);
     let listener = control::open(&socket)?;
-    let mut asked = salvager.asked.subscribe();
+    let mut activity = salvager.activity.subscribe();
     let answering = dkc_platform::task::spawn(control::serve(listener, salvager.clone()));
     ready();
-    while *asked.borrow_and_update() != SalvageActivity::ToEnd {
-        match tokio::time::timeout(IDLE_MAX, asked.changed()).await {
+    while *activity.borrow_and_update() != SalvageActivity::ToEnd {
+        match tokio::time::timeout(IDLE_MAX, activity.changed()).await {
             Ok(Ok(())) => {}
             _ => break,
         }

@@ -52,8 +52,8 @@ impl Node {
         is_started.await.ok().map(|(server, router)| Node { process, server, router })
     }
 
-    pub fn end(self, how: CrashKind) {
-        self.process.end(how);
+    pub fn end(self, crash_kind: CrashKind) {
+        self.process.end(crash_kind);
     }
 }
 

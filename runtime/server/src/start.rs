@@ -198,11 +198,11 @@ impl RunningServer {
         let (tls, mut tasks) = (parts.tls.clone(), JoinSet::new());
         let server = Server::start(parts, &mut tasks).await?;
         let router = own_router::start(&server, tls, &mut tasks);
-        let (of, through) = (server.clone(), router.clone());
+        let (own_server, through) = (server.clone(), router.clone());
         tasks.spawn(of_this_node(async move {
-            let (tuning, workers) = (of.local().tuning(), of.workers());
-            let evicting =
-                workers.register("eviction", keep_quotas(&tuning.quotas, of.replicas(), through.clone()));
+            let (tuning, workers) = (own_server.local().tuning(), own_server.workers());
+            let evicting = workers
+                .register("eviction", keep_quotas(&tuning.quotas, own_server.replicas(), through.clone()));
             let publishing = workers.register("key-events", publish_key_events(&tuning.outbox, through));
             futures::future::join(evicting, publishing).await;
         }));

@@ -255,7 +255,7 @@ impl ReplicaFeed {
             let all = (0..).zip(changes.iter()).map(move |(number, change)| (*index, number, change));
             all.skip(if *index == first { offset as usize } else { 0 })
         });
-        let (mut kept, mut places, mut bytes) = (Vec::<Option<(u64, Captured)>>::new(), HashMap::new(), 0);
+        let (mut kept, mut positions, mut bytes) = (Vec::<Option<(u64, Captured)>>::new(), HashMap::new(), 0);
         for (index, number, change) in numbered {
             if bytes >= PAGE_BYTES {
                 next = Some((index, number));
@@ -264,12 +264,12 @@ impl ReplicaFeed {
             match &change {
                 Captured::Row(row, _) => {
                     let replaced =
-                        places.insert(row.clone(), kept.len()).and_then(|place| kept[place].take());
+                        positions.insert(row.clone(), kept.len()).and_then(|place| kept[place].take());
                     bytes -= replaced.map_or(0, |(_, replaced)| replaced.size_bytes());
                 }
                 // This change may be a partial edit that builds on an earlier change in the page, so no
                 // earlier change may be left out from here on.
-                Captured::Packed(_) | Captured::Compact(_) => places.clear(),
+                Captured::Packed(_) | Captured::Compact(_) => positions.clear(),
             }
             bytes += change.size_bytes();
             kept.push(Some((index, change)));
@@ -329,8 +329,9 @@ mod tests {
             keys.iter().for_each(|key| writer.push_row(key.as_bytes(), None));
             replica.advance(at(index), Some(writer.finish()));
         }
-        let count =
-            |form, index, offset| replica.page_in(form, (index, offset), index).map(|it| it.changes.len());
+        let count = |form, index, offset| {
+            replica.page_in(form, (index, offset), index).map(|item| item.changes.len())
+        };
         assert_eq!((count(ChangeForm::Compact, 1, 0), count(ChangeForm::Full, 1, 0)), (Ok(1), Ok(3)));
         assert_eq!((count(ChangeForm::Compact, 1, 1), count(ChangeForm::Full, 2, 0)), (Ok(2), Ok(1)));
         assert_eq!(count(ChangeForm::Full, 2, 1), Err(Missing::Lost));

@@ -56,13 +56,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_gate_opens_on_request_or_after_a_timeout() {
-        let (gate, limit, began) = (FeedGate::default(), Duration::from_secs(1), Instant::now());
+        let (gate, limit, started) = (FeedGate::default(), Duration::from_secs(1), Instant::now());
         gate.close(1, limit);
         tokio::join!(gate.pass(), async { gate.open(1) });
-        assert_eq!(began.elapsed(), Duration::ZERO);
+        assert_eq!(started.elapsed(), Duration::ZERO);
         gate.close(2, limit);
         gate.pass().await;
         gate.pass().await;
-        assert_eq!(began.elapsed(), limit);
+        assert_eq!(started.elapsed(), limit);
     }
 }

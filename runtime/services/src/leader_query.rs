@@ -79,24 +79,24 @@ async fn wait_for_element(
 ) -> WaitReply {
     let lines = host.wait_queues();
     let ticket = wait.ticket.unwrap_or_else(|| lines.ticket(host.now_ms()));
-    let line = |look: &Operation| {
-        let rivals = match &look.act {
+    let line = |query: &Operation| {
+        let queue_id = match &query.act {
             Act::Stream(StreamAct::HasUndelivered { group, .. }) => fingerprint("", group),
             // Reading a stream consumes nothing, so each such client gets a queue of its own.
             Act::Stream(_) => ticket,
             _ => 0,
         };
-        (fingerprint(namespace.as_str(), &look.key), rivals)
+        (fingerprint(namespace.as_str(), &query.key), queue_id)
     };
     let ids: Vec<WaitQueueId> = wait.looks.iter().map(line).collect();
     let end = Instant::now() + wait.left_ms.map_or(Duration::MAX, Duration::from_millis).min(WAIT_MAX + KEPT);
     let (wake, until) = (lines.enter(&ids, ticket, end), until.min(end));
     while Instant::now() < until {
         let mut next = until;
-        for (id, look) in ids.iter().zip(&wait.looks) {
+        for (id, query) in ids.iter().zip(&wait.looks) {
             match lines.ahead(*id, ticket) {
                 Some(taken_until) => next = next.min(taken_until),
-                None if has_something(host, namespace, look) => {
+                None if has_something(host, namespace, query) => {
                     lines.tell(&ids, ticket, *id);
                     return WaitReply { ticket, has_come: true };
                 }
@@ -108,15 +108,15 @@ async fn wait_for_element(
     WaitReply { ticket, has_come: false }
 }
 
-/// Returns whether the client should try its pop. This is only a hint, so it needs no lease. `look` is the
+/// Returns whether the client should try its pop. This is only a hint, so it needs no lease. `query` is the
 /// read that tests the key for an element. If the key or that read is invalid, the result is true, and the
 /// pop then reports the error.
-fn has_something(host: &dyn ServiceHost, namespace: &Namespace, look: &Operation) -> bool {
-    let look = Operations::one(namespace.clone(), look.clone());
-    if look.is_write() || look.check_limits().is_err() {
+fn has_something(host: &dyn ServiceHost, namespace: &Namespace, query: &Operation) -> bool {
+    let query = Operations::one(namespace.clone(), query.clone());
+    if query.is_write() || query.check_limits().is_err() {
         return true;
     }
-    let reply = host.read_unchecked(&Read::Operations(Box::new(look)));
+    let reply = host.read_unchecked(&Read::Operations(Box::new(query)));
     !matches!(reply, Some(Reply::Value(Value::Integer(0) | Value::NilArray)))
 }
 

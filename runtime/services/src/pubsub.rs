@@ -43,7 +43,7 @@ struct RecentMessages {
     messages: VecDeque<(Instant, PublishedMessage)>,
     bytes: usize,
     /// All messages after this position are still in `messages`.
-    whole_behind: u64,
+    complete_after: u64,
     /// The tablet's current message position.
     position: u64,
 }
@@ -51,13 +51,13 @@ struct RecentMessages {
 /// The subscriptions of one slave in one namespace.
 struct Listener {
     generation: u64,
-    heard: Instant,
+    last_contact: Instant,
     subscribers: BTreeMap<Topic, u32>,
 }
 
 impl RecentMessages {
-    fn behind(position: u64) -> RecentMessages {
-        RecentMessages { whole_behind: position, position, ..RecentMessages::default() }
+    fn starting_after(position: u64) -> RecentMessages {
+        RecentMessages { complete_after: position, position, ..RecentMessages::default() }
     }
 }
 
@@ -65,7 +65,7 @@ impl Channels {
     /// Creates the state for a tablet that is opened at this message position.
     pub fn behind(position: u64) -> Channels {
         Channels {
-            recent: Mutex::new(RecentMessages::behind(position)),
+            recent: Mutex::new(RecentMessages::starting_after(position)),
             listeners: Mutex::default(),
             arrived: Notify::new(),
         }
@@ -74,7 +74,7 @@ impl Channels {
     /// Discards all messages and continues at this position. Call it after installing a Raft snapshot, which
     /// contains no messages.
     pub fn skip_to(&self, position: u64) {
-        *self.recent.lock() = RecentMessages::behind(position);
+        *self.recent.lock() = RecentMessages::starting_after(position);
     }
 
     /// Adds the messages of an applied entry, after which the tablet is at `position`. Discards the oldest
@@ -93,7 +93,7 @@ impl Channels {
             && (at.elapsed() > KEPT_MAX || recent.bytes > KEPT_MAX_BYTES && recent.messages.len() > 1)
         {
             recent.bytes -= oldest.message.size_bytes();
-            recent.whole_behind = oldest.position;
+            recent.complete_after = oldest.position;
             recent.messages.pop_front();
         }
     }
@@ -104,12 +104,12 @@ impl Channels {
         let mut listeners = self.listeners.lock();
         let listeners = listeners.entry(namespace.clone()).or_default();
         if listen.base == 0 {
-            listeners.retain(|_, listener| listener.heard.elapsed() < SILENCE_MAX);
+            listeners.retain(|_, listener| listener.last_contact.elapsed() < SILENCE_MAX);
         }
-        let heard = Instant::now();
+        let last_contact = Instant::now();
         let listener = listeners.entry(listen.listener).or_insert(Listener {
             generation: 0,
-            heard,
+            last_contact,
             subscribers: BTreeMap::new(),
         });
         if listener.generation < listen.generation {
@@ -126,7 +126,7 @@ impl Channels {
                 };
             }
         }
-        listener.heard = heard;
+        listener.last_contact = last_contact;
         true
     }
 
@@ -142,13 +142,15 @@ impl Channels {
         else {
             return Delivery::UnknownBase;
         };
-        if after < recent.whole_behind {
+        if after < recent.complete_after {
             return Delivery::Gap;
         }
         let first = recent.messages.partition_point(|(_, published)| published.position <= after);
         let (mut messages, mut bytes) = (Vec::new(), 0);
-        for (_, PublishedMessage { position, namespace: of, message }) in recent.messages.range(first..) {
-            if of == namespace && topics_of(&listener.subscribers, message).next().is_some() {
+        for (_, PublishedMessage { position, namespace: message_namespace, message }) in
+            recent.messages.range(first..)
+        {
+            if message_namespace == namespace && topics_of(&listener.subscribers, message).next().is_some() {
                 messages.push((*position, message.clone()));
                 bytes += message.size_bytes();
                 if bytes >= DELIVERY_BYTES {
@@ -163,7 +165,7 @@ impl Channels {
     /// are forgotten first.
     fn each(&self, namespace: &Namespace, mut visit: impl FnMut(&BTreeMap<Topic, u32>)) {
         if let Some(listeners) = self.listeners.lock().get_mut(namespace) {
-            listeners.retain(|_, listener| listener.heard.elapsed() < SILENCE_MAX);
+            listeners.retain(|_, listener| listener.last_contact.elapsed() < SILENCE_MAX);
             listeners.values().for_each(|listener| visit(&listener.subscribers));
         }
     }

@@ -94,7 +94,7 @@ impl Quotas {
 
     /// Returns when the key with this fingerprint was last used, or 0 if that is unknown.
     pub fn read_ms(&self, fingerprint: u64) -> u64 {
-        let noted = self.place(fingerprint).load(Ordering::Relaxed);
-        if (noted ^ fingerprint) & !TIME_MASK == 0 { noted & TIME_MASK } else { 0 }
+        let recorded = self.place(fingerprint).load(Ordering::Relaxed);
+        if (recorded ^ fingerprint) & !TIME_MASK == 0 { recorded & TIME_MASK } else { 0 }
     }
 }

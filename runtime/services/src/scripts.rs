@@ -54,7 +54,7 @@ struct BatchEvaluation {
     terms: EntryTerms,
     interpreters: Interpreters,
     abandoned: usize,
-    began: Instant,
+    started: Instant,
     timeout: Duration,
     entry_time_max: Duration,
     /// The position in the batch of the item that is being evaluated. After a timeout, it identifies the
@@ -79,35 +79,35 @@ impl ScriptEvaluator {
     /// during the evaluation. A batch with a script runs on a blocking thread. If a script cannot be stopped,
     /// that thread is abandoned and the entry holds only the script's timeout error.
     pub async fn rehearse(&self, batch: Batch, terms: EntryTerms) -> EvaluatedBatch {
-        let turn = Arc::new(BatchEvaluation {
+        let evaluation = Arc::new(BatchEvaluation {
             batch,
             terms,
             host: self.host.clone(),
             space: self.space.clone(),
             abandoned: Arc::strong_count(&self.interpreters) - 1,
             interpreters: self.interpreters.clone(),
-            began: Instant::now(),
+            started: Instant::now(),
             timeout: self.host.script_timeout(),
             entry_time_max: self.host.entry_time_max(),
             place: AtomicUsize::new(0),
             entry_bytes: AtomicUsize::new(0),
         });
-        if !turn.batch.items.iter().any(|item| item.write.has_script()) {
-            return turn.rehearse();
+        if !evaluation.batch.items.iter().any(|item| item.write.has_script()) {
+            return evaluation.evaluate();
         }
         let running = dkc_platform::task::spawn_blocking({
-            let turn = turn.clone();
-            move || turn.rehearse()
+            let evaluation = evaluation.clone();
+            move || evaluation.evaluate()
         });
-        match tokio::time::timeout(turn.entry_time_max + turn.timeout + GRACE, running).await {
-            Ok(rehearsed) => rehearsed.unwrap_or_default(),
-            Err(_) => turn.given_up().unwrap_or_default(),
+        match tokio::time::timeout(evaluation.entry_time_max + evaluation.timeout + GRACE, running).await {
+            Ok(evaluated) => evaluated.unwrap_or_default(),
+            Err(_) => evaluation.given_up().unwrap_or_default(),
         }
     }
 }
 
 impl BatchEvaluation {
-    fn rehearse(&self) -> EvaluatedBatch {
+    fn evaluate(&self) -> EvaluatedBatch {
         self.host.evaluate(&self.batch, self).unwrap_or_default()
     }
 
@@ -140,13 +140,13 @@ impl Leader for BatchEvaluation {
         }
         // A transaction may hold many scripts, each with its own timeout. To bound their total time, no
         // script starts once the batch has run for this long.
-        if self.began.elapsed() > self.entry_time_max + self.timeout {
+        if self.started.elapsed() > self.entry_time_max + self.timeout {
             return Err(too_slow(self.timeout));
         }
-        let kept = self.interpreters.lock().extract_if(.., |(of, _)| of == namespace).next();
+        let kept = self.interpreters.lock().extract_if(.., |(owner, _)| owner == namespace).next();
         let interpreter = kept.map_or_else(Interpreter::new, |(_, interpreter)| Ok(interpreter))?;
-        let returned = interpreter.run(script, self.timeout, host).inspect_err(|ScriptAbort(why)| {
-            tracing::warn!(%namespace, script = ?script.digest, why, "script ended");
+        let returned = interpreter.run(script, self.timeout, host).inspect_err(|ScriptAbort(reason)| {
+            tracing::warn!(%namespace, script = ?script.digest, why = reason, "script ended");
         })?;
         if interpreter.is_worth_keeping() {
             let mut interpreters = self.interpreters.lock();
@@ -189,7 +189,7 @@ impl Leader for BatchEvaluation {
         let Some(last) = items.last() else { return true };
         let bytes = ITEM_REST_MAX_BYTES + last.write.payload_bytes();
         let has_room = self.entry_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes < BATCH_BYTES_MAX
-            && self.began.elapsed() < self.entry_time_max;
+            && self.started.elapsed() < self.entry_time_max;
         if has_room {
             self.place.store(items.len(), Ordering::Relaxed);
         }

@@ -66,7 +66,7 @@ impl Tracking {
         self.is_used.store(true, Ordering::Relaxed);
         for key in keys {
             if let Some((key, reader)) = readers.tracked.insert(key, reader.number()) {
-                self.tell(&mut readers, reader, &[key]);
+                self.send_invalidation(&mut readers, reader, &[key]);
             }
         }
     }
@@ -75,7 +75,7 @@ impl Tracking {
     pub fn changed(&self, keys: impl Iterator<Item = u64>) {
         let mut readers = self.readers.lock();
         for (reader, keys) in readers.tracked.take(keys) {
-            self.tell(&mut readers, reader, &keys);
+            self.send_invalidation(&mut readers, reader, &keys);
         }
     }
 
@@ -85,7 +85,7 @@ impl Tracking {
         self.records.clear();
         let mut readers = self.readers.lock();
         for reader in readers.tracked.take_all() {
-            self.tell(&mut readers, reader, &[]);
+            self.send_invalidation(&mut readers, reader, &[]);
         }
     }
 
@@ -102,12 +102,12 @@ impl Tracking {
     }
 
     /// Sends an invalidation. An empty list of keys invalidates everything that was read on the connection.
-    fn tell(&self, readers: &mut Readers, reader: u64, keys: &[u64]) {
+    fn send_invalidation(&self, readers: &mut Readers, reader: u64, keys: &[u64]) {
         let Some(sender) = readers.connections.get(&reader) else { return };
         let is_slow = !sender.has_room_for_large();
         let keys: &[u64] = if is_slow { &[] } else { keys };
-        let told = sender.send_with(Kind::Invalidate, 0, self.group, |out| encode_invalidate(keys, out));
-        if let Err(error) = told {
+        let notified = sender.send_with(Kind::Invalidate, 0, self.group, |out| encode_invalidate(keys, out));
+        if let Err(error) = notified {
             // When the connection closes, the slave discards everything that it has read on it.
             sender.close(&error.to_string());
         }
@@ -149,7 +149,7 @@ impl CachedKeySet {
     }
 
     fn forget(&mut self, reader: u64) {
-        self.0.retain(|(_, of)| *of != reader);
+        self.0.retain(|(_, owner)| *owner != reader);
     }
 }
 
@@ -163,8 +163,8 @@ mod tests {
         for (key, reader) in [(7, 1), (7, 2), (8, 2), (9, 1), (7, 1)] {
             assert_eq!(tracked.insert(key, reader), None);
         }
-        let told = tracked.take([5, 7, 8].into_iter());
-        assert_eq!(told, BTreeMap::from([(1, vec![7]), (2, vec![7, 8])]));
+        let notified = tracked.take([5, 7, 8].into_iter());
+        assert_eq!(notified, BTreeMap::from([(1, vec![7]), (2, vec![7, 8])]));
         assert!(tracked.take([7, 8].into_iter()).is_empty());
         tracked.insert(7, 2);
         tracked.forget(1);

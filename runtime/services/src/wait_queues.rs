@@ -28,7 +28,7 @@ pub type WaitQueueId = (u64, u64);
 struct Waiter {
     until: Instant,
     /// Whether the client has been notified that it may pop.
-    is_told: bool,
+    is_notified: bool,
     wake: Arc<Notify>,
 }
 
@@ -53,7 +53,7 @@ fn wake_next(line: &mut WaitQueue) {
     while let Some(ended) = line.first_entry().filter(|first| first.get().until <= now) {
         ended.remove();
     }
-    if let Some(next) = line.values().find(|place| !place.is_told && place.until > now) {
+    if let Some(next) = line.values().find(|place| !place.is_notified && place.until > now) {
         next.wake.notify_one();
     }
 }
@@ -82,7 +82,7 @@ impl WaitQueues {
                 .lines
                 .entry(*id)
                 .or_default()
-                .insert(ticket, Waiter { until, is_told: false, wake: wake.clone() });
+                .insert(ticket, Waiter { until, is_notified: false, wake: wake.clone() });
         }
         wake
     }
@@ -107,7 +107,7 @@ impl WaitQueues {
         for id in lines {
             let Some(line) = waiting.lines.get_mut(id) else { continue };
             if let Some(place) = line.remove(&ticket).filter(|_| *id == ready) {
-                line.insert(ticket, Waiter { until: Instant::now() + KEPT, is_told: true, ..place });
+                line.insert(ticket, Waiter { until: Instant::now() + KEPT, is_notified: true, ..place });
             }
             wake_next(line);
         }
@@ -131,7 +131,7 @@ impl WaitQueues {
             lines
                 .extract_if((key, 0)..=(key, u64::MAX), |_, line| {
                     while let Some(done) =
-                        line.first_entry().filter(|first| first.get().is_told || first.get().until <= now)
+                        line.first_entry().filter(|first| first.get().is_notified || first.get().until <= now)
                     {
                         done.remove();
                     }

@@ -28,7 +28,7 @@ use crate::statistics::{Traffic, add};
 pub(super) const USER: &[u8] = b"default";
 /// A connection is closed once it has sent this many wrong passwords in total. A successful login does not
 /// reset the count.
-const WRONG_MAX: u32 = 10;
+const FAILED_LOGINS_MAX: u32 = 10;
 /// Unauthenticated connections are limited to `connections_max` divided by this, so that they cannot crowd
 /// out authenticated ones.
 const PART: u32 = 4;
@@ -43,7 +43,7 @@ pub(crate) struct Admission {
     /// it, and a logout takes a new one.
     place: Option<HandshakeSlot>,
     evictions: Arc<Evictions>,
-    wrong: u32,
+    failed_logins: u32,
     /// The client's address, for `CLIENT LIST` and `MONITOR`. `None` on a Unix socket.
     pub peer: Option<SocketAddr>,
 }
@@ -60,7 +60,7 @@ struct Evictions {
 pub(super) struct EvictionSignal(Arc<Evictions>);
 
 impl EvictionSignal {
-    pub async fn told(self) {
+    pub async fn notified(self) {
         let mut evicted = pending::<()>().boxed();
         loop {
             let latest = self.0.latest.lock().take();
@@ -99,7 +99,7 @@ impl Admission {
             is_admitted: true,
             place: None,
             evictions: Arc::default(),
-            wrong: 0,
+            failed_logins: 0,
             peer: None,
         }
     }
@@ -111,8 +111,8 @@ impl Admission {
             return;
         }
         let source = self.peer.map_or(IpAddr::V6(Ipv6Addr::UNSPECIFIED), |peer| peer.ip());
-        let places = (connections_max / PART).max(1) as usize;
-        let (place, eviction) = self.traffic.logins.begin_stranger(source, places);
+        let capacity = (connections_max / PART).max(1) as usize;
+        let (place, eviction) = self.traffic.logins.begin_stranger(source, capacity);
         self.place = Some(place);
         *self.evictions.latest.lock() = Some(eviction);
         self.evictions.changed.notify_one();
@@ -124,7 +124,7 @@ impl Admission {
 
     /// Completes when a reload removes a password on which the connection's access depends. The connection
     /// must then close.
-    pub fn revoked(&self) -> impl Future<Output = ()> + Send + use<> {
+    pub fn until_revoked(&self) -> impl Future<Output = ()> + Send + use<> {
         let login = self.credentials.has_any_password().then(|| self.login.clone());
         async move {
             match login {
@@ -164,7 +164,7 @@ impl Admission {
             (self.is_admitted, self.place) = (true, None)
         } else {
             add(&self.traffic.counters.auth_errors, 1);
-            self.wrong += 1;
+            self.failed_logins += 1;
         }
         is_right
     }
@@ -195,7 +195,7 @@ impl Admission {
 
     /// Returns whether the connection must be closed because of too many wrong passwords.
     pub fn is_over(&self) -> bool {
-        self.wrong >= WRONG_MAX
+        self.failed_logins >= FAILED_LOGINS_MAX
     }
 }
 
@@ -230,11 +230,11 @@ mod tests {
         assert!(!admission.log_in(USER, b"wrong") && admission.is_admitted(), "it keeps what it has");
         admission.log_out(100);
         assert!(!admission.is_admitted() && !admission.is_over());
-        (4..WRONG_MAX).for_each(|_| assert!(!admission.log_in(USER, b"wrong")));
+        (4..FAILED_LOGINS_MAX).for_each(|_| assert!(!admission.log_in(USER, b"wrong")));
         assert!(admission.is_over());
         let counted = &traffic.counters;
-        assert_eq!(counted.auth_cmds.load(Ordering::Relaxed), u64::from(WRONG_MAX) + 1);
-        assert_eq!(counted.auth_errors.load(Ordering::Relaxed), u64::from(WRONG_MAX));
+        assert_eq!(counted.auth_cmds.load(Ordering::Relaxed), u64::from(FAILED_LOGINS_MAX) + 1);
+        assert_eq!(counted.auth_errors.load(Ordering::Relaxed), u64::from(FAILED_LOGINS_MAX));
     }
 
     #[test]
@@ -242,17 +242,17 @@ mod tests {
         let traffic = Arc::<Traffic>::default();
         let new = |password, host: u8| {
             let peer = SocketAddr::from(([10, 0, 0, host], 1));
-            let (admission, told) = Admission::new(&credentials(password), &traffic, Some(peer), 12);
-            (admission, Box::pin(told.told()))
+            let (admission, signal) = Admission::new(&credentials(password), &traffic, Some(peer), 12);
+            (admission, Box::pin(signal.notified()))
         };
         let password = Some(&b"secret"[..]);
-        let (mut served, mut told) = new(password, 1);
+        let (mut served, mut signal) = new(password, 1);
         assert!(served.log_in(USER, b"secret"));
         let (mut modest, mut greedy, _second) = (new(password, 2), new(password, 1), new(password, 1));
         let mut next = new(password, 3);
         assert!((&mut greedy.1).now_or_never().is_some(), "the source with the most begins");
         assert!((&mut modest.1).now_or_never().is_none() && (&mut next.1).now_or_never().is_none());
-        assert!((&mut told).now_or_never().is_none(), "it has shown the password");
+        assert!((&mut signal).now_or_never().is_none(), "it has shown the password");
         assert!(new(None, 1).0.is_admitted(), "no password is asked for");
     }
 
@@ -261,27 +261,27 @@ mod tests {
         const CONNECTIONS_MAX: u32 = 2 * PART;
         let (traffic, credentials) = (Arc::<Traffic>::default(), credentials(Some(b"secret")));
         let new = || {
-            let (admission, told) = Admission::new(&credentials, &traffic, None, CONNECTIONS_MAX);
-            (admission, Box::pin(told.told()))
+            let (admission, signal) = Admission::new(&credentials, &traffic, None, CONNECTIONS_MAX);
+            (admission, Box::pin(signal.notified()))
         };
-        let (mut reset, mut told) = new();
-        assert!(reset.log_in(USER, b"secret") && (&mut told).now_or_never().is_none());
+        let (mut reset, mut signal) = new();
+        assert!(reset.log_in(USER, b"secret") && (&mut signal).now_or_never().is_none());
         let (mut first, mut second) = (new(), new());
         reset.log_out(CONNECTIONS_MAX);
         assert!((&mut first.1).now_or_never().is_some(), "the logout takes a slot");
         // This connection never logged in, so it stays the oldest.
         second.0.log_out(CONNECTIONS_MAX);
         let _third = new();
-        assert!((&mut second.1).now_or_never().is_some() && (&mut told).now_or_never().is_none());
+        assert!((&mut second.1).now_or_never().is_some() && (&mut signal).now_or_never().is_none());
         let _fourth = new();
-        assert!((&mut told).now_or_never().is_some(), "it is evicted in its turn");
+        assert!((&mut signal).now_or_never().is_some(), "it is evicted in its turn");
     }
 
     #[test]
     fn the_password_of_another_pair_opens_its_namespace_until_the_logout() {
         let traffic = Arc::<Traffic>::default();
         let pairs = [pair("a", Some(b"own")), pair("a-1", Some(b"other"))];
-        let credentials = Credentials::new(&pairs[0], Databases::of(&pairs[0], &pairs));
+        let credentials = Credentials::new(&pairs[0], Databases::for_pair(&pairs[0], &pairs));
         let (mut admission, _) = Admission::new(&credentials, &traffic, None, 8);
         let other = &pairs[1].namespace;
         assert!(!admission.unlock(USER, b"other"), "its own password comes first");
@@ -297,7 +297,7 @@ mod tests {
         let (traffic, own) = (Arc::<Traffic>::default(), pair("a", None));
         let rotating =
             Pair { old_password_sha256: Some(PasswordHash::of(b"old")), ..pair("a-1", Some(b"new")) };
-        let credentials = Credentials::new(&own, Databases::of(&own, &[rotating]));
+        let credentials = Credentials::new(&own, Databases::for_pair(&own, &[rotating]));
         let (mut admission, _) = Admission::new(&credentials, &traffic, None, 8);
         assert!(admission.unlock(USER, b"new") && !admission.unlock(USER, b"wrong"));
         assert_eq!(credentials.old_logins(), 0);
@@ -308,7 +308,7 @@ mod tests {
     #[test]
     fn dropping_the_old_password_of_a_database_closes_only_the_connections_that_need_it() {
         let (traffic, own) = (Arc::<Traffic>::default(), pair("a", None));
-        let databases = |other: Pair| Databases::of(&own, &[other]);
+        let databases = |other: Pair| Databases::for_pair(&own, &[other]);
         let rotating =
             Pair { old_password_sha256: Some(PasswordHash::of(b"old")), ..pair("a-1", Some(b"new")) };
         let credentials = Credentials::new(&own, databases(rotating));
@@ -320,7 +320,7 @@ mod tests {
         let rotated = databases(pair("a-1", Some(b"new")));
         assert!(credentials.can_become(&rotated));
         credentials.replace(&own, rotated);
-        let closed = connections.map(|admission| admission.revoked().now_or_never().is_some());
+        let closed = connections.map(|admission| admission.until_revoked().now_or_never().is_some());
         assert_eq!(closed, [false, true, false, false]);
     }
 }

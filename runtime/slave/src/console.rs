@@ -28,7 +28,7 @@ const INPUT_WAIT: Duration = Duration::from_secs(10);
 const OUTPUT_MAX_BYTES: usize = 1024 * 1024;
 
 /// A function that serves one connection of a pair, as a client that has logged in.
-pub(super) type Entrance = Arc<dyn Fn(ClientStream) -> BoxFuture<'static, ()> + Send + Sync>;
+pub(super) type ConsoleHandler = Arc<dyn Fn(ClientStream) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// The open consoles of a slave, by id.
 #[derive(Default)]
@@ -41,12 +41,12 @@ struct Console {
 }
 
 impl Consoles {
-    /// Answers [`dkc_cluster::control::ControlRequest::Console`]. `entrance` is `None` if the console must
+    /// Answers [`dkc_cluster::control::ControlRequest::Console`]. `handler` is `None` if the console must
     /// not be opened.
     pub async fn exchange(
         &self,
         id: u64,
-        entrance: Option<Entrance>,
+        handler: Option<ConsoleHandler>,
         input: &Blob,
         keep: Duration,
     ) -> Result<ControlReply, String> {
@@ -55,7 +55,7 @@ impl Consoles {
             self.0.lock().remove(&id);
             return Ok(ControlReply::Console(None));
         }
-        let console = self.find_or_open(id, entrance)?;
+        let console = self.find_or_open(id, handler)?;
         let mut stream = console.stream.lock().await;
         let mut output = Vec::with_capacity(OUTPUT_MAX_BYTES);
         // A pair that closes the connection may have sent the reason first, so a failed write is ignored.
@@ -70,26 +70,26 @@ impl Consoles {
     }
 
     /// Returns the console, which then stays open at least until the request has ended.
-    fn find_or_open(&self, id: u64, entrance: Option<Entrance>) -> Result<Arc<Console>, String> {
+    fn find_or_open(&self, id: u64, handler: Option<ConsoleHandler>) -> Result<Arc<Console>, String> {
         let end_of_request = Instant::now() + INPUT_WAIT + 2 * OUTPUT_WAIT;
         let mut all = self.0.lock();
         if let Some(console) = all.get(&id) {
             console.until.send_replace(end_of_request);
             return Ok(console.clone());
         }
-        let entrance = entrance.ok_or("the slave has no such connection or Redis pair")?;
+        let handler = handler.ok_or("the slave has no such connection or Redis pair")?;
         if all.len() >= CONSOLES_MAX {
             return Err(format!("the slave already has {CONSOLES_MAX} connections from shells"));
         }
-        let (near, far) = tokio::io::duplex(OUTPUT_MAX_BYTES);
+        let (operator_end, connection_end) = tokio::io::duplex(OUTPUT_MAX_BYTES);
         let (until, deadline) = watch::channel(end_of_request);
-        let console = Arc::new(Console { stream: near.into(), until });
+        let console = Arc::new(Console { stream: operator_end.into(), until });
         all.insert(id, console.clone());
         let consoles = self.0.clone();
         tokio::spawn(async move {
             // The console outlives its connection, so that the shell can still read the last reply.
             let serving = async {
-                entrance(Box::new(far)).await;
+                handler(Box::new(connection_end)).await;
                 std::future::pending().await
             };
             tokio::select! {
@@ -124,10 +124,10 @@ mod tests {
     const KEEP: Duration = Duration::from_secs(3);
 
     /// Returns an entrance that echoes its input, and a value whose count shows the open connections.
-    fn echo() -> (Entrance, Arc<()>) {
+    fn echo() -> (ConsoleHandler, Arc<()>) {
         let alive = Arc::new(());
         let counted = Arc::downgrade(&alive);
-        let entrance: Entrance = Arc::new(move |stream| {
+        let handler: ConsoleHandler = Arc::new(move |stream| {
             let held = counted.upgrade();
             Box::pin(async move {
                 let (mut from, mut to) = tokio::io::split(stream);
@@ -135,15 +135,15 @@ mod tests {
                 drop(held);
             })
         });
-        (entrance, alive)
+        (handler, alive)
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_console_stays_open_for_the_requested_time() {
-        let (consoles, (entrance, alive)) = (Consoles::default(), echo());
+        let (consoles, (handler, alive)) = (Consoles::default(), echo());
         let text = Blob::compact(b"ping");
         let echoed = Ok(ControlReply::Console(Some(text.clone())));
-        assert_eq!(consoles.exchange(1, Some(entrance), &text, KEEP).await, echoed);
+        assert_eq!(consoles.exchange(1, Some(handler), &text, KEEP).await, echoed);
         tokio::time::sleep(KEEP / 2).await;
         assert_eq!(consoles.exchange(1, None, &text, KEEP).await, echoed);
         assert_eq!(Arc::strong_count(&alive), 2);
@@ -154,14 +154,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn consoles_are_limited_and_a_closed_one_frees_its_slot() {
-        let (consoles, (entrance, _)) = (Consoles::default(), echo());
-        let ask =
-            async |id, keep| consoles.exchange(id, Some(entrance.clone()), &Blob::compact(b"x"), keep).await;
+        let (consoles, (handler, _)) = (Consoles::default(), echo());
+        let request =
+            async |id, keep| consoles.exchange(id, Some(handler.clone()), &Blob::compact(b"x"), keep).await;
         for id in 0..CONSOLES_MAX as u64 {
-            assert!(ask(id, KEEP).await.is_ok());
+            assert!(request(id, KEEP).await.is_ok());
         }
-        assert!(ask(99, KEEP).await.is_err());
-        assert_eq!(ask(0, Duration::ZERO).await, Ok(ControlReply::Console(None)));
-        assert!(ask(99, KEEP).await.is_ok());
+        assert!(request(99, KEEP).await.is_err());
+        assert_eq!(request(0, Duration::ZERO).await, Ok(ControlReply::Console(None)));
+        assert!(request(99, KEEP).await.is_ok());
     }
 }

@@ -31,13 +31,13 @@ struct State {
 /// The passwords that one connection has presented.
 #[derive(Default)]
 pub(super) struct Login {
-    presented: Mutex<Presented>,
+    presented: Mutex<PresentedPasswords>,
     /// Notified when the connection must close, because a reload has removed a password that it depends on.
     pub revoked: Notify,
 }
 
 #[derive(Default)]
-struct Presented {
+struct PresentedPasswords {
     /// The pair's password with which the connection has logged in. `None` before the login, and for an ACL
     /// user.
     own: Option<PasswordHash>,
@@ -61,7 +61,7 @@ impl Login {
 }
 
 impl State {
-    fn register(&mut self, login: &Arc<Login>, presented: &mut Presented) {
+    fn register(&mut self, login: &Arc<Login>, presented: &mut PresentedPasswords) {
         if std::mem::replace(&mut presented.is_registered, true) {
             return;
         }
@@ -72,7 +72,7 @@ impl State {
         self.logins.push(Arc::downgrade(login));
     }
 
-    fn opens(&self, presented: &Presented, namespace: &Namespace) -> bool {
+    fn opens(&self, presented: &PresentedPasswords, namespace: &Namespace) -> bool {
         let needed = self.databases.passwords_of(namespace);
         let is_presented =
             |wanted: &PasswordHash| presented.others.contains(wanted) || self.passwords.contains(wanted);
@@ -97,7 +97,7 @@ impl Credentials {
     /// Returns whether the pair or one of its databases has a password. The result is constant, because a
     /// reload that would change it reopens the pair with new `Credentials`.
     pub fn has_any_password(&self) -> bool {
-        self.has_password || self.state.lock().databases.protected().next().is_some()
+        self.has_password || self.state.lock().databases.protected_namespaces().next().is_some()
     }
 
     /// Returns whether this is one of the pair's own passwords. If so, it records the password in `login`, so
@@ -155,7 +155,7 @@ impl Credentials {
             let is_lost =
                 |namespace| before.opens(&presented, namespace) && !state.opens(&presented, namespace);
             if presented.own.is_some_and(|own| !state.passwords.contains(&own))
-                || before.databases.protected().any(is_lost)
+                || before.databases.protected_namespaces().any(is_lost)
             {
                 login.revoked.notify_one();
             }

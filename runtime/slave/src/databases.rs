@@ -31,7 +31,7 @@ pub(super) fn namespace_of(own: &Namespace, number: u32) -> Result<Namespace, St
 
 impl Databases {
     /// Collects the databases of `pair` from the list of all pairs.
-    pub fn of(pair: &Pair, all: &[Pair]) -> Databases {
+    pub fn for_pair(pair: &Pair, all: &[Pair]) -> Databases {
         if pair.protocol != Protocol::Redis {
             return Databases::default();
         }
@@ -55,12 +55,12 @@ impl Databases {
     /// `others`. That requires three things: no database is removed, no added database has a password, and
     /// every other database is unchanged or keeps at least one of its passwords.
     pub fn are_all_in(&self, others: &Databases) -> bool {
-        let is_new = |database: &&Database| !self.0.iter().any(|it| it.namespace == database.namespace);
-        let stays_as = |database: &Database, other: &Database| {
+        let is_new = |database: &&Database| !self.0.iter().any(|item| item.namespace == database.namespace);
+        let is_compatible = |database: &Database, other: &Database| {
             let shares_password = || database.passwords.iter().any(|own| other.passwords.contains(own));
             database == other || (database.namespace == other.namespace && shares_password())
         };
-        self.0.iter().all(|database| others.0.iter().any(|other| stays_as(database, other)))
+        self.0.iter().all(|database| others.0.iter().any(|other| is_compatible(database, other)))
             && others.0.iter().filter(is_new).all(|database| database.passwords.is_empty())
     }
 
@@ -71,7 +71,7 @@ impl Databases {
     }
 
     /// Returns the namespaces that need a password.
-    pub fn protected(&self) -> impl Iterator<Item = &Namespace> {
+    pub fn protected_namespaces(&self) -> impl Iterator<Item = &Namespace> {
         self.0.iter().filter(|database| !database.passwords.is_empty()).map(|database| &database.namespace)
     }
 
@@ -100,7 +100,7 @@ mod tests {
 
     /// Checks how many passwords unlock `a-1` on the first of these pairs.
     fn check(pairs: &[Pair], want: usize) {
-        let databases = Databases::of(&pairs[0], pairs);
+        let databases = Databases::for_pair(&pairs[0], pairs);
         assert_eq!(databases.passwords_of(&"a-1".parse().unwrap()).len(), want, "{pairs:?}");
     }
 
@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn removed_or_newly_protected_databases_are_detected_and_added_open_ones_are_not() {
-        let all = |others: &[Pair]| Databases::of(&pair("a", None), others);
+        let all = |others: &[Pair]| Databases::for_pair(&pair("a", None), others);
         let (open, closed) = (all(&[pair("a-1", None)]), all(&[pair("a-1", Some("b"))]));
         let none = all(&[pair("b-1", Some("b"))]);
         assert!(none.are_all_in(&open) && open.are_all_in(&open) && closed.are_all_in(&closed));

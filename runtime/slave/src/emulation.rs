@@ -13,7 +13,7 @@ pub(crate) struct PairEmulation {
 }
 
 impl PairEmulation {
-    pub fn of(pair: &Pair) -> PairEmulation {
+    pub fn for_pair(pair: &Pair) -> PairEmulation {
         let emulation = PairEmulation { kind: pair.emulate.clone(), addresses: Mutex::default() };
         emulation.announce(pair);
         emulation

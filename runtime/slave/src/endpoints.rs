@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use tokio::sync::watch;
 
 use crate::activity::PairActivity;
-use crate::console::Entrance;
+use crate::console::ConsoleHandler;
 use crate::credentials::Credentials;
 use crate::databases::Databases;
 use crate::emulation::PairEmulation;
@@ -52,7 +52,7 @@ pub(super) struct Endpoint {
     pub stop: watch::Sender<bool>,
     pub statistics: Arc<dyn Counters>,
     pub upstream: Option<Arc<Upstream>>,
-    pub entrance: Entrance,
+    pub console_handler: ConsoleHandler,
 }
 
 /// Opens a pair on a bound socket. The returned future serves connections until the pair is stopped.
@@ -76,7 +76,7 @@ fn listen<P: Protocol<Statistics: Default>>(
 ) -> (Endpoint, BoxFuture<'static, ()>) {
     let statistics = Arc::<P::Statistics>::default();
     let (credentials, activity) = (Credentials::new(pair, databases), Arc::<PairActivity>::default());
-    let emulation = Arc::new(PairEmulation::of(pair));
+    let emulation = Arc::new(PairEmulation::for_pair(pair));
     let upstream = pair
         .upstream
         .clone()
@@ -89,7 +89,7 @@ fn listen<P: Protocol<Statistics: Default>>(
         activity: activity.clone(),
         emulation: emulation.clone(),
         upstream: upstream.clone(),
-        near: ReadCache::of(pair, &shared.own),
+        read_cache: ReadCache::for_pair(pair, &shared.own),
         value_max_bytes: shared.value_max_bytes,
         traffic: shared.traffic.clone(),
         memory: shared.memory.clone(),
@@ -106,9 +106,18 @@ fn listen<P: Protocol<Statistics: Default>>(
         service,
         sources: shared.sources.clone(),
     };
-    let (entrance, pair) = (listener.entrance(), pair.clone());
+    let (console_handler, pair) = (listener.console_handler(), pair.clone());
     let (stop, stopped) = watch::channel(false);
-    let endpoint =
-        Endpoint { pair, credentials, activity, emulation, socket, stop, statistics, upstream, entrance };
+    let endpoint = Endpoint {
+        pair,
+        credentials,
+        activity,
+        emulation,
+        socket,
+        stop,
+        statistics,
+        upstream,
+        console_handler,
+    };
     (endpoint, Box::pin(listener.run(stopped)))
 }

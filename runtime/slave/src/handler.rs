@@ -47,10 +47,10 @@ impl Handler for Slave {
                 ControlRequest::Metrics => ControlReply::Text(self.metrics()),
                 ControlRequest::Activity => ControlReply::Activity(self.pairs.activity(self.id)),
                 ControlRequest::Console { namespace, id, may_open, input, keep_ms } => {
-                    let entrance = self.pairs.redis_entrance(&namespace).filter(|_| may_open);
+                    let console_handler = self.pairs.redis_console_handler(&namespace).filter(|_| may_open);
                     let keep = Duration::from_millis(keep_ms);
                     self.consoles
-                        .exchange(id, entrance, &input, keep)
+                        .exchange(id, console_handler, &input, keep)
                         .await
                         .unwrap_or_else(ControlReply::refusal)
                 }
@@ -144,7 +144,7 @@ impl Slave {
     fn apply(&self, parameters: &Parameters) {
         self.router.set_deadline(Duration::from_millis(parameters.request_deadline_ms));
         self.shared.memory.set_bytes(parameters.slave_memory_bytes as usize);
-        self.shared.timeouts.set_limits(Limits::of(parameters));
+        self.shared.timeouts.set_limits(Limits::from_parameters(parameters));
         self.shared.connections_max.store(parameters.connections_max, Ordering::Relaxed);
     }
 

@@ -16,23 +16,25 @@ pub(crate) struct KeyAccess {
 
 /// Returns every key of a command with its kind of access. A key may appear more than once.
 pub(crate) fn uses_of(command: &Command) -> Vec<(Key, KeyAccess)> {
-    let of = |reads, writes| KeyAccess { reads, writes };
+    let access = |reads, writes| KeyAccess { reads, writes };
     match command {
         Command::Read(Read::Operations(all)) | Command::Write(Write::Operations(all)) => {
             let namespace = &all.key.namespace;
             let key = |bytes: &Bytes| Key { namespace: namespace.clone(), bytes: bytes.clone() };
-            let watched = all.watched.iter().flatten().map(|(bytes, _)| (key(bytes), of(true, false)));
+            let watched = all.watched.iter().flatten().map(|(bytes, _)| (key(bytes), access(true, false)));
             let each = all.all.iter().filter(|operation| has_keys(&operation.act)).flat_map(|operation| {
-                let of = of(!overwrites(&operation.act), operation.act.is_write());
-                operation.keys().map(move |bytes| (bytes, of))
+                let access = access(!overwrites(&operation.act), operation.act.is_write());
+                operation.keys().map(move |bytes| (bytes, access))
             });
-            watched.chain(each.map(|(bytes, of)| (key(bytes), of))).collect()
+            watched.chain(each.map(|(bytes, access)| (key(bytes), access))).collect()
         }
         Command::Write(Write::Store { key, mode: StoreMode::Set, .. }) => {
-            vec![(key.clone(), of(false, true))]
+            vec![(key.clone(), access(false, true))]
         }
-        Command::Write(write) => write.key().map(|key| (key.clone(), of(true, true))).into_iter().collect(),
-        Command::Read(read) => read.key().map(|key| (key.clone(), of(true, false))).into_iter().collect(),
+        Command::Write(write) => {
+            write.key().map(|key| (key.clone(), access(true, true))).into_iter().collect()
+        }
+        Command::Read(read) => read.key().map(|key| (key.clone(), access(true, false))).into_iter().collect(),
     }
 }
 
@@ -40,10 +42,10 @@ pub(crate) fn uses_of(command: &Command) -> Vec<(Key, KeyAccess)> {
 /// because it needs only the result of that write. An example is `SET` and `EXPIRE` in one transaction.
 pub(crate) fn all_uses_of<'c>(commands: impl Iterator<Item = &'c Command>) -> HashMap<Key, KeyAccess> {
     let mut uses: HashMap<Key, KeyAccess> = HashMap::new();
-    for (key, of) in commands.flat_map(uses_of) {
-        let all = uses.entry(key).or_insert(of);
-        all.reads |= of.reads && !all.writes;
-        all.writes |= of.writes;
+    for (key, access) in commands.flat_map(uses_of) {
+        let all = uses.entry(key).or_insert(access);
+        all.reads |= access.reads && !all.writes;
+        all.writes |= access.writes;
     }
     uses
 }

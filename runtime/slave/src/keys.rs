@@ -19,11 +19,11 @@ use crate::upstream::Upstream;
 
 /// The timeout of cluster queries for statistics. Many clients request statistics when they connect and wait
 /// for the reply, so a tablet without a leader must not block them.
-pub(super) const SOON: Duration = Duration::from_millis(500);
+pub(super) const STATS_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Awaits a query for at most [`SOON`]. Returns `None` on timeout.
-pub(super) async fn soon<T>(answer: impl Future<Output = T>) -> Option<T> {
-    tokio::time::timeout(SOON, answer).await.ok()
+/// Awaits a query for at most [`STATS_TIMEOUT`]. Returns `None` on timeout.
+pub(super) async fn with_stats_timeout<T>(answer: impl Future<Output = T>) -> Option<T> {
+    tokio::time::timeout(STATS_TIMEOUT, answer).await.ok()
 }
 
 /// Returns the slot of a scan position, which is stored in its first two bytes.
@@ -56,28 +56,28 @@ impl<P: Protocol> Service<P> {
 
     /// Returns the quota of a namespace and the number of evicted keys, for statistics. `None` if there is no
     /// quota or the cluster does not answer in time.
-    pub async fn quota_soon(&self, namespace: &Namespace) -> Option<(Quota, u64)> {
+    pub async fn quota_for_stats(&self, namespace: &Namespace) -> Option<(Quota, u64)> {
         let question = Read::Channels(Box::new(LeaderQuery::new(namespace.clone(), LeaderQueryKind::Quota)));
         let Reply::Value(Value::Text(packed)) =
-            soon(self.router.execute(Command::Read(question))).await?.ok()?
+            with_stats_timeout(self.router.execute(Command::Read(question))).await?.ok()?
         else {
             return None;
         };
         let quota = unpack::<Option<Quota>>(&packed, "quota").ok()??;
         let evicted = self.router.count_everywhere(Read::Evicted { namespace: namespace.clone() });
-        Some((quota, soon(evicted).await?.ok()?.0))
+        Some((quota, with_stats_timeout(evicted).await?.ok()?.0))
     }
 
     /// Like [`Self::count`], but returns `None` if a tablet fails or does not answer in time.
-    pub async fn count_soon(&self, namespace: &Namespace) -> Option<(u64, u64)> {
-        soon(self.count(namespace)).await?.ok()
+    pub async fn count_for_stats(&self, namespace: &Namespace) -> Option<(u64, u64)> {
+        with_stats_timeout(self.count(namespace)).await?.ok()
     }
 
     /// Returns the numbers of expiring and expired keys. Tablets count in steps, so this asks repeatedly
     /// until all have finished. If it runs out of time or a tablet fails, it returns the last sum, which is
     /// too low, and a later call continues the count. Returns `None` if not even the first round succeeds,
     /// for example because a server's release cannot count these keys.
-    pub async fn expiry_counts_soon(&self, namespace: &Namespace) -> Option<ExpiryCounts> {
+    pub async fn expiry_counts_for_stats(&self, namespace: &Namespace) -> Option<ExpiryCounts> {
         let mut latest = None;
         let count = async {
             while latest.is_none_or(|counts: ExpiryCounts| counts.is_partial) {
@@ -90,7 +90,7 @@ impl<P: Protocol> Service<P> {
             }
             Some(())
         };
-        soon(count).await;
+        with_stats_timeout(count).await;
         latest
     }
 

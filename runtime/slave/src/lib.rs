@@ -204,7 +204,7 @@ impl Slave {
         let router = start_router(directory, &config, tls.clone(), own.clone());
         let traffic = Arc::new(Traffic::default());
         let memory = Memory::new(config.parameters.slave_memory_bytes as usize);
-        let limits = Limits::of(&config.parameters);
+        let limits = Limits::from_parameters(&config.parameters);
         let timeouts = Arc::new(Timeouts::new(limits, memory.clone(), traffic.clone()));
         let shared = Arc::new(SharedResources {
             router: router.clone(),
@@ -343,7 +343,7 @@ async fn start(directory: &Path, config: NodeConfig) -> Result<RunningSlave, Sla
     workers.spawn(&mut tasks, "partner", partner.run());
     workers.spawn(&mut tasks, "history", history.clone().keep());
     workers.spawn(&mut tasks, "control-socket", control::serve(control, history.clone()));
-    workers.spawn(&mut tasks, "client-tracking", async move { own.tracked.keep_young().await });
+    workers.spawn(&mut tasks, "client-tracking", async move { own.tracked.invalidate_periodically().await });
     tracing::info!(id = %slave.id, pairs = role.pairs.len(), "serving");
     Ok(RunningSlave { slave, history, tasks })
 }

@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 
 use crate::admission::{Admission, EvictionSignal};
 use crate::connection::{ClientStream, serve};
-use crate::console::Entrance;
+use crate::console::ConsoleHandler;
 use crate::keepalive;
 use crate::memory::MemoryShare;
 use crate::protocol::{Protocol, Service};
@@ -73,7 +73,7 @@ impl<P: Protocol> Listener<P> {
         loop {
             tokio::select! {
                 biased;
-                () = told_to_stop(&mut stop) => break,
+                () = until_stopped(&mut stop) => break,
                 Some(_) = connections.join_next() => {}
                 accepted = accept::next("client", accept::PAUSE, || self.socket.accept()) => {
                     let noted = Arc::new(WaitState::new(is_ending.clone()));
@@ -100,7 +100,7 @@ impl<P: Protocol> Listener<P> {
 
     /// Returns the function that serves an operator's console. The console's own time limit replaces the
     /// timeouts of a client.
-    pub fn entrance(&self) -> Entrance {
+    pub fn console_handler(&self) -> ConsoleHandler {
         let service = self.service.clone();
         Arc::new(move |stream| {
             let service = service.clone();
@@ -120,7 +120,7 @@ impl<P: Protocol> Listener<P> {
     fn connection(
         &self,
         accepted: AcceptedStream,
-        noted: Arc<WaitState>,
+        wait_state: Arc<WaitState>,
     ) -> impl Future<Output = ()> + Send + use<P> {
         let service = self.service.clone();
         let connections_max = service.connections_max.load(Ordering::Relaxed);
@@ -132,7 +132,7 @@ impl<P: Protocol> Listener<P> {
             let source = accepted.source();
             let _counted = sources.count(source);
             let permit = sources.permit(source, &service.traffic, connections_max).await;
-            let (place, told) =
+            let (place, eviction) =
                 permit.as_ref().and_then(|_| place_for(&service, source, connections_max)).unzip();
             let _permit = permit.filter(|_| place.is_some());
             let reject = || add(&service.traffic.counters.rejected_connections, 1);
@@ -140,20 +140,22 @@ impl<P: Protocol> Listener<P> {
                 reject();
             }
             let ended = match (accepted, tls) {
-                (AcceptedStream::Unix(stream), _) => enter(Box::new(stream), &service, place, noted).await,
+                (AcceptedStream::Unix(stream), _) => {
+                    enter(Box::new(stream), &service, place, wait_state).await
+                }
                 (AcceptedStream::Tcp(stream), None) => match stream.set_nodelay(true) {
-                    Ok(()) => enter(Box::new(stream), &service, place, noted).await,
+                    Ok(()) => enter(Box::new(stream), &service, place, wait_state).await,
                     Err(error) => Err(error),
                 },
                 // Boxed, so that the TLS state does not enlarge the futures of plain connections.
                 (AcceptedStream::Tcp(stream), Some(tls)) => {
                     Box::pin(async {
-                        let entered = enter_over_tls(stream, &tls, &service, place, noted);
-                        let Some(told) = told else { return entered.await };
+                        let entered = enter_over_tls(stream, &tls, &service, place, wait_state);
+                        let Some(eviction) = eviction else { return entered.await };
                         tokio::select! {
                             biased;
                             ended = entered => ended,
-                            () = told.told() => {
+                            () = eviction.notified() => {
                                 reject();
                                 Ok(())
                             }
@@ -170,7 +172,7 @@ impl<P: Protocol> Listener<P> {
 }
 
 /// Waits until `stop` is true or its sender is dropped.
-async fn told_to_stop(stop: &mut watch::Receiver<bool>) {
+async fn until_stopped(stop: &mut watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await;
 }
 
@@ -188,21 +190,21 @@ fn place_for<P: Protocol>(
         Source::Port(peer) => Some(peer),
         _ => None,
     };
-    let (admission, told) = Admission::new(&service.credentials, &service.traffic, peer, connections_max);
-    Some(((share, admission), told))
+    let (admission, eviction) = Admission::new(&service.credentials, &service.traffic, peer, connections_max);
+    Some(((share, admission), eviction))
 }
 
 async fn enter<P: Protocol>(
     mut stream: ClientStream,
     service: &Arc<Service<P>>,
     place: Option<ConnectionResources>,
-    noted: Arc<WaitState>,
+    wait_state: Arc<WaitState>,
 ) -> io::Result<()> {
     let Some((share, admission)) = place else {
         stream.write_all(P::TOO_MANY_CONNECTIONS).await?;
         return stream.shutdown().await;
     };
-    serve(stream, service, share, noted, admission).await
+    serve(stream, service, share, wait_state, admission).await
 }
 
 /// Performs the TLS handshake and serves the connection. A refused connection (`place` is `None`) is closed
@@ -212,7 +214,7 @@ async fn enter_over_tls<P: Protocol>(
     tls: &Tls,
     service: &Arc<Service<P>>,
     place: Option<ConnectionResources>,
-    noted: Arc<WaitState>,
+    wait_state: Arc<WaitState>,
 ) -> io::Result<()> {
     let Some(place) = place else { return Ok(()) };
     // TLS buffers records of 16 KiB, so it reserves as much memory as a second connection.
@@ -220,11 +222,11 @@ async fn enter_over_tls<P: Protocol>(
         add(&service.traffic.counters.rejected_connections, 1);
         return Ok(());
     };
-    service.timeouts.note(&noted, WaitReason::Login);
+    service.timeouts.note(&wait_state, WaitReason::Login);
     stream.set_nodelay(true)?;
     let limited = |tls: &mut rustls::ServerConnection| tls.set_buffer_limit(Some(TLS_OUTPUT_MAX_BYTES));
     let stream = tls.acceptor().accept_with(stream, limited).await?;
-    enter(Box::new(stream), service, Some(place), noted).await
+    enter(Box::new(stream), service, Some(place), wait_state).await
 }
 
 impl Socket {

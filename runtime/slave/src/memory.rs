@@ -61,7 +61,7 @@ struct HeldMemory {
 }
 
 /// A resizable pool of memory units. If the pool shrinks below the amount in use, it records the excess in
-/// `owed`. Released units then reduce `owed` before any of them become free.
+/// `units_to_remove`. Released units then reduce `units_to_remove` before any of them become free.
 struct Pool {
     free: Semaphore,
     size: Mutex<PoolSize>,
@@ -70,22 +70,22 @@ struct Pool {
 #[derive(Default)]
 struct PoolSize {
     units: usize,
-    owed: usize,
+    units_to_remove: usize,
 }
 
 impl Pool {
     fn new(units: usize) -> Pool {
-        Pool { free: Semaphore::new(units), size: Mutex::new(PoolSize { units, owed: 0 }) }
+        Pool { free: Semaphore::new(units), size: Mutex::new(PoolSize { units, units_to_remove: 0 }) }
     }
 
     fn units(&self) -> usize {
         self.size.lock().units
     }
 
-    fn give_back(&self, units: usize) {
+    fn release(&self, units: usize) {
         let mut size = self.size.lock();
-        let paid = units.min(size.owed);
-        size.owed -= paid;
+        let paid = units.min(size.units_to_remove);
+        size.units_to_remove -= paid;
         self.free.add_permits(units - paid);
         debug_assert!(self.free.available_permits() <= size.units, "more memory released than reserved");
     }
@@ -93,10 +93,10 @@ impl Pool {
     fn resize(&self, units: usize) {
         let mut size = self.size.lock();
         let fewer = size.units.saturating_sub(units);
-        size.owed += fewer - self.free.forget_permits(fewer);
+        size.units_to_remove += fewer - self.free.forget_permits(fewer);
         let more = units.saturating_sub(size.units);
-        let paid = more.min(size.owed);
-        size.owed -= paid;
+        let paid = more.min(size.units_to_remove);
+        size.units_to_remove -= paid;
         size.units = units;
         self.free.add_permits(more - paid);
     }
@@ -149,14 +149,14 @@ impl Memory {
 
     /// Waits until values of this total size fit within `LARGE_IN_FLIGHT_MAX_BYTES`, so that they may be
     /// requested from the servers. Small values are permitted at once. Returns `None` on timeout.
-    pub async fn turn(&self, bytes: usize, timeout: Duration) -> Option<InFlightPermit<'_>> {
-        let waiting = tokio::time::timeout(timeout, self.in_flight.acquire_many(turn_units(bytes)));
+    pub async fn acquire_permit(&self, bytes: usize, timeout: Duration) -> Option<InFlightPermit<'_>> {
+        let waiting = tokio::time::timeout(timeout, self.in_flight.acquire_many(permit_units(bytes)));
         Some(InFlightPermit { _permits: waiting.await.ok()?.ok()? })
     }
 
-    /// Like [`Self::turn`], but does not wait.
-    pub fn try_turn(&self, bytes: usize) -> Option<InFlightPermit<'_>> {
-        Some(InFlightPermit { _permits: self.in_flight.try_acquire_many(turn_units(bytes)).ok()? })
+    /// Like [`Self::acquire_permit`], but does not wait.
+    pub fn try_acquire_permit(&self, bytes: usize) -> Option<InFlightPermit<'_>> {
+        Some(InFlightPermit { _permits: self.in_flight.try_acquire_many(permit_units(bytes)).ok()? })
     }
 
     fn take(&self, held: &mut HeldMemory, units: usize, is_small: bool) -> bool {
@@ -183,7 +183,7 @@ pub(crate) struct InFlightPermit<'a> {
     _permits: SemaphorePermit<'a>,
 }
 
-fn turn_units(bytes: usize) -> u32 {
+fn permit_units(bytes: usize) -> u32 {
     match bytes {
         ..=SMALL_MAX_BYTES => 0,
         // A value above `LARGE_IN_FLIGHT_MAX_BYTES` takes all permits, so no other large value is in flight
@@ -247,10 +247,10 @@ impl MemoryShare {
 
     /// Waits for the turn of large values of this total size, and then reserves their memory. In this order,
     /// the connections in the queue hold no memory. Returns `None` if either wait fails.
-    pub async fn take_in_turn(&self, bytes: usize, timeout: Duration) -> Option<InFlightPermit<'_>> {
+    pub async fn take_with_permit(&self, bytes: usize, timeout: Duration) -> Option<InFlightPermit<'_>> {
         let until = Instant::now() + timeout;
-        let turn = self.memory.turn(bytes, timeout).await?;
-        self.take(bytes, until.saturating_duration_since(Instant::now())).await.then_some(turn)
+        let permit = self.memory.acquire_permit(bytes, timeout).await?;
+        self.take(bytes, until.saturating_duration_since(Instant::now())).await.then_some(permit)
     }
 
     /// Sets the connection's usage to `used_bytes`, and returns any memory reserved beyond that to the
@@ -265,8 +265,8 @@ impl MemoryShare {
             let from_reserve = surplus.min(held.reserve_units);
             held.reserve_units -= from_reserve;
             held.common_units -= surplus - from_reserve;
-            self.memory.reserve.give_back(from_reserve);
-            self.memory.common.give_back(surplus - from_reserve);
+            self.memory.reserve.release(from_reserve);
+            self.memory.common.release(surplus - from_reserve);
         }
     }
 }
@@ -280,8 +280,8 @@ impl AdmitValue for MemoryShare {
 impl Drop for MemoryShare {
     fn drop(&mut self) {
         let held = self.held.get_mut();
-        self.memory.reserve.give_back(held.reserve_units);
-        self.memory.common.give_back(held.common_units);
+        self.memory.reserve.release(held.reserve_units);
+        self.memory.common.release(held.common_units);
     }
 }
 
@@ -290,8 +290,8 @@ mod tests {
     use super::*;
 
     const MIB: usize = 1024 * 1024;
-    const SOON: Duration = Duration::from_millis(10);
-    const LATE: Duration = Duration::from_secs(3600);
+    const SHORT_WAIT: Duration = Duration::from_millis(10);
+    const LONG_WAIT: Duration = Duration::from_secs(3600);
 
     #[test]
     fn large_consumers_leave_memory_for_new_connections_and_small_requests() {
@@ -299,13 +299,13 @@ mod tests {
         let holders: Vec<Arc<MemoryShare>> =
             (0..100).map_while(|_| memory.connection().filter(|share| share.try_take(MIB))).collect();
         assert_eq!(holders.len(), 11, "three quarters of 16 MiB");
-        let newcomer = memory.connection().expect("room for a new connection");
-        assert!(newcomer.try_take(SMALL_MAX_BYTES));
-        assert!(!newcomer.try_take(MIB));
+        let new_connection = memory.connection().expect("room for a new connection");
+        assert!(new_connection.try_take(SMALL_MAX_BYTES));
+        assert!(!new_connection.try_take(MIB));
         drop(holders);
-        assert!(newcomer.try_take(MIB));
-        newcomer.settle(0);
-        drop(newcomer);
+        assert!(new_connection.try_take(MIB));
+        new_connection.settle(0);
+        drop(new_connection);
         assert_eq!(memory.free_bytes(), 16 * MIB);
     }
 
@@ -339,25 +339,25 @@ mod tests {
     #[tokio::test]
     async fn reads_of_large_values_queue_and_small_ones_do_not() {
         let memory = Memory::new(256 * MIB);
-        let first = memory.try_turn(LARGE_IN_FLIGHT_MAX_BYTES - MIB).expect("nobody else");
-        let second = memory.turn(MIB, LATE).await.expect("both fit");
-        assert!(memory.try_turn(SMALL_MAX_BYTES + UNIT_BYTES).is_none());
-        assert!(memory.turn(MIB, SOON).await.is_none());
-        assert!(memory.try_turn(SMALL_MAX_BYTES).is_some(), "small");
+        let first = memory.try_acquire_permit(LARGE_IN_FLIGHT_MAX_BYTES - MIB).expect("nobody else");
+        let second = memory.acquire_permit(MIB, LONG_WAIT).await.expect("both fit");
+        assert!(memory.try_acquire_permit(SMALL_MAX_BYTES + UNIT_BYTES).is_none());
+        assert!(memory.acquire_permit(MIB, SHORT_WAIT).await.is_none());
+        assert!(memory.try_acquire_permit(SMALL_MAX_BYTES).is_some(), "small");
         drop((first, second));
-        assert!(memory.turn(10 * LARGE_IN_FLIGHT_MAX_BYTES, LATE).await.is_some(), "alone");
+        assert!(memory.acquire_permit(10 * LARGE_IN_FLIGHT_MAX_BYTES, LONG_WAIT).await.is_some(), "alone");
     }
 
     #[tokio::test]
     async fn a_queued_read_holds_no_memory() {
         let memory = Memory::new(256 * MIB);
         let (first, second) = (memory.connection().unwrap(), memory.connection().unwrap());
-        let turn = first.take_in_turn(25 * MIB, LATE).await.expect("nobody else");
+        let permit = first.take_with_permit(25 * MIB, LONG_WAIT).await.expect("nobody else");
         let free_bytes = memory.free_bytes();
-        let mut waiting = std::pin::pin!(second.take_in_turn(25 * MIB, LATE));
+        let mut waiting = std::pin::pin!(second.take_with_permit(25 * MIB, LONG_WAIT));
         assert!(futures::FutureExt::now_or_never(waiting.as_mut()).is_none());
         assert_eq!(memory.free_bytes(), free_bytes);
-        drop(turn);
+        drop(permit);
         assert!(waiting.await.is_some());
         assert_eq!(second.used_bytes(), 25 * MIB);
     }
@@ -367,10 +367,10 @@ mod tests {
         let memory = Memory::new(16 * MIB);
         let (first, second) = (memory.connection().unwrap(), memory.connection().unwrap());
         assert!(first.try_take(11 * MIB));
-        assert!(!second.take(2 * MIB, SOON).await, "nobody gave anything back");
-        assert!(!second.take(13 * MIB, LATE).await, "more than there is");
-        assert!(!first.take(2 * MIB, LATE).await, "with what it has, more than there is");
-        let waiting = tokio::spawn(async move { second.take(2 * MIB, LATE).await });
+        assert!(!second.take(2 * MIB, SHORT_WAIT).await, "nobody gave anything back");
+        assert!(!second.take(13 * MIB, LONG_WAIT).await, "more than there is");
+        assert!(!first.take(2 * MIB, LONG_WAIT).await, "with what it has, more than there is");
+        let waiting = tokio::spawn(async move { second.take(2 * MIB, LONG_WAIT).await });
         while !memory.is_short() {
             tokio::task::yield_now().await;
         }

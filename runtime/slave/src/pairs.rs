@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::console::Entrance;
+use crate::console::ConsoleHandler;
 use crate::databases::Databases;
 use crate::endpoints::{Endpoint, SharedResources};
 use crate::listener::Socket;
@@ -85,14 +85,14 @@ impl Pairs {
     }
 
     /// Returns the entrance of the first Redis pair that serves the namespace.
-    pub fn redis_entrance(&self, namespace: &Namespace) -> Option<Entrance> {
+    pub fn redis_console_handler(&self, namespace: &Namespace) -> Option<ConsoleHandler> {
         let serves = |pair: &Pair| pair.protocol == Protocol::Redis && pair.namespace == *namespace;
-        self.state.lock().open.iter().find(|it| serves(&it.pair)).map(|it| it.entrance.clone())
+        self.state.lock().open.iter().find(|item| serves(&item.pair)).map(|item| item.console_handler.clone())
     }
 
     fn socket(&self, listen: &str) -> Option<Arc<Socket>> {
         let state = self.state.lock();
-        state.open.iter().find(|endpoint| endpoint.pair.listen == listen).map(|it| it.socket.clone())
+        state.open.iter().find(|endpoint| endpoint.pair.listen == listen).map(|item| item.socket.clone())
     }
 
     /// Closes the pairs that were removed or changed, and opens the new ones on the sockets from
@@ -111,7 +111,7 @@ impl Pairs {
         while state.tasks.try_join_next().is_some() {}
         let is_wanted = |endpoint: &Endpoint| {
             let successor = wanted.iter().find(|pair| endpoint.pair.stays_open_as(pair));
-            successor.is_some_and(|pair| endpoint.credentials.can_become(&Databases::of(pair, wanted)))
+            successor.is_some_and(|pair| endpoint.credentials.can_become(&Databases::for_pair(pair, wanted)))
         };
         let (mut kept, closed): (Vec<Endpoint>, Vec<Endpoint>) =
             std::mem::take(&mut state.open).into_iter().partition(is_wanted);
@@ -126,13 +126,13 @@ impl Pairs {
             let endpoint = match kept.iter().position(|endpoint| endpoint.pair.listen == pair.listen) {
                 Some(at) => {
                     let endpoint = kept.swap_remove(at);
-                    endpoint.credentials.replace(pair, Databases::of(pair, wanted));
+                    endpoint.credentials.replace(pair, Databases::for_pair(pair, wanted));
                     endpoint.emulation.announce(pair);
                     Endpoint { pair: pair.clone(), ..endpoint }
                 }
                 None => {
                     let (endpoint, run) =
-                        endpoints::open(pair, Databases::of(pair, wanted), socket, &self.shared);
+                        endpoints::open(pair, Databases::for_pair(pair, wanted), socket, &self.shared);
                     let ready = ready.clone();
                     state.tasks.spawn(async move {
                         ready.await;
@@ -196,7 +196,12 @@ impl Pairs {
 
     pub fn upstreams(&self) -> Vec<UpstreamStatus> {
         let state = self.state.lock();
-        state.open.iter().filter_map(|endpoint| endpoint.upstream.as_ref()).map(|it| it.status()).collect()
+        state
+            .open
+            .iter()
+            .filter_map(|endpoint| endpoint.upstream.as_ref())
+            .map(|item| item.status())
+            .collect()
     }
 
     /// Returns the counters of all pairs, open or closed, and of the read cache, since the slave started. A

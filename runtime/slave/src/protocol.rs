@@ -97,19 +97,23 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     /// Returns the commands that publish the pub/sub messages of a script or transaction, whose tablet could
     /// not publish them because the channels are in another slot. The slave runs them before it answers the
     /// batch. Each comes with the index of the element of `reply` to which its outcome belongs.
-    fn afterwards(_answer: &Self::Answer, _touched: &CommandTarget, _reply: &Reply) -> Vec<(usize, Command)> {
+    fn messages_to_publish(
+        _answer: &Self::Answer,
+        _touched: &CommandTarget,
+        _reply: &Reply,
+    ) -> Vec<(usize, Command)> {
         Vec::new()
     }
 
-    /// Returns whether [`Self::afterwards`] may return messages for this request, as for a script that may
-    /// call `PUBLISH`. The batch then accepts no command whose message could overtake them.
+    /// Returns whether [`Self::messages_to_publish`] may return messages for this request, as for a script
+    /// that may call `PUBLISH`. The batch then accepts no command whose message could overtake them.
     fn leaves_messages(_answer: &Self::Answer) -> bool {
         false
     }
 
-    /// Records the outcome of a command from [`Self::afterwards`] in the element `part` of the reply. Called
-    /// in the order of the commands.
-    fn note_afterwards(_answer: &Self::Answer, _reply: &mut Reply, _part: usize, _outcome: Outcome) {}
+    /// Records the outcome of a command from [`Self::messages_to_publish`] in the element `part` of the
+    /// reply. Called in the order of the commands.
+    fn record_published(_answer: &Self::Answer, _reply: &mut Reply, _part: usize, _outcome: Outcome) {}
 
     /// Returns the *follow-up*, if any: a further command on the same key that must run before the request is
     /// answered. For example, memcached's `mg N` creates the record after a miss.
@@ -133,7 +137,7 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
 
     /// Executes a request outside any batch and appends its reply. It may block, as `BLPOP` does. It reserves
     /// the memory for a large reply in `share`, and the connection releases that after sending the reply.
-    fn alone(
+    fn execute_alone(
         &mut self,
         request: Self::Alone,
         share: &Arc<MemoryShare>,
@@ -156,13 +160,13 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     fn only_reads(request: &Self::Alone) -> bool;
 
     /// Returns whether the client expects pushes, as a pub/sub subscriber does. If so, the idle timeout does
-    /// not apply, and the connection awaits [`Self::pushed`] as well as requests.
+    /// not apply, and the connection awaits [`Self::next_pushes`] as well as requests.
     fn is_subscribed(&self) -> bool {
         false
     }
 
     /// Returns whether a client that is not subscribed may still get pushes, such as invalidations that
-    /// another client redirects to it. The connection then awaits [`Self::pushed`], but the idle timeout
+    /// another client redirects to it. The connection then awaits [`Self::next_pushes`], but the idle timeout
     /// applies.
     fn may_get_pushes(&self) -> bool {
         false
@@ -170,12 +174,12 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
 
     /// Waits for pushed messages and appends them. The future must be cancel-safe. [`Flow::Stop`] ends the
     /// connection.
-    fn pushed(&mut self, _output: &mut Output) -> impl Future<Output = Flow> + Send {
+    fn next_pushes(&mut self, _output: &mut Output) -> impl Future<Output = Flow> + Send {
         std::future::pending()
     }
 
     /// Completes when another client kills this connection.
-    fn killed(&self) -> impl Future<Output = ()> + Send + use<Self> {
+    fn until_killed(&self) -> impl Future<Output = ()> + Send + use<Self> {
         std::future::pending()
     }
 
@@ -227,7 +231,7 @@ impl<M: Iterator<Item = Command> + Clone> Commands<M> {
         match self {
             Commands::None => true,
             Commands::One(_) => false,
-            Commands::Many(many) => many.clone().next().is_none(),
+            Commands::Many(commands_iter) => commands_iter.clone().next().is_none(),
         }
     }
 }
@@ -236,8 +240,8 @@ impl<M: Iterator<Item = Command>> Iterator for Commands<M> {
     type Item = Command;
 
     fn next(&mut self) -> Option<Command> {
-        if let Commands::Many(many) = self {
-            return many.next();
+        if let Commands::Many(commands_iter) = self {
+            return commands_iter.next();
         }
         match std::mem::replace(self, Commands::None) {
             Commands::One(command) => Some(command),
@@ -258,7 +262,7 @@ pub(crate) struct Part<'a> {
 /// to the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Flow {
-    GoOn,
+    Continue,
     /// Do not continue, for example because an error has completed the reply.
     Stop,
 }
@@ -275,7 +279,7 @@ pub(crate) struct Service<P: Protocol> {
     /// The store from which applications are migrating, if any.
     pub upstream: Option<Arc<Upstream>>,
     /// The pair's access to the read cache and to follower reads.
-    pub near: ReadCache,
+    pub read_cache: ReadCache,
     pub value_max_bytes: usize,
     pub traffic: Arc<Traffic>,
     pub memory: Arc<Memory>,
@@ -293,14 +297,14 @@ impl<P: Protocol> Service<P> {
     /// Returns the pair's access to the cache and to follower reads, or `None` if no pair of the slave has
     /// ever enabled either. A pair that enables neither needs it too, to record its writes for the other
     /// pairs.
-    pub fn near(&self) -> Option<&ReadCache> {
-        self.near.own.is_needed().then_some(&self.near)
+    pub fn read_cache(&self) -> Option<&ReadCache> {
+        self.read_cache.own.is_needed().then_some(&self.read_cache)
     }
 
     /// Records a write, so that later reads of its keys get no older value from the cache or a follower. Call
     /// this for every write that does not go through `Connection::execute`, which records its writes itself.
     pub fn note_write(&self, command: &Command) {
-        self.near().into_iter().for_each(|near| near.own.note(command));
+        self.read_cache().into_iter().for_each(|read_cache| read_cache.own.note(command));
     }
 
     /// Empties a namespace in the upstream, if there is one, and then on every tablet. The delay applies only

@@ -30,7 +30,7 @@ use crate::tracked::TrackedKeys;
 
 /// The number of buckets in `WriteTimes`. Keys are hashed to buckets, and a write counts for all keys in its
 /// bucket. A collision thus only costs an unnecessary read from the leader or a value that is not cached.
-const WRITTEN_PLACES: usize = 4096;
+const WRITE_BUCKETS: usize = 4096;
 /// The TTL limit for entries for which no server will send an invalidation, because the read was relayed by
 /// another server or answered by an older release.
 const UNTRACKED_TTL_MAX: Duration = Duration::from_millis(100);
@@ -39,7 +39,7 @@ const CACHED_MAX_BYTES: usize = 64 * 1024;
 /// The estimated overhead of an entry, in addition to its key and value.
 const ENTRY_BYTES: u64 = 200;
 /// The assumed average size of an entry, used to size the cache's table.
-const USUAL_BYTES: u64 = 512;
+const TYPICAL_BYTES: u64 = 512;
 
 counters!(
     /// The hits and misses of a slave's cache.
@@ -51,7 +51,7 @@ counters!(
 /// The time of the last write to each bucket of keys, and of the last write that may have affected all keys.
 /// Times are milliseconds since the slave's start plus 1, so that 0 means no write.
 struct WriteTimes {
-    places: Box<[AtomicU64]>,
+    buckets: Box<[AtomicU64]>,
     all: AtomicU64,
 }
 
@@ -65,7 +65,7 @@ pub(crate) struct RecentWrites {
     written: WriteTimes,
     /// The times of invalidations from servers. Only the cache uses them, because follower reads are allowed
     /// to miss the writes of other slaves.
-    told: WriteTimes,
+    invalidated: WriteTimes,
     /// When the router last reported an *untracked* read, for whose key no server will send an invalidation.
     /// It does not say which read, so all reads that were in flight then are cached for at most
     /// `UNTRACKED_TTL_MAX`.
@@ -83,14 +83,14 @@ struct CachedRecord {
     key: Key,
     record: Record,
     /// When the read was sent. The entry's age counts from here.
-    asked: Instant,
+    sent_at: Instant,
     /// A server will send an invalidation if the key changes.
     is_tracked: bool,
 }
 
 impl CachedRecord {
-    fn is_young(&self, ttl: Duration) -> bool {
-        self.asked.elapsed() <= if self.is_tracked { ttl } else { ttl.min(UNTRACKED_TTL_MAX) }
+    fn is_fresh(&self, ttl: Duration) -> bool {
+        self.sent_at.elapsed() <= if self.is_tracked { ttl } else { ttl.min(UNTRACKED_TTL_MAX) }
     }
 }
 
@@ -106,13 +106,13 @@ impl Weighter<u64, CachedRecord> for Weight {
 impl WriteTimes {
     fn new() -> WriteTimes {
         WriteTimes {
-            places: (0..WRITTEN_PLACES).map(|_| AtomicU64::new(0)).collect(),
+            buckets: (0..WRITE_BUCKETS).map(|_| AtomicU64::new(0)).collect(),
             all: AtomicU64::new(0),
         }
     }
 
     fn place(&self, fingerprint: u64) -> &AtomicU64 {
-        &self.places[fingerprint as usize % WRITTEN_PLACES]
+        &self.buckets[fingerprint as usize % WRITE_BUCKETS]
     }
 
     /// Records a write. The stored time never decreases, even if concurrent calls arrive out of order.
@@ -136,7 +136,7 @@ impl RecentWrites {
             started: Instant::now(),
             is_needed: AtomicBool::new(false),
             written: WriteTimes::new(),
-            told: WriteTimes::new(),
+            invalidated: WriteTimes::new(),
             untracked: AtomicU64::new(0),
             cache: OnceLock::new(),
             standstill: Standstill::default(),
@@ -149,20 +149,20 @@ impl RecentWrites {
     /// pairs.
     ///
     /// It also starts recording writes when a pair first enables a cache or follower reads. The writes in
-    /// flight at that moment were not recorded, and may take another `unnoted_max`. Until then every key
+    /// flight at that moment were not recorded, and may take another `untracked_max`. Until then every key
     /// counts as just written, so it is read from the leader and not cached.
-    pub fn serve(&self, pairs: &[Pair], unnoted_max: Duration) {
+    pub fn serve(&self, pairs: &[Pair], untracked_max: Duration) {
         let bytes: u64 = pairs.iter().filter_map(|pair| pair.cache.as_ref()).map(|cache| cache.bytes).sum();
         match bytes {
             0 => self.cache.get().into_iter().for_each(Cache::clear),
             _ => {
-                let items = (bytes / USUAL_BYTES) as usize;
+                let items = (bytes / TYPICAL_BYTES) as usize;
                 self.cache.get_or_init(|| Cache::with_weighter(items, bytes, Weight)).set_capacity(bytes);
             }
         }
         let is_needed = pairs.iter().any(|pair| pair.staleness_max_ms.is_some() || pair.cache.is_some());
-        if is_needed && !self.is_needed.swap(true, Ordering::SeqCst) && !unnoted_max.is_zero() {
-            self.written.note_all(self.now_ms() + unnoted_max.as_millis() as u64);
+        if is_needed && !self.is_needed.swap(true, Ordering::SeqCst) && !untracked_max.is_zero() {
+            self.written.note_all(self.now_ms() + untracked_max.as_millis() as u64);
         }
     }
 
@@ -182,7 +182,7 @@ impl RecentWrites {
         if write.has_unnamed_keys() {
             return self.drop_all(&self.written);
         }
-        for (key, _) in uses_of(command).into_iter().filter(|(_, of)| of.writes) {
+        for (key, _) in uses_of(command).into_iter().filter(|(_, access)| access.writes) {
             self.drop_one(&self.written, key.fingerprint());
         }
     }
@@ -200,19 +200,20 @@ impl RecentWrites {
     }
 
     /// Caches a record, unless it is too large or its key may have changed since the read was sent at
-    /// `asked`.
-    fn keep(&self, key: &Key, record: &Record, asked: Instant, asked_ms: u64) {
+    /// `sent_at`.
+    fn keep(&self, key: &Key, record: &Record, sent_at: Instant, sent_ms: u64) {
         let Some(cache) = self.cache.get() else { return };
         let fingerprint = key.fingerprint();
-        let has_changed = || [&self.written, &self.told].iter().any(|it| it.is_since(fingerprint, asked_ms));
+        let has_changed =
+            || [&self.written, &self.invalidated].iter().any(|item| item.is_since(fingerprint, sent_ms));
         if record.value.len() > CACHED_MAX_BYTES || has_changed() {
             return;
         }
         // Copy the bytes, because a slice would keep the whole received frame alive.
         let record = Record { value: Bytes::copy_from_slice(&record.value), ..record.clone() };
         let key = Key { bytes: Bytes::copy_from_slice(&key.bytes), ..key.clone() };
-        let is_tracked = self.untracked.load(Ordering::SeqCst) < asked_ms;
-        cache.insert(fingerprint, CachedRecord { key, record, asked, is_tracked });
+        let is_tracked = self.untracked.load(Ordering::SeqCst) < sent_ms;
+        cache.insert(fingerprint, CachedRecord { key, record, sent_at, is_tracked });
         if has_changed() {
             cache.remove(&fingerprint);
         }
@@ -221,17 +222,17 @@ impl RecentWrites {
 
 impl CachedReads for RecentWrites {
     fn forget(&self, fingerprints: &[u64]) {
-        fingerprints.iter().for_each(|fingerprint| self.drop_one(&self.told, *fingerprint));
-        self.tracked.changed(fingerprints);
+        fingerprints.iter().for_each(|fingerprint| self.drop_one(&self.invalidated, *fingerprint));
+        self.tracked.invalidate_keys(fingerprints);
     }
 
     fn forget_all(&self) {
-        self.drop_all(&self.told);
-        self.tracked.changed_all();
+        self.drop_all(&self.invalidated);
+        self.tracked.invalidate_all();
     }
 
     fn note_untracked(&self) {
-        self.tracked.changed_all();
+        self.tracked.invalidate_all();
         self.untracked.fetch_max(self.now_ms(), Ordering::SeqCst);
     }
 }
@@ -256,7 +257,7 @@ impl ReadCache {
         self.staleness_max_ms.is_some() || self.cache_ttl.is_some()
     }
 
-    pub fn of(pair: &Pair, own: &Arc<RecentWrites>) -> ReadCache {
+    pub fn for_pair(pair: &Pair, own: &Arc<RecentWrites>) -> ReadCache {
         ReadCache {
             own: own.clone(),
             staleness_max_ms: pair.staleness_max_ms,
@@ -269,10 +270,10 @@ impl ReadCache {
     pub fn cached(&self, command: &Command) -> Option<Record> {
         let (Command::Read(Read::Get { key }), Some(ttl)) = (command, self.cache_ttl) else { return None };
         let cached = self.own.cache.get()?.get(&key.fingerprint());
-        let has_stood_still = |age| self.own.standstill.is_possible_within(age);
-        let is_young =
-            |cached: &CachedRecord| cached.is_young(ttl) && !has_stood_still(cached.asked.elapsed());
-        let cached = cached.filter(|cached| cached.key == *key && is_young(cached));
+        let was_suspended = |age| self.own.standstill.is_possible_within(age);
+        let is_fresh =
+            |cached: &CachedRecord| cached.is_fresh(ttl) && !was_suspended(cached.sent_at.elapsed());
+        let cached = cached.filter(|cached| cached.key == *key && is_fresh(cached));
         let is_live =
             |record: &Record| record.expires_at_ms.is_none_or(|until_ms| until_ms > clock::now_ms());
         let record = cached.map(|cached| cached.record).filter(is_live);
@@ -285,7 +286,7 @@ impl ReadCache {
     /// `staleness_max_ms`. If the pair has a cache, it also asks the servers to send invalidations for the
     /// keys of plain gets.
     pub fn prepare(&self, calls: &mut [Call]) -> PendingCalls {
-        let asked = PendingCalls {
+        let sent = PendingCalls {
             commands: calls.iter().map(|call| call.command.clone()).collect(),
             at: Instant::now(),
             at_ms: self.own.now_ms(),
@@ -295,7 +296,7 @@ impl ReadCache {
             call.is_tracked = is_get && self.cache_ttl.is_some();
         }
         if let Some(staleness_max_ms) = self.staleness_max_ms {
-            let since_ms = asked.at_ms.saturating_sub(staleness_max_ms.into()).max(1);
+            let since_ms = sent.at_ms.saturating_sub(staleness_max_ms.into()).max(1);
             for call in calls {
                 let is_read = matches!(call.command, Command::Read(_)) && call.command.key().is_some();
                 let is_own = |(key, _): &(Key, _)| self.own.written.is_since(key.fingerprint(), since_ms);
@@ -304,16 +305,16 @@ impl ReadCache {
                 }
             }
         }
-        asked
+        sent
     }
 
     /// Records the finished writes, and caches the records that were read.
-    pub fn learn(&self, asked: &PendingCalls, outcomes: &[Result<Reply, RouteError>]) {
-        for (command, outcome) in asked.commands.iter().zip(outcomes) {
+    pub fn learn(&self, sent: &PendingCalls, outcomes: &[Result<Reply, RouteError>]) {
+        for (command, outcome) in sent.commands.iter().zip(outcomes) {
             match (command, outcome) {
                 (Command::Write(_), _) => self.own.note(command),
                 (Command::Read(Read::Get { key }), Ok(Reply::Record(record))) if self.cache_ttl.is_some() => {
-                    self.own.keep(key, record, asked.at, asked.at_ms);
+                    self.own.keep(key, record, sent.at, sent.at_ms);
                 }
                 _ => {}
             }
@@ -341,19 +342,19 @@ mod tests {
         Command::Write(Write::Store { key: key(text), mode, flags: 0, expiry, value: "new".into() })
     }
 
-    fn near() -> ReadCache {
-        near_after(Duration::ZERO)
+    fn read_cache() -> ReadCache {
+        read_cache_after(Duration::ZERO)
     }
 
-    fn near_after(unnoted_max: Duration) -> ReadCache {
+    fn read_cache_after(untracked_max: Duration) -> ReadCache {
         let mut pair = Pair::new("127.0.0.1:11211", Protocol::Memcache, Default::default());
         pair.cache = Some(PairCache { bytes: 1 << 20, ttl_ms: 3_600_000 });
         pair.staleness_max_ms = Some(3_600_000);
         let own = Arc::new(RecentWrites::new());
         assert!(!own.is_needed());
-        own.serve(&[pair.clone()], unnoted_max);
+        own.serve(&[pair.clone()], untracked_max);
         assert!(own.is_needed());
-        ReadCache::of(&pair, &own)
+        ReadCache::for_pair(&pair, &own)
     }
 
     fn record(expires_at_ms: Option<u64>) -> Result<Reply, RouteError> {
@@ -369,91 +370,91 @@ mod tests {
 
     #[test]
     fn a_value_is_kept_until_this_slave_writes_the_key() {
-        let near = near();
-        let asked = near.prepare(&mut [get("k").into(), get("over").into()]);
-        near.learn(&asked, &[record(None), record(Some(1))]);
-        assert_eq!(near.cached(&get("k")).map(|record| record.value), Some("old".into()));
-        assert_eq!(near.cached(&get("over")), None, "it has expired");
-        near.own.note(&set("k"));
-        assert_eq!(near.cached(&get("k")), None);
+        let cache = read_cache();
+        let sent = cache.prepare(&mut [get("k").into(), get("over").into()]);
+        cache.learn(&sent, &[record(None), record(Some(1))]);
+        assert_eq!(cache.cached(&get("k")).map(|record| record.value), Some("old".into()));
+        assert_eq!(cache.cached(&get("over")), None, "it has expired");
+        cache.own.note(&set("k"));
+        assert_eq!(cache.cached(&get("k")), None);
         // This read was in flight while the key was written.
-        near.learn(&asked, &[record(None), record(None)]);
-        assert_eq!(near.cached(&get("k")), None);
+        cache.learn(&sent, &[record(None), record(None)]);
+        assert_eq!(cache.cached(&get("k")), None);
         let flush = Command::Write(Write::Flush { namespace: Default::default(), after_ms: 0 });
-        near.own.note(&flush);
-        assert_eq!(near.cached(&get("over")), None);
+        cache.own.note(&flush);
+        assert_eq!(cache.cached(&get("over")), None);
     }
 
     #[test]
     fn values_cached_before_a_host_suspension_are_of_unknown_age() {
-        let near = near();
-        read(&near, "k");
-        near.own.standstill.pretend();
-        assert_eq!(near.cached(&get("k")), None);
+        let cache = read_cache();
+        read(&cache, "k");
+        cache.own.standstill.pretend();
+        assert_eq!(cache.cached(&get("k")), None);
         std::thread::sleep(Duration::from_millis(2));
-        read(&near, "k");
+        read(&cache, "k");
     }
 
     /// Reads a key until it is cached. A read in the same millisecond as a change is not cached.
-    fn read(near: &ReadCache, name: &'static str) {
+    fn read(cache: &ReadCache, name: &'static str) {
         let until = Instant::now() + Duration::from_secs(20);
-        while near.cached(&get(name)).is_none() {
+        while cache.cached(&get(name)).is_none() {
             assert!(Instant::now() < until, "{name} is never kept");
-            let asked = near.prepare(&mut [get(name).into()]);
-            near.learn(&asked, &[record(None)]);
+            let sent = cache.prepare(&mut [get(name).into()]);
+            cache.learn(&sent, &[record(None)]);
         }
     }
 
     #[test]
     fn an_invalidation_applies_even_if_the_old_value_arrives_later() {
-        let near = near();
-        ["k", "other"].into_iter().for_each(|name| read(&near, name));
-        let asked = near.prepare(&mut [get("k").into()]);
-        near.own.forget(&[key("k").fingerprint()]);
-        assert_eq!(near.cached(&get("k")), None);
-        assert!(near.cached(&get("other")).is_some());
-        near.learn(&asked, &[record(None)]);
-        assert_eq!(near.cached(&get("k")), None, "it may have been read before the change");
-        read(&near, "k");
-        let asked = near.prepare(&mut [get("k").into()]);
-        near.own.forget_all();
-        near.learn(&asked, &[record(None)]);
-        assert_eq!((near.cached(&get("k")), near.cached(&get("other"))), (None, None));
+        let cache = read_cache();
+        ["k", "other"].into_iter().for_each(|name| read(&cache, name));
+        let sent = cache.prepare(&mut [get("k").into()]);
+        cache.own.forget(&[key("k").fingerprint()]);
+        assert_eq!(cache.cached(&get("k")), None);
+        assert!(cache.cached(&get("other")).is_some());
+        cache.learn(&sent, &[record(None)]);
+        assert_eq!(cache.cached(&get("k")), None, "it may have been read before the change");
+        read(&cache, "k");
+        let sent = cache.prepare(&mut [get("k").into()]);
+        cache.own.forget_all();
+        cache.learn(&sent, &[record(None)]);
+        assert_eq!((cache.cached(&get("k")), cache.cached(&get("other"))), (None, None));
     }
 
     #[test]
     fn untracked_values_are_cached_only_briefly() {
-        let near = near();
-        read(&near, "tracked");
-        let asked = near.prepare(&mut [get("k").into()]);
-        near.own.note_untracked();
-        near.learn(&asked, &[record(None)]);
-        let is_young_later = |name| {
-            let kept = near.own.cache.get().and_then(|cache| cache.get(&key(name).fingerprint()));
+        let cache = read_cache();
+        read(&cache, "tracked");
+        let sent = cache.prepare(&mut [get("k").into()]);
+        cache.own.note_untracked();
+        cache.learn(&sent, &[record(None)]);
+        let is_fresh_later = |name| {
+            let kept = cache.own.cache.get().and_then(|cache| cache.get(&key(name).fingerprint()));
             let kept = kept.expect("it was read");
-            CachedRecord { asked: kept.asked - UNTRACKED_TTL_MAX * 2, ..kept }
-                .is_young(Duration::from_secs(3600))
+            CachedRecord { sent_at: kept.sent_at - UNTRACKED_TTL_MAX * 2, ..kept }
+                .is_fresh(Duration::from_secs(3600))
         };
-        assert_eq!((is_young_later("tracked"), is_young_later("k")), (true, false));
+        assert_eq!((is_fresh_later("tracked"), is_fresh_later("k")), (true, false));
     }
 
     /// The slave has served pairs without a cache or follower reads before.
     #[test]
     fn only_the_leader_answers_while_untracked_writes_may_be_in_flight() {
-        let near = near_after(Duration::from_secs(3600));
+        let cache = read_cache_after(Duration::from_secs(3600));
         let mut calls = [Call::from(get("k"))];
-        let asked = near.prepare(&mut calls);
+        let sent = cache.prepare(&mut calls);
         assert_eq!(calls[0].staleness_max_ms, None);
-        near.learn(&asked, &[record(None)]);
-        assert_eq!(near.cached(&get("k")), None);
+        cache.learn(&sent, &[record(None)]);
+        assert_eq!(cache.cached(&get("k")), None);
     }
 
     #[test]
     fn any_replica_may_answer_except_for_keys_that_this_slave_wrote_recently() {
-        let near = near();
-        near.own.note(&set("written"));
+        let cache = read_cache();
+        cache.own.note(&set("written"));
         let mut calls: Vec<Call> = [get("written"), get("other"), set("other")].map(Call::from).into();
-        near.prepare(&mut calls);
+        cache.prepare(&mut calls);
         let to_any: Vec<bool> = calls.iter().map(|call| call.staleness_max_ms.is_some()).collect();
         assert_eq!(to_any, [false, true, false]);
         let are_tracked: Vec<bool> = calls.iter().map(|call| call.is_tracked).collect();

@@ -7,15 +7,15 @@ use crate::statistics::counts;
 
 impl<P: Protocol> Service<P> {
     /// Returns the slave's traffic counters, followed by the pair's command counters.
-    fn counted(&self) -> Vec<(&'static str, u64)> {
+    fn counter_values(&self) -> Vec<(&'static str, u64)> {
         counts(&self.traffic.counters).into_iter().chain(counts(&*self.statistics)).collect()
     }
 
     pub fn shown_counts(&self) -> Vec<(&'static str, u64)> {
-        self.reset.since(self.counted())
+        self.reset.since(self.counter_values())
     }
 
     pub fn reset_shown_counts(&self) {
-        self.reset.set(&self.counted());
+        self.reset.set(&self.counter_values());
     }
 }

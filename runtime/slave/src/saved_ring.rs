@@ -46,8 +46,8 @@ impl SavedRing {
         let file = read(&data.join(SERVERS_FILE), |bytes| {
             serde_yaml::from_slice::<ServersFile>(bytes).map_err(|error| error.to_string())
         });
-        let of_ours = file.filter(|file| file.cluster_id == config.cluster_id);
-        let mut servers = of_ours.map(|file| file.servers).unwrap_or_default();
+        let own_file = file.filter(|file| file.cluster_id == config.cluster_id);
+        let mut servers = own_file.map(|file| file.servers).unwrap_or_default();
         for server in &config.servers {
             if servers.iter().all(|known| known.node_uuid != server.node_uuid) {
                 servers.push(server.clone());
@@ -63,7 +63,9 @@ fn read<T>(path: &Path, parse: impl FnOnce(&[u8]) -> Result<T, String>) -> Optio
         Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
         Err(error) => Err(error.to_string()),
     };
-    parsed.inspect_err(|why| tracing::warn!(path = %path.display(), why, "saved ring map ignored")).ok()
+    parsed
+        .inspect_err(|reason| tracing::warn!(path = %path.display(), why = reason, "saved ring map ignored"))
+        .ok()
 }
 
 /// Saves every new ring map, for as long as it is polled.
@@ -119,7 +121,7 @@ mod tests {
     fn uuid(number: u8) -> String {
         format!("{}0{number}", &CLUSTER[..34])
     }
-    fn ring(cluster: &str, numbers: &[u8]) -> RingMap {
+    fn ring_with(cluster: &str, numbers: &[u8]) -> RingMap {
         let node = |number: &u8| {
             serde_yaml::from_str::<dkc_cluster::ring::Node>(&format!(
                 "{{node_id: {number}, uuid: {}, number: {number}, address: '10.0.0.{number}:8020', zone: null,\
@@ -159,11 +161,11 @@ mod tests {
     #[test]
     fn saved_servers_come_first_and_damaged_files_are_ignored() {
         check(|_| {}, &[1, 2], false);
-        check(|data| save(data, &ring(CLUSTER, &[3, 2])).unwrap(), &[3, 2, 1], true);
-        check(|data| save(data, &ring(&uuid(9), &[3])).unwrap(), &[1, 2], false);
+        check(|data| save(data, &ring_with(CLUSTER, &[3, 2])).unwrap(), &[3, 2, 1], true);
+        check(|data| save(data, &ring_with(&uuid(9), &[3])).unwrap(), &[1, 2], false);
         check(
             |data| {
-                save(data, &ring(CLUSTER, &[3])).unwrap();
+                save(data, &ring_with(CLUSTER, &[3])).unwrap();
                 std::fs::write(data.join(RING_FILE), b"\x01torn").unwrap();
                 std::fs::write(data.join(SERVERS_FILE), b"cluster_id: [").unwrap();
             },

@@ -66,7 +66,7 @@ impl Drop for UnixConnectionGuard {
 /// The result of one read of the kernel's socket tables: which local user owns each TCP connection to the
 /// pairs, and how many connections each user has.
 struct Census {
-    begun: Instant,
+    started: Instant,
     users: HashMap<SocketAddr, u32>,
     counts: HashMap<u32, u32>,
 }
@@ -102,18 +102,18 @@ impl Sources {
         let accepted = Instant::now();
         let mut last = self.census.lock().await;
         if let Some(census) = &*last
-            && census.begun < accepted
+            && census.started < accepted
         {
-            tokio::time::sleep_until(census.begun + READ_PAUSE).await;
+            tokio::time::sleep_until(census.started + READ_PAUSE).await;
         }
-        if last.as_ref().is_none_or(|census| census.begun < accepted) {
+        if last.as_ref().is_none_or(|census| census.started < accepted) {
             let listeners = self.listeners.lock().clone();
-            let begun = Instant::now();
+            let started = Instant::now();
             let read = tokio::task::spawn_blocking(move || owners(&listeners)).await;
             let users = read.unwrap_or_default();
             let mut counts = HashMap::new();
             users.values().for_each(|user| *counts.entry(*user).or_default() += 1);
-            *last = Some(Census { begun, users, counts });
+            *last = Some(Census { started, users, counts });
         }
         let census = last.as_ref()?;
         let user = match source {
@@ -179,15 +179,15 @@ mod tests {
     #[test]
     fn the_kernels_socket_table_gives_the_user_of_a_connection() {
         let listener: SocketAddr = "127.0.0.1:11211".parse().unwrap();
-        let of = |line: &str| client_of(line, &[listener]);
+        let parse_line = |line: &str| client_of(line, &[listener]);
         let client = "   3: 0100007F:CF3A 0100007F:2BCB 01 00000000:00000000 00:00000000 00000000  1000        0 5 1 0";
-        assert_eq!(of(client), Some(("127.0.0.1:53050".parse().unwrap(), 1000)));
-        assert_eq!(of(&client.replace(" 01 ", " 06 ")), None, "it is closed");
+        assert_eq!(parse_line(client), Some(("127.0.0.1:53050".parse().unwrap(), 1000)));
+        assert_eq!(parse_line(&client.replace(" 01 ", " 06 ")), None, "it is closed");
         let server = "   4: 0100007F:2BCB 0100007F:CF3A 01 00000000:00000000 00:00000000 00000000   999        0 6 1 0";
-        assert_eq!(of(server), None, "the slave's own end");
+        assert_eq!(parse_line(server), None, "the slave's own end");
         let mapped = client.replace("0100007F", "0000000000000000FFFF00000100007F");
-        assert_eq!(of(&mapped), Some(("127.0.0.1:53050".parse().unwrap(), 1000)));
-        assert_eq!(of("nonsense"), None);
+        assert_eq!(parse_line(&mapped), Some(("127.0.0.1:53050".parse().unwrap(), 1000)));
+        assert_eq!(parse_line("nonsense"), None);
         let anywhere = client_of(client, &["0.0.0.0:11211".parse().unwrap()]);
         assert_eq!(anywhere, Some(("127.0.0.1:53050".parse().unwrap(), 1000)));
     }

@@ -125,11 +125,11 @@ impl Traffic {
         self.connections.load(Ordering::Relaxed)
     }
 
-    pub fn blocking(&self) -> ConnectionGuard<'_> {
+    pub fn count_blocked(&self) -> ConnectionGuard<'_> {
         ConnectionGuard::new(&self.blocked)
     }
 
-    pub fn blocked(&self) -> u32 {
+    pub fn blocked_count(&self) -> u32 {
         self.blocked.load(Ordering::Relaxed)
     }
 

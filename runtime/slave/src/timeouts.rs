@@ -31,7 +31,7 @@ const LOGIN_MAX: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WaitReason {
     /// The connection is not waiting for its client. No timeout applies.
-    Nothing = 0,
+    NotWaiting = 0,
     /// The first byte of the next request.
     Request = 1,
     /// The rest of an incomplete request.
@@ -62,23 +62,23 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
-    pub fn of(parameters: &Parameters) -> Limits {
+    pub fn from_parameters(parameters: &Parameters) -> Limits {
         Limits {
             idle: Duration::from_millis(parameters.client_idle_timeout_ms),
             stall: Duration::from_millis(parameters.client_stall_timeout_ms),
         }
     }
 
-    fn is_over(&self, waiting: u8, looks: u32, is_short: bool) -> bool {
+    fn is_over(&self, waiting: u8, ticks: u32, is_short: bool) -> bool {
         // Add one tick, because a wait may have begun just before a tick and must not time out early.
-        let looks_of = |limit: Duration| limit.as_secs().min(u64::from(u32::MAX - 1)) as u32 + 1;
-        let stall = looks_of(self.stall);
+        let ticks_of = |limit: Duration| limit.as_secs().min(u64::from(u32::MAX - 1)) as u32 + 1;
+        let stall = ticks_of(self.stall);
         let stall = if is_short { stall.min(SHORT_MAX_POLLS) } else { stall };
         match waiting {
-            waiting if waiting == WaitReason::Request as u8 => looks > looks_of(self.idle),
-            waiting if [WaitReason::Nothing as u8, WaitReason::Others as u8].contains(&waiting) => false,
-            waiting if waiting == WaitReason::Login as u8 => looks > stall.min(looks_of(LOGIN_MAX)),
-            _ => looks > stall,
+            waiting if waiting == WaitReason::Request as u8 => ticks > ticks_of(self.idle),
+            waiting if [WaitReason::NotWaiting as u8, WaitReason::Others as u8].contains(&waiting) => false,
+            waiting if waiting == WaitReason::Login as u8 => ticks > stall.min(ticks_of(LOGIN_MAX)),
+            _ => ticks > stall,
         }
     }
 }
@@ -102,8 +102,8 @@ impl WaitState {
     }
 
     fn get(&self) -> (u8, u32) {
-        let noted = self.waiting.load(Ordering::Relaxed);
-        ((noted >> 32) as u8, noted as u32)
+        let wait_state = self.waiting.load(Ordering::Relaxed);
+        ((wait_state >> 32) as u8, wait_state as u32)
     }
 
     fn is_idle(&self) -> bool {
@@ -117,7 +117,7 @@ pub(crate) struct Timeouts {
     limits: Mutex<Limits>,
     memory: Arc<Memory>,
     traffic: Arc<Traffic>,
-    looks: AtomicU32,
+    ticks: AtomicU32,
     connections: Mutex<Vec<(Arc<WaitState>, AbortHandle)>>,
 }
 
@@ -127,7 +127,7 @@ impl Timeouts {
             limits: Mutex::new(limits),
             memory,
             traffic,
-            looks: AtomicU32::new(0),
+            ticks: AtomicU32::new(0),
             connections: Mutex::default(),
         }
     }
@@ -145,24 +145,25 @@ impl Timeouts {
 
     /// Records the start of a wait. If the connection was already waiting for the same event, its timer keeps
     /// running.
-    pub fn note(&self, noted: &WaitState, waiting: WaitReason) {
-        if noted.get().0 != waiting as u8 {
-            let since = u64::from(self.looks.load(Ordering::Relaxed));
-            noted.waiting.store((waiting as u64) << 32 | since, Ordering::Relaxed);
+    pub fn note(&self, wait_state: &WaitState, waiting: WaitReason) {
+        if wait_state.get().0 != waiting as u8 {
+            let since = u64::from(self.ticks.load(Ordering::Relaxed));
+            wait_state.waiting.store((waiting as u64) << 32 | since, Ordering::Relaxed);
         }
     }
 
     /// Registers a connection, whose `task` is aborted when a timeout expires. The registration ends when the
-    /// connection drops `noted`.
-    pub fn watch(&self, noted: Arc<WaitState>, task: AbortHandle) {
-        self.connections.lock().push((noted, task));
+    /// connection drops `wait_state`.
+    pub fn watch(&self, wait_state: Arc<WaitState>, task: AbortHandle) {
+        self.connections.lock().push((wait_state, task));
     }
 
     /// Closes the connections of stopped pairs that are in one of the states `WaitReason::IDLE`. Connections
     /// that are executing a non-blocking request or sending replies stay open.
     pub fn end_waiting(&self) {
         let connections = self.connections.lock();
-        let ending = connections.iter().filter(|(noted, _)| noted.is_ending() && noted.is_idle());
+        let ending =
+            connections.iter().filter(|(wait_state, _)| wait_state.is_ending() && wait_state.is_idle());
         ending.for_each(|(_, task)| task.abort());
     }
 
@@ -171,18 +172,18 @@ impl Timeouts {
         interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             worker::idle(interval.tick()).await;
-            self.look();
+            self.tick();
         }
     }
 
-    fn look(&self) {
-        let now = self.looks.fetch_add(1, Ordering::Relaxed) + 1;
+    fn tick(&self) {
+        let now = self.ticks.fetch_add(1, Ordering::Relaxed) + 1;
         let is_short = self.memory.is_short();
         let limits = *self.limits.lock();
         let mut connections = self.connections.lock();
-        connections.retain(|(noted, task)| {
-            let is_open = Arc::strong_count(noted) > 1;
-            let (waiting, since) = noted.get();
+        connections.retain(|(wait_state, task)| {
+            let is_open = Arc::strong_count(wait_state) > 1;
+            let (waiting, since) = wait_state.get();
             if is_open && limits.is_over(waiting, now.saturating_sub(since), is_short) {
                 add(&self.traffic.counters.timed_out_connections, 1);
                 tracing::debug!(waiting, "client connection timed out");
@@ -208,7 +209,7 @@ mod tests {
 
     #[test]
     fn a_stalled_connection_is_closed_sooner_when_memory_is_short() {
-        check(WaitReason::Nothing, 1000, true, false);
+        check(WaitReason::NotWaiting, 1000, true, false);
         check(WaitReason::Others, 1000, true, false);
         check(WaitReason::Request, 100, true, false);
         check(WaitReason::Request, 102, false, true);
@@ -227,17 +228,17 @@ mod tests {
         let limits = Limits { idle: Duration::from_secs(100), stall: Duration::from_secs(10) };
         let timeouts = Timeouts::new(limits, Memory::new(1 << 20), Arc::default());
         let check = async |is_ending: bool, waiting: WaitReason, want: bool| {
-            let noted = Arc::new(WaitState::new(Arc::new(AtomicBool::new(is_ending))));
+            let wait_state = Arc::new(WaitState::new(Arc::new(AtomicBool::new(is_ending))));
             let task = tokio::spawn(std::future::pending::<()>());
-            timeouts.watch(noted.clone(), task.abort_handle());
-            timeouts.note(&noted, waiting);
+            timeouts.watch(wait_state.clone(), task.abort_handle());
+            timeouts.note(&wait_state, waiting);
             timeouts.end_waiting();
             tokio::task::yield_now().await;
             assert_eq!(task.is_finished(), want, "{waiting:?}, the pair ends: {is_ending}");
         };
         check(true, WaitReason::Request, true).await;
         check(true, WaitReason::Others, true).await;
-        check(true, WaitReason::Nothing, false).await;
+        check(true, WaitReason::NotWaiting, false).await;
         check(true, WaitReason::Taking, false).await;
         check(false, WaitReason::Request, false).await;
     }
@@ -246,24 +247,24 @@ mod tests {
     async fn a_timeout_restarts_only_when_the_wait_reason_changes() {
         let limits = Limits { idle: Duration::from_secs(100), stall: Duration::from_secs(10) };
         let timeouts = Timeouts::new(limits, Memory::new(1 << 20), Arc::default());
-        let noted = Arc::new(WaitState::default());
+        let wait_state = Arc::new(WaitState::default());
         let task = tokio::spawn(std::future::pending::<()>());
-        timeouts.watch(noted.clone(), task.abort_handle());
-        timeouts.note(&noted, WaitReason::Rest);
+        timeouts.watch(wait_state.clone(), task.abort_handle());
+        timeouts.note(&wait_state, WaitReason::Rest);
         for _ in 0..11 {
-            timeouts.look();
-            timeouts.note(&noted, WaitReason::Rest);
+            timeouts.tick();
+            timeouts.note(&wait_state, WaitReason::Rest);
         }
         assert!(!task.is_finished());
         let limits = Limits { stall: Duration::from_secs(11), ..limits };
         timeouts.set_limits(limits);
-        timeouts.look();
+        timeouts.tick();
         tokio::task::yield_now().await;
         assert!(!task.is_finished(), "another limit counts for waits that began before");
-        timeouts.look();
+        timeouts.tick();
         assert!(task.await.unwrap_err().is_cancelled());
-        drop(noted);
-        timeouts.look();
+        drop(wait_state);
+        timeouts.tick();
         assert!(timeouts.connections.lock().is_empty());
     }
 }

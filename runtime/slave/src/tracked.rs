@@ -42,50 +42,49 @@ struct Copies {
 }
 
 impl Copies {
-    fn changed(&mut self, fingerprint: u64) {
-        for (_, (key, keeper)) in
-            self.all.extract_if((fingerprint, 0)..=(fingerprint, usize::MAX), |_, _| true)
+    fn invalidate_key(&mut self, fingerprint: u64) {
+        for (_, (key, sink)) in self.all.extract_if((fingerprint, 0)..=(fingerprint, usize::MAX), |_, _| true)
         {
             self.bytes -= ENTRY_BYTES + key.len();
-            if let Some(keeper) = keeper.upgrade() {
-                keeper.invalidate(Some(key));
+            if let Some(sink) = sink.upgrade() {
+                sink.invalidate(Some(key));
             }
         }
     }
 }
 
 impl TrackedKeys {
-    pub fn note(&self, key: &Key, keeper: &Arc<dyn InvalidationSink>) {
-        let (copies, id) = (&mut *self.0.lock(), (key.fingerprint(), Arc::as_ptr(keeper).addr()));
+    pub fn note(&self, key: &Key, sink: &Arc<dyn InvalidationSink>) {
+        let (copies, id) = (&mut *self.0.lock(), (key.fingerprint(), Arc::as_ptr(sink).addr()));
         // Make room by invalidating the keys that follow the new one in fingerprint order. Fingerprints are
         // evenly distributed, so this amounts to random eviction.
         while copies.bytes > TRACKED_MAX_BYTES
             && let Some(((next, _), _)) = copies.all.range(id..).chain(&copies.all).next()
         {
-            copies.changed(*next);
+            copies.invalidate_key(*next);
         }
         copies.all.entry(id).or_insert_with(|| {
             copies.bytes += ENTRY_BYTES + key.bytes.len();
-            (Bytes::copy_from_slice(&key.bytes), Arc::downgrade(keeper))
+            (Bytes::copy_from_slice(&key.bytes), Arc::downgrade(sink))
         });
     }
 
-    pub fn changed(&self, fingerprints: &[u64]) {
+    pub fn invalidate_keys(&self, fingerprints: &[u64]) {
         let mut copies = self.0.lock();
-        fingerprints.iter().for_each(|fingerprint| copies.changed(*fingerprint));
+        fingerprints.iter().for_each(|fingerprint| copies.invalidate_key(*fingerprint));
     }
 
-    pub fn changed_all(&self) {
+    pub fn invalidate_all(&self) {
         let all = std::mem::take(&mut *self.0.lock()).all.into_iter();
-        let keepers: BTreeMap<_, _> = all.map(|((_, address), (_, keeper))| (address, keeper)).collect();
-        keepers.values().filter_map(Weak::upgrade).for_each(|keeper| keeper.invalidate(None));
+        let sinks: BTreeMap<_, _> = all.map(|((_, address), (_, sink))| (address, sink)).collect();
+        sinks.values().filter_map(Weak::upgrade).for_each(|sink| sink.invalidate(None));
     }
 
     /// Invalidates all keys every [`TRUSTED_MAX`]. Never returns.
-    pub async fn keep_young(&self) {
+    pub async fn invalidate_periodically(&self) {
         loop {
             worker::sleep(TRUSTED_MAX).await;
-            self.changed_all();
+            self.invalidate_all();
         }
     }
 }

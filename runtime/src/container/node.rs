@@ -85,7 +85,7 @@ pub fn write_config(directory: &Path, config: &NodeConfig) -> Result<(), Failure
 }
 
 /// Sends a request to the node in this directory. Returns `None` if it does not answer.
-pub fn ask(directory: &Path, request: &ControlRequest, timeout: Duration) -> Option<ControlReply> {
+pub fn send_request(directory: &Path, request: &ControlRequest, timeout: Duration) -> Option<ControlReply> {
     let line = serde_json::to_string(request).ok()?;
     let reply = dkc_node::control::ask(&directory.join(layout::CONTROL_SOCKET), &line, timeout).ok()?;
     serde_json::from_str(&reply).ok()
@@ -93,7 +93,8 @@ pub fn ask(directory: &Path, request: &ControlRequest, timeout: Duration) -> Opt
 
 /// Returns the status of a slave, and whether it has a ring map.
 pub fn slave_status(directory: &Path) -> Option<(SlaveStatus, bool)> {
-    let ControlReply::Status(status) = ask(directory, &ControlRequest::STATUS, STATUS_TIMEOUT)? else {
+    let ControlReply::Status(status) = send_request(directory, &ControlRequest::STATUS, STATUS_TIMEOUT)?
+    else {
         return None;
     };
     let RoleStatus::Slave(slave) = status.role else { return None };
@@ -102,13 +103,13 @@ pub fn slave_status(directory: &Path) -> Option<(SlaveStatus, bool)> {
 
 /// Implements `--check` for the slave in this directory.
 pub fn check(directory: &Path) -> Result<(), Failure> {
-    let why = match slave_status(directory) {
+    let reason = match slave_status(directory) {
         None => format!("nothing is serving in {}", directory.display()),
         Some(_) if directory.join(DRAINING).exists() => "it is stopping".into(),
         Some((slave, true)) if slave.servers.iter().any(|server| server.is_connected) => return Ok(()),
         Some(_) => "it reaches no server".into(),
     };
-    Err(Failure::new(format!("not ready: {why}")))
+    Err(Failure::new(format!("not ready: {reason}")))
 }
 
 /// Runs a command as the whole program. With `--check`, it only checks the slave in `slave_dir`.
@@ -138,7 +139,7 @@ impl RunningNode {
     }
 
     /// Waits for `work`. Fails if the node ends first.
-    pub async fn during<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Failure> {
+    pub async fn run_while_alive<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Failure> {
         tokio::select! {
             done = work => Ok(done),
             ended = &mut self.task => Err(match ended {

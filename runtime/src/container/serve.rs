@@ -120,14 +120,14 @@ async fn run_nodes(
     let mut signal = std::pin::pin!(signals.next());
     let mut server_node = RunningNode::start(&server.0, server.1);
     // The ports open only when the server can answer, so an open port means that the store is ready.
-    let found = move || node::ask(&server.0, &ControlRequest::Found, BOOTSTRAP_TIMEOUT);
-    let founded = async {
+    let found = move || node::send_request(&server.0, &ControlRequest::Found, BOOTSTRAP_TIMEOUT);
+    let bootstrapped = async {
         tokio::select! {
             reply = poll(found) => Some(reply),
             () = &mut signal => None,
         }
     };
-    match server_node.during(founded).await? {
+    match server_node.run_while_alive(bootstrapped).await? {
         Some(ControlReply::Error { message, .. }) => return Err(Failure::new(message)),
         Some(_) => {}
         None => return server_node.stop().await,
@@ -143,7 +143,7 @@ async fn run_nodes(
         eprintln!("ready: {}, data in {}", listeners.join(", "), root.display());
         signal.await;
     };
-    let served = match server_node.during(slave_node.during(serving)).await? {
+    let served = match server_node.run_while_alive(slave_node.run_while_alive(serving)).await? {
         Ok(()) => slave_node.stop().await,
         failed => failed,
     };

@@ -90,7 +90,7 @@ fn run(arguments: &SidecarArguments) -> Result<(), Failure> {
     let (role, drain_max) = (config.role.clone(), Duration::from_secs(arguments.drain_seconds.into()));
     run_on_threads(&role, async {
         let mut slave = RunningNode::start(&directory, config);
-        slave.during(wait_and_drain(&directory, &signals, drain_max)).await?;
+        slave.run_while_alive(wait_and_drain(&directory, &signals, drain_max)).await?;
         slave.stop().await
     })?
 }

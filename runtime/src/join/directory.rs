@@ -36,7 +36,7 @@ pub async fn join_directory(directory: &Path, token: &Path, wanted: &WantedPair)
     }
     check_free(directory)?;
     let token = read_token(token)?;
-    let staging = beside(directory);
+    let staging = staging_path(directory);
     make_directory(&staging)?;
     // The directory may have existed already, with another mode.
     fs::set_permissions(&staging, Permissions::from_mode(PRIVATE_DIR_MODE))
@@ -48,11 +48,11 @@ pub async fn join_directory(directory: &Path, token: &Path, wanted: &WantedPair)
     let slave = NewSlave::of(&token, &key, enrolled, wanted)?;
     write(&staging, &slave)?;
     remove(&key_path)?;
-    appear(&staging, directory)?;
+    rename_into_place(&staging, directory)?;
     Ok(true)
 }
 
-fn beside(directory: &Path) -> PathBuf {
+fn staging_path(directory: &Path) -> PathBuf {
     let mut name = directory.as_os_str().to_owned();
     name.push(JOINING_SUFFIX);
     name.into()
@@ -69,8 +69,8 @@ fn check_free(directory: &Path) -> Result<(), JoinError> {
 }
 
 fn make_directory(path: &Path) -> Result<(), JoinError> {
-    let made = DirBuilder::new().recursive(true).mode(PRIVATE_DIR_MODE).create(path);
-    made.map_err(JoinError::file("make", path))
+    let created = DirBuilder::new().recursive(true).mode(PRIVATE_DIR_MODE).create(path);
+    created.map_err(JoinError::file("make", path))
 }
 
 /// Writes all files of a node except the link to the executable. Fails if the certificate, key and
@@ -106,7 +106,7 @@ fn remove(path: &Path) -> Result<(), JoinError> {
 }
 
 /// Renames the directory and syncs its parent, which makes the join durable.
-fn appear(staging: &Path, directory: &Path) -> Result<(), JoinError> {
+fn rename_into_place(staging: &Path, directory: &Path) -> Result<(), JoinError> {
     fs::rename(staging, directory).map_err(JoinError::file("rename to", directory))?;
     durable_file::sync_directory_of(directory).map_err(JoinError::file("sync", directory))
 }

@@ -68,10 +68,10 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         let error =
             runtime.block_on(enrol_within(&token, &key, Duration::ZERO)).expect_err("nobody is there");
-        let said = error.to_string();
+        let message = error.to_string();
         assert!(
-            said.contains("127.0.0.1:1") && said.contains("127.0.0.2:1") && !said.contains("165"),
-            "{said}"
+            message.contains("127.0.0.1:1") && message.contains("127.0.0.2:1") && !message.contains("165"),
+            "{message}"
         );
         assert_eq!(error.exit_status(), 1, "a service manager tries again");
     }

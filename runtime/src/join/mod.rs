@@ -46,7 +46,7 @@ pub enum JoinError {
     Refused(EnrolError),
     #[error("enrolment failed on all servers: {}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
     NotNow(Vec<EnrolError>),
-    #[error("the token is for namespace {}, not {wanted}", words(allowed))]
+    #[error("the token is for namespace {}, not {wanted}", list_namespaces(allowed))]
     Namespace { wanted: Namespace, allowed: Vec<Namespace> },
     #[error("the cluster's parameters: {0}; is this program as new as the cluster's?")]
     Parameters(String),
@@ -78,7 +78,7 @@ impl JoinError {
     }
 }
 
-fn words(namespaces: &[Namespace]) -> String {
+fn list_namespaces(namespaces: &[Namespace]) -> String {
     dkc_cluster::certificate::abbreviated(namespaces.iter().map(Namespace::as_str)).join(" or ")
 }
 

@@ -41,7 +41,7 @@ pub const FORMAT_WITH_PAGED_STRINGS: u32 = Feature::PagedStrings.state_format();
 pub const FORMAT_WITH_STANDBY: u32 = Feature::Standby.state_format();
 /// The most characters of an unknown format version that an error message shows.
 const FORMAT_SHOWN_MAX: usize = 20;
-const FIRST_WORDS: &str = "dkcd state";
+const HEADER_PREFIX: &str = "dkcd state";
 
 /// The count of commits that marks a group whose rows were lost. Releases up to 0.2.0 cannot open a directory
 /// with this mark, so it has format 10 until the group is rebuilt.
@@ -98,7 +98,7 @@ impl Catalog {
     /// Returns the text of the file, which ends with a checksum.
     pub fn render(&self) -> String {
         let version = self.format_version();
-        let mut text = format!("{FIRST_WORDS} {version}\nincarnations {}\n", self.incarnations);
+        let mut text = format!("{HEADER_PREFIX} {version}\nincarnations {}\n", self.incarnations);
         for (group, entry) in &self.groups {
             // Writing into a string cannot fail.
             let _ = write!(text, "group {group} incarnation {} commits {}", entry.incarnation, entry.commits);
@@ -134,7 +134,8 @@ impl Catalog {
     /// Parses a catalog without checking its version. This also accepts format 1, which differs only in its
     /// keywords.
     pub(super) fn parse_any(text: &str, path: &Path) -> Result<Catalog, StorageError> {
-        let damaged = |why: &str| StorageError::Damaged { path: PathBuf::from(path), why: why.to_owned() };
+        let damaged =
+            |reason: &str| StorageError::Damaged { path: PathBuf::from(path), why: reason.to_owned() };
         let (body, checksum) =
             text.rsplit_once("checksum ").ok_or_else(|| damaged("the catalog has no end"))?;
         if format!("{:08x}", crc32fast::hash(body.as_bytes())) != checksum.trim_end() {
@@ -153,7 +154,7 @@ pub(super) fn unknown_version(found: &str, path: &Path) -> StorageError {
 /// Returns the format version from the catalog's first line.
 pub(super) fn version_of<'t>(text: &'t str, path: &Path) -> Result<&'t str, StorageError> {
     let first_line = text.lines().next().unwrap_or_default();
-    first_line.strip_prefix(FIRST_WORDS).map(str::trim).ok_or_else(|| StorageError::Damaged {
+    first_line.strip_prefix(HEADER_PREFIX).map(str::trim).ok_or_else(|| StorageError::Damaged {
         path: path.into(),
         why: "the catalog has an invalid header".into(),
     })
@@ -181,8 +182,8 @@ fn parse_lines(body: &str) -> Option<Catalog> {
 }
 
 /// Parses the optional end of a `group` line. The outer `None` means that the words are invalid.
-fn shared_rows(words: &[&str]) -> Option<Option<SharedRows>> {
-    match *words {
+fn shared_rows(fields: &[&str]) -> Option<Option<SharedRows>> {
+    match *fields {
         [] => Some(None),
         ["rows", incarnation, "slots", first, last] => {
             let slots = SlotId(first.parse().ok()?)..=SlotId(last.parse().ok()?);
@@ -273,16 +274,16 @@ mod tests {
             let message = Catalog::parse(text, Path::new("catalog")).unwrap_err().to_string();
             assert!(message.contains(want), "{message}");
         };
-        let good = catalog().render();
+        let valid = catalog().render();
         check("", "has an invalid header");
         check("garbage\n", "has an invalid header");
         for format in [STATE_FORMAT_NEWEST + 1, 1] {
             let want = format!("has state format {format}, this program knows {STATE_FORMAT_NEWEST}");
-            check(&good.replace("state 2", &format!("state {format}")), &want);
+            check(&valid.replace("state 2", &format!("state {format}")), &want);
         }
-        check(&good.replace("commits 9", "commits 8"), "checksum of the catalog does not match");
-        check(&good[..good.len() - 3], "checksum of the catalog does not match");
-        check(&good[..good.len() - 20], "has no end");
+        check(&valid.replace("commits 9", "commits 8"), "checksum of the catalog does not match");
+        check(&valid[..valid.len() - 3], "checksum of the catalog does not match");
+        check(&valid[..valid.len() - 20], "has no end");
         check("dkcd state 2\nincarnations 3\n", "has no end");
     }
 }

@@ -87,7 +87,7 @@ impl StorageError {
     }
 
     /// Describes lost data for an operator. The engine's own messages show its internal types.
-    pub(crate) fn loss_words(&self) -> String {
+    pub(crate) fn describe_loss(&self) -> String {
         use fjall::Error::{Io, Storage};
         match self {
             StorageError::Engine { source: Io(error) | Storage(lsm_tree::Error::Io(error)), .. } => {

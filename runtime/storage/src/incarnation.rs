@@ -45,7 +45,7 @@ impl Part {
 /// The reason why a state cannot be read.
 #[derive(Debug, Clone)]
 pub(crate) struct Loss {
-    pub why: String,
+    pub reason: String,
     /// False if the disk has only failed to read, which may pass.
     pub is_permanent: bool,
     /// Whether the remaining rows are read anyway, as if the lost ones had never been written.
@@ -53,12 +53,12 @@ pub(crate) struct Loss {
 }
 
 impl Loss {
-    pub fn permanent(why: &str) -> Loss {
-        Loss { why: why.into(), is_permanent: true, is_accepted: false }
+    pub fn permanent(reason: &str) -> Loss {
+        Loss { reason: reason.into(), is_permanent: true, is_accepted: false }
     }
 
-    pub fn of(error: &StorageError) -> Loss {
-        Loss { is_permanent: !error.is_device_failure(), ..Loss::permanent(&error.loss_words()) }
+    pub fn from_error(error: &StorageError) -> Loss {
+        Loss { is_permanent: !error.is_device_failure(), ..Loss::permanent(&error.describe_loss()) }
     }
 }
 
@@ -114,7 +114,11 @@ impl Incarnations {
     pub(crate) fn mark_unreadable(&self, number: u64, loss: Loss) {
         let mut inner = self.inner.lock();
         if inner.kept.contains_key(&number) && !inner.unreadable.contains_key(&number) {
-            tracing::error!(incarnation = number, why = loss.why, "a replica cannot be read; see dkc status");
+            tracing::error!(
+                incarnation = number,
+                why = loss.reason,
+                "a replica cannot be read; see dkc status"
+            );
             inner.unreadable.insert(number, loss);
             self.has_unreadable.store(true, Ordering::Release);
         }

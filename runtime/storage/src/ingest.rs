@@ -41,18 +41,18 @@ pub struct Generation {
 enum GenerationPart {
     /// The rows of one key range. `tablets` has indexes into `Generation::tablets`, and has several if the
     /// tablets share the range after a split.
-    Rows { stretch: KindRange, tablets: Vec<usize> },
+    Rows { range: KindRange, tablets: Vec<usize> },
     /// The applied position and membership of a tablet, which sort after its other rows.
     Position { tablet: usize },
     /// The private rows and the position of a tablet that a split creates.
-    Birth(Arc<PendingTablet>),
+    NewTablet(Arc<PendingTablet>),
 }
 
 /// The ingestion of a frozen generation, which [`IngestionJob::step`] advances.
 pub struct IngestionJob {
     /// The ingestion lock, held until the last step has ended. Otherwise an abandoned ingestion could
     /// register late and put older rows over newer ones.
-    _turn: IngestionGuard,
+    _guard: IngestionGuard,
     storage: Storage,
     generation: Arc<Generation>,
     stage: Stage,
@@ -79,29 +79,29 @@ impl Storage {
     /// If the disk has too little room, it fails before it writes anything (see
     /// [`StorageError::is_disk_full`]).
     pub async fn ingest(&self) -> Result<(), StorageError> {
-        let turn = self.shared.turn.clone().lock_owned().await;
+        let guard = self.shared.ingestion_lock.clone().lock_owned().await;
         let is_new = self.generation.lock().is_none();
         let storage = self.clone();
         let beginning = dkc_platform::task::spawn_blocking(move || {
             storage.check_room()?;
             storage.forget_ended()?;
-            storage.begin_ingesting(turn)
+            storage.begin_ingesting(guard)
         });
         // An error means that the runtime is shutting down, so the step did not run. Returning `Ok` is safe,
         // because the durable position stays as it was.
-        let Ok(begun) = beginning.await else { return Ok(()) };
-        let Some(mut ingesting) = begun? else { return Ok(()) };
+        let Ok(started) = beginning.await else { return Ok(()) };
+        let Some(mut ingesting) = started? else { return Ok(()) };
         if is_new && mutant::is_active(Mutant::PurgeBeyondPersisted) {
             return Ok(());
         }
         let since = tokio::time::Instant::now();
         loop {
             let step = dkc_platform::task::spawn_blocking(move || {
-                ingesting.step().map(|goes_on| (goes_on, ingesting))
+                ingesting.step().map(|continues| (continues, ingesting))
             });
             let Ok(stepped) = step.await else { return Ok(()) };
-            let (goes_on, next) = stepped?;
-            if !goes_on {
+            let (continues, next) = stepped?;
+            if !continues {
                 tracing::debug!(
                     tablets = next.generation.tablets.len(),
                     took_ms = since.elapsed().as_millis(),
@@ -135,7 +135,7 @@ impl Storage {
 
     /// Starts an ingestion. Freezes the growing generation, unless an earlier generation is still frozen.
     /// Returns `None` if there is nothing to ingest.
-    pub fn begin_ingesting(&self, turn: IngestionGuard) -> Result<Option<IngestionJob>, StorageError> {
+    pub fn begin_ingesting(&self, guard: IngestionGuard) -> Result<Option<IngestionJob>, StorageError> {
         let generation = {
             let mut current = self.generation.lock();
             if current.is_none() {
@@ -147,15 +147,15 @@ impl Storage {
         if mutant::is_active(Mutant::AppliedOutsideBatch) {
             let mut ingestion = self.shared.engine.begin()?;
             let mut frozen: Vec<_> = generation.tablets.iter().map(|(_, frozen)| frozen).collect();
-            frozen.sort_by_key(|frozen| frozen.home.number());
+            frozen.sort_by_key(|frozen| frozen.location.number());
             frozen
                 .into_iter()
-                .try_for_each(|frozen| ingestion.write(frozen.home.position_rows(&frozen.position)))?;
+                .try_for_each(|frozen| ingestion.write(frozen.location.position_rows(&frozen.position)))?;
             ingestion.finish()?;
         }
         let ingestion = self.shared.engine.begin()?;
         let stage = Stage::Rows { ingestion, part: 0, after: None };
-        Ok(Some(IngestionJob { _turn: turn, storage: self.clone(), generation, stage }))
+        Ok(Some(IngestionJob { _guard: guard, storage: self.clone(), generation, stage }))
     }
 
     fn freeze(&self) -> Option<Generation> {
@@ -173,7 +173,7 @@ impl Storage {
         }
         let parts = parts_of(&tablets);
         if tablets.is_empty() {
-            self.shared.budget.nothing_grows()
+            self.shared.budget.reset_counts()
         } else {
             self.shared.budget.frozen(bytes)
         }
@@ -188,7 +188,7 @@ impl IngestionJob {
         self.stage = match std::mem::replace(&mut self.stage, Stage::Done) {
             Stage::Rows { ingestion, part, after } => self.write_some(ingestion, part, after)?,
             Stage::Name(ingestion) => {
-                self.name_births()?;
+                self.catalog_new_tablets()?;
                 Stage::Register(ingestion)
             }
             Stage::Register(ingestion) => {
@@ -216,11 +216,11 @@ impl IngestionJob {
     ) -> Result<Stage, StorageError> {
         let (rows, last) = match self.generation.parts.get(number) {
             None => return Ok(Stage::Name(ingestion)),
-            Some(GenerationPart::Rows { stretch, tablets }) => {
-                some_rows(&self.generation, stretch, tablets, after.as_deref())
+            Some(GenerationPart::Rows { range, tablets }) => {
+                some_rows(&self.generation, range, tablets, after.as_deref())
             }
             Some(GenerationPart::Position { tablet }) => (self.position_of(*tablet), None),
-            Some(GenerationPart::Birth(birth)) => (rows_of_birth(birth), None),
+            Some(GenerationPart::NewTablet(new_tablet)) => (rows_of_new_tablet(new_tablet), None),
         };
         ingestion.write(rows)?;
         Ok(match last {
@@ -235,28 +235,28 @@ impl IngestionJob {
             return Vec::new();
         }
         if mutant::is_active(Mutant::PositionNewerThanRows) {
-            frozen.home.position_rows(&store.position())
+            frozen.location.position_rows(&store.position())
         } else {
-            frozen.home.position_rows(&frozen.position)
+            frozen.location.position_rows(&frozen.position)
         }
     }
 
     /// Adds the tablets that splits create to the catalog. This must happen before the ingestion is durable.
     /// From then on the parent does not replay the split, so a restart finds the new tablets only through the
     /// catalog.
-    fn name_births(&self) -> Result<(), StorageError> {
+    fn catalog_new_tablets(&self) -> Result<(), StorageError> {
         if mutant::is_active(Mutant::BirthNotNamed) {
             return Ok(());
         }
         self.storage.shared.change_catalog(|catalog| {
-            for birth in self.births() {
-                catalog.groups.entry(birth.group).or_insert_with(|| birth.catalog_entry(0));
+            for new_tablet in self.new_tablets() {
+                catalog.groups.entry(new_tablet.group).or_insert_with(|| new_tablet.catalog_entry(0));
             }
         })
     }
 
-    fn births(&self) -> impl Iterator<Item = &Arc<PendingTablet>> {
-        self.generation.tablets.iter().flat_map(|(_, frozen)| &frozen.births)
+    fn new_tablets(&self) -> impl Iterator<Item = &Arc<PendingTablet>> {
+        self.generation.tablets.iter().flat_map(|(_, frozen)| &frozen.new_tablets)
     }
 
     /// Records the durable commits and the results of splits in the catalog. A failure, such as a full disk,
@@ -266,16 +266,18 @@ impl IngestionJob {
             for (_, frozen) in &self.generation.tablets {
                 // Skips groups that were replaced or dropped meanwhile.
                 if let Some(entry) = catalog.groups.get_mut(&frozen.group)
-                    && entry.incarnation == frozen.home.number()
+                    && entry.incarnation == frozen.location.number()
                 {
                     entry.commits = entry.commits.max(frozen.position.commits);
                     if let Some(slots) = frozen.narrowed_to.clone() {
-                        entry.rows = Some(SharedRows { incarnation: frozen.home.slots_number(), slots });
+                        entry.rows = Some(SharedRows { incarnation: frozen.location.slots_number(), slots });
                     }
                 }
             }
-            for birth in self.births().filter(|_| !mutant::is_active(Mutant::BirthNotNamed)) {
-                catalog.groups.insert(birth.group, birth.catalog_entry(birth.position.commits));
+            for new_tablet in self.new_tablets().filter(|_| !mutant::is_active(Mutant::BirthNotNamed)) {
+                catalog
+                    .groups
+                    .insert(new_tablet.group, new_tablet.catalog_entry(new_tablet.position.commits));
             }
         })
     }
@@ -285,19 +287,19 @@ impl IngestionJob {
             store.thaw(frozen);
             store.durable(frozen);
             if let Some(slots) = frozen.narrowed_to.clone() {
-                store.narrow(frozen.home.number(), slots);
+                store.narrow(frozen.location.number(), slots);
             }
         }
-        for birth in self.births() {
-            let store = birth.store()?;
-            self.storage.stores.lock().insert(birth.group, store);
-            self.storage.shared.being_born.lock().remove(&birth.group);
-            self.storage.shared.born.send_modify(|count| *count += 1);
+        for new_tablet in self.new_tablets() {
+            let store = new_tablet.store()?;
+            self.storage.stores.lock().insert(new_tablet.group, store);
+            self.storage.shared.pending_tablets.lock().remove(&new_tablet.group);
+            self.storage.shared.durable_splits.send_modify(|count| *count += 1);
         }
         *self.storage.generation.lock() = None;
-        self.storage.shared.budget.thawed();
+        self.storage.shared.budget.release_frozen();
         self.storage.shared.dead_entries.note_flush();
-        self.storage.shared.reclaiming.lock().ingested();
+        self.storage.shared.reclaiming.lock().record_ingestion();
         self.storage.shared.ingested.notify_one();
         Ok(())
     }
@@ -308,30 +310,31 @@ impl IngestionJob {
 fn parts_of(tablets: &[(TabletStore, Arc<FrozenMemtable>)]) -> Vec<GenerationPart> {
     let mut ordered: BTreeMap<(u64, u8, u8), GenerationPart> = BTreeMap::new();
     for (tablet, (_, frozen)) in tablets.iter().enumerate() {
-        for stretch in frozen.home.stretches() {
-            let place = (stretch.incarnation, stretch.from, 0);
-            let part = ordered.entry(place).or_insert(GenerationPart::Rows { stretch, tablets: Vec::new() });
+        for range in frozen.location.key_ranges() {
+            let place = (range.incarnation, range.from, 0);
+            let part = ordered.entry(place).or_insert(GenerationPart::Rows { range, tablets: Vec::new() });
             if let GenerationPart::Rows { tablets, .. } = part {
                 tablets.push(tablet);
             }
         }
-        ordered.insert((frozen.home.number(), SYSTEM_KIND, 0), GenerationPart::Position { tablet });
-        for birth in &frozen.births {
-            ordered.insert((birth.home.number(), 0, 1), GenerationPart::Birth(birth.clone()));
+        ordered.insert((frozen.location.number(), SYSTEM_KIND, 0), GenerationPart::Position { tablet });
+        for new_tablet in &frozen.new_tablets {
+            ordered
+                .insert((new_tablet.location.number(), 0, 1), GenerationPart::NewTablet(new_tablet.clone()));
         }
     }
     ordered.into_values().collect()
 }
 
-/// Returns the next rows of `stretch` after `after`, as many as fill one step. If the step is full, also
+/// Returns the next rows of `range` after `after`, as many as fill one step. If the step is full, also
 /// returns the last row, after which the next step continues.
 fn some_rows(
     generation: &Generation,
-    stretch: &KindRange,
+    range: &KindRange,
     tablets: &[usize],
     after: Option<&[u8]>,
 ) -> (Vec<IngestedRow>, Option<Vec<u8>>) {
-    let begin = [stretch.from];
+    let begin = [range.from];
     let layers = tablets.iter().map(|tablet| match after {
         Some(after) => generation.tablets[*tablet].1.rows_after(Bound::Excluded(after)),
         None => generation.tablets[*tablet].1.rows_after(Bound::Included(&begin)),
@@ -340,7 +343,7 @@ fn some_rows(
     let (mut rows, mut bytes, mut last) = (Vec::new(), 0, None);
     while bytes < STEP_BYTES {
         let smallest = layers.iter_mut().filter_map(|layer| layer.peek().map(|(row, _)| *row)).min();
-        let Some(smallest) = smallest.filter(|row| stretch.holds(row)) else { return (rows, None) };
+        let Some(smallest) = smallest.filter(|row| range.holds(row)) else { return (rows, None) };
         // Two tablets have the same row only if the parent's generation still has a row that it gave to the
         // child. The parent's version is never the newer one.
         let found: Vec<_> =
@@ -348,15 +351,15 @@ fn some_rows(
         let Some((row, value)) = found.last() else { return (rows, None) };
         let row = *row;
         bytes += row.len() + value.as_ref().map_or(0, Bytes::len);
-        rows.push((stretch.key(row), (*value).clone()));
+        rows.push((range.key(row), (*value).clone()));
         last = Some(row);
     }
     (rows, last.map(|row| row.to_vec()))
 }
 
-fn rows_of_birth(birth: &PendingTablet) -> Vec<IngestedRow> {
+fn rows_of_new_tablet(new_tablet: &PendingTablet) -> Vec<IngestedRow> {
     let mut rows: Vec<IngestedRow> =
-        birth.rows.iter().map(|(row, value)| (birth.home.key(row), value.clone())).collect();
-    rows.extend(birth.home.position_rows(&birth.position));
+        new_tablet.rows.iter().map(|(row, value)| (new_tablet.location.key(row), value.clone())).collect();
+    rows.extend(new_tablet.location.position_rows(&new_tablet.position));
     rows
 }

@@ -20,7 +20,7 @@ use crate::tablet::TabletStore;
 /// [`Install::finish`].
 pub struct Install {
     store: TabletStore,
-    home: RowLocation,
+    location: RowLocation,
     ingestion: Option<Box<dyn Ingestion>>,
     last_row: Option<Bytes>,
     is_state: bool,
@@ -29,14 +29,14 @@ pub struct Install {
 impl Install {
     /// Starts to install a Raft snapshot from another replica.
     pub fn begin(store: TabletStore) -> Result<Install, StorageError> {
-        let old = store.home()?;
-        let home = if mutant::is_active(Mutant::InstallUnderOldIncarnation) {
+        let old = store.location()?;
+        let location = if mutant::is_active(Mutant::InstallUnderOldIncarnation) {
             old
         } else {
-            RowLocation::whole(store.shared().new_incarnation()?)
+            RowLocation::unshared(store.shared().new_incarnation()?)
         };
         let ingestion = Some(store.shared().engine.begin()?);
-        Ok(Install { store, home, ingestion, last_row: None, is_state: false })
+        Ok(Install { store, location, ingestion, last_row: None, is_state: false })
     }
 
     /// Adds rows, which must ascend across all chunks. Blocks while the disk catches up.
@@ -48,8 +48,8 @@ impl Install {
             }
             self.last_row = Some(row.clone());
         }
-        let rows = rows.into_iter().map(|(row, value)| (self.home.key(&row), Some(value))).collect();
-        let ingestion = self.ingestion.as_mut().ok_or_else(ended)?;
+        let rows = rows.into_iter().map(|(row, value)| (self.location.key(&row), Some(value))).collect();
+        let ingestion = self.ingestion.as_mut().ok_or_else(ended_error)?;
         ingestion.write(rows)
     }
 
@@ -61,15 +61,15 @@ impl Install {
     }
 
     pub(super) fn switch(&mut self, position: Position) -> Result<(), StorageError> {
-        self.store.switch_to(self.home.clone(), position)?;
+        self.store.switch_to(self.location.clone(), position)?;
         self.is_state = true;
         Ok(())
     }
 
     /// Makes the rows durable, without making them the group's state yet.
     pub(super) fn register(&mut self, position: &Position) -> Result<(), StorageError> {
-        let mut ingestion = self.ingestion.take().ok_or_else(ended)?;
-        ingestion.write(self.home.position_rows(position))?;
+        let mut ingestion = self.ingestion.take().ok_or_else(ended_error)?;
+        ingestion.write(self.location.position_rows(position))?;
         ingestion.finish()
     }
 }
@@ -84,10 +84,10 @@ impl Drop for Install {
         if let Some(Err(error)) = self.ingestion.take().map(|ingestion| ingestion.finish()) {
             tracing::warn!(%error, "an abandoned snapshot leaves files until the next start");
         }
-        self.home.forget();
+        self.location.forget();
     }
 }
 
-fn ended() -> StorageError {
+fn ended_error() -> StorageError {
     StorageError::InstallFailed("it has ended".into())
 }

@@ -149,11 +149,11 @@ struct Shared {
     row_cache: Arc<NodeCache>,
     dead_entries: DeadEntries,
     /// The tablets that splits have created and that are not durable yet.
-    being_born: Mutex<BTreeSet<GroupId>>,
+    pending_tablets: Mutex<BTreeSet<GroupId>>,
     /// The number of tablets from splits that have become durable.
-    born: tokio::sync::watch::Sender<u64>,
+    durable_splits: tokio::sync::watch::Sender<u64>,
     /// The ingestion lock, which keeps older rows from being ingested over newer ones.
-    turn: Arc<tokio::sync::Mutex<()>>,
+    ingestion_lock: Arc<tokio::sync::Mutex<()>>,
     /// Signals that there may be space to reclaim.
     ingested: tokio::sync::Notify,
     reclaiming: Mutex<space::reclaim::ReclaimRun>,
@@ -183,7 +183,7 @@ impl Storage {
         let incarnations = Arc::new(Incarnations::default());
         // Register the live incarnations before the engine opens, because it may start to compact at once.
         let kept: Vec<(GroupId, RowLocation)> =
-            catalog.groups.iter().map(|(group, entry)| (*group, home_of(entry, &incarnations))).collect();
+            catalog.groups.iter().map(|(group, entry)| (*group, location_of(entry, &incarnations))).collect();
         incarnations.end_gaps(catalog.incarnations);
         let generation_bytes = (options.memtable_bytes / GENERATION_PART).max(1);
         let shared = Arc::new(Shared {
@@ -194,9 +194,9 @@ impl Storage {
             budget: Budget::new(generation_bytes, generation_bytes * REPLAY_PER_GENERATION),
             row_cache: NodeCache::new(options.group_row_cache_bytes),
             dead_entries: DeadEntries::default(),
-            being_born: Mutex::default(),
-            born: tokio::sync::watch::channel(0).0,
-            turn: Arc::default(),
+            pending_tablets: Mutex::default(),
+            durable_splits: tokio::sync::watch::channel(0).0,
+            ingestion_lock: Arc::default(),
             ingested: tokio::sync::Notify::new(),
             reclaiming: Mutex::default(),
             files_bytes: AtomicU64::default(),
@@ -224,7 +224,7 @@ impl Storage {
         }
         let incarnation = self.shared.new_incarnation()?;
         self.shared.name_in_catalog(group, incarnation.number(), 0)?;
-        let store = TabletStore::open(Arc::clone(&self.shared), group, RowLocation::whole(incarnation))?;
+        let store = TabletStore::open(Arc::clone(&self.shared), group, RowLocation::unshared(incarnation))?;
         stores.insert(group, store.clone());
         Ok(store)
     }
@@ -267,12 +267,12 @@ impl Storage {
 
     /// Returns whether a split has created this tablet here, but the tablet is not durable yet.
     pub fn is_being_born(&self, tablet: TabletId) -> bool {
-        self.shared.being_born.lock().contains(&tablet.group())
+        self.shared.pending_tablets.lock().contains(&tablet.group())
     }
 
     /// Returns a counter that increases whenever a tablet from a split becomes durable and can be opened.
     pub fn births(&self) -> tokio::sync::watch::Receiver<u64> {
-        self.shared.born.subscribe()
+        self.shared.durable_splits.subscribe()
     }
 
     /// Waits until the growing generation is full or an early ingestion is requested. The caller must then
@@ -323,9 +323,9 @@ fn open_stores(
 ) -> Result<BTreeMap<GroupId, TabletStore>, StorageError> {
     let catalog = shared.catalog.lock().clone();
     let mut stores = BTreeMap::new();
-    for (group, home) in kept {
-        let is_shared = home.shared_rows().is_some();
-        let store = TabletStore::open(Arc::clone(shared), group, home)?;
+    for (group, location) in kept {
+        let is_shared = location.shared_rows().is_some();
+        let store = TabletStore::open(Arc::clone(shared), group, location)?;
         if is_shared && store.applied().is_none() {
             // A split added this tablet to the catalog, but the process crashed before its rows were durable.
             // Replaying the parent's log repeats the split.
@@ -338,20 +338,20 @@ fn open_stores(
         let (found, counted) = (store.commits(), catalog.groups.get(&group).map_or(0, |entry| entry.commits));
         if counted == ROWS_LOST {
             store
-                .home()?
+                .location()?
                 .mark_unreadable(incarnation::Loss::permanent("its files are damaged or incomplete"));
         } else if found < counted {
-            let why = format!("group {group} has {found} commits, but {counted} were on disk before");
-            return Err(shared.damaged(why));
+            let reason = format!("group {group} has {found} commits, but {counted} were on disk before");
+            return Err(shared.damaged_error(reason));
         }
         stores.insert(group, store);
     }
     Ok(stores)
 }
 
-fn home_of(entry: &CatalogEntry, incarnations: &Arc<Incarnations>) -> RowLocation {
+fn location_of(entry: &CatalogEntry, incarnations: &Arc<Incarnations>) -> RowLocation {
     match &entry.rows {
-        None => RowLocation::whole(incarnations.keep(entry.incarnation)),
+        None => RowLocation::unshared(incarnations.keep(entry.incarnation)),
         Some(rows) => RowLocation::shared(
             incarnations.keep_part(entry.incarnation, Part::Own),
             incarnations.keep_part(rows.incarnation, Part::Slots(rows.slots.clone())),
@@ -389,7 +389,7 @@ impl Shared {
         Ok(())
     }
 
-    fn damaged(&self, why: String) -> StorageError {
+    fn damaged_error(&self, why: String) -> StorageError {
         StorageError::Damaged { path: self.directory.clone(), why }
     }
 }

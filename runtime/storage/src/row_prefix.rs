@@ -17,7 +17,7 @@ use crate::{StorageError, incarnation};
 
 /// The row kinds `FIRST_OF_SLOTS..BEHIND_SLOTS` belong to slots. All other kinds are private to a group.
 const FIRST_OF_SLOTS: u8 = KIND_EXPIRY;
-const BEHIND_SLOTS: u8 = KIND_GARBAGE + 1;
+const AFTER_SLOTS: u8 = KIND_GARBAGE + 1;
 
 /// The incarnations that hold a group's rows. Compaction keeps those rows until `forget` has been called and
 /// every clone of this value is dropped.
@@ -45,7 +45,7 @@ pub struct KindRange {
 }
 
 impl RowLocation {
-    pub fn whole(own: Arc<Incarnation>) -> RowLocation {
+    pub fn unshared(own: Arc<Incarnation>) -> RowLocation {
         RowLocation { slots: own.clone(), own }
     }
 
@@ -73,7 +73,7 @@ impl RowLocation {
 
     pub fn key(&self, row: &[u8]) -> Vec<u8> {
         match row.first() {
-            Some(&(FIRST_OF_SLOTS..BEHIND_SLOTS)) => self.slots.key(row),
+            Some(&(FIRST_OF_SLOTS..AFTER_SLOTS)) => self.slots.key(row),
             _ => self.own.key(row),
         }
     }
@@ -82,7 +82,7 @@ impl RowLocation {
     /// not be told from a lost one.
     pub fn check_readable(&self) -> Result<(), StorageError> {
         let loss = self.own.loss().filter(|loss| !loss.is_accepted);
-        loss.map_or(Ok(()), |loss| Err(StorageError::Unreadable(loss.why)))
+        loss.map_or(Ok(()), |loss| Err(StorageError::Unreadable(loss.reason)))
     }
 
     pub(crate) fn loss(&self) -> Option<Loss> {
@@ -107,8 +107,8 @@ impl RowLocation {
             return error;
         }
         tracing::error!(%error, "stored data is lost");
-        self.mark_unreadable(Loss::of(&error));
-        StorageError::Unreadable(error.loss_words())
+        self.mark_unreadable(Loss::from_error(&error));
+        StorageError::Unreadable(error.describe_loss())
     }
 
     /// Handles an error of a lookup in the engine. After an accepted loss, a lost row is absent.
@@ -132,12 +132,12 @@ impl RowLocation {
 
     /// Returns the group's three key ranges in row order: the first private rows, the rows of slots, and the
     /// remaining private rows. A private row belongs to no slot.
-    pub fn stretches(&self) -> [KindRange; 3] {
+    pub fn key_ranges(&self) -> [KindRange; 3] {
         let (own, slots) = (self.own.number(), self.slots.number());
         [
             KindRange { incarnation: own, from: 0, to: FIRST_OF_SLOTS },
-            KindRange { incarnation: slots, from: FIRST_OF_SLOTS, to: BEHIND_SLOTS },
-            KindRange { incarnation: own, from: BEHIND_SLOTS, to: SYSTEM_KIND },
+            KindRange { incarnation: slots, from: FIRST_OF_SLOTS, to: AFTER_SLOTS },
+            KindRange { incarnation: own, from: AFTER_SLOTS, to: SYSTEM_KIND },
         ]
     }
 
@@ -148,8 +148,8 @@ impl RowLocation {
         has_read: &mut dyn FnMut(usize) -> bool,
     ) -> Result<(), StorageError> {
         let mut verifier = OwnRowsVerifier { slots: self.slots.part(), has_read };
-        for stretch in self.stretches() {
-            let (from, to) = (stretch.key(&[stretch.from]), stretch.key(&[stretch.to]));
+        for range in self.key_ranges() {
+            let (from, to) = (range.key(&[range.from]), range.key(&[range.to]));
             engine.verify(&from, &to, &mut verifier).map_err(|error| self.read_failed(error))?;
         }
         Ok(())
@@ -164,17 +164,17 @@ impl RowLocation {
         visit: VisitEntry<'_>,
     ) -> Result<(), StorageError> {
         self.check_readable()?;
-        let whole = [KindRange { incarnation: self.own.number(), from: 0, to: SYSTEM_KIND }];
-        let stretches = if self.own.number() == self.slots.number() { &whole[..] } else { &self.stretches() };
-        let mut goes_on = true;
-        for stretch in stretches {
-            let (first, end) = ([stretch.from], [stretch.to]);
+        let single = [KindRange { incarnation: self.own.number(), from: 0, to: SYSTEM_KIND }];
+        let ranges = if self.own.number() == self.slots.number() { &single[..] } else { &self.key_ranges() };
+        let mut continues = true;
+        for range in ranges {
+            let (first, end) = ([range.from], [range.to]);
             let (from, to) = (from.max(&first), to.min(&end));
-            if goes_on && from < to {
-                let (from, to) = (stretch.key(from), stretch.key(to));
+            if continues && from < to {
+                let (from, to) = (range.key(from), range.key(to));
                 let visit: VisitEntry<'_> = &mut |key, value| {
-                    goes_on = visit(&key[PREFIX_BYTES..], value);
-                    goes_on
+                    continues = visit(&key[PREFIX_BYTES..], value);
+                    continues
                 };
                 let scanned = if self.has_accepted_loss() {
                     scan_remains(engine, from, &to, visit)

@@ -27,7 +27,7 @@ pub struct TabletSnapshot {
 
 struct Inner {
     /// Keeps the rows from being removed, even if the group is dropped or replaced.
-    home: RowLocation,
+    location: RowLocation,
     layers: Vec<Arc<Layer>>,
     view: Box<dyn View>,
     position: Position,
@@ -44,12 +44,12 @@ pub struct Chunk {
 
 impl TabletSnapshot {
     pub(super) fn new(
-        home: RowLocation,
+        location: RowLocation,
         layers: Vec<Arc<Layer>>,
         view: Box<dyn View>,
         position: Position,
     ) -> TabletSnapshot {
-        TabletSnapshot { inner: Arc::new(Inner { home, layers, view, position }) }
+        TabletSnapshot { inner: Arc::new(Inner { location, layers, view, position }) }
     }
 
     pub fn applied(&self) -> Option<Bytes> {
@@ -64,7 +64,7 @@ impl TabletSnapshot {
     /// they are damaged. `has_read` receives the size of each row, and returns whether to continue.
     #[doc(hidden)]
     pub fn verify(&self, has_read: &mut dyn FnMut(usize) -> bool) -> Result<(), StorageError> {
-        self.inner.home.verify(&*self.inner.view, has_read)
+        self.inner.location.verify(&*self.inner.view, has_read)
     }
 
     /// Returns the rows after `after`, or from the start if it is `None`. The chunk ends with the row that
@@ -112,11 +112,11 @@ impl Rows for TabletSnapshot {
     type Error = StorageError;
 
     fn get(&self, row: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        let home = &self.inner.home;
-        home.check_readable()?;
+        let location = &self.inner.location;
+        location.check_readable()?;
         match self.inner.layers.iter().find_map(|layer| layer.get(row)) {
             Some(value) => Ok(value.clone()),
-            None => self.inner.view.get(&home.key(row)).or_else(|error| home.lookup_failed(error)),
+            None => self.inner.view.get(&location.key(row)).or_else(|error| location.lookup_failed(error)),
         }
     }
 
@@ -131,7 +131,7 @@ impl Rows for TabletSnapshot {
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
         let rows = MergedRows::new(&self.inner.layers, Bound::Included(from));
-        scan_merged(&*self.inner.view, &self.inner.home, rows, (from, to), visit).map(drop)
+        scan_merged(&*self.inner.view, &self.inner.location, rows, (from, to), visit).map(drop)
     }
 }
 
@@ -150,32 +150,32 @@ pub(super) struct ScanSteps {
 /// advance together, one entry at a time, so neither runs ahead of the row at which the visitor stops.
 pub(super) fn scan_merged(
     engine: &dyn View,
-    home: &RowLocation,
+    location: &RowLocation,
     newer: MergedRows<'_>,
     (from, to): (&[u8], &[u8]),
     visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
 ) -> Result<ScanSteps, StorageError> {
     let mut newer = newer.take_while(|(row, _)| row[..] < *to).peekable();
-    let (mut steps, mut hidden, mut goes_on) = (ScanSteps::default(), 0, true);
+    let (mut steps, mut hidden, mut continues) = (ScanSteps::default(), 0, true);
     let mut step = |row: &[u8], value: Option<&[u8]>| {
         *(if value.is_some() { &mut steps.live } else { &mut steps.dead_in_memory }) += 1;
         value.is_none_or(|value| visit(row, value))
     };
-    home.scan(engine, from, to, &mut |row, value| {
+    location.scan(engine, from, to, &mut |row, value| {
         let mut is_hidden = false;
-        while goes_on && let Some((newer, value)) = newer.next_if(|(newer, _)| newer[..] <= *row) {
+        while continues && let Some((newer, value)) = newer.next_if(|(newer, _)| newer[..] <= *row) {
             is_hidden = newer[..] == *row;
-            goes_on = step(newer, value.as_deref());
+            continues = step(newer, value.as_deref());
         }
         match value {
             None => steps.dead_in_engine += 1,
             Some(_) if is_hidden => hidden += 1,
-            Some(_) => goes_on = goes_on && step(row, value),
+            Some(_) => continues = continues && step(row, value),
         }
-        goes_on
+        continues
     })?;
-    while goes_on && let Some((row, value)) = newer.next() {
-        goes_on = step(row, value.as_deref());
+    while continues && let Some((row, value)) = newer.next() {
+        continues = step(row, value.as_deref());
     }
     steps.dead_in_memory += hidden;
     Ok(steps)

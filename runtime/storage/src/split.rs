@@ -35,7 +35,7 @@ pub struct NewTablet {
 /// A new tablet that has its incarnation, but is not durable yet.
 pub struct PendingTablet {
     pub group: GroupId,
-    pub home: RowLocation,
+    pub location: RowLocation,
     pub rows: Changes,
     pub position: Position,
     shared: Arc<Shared>,
@@ -54,7 +54,7 @@ impl PendingTablet {
             let catalog = shared.catalog.lock();
             let is_known = catalog.groups.contains_key(&group) || catalog.vote_floors.contains_key(&group);
             if (is_known && !mutant::is_active(Mutant::ChildBornTwice))
-                || !shared.being_born.lock().insert(group)
+                || !shared.pending_tablets.lock().insert(group)
             {
                 return Ok(None);
             }
@@ -65,24 +65,24 @@ impl PendingTablet {
             shared.incarnations.let_go_of(&data);
         }
         let position = Position { commits: 1, applied: Some(applied), membership: Some(membership) };
-        let home = RowLocation::shared(own, data);
-        Ok(Some(Arc::new(PendingTablet { group, home, rows, position, shared: shared.clone() })))
+        let location = RowLocation::shared(own, data);
+        Ok(Some(Arc::new(PendingTablet { group, location, rows, position, shared: shared.clone() })))
     }
 
     /// Returns the tablet's catalog entry. The entry is first written before the rows, with `commits` 0, so
     /// that the tablet exists as soon as the ingestion is durable.
     pub(super) fn catalog_entry(&self, commits: u64) -> CatalogEntry {
-        CatalogEntry { incarnation: self.home.number(), commits, rows: self.home.shared_rows() }
+        CatalogEntry { incarnation: self.location.number(), commits, rows: self.location.shared_rows() }
     }
 
     /// Opens the new tablet. Its rows must be durable.
     pub(super) fn store(&self) -> Result<TabletStore, StorageError> {
-        TabletStore::open(self.shared.clone(), self.group, self.home.clone())
+        TabletStore::open(self.shared.clone(), self.group, self.location.clone())
     }
 
     /// Abandons the new tablet, because the parent was replaced by a Raft snapshot or dropped.
-    pub(super) fn give_up(&self) {
-        self.home.forget();
-        self.shared.being_born.lock().remove(&self.group);
+    pub(super) fn abandon(&self) {
+        self.location.forget();
+        self.shared.pending_tablets.lock().remove(&self.group);
     }
 }

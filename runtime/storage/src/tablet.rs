@@ -48,7 +48,7 @@ struct Inner {
 
 struct State {
     /// The location of the group's rows, or `None` once the group is dropped.
-    home: Option<RowLocation>,
+    location: Option<RowLocation>,
     memtable: Memtables,
     position: Position,
     durable: Position,
@@ -61,13 +61,13 @@ impl TabletStore {
     pub(super) fn open(
         shared: Arc<Shared>,
         group: GroupId,
-        home: RowLocation,
+        location: RowLocation,
     ) -> Result<TabletStore, StorageError> {
-        let read = |row| shared.engine.get(&home.key(row));
+        let read = |row| shared.engine.get(&location.key(row));
         let (commits, applied) = match read(APPLIED_ROW)? {
             Some(value) => {
                 decode_applied(&value).map(|(commits, applied)| (commits, Some(applied))).ok_or_else(
-                    || shared.damaged(format!("the applied position of group {group} is not readable")),
+                    || shared.damaged_error(format!("the applied position of group {group} is not readable")),
                 )?
             }
             None => (0, None),
@@ -76,7 +76,7 @@ impl TabletStore {
         let durable = position.clone();
         let memtable = Memtables::default();
         let split = PendingSplits::default();
-        let state = LongRwLock::new(State { home: Some(home), memtable, position, durable, split });
+        let state = LongRwLock::new(State { location: Some(location), memtable, position, durable, split });
         let cache = Mutex::new(RowCache::new(shared.row_cache.clone()));
         Ok(TabletStore {
             inner: Arc::new(Inner { group, shared, state, cache, rows_visited: AtomicU64::new(0) }),
@@ -134,10 +134,10 @@ impl TabletStore {
         new: Option<NewTablet>,
     ) -> Result<(), StorageError> {
         let mut state = self.write();
-        let home = self.live(&state)?.clone();
+        let location = self.live(&state)?.clone();
         if let Some(new) = new {
-            let born = PendingTablet::begin(&self.inner.shared, &home, new)?;
-            state.split.births.extend(born);
+            let new_tablet = PendingTablet::begin(&self.inner.shared, &location, new)?;
+            state.split.new_tablets.extend(new_tablet);
         }
         state.split.narrowed_to = Some(slots);
         self.take(&mut state, changes, applied, None, None);
@@ -165,8 +165,8 @@ impl TabletStore {
     /// know the feature refuses to open the directory.
     pub fn note_feature(&self, feature: Feature) -> Result<(), StorageError> {
         let shared = &self.inner.shared;
-        let is_noted = shared.catalog.lock().feature >= feature;
-        if is_noted {
+        let is_recorded = shared.catalog.lock().feature >= feature;
+        if is_recorded {
             Ok(())
         } else {
             shared.change_catalog(|catalog| catalog.feature = catalog.feature.max(feature))
@@ -186,8 +186,8 @@ impl TabletStore {
         }
         let (number, incarnation) = {
             let state = self.read();
-            let home = self.live(&state)?;
-            (home.number(), home.slots_number())
+            let location = self.live(&state)?;
+            (location.number(), location.slots_number())
         };
         self.narrow(number, slots.clone());
         self.inner.shared.change_catalog(|catalog| {
@@ -212,16 +212,16 @@ impl TabletStore {
     /// incarnation `number`.
     pub(super) fn narrow(&self, number: u64, slots: RangeInclusive<SlotId>) {
         let mut state = self.write();
-        let Some(old) = state.home.take() else { return };
+        let Some(old) = state.location.take() else { return };
         if old.number() != number {
-            state.home = Some(old);
+            state.location = Some(old);
             return;
         }
         let incarnations = &self.inner.shared.incarnations;
         let own = incarnations.keep_part(old.number(), Part::Own);
         let data = incarnations.keep_part(old.slots_number(), Part::Slots(slots));
         old.forget();
-        state.home = Some(RowLocation::shared(own, data));
+        state.location = Some(RowLocation::shared(own, data));
     }
 
     /// Waits until the memory budget allows more commits, which it does not while two generations are full.
@@ -233,20 +233,24 @@ impl TabletStore {
     /// Returns [`StorageError::Unreadable`] if the group has lost rows. This is cheap in a healthy store.
     #[doc(hidden)]
     pub fn unreadable(&self) -> Option<StorageError> {
-        self.inner.shared.incarnations.has_unreadable().then(|| self.home().ok()?.check_readable().err())?
+        self.inner
+            .shared
+            .incarnations
+            .has_unreadable()
+            .then(|| self.location().ok()?.check_readable().err())?
     }
 
     /// Records in the catalog that the group has lost rows, so that a restart does not make it count as a
     /// copy again. Does nothing if it has lost none, or if the disk has only failed to read them.
     #[doc(hidden)]
     pub fn record_loss(&self) -> Result<(), StorageError> {
-        let home = self.home()?;
-        if !home.loss().is_some_and(|loss| loss.is_permanent) {
+        let location = self.location()?;
+        if !location.loss().is_some_and(|loss| loss.is_permanent) {
             return Ok(());
         }
         self.inner.shared.change_catalog(|catalog| {
             let entry = catalog.groups.get_mut(&self.inner.group);
-            if let Some(entry) = entry.filter(|entry| entry.incarnation == home.number()) {
+            if let Some(entry) = entry.filter(|entry| entry.incarnation == location.number()) {
                 entry.commits = crate::catalog::ROWS_LOST;
             }
         })
@@ -256,7 +260,7 @@ impl TabletStore {
     /// may then be missing or out of date, so only a recovery may call this.
     #[doc(hidden)]
     pub fn accept_loss(&self) -> Result<(), StorageError> {
-        self.home().map(|home| home.accept_loss())
+        self.location().map(|location| location.accept_loss())
     }
 
     /// Returns the group's rows of these kinds from the disk, up to the first read error. An unreadable
@@ -264,8 +268,8 @@ impl TabletStore {
     #[doc(hidden)]
     pub fn remains(&self, kinds: RangeInclusive<u8>) -> BTreeMap<Vec<u8>, Bytes> {
         let mut rows = BTreeMap::new();
-        let Ok(home) = self.home() else { return rows };
-        let (from, to) = (home.key(&[*kinds.start()]), home.key(&[*kinds.end(), u8::MAX]));
+        let Ok(location) = self.location() else { return rows };
+        let (from, to) = (location.key(&[*kinds.start()]), location.key(&[*kinds.end(), u8::MAX]));
         // An error only ends the scan early.
         let _ = self.inner.shared.engine.scan(&from, &to, &mut |key, value| {
             rows.insert(key[PREFIX_BYTES..].to_vec(), Bytes::copy_from_slice(value));
@@ -292,9 +296,9 @@ impl TabletStore {
     /// rows while a snapshot exists, so do not hold one for hours.
     pub fn snapshot(&self) -> Result<TabletSnapshot, StorageError> {
         let mut state = self.write();
-        let home = self.live(&state)?.clone();
+        let location = self.live(&state)?.clone();
         let layers = state.memtable.snapshot();
-        Ok(TabletSnapshot::new(home, layers, self.inner.shared.engine.view(), state.position.clone()))
+        Ok(TabletSnapshot::new(location, layers, self.inner.shared.engine.view(), state.position.clone()))
     }
 
     pub(super) fn shared(&self) -> &Arc<Shared> {
@@ -309,7 +313,7 @@ impl TabletStore {
         self.read().position.clone()
     }
 
-    pub(super) fn home(&self) -> Result<RowLocation, StorageError> {
+    pub(super) fn location(&self) -> Result<RowLocation, StorageError> {
         self.live(&self.read()).cloned()
     }
 
@@ -317,10 +321,10 @@ impl TabletStore {
     /// the group is dropped or has no commits that are not durable.
     pub(super) fn freeze(&self) -> Option<(Arc<FrozenMemtable>, u64)> {
         let mut state = self.write();
-        let home = state.home.clone().filter(|_| state.position != state.durable)?;
+        let location = state.location.clone().filter(|_| state.position != state.durable)?;
         let (bytes, position) = (state.memtable.growing_bytes(), state.position.clone());
         let split = std::mem::take(&mut state.split);
-        Some((state.memtable.freeze(self.inner.group, home, position, split), bytes))
+        Some((state.memtable.freeze(self.inner.group, location, position, split), bytes))
     }
 
     /// Drops a frozen generation after it was ingested. Rows that were written repeatedly move into the
@@ -340,19 +344,19 @@ impl TabletStore {
     /// if the group was dropped, or replaced by a Raft snapshot, meanwhile.
     pub(super) fn durable(&self, frozen: &FrozenMemtable) {
         let mut state = self.write();
-        if state.home.as_ref().is_some_and(|home| home.number() == frozen.home.number()) {
+        if state.location.as_ref().is_some_and(|location| location.number() == frozen.location.number()) {
             state.durable = frozen.position.clone();
         }
     }
 
     /// Makes the rows of an installed Raft snapshot the group's state. The switch survives a crash once the
     /// catalog is written.
-    pub(super) fn switch_to(&self, home: RowLocation, position: Position) -> Result<(), StorageError> {
+    pub(super) fn switch_to(&self, location: RowLocation, position: Position) -> Result<(), StorageError> {
         let mut state = self.write();
         self.live(&state)?;
-        self.inner.shared.name_in_catalog(self.inner.group, home.number(), position.commits)?;
-        self.let_go(&mut state);
-        state.home = Some(home);
+        self.inner.shared.name_in_catalog(self.inner.group, location.number(), position.commits)?;
+        self.release_memory(&mut state);
+        state.location = Some(location);
         (state.position, state.durable) = (position.clone(), position);
         Ok(())
     }
@@ -360,15 +364,15 @@ impl TabletStore {
     /// Discards the state, after which every handle returns [`StorageError::Dropped`]. The group must already
     /// be removed from the catalog.
     pub(super) fn end(&self) {
-        self.let_go(&mut self.write());
+        self.release_memory(&mut self.write());
     }
 
-    fn let_go(&self, state: &mut State) {
+    fn release_memory(&self, state: &mut State) {
         self.inner.shared.budget.shrink(state.memtable.growing_bytes());
         state.memtable = Memtables::default();
         self.inner.cache.lock().clear();
-        std::mem::take(&mut state.split).births.into_iter().for_each(|birth| birth.give_up());
-        state.home.take().into_iter().for_each(|old| old.forget());
+        std::mem::take(&mut state.split).new_tablets.into_iter().for_each(|new_tablet| new_tablet.abandon());
+        state.location.take().into_iter().for_each(|old| old.forget());
     }
 
     /// Reads a row. If neither the memtable nor the cache has it, calls `before_engine` and then reads from
@@ -381,15 +385,15 @@ impl TabletStore {
         self.inner.rows_visited.fetch_add(1, Ordering::Relaxed);
         let (key, changes) = {
             let state = self.read();
-            let home = self.live(&state)?;
-            home.check_readable()?;
+            let location = self.live(&state)?;
+            location.check_readable()?;
             if let Some(value) = state.memtable.get(row) {
                 return Ok(value);
             }
             let cache = self.inner.cache.lock();
             match cache.get(row) {
                 Some(value) => return Ok(value),
-                None => (home.key(row), cache.changes()),
+                None => (location.key(row), cache.changes()),
             }
         };
         before_engine()?;
@@ -397,14 +401,14 @@ impl TabletStore {
         // the row either, since it only writes rows that were in the memtable.
         let value = match self.inner.shared.engine.get(&key) {
             Ok(value) => value,
-            Err(error) => return self.home()?.lookup_failed(error),
+            Err(error) => return self.location()?.lookup_failed(error),
         };
-        self.inner.cache.lock().looked_up(changes, row, &value);
+        self.inner.cache.lock().record_lookup(changes, row, &value);
         Ok(value)
     }
 
     fn live<'s>(&self, state: &'s State) -> Result<&'s RowLocation, StorageError> {
-        state.home.as_ref().ok_or_else(|| {
+        state.location.as_ref().ok_or_else(|| {
             StorageError::Dropped(match self.inner.group.tablet() {
                 Some(tablet) => format!("tablet {tablet}"),
                 None => "the meta group's state".into(),
@@ -441,9 +445,9 @@ impl Rows for TabletStore {
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
         let state = self.read();
-        let home = self.live(&state)?;
+        let location = self.live(&state)?;
         let engine: &dyn View = &*self.inner.shared.engine;
-        let steps = scan_merged(engine, home, state.memtable.rows_from(from), (from, to), visit)?;
+        let steps = scan_merged(engine, location, state.memtable.rows_from(from), (from, to), visit)?;
         // The seek to the start of the range counts as one visited row.
         let visited = 1 + steps.live + steps.dead_in_memory + steps.dead_in_engine;
         self.inner.rows_visited.fetch_add(visited, Ordering::Relaxed);

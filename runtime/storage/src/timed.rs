@@ -29,22 +29,22 @@ pub enum LongWorkPolicy {
 pub struct TimedRows<'s> {
     store: &'s TabletStore,
     when_long: Cell<LongWorkPolicy>,
-    began: Instant,
+    started: Instant,
     rows: Cell<u32>,
 }
 
 impl<'s> TimedRows<'s> {
     pub fn new(store: &'s TabletStore, when_long: LongWorkPolicy) -> Self {
-        TimedRows { store, when_long: Cell::new(when_long), began: Instant::now(), rows: Cell::new(0) }
+        TimedRows { store, when_long: Cell::new(when_long), started: Instant::now(), rows: Cell::new(0) }
     }
 
     fn before_row(&self) -> Result<(), StorageError> {
         self.rows.set(self.rows.get().wrapping_add(1));
-        self.check(self.rows.get().is_multiple_of(ROWS_UNTIMED) && self.began.elapsed() > SHORT)
+        self.check(self.rows.get().is_multiple_of(ROWS_UNTIMED) && self.started.elapsed() > SHORT)
     }
 
     fn before_engine(&self) -> Result<(), StorageError> {
-        self.check(self.store.shared().engine.may_block() || self.began.elapsed() > SHORT)
+        self.check(self.store.shared().engine.may_block() || self.started.elapsed() > SHORT)
     }
 
     fn check(&self, is_long: bool) -> Result<(), StorageError> {

@@ -156,7 +156,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         if !self.tablet.events(&key.namespace).is_on() {
             return self.carry_out(write);
         }
-        let before = self.glance(key)?;
+        let before = self.key_snapshot(key)?;
         let reply = self.carry_out(write)?;
         self.notify_write(write, key, before)?;
         Ok(reply)
@@ -262,13 +262,13 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         Ok(Reply::Deleted)
     }
 
-    fn increment(&mut self, key: &Key, by: u64, is_decrement: bool) -> Result<Reply, R::Error> {
+    fn increment(&mut self, key: &Key, delta: u64, is_decrement: bool) -> Result<Reply, R::Error> {
         let key_row = self.view().find_with_value(key)?;
         let Some(record) = key_row.live() else { return Ok(Reply::NotFound) };
         if key_row.head().is_some() {
             return Ok(Reply::WrongType);
         }
-        let Some((value, bytes)) = number::increment(&record.value, by, is_decrement) else {
+        let Some((value, bytes)) = number::increment(&record.value, delta, is_decrement) else {
             return Ok(Reply::NotANumber);
         };
         if bytes.len() > self.tablet.value_max_bytes {
@@ -393,8 +393,8 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
             let namespace = namespaces.entry(namespace.clone()).or_default();
             namespace.flush_at_ms = state.clock_ms.saturating_add(after_ms);
             namespace.is_changed = true;
-        } else if let Some(state_of_it) = namespaces.get_mut(namespace) {
-            kill_all(state_of_it, state.version);
+        } else if let Some(namespace_state) = namespaces.get_mut(namespace) {
+            kill_all(namespace_state, state.version);
             recount.iter_mut().for_each(|recount| recount.forget(namespace));
             begin_sweep(sweep_from, &mut self.changes);
         }
@@ -556,8 +556,11 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
             None => namespaces.entry(key_row.key.namespace.clone()).or_default(),
         };
         namespace.is_changed = true;
-        let mut counted =
-            self.tablet.recount.as_mut().and_then(|recount| recount.of(&key_row.row, &key_row.key.namespace));
+        let mut counted = self
+            .tablet
+            .recount
+            .as_mut()
+            .and_then(|recount| recount.count_for(&key_row.row, &key_row.key.namespace));
         let key_bytes = key_row.key.bytes.len() as u64;
         if let Some(present) = key_row.present.as_ref().filter(|present| present.is_counted) {
             let bytes = key_bytes + present.value_bytes();

@@ -250,8 +250,8 @@ mod tests {
         let bytes = two_items().encode();
         assert_eq!(hex(&bytes), want.replace(' ', ""));
         assert_eq!(Batch::decode(&bytes), Ok(two_items()));
-        for cut in 0..bytes.len() {
-            assert!(Batch::decode(&bytes.slice(..cut)).is_err(), "cut at {cut} was accepted");
+        for length in 0..bytes.len() {
+            assert!(Batch::decode(&bytes.slice(..length)).is_err(), "cut at {length} was accepted");
         }
     }
 

@@ -112,7 +112,7 @@ impl Meter {
         } else if self.answer_bytes.get() > self.answer_max_bytes {
             Err(EarlyExit::Fault(Fault::AnswerTooLarge))
         } else {
-            Err(EarlyExit::Refused(too_much_work()))
+            Err(EarlyExit::Refused(work_limit_error()))
         }
     }
 
@@ -125,14 +125,14 @@ impl Meter {
             }
             Ok(value) => Ok(value),
             Err(EarlyExit::Fault(fault)) => Ok(Value::Fault(fault)),
-            Err(EarlyExit::Refused(words)) => Ok(Value::error(words)),
+            Err(EarlyExit::Refused(message)) => Ok(Value::error(message)),
             Err(EarlyExit::Rows(error)) => Err(error),
         }
     }
 }
 
 /// The error for a command that exceeds `WORK_MAX_BYTES`.
-pub fn too_much_work() -> String {
+pub fn work_limit_error() -> String {
     format!(
         "ERR the command would load or change more than {} MiB and has changed nothing; \
          work on a smaller part of the data",

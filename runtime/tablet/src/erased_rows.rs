@@ -15,7 +15,7 @@ pub type AnyRows<'a> = dyn Rows<Error = RowError> + 'a;
 pub enum RowError {
     /// A row has an unknown format.
     Format(BadBytes),
-    /// The store has failed. [`erased`] returns the store's own error.
+    /// The store has failed. [`with_any_rows`] returns the store's own error.
     Store,
 }
 
@@ -27,7 +27,7 @@ impl From<BadBytes> for RowError {
 
 /// Calls `work` with `rows` as [`AnyRows`]. If `work` fails, the [`RowError`] is converted to the store's own
 /// error type.
-pub fn erased<R: Rows, T>(
+pub fn with_any_rows<R: Rows, T>(
     rows: &R,
     work: impl FnOnce(&AnyRows<'_>) -> Result<T, RowError>,
 ) -> Result<T, R::Error> {
@@ -104,11 +104,17 @@ mod tests {
 
     #[test]
     fn the_caller_gets_the_error_of_its_store() {
-        assert_eq!(erased(&FailingStore, |rows| rows.get(b"a")), Err(Failure::Get));
-        assert_eq!(erased(&FailingStore, |rows| rows.scan(b"a", &mut |_, _| true)), Err(Failure::Scan));
-        let in_range = erased(&FailingStore, |rows| rows.scan_range(b"a", b"b", &mut |_, _| true));
+        assert_eq!(with_any_rows(&FailingStore, |rows| rows.get(b"a")), Err(Failure::Get));
+        assert_eq!(
+            with_any_rows(&FailingStore, |rows| rows.scan(b"a", &mut |_, _| true)),
+            Err(Failure::Scan)
+        );
+        let in_range = with_any_rows(&FailingStore, |rows| rows.scan_range(b"a", b"b", &mut |_, _| true));
         assert_eq!(in_range, Err(Failure::Scan));
         let damaged = BadBytes { what: "head", at: 0, rule: "unknown" };
-        assert_eq!(erased(&FailingStore, |_| Err::<(), _>(damaged.into())), Err(Failure::Format("head")));
+        assert_eq!(
+            with_any_rows(&FailingStore, |_| Err::<(), _>(damaged.into())),
+            Err(Failure::Format("head"))
+        );
     }
 }

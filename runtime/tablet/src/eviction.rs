@@ -32,7 +32,7 @@ const TAKEN_MIN_PERCENT: u64 = 15;
 const ROWS_MAX: usize = 1024;
 const READ_MAX_BYTES: usize = 4 << 20;
 /// After this many consecutive rows of other namespaces, a seek is faster than reading on.
-const FOREIGN_MAX: usize = 16;
+const SKIPPED_ROWS_MAX: usize = 16;
 /// The suffix of the empty keys with which a pair marks a key as written or deleted while it migrates from
 /// another memcached or Redis (its upstream). These marks are never evicted, because the pair would then
 /// fetch an outdated value from the upstream.
@@ -142,7 +142,7 @@ impl Tablet {
         let prefix = if namespace.tag().is_some() { &first[..] } else { &[KIND_DATA] };
         let (mut visited, mut read_bytes, mut is_enough) = (0, 0, false);
         while !is_enough {
-            let (from, mut foreign) = (std::mem::take(&mut hand.from).max(prefix.to_vec()), 0);
+            let (from, mut skipped) = (std::mem::take(&mut hand.from).max(prefix.to_vec()), 0);
             try_scan_range(&self.own(rows), &from, &prefix_end(prefix), |row, value| {
                 is_enough =
                     visited == ROWS_MAX || read_bytes >= READ_MAX_BYTES || victims.bytes >= excess_bytes;
@@ -153,13 +153,13 @@ impl Tablet {
                 (visited, read_bytes) = (visited + 1, read_bytes + value.len());
                 let (name, key) = split_data_row(row)?;
                 if name != namespace.as_str() {
-                    foreign += 1;
-                    if foreign == FOREIGN_MAX {
+                    skipped += 1;
+                    if skipped == SKIPPED_ROWS_MAX {
                         hand.from = next_of_namespace(row, &first);
                     }
-                    return Ok(foreign < FOREIGN_MAX);
+                    return Ok(skipped < SKIPPED_ROWS_MAX);
                 }
-                foreign = 0;
+                skipped = 0;
                 let (version, expires_at_ms, value_bytes) = peek_record(value)?;
                 let fingerprint = fingerprint(name, key);
                 let rank = match quota.policy {
@@ -167,9 +167,9 @@ impl Tablet {
                     Policy::Ttl => expires_at_ms,
                     Policy::Refuse => None,
                 };
-                let may_go =
+                let is_evictable =
                     self.is_live(state, version, expires_at_ms) && !(value_bytes == 0 && key.ends_with(MARK));
-                match rank.filter(|_| may_go) {
+                match rank.filter(|_| is_evictable) {
                     Some(rank) if Some(rank) <= rank_max => {
                         victims.bytes += ROW_OVERHEAD_BYTES + (key.len() + value_bytes) as u64;
                         let act = Act::Key(KeyAct::Evict { version, expires_at_ms });

@@ -248,7 +248,7 @@ pub fn slot_of_row(row: &[u8]) -> SlotId {
 }
 
 /// Encodes a score as eight bytes that sort in numeric order. -0 and 0 get the same bytes.
-pub fn ordered(score: f64) -> [u8; 8] {
+pub fn encode_score(score: f64) -> [u8; 8] {
     let bits = (score + 0.0).to_bits();
     let flipped = if bits >> 63 == 1 { !bits } else { bits | 1 << 63 };
     flipped.to_be_bytes()

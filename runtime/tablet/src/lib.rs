@@ -96,7 +96,7 @@ use dkc_kv::codec::{BadBytes, unpack};
 use dkc_kv::events::KeyEvents;
 use dkc_kv::standby::{Mode, StandbyState};
 use dkc_kv::{Feature, Key, Read, Reply, Write};
-use erased_rows::{AnyRows, RowError, erased};
+use erased_rows::{AnyRows, RowError, with_any_rows};
 pub use operations::feed::{Capture, Captured, CapturedChanges, CapturedWriter, has_feed_changes};
 pub use own_rows::{OwnRows, is_own, slot_in};
 use recount::Recount;
@@ -376,7 +376,7 @@ impl Tablet {
     pub fn apply<R: Rows>(&mut self, rows: &R, batch: &Batch) -> Result<(Vec<Outcome>, Changes), R::Error> {
         let before = self.state;
         self.published.clear();
-        let (outcomes, changes) = erased(rows, |rows| self.carry_out(rows, batch))?;
+        let (outcomes, changes) = with_any_rows(rows, |rows| self.carry_out(rows, batch))?;
         self.removal.update(&changes);
         debug_assert_eq!(outcomes.len(), batch.items.len(), "an outcome for each item");
         let is_monotone = before.clock_ms <= self.state.clock_ms
@@ -400,7 +400,7 @@ impl Tablet {
             context.use_feature(layout.feature());
         }
         if batch.items.is_empty() {
-            recount::go_on(&mut context)?;
+            recount::advance(&mut context)?;
             removal::remove_expired(&mut context)?;
             removal::sweep(&mut context)?;
             removal::remove_garbage(&mut context)?;
@@ -435,7 +435,7 @@ impl Tablet {
             Some(key) => self.slots.contains(&slot_of(&key.namespace, &key.bytes)),
             None => epoch >= self.since_epoch,
         };
-        is_here.then(|| erased(rows, |rows| self.answer(rows, read))).transpose()
+        is_here.then(|| with_any_rows(rows, |rows| self.answer(rows, read))).transpose()
     }
 
     fn answer(&self, rows: &AnyRows<'_>, read: &Read) -> Result<Reply, RowError> {
@@ -458,7 +458,7 @@ impl Tablet {
         if self.expiry_not_before_ms.is_none_or(|at| at > now_ms) || self.mode() != Mode::Primary {
             return Ok(false);
         }
-        let is_key_overdue = |key: &Key| erased(rows, |rows| self.is_key_overdue(rows, key, now_ms));
+        let is_key_overdue = |key: &Key| with_any_rows(rows, |rows| self.is_key_overdue(rows, key, now_ms));
         match (read, reply) {
             (Read::Get { .. }, Reply::Record(record)) => {
                 Ok(record.expires_at_ms.is_some_and(|at| at <= now_ms))

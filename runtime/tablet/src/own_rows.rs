@@ -81,13 +81,13 @@ impl<E: From<BadBytes>> OwnRows<'_, E> {
         let slot_prefix = |kind: u8, slot: &SlotId| [&[kind][..], &slot.0.to_be_bytes()].concat();
         let by_slot = (KIND_DATA..=KIND_GARBAGE)
             .map(|kind| (slot_prefix(kind, slots.start()), prefix_end(&slot_prefix(kind, slots.end()))));
-        let mut goes_on = true;
+        let mut continues = true;
         for (first, end) in std::iter::once((Vec::new(), vec![KIND_DATA])).chain(by_slot) {
             let (from, to) = (from.max(&first), to.min(&end));
-            if goes_on && from < to {
+            if continues && from < to {
                 self.rows.scan_range(from, to, &mut |row, value| {
-                    goes_on = !is_own(row, slots) || visit(row, value);
-                    goes_on
+                    continues = !is_own(row, slots) || visit(row, value);
+                    continues
                 })?;
             }
         }

@@ -42,12 +42,12 @@ impl Default for Text {
 
 impl Text {
     /// Returns the key's string, or `None` if the key is absent or holds a collection.
-    pub fn of(key_row: &KeyRow) -> Option<Text> {
+    pub fn from_row(key_row: &KeyRow) -> Option<Text> {
         let present = key_row.present()?;
         match &present.head {
             None => Some(Text::Row(present.record.value.clone())),
             Some(head) if head.is_string() => {
-                Some(Text::Paged { pages: Pages::of(key_row, head), length: head.bytes as usize })
+                Some(Text::Paged { pages: Pages::new(key_row, head), length: head.bytes as usize })
             }
             Some(_) => None,
         }
@@ -67,7 +67,7 @@ pub struct Pages {
 }
 
 impl Pages {
-    fn of(key_row: &KeyRow, head: &Head) -> Pages {
+    fn new(key_row: &KeyRow, head: &Head) -> Pages {
         let mut prefix = element_prefix(slot_of_row(&key_row.row), head.incarnation);
         prefix.push(marks::PAGE);
         Pages { prefix }
@@ -101,7 +101,7 @@ impl<R: Rows> View<'_, R> {
     pub fn find_with_value(&self, key: &Key) -> Result<KeyRow, R::Error> {
         let mut key_row = self.find_row(key)?;
         let Some(head) = key_row.any_head().filter(|head| head.is_string()) else { return Ok(key_row) };
-        let value = self.load_pages(&Pages::of(&key_row, head), 0..head.bytes as usize)?;
+        let value = self.load_pages(&Pages::new(&key_row, head), 0..head.bytes as usize)?;
         if let Some(present) = &mut key_row.present {
             present.record.value = value.into();
         }
@@ -182,10 +182,10 @@ impl<R: Rows> ApplyContext<'_, R> {
         };
         let is_large = length > ROW_MAX_BYTES as u64;
         let draft = if let Some(old) = key_row.any_head() {
-            Draft::Paged(Pages::of(&key_row, old), head(old.incarnation))
+            Draft::Paged(Pages::new(&key_row, old), head(old.incarnation))
         } else if is_large && self.tablet.uses_paged_strings() {
             let head = head(header.version);
-            let pages = Pages::of(&key_row, &head);
+            let pages = Pages::new(&key_row, &head);
             let row = |(number, page)| stored_page(page).map(|page| (pages.row(number), Some(page)));
             self.changes.extend(value.chunks(PAGE_BYTES).enumerate().filter_map(row));
             Draft::Paged(pages, head)

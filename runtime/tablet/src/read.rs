@@ -33,13 +33,13 @@ pub fn read<R: Rows>(tablet: &Tablet, rows: &R, read: &Read) -> Result<Reply, R:
         }),
         Read::Expiring { namespace } => Ok(tablet.census.read(rows, namespace)?.to_reply()),
         Read::Standby => Ok(Reply::Value(Value::Text(pack(&tablet.standby.clone().unwrap_or_default())))),
-        Read::Count { namespace } => {
-            Ok(match (crate::recount::ahead(tablet, rows, namespace)?, tablet.namespaces.get(namespace)) {
+        Read::Count { namespace } => Ok(
+            match (crate::recount::exact_count(tablet, rows, namespace)?, tablet.namespaces.get(namespace)) {
                 (Some(exact), _) => Reply::Count { records: exact.records, bytes: exact.bytes },
                 (None, Some(state)) => Reply::Count { records: state.records, bytes: state.bytes },
                 (None, None) => Reply::Count { records: 0, bytes: 0 },
-            })
-        }
+            },
+        ),
     }
 }
 

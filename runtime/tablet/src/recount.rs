@@ -57,7 +57,7 @@ impl Recount {
     }
 
     /// Returns the counts to update for a changed row, or `None` if the recount has not reached the row.
-    pub fn of(&mut self, row: &[u8], namespace: &Namespace) -> Option<&mut Count> {
+    pub fn count_for(&mut self, row: &[u8], namespace: &Namespace) -> Option<&mut Count> {
         if row >= &self.at[..] {
             return None;
         }
@@ -131,7 +131,11 @@ fn count_some<R: Rows>(
 
 /// Returns a namespace's exact count for a read, by finishing a copy of the recount. Returns `None` if no
 /// recount is running, or if more than one batch of it is left.
-pub fn ahead<R: Rows>(tablet: &Tablet, rows: &R, namespace: &Namespace) -> Result<Option<Count>, R::Error> {
+pub fn exact_count<R: Rows>(
+    tablet: &Tablet,
+    rows: &R,
+    namespace: &Namespace,
+) -> Result<Option<Count>, R::Error> {
     let Some(mut recount) = tablet.recount.clone() else { return Ok(None) };
     let next = count_some(&mut recount, tablet, rows)?;
     Ok(next.is_none().then(|| recount.counted.remove(namespace).unwrap_or_default()))
@@ -139,7 +143,7 @@ pub fn ahead<R: Rows>(tablet: &Tablet, rows: &R, namespace: &Namespace) -> Resul
 
 /// Counts the next rows, and replaces the estimates when it reaches the end. It must run before the batch
 /// removes any row, because it reads the stored rows and does not see the batch's changes.
-pub fn go_on<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error> {
+pub fn advance<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error> {
     let Some(mut recount) = context.tablet.recount.take() else { return Ok(()) };
     match count_some(&mut recount, context.tablet, context.rows)? {
         Some(at) => {

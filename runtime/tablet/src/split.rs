@@ -125,7 +125,8 @@ impl Tablet {
         }
         let (lower, upper) = (first..=SlotId(split.first_slot.0 - 1), split.first_slot..=last);
         let since_epoch = split.epoch + 1;
-        let birth = ChildTablet { rows: self.rows_of_child(&upper, since_epoch), slots: upper.clone() };
+        let child_tablet =
+            ChildTablet { rows: self.rows_of_child(&upper, since_epoch), slots: upper.clone() };
         let mut changes = Changes::new();
         for (namespace, state) in &mut self.namespaces {
             *state = share(state, &lower, &self.slots);
@@ -145,7 +146,7 @@ impl Tablet {
         self.state.epoch = self.state.epoch.max(split.epoch);
         changes.insert(RANGE_ROW.to_vec(), Some(Range { slots: lower, since_epoch }.encode()));
         changes.insert(STATE_ROW.to_vec(), Some(self.state.encode()));
-        Some((changes, birth))
+        Some((changes, child_tablet))
     }
 
     fn rows_of_child(&self, slots: &RangeInclusive<SlotId>, since_epoch: u32) -> Changes {
@@ -191,14 +192,14 @@ impl Tablet {
 fn share(
     state: &NamespaceState,
     part: &RangeInclusive<SlotId>,
-    whole: &RangeInclusive<SlotId>,
+    all_slots: &RangeInclusive<SlotId>,
 ) -> NamespaceState {
     let length = |slots: &RangeInclusive<SlotId>| u128::from(slots.end().0 - slots.start().0) + 1;
-    let share = |count: u64| (u128::from(count) * length(part) / length(whole)) as u64;
+    let share = |count: u64| (u128::from(count) * length(part) / length(all_slots)) as u64;
     NamespaceState {
         records: share(state.records),
         bytes: share(state.bytes),
-        evicted: if part.start() == whole.start() { state.evicted } else { 0 },
+        evicted: if part.start() == all_slots.start() { state.evicted } else { 0 },
         is_changed: false,
         ..state.clone()
     }

@@ -123,24 +123,24 @@ impl<R: Rows> View<'_, R> {
         let from = [prefix, from].concat();
         let changes = self.changes.rows_from(&from);
         let mut changes = changes.take_while(|(row, _)| row.starts_with(prefix)).peekable();
-        let mut goes_on = true;
+        let mut continues = true;
         self.rows.scan_range(&from, &crate::rows::prefix_end(prefix), &mut |row, value| {
             while let Some((changed, new)) = changes.next_if(|(changed, _)| changed.as_slice() < row) {
                 if new.as_ref().is_some_and(|new| !visit(&changed[prefix.len()..], new)) {
-                    goes_on = false;
+                    continues = false;
                     return false;
                 }
             }
-            goes_on = match changes.next_if(|(changed, _)| changed.as_slice() == row) {
+            continues = match changes.next_if(|(changed, _)| changed.as_slice() == row) {
                 Some((_, Some(new))) => visit(&row[prefix.len()..], new),
                 Some((_, None)) => true,
                 None => visit(&row[prefix.len()..], value),
             };
-            goes_on
+            continues
         })?;
-        while goes_on {
+        while continues {
             let Some((changed, new)) = changes.next() else { break };
-            goes_on = new.as_ref().is_none_or(|new| visit(&changed[prefix.len()..], new));
+            continues = new.as_ref().is_none_or(|new| visit(&changed[prefix.len()..], new));
         }
         Ok(())
     }

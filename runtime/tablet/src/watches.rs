@@ -66,7 +66,7 @@ impl AbsentWatches {
     /// remembered is remembered from `position` on, so that the retry of its transaction can succeed.
     pub fn copy_for(&self, keys: impl Iterator<Item = Key>, position: u64) -> AbsentWatches {
         let fingerprints = keys.map(|key| key.fingerprint());
-        let young = fingerprints.map(|it| (it, self.unwritten_since(it, position))).collect();
+        let young = fingerprints.map(|item| (item, self.unwritten_since(item, position))).collect();
         AbsentWatches(Mutex::new(Generations { young, old: BTreeMap::new() }))
     }
 

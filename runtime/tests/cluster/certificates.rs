@@ -67,7 +67,7 @@ fn short_lived_certificates_are_renewed_under_traffic_without_errors() {
 
     lab.servers[2].kill();
     lab.servers[2].start();
-    lab.servers[2].wait_until_it_answers();
+    lab.servers[2].wait_until_responsive();
     wait_until_all_are_up(&lab);
     application.check("get n\r\n", &format!("VALUE n 0 {}\r\n{count}\r\nEND\r\n", count.to_string().len()));
     assert_eq!(certificate(&slave).namespaces, [dkc_base::ids::Namespace::default()]);
@@ -75,7 +75,7 @@ fn short_lived_certificates_are_renewed_under_traffic_without_errors() {
 
 #[test]
 fn a_hundred_unattended_days_are_survived_even_by_a_server_that_was_off() {
-    let mut lab = Lab::founded(3, 2, |_| {});
+    let mut lab = Lab::bootstrapped(3, 2, |_| {});
     lab.wait_for_leaders();
     let (slave, listen) = lab.slave(|_| {});
     let first = certificate(&slave);
@@ -91,19 +91,19 @@ fn a_hundred_unattended_days_are_survived_even_by_a_server_that_was_off() {
     }
     // The slave's connections are older than its certificate, but the server that signed the certificate
     // knows when it expires.
-    let told = |server: &Server| match server.ask(&ControlRequest::Tokens { is_brief: false }) {
+    let token_list = |server: &Server| match server.ask(&ControlRequest::Tokens { is_brief: false }) {
         ControlReply::Tokens(view) => view.certificates_until_s.get(&slave.entry.node_uuid).copied(),
         other => panic!("{other:?}"),
     };
     wait_for("servers know when the slave's newest certificate ends", || {
-        lab.servers[..2].iter().filter_map(told).max() == Some(certificate(&slave).until_s)
+        lab.servers[..2].iter().filter_map(token_list).max() == Some(certificate(&slave).until_s)
     });
     lab.servers[2].start();
-    lab.servers[2].wait_until_it_answers();
+    lab.servers[2].wait_until_responsive();
     wait_until_all_are_up(&lab);
     lab.servers[0].kill();
     lab.servers[0].start();
-    lab.servers[0].wait_until_it_answers();
+    lab.servers[0].wait_until_responsive();
     wait_until_all_are_up(&lab);
     let mut application = Application::connect(&listen);
     application.check("set k 0 0 1\r\nv\r\n", "STORED\r\n");
@@ -113,7 +113,7 @@ fn a_hundred_unattended_days_are_survived_even_by_a_server_that_was_off() {
 /// A certificate that was signed while the clocks were ahead is not yet valid once they are corrected.
 #[test]
 fn clocks_that_were_ahead_for_a_while_keep_no_server_out() {
-    let mut lab = Lab::founded(3, 2, |_| {});
+    let mut lab = Lab::bootstrapped(3, 2, |_| {});
     lab.wait_for_leaders();
     let first = certificate(&lab.servers[0]);
     let all = |lab: &Lab, is: &dyn Fn(&CertificateStatus) -> bool| {
@@ -127,13 +127,13 @@ fn clocks_that_were_ahead_for_a_while_keep_no_server_out() {
     assert!(all(&lab, &|now| now.serial != first.serial && now.trouble.is_none()));
     lab.servers[2].kill();
     lab.servers[2].start();
-    lab.servers[2].wait_until_it_answers();
+    lab.servers[2].wait_until_responsive();
     wait_until_all_are_up(&lab);
 }
 
 #[test]
 fn a_slave_whose_issuer_has_left_is_served_and_renewed_by_the_others() {
-    let lab = Lab::founded(3, 2, |_| {});
+    let lab = Lab::bootstrapped(3, 2, |_| {});
     lab.wait_for_leaders();
     let (mut slave, listen) = lab.slave(|_| {});
     lab.set_days_ahead(60);
@@ -167,8 +167,10 @@ fn without_issuers_certificates_expire_and_the_node_reports_the_cause() {
     let mut lab = Lab::under(Authority::of(Duration::from_secs(90 * 86_400), false), 2, 1, |_| {});
     lab.start_all();
     lab.set_days_ahead(60);
-    let trouble = || try_certificate(&lab.servers[0]).and_then(|now| now.trouble);
-    wait_for("the renewal fails", || trouble().is_some_and(|why| why.contains("this server has no issuer")));
+    let problem = || try_certificate(&lab.servers[0]).and_then(|now| now.trouble);
+    wait_for("the renewal fails", || {
+        problem().is_some_and(|reason| reason.contains("this server has no issuer"))
+    });
     lab.set_days_ahead(91);
     lab.servers[1].kill();
     lab.servers[1].start();
@@ -179,23 +181,25 @@ fn without_issuers_certificates_expire_and_the_node_reports_the_cause() {
 
 #[test]
 fn a_revoked_slave_is_disconnected_by_every_server_and_stays_out() {
-    let mut lab = Lab::founded(3, 3, |_| {});
+    let mut lab = Lab::bootstrapped(3, 3, |_| {});
     lab.wait_for_leaders();
     // The deadline is ten times as long as an application of this test waits for an answer.
     let (slave, listen) = lab.slave(|parameters| parameters.request_deadline_ms = 600_000);
-    let (revoked, other) = (lab.stranger(), lab.stranger());
+    let (revoked, other) = (lab.foreign_slave_tls(), lab.foreign_slave_tls());
     let mut application = Application::connect(&listen);
     application.check("set k 0 0 1\r\nv\r\n", "STORED\r\n");
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let connect_all = |tls: &Arc<Tls>| -> Vec<Client> {
         lab.servers.iter().map(|server| runtime.block_on(connect(server, tls))).collect()
     };
-    let (cut, standing) = (connect_all(&revoked), connect_all(&other));
+    let (revoked_links, other_links) = (connect_all(&revoked), connect_all(&other));
     let revoke = |uuid| ControlRequest::RevokeSlave { uuid, id: SlaveId(7), by: "ann@admin1".into() };
     assert_eq!(lab.servers[1].ask(&revoke(revoked.identity().node)), ControlReply::Ok);
     assert_eq!(lab.servers[2].ask(&revoke(revoked.identity().node)), ControlReply::Ok);
-    wait_for("every connection of the revoked slave is closed", || !cut.iter().any(Client::is_open));
-    assert!(standing.iter().all(Client::is_open), "another slave was cut off too");
+    wait_for("every connection of the revoked slave is closed", || {
+        !revoked_links.iter().any(Client::is_open)
+    });
+    assert!(other_links.iter().all(Client::is_open), "another slave was cut off too");
     let refused = |server: &Server| match runtime.block_on(try_connect(server, &revoked)) {
         Ok(_) => panic!("it was let in again"),
         Err(error) => assert!(error.to_string().contains("slave 7 was revoked by ann@admin1"), "{error}"),
@@ -218,8 +222,9 @@ fn a_revoked_slave_is_disconnected_by_every_server_and_stays_out() {
     wait_for("the slave says that it was revoked", || {
         let status = slave.try_node_status().map(|status| status.role);
         let Some(RoleStatus::Slave(status)) = status else { return false };
-        let says =
-            |link: &ServerLink| link.error.as_ref().is_some_and(|why| why.contains("was revoked by ann"));
+        let says = |link: &ServerLink| {
+            link.error.as_ref().is_some_and(|reason| reason.contains("was revoked by ann"))
+        };
         !status.servers.is_empty() && status.servers.iter().all(says)
     });
     // An answer shows that the slave refuses the request without waiting for its deadline.
@@ -229,9 +234,9 @@ fn a_revoked_slave_is_disconnected_by_every_server_and_stays_out() {
 /// The slave has since received another certificate.
 #[test]
 fn a_certificate_with_revoked_access_is_refused_and_cannot_be_renewed() {
-    let lab = Lab::founded(1, 1, |_| {});
+    let lab = Lab::bootstrapped(1, 1, |_| {});
     lab.wait_for_leaders();
-    let (before, other, server) = (lab.stranger(), lab.stranger(), &lab.servers[0]);
+    let (before, other, server) = (lab.foreign_slave_tls(), lab.foreign_slave_tls(), &lab.servers[0]);
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let client = runtime.block_on(connect(server, &before));
     let access = before.own().and_then(|own| own.access()).expect("bound to namespaces");
@@ -251,9 +256,9 @@ fn read(namespace: &str, read: impl FnOnce(dkc_base::ids::Namespace) -> Read) ->
 
 #[test]
 fn a_slave_reaches_only_the_namespaces_of_its_certificate() {
-    let lab = Lab::founded(1, 1, |_| {});
+    let lab = Lab::bootstrapped(1, 1, |_| {});
     lab.wait_for_leaders();
-    let tls = lab.stranger();
+    let tls = lab.foreign_slave_tls();
     let server = &lab.servers[0];
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {
@@ -279,9 +284,9 @@ fn a_slave_reaches_only_the_namespaces_of_its_certificate() {
 
 #[test]
 fn a_signing_request_renews_the_same_identity_and_nothing_else() {
-    let lab = Lab::founded(1, 1, |_| {});
+    let lab = Lab::bootstrapped(1, 1, |_| {});
     lab.wait_for_leaders();
-    let tls = lab.stranger();
+    let tls = lab.foreign_slave_tls();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {
         let client = connect(&lab.servers[0], &tls).await;
@@ -306,7 +311,7 @@ fn a_signing_request_renews_the_same_identity_and_nothing_else() {
         assert_eq!(own.issuer, Some(lab.servers[0].entry.node_uuid));
 
         let check = async |request: &[u8], want: &str| match certify(request).await {
-            CertifyOutcome::Refused(why) => assert!(why.contains(want), "{why}"),
+            CertifyOutcome::Refused(reason) => assert!(reason.contains(want), "{reason}"),
             CertifyOutcome::Chain(_) => panic!("signed"),
         };
         check(b"", "Could not parse").await;

@@ -11,8 +11,8 @@ use dkc_kv::Reply;
 use crate::lab::{Lab, Server, wait_for};
 use crate::membership::{service_in, service_out};
 
-const TOLD: &str = "was restored from an older copy";
-const WAY_OUT: &str = "replace it: dkc replace -n c0 --no";
+const ROLLBACK_MESSAGE: &str = "was restored from an older copy";
+const ADVICE: &str = "replace it: dkc replace -n c0 --no";
 
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a folder");
@@ -50,18 +50,18 @@ fn write(at: &Server, key: &str) {
 fn is_refused(server: &mut Server) {
     wait_for("it ends", || server.has_ended() == Some(78));
     let log = server.log();
-    let words = log.lines().last().unwrap_or_default();
-    assert!(words.contains(TOLD) && words.contains(WAY_OUT), "{log}");
+    let last_line = log.lines().last().unwrap_or_default();
+    assert!(last_line.contains(ROLLBACK_MESSAGE) && last_line.contains(ADVICE), "{log}");
 }
 
 #[test]
 fn a_server_with_an_older_copy_of_its_data_is_refused_and_replaced() {
-    let mut lab = Lab::founded(3, 3, |_| {});
+    let mut lab = Lab::bootstrapped(3, 3, |_| {});
     write(&lab.servers[0], "before");
     lab.servers[2].kill();
     let old = save(&lab.servers[2]);
     lab.servers[2].start();
-    lab.servers[2].wait_until_it_answers();
+    lab.servers[2].wait_until_responsive();
     lab.wait_for_leaders();
     write(&lab.servers[0], "after");
     wait_for("it has applied as much as the others", || {
@@ -77,7 +77,7 @@ fn a_server_with_an_older_copy_of_its_data_is_refused_and_replaced() {
     copy(&data_of(&lab.servers[2]), &newest);
     put_back(&lab.servers[2], &newest);
     lab.servers[2].start();
-    lab.servers[2].wait_until_it_answers();
+    lab.servers[2].wait_until_responsive();
     lab.wait_for_leaders();
 
     // An older copy is refused. With one server down, the remaining server cannot form a quorum with it, so
@@ -88,7 +88,9 @@ fn a_server_with_an_older_copy_of_its_data_is_refused_and_replaced() {
     lab.servers[2].start();
     is_refused(&mut lab.servers[2]);
     assert!(
-        fs::read_to_string(lab.servers[2].directory.join(layout::PUT_BACK)).expect("a mark").contains(TOLD)
+        fs::read_to_string(lab.servers[2].directory.join(layout::PUT_BACK))
+            .expect("a mark")
+            .contains(ROLLBACK_MESSAGE)
     );
     // After a restart, the server refuses again, without asking another server and without binding its port.
     lab.servers[1].kill();
@@ -99,8 +101,8 @@ fn a_server_with_an_older_copy_of_its_data_is_refused_and_replaced() {
 
     lab.servers[0].start();
     lab.servers[1].start();
-    lab.servers[0].wait_until_it_answers();
-    lab.servers[1].wait_until_it_answers();
+    lab.servers[0].wait_until_responsive();
+    lab.servers[1].wait_until_responsive();
     wait_for("both serve", || lab.servers[0].try_get("after") == Some("value".into()));
     let new = lab.join(0);
     assert_eq!(lab.servers[0].change(dkc_cluster::meta::MemberChange::SuspendMerge), ControlReply::Ok);
@@ -115,7 +117,7 @@ fn a_server_with_an_older_copy_of_its_data_is_refused_and_replaced() {
 
 #[test]
 fn an_empty_data_directory_with_the_same_identity_is_refused() {
-    let mut lab = Lab::founded(3, 1, |_| {});
+    let mut lab = Lab::bootstrapped(3, 1, |_| {});
     write(&lab.servers[0], "before");
     let server = &mut lab.servers[2];
     server.kill();
@@ -128,7 +130,7 @@ fn an_empty_data_directory_with_the_same_identity_is_refused() {
 
 #[test]
 fn a_cluster_rolled_back_to_one_moment_runs_but_one_of_mixed_moments_does_not() {
-    let mut lab = Lab::founded(3, 1, |_| {});
+    let mut lab = Lab::bootstrapped(3, 1, |_| {});
     write(&lab.servers[0], "before");
     lab.kill_all();
     let copies: Vec<PathBuf> = lab.servers.iter().map(save).collect();
@@ -155,7 +157,7 @@ fn a_cluster_rolled_back_to_one_moment_runs_but_one_of_mixed_moments_does_not() 
     }
     // The server that knows of the later writes must be running, so that the other servers can learn of them.
     lab.servers[2].start();
-    lab.servers[2].wait_until_it_answers();
+    lab.servers[2].wait_until_responsive();
     lab.servers[0].start();
     lab.servers[1].start();
     is_refused(&mut lab.servers[0]);
@@ -165,12 +167,12 @@ fn a_cluster_rolled_back_to_one_moment_runs_but_one_of_mixed_moments_does_not() 
 
 #[test]
 fn a_damaged_lineage_file_is_refused() {
-    let mut lab = Lab::founded(1, 1, |_| {});
+    let mut lab = Lab::bootstrapped(1, 1, |_| {});
     let server = &mut lab.servers[0];
     server.kill();
     let path = server.directory.join(layout::LINEAGE);
     let text = fs::read_to_string(&path).expect("readable");
     fs::write(&path, text.replacen("begins 4", "begins 5", 1)).expect("written");
-    let (status, said) = server.dkcd(&["run"]);
-    assert!(status == 74 && said.contains("its checksum does not match"), "{status}: {said}");
+    let (status, output) = server.dkcd(&["run"]);
+    assert!(status == 74 && output.contains("its checksum does not match"), "{status}: {output}");
 }

@@ -119,7 +119,7 @@ pub fn enrol_a_fleet(lab: &Lab) -> usize {
 
 #[test]
 fn a_fleet_of_slaves_is_known_after_a_crash_and_to_a_new_server() {
-    let mut lab = Lab::founded(2, 1, |parameters| parameters.persist_interval_ms = 100);
+    let mut lab = Lab::bootstrapped(2, 1, |parameters| parameters.persist_interval_ms = 100);
     lab.wait_for_leaders();
     let count = enrol_a_fleet(&lab);
     let known = view(&lab).enrolled;
@@ -130,12 +130,12 @@ fn a_fleet_of_slaves_is_known_after_a_crash_and_to_a_new_server() {
     lab.wait_for_leaders();
     lab.join(0);
     for server in &lab.servers {
-        let told = |is_brief| match server.ask(&ControlRequest::Tokens { is_brief }) {
+        let token_list = |is_brief| match server.ask(&ControlRequest::Tokens { is_brief }) {
             ControlReply::Tokens(view) => view.enrolled,
             other => panic!("no list of tokens: {other:?}"),
         };
-        wait_for("it knows all", || told(false) == known);
-        assert!(told(true).is_empty(), "none is connected");
+        wait_for("it knows all", || token_list(false) == known);
+        assert!(token_list(true).is_empty(), "none is connected");
         let disk = server.try_node_status().and_then(|status| status.program?.disk);
         assert_eq!(disk.map(|disk| disk.meta), Some(5));
     }
@@ -143,7 +143,7 @@ fn a_fleet_of_slaves_is_known_after_a_crash_and_to_a_new_server() {
 
 #[test]
 fn a_single_use_token_gives_one_certificate_to_a_thousand_competing_slaves() {
-    let lab = Lab::founded(3, 1, |_| {});
+    let lab = Lab::bootstrapped(3, 1, |_| {});
     lab.wait_for_leaders();
     let token = Arc::new(issue(&lab, |_| {}));
     let winners = AtomicUsize::new(0);
@@ -167,7 +167,7 @@ fn a_single_use_token_gives_one_certificate_to_a_thousand_competing_slaves() {
 
 #[test]
 fn an_enrolled_slave_gets_the_tokens_namespaces_and_a_retry_gets_the_same_identity() {
-    let lab = Lab::founded(1, 1, |_| {});
+    let lab = Lab::bootstrapped(1, 1, |_| {});
     lab.wait_for_leaders();
     let token = issue(&lab, |_| {});
     let key = KeyPair::generate().expect("a key");
@@ -198,39 +198,39 @@ fn an_enrolled_slave_gets_the_tokens_namespaces_and_a_retry_gets_the_same_identi
 
 #[test]
 fn a_bad_token_is_refused_and_the_secret_is_not_sent_to_a_foreign_cluster() {
-    let lab = Lab::founded(1, 1, |_| {});
+    let lab = Lab::bootstrapped(1, 1, |_| {});
     lab.wait_for_leaders();
     let check = |token: &JoinToken, want: &str| {
-        let said = refusal(token, 0);
-        assert!(said.contains(want), "{said}");
+        let output = refusal(token, 0);
+        assert!(output.contains(want), "{output}");
     };
-    let good = issue(&lab, |_| {});
-    check(&JoinToken { secret: Secret([8; 32]), ..good.clone() }, "no such token");
-    check(&JoinToken { id: TokenId(Uuid::new_v4()), ..good.clone() }, "no such token");
-    check(&JoinToken { authorities: vec![[1; 32]], ..good.clone() }, "the token was not sent");
-    let foreign = Lab::founded(1, 1, |_| {});
+    let valid = issue(&lab, |_| {});
+    check(&JoinToken { secret: Secret([8; 32]), ..valid.clone() }, "no such token");
+    check(&JoinToken { id: TokenId(Uuid::new_v4()), ..valid.clone() }, "no such token");
+    check(&JoinToken { authorities: vec![[1; 32]], ..valid.clone() }, "the token was not sent");
+    let foreign = Lab::bootstrapped(1, 1, |_| {});
     foreign.wait_for_leaders();
-    let elsewhere = issue(&foreign, |_| {});
-    check(&JoinToken { servers: good.servers.clone(), ..elsewhere.clone() }, "the token was not sent");
-    check(&JoinToken { cluster: elsewhere.cluster, ..good.clone() }, "the token was not sent");
+    let other_token = issue(&foreign, |_| {});
+    check(&JoinToken { servers: valid.servers.clone(), ..other_token.clone() }, "the token was not sent");
+    check(&JoinToken { cluster: other_token.cluster, ..valid.clone() }, "the token was not sent");
     check(&issue(&lab, |token| token.ttl_ms = 1), "has expired");
     let revoked = issue(&lab, |_| {});
     let revoke = ControlRequest::RevokeToken { id: revoked.id, by: "ann@admin1".into() };
     assert_eq!(lab.servers[0].ask(&revoke), ControlReply::Ok);
     check(&revoked, "was revoked by ann@admin1");
-    assert_eq!(token_at(&lab, good.id).uses_left, 1, "nothing of this took a use");
+    assert_eq!(token_at(&lab, valid.id).uses_left, 1, "nothing of this took a use");
 }
 
 #[test]
 fn a_server_that_cannot_sign_does_not_consume_a_token_use() {
-    let lab = Lab::founded(1, 1, |_| {});
+    let lab = Lab::bootstrapped(1, 1, |_| {});
     lab.wait_for_leaders();
     let token = issue(&lab, |_| {});
     let issuer = lab.servers[0].directory.join(layout::TLS_ISSUER);
     let away = issuer.with_extension("away");
     fs::rename(&issuer, &away).expect("moved");
-    let said = refusal(&token, 0);
-    assert!(said.contains("has no issuer"), "{said}");
+    let output = refusal(&token, 0);
+    assert!(output.contains("has no issuer"), "{output}");
     assert_eq!(token_at(&lab, token.id).uses_left, 1);
     fs::rename(&away, &issuer).expect("moved back");
     assert!(try_enrol(&token, 0, &KeyPair::generate().expect("a key")).is_ok());
@@ -252,7 +252,7 @@ impl Drop for Machine {
 }
 
 impl Machine {
-    fn with(token: &str) -> Machine {
+    fn with_token(token: &str) -> Machine {
         let folder = tempfile::TempDir::new().expect("a folder");
         fs::write(folder.path().join("token"), token).expect("written");
         Machine { folder, process: None }
@@ -262,20 +262,20 @@ impl Machine {
         self.folder.path().join("slave")
     }
 
-    fn command(&self, words: &[&str]) -> std::process::Command {
+    fn command(&self, args: &[&str]) -> std::process::Command {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_dkcd"));
-        command.arg("slave").arg("--dir").arg(self.directory()).args(words);
+        command.arg("slave").arg("--dir").arg(self.directory()).args(args);
         command.stdin(std::process::Stdio::null());
         command
     }
 
     /// Runs a join that exits afterwards, and returns its exit status and output.
-    fn join(&self, words: &[&str]) -> (i32, String) {
+    fn join(&self, args: &[&str]) -> (i32, String) {
         let token = self.folder.path().join("token");
         let mut command = self.command(&["--only-join", "--join"]);
-        let output = command.arg(token).args(words).output().expect("dkcd starts");
-        let said = [output.stdout, output.stderr].concat();
-        (output.status.code().unwrap_or(-1), String::from_utf8_lossy(&said).into_owned())
+        let output = command.arg(token).args(args).output().expect("dkcd starts");
+        let text = [output.stdout, output.stderr].concat();
+        (output.status.code().unwrap_or(-1), String::from_utf8_lossy(&text).into_owned())
     }
 
     fn run(&mut self) {
@@ -286,21 +286,21 @@ impl Machine {
 
 #[test]
 fn a_machine_joins_once_serves_without_the_token_and_a_lost_answer_costs_no_second_use() {
-    let lab = Lab::founded(3, 1, |_| {});
+    let lab = Lab::bootstrapped(3, 1, |_| {});
     lab.wait_for_leaders();
     let token = issue(&lab, |_| {});
     let socket = tempfile::TempDir::new().expect("a folder");
     let listen = socket.path().join("memcache.sock").display().to_string();
-    let words = ["--listen", listen.as_str()];
-    let mut machine = Machine::with(&token.encode());
+    let args = ["--listen", listen.as_str()];
+    let mut machine = Machine::with_token(&token.encode());
     // Simulate a join that was killed after the cluster had enrolled it, so that its key is already on the
     // disk.
     let staging = machine.folder.path().join("slave.joining");
     fs::create_dir(&staging).expect("a folder");
     let key = dkcd::join::StagedKey::at(&staging.join("join.key")).expect("a key");
     run(enrol(&token, &token.servers[1], &key.request().expect("a request"))).expect("enrolled");
-    let (status, said) = machine.join(&words);
-    assert_eq!((status, said.trim()), (0, "c0-slave1000000"), "{said}");
+    let (status, output) = machine.join(&args);
+    assert_eq!((status, output.trim()), (0, "c0-slave1000000"), "{output}");
     assert_eq!(token_at(&lab, token.id).uses_left, 0);
     assert!(!staging.exists() && !machine.directory().join("join.key").exists());
     let mode = |name: &str| {
@@ -310,7 +310,7 @@ fn a_machine_joins_once_serves_without_the_token_and_a_lost_answer_costs_no_seco
     assert_eq!((mode(layout::TLS_CERT), mode(layout::TLS_DIR), mode("")), (0o600, 0o700, 0o700));
 
     fs::remove_file(machine.folder.path().join("token")).expect("removed");
-    assert_eq!(machine.join(&words).0, 0, "it is a slave already, whatever the token");
+    assert_eq!(machine.join(&args).0, 0, "it is a slave already, whatever the token");
     machine.run();
     let mut answer = String::new();
     wait_for("the slave serves", || {
@@ -336,16 +336,16 @@ fn key_of_only(lab: &Lab) -> dkc_base::ids::NodeUuid {
 
 #[test]
 fn a_join_with_a_bad_token_reports_the_reason_and_leaves_no_slave() {
-    let lab = Lab::founded(1, 1, |_| {});
+    let lab = Lab::bootstrapped(1, 1, |_| {});
     lab.wait_for_leaders();
-    let good = issue(&lab, |_| {});
-    let check = |text: &str, words: &[&str], want: &str| {
-        let machine = Machine::with(text);
-        let (status, said) = machine.join(words);
-        assert!(status == 78 && said.contains(want), "{status}: {said}");
-        assert!(!machine.directory().exists() && !said.contains(text), "{said}");
+    let valid = issue(&lab, |_| {});
+    let check = |text: &str, args: &[&str], want: &str| {
+        let machine = Machine::with_token(text);
+        let (status, output) = machine.join(args);
+        assert!(status == 78 && output.contains(want), "{status}: {output}");
+        assert!(!machine.directory().exists() && !output.contains(text), "{output}");
     };
-    let text = good.encode();
+    let text = valid.encode();
     check(&text[..text.len() - 9], &[], "damaged or incomplete");
     check("hunter2", &[], "not a token");
     check(&issue(&lab, |token| token.ttl_ms = 1).encode(), &[], "has expired");
@@ -353,7 +353,7 @@ fn a_join_with_a_bad_token_reports_the_reason_and_leaves_no_slave() {
     let revoke = ControlRequest::RevokeToken { id: revoked.id, by: "ann@admin1".into() };
     assert_eq!(lab.servers[0].ask(&revoke), ControlReply::Ok);
     check(&revoked.encode(), &[], "was revoked by ann@admin1");
-    let foreign = JoinToken { authorities: vec![[1; 32]], ..good.clone() };
+    let foreign = JoinToken { authorities: vec![[1; 32]], ..valid.clone() };
     check(&foreign.encode(), &[], "the token was not sent");
     check(&text, &["--namespace", "other"], "the token is for namespace sessions, not other");
     check(&text, &[], "is used up");
@@ -361,13 +361,13 @@ fn a_join_with_a_bad_token_reports_the_reason_and_leaves_no_slave() {
 
 #[test]
 fn a_join_with_a_clock_that_is_years_off_reports_it_and_sends_no_token() {
-    let lab = Lab::founded(1, 1, |_| {});
+    let lab = Lab::bootstrapped(1, 1, |_| {});
     lab.wait_for_leaders();
     let token = issue(&lab, |_| {});
     let folder = tempfile::TempDir::new().expect("a folder");
     let clock = folder.path().join("clock");
     fs::write(&clock, (1000 * 86_400_i64).to_string()).expect("written");
-    let machine = Machine::with(&token.encode());
+    let machine = Machine::with_token(&token.encode());
     let file = machine.folder.path().join("token");
     let mut command = machine.command(&["--only-join", "--join"]);
     command.arg(file).env(dkc_platform::clock::TEST_CLOCK_AHEAD, &clock).stderr(std::process::Stdio::piped());
@@ -383,7 +383,7 @@ fn a_join_with_a_clock_that_is_years_off_reports_it_and_sends_no_token() {
 
 #[test]
 fn an_expired_token_is_marked_by_the_cluster_itself() {
-    let lab = Lab::founded(3, 1, |_| {});
+    let lab = Lab::bootstrapped(3, 1, |_| {});
     lab.wait_for_leaders();
     let token = issue(&lab, |token| token.ttl_ms = 1);
     wait_for("the sweep", || token_at(&lab, token.id).end == Some(TokenEnd::Expired));
@@ -393,7 +393,7 @@ fn an_expired_token_is_marked_by_the_cluster_itself() {
 /// until it expires.
 #[test]
 fn a_rolled_back_cluster_has_its_old_tokens_and_re_enrols_a_slave_with_its_identity() {
-    let mut lab = Lab::founded(1, 1, |_| {});
+    let mut lab = Lab::bootstrapped(1, 1, |_| {});
     lab.wait_for_leaders();
     let (token, revoked) = (issue(&lab, |_| {}), issue(&lab, |_| {}));
     let starts = |lab: &mut Lab| {
@@ -440,7 +440,7 @@ fn fetch(lab: &Lab, with_curl: bool, path: &str) -> Vec<u8> {
 
 #[test]
 fn the_program_download_needs_a_valid_token_id_and_the_programs_digest() {
-    let lab = Lab::founded(1, 1, |_| {});
+    let lab = Lab::bootstrapped(1, 1, |_| {});
     lab.wait_for_leaders();
     let token = issue(&lab, |_| {});
     let ControlReply::Program(program) = lab.servers[0].ask(&ControlRequest::Program) else {
@@ -478,7 +478,7 @@ fn the_program_download_needs_a_valid_token_id_and_the_programs_digest() {
 
 #[test]
 fn one_wrong_clock_does_not_decide_whether_a_token_is_valid() {
-    let mut lab = Lab::founded(3, 1, |_| {});
+    let mut lab = Lab::bootstrapped(3, 1, |_| {});
     lab.wait_for_leaders();
     let token = issue(&lab, |_| {});
     let ControlReply::Program(program) = lab.servers[0].ask(&ControlRequest::Program) else {
@@ -491,7 +491,7 @@ fn one_wrong_clock_does_not_decide_whether_a_token_is_valid() {
     let start_alone = |lab: &mut Lab, ahead_ms: u64| {
         fs::write(&clock, (ahead_ms / 1_000).to_string()).expect("written");
         lab.servers[0].start_under(&["env", &format!("DKCD_TEST_CLOCK_OFF={}", clock.display())]);
-        lab.servers[0].wait_until_it_answers();
+        lab.servers[0].wait_until_responsive();
         wait_for("it has read its log", || view(lab).tokens.len() == 1);
     };
 

@@ -50,7 +50,7 @@ fn set(server: &Server, key: &str) {
 
 #[test]
 fn the_feed_survives_a_rolling_restart_and_one_crash_and_refuses_another_history() {
-    let mut lab = Lab::founded(3, 1, |_| {});
+    let mut lab = Lab::bootstrapped(3, 1, |_| {});
     lab.wait_for_leaders();
     let start = mark(&lab.servers[0]);
     let mut written = Vec::new();
@@ -59,21 +59,21 @@ fn the_feed_survives_a_rolling_restart_and_one_crash_and_refuses_another_history
         written.push(format!("while {at} was stopped"));
         set(&lab.servers[(at + 1) % 3], &written[at]);
         lab.servers[at].start();
-        lab.servers[at].wait_until_it_answers();
+        lab.servers[at].wait_until_responsive();
         lab.wait_for_leaders();
     }
     assert_eq!(keys_since(&lab.servers[1], &start).as_ref(), Some(&written));
 
     lab.servers[0].kill();
     lab.servers[0].start();
-    lab.servers[0].wait_until_it_answers();
+    lab.servers[0].wait_until_responsive();
     assert_eq!(keys_since(&lab.servers[0], &start), Some(written), "the other servers remember the history");
     assert_eq!(keys_since(&lab.servers[0], &(start.0, FeedHistoryId(!start.1.0))), None);
 }
 
 #[test]
 fn every_server_records_the_copies_that_a_consumer_of_release_0_2_0_needs() {
-    let mut lab = Lab::founded(3, 1, |_| {});
+    let mut lab = Lab::bootstrapped(3, 1, |_| {});
     lab.wait_for_leaders();
     let report = ConsumerReport { name: "old".into(), kind: ConsumerKind::Backup, stored_ms: None };
     let mark = |server: &Server| match ask(server, &FeedRequest::Mark(Some(report.clone())), None).0 {
@@ -97,7 +97,7 @@ fn every_server_records_the_copies_that_a_consumer_of_release_0_2_0_needs() {
 
 #[test]
 fn a_rename_beyond_half_the_buffer_is_a_swap_and_a_gap_only_for_release_0_2_0() {
-    let lab = Lab::founded(1, 1, |parameters| parameters.feed_buffer_bytes = 1 << 20);
+    let lab = Lab::bootstrapped(1, 1, |parameters| parameters.feed_buffer_bytes = 1 << 20);
     lab.wait_for_leaders();
     let (server, mut client) = (&lab.servers[0], Client::of(&lab));
     for _ in 0..20 {

@@ -31,7 +31,7 @@ async fn read(client: &Client, (group, body): &(GroupId, Bytes), staleness_max: 
 
 #[test]
 fn follower_reads_respect_the_staleness_bound_and_stop_in_a_partition() {
-    let lab = Lab::founded(3, 1, |_| {});
+    let lab = Lab::bootstrapped(3, 1, |_| {});
     lab.wait_for_leaders();
     let set = |value: &str| {
         wait_for("a write", || {
@@ -45,7 +45,7 @@ fn follower_reads_respect_the_staleness_bound_and_stop_in_a_partition() {
     let (follower, others) = (followers[0], [others[0], followers[1]]);
     let key = Key { namespace: Default::default(), bytes: "k".into() };
     let get = request(follower, Command::Read(Read::Get { key }));
-    let (runtime, tls) = (tokio::runtime::Runtime::new().expect("a runtime"), lab.stranger());
+    let (runtime, tls) = (tokio::runtime::Runtime::new().expect("a runtime"), lab.foreign_slave_tls());
     let client = runtime.block_on(connect(follower, &tls));
     let ask = |staleness_max| runtime.block_on(read(&client, &get, staleness_max));
     for round in 1..20 {

@@ -246,8 +246,8 @@ fn a_directory_of_each_earlier_format_starts_and_has_its_data() {
     ];
     for (name, formats, labels) in landed {
         let mut lab = server_of(&kept(name));
-        let (status, said) = lab.servers[0].dkcd(&["check-directory"]);
-        assert_eq!((status, said.trim()), (0, "ok"), "{name}");
+        let (status, output) = lab.servers[0].dkcd(&["check-directory"]);
+        assert_eq!((status, output.trim()), (0, "ok"), "{name}");
         lab.start_all();
         lab.wait_for_leaders();
         let server = &lab.servers[0];
@@ -300,8 +300,8 @@ fn a_directory_of_a_later_format_is_refused_and_left_unchanged() {
         let mut later = before.clone();
         change(&mut later);
         fs::write(path, &later).expect("written");
-        let (status, said) = lab.servers[0].dkcd(&["check-directory"]);
-        assert!(status == 74 && said.contains(want), "{status}: {said}");
+        let (status, output) = lab.servers[0].dkcd(&["check-directory"]);
+        assert!(status == 74 && output.contains(want), "{status}: {output}");
         lab.servers[0].start();
         wait_for("it ends", || lab.servers[0].has_ended() == Some(74));
         lab.servers[0].kill();

@@ -24,7 +24,7 @@ fn wait_until_all_hibernate(lab: &Lab) {
 
 #[test]
 fn idle_groups_hibernate_and_wake_up_for_use_and_for_a_dead_or_silent_leader() {
-    let mut lab = Lab::founded(3, TABLETS, |_| {});
+    let mut lab = Lab::bootstrapped(3, TABLETS, |_| {});
     lab.wait_for_leaders();
     wait_until_all_hibernate(&lab);
 
@@ -50,7 +50,7 @@ fn idle_groups_hibernate_and_wake_up_for_use_and_for_a_dead_or_silent_leader() {
         );
     }
     lab.servers[0].start();
-    lab.servers[0].wait_until_it_answers();
+    lab.servers[0].wait_until_responsive();
     wait_until_all_hibernate(&lab);
 
     // A paused process keeps its connections open, and only its heartbeats stop.
@@ -65,7 +65,7 @@ fn idle_groups_hibernate_and_wake_up_for_use_and_for_a_dead_or_silent_leader() {
 
 #[test]
 fn tablets_that_hibernate_move_at_the_first_attempt() {
-    let mut lab = Lab::founded(3, TABLETS, |_| {});
+    let mut lab = Lab::bootstrapped(3, TABLETS, |_| {});
     lab.wait_for_leaders();
     wait_until_all_hibernate(&lab);
     let before = Vec::from_iter(lab.servers.iter().map(|server| server.log().len()));

@@ -45,11 +45,11 @@ pub struct Lab {
     root: TempDir,
 }
 
-/// Waits for a condition. On a timeout, it panics with the description `what`.
-pub fn wait_for(what: &str, mut is_so: impl FnMut() -> bool) {
-    let began = Instant::now();
+/// Waits for a condition. On a timeout, it panics with the description `text`.
+pub fn wait_for(text: &str, mut is_so: impl FnMut() -> bool) {
+    let started = Instant::now();
     while !is_so() {
-        assert!(began.elapsed() < TIMEOUT, "waited in vain for: {what}");
+        assert!(started.elapsed() < TIMEOUT, "waited in vain for: {text}");
         std::thread::sleep(POLL_INTERVAL);
     }
 }
@@ -93,10 +93,11 @@ impl Lab {
     }
 
     /// Creates the directory of one more server, whose configuration lists the servers in `known`.
-    fn make(&mut self, entry: &ServerEntry, known: &[ServerEntry], is_founder: bool) {
+    fn make(&mut self, entry: &ServerEntry, known: &[ServerEntry], is_initial_member: bool) {
         let directory = self.root.path().join(format!("c0-{}-{}", entry.number, entry.node_id));
         self.authority.write(&directory, NodeRole::Server, entry.node_uuid, &[]);
-        let config = config(self.cluster, entry, known, self.tablets, self.parameters.clone(), is_founder);
+        let config =
+            config(self.cluster, entry, known, self.tablets, self.parameters.clone(), is_initial_member);
         fs::write(directory.join(layout::CONFIG), config.to_yaml()).expect("the configuration is written");
         let server = Server { directory, entry: entry.clone(), process: None };
         let (status, text) = server.dkcd(&["init", "--uuid", &entry.node_uuid.to_string()]);
@@ -114,7 +115,7 @@ impl Lab {
         self.make(&entry, &known, false);
         let new = self.servers.len() - 1;
         self.servers[new].start();
-        self.servers[new].wait_until_it_answers();
+        self.servers[new].wait_until_responsive();
         new
     }
 
@@ -155,7 +156,7 @@ impl Lab {
 
     /// Returns the TLS identity of a slave that is not a dkc program. A test can use it to send arbitrary
     /// messages.
-    pub fn stranger(&self) -> Arc<Tls> {
+    pub fn foreign_slave_tls(&self) -> Arc<Tls> {
         let node = NodeUuid(Uuid::new_v4());
         let directory = self.root.path().join(format!("stranger-{node}"));
         self.authority.write(&directory, NodeRole::Slave, node, &[Namespace::default()]);
@@ -174,7 +175,7 @@ impl Lab {
     }
 
     /// Starts all servers and bootstraps the cluster.
-    pub fn founded(servers: usize, tablets: u16, change: impl Fn(&mut Parameters)) -> Lab {
+    pub fn bootstrapped(servers: usize, tablets: u16, change: impl Fn(&mut Parameters)) -> Lab {
         let mut lab = Lab::new(servers, tablets, change);
         lab.start_all();
         lab.found();
@@ -194,7 +195,7 @@ impl Lab {
 
     pub fn start_all(&mut self) {
         self.servers.iter_mut().for_each(Server::start);
-        self.servers.iter().for_each(Server::wait_until_it_answers);
+        self.servers.iter().for_each(Server::wait_until_responsive);
     }
 
     pub fn kill_all(&mut self) {
@@ -261,17 +262,17 @@ fn daemon() -> String {
 impl Server {
     /// Runs `dkcd WORDS --dir DIR` to completion. Returns the exit status and the output, or the error output
     /// if there is any.
-    pub fn dkcd(&self, words: &[&str]) -> (i32, String) {
+    pub fn dkcd(&self, args: &[&str]) -> (i32, String) {
         let output = Command::new(daemon())
-            .arg(words[0])
+            .arg(args[0])
             .arg("--dir")
             .arg(&self.directory)
-            .args(&words[1..])
+            .args(&args[1..])
             .stdin(Stdio::null())
             .output()
             .expect("dkcd starts");
-        let said = if output.stderr.is_empty() { output.stdout } else { output.stderr };
-        (output.status.code().unwrap_or(-1), String::from_utf8_lossy(&said).into_owned())
+        let text = if output.stderr.is_empty() { output.stdout } else { output.stderr };
+        (output.status.code().unwrap_or(-1), String::from_utf8_lossy(&text).into_owned())
     }
 
     pub fn start(&mut self) {
@@ -279,16 +280,16 @@ impl Server {
     }
 
     /// Like `start`, but under a wrapper program that runs the command that follows its own arguments.
-    pub fn start_under(&mut self, words: &[&str]) {
+    pub fn start_under(&mut self, args: &[&str]) {
         let log = fs::File::options()
             .create(true)
             .append(true)
             .open(self.directory.join("out.log"))
             .expect("a log");
         let daemon = daemon();
-        let words = [words, &[&daemon, "run", "--dir"]].concat();
-        let process = Command::new(words[0])
-            .args(&words[1..])
+        let args = [args, &[&daemon, "run", "--dir"]].concat();
+        let process = Command::new(args[0])
+            .args(&args[1..])
             .arg(&self.directory)
             .env(dkc_platform::clock::TEST_CLOCK_AHEAD, self.clock())
             .stdin(Stdio::null())
@@ -298,7 +299,7 @@ impl Server {
         self.process = Some(process);
     }
 
-    pub fn wait_until_it_answers(&self) {
+    pub fn wait_until_responsive(&self) {
         wait_for(&format!("server {} answers\n{}", self.entry.number, self.log()), || {
             self.try_status().is_some()
         });

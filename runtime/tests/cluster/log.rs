@@ -22,15 +22,15 @@ fn log_bytes(server: &Server) -> u64 {
 
 #[test]
 fn the_log_is_purged_during_continuous_writes() {
-    let lab = Lab::founded(1, 1, |parameters| {
+    let lab = Lab::bootstrapped(1, 1, |parameters| {
         parameters.log_segment_bytes = SEGMENT_BYTES;
         parameters.persist_interval_ms = 100;
     });
     let server = &lab.servers[0];
     let value = "v".repeat(VALUE_BYTES);
-    let (mut written, mut largest, began) = (0, 0, Instant::now());
+    let (mut written, mut largest, started) = (0, 0, Instant::now());
     // Write for at least a second, so that even a fast run has several rounds.
-    while written < WRITTEN_MIN || began.elapsed() < Duration::from_secs(1) {
+    while written < WRITTEN_MIN || started.elapsed() < Duration::from_secs(1) {
         assert!(matches!(server.set(&format!("k{}", written % 7), &value), ControlReply::Data(_)));
         written += VALUE_BYTES;
         largest = largest.max(log_bytes(server));

@@ -21,7 +21,7 @@ const WRITE_PACE: Duration = Duration::from_millis(10);
 
 /// The messages of a removed server when it learns of its removal from another server, and when it finds its
 /// own marker file.
-const TOLD: &str = "this node was removed from the cluster and can never return, says";
+const REMOVED_MESSAGE: &str = "this node was removed from the cluster and can never return, says";
 const MARKED: &str = "REMOVED: removed from its cluster";
 
 pub fn service_in(at: &Server, who: &Server) {
@@ -43,9 +43,9 @@ impl Drop for SetOnDrop<'_> {
     }
 }
 
-/// Writes through server `at` while `what` runs. Checks that most writes were acknowledged, and that every
+/// Writes through server `at` while `action` runs. Checks that most writes were acknowledged, and that every
 /// acknowledged write is present.
-pub fn while_writing(lab: &mut Lab, at: usize, what: impl FnOnce(&mut Lab)) {
+pub fn while_writing(lab: &mut Lab, at: usize, action: impl FnOnce(&mut Lab)) {
     let is_over = AtomicBool::new(false);
     let socket = lab.servers[at].socket();
     let name = format!("{}", lab.servers[at].meta().ring.version);
@@ -64,7 +64,7 @@ pub fn while_writing(lab: &mut Lab, at: usize, what: impl FnOnce(&mut Lab)) {
             (number, acknowledged)
         });
         let over = SetOnDrop(&is_over);
-        what(lab);
+        action(lab);
         drop(over);
         writing.join().expect("the writer ends")
     });
@@ -81,7 +81,7 @@ fn voters(at: &Server) -> Vec<Vec<NodeId>> {
 
 #[test]
 fn one_server_grows_to_three_and_five_and_shrinks_to_three_while_others_write() {
-    let mut lab = Lab::founded(1, 6, |_| {});
+    let mut lab = Lab::bootstrapped(1, 6, |_| {});
     while_writing(&mut lab, 0, |lab| {
         assert_eq!(lab.servers[0].change(MemberChange::SuspendMerge), ControlReply::Ok);
         for _ in 0..2 {
@@ -126,18 +126,18 @@ fn one_server_grows_to_three_and_five_and_shrinks_to_three_while_others_write() 
     for gone in 0..2 {
         let server = &mut lab.servers[gone];
         let mark = server.directory.join(layout::REMOVED);
-        let ends_saying = |server: &mut Server, words: &str, times: usize| {
+        let ends_saying = |server: &mut Server, text: &str, times: usize| {
             wait_for("it ends", || server.has_ended() == Some(78));
-            assert_eq!(server.log().matches(words).count(), times, "{}", server.log());
+            assert_eq!(server.log().matches(text).count(), times, "{}", server.log());
             let marked = fs::read_to_string(&mark).expect("the mark");
             assert!(marked.starts_with("removed from its cluster"), "{marked}");
         };
-        ends_saying(server, TOLD, 1);
+        ends_saying(server, REMOVED_MESSAGE, 1);
         server.start();
         ends_saying(server, MARKED, 1);
         fs::remove_file(&mark).expect("removed");
         server.start();
-        ends_saying(server, TOLD, 2);
+        ends_saying(server, REMOVED_MESSAGE, 2);
     }
     let reply = lab.servers[2].set("after", "all");
     assert!(matches!(reply, ControlReply::Data(Reply::Stored { .. })), "{reply:?}");
@@ -183,7 +183,7 @@ fn zones_change_only_after_the_last_server_is_upgraded() {
     let mut lab = Lab::new(3, 1, |_| ());
     start_with_wire(&mut lab.servers[2], WIRE_VERSION_ZONES - 1);
     lab.servers[..2].iter_mut().for_each(Server::start);
-    lab.servers.iter().for_each(Server::wait_until_it_answers);
+    lab.servers.iter().for_each(Server::wait_until_responsive);
     lab.found();
     let zones = vec![(lab.servers[0].entry.node_id, Some("east".to_owned()))];
     let rezone = MemberChange::SetZones { zones: zones.clone() };
@@ -193,14 +193,14 @@ fn zones_change_only_after_the_last_server_is_upgraded() {
 
     lab.servers[2].stop();
     lab.servers[2].start();
-    lab.servers[2].wait_until_it_answers();
+    lab.servers[2].wait_until_responsive();
     wait_for("the change is accepted", || lab.servers[0].change(rezone.clone()) == ControlReply::Ok);
     wait_for("the new format", || lab.servers.iter().all(|server| formats_of(server).meta == 9));
 
     // The server's file has no zone, and a restart does not bring that into the ring.
     lab.servers[0].stop();
     lab.servers[0].start();
-    lab.servers[0].wait_until_it_answers();
+    lab.servers[0].wait_until_responsive();
     lab.wait_for_leaders();
     wait_for("the zone in every ring map", || lab.servers.iter().all(|it| it.meta().ring.has_zones(&zones)));
 }

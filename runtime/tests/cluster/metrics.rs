@@ -16,9 +16,9 @@ use crate::shared::free_port;
 pub fn fetch(port: u16, path: &str) -> Option<String> {
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).ok()?;
     write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").ok()?;
-    let mut said = String::new();
-    stream.read_to_string(&mut said).ok()?;
-    Some(said)
+    let mut output = String::new();
+    stream.read_to_string(&mut output).ok()?;
+    Some(output)
 }
 
 fn value(text: &str, name: &str) -> u64 {
@@ -29,7 +29,7 @@ fn value(text: &str, name: &str) -> u64 {
 #[test]
 fn one_server_of_a_host_gets_the_metrics_port_and_the_other_runs_without_it() {
     let port = free_port();
-    let lab = Lab::founded(2, 1, |parameters| parameters.metrics_port = port);
+    let lab = Lab::bootstrapped(2, 1, |parameters| parameters.metrics_port = port);
     lab.wait_for_leaders();
     assert!(crate::lab::set_at(&lab.servers[0].socket(), "k", "v"));
     let mut text = String::new();
@@ -60,7 +60,7 @@ fn one_server_of_a_host_gets_the_metrics_port_and_the_other_runs_without_it() {
 
     // Only the leader counts a write, together with its duration.
     let written = |text: &str| value(text, "dkc_write_seconds_count ");
-    let all = || -> u64 { lab.servers.iter().map(|server| written(&said(server))).sum() };
+    let all = || -> u64 { lab.servers.iter().map(|server| written(&metrics_text(server))).sum() };
     let before = all();
     assert!(crate::lab::set_at(&lab.servers[1].socket(), "k2", "v"));
     assert_eq!(all(), before + 1);
@@ -68,7 +68,7 @@ fn one_server_of_a_host_gets_the_metrics_port_and_the_other_runs_without_it() {
     assert_eq!(status, before + 1);
 }
 
-fn said(server: &crate::lab::Server) -> String {
+fn metrics_text(server: &crate::lab::Server) -> String {
     let ControlReply::Text(text) = server.ask(&ControlRequest::Metrics) else { panic!("no metrics") };
     text
 }
@@ -81,18 +81,18 @@ fn names(text: &str) -> BTreeSet<String> {
 
 #[test]
 fn the_dashboard_and_the_alert_rules_name_metrics_that_exist() {
-    let lab = Lab::founded(2, 1, |_| {});
+    let lab = Lab::bootstrapped(2, 1, |_| {});
     lab.wait_for_leaders();
     let (slave, _) = lab.slave(|_| {});
-    let mut there = BTreeSet::new();
+    let mut exposed = BTreeSet::new();
     let report = ConsumerReport { name: "a backup".into(), kind: ConsumerKind::Backup, stored_ms: None };
     wait_for("the slave knows its servers", || {
         lab.servers[0].ask(&FeedRequest::Mark(Some(report.clone())).to_control());
-        there = names(&(said(&lab.servers[0]) + &said(&slave)));
-        there.contains("dkc_slave_server_up") && there.contains("dkc_feed_lag_seconds")
+        exposed = names(&(metrics_text(&lab.servers[0]) + &metrics_text(&slave)));
+        exposed.contains("dkc_slave_server_up") && exposed.contains("dkc_feed_lag_seconds")
     });
     // Only a standby has this metric. The shell's test of a standby checks it.
-    there.insert("dkc_standby_lag_seconds".into());
+    exposed.insert("dkc_standby_lag_seconds".into());
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging/monitoring");
     let read = |name: &str| std::fs::read_to_string(folder.join(name)).expect("a file of the project");
 
@@ -119,7 +119,7 @@ fn the_dashboard_and_the_alert_rules_name_metrics_that_exist() {
 
     for expression in expressions.into_iter().chain(alerting) {
         for name in names(expression) {
-            assert!(there.contains(&name), "{name} in `{expression}` is told by no node");
+            assert!(exposed.contains(&name), "{name} in `{expression}` is told by no node");
         }
     }
 }

@@ -102,9 +102,9 @@ fn last_index(server: &Server) -> u64 {
 
 #[test]
 fn a_request_over_a_limit_is_refused_before_it_is_queued_and_the_tablet_keeps_serving() {
-    let lab = Lab::founded(3, 1, |parameters| parameters.value_max_bytes = 4096);
+    let lab = Lab::bootstrapped(3, 1, |parameters| parameters.value_max_bytes = 4096);
     lab.wait_for_leaders();
-    let tls = lab.stranger();
+    let tls = lab.foreign_slave_tls();
     let led_by = lab.servers[0].status().tablets[0].leader;
     let leader = lab.servers.iter().find(|server| Some(server.entry.node_id) == led_by).expect("a leader");
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
@@ -139,9 +139,9 @@ fn a_request_over_a_limit_is_refused_before_it_is_queued_and_the_tablet_keeps_se
 fn reads_beyond_the_connection_buffer_are_answered_and_a_bounded_one_gets_the_size() {
     const READS: usize = 400;
     const VALUE_BYTES: usize = 1024 * 1024;
-    let lab = Lab::founded(1, 1, |_| {});
+    let lab = Lab::bootstrapped(1, 1, |_| {});
     lab.wait_for_leaders();
-    let (server, tls) = (&lab.servers[0], lab.stranger());
+    let (server, tls) = (&lab.servers[0], lab.foreign_slave_tls());
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {
         let client = connect(server, &tls).await;
@@ -152,9 +152,9 @@ fn reads_beyond_the_connection_buffer_are_answered_and_a_bounded_one_gets_the_si
             (0..READS).map(|_| &large).chain([&small]).map(|body| ask(&client, (group, body.clone())));
         let mut answers = futures::future::join_all(answers).await;
         assert_eq!(answers.pop(), Some(Answer::Reply(Reply::NotFound)), "of a key that is not there");
-        let is_whole =
+        let is_complete =
             |answer: &Answer| matches!(answer, Answer::Reply(reply) if reply.value_bytes() == VALUE_BYTES);
-        assert_eq!(answers.iter().filter(|answer| is_whole(answer)).count(), READS);
+        assert_eq!(answers.iter().filter(|answer| is_complete(answer)).count(), READS);
 
         let bounded = bounded(large);
         assert_eq!(ask(&client, (group, bounded)).await, Answer::TooLarge { bytes: VALUE_BYTES });
@@ -173,14 +173,14 @@ async fn stay_silent(address: String) {
 }
 
 /// Opens as many connections as possible with one slave's certificate.
-async fn take_places(server: NodeAddress, tls: Arc<Tls>, turns: Arc<Semaphore>) {
+async fn take_places(server: NodeAddress, tls: Arc<Tls>, permits: Arc<Semaphore>) {
     let mut clients = Vec::new();
     loop {
         clients.retain(Client::is_open);
         let target = Target { address: server.clone(), node: None };
-        let turn = turns.acquire().await;
+        let permit = permits.acquire().await;
         let connected = Client::connect(&tls, Alpn::Slave, &target, &hello_of(&tls)).await;
-        drop(turn);
+        drop(permit);
         match connected {
             Ok(client) => clients.push(client),
             Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
@@ -190,17 +190,17 @@ async fn take_places(server: NodeAddress, tls: Arc<Tls>, turns: Arc<Semaphore>) 
 
 #[test]
 fn idle_connections_and_a_greedy_slave_do_not_lock_out_a_restarted_server() {
-    let mut lab = Lab::founded(3, 3, |parameters| parameters.connections_max = CONNECTIONS_MAX);
+    let mut lab = Lab::bootstrapped(3, 3, |parameters| parameters.connections_max = CONNECTIONS_MAX);
     lab.wait_for_leaders();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let slaves: Vec<Arc<Tls>> = (0..CONNECTIONS_MAX).map(|_| lab.stranger()).collect();
+    let slaves: Vec<Arc<Tls>> = (0..CONNECTIONS_MAX).map(|_| lab.foreign_slave_tls()).collect();
     lab.servers[2].kill();
     // Open only a few connections at a time until they have their slots. On a busy machine, their handshakes
     // would otherwise evict each other.
-    let turns = Arc::new(Semaphore::new(8));
+    let permits = Arc::new(Semaphore::new(8));
     for server in &lab.servers {
         for tls in &slaves {
-            runtime.spawn(take_places(server.entry.address.clone(), tls.clone(), turns.clone()));
+            runtime.spawn(take_places(server.entry.address.clone(), tls.clone(), permits.clone()));
         }
     }
     for server in &lab.servers[..2] {
@@ -208,14 +208,14 @@ fn idle_connections_and_a_greedy_slave_do_not_lock_out_a_restarted_server() {
             server.try_node_status().is_some_and(|status| status.connections >= CONNECTIONS_MAX * 3 / 8)
         });
     }
-    turns.add_permits(lab.servers.len() * slaves.len());
+    permits.add_permits(lab.servers.len() * slaves.len());
     for server in &lab.servers {
         for _ in 0..SILENT {
             runtime.spawn(stay_silent(server.entry.address.to_string()));
         }
     }
     lab.servers[2].start();
-    lab.servers[2].wait_until_it_answers();
+    lab.servers[2].wait_until_responsive();
     wait_for("the restarted server is up for both others", || {
         let is_up = |server: &Server| {
             server.try_status().is_some_and(|status| status.members.iter().all(|member| member.is_up))

@@ -31,7 +31,7 @@ fn writes_and_reads(application: &mut Application, value: &str) {
 
 /// Writes some keys through a server while the slave has them cached, and checks that the application still
 /// sees the new values.
-fn sees_what_others_write(application: &mut Application, slave: &Server, other: &Server, value: &str) {
+fn check_cache_invalidation(application: &mut Application, slave: &Server, other: &Server, value: &str) {
     let hits = || metric(slave, "dkc_slave_cache_hits_total");
     for key in names().step_by(10) {
         wait_for("the slave answers from its cache", || {
@@ -45,13 +45,13 @@ fn sees_what_others_write(application: &mut Application, slave: &Server, other: 
 }
 
 /// Returns the number of tablets that a server reports as led by itself.
-fn led(server: &Server) -> usize {
+fn led_tablets(server: &Server) -> usize {
     let Some(status) = server.try_status() else { return 0 };
     status.tablets.iter().filter(|tablet| tablet.leader == Some(status.node_id)).count()
 }
 
 /// The wire versions of a node's connections to a server, from its log.
-fn spoken_with(node: &Server, server: &Server) -> Vec<String> {
+fn wire_versions_with(node: &Server, server: &Server) -> Vec<String> {
     let address = server.entry.address.to_string();
     let log = node.log();
     let connected = log.lines().filter(|line| line.contains("connected") && line.contains(&address));
@@ -64,7 +64,7 @@ fn a_server_of_the_previous_release_serves_with_the_others_and_leads() {
     let before = format!("{TEST_WIRE_NEWEST}={}", WIRE_VERSION_RECACHE - 1);
     lab.servers[0].start_under(&["env", &before]);
     lab.servers[1..].iter_mut().for_each(Server::start);
-    lab.servers.iter().for_each(Server::wait_until_it_answers);
+    lab.servers.iter().for_each(Server::wait_until_responsive);
     lab.found();
     lab.wait_for_leaders();
     // The TTL is so long that the slave can learn of other clients' writes only from the servers.
@@ -73,7 +73,7 @@ fn a_server_of_the_previous_release_serves_with_the_others_and_leads() {
     let mut application = Application::connect(&listen);
     let (older, newer) = (&lab.servers[0], &lab.servers[1..]);
 
-    wait_for("each server leads", || lab.servers.iter().all(|server| led(server) > 0));
+    wait_for("each server leads", || lab.servers.iter().all(|server| led_tablets(server) > 0));
     writes_and_reads(&mut application, "mixed");
     // Such a command would be replicated to the log of the older server, which does not know it.
     let refused =
@@ -81,18 +81,18 @@ fn a_server_of_the_previous_release_serves_with_the_others_and_leads() {
     application.check("md key-00 I\r\n", refused);
     application.check("mg none N30\r\n", refused);
     application.check("mg none\r\nmg key-00 v R30\r\n", "EN\r\nVA 5\r\nmixed\r\n");
-    sees_what_others_write(&mut application, &slave, &newer[0], "by others");
+    check_cache_invalidation(&mut application, &slave, &newer[0], "by others");
     for server in newer {
         server.ask(&ControlRequest::PrepareStop);
     }
-    wait_for("the older one leads every tablet", || led(older) == usize::from(TABLETS));
-    sees_what_others_write(&mut application, &slave, &newer[0], "by others, led by the older one");
+    wait_for("the older one leads every tablet", || led_tablets(older) == usize::from(TABLETS));
+    check_cache_invalidation(&mut application, &slave, &newer[0], "by others, led by the older one");
     writes_and_reads(&mut application, "led by the older one");
 
     let check = |node: &Server, server: &Server, want: u8| {
-        let spoken = spoken_with(node, server);
-        let is_right = !spoken.is_empty() && spoken.iter().all(|wire| *wire == want.to_string());
-        assert!(is_right, "{spoken:?} instead of {want}\n{}", node.log());
+        let versions = wire_versions_with(node, server);
+        let is_right = !versions.is_empty() && versions.iter().all(|wire| *wire == want.to_string());
+        assert!(is_right, "{versions:?} instead of {want}\n{}", node.log());
     };
     check(&slave, older, WIRE_VERSION_RECACHE - 1);
     check(&newer[0], older, WIRE_VERSION_RECACHE - 1);

@@ -73,8 +73,8 @@ fn keeps_strings_of_the_current_format_as_a_fixture() {
 fn a_directory_with_paged_strings_opens_intact_and_accepts_writes() {
     let _address = reserve_address();
     let mut lab = server_of(&kept("strings-8"));
-    let (status, said) = lab.servers[0].dkcd(&["check-directory"]);
-    assert_eq!((status, said.trim()), (0, "ok"));
+    let (status, output) = lab.servers[0].dkcd(&["check-directory"]);
+    assert_eq!((status, output.trim()), (0, "ok"));
     restart(&mut lab);
     assert_eq!(formats_of(&lab.servers[0]).state, 8);
     let mut client = Client::of(&lab);
@@ -92,7 +92,7 @@ fn a_directory_with_paged_strings_opens_intact_and_accepts_writes() {
 fn strings_get_pages_only_after_the_last_server_is_upgraded() {
     let mut lab = Lab::new(3, 1, |_| {});
     lab.servers.iter_mut().for_each(|server| start_with_wire(server, EARLIER_WIRE_VERSION));
-    lab.servers.iter().for_each(Server::wait_until_it_answers);
+    lab.servers.iter().for_each(Server::wait_until_responsive);
     lab.found();
     lab.wait_for_leaders();
     let (mut client, mut count) = (Client::of(&lab), 5_000);
@@ -111,7 +111,7 @@ fn strings_get_pages_only_after_the_last_server_is_upgraded() {
         assert!(lab.servers.iter().all(|server| formats_of(server).state < 8), "{at} of 3 are upgraded");
         lab.servers[at].stop();
         lab.servers[at].start();
-        lab.servers[at].wait_until_it_answers();
+        lab.servers[at].wait_until_responsive();
     }
     append(&mut client);
     wait_for("the new format", || lab.servers.iter().all(|server| formats_of(server).state == 8));

@@ -22,32 +22,32 @@ const KEYS: u32 = 24;
 /// A proxy that is the only route to a server. It can cut the connections of slaves silently, so that no data
 /// arrives in either direction.
 #[derive(Clone)]
-struct Way(Arc<(Mutex<bool>, Condvar)>);
+struct Proxy(Arc<(Mutex<bool>, Condvar)>);
 
-impl Way {
+impl Proxy {
     /// Accepts connections at `from` and forwards them to `to`.
-    fn open(from: &NodeAddress, to: u16) -> Way {
+    fn open(from: &NodeAddress, to: u16) -> Proxy {
         let listener = TcpListener::bind((from.host.as_str(), from.port)).expect("a free port");
-        let way = Way(Arc::default());
-        let opened = way.clone();
+        let proxy = Proxy(Arc::default());
+        let opened = proxy.clone();
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                let way = opened.clone();
-                thread::spawn(move || way.carry(stream, to));
+                let proxy = opened.clone();
+                thread::spawn(move || proxy.carry(stream, to));
             }
         });
-        way
+        proxy
     }
 
-    fn set_cut(&self, is_cut: bool) {
-        *self.0.0.lock().expect("no panic inside") = is_cut;
+    fn set_partitioned(&self, is_partitioned: bool) {
+        *self.0.0.lock().expect("no panic inside") = is_partitioned;
         self.0.1.notify_all();
     }
 
     fn pass(&self, is_slave: bool) {
-        let mut is_cut = self.0.0.lock().expect("no panic inside");
-        while *is_cut && is_slave {
-            is_cut = self.0.1.wait(is_cut).expect("no panic inside");
+        let mut is_partitioned = self.0.0.lock().expect("no panic inside");
+        while *is_partitioned && is_slave {
+            is_partitioned = self.0.1.wait(is_partitioned).expect("no panic inside");
         }
     }
 
@@ -61,8 +61,8 @@ impl Way {
             return;
         }
         let back = (server.try_clone().expect("a socket"), stream.try_clone().expect("a socket"));
-        let way = self.clone();
-        thread::spawn(move || way.copy(back.0, back.1, is_slave));
+        let proxy = self.clone();
+        thread::spawn(move || proxy.copy(back.0, back.1, is_slave));
         self.copy(stream, server, is_slave);
     }
 
@@ -106,7 +106,7 @@ fn a_slave_cut_off_from_one_server_is_served_through_another() {
     let mut lab = Lab::new(3, 6, |_| {});
     let port = free_port();
     lab.servers[0].listen_at(&format!("127.0.0.1:{port}").parse().expect("an address"));
-    let way = Way::open(&lab.servers[0].entry.address, port);
+    let proxy = Proxy::open(&lab.servers[0].entry.address, port);
     lab.start_all();
     lab.found();
     lab.wait_for_leaders();
@@ -125,7 +125,7 @@ fn a_slave_cut_off_from_one_server_is_served_through_another() {
     round(&mut application, 1);
     assert_eq!(relayed(&lab), 0);
 
-    way.set_cut(true);
+    proxy.set_partitioned(true);
     round(&mut application, 2);
     wait_for("the slave notices", || !link(&slave).is_connected);
     let before = relayed(&lab);
@@ -135,7 +135,7 @@ fn a_slave_cut_off_from_one_server_is_served_through_another() {
     assert!(relayed(&lab) > before, "nothing was passed on");
     assert!(led() > 0, "the servers see each other all the time");
 
-    way.set_cut(false);
+    proxy.set_partitioned(false);
     wait_for("the slave is connected again", || link(&slave).is_connected);
     let healed = link(&slave).relayed;
     round(&mut application, 4);

@@ -14,7 +14,7 @@ use crate::slave::Application;
 /// Starts a cluster whose leaders never end a log entry early because its scripts were slow. The number of
 /// entries then does not depend on the speed of the machine.
 fn without_time_limits(servers: usize, tablets: u16) -> Lab {
-    let mut lab = Lab::new(servers, tablets, patient);
+    let mut lab = Lab::new(servers, tablets, long_script_timeout);
     for server in &lab.servers {
         std::fs::write(server.directory.join("injected-faults"), "entry-time-max-ms 60000\n")
             .expect("written");
@@ -114,7 +114,7 @@ impl Bench {
 }
 
 /// Sets limits so generous that the scripts of these tests do not time out on a loaded machine.
-fn patient(parameters: &mut Parameters) {
+fn long_script_timeout(parameters: &mut Parameters) {
     parameters.script_timeout_ms = 20_000;
 }
 
@@ -123,8 +123,8 @@ fn bulk(text: impl ToString) -> String {
     format!("${}\r\n{text}\r\n", text.len())
 }
 
-fn command(words: &[&str]) -> String {
-    format!("*{}\r\n{}", words.len(), words.iter().map(bulk).collect::<String>())
+fn command(args: &[&str]) -> String {
+    format!("*{}\r\n{}", args.len(), args.iter().map(bulk).collect::<String>())
 }
 
 /// Twelve commands of all kinds. Each reply depends on the commands before it.
@@ -252,7 +252,7 @@ fn packet(magic: u8, opcode: u8, [extras, key, value]: [&[u8]; 3]) -> Vec<u8> {
 
 #[test]
 fn a_memcached_pipeline_for_one_tablet_takes_at_most_two_entries() {
-    let bench = Bench::new(Lab::founded(1, 1, |_| {}), Protocol::Memcache);
+    let bench = Bench::new(Lab::bootstrapped(1, 1, |_| {}), Protocol::Memcache);
     bench.check(100, 1..=2, |n| ("incr warm0 1\r\n".to_owned(), format!("{}\r\n", n + 1)));
     bench.check(25, 1..=2, |n| {
         let sent = format!("set k {n} 0 2\r\n{n:02}\r\nget k none\r\ngat 9999 k\r\ndelete k noreply\r\n");
@@ -289,9 +289,9 @@ fn a_memcached_pipeline_for_one_tablet_takes_at_most_two_entries() {
 /// The upstream is another cluster.
 #[test]
 fn a_pair_with_an_upstream_needs_extra_entries_only_to_migrate_keys() {
-    let old = Bench::new(Lab::founded(1, 1, |_| {}), Protocol::Memcache);
+    let old = Bench::new(Lab::bootstrapped(1, 1, |_| {}), Protocol::Memcache);
     old.check(10, 1..=2, |n| (format!("set n{n} 0 0 2\r\n10\r\n"), "STORED\r\n".into()));
-    let mut bench = Bench::new(Lab::founded(1, 1, |_| {}), Protocol::Memcache);
+    let mut bench = Bench::new(Lab::bootstrapped(1, 1, |_| {}), Protocol::Memcache);
     bench.move_from(&old.listen, Protocol::Memcache);
     let step = |first: usize| {
         move |n: usize| {
@@ -318,9 +318,9 @@ fn independent_chains_take_one_entry_in_each_tablet() {
 
 #[test]
 fn an_older_server_gets_the_commands_one_by_one() {
-    let mut lab = Lab::new(1, 1, patient);
+    let mut lab = Lab::new(1, 1, long_script_timeout);
     lab.servers[0].start_under(&["env", &format!("{TEST_WIRE_NEWEST}={}", WIRE_VERSION_RUNS - 1)]);
-    lab.servers[0].wait_until_it_answers();
+    lab.servers[0].wait_until_responsive();
     lab.found();
     lab.wait_for_leaders();
     // Six of the twelve commands write.
@@ -329,7 +329,7 @@ fn an_older_server_gets_the_commands_one_by_one() {
 
 #[test]
 fn a_run_continues_in_order_after_an_aborted_script_a_refusal_and_a_full_entry() {
-    let bench = Bench::new(Lab::founded(1, 1, |all| all.script_timeout_ms = 50), Protocol::Redis);
+    let bench = Bench::new(Lab::bootstrapped(1, 1, |all| all.script_timeout_ms = 50), Protocol::Redis);
     let ended = "-ERR the script ran for more than 50 ms (script_timeout_ms); it was ended and has changed nothing\r\n";
     bench.check(2, 3..=6, |n| {
         let sent =

@@ -35,7 +35,7 @@ fn a_large_ring_merges_with_an_old_server_and_uses_planned_merges_after_its_upgr
     lab.servers[older]
         .start_under(&["env", &format!("{TEST_WIRE_NEWEST}={}", WIRE_VERSION_RING_DIFFERS - 1)]);
     lab.servers[..older].iter_mut().for_each(Server::start);
-    lab.servers.iter().for_each(Server::wait_until_it_answers);
+    lab.servers.iter().for_each(Server::wait_until_responsive);
     lab.found();
     let keys = || (0..20).map(|number| format!("key-{number}"));
     keys().for_each(|key| assert!(matches!(lab.servers[older].set(&key, "kept"), ControlReply::Data(_))));

@@ -8,11 +8,11 @@ use dkc_cluster::control::{ControlReply, ControlRequest, ROLL_CALL_MAX};
 
 use crate::lab::{Lab, Server};
 
-fn check(server: &Server, words: &[&str], want_status: i32, want_text: &str) {
-    let (status, text) = server.dkcd(words);
+fn check(server: &Server, args: &[&str], want_status: i32, want_text: &str) {
+    let (status, text) = server.dkcd(args);
     let line = text.lines().last().unwrap_or_default();
-    assert!(line.contains(want_text), "{words:?} said {text}");
-    assert_eq!((status, text.lines().count()), (want_status, 1), "{words:?} said {text}");
+    assert!(line.contains(want_text), "{args:?} said {text}");
+    assert_eq!((status, text.lines().count()), (want_status, 1), "{args:?} said {text}");
 }
 
 #[test]
@@ -33,13 +33,13 @@ fn a_bad_configuration_is_refused_with_the_error_position() {
     let lab = Lab::new(3, 1, |_| {});
     let server = &lab.servers[0];
     let path = server.directory.join(layout::CONFIG);
-    let good = fs::read_to_string(&path).expect("readable");
+    let valid = fs::read_to_string(&path).expect("readable");
     check(server, &["check-config"], 0, "ok");
-    fs::write(&path, good.replace("\n  memory_bytes: 268435456", "\n  cache_bytes: 16777216"))
+    fs::write(&path, valid.replace("\n  memory_bytes: 268435456", "\n  cache_bytes: 16777216"))
         .expect("written");
     let (status, text) = server.dkcd(&["check-config"]);
     assert!(status == 0 && text.contains("cache_bytes is ignored"), "{status}: {text}");
-    fs::write(&path, good.replace("heartbeat_ms: 75", "heartbeat_ms: fast")).expect("written");
+    fs::write(&path, valid.replace("heartbeat_ms: 75", "heartbeat_ms: fast")).expect("written");
     check(server, &["check-config"], 78, "node.yaml:");
     check(server, &["run"], 78, "node.yaml:");
     fs::remove_file(&path).expect("removed");
@@ -53,7 +53,7 @@ fn a_port_in_use_a_second_daemon_and_foreign_certificates_are_refused() {
     check(&lab.servers[0], &["run"], 1, "cannot listen on 127.0.0.1:");
     drop(taken);
     lab.servers[0].start();
-    lab.servers[0].wait_until_it_answers();
+    lab.servers[0].wait_until_responsive();
     check(&lab.servers[0], &["run"], 1, "this node is already running");
     fs::copy(
         lab.servers[0].directory.join(layout::TLS_CERT),
@@ -68,7 +68,7 @@ fn ctl_reports_an_unreachable_daemon_and_error_replies() {
     let mut lab = Lab::new(1, 1, |_| {});
     check(&lab.servers[0], &["ctl", "VERSION"], 1, "is the node running?");
     lab.servers[0].start();
-    lab.servers[0].wait_until_it_answers();
+    lab.servers[0].wait_until_responsive();
     check(&lab.servers[0], &["ctl", "VERSION"], 0, "Version");
     check(&lab.servers[0], &["ctl", "DANCE"], 1, "Unknown command(DANCE)");
     check(&lab.servers[0], &["ctl", "{\"do\":\"dance\"}"], 1, "invalid request");
@@ -76,7 +76,7 @@ fn ctl_reports_an_unreachable_daemon_and_error_replies() {
 
 #[test]
 fn a_roll_call_of_too_many_servers_is_refused() {
-    let lab = Lab::founded(1, 1, |_| {});
+    let lab = Lab::bootstrapped(1, 1, |_| {});
     let call = |count: usize| {
         let nodes = (100..).map(NodeId).take(count).collect();
         lab.servers[0].ask(&ControlRequest::RollCall { nodes })

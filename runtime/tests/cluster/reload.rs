@@ -27,13 +27,13 @@ fn in_use(server: &Server) -> Parameters {
     NodeConfig::parse(&text, "in use").expect("a good one").parameters
 }
 
-fn tells_metrics(port: u16) -> bool {
-    fetch(port, "/metrics").is_some_and(|said| said.starts_with("HTTP/1.1 200 OK"))
+fn serves_metrics(port: u16) -> bool {
+    fetch(port, "/metrics").is_some_and(|output| output.starts_with("HTTP/1.1 200 OK"))
 }
 
 #[test]
 fn a_server_reloads_reloadable_parameters_and_refuses_the_rest() {
-    let lab = Lab::founded(1, 2, |_| {});
+    let lab = Lab::bootstrapped(1, 2, |_| {});
     let server = &lab.servers[0];
     let pid = server.pid();
     assert!(server.meta().is_automerge);
@@ -67,7 +67,7 @@ fn a_server_reloads_reloadable_parameters_and_refuses_the_rest() {
 
 #[test]
 fn a_slave_applies_reloaded_limits_to_open_connections_too() {
-    let lab = Lab::founded(1, 2, |_| {});
+    let lab = Lab::bootstrapped(1, 2, |_| {});
     let (slave, listen) = lab.slave(|_| {});
     let idle = || {
         let stream = TcpStream::connect(&listen).expect("the slave listens");
@@ -83,14 +83,14 @@ fn a_slave_applies_reloaded_limits_to_open_connections_too() {
     assert_eq!(before.read(&mut end).expect("closed, not reset"), 0, "closed for its silence");
     // Raise the timeout again, so that the next connections stay open while they are counted.
     assert_eq!(reload(&slave, |parameters| parameters.client_idle_timeout_ms = 600_000).len(), 1);
-    let mut standing: Vec<TcpStream> = (0..16).map(|_| idle()).collect();
+    let mut open: Vec<TcpStream> = (0..16).map(|_| idle()).collect();
     let connections = || slave.try_node_status().map(|status| status.connections);
     wait_for("all of them stand", || connections() == Some(16));
-    let mut said = String::new();
-    idle().read_to_string(&mut said).expect("an answer");
-    assert!(said.to_lowercase().contains("too many"), "{said}");
+    let mut output = String::new();
+    idle().read_to_string(&mut output).expect("an answer");
+    assert!(output.to_lowercase().contains("too many"), "{output}");
     assert_eq!(reload(&slave, |parameters| parameters.connections_max = 17), ["connections_max"]);
-    standing.push(idle());
+    open.push(idle());
     wait_for("one more stands", || connections() == Some(17));
 }
 
@@ -98,7 +98,7 @@ fn a_slave_applies_reloaded_limits_to_open_connections_too() {
 /// can read under its lease, but cannot serve a read that needs a quorum.
 #[test]
 fn a_reload_switches_from_lease_reads_to_quorum_reads() {
-    let lab = Lab::founded(3, 1, |parameters| {
+    let lab = Lab::bootstrapped(3, 1, |parameters| {
         // The first vote request may arrive before the replicas are open. The bootstrap leaves enough time
         // for a second one.
         (parameters.heartbeat_ms, parameters.election_timeout_min_ms) = (1_000, 14_000);
@@ -130,7 +130,7 @@ fn a_reload_switches_from_lease_reads_to_quorum_reads() {
 
 #[test]
 fn a_server_reloads_its_logging_queues_and_metrics_port_and_logs_json_lines() {
-    let lab = Lab::founded(1, 2, |_| {});
+    let lab = Lab::bootstrapped(1, 2, |_| {});
     let server = &lab.servers[0];
     let changed = reload(server, |parameters| {
         (parameters.log_segment_bytes, parameters.tablet_queue_max) = (8 << 20, 100);
@@ -149,15 +149,15 @@ fn a_server_reloads_its_logging_queues_and_metrics_port_and_logs_json_lines() {
 
     let (one, other) = (free_port(), free_port());
     assert_eq!(reload(server, |parameters| parameters.metrics_port = one), ["metrics_port"]);
-    wait_for("it tells its metrics", || tells_metrics(one));
+    wait_for("it tells its metrics", || serves_metrics(one));
     assert_eq!(reload(server, |parameters| parameters.metrics_port = other), ["metrics_port"]);
-    wait_for("it tells them on the other port", || tells_metrics(other));
-    assert!(!tells_metrics(one), "the first port is closed");
+    wait_for("it tells them on the other port", || serves_metrics(other));
+    assert!(!serves_metrics(one), "the first port is closed");
 }
 
 #[test]
 fn a_slave_reloads_its_memory_limit_and_metrics_port() {
-    let lab = Lab::founded(1, 2, |_| {});
+    let lab = Lab::bootstrapped(1, 2, |_| {});
     let (slave, _) = lab.slave(|_| {});
     let free = || match slave.ask(&ControlRequest::Metrics) {
         ControlReply::Text(text) => {
@@ -173,7 +173,7 @@ fn a_slave_reloads_its_memory_limit_and_metrics_port() {
 
     let port = free_port();
     assert_eq!(reload(&slave, |parameters| parameters.slave_metrics_port = port), ["slave_metrics_port"]);
-    wait_for("it tells its metrics", || tells_metrics(port));
+    wait_for("it tells its metrics", || serves_metrics(port));
     assert_eq!(reload(&slave, |parameters| parameters.slave_metrics_port = 0), ["slave_metrics_port"]);
-    wait_for("the port is closed", || !tells_metrics(port));
+    wait_for("the port is closed", || !serves_metrics(port));
 }

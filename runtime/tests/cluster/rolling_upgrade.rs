@@ -100,7 +100,7 @@ pub fn assert_replicas_are_equal(lab: &Lab) {
 fn collections_under_load_lose_nothing_in_a_rolling_upgrade() {
     let mut lab = Lab::new(3, 1, |_| {});
     lab.servers.iter_mut().for_each(|server| start_with_wire(server, EARLIER_WIRE_VERSION));
-    lab.servers.iter().for_each(Server::wait_until_it_answers);
+    lab.servers.iter().for_each(Server::wait_until_responsive);
     lab.found();
     lab.wait_for_leaders();
     let mut client = Client::of(&lab);
@@ -122,8 +122,8 @@ fn collections_under_load_lose_nothing_in_a_rolling_upgrade() {
             }
         });
         let let_jobs_pass = || {
-            let goal = passed.load(Ordering::Relaxed) + JOBS_PER_STEP;
-            wait_for("jobs pass", || load.is_finished() || passed.load(Ordering::Relaxed) >= goal);
+            let target = passed.load(Ordering::Relaxed) + JOBS_PER_STEP;
+            wait_for("jobs pass", || load.is_finished() || passed.load(Ordering::Relaxed) >= target);
         };
         for at in 0..lab.servers.len() {
             let_jobs_pass();
@@ -131,7 +131,7 @@ fn collections_under_load_lose_nothing_in_a_rolling_upgrade() {
             assert!(can_roll_back, "a collection was converted while {at} of 3 servers were upgraded");
             lab.servers[at].stop();
             lab.servers[at].start();
-            lab.servers[at].wait_until_it_answers();
+            lab.servers[at].wait_until_responsive();
         }
         wait_for("the conversion", || lab.servers.iter().all(|server| formats_of(server).state >= 7));
         let_jobs_pass();

@@ -8,14 +8,14 @@ use crate::lab::{Lab, wait_for};
 use crate::scripts::redis;
 use crate::slave::Application;
 
-fn command(words: &[&str]) -> String {
-    let each: String = words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
-    format!("*{}\r\n{each}", words.len())
+fn command(args: &[&str]) -> String {
+    let each: String = args.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
+    format!("*{}\r\n{each}", args.len())
 }
 
 #[test]
 fn scripts_that_change_nothing_write_no_log_entry() {
-    let lab = Lab::founded(1, 1, |parameters| parameters.script_timeout_ms = 20_000);
+    let lab = Lab::bootstrapped(1, 1, |parameters| parameters.script_timeout_ms = 20_000);
     let (_slave, mut application) = redis(&lab);
     let read = "return redis.call('strlen', 'n')";
     let library = format!(
@@ -46,7 +46,7 @@ fn scripts_that_change_nothing_write_no_log_entry() {
 
 #[test]
 fn a_leader_without_a_majority_answers_no_read_only_script() {
-    let lab = Lab::founded(3, 1, |_| {});
+    let lab = Lab::bootstrapped(3, 1, |_| {});
     let (_slave, listen) = lab.slave_of(Protocol::Redis, |all| all.request_deadline_ms = 1_500, None);
     let mut application = Application::connect(&listen);
     let read = command(&["EVAL_RO", "return redis.call('exists', 'n')", "1", "n"]);
@@ -66,7 +66,7 @@ fn a_leader_without_a_majority_answers_no_read_only_script() {
 #[test]
 fn scripts_run_after_the_dictionary_was_emptied_and_after_a_change_of_release() {
     const SCRIPTS: usize = 6;
-    let mut lab = Lab::founded(1, 1, |parameters| parameters.script_timeout_ms = 20_000);
+    let mut lab = Lab::bootstrapped(1, 1, |parameters| parameters.script_timeout_ms = 20_000);
     let (_slave, mut application) = redis(&lab);
     let comment = "x".repeat(DICTIONARY_MAX_BYTES / (SCRIPTS - 1));
     let mut run_all = || {
@@ -79,7 +79,7 @@ fn scripts_run_after_the_dictionary_was_emptied_and_after_a_change_of_release() 
     run_all();
     lab.servers[0].stop();
     lab.servers[0].start_under(&["env", &format!("{TEST_WIRE_NEWEST}={}", WIRE_VERSION_SOURCES - 1)]);
-    lab.servers[0].wait_until_it_answers();
+    lab.servers[0].wait_until_responsive();
     run_all();
     assert!(!lab.servers[0].log().contains("whose source was not sent"));
 }

@@ -33,7 +33,7 @@ fn are_refused_before(version: u8, commands: &[&str]) {
     let mut lab = Lab::new(3, 1, |_| {});
     lab.servers[0].start_under(&["env", &format!("{TEST_WIRE_NEWEST}={}", version - 1)]);
     lab.servers[1..].iter_mut().for_each(Server::start);
-    lab.servers.iter().for_each(Server::wait_until_it_answers);
+    lab.servers.iter().for_each(Server::wait_until_responsive);
     lab.found();
     lab.wait_for_leaders();
     let (_slave, mut application) = redis(&lab);
@@ -53,7 +53,7 @@ fn are_refused_before(version: u8, commands: &[&str]) {
 #[test]
 fn a_transaction_may_be_as_large_as_a_value() {
     let larger = |parameters: &mut Parameters| parameters.value_max_bytes = 3 << 20;
-    let lab = Lab::founded(1, 1, larger);
+    let lab = Lab::bootstrapped(1, 1, larger);
     let (_slave, listen) = lab.slave_of(Protocol::Redis, larger, None);
     let mut application = Application::connect(&listen);
     application.check("MULTI\r\n", "+OK\r\n");
@@ -63,7 +63,7 @@ fn a_transaction_may_be_as_large_as_a_value() {
 
 #[test]
 fn reads_and_other_tablets_are_served_during_an_endless_script() {
-    let lab = Lab::founded(1, 2, |parameters| parameters.script_timeout_ms = 20_000);
+    let lab = Lab::bootstrapped(1, 2, |parameters| parameters.script_timeout_ms = 20_000);
     let (_slave, listen) = lab.slave_of(Protocol::Redis, |all| all.request_deadline_ms = 60_000, None);
     let (mut spinning, mut other) = (Application::connect(&listen), Application::connect(&listen));
     let in_half = |is_upper: bool| {
@@ -92,7 +92,7 @@ fn a_script_may_run_for_longer_than_the_deadline_on_a_single_server() {
 }
 
 fn script_outlasts_the_deadline(servers: usize) {
-    let lab = Lab::founded(servers, 1, |parameters| parameters.script_timeout_ms = 4_000);
+    let lab = Lab::bootstrapped(servers, 1, |parameters| parameters.script_timeout_ms = 4_000);
     let (_slave, listen) = lab.slave_of(Protocol::Redis, |all| all.request_deadline_ms = 2_000, None);
     let mut application = Application::connect(&listen);
     wait_for("a leader", || application.line("SET n 1\r\n") == "+OK\r\n");
@@ -105,7 +105,7 @@ fn script_outlasts_the_deadline(servers: usize) {
 
 #[test]
 fn a_write_behind_a_slow_script_gets_its_large_answer() {
-    let lab = Lab::founded(1, 1, |parameters| parameters.script_timeout_ms = 1_800);
+    let lab = Lab::bootstrapped(1, 1, |parameters| parameters.script_timeout_ms = 1_800);
     let (_slave, listen) = lab.slave_of(Protocol::Redis, |all| all.request_deadline_ms = 30_000, None);
     let mut application = Application::connect(&listen);
     let job = "j".repeat(2_000);
@@ -123,7 +123,7 @@ fn a_hash_can_be_read_while_its_fields_keep_expiring() {
     /// A read that waits for the last field causes a log entry on each of its retries, about a thousand in
     /// all. Without such a read, the leader removes the fields with about a dozen entries.
     const ENTRIES_MAX: u64 = 100;
-    let lab = Lab::founded(1, 1, |_| {});
+    let lab = Lab::bootstrapped(1, 1, |_| {});
     let (_slave, mut application) = redis(&lab);
     application.check("HSET h stays v\r\n", ":1\r\n");
     // One field expires every two milliseconds, for six seconds.
@@ -150,7 +150,7 @@ fn a_hash_can_be_read_while_its_fields_keep_expiring() {
 
 #[test]
 fn an_endless_script_changes_nothing_and_its_tablet_recovers() {
-    let lab = Lab::founded(1, 1, |parameters| parameters.script_timeout_ms = 500);
+    let lab = Lab::bootstrapped(1, 1, |parameters| parameters.script_timeout_ms = 500);
     let (_slave, mut application) = redis(&lab);
     let ended = "-ERR the script ran for more than 500 ms (script_timeout_ms); it was ended and has changed nothing\r\n";
     // No Lua hook can interrupt the second script.

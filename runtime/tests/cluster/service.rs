@@ -40,7 +40,7 @@ fn leaders_of(lab: &Lab, at: usize) -> u32 {
 
 #[test]
 fn three_servers_bootstrap_and_keep_written_data() {
-    let lab = Lab::founded(3, 12, |_| {});
+    let lab = Lab::bootstrapped(3, 12, |_| {});
     assert_eq!(
         lab.servers[1].ask(&ControlRequest::Found),
         ControlReply::Ok,
@@ -73,7 +73,7 @@ fn three_servers_bootstrap_and_keep_written_data() {
 
 #[test]
 fn one_server_alone_is_a_cluster() {
-    let mut lab = Lab::founded(1, 2, |_| {});
+    let mut lab = Lab::bootstrapped(1, 2, |_| {});
     assert_eq!(write(&lab.servers[0], 0, 10).len(), 10);
     assert_eq!(lab.servers[0].stop(), 0);
     lab.start_all();
@@ -83,7 +83,7 @@ fn one_server_alone_is_a_cluster() {
 
 #[test]
 fn keys_are_listed_page_by_page_with_their_prefix() {
-    let lab = Lab::founded(1, 3, |_| {});
+    let lab = Lab::bootstrapped(1, 3, |_| {});
     write(&lab.servers[0], 0, 25);
     lab.servers[0].set("other", "x");
     let (mut cursor, mut keys) = (None, Vec::new());
@@ -108,7 +108,7 @@ fn keys_are_listed_page_by_page_with_their_prefix() {
 
 #[test]
 fn the_death_of_a_leader_loses_nothing_and_service_resumes() {
-    let mut lab = Lab::founded(3, 3, |_| {});
+    let mut lab = Lab::bootstrapped(3, 3, |_| {});
     let mut acknowledged = write(&lab.servers[1], 0, 300);
     lab.servers[0].kill();
     acknowledged.extend(write(&lab.servers[1], 300, 700));
@@ -116,7 +116,7 @@ fn the_death_of_a_leader_loses_nothing_and_service_resumes() {
     check_readable(&lab.servers[2], &acknowledged);
 
     lab.servers[0].start();
-    lab.servers[0].wait_until_it_answers();
+    lab.servers[0].wait_until_responsive();
     wait_for("the preferred leader leads its tablet again", || leaders_of(&lab, 0) == 1);
     acknowledged.extend(write(&lab.servers[0], 700, 1000));
     check_readable(&lab.servers[0], &acknowledged);
@@ -124,7 +124,7 @@ fn the_death_of_a_leader_loses_nothing_and_service_resumes() {
 
 #[test]
 fn killing_all_three_at_once_loses_nothing_acknowledged() {
-    let mut lab = Lab::founded(3, 3, |_| {});
+    let mut lab = Lab::bootstrapped(3, 3, |_| {});
     let acknowledged = write(&lab.servers[0], 0, 200);
     assert_eq!(acknowledged.len(), 200);
     lab.kill_all();
@@ -142,7 +142,7 @@ fn killing_all_three_at_once_loses_nothing_acknowledged() {
 
 #[test]
 fn a_stopping_server_transfers_its_leaderships_first() {
-    let mut lab = Lab::founded(3, 3, |_| {});
+    let mut lab = Lab::bootstrapped(3, 3, |_| {});
     assert_eq!(lab.servers[0].stop(), 0);
     assert!(lab.servers[0].log().contains("all leadership transferred"), "{}", lab.servers[0].log());
     assert!(!lab.servers[0].socket().exists(), "the control socket is gone");
@@ -155,7 +155,7 @@ fn a_stopping_server_transfers_its_leaderships_first() {
 /// server leads by then.
 #[test]
 fn a_rolling_restart_moves_leaders_first_each_time_and_spreads_them_again() {
-    let mut lab = Lab::founded(3, 6, |_| {});
+    let mut lab = Lab::bootstrapped(3, 6, |_| {});
     lab.wait_for_leaders();
     for at in 0..3 {
         assert_eq!(lab.servers[at].ask(&ControlRequest::PrepareStop), ControlReply::Ok);
@@ -165,7 +165,7 @@ fn a_rolling_restart_moves_leaders_first_each_time_and_spreads_them_again() {
         assert!(status.meta_leader.is_some_and(|leader| leader != node), "{:?}", status.meta_leader);
         assert_eq!(lab.servers[at].stop(), 0);
         lab.servers[at].start();
-        lab.servers[at].wait_until_it_answers();
+        lab.servers[at].wait_until_responsive();
         lab.wait_for_leaders();
     }
     wait_for("each leads its third again", || {
@@ -180,7 +180,7 @@ fn a_server_that_was_away_while_the_log_was_purged_gets_a_snapshot() {
         parameters.log_segment_bytes = 2 << 20;
         parameters.persist_interval_ms = 100;
     };
-    let mut lab = Lab::founded(3, 1, change);
+    let mut lab = Lab::bootstrapped(3, 1, change);
     lab.servers[2].kill();
     let value = "x".repeat(100 * 1024);
     // Write more segments than a log may have before it counts as short of space.
@@ -196,7 +196,7 @@ fn a_server_that_was_away_while_the_log_was_purged_gets_a_snapshot() {
     wait_for("both purge their logs", || purged(&lab.servers[0]) > 20 && purged(&lab.servers[1]) > 20);
 
     lab.servers[2].start();
-    lab.servers[2].wait_until_it_answers();
+    lab.servers[2].wait_until_responsive();
     let last = lab.servers[0].status().tablets[0].last_index;
     wait_for("the one that was away has caught up", || {
         lab.servers[2].status().tablets[0].applied_index >= last
@@ -210,13 +210,13 @@ fn a_server_that_was_away_while_the_log_was_purged_gets_a_snapshot() {
     // The data that the server received also survives its own crash.
     lab.servers[2].kill();
     lab.servers[2].start();
-    lab.servers[2].wait_until_it_answers();
+    lab.servers[2].wait_until_responsive();
     assert_eq!(lab.servers[2].get("big-159").map(|value| value.len()), Some(value.len()));
 }
 
 #[test]
 fn a_leader_that_was_paused_serves_no_stale_read() {
-    let lab = Lab::founded(3, 1, |_| {});
+    let lab = Lab::bootstrapped(3, 1, |_| {});
     assert!(is_stored(&lab.servers[1].set("key", "old")));
     let leader = lab.servers[1].status().tablets[0].leader.expect("a leader");
     let at = lab.servers.iter().position(|server| server.entry.node_id == leader).expect("one of ours");
@@ -247,7 +247,7 @@ fn a_leader_that_was_paused_serves_no_stale_read() {
 /// nothing.
 #[test]
 fn a_server_whose_disk_fails_to_sync_exits_and_loses_no_acknowledged_write() {
-    let mut lab = Lab::founded(3, 2, |_| {});
+    let mut lab = Lab::bootstrapped(3, 2, |_| {});
     let before = write(&lab.servers[0], 0, 50);
     assert_eq!(lab.servers[2].stop(), 0);
     // From the server's 20th sync on, every sync fails with an I/O error.
@@ -263,7 +263,7 @@ fn a_server_whose_disk_fails_to_sync_exits_and_loses_no_acknowledged_write() {
         "-e",
         failing,
     ]);
-    lab.servers[2].wait_until_it_answers();
+    lab.servers[2].wait_until_responsive();
     let mut acknowledged = before;
     let mut next = 50;
     wait_for("the server with the failing disk ends", || {
@@ -277,7 +277,7 @@ fn a_server_whose_disk_fails_to_sync_exits_and_loses_no_acknowledged_write() {
     // The data that the server wrote before the error is still valid. It gets the rest from the other
     // servers.
     lab.servers[2].start();
-    lab.servers[2].wait_until_it_answers();
+    lab.servers[2].wait_until_responsive();
     lab.servers[0].kill();
     lab.wait_for_leaders();
     check_readable(&lab.servers[1], &acknowledged);

@@ -17,11 +17,11 @@ const MIB: usize = 1024 * 1024;
 const MEMORY_BYTES: usize = 32 * MIB;
 /// The additional memory that the process needs for code, stacks, TLS to the servers and the allocator's
 /// overhead.
-const BESIDE_BYTES: usize = 24 * MIB;
+const OVERHEAD_BYTES: usize = 24 * MIB;
 
 /// The number of abusive clients, and the number of rounds for which a well-behaved application is observed
 /// meanwhile.
-struct Harm {
+struct Abuse {
     memory_bytes: usize,
     idle: usize,
     unread: usize,
@@ -32,7 +32,7 @@ struct Harm {
 }
 
 /// A load that is small enough for every test run.
-const HARM: Harm = Harm {
+const ABUSE: Abuse = Abuse {
     memory_bytes: MEMORY_BYTES,
     idle: 500,
     unread: 200,
@@ -41,7 +41,7 @@ const HARM: Harm = Harm {
     held_min_bytes: 16 * MIB,
 };
 /// The load for occasional measurements, with the default memory of a slave.
-const HARM_MEASURED: Harm = Harm {
+const ABUSE_MEASURED: Abuse = Abuse {
     memory_bytes: 256 * MIB,
     idle: 5_000,
     unread: 1_000,
@@ -139,19 +139,19 @@ fn connect_quietly(listen: &str) -> TcpStream {
 
 #[test]
 fn abusive_clients_stay_within_the_memory_limit_and_do_not_affect_others() {
-    withstands(&HARM);
+    withstands(&ABUSE);
 }
 
 /// `runtime/benches/slave_memory` runs it.
 #[test]
 #[ignore = "a measurement: thousands of connections"]
 fn measure_the_memory_cost_of_abusive_clients() {
-    withstands(&HARM_MEASURED);
+    withstands(&ABUSE_MEASURED);
 }
 
-fn withstands(harm: &Harm) {
-    let lab = Lab::founded(1, 2, |_| {});
-    let memory_bytes = harm.memory_bytes;
+fn withstands(abuse: &Abuse) {
+    let lab = Lab::bootstrapped(1, 2, |_| {});
+    let memory_bytes = abuse.memory_bytes;
     let (slave, listen) = lab.slave(|parameters| {
         parameters.slave_memory_bytes = memory_bytes as u64;
         parameters.connections_max = 8192;
@@ -162,35 +162,35 @@ fn withstands(harm: &Harm) {
     application.check("set small 0 0 5\r\nsmall\r\n", "STORED\r\n");
     let before = resident_bytes(&slave);
 
-    let idle: Vec<TcpStream> = (0..harm.idle).map(|_| connect_quietly(&listen)).collect();
-    let mut unread: Vec<TcpStream> = (0..harm.unread).map(|_| connect_quietly(&listen)).collect();
+    let idle: Vec<TcpStream> = (0..abuse.idle).map(|_| connect_quietly(&listen)).collect();
+    let mut unread: Vec<TcpStream> = (0..abuse.unread).map(|_| connect_quietly(&listen)).collect();
     unread.iter_mut().for_each(|stream| push(stream, "get large\r\n".repeat(GETS_UNREAD).as_bytes()));
-    let mut tricklers: Vec<TcpStream> = (0..harm.tricklers).map(|_| connect_quietly(&listen)).collect();
+    let mut tricklers: Vec<TcpStream> = (0..abuse.tricklers).map(|_| connect_quietly(&listen)).collect();
     tricklers.iter_mut().for_each(|stream| push(stream, format!("set trickle 0 0 {MIB}\r\n").as_bytes()));
     let mut endless = connect_quietly(&listen);
     push(&mut endless, b"get");
 
-    let (mut largest, mut least_free, mut took) = (0, memory_bytes, Vec::with_capacity(harm.rounds));
-    for round in 0..harm.rounds {
+    let (mut largest, mut least_free, mut latencies) = (0, memory_bytes, Vec::with_capacity(abuse.rounds));
+    for round in 0..abuse.rounds {
         tricklers.iter_mut().for_each(|stream| push(stream, b"x"));
         push(&mut endless, " of-many-keys".repeat(4096).as_bytes());
-        let begun = Instant::now();
+        let started = Instant::now();
         application.check("get small\r\n", "VALUE small 0 5\r\nsmall\r\nEND\r\n");
-        took.push(begun.elapsed());
+        latencies.push(started.elapsed());
         application.check(&format!("set own 0 0 4\r\n{round:04}\r\n"), "STORED\r\n");
         if round % 20 == 0 {
-            let mut newcomer = Application::connect(&listen);
-            newcomer.check("get own\r\n", &format!("VALUE own 0 4\r\n{round:04}\r\nEND\r\n"));
+            let mut new_client = Application::connect(&listen);
+            new_client.check("get own\r\n", &format!("VALUE own 0 4\r\n{round:04}\r\nEND\r\n"));
             least_free = least_free.min(metric(&slave, "dkc_slave_memory_free_bytes") as usize);
         }
         largest = largest.max(resident_bytes(&slave));
     }
     assert!(
-        least_free + harm.held_min_bytes <= memory_bytes,
+        least_free + abuse.held_min_bytes <= memory_bytes,
         "{} MiB were free all the time",
         least_free / MIB
     );
-    let bound = before + memory_bytes + BESIDE_BYTES;
+    let bound = before + memory_bytes + OVERHEAD_BYTES;
     assert!(largest <= bound, "{} MiB, {} before, at most {}", largest / MIB, before / MIB, bound / MIB);
 
     drop((idle, unread, tricklers, endless));
@@ -201,8 +201,8 @@ fn withstands(harm: &Harm) {
     application.check("get large\r\n", &format!("VALUE large 0 {MIB}\r\n{large}\r\nEND\r\n"));
     let after = resident_bytes(&slave);
     assert!(after <= bound, "{} MiB after everybody has gone", after / MIB);
-    took.sort();
-    let at = |share: usize| took[(took.len() * share / 1000).min(took.len() - 1)].as_micros();
+    latencies.sort();
+    let at = |share: usize| latencies[(latencies.len() * share / 1000).min(latencies.len() - 1)].as_micros();
     println!(
         "{} MiB before, {} at most, {} after; of the {} MiB for connections {} were free at least; an application that behaves: {} answers, p50 {} us, p99 {} us, at most {} us",
         before / MIB,
@@ -210,7 +210,7 @@ fn withstands(harm: &Harm) {
         after / MIB,
         memory_bytes / MIB,
         least_free / MIB,
-        took.len(),
+        latencies.len(),
         at(500),
         at(990),
         at(1000)
@@ -219,7 +219,7 @@ fn withstands(harm: &Harm) {
 
 #[test]
 fn idle_stalled_and_non_reading_clients_are_disconnected() {
-    let lab = Lab::founded(1, 1, |_| {});
+    let lab = Lab::bootstrapped(1, 1, |_| {});
     let (slave, listen) = lab.slave(|parameters| {
         parameters.client_idle_timeout_ms = 1_000;
         parameters.client_stall_timeout_ms = 1_000;
@@ -229,8 +229,8 @@ fn idle_stalled_and_non_reading_clients_are_disconnected() {
     let mut silent = connect_quietly(&listen);
     let mut half = connect_quietly(&listen);
     push(&mut half, b"set a 0 0 100\r\nhalf");
-    let mut deaf = connect_quietly(&listen);
-    push(&mut deaf, "get large\r\n".repeat(64).as_bytes());
+    let mut non_reading = connect_quietly(&listen);
+    push(&mut non_reading, "get large\r\n".repeat(64).as_bytes());
     wait_for("three are closed, and the one that asks is not", || {
         application.check("mn\r\n", "MN\r\n");
         metric(&slave, "dkc_slave_timed_out_connections_total") == 3
@@ -241,10 +241,10 @@ fn idle_stalled_and_non_reading_clients_are_disconnected() {
         let ended = stream.read_to_end(&mut rest);
         assert!(rest.is_empty() && ended.is_ok_and(|count| count == 0), "{rest:?}");
     }
-    deaf.set_nonblocking(false).expect("a socket");
+    non_reading.set_nonblocking(false).expect("a socket");
     let mut taken = Vec::new();
     // The kernel may report that the peer has reset the connection.
-    let _ = deaf.read_to_end(&mut taken);
+    let _ = non_reading.read_to_end(&mut taken);
     assert!(taken.len() < 64 * MIB, "it was answered in full");
 }
 
@@ -287,7 +287,7 @@ fn the_tools_of_libmemcached_work_beside_ten_thousand_idle_connections() {
 /// libmemcached, and every client that is built on it, refuses a server whose version does not begin with
 /// three numbers.
 fn libmemcached_works_beside_idle_connections(count: usize) {
-    let lab = Lab::founded(1, 1, |_| {});
+    let lab = Lab::bootstrapped(1, 1, |_| {});
     let (mut slave, listen) = lab.slave(|parameters| parameters.connections_max = 12_000);
     // The soft limit on open files is too low for the idle connections, so the slave must raise it.
     slave.kill();
@@ -295,12 +295,11 @@ fn libmemcached_works_beside_idle_connections(count: usize) {
     wait_for("the slave answers", || slave.try_node_status().is_some());
     let before = resident_bytes(&slave);
     let mut idle = idle_connections(&listen, count);
-    let run = |words: &[&str]| {
+    let run = |args: &[&str]| {
         let server = format!("--servers={listen}");
-        let output =
-            Command::new(words[0]).arg(server).args(&words[1..]).output().expect("libmemcached-tools");
-        let said = [output.stdout, output.stderr].concat();
-        (output.status.code(), String::from_utf8_lossy(&said).into_owned())
+        let output = Command::new(args[0]).arg(server).args(&args[1..]).output().expect("libmemcached-tools");
+        let reply = [output.stdout, output.stderr].concat();
+        (output.status.code(), String::from_utf8_lossy(&reply).into_owned())
     };
     assert_eq!(run(&["memcping"]).0, Some(0), "{:?}", run(&["memcping"]));
     let (status, text) = run(&["memcstat"]);

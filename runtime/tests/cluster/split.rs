@@ -52,7 +52,7 @@ fn counted(at: &Server) -> u64 {
 /// tablet.
 #[test]
 fn a_tablet_with_more_than_its_share_of_the_load_is_split_automatically() {
-    let mut lab = Lab::founded(3, 1, |parameters| {
+    let mut lab = Lab::bootstrapped(3, 1, |parameters| {
         parameters.split_operations_per_s = 10;
         parameters.split_after_ms = 1_200;
     });
@@ -68,7 +68,7 @@ fn a_tablet_with_more_than_its_share_of_the_load_is_split_automatically() {
 
 #[test]
 fn tablets_are_split_while_others_write_and_move_afterwards() {
-    let mut lab = Lab::founded(3, 1, |_| {});
+    let mut lab = Lab::bootstrapped(3, 1, |_| {});
     for number in 0..50 {
         lab.servers[0].set(&format!("before-{number}"), "v");
     }

@@ -76,7 +76,7 @@ fn a_fenced_directory_stays_fenced_and_keeps_its_data() {
 
 #[test]
 fn the_staging_namespace_is_reserved_by_the_first_pairing_and_only_if_it_is_empty() {
-    let lab = Lab::founded(1, 2, |_| {});
+    let lab = Lab::bootstrapped(1, 2, |_| {});
     lab.wait_for_leaders();
     let (server, staging) = (&lab.servers[0], dkc_kv::standby::staging());
     let key = || Key { namespace: staging.clone(), bytes: "k".into() };
@@ -105,7 +105,7 @@ fn the_staging_namespace_is_reserved_by_the_first_pairing_and_only_if_it_is_empt
 
 /// Returns a primary, and makes `standby` follow it.
 fn primary_of(standby: &Lab) -> Lab {
-    let primary = Lab::founded(1, 2, |_| {});
+    let primary = Lab::bootstrapped(1, 2, |_| {});
     primary.wait_for_leaders();
     let [to_primary, to_standby] = [&primary, standby].map(|lab| {
         issue(lab, |token| {
@@ -188,7 +188,7 @@ fn the_standby_fixture_has_its_renamed_key() {
 
 #[test]
 fn a_paused_primary_resumes_writes_without_its_standby_and_refuses_the_late_fence() {
-    let mut lab = Lab::founded(1, 2, |_| {});
+    let mut lab = Lab::bootstrapped(1, 2, |_| {});
     let order = |lab: &Lab, number, order| ask(&lab.servers[0], &FeedRequest::Order(number, order));
     let mark = |lab: &Lab| ask(&lab.servers[0], &FeedRequest::Mark(None));
     let state = |lab: &Lab| {
@@ -221,7 +221,7 @@ fn the_feed_and_a_standby_wait_for_the_last_server_to_be_upgraded() {
     let mut lab = Lab::new(3, 1, |_| {});
     start_with_wire(&mut lab.servers[2], EARLIER_WIRE_VERSION);
     lab.servers[..2].iter_mut().for_each(Server::start);
-    lab.servers.iter().for_each(Server::wait_until_it_answers);
+    lab.servers.iter().for_each(Server::wait_until_responsive);
     lab.found();
     lab.wait_for_leaders();
     assert_ne!(ask(&lab.servers[0], &pair(1)), FeedReply::Done);
@@ -231,7 +231,7 @@ fn the_feed_and_a_standby_wait_for_the_last_server_to_be_upgraded() {
     assert_eq!(ask(&lab.servers[0], &pause), FeedReply::Refused(refusal));
     lab.servers[2].stop();
     lab.servers[2].start();
-    lab.servers[2].wait_until_it_answers();
+    lab.servers[2].wait_until_responsive();
     wait_for("a marker", || matches!(ask(&lab.servers[0], &FeedRequest::Mark(None)), FeedReply::Marker(..)));
     assert!(
         lab.servers.iter().all(|server| formats_of(server).state < 9),

@@ -18,7 +18,7 @@ fn terms(server: &Server) -> Vec<u64> {
 #[test]
 fn servers_that_are_starved_of_cpu_keep_their_leaders() {
     // The servers run for a tenth of the time, and other tests take some of that.
-    let lab = Lab::founded(3, 4, |parameters| parameters.request_deadline_ms = 50_000);
+    let lab = Lab::bootstrapped(3, 4, |parameters| parameters.request_deadline_ms = 50_000);
     lab.wait_for_leaders();
     let is_balanced = || {
         let (status, meta) = (lab.servers[0].status(), lab.servers[0].meta());
@@ -51,7 +51,7 @@ fn servers_that_are_starved_of_cpu_keep_their_leaders() {
 
 #[test]
 fn elections_that_replace_running_leaders_are_reported() {
-    let lab = Lab::founded(3, 1, |_| ());
+    let lab = Lab::bootstrapped(3, 1, |_| ());
     let leads = |server: &&Server| server.status().tablets[0].leader == Some(server.entry.node_id);
     let reported =
         || lab.servers.iter().filter_map(|it| it.status().replica_problems.frequent_elections).max();

@@ -225,8 +225,8 @@ fn check(name: &str) {
     let answers = Vec::from_iter(answers.lines());
     let (stored, after_writes) = answers.split_at(READS.len() + 1);
     let mut lab = server_of(&kept(name));
-    let (status, said) = lab.servers[0].dkcd(&["check-directory"]);
-    assert_eq!((status, said.trim()), (0, "ok"));
+    let (status, output) = lab.servers[0].dkcd(&["check-directory"]);
+    assert_eq!((status, output.trim()), (0, "ok"));
     restart(&mut lab);
     let mut client = Client::of(&lab);
     assert_same(&client.stored_answers(), stored, "after the start");

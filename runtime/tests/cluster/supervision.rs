@@ -32,7 +32,7 @@ fn a_supervised_daemon_is_restarted_and_stops_on_request() {
     let server = &lab.servers[0];
     let _end = Supervised(server);
     assert_eq!(server.dkcd(&["supervise"]), (0, String::new()));
-    server.wait_until_it_answers();
+    server.wait_until_responsive();
     let first = pid(server, layout::DAEMON_LOCK);
     assert_ne!(first, pid(server, layout::PID_FILE));
     let (status, text) = server.dkcd(&["supervise"]);
@@ -60,7 +60,7 @@ fn kill(pid: i32) {
 }
 
 /// A killed process holds its lock until the kernel has cleaned it up.
-fn wait_until_let_go(server: &Server, name: &str) {
+fn wait_until_unlocked(server: &Server, name: &str) {
     wait_for("the lock is let go of", || {
         let file = fs::File::open(server.directory.join(name)).expect("a lock file");
         Flock::lock(file, FlockArg::LockExclusiveNonblock).is_ok()
@@ -69,7 +69,7 @@ fn wait_until_let_go(server: &Server, name: &str) {
 
 /// Makes the daemon log lines that no process reads any longer. Each connection that does not speak TLS
 /// causes one line.
-fn make_it_log(server: &Server) {
+fn provoke_log_line(server: &Server) {
     for _ in 0..5 {
         let mut connection = TcpStream::connect(server.entry.address.to_string()).expect("it listens");
         connection.write_all(b"this is no handshake\r\n\r\n").expect("sent");
@@ -96,19 +96,19 @@ fn a_node_recovers_from_a_killed_daemon_or_supervisor_and_stops_on_request() {
     for round in 1..=2 {
         // Kill only the supervisor. Its daemon keeps serving until the next supervisor takes over.
         kill(pid(server, layout::PID_FILE));
-        make_it_log(server);
+        provoke_log_line(server);
         assert!(server.try_node_status().is_some_and(|status| daemons.contains(&(status.pid as i32))));
-        wait_until_let_go(server, layout::PID_FILE);
+        wait_until_unlocked(server, layout::PID_FILE);
         assert_eq!(server.dkcd(&["supervise"]), (0, String::new()), "round {round}");
         daemons.push(wait_for_another(server, &daemons));
         // Kill only the daemon. The crash is counted for `status`.
         kill(daemons[daemons.len() - 1]);
         daemons.push(wait_for_another(server, &daemons));
-        let said = fs::read_to_string(server.directory.join(layout::RESTARTS)).expect("a count");
-        assert!(said.starts_with("1 signal: 9"), "{said}");
+        let output = fs::read_to_string(server.directory.join(layout::RESTARTS)).expect("a count");
+        assert!(output.starts_with("1 signal: 9"), "{output}");
         // Kill both the supervisor and the daemon.
         kill(pid(server, layout::PID_FILE));
-        wait_until_let_go(server, layout::PID_FILE);
+        wait_until_unlocked(server, layout::PID_FILE);
         kill(daemons[daemons.len() - 1]);
         assert_eq!(server.dkcd(&["supervise"]), (0, String::new()), "round {round}");
         daemons.push(wait_for_another(server, &daemons));
@@ -128,8 +128,8 @@ fn the_supervisor_gives_up_on_a_daemon_that_cannot_start_and_reports_the_reason(
     assert_eq!(server.dkcd(&["supervise"]).0, 0);
     let path = server.directory.join(layout::GAVE_UP);
     wait_for("the reason is written", || path.exists());
-    let why = fs::read_to_string(path).expect("readable");
-    assert!(why.contains("exit status: 78") && why.contains("no data yet"), "{why}");
+    let reason = fs::read_to_string(path).expect("readable");
+    assert!(reason.contains("exit status: 78") && reason.contains("no data yet"), "{reason}");
 }
 
 #[test]
@@ -141,13 +141,13 @@ fn systemd_gets_ready_watchdog_and_stopping_notifications() {
     let socket = format!("NOTIFY_SOCKET={}", path.display());
     lab.servers[0].start_under(&["env", &socket, "WATCHDOG_USEC=200000"]);
     let mut buffer = [0; 256];
-    let mut heard = || {
+    let mut receive = || {
         let count = systemd.recv(&mut buffer).expect("a word from the daemon");
         String::from_utf8_lossy(&buffer[..count]).trim().to_owned()
     };
-    while heard() != "READY=1" {}
-    assert_eq!([heard(), heard()], ["WATCHDOG=1", "WATCHDOG=1"], "again and again");
+    while receive() != "READY=1" {}
+    assert_eq!([receive(), receive()], ["WATCHDOG=1", "WATCHDOG=1"], "again and again");
     lab.servers[0].signal(Signal::SIGTERM);
-    while heard() != "STOPPING=1" {}
+    while receive() != "STOPPING=1" {}
     assert_eq!(lab.servers[0].stop(), 0);
 }

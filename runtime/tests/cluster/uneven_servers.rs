@@ -11,7 +11,7 @@ use crate::lab::{Lab, Server, wait_for};
 
 #[test]
 fn a_lower_limit_in_a_servers_file_undoes_no_write_of_its_log() {
-    let mut lab = Lab::founded(1, 1, |_| {});
+    let mut lab = Lab::bootstrapped(1, 1, |_| {});
     let value = "v".repeat(5_000);
     lab.servers[0].set("k", &value);
     lab.kill_all();
@@ -49,7 +49,7 @@ fn tablets_are_led_in_the_zone_of_the_applications_while_a_server_is_up_there() 
 /// The state store syncs its directory while it holds the lock that every read of its tables needs.
 #[test]
 fn a_hanging_sync_of_the_state_store_blocks_only_reads_of_its_tables() {
-    let lab = Lab::founded(1, 2, |parameters| parameters.persist_interval_ms = 200);
+    let lab = Lab::bootstrapped(1, 2, |parameters| parameters.persist_interval_ms = 200);
     let server = &lab.servers[0];
     let in_tablet = |tablet: bool| {
         let is_there = |key: &String| {
@@ -69,7 +69,7 @@ fn a_hanging_sync_of_the_state_store_blocks_only_reads_of_its_tables() {
     let mut strace = strace.arg("-p").arg(server.pid().to_string()).spawn().unwrap();
     wait_for("a sync hangs", || {
         server.set(near, "v");
-        fs::read_to_string(&trace).is_ok_and(|said| said.contains("fsync("))
+        fs::read_to_string(&trace).is_ok_and(|output| output.contains("fsync("))
     });
     std::thread::scope(|scope| {
         let reading = scope.spawn(|| server.try_get(&format!("{other}1")));

@@ -16,7 +16,7 @@ use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::spec::{self, ClusterSpec, SPEC_MAX_BYTES};
 use uuid::Uuid;
 
-use crate::commands::discovery::{Discovery, Search, discover, usual_login};
+use crate::commands::discovery::{Discovery, Search, default_login, discover};
 use crate::commands::register::NewPassword;
 use crate::commands::{change_members, deploy, launch, status};
 use crate::error::{CommandError, codes};
@@ -49,11 +49,11 @@ pub async fn run(session: &mut Session, path: &Path, options: Options) -> Result
     };
     let inventory = session.inventory()?;
     spec::spec_hosts(&inventory, &spec).map_err(|error| located(&inventory, error))?;
-    let Adopted { saved, inventory: adopted, lines } = adopt(session, &spec).await?;
+    let Baseline { saved, inventory: adopted, lines } = adopt(session, &spec).await?;
     let (mut passwords, mut failure) = (Vec::new(), None);
     let mut new_password = |id, listen: &str| {
-        let made = NewPassword::wanted(true).map_err(|error| failure = Some(error));
-        let password = made.ok().flatten().map(|NewPassword(text)| text).unwrap_or_default();
+        let generated = NewPassword::generate_if(true).map_err(|error| failure = Some(error));
+        let password = generated.ok().flatten().map(|NewPassword(text)| text).unwrap_or_default();
         let hash = PasswordHash::of(password.as_bytes());
         passwords.push(PairPassword { id, listen: listen.to_owned(), password });
         hash
@@ -102,7 +102,7 @@ fn read(path: &Path) -> Result<(ClusterSpec, String), CommandError> {
 }
 
 /// The starting point of the comparison with a description.
-struct Adopted {
+struct Baseline {
     /// The inventory on disk.
     saved: Inventory,
     /// A copy that has the description's hosts and the cluster's present state.
@@ -112,13 +112,13 @@ struct Adopted {
     lines: Vec<String>,
 }
 
-async fn adopt(session: &mut Session, spec: &ClusterSpec) -> Result<Adopted, CommandError> {
+async fn adopt(session: &mut Session, spec: &ClusterSpec) -> Result<Baseline, CommandError> {
     let (name, read) = (&spec.cluster, session.inventory()?);
     let inventory = spec::spec_hosts(&read, spec)?.inventory;
-    let named: std::collections::BTreeSet<_> = spec.servers.iter().map(|it| it.host.clone()).collect();
+    let named: std::collections::BTreeSet<_> = spec.servers.iter().map(|item| item.host.clone()).collect();
     let mut also = spec.node_hosts();
     also.extend(super::hosts(&inventory, std::slice::from_ref(name)));
-    let follow = Some(usual_login(&inventory, named.iter()));
+    let follow = Some(default_login(&inventory, named.iter()));
     let search = Search { inventory, named, also, cluster: Some(name), follow };
     let Discovery { saved, fetch } = discover(session, search).await?;
     plan::check_unchanged(&read, &saved).map_err(operation::refused("apply"))?;
@@ -141,7 +141,7 @@ async fn adopt(session: &mut Session, spec: &ClusterSpec) -> Result<Adopted, Com
         // A description without `replicas` keeps the ring's number, whatever this inventory has asked for.
         cluster.replicas = in_ring.unwrap_or(cluster.replicas);
     });
-    Ok(Adopted { saved, inventory, lines })
+    Ok(Baseline { saved, inventory, lines })
 }
 
 async fn converge(
@@ -184,8 +184,8 @@ async fn converge(
     operation::carry_out(session, plan, record).await?;
     notes.iter().for_each(|note| session.ui.say(note));
     if is_carried_out {
-        let verdict = status::verdict(session, name).await?;
-        session.ui.say(&verdict);
+        let summary = status::summary_line(session, name).await?;
+        session.ui.say(&summary);
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use time::OffsetDateTime;
 use time::macros::format_description;
 
 use self::retry::RetryArgs;
-use super::{DEFAULT_DIRECTORY, absolute_text, from_words, location, parent, place_text, text_of, words};
+use super::{DEFAULT_DIRECTORY, absolute_text, describe, from_option, location, parent, place_text, text_of};
 use crate::archive::owners::{Owners, short_id};
 use crate::archive::{self, ArchiveError, Backup, BackupLocation, seal};
 use crate::arguments::{CLUSTER, OfCluster};
@@ -84,20 +84,20 @@ pub struct HowArgs {
 impl HowArgs {
     /// Returns these options as arguments for a command that runs in another working directory.
     pub fn words(&self, session: &Session) -> Result<Vec<String>, CommandError> {
-        let mut words = Vec::new();
+        let mut args = Vec::new();
         if self.to.is_some() {
-            words.extend(["--to".into(), place_text(&location(session, self.to.as_ref())?)?]);
+            args.extend(["--to".into(), place_text(&location(session, self.to.as_ref())?)?]);
         }
         for recipient in &self.encrypt_to {
             let word = match recipient {
                 EncryptTo::Recipient(recipient) => recipient.clone(),
                 EncryptTo::File(path) => absolute_text(path)?,
             };
-            words.extend(["--encrypt-to".into(), word]);
+            args.extend(["--encrypt-to".into(), word]);
         }
-        words.extend(self.unencrypted.then(|| "--unencrypted".into()));
-        words.extend(self.incremental.then(|| "--incremental".into()));
-        Ok(words)
+        args.extend(self.unencrypted.then(|| "--unencrypted".into()));
+        args.extend(self.incremental.then(|| "--incremental".into()));
+        Ok(args)
     }
 }
 
@@ -175,7 +175,7 @@ async fn create(session: &mut Session, args: &CreateArgs) -> Result<(), CommandE
         blocks_key: Some(text_of(&session.store.dir().join(BLOCKS_KEY_FILE))?),
     };
     let mut plan = plan::backup(&inventory, &observed, &request).map_err(operation::refused("backup"))?;
-    plan.undo += &from_words(session, args.how.to.as_ref())?;
+    plan.undo += &from_option(session, args.how.to.as_ref())?;
     operation::carry_out(session, plan, InventoryChanges::default()).await?;
     if !session.settings.dry_run {
         if args.how.to.is_none() {
@@ -183,7 +183,7 @@ async fn create(session: &mut Session, args: &CreateArgs) -> Result<(), CommandE
         }
         let place = location(session, args.how.to.as_ref())?.join(&request.name);
         let backup = Backup::open(&place)?;
-        session.ui.say(&format!("{directory}: {}", words(&backup.manifest)));
+        session.ui.say(&format!("{directory}: {}", describe(&backup.manifest)));
         if backup.manifest.records() == 0 {
             session.ui.warn(&format!("{} is empty, because {} has no keys", request.name, request.cluster));
         }
@@ -193,19 +193,19 @@ async fn create(session: &mut Session, args: &CreateArgs) -> Result<(), CommandE
 
 /// Returns the recipients from `--encrypt-to`. Without that option or `--unencrypted`, they come from
 /// [`RECIPIENTS_FILE`], if it exists.
-pub fn recipients(session: &Session, how: &HowArgs) -> Result<Vec<String>, CommandError> {
+pub fn recipients(session: &Session, options: &HowArgs) -> Result<Vec<String>, CommandError> {
     let default = session.store.dir().join(RECIPIENTS_FILE);
-    if how.encrypt_to.is_empty() && !how.unencrypted && default.symlink_metadata().is_ok() {
+    if options.encrypt_to.is_empty() && !options.unencrypted && default.symlink_metadata().is_ok() {
         EncryptTo::all(&[EncryptTo::File(default)])
     } else {
-        EncryptTo::all(&how.encrypt_to)
+        EncryptTo::all(&options.encrypt_to)
     }
 }
 
 /// Warns if a backup would leave this machine unencrypted, unless the operator has asked for that.
-pub fn warn_if_exposed(session: &Session, how: &HowArgs) {
-    let has_chosen = how.unencrypted || !how.encrypt_to.is_empty();
-    if let Some(place) = how.to.as_ref().filter(|place| !matches!(place, BackupLocation::Directory(_)))
+pub fn warn_if_exposed(session: &Session, options: &HowArgs) {
+    let has_chosen = options.unencrypted || !options.encrypt_to.is_empty();
+    if let Some(place) = options.to.as_ref().filter(|place| !matches!(place, BackupLocation::Directory(_)))
         && !has_chosen
         && session.store.dir().join(RECIPIENTS_FILE).symlink_metadata().is_err()
     {
@@ -254,5 +254,5 @@ pub fn default_name(cluster: &ClusterName) -> Result<String, CommandError> {
     let now =
         OffsetDateTime::now_utc().format(format).map_err(|error| CommandError::bug(error.to_string()))?;
     archive::check_name(&format!("{cluster}-{now}"))
-        .map_err(|why| CommandError::usage(why).next("add --backup NAME"))
+        .map_err(|reason| CommandError::usage(reason).next("add --backup NAME"))
 }

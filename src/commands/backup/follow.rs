@@ -50,7 +50,7 @@ pub async fn run(session: &Session, args: &FollowArgs) -> Result<(), CommandErro
     let cluster = session.cluster_name(args.of.name.as_ref())?;
     let (service, inventory) = (format!("dkc-follow-{cluster}.service"), absolute_text(session.store.dir())?);
     if args.uninstall {
-        return uninstall(session, &Units::of(&args.units)?, &cluster, &service).await;
+        return uninstall(session, &Units::from_arg(&args.units)?, &cluster, &service).await;
     }
     let cluster_id = cluster_id(session, "follow", &cluster)?;
     let (place, recipients) = (location(session, args.how.to.as_ref())?, recipients(session, &args.how)?);
@@ -59,13 +59,13 @@ pub async fn run(session: &Session, args: &FollowArgs) -> Result<(), CommandErro
         Ok([own_command(verb, &cluster)?, vec!["--yes".into()], how.words(session)?].concat())
     };
     if args.install {
-        let units = Units::of(&args.units)?;
+        let units = Units::from_arg(&args.units)?;
         let text = units::follow_service(&cluster, &inventory, &command("follow")?, units.is_of_system);
         return install(session, &units, &service, text);
     }
     if session.ui.is_remote() {
-        let what = "backup follow runs until Ctrl-C, so it needs a terminal or --install";
-        return Err(CommandError::unchanged(&codes::USAGE, what));
+        let message = "backup follow runs until Ctrl-C, so it needs a terminal or --install";
+        return Err(CommandError::unchanged(&codes::USAGE, message));
     }
     let sealed = if recipients.is_empty() { "not encrypted" } else { "encrypted" };
     session.ui.say(&format!("stores every change of {cluster} in {place}, {sealed}, until Ctrl-C"));
@@ -77,7 +77,7 @@ pub async fn run(session: &Session, args: &FollowArgs) -> Result<(), CommandErro
     }
     let base = base::Base::new(command("create")?, inventory, cluster.clone(), place.clone());
     let consumer = format!("backup to {place}");
-    let stream = stream::Stream { session, cluster: &cluster, place: &place, how: &args.how, consumer };
+    let stream = stream::Stream { session, cluster: &cluster, place: &place, options: &args.how, consumer };
     stream.run(cluster_id, recipients, base).await.or_else(CommandError::ignore_interruption)
 }
 
@@ -87,8 +87,8 @@ fn check_owner(session: &Session, installed: &str, service: &str) -> Result<(), 
     if units::is_of(&written, &absolute_text(session.store.dir())?) {
         return Ok(());
     }
-    let what = format!("{service} belongs to another inventory: {}", written.environment);
-    Err(CommandError::unchanged(&codes::SCHEDULE, what).next("uninstall it with that inventory"))
+    let message = format!("{service} belongs to another inventory: {}", written.environment);
+    Err(CommandError::unchanged(&codes::SCHEDULE, message).next("uninstall it with that inventory"))
 }
 
 fn install(session: &Session, units: &Units, service: &str, text: String) -> Result<(), CommandError> {
@@ -130,13 +130,13 @@ async fn uninstall(
     }
     let mut feed = FeedClient::new(session, cluster);
     for _ in session.inventory()?.servers_of(cluster) {
-        let Ok(ControlReply::Status(status)) = feed.ask_once(&ControlRequest::STATUS).await? else {
+        let Ok(ControlReply::Status(status)) = feed.request_once(&ControlRequest::STATUS).await? else {
             continue;
         };
         let RoleStatus::Server(server) = status.role else { continue };
-        for consumer in server.feed.consumers.into_iter().filter(|it| it.kind == ConsumerKind::Backup) {
-            if let Err(why) = feed.ask_once(&FeedRequest::Forget(consumer.name).to_control()).await? {
-                session.ui.warn(&why);
+        for consumer in server.feed.consumers.into_iter().filter(|item| item.kind == ConsumerKind::Backup) {
+            if let Err(reason) = feed.request_once(&FeedRequest::Forget(consumer.name).to_control()).await? {
+                session.ui.warn(&reason);
             }
         }
     }

@@ -17,7 +17,7 @@ pub fn differences(recorded: Option<&Overrides>, target: &Parameters, cluster: &
             "this backup does not record parameters: check that {cluster} has the quotas and limits that you need"
         )];
     };
-    let (mut lines, mut words) = (Vec::new(), Vec::new());
+    let (mut lines, mut args) = (Vec::new(), Vec::new());
     for (name, value) in recorded {
         // A parameter of another release cannot be set here.
         let Some(present) = Parameter::named(name).map(|parameter| parameter.value_in(target)) else {
@@ -29,17 +29,17 @@ pub fn differences(recorded: Option<&Overrides>, target: &Parameters, cluster: &
                 "the backed-up cluster had {name}={value}, and {cluster} has {present}; it is fixed once a \
                  cluster has started, so give a new cluster --config {name}={value}"
             )),
-            Setting::Number(number) => words.push(format!("{name}={number}")),
+            Setting::Number(number) => args.push(format!("{name}={number}")),
             Setting::Text(text) => {
-                words.push(format!("{name}={}", shlex::try_quote(text).unwrap_or_default()))
+                args.push(format!("{name}={}", shlex::try_quote(text).unwrap_or_default()))
             }
         }
     }
-    if !words.is_empty() {
+    if !args.is_empty() {
         lines.push(format!(
             "parameters are not restored; to set those of the backed-up cluster afterwards: modify config -c \
              {cluster} {}, then apply config -n {cluster}",
-            words.join(" ")
+            args.join(" ")
         ));
     }
     lines
@@ -51,16 +51,16 @@ mod tests {
 
     #[test]
     fn only_parameters_that_differ_are_listed() {
-        let overrides = |words: &[(&str, &str)]| -> Overrides {
-            words.iter().map(|(name, value)| ((*name).to_owned(), value.parse().unwrap())).collect()
+        let overrides = |args: &[(&str, &str)]| -> Overrides {
+            args.iter().map(|(name, value)| ((*name).to_owned(), value.parse().unwrap())).collect()
         };
         let cluster = "c1".parse().unwrap();
         let target = Parameters::with_overrides(&overrides(&[("log_level", "debug")])).unwrap();
-        let lines = |words| differences(Some(&overrides(words)), &target, &cluster).join("\n");
+        let lines = |args| differences(Some(&overrides(args)), &target, &cluster).join("\n");
         assert_eq!(lines(&[("log_level", "debug"), ("of_a_later_release", "1")]), "");
-        let said = lines(&[("quotas", "{a}:1GB:lru"), ("script_timeout_ms", "0"), (FIXED, "2048")]);
-        assert!(said.contains("-c c1 quotas='{a}:1GB:lru' script_timeout_ms=0, then"), "{said}");
-        assert!(said.contains("--config value_max_bytes=2048"), "{said}");
+        let output = lines(&[("quotas", "{a}:1GB:lru"), ("script_timeout_ms", "0"), (FIXED, "2048")]);
+        assert!(output.contains("-c c1 quotas='{a}:1GB:lru' script_timeout_ms=0, then"), "{output}");
+        assert!(output.contains("--config value_max_bytes=2048"), "{output}");
         assert!(differences(None, &target, &cluster)[0].contains("does not record parameters"));
     }
 }

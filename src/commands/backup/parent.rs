@@ -37,9 +37,9 @@ pub fn choose(
         return match misfit(&parent.manifest).or((!has_all_files).then_some("some of its files are missing"))
         {
             None => Ok(Some(name.to_owned())),
-            Some(why) => Err(CommandError::unchanged(
+            Some(reason) => Err(CommandError::unchanged(
                 &codes::BACKUP_NEEDED,
-                format!("no increment can build on {name}: {why}"),
+                format!("no increment can build on {name}: {reason}"),
             )
             .next("backup create without --parent makes a full one")),
         };

@@ -13,8 +13,8 @@ use dkc_base::ids::{ClusterId, ClusterName};
 use serde::Serialize;
 
 use self::scope::Scope;
-use super::windows::{self, Pruning};
-use super::{Location, from_words, location, time_of, warn_of_last};
+use super::windows::{self, PruneEffect};
+use super::{Location, from_option, location, time_of, warn_of_last};
 use crate::archive::continuous::{self, Run, SegmentName};
 use crate::archive::owners::{Owners, short_id};
 use crate::archive::retention::{Candidate, Pin, Rules, decide_with_pins, pins_of};
@@ -104,7 +104,7 @@ struct PruneDecision {
 }
 
 impl PruneDecision {
-    fn of(name: &str, manifest: &Manifest, is_removed: bool, why: String) -> PruneDecision {
+    fn new(name: &str, manifest: &Manifest, is_removed: bool, why: String) -> PruneDecision {
         PruneDecision {
             backup: name.into(),
             cluster: manifest.cluster.to_string(),
@@ -125,50 +125,53 @@ const UNFINISHED_MAX_MS: u64 = 24 * 3_600_000;
 
 pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
     if args.keep.rules() == Rules::default() && !args.keep_none {
-        let what = match args.keep.keep_window {
+        let message = match args.keep.keep_window {
             Some(_) => "backup prune: --keep-window needs a rule for the backups themselves",
             None => "backup prune: no rule says what to keep, and everything would be removed",
         };
-        return Err(CommandError::usage(what).next("add --keep-last 7, or --keep-daily 7"));
+        return Err(CommandError::usage(message).next("add --keep-last 7, or --keep-daily 7"));
     }
     let (place, inventory) = (location(session, args.at.from.as_ref())?, session.inventory()?);
     let mut found = archive::list(&place)?;
     let unreadable = take_unreadable(&mut found)?;
-    let begun = archive::list_unfinished(&place)?;
+    let unfinished = archive::list_unfinished(&place)?;
     let owners = Owners::new(&place, &found, Some(&inventory));
     let scope = match &args.cluster_id {
         Some(digits) => {
-            let whole = owners.backups().iter().map(|(_, manifest)| manifest.cluster_id);
-            Scope::named(digits, whole.chain(begun.iter().map(|(_, manifest)| manifest.cluster_id)))?
+            let complete = owners.backups().iter().map(|(_, manifest)| manifest.cluster_id);
+            Scope::from_id_prefix(
+                digits,
+                complete.chain(unfinished.iter().map(|(_, manifest)| manifest.cluster_id)),
+            )?
         }
         None => Scope::latest(&owners, &inventory, args.of.name.as_ref()),
     };
-    let judge = Judge { args, owners: &owners, scope: &scope };
-    let held = begun.iter().filter(|(_, manifest)| !judge.is_given_up_on_request(manifest)).flat_map(
+    let pruner = Pruner { args, owners: &owners, scope: &scope };
+    let held = unfinished.iter().filter(|(_, manifest)| !pruner.is_given_up_on_request(manifest)).flat_map(
         |(_, manifest)| manifest.needs().into_iter().chain(manifest.parent.as_deref()).map(str::to_owned),
     );
     let (held, mut first_bases, mut segments) = (held.collect(), BTreeSet::new(), Vec::new());
     for cluster in continuous::followed_clusters(&place)? {
         if args.of.name.as_ref().is_none_or(|only| *only == cluster) {
-            let pruning = judge.runs(windows::runs(session, &place, &cluster, &found)?);
+            let pruning = pruner.runs(windows::runs(session, &place, &cluster, &found)?);
             first_bases.extend(pruning.first_bases);
             segments.extend((!pruning.removed.is_empty()).then_some((cluster, pruning.removed)));
         }
     }
-    let mut judged = judge.finished(pins_of(&held, &first_bases))?;
-    let whole = judged.iter().filter(|one| one.decision == REMOVE).map(|one| one.backup.as_str());
-    let last = owners.last_restorable_among(&whole.collect())?;
+    let mut judged = pruner.decide_finished(pins_of(&held, &first_bases))?;
+    let complete = judged.iter().filter(|one| one.decision == REMOVE).map(|one| one.backup.as_str());
+    let last = owners.last_restorable_among(&complete.collect())?;
     judged.extend(unreadable);
-    judged.extend(judge.unfinished(&begun));
+    judged.extend(pruner.decide_unfinished(&unfinished));
     let removed: Vec<(String, bool)> = judged
         .iter()
         .filter(|one| one.decision == REMOVE)
         .map(|one| (one.backup.clone(), one.is_unfinished))
         .collect();
     let all = judged.len();
-    judged.extend(segments.iter().map(|(cluster, names)| judge_segments(cluster, names)));
+    judged.extend(segments.iter().map(|(cluster, names)| segments_decision(cluster, names)));
     session.show(Format::Table, &Listing::of(&["backup", "cluster", "time", "decision", "why"], judged));
-    judge.report_other_owners(session)?;
+    pruner.report_other_owners(session)?;
     warn_of_last(session, &owners, &last);
     if removed.is_empty() && segments.is_empty() {
         return session.nothing_to_do("backup prune: nothing to remove");
@@ -216,7 +219,7 @@ fn take_unreadable(found: &mut Vec<BackupEntry>) -> Result<Vec<PruneDecision>, C
 }
 
 /// Returns the row for the segments that a continuous backup loses.
-fn judge_segments(cluster: &ClusterName, names: &[SegmentName]) -> PruneDecision {
+fn segments_decision(cluster: &ClusterName, names: &[SegmentName]) -> PruneDecision {
     PruneDecision {
         backup: continuous::directory_name(cluster),
         cluster: cluster.to_string(),
@@ -229,26 +232,26 @@ fn judge_segments(cluster: &ClusterName, names: &[SegmentName]) -> PruneDecision
 }
 
 /// Applies the rules to the things in scope, and keeps all others.
-struct Judge<'a> {
+struct Pruner<'a> {
     args: &'a PruneArgs,
     owners: &'a Owners<'a>,
     scope: &'a Scope<'a>,
 }
 
-impl Judge<'_> {
+impl Pruner<'_> {
     fn may_delete(&self, manifest: &Manifest) -> bool {
         self.scope.may_delete(self.owners.of(manifest))
     }
 
     /// Decides on the runs in one directory of changes, which clusters of the same name share.
-    fn runs(&self, runs: Vec<Run>) -> Pruning {
+    fn runs(&self, runs: Vec<Run>) -> PruneEffect {
         let mut by_id: BTreeMap<(ClusterId, bool), Vec<Run>> = BTreeMap::new();
         for run in runs {
             let at_ms = run.bases.first().map_or(run.end.time_ms, |(_, base)| base.taken_at_ms);
             let may_delete = self.scope.may_delete(self.owners.at(run.cluster_id, at_ms));
             by_id.entry((run.cluster_id, may_delete)).or_default().push(run);
         }
-        let mut all = Pruning::default();
+        let mut all = PruneEffect::default();
         for ((_, may_delete), runs) in by_id {
             let pruning = windows::prune(&runs, self.args.keep.keep_window.filter(|_| may_delete));
             all.first_bases.extend(pruning.first_bases);
@@ -258,7 +261,7 @@ impl Judge<'_> {
     }
 
     /// Decides on the readable backups. The result is sorted by cluster, newest first.
-    fn finished(&self, pins: Vec<Pin<'_>>) -> Result<Vec<PruneDecision>, ArchiveError> {
+    fn decide_finished(&self, pins: Vec<Pin<'_>>) -> Result<Vec<PruneDecision>, ArchiveError> {
         let mut shown: Vec<(&str, &Manifest)> = self.owners.backups().to_vec();
         shown.retain(|(_, manifest)| self.scope.shows(manifest));
         shown.sort_by_key(|&(_, manifest)| (&manifest.cluster, Reverse(manifest.taken_at_ms)));
@@ -273,27 +276,27 @@ impl Judge<'_> {
         let candidates: Vec<Candidate> = shown.iter().map(candidate).collect();
         let mut pins: Vec<Pin<'_>> = pins.into_iter().collect();
         if matches!(self.scope, Scope::Latest { .. }) {
-            let why = "it shows that the cluster was created again";
-            pins.extend(self.owners.first_of_histories().map(|name| (name, why)));
+            let reason = "it shows that the cluster was created again";
+            pins.extend(self.owners.first_of_histories().map(|name| (name, reason)));
         }
         let rules = self.args.keep.rules();
         let mut reasons = decide_with_pins(&rules, &candidates, &pins);
         if !self.args.keep_none {
             // The rules go by time, but the newest backups may be empty or may have lost files.
-            let removed = shown.iter().zip(&reasons).filter(|(_, why)| why.is_empty());
+            let removed = shown.iter().zip(&reasons).filter(|(_, reason)| reason.is_empty());
             let last = self.owners.last_restorable_among(&removed.map(|((name, _), _)| *name).collect())?;
             let last = last.into_iter().filter(|(_, manifest)| self.owners.of(manifest).later_histories == 0);
             pins.extend(last.map(|(name, _)| (name, "the newer ones are empty or lack files")));
             reasons = decide_with_pins(&rules, &candidates, &pins);
         }
         let judged = shown.into_iter().zip(reasons).map(|((name, manifest), reasons)| {
-            let why = match &reasons[..] {
+            let reason = match &reasons[..] {
                 [] => "no rule keeps it".into(),
                 _ if !self.may_delete(manifest) => self.belongs_to(manifest),
                 _ if manifest.is_undo => "it undoes a restore".into(),
                 _ => reasons.join(", "),
             };
-            PruneDecision::of(name, manifest, reasons.is_empty(), why)
+            PruneDecision::new(name, manifest, reasons.is_empty(), reason)
         });
         Ok(judged.collect())
     }
@@ -309,18 +312,20 @@ impl Judge<'_> {
 
     /// Decides on the unfinished backups. One is removed when its cluster has a complete backup that is more
     /// than a day newer, unless it belongs to a recovery.
-    fn unfinished(&self, begun: &[(String, Manifest)]) -> Vec<PruneDecision> {
-        let judge = |(name, manifest): &(String, Manifest)| {
+    fn decide_unfinished(&self, unfinished: &[(String, Manifest)]) -> Vec<PruneDecision> {
+        let decide = |(name, manifest): &(String, Manifest)| {
             let until = manifest.taken_at_ms.saturating_add(UNFINISHED_MAX_MS);
-            let is_replaced = self.owners.backups().iter().any(|(_, whole)| {
-                whole.cluster_id == manifest.cluster_id && whole.taken_at_ms > until && self.may_delete(whole)
+            let is_replaced = self.owners.backups().iter().any(|(_, complete)| {
+                complete.cluster_id == manifest.cluster_id
+                    && complete.taken_at_ms > until
+                    && self.may_delete(complete)
             });
             let is_given_up =
                 (is_replaced && !manifest.is_recovery()) || self.is_given_up_on_request(manifest);
-            let row = PruneDecision::of(name, manifest, is_given_up, "it was never completed".into());
+            let row = PruneDecision::new(name, manifest, is_given_up, "it was never completed".into());
             PruneDecision { is_unfinished: true, ..row }
         };
-        begun.iter().filter(|(_, manifest)| self.scope.shows(manifest)).map(judge).collect()
+        unfinished.iter().filter(|(_, manifest)| self.scope.shows(manifest)).map(decide).collect()
     }
 
     /// Says how to prune the backups that are shown but out of scope.
@@ -331,14 +336,14 @@ impl Judge<'_> {
                 others.entry(manifest.cluster_id).or_insert((&manifest.cluster, 0)).1 += 1;
             }
         }
-        let from = from_words(session, self.args.at.from.as_ref())?;
+        let from = from_option(session, self.args.at.from.as_ref())?;
         for (id, (name, count)) in others {
-            let whose = match self.owners.at(id, 0) {
+            let owner_text = match self.owners.at(id, 0) {
                 owner if owner.is_registered => owner.describe(name),
                 _ => format!("a cluster {name} that is not in this inventory"),
             };
             session.ui.say(&format!(
-                "note: the rules skip {} of {whose}; to apply them there too: backup prune{from} --cluster-id {}, \
+                "note: the rules skip {} of {owner_text}; to apply them there too: backup prune{from} --cluster-id {}, \
                  with the same --keep options",
                 numbers::count(count, "backup"),
                 short_id(id)

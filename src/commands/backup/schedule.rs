@@ -13,7 +13,7 @@ use serde::Serialize;
 use self::units::{Schedule, UnitFiles};
 use super::create::{HowArgs, warn_if_exposed};
 use super::prune::{self, KeepArgs};
-use super::systemd::{Units, UnitsArg, failed};
+use super::systemd::{Units, UnitsArg, file_error};
 use super::{absolute_text, cluster_id, location, own_command, place_text};
 use crate::archive::retention::Rules;
 use crate::arguments::{NamedCluster, OfCluster};
@@ -84,8 +84,8 @@ impl ScheduleArgs {
 /// Checks only that the value is safe in one line of a unit file. [`check_time`] asks systemd whether it is a
 /// valid time.
 fn parse_every(word: &str) -> Result<String, String> {
-    let is_sound = |letter: char| !letter.is_control() && letter != '%';
-    if !word.trim().is_empty() && word.chars().all(is_sound) {
+    let is_allowed = |letter: char| !letter.is_control() && letter != '%';
+    if !word.trim().is_empty() && word.chars().all(is_allowed) {
         Ok(word.trim().to_owned())
     } else {
         Err("hourly, daily, weekly or a time in systemd.time(7) format, such as 'Mon..Fri 02:30'".into())
@@ -94,8 +94,8 @@ fn parse_every(word: &str) -> Result<String, String> {
 
 pub fn run(session: &Session, args: ScheduleArgs) -> Result<(), CommandError> {
     match &args.command {
-        Some(Command::List { units }) => list(session, &Units::of(units)?),
-        Some(Command::Remove { of, units }) => remove(session, &Units::of(units)?, &of.name),
+        Some(Command::List { units }) => list(session, &Units::from_arg(units)?),
+        Some(Command::Remove { of, units }) => remove(session, &Units::from_arg(units)?, &of.name),
         None => write(session, &args),
     }
 }
@@ -112,10 +112,10 @@ fn write(session: &Session, args: &ScheduleArgs) -> Result<(), CommandError> {
     cluster_id(session, "schedule", &cluster)?;
     let every = args.every.clone().unwrap_or_default();
     check_time(&every)?;
-    let units = Units::of(&args.units)?;
+    let units = Units::from_arg(&args.units)?;
     let inventory = absolute_text(session.store.dir())?;
     if let Some(other) = read(&units, &cluster)?.filter(|written| !units::is_of(written, &inventory)) {
-        let what = format!(
+        let message = format!(
             "there is a schedule for a cluster {cluster} of another inventory: {}",
             other.environment
         );
@@ -123,7 +123,7 @@ fn write(session: &Session, args: &ScheduleArgs) -> Result<(), CommandError> {
             "run this as another user or on another machine; or, to end the backups of that cluster: backup \
              schedule remove -n {cluster}"
         );
-        return Err(CommandError::unchanged(&codes::SCHEDULE, what).next(next));
+        return Err(CommandError::unchanged(&codes::SCHEDULE, message).next(next));
     }
     let commands = commands(session, args, &cluster)?;
     let schedule = Schedule {
@@ -166,8 +166,8 @@ fn commands(
     create.extend(["--retries".into(), RETRIES.to_string(), "--yes".into()]);
     let rules = args.keep.rules();
     if rules == Rules::default() && args.keep.keep_window.is_some() {
-        let what = "backup schedule: --keep-window needs a rule for the backups themselves";
-        return Err(CommandError::unchanged(&codes::USAGE, what).next("add --keep-daily 7"));
+        let message = "backup schedule: --keep-window needs a rule for the backups themselves";
+        return Err(CommandError::unchanged(&codes::USAGE, message).next("add --keep-daily 7"));
     }
     if rules == Rules::default() {
         return Ok(vec![create]);
@@ -202,9 +202,9 @@ fn check_time(every: &str) -> Result<(), CommandError> {
     if output.status.success() {
         return Ok(());
     }
-    let why = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    let what = format!("'{every}' is not a calendar time of systemd");
-    Err(CommandError::usage(what).cause(why).next("daily, hourly, weekly, or see: man systemd.time"))
+    let reason = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+    let message = format!("'{every}' is not a calendar time of systemd");
+    Err(CommandError::usage(message).cause(reason).next("daily, hourly, weekly, or see: man systemd.time"))
 }
 
 /// One line of `backup schedule list`.
@@ -221,7 +221,7 @@ fn list(session: &Session, units: &Units) -> Result<(), CommandError> {
     let names = match fs::read_dir(&units.directory) {
         Ok(entries) => entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-        Err(error) => return Err(failed("read", &units.directory, &error)),
+        Err(error) => return Err(file_error("read", &units.directory, &error)),
     };
     let mut clusters: Vec<ClusterName> =
         names.iter().filter_map(|name: &String| units::cluster_of(name)).collect();
@@ -239,17 +239,17 @@ fn list(session: &Session, units: &Units) -> Result<(), CommandError> {
 
 fn remove(session: &Session, units: &Units, cluster: &ClusterName) -> Result<(), CommandError> {
     let Some(written) = read(units, cluster)? else {
-        let what = format!("there is no schedule for {cluster}");
-        return Err(CommandError::unchanged(&codes::UNKNOWN_NAME, what).next("backup schedule list"));
+        let message = format!("there is no schedule for {cluster}");
+        return Err(CommandError::unchanged(&codes::UNKNOWN_NAME, message).next("backup schedule list"));
     };
     let timer = units::timer_name(cluster);
     session.ui.say(&format!("removes {timer} from {}; backups stay", units.directory.display()));
     let is_own = units::is_of(&written, &absolute_text(session.store.dir())?);
     if !is_own {
-        let whose = &written.environment;
-        session
-            .ui
-            .warn(&format!("this schedule backs up the cluster {cluster} of another inventory: {whose}"));
+        let owner_environment = &written.environment;
+        session.ui.warn(&format!(
+            "this schedule backs up the cluster {cluster} of another inventory: {owner_environment}"
+        ));
     }
     if session.settings.dry_run {
         return Ok(());

@@ -8,8 +8,8 @@ use dkc_inventory::plan::Restoration;
 use dkc_inventory::plan::forecast::Growth;
 
 use super::{
-    IdentityArgs, absolute_text, check_whole, location, open, parameters, place_text, time_of, unlock,
-    warn_of_namesake,
+    IdentityArgs, absolute_text, check_all_files, location, open, parameters, place_text, time_of, unlock,
+    warn_of_name_clash,
 };
 use crate::archive::live::quota_bytes;
 use crate::archive::owners::Owners;
@@ -49,12 +49,12 @@ impl<'a> Source<'a> {
         let namespaces = backup.manifest.namespaces();
         if let Some(namespace) = self.selection.namespace.filter(|wanted| !namespaces.contains(wanted)) {
             let has: Vec<String> = namespaces.iter().map(Namespace::to_string).collect();
-            let what = format!("{} has no namespace {namespace}", self.backup);
+            let message = format!("{} has no namespace {namespace}", self.backup);
             let cause =
                 if has.is_empty() { "it is empty".into() } else { format!("it has {}", has.join(", ")) };
-            return Err(CommandError::unchanged(&codes::NO_BACKUP, what).cause(cause));
+            return Err(CommandError::unchanged(&codes::NO_BACKUP, message).cause(cause));
         }
-        warn_of_namesake(session, self.backup, &backup.manifest);
+        warn_of_name_clash(session, self.backup, &backup.manifest);
         unlock(&mut backup, self.key)?;
         if backup.is_readable() {
             Ok(OpenedBackup { source: self, backup })
@@ -80,8 +80,8 @@ impl OpenedBackup<'_> {
         let Source { backup: name, selection, .. } = &self.source;
         let checked = self.check_files(session, inventory, into)?;
         if checked.records.records == 0 && !selection.prefixes.is_empty() {
-            let what = format!("{name} has no key that begins with {}", selection.prefixes.join(" or "));
-            return Err(CommandError::unchanged(&codes::NO_BACKUP, what));
+            let message = format!("{name} has no key that begins with {}", selection.prefixes.join(" or "));
+            return Err(CommandError::unchanged(&codes::NO_BACKUP, message));
         }
         if checked.records.records == 0 {
             self.check_empty(session)?;
@@ -122,7 +122,7 @@ impl OpenedBackup<'_> {
         let Source { backup: name, key, selection, .. } = &self.source;
         let (mut growth, now_ms) = (Growth::default(), dkc_platform::clock::now_ms());
         let (mut has_live, mut has_expired) = (false, false);
-        let counted = check_whole(session, &self.backup, *selection, |chunk, record| {
+        let counted = check_all_files(session, &self.backup, *selection, |chunk, record| {
             if !chunk.namespace.is_settings() {
                 let is_live = is_live(record, now_ms);
                 has_live |= is_live;
@@ -140,9 +140,9 @@ impl OpenedBackup<'_> {
         if let Some(most) =
             target.as_ref().map(|all| all.value_max_bytes as usize).filter(|most| *most < largest)
         {
-            let what = format!("{name} has a value of {largest} bytes, and {into} takes {most}");
+            let message = format!("{name} has a value of {largest} bytes, and {into} takes {most}");
             let next = format!("restore into a new cluster with --config value_max_bytes={largest}");
-            return Err(CommandError::unchanged(&codes::REFUSED, what).next(next));
+            return Err(CommandError::unchanged(&codes::REFUSED, message).next(next));
         }
         let records = Restoration {
             directory: place_text(self.backup.place())?,

@@ -31,7 +31,7 @@ pub struct Units {
 }
 
 impl Units {
-    pub fn of(arg: &UnitsArg) -> Result<Units, CommandError> {
+    pub fn from_arg(arg: &UnitsArg) -> Result<Units, CommandError> {
         let is_of_system = nix::unistd::geteuid().is_root();
         let directory = match (&arg.units, is_of_system) {
             (Some(directory), _) => directory.clone(),
@@ -57,23 +57,23 @@ impl Units {
     /// Reads a unit file. Returns `None` if it does not exist.
     pub fn read(&self, name: &str) -> Result<Option<String>, CommandError> {
         let path = self.path(name);
-        durable_file::if_exists(fs::read_to_string(&path)).map_err(|error| failed("read", &path, &error))
+        durable_file::if_exists(fs::read_to_string(&path)).map_err(|error| file_error("read", &path, &error))
     }
 
     /// Writes the unit files in this order.
     pub fn write(&self, files: &[(&str, String)]) -> Result<(), CommandError> {
-        fs::create_dir_all(&self.directory).map_err(|error| failed("create", &self.directory, &error))?;
+        fs::create_dir_all(&self.directory).map_err(|error| file_error("create", &self.directory, &error))?;
         files.iter().try_for_each(|(name, text)| {
             let path = self.path(name);
             durable_file::replace(&path, text.as_bytes(), UNIT_MODE)
-                .map_err(|error| failed("write", &path, &error))
+                .map_err(|error| file_error("write", &path, &error))
         })
     }
 
     /// Enables a unit. It is restarted, because a running unit would keep its old settings.
     pub fn enable(&self, name: &str) -> Result<(), CommandError> {
         let commands = [&["daemon-reload"][..], &["enable", name], &["restart", name]];
-        commands.iter().try_for_each(|words| self.systemctl(words)).map_err(|error| {
+        commands.iter().try_for_each(|args| self.systemctl(args)).map_err(|error| {
             error.now("the units are written, but not enabled").next(format!("systemctl enable --now {name}"))
         })
     }
@@ -83,27 +83,27 @@ impl Units {
         let disabled = if self.is_enabled { self.systemctl(&["disable", "--now", names[0]]) } else { Ok(()) };
         for path in names.iter().map(|name| self.path(name)) {
             durable_file::if_exists(fs::remove_file(&path))
-                .map_err(|error| failed("remove", &path, &error))?;
+                .map_err(|error| file_error("remove", &path, &error))?;
         }
         let reload = || if self.is_enabled { self.systemctl(&["daemon-reload"]) } else { Ok(()) };
         disabled.and_then(|()| reload()).map_err(|error| error.now("the units are removed"))
     }
 
-    fn systemctl(&self, words: &[&str]) -> Result<(), CommandError> {
-        let words: Vec<&str> = if self.is_of_system { Vec::new() } else { vec!["--user"] }
+    fn systemctl(&self, args: &[&str]) -> Result<(), CommandError> {
+        let args: Vec<&str> = if self.is_of_system { Vec::new() } else { vec!["--user"] }
             .into_iter()
-            .chain(words.iter().copied())
+            .chain(args.iter().copied())
             .collect();
-        let line = format!("systemctl {}", words.join(" "));
-        let why = match Process::new("systemctl").args(&words).output() {
+        let line = format!("systemctl {}", args.join(" "));
+        let reason = match Process::new("systemctl").args(&args).output() {
             Ok(output) if output.status.success() => return Ok(()),
             Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
             Err(error) => error.to_string(),
         };
-        Err(CommandError::new(&codes::SCHEDULE, format!("{line} failed")).cause(why))
+        Err(CommandError::new(&codes::SCHEDULE, format!("{line} failed")).cause(reason))
     }
 }
 
-pub fn failed(what: &str, path: &Path, error: &io::Error) -> CommandError {
-    CommandError::new(&codes::SCHEDULE, format!("cannot {what} {}: {error}", path.display()))
+pub fn file_error(action: &str, path: &Path, error: &io::Error) -> CommandError {
+    CommandError::new(&codes::SCHEDULE, format!("cannot {action} {}: {error}", path.display()))
 }

@@ -87,7 +87,7 @@ pub struct Row {
     /// The time of the last marker.
     pub time_ms: Option<u64>,
     pub description: String,
-    pub trouble: Option<String>,
+    pub problem: Option<String>,
     pub window: Option<Window>,
 }
 
@@ -115,14 +115,14 @@ pub fn rows(
 ) -> Vec<Row> {
     let runs = match runs(session, place, cluster, backups) {
         Ok(runs) => runs,
-        Err(error) => return vec![Row { trouble: Some(error.to_string()), ..Row::default() }],
+        Err(error) => return vec![Row { problem: Some(error.to_string()), ..Row::default() }],
     };
     let newest: BTreeMap<ClusterId, u64> = runs.iter().map(|run| (run.cluster_id, run.end.time_ms)).collect();
     let row = |run: &Run| {
         let row = Row { cluster_id: Some(run.cluster_id), time_ms: Some(run.end.time_ms), ..Row::default() };
         let Some(window) = restore_window([run]) else {
             let is_newest = newest[&run.cluster_id] == run.end.time_ms;
-            return is_newest.then(|| Row { trouble: Some(without_base(run)), ..row });
+            return is_newest.then(|| Row { problem: Some(without_base(run)), ..row });
         };
         let listed = |hole: &Hole| ListedHole {
             from: moment::text(hole.from_ms),
@@ -169,11 +169,11 @@ pub fn verify(
         progress.advance(&task, done * 100 / all, "reading");
         !session.interrupt.is_requested()
     });
-    let is_whole = matches!(&found, Ok(Some(found)) if found.damage.is_empty() && found.missing.is_empty());
-    progress.end(&task, "all files", is_whole);
+    let is_intact = matches!(&found, Ok(Some(found)) if found.damage.is_empty() && found.missing.is_empty());
+    progress.end(&task, "all files", is_intact);
     let found = found?;
     let found = found.ok_or_else(|| CommandError::new(&codes::INTERRUPTED, "interrupted"))?;
-    if is_whole {
+    if is_intact {
         let contents = match found.locked_files {
             0 => format!(" with {}", count(found.changes, "change")),
             _ => "; add --identity to read their changes too".into(),
@@ -188,8 +188,9 @@ pub fn verify(
         format!("the files from {} to {} are missing", moment::text(*from_ms), moment::text(*to_ms))
     });
     let causes: Vec<String> = missing.chain(found.damage.iter().map(ToString::to_string)).collect();
-    let what = format!("{name} is damaged in {}", count(causes.len(), "place"));
-    let error = CommandError::new(&codes::BACKUP_DAMAGED, what).causes(causes.into_iter().take(DAMAGE_SHOWN));
+    let message = format!("{name} is damaged in {}", count(causes.len(), "place"));
+    let error =
+        CommandError::new(&codes::BACKUP_DAMAGED, message).causes(causes.into_iter().take(DAMAGE_SHOWN));
     Err(error.next("make a backup in the same place while backup follow runs, and delete the damaged files; moments after that backup do not need them"))
 }
 
@@ -198,12 +199,12 @@ pub fn verify(
 fn report_windows(session: &Session, cluster: &ClusterName, runs: &[Run]) -> Result<(), CommandError> {
     let registered = registered_id(session, cluster);
     let own = registered.filter(|id| runs.iter().any(|run| run.cluster_id == *id));
-    let has_namesake = runs.iter().any(|run| run.cluster_id != registered.unwrap_or(runs[0].cluster_id));
-    if let Some(id) = registered.filter(|_| has_namesake && own.is_none()) {
+    let has_name_clash = runs.iter().any(|run| run.cluster_id != registered.unwrap_or(runs[0].cluster_id));
+    if let Some(id) = registered.filter(|_| has_name_clash && own.is_none()) {
         session.ui.warn(&format!("none of these changes belong to the {cluster} of this inventory, {id}"));
     }
     for run in runs {
-        let owner = if has_namesake { format!("cluster {}: ", run.cluster_id) } else { String::new() };
+        let owner = if has_name_clash { format!("cluster {}: ", run.cluster_id) } else { String::new() };
         match restore_window([run]) {
             Some(window) => session.ui.say(&format!("{owner}{} can be restored", describe(&window))),
             None => session.ui.warn(&format!("{owner}{}", without_base(run))),
@@ -212,8 +213,8 @@ fn report_windows(session: &Session, cluster: &ClusterName, runs: &[Run]) -> Res
     if restore_window(runs.iter().filter(|run| own.is_none_or(|id| id == run.cluster_id))).is_some() {
         return Ok(());
     }
-    let what = format!("no moment of {cluster} can be restored, because its changes have no base backup");
-    Err(CommandError::new(&codes::BACKUP_DAMAGED, what)
+    let message = format!("no moment of {cluster} can be restored, because its changes have no base backup");
+    Err(CommandError::new(&codes::BACKUP_DAMAGED, message)
         .next("make a backup in the same place while backup follow runs"))
 }
 
@@ -237,14 +238,14 @@ pub fn delete(session: &Session, place: &BackupLocation, name: &str) -> Result<(
     if !kept.is_empty() {
         session.ui.say(&format!("keeps {} of other clusters with this name", count(kept.len(), "file")));
     }
-    let foreign = chosen.filter(|id| own != Some(*id) && (own.is_some() || ends.len() > 1));
-    if let Some(id) = foreign {
+    let other_id = chosen.filter(|id| own != Some(*id) && (own.is_some() || ends.len() > 1));
+    if let Some(id) = other_id {
         session.ui.warn(&format!("these changes belong to the cluster {id}, which is not in this inventory"));
     }
     if session.settings.dry_run {
         return Ok(());
     }
-    let word = foreign.map_or_else(|| name.to_owned(), short_id);
+    let word = other_id.map_or_else(|| name.to_owned(), short_id);
     session.confirm_word("No moment between the backups can be restored afterwards.", &word)?;
     remove_segments(session, place, &removed)?;
     if !kept.is_empty() {
@@ -279,7 +280,7 @@ pub fn remove_segments(
 
 /// The effect of `backup prune` on a continuous backup.
 #[derive(Default)]
-pub struct Pruning {
+pub struct PruneEffect {
     /// The backups with which the remaining windows start.
     pub first_bases: Vec<String>,
     /// The segments that no remaining window needs, oldest first.
@@ -287,11 +288,11 @@ pub struct Pruning {
 }
 
 /// Keeps every moment within `span` before the newest one. Without a span, it keeps all windows whole.
-pub fn prune(runs: &[Run], span: Option<Duration>) -> Pruning {
+pub fn prune(runs: &[Run], span: Option<Duration>) -> PruneEffect {
     let newest_ms = runs.iter().filter_map(Run::window).map(|(_, to_ms)| to_ms).max().unwrap_or(0);
     let from_ms =
         span.map_or(0, |span| newest_ms.saturating_sub(span.as_millis().try_into().unwrap_or(u64::MAX)));
-    let mut pruning = Pruning::default();
+    let mut pruning = PruneEffect::default();
     for run in runs {
         if run.end.time_ms < from_ms {
             pruning.removed.extend(&run.segments);

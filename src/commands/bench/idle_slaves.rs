@@ -11,7 +11,7 @@ use dkc_router::{Router, RouterOptions};
 use futures::{StreamExt, TryStreamExt};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-use super::failed;
+use super::bench_error;
 use super::own_slave::{make_directory, subject};
 use crate::authority::Authority;
 use crate::error::CommandError;
@@ -30,20 +30,23 @@ pub(super) async fn start(
     name: &ClusterName,
     count: u32,
 ) -> Result<Vec<Router>, CommandError> {
-    let what = || failed(format!("bench of {name} beside {count} idle slaves")).now("no request was sent");
+    let base_error =
+        || bench_error(format!("bench of {name} beside {count} idle slaves")).now("no request was sent");
     let inventory = session.inventory()?;
     let cluster = inventory.clusters.get(name).map(|cluster| cluster.id).expect("it was looked up");
     let servers = inventory.server_entries(name);
     let each = if dkc_net::is_large(servers.len()) { 1 } else { servers.len() as u64 };
-    allow_open_files(u64::from(count) * each + FILES_RESERVED)
-        .map_err(|why| what().cause(why).next("raise `ulimit -Hn`, or share them among several runs"))?;
-    let authority = Authority::open(&session.store.authority_dir(), name, cluster)
-        .map_err(|error| what().cause(error.to_string()).next("run it where the cluster was registered"))?;
+    allow_open_files(u64::from(count) * each + FILES_RESERVED).map_err(|reason| {
+        base_error().cause(reason).next("raise `ulimit -Hn`, or share them among several runs")
+    })?;
+    let authority = Authority::open(&session.store.authority_dir(), name, cluster).map_err(|error| {
+        base_error().cause(error.to_string()).next("run it where the cluster was registered")
+    })?;
     let starting = futures::stream::iter(0..count).map(|_| follow(&authority, cluster, &servers));
     let started: Vec<Router> =
-        starting.buffer_unordered(CONNECTING_MAX).try_collect().await.map_err(|why| {
-            what()
-                .cause(why)
+        starting.buffer_unordered(CONNECTING_MAX).try_collect().await.map_err(|reason| {
+            base_error()
+                .cause(reason)
                 .next("check that this machine reaches the servers' ports, and `connections_max`")
         })?;
     session.ui.say(&format!("{count} idle slaves follow the ring of {name}"));

@@ -115,11 +115,11 @@ pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandErr
     let place = match &args.address {
         Some(address) => {
             let (target, protocol) = parse_target(address);
-            LoadLocation::Here { target, protocol }
+            LoadLocation::Local { target, protocol }
         }
         None => {
             let name = session.cluster_name(args.of.name.as_ref())?;
-            place::of(&session.inventory()?, &name, args.own_slave)?
+            place::choose(&session.inventory()?, &name, args.own_slave)?
         }
     };
     let _idle = match args.idle_slaves {
@@ -133,7 +133,7 @@ pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandErr
         changes::note(Change::Write);
     }
     let (target, ran) = match place {
-        LoadLocation::Here { target, protocol } => {
+        LoadLocation::Local { target, protocol } => {
             let load = args.load(target.clone(), protocol);
             (target, run_here(&load).await?)
         }
@@ -170,15 +170,15 @@ impl Args {
 
 async fn run_here(load: &Load) -> Result<LoadResult, CommandError> {
     dkc_load::run(load).await.map_err(|cause| {
-        failed(format!("bench of {}", load.target))
+        bench_error(format!("bench of {}", load.target))
             .cause(cause.to_string())
             .now("no request was sent")
             .next("status slave     (is it running?)")
     })
 }
 
-fn failed(what: String) -> CommandError {
-    CommandError::new(&codes::FAILED_BENCH, what)
+fn bench_error(message: String) -> CommandError {
+    CommandError::new(&codes::FAILED_BENCH, message)
 }
 
 fn report(session: &Session, args: &Args, target: &str, ran: &LoadResult) -> Result<(), CommandError> {
@@ -186,7 +186,7 @@ fn report(session: &Session, args: &Args, target: &str, ran: &LoadResult) -> Res
     session.show(Format::Table, &listing(args, target, figures));
     let Some(error) = &ran.first_error else { return Ok(()) };
     let all = figures.errors + figures.operations;
-    Err(failed(format!("bench of {target}: {} of {all} requests failed", figures.errors))
+    Err(bench_error(format!("bench of {target}: {} of {all} requests failed", figures.errors))
         .cause(error.clone()))
 }
 

@@ -20,7 +20,7 @@ use nix::unistd::Pid;
 use tokio::process::{Child, Command};
 use tokio::time::Instant;
 
-use super::failed;
+use super::bench_error;
 use crate::authority::{Authority, Subject};
 use crate::error::CommandError;
 use crate::session::Session;
@@ -53,29 +53,32 @@ impl Drop for Directory {
 
 impl OwnSlave {
     pub async fn start(session: &Session, name: &ClusterName) -> Result<OwnSlave, CommandError> {
-        let what = || failed(format!("bench of {name} through a temporary slave")).now("no request was sent");
+        let base_error =
+            || bench_error(format!("bench of {name} through a temporary slave")).now("no request was sent");
         let inventory = session.inventory()?;
         let uuid = NodeUuid(uuid::Uuid::new_v4());
         let cluster_id = inventory.clusters.get(name).map(|cluster| cluster.id).expect("it was looked up");
         let authority = Authority::open(&session.store.authority_dir(), name, cluster_id)
             .and_then(|authority| authority.issue(&subject(cluster_id, uuid)));
         let issued = authority.map_err(|error| {
-            what().cause(error.to_string()).next("run it where the cluster was registered, or register slave")
+            base_error()
+                .cause(error.to_string())
+                .next("run it where the cluster was registered, or register slave")
         })?;
-        let listen = free_address().map_err(|error| what().cause(format!("no free port: {error}")))?;
+        let listen = free_address().map_err(|error| base_error().cause(format!("no free port: {error}")))?;
         let config = config_text(&inventory, name, uuid, &listen)
-            .ok_or_else(|| what().cause("its parameters are not valid").next("check"))?;
+            .ok_or_else(|| base_error().cause("its parameters are not valid").next("check"))?;
         let files = [
             (layout::CONFIG, config),
             (layout::TLS_CA, issued.anchors_pem),
             (layout::TLS_CERT, issued.node_pem),
         ];
-        let dir = make_directory(&files).map_err(|error| what().cause(error.to_string()))?;
-        let process = run(&dir.0, uuid).await.map_err(|error| what().cause(error.to_string()))?;
+        let dir = make_directory(&files).map_err(|error| base_error().cause(error.to_string()))?;
+        let process = run(&dir.0, uuid).await.map_err(|error| base_error().cause(error.to_string()))?;
         let mut slave = OwnSlave { listen, dir, process };
-        if let Err(why) = slave.wait_until_ready().await {
+        if let Err(reason) = slave.wait_until_ready().await {
             slave.end().await;
-            return Err(why.into_iter().fold(what(), |error, cause| error.cause(cause)).next(
+            return Err(reason.into_iter().fold(base_error(), |error, cause| error.cause(cause)).next(
                 "check that this machine reaches the servers' ports, or register a slave beside them",
             ));
         }
@@ -87,26 +90,26 @@ impl OwnSlave {
     /// failure, returns the reasons.
     async fn wait_until_ready(&mut self) -> Result<(), Vec<String>> {
         let until = Instant::now() + READY_MAX;
-        let mut why = vec!["it did not start".to_owned()];
+        let mut reason = vec!["it did not start".to_owned()];
         while Instant::now() < until {
             if let Ok(Some(status)) = self.process.try_wait() {
                 let log = std::fs::read_to_string(self.dir.0.join(layout::LOG_FILE)).unwrap_or_default();
                 let last_line = log.lines().last().unwrap_or_default();
                 return Err(vec![format!("it ended with {status}: {last_line}")]);
             }
-            match self.unconnected().await {
+            match self.connection_errors().await {
                 Some(unconnected) if unconnected.is_empty() => return Ok(()),
-                Some(unconnected) => why = unconnected,
+                Some(unconnected) => reason = unconnected,
                 None => {}
             }
             tokio::time::sleep(READY_POLL_INTERVAL).await;
         }
         let servers = self.servers().await;
-        if servers.iter().any(|server| server.is_connected) { Ok(()) } else { Err(why) }
+        if servers.iter().any(|server| server.is_connected) { Ok(()) } else { Err(reason) }
     }
 
     /// Returns the error of each server that is not connected, or `None` while the slave does not answer.
-    async fn unconnected(&self) -> Option<Vec<String>> {
+    async fn connection_errors(&self) -> Option<Vec<String>> {
         let servers = self.servers().await;
         let error =
             |server: &dkc_cluster::control::ServerLink| server.error.clone().unwrap_or("connecting".into());
@@ -117,7 +120,7 @@ impl OwnSlave {
     }
 
     async fn servers(&self) -> Vec<dkc_cluster::control::ServerLink> {
-        let host = Host::Local(std::sync::Arc::new(LocalHost::new(here())));
+        let host = Host::Local(std::sync::Arc::new(LocalHost::new(local_host())));
         let dir = self.dir.0.to_string_lossy().into_owned();
         let Ok(mut control) = host.control(&dir).await else { return Vec::new() };
         match control.ask(&ControlRequest::STATUS, ASK_MAX).await {
@@ -151,7 +154,7 @@ pub(super) fn subject(cluster_id: ClusterId, node: NodeUuid) -> Subject {
     }
 }
 
-fn here() -> HostAddress {
+fn local_host() -> HostAddress {
     "127.0.0.1".parse().expect("an address")
 }
 
@@ -188,15 +191,15 @@ pub(super) fn make_directory(files: &[(&str, String)]) -> io::Result<Directory> 
 /// Initialises `dir` and starts this executable as the daemon. The child is killed when its handle is
 /// dropped.
 async fn run(dir: &Path, uuid: NodeUuid) -> io::Result<Child> {
-    let dkcd = |words: &[&str]| -> io::Result<Command> {
+    let dkcd = |args: &[&str]| -> io::Result<Command> {
         let mut command = Command::new(std::env::current_exe()?);
-        command.arg0("dkcd").args(words).arg("--dir").arg(dir);
+        command.arg0("dkcd").args(args).arg("--dir").arg(dir);
         command.stdin(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true);
         Ok(command)
     };
-    let made = dkcd(&["init", "--uuid", &uuid.to_string()])?.stderr(Stdio::piped()).output().await?;
-    if !made.status.success() {
-        return Err(io::Error::other(String::from_utf8_lossy(&made.stderr).trim().to_owned()));
+    let init_output = dkcd(&["init", "--uuid", &uuid.to_string()])?.stderr(Stdio::piped()).output().await?;
+    if !init_output.status.success() {
+        return Err(io::Error::other(String::from_utf8_lossy(&init_output.stderr).trim().to_owned()));
     }
     DirBuilder::new().mode(0o700).create(dir.join(layout::LOG_DIR))?;
     let log = OpenOptions::new().append(true).create(true).mode(0o600).open(dir.join(layout::LOG_FILE))?;

@@ -8,7 +8,7 @@ use dkc_cluster::config::{Pair, Protocol as PairProtocol, layout};
 use dkc_inventory::model::{self, Inventory, NodeName};
 use dkc_load::{LoadResult, Protocol, subprocess};
 
-use super::{Args, failed};
+use super::{Args, bench_error};
 use crate::error::{CommandError, Exit};
 use crate::session::Session;
 use crate::world::{Script, WorldError};
@@ -25,7 +25,7 @@ const RUN: &str = r#"exec "$1" "$2" "$3""#;
 /// Where the load generator runs.
 pub(super) enum LoadLocation {
     /// On this machine, against an existing listener.
-    Here { target: String, protocol: Protocol },
+    Local { target: String, protocol: Protocol },
     /// On the first of these hosts that answers.
     Hosts(Vec<SlaveOnHost>),
     /// On this machine, against a temporary slave.
@@ -39,16 +39,18 @@ pub(super) struct SlaveOnHost {
     listen: String,
 }
 
-pub(super) fn of(
+pub(super) fn choose(
     inventory: &Inventory,
     name: &ClusterName,
     wants_own: bool,
 ) -> Result<LoadLocation, CommandError> {
     let cluster = inventory.clusters.get(name).ok_or_else(|| {
-        failed(format!("bench of {name}: no such cluster")).now("no request was sent").next("list cluster")
+        bench_error(format!("bench of {name}: no such cluster"))
+            .now("no request was sent")
+            .next("list cluster")
     })?;
     if !cluster.founded {
-        return Err(failed(format!("bench of {name}: it is not founded"))
+        return Err(bench_error(format!("bench of {name}: it is not founded"))
             .now("no request was sent")
             .next(format!("start cluster -n {name}")));
     }
@@ -63,7 +65,7 @@ pub(super) fn of(
         slave.host.clone().filter(|host| !inventory.hosts.get(host).is_some_and(|known| known.local))
     };
     if let Some((_, _, pair)) = usable.iter().find(|(_, slave, _)| host_of(slave).is_none()) {
-        return Ok(LoadLocation::Here { target: pair.listen.clone(), protocol: Protocol::Memcache });
+        return Ok(LoadLocation::Local { target: pair.listen.clone(), protocol: Protocol::Memcache });
     }
     let on_hosts = usable.into_iter().filter_map(|(id, slave, pair)| {
         Some(SlaveOnHost { cluster: name.clone(), id, host: host_of(slave)?, listen: pair.listen.clone() })
@@ -84,9 +86,9 @@ pub(super) async fn run_on_host(
     slaves: &[SlaveOnHost],
 ) -> Result<(String, LoadResult), CommandError> {
     let inventory = session.inventory()?;
-    let is_asked = |host: &HostAddress| slaves.iter().any(|slave| &slave.host == host);
-    session.world.expect(inventory.hosts.iter().filter(|(host, _)| is_asked(host)));
-    session.world.meet(inventory.hosts.iter().filter(|(host, _)| is_asked(host))).await;
+    let is_requested = |host: &HostAddress| slaves.iter().any(|slave| &slave.host == host);
+    session.world.expect(inventory.hosts.iter().filter(|(host, _)| is_requested(host)));
+    session.world.meet(inventory.hosts.iter().filter(|(host, _)| is_requested(host))).await;
     let mut silent = Vec::new();
     for slave in slaves {
         let opened = observe::root_of(&session.world, &inventory, &slave.host).await;
@@ -94,20 +96,20 @@ pub(super) async fn run_on_host(
         match opened {
             Ok((host, root)) => {
                 session.ui.say(&format!("bench runs next to slave {} on {}", slave.id, slave.host));
-                return run_beside(&host, &root, args, slave).await;
+                return run_next_to_slave(&host, &root, args, slave).await;
             }
             Err(error) => silent.push(format!("{}: {error}", slave.host)),
         }
     }
     let name = &slaves[0].cluster;
-    Err(failed(format!("bench of {name}: no host with a slave answers"))
+    Err(bench_error(format!("bench of {name}: no host with a slave answers"))
         .causes(silent)
         .now("no request was sent")
         .next(format!("bench -n {name} --own-slave"))
         .exit(Exit::Unreachable))
 }
 
-async fn run_beside(
+async fn run_next_to_slave(
     host: &crate::world::Host,
     root: &str,
     args: &Args,
@@ -120,22 +122,22 @@ async fn run_beside(
     let load = serde_json::to_string(&load).map_err(|error| CommandError::bug(error.to_string()))?;
     let arguments = [program.as_str(), subprocess::WORD, load.as_str()];
     let script = Script::new("the load", RUN, &arguments, limit);
-    let what = || failed(format!("bench next to slave {} on {}", slave.id, slave.host));
+    let base_error = || bench_error(format!("bench next to slave {} on {}", slave.id, slave.host));
     let output = match host.must(script).await {
         Ok(output) => output,
         Err(WorldError::Failed { status: STATUS_USAGE, .. }) => {
-            return Err(what()
+            return Err(base_error()
                 .cause("the program installed there is an earlier release that lacks bench or one of these options")
                 .now("no request was sent")
                 .next(format!("deploy, or bench -n {} --own-slave", slave.cluster)));
         }
         Err(error) => {
-            return Err(what()
+            return Err(base_error()
                 .cause(error.to_string())
                 .next(format!("status slave --id {}     (is it deployed and running?)", slave.id)));
         }
     };
     let ran = serde_json::from_str(output.text().trim())
-        .map_err(|error| what().cause(format!("invalid result: {error}")))?;
+        .map_err(|error| base_error().cause(format!("invalid result: {error}")))?;
     Ok((format!("slave {} on {}", slave.id, slave.host), ran))
 }

@@ -12,7 +12,7 @@ use dkc_kv::{Fault, Record, Value};
 use super::sealed::{DecryptArgs, cipher_of};
 use super::server::{Server, fault, refused};
 use super::values::{Style, document, shown};
-use super::{answer, companion, quoted, texts, words};
+use super::{answer, companion, quoted, resp_args, texts};
 use crate::error::{CommandError, Exit};
 use crate::session::Session;
 use crate::ui::{Format, Listing, in_one_line};
@@ -46,9 +46,12 @@ struct Attributes<'k> {
 
 /// Runs `data attr`.
 pub async fn print(session: &Session, server: &mut Server, key: &str) -> Result<(), CommandError> {
-    let asked =
-        vec![words(&["TYPE", key]), words(&["PEXPIRETIME", key]), words(&["OBJECT", "ENCODING", key])];
-    let answers = server.run_together(asked, Vec::new()).await?.unwrap_or_default();
+    let commands = vec![
+        resp_args(&["TYPE", key]),
+        resp_args(&["PEXPIRETIME", key]),
+        resp_args(&["OBJECT", "ENCODING", key]),
+    ];
+    let answers = server.run_together(commands, Vec::new()).await?.unwrap_or_default();
     let [Value::Word(kind), Value::Integer(expires_at_ms), encoding] = &answers[..] else {
         return Err(CommandError::bug(format!("unexpected answer to attributes: {answers:?}")));
     };
@@ -60,7 +63,7 @@ pub async fn print(session: &Session, server: &mut Server, key: &str) -> Result<
     let (mut record, mut elements) = (None, None);
     match length {
         None => record = server.record(key).await?,
-        Some(verb) => elements = Some(answer(key, server.run(words(&[verb, key])).await?)?),
+        Some(verb) => elements = Some(answer(key, server.run(resp_args(&[verb, key])).await?)?),
     }
     let attributes = Attributes {
         key,
@@ -116,24 +119,24 @@ pub async fn set_with_history(
         let version = old.as_ref().map_or(0, |record| record.version);
         let mut store = vec![Bytes::from_static(b"SET"), key_bytes.clone(), value.clone()];
         if let Some(time) = expires {
-            store.extend(words(&["PX", &time.as_millis().to_string()]));
+            store.extend(resp_args(&["PX", &time.as_millis().to_string()]));
         }
         let mut commands = vec![store];
         if let Some(Record { value: old, modified_at_ms, .. }) = old {
-            let when = modified_at_ms.to_string();
-            commands.push(vec![Bytes::from_static(b"LPUSH"), history.clone(), old, when.into()]);
+            let timestamp = modified_at_ms.to_string();
+            commands.push(vec![Bytes::from_static(b"LPUSH"), history.clone(), old, timestamp.into()]);
             let last = (2 * kept - 1).to_string();
             commands.push(vec![Bytes::from_static(b"LTRIM"), history.clone(), "0".into(), last.into()]);
         }
         let watched = vec![(key_bytes.clone(), version)];
         let Some(answers) = server.run_together(commands, watched).await? else { continue };
         return answers.into_iter().try_for_each(|value| match value {
-            Value::Fault(why) => Err(fault(key, why)),
+            Value::Fault(reason) => Err(fault(key, reason)),
             _ => Ok(()),
         });
     }
-    let what = format!("{} was changed by others {ATTEMPTS_MAX} times meanwhile", quoted(key.as_bytes()));
-    Err(refused(what))
+    let message = format!("{} was changed by others {ATTEMPTS_MAX} times meanwhile", quoted(key.as_bytes()));
+    Err(refused(message))
 }
 
 /// Runs `data history`.
@@ -152,14 +155,14 @@ pub async fn print_history(
         let written_at_ms = std::str::from_utf8(&pair[0]).ok().and_then(|ms| ms.parse().ok()).unwrap_or(0);
         let value = pair[1].clone();
         let value = if let Some(opener) = &mut opener { opener.open(value)? } else { value };
-        let when = time_of(written_at_ms);
+        let time = time_of(written_at_ms);
         if session.settings.output.is_none() {
-            session.ui.data_line(&format!("{when}  {} => {}", quoted(key.as_bytes()), shown(&value, style)));
+            session.ui.data_line(&format!("{time}  {} => {}", quoted(key.as_bytes()), shown(&value, style)));
         }
         let document = serde_json::json!({
             "key": key, "written_at_ms": written_at_ms, "value": document(&value)
         });
-        listing.push(vec![when, in_one_line(&value)], document);
+        listing.push(vec![time, in_one_line(&value)], document);
     }
     if session.settings.output.is_some() {
         session.show(Format::Table, &listing);

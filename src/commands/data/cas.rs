@@ -10,7 +10,7 @@ use bytes::Bytes;
 use dkc_kv::Value;
 
 use super::server::{Server, fault, refused};
-use super::{print_number, quoted, words};
+use super::{print_number, quoted, resp_args};
 use crate::behaviour::{Behaviour, DryRun, NoDryRun, Read, Remote};
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
@@ -92,7 +92,7 @@ impl Width {
         u64::MAX >> (u64::BITS - self.0)
     }
 
-    fn checked(self, number: u64) -> Result<u64, CommandError> {
+    fn check_range(self, number: u64) -> Result<u64, CommandError> {
         if number <= self.max() {
             Ok(number)
         } else {
@@ -123,15 +123,15 @@ pub async fn run(session: &Session, server: &mut Server, args: Args) -> Result<(
     let (key, outcome) = match args.command {
         CasCommand::Get { key } => return print(session, server, &key, width).await,
         CasCommand::Init { key, number, expires } => {
-            let mut line = words(&["SET", &key, &width.checked(number)?.to_string()]);
+            let mut line = resp_args(&["SET", &key, &width.check_range(number)?.to_string()]);
             if let Some(time) = expires {
                 let ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-                line.extend(words(&["PX", &ms.to_string()]));
+                line.extend(resp_args(&["PX", &ms.to_string()]));
             }
             (key, server.run(line).await.map(|_| number))
         }
         CasCommand::Set { key, old, new } => {
-            let new = width.checked(new)?;
+            let new = width.check_range(new)?;
             let change = |number| {
                 if number == old {
                     Ok(new)
@@ -203,11 +203,11 @@ async fn replace(
             return Err(fault(key, dkc_kv::Fault::NoSuchKey));
         };
         let new = change(number)?;
-        let store = words(&["SET", key, &new.to_string(), "KEEPTTL"]);
+        let store = resp_args(&["SET", key, &new.to_string(), "KEEPTTL"]);
         let watched = vec![(Bytes::from(key.to_owned()), version)];
         match server.run_together(vec![store], watched).await?.as_deref() {
             None => continue,
-            Some([Value::Fault(why)]) => return Err(fault(key, *why)),
+            Some([Value::Fault(reason)]) => return Err(fault(key, *reason)),
             Some(_) => return Ok(new),
         }
     }
@@ -242,8 +242,8 @@ mod tests {
         let check = |bits: &str, max: u64, shown: &str| {
             let width = parse_width(bits).unwrap();
             assert_eq!((width.max(), width.shown(15).as_str()), (max, shown));
-            assert!(width.checked(max).is_ok());
-            assert_eq!(width.checked(max.wrapping_add(1)).is_ok(), bits == "64");
+            assert!(width.check_range(max).is_ok());
+            assert_eq!(width.check_range(max.wrapping_add(1)).is_ok(), bits == "64");
         };
         check("8", 255, "15 (0x0F)");
         check("16", 65_535, "15 (0x000F)");

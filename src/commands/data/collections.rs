@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::server::{Server, fault};
 use super::values::{Style, document, shown};
-use super::{answer, quoted, texts, words};
+use super::{answer, quoted, resp_args, texts};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::ui::{Format, Listing, in_one_line, numbers};
@@ -41,17 +41,17 @@ pub async fn print(
     limit: u32,
     style: Style,
 ) -> Result<(), CommandError> {
-    let kind = match server.run(words(&["TYPE", key])).await? {
+    let kind = match server.run(resp_args(&["TYPE", key])).await? {
         Value::Word(kind) => String::from_utf8_lossy(&kind).into_owned(),
         other => return Err(CommandError::bug(format!("unexpected answer to TYPE: {other:?}"))),
     };
     // The key may have been removed or replaced since the caller read it.
     let counting = length_command(&kind).ok_or_else(|| fault(key, Fault::NoSuchKey))?;
     if style.raw {
-        let what = format!("{} is a {kind}, and --raw prints only strings", quoted(key.as_bytes()));
-        return Err(CommandError::new(&codes::DATA_REFUSED, what).next("omit --raw, or add -o json"));
+        let message = format!("{} is a {kind}, and --raw prints only strings", quoted(key.as_bytes()));
+        return Err(CommandError::new(&codes::DATA_REFUSED, message).next("omit --raw, or add -o json"));
     }
-    let length = answer(key, server.run(words(&[counting, key])).await?)?;
+    let length = answer(key, server.run(resp_args(&[counting, key])).await?)?;
     let elements = read(server, key, &kind, limit).await?;
     if session.settings.output.is_some() {
         let value: Vec<_> = elements.iter().map(|element| element_document(&kind, element)).collect();
@@ -64,8 +64,8 @@ pub async fn print(
                 parts.join(" "),
             ]
         }));
-        let whole = json!({ "key": key, "type": kind, "length": length, "value": value });
-        listing.documents.push(serde_yaml::to_value(whole).unwrap_or_default().into());
+        let document = json!({ "key": key, "type": kind, "length": length, "value": value });
+        listing.documents.push(serde_yaml::to_value(document).unwrap_or_default().into());
         session.show(Format::Table, &listing);
     } else {
         let mut text =
@@ -74,9 +74,11 @@ pub async fn print(
         session.ui.data(&text);
     }
     if (elements.len() as i64) < length {
-        let which = if matches!(kind.as_str(), "hash" | "set") { "a random" } else { "the first" };
+        let qualifier = if matches!(kind.as_str(), "hash" | "set") { "a random" } else { "the first" };
         let count = elements.len();
-        session.ui.say(&format!("this is {which} {count} of {length}: --limit shows more, data export all"));
+        session
+            .ui
+            .say(&format!("this is {qualifier} {count} of {length}: --limit shows more, data export all"));
     }
     Ok(())
 }
@@ -91,7 +93,7 @@ async fn read(server: &mut Server, key: &str, kind: &str, limit: u32) -> Result<
         "zset" => &["ZRANGE", key, "0", &last, "WITHSCORES"],
         _ => &["XRANGE", key, "-", "+", "COUNT", &count],
     };
-    let reply = server.run(words(command)).await?;
+    let reply = server.run(resp_args(command)).await?;
     let named = |mut parts: Vec<Vec<u8>>| Element { name: Some(parts.remove(0)), parts };
     let mut elements: Vec<Element> = match (kind, reply) {
         ("stream", Value::Array(entries)) => {
@@ -113,7 +115,8 @@ fn element_line(kind: &str, Element { name, parts }: &Element, style: Style) -> 
     match (kind, name, &parts[..]) {
         ("zset", Some(member), [score]) => format!("{} => {}", quoted(member), text(score)),
         ("stream", Some(id), fields) => {
-            let fields = fields.chunks_exact(2).map(|it| format!(" {}={}", quoted(&it[0]), quoted(&it[1])));
+            let fields =
+                fields.chunks_exact(2).map(|pair| format!(" {}={}", quoted(&pair[0]), quoted(&pair[1])));
             format!("{} =>{}", text(id), fields.collect::<String>())
         }
         (_, Some(field), [value]) => format!("{} => {}", quoted(field), shown(value, style)),

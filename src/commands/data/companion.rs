@@ -8,42 +8,42 @@ use dkc_cluster::control::DataRequest;
 use dkc_kv::{Command, Reply, Write};
 
 use super::server::Server;
-use super::{answer, words};
+use super::{answer, resp_args};
 use crate::error::{CommandError, codes};
 
 /// Returns the name of the set that holds the names of the key's sub-keys.
 pub fn sub_keys(key: &str) -> Result<Bytes, CommandError> {
-    companion(key, "subkeys")
+    companion_key(key, "subkeys")
 }
 
 /// Returns the name of the list that holds the key's earlier values, latest first. Each takes two elements:
 /// the time when it was written, then the value.
 pub fn history(key: &str) -> Result<Bytes, CommandError> {
-    companion(key, "history")
+    companion_key(key, "history")
 }
 
-fn companion(key: &str, what: &str) -> Result<Bytes, CommandError> {
-    dkc_cluster::ring::companion(key.as_bytes(), what).ok_or_else(|| {
-        let why = format!("\"{key}\" can have no {what}: it has a }} but no {{tag}}");
-        CommandError::unchanged(&codes::BAD_VALUE, why)
+fn companion_key(key: &str, kind: &str) -> Result<Bytes, CommandError> {
+    dkc_cluster::ring::companion(key.as_bytes(), kind).ok_or_else(|| {
+        let message = format!("\"{key}\" can have no {kind}: it has a }} but no {{tag}}");
+        CommandError::unchanged(&codes::BAD_VALUE, message)
     })
 }
 
 /// Removes a key and its companions in one log entry. Returns false if none of them existed.
 pub async fn remove_key(server: &mut Server, key: &str) -> Result<bool, CommandError> {
-    let line = [words(&["DEL"]), whole(key)].concat();
+    let line = [resp_args(&["DEL"]), with_companions(key)].concat();
     match server.run(line).await {
         // Servers of the first release do not support this request, and have no companion keys either.
         Err(error) if error.code.number == codes::PROGRAM_TOO_OLD.number => {
             let delete = Command::Write(Write::Delete { key: server.key(key), version: None });
-            Ok(server.ask(DataRequest::Command(delete)).await? == Reply::Deleted)
+            Ok(server.request(DataRequest::Command(delete)).await? == Reply::Deleted)
         }
         answered => Ok(answer(key, answered?)? > 0),
     }
 }
 
 /// Returns the names of the key and its companions.
-pub fn whole(key: &str) -> Vec<Bytes> {
+pub fn with_companions(key: &str) -> Vec<Bytes> {
     let companions = [sub_keys(key), history(key)];
     std::iter::once(Bytes::from(key.to_owned())).chain(companions.into_iter().flatten()).collect()
 }

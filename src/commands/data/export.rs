@@ -118,7 +118,7 @@ async fn export_records(
     loop {
         let (namespace, prefix) = (server.namespace.clone(), Blob::Text(args.prefix.as_str().into()));
         let request = ControlRequest::Export { namespace, prefix, cursor: cursor.take() };
-        let (page, next) = match server.ask_control(&request, PAGE_TIMEOUT).await? {
+        let (page, next) = match server.request_control(&request, PAGE_TIMEOUT).await? {
             ControlReply::Exported { records, next } => (records, next),
             other => return Err(CommandError::bug(format!("unexpected reply to an export: {other:?}"))),
         };

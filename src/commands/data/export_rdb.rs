@@ -49,7 +49,7 @@ pub async fn run(
     }
     let inventory = session.inventory()?;
     let mut snapshot =
-        match server.ask_control(&ControlRequest::Cut { id: new_snapshot_id() }, SNAPSHOT_LIMIT).await? {
+        match server.request_control(&ControlRequest::Cut { id: new_snapshot_id() }, SNAPSHOT_LIMIT).await? {
             ControlReply::Cut { id, parts, .. } => {
                 Snapshot { session, inventory, cluster, id, parts, clients: BTreeMap::new() }
             }
@@ -81,7 +81,7 @@ pub async fn run(
     };
     let copied = copied.await;
     // A failure does not matter, because servers drop an idle snapshot automatically.
-    let _ = server.ask_control(&ControlRequest::EndCut { id: snapshot.id }, PAGE_TIMEOUT).await;
+    let _ = server.request_control(&ControlRequest::EndCut { id: snapshot.id }, PAGE_TIMEOUT).await;
     copied?;
     let (end, report) = export.finish();
     sink.write(&end)?;
@@ -111,22 +111,22 @@ impl Snapshot<'_> {
         mut take: impl FnMut(Vec<ExportedRecord>) -> Result<(), CommandError>,
     ) -> Result<(), CommandError> {
         let inventory = &self.inventory;
-        let lost = |why: String| {
-            let error = CommandError::new(&codes::DATA_REFUSED, "the snapshot cannot be read").cause(why);
+        let lost = |reason: String| {
+            let error = CommandError::new(&codes::DATA_REFUSED, "the snapshot cannot be read").cause(reason);
             error.now("nothing changed").next("run the export again")
         };
         for SnapshotPart { tablet, node } in &self.parts {
             let mut servers =
                 inventory.clusters.get(self.cluster).into_iter().flat_map(|cluster| &cluster.servers);
-            let keeper = servers.find(|server| server.node_id == *node);
-            let keeper = keeper
+            let source_server = servers.find(|server| server.node_id == *node);
+            let source_server = source_server
                 .ok_or_else(|| lost(format!("tablet {tablet} is on a server that this inventory lacks")))?;
-            let keeper = NodeName::Server(self.cluster.clone(), keeper.number);
-            let client = match self.clients.entry(keeper.clone()) {
+            let source_server = NodeName::Server(self.cluster.clone(), source_server.number);
+            let client = match self.clients.entry(source_server.clone()) {
                 Entry::Occupied(open) => open.into_mut(),
-                Entry::Vacant(entry) => {
-                    entry.insert(server::open(self.session, inventory, &keeper).await.map_err(world_error)?)
-                }
+                Entry::Vacant(entry) => entry.insert(
+                    server::open(self.session, inventory, &source_server).await.map_err(world_error)?,
+                ),
             };
             let mut cursor = None;
             loop {
@@ -137,9 +137,9 @@ impl Snapshot<'_> {
                     cursor,
                 };
                 let reply = client.ask(&request, PAGE_TIMEOUT).await.map_err(world_error)?;
-                let ControlReply::CutPage(Some(page)) = server::checked(self.cluster, reply)? else {
+                let ControlReply::CutPage(Some(page)) = server::check_reply(self.cluster, reply)? else {
                     return Err(lost(format!(
-                        "{keeper} has restarted, or the export has paused for too long"
+                        "{source_server} has restarted, or the export has paused for too long"
                     )));
                 };
                 take(page.records)?;

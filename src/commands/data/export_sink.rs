@@ -32,8 +32,8 @@ impl Sink<'_> {
     pub fn open<'s>(session: &'s Session, path: Option<&Path>) -> Result<Sink<'s>, CommandError> {
         let Some(path) = path else { return Ok(Sink::Output(session)) };
         if path.symlink_metadata().is_ok() {
-            let what = format!("{} exists", path.display());
-            let error = CommandError::unchanged(&codes::EXPORT_FILE, what);
+            let message = format!("{} exists", path.display());
+            let error = CommandError::unchanged(&codes::EXPORT_FILE, message);
             return Err(error.next("name another file with --to, or remove this one"));
         }
         let mut part = path.as_os_str().to_owned();
@@ -77,7 +77,7 @@ impl Drop for Part {
     }
 }
 
-fn cannot(what: &str, path: &Path, error: &std::io::Error) -> CommandError {
-    CommandError::unchanged(&codes::EXPORT_FILE, format!("cannot {what} {}", path.display()))
+fn cannot(message: &str, path: &Path, error: &std::io::Error) -> CommandError {
+    CommandError::unchanged(&codes::EXPORT_FILE, format!("cannot {message} {}", path.display()))
         .cause(error.to_string())
 }

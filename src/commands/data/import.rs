@@ -15,7 +15,7 @@ use dkc_cluster::control::{Blob, ControlReply, ControlRequest, ExportedRecord, I
 use dkc_kv::quota::Policy;
 
 use super::Server;
-use super::server::evicted;
+use super::server::evicted_count;
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::ui::numbers;
@@ -27,7 +27,7 @@ const BATCH_BYTES: usize = 2 * 1024 * 1024;
 /// Eviction runs in the background. After an import, it is observed at this interval until it pauses, and at
 /// most this often.
 const EVICTION_INTERVAL: Duration = Duration::from_millis(500);
-const EVICTION_LOOKS_MAX: u32 = 10;
+const EVICTION_POLLS_MAX: u32 = 10;
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -58,12 +58,12 @@ pub async fn run(
 ) -> Result<(), CommandError> {
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
     let limits = ImportLimits { database: args.database, value_max_bytes: server.value_max_bytes, now_ms };
-    let mut files = Files::open(&args.file, limits).map_err(nothing_changed)?;
-    let total = files.check().map_err(nothing_changed)?;
+    let mut files = Files::open(&args.file, limits).map_err(unchanged_error)?;
+    let total = files.check().map_err(unchanged_error)?;
     files.notes.iter().for_each(|note| session.ui.warn(note));
-    let mut reader = files.reader().map_err(nothing_changed)?;
+    let mut reader = files.reader().map_err(unchanged_error)?;
     let mut source = files.source(&mut *reader);
-    let origin = source.namespace().map_err(nothing_changed)?;
+    let origin = source.namespace().map_err(unchanged_error)?;
     if let Some(origin) =
         origin.as_ref().filter(|origin| !is_namespace_chosen && **origin != server.namespace)
     {
@@ -75,9 +75,9 @@ pub async fn run(
         return show_dry(session, &format!("{cluster}, {target}"), &args, &mut source);
     }
     // Do not mention the namespace when an export of the default namespace goes back into it.
-    let is_usual = origin.as_ref() == Some(&server.namespace) && server.namespace == Namespace::default();
-    let place = if is_usual { String::new() } else { format!(" in {target}") };
-    let before = if may_evict { evicted(session, cluster, &server.namespace).await } else { None };
+    let is_default = origin.as_ref() == Some(&server.namespace) && server.namespace == Namespace::default();
+    let place = if is_default { String::new() } else { format!(" in {target}") };
+    let before = if may_evict { evicted_count(session, cluster, &server.namespace).await } else { None };
     let stored = store(session, server, &args, &mut source, total, &place).await;
     if may_evict {
         report_evictions(session, cluster, &server.namespace, before).await;
@@ -121,9 +121,9 @@ async fn report_evictions(
     before: Option<u64>,
 ) {
     let mut after = None;
-    for _ in 0..EVICTION_LOOKS_MAX {
+    for _ in 0..EVICTION_POLLS_MAX {
         tokio::time::sleep(EVICTION_INTERVAL).await;
-        let earlier = std::mem::replace(&mut after, evicted(session, cluster, namespace).await);
+        let earlier = std::mem::replace(&mut after, evicted_count(session, cluster, namespace).await);
         if after == earlier || session.interrupt.is_requested() {
             break;
         }
@@ -173,7 +173,7 @@ fn show_dry(
     args: &Args,
     source: &mut Source<'_>,
 ) -> Result<(), CommandError> {
-    let total = source.count().map_err(nothing_changed)?;
+    let total = source.count().map_err(unchanged_error)?;
     source.warnings().iter().for_each(|warning| session.ui.warn(warning));
     source.left_out().iter().for_each(|line| session.ui.say(&format!("would leave out {line}")));
     let except = if args.keep_existing { ", except keys that exist" } else { "" };
@@ -219,8 +219,8 @@ async fn store(
     let (stored, kept) = (import.stored, import.kept);
     let is_empty = stored + kept == 0 && outcome.is_ok();
     let kept = if kept == 0 { String::new() } else { format!(", {kept} kept as they were") };
-    let words = format!("{}{place}{kept}{}", numbers::count(stored, "record"), expired_text(source));
-    progress.end("import", &words, outcome.is_ok());
+    let summary = format!("{}{place}{kept}{}", numbers::count(stored, "record"), expired_text(source));
+    progress.end("import", &summary, outcome.is_ok());
     if is_empty {
         let database = args.database.map(|number| format!(" in database {number}")).unwrap_or_default();
         session.ui.warn(&format!("nothing is imported, because the file has no usable keys{database}"));
@@ -246,18 +246,18 @@ impl Import<'_> {
         }
         let (count, last) = (records.len() as u64, records.last().map(|record| record.key.clone()));
         let Some(last) = last else { return Ok(()) };
-        let kept = self.ask(records).await?;
+        let kept = self.send(records).await?;
         self.is_kept = kept.contains(&last);
         self.kept += kept.len() as u64;
         self.stored += count - kept.len() as u64;
         Ok(())
     }
 
-    async fn ask(&mut self, records: Vec<ExportedRecord>) -> Result<Vec<Blob>, CommandError> {
+    async fn send(&mut self, records: Vec<ExportedRecord>) -> Result<Vec<Blob>, CommandError> {
         let (namespace, keeps_existing) = (self.server.namespace.clone(), self.keeps_existing);
         let request = ControlRequest::Import { namespace, records, keeps_existing };
         let stored = self.stored;
-        match self.server.ask_control(&request, BATCH_TIMEOUT).await {
+        match self.server.request_control(&request, BATCH_TIMEOUT).await {
             Ok(ControlReply::Imported { kept }) => Ok(kept),
             Ok(other) => Err(CommandError::bug(format!("unexpected reply to an import: {other:?}"))),
             Err(error) => Err(error
@@ -267,16 +267,16 @@ impl Import<'_> {
     }
 }
 
-fn nothing_changed(error: ImportError) -> CommandError {
+fn unchanged_error(error: ImportError) -> CommandError {
     command_error(error).now("nothing changed")
 }
 
 fn command_error(error: ImportError) -> CommandError {
-    let what = error.to_string();
+    let message = error.to_string();
     match error {
-        ImportError::Unreadable { why, .. } => CommandError::new(&codes::EXPORT_FILE, what).cause(why),
-        ImportError::Invalid { why, .. } => CommandError::new(&codes::NOT_AN_EXPORT, what).cause(why),
-        ImportError::Refused { why, .. } => CommandError::new(&codes::DATA_REFUSED, what).cause(why),
-        ImportError::NoDatabases => CommandError::usage(what),
+        ImportError::Unreadable { why, .. } => CommandError::new(&codes::EXPORT_FILE, message).cause(why),
+        ImportError::Invalid { why, .. } => CommandError::new(&codes::NOT_AN_EXPORT, message).cause(why),
+        ImportError::Refused { why, .. } => CommandError::new(&codes::DATA_REFUSED, message).cause(why),
+        ImportError::NoDatabases => CommandError::usage(message),
     }
 }

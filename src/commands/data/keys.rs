@@ -10,7 +10,7 @@ use dkc_kv::{Fault, Reply, Value};
 use super::outcome::print_done;
 use super::server::{Server, fault, refused};
 use super::values::document;
-use super::{KEYS_PAGE, answer, companion, quoted, sub, words};
+use super::{KEYS_PAGE, answer, companion, quoted, resp_args, sub};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::ui::{Format, Listing, in_one_line};
@@ -43,7 +43,7 @@ pub async fn rename(
         return Err(fault(old, Fault::CrossSlot));
     }
     let verb = if keeps_existing { "RENAMENX" } else { "RENAME" };
-    let mut line = vec![words(&[verb, old, new])];
+    let mut line = vec![resp_args(&[verb, old, new])];
     // Some key names cannot have companions. Then only the key is renamed.
     for companion in [companion::sub_keys, companion::history] {
         if let (Ok(old), Ok(new)) = (companion(old), companion(new)) {
@@ -57,20 +57,20 @@ pub async fn rename(
         // A plain read does not return the version of a collection, so it is not watched.
         Err(_) => Vec::new(),
     };
-    let taken = [words(&["EXISTS"]), companion::whole(new)].concat();
+    let taken = [resp_args(&["EXISTS"]), companion::with_companions(new)].concat();
     if keeps_existing && answer(new, server.run(taken).await?)? > 0 {
-        let what = format!("{} exists", quoted(new.as_bytes()));
-        return Err(refused(what));
+        let message = format!("{} exists", quoted(new.as_bytes()));
+        return Err(refused(message));
     }
     let Some(answers) = server.run_together(line, record_version).await? else {
-        let what = format!("{} was changed meanwhile", quoted(old.as_bytes()));
-        return Err(refused(what));
+        let message = format!("{} was changed meanwhile", quoted(old.as_bytes()));
+        return Err(refused(message));
     };
     match answers.first() {
-        Some(Value::Fault(why)) => return Err(fault(old, *why)),
+        Some(Value::Fault(reason)) => return Err(fault(old, *reason)),
         Some(Value::Integer(0)) => {
-            let what = format!("{} exists", quoted(new.as_bytes()));
-            return Err(refused(what));
+            let message = format!("{} exists", quoted(new.as_bytes()));
+            return Err(refused(message));
         }
         _ => {}
     }
@@ -93,7 +93,7 @@ pub async fn list(
         let (namespace, prefix) = (server.namespace.clone(), prefix.clone().unwrap_or_default().into());
         let request =
             DataRequest::Keys { namespace, prefix, cursor: cursor.take(), limit: left.min(KEYS_PAGE) };
-        let Reply::Keys { keys, next } = server.ask(request).await? else {
+        let Reply::Keys { keys, next } = server.request(request).await? else {
             return Err(CommandError::bug("unexpected reply to a request for keys"));
         };
         left = left.saturating_sub(keys.len() as u32);
@@ -106,14 +106,14 @@ pub async fn list(
         }
     }
     server.has_missed = listing.rows.is_empty();
-    let is_cut = listing.rows.len() > limit as usize;
+    let is_truncated = listing.rows.len() > limit as usize;
     listing.rows.truncate(limit as usize);
     listing.documents.truncate(limit as usize);
     match session.settings.output {
         Some(_) => session.show(Format::Table, &listing),
         None => listing.rows.iter().for_each(|row| session.ui.data_line(&row[0])),
     }
-    if is_cut {
+    if is_truncated {
         session.ui.say(&format!("there are more keys than {limit}: --limit shows more, --prefix fewer"));
     }
     Ok(())

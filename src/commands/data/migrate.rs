@@ -82,13 +82,13 @@ pub fn may_have_password(url: &str) -> bool {
 
 /// A call from the migration's thread.
 enum Call {
-    Ask(Box<ControlRequest>, blocking::SyncSender<Result<ControlReply, MigrateError>>),
+    Request(Box<ControlRequest>, blocking::SyncSender<Result<ControlReply, MigrateError>>),
     Confirm(String, blocking::SyncSender<Result<(), MigrateError>>),
     KeepCopy(String),
     Begin(&'static str, u64),
     Advance(u64, String),
     End(String),
-    Say(String),
+    Print(String),
     Warn(String),
 }
 
@@ -99,7 +99,7 @@ struct Channel {
 }
 
 impl Channel {
-    fn tell(&self, call: Call) {
+    fn send(&self, call: Call) {
         // If the command was abandoned, the next `check_stop` ends the thread.
         let _ = self.calls.send(call);
     }
@@ -109,22 +109,22 @@ impl Channel {
         call: impl FnOnce(blocking::SyncSender<Result<T, MigrateError>>) -> Call,
     ) -> Result<T, MigrateError> {
         let (answer, answered) = blocking::sync_channel(1);
-        self.tell(call(answer));
+        self.send(call(answer));
         answered.recv().unwrap_or(Err(MigrateError::Stopped))
     }
 }
 
 impl Shell for Channel {
     fn ask(&self, request: ControlRequest) -> Result<ControlReply, MigrateError> {
-        self.wait_for(|answer| Call::Ask(Box::new(request), answer))
+        self.wait_for(|answer| Call::Request(Box::new(request), answer))
     }
 
     fn confirm_loss(&self, keys: &[(Namespace, u64)], is_resuming: bool) -> Result<(), MigrateError> {
         self.wait_for(|answer| Call::Confirm(loss_warning(keys, is_resuming), answer))
     }
 
-    fn keep_copy(&self, why: String) -> MigrateError {
-        self.tell(Call::KeepCopy(why));
+    fn keep_copy(&self, reason: String) -> MigrateError {
+        self.send(Call::KeepCopy(reason));
         MigrateError::Stopped
     }
 
@@ -137,23 +137,23 @@ impl Shell for Channel {
     }
 
     fn begin(&self, phase: &'static str, total: u64) {
-        self.tell(Call::Begin(phase, total));
+        self.send(Call::Begin(phase, total));
     }
 
     fn advance(&self, done: u64, text: String) {
-        self.tell(Call::Advance(done, text));
+        self.send(Call::Advance(done, text));
     }
 
     fn end(&self, text: String) {
-        self.tell(Call::End(text));
+        self.send(Call::End(text));
     }
 
     fn say(&self, text: &str) {
-        self.tell(Call::Say(text.into()));
+        self.send(Call::Print(text.into()));
     }
 
     fn warn(&self, text: &str) {
-        self.tell(Call::Warn(text.into()));
+        self.send(Call::Warn(text.into()));
     }
 }
 
@@ -218,31 +218,32 @@ async fn serve<T: Send + 'static>(
         work(&settings, &channel)
     });
     let mut requests =
-        Requests { session, server, cluster, is_connected: true, has_begun: false, failure: None };
+        Requests { session, server, cluster, is_connected: true, has_started: false, failure: None };
     let (progress, mut phase) = (session.ui.progress(session.settings.output), None);
     while let Some(call) = called.recv().await {
         // The thread waits for each answer, so sending it cannot fail.
         match call {
-            Call::Ask(request, answer) => drop(answer.send(requests.ask(&request).await)),
+            Call::Request(request, answer) => drop(answer.send(requests.send(&request).await)),
             Call::Confirm(warning, answer) => drop(answer.send(requests.confirm(&warning))),
-            Call::KeepCopy(why) => requests.failure = Some(copy_kept(why)),
+            Call::KeepCopy(reason) => requests.failure = Some(copy_kept(reason)),
             Call::Begin(name, total) => {
                 // The migration has recovered from whatever ended the previous phase.
                 phase
                     .replace(name)
                     .inspect(|unfinished| progress.end(unfinished, "until the interruption", true));
                 progress.begin(name, total);
-                requests.has_begun = true;
+                requests.has_started = true;
             }
             Call::Advance(done, text) => phase.iter().for_each(|name| progress.advance(name, done, &text)),
             Call::End(text) => phase.take().iter().for_each(|name| progress.end(name, &text, true)),
-            Call::Say(text) => session.ui.say(&text),
+            Call::Print(text) => session.ui.say(&text),
             Call::Warn(text) => session.ui.warn(&text),
         }
     }
     phase.inspect(|unfinished| progress.end(unfinished, "not finished", false));
     let outcome = thread.await.map_err(|error| CommandError::bug(error.to_string()))?;
-    outcome.map_err(|error| requests.failure.unwrap_or_else(|| failed(error, session.settings.dry_run)))
+    outcome
+        .map_err(|error| requests.failure.unwrap_or_else(|| migrate_error(error, session.settings.dry_run)))
 }
 
 /// Serves the thread's requests for the cluster and for the operator.
@@ -251,20 +252,20 @@ struct Requests<'r> {
     server: &'r mut Server,
     cluster: &'r ClusterName,
     is_connected: bool,
-    has_begun: bool,
+    has_started: bool,
     /// The error that has stopped the migration, if it arose on this side.
     failure: Option<CommandError>,
 }
 
 impl Requests<'_> {
-    async fn ask(&mut self, request: &ControlRequest) -> Result<ControlReply, MigrateError> {
+    async fn send(&mut self, request: &ControlRequest) -> Result<ControlReply, MigrateError> {
         let temporary =
-            |why: String| MigrateError::Temporary(format!("{} does not answer: {why}", self.cluster));
+            |reason: String| MigrateError::Temporary(format!("{} does not answer: {reason}", self.cluster));
         if !self.is_connected {
             let found = Server::find(self.session, self.cluster.clone(), self.server.namespace.clone()).await;
             *self.server = found.map_err(|_| temporary("none of its servers can be reached".into()))?;
         }
-        let reply = self.server.ask_unchecked(request, REQUEST_TIMEOUT).await;
+        let reply = self.server.request_unchecked(request, REQUEST_TIMEOUT).await;
         self.is_connected = reply.is_ok();
         match reply.map_err(|error| temporary(error.to_string()))? {
             ControlReply::Error { message, is_outcome_unknown, is_unreachable }
@@ -272,7 +273,9 @@ impl Requests<'_> {
             {
                 Err(temporary(message))
             }
-            reply => server::checked(self.cluster, reply).map_err(|error| self.stop(error.now(UNFINISHED))),
+            reply => {
+                server::check_reply(self.cluster, reply).map_err(|error| self.stop(error.now(UNFINISHED)))
+            }
         }
     }
 
@@ -280,7 +283,7 @@ impl Requests<'_> {
         self.session.ui.warn(warning);
         self.session
             .confirm_word("This overwrites data.", self.cluster.as_str())
-            .map_err(|error| self.stop(if self.has_begun { error.now(UNFINISHED) } else { error }))
+            .map_err(|error| self.stop(if self.has_started { error.now(UNFINISHED) } else { error }))
     }
 
     fn stop(&mut self, error: CommandError) -> MigrateError {
@@ -293,30 +296,30 @@ const WOULD_FAIL: &str = "the migration would fail";
 const UNFINISHED: &str =
     "the source is unchanged, and the migration is not finished; do not switch the applications";
 
-fn failed(error: MigrateError, is_dry: bool) -> CommandError {
+fn migrate_error(error: MigrateError, is_dry: bool) -> CommandError {
     let next = match &error {
-        MigrateError::Temporary(why) if why.contains("--cert-file") => {
+        MigrateError::Temporary(reason) if reason.contains("--cert-file") => {
             "give a client certificate that the source trusts with --cert-file and --key-file"
         }
-        MigrateError::Temporary(why) if why.contains("use redis") => {
+        MigrateError::Temporary(reason) if reason.contains("use redis") => {
             "check that the source runs, and that the URL starts with rediss:// for a TLS port and with redis:// for any other"
         }
         MigrateError::Refused(_) => "remove the cause, and then run the command again",
         _ if is_dry => "run the command again",
         _ => "run the same command again to resume, before any application switches",
     };
-    let (what, now) =
+    let (message, now) =
         if is_dry { (WOULD_FAIL, "nothing changed") } else { ("the migration has failed", UNFINISHED) };
     let error = match error {
         MigrateError::Stopped => CommandError::new(&codes::INTERRUPTED, "interrupted"),
-        other => CommandError::new(&codes::MIGRATION, what).cause(other.to_string()),
+        other => CommandError::new(&codes::MIGRATION, message).cause(other.to_string()),
     };
     error.now(now).next(next)
 }
 
-fn copy_kept(why: String) -> CommandError {
+fn copy_kept(reason: String) -> CommandError {
     CommandError::new(&codes::COPY_KEPT, "the source may have lost data, and dkc may hold the last copy")
-        .cause(why)
+        .cause(reason)
         .now("dkc has kept its keys; they lack whatever the migration had not copied yet")
         .next(
             "to keep them, point the applications at dkc or run data export; to delete them and copy the source as it \
@@ -384,7 +387,7 @@ fn show_dry(session: &Session, cluster: &ClusterName, preview: Preview) -> Resul
 
 /// Refuses a standby or a fenced cluster. A server that does not know the question belongs to neither.
 async fn check_accepts_writes(server: &mut Server, cluster: &ClusterName) -> Result<(), CommandError> {
-    let reply = server.ask_unchecked(&FeedRequest::Role.to_control(), REQUEST_TIMEOUT).await;
+    let reply = server.request_unchecked(&FeedRequest::Role.to_control(), REQUEST_TIMEOUT).await;
     let reply = reply.map_err(|error| {
         CommandError::unchanged(&codes::NO_SERVER, format!("{cluster} does not answer: {error}"))
             .next(format!("status cluster -n {cluster}"))
@@ -413,11 +416,11 @@ fn check_no_upstream(
     let pair = match fetching.next() {
         Some(pair) => pair,
         None if options.keeps_existing => {
-            let what = format!(
+            let message = format!(
                 "--keep-existing needs a pair with an upstream, and namespace {} has none",
                 options.namespace
             );
-            return Err(CommandError::unchanged(&codes::REFUSED, what).next("omit --keep-existing"));
+            return Err(CommandError::unchanged(&codes::REFUSED, message).next("omit --keep-existing"));
         }
         None => return Ok(()),
     };
@@ -426,16 +429,16 @@ fn check_no_upstream(
         if options.url.database.unwrap_or(0) == u64::from(database) {
             return Ok(());
         }
-        let what = format!("the pair of namespace {} fetches from database {database}", options.namespace);
+        let message = format!("the pair of namespace {} fetches from database {database}", options.namespace);
         return Err(
-            CommandError::unchanged(&codes::REFUSED, what).next(format!("end the URL with /{database}"))
+            CommandError::unchanged(&codes::REFUSED, message).next(format!("end the URL with /{database}"))
         );
     }
-    let what = format!(
+    let message = format!(
         "namespace {} has a pair with an upstream, so applications may already write to it",
         options.namespace
     );
-    Err(CommandError::unchanged(&codes::REFUSED, what)
+    Err(CommandError::unchanged(&codes::REFUSED, message)
         .next(format!("data migrate --from {} --keep-existing", word(&options.url.to_string()))))
 }
 
@@ -445,8 +448,9 @@ fn options(
     cluster: &ClusterName,
     args: Args,
 ) -> Result<Options, CommandError> {
-    let usage = |what: String| CommandError::unchanged(&codes::USAGE, what);
-    let mut url: SourceUrl = args.from.parse().map_err(|why| usage(format!("invalid --from: {why}")))?;
+    let usage = |message: String| CommandError::unchanged(&codes::USAGE, message);
+    let mut url: SourceUrl =
+        args.from.parse().map_err(|reason| usage(format!("invalid --from: {reason}")))?;
     if let Some(path) = &args.password_file {
         // With a password file, a single word before the `@` can only be the user.
         url.user = url.user.or(url.password.filter(|_| !args.from.contains("//:")));
@@ -485,7 +489,7 @@ fn password(path: &Path) -> Result<String, CommandError> {
     line.map(str::to_owned).ok_or_else(empty)
 }
 
-fn cannot(what: &str, path: &Path, error: &std::io::Error) -> CommandError {
-    CommandError::unchanged(&codes::MIGRATION, format!("cannot {what} {}", path.display()))
+fn cannot(message: &str, path: &Path, error: &std::io::Error) -> CommandError {
+    CommandError::unchanged(&codes::MIGRATION, format!("cannot {message} {}", path.display()))
         .cause(error.to_string())
 }

@@ -59,12 +59,12 @@ pub async fn listing(session: &Session, cluster: &ClusterName) -> Result<Listing
     let inventory = session.inventory()?;
     let quotas = quotas(&inventory, cluster);
     let mut pairs = pairs(&inventory, cluster);
-    let mut names = stored(session, &inventory, cluster).await?;
+    let mut names = stored_namespaces(session, &inventory, cluster).await?;
     names.extend(quotas.keys().chain(pairs.keys()).cloned());
     let mut listing = Listing::new(&["namespace", "keys", "size", "quota", "pairs"]);
     for namespace in names.into_iter().filter(|namespace| !namespace.is_settings()) {
         let Reply::Count { records, bytes } =
-            server.ask(DataRequest::Count { namespace: namespace.clone() }).await?
+            server.request(DataRequest::Count { namespace: namespace.clone() }).await?
         else {
             return Err(CommandError::bug("unexpected reply to a count"));
         };
@@ -97,7 +97,7 @@ fn cells(row: &NamespaceRow) -> Vec<String> {
 }
 
 /// Asks every server for its namespaces, because a one-slot namespace exists only in one tablet.
-async fn stored(
+async fn stored_namespaces(
     session: &Session,
     inventory: &Inventory,
     cluster: &ClusterName,
@@ -107,14 +107,14 @@ async fn stored(
     let mut names = BTreeSet::new();
     let mut silent = 0;
     for some in servers.chunks(crate::observe::WIDTH) {
-        let ask = async |node| {
+        let query = async |node| {
             open(session, inventory, node).await?.ask(&ControlRequest::Namespaces, session.timeout()).await
         };
-        let (answers, failures) = operation::ask_each(session, some, ask).await?;
+        let (answers, failures) = operation::ask_each(session, some, query).await?;
         silent += failures.len();
         for (_, answer) in answers {
             match answer {
-                ControlReply::Namespaces(theirs) => names.extend(theirs),
+                ControlReply::Namespaces(reported) => names.extend(reported),
                 _ => silent += 1,
             }
         }
@@ -139,14 +139,14 @@ pub async fn warn_of_empty_export(
 ) {
     let searched = server.namespace.clone();
     let names = match session.inventory() {
-        Ok(inventory) => stored(session, &inventory, cluster).await.unwrap_or_default(),
+        Ok(inventory) => stored_namespaces(session, &inventory, cluster).await.unwrap_or_default(),
         Err(_) => BTreeSet::new(),
     };
     let names: Vec<Namespace> =
         names.into_iter().filter(|name| !name.is_settings() && *name != searched).collect();
     let mut filled = Vec::new();
     for namespace in names.iter().take(NAMED_MAX) {
-        let count = server.ask(DataRequest::Count { namespace: namespace.clone() }).await;
+        let count = server.request(DataRequest::Count { namespace: namespace.clone() }).await;
         if matches!(count, Ok(Reply::Count { records, .. }) if records > 0) {
             filled.push(namespace.as_str());
         }
@@ -163,10 +163,10 @@ pub async fn warn_of_empty_export(
 /// Says which namespace a command searched in vain, and which other namespaces have pairs.
 pub fn note_miss(session: &Session, cluster: &ClusterName, searched: &Namespace) {
     let served = session.inventory().map(|inventory| pairs(&inventory, cluster)).unwrap_or_default();
-    let twin = served.keys().find(|other| other.as_str() == format!("{{{searched}}}"));
+    let similar = served.keys().find(|other| other.as_str() == format!("{{{searched}}}"));
     let others: Vec<&str> = served.keys().filter(|other| *other != searched).map(Namespace::as_str).collect();
-    let more = match twin {
-        Some(twin) => format!("; its one-slot pairs use another one: --namespace '{twin}'"),
+    let more = match similar {
+        Some(similar) => format!("; its one-slot pairs use another one: --namespace '{similar}'"),
         None if others.is_empty() => String::new(),
         None if others.len() <= NAMED_MAX => format!("; pairs also use {} (--namespace)", others.join(", ")),
         None => format!("; to see the others: list namespace -n {cluster}"),

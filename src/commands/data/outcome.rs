@@ -47,15 +47,15 @@ pub fn print_outcome(session: &Session, key: &str, reply: Reply) -> Result<(), C
 pub fn print_done(
     session: &Session,
     key: &str,
-    what: &str,
+    message: &str,
     version: Option<u64>,
 ) -> Result<(), CommandError> {
     let mut listing = Listing::new(&["key", "result", "version"]);
-    let row = vec![key.into(), what.into(), version.map(|v| v.to_string()).unwrap_or_default()];
-    listing.push(row, serde_json::json!({ "key": key, "result": what, "version": version }));
+    let row = vec![key.into(), message.into(), version.map(|v| v.to_string()).unwrap_or_default()];
+    listing.push(row, serde_json::json!({ "key": key, "result": message, "version": version }));
     match session.settings.output {
         Some(_) => session.show(Format::Table, &listing),
-        None => session.ui.say(&format!("{}: {what}", quoted(key.as_bytes()))),
+        None => session.ui.say(&format!("{}: {message}", quoted(key.as_bytes()))),
     }
     Ok(())
 }

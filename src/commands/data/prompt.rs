@@ -37,11 +37,15 @@ pub async fn open(
 /// `time`, returns the keys found so far.
 pub async fn keys_with_prefix(session: &Session, prefix: &str, limit: usize, time: Duration) -> Vec<String> {
     let until = Instant::now() + time;
-    let usual = || {
+    let default_namespace = || {
         let cluster = session.cluster_name(None).ok()?;
-        Some(DataPrompt { namespace: session.usual_namespace(&session.inventory().ok()?, &cluster), cluster })
+        Some(DataPrompt {
+            namespace: session.default_namespace(&session.inventory().ok()?, &cluster),
+            cluster,
+        })
     };
-    let Some(DataPrompt { cluster, namespace }) = session.data_prompt.clone().or_else(usual) else {
+    let Some(DataPrompt { cluster, namespace }) = session.data_prompt.clone().or_else(default_namespace)
+    else {
         return Vec::new();
     };
     let Ok(mut server) = Server::find(session, cluster, namespace).await else { return Vec::new() };
@@ -50,7 +54,8 @@ pub async fn keys_with_prefix(session: &Session, prefix: &str, limit: usize, tim
         let (namespace, prefix) = (server.namespace.clone(), Bytes::from(prefix.to_owned()));
         let request = DataRequest::Keys { namespace, prefix, cursor: cursor.take(), limit: KEYS_PAGE };
         let left = until.saturating_duration_since(Instant::now());
-        let Ok(Ok(Reply::Keys { keys, next })) = tokio::time::timeout(left, server.ask(request)).await else {
+        let Ok(Ok(Reply::Keys { keys, next })) = tokio::time::timeout(left, server.request(request)).await
+        else {
             break;
         };
         found.extend(keys.into_iter().filter_map(|key| String::from_utf8(key.to_vec()).ok()));

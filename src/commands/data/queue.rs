@@ -9,7 +9,7 @@ use dkc_kv::Value;
 use super::sealed::{DecryptArgs, EncryptArgs};
 use super::server::{Server, fault, refused};
 use super::values::{Style, of_word, print_elements};
-use super::{answer, quoted, texts, words};
+use super::{answer, quoted, resp_args, texts};
 use crate::arguments::Secret;
 use crate::behaviour::{Behaviour, DryRun, NoDryRun, Read, Remote};
 use crate::error::{CommandError, Exit};
@@ -195,7 +195,7 @@ async fn push(
     values: Vec<Vec<u8>>,
     width: Width,
 ) -> Result<(), CommandError> {
-    let line = words(&["RPUSH", name]).into_iter().chain(values.into_iter().map(Bytes::from)).collect();
+    let line = resp_args(&["RPUSH", name]).into_iter().chain(values.into_iter().map(Bytes::from)).collect();
     let length = answer(name, server.run(line).await?)?;
     session.ui.say(&format!(
         "{}: {}",
@@ -210,7 +210,7 @@ async fn pop(session: &Session, server: &mut Server, args: Pop, width: Width) ->
     elements_of(server, &args.queue, width).await?;
     let verb = if args.lifo { "RPOP" } else { "LPOP" };
     let count = (args.count * width as u64).to_string();
-    let mut taken = texts(server.run(words(&[verb, &args.queue, &count])).await?);
+    let mut taken = texts(server.run(resp_args(&[verb, &args.queue, &count])).await?);
     if width == Width::KeyAndValue && args.lifo {
         // `RPOP` returns the newest element first, so each value precedes its key.
         taken.chunks_mut(2).for_each(<[Vec<u8>]>::reverse);
@@ -237,14 +237,14 @@ fn in_elements(taken: Vec<Vec<u8>>, width: Width) -> Vec<(Option<Vec<u8>>, Vec<u
 
 /// Returns the number of queue elements. Fails for a key-queue whose list has an odd length.
 async fn elements_of(server: &mut Server, name: &str, width: Width) -> Result<u64, CommandError> {
-    let length = answer(name, server.run(words(&["LLEN", name])).await?)? as u64;
+    let length = answer(name, server.run(resp_args(&["LLEN", name])).await?)? as u64;
     if !length.is_multiple_of(width as u64) {
-        let what = format!(
+        let message = format!(
             "{} is not a key-queue: its list has {}",
             quoted(name.as_bytes()),
             numbers::count(length, "element")
         );
-        return Err(refused(what).next(format!("data queue dump {}", super::server::word(name))));
+        return Err(refused(message).next(format!("data queue dump {}", super::server::word(name))));
     }
     Ok(length / width as u64)
 }
@@ -263,10 +263,10 @@ async fn remove(
     } else {
         (count.to_string(), "-1".into())
     };
-    let (length, trim) = (words(&["LLEN", name]), words(&["LTRIM", name, &first, &last]));
+    let (length, trim) = (resp_args(&["LLEN", name]), resp_args(&["LTRIM", name, &first, &last]));
     let answers = server.run_together(vec![length.clone(), trim, length], Vec::new()).await?;
     let numbers = answers.unwrap_or_default().into_iter().map(|value| match value {
-        Value::Fault(why) => Err(fault(name, why)),
+        Value::Fault(reason) => Err(fault(name, reason)),
         Value::Integer(number) => Ok(number as u64),
         _ => Ok(0),
     });
@@ -303,7 +303,7 @@ async fn dump(session: &Session, server: &mut Server, args: Dump, width: Width) 
         let at = all.len() as u64;
         let count = PAGE.min(args.limit - at);
         let (first, last) = (at * width_elements, (at + count) * width_elements - 1);
-        let range = words(&["LRANGE", &args.queue, &first.to_string(), &last.to_string()]);
+        let range = resp_args(&["LRANGE", &args.queue, &first.to_string(), &last.to_string()]);
         let page = in_elements(texts(server.run(range).await?), width);
         let is_end = (page.len() as u64) < count;
         all.extend(page);

@@ -70,14 +70,14 @@ impl Args {
 }
 
 /// Returns the arguments of a command that may be values or passwords. A first key and a subcommand are not.
-pub fn secrets(words: &[String]) -> Vec<&str> {
-    let args = Args { words: words.to_vec() };
+pub fn secrets(arguments: &[String]) -> Vec<&str> {
+    let args = Args { words: arguments.to_vec() };
     let name = args.name();
     if !(["auth", "hello", ""].contains(&name) || args.is_changing()) {
         return Vec::new();
     }
     let is_first_public = name.contains('|') || dkc_resp::find_whole(name).is_some_and(|row| row.keys.0 == 1);
-    words.iter().skip(1 + usize::from(is_first_public)).map(String::as_str).collect()
+    arguments.iter().skip(1 + usize::from(is_first_public)).map(String::as_str).collect()
 }
 
 pub async fn run(
@@ -86,15 +86,15 @@ pub async fn run(
     namespace: Namespace,
     args: Args,
 ) -> Result<(), CommandError> {
-    let (words, name) = (args.bytes(), args.name());
-    let request = dkc_resp::request(&words, 0).map_err(|why| syntax_error(&args.words, &why))?;
+    let (arguments, name) = (args.bytes(), args.name());
+    let request = dkc_resp::request(&arguments, 0).map_err(|reason| syntax_error(&args.words, &reason))?;
     if name == "select" && !session.console.is_in_transaction {
         return select(session, cluster, &namespace, &args.words[1]);
     }
     // DISCARD ends the open transaction, even if the session has moved to another namespace.
     let open = session.console.kept.clone().filter(|_| name == "discard");
     let (cluster, namespace) =
-        open.map_or((cluster.clone(), namespace), |it| (it.slave.cluster().clone(), it.namespace));
+        open.map_or((cluster.clone(), namespace), |item| (item.slave.cluster().clone(), item.namespace));
     let cluster = &cluster;
     if request.operation().is_none() && !console::has_pair(&session.inventory()?, cluster, &namespace) {
         return Err(console::no_pair(session, cluster, &namespace, &args));
@@ -111,9 +111,11 @@ pub async fn run(
             if args.is_changing() {
                 changes::note(Change::Write);
             }
-            connection.ask(session, &words, replies, &|session, reply| print(session, name, reply)).await?
+            connection
+                .request(session, &arguments, replies, &|session, reply| print(session, name, reply))
+                .await?
         }
-        None if request.operation().is_some() => ask_server(session, cluster, namespace, words).await?,
+        None if request.operation().is_some() => ask_server(session, cluster, namespace, arguments).await?,
         None => return Err(console::no_pair(session, cluster, &namespace, &args)),
     };
     if let Reply::Error(text) = reply {
@@ -131,11 +133,12 @@ fn select(
     now: &Namespace,
     number: &str,
 ) -> Result<(), CommandError> {
-    let bad = |why: String| CommandError::usage(why).next(format!("list namespace -n {cluster}"));
+    let bad = |reason: String| CommandError::usage(reason).next(format!("list namespace -n {cluster}"));
     let number = number.parse().ok().filter(|number| *number < dkc_cluster::config::DATABASES);
     let number = number.ok_or_else(|| bad("ERR DB index is out of range".into()))?;
     let inventory = session.inventory()?;
-    let pairs = inventory.slaves.values().filter(|slave| slave.cluster == *cluster).flat_map(|it| &it.pairs);
+    let pairs =
+        inventory.slaves.values().filter(|slave| slave.cluster == *cluster).flat_map(|item| &item.pairs);
     let mut owners = pairs.filter(|pair| pair.other_databases().any(|database| database == *now));
     let first = owners.next().map_or(now, |pair| &pair.namespace);
     let namespace = first.database(number).map_err(|error| bad(error.to_string()))?;
@@ -169,17 +172,17 @@ async fn ask_server(
     session: &Session,
     cluster: &ClusterName,
     namespace: Namespace,
-    words: Vec<Bytes>,
+    args: Vec<Bytes>,
 ) -> Result<Reply, CommandError> {
     let mut server = Server::find(session, cluster.clone(), namespace.clone()).await?;
-    let value = match server.ask(DataRequest::Run { namespace, commands: vec![words], watched: None }).await?
-    {
-        dkc_kv::Reply::Value(value) => value,
-        dkc_kv::Reply::TooLarge => {
-            return Ok(Reply::Error("ERR the value is longer than value_max_bytes".into()));
-        }
-        other => return Err(CommandError::bug(format!("unexpected reply to a command: {other:?}"))),
-    };
+    let value =
+        match server.request(DataRequest::Run { namespace, commands: vec![args], watched: None }).await? {
+            dkc_kv::Reply::Value(value) => value,
+            dkc_kv::Reply::TooLarge => {
+                return Ok(Reply::Error("ERR the value is longer than value_max_bytes".into()));
+            }
+            other => return Err(CommandError::bug(format!("unexpected reply to a command: {other:?}"))),
+        };
     let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
     let mut encoded = BytesMut::new();
     dkc_resp::write_value(&mut encoded, &value, dkc_resp::Version::default(), now.as_millis() as u64);

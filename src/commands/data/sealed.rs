@@ -146,22 +146,22 @@ impl Opener {
         let (nonce, text) = rest.split_at(NONCE_LEN);
         let number = head[MAGIC.len()..].first_chunk::<4>().map_or(0, |bytes| u32::from_be_bytes(*bytes));
         let iterations = NonZeroU32::new(number).filter(|number| number.get() <= ITERATIONS_MAX);
-        let Some(iterations) = iterations else { return Err(wrong()) };
+        let Some(iterations) = iterations else { return Err(wrong_passphrase()) };
         let salt = &head[MAGIC.len() + 4..];
         for (index, passphrase) in self.passphrases.iter().enumerate() {
             let key = self.keys.entry((index, head.to_vec()));
             let key = key.or_insert_with(|| key_of(passphrase, iterations, salt));
-            let nonce = Nonce::try_assume_unique_for_key(nonce).map_err(|_| wrong())?;
+            let nonce = Nonce::try_assume_unique_for_key(nonce).map_err(|_| wrong_passphrase())?;
             let mut text = text.to_vec();
             if let Ok(opened) = key.open_in_place(nonce, Aad::from(head), &mut text) {
                 return Ok(opened.to_vec());
             }
         }
-        Err(wrong())
+        Err(wrong_passphrase())
     }
 }
 
-fn wrong() -> CommandError {
+fn wrong_passphrase() -> CommandError {
     CommandError::new(&codes::WRONG_PASSPHRASE, "wrong passphrase, or the stored value was changed")
 }
 
@@ -170,31 +170,31 @@ mod tests {
     use super::*;
 
     /// A low iteration count, so that the tests are fast.
-    const FEW: u32 = 10;
+    const TEST_ITERATIONS: u32 = 10;
 
     fn opener(passphrase: &str) -> Opener {
         Opener { passphrases: vec![Secret::new(passphrase.into())], keys: HashMap::new() }
     }
 
-    fn sealed(passphrase: &str, value: &[u8]) -> Vec<u8> {
-        Sealer::new(&Secret::new(passphrase.into()), FEW).unwrap().seal(value).unwrap()
+    fn seal_value(passphrase: &str, value: &[u8]) -> Vec<u8> {
+        Sealer::new(&Secret::new(passphrase.into()), TEST_ITERATIONS).unwrap().seal(value).unwrap()
     }
 
     #[test]
     fn a_sealed_value_is_read_with_its_passphrase_only() {
         for value in [&b""[..], b"v", &[0xff; 100_000]] {
-            let stored = sealed("right", value);
+            let stored = seal_value("right", value);
             assert!(is_sealed(&stored));
             assert_eq!(opener("right").open(stored.clone()).unwrap(), value);
             assert_eq!(opener("wrong").open(stored).unwrap_err().code.number, codes::WRONG_PASSPHRASE.number);
         }
-        assert_ne!(sealed("right", b"v"), sealed("right", b"v"));
+        assert_ne!(seal_value("right", b"v"), seal_value("right", b"v"));
         assert_eq!(opener("any").open(b"plain".to_vec()).unwrap(), b"plain");
     }
 
     #[test]
     fn a_changed_or_shortened_value_is_refused() {
-        let stored = sealed("right", b"value");
+        let stored = seal_value("right", b"value");
         for at in MAGIC.len()..stored.len() {
             let mut changed = stored.clone();
             changed[at] ^= 1;
@@ -208,7 +208,7 @@ mod tests {
 
     #[test]
     fn a_value_with_an_excessive_key_derivation_cost_is_refused_at_once() {
-        let mut stored = sealed("right", b"value");
+        let mut stored = seal_value("right", b"value");
         for number in [0, ITERATIONS_MAX + 1, u32::MAX] {
             stored[MAGIC.len()..MAGIC.len() + 4].copy_from_slice(&number.to_be_bytes());
             assert!(opener("right").open(stored.clone()).is_err());

@@ -89,8 +89,8 @@ impl Server {
         Key { namespace: self.namespace.clone(), bytes: key.to_owned().into() }
     }
 
-    pub async fn ask(&mut self, request: DataRequest) -> Result<Reply, CommandError> {
-        match self.ask_control(&ControlRequest::Data(request), DATA_TIMEOUT).await? {
+    pub async fn request(&mut self, request: DataRequest) -> Result<Reply, CommandError> {
+        match self.request_control(&ControlRequest::Data(request), DATA_TIMEOUT).await? {
             ControlReply::Data(reply) => Ok(reply),
             other => Err(CommandError::bug(format!("unexpected reply to a data request: {other:?}"))),
         }
@@ -98,7 +98,7 @@ impl Server {
 
     /// Returns the current number of keys in the namespace.
     pub async fn count(&mut self) -> Result<u64, CommandError> {
-        match self.ask(DataRequest::Count { namespace: self.namespace.clone() }).await? {
+        match self.request(DataRequest::Count { namespace: self.namespace.clone() }).await? {
             Reply::Count { records, .. } => Ok(records),
             other => Err(CommandError::bug(format!("unexpected reply to a count: {other:?}"))),
         }
@@ -106,13 +106,13 @@ impl Server {
 
     /// Reads the record of a string key. Fails if the key holds another type.
     pub async fn record(&mut self, key: &str) -> Result<Option<Record>, CommandError> {
-        self.string(key).await?.ok_or_else(|| fault(key, Fault::WrongType))
+        self.string_record(key).await?.ok_or_else(|| fault(key, Fault::WrongType))
     }
 
     /// Like [`Server::record`], but returns `None` if the key holds another type.
-    pub async fn string(&mut self, key: &str) -> Result<Option<Option<Record>>, CommandError> {
+    pub async fn string_record(&mut self, key: &str) -> Result<Option<Option<Record>>, CommandError> {
         let get = Command::Read(Read::Get { key: self.key(key) });
-        match self.ask(DataRequest::Command(get)).await? {
+        match self.request(DataRequest::Command(get)).await? {
             Reply::Record(record) => Ok(Some(Some(record))),
             Reply::NotFound => Ok(Some(None)),
             Reply::WrongType => Ok(None),
@@ -123,15 +123,15 @@ impl Server {
     /// Returns the version of a key of any type, or 0 if it does not exist. [`Server::run_together`] can
     /// watch this version.
     pub async fn version(&mut self, key: &str) -> Result<u64, CommandError> {
-        Ok(super::answer(key, self.run(super::words(&[VERSION_WORD, key])).await?)? as u64)
+        Ok(super::answer(key, self.run(super::resp_args(&[VERSION_WORD, key])).await?)? as u64)
     }
 
     /// Runs one RESP command. A fault in the reply becomes an error.
-    pub async fn run(&mut self, words: Vec<Bytes>) -> Result<Value, CommandError> {
-        let key = String::from_utf8_lossy(words.get(1).map_or(&[][..], |key| key)).into_owned();
+    pub async fn run(&mut self, args: Vec<Bytes>) -> Result<Value, CommandError> {
+        let key = String::from_utf8_lossy(args.get(1).map_or(&[][..], |key| key)).into_owned();
         let namespace = self.namespace.clone();
-        match self.ask(DataRequest::Run { namespace, commands: vec![words], watched: None }).await? {
-            Reply::Value(Value::Fault(why)) => Err(fault(&key, why)),
+        match self.request(DataRequest::Run { namespace, commands: vec![args], watched: None }).await? {
+            Reply::Value(Value::Fault(fault_kind)) => Err(fault(&key, fault_kind)),
             Reply::Value(value) => Ok(value),
             other => Err(CommandError::bug(format!("unexpected reply to a command: {other:?}"))),
         }
@@ -145,10 +145,10 @@ impl Server {
         watched: Vec<(Bytes, u64)>,
     ) -> Result<Option<Vec<Value>>, CommandError> {
         let namespace = self.namespace.clone();
-        match self.ask(DataRequest::Run { namespace, commands, watched: Some(watched) }).await? {
+        match self.request(DataRequest::Run { namespace, commands, watched: Some(watched) }).await? {
             Reply::Value(Value::Array(answers)) => Ok(Some(answers)),
             Reply::Value(Value::NilArray) => Ok(None),
-            Reply::Value(Value::Fault(why)) => Err(refused(words_of(why))),
+            Reply::Value(Value::Fault(fault_kind)) => Err(refused(fault_message(fault_kind))),
             Reply::TooLarge => Err(refused("a key is too long")),
             other => Err(CommandError::bug(format!("unexpected reply to a transaction: {other:?}"))),
         }
@@ -156,7 +156,7 @@ impl Server {
 
     /// Sends a request, and returns the reply even if it reports an error. Do not use the server after a
     /// failure.
-    pub async fn ask_unchecked(
+    pub async fn request_unchecked(
         &mut self,
         request: &ControlRequest,
         timeout: Duration,
@@ -164,14 +164,14 @@ impl Server {
         self.client.ask(request, timeout).await
     }
 
-    pub async fn ask_control(
+    pub async fn request_control(
         &mut self,
         request: &ControlRequest,
         timeout: Duration,
     ) -> Result<ControlReply, CommandError> {
         let status = format!("status cluster -n {}", self.cluster);
         match self.client.ask(request, timeout).await {
-            Ok(reply) => checked(&self.cluster, reply),
+            Ok(reply) => check_reply(&self.cluster, reply),
             Err(error) if matches!(request, ControlRequest::Export { .. } | ControlRequest::Namespaces) => {
                 Err(CommandError::new(&codes::OUTCOME_UNKNOWN, error.to_string())
                     .now("nothing changed")
@@ -187,7 +187,7 @@ impl Server {
 
 /// Returns how many keys of a namespace have been evicted so far, or `None` if a server does not answer. Each
 /// server reports only the tablets that it leads.
-pub async fn evicted(session: &Session, cluster: &ClusterName, namespace: &Namespace) -> Option<u64> {
+pub async fn evicted_count(session: &Session, cluster: &ClusterName, namespace: &Namespace) -> Option<u64> {
     let inventory = &session.inventory().ok()?;
     let nodes = operation::cluster_servers("data", inventory, cluster).ok()?;
     let each = nodes.iter().map(|node| async move {
@@ -197,13 +197,20 @@ pub async fn evicted(session: &Session, cluster: &ClusterName, namespace: &Names
             return None;
         };
         let server = status.server()?;
-        Some(server.quotas.iter().filter(|it| it.namespace == *namespace).map(|it| it.evicted).sum::<u64>())
+        Some(
+            server
+                .quotas
+                .iter()
+                .filter(|item| item.namespace == *namespace)
+                .map(|item| item.evicted)
+                .sum::<u64>(),
+        )
     });
     futures::future::join_all(each).await.into_iter().sum()
 }
 
 /// Converts a server's error reply into an error.
-pub fn checked(cluster: &ClusterName, reply: ControlReply) -> Result<ControlReply, CommandError> {
+pub fn check_reply(cluster: &ClusterName, reply: ControlReply) -> Result<ControlReply, CommandError> {
     let status = format!("status cluster -n {cluster}");
     match reply {
         ControlReply::Error { message, is_outcome_unknown: true, .. } => {
@@ -213,8 +220,8 @@ pub fn checked(cluster: &ClusterName, reply: ControlReply) -> Result<ControlRepl
         }
         ControlReply::Error { message, is_unreachable: true, .. } => Err(refused(message).next(status)),
         ControlReply::Error { message, .. } if message.contains(UNKNOWN_REQUEST) => {
-            let what = format!("the servers of {cluster} run an earlier release, which cannot do this");
-            Err(CommandError::new(&codes::PROGRAM_TOO_OLD, what)
+            let text = format!("the servers of {cluster} run an earlier release, which cannot do this");
+            Err(CommandError::new(&codes::PROGRAM_TOO_OLD, text)
                 .now("nothing changed")
                 .next(format!("upgrade -n {cluster}")))
         }
@@ -227,9 +234,9 @@ pub fn checked(cluster: &ClusterName, reply: ControlReply) -> Result<ControlRepl
 /// and none runs a daemon. Otherwise the error lists the cause for each server.
 fn no_server(cluster: &ClusterName, failures: Vec<String>, is_stopped: bool) -> CommandError {
     if is_stopped {
-        let what = format!("{cluster} is not running: no daemon answers on any of its hosts");
+        let message = format!("{cluster} is not running: no daemon answers on any of its hosts");
         let next = format!("start cluster -n {cluster}     (details: status cluster -n {cluster})");
-        return CommandError::new(&codes::NO_SERVER, what).now("nothing changed").next(next);
+        return CommandError::new(&codes::NO_SERVER, message).now("nothing changed").next(next);
     }
     let error = CommandError::new(&codes::NO_SERVER, format!("no server of {cluster} answers"));
     let error = failures.into_iter().fold(error, |error, cause| error.cause(cause));
@@ -255,20 +262,20 @@ pub fn word(name: &str) -> String {
 }
 
 /// Returns the Redis error message without its prefix, such as `ERR`.
-fn words_of(why: Fault) -> String {
-    let text = why.to_string();
-    text.split_once(' ').map_or(text.clone(), |(_, words)| words.to_owned())
+fn fault_message(fault_kind: Fault) -> String {
+    let text = fault_kind.to_string();
+    text.split_once(' ').map_or(text.clone(), |(_, text)| text.to_owned())
 }
 
 /// Returns the error for a refused operation that has changed nothing.
-pub(super) fn refused(what: impl Into<String>) -> CommandError {
-    CommandError::new(&codes::DATA_REFUSED, what).now("nothing changed")
+pub(super) fn refused(message: impl Into<String>) -> CommandError {
+    CommandError::new(&codes::DATA_REFUSED, message).now("nothing changed")
 }
 
 /// Converts the fault of an operation on `key` into an error with advice.
-pub fn fault(key: &str, why: Fault) -> CommandError {
+pub fn fault(key: &str, fault_kind: Fault) -> CommandError {
     let shown = quoted(key.as_bytes());
-    match why {
+    match fault_kind {
         Fault::WrongType => {
             refused(format!("{shown} holds another type of value")).next(format!("data attr {}", word(key)))
         }
@@ -277,6 +284,6 @@ pub fn fault(key: &str, why: Fault) -> CommandError {
         Fault::NoSuchKey => {
             CommandError::new(&codes::NO_KEY, format!("{shown} => value is not found")).now("nothing changed")
         }
-        other => refused(format!("{shown}: {}", words_of(other))),
+        other => refused(format!("{shown}: {}", fault_message(other))),
     }
 }

@@ -15,7 +15,7 @@ use super::companion::{remove_key, sub_keys};
 use super::sealed::{EncryptArgs, Opener};
 use super::server::{Server, fault, refused};
 use super::values::{Style, ValueArgs, document, shown};
-use super::{answer, quoted, texts, words};
+use super::{answer, quoted, resp_args, texts};
 use crate::behaviour::{Behaviour, DryRun, NoDryRun, Read, Remote};
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
@@ -121,8 +121,8 @@ pub async fn run(session: &Session, server: &mut Server, command: SubCommand) ->
             let removed = answer(&parent, server.run(take_off).await?)?;
             let shown = quoted(parent.as_bytes());
             if removed == 0 {
-                let what = format!("{shown} had no such sub-keys");
-                return Err(CommandError::new(&codes::NO_KEY, what));
+                let message = format!("{shown} had no such sub-keys");
+                return Err(CommandError::new(&codes::NO_KEY, message));
             }
             session.ui.say(&format!("{shown}: {} removed", numbers::count(removed, "sub-key")));
             Ok(())
@@ -157,7 +157,7 @@ async fn set(server: &mut Server, parent: &str, key: &str, value: Vec<u8>) -> Re
     }
     let answers = server.run_together(vec![add, store], Vec::new()).await?.unwrap_or_default();
     answers.into_iter().try_for_each(|value| match value {
-        Value::Fault(why) => Err(fault(parent, why)),
+        Value::Fault(reason) => Err(fault(parent, reason)),
         _ => Ok(()),
     })
 }
@@ -179,8 +179,8 @@ pub async fn rename_below(
         vec![Bytes::from_static(verb.as_bytes()), names.clone(), Bytes::from(key.to_owned())]
     };
     if answer(parent, server.run(line("SISMEMBER", old)).await?)? == 0 {
-        let what = format!("{} is not a sub-key of {}", quoted(old.as_bytes()), quoted(parent.as_bytes()));
-        return Err(CommandError::new(&codes::NO_KEY, what)
+        let message = format!("{} is not a sub-key of {}", quoted(old.as_bytes()), quoted(parent.as_bytes()));
+        return Err(CommandError::new(&codes::NO_KEY, message)
             .now("the key is renamed, the list of sub-keys is as it was"));
     }
     server.run_together(vec![line("SADD", new), line("SREM", old)], Vec::new()).await?;
@@ -212,13 +212,14 @@ impl Tree {
                 continue;
             }
             if self.seen.len() > TREE_KEYS_MAX {
-                let what = format!("more than {TREE_KEYS_MAX} keys are below {}", quoted(root.as_bytes()));
-                return Err(refused(what).next(format!("begin further below: data sub list {root}")));
+                let message = format!("more than {TREE_KEYS_MAX} keys are below {}", quoted(root.as_bytes()));
+                return Err(refused(message).next(format!("begin further below: data sub list {root}")));
             }
-            let mut asked = vec![words(&["GET", &key])];
+            let mut commands = vec![resp_args(&["GET", &key])];
             // Some key names cannot have a set of sub-keys. Such keys are leaves.
-            asked.extend(sub_keys(&key).ok().map(|names| vec![Bytes::from_static(b"SMEMBERS"), names]));
-            let mut answers = server.run_together(asked, Vec::new()).await?.unwrap_or_default().into_iter();
+            commands.extend(sub_keys(&key).ok().map(|names| vec![Bytes::from_static(b"SMEMBERS"), names]));
+            let mut answers =
+                server.run_together(commands, Vec::new()).await?.unwrap_or_default().into_iter();
             let value = answers.next().unwrap_or(Value::Nil);
             let names = texts(answers.next().unwrap_or(Value::Nil));
             let names = names.into_iter().filter_map(|name| String::from_utf8(name).ok());
@@ -250,16 +251,16 @@ pub async fn print_tree(
             (Value::Text(bytes), None) => Some(bytes.to_vec()),
             _ => None,
         };
-        let told = match (&value, branch.is_again) {
+        let label = match (&value, branch.is_again) {
             (_, true) => "see above".to_owned(),
             (Some(value), _) => shown(value, style),
             (None, _) if is_collection => "not a string (data attr)".to_owned(),
             (None, _) => "value is not found".to_owned(),
         };
         match session.settings.output {
-            None => line(session, &branch.key, branch.depth, &told),
+            None => line(session, &branch.key, branch.depth, &label),
             Some(_) => {
-                let row = vec![branch.depth.to_string(), branch.key.clone(), told];
+                let row = vec![branch.depth.to_string(), branch.key.clone(), label];
                 let blob = value.as_deref().map(document);
                 listing.push(
                     row,
@@ -274,9 +275,9 @@ pub async fn print_tree(
     if is_missing { Err(CommandError::silent(Exit::Failed)) } else { Ok(()) }
 }
 
-fn line(session: &Session, key: &str, depth: usize, told: &str) {
+fn line(session: &Session, key: &str, depth: usize, label: &str) {
     let plus = if depth > 0 { "+" } else { "" };
-    session.ui.data_line(&format!("{}{plus}{} => {told}", "  ".repeat(depth), quoted(key.as_bytes())));
+    session.ui.data_line(&format!("{}{plus}{} => {label}", "  ".repeat(depth), quoted(key.as_bytes())));
 }
 
 /// Removes keys with all their descendants. Asks for confirmation if that is more than one key.

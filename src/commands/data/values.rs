@@ -34,7 +34,7 @@ impl ValueArgs {
             (Some(value), _) => of_word(session, value),
             (None, Some(file)) => {
                 let opened = std::fs::File::open(file).map_err(|error| cannot(error.to_string()))?;
-                whole(opened)
+                read_all(opened)
             }
             (None, None) => Err(CommandError::bug("the parser requires a value")),
         }
@@ -47,18 +47,18 @@ pub fn of_word(session: &Session, word: &str) -> Result<Vec<u8>, CommandError> {
         "-" if session.ui.is_typed() => {
             let typed =
                 session.ui.ask_text("Type the value. Ctrl-D on an empty line ends it.", VALUE_MAX_BYTES);
-            whole(&typed.ok_or_else(interrupted)?[..])
+            read_all(&typed.ok_or_else(interrupted_error)?[..])
         }
-        "-" => whole(std::io::stdin().lock()),
+        "-" => read_all(std::io::stdin().lock()),
         word => Ok(word.into()),
     }
 }
 
-fn interrupted() -> CommandError {
+fn interrupted_error() -> CommandError {
     CommandError::unchanged(&codes::INTERRUPTED, "interrupted")
 }
 
-fn whole(from: impl std::io::Read) -> Result<Vec<u8>, CommandError> {
+fn read_all(from: impl std::io::Read) -> Result<Vec<u8>, CommandError> {
     let mut bytes = Vec::new();
     from.take(VALUE_MAX_BYTES + 1).read_to_end(&mut bytes).map_err(|error| cannot(error.to_string()))?;
     if bytes.len() as u64 > VALUE_MAX_BYTES {
@@ -135,11 +135,13 @@ pub fn print_elements(
             (Some(_), _) => {
                 let mut row: Vec<String> = key.iter().map(|key| crate::ui::in_one_line(key)).collect();
                 row.push(crate::ui::in_one_line(&value));
-                let told = document(&value);
+                let rendered = document(&value);
                 match &key {
-                    Some(key) => listing
-                        .push(row, serde_json::json!({ "name": name, "key": document(key), "value": told })),
-                    None => listing.push(row, serde_json::json!({ "name": name, "value": told })),
+                    Some(key) => listing.push(
+                        row,
+                        serde_json::json!({ "name": name, "key": document(key), "value": rendered }),
+                    ),
+                    None => listing.push(row, serde_json::json!({ "name": name, "value": rendered })),
                 }
             }
             (None, true) => session.ui.data_bytes(&[&value[..], b"\n"].concat()),

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::archive::Selection;
 use crate::archive::continuous::events::event;
-use crate::commands::feed_client::{Checkpoint, FeedClient, Marked, Page, Pages};
+use crate::commands::feed_client::{Checkpoint, FeedClient, NewMarker, Page, Pages};
 use crate::error::{CommandError, codes};
 use crate::moment;
 use crate::session::Session;
@@ -63,8 +63,8 @@ async fn watch(
         |change: &Change| !matches!(change, Change::Key(key, _) if !selection.has_key(&key.bytes));
     let mut is_first = true;
     while !session.ui.is_output_closed() {
-        let began = Instant::now();
-        let Marked { marker: Marker { time_ms, position }, history, interval } = feed.mark(None).await?;
+        let started = Instant::now();
+        let NewMarker { marker: Marker { time_ms, position }, history, interval } = feed.mark(None).await?;
         let next = Checkpoint { position, history };
         let mut pages = Pages::between(reached.as_ref().unwrap_or(&next), &next, Some(namespace));
         loop {
@@ -87,7 +87,8 @@ async fn watch(
                 Page::Gap => return Err(gap(cluster, GAP_CAUSES)),
             }
         }
-        if std::mem::take(&mut is_first) || reached.as_ref().is_none_or(|it| it.position != next.position) {
+        if std::mem::take(&mut is_first) || reached.as_ref().is_none_or(|item| item.position != next.position)
+        {
             let marker =
                 json!({"event": "marker", "time": moment::text(time_ms), "position": next.to_word()});
             session.ui.data_line(&marker.to_string());
@@ -96,7 +97,7 @@ async fn watch(
             break;
         }
         reached = Some(next);
-        tokio::time::sleep_until(began + interval).await;
+        tokio::time::sleep_until(started + interval).await;
     }
     Ok(())
 }

@@ -12,7 +12,7 @@ use crate::commands::{data, logs, report};
 
 /// One row of the table of limits.
 pub struct Limit {
-    pub what: &'static str,
+    pub subject: &'static str,
     pub size: Size,
 }
 
@@ -35,12 +35,12 @@ impl fmt::Display for Size {
     }
 }
 
-const fn bytes(what: &'static str, size: usize) -> Limit {
-    Limit { what, size: Size::Bytes(size as u64) }
+const fn bytes(subject: &'static str, size: usize) -> Limit {
+    Limit { subject, size: Size::Bytes(size as u64) }
 }
 
-const fn count(what: &'static str, size: u64, unit: &'static str) -> Limit {
-    Limit { what, size: Size::Count(size, unit) }
+const fn count(subject: &'static str, size: u64, unit: &'static str) -> Limit {
+    Limit { subject, size: Size::Count(size, unit) }
 }
 
 const DAY_MS: u64 = 24 * 3_600_000;

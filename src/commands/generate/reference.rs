@@ -66,34 +66,34 @@ fn without_own_help(command: Command) -> Command {
 
 /// Appends the section of one command, followed by the sections of its subcommands. `mark` is the Markdown
 /// heading prefix, and `before` holds the names of the parent commands.
-fn command(page: &mut String, of: &Command, mark: &str, before: &str) {
-    let name = format!("{before}{}", of.get_name());
-    let about = of.get_about().map(|about| about.to_string()).unwrap_or_default();
-    let _ = write!(page, "\n{mark} {name}\n\n{}.\n", escaped(&about));
-    let nouns: Vec<&Command> = of.get_subcommands().filter(|noun| !noun.is_hide_set()).collect();
+fn command(page: &mut String, clap_command: &Command, mark: &str, before: &str) {
+    let name = format!("{before}{}", clap_command.get_name());
+    let text = clap_command.get_about().map(|text| text.to_string()).unwrap_or_default();
+    let _ = write!(page, "\n{mark} {name}\n\n{}.\n", escape(&text));
+    let nouns: Vec<&Command> = clap_command.get_subcommands().filter(|noun| !noun.is_hide_set()).collect();
     let own: Vec<&Arg> =
-        of.get_arguments().filter(|arg| !arg.is_hide_set() && !arg.is_global_set()).collect();
+        clap_command.get_arguments().filter(|arg| !arg.is_hide_set() && !arg.is_global_set()).collect();
     if nouns.is_empty() || !own.is_empty() {
-        let usage = of.clone().render_usage().to_string();
+        let usage = clap_command.clone().render_usage().to_string();
         let _ = write!(page, "\n```text\n{}\n```\n", usage.trim_start_matches("Usage: "));
         page.push_str(if own.is_empty() { "" } else { "\n" });
         own.into_iter().for_each(|arg| option(page, arg));
     }
     if nouns.is_empty() {
-        examples(page, of);
+        examples(page, clap_command);
     }
     nouns.into_iter().for_each(|noun| command(page, noun, "####", &format!("{name} ")));
 }
 
-fn examples(page: &mut String, of: &Command) {
-    let ending = of.get_after_help().map(|text| text.to_string()).unwrap_or_default();
+fn examples(page: &mut String, clap_command: &Command) {
+    let ending = clap_command.get_after_help().map(|text| text.to_string()).unwrap_or_default();
     if let Some(lines) = ending.split("\n\n").find_map(|section| section.strip_prefix("EXAMPLES\n")) {
-        let _ = write!(page, "\n```text\n{}\n```\n", unindented(lines));
+        let _ = write!(page, "\n```text\n{}\n```\n", unindent(lines));
     }
 }
 
 /// Removes the two spaces by which a help page indents lines.
-fn unindented(text: &str) -> String {
+fn unindent(text: &str) -> String {
     text.lines().map(|line| line.strip_prefix("  ").unwrap_or(line)).collect::<Vec<_>>().join("\n")
 }
 
@@ -101,16 +101,16 @@ fn unindented(text: &str) -> String {
 fn option(page: &mut String, arg: &Arg) {
     let short = arg.get_short().map(|short| format!("`-{short}`, ")).unwrap_or_default();
     let help = arg.get_help().map(|help| help.to_string()).unwrap_or_default();
-    let _ = write!(page, "- {short}`{arg}`: {}", escaped(&help));
-    let words: Vec<String> = arg
+    let _ = write!(page, "- {short}`{arg}`: {}", escape(&help));
+    let values: Vec<String> = arg
         .get_possible_values()
         .iter()
         .filter(|value| !value.is_hide_set() && !arg.is_hide_possible_values_set())
         .map(|value| format!("`{}`", value.get_name()))
         .collect();
     let takes_value = arg.get_action().takes_values();
-    if takes_value && !words.is_empty() {
-        let _ = write!(page, " ({})", words.join(", "));
+    if takes_value && !values.is_empty() {
+        let _ = write!(page, " ({})", values.join(", "));
     }
     let default: Vec<String> =
         arg.get_default_values().iter().map(|value| value.to_string_lossy().into_owned()).collect();
@@ -121,7 +121,7 @@ fn option(page: &mut String, arg: &Arg) {
 }
 
 /// Escapes the characters that Markdown would interpret.
-fn escaped(text: &str) -> String {
+fn escape(text: &str) -> String {
     let text = text.replace('|', "\\|").replace('<', "&lt;");
     text.replace('*', "\\*")
 }
@@ -166,13 +166,13 @@ fn parameters() -> String {
         let default = parameter.spell(&parameter.default_value());
         let (name, unit, change) = (parameter.name, parameter.unit, parameter.takes_effect());
         let range = match parameter.range {
-            Range::Words(words) => {
-                words.iter().map(|word| format!("`{word}`")).collect::<Vec<_>>().join(" or ")
+            Range::Words(values) => {
+                values.iter().map(|word| format!("`{word}`")).collect::<Vec<_>>().join(" or ")
             }
             _ => parameter.allowed(),
         };
-        let meaning = escaped(parameter.explanation);
-        let _ = writeln!(page, "| `{name}` | `{default}` | {unit} | {range} | {change} | {meaning} |");
+        let explanation = escape(parameter.explanation);
+        let _ = writeln!(page, "| `{name}` | `{default}` | {unit} | {range} | {change} | {explanation} |");
     }
     page
 }
@@ -196,14 +196,14 @@ fn exit_statuses() -> String {
          (`man dkc-start`, `help start`) lists the statuses that it can return.\n\n| status | meaning |\n|---|---|\n",
     );
     for exit in Exit::ALL {
-        let _ = writeln!(page, "| {} | {} |", exit.number(), escaped(exit.meaning()));
+        let _ = writeln!(page, "| {} | {} |", exit.number(), escape(exit.meaning()));
     }
     page.push_str(
         "\n## The daemon\n\nThe daemon of a node, `dkcd`, has its own statuses. You see them in `status`, in `logs` and \
          in `systemctl status`.\n\n| status | meaning |\n|---|---|\n",
     );
-    for (status, meaning) in DAEMON_EXITS {
-        let _ = writeln!(page, "| {status} | {meaning} |");
+    for (status, explanation) in DAEMON_EXITS {
+        let _ = writeln!(page, "| {status} | {explanation} |");
     }
     page
 }
@@ -228,7 +228,7 @@ fn limits() -> String {
          the key's old value, so that no client reads outdated data.\n\n| what | limit |\n|---|---|\n",
     );
     for limit in LIMITS {
-        let _ = writeln!(page, "| {} | {} |", limit.what, limit.size);
+        let _ = writeln!(page, "| {} | {} |", limit.subject, limit.size);
     }
     page
 }
@@ -265,7 +265,7 @@ fn errors(heading: &str, exit_word: &str, language: Language) -> String {
             "\n## {code}\n\n{exit_word} {}: {}\n\n{}\n",
             exit.number(),
             exit.meaning_in(language),
-            escaped(code.words(language))
+            escape(code.words(language))
         );
     }
     page

@@ -23,9 +23,10 @@ fn entries(command: &Command, above: &str, all: &mut Vec<Entry>) {
         let name = format!("{above}{}", page.get_name());
         let text =
             |text: Option<&clap::builder::StyledStr>| text.map(ToString::to_string).unwrap_or_default();
-        let remarks = text(page.get_after_help());
-        let remarks = remarks.split("EXAMPLES").next().and_then(|it| it.split("EXIT STATUS").next());
-        let details = text(page.get_long_about()) + remarks.unwrap_or_default();
+        let after_help = text(page.get_after_help());
+        let after_help =
+            after_help.split("EXAMPLES").next().and_then(|item| item.split("EXIT STATUS").next());
+        let details = text(page.get_long_about()) + after_help.unwrap_or_default();
         all.push(Entry { name: name.clone(), summary: text(page.get_about()), details });
         for arg in page.get_arguments().filter(|arg| !arg.is_global_set() && !arg.is_hide_set()) {
             let entry = |word: &str, summary| Entry {
@@ -37,7 +38,9 @@ fn entries(command: &Command, above: &str, all: &mut Vec<Entry>) {
                 Some("help") => {}
                 Some(long) => all.push(entry(&format!("--{long}"), text(arg.get_help()))),
                 None => all.extend(
-                    arg.get_possible_values().iter().map(|it| entry(it.get_name(), text(it.get_help()))),
+                    arg.get_possible_values()
+                        .iter()
+                        .map(|item| entry(item.get_name(), text(item.get_help()))),
                 ),
             }
         }
@@ -46,7 +49,7 @@ fn entries(command: &Command, above: &str, all: &mut Vec<Entry>) {
 }
 
 /// Returns the commands of which the word is another spelling.
-fn spelled(word: &str) -> Vec<&'static str> {
+fn commands_for_spelling(word: &str) -> Vec<&'static str> {
     let with_noun = VERBS_WITH_NOUN.iter().filter(|(verbs, ..)| has(verbs, word)).map(|row| row.2);
     let object = spellings::noun(word).into_iter().flat_map(|noun| rows(OBJECTS, noun));
     rows(VERBS, word).chain(with_noun).chain(object).collect()
@@ -66,7 +69,7 @@ fn find(root: &Command, words: &[String]) -> Vec<Entry> {
         .map(|word| word.to_lowercase())
         .map(|word| {
             let stem = word.strip_suffix('s').filter(|stem| stem.len() > 2).unwrap_or(&word).to_owned();
-            (stem, spelled(&word))
+            (stem, commands_for_spelling(&word))
         })
         .collect();
     let rank = |entry: &Entry| {

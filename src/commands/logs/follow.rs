@@ -48,9 +48,9 @@ pub async fn run(
     let ended = async {
         let mut failures = Vec::new();
         while let Some((address, ended)) = following.next().await {
-            let why = ended.map_or_else(|error| error.to_string(), |()| "it no longer follows".to_owned());
-            session.ui.warn(&format!("{address}: {why}"));
-            failures.push(format!("{address}: {why}"));
+            let reason = ended.map_or_else(|error| error.to_string(), |()| "it no longer follows".to_owned());
+            session.ui.warn(&format!("{address}: {reason}"));
+            failures.push(format!("{address}: {reason}"));
         }
         failures
     };
@@ -61,8 +61,8 @@ pub async fn run(
 
 fn check(session: &Session, nodes: &[NodeName]) -> Result<(), CommandError> {
     if nodes.len() > FOLLOWED_MAX {
-        let what = format!("logs: {} nodes, and at most {FOLLOWED_MAX} are followed at once", nodes.len());
-        return Err(CommandError::usage(what).next("name some of them with --no or --id"));
+        let message = format!("logs: {} nodes, and at most {FOLLOWED_MAX} are followed at once", nodes.len());
+        return Err(CommandError::usage(message).next("name some of them with --no or --id"));
     }
     match session.settings.output {
         None | Some(Format::Jsonl) => Ok(()),

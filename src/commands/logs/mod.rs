@@ -15,7 +15,7 @@ use crate::error::{CommandError, codes};
 use crate::observe;
 use crate::operation;
 use crate::session::Session;
-use crate::target::{Kind, Resolver, Thing};
+use crate::target::{Entity, Kind, Resolver};
 use crate::ui::numbers;
 use crate::ui::{Format, Listing};
 use crate::world::{World, WorldError};
@@ -58,7 +58,7 @@ pub struct Log {
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
-    let nodes = selected(session, &inventory, &args)?;
+    let nodes = selected_nodes(session, &inventory, &args)?;
     if args.follow {
         return follow::run(session, &nodes, args.lines, args.since).await;
     }
@@ -88,16 +88,20 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     if failures.is_empty() {
         return Ok(());
     }
-    let what = format!("logs: {} could not be read", numbers::count(failures.len(), "node"));
-    Err(CommandError::new(&codes::UNREACHABLE, what).causes(failures))
+    let message = format!("logs: {} could not be read", numbers::count(failures.len(), "node"));
+    Err(CommandError::new(&codes::UNREACHABLE, message).causes(failures))
 }
 
-fn selected(session: &Session, inventory: &Inventory, args: &Args) -> Result<Vec<NodeName>, CommandError> {
+fn selected_nodes(
+    session: &Session,
+    inventory: &Inventory,
+    args: &Args,
+) -> Result<Vec<NodeName>, CommandError> {
     let cluster = args.nodes.of.name.as_ref().or(session.current_cluster.as_ref());
-    let things = Resolver::new(inventory, cluster).all(&args.selectors, None)?;
-    let (clusters, parts): (Vec<Thing>, Vec<Thing>) =
-        things.into_iter().partition(|it| it.kind() == Kind::Cluster);
-    let mut nodes: Vec<NodeName> = parts.iter().flat_map(|thing| thing.nodes(inventory)).collect();
+    let entities = Resolver::new(inventory, cluster).all(&args.selectors, None)?;
+    let (clusters, parts): (Vec<Entity>, Vec<Entity>) =
+        entities.into_iter().partition(|item| item.kind() == Kind::Cluster);
+    let mut nodes: Vec<NodeName> = parts.iter().flat_map(|entity| entity.nodes(inventory)).collect();
     let mut targets = Vec::new();
     if args.selectors.is_empty()
         || !args.nodes.id.is_empty()
@@ -105,8 +109,8 @@ fn selected(session: &Session, inventory: &Inventory, args: &Args) -> Result<Vec
     {
         targets.push(session.target(&args.nodes)?);
     } else if parts.is_empty() {
-        let servers = |cluster: &Thing| match cluster {
-            Thing::Cluster(name) => {
+        let servers = |cluster: &Entity| match cluster {
+            Entity::Cluster(name) => {
                 Some(Target::Servers { cluster: name.clone(), numbers: args.nodes.no.clone() })
             }
             _ => None,
@@ -119,8 +123,8 @@ fn selected(session: &Session, inventory: &Inventory, args: &Args) -> Result<Vec
     nodes.sort();
     nodes.dedup();
     if nodes.is_empty() && !args.selectors.is_empty() {
-        let what = format!("logs: {} has no server or slave", args.selectors.join(" "));
-        return Err(CommandError::new(&codes::UNKNOWN_NAME, what).next("show instance"));
+        let message = format!("logs: {} has no server or slave", args.selectors.join(" "));
+        return Err(CommandError::new(&codes::UNKNOWN_NAME, message).next("show instance"));
     }
     Ok(nodes)
 }

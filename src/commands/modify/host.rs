@@ -59,7 +59,7 @@ pub enum Field {
 
 pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let is_reset = |field| args.reset.contains(&field);
-    let list = |words: Vec<String>| (!words.is_empty()).then_some(words);
+    let list = |values: Vec<String>| (!values.is_empty()).then_some(values);
     let request = ModifyHost {
         user: change(args.user, is_reset(Field::User)),
         port: change(args.port, is_reset(Field::Port)),

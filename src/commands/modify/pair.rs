@@ -70,7 +70,7 @@ pub enum Field {
 }
 
 pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let password = NewPassword::wanted(args.password)?;
+    let password = NewPassword::generate_if(args.password)?;
     let request = ModifyPair {
         id: args.id,
         listen: args.listen,

@@ -23,8 +23,8 @@ const MAKE_ATTEMPTS_MAX: u32 = 10;
 
 #[derive(Debug, thiserror::Error)]
 pub enum PlaygroundDirError {
-    #[error("cannot {what} {path}: {source}", path = .path.display())]
-    File { what: &'static str, path: PathBuf, source: io::Error },
+    #[error("cannot {action} {path}: {source}", path = .path.display())]
+    File { action: &'static str, path: PathBuf, source: io::Error },
     #[error("{path} belongs to another user or is accessible to others", path = .path.display())]
     Foreign { path: PathBuf },
     #[error("cannot stop a node in {dir}: {reason}", dir = .dir.display())]
@@ -36,11 +36,11 @@ pub struct PlaygroundDir {
     /// The lock on the marker, held while this shell uses the playground.
     lock: Option<Flock<File>>,
     /// Whether the playground is removed when this value is dropped.
-    is_ours_to_remove: bool,
+    removes_on_drop: bool,
 }
 
-fn failed<'a>(what: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> PlaygroundDirError + 'a {
-    move |source| PlaygroundDirError::File { what, path: path.to_owned(), source }
+fn file_error<'a>(action: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> PlaygroundDirError + 'a {
+    move |source| PlaygroundDirError::File { action, path: path.to_owned(), source }
 }
 
 impl PlaygroundDir {
@@ -49,12 +49,12 @@ impl PlaygroundDir {
         let make = |path: &Path| DirBuilder::new().mode(0o700).create(path);
         let marker = dir.join(MARKER);
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&marker);
-        let file = file.map_err(failed("make", &marker))?;
+        let file = file.map_err(file_error("make", &marker))?;
         let lock = Flock::lock(file, FlockArg::LockExclusiveNonblock).ok();
-        let place = PlaygroundDir { dir, lock, is_ours_to_remove: true };
-        make(&place.inventory_dir()).map_err(failed("make", &place.inventory_dir()))?;
+        let place = PlaygroundDir { dir, lock, removes_on_drop: true };
+        make(&place.inventory_dir()).map_err(file_error("make", &place.inventory_dir()))?;
         let supervised = place.inventory_dir().join(crate::store::SUPERVISED_MARKER);
-        File::create(&supervised).map_err(failed("make", &supervised))?;
+        File::create(&supervised).map_err(file_error("make", &supervised))?;
         Ok(place)
     }
 
@@ -65,10 +65,10 @@ impl PlaygroundDir {
             return Ok(Vec::new());
         }
         check_parent(&parent)?;
-        let entries = std::fs::read_dir(&parent).map_err(failed("read", &parent))?;
+        let entries = std::fs::read_dir(&parent).map_err(file_error("read", &parent))?;
         let dirs = entries.flatten().map(|entry| entry.path()).filter(|dir| dir.join(MARKER).is_file());
         let mut places: Vec<Self> =
-            dirs.map(|dir| PlaygroundDir { dir, lock: None, is_ours_to_remove: false }).collect();
+            dirs.map(|dir| PlaygroundDir { dir, lock: None, removes_on_drop: false }).collect();
         places.sort_by(|a, b| a.dir.cmp(&b.dir));
         Ok(places)
     }
@@ -76,7 +76,7 @@ impl PlaygroundDir {
     /// Locks the parent directory, so that only one playground at a time chooses its ports.
     pub fn lock_all(&self) -> Result<Flock<File>, PlaygroundDirError> {
         let lock = |file| Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, errno)| errno.into());
-        File::open(parent()).and_then(lock).map_err(failed("lock", &parent()))
+        File::open(parent()).and_then(lock).map_err(file_error("lock", &parent()))
     }
 
     pub fn dir(&self) -> &Path {
@@ -90,7 +90,7 @@ impl PlaygroundDir {
     }
 
     pub fn keep(&mut self) {
-        self.is_ours_to_remove = false;
+        self.removes_on_drop = false;
     }
 
     /// Returns whether this shell or another one is using the playground.
@@ -102,14 +102,14 @@ impl PlaygroundDir {
 
     /// Stops its nodes, slaves first, and removes the directory.
     pub fn remove_now(&mut self) -> Result<(), PlaygroundDirError> {
-        self.is_ours_to_remove = false;
+        self.removes_on_drop = false;
         if !self.dir.join(MARKER).is_file() {
             return Ok(());
         }
         for node in self.nodes() {
             stop(&node)?;
         }
-        std::fs::remove_dir_all(&self.dir).map_err(failed("remove", &self.dir))?;
+        std::fs::remove_dir_all(&self.dir).map_err(file_error("remove", &self.dir))?;
         // Remove the parent too. This fails, as intended, if other playgrounds remain.
         let _ = self.dir.parent().map(std::fs::remove_dir);
         Ok(())
@@ -132,7 +132,7 @@ impl PlaygroundDir {
 
 impl Drop for PlaygroundDir {
     fn drop(&mut self) {
-        if self.is_ours_to_remove {
+        if self.removes_on_drop {
             // No caller can handle the error here; `playground list` shows what is left.
             let _ = self.remove_now();
         }
@@ -146,7 +146,7 @@ fn stop(dir: &Path) -> Result<(), PlaygroundDirError> {
     }
     let mut command = Command::new(&program);
     command.args(["stop", "--dir"]).arg(dir).stdin(Stdio::null());
-    let output = command.output().map_err(failed("run", &program))?;
+    let output = command.output().map_err(file_error("run", &program))?;
     if output.status.success() {
         Ok(())
     } else {
@@ -164,14 +164,14 @@ fn parent() -> PathBuf {
 fn make_unique() -> Result<PathBuf, PlaygroundDirError> {
     let make = || {
         let dir = make_parent()?.join(&uuid::Uuid::new_v4().simple().to_string()[..4]);
-        DirBuilder::new().mode(0o700).create(&dir).map_err(failed("make", &dir))?;
+        DirBuilder::new().mode(0o700).create(&dir).map_err(file_error("make", &dir))?;
         Ok(dir)
     };
     for _ in 1..MAKE_ATTEMPTS_MAX {
         match make() {
             Err(PlaygroundDirError::File { source, .. })
                 if matches!(source.kind(), io::ErrorKind::AlreadyExists | io::ErrorKind::NotFound) => {}
-            made => return made,
+            result => return result,
         }
     }
     make()
@@ -180,15 +180,15 @@ fn make_unique() -> Result<PathBuf, PlaygroundDirError> {
 fn make_parent() -> Result<PathBuf, PlaygroundDirError> {
     let dir = parent();
     match DirBuilder::new().mode(0o700).create(&dir) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(failed("make", &dir)(error)),
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(file_error("make", &dir)(error)),
         _ => check_parent(&dir).map(|()| dir),
     }
 }
 
 /// Refuses a directory that another user made under this name, or can access.
 fn check_parent(dir: &Path) -> Result<(), PlaygroundDirError> {
-    let found = std::fs::symlink_metadata(dir).map_err(failed("look at", dir))?;
-    let is_ours =
+    let found = std::fs::symlink_metadata(dir).map_err(file_error("look at", dir))?;
+    let is_owned =
         found.is_dir() && found.uid() == nix::unistd::geteuid().as_raw() && found.mode() & 0o077 == 0;
-    if is_ours { Ok(()) } else { Err(PlaygroundDirError::Foreign { path: dir.to_owned() }) }
+    if is_owned { Ok(()) } else { Err(PlaygroundDirError::Foreign { path: dir.to_owned() }) }
 }

@@ -230,7 +230,7 @@ fn with_redis_pair(
     place: &PlaygroundDir,
     offset: u16,
 ) -> Result<Inventory, CommandError> {
-    let failed = |what: String| CommandError::new(&codes::PLAYGROUND, what);
+    let failed = |message: String| CommandError::new(&codes::PLAYGROUND, message);
     let of_others = registered_addresses();
     let other_ports = OTHER_REDIS_PORTS.cycle().skip(offset.into()).take(OTHER_REDIS_PORTS.len());
     let mut addresses = [REDIS_PORT].into_iter().chain(other_ports).map(|port| format!("{HOST}:{port}"));
@@ -325,9 +325,9 @@ fn list(session: &Session) -> Result<(), CommandError> {
 
 /// Removes kept and abandoned playgrounds, but none that a shell is using.
 fn down(session: &Session) -> Result<(), CommandError> {
-    let places = PlaygroundDir::all().map_err(playground_error)?;
+    let dirs = PlaygroundDir::all().map_err(playground_error)?;
     let (in_use, kept): (Vec<PlaygroundDir>, Vec<PlaygroundDir>) =
-        places.into_iter().partition(PlaygroundDir::is_in_use);
+        dirs.into_iter().partition(PlaygroundDir::is_in_use);
     if kept.is_empty() {
         session.ui.say("playground: nothing to remove");
     } else if session.settings.dry_run {
@@ -342,8 +342,8 @@ fn down(session: &Session) -> Result<(), CommandError> {
     kept.into_iter().try_for_each(|mut place| place.remove_now()).map_err(playground_error)
 }
 
-fn names(places: &[PlaygroundDir]) -> String {
-    places.iter().map(|place| place.dir().display().to_string()).collect::<Vec<_>>().join(", ")
+fn names(dirs: &[PlaygroundDir]) -> String {
+    dirs.iter().map(|place| place.dir().display().to_string()).collect::<Vec<_>>().join(", ")
 }
 
 fn playground_error(error: directory::PlaygroundDirError) -> CommandError {

@@ -68,18 +68,18 @@ pub fn target(
 
 /// Splits the values of a cluster's `--config` into a group name and parameters.
 pub fn parse_config(
-    words: &[String],
+    args: &[String],
 ) -> Result<(Option<ConfigName>, BTreeMap<String, Setting>), CommandError> {
     let (parameters, groups): (Vec<String>, Vec<String>) =
-        words.iter().cloned().partition(|word| word.contains('='));
+        args.iter().cloned().partition(|word| word.contains('='));
     let group = match groups.as_slice() {
         [] => None,
         [one] => Some(
             one.parse().map_err(|error: dkc_base::ids::BadWord| CommandError::usage(error.to_string()))?,
         ),
         [one, other, ..] => {
-            let what = format!("a cluster has one configuration group, not {one} and {other}");
-            return Err(CommandError::usage(what).next("for a parameter: --config KEY=VALUE"));
+            let message = format!("a cluster has one configuration group, not {one} and {other}");
+            return Err(CommandError::usage(message).next("for a parameter: --config KEY=VALUE"));
         }
     };
     Ok((group, parse_parameters(&parameters)?))
@@ -87,12 +87,12 @@ pub fn parse_config(
 
 /// Parses `KEY=VALUE` words into a map. A number, size or time becomes a plain number, and any other value
 /// stays text. A unit may follow as a word of its own: `memory_bytes=2 GiB`.
-pub fn parse_parameters(words: &[String]) -> Result<BTreeMap<String, Setting>, CommandError> {
-    let (mut parameters, mut words) = (BTreeMap::new(), words.iter().peekable());
-    while let Some(word) = words.next() {
+pub fn parse_parameters(args: &[String]) -> Result<BTreeMap<String, Setting>, CommandError> {
+    let (mut parameters, mut args) = (BTreeMap::new(), args.iter().peekable());
+    while let Some(word) = args.next() {
         let (mut key, mut value) = parse_parameter(word)?;
         let has_unit = Parameter::named(&key).is_some_and(|parameter| Unit::named(parameter.unit).is_some());
-        if let Some(unit) = words.next_if(|next| has_unit && next.chars().all(char::is_alphabetic)) {
+        if let Some(unit) = args.next_if(|next| has_unit && next.chars().all(char::is_alphabetic)) {
             (key, value) = parse_parameter(&format!("{word} {unit}"))?;
         }
         parameters.insert(key, value);
@@ -107,10 +107,10 @@ fn parse_parameter(word: &str) -> Result<(String, Setting), CommandError> {
     })?;
     let small = key.to_lowercase();
     let key = Parameter::named(&small).map_or(key, |parameter| parameter.name);
-    if let (None, Some(instead)) =
+    if let (None, Some(alternative)) =
         (Parameter::named(key), crate::legacy_commands::advice_for(&[small], crate::complete::inventory()))
     {
-        return Err(CommandError::usage(format!("'{key}' is not a parameter")).next(instead));
+        return Err(CommandError::usage(format!("'{key}' is not a parameter")).next(alternative));
     }
     let Ok(value) = value.parse();
     Ok((key.to_owned(), value))
@@ -122,9 +122,8 @@ mod tests {
 
     #[test]
     fn sizes_and_times_become_plain_numbers() {
-        let words =
-            ["memory_bytes=2", "gib", "request_deadline_ms=1m30s", "leader_zone=5s"].map(String::from);
-        let values: Vec<Setting> = parse_parameters(&words).unwrap().into_values().collect();
+        let args = ["memory_bytes=2", "gib", "request_deadline_ms=1m30s", "leader_zone=5s"].map(String::from);
+        let values: Vec<Setting> = parse_parameters(&args).unwrap().into_values().collect();
         assert_eq!(values, [Setting::Text("5s".into()), Setting::Number(2 << 30), Setting::Number(90_000)]);
     }
 

@@ -144,7 +144,7 @@ const CACHE_TTL_DEFAULT: Duration = Duration::from_secs(1);
 
 /// Converts to milliseconds, saturating. Validation later rejects an excessive value and names the allowed
 /// range.
-fn whole_ms(time: Duration) -> u32 {
+fn saturating_ms(time: Duration) -> u32 {
     u32::try_from(time.as_millis()).unwrap_or(u32::MAX)
 }
 
@@ -153,7 +153,7 @@ impl ReadPolicyArgs {
         match self.read {
             None => Change::Keep,
             Some(ReadBy::Leader) => Change::Reset,
-            Some(ReadBy::Any) => Change::Set(whole_ms(self.staleness_max.unwrap_or(STALENESS_DEFAULT))),
+            Some(ReadBy::Any) => Change::Set(saturating_ms(self.staleness_max.unwrap_or(STALENESS_DEFAULT))),
         }
     }
 
@@ -163,7 +163,7 @@ impl ReadPolicyArgs {
             Some(0) => Change::Reset,
             Some(bytes) => Change::Set(PairCache {
                 bytes,
-                ttl_ms: whole_ms(self.cache_ttl.unwrap_or(CACHE_TTL_DEFAULT)),
+                ttl_ms: saturating_ms(self.cache_ttl.unwrap_or(CACHE_TTL_DEFAULT)),
             }),
         }
     }
@@ -199,14 +199,14 @@ pub fn protocol() -> impl TypedValueParser<Value = Protocol> {
 }
 
 pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let password = NewPassword::wanted(args.password)?;
+    let password = NewPassword::generate_if(args.password)?;
     let mut namespace = args.namespace.unwrap_or_default();
     if args.one_slot {
         namespace = one_slot(namespace)?;
     }
     if args.spread && namespace.tag().is_some() {
-        let what = format!("namespace {namespace} begins with a tag, so all its keys are in one slot");
-        return Err(CommandError::usage(what).next("omit --spread, or the braces"));
+        let message = format!("namespace {namespace} begins with a tag, so all its keys are in one slot");
+        return Err(CommandError::usage(message).next("omit --spread, or the braces"));
     }
     let is_undecided = args.protocol == Some(Protocol::Redis)
         && !args.spread
@@ -262,7 +262,7 @@ fn spread_note(id: SlaveId, listen: Option<&str>, namespace: &Namespace) -> Stri
 pub struct NewPassword(pub String);
 
 impl NewPassword {
-    pub fn wanted(is_wanted: bool) -> Result<Option<NewPassword>, CommandError> {
+    pub fn generate_if(is_wanted: bool) -> Result<Option<NewPassword>, CommandError> {
         if !is_wanted {
             return Ok(None);
         }

@@ -36,7 +36,7 @@ pub async fn compare(
     let mut left: BTreeMap<TabletId, String> = BTreeMap::new();
     for round in 0..ROUNDS {
         let servers = Servers::observe(session, "compare", cluster).await?;
-        let (session, ring) = (&*session, servers.ring()?);
+        let (session, ring) = (&*session, servers.ring_facts()?);
         if round == 0 {
             let all = ring.view.ring.tablets.iter().map(|place| place.tablet);
             let wanted = all.filter(|tablet| only.is_none_or(|only| only == *tablet));
@@ -51,7 +51,7 @@ pub async fn compare(
         let in_turn = async |(leader, tablets): (MemberNo, Vec<TabletId>)| {
             let mut replies = Vec::new();
             for tablet in tablets {
-                replies.push((tablet, servers.ask(session, leader, tablet, ReplicaRequest::Compare).await));
+                replies.push((tablet, servers.query(session, leader, tablet, ReplicaRequest::Compare).await));
             }
             replies
         };
@@ -66,7 +66,8 @@ pub async fn compare(
                 }
             };
             left.remove(&tablet);
-            let missing: Vec<_> = comparison.missing.iter().filter_map(|it| number_of(&ring, *it)).collect();
+            let missing: Vec<_> =
+                comparison.missing.iter().filter_map(|item| number_of(&ring, *item)).collect();
             if !missing.is_empty() {
                 session.ui.warn(&format!("tablet {tablet}: no checksum from {}", listed(&missing)));
             }
@@ -81,8 +82,8 @@ pub async fn compare(
         }
         tokio::time::sleep(ROUND_PAUSE).await;
     }
-    for (tablet, why) in &left {
-        session.ui.warn(&format!("tablet {tablet} was not compared: {why}"));
+    for (tablet, reason) in &left {
+        session.ui.warn(&format!("tablet {tablet} was not compared: {reason}"));
     }
     summary.incomplete += left.len();
     let Summary { equal, differing, incomplete } = summary;

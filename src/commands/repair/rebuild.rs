@@ -36,7 +36,7 @@ pub struct Args {
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let (cluster, tablet, target) = (session.cluster_name(args.of.name.as_ref())?, args.tablet, args.no);
     let servers = Servers::observe(session, "repair rebuild", &cluster).await?;
-    let (ring, replicas) = (servers.ring()?, servers.tablet(tablet)?);
+    let (ring, replicas) = (servers.ring_facts()?, servers.tablet(tablet)?);
     if !replicas.running.contains(&target) && replicas.stopped.iter().all(|(no, _)| *no != target) {
         return Err(
             servers.refusal(format!("No.{target} does not answer or has no replica of tablet {tablet}"))
@@ -63,7 +63,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         let question = format!("No majority confirms the data of No.{source}. This operation may lose data.");
         session.confirm_word(&question, &format!("from-{source}"))?;
     }
-    servers.ask(session, target, tablet, ReplicaRequest::Rebuild { from }).await?;
+    servers.query(session, target, tablet, ReplicaRequest::Rebuild { from }).await?;
     session.ui.say(&format!("{cluster}: the replica of tablet {tablet} on No.{target} is rebuilt"));
     // Another replica may still be stopped or down. That is reported, but does not make this rebuild fail.
     if compare::compare(session, &cluster, Some(tablet)).await?.differing > 0 {

@@ -35,7 +35,7 @@ impl Servers {
         Ok(Servers { cluster: cluster.clone(), verb, inventory, observed })
     }
 
-    pub fn ring(&self) -> Result<RingFacts<'_>, CommandError> {
+    pub fn ring_facts(&self) -> Result<RingFacts<'_>, CommandError> {
         RingFacts::of(&self.inventory, &self.observed, &self.cluster).ok_or_else(|| {
             CommandError::new(
                 &codes::NO_SERVER,
@@ -46,17 +46,17 @@ impl Servers {
     }
 
     pub fn tablet(&self, tablet: TabletId) -> Result<TabletReplicas, CommandError> {
-        TabletReplicas::of(&self.ring()?, tablet)
+        TabletReplicas::of(&self.ring_facts()?, tablet)
             .ok_or_else(|| self.refusal(format!("{} has no tablet {tablet}", self.cluster)))
     }
 
-    pub fn refusal(&self, why: String) -> CommandError {
-        CommandError::unchanged(&codes::NOT_REPAIRABLE, format!("{}: {why}", self.verb))
+    pub fn refusal(&self, reason: String) -> CommandError {
+        CommandError::unchanged(&codes::NOT_REPAIRABLE, format!("{}: {reason}", self.verb))
             .next(format!("status cluster -n {}", self.cluster))
     }
 
     /// Asks one server about its replica. A refusal is returned as an error.
-    pub async fn ask(
+    pub async fn query(
         &self,
         session: &Session,
         number: MemberNo,
@@ -71,8 +71,8 @@ impl Servers {
         let home = observe::home_of(&session.world, &self.inventory, &node).await;
         let (host, dir) = home.map_err(operation::world_error)?;
         let mut control = host.control(&dir).await.map_err(operation::world_error)?;
-        let unknown = |why: String| {
-            CommandError::new(&codes::OUTCOME_UNKNOWN, format!("{}: No.{number}: {why}", self.verb))
+        let unknown = |reason: String| {
+            CommandError::new(&codes::OUTCOME_UNKNOWN, format!("{}: No.{number}: {reason}", self.verb))
                 .next(format!("status cluster -n {}", self.cluster))
         };
         match control.ask(&ControlRequest::Replica { tablet, request }, limit).await {

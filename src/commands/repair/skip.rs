@@ -50,15 +50,15 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
             return Err(servers.refusal(format!("tablet {tablet} has not stopped")));
         }
         None => {
-            let why =
+            let reason =
                 format!("tablet {tablet} still runs on {}; rebuild the others", listed(&replicas.running));
-            return Err(servers.refusal(why));
+            return Err(servers.refusal(reason));
         }
     }
     let leader = replicas.leader.ok_or_else(|| {
         servers.refusal(format!("tablet {tablet} has no leader; a majority of its servers must run"))
     })?;
-    let read = servers.ask(session, leader, tablet, ReplicaRequest::ReadEntry { index }).await?;
+    let read = servers.query(session, leader, tablet, ReplicaRequest::ReadEntry { index }).await?;
     let ControlReply::FailedEntry(entry) = read else {
         return Err(CommandError::bug("no entry in the reply"));
     };
@@ -88,7 +88,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         .now("the entry was not skipped")
         .next("choose another file with --to")
     })?;
-    servers.ask(session, leader, tablet, ReplicaRequest::SkipEntry { index }).await?;
+    servers.query(session, leader, tablet, ReplicaRequest::SkipEntry { index }).await?;
     session.ui.say(&format!("{cluster}: entry {index} of tablet {tablet} is saved and skipped"));
     Ok(())
 }
@@ -96,8 +96,9 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 /// Writes the entry to `path`. An existing file is replaced only if it holds the same entry, so that the
 /// command can be repeated.
 fn save(path: &Path, entry: &FailedEntry) -> std::io::Result<()> {
-    let is_same =
-        |text: Vec<u8>| serde_json::from_slice(&text).is_ok_and(|it: FailedEntry| it.entry == entry.entry);
+    let is_same = |text: Vec<u8>| {
+        serde_json::from_slice(&text).is_ok_and(|item: FailedEntry| item.entry == entry.entry)
+    };
     if path.try_exists()? && !is_same(std::fs::read(path)?) {
         return Err(std::io::ErrorKind::AlreadyExists.into());
     }

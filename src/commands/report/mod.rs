@@ -62,8 +62,8 @@ struct ReportFile {
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let path = args.to.clone().unwrap_or_else(default_path);
     if path.exists() {
-        let what = format!("report: {} exists", path.display());
-        return Err(CommandError::unchanged(&codes::REPORT_FILE, what).next("--to FILE"));
+        let message = format!("report: {} exists", path.display());
+        return Err(CommandError::unchanged(&codes::REPORT_FILE, message).next("--to FILE"));
     }
     let inventory = session.inventory()?;
     let (nodes, hosts) = match &args.of.name {
@@ -87,7 +87,7 @@ fn default_path() -> PathBuf {
 
 /// Adds the local information: version, inventory and audit log.
 fn add_here(session: &Session, archive: &mut Archive) {
-    let about = format!(
+    let text = format!(
         "dkc {}\ntime {}\ncommand {}\nsystem {} {}\n",
         env!("DKC_VERSION"),
         crate::store::now_text(),
@@ -95,7 +95,7 @@ fn add_here(session: &Session, archive: &mut Archive) {
         std::env::consts::OS,
         std::env::consts::ARCH,
     );
-    archive.add("about.txt", &about);
+    archive.add("about.txt", &text);
     match session.inventory() {
         Ok(inventory) => archive.add("inventory.yaml", &yaml::to_text(&inventory)),
         Err(error) => archive.add("inventory.error.txt", &error.to_string()),
@@ -109,9 +109,9 @@ fn add_here(session: &Session, archive: &mut Archive) {
 fn without_keys(line: &str) -> String {
     let Ok(mut entry) = serde_json::from_str::<serde_json::Value>(line) else { return MASK.to_owned() };
     let command = entry["command"].as_str().unwrap_or_default();
-    let words: Vec<&str> = command.split(' ').collect();
-    if let Some(at) = words.iter().position(|word| *word == "data") {
-        entry["command"] = format!("{} {MASK}", words[..words.len().min(at + 2)].join(" ")).into();
+    let args: Vec<&str> = command.split(' ').collect();
+    if let Some(at) = args.iter().position(|word| *word == "data") {
+        entry["command"] = format!("{} {MASK}", args[..args.len().min(at + 2)].join(" ")).into();
     }
     entry.to_string()
 }
@@ -161,9 +161,9 @@ async fn add_nodes(
         .into_iter()
         .filter(|node| observed.node(node).is_some_and(|view| view.is_running()))
         .collect();
-    let (figures, silent) =
-        operation::ask_each(session, &running, |node| metrics::ask(session, inventory, node)).await?;
-    figures.into_iter().for_each(|(node, text)| archive.add(&format!("nodes/{node}/metrics.txt"), &text));
+    let (metrics, silent) =
+        operation::ask_each(session, &running, |node| metrics::fetch(session, inventory, node)).await?;
+    metrics.into_iter().for_each(|(node, text)| archive.add(&format!("nodes/{node}/metrics.txt"), &text));
     let failures: Vec<String> = failures.into_iter().chain(silent).collect();
     if !failures.is_empty() {
         archive.add("failures.txt", &failures.join("\n"));
@@ -174,8 +174,8 @@ async fn add_nodes(
 fn write(session: &Session, archive: Archive, path: &Path) -> Result<(), CommandError> {
     let (files, left_out) = (archive.count(), archive.left_out().to_vec());
     let bytes = archive.write(path).map_err(|error| {
-        let what = format!("report: {}: {error}", path.display());
-        CommandError::new(&codes::REPORT_FILE, what).next("--to FILE")
+        let message = format!("report: {}: {error}", path.display());
+        CommandError::new(&codes::REPORT_FILE, message).next("--to FILE")
     })?;
     let file = path.display().to_string();
     if session.settings.output.is_none() {

@@ -25,20 +25,20 @@ use crate::moment::{self, Moment};
 use crate::session::Session;
 use crate::ui::numbers;
 
-const MISFITS_SHOWN: usize = 20;
+const MISMATCHES_SHOWN: usize = 20;
 
 /// The temporary backup.
-pub struct Computed {
+pub struct TemporaryBackup {
     pub name: String,
     place: BackupLocation,
 }
 
-impl Computed {
+impl TemporaryBackup {
     /// Deletes the backup, unless a restore that has started may need it to resume.
     pub fn discard(self, session: &Session, is_restored: bool) {
         let past = crate::operation::past(&session.store.journal_dir());
         let unfinished = past.iter().filter(|past| past.done.len() < past.plan.steps.len());
-        let is_begun = unfinished.flat_map(|past| &past.plan.steps).any(|step| {
+        let is_started = unfinished.flat_map(|past| &past.plan.steps).any(|step| {
             let read = match step.action.on_cluster() {
                 Some(ClusterAction::Restore(from)) => from,
                 Some(ClusterAction::RestoreLive(live)) => &live.from,
@@ -46,7 +46,7 @@ impl Computed {
             };
             read.directory == self.place.to_string()
         });
-        if is_begun && (!is_restored || session.settings.dry_run) {
+        if is_started && (!is_restored || session.settings.dry_run) {
             session.ui.say(&format!(
                 "the backup {} holds that moment; continue with resume, and delete it afterwards",
                 self.name
@@ -57,7 +57,7 @@ impl Computed {
     }
 }
 
-pub fn compute(session: &Session, args: &Args, moment: Moment) -> Result<Computed, CommandError> {
+pub fn compute(session: &Session, args: &Args, moment: Moment) -> Result<TemporaryBackup, CommandError> {
     let place = location(session, args.from.as_ref())?;
     let (cluster, runs) = source_runs(session, args, &place, moment)?;
     let (run, at_ms) = choice::run(&runs, moment, &cluster)?;
@@ -100,8 +100,8 @@ fn empty(args: &Args, cluster: &ClusterName, runs: &[Run], at_ms: u64) -> Comman
         }
         None => "if they were already deleted by then, choose an earlier moment".into(),
     };
-    let what = format!("{cluster} had {keys} at that moment");
-    CommandError::unchanged(&codes::NO_BACKUP, what).next(next)
+    let message = format!("{cluster} had {keys} at that moment");
+    CommandError::unchanged(&codes::NO_BACKUP, message).next(next)
 }
 
 /// Warns if the latest moment that can be restored is not as recent as the operator may expect.
@@ -130,7 +130,7 @@ struct Replay<'a> {
 
 impl Replay<'_> {
     /// Passes over the bases that are damaged, or that the operator's key cannot read.
-    fn on_newest_usable_base(&self) -> Result<Computed, CommandError> {
+    fn on_newest_usable_base(&self) -> Result<TemporaryBackup, CommandError> {
         let segments = self.place.join(&continuous::directory_name(self.cluster)).shown();
         let mut bases =
             self.run.bases.iter().rev().filter(|(_, base)| base.taken_at_ms <= self.at_ms).peekable();
@@ -159,7 +159,7 @@ impl Replay<'_> {
         Err(first_failure.map_or_else(|| CommandError::bug("a window without a base"), CommandError::from))
     }
 
-    fn on_base(&self, base_name: &str) -> Result<Computed, ArchiveError> {
+    fn on_base(&self, base_name: &str) -> Result<TemporaryBackup, ArchiveError> {
         let Replay { session, args, at_ms, .. } = *self;
         let mut base = Backup::open(&self.place.join(base_name))?;
         args.key.identity.as_ref().map_or(Ok(()), |file| base.unlock(file))?;
@@ -173,7 +173,7 @@ impl Replay<'_> {
         // The same command finds the result of its interrupted attempt under the same name.
         let inputs = hex::encode(Sha256::digest(format!("{} {at_ms} {selection:?}", base.manifest.digest())));
         let name = format!("at-{}-{}", moment::text(at_ms).replace(['-', ':'], ""), &inputs[..8]);
-        let computed = Computed { place: self.local.join(&name), name };
+        let computed = TemporaryBackup { place: self.local.join(&name), name };
         let Some(unfinished) = UnfinishedBackup::open(&computed.place, &computed.name)? else {
             return Ok(computed);
         };
@@ -214,7 +214,7 @@ fn write(
         fold.write(&session.store.dir().join(DEFAULT_DIRECTORY), &mut writer)?;
     let shown: Vec<String> = misfits
         .iter()
-        .take(MISFITS_SHOWN)
+        .take(MISMATCHES_SHOWN)
         .map(|key| format!("{} in {}", quoted(&key.bytes), key.namespace))
         .collect();
     let left_out = format!(
@@ -239,12 +239,12 @@ fn source_cluster(
     // The first digits of an id suffice, unless they are the name of a cluster or begin several ids.
     let may_be_id = wanted.as_str().len() >= SHORT_ID_DIGITS && !followed.contains(wanted);
     let matching: BTreeMap<ClusterId, &ClusterName> = manifests
-        .filter(|it| may_be_id && followed.contains(&it.cluster))
-        .filter(|it| {
-            it.cluster_id.to_string().starts_with(wanted.as_str())
-                || wanted.as_str().parse::<ClusterId>().is_ok_and(|id| id == it.cluster_id)
+        .filter(|item| may_be_id && followed.contains(&item.cluster))
+        .filter(|item| {
+            item.cluster_id.to_string().starts_with(wanted.as_str())
+                || wanted.as_str().parse::<ClusterId>().is_ok_and(|id| id == item.cluster_id)
         })
-        .map(|it| (it.cluster_id, &it.cluster))
+        .map(|item| (item.cluster_id, &item.cluster))
         .collect();
     if let [(id, cluster)] = matching.into_iter().collect::<Vec<_>>()[..] {
         return Ok((cluster.clone(), Some(id)));
@@ -256,8 +256,8 @@ fn source_cluster(
         [] => "name its place with --from PLACE; backup follow makes one".into(),
         _ => format!("name the cluster with --of: {}", names.join(", ")),
     };
-    let what = format!("{place} has no continuous backup of {wanted}");
-    Err(CommandError::unchanged(&codes::NO_BACKUP, what).next(next))
+    let message = format!("{place} has no continuous backup of {wanted}");
+    Err(CommandError::unchanged(&codes::NO_BACKUP, message).next(next))
 }
 
 /// Returns the source cluster's name and runs. Runs of other clusters with the same name are left out.
@@ -276,12 +276,12 @@ fn source_runs(
     let manifests = backups.iter().filter_map(|(_, read)| read.as_ref().ok());
     // The time of a recovery's backup does not show when its cluster ran.
     let own_backups = manifests.filter(|manifest| Some(manifest.cluster_id) == id && !manifest.is_recovery());
-    let wanted = choice::Wanted {
+    let wanted = choice::WantedCluster {
         name: &cluster,
         id,
         first_backup_ms: own_backups.map(|manifest| manifest.taken_at_ms).min(),
         // The keys of a cluster in use are replaced with a namesake's only if `--of` names its id.
-        accepts_namesake: id.is_none() || (named_id.is_none() && !args.live.into_live),
+        accepts_other_id: id.is_none() || (named_id.is_none() && !args.live.into_live),
     };
     if let Some(id) = choice::cluster_id(&runs, moment, &wanted)? {
         runs.retain(|run| run.cluster_id == id);

@@ -36,8 +36,8 @@ pub struct LiveArgs {
 pub async fn run(session: &mut Session, args: &Args) -> Result<(), CommandError> {
     let (cluster, LiveArgs { keys, as_namespace, .. }) = (&args.of.name, &args.live);
     if as_namespace.as_ref().is_some_and(|name| name.is_settings() || name == dkc_kv::standby::staging()) {
-        let what = "--as-namespace names a namespace that is reserved for dkc";
-        return Err(CommandError::unchanged(&codes::USAGE, what));
+        let message = "--as-namespace names a namespace that is reserved for dkc";
+        return Err(CommandError::unchanged(&codes::USAGE, message));
     }
     let selection =
         Selection { namespace: args.namespace.as_ref(), prefixes: &[&keys[..], &args.prefix].concat() };
@@ -114,7 +114,7 @@ async fn count(
         }
         records.retain(|record| !record.continues);
         missing.retain(|key| {
-            !records.iter().any(|record| record.key.to_bytes().is_ok_and(|it| it == key.as_bytes()))
+            !records.iter().any(|record| record.key.to_bytes().is_ok_and(|item| item == key.as_bytes()))
         });
         let sizes = present_sizes(&mut server, &namespace, &records).await?;
         let counts = counts.entry(namespace.clone()).or_default();
@@ -157,9 +157,9 @@ async fn present_sizes(
     records: &[ExportedRecord],
 ) -> Result<Vec<u64>, CommandError> {
     let request = size_request(namespace, records.iter().map(|record| &record.key));
-    let ControlReply::Executed(replies) = server.ask_control(&request, ANSWER_LIMIT).await? else {
+    let ControlReply::Executed(replies) = server.request_control(&request, ANSWER_LIMIT).await? else {
         return Err(CommandError::bug("unexpected reply to a lookup of keys"));
     };
     let sizes: Result<Vec<u64>, String> = replies.into_iter().map(size_in).collect();
-    sizes.map_err(|why| CommandError::unchanged(&codes::DATA_REFUSED, why))
+    sizes.map_err(|reason| CommandError::unchanged(&codes::DATA_REFUSED, reason))
 }

@@ -34,7 +34,7 @@ struct Location<'a> {
 }
 
 impl Tablet {
-    fn of(ring: &RingFacts<'_>, place: &TabletPlace) -> Tablet {
+    fn new(ring: &RingFacts<'_>, place: &TabletPlace) -> Tablet {
         let led = ring.statuses.iter().filter_map(|status| {
             let own = status.tablets.iter().find(|held| held.tablet == place.tablet)?;
             (own.leader == Some(status.node_id)).then_some((status, own))
@@ -83,17 +83,23 @@ async fn show(
     Ok(())
 }
 
-/// Lists the tablets that have a replica on one of the servers, or all tablets if `on` is empty.
-pub async fn list(session: &mut Session, cluster: &ClusterName, on: &[MemberNo]) -> Result<(), CommandError> {
+/// Lists the tablets that have a replica on one of the servers, or all tablets if `members` is empty.
+pub async fn list(
+    session: &mut Session,
+    cluster: &ClusterName,
+    members: &[MemberNo],
+) -> Result<(), CommandError> {
     show(session, cluster, |ring| {
         let mut listing = Listing::new(&["tablet", "slots", "leader", "replicas", "records", "size"]);
-        let all = ring.view.ring.tablets.iter().map(|place| Tablet::of(ring, place));
-        for tablet in all.filter(|it| on.is_empty() || on.iter().any(|number| it.replicas.contains(number))) {
+        let all = ring.view.ring.tablets.iter().map(|place| Tablet::new(ring, place));
+        for tablet in all
+            .filter(|item| members.is_empty() || members.iter().any(|number| item.replicas.contains(number)))
+        {
             let mut row =
                 vec![tablet.tablet.to_string(), format!("{}-{}", tablet.first_slot, tablet.last_slot)];
             row.extend(tablet.servers());
             row.extend(
-                [tablet.records.map(|it| it.to_string()), tablet.bytes.map(numbers::bytes)]
+                [tablet.records.map(|item| item.to_string()), tablet.bytes.map(numbers::bytes)]
                     .map(Option::unwrap_or_default),
             );
             listing.push(row, tablet);
@@ -114,7 +120,7 @@ pub async fn locate(
         let mut listing = Listing::new(&["key", "slot", "tablet", "leader", "replicas"]);
         for key in keys {
             let slot = slot_of(namespace, key.as_bytes());
-            let tablet = Tablet::of(ring, ring.view.ring.place_of_slot(slot));
+            let tablet = Tablet::new(ring, ring.view.ring.place_of_slot(slot));
             let mut row = vec![in_one_line(key.as_bytes()), slot.0.to_string(), tablet.tablet.to_string()];
             row.extend(tablet.servers());
             listing.push(row, Location { key, namespace, slot: slot.0, tablet });

@@ -25,12 +25,12 @@ pub const COLUMNS: [&str; 9] =
 const ALL_COLUMNS_MIN: u16 = 120;
 const STATUS: usize = 1;
 const RING: usize = 3;
-const WHAT: usize = 8;
+const DETAILS: usize = 8;
 /// Words in a member's ring state that are normal, or that the `status` column already conveys.
-const USUAL: [&str; 6] = ["SERVICE IN", "UP", "DOWN", "n/a", "Nothing", "NoSuspend"];
+const NORMAL_STATES: [&str; 6] = ["SERVICE IN", "UP", "DOWN", "n/a", "Nothing", "NoSuspend"];
 
-/// Trims the table for a terminal that is `columns` wide. Drops the [`USUAL`] words, and on a narrow terminal
-/// some columns.
+/// Trims the table for a terminal that is `columns` wide. Drops the [`NORMAL_STATES`] words, and on a narrow
+/// terminal some columns.
 pub fn spare(listing: &mut Listing, columns: u16) {
     for state in listing.rows.iter_mut().filter_map(|row| row.get_mut(RING)) {
         *state = unusual_of(state);
@@ -42,24 +42,29 @@ pub fn spare(listing: &mut Listing, columns: u16) {
 }
 
 fn unusual_of(state: &str) -> String {
-    let words = state.split(['[', ']']).filter(|word| !word.trim().is_empty() && !USUAL.contains(word));
-    words.collect::<Vec<_>>().join(" ")
+    let text =
+        state.split(['[', ']']).filter(|word| !word.trim().is_empty() && !NORMAL_STATES.contains(word));
+    text.collect::<Vec<_>>().join(" ")
 }
 
 /// Returns whether the row of a server or a registered slave shows a running node with nothing to report.
-pub fn is_usual(row: &[String]) -> bool {
-    row[STATUS] == State::Running.to_string() && unusual_of(&row[RING]).is_empty() && row[WHAT].is_empty()
+pub fn is_normal(row: &[String]) -> bool {
+    row[STATUS] == State::Running.to_string() && unusual_of(&row[RING]).is_empty() && row[DETAILS].is_empty()
 }
 
 /// Shortens a long list of rows. Unusual rows are kept, and the rest are counted by status, as in `997
 /// servers running`.
-pub fn counted(rows: Vec<Vec<String>>, noun: &str, is_usual: fn(&[String]) -> bool) -> Vec<Vec<String>> {
+pub fn collapse_rows(
+    rows: Vec<Vec<String>>,
+    noun: &str,
+    is_normal: fn(&[String]) -> bool,
+) -> Vec<Vec<String>> {
     if rows.len() <= LISTED_MAX {
         return rows;
     }
-    let (usual, mut shown): (Vec<_>, Vec<_>) = rows.into_iter().partition(|row| is_usual(row));
+    let (normal, mut shown): (Vec<_>, Vec<_>) = rows.into_iter().partition(|row| is_normal(row));
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    usual.iter().for_each(|row| *counts.entry(&row[STATUS]).or_default() += 1);
+    normal.iter().for_each(|row| *counts.entry(&row[STATUS]).or_default() += 1);
     for (status, count) in counts {
         let mut row = vec![format!("{count} {noun}"), status.to_owned(), "(-o table lists them)".to_owned()];
         row.resize(COLUMNS.len(), String::new());
@@ -72,12 +77,12 @@ pub fn counted(rows: Vec<Vec<String>>, noun: &str, is_usual: fn(&[String]) -> bo
 /// the commands that fix them.
 pub fn answer(cluster: &ClusterReport, slaves: &[SlaveReport]) -> String {
     let of_slaves = slaves.iter().filter(|slave| slave.cluster == cluster.name);
-    let mut troubles = cluster.troubles.clone();
-    troubles.extend(of_slaves.flat_map(|slave| slave.troubles.clone()));
+    let mut problems = cluster.troubles.clone();
+    problems.extend(of_slaves.flat_map(|slave| slave.troubles.clone()));
     // Skip notices without advice. They result from another problem and end when that is fixed.
-    troubles.retain(|trouble| trouble.severity < Severity::Notice || trouble.advice.is_some());
-    troubles.sort_by_key(|trouble| trouble.severity);
-    let mut text = screen(&cluster.name, &cluster.verdict(), &troubles);
+    problems.retain(|problem| problem.severity < Severity::Notice || problem.advice.is_some());
+    problems.sort_by_key(|problem| problem.severity);
+    let mut text = screen(&cluster.name, &cluster.verdict(), &problems);
     for QuotaStatus { namespace, quota, bytes, evicted } in &cluster.quotas {
         let (used, most) = (numbers::bytes(*bytes), numbers::bytes(quota.bytes_max));
         text += &format!(
@@ -90,11 +95,11 @@ pub fn answer(cluster: &ClusterReport, slaves: &[SlaveReport]) -> String {
 
 /// Returns the summary of a slave that is shown without its cluster.
 pub fn answer_of_slave(slave: &SlaveReport) -> String {
-    let verdict = match slave.status {
+    let summary = match slave.status {
         State::Running => format!("slave {} serves its applications", slave.id),
         status => format!("slave {}: {status}", slave.id),
     };
-    screen(&slave.cluster, &verdict, &slave.troubles)
+    screen(&slave.cluster, &summary, &slave.troubles)
 }
 
 /// Maps a state to the exit status for scripts.
@@ -116,7 +121,7 @@ pub fn cluster_row(cluster: &ClusterReport) -> Vec<String> {
 
 pub fn server_row(server: &ServerReport) -> Vec<String> {
     let load = server.leads.zip(server.replicas).map(|(led, held)| format!("{led}/{held}"));
-    let records = server.said().map(|said| said.tablets.iter().map(|tablet| tablet.records).sum::<u64>());
+    let records = server.said().map(|status| status.tablets.iter().map(|tablet| tablet.records).sum::<u64>());
     vec![
         format!("  {}", server.number),
         server.status.to_string(),
@@ -126,10 +131,10 @@ pub fn server_row(server: &ServerReport) -> Vec<String> {
         records.map(|count| count.to_string()).unwrap_or_default(),
         memory(server.long.as_deref()),
         uptime(server.long.as_deref()),
-        what(
+        details(
             &server.why,
             &last_seen(server.silent_s).or(server.notice.clone()),
-            lately(server.restarts, server.long.as_deref()),
+            recent_restarts(server.restarts, server.long.as_deref()),
         ),
     ]
 }
@@ -145,7 +150,7 @@ pub fn slave_row(slave: &SlaveReport) -> Vec<String> {
     row.resize(COLUMNS.len() - 3, String::new());
     row.push(memory(slave.long.as_deref()));
     row.push(uptime(slave.long.as_deref()));
-    row.push(what(&slave.why, &slave.notice, lately(slave.restarts, slave.long.as_deref())));
+    row.push(details(&slave.why, &slave.notice, recent_restarts(slave.restarts, slave.long.as_deref())));
     row
 }
 
@@ -169,27 +174,27 @@ pub fn unknown_row(slave: &UnknownSlave) -> Vec<String> {
 
 /// Returns the restart count to show in the table. It is 0 once the node has run for a while, and the real
 /// count then appears only in the document.
-fn lately(restarts: u64, said: Option<&NodeStatus>) -> u64 {
-    if said.is_none_or(|said| said.uptime_s < RESTARTED_LATELY_S) { restarts } else { 0 }
+fn recent_restarts(restarts: u64, status: Option<&NodeStatus>) -> u64 {
+    if status.is_none_or(|status| status.uptime_s < RESTARTED_LATELY_S) { restarts } else { 0 }
 }
 
 /// Builds the `what` column from the reason for the current state, any notice, and the restart count.
 /// Restarts are shown because a healthy node may have crashed often before.
-fn what(why: &Option<String>, notice: &Option<String>, restarts: u64) -> String {
+fn details(reason: &Option<String>, notice: &Option<String>, restarts: u64) -> String {
     let times = match restarts {
         0 => None,
         1 => Some("restarted once".to_owned()),
         count => Some(format!("restarted {}", numbers::count(count, "time"))),
     };
-    why.iter().chain(notice).chain(&times).cloned().collect::<Vec<_>>().join("; ")
+    reason.iter().chain(notice).chain(&times).cloned().collect::<Vec<_>>().join("; ")
 }
 
-fn memory(said: Option<&NodeStatus>) -> String {
-    said.map(numbers::memory).unwrap_or_default()
+fn memory(status: Option<&NodeStatus>) -> String {
+    status.map(numbers::memory).unwrap_or_default()
 }
 
-fn uptime(said: Option<&NodeStatus>) -> String {
-    said.map(|said| duration(said.uptime_s)).unwrap_or_default()
+fn uptime(status: Option<&NodeStatus>) -> String {
+    status.map(|status| duration(status.uptime_s)).unwrap_or_default()
 }
 
 /// Converts a report to a document. The daemon's raw status is omitted unless `is_long` is set.
@@ -253,7 +258,7 @@ pub struct HostDocument {
     facts: Option<serde_yaml::Value>,
 }
 impl HostDocument {
-    pub fn of(address: &HostAddress, facts: &HostFacts) -> Self {
+    pub fn new(address: &HostAddress, facts: &HostFacts) -> Self {
         let mut short = facts.clone();
         short.nodes.clear();
         let mut fields = serde_yaml::to_value(short).ok();
@@ -266,21 +271,21 @@ impl HostDocument {
         }
         HostDocument { hostname: address.to_string(), status: "running".into(), facts: fields }
     }
-    pub fn silent(address: &HostAddress, words: &str) -> Self {
-        HostDocument { hostname: address.to_string(), status: words.to_owned(), facts: None }
+    pub fn silent(address: &HostAddress, text: &str) -> Self {
+        HostDocument { hostname: address.to_string(), status: text.to_owned(), facts: None }
     }
 }
 
 /// Describes a node by name and state, such as `c0-0 running`.
-pub fn node_words((name, view): (&NodeName, &NodeView)) -> String {
+pub fn describe_node((name, view): (&NodeName, &NodeView)) -> String {
     if view.is_removed { format!("{name} removed") } else { format!("{name} {}", state_of(view)) }
 }
 
 /// Summarises a host's reply in one line.
-pub fn view_words(view: &HostView) -> String {
+pub fn describe_view(view: &HostView) -> String {
     match view {
         HostView::Facts(facts) if facts.nodes.is_empty() => "answered".into(),
-        HostView::Facts(facts) => facts.nodes.iter().map(node_words).collect::<Vec<_>>().join(", "),
+        HostView::Facts(facts) => facts.nodes.iter().map(describe_node).collect::<Vec<_>>().join(", "),
         HostView::Silent { message, .. } => format!("unknown ({message})"),
     }
 }
@@ -294,16 +299,16 @@ mod tests {
     #[test]
     fn among_many_servers_unusual_ones_are_listed_and_the_rest_are_counted() {
         let row = |number: usize| {
-            let (status, ring, what) = match number {
+            let (status, ring, details_text) = match number {
                 3 => ("stopped", "[SERVICE IN][DOWN]", ""),
                 5 => ("running", "[SERVICE OUT][UP]", ""),
                 7 => ("running", "[SERVICE IN][UP]", "restarted once"),
                 _ => ("running", "[SERVICE IN][UP][n/a]", ""),
             };
-            [&number.to_string(), status, "", ring, "", "", "", "", what].map(str::to_owned).to_vec()
+            [&number.to_string(), status, "", ring, "", "", "", "", details_text].map(str::to_owned).to_vec()
         };
         let names = |count: usize| {
-            let rows = counted((0..count).map(row).collect(), "servers", is_usual);
+            let rows = collapse_rows((0..count).map(row).collect(), "servers", is_normal);
             Vec::from_iter(rows.iter().map(|row| format!("{} {}", row[0], row[STATUS])))
         };
         assert_eq!(names(1000), ["3 stopped", "5 running", "7 running", "997 servers running"]);
@@ -315,9 +320,9 @@ mod tests {
         let name = "c0-1".parse().unwrap();
         let run = RunState::Failing { message: "this node was removed".into() };
         let mut view = NodeView { exists: true, run, ..NodeView::default() };
-        assert_eq!(node_words((&name, &view)), "c0-1 error");
+        assert_eq!(describe_node((&name, &view)), "c0-1 error");
         view.is_removed = true;
-        assert_eq!(node_words((&name, &view)), "c0-1 removed");
+        assert_eq!(describe_node((&name, &view)), "c0-1 removed");
     }
 
     #[test]

@@ -7,7 +7,7 @@ use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::plan::{DriftCause, DriftRequest, FileDrift, drift, drift_text};
 
 use super::super::deploy::{authorities_of, own_program};
-use super::{Args, hosts_of, wanted};
+use super::{Args, hosts_of, requested_scope};
 use crate::error::{CommandError, Exit};
 use crate::operation;
 use crate::session::Session;
@@ -15,7 +15,7 @@ use crate::ui::{Format, Listing};
 
 pub async fn run(session: &mut Session, args: &Args) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
-    let mut wanted = wanted(&inventory, args)?;
+    let mut wanted = requested_scope(&inventory, args)?;
     // A slave that joined with a token is not in the inventory, so it cannot drift from it.
     wanted.joined.clear();
     let nodes: Vec<NodeName> = inventory.node_names().into_iter().filter(|node| wanted.shows(node)).collect();
@@ -32,7 +32,7 @@ pub async fn run(session: &mut Session, args: &Args) -> Result<(), CommandError>
     if !args.quiet {
         show(session, &inventory, &found);
     }
-    ended(session, args, &found)
+    exit_result(session, args, &found)
 }
 
 fn show(session: &Session, inventory: &Inventory, found: &[FileDrift]) {
@@ -51,10 +51,10 @@ fn show(session: &Session, inventory: &Inventory, found: &[FileDrift]) {
 }
 
 /// Chooses the exit status. A file that could not be checked takes precedence over a file that differs.
-fn ended(session: &Session, args: &Args, found: &[FileDrift]) -> Result<(), CommandError> {
+fn exit_result(session: &Session, args: &Args, found: &[FileDrift]) -> Result<(), CommandError> {
     if found.iter().any(|drift| drift.cause == DriftCause::Unknown) {
         return Err(CommandError::silent(Exit::Unreachable));
     }
-    let is_asked = session.settings.exit_code || args.quiet;
-    if is_asked && !found.is_empty() { Err(CommandError::silent(Exit::Pending)) } else { Ok(()) }
+    let is_requested = session.settings.exit_code || args.quiet;
+    if is_requested && !found.is_empty() { Err(CommandError::silent(Exit::Pending)) } else { Ok(()) }
 }

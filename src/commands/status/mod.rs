@@ -31,7 +31,7 @@ use crate::session::Session;
 use crate::target::{Resolver, SelectorMatches};
 use crate::ui::{Format, Listing, numbers};
 
-/// How long [`verdict`] waits for every tablet to have a leader. It allows for several elections.
+/// How long [`summary_line`] waits for every tablet to have a leader. It allows for several elections.
 const LEADERS_SPREAD_MAX: Duration = Duration::from_secs(20);
 
 /// Show the state of clusters, slaves and hosts, what is wrong and what to type
@@ -127,7 +127,7 @@ impl StatusScope {
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let StatusScope { clusters, slaves, joined, hosts, .. } = wanted(&session.inventory()?, &args)?;
+    let StatusScope { clusters, slaves, joined, hosts, .. } = requested_scope(&session.inventory()?, &args)?;
     let is_unfiltered = args.selectors.is_empty() && args.of.name.is_none();
     if clusters.is_empty()
         && slaves.is_empty()
@@ -170,13 +170,13 @@ fn in_full_screen(session: &Session, args: &Args) -> Result<Option<ClusterName>,
     if is_other_form || is_part || !session.ui.is_full_screen() {
         return Ok(None);
     }
-    let mut clusters = wanted(&session.inventory()?, args)?.clusters;
+    let mut clusters = requested_scope(&session.inventory()?, args)?.clusters;
     Ok(if clusters.len() == 1 { clusters.pop() } else { None })
 }
 
 /// Returns a cluster's state in one line, such as `c0: running, 3 servers; every tablet has 3 of 3 replicas;
 /// tolerates 1 failure`.
-pub async fn verdict(session: &mut Session, name: &ClusterName) -> Result<String, CommandError> {
+pub async fn summary_line(session: &mut Session, name: &ClusterName) -> Result<String, CommandError> {
     let hosts = operation::cluster_hosts("status", &session.inventory()?, name)?;
     // After a change, leaderships may still be moving to the new members, so wait for them.
     let until = Instant::now() + LEADERS_SPREAD_MAX;
@@ -202,12 +202,12 @@ fn scope(session: &Session, hosts: BTreeSet<HostAddress>) -> Scope {
 
 async fn once(session: &mut Session, args: &Args) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
-    let wanted = wanted(&inventory, args)?;
-    let asked = hosts_of(&inventory, &wanted);
+    let wanted = requested_scope(&inventory, args)?;
+    let requested = hosts_of(&inventory, &wanted);
     let waiting =
-        (!args.quiet).then(|| Arc::new(session.ui.waiting(asked.iter().map(HostAddress::to_string))));
+        (!args.quiet).then(|| Arc::new(session.ui.waiting(requested.iter().map(HostAddress::to_string))));
     let on_view = waiting.clone().map(|waiting| -> OnView {
-        Arc::new(move |address, view| waiting.answered(address.as_str(), &draw::view_words(view)))
+        Arc::new(move |address, view| waiting.answered(address.as_str(), &draw::describe_view(view)))
     });
     let may_call_roll = !args.long && wanted.hosts.is_empty();
     let wants_exact_clock = !wanted.hosts.is_empty();
@@ -216,7 +216,7 @@ async fn once(session: &mut Session, args: &Args) -> Result<(), CommandError> {
         wants_all_members: args.long,
         may_call_roll,
         wants_exact_clock,
-        ..scope(session, asked)
+        ..scope(session, requested)
     };
     let (inventory, observed) = operation::observe_scope(session, scope).await?;
     drop(waiting);
@@ -268,27 +268,27 @@ async fn once(session: &mut Session, args: &Args) -> Result<(), CommandError> {
     Ok(())
 }
 
-fn wanted(inventory: &Inventory, args: &Args) -> Result<StatusScope, CommandError> {
+fn requested_scope(inventory: &Inventory, args: &Args) -> Result<StatusScope, CommandError> {
     let selected = SelectorMatches::parse(
         Resolver::new(inventory, args.of.name.as_ref()),
         &args.selectors,
         args.noun.map(Noun::kind),
     )?;
     check_names(inventory, args)?;
-    let is_everything = args.selectors.is_empty() && args.of.name.is_none() && args.id.is_empty();
-    let wants = |noun: Noun| args.noun.is_none_or(|asked| asked == noun);
-    let is_meant = |node: &NodeName| {
+    let selects_all = args.selectors.is_empty() && args.of.name.is_none() && args.id.is_empty();
+    let wants = |noun: Noun| args.noun.is_none_or(|requested| requested == noun);
+    let is_selected = |node: &NodeName| {
         let is_named = args.of.name.as_ref() == Some(node.cluster());
         let is_slave = matches!(node, NodeName::Slave(_, id) if args.id.contains(id));
-        is_everything || is_named || is_slave || selected.means(inventory, node)
+        selects_all || is_named || is_slave || selected.means(inventory, node)
     };
-    let nodes: Vec<NodeName> = inventory.node_names().into_iter().filter(is_meant).collect();
+    let nodes: Vec<NodeName> = inventory.node_names().into_iter().filter(is_selected).collect();
     let mut wanted = StatusScope { numbers: args.no.clone(), ..StatusScope::default() };
     let names_joined = args.id.iter().any(|id| may_have_joined(inventory, *id));
     if wants(Noun::Slave) && (args.id.is_empty() || names_joined) {
-        let is_meant =
-            |name: &&ClusterName| is_everything || names_joined || args.of.name.as_ref() == Some(name);
-        wanted.joined = inventory.clusters.keys().filter(is_meant).cloned().collect();
+        let is_selected =
+            |name: &&ClusterName| selects_all || names_joined || args.of.name.as_ref() == Some(name);
+        wanted.joined = inventory.clusters.keys().filter(is_selected).cloned().collect();
     }
     for node in &nodes {
         match node {
@@ -302,7 +302,7 @@ fn wanted(inventory: &Inventory, args: &Args) -> Result<StatusScope, CommandErro
     if args.noun == Some(Noun::Host) {
         wanted.hosts = selected.hosts;
         wanted.hosts.extend(nodes.iter().filter_map(|node| inventory.host_of(node)));
-        wanted.hosts.extend(inventory.hosts.keys().filter(|_| is_everything).cloned());
+        wanted.hosts.extend(inventory.hosts.keys().filter(|_| selects_all).cloned());
     }
     Ok(wanted)
 }
@@ -355,18 +355,18 @@ fn show_short(session: &Session, reports: &Reports, observed: &ObservedState, wa
 }
 
 fn show(session: &Session, args: &Args, reports: &Reports, inventory: &Inventory) {
-    let usual = if args.noun.is_some() { Format::Yaml } else { Format::Table };
+    let default_format = if args.noun.is_some() { Format::Yaml } else { Format::Table };
     let is_alone = |slave: &&SlaveReport| reports.clusters.iter().all(|c| c.name != slave.cluster);
     let of_clusters = reports.clusters.iter().map(|cluster| {
         // During an incident, the problems need the room.
-        let is_calm = cluster.troubles.is_empty() && session.ui.columns().is_some();
-        let clients = if is_calm { connections(inventory, &cluster.name) } else { Vec::new() };
+        let is_healthy = cluster.troubles.is_empty() && session.ui.columns().is_some();
+        let clients = if is_healthy { connections(inventory, &cluster.name) } else { Vec::new() };
         clients.iter().fold(draw::answer(cluster, &reports.slaves), |text, line| format!("{text}  {line}\n"))
     });
     let answers: Vec<String> =
         of_clusters.chain(reports.slaves.iter().filter(is_alone).map(draw::answer_of_slave)).collect();
     // The summaries are for people. An explicit `-o table` prints only the table.
-    let leads = session.settings.output.is_none() && usual == Format::Table;
+    let leads = session.settings.output.is_none() && default_format == Format::Table;
     // A pipe gets only the table of nodes, so that its first line is the header.
     let is_read = session.ui.columns().is_some() || session.ui.is_remote();
     let explain = |text: &str| if is_read { session.ui.data_line(text) } else { session.ui.say(text) };
@@ -375,16 +375,17 @@ fn show(session: &Session, args: &Args, reports: &Reports, inventory: &Inventory
     }
     let columns = session.ui.columns().filter(|_| !args.long);
     let is_brief = columns.is_some() && session.settings.output.is_none();
-    let listed = |rows: Vec<Vec<String>>, noun: &str, is_usual: fn(&[String]) -> bool| {
-        if is_brief { draw::counted(rows, noun, is_usual) } else { rows }
+    let listed = |rows: Vec<Vec<String>>, noun: &str, is_normal: fn(&[String]) -> bool| {
+        if is_brief { draw::collapse_rows(rows, noun, is_normal) } else { rows }
     };
     let mut listing = Listing::new(&draw::COLUMNS);
     for cluster in &reports.clusters {
         listing.rows.push(draw::cluster_row(cluster));
         let servers = cluster.server.iter().map(draw::server_row).collect();
-        listing.rows.extend(listed(servers, "servers", draw::is_usual));
+        listing.rows.extend(listed(servers, "servers", draw::is_normal));
         let servers = inventory.clusters.iter().filter(|(name, _)| name.as_str() == cluster.name);
-        let numbers = servers.flat_map(|(_, it)| &it.servers).map(|it| (it.node_id.0, it.number.0)).collect();
+        let numbers =
+            servers.flat_map(|(_, item)| &item.servers).map(|item| (item.node_id.0, item.number.0)).collect();
         let mut document = draw::with_leader_numbers(draw::document(cluster, args.long), &numbers);
         let of_servers = document["server"].as_sequence_mut().into_iter().flatten();
         for (of_server, server) in of_servers.zip(&cluster.server) {
@@ -394,7 +395,7 @@ fn show(session: &Session, args: &Args, reports: &Reports, inventory: &Inventory
         listing.documents.push(document.into());
     }
     let slaves = reports.slaves.iter().map(draw::slave_row).collect();
-    listing.rows.extend(listed(slaves, "slaves", draw::is_usual));
+    listing.rows.extend(listed(slaves, "slaves", draw::is_normal));
     for slave in &reports.slaves {
         let mut document = draw::document(slave, args.long);
         let node = slave.cluster.parse().ok().map(|name| NodeName::Slave(name, slave.id));
@@ -411,9 +412,13 @@ fn show(session: &Session, args: &Args, reports: &Reports, inventory: &Inventory
         let rows = listing.rows.split_off(above);
         listing.rows.extend(listed(rows, noun, |_| true));
     };
-    passing("joined slaves", &|to| reports.joined.iter().for_each(|it| to.push(draw::joined_row(it), it)));
-    passing("unknown slaves", &|to| reports.unknown.iter().for_each(|it| to.push(draw::unknown_row(it), it)));
-    session.show(usual, &listing);
+    passing("joined slaves", &|to| {
+        reports.joined.iter().for_each(|item| to.push(draw::joined_row(item), item))
+    });
+    passing("unknown slaves", &|to| {
+        reports.unknown.iter().for_each(|item| to.push(draw::unknown_row(item), item))
+    });
+    session.show(default_format, &listing);
     let workers = reports.workers.table().render(Format::Table, session.ui.columns().is_some());
     if leads && !workers.is_empty() {
         explain(&format!("\n{}", workers.trim_end()));
@@ -421,7 +426,8 @@ fn show(session: &Session, args: &Args, reports: &Reports, inventory: &Inventory
     // The verdict follows output that would scroll it off the screen.
     if let Some(screen) = session.ui.screen() {
         let summary = if leads { answers.join("\n") + "\n" + &workers } else { String::new() };
-        if !screen.fits(&(summary + &listing.render(session.settings.output.unwrap_or(usual), true))) {
+        if !screen.fits(&(summary + &listing.render(session.settings.output.unwrap_or(default_format), true)))
+        {
             answers.iter().for_each(|answer| session.ui.say(answer));
         }
     }
@@ -432,7 +438,7 @@ fn show_hosts(session: &Session, observed: &ObservedState, wanted: &StatusScope)
     for address in &wanted.hosts {
         match observed.hosts.get(address) {
             Some(HostView::Facts(facts)) => {
-                let nodes: Vec<String> = facts.nodes.iter().map(draw::node_words).collect();
+                let nodes: Vec<String> = facts.nodes.iter().map(draw::describe_node).collect();
                 let row = [
                     address.to_string(),
                     "running".into(),
@@ -442,13 +448,13 @@ fn show_hosts(session: &Session, observed: &ObservedState, wanted: &StatusScope)
                     facts.service.words().into(),
                     nodes.join(", "),
                 ];
-                listing.push(row.to_vec(), draw::HostDocument::of(address, facts));
+                listing.push(row.to_vec(), draw::HostDocument::new(address, facts));
             }
             Some(HostView::Silent { message, .. }) => {
-                let words = format!("unknown ({message})");
+                let text = format!("unknown ({message})");
                 listing.push(
-                    vec![address.to_string(), words.clone()],
-                    draw::HostDocument::silent(address, &words),
+                    vec![address.to_string(), text.clone()],
+                    draw::HostDocument::silent(address, &text),
                 );
             }
             None => {}

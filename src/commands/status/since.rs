@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Args, wanted};
+use super::{Args, requested_scope};
 use crate::error::CommandError;
 use crate::operation;
 use crate::session::Session;
@@ -13,7 +13,7 @@ const STEPS_OF_DATA: u64 = 24 * 60;
 
 pub async fn run(session: &Session, args: &Args, since: Duration) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
-    let wanted = wanted(&inventory, args)?;
+    let wanted = requested_scope(&inventory, args)?;
     let format = session.settings.output.filter(|format| *format != Format::Table);
     let (mut listing, mut text) = (Listing::default(), String::new());
     for name in inventory.clusters.keys() {

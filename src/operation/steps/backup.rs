@@ -33,14 +33,14 @@ use crate::world::ControlClient;
 pub(super) const PAGE_LIMIT: Duration = Duration::from_secs(60);
 const STATUS_LIMIT: Duration = Duration::from_secs(5);
 /// The most snapshots that one backup tries. A server loses its snapshot when it restarts.
-const CUTS_MAX: u32 = 3;
+const SNAPSHOTS_MAX: u32 = 3;
 /// The most attempts to store one batch before the step fails.
 const ATTEMPTS_MAX: u32 = 20;
 /// The most times that a restored namespace is counted before a mismatch with the backup fails the step.
 const COUNTS_MAX: u32 = 60;
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(500);
 /// The number of servers that record the time of a backup, so that it survives the loss of some of them.
-const TOLD_OF_BACKUP: usize = 5;
+const BACKUP_RECORDERS: usize = 5;
 
 /// The timeout for taking a consistent snapshot. It allows for several attempts across elections.
 pub const SNAPSHOT_LIMIT: Duration = Duration::from_secs(90);
@@ -78,7 +78,7 @@ pub struct BackupStep<'a> {
 
 impl<'a> BackupStep<'a> {
     /// Borrows the parameters of a [`ClusterAction::BackUp`]. Panics for any other action.
-    pub fn of(action: &'a ClusterAction) -> BackupStep<'a> {
+    pub fn from_action(action: &'a ClusterAction) -> BackupStep<'a> {
         let ClusterAction::BackUp {
             cluster,
             name,
@@ -98,46 +98,46 @@ impl<'a> BackupStep<'a> {
 }
 
 enum CopyOutcome {
-    Whole,
+    Complete,
     /// A server no longer has the snapshot, so the backup must start over.
     MomentLost,
 }
 
 impl Servers<'_> {
     pub async fn back_up(&self, backup: BackupStep<'_>) -> Result<(), StepError> {
-        let whole = place(backup.directory)?;
+        let destination = place(backup.directory)?;
         let id = self.inventory.clusters.get(backup.cluster).map(|cluster| cluster.id);
-        let Some(unfinished) = UnfinishedBackup::open_for(&whole, backup.operation, id)? else {
+        let Some(unfinished) = UnfinishedBackup::open_for(&destination, backup.operation, id)? else {
             return Ok(());
         };
         let key = backup.blocks_key.map(|path| BlocksKey::read_or_make(Path::new(path))).transpose()?;
-        let parent = backup.parent.map(|name| Backup::open(&whole.beside(name))).transpose()?;
+        let parent = backup.parent.map(|name| Backup::open(&destination.beside(name))).transpose()?;
         let form = ChunkOptions {
             cluster: backup.cluster,
             recipients: backup.encrypt_to,
             key: key.as_ref(),
             parent: parent.as_ref(),
         };
-        for _ in 0..CUTS_MAX {
+        for _ in 0..SNAPSHOTS_MAX {
             let mut progress = match unfinished.progress()? {
                 Some(progress) => progress,
                 None => self.begin_backup(&backup, &unfinished).await?,
             };
             match self.copy(&unfinished, &mut progress, form).await? {
-                CopyOutcome::Whole => {
+                CopyOutcome::Complete => {
                     unfinished.finish(&progress.manifest)?;
                     self.report_backup(progress.manifest.taken_at_ms).await;
-                    return self.end_cut(progress.cut).await;
+                    return self.release_snapshot(progress.cut).await;
                 }
                 CopyOutcome::MomentLost => {
-                    (self.on_words)("a server has lost the moment: beginning again with another one");
-                    self.end_cut(progress.cut).await?;
+                    (self.on_progress)("a server has lost the moment: beginning again with another one");
+                    self.release_snapshot(progress.cut).await?;
                     unfinished.begin_again()?;
                 }
             }
         }
         Err(StepError::Refused(format!(
-            "servers lost the moment of the backup {CUTS_MAX} times (they restarted, or it was interrupted for too long)"
+            "servers lost the moment of the backup {SNAPSHOTS_MAX} times (they restarted, or it was interrupted for too long)"
         )))
     }
 
@@ -154,7 +154,7 @@ impl Servers<'_> {
                 ControlReply::Cut { id, parts, ring_version, taken_at_ms } => {
                     (id, parts, ring_version, taken_at_ms)
                 }
-                other => return Err(unexpected("a backup", &other)),
+                other => return Err(unexpected_reply("a backup", &other)),
             };
         let manifest = Manifest {
             format: Manifest::format_of(backup.encrypt_to, backup.parent),
@@ -173,10 +173,7 @@ impl Servers<'_> {
             parameters: Manifest::parameters_of(self.inventory, backup.cluster),
             position: self.snapshot_position(cut, &parts).await.map(|position| position.to_word()),
             is_undo: false,
-            bootstrap: journal::last_bootstrap(
-                &store::journal_dir_beside(self.authority_dir),
-                backup.cluster,
-            ),
+            bootstrap: journal::last_bootstrap(&store::journal_dir_for(self.authority_dir), backup.cluster),
             chunks: Vec::new(),
         };
         let progress = BackupProgress { cut, parts, done: Vec::new(), manifest };
@@ -185,18 +182,19 @@ impl Servers<'_> {
     }
 
     /// Returns the snapshot's position in the change feed. Servers of earlier releases know none.
-    async fn snapshot_position(&self, cut: u64, parts: &[SnapshotPart]) -> Option<FeedPosition> {
-        let (keepers, request) = (self.keepers().await, FeedRequest::SnapshotPosition(cut).to_control());
-        let ask = async |(node, endpoint): (NodeId, &Endpoint)| {
+    async fn snapshot_position(&self, snapshot: u64, parts: &[SnapshotPart]) -> Option<FeedPosition> {
+        let (by_node, request) =
+            (self.endpoints_by_node().await, FeedRequest::SnapshotPosition(snapshot).to_control());
+        let query = async |(node, endpoint): (NodeId, &Endpoint)| {
             let FeedReply::Positions(mut all) =
-                FeedReply::of_control(self.ask(endpoint, &request, ANSWER_LIMIT).await.ok()?)
+                FeedReply::of_control(self.request(endpoint, &request, ANSWER_LIMIT).await.ok()?)
             else {
                 return None;
             };
             all.retain(|kept| parts.iter().any(|part| (part.tablet, part.node) == (kept.tablet, node)));
             Some(all)
         };
-        let answers = futures::future::join_all(keepers.into_iter().map(ask)).await;
+        let answers = futures::future::join_all(by_node.into_iter().map(query)).await;
         FeedPosition::complete(answers.into_iter().flatten().flatten().collect())
     }
 
@@ -206,12 +204,12 @@ impl Servers<'_> {
         progress: &mut BackupProgress,
         form: ChunkOptions<'_>,
     ) -> Result<CopyOutcome, StepError> {
-        let keepers = self.keepers().await;
+        let by_node = self.endpoints_by_node().await;
         let parts = progress.parts.clone();
         for part in
             parts.iter().filter(|part| !progress.done.contains(&part.tablet)).copied().collect::<Vec<_>>()
         {
-            let Some(endpoint) = keepers.get(&part.node) else {
+            let Some(endpoint) = by_node.get(&part.node) else {
                 return Err(StepError::Refused(format!(
                     "the server that keeps tablet {} does not answer",
                     part.tablet
@@ -228,7 +226,7 @@ impl Servers<'_> {
             progress.done.push(part.tablet);
             unfinished.save(progress)?;
         }
-        Ok(CopyOutcome::Whole)
+        Ok(CopyOutcome::Complete)
     }
 
     async fn copy_tablet(
@@ -241,20 +239,20 @@ impl Servers<'_> {
         let (tablets, before) = (progress.parts.len(), progress.manifest.records());
         let (mut records, mut cursor) = (0, None);
         loop {
-            self.stop_if_asked()?;
+            self.stop_if_requested()?;
             let request = ControlRequest::CutPage { id: progress.cut, tablet, cursor };
             let page = match client.ask(&request, PAGE_LIMIT).await? {
                 ControlReply::CutPage(Some(page)) => page,
                 ControlReply::CutPage(None) => return Ok(CopyOutcome::MomentLost),
-                other => return Err(unexpected("a page of a backup", &other)),
+                other => return Err(unexpected_reply("a page of a backup", &other)),
             };
             records += page.records.len() as u64;
             to.take(&page)?;
             let done = progress.done.len();
-            (self.on_words)(&format!("{} records, {done} of {tablets} tablets", before + records));
+            (self.on_progress)(&format!("{} records, {done} of {tablets} tablets", before + records));
             match page.next {
                 Some(next) => cursor = Some(next),
-                None => return Ok(CopyOutcome::Whole),
+                None => return Ok(CopyOutcome::Complete),
             }
         }
     }
@@ -263,15 +261,16 @@ impl Servers<'_> {
     /// backup, and servers of earlier releases do not know the request.
     async fn report_backup(&self, taken_at_ms: u64) {
         let request = ControlRequest::BackupDone { taken_at_ms };
-        let told = self.endpoints.iter().take(TOLD_OF_BACKUP);
-        futures::future::join_all(told.map(|endpoint| self.ask(endpoint, &request, ANSWER_LIMIT))).await;
+        let recorders = self.endpoints.iter().take(BACKUP_RECORDERS);
+        futures::future::join_all(recorders.map(|endpoint| self.request(endpoint, &request, ANSWER_LIMIT)))
+            .await;
     }
 
     /// Releases the snapshot. A failure does not fail the backup, because servers drop an idle snapshot
     /// automatically.
-    async fn end_cut(&self, cut: u64) -> Result<(), StepError> {
-        if let Err(error) = self.ask_any(&ControlRequest::EndCut { id: cut }, PAGE_LIMIT).await {
-            (self.on_words)(&error.to_string());
+    async fn release_snapshot(&self, snapshot: u64) -> Result<(), StepError> {
+        if let Err(error) = self.ask_any(&ControlRequest::EndCut { id: snapshot }, PAGE_LIMIT).await {
+            (self.on_progress)(&error.to_string());
         }
         Ok(())
     }
@@ -292,8 +291,8 @@ impl Servers<'_> {
         let mut counted: BTreeMap<&Namespace, RecordCounts> = BTreeMap::new();
         let mut checked = Vec::new();
         for chunk in backup.manifest.chunks.iter().filter(|chunk| selection.is_in(chunk)) {
-            self.stop_if_asked()?;
-            (self.on_words)(&format!("checking {}", chunk.file));
+            self.stop_if_requested()?;
+            (self.on_progress)(&format!("checking {}", chunk.file));
             let (records, pieces) = backup.read(chunk, selection)?;
             *counted.entry(&chunk.namespace).or_default() += records;
             checked.push((chunk, pieces));
@@ -326,10 +325,10 @@ impl Servers<'_> {
     async fn check_count(&self, namespace: &Namespace, least: u64, most: u64) -> Result<(), StepError> {
         let request = ControlRequest::Data(DataRequest::Count { namespace: namespace.clone() });
         for attempt in 1.. {
-            self.stop_if_asked()?;
+            self.stop_if_requested()?;
             let records = match self.ask_any(&request, PAGE_LIMIT).await? {
                 ControlReply::Data(Reply::Count { records, .. }) => records,
-                other => return Err(unexpected("a count", &other)),
+                other => return Err(unexpected_reply("a count", &other)),
             };
             if (least..=most).contains(&records) {
                 return Ok(());
@@ -339,13 +338,13 @@ impl Servers<'_> {
                     "namespace {namespace} has {records} keys now, but {most} were restored: did an application write?"
                 )));
             }
-            (self.on_words)(&format!("counting: {records} of {most} keys in namespace {namespace}"));
+            (self.on_progress)(&format!("counting: {records} of {most} keys in namespace {namespace}"));
             tokio::time::sleep(ATTEMPT_PAUSE).await;
         }
         Ok(())
     }
 
-    pub(super) fn stop_if_asked(&self) -> Result<(), StepError> {
+    pub(super) fn stop_if_requested(&self) -> Result<(), StepError> {
         if self.interrupt.is_requested() { Err(StepError::Interrupted) } else { Ok(()) }
     }
 
@@ -358,7 +357,7 @@ impl Servers<'_> {
     ) -> Result<ControlReply, StepError> {
         let mut last = "none of its servers is reachable".to_owned();
         for endpoint in self.endpoints {
-            match self.ask(endpoint, request, limit).await {
+            match self.request(endpoint, request, limit).await {
                 Ok(ControlReply::Error { message, .. }) => return Err(StepError::Refused(message)),
                 Ok(reply) => return Ok(reply),
                 Err(error) => last = error.to_string(),
@@ -370,14 +369,14 @@ impl Servers<'_> {
     pub(super) async fn any_status(&self) -> Result<Box<NodeStatus>, StepError> {
         match self.ask_any(&ControlRequest::STATUS, STATUS_LIMIT).await? {
             ControlReply::Status(status) => Ok(status),
-            other => Err(unexpected("a status", &other)),
+            other => Err(unexpected_reply("a status", &other)),
         }
     }
 
     /// Returns the endpoint of each server that answers, by node id.
-    async fn keepers(&self) -> BTreeMap<NodeId, &Endpoint> {
+    async fn endpoints_by_node(&self) -> BTreeMap<NodeId, &Endpoint> {
         let each = self.endpoints.iter().map(|endpoint| async move {
-            match self.ask(endpoint, &ControlRequest::STATUS, STATUS_LIMIT).await {
+            match self.request(endpoint, &ControlRequest::STATUS, STATUS_LIMIT).await {
                 Ok(ControlReply::Status(status)) => Some((status.server()?.node_id, endpoint)),
                 _ => None,
             }
@@ -431,16 +430,16 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
         let request = ControlRequest::Import { namespace: namespace.clone(), records, keeps_existing: false };
         let mut last = String::new();
         for attempt in 0..attempts {
-            self.steps.stop_if_asked()?;
+            self.steps.stop_if_requested()?;
             match self.try_store(attempt, &request).await? {
                 None => {
                     self.stored += count;
-                    (self.steps.on_words)(&format!("{} of {} records stored", self.stored, self.total));
+                    (self.steps.on_progress)(&format!("{} of {} records stored", self.stored, self.total));
                     return Ok(());
                 }
-                Some(why) => last = why,
+                Some(reason) => last = reason,
             }
-            (self.steps.on_words)(&format!("retrying: {last}"));
+            (self.steps.on_progress)(&format!("retrying: {last}"));
             tokio::time::sleep(ATTEMPT_PAUSE).await;
         }
         Err(StepError::Refused(format!("records cannot be stored: {last}")))
@@ -470,7 +469,7 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
             }
             Ok(ControlReply::Error { message, is_outcome_unknown: true, .. }) => Ok(Some(message)),
             Ok(ControlReply::Error { message, .. }) => Err(StepError::Refused(message)),
-            Ok(other) => Err(unexpected("an import", &other)),
+            Ok(other) => Err(unexpected_reply("an import", &other)),
             Err(error) => Ok(Some(error.to_string())),
         }
     }
@@ -481,7 +480,7 @@ pub(super) fn place(text: &str) -> Result<BackupLocation, StepError> {
     BackupLocation::parse(text).map_err(StepError::Illegal)
 }
 
-pub(super) fn unexpected(to: &str, reply: &ControlReply) -> StepError {
+pub(super) fn unexpected_reply(to: &str, reply: &ControlReply) -> StepError {
     match reply {
         ControlReply::Error { message, .. } => StepError::Refused(message.clone()),
         _ => StepError::Refused(format!("unexpected reply to {to}")),

@@ -40,17 +40,17 @@ impl Servers<'_> {
         let Some(endpoint) = self.endpoints.first() else { return Ok(()) };
         let deadline = tokio::time::Instant::now() + CANARY_LIMIT;
         loop {
-            let why = match self.attempt(endpoint).await {
+            let reason = match self.attempt(endpoint).await {
                 Ok(()) => return Ok(()),
-                Err(why) => why,
+                Err(reason) => reason,
             };
             if tokio::time::Instant::now() > deadline {
                 return Err(StepError::Refused(format!(
-                    "no canary write came back within {} s: {why}",
+                    "no canary write came back within {} s: {reason}",
                     CANARY_LIMIT.as_secs()
                 )));
             }
-            (self.on_words)(&format!("retrying the canary: {why}"));
+            (self.on_progress)(&format!("retrying the canary: {reason}"));
             tokio::select! {
                 () = self.interrupt.pressed(2) => return Err(StepError::Interrupted),
                 () = tokio::time::sleep(PAUSE) => {}
@@ -59,9 +59,9 @@ impl Servers<'_> {
     }
 
     async fn attempt(&self, endpoint: &Endpoint) -> Result<(), String> {
-        let said = |error: crate::world::WorldError| error.to_string();
-        let mut client = self.client(endpoint).await.map_err(said)?;
-        let ring = match client.ask(&ControlRequest::Ring, ANSWER_LIMIT).await.map_err(said)? {
+        let to_text = |error: crate::world::WorldError| error.to_string();
+        let mut client = self.client(endpoint).await.map_err(to_text)?;
+        let ring = match client.ask(&ControlRequest::Ring, ANSWER_LIMIT).await.map_err(to_text)? {
             ControlReply::Ring(Some(ring)) => ring,
             _ => return Err("the server knows no ring map yet".into()),
         };
@@ -81,10 +81,10 @@ impl Servers<'_> {
                     matches!(reply, Reply::Deleted | Reply::NotFound)
                 }),
             ];
-            for (command, is_good) in commands {
+            for (command, is_ok) in commands {
                 let request = ControlRequest::Data(DataRequest::Command(command));
-                match client.ask(&request, ANSWER_LIMIT).await.map_err(said)? {
-                    ControlReply::Data(reply) if is_good(&reply, &value) => {}
+                match client.ask(&request, ANSWER_LIMIT).await.map_err(to_text)? {
+                    ControlReply::Data(reply) if is_ok(&reply, &value) => {}
                     ControlReply::Data(Reply::Record(_)) => {
                         return Err("a key was answered with another value".into());
                     }
@@ -152,7 +152,7 @@ mod tests {
             let mut lines = BufReader::new(reader).lines();
             while let Ok(Some(line)) = lines.next_line().await {
                 let reply = match serde_json::from_str(&line).unwrap() {
-                    ControlRequest::Ring => ControlReply::Ring(Some(ring(6))),
+                    ControlRequest::Ring => ControlReply::Ring(Some(ring_with(6))),
                     ControlRequest::Data(DataRequest::Command(command)) => answer(&command),
                     other => panic!("{other:?}"),
                 };
@@ -171,10 +171,10 @@ mod tests {
             authority_dir: dir.path(),
             world: &World::new(Arc::new(NoAsker)),
             interrupt: &Interrupt::default(),
-            on_words: &|_| {},
+            on_progress: &|_| {},
         };
-        let said = servers.attempt(&endpoint).await;
-        assert_eq!(said.as_ref().map_err(String::as_str), want.as_ref().map_err(|words| *words));
+        let outcome = servers.attempt(&endpoint).await;
+        assert_eq!(outcome.as_ref().map_err(String::as_str), want.as_ref().map_err(|words| *words));
         daemon.abort();
     }
 
@@ -223,7 +223,7 @@ mod tests {
         check(refusal, Err("no leader within 10 s")).await;
     }
 
-    fn ring(tablets: u16) -> RingMap {
+    fn ring_with(tablets: u16) -> RingMap {
         let place = |(tablet, first_slot, last_slot)| TabletPlace {
             tablet,
             first_slot,
@@ -242,14 +242,14 @@ mod tests {
     fn every_tablet_has_a_canary_and_no_ring_has_too_many() {
         let namespace: Namespace = NAMESPACE.parse().unwrap();
         for (tablets, want) in [(1, 1), (6, 6), (64, 64), (128, 64), (1024, 64)] {
-            let ring = ring(tablets);
+            let ring = ring_with(tablets);
             let keys = keys(&ring, &namespace, "op-00000001");
-            let of = |key: &Key| {
+            let tablet_of = |key: &Key| {
                 let slot = slot_of(&key.namespace, &key.bytes);
                 ring.tablets.iter().position(|place| place.holds(slot)).unwrap()
             };
-            let places: std::collections::BTreeSet<usize> = keys.iter().map(of).collect();
-            assert_eq!((keys.len(), places.len()), (want, want), "{tablets} tablets");
+            let tablet_indexes: std::collections::BTreeSet<usize> = keys.iter().map(tablet_of).collect();
+            assert_eq!((keys.len(), tablet_indexes.len()), (want, want), "{tablets} tablets");
         }
     }
 }

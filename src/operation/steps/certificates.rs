@@ -30,13 +30,13 @@ impl HostStep<'_> {
     pub(super) fn make_authority(
         &self,
         name: &ClusterName,
-        instead_of: Option<ClusterId>,
+        replaces: Option<ClusterId>,
     ) -> Result<(), StepError> {
         let cluster = self.inventory.clusters.get(name).ok_or(StepError::UnknownNode)?;
         let predecessor =
             authority::predecessor(self.authority_dir, name, cluster.id).filter(|_| !cluster.founded);
-        if let Some(old) = instead_of.or(predecessor) {
-            authority::set_aside(self.authority_dir, name, old)?;
+        if let Some(old) = replaces.or(predecessor) {
+            authority::archive_previous(self.authority_dir, name, old)?;
         }
         Authority::make(self.authority_dir, name, cluster.id, cluster.founded)?;
         Ok(())
@@ -81,7 +81,7 @@ impl HostStep<'_> {
     }
 
     /// Copies the files that `join` stored in the local directory `staged` into the node's directory.
-    pub(super) async fn bring(&self, dir: &str, staged: &Path) -> Result<(), StepError> {
+    pub(super) async fn install_staged(&self, dir: &str, staged: &Path) -> Result<(), StepError> {
         let read = |name: &str| {
             let path = staged.join(name);
             std::fs::read_to_string(&path)

@@ -25,7 +25,7 @@ const CHANGE_LIMIT: Duration = Duration::from_secs(60);
 /// The timeout for the reply to one change. A server waits up to 10 s for the meta group to have a leader.
 const CHANGE_ANSWER_LIMIT: Duration = Duration::from_secs(15);
 /// A merge or split that makes no progress for this long counts as stuck, usually on a member that is down.
-const MERGE_STILL_LIMIT: Duration = Duration::from_secs(300);
+const MERGE_STALL_LIMIT: Duration = Duration::from_secs(300);
 /// How long a health check waits for leaders to settle and followers to catch up.
 const HEALTHY_LIMIT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
@@ -69,7 +69,7 @@ impl Servers<'_> {
                 self.revoke(&ControlRequest::RevokeToken { id: *id, by: by.clone() }, NodeUuid(id.0)).await
             }
             ClusterAction::WaitSplit { tablets } => self.wait_split(tablets).await,
-            ClusterAction::BackUp { .. } => self.back_up(BackupStep::of(action)).await,
+            ClusterAction::BackUp { .. } => self.back_up(BackupStep::from_action(action)).await,
             ClusterAction::Restore(records) => self.restore(records).await,
             ClusterAction::Salvage { .. } => self.salvage(action, &[], false).await,
             ClusterAction::SalvageEncrypted { salvage, encrypt_to, is_restored } => {
@@ -111,9 +111,9 @@ impl Servers<'_> {
     async fn acquire_lock(&self, id: OperationId, holder: &str, what: &str) -> Result<(), StepError> {
         let (holder, what) = (holder.to_owned(), what.to_owned());
         // Send the first heartbeat before locking, so that other operators never see a lock without one.
-        self.hold(id).await;
+        self.send_lock_heartbeat(id).await;
         match self.change(&ControlRequest::BeginOperation { id, holder, what }).await {
-            Err(StepError::Illegal(why)) => Err(StepError::Held(why)),
+            Err(StepError::Illegal(reason)) => Err(StepError::Held(reason)),
             result => result,
         }
     }
@@ -124,7 +124,7 @@ impl Servers<'_> {
         let mut last = "none of its servers is reachable".to_owned();
         loop {
             for endpoint in self.endpoints {
-                match self.ask(endpoint, request, CHANGE_ANSWER_LIMIT).await {
+                match self.request(endpoint, request, CHANGE_ANSWER_LIMIT).await {
                     Ok(ControlReply::Error { message, is_outcome_unknown: false, .. }) => {
                         return Err(StepError::Illegal(message));
                     }
@@ -139,13 +139,13 @@ impl Servers<'_> {
             if tokio::time::Instant::now() > deadline {
                 return Err(StepError::Refused(format!("cannot change the ring: {last}")));
             }
-            (self.on_words)(&format!("retrying: {last}"));
+            (self.on_progress)(&format!("retrying: {last}"));
             tokio::time::sleep(ENDPOINT_PAUSE).await;
         }
     }
 
     /// Queries all endpoints concurrently, and omits the ones that do not answer.
-    pub(super) async fn look(&self) -> EndpointViews {
+    pub(super) async fn poll(&self) -> EndpointViews {
         let each = self.endpoints.iter().map(|endpoint| async move {
             let status = self.client(endpoint).await.ok()?.status(true, ANSWER_LIMIT).await?;
             Some((self.view_of(endpoint).await?, status))
@@ -155,9 +155,9 @@ impl Servers<'_> {
 
     /// Waits until the new tablets are in the ring map. The cluster completes splits automatically.
     async fn wait_split(&self, tablets: &[TabletId]) -> Result<(), StepError> {
-        let mut still = StallDetector::new();
+        let mut stall = StallDetector::new();
         loop {
-            let answers = self.look().await;
+            let answers = self.poll().await;
             let waits_for = match answers.facts() {
                 None => "none of its servers answers".to_owned(),
                 Some(facts) => {
@@ -169,15 +169,15 @@ impl Servers<'_> {
                     format!("splitting: {} of {} done", tablets.len() - left, tablets.len())
                 }
             };
-            still.saw(&waits_for);
-            (self.on_words)(&waits_for);
-            still.check(&waits_for)?;
+            stall.observe(&waits_for);
+            (self.on_progress)(&waits_for);
+            stall.check(&waits_for)?;
             self.pause().await?;
         }
     }
 
     async fn require_tolerance(&self, failures: u32) -> Result<(), StepError> {
-        let answers = self.look().await;
+        let answers = self.poll().await;
         let tolerates = answers.facts().and_then(|facts| facts.tolerates());
         match tolerates {
             Some(now) if now >= failures => Ok(()),
@@ -195,11 +195,11 @@ impl Servers<'_> {
         is_done: &(dyn Fn(&MetaView) -> bool + Sync),
     ) -> Result<(), StepError> {
         let mut has_merged = false;
-        let mut still = StallDetector::new();
+        let mut stall = StallDetector::new();
         loop {
-            let answers = self.look().await;
+            let answers = self.poll().await;
             let Some(facts) = answers.facts() else {
-                still.check("none of its servers answers")?;
+                stall.check("none of its servers answers")?;
                 self.pause().await?;
                 continue;
             };
@@ -223,13 +223,12 @@ impl Servers<'_> {
                     Err(error) => return Err(error),
                 }
             }
-            let words = facts.progress().map_or("waiting for MERGE".into(), |progress| progress.words());
-            still.saw(&format!("{words} {}", view.ring.version));
+            let text = facts.progress().map_or("waiting for MERGE".into(), |progress| progress.words());
+            stall.observe(&format!("{text} {}", view.ring.version));
             let down: Vec<String> = facts.down().iter().map(|node| format!("No.{}", node.number)).collect();
-            let waits_for =
-                if down.is_empty() { words } else { format!("{words}; {} down", down.join(", ")) };
-            (self.on_words)(&waits_for);
-            still.check(&waits_for)?;
+            let waits_for = if down.is_empty() { text } else { format!("{text}; {} down", down.join(", ")) };
+            (self.on_progress)(&waits_for);
+            stall.check(&waits_for)?;
             self.pause().await?;
         }
     }
@@ -237,15 +236,15 @@ impl Servers<'_> {
     async fn wait_healthy(&self, failures: u32) -> Result<(), StepError> {
         let deadline = tokio::time::Instant::now() + HEALTHY_LIMIT;
         loop {
-            let answers = self.look().await;
-            let Some(lacks) = lacks(answers.facts(), failures) else { return Ok(()) };
+            let answers = self.poll().await;
+            let Some(unhealthy) = unhealthy_reason(answers.facts(), failures) else { return Ok(()) };
             if tokio::time::Instant::now() > deadline {
                 return Err(StepError::Refused(format!(
-                    "the ring is still incomplete after {} s: {lacks}",
+                    "the ring is still incomplete after {} s: {unhealthy}",
                     HEALTHY_LIMIT.as_secs()
                 )));
             }
-            (self.on_words)(&format!("waiting: {lacks}"));
+            (self.on_progress)(&format!("waiting: {unhealthy}"));
             self.pause().await?;
         }
     }
@@ -261,14 +260,14 @@ impl Servers<'_> {
 }
 
 /// Returns whether all members have joined and left as planned.
-fn is_at(view: &MetaView, come: &[NodeId], leave: &[NodeId]) -> bool {
-    let has_come = |id: &NodeId| {
+fn is_at(view: &MetaView, joining: &[NodeId], leave: &[NodeId]) -> bool {
+    let has_joined = |id: &NodeId| {
         let node = view.ring.node(*id);
         node.is_some_and(|node| node.in_ring == ServiceState::ServiceIn && node.action == MemberAction::None)
     };
     let has_left =
         |id: &NodeId| view.ring.node(*id).is_none_or(|node| node.in_ring == ServiceState::ServiceOut);
-    view.merge.is_none() && come.iter().all(has_come) && leave.iter().all(has_left)
+    view.merge.is_none() && joining.iter().all(has_joined) && leave.iter().all(has_left)
 }
 
 /// Returns the MERGE or COMPMERGE command that is due, unless automerge will issue it.
@@ -283,13 +282,13 @@ fn next_word(view: &MetaView) -> Option<MemberChange> {
 }
 
 /// Returns the reason why the cluster is not healthy yet, or `None` if it is.
-fn lacks(facts: Option<RingFacts<'_>>, failures: u32) -> Option<String> {
+fn unhealthy_reason(facts: Option<RingFacts<'_>>, failures: u32) -> Option<String> {
     let Some(facts) = facts else { return Some("none of its servers answers".into()) };
     if facts.view.merge.is_some() {
         return Some("a merge is running".into());
     }
-    if let Some(trouble) = facts.trouble() {
-        return Some(trouble);
+    if let Some(problem) = facts.trouble() {
+        return Some(problem);
     }
     let wanted = facts.copies_wanted();
     let short = facts.view.ring.tablets.iter().filter(|place| place.voters.len() < wanted).count();
@@ -314,7 +313,7 @@ impl StallDetector {
         StallDetector { last: String::new(), since: tokio::time::Instant::now() }
     }
 
-    fn saw(&mut self, state: &str) {
+    fn observe(&mut self, state: &str) {
         if self.last != state {
             self.last = state.to_owned();
             self.since = tokio::time::Instant::now();
@@ -322,10 +321,10 @@ impl StallDetector {
     }
 
     fn check(&self, waits_for: &str) -> Result<(), StepError> {
-        if self.since.elapsed() <= MERGE_STILL_LIMIT {
+        if self.since.elapsed() <= MERGE_STALL_LIMIT {
             return Ok(());
         }
-        let what = format!("no progress for {} s ({waits_for})", MERGE_STILL_LIMIT.as_secs());
-        Err(StepError::Refused(format!("{what}; fix the cause, then resume")))
+        let text = format!("no progress for {} s ({waits_for})", MERGE_STALL_LIMIT.as_secs());
+        Err(StepError::Refused(format!("{text}; fix the cause, then resume")))
     }
 }

@@ -21,15 +21,15 @@ const SILENCE_MAX: Duration = Duration::from_secs(6);
 /// The status does not list `data watch`. If the server holds changes, such a consumer gets this much time.
 const UNLISTED_WAIT: Duration = Duration::from_secs(2);
 /// Requests that are closer together than this may be attempts at the same marker.
-const MARKERS_APART_MIN: Duration = Duration::from_millis(700);
+const MARKER_INTERVAL_MIN: Duration = Duration::from_millis(700);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Waits until the server behind `control` may stop. A server that does not answer ends the wait.
 pub(super) async fn wait_for_consumers(control: &mut ControlClient) {
-    let (began, mut wait) = (Instant::now(), FeedWait::default());
+    let (started, mut wait) = (Instant::now(), FeedWait::default());
     while let Ok(ControlReply::Status(status)) = control.ask(&ControlRequest::STATUS, ANSWER_LIMIT).await
         && let Some(server) = status.server()
-        && !wait.is_over(&server.feed, began.elapsed())
+        && !wait.is_over(&server.feed, started.elapsed())
     {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -47,8 +47,10 @@ impl FeedWait {
         let mut is_over = feed.buffered_bytes == 0 || waited >= UNLISTED_WAIT;
         for consumer in &feed.consumers {
             let silence = Duration::from_millis(consumer.silent_ms);
-            let has_caught_up = waited.checked_sub(silence).is_some_and(|asked| {
-                asked >= *self.first_markers.entry(consumer.name.clone()).or_insert(asked) + MARKERS_APART_MIN
+            let has_caught_up = waited.checked_sub(silence).is_some_and(|requested_at| {
+                requested_at
+                    >= *self.first_markers.entry(consumer.name.clone()).or_insert(requested_at)
+                        + MARKER_INTERVAL_MIN
             });
             is_over &= has_caught_up || silence >= SILENCE_MAX;
         }

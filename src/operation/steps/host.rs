@@ -38,7 +38,7 @@ const BEFORE_START_LIMIT: Duration = Duration::from_secs(30 * 60);
 const FOUND_LIMIT: Duration = Duration::from_secs(60);
 const PREPARE_LIMIT: Duration = Duration::from_secs(30);
 /// How long to wait for a node that reports a full or failing disk. Waiting longer rarely helps.
-const TROUBLE_LIMIT: Duration = Duration::from_secs(10);
+const PROBLEM_LIMIT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
 /// After this many consecutive polls that find a starting node stopped, it counts as failed. It can look
 /// stopped until its supervisor has written the pid file.
@@ -61,9 +61,9 @@ pub enum StepError {
     #[error("the node is no longer in the inventory")]
     UnknownNode,
     #[error("{dir} on {host} does not belong to this node: {reason}")]
-    NotOurs { host: HostAddress, dir: String, reason: String },
-    #[error("the digest of {what} is {own}, the plan requires {wanted}; run the command again")]
-    OtherProgram { what: String, own: String, wanted: String },
+    NotOwned { host: HostAddress, dir: String, reason: String },
+    #[error("the digest of {subject} is {own}, the plan requires {wanted}; run the command again")]
+    OtherProgram { subject: String, own: String, wanted: String },
     #[error("{0}")]
     Refused(String),
     /// A node did not start or become ready. The error carries its last log lines and the log's location.
@@ -81,7 +81,7 @@ pub enum StepError {
 }
 
 /// The exit status of a script that found a foreign file or marker.
-const STATUS_NOT_OURS: i32 = 69;
+const STATUS_NOT_OWNED: i32 = 69;
 
 const MAKE_ROOT: &str = with_root!(include_str!("scripts/make_root.sh"));
 const CLOSE_ROOT: &str = include_str!("scripts/close_root.sh");
@@ -114,7 +114,7 @@ pub struct HostStep<'a> {
     pub authority_dir: &'a Path,
     pub interrupt: &'a Interrupt,
     /// Reports progress text to the operator.
-    pub on_words: &'a (dyn Fn(&str) + Send + Sync),
+    pub on_progress: &'a (dyn Fn(&str) + Send + Sync),
 }
 
 impl HostStep<'_> {
@@ -154,7 +154,7 @@ impl HostStep<'_> {
             HostAction::IssueCertificate { dir, uuid, is_server, namespaces, addresses } => {
                 self.issue(dir, *uuid, *is_server, namespaces, addresses).await
             }
-            HostAction::BringCertificate { dir, staged } => self.bring(dir, Path::new(staged)).await,
+            HostAction::BringCertificate { dir, staged } => self.install_staged(dir, Path::new(staged)).await,
             HostAction::LinkProgram { dir, digest } => self.link_program(dir, digest, "remember").await,
             HostAction::ReturnProgram { dir, digest } => self.link_program(dir, digest, "forget").await,
             HostAction::CheckProgram { dir, digest } => {
@@ -210,37 +210,37 @@ impl HostStep<'_> {
         self.must("leave receipt", RECEIPT, &[self.action.root(), &name, &text, &author_file, &author]).await
     }
 
-    async fn must(&self, what: &'static str, text: &str, arguments: &[&str]) -> Result<(), StepError> {
-        self.host.must(Script::new(what, text, arguments, STEP_LIMIT)).await?;
+    async fn must(&self, action: &'static str, text: &str, arguments: &[&str]) -> Result<(), StepError> {
+        self.host.must(Script::new(action, text, arguments, STEP_LIMIT)).await?;
         Ok(())
     }
 
     /// Runs a script on a node's directory, which is its first argument, as the directory's owner. If the
-    /// script finds foreign files, the result is [`StepError::NotOurs`].
-    async fn in_node(&self, what: &'static str, text: &str, arguments: &[&str]) -> Result<(), StepError> {
-        self.as_owner_of(arguments[0], what, text, arguments).await
+    /// script finds foreign files, the result is [`StepError::NotOwned`].
+    async fn in_node(&self, action: &'static str, text: &str, arguments: &[&str]) -> Result<(), StepError> {
+        self.as_owner_of(arguments[0], action, text, arguments).await
     }
 
     /// Runs a script like [`Self::in_node`], but as the owner of the host's root directory.
-    async fn in_root(&self, what: &'static str, text: &str, arguments: &[&str]) -> Result<(), StepError> {
-        self.as_owner_of(self.action.root(), what, text, arguments).await
+    async fn in_root(&self, action: &'static str, text: &str, arguments: &[&str]) -> Result<(), StepError> {
+        self.as_owner_of(self.action.root(), action, text, arguments).await
     }
 
     async fn as_owner_of(
         &self,
         owned: &str,
-        what: &'static str,
+        action: &'static str,
         text: &str,
         arguments: &[&str],
     ) -> Result<(), StepError> {
-        let script = Script::new(what, text, arguments, STEP_LIMIT);
+        let script = Script::new(action, text, arguments, STEP_LIMIT);
         let output = self.host.run_as_owner(owned, script).await?;
         let (host, dir) = (self.step.host.clone(), arguments[0].to_owned());
         let reason = String::from_utf8_lossy(&output.stderr).trim().to_owned();
         match output.status {
             0 => Ok(()),
-            STATUS_NOT_OURS => Err(StepError::NotOurs { host, dir, reason }),
-            status => Err(self.host.failed(what, status, &output.stderr).into()),
+            STATUS_NOT_OWNED => Err(StepError::NotOwned { host, dir, reason }),
+            status => Err(self.host.script_error(action, status, &output.stderr).into()),
         }
     }
 
@@ -275,12 +275,12 @@ impl HostStep<'_> {
             }
         };
         if program.short_digest() != digest {
-            let what = from.map_or_else(|| "this program".to_owned(), str::to_owned);
+            let subject = from.map_or_else(|| "this program".to_owned(), str::to_owned);
             let own = program.short_digest().to_owned();
-            return Err(StepError::OtherProgram { what, own, wanted: digest.to_owned() });
+            return Err(StepError::OtherProgram { subject, own, wanted: digest.to_owned() });
         }
         let on_bytes =
-            |sent, all| (self.on_words)(&format!("upload dkcd: {} %", sent * 100 / usize::max(all, 1)));
+            |sent, all| (self.on_progress)(&format!("upload dkcd: {} %", sent * 100 / usize::max(all, 1)));
         let dir = format!("{root}/{}/{digest}", layout::BIN_DIR);
         let upload = Upload { program, dir: &dir, name: layout::PROGRAM, operation: &self.plan.operation };
         self.host.upload_program(upload, &on_bytes).await?;
@@ -307,8 +307,8 @@ impl HostStep<'_> {
             Ok(()) => self.wait_until(dir, &|_| None).await,
             Err(WorldError::Failed { status, stderr, .. }) if status != service::STATUS_FOR_NOW => {
                 let (log_tail, log_place) = service::log(self.host, manager, dir, service::LAST_LINES).await;
-                let said = stderr.lines().last().unwrap_or_default().trim();
-                let reason = format!("failed to start (status {status}) {said}").trim_end().to_owned();
+                let last_line = stderr.lines().last().unwrap_or_default().trim();
+                let reason = format!("failed to start (status {status}) {last_line}").trim_end().to_owned();
                 Err(StepError::NotReady { reason, log_tail, log_place })
             }
             Err(error) => Err(error.into()),
@@ -326,28 +326,28 @@ impl HostStep<'_> {
         })
     }
 
-    /// Polls the daemon until `lacks` returns `None` for its status. Fails early if the process has exited or
-    /// keeps reporting a disk problem. Time spent in `before_start_*` waits extends the timeout.
+    /// Polls the daemon until `unmet_condition` returns `None` for its status. Fails early if the process has
+    /// exited or keeps reporting a disk problem. Time spent in `before_start_*` waits extends the timeout.
     async fn wait_until(
         &self,
         dir: &str,
-        lacks: &(dyn Fn(&NodeStatus) -> Option<String> + Send + Sync),
+        unmet_condition: &(dyn Fn(&NodeStatus) -> Option<String> + Send + Sync),
     ) -> Result<(), StepError> {
         let mut deadline = tokio::time::Instant::now() + READY_LIMIT;
         let latest = deadline + BEFORE_START_LIMIT;
         let (mut stopped_seen, mut stopped_in_all) = (0, 0);
-        let mut trouble_since = None;
+        let mut problem_since = None;
         let mut waits_for = "no answer on its control socket".to_owned();
         while tokio::time::Instant::now() < deadline {
             match self.status(dir).await {
                 Some(status) => {
-                    match lacks(&status) {
+                    match unmet_condition(&status) {
                         None => return Ok(()),
                         Some(reason) => waits_for = reason,
                     }
                     let now = tokio::time::Instant::now();
-                    trouble_since = has_trouble(&status).then(|| trouble_since.unwrap_or(now));
-                    if trouble_since.is_some_and(|since| now - since >= TROUBLE_LIMIT) {
+                    problem_since = has_problem(&status).then(|| problem_since.unwrap_or(now));
+                    if problem_since.is_some_and(|since| now - since >= PROBLEM_LIMIT) {
                         break;
                     }
                 }
@@ -360,14 +360,14 @@ impl HostStep<'_> {
                             break;
                         }
                     }
-                    service::NodeState::Waiting(what) => {
-                        (stopped_seen, waits_for) = (0, what);
+                    service::NodeState::Waiting(action) => {
+                        (stopped_seen, waits_for) = (0, action);
                         deadline = latest.min(tokio::time::Instant::now() + READY_LIMIT);
                     }
                     service::NodeState::Running => stopped_seen = 0,
                 },
             }
-            (self.on_words)(&format!("waiting for {}: {waits_for}", last(dir)));
+            (self.on_progress)(&format!("waiting for {}: {waits_for}", last(dir)));
             if self.interrupt.count() > 1 {
                 return Err(StepError::Interrupted);
             }
@@ -384,7 +384,7 @@ impl HostStep<'_> {
 
     async fn found(&self, dir: &str) -> Result<(), StepError> {
         let mut control = self.host.control(dir).await?;
-        accepted(control.ask(&ControlRequest::Found, FOUND_LIMIT).await?)
+        check_reply(control.ask(&ControlRequest::Found, FOUND_LIMIT).await?)
     }
 
     /// Sends a reload request to the daemon. It succeeds if the daemon is not running, because the files are
@@ -398,7 +398,7 @@ impl HostStep<'_> {
                 Err(error) => Err(error),
             };
             let error = match answer {
-                Ok(reply) => return accepted(reply),
+                Ok(reply) => return check_reply(reply),
                 Err(error) => error,
             };
             // A daemon that is still in its `before_start_*` waits reads the files afterwards.
@@ -420,7 +420,7 @@ impl HostStep<'_> {
         let Ok(mut control) = self.host.control(dir).await else { return Ok(()) };
         match control.ask(&ControlRequest::PrepareStop, PREPARE_LIMIT).await {
             Ok(reply) => {
-                accepted(reply)?;
+                check_reply(reply)?;
                 wait_for_consumers(&mut control).await;
                 Ok(())
             }
@@ -430,14 +430,14 @@ impl HostStep<'_> {
     }
 }
 
-pub(super) fn accepted(reply: ControlReply) -> Result<(), StepError> {
+pub(super) fn check_reply(reply: ControlReply) -> Result<(), StepError> {
     match reply {
         ControlReply::Error { message, .. } => Err(StepError::Refused(message)),
         _ => Ok(()),
     }
 }
 
-fn has_trouble(status: &NodeStatus) -> bool {
+fn has_problem(status: &NodeStatus) -> bool {
     matches!(&status.role, RoleStatus::Server(server) if server.trouble.is_some())
 }
 
@@ -445,7 +445,7 @@ fn has_trouble(status: &NodeStatus) -> bool {
 fn not_ready(status: &NodeStatus) -> Option<String> {
     match &status.role {
         RoleStatus::Server(server) => match &server.trouble {
-            Some(trouble) => Some(trouble.clone()),
+            Some(problem) => Some(problem.clone()),
             None if !server.is_founded || server.tablets_without_leader.is_empty() => None,
             None => Some(leaderless(server.tablets_without_leader.len())),
         },
@@ -459,7 +459,7 @@ fn not_joined(status: &NodeStatus, node_id: NodeId) -> Option<String> {
     let RoleStatus::Server(server) = &status.role else { return Some("it is not a server".into()) };
     let is_member = server.members.iter().any(|member| member.node.node_id == node_id);
     match (&server.trouble, is_member) {
-        (Some(trouble), _) => Some(trouble.clone()),
+        (Some(problem), _) => Some(problem.clone()),
         (None, true) => None,
         (None, false) => Some("it has not received the ring map yet".into()),
     }

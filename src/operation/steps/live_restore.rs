@@ -11,7 +11,7 @@ use dkc_inventory::plan::LiveRestoration;
 use dkc_kv::quota::{DISKS_FULL, NO_SPACE};
 
 use super::StepError;
-use super::backup::{BatchImporter, PAGE_LIMIT, place, planned_backup, unexpected};
+use super::backup::{BatchImporter, PAGE_LIMIT, place, planned_backup, unexpected_reply};
 use super::servers::Servers;
 use crate::archive::live::{Batches, delete_request, quota_bytes, size_in, size_request, tombstone};
 use crate::archive::{Backup, Manifest, TabletWriter, UnfinishedBackup};
@@ -21,12 +21,12 @@ const DELETED_SHOWN: usize = 10;
 
 /// The keys that an undo has deleted to make room for their earlier values.
 #[derive(Default)]
-struct Deleted {
+struct DeletedKeys {
     keys: usize,
     first_names: Vec<String>,
 }
 
-impl Deleted {
+impl DeletedKeys {
     fn add(&mut self, namespace: &Namespace, key: &Blob) {
         self.keys += 1;
         if self.first_names.len() < DELETED_SHOWN {
@@ -35,7 +35,7 @@ impl Deleted {
     }
 
     /// Extends the reason for which the undo has failed. An earlier attempt may have deleted keys too.
-    fn explain(&self, why: &str, backup: &str) -> String {
+    fn explain(&self, reason: &str, backup: &str) -> String {
         let more = if self.keys > self.first_names.len() { ", …" } else { "" };
         let deleted = match self.keys {
             0 => String::new(),
@@ -46,7 +46,7 @@ impl Deleted {
             ),
         };
         format!(
-            "{why}. Keys that had grown may be missing, because the undo deletes them to make room{deleted}. \
+            "{reason}. Keys that had grown may be missing, because the undo deletes them to make room{deleted}. \
              The backup {backup} still has their earlier values. Raise the quota or delete other keys, and \
              then run resume"
         )
@@ -86,12 +86,12 @@ impl Servers<'_> {
             (unfinished.rewrite(&manifest)?, Batches::of(&backup, wanted), 0);
         while let Some((namespace, records)) = batches.next_batch()? {
             let mut keys: Vec<Blob> =
-                records.into_iter().filter(|it| !it.continues).map(|it| it.key).collect();
+                records.into_iter().filter(|item| !item.continues).map(|item| item.key).collect();
             // A collection that changed while an undo backup read it is in that backup twice.
             keys.dedup();
             saved += keys.len();
             self.save_keys(namespace, keys, &mut writer).await?;
-            (self.on_words)(&format!("{saved} keys saved"));
+            (self.on_progress)(&format!("{saved} keys saved"));
         }
         let chunks = writer.finish()?;
         Ok(unfinished.finish(&Manifest { chunks, ..manifest })?)
@@ -124,12 +124,12 @@ impl Servers<'_> {
         let mut page = SnapshotPage { namespace: namespace.clone(), records: Vec::new(), next: None };
         let mut is_done = keys.is_empty();
         while !is_done {
-            self.stop_if_asked()?;
+            self.stop_if_requested()?;
             let (namespace, cursor) = (namespace.clone(), page.next.take());
             let request = ControlRequest::ExportKeys { namespace, keys: keys.to_vec(), cursor };
             (page.records, page.next) = match self.ask_any(&request, PAGE_LIMIT).await? {
                 ControlReply::Exported { records, next } => (records, next),
-                other => return Err(unexpected("an export", &other)),
+                other => return Err(unexpected_reply("an export", &other)),
             };
             on_page(&page)?;
             is_done = page.next.is_none();
@@ -140,18 +140,18 @@ impl Servers<'_> {
     pub async fn restore_live(&self, wanted: &LiveRestoration) -> Result<(), StepError> {
         let backup = planned_backup(&wanted.from)?;
         match self.store_all(&backup, wanted, Keys::All).await {
-            Err(StepError::Refused(why))
-                if backup.manifest.is_undo && why.contains(NO_SPACE) && !why.contains(DISKS_FULL) =>
+            Err(StepError::Refused(reason))
+                if backup.manifest.is_undo && reason.contains(NO_SPACE) && !reason.contains(DISKS_FULL) =>
             {
-                let mut deleted = Deleted::default();
+                let mut deleted = DeletedKeys::default();
                 let second_pass = async {
                     self.delete_grown(&backup, wanted, &mut deleted).await?;
                     self.store_all(&backup, wanted, Keys::Changed).await
                 };
                 let outcome = second_pass.await;
                 outcome.map_err(|error| match error {
-                    StepError::Refused(why) => {
-                        StepError::Refused(deleted.explain(&why, &backup.manifest.name))
+                    StepError::Refused(reason) => {
+                        StepError::Refused(deleted.explain(&reason, &backup.manifest.name))
                     }
                     other => other,
                 })
@@ -184,7 +184,7 @@ impl Servers<'_> {
         &self,
         backup: &Backup,
         wanted: &LiveRestoration,
-        deleted: &mut Deleted,
+        deleted: &mut DeletedKeys,
     ) -> Result<(), StepError> {
         let mut batches = Batches::of(backup, wanted).verified();
         // A batch waits for the next one, in which its last key may continue.
@@ -196,7 +196,7 @@ impl Servers<'_> {
                 if !record.continues {
                     sizes.push((record.key, bytes));
                 } else if let Some(last) =
-                    sizes.last_mut().or(waiting.as_mut().and_then(|it| it.1.last_mut()))
+                    sizes.last_mut().or(waiting.as_mut().and_then(|item| item.1.last_mut()))
                 {
                     last.1 += bytes;
                 }
@@ -218,7 +218,7 @@ impl Servers<'_> {
         &self,
         namespace: &Namespace,
         sizes: &[(Blob, u64)],
-        deleted: &mut Deleted,
+        deleted: &mut DeletedKeys,
     ) -> Result<(), StepError> {
         let replies =
             self.execute_commands(size_request(namespace, sizes.iter().map(|(key, _)| key))).await?;
@@ -238,10 +238,10 @@ impl Servers<'_> {
         &self,
         request: ControlRequest,
     ) -> Result<Vec<Result<Blob, String>>, StepError> {
-        self.stop_if_asked()?;
+        self.stop_if_requested()?;
         match self.ask_any(&request, PAGE_LIMIT).await? {
             ControlReply::Executed(replies) => Ok(replies),
-            other => Err(unexpected("commands on keys", &other)),
+            other => Err(unexpected_reply("commands on keys", &other)),
         }
     }
 
@@ -253,7 +253,7 @@ impl Servers<'_> {
         records: &mut Vec<ExportedRecord>,
     ) -> Result<(), StepError> {
         let mut keys: Vec<Blob> =
-            records.iter().filter(|it| !it.continues).map(|it| it.key.clone()).collect();
+            records.iter().filter(|item| !item.continues).map(|item| item.key.clone()).collect();
         keys.dedup();
         // Only the keys that consist of one record are compared.
         let mut present = BTreeMap::new();
@@ -276,7 +276,7 @@ mod tests {
 
     #[test]
     fn a_failed_undo_names_the_deleted_keys_and_the_backup_that_has_them() {
-        let mut deleted = Deleted::default();
+        let mut deleted = DeletedKeys::default();
         (0..12).for_each(|number| deleted.add(&Namespace::default(), &Blob::Text(format!("k{number}"))));
         let text = deleted.explain("OOM", "undo-1");
         assert!(text.contains("deleted 12 keys: \"k0\" in default,") && !text.contains("k10"), "{text}");

@@ -16,16 +16,16 @@ use super::{Execution, StepError};
 impl Servers<'_> {
     /// Sends one heartbeat for the operation to every server. Errors are ignored, because a server may be
     /// down or run an earlier release.
-    pub async fn hold(&self, id: OperationId) {
+    pub async fn send_lock_heartbeat(&self, id: OperationId) {
         let request = ControlRequest::HoldOperation { id };
-        let told = self.endpoints.iter().map(|endpoint| self.ask(endpoint, &request, ANSWER_LIMIT));
-        futures::future::join_all(told).await;
+        let heartbeats = self.endpoints.iter().map(|endpoint| self.request(endpoint, &request, ANSWER_LIMIT));
+        futures::future::join_all(heartbeats).await;
     }
 
     /// Releases the lock of an abandoned operation. If its holder has sent a heartbeat since the plan was
     /// made, the holder keeps the lock and the step fails.
     pub async fn take_over(&self, id: OperationId, holder: &str) -> Result<(), StepError> {
-        let answers = self.look().await;
+        let answers = self.poll().await;
         let facts =
             answers.facts().ok_or_else(|| StepError::Refused("none of its servers answers".into()))?;
         if facts.view.operation.as_ref().is_none_or(|running| running.id != id) {
@@ -54,8 +54,9 @@ impl Execution<'_> {
         let begins: Vec<_> = begins.collect();
         loop {
             tokio::time::sleep(Duration::from_millis(HOLDER_SPEAKS_MS)).await;
-            let beats =
-                begins.iter().map(|(endpoints, id)| async { self.servers(endpoints).hold(*id).await });
+            let beats = begins
+                .iter()
+                .map(|(endpoints, id)| async { self.servers(endpoints).send_lock_heartbeat(*id).await });
             futures::future::join_all(beats).await;
         }
     }

@@ -33,7 +33,7 @@ impl HostStep<'_> {
         let arguments: Vec<&str> = program.iter().map(String::as_str).collect();
         let last = Mutex::new(VecDeque::new());
         let on_line = |line: &str| {
-            (self.on_words)(line);
+            (self.on_progress)(line);
             let mut last = last.lock();
             last.push_back(format!("\n{line}"));
             if last.len() > LAST_LINES {
@@ -68,7 +68,7 @@ impl HostStep<'_> {
         }
         let mut state = "it has not gone down".to_owned();
         while Instant::now() < until {
-            (self.on_words)(&format!("waiting for the reboot: {state}"));
+            (self.on_progress)(&format!("waiting for the reboot: {state}"));
             tokio::select! {
                 () = self.interrupt.pressed(2) => return Err(StepError::Interrupted),
                 () = tokio::time::sleep(POLL_INTERVAL) => {}

@@ -140,12 +140,12 @@ impl Execution<'_> {
     }
 
     async fn step(&self, step: &Step, before: u64, plan_digest: &str) -> Result<(), StepError> {
-        let on_words = |words: &str| self.progress.advance(step.host.as_str(), before, words);
+        let on_progress = |text: &str| self.progress.advance(step.host.as_str(), before, text);
         let action = match &step.action {
             Action::Host(action) => action,
             Action::Cluster { endpoints, action } => {
                 let endpoints = joined_servers::with_joined(self.plan, step.number, endpoints);
-                return Servers { on_words: &on_words, ..self.servers(&endpoints) }.run(action).await;
+                return Servers { on_progress: &on_progress, ..self.servers(&endpoints) }.run(action).await;
             }
         };
         let entry = self.inventory.host(&step.host).ok_or(StepError::UnknownHost)?;
@@ -159,7 +159,7 @@ impl Execution<'_> {
             inventory: self.inventory,
             authority_dir: self.authority_dir,
             interrupt: self.interrupt,
-            on_words: &on_words,
+            on_progress: &on_progress,
         };
         doing.run().await?;
         doing.leave_receipt(plan_digest, self.world.inventory_id()).await
@@ -169,7 +169,7 @@ impl Execution<'_> {
     fn servers<'s>(&'s self, endpoints: &'s [Endpoint]) -> Servers<'s> {
         let Execution { plan, inventory, world, interrupt, authority_dir, .. } = *self;
         let operation = &plan.operation;
-        Servers { operation, endpoints, inventory, world, interrupt, authority_dir, on_words: &|_| {} }
+        Servers { operation, endpoints, inventory, world, interrupt, authority_dir, on_progress: &|_| {} }
     }
 
     fn steps_on<'a>(&'a self, host: &'a HostAddress) -> impl Iterator<Item = &'a Step> {
@@ -197,12 +197,12 @@ impl Execution<'_> {
             let all = self.steps_on(host).count();
             let done = self.steps_on(host).filter(|step| report.done.contains(&step.number)).count();
             let failure = report.failures.iter().find(|failure| failure.step.host == *host);
-            let words = match failure {
+            let text = match failure {
                 Some(failure) => format!("step {}: {}", failure.step.number, failure.step.action.words()),
                 None if done == all => format!("{done} of {all} steps"),
                 None => format!("stopped after {done} of {all} steps"),
             };
-            self.progress.end(host.as_str(), &words, failure.is_none() && done == all);
+            self.progress.end(host.as_str(), &text, failure.is_none() && done == all);
         }
     }
 }
@@ -252,8 +252,8 @@ mod tests {
     impl Progress for RecordedProgress {
         fn begin(&self, _: &str, _: u64) {}
         fn advance(&self, _: &str, _: u64, _: &str) {}
-        fn end(&self, host: &str, text: &str, is_good: bool) {
-            self.0.lock().push(format!("{host} {text} {is_good}"));
+        fn end(&self, host: &str, text: &str, is_ok: bool) {
+            self.0.lock().push(format!("{host} {text} {is_ok}"));
         }
     }
 
@@ -309,12 +309,12 @@ mod tests {
             let hosts = [("127.0.0.1".parse().unwrap(), local)].into();
             let inventory = Inventory { hosts, ..Inventory::empty() };
             let world = World::new(Arc::new(NoAsker));
-            let heard = RecordedProgress::default();
+            let recorded = RecordedProgress::default();
             let execution = Execution {
                 plan: &plan,
                 inventory: &inventory,
                 world: &world,
-                progress: &heard,
+                progress: &recorded,
                 interrupt: &Interrupt::default(),
                 authority_dir: self.dir.path(),
             };
@@ -349,54 +349,54 @@ mod tests {
 
     #[tokio::test]
     async fn creating_a_node_twice_and_removing_it_leaves_nothing() {
-        let here = LocalFixture::new();
-        here.check(here.make(), (3, &[])).await;
-        here.check(here.make(), (3, &[])).await;
-        let files = std::fs::read_dir(format!("{}/receipts", here.root)).unwrap();
+        let fixture = LocalFixture::new();
+        fixture.check(fixture.make(), (3, &[])).await;
+        fixture.check(fixture.make(), (3, &[])).await;
+        let files = std::fs::read_dir(format!("{}/receipts", fixture.root)).unwrap();
         let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
         let (hidden, receipts): (Vec<_>, Vec<_>) = names.partition(|name| name.starts_with('.'));
         assert_eq!(receipts.len(), 6);
         assert_eq!(hidden, [".author-c0-0"]);
-        let gone = vec![here.remove(here.uuid), HostAction::RemoveRoot { root: here.root.clone() }];
-        here.check(gone, (2, &[])).await;
-        assert!(!Path::new(&here.root).exists());
+        let gone = vec![fixture.remove(fixture.uuid), HostAction::RemoveRoot { root: fixture.root.clone() }];
+        fixture.check(gone, (2, &[])).await;
+        assert!(!Path::new(&fixture.root).exists());
     }
 
     #[tokio::test]
     async fn a_directory_with_a_foreign_or_missing_marker_is_never_touched() {
-        let here = LocalFixture::new();
-        std::fs::create_dir(&here.root).unwrap();
-        std::fs::write(format!("{}/thesis.txt", here.root), "years of work").unwrap();
-        let foreign = format!(
+        let fixture = LocalFixture::new();
+        std::fs::create_dir(&fixture.root).unwrap();
+        std::fs::write(format!("{}/thesis.txt", fixture.root), "years of work").unwrap();
+        let foreign_text = format!(
             "{} on 127.0.0.1 does not belong to this node: it contains files that are not dkc's",
-            here.root
+            fixture.root
         );
-        here.check(here.make(), (0, &[&foreign])).await;
+        fixture.check(fixture.make(), (0, &[&foreign_text])).await;
         let unmarked =
-            format!("{} on 127.0.0.1 does not belong to this node: it has no dkc marker", here.root);
-        here.check(vec![HostAction::RemoveRoot { root: here.root.clone() }], (0, &[&unmarked])).await;
-        assert!(Path::new(&here.root).join("thesis.txt").exists());
+            format!("{} on 127.0.0.1 does not belong to this node: it has no dkc marker", fixture.root);
+        fixture.check(vec![HostAction::RemoveRoot { root: fixture.root.clone() }], (0, &[&unmarked])).await;
+        assert!(Path::new(&fixture.root).join("thesis.txt").exists());
 
-        let here = LocalFixture::new();
-        here.check(here.make(), (3, &[])).await;
+        let fixture = LocalFixture::new();
+        fixture.check(fixture.make(), (3, &[])).await;
         let other = "99999999-2222-4333-8444-555555555555".parse().unwrap();
         let marked =
-            format!("{} on 127.0.0.1 does not belong to this node: it has a different marker", here.node);
-        here.check(vec![here.remove(other)], (0, &[&marked])).await;
+            format!("{} on 127.0.0.1 does not belong to this node: it has a different marker", fixture.node);
+        fixture.check(vec![fixture.remove(other)], (0, &[&marked])).await;
         let left = format!(
             "{} on 127.0.0.1 does not belong to this node: it still contains a node: {}",
-            here.root, here.node
+            fixture.root, fixture.node
         );
-        here.check(vec![HostAction::RemoveRoot { root: here.root.clone() }], (0, &[&left])).await;
+        fixture.check(vec![HostAction::RemoveRoot { root: fixture.root.clone() }], (0, &[&left])).await;
     }
 
     #[tokio::test]
     async fn unused_programs_are_removed_except_for_the_newest() {
-        let here = LocalFixture::new();
-        here.check(here.make(), (3, &[])).await;
+        let fixture = LocalFixture::new();
+        fixture.check(fixture.make(), (3, &[])).await;
         let now = std::time::SystemTime::now();
         for (age, digest) in ["young", "younger", "old", "linked", "before", "oldest"].iter().enumerate() {
-            let dir = format!("{}/bin/{digest}", here.root);
+            let dir = format!("{}/bin/{digest}", fixture.root);
             std::fs::create_dir(&dir).unwrap();
             std::fs::write(format!("{dir}/dkc"), "").unwrap();
             std::fs::set_permissions(
@@ -404,37 +404,40 @@ mod tests {
                 std::os::unix::fs::PermissionsExt::from_mode(0o755),
             )
             .unwrap();
-            let made = now - std::time::Duration::from_secs(60 * age as u64);
-            std::fs::File::open(&dir).unwrap().set_modified(made).unwrap();
+            let modified = now - std::time::Duration::from_secs(60 * age as u64);
+            std::fs::File::open(&dir).unwrap().set_modified(modified).unwrap();
         }
-        let link = |digest: &str| HostAction::LinkProgram { dir: here.node.clone(), digest: digest.into() };
-        let prune = || HostAction::PrunePrograms { root: here.root.clone(), keep: 2 };
-        here.check(vec![link("before"), link("linked"), link("linked"), prune()], (4, &[])).await;
+        let link =
+            |digest: &str| HostAction::LinkProgram { dir: fixture.node.clone(), digest: digest.into() };
+        let prune = || HostAction::PrunePrograms { root: fixture.root.clone(), keep: 2 };
+        fixture.check(vec![link("before"), link("linked"), link("linked"), prune()], (4, &[])).await;
         let left = || {
-            let names = std::fs::read_dir(format!("{}/bin", here.root)).unwrap();
+            let names = std::fs::read_dir(format!("{}/bin", fixture.root)).unwrap();
             names.map(|name| name.unwrap().file_name().into_string().unwrap()).collect::<BTreeSet<_>>()
         };
         let want = |names: &[&str]| names.iter().map(|name| name.to_string()).collect::<BTreeSet<_>>();
         assert_eq!(left(), want(&["young", "younger", "linked", "before"]));
         // A rollback forgets the previous program.
-        let back = HostAction::ReturnProgram { dir: here.node.clone(), digest: "before".into() };
-        here.check(vec![back, prune()], (2, &[])).await;
+        let rollback = HostAction::ReturnProgram { dir: fixture.node.clone(), digest: "before".into() };
+        fixture.check(vec![rollback, prune()], (2, &[])).await;
         assert_eq!(
-            std::fs::read_link(format!("{}/dkcd", here.node)).unwrap(),
+            std::fs::read_link(format!("{}/dkcd", fixture.node)).unwrap(),
             Path::new("../bin/before/dkc")
         );
-        assert!(!Path::new(&here.node).join("dkcd.before").is_symlink());
+        assert!(!Path::new(&fixture.node).join("dkcd.before").is_symlink());
         assert_eq!(left(), want(&["young", "younger", "before"]));
     }
 
     #[tokio::test]
     async fn after_a_failure_no_further_step_begins() {
-        let here = LocalFixture::new();
-        let mut actions = here.make();
-        actions.insert(2, HostAction::LinkProgram { dir: here.node.clone(), digest: "feed".into() });
-        let missing =
-            format!("link program on 127.0.0.1 failed (status 1): {}/../bin/feed/dkc is missing", here.node);
-        here.check(actions, (2, &[&missing])).await;
-        assert!(!Path::new(&here.node).join("node.yaml").exists());
+        let fixture = LocalFixture::new();
+        let mut actions = fixture.make();
+        actions.insert(2, HostAction::LinkProgram { dir: fixture.node.clone(), digest: "feed".into() });
+        let missing = format!(
+            "link program on 127.0.0.1 failed (status 1): {}/../bin/feed/dkc is missing",
+            fixture.node
+        );
+        fixture.check(actions, (2, &[&missing])).await;
+        assert!(!Path::new(&fixture.node).join("node.yaml").exists());
     }
 }

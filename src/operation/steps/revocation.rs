@@ -70,22 +70,22 @@ impl Revocations {
         let has_applied = |number: MemberNo| {
             views.get(&number).is_some_and(|view| wanted.iter().all(|id| view.revoked.contains_key(*id)))
         };
-        let mut behind: Vec<String> = match views.values().max_by_key(|view| view.ring.version) {
+        let mut outdated: Vec<String> = match views.values().max_by_key(|view| view.ring.version) {
             Some(newest) => {
                 let members = newest.ring.nodes.iter().filter(|node| !has_applied(node.number));
                 members.map(|node| format!("No.{} ({})", node.number, node.address)).collect()
             }
             None => vec!["any server".into()],
         };
-        if behind.len() > NAMED_MAX {
-            let more = behind.split_off(NAMED_MAX).len();
-            behind.push(format!("and {more} more"));
+        if outdated.len() > NAMED_MAX {
+            let more = outdated.split_off(NAMED_MAX).len();
+            outdated.push(format!("and {more} more"));
         }
-        (!behind.is_empty()).then(|| {
+        (!outdated.is_empty()).then(|| {
             format!(
                 "{cluster} has stored the revocation, but it is not confirmed by {}. A server keeps admitting \
                  revoked slaves until it has caught up with the others. Check with: status cluster -n {cluster}",
-                behind.join(", ")
+                outdated.join(", ")
             )
         })
     }
@@ -124,16 +124,16 @@ impl Servers<'_> {
         let mut lagging: Vec<&Endpoint> = self.endpoints.iter().collect();
         let mut is_listed = false;
         loop {
-            let asking = lagging.iter().map(|endpoint| self.lists_as_revoked(endpoint, uuid));
-            let answers = futures::future::join_all(asking).await;
+            let queries = lagging.iter().map(|endpoint| self.lists_as_revoked(endpoint, uuid));
+            let answers = futures::future::join_all(queries).await;
             is_listed |= answers.contains(&Some(true));
-            let behind = lagging.into_iter().zip(answers).filter(|(_, answer)| *answer == Some(false));
-            lagging = behind.map(|(endpoint, _)| endpoint).collect();
+            let outdated = lagging.into_iter().zip(answers).filter(|(_, answer)| *answer == Some(false));
+            lagging = outdated.map(|(endpoint, _)| endpoint).collect();
             let Some(first) = lagging.first() else { return };
             if !is_listed || Instant::now() >= deadline || self.interrupt.is_requested() {
                 return;
             }
-            (self.on_words)(&format!("waiting for the server on {} to apply the revocation", first.host));
+            (self.on_progress)(&format!("waiting for the server on {} to apply the revocation", first.host));
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
@@ -144,7 +144,7 @@ impl Servers<'_> {
 
     /// Returns `None` if the server does not answer or does not know the ring.
     pub(super) async fn view_of(&self, endpoint: &Endpoint) -> Option<Box<MetaView>> {
-        match self.ask(endpoint, &ControlRequest::Meta, ANSWER_LIMIT).await {
+        match self.request(endpoint, &ControlRequest::Meta, ANSWER_LIMIT).await {
             Ok(ControlReply::Meta(view)) => view,
             _ => None,
         }
@@ -223,11 +223,11 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let dir = |index: usize| root.path().join(index.to_string());
         let views: Vec<_> = lags.iter().enumerate().map(|(index, lag)| serve(&dir(index), *lag)).collect();
-        let here = || "127.0.0.1".parse().unwrap();
-        let endpoint = |index| Endpoint { host: here(), dir: dir(index).display().to_string() };
+        let localhost = || "127.0.0.1".parse().unwrap();
+        let endpoint = |index| Endpoint { host: localhost(), dir: dir(index).display().to_string() };
         let endpoints: Vec<Endpoint> = (0..=lags.len()).map(endpoint).collect();
         let local = Host { local: true, ..Host::with_defaults() };
-        let inventory = Inventory { hosts: [(here(), local)].into(), ..Inventory::empty() };
+        let inventory = Inventory { hosts: [(localhost(), local)].into(), ..Inventory::empty() };
         let servers = Servers {
             operation: "op-00000001",
             endpoints: &endpoints,
@@ -235,7 +235,7 @@ mod tests {
             world: &World::new(Arc::new(NoAsker)),
             interrupt: &Interrupt::default(),
             authority_dir: root.path(),
-            on_words: &|_: &str| {},
+            on_progress: &|_: &str| {},
         };
         step(&servers).await;
         views.iter().map(|sent| sent.load(Ordering::Relaxed)).collect()
@@ -247,10 +247,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_revocation_waits_until_every_server_that_answers_has_applied_it() {
-        let (slave, by) = (SlaveId(0), String::new);
+        let (slave, revoked_by) = (SlaveId(0), String::new);
         for action in [
-            ClusterAction::RevokeSlave { uuid: REVOKED, id: slave, by: by() },
-            ClusterAction::TakeBack { access: REVOKED, slave, namespaces: Vec::new(), by: by() },
+            ClusterAction::RevokeSlave { uuid: REVOKED, id: slave, by: revoked_by() },
+            ClusterAction::TakeBack { access: REVOKED, slave, namespaces: Vec::new(), by: revoked_by() },
             revoke_token(),
         ] {
             let step = async |servers: &Servers<'_>| servers.run(&action).await.unwrap();

@@ -14,7 +14,7 @@ use dkc_cluster::salvage::SalvagePart;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{ClusterAction, Endpoint, SalvageSource};
 
-use super::backup::{PAGE_LIMIT, place, unexpected};
+use super::backup::{PAGE_LIMIT, place, unexpected_reply};
 use super::servers::Servers;
 use super::{Execution, StepError};
 use crate::archive::seal::{self, Identities};
@@ -55,7 +55,7 @@ impl Servers<'_> {
         };
         let Some(unfinished) = UnfinishedBackup::open(&place(directory)?, operation)? else { return Ok(()) };
         let mut progress = match unfinished.progress()? {
-            Some(begun) => begun,
+            Some(started) => started,
             None => {
                 let mut recipients = encrypt_to.to_vec();
                 if needs_temporary_key {
@@ -134,12 +134,12 @@ impl Servers<'_> {
             };
             let page = match salvager.client.ask(&request, PAGE_LIMIT).await? {
                 ControlReply::CutPage(Some(page)) => page,
-                other => return Err(unexpected("a page of a stopped server", &other)),
+                other => return Err(unexpected_reply("a page of a stopped server", &other)),
             };
             copy.take(&page)?;
             records += page.records.len() as u64;
             let (done, all) = (progress.done.len(), progress.parts.len());
-            (self.on_words)(&format!("{records} records, {done} of {all} tablets"));
+            (self.on_progress)(&format!("{records} records, {done} of {all} tablets"));
             cursor = page.next;
             if cursor.is_none() {
                 break;

@@ -23,7 +23,7 @@ pub async fn check_server_names(
     edited: Option<&Inventory>,
 ) -> Result<(), CommandError> {
     let new: BTreeSet<&HostAddress> =
-        plan.steps.iter().filter(|it| adds_server(it)).map(|it| &it.host).collect();
+        plan.steps.iter().filter(|item| adds_server(item)).map(|item| &item.host).collect();
     if new.is_empty() {
         return Ok(());
     }
@@ -36,11 +36,12 @@ pub async fn check_server_names(
     for address in hosts {
         let servers = wanted_reaches(inventory, &address).into_iter().map(|server| server.host);
         let is_needed = |name: &HostAddress| new.contains(name) || new.contains(&address);
-        let asked: BTreeSet<HostAddress> = servers.filter(|it| it.ip().is_none() && is_needed(it)).collect();
-        if !asked.is_empty() {
+        let names: BTreeSet<HostAddress> =
+            servers.filter(|item| item.ip().is_none() && is_needed(item)).collect();
+        if !names.is_empty() {
             lookups.push(async move {
                 let host = observe::open(world, inventory, &address).await.ok()?;
-                Some((address, names::unknown_to(&host, &asked).await))
+                Some((address, names::unknown_to(&host, &names).await))
             });
         }
     }
@@ -50,8 +51,8 @@ pub async fn check_server_names(
         found.into_iter().for_each(|name| unknown.entry(name).or_default().push(address.to_string()));
     }
     let Some(first) = unknown.keys().next() else { return Ok(()) };
-    let what = format!("{}: the nodes could not connect to {first}", plan.command);
-    let refusal = CommandError::new(&codes::UNRESOLVED_NAME, what)
+    let message = format!("{}: the nodes could not connect to {first}", plan.command);
+    let refusal = CommandError::new(&codes::UNRESOLVED_NAME, message)
         .now("nothing changed")
         .next(names::advice(&saved, first));
     Err(unknown.iter().fold(refusal, |refusal, (name, hosts)| {

@@ -24,11 +24,11 @@ pub struct Servers<'a> {
     /// The directory of the certificate authorities.
     pub authority_dir: &'a Path,
     /// Reports progress text to the operator.
-    pub on_words: &'a (dyn Fn(&str) + Send + Sync),
+    pub on_progress: &'a (dyn Fn(&str) + Send + Sync),
 }
 
 impl Servers<'_> {
-    pub async fn ask(
+    pub async fn request(
         &self,
         endpoint: &Endpoint,
         request: &ControlRequest,

@@ -99,11 +99,11 @@ pub enum NodeState {
 pub async fn state(host: &Host, dir: &str) -> Result<NodeState, WorldError> {
     let arguments = [dir, &unit_of(dir)];
     let script = Script::new("look", STATE, &arguments, STEP_LIMIT);
-    let said = host.must(script).await?.text().trim().to_owned();
-    Ok(match said.strip_prefix("waiting for ") {
-        Some(what) => NodeState::Waiting(what.to_owned()),
-        None if said == "running" => NodeState::Running,
-        None => NodeState::Stopped(said),
+    let output = host.must(script).await?.text().trim().to_owned();
+    Ok(match output.strip_prefix("waiting for ") {
+        Some(text) => NodeState::Waiting(text.to_owned()),
+        None if output == "running" => NodeState::Running,
+        None => NodeState::Stopped(output),
     })
 }
 

@@ -14,7 +14,7 @@ use dkc_kv::standby::staging;
 use tokio::time::Instant;
 
 use super::StepError;
-use super::backup::{new_snapshot_id, unexpected};
+use super::backup::{new_snapshot_id, unexpected_reply};
 use super::servers::{ANSWER_LIMIT, Servers};
 use crate::authority::{Authority, new_token};
 
@@ -29,11 +29,11 @@ impl Servers<'_> {
         &self,
         cluster: &ClusterName,
         (primary, endpoints): (&ClusterName, &[Endpoint]),
-        by: &str,
+        author: &str,
     ) -> Result<(), StepError> {
         let source = Servers { endpoints, ..*self };
-        let to_standby = self.issue_link_token(cluster, primary, by).await?;
-        let to_primary = source.issue_link_token(primary, cluster, by).await?;
+        let to_standby = self.issue_link_token(cluster, primary, author).await?;
+        let to_primary = source.issue_link_token(primary, cluster, author).await?;
         let accepts = to_standby.id;
         source
             .order(Order::Pair(Pairing { name: cluster.clone(), token: to_standby, accepts: to_primary.id }))
@@ -48,11 +48,11 @@ impl Servers<'_> {
         &self,
         cluster: &ClusterName,
         partner: &ClusterName,
-        by: &str,
+        author: &str,
     ) -> Result<JoinToken, StepError> {
         let ring = match self.ask_any(&ControlRequest::Ring, ANSWER_LIMIT).await? {
             ControlReply::Ring(Some(ring)) => ring,
-            other => return Err(unexpected("a request for the ring", &other)),
+            other => return Err(unexpected_reply("a request for the ring", &other)),
         };
         let authority = Authority::open(self.authority_dir, cluster, ring.cluster);
         let authority = authority.map_err(|error| StepError::Refused(error.to_string()))?;
@@ -66,7 +66,7 @@ impl Servers<'_> {
             uses: TOKEN_USES_UNLIMITED,
             ttl_ms: REUSABLE_TOKEN_TTL_MAX_MS,
             label: format!("link from {partner}"),
-            by: by.into(),
+            by: author.into(),
         };
         self.change(&ControlRequest::IssueToken { token: new }).await?;
         Ok(token)
@@ -94,15 +94,15 @@ impl Servers<'_> {
             _ = futures::future::join_all(heartbeats) => Err(StepError::Interrupted),
         };
         if matches!(result, Err(StepError::Interrupted)) {
-            (self.on_words)("cancelling the promotion");
+            (self.on_progress)("cancelling the promotion");
             let request = FeedRequest::Order(number, Order::Cancel).to_control();
-            let why = match self.ask_any(&request, ORDER_ANSWER_LIMIT).await.map(FeedReply::of_control) {
+            let reason = match self.ask_any(&request, ORDER_ANSWER_LIMIT).await.map(FeedReply::of_control) {
                 Ok(FeedReply::Done) => return result,
                 Ok(other) => other.into_error(),
                 Err(error) => error.to_string(),
             };
             return Err(StepError::Refused(format!(
-                "interrupted, but the promotion was not cancelled: {why}"
+                "interrupted, but the promotion was not cancelled: {reason}"
             )));
         }
         result
@@ -111,28 +111,28 @@ impl Servers<'_> {
     /// Errors are ignored, because a server may be down or run an earlier release.
     async fn send_heartbeat(&self, endpoint: &Endpoint, number: u64) {
         let request = FeedRequest::Order(number, Order::Heartbeat).to_control();
-        let _ = self.ask(endpoint, &request, ANSWER_LIMIT).await;
+        let _ = self.request(endpoint, &request, ANSWER_LIMIT).await;
     }
 
     async fn numbered_order(&self, number: u64, order: Order) -> Result<(), StepError> {
         let has_heartbeats = order == Order::Promote;
-        let (request, began) = (FeedRequest::Order(number, order).to_control(), Instant::now());
+        let (request, started) = (FeedRequest::Order(number, order).to_control(), Instant::now());
         for endpoint in self.endpoints.iter().cycle() {
             // An order depends on heartbeats only if the server that stores it has received one.
             if has_heartbeats {
                 self.send_heartbeat(endpoint, number).await;
             }
-            let why = match self.ask(endpoint, &request, ORDER_ANSWER_LIMIT).await.map(FeedReply::of_control)
-            {
-                Ok(FeedReply::Done) => break,
-                Ok(FeedReply::Unavailable(why)) => why,
-                Ok(other) => return Err(StepError::Refused(other.into_error())),
-                Err(error) => error.to_string(),
-            };
-            if began.elapsed() > STUCK_LIMIT {
-                return Err(StepError::Refused(format!("{why}; it may still finish: see standby status")));
+            let reason =
+                match self.request(endpoint, &request, ORDER_ANSWER_LIMIT).await.map(FeedReply::of_control) {
+                    Ok(FeedReply::Done) => break,
+                    Ok(FeedReply::Unavailable(reason)) => reason,
+                    Ok(other) => return Err(StepError::Refused(other.into_error())),
+                    Err(error) => error.to_string(),
+                };
+            if started.elapsed() > STUCK_LIMIT {
+                return Err(StepError::Refused(format!("{reason}; it may still finish: see standby status")));
             }
-            self.wait_a_moment(&format!("retrying: {why}")).await?;
+            self.wait_a_moment(&format!("retrying: {reason}")).await?;
         }
         Ok(())
     }
@@ -141,52 +141,53 @@ impl Servers<'_> {
         self.poll_role(|status| match (status.role, &status.trouble, status.copied_percent) {
             (ClusterRole::Standby, None, None) => Ok(()),
             (ClusterRole::Standby, None, Some(percent)) => {
-                Err(Waiting::Working(format!("{percent} % copied")))
+                Err(WaitReason::Working(format!("{percent} % copied")))
             }
-            (ClusterRole::Standby, Some(why), _) => Err(Waiting::Stuck(why.clone())),
-            _ => Err(Waiting::Stuck("the cluster is not a standby".into())),
+            (ClusterRole::Standby, Some(reason), _) => Err(WaitReason::Stuck(reason.clone())),
+            _ => Err(WaitReason::Stuck("the cluster is not a standby".into())),
         })
         .await
     }
 
-    /// Asks for the cluster's role until `judge` accepts it.
+    /// Asks for the cluster's role until `check` accepts it.
     async fn poll_role<T>(
         &self,
-        judge: impl Fn(StandbyStatus) -> Result<T, Waiting>,
+        check: impl Fn(StandbyStatus) -> Result<T, WaitReason>,
     ) -> Result<T, StepError> {
         let mut worked_at = Instant::now();
         loop {
-            let asking = self
+            let queries = self
                 .endpoints
                 .iter()
-                .map(|endpoint| self.ask(endpoint, &ControlRequest::STATUS, ANSWER_LIMIT));
-            let status = futures::future::join_all(asking).await.into_iter().find_map(|reply| match reply {
+                .map(|endpoint| self.request(endpoint, &ControlRequest::STATUS, ANSWER_LIMIT));
+            let status = futures::future::join_all(queries).await.into_iter().find_map(|reply| match reply {
                 Ok(ControlReply::Status(status)) => status.server()?.feed.standby.clone(),
                 _ => None,
             });
-            match status.map_or(Err(Waiting::Stuck("no server reports the cluster's role".into())), &judge) {
+            match status.map_or(Err(WaitReason::Stuck("no server reports the cluster's role".into())), &check)
+            {
                 Ok(outcome) => return Ok(outcome),
-                Err(Waiting::Stuck(why)) if worked_at.elapsed() > STUCK_LIMIT => {
-                    return Err(StepError::Refused(why));
+                Err(WaitReason::Stuck(reason)) if worked_at.elapsed() > STUCK_LIMIT => {
+                    return Err(StepError::Refused(reason));
                 }
-                Err(Waiting::Stuck(why)) => self.wait_a_moment(&why).await?,
-                Err(Waiting::Working(words)) => {
+                Err(WaitReason::Stuck(reason)) => self.wait_a_moment(&reason).await?,
+                Err(WaitReason::Working(text)) => {
                     worked_at = Instant::now();
-                    self.wait_a_moment(&words).await?;
+                    self.wait_a_moment(&text).await?;
                 }
             }
         }
     }
 
-    async fn wait_a_moment(&self, words: &str) -> Result<(), StepError> {
-        (self.on_words)(words);
+    async fn wait_a_moment(&self, text: &str) -> Result<(), StepError> {
+        (self.on_progress)(text);
         tokio::time::sleep(POLL_INTERVAL).await;
-        self.stop_if_asked()
+        self.stop_if_requested()
     }
 }
 
 /// The reason why a step keeps waiting, as text for the operator.
-enum Waiting {
+enum WaitReason {
     Working(String),
     Stuck(String),
 }

@@ -16,7 +16,7 @@ use crate::ui::numbers::{self, bytes, duration, latency, rate};
 /// Lines that each show a label and its value, in two columns.
 struct Fields(Vec<Line<'static>>);
 impl Fields {
-    fn say(&mut self, name: &str, value: impl AsRef<str>) {
+    fn add(&mut self, name: &str, value: impl AsRef<str>) {
         if !value.as_ref().is_empty() {
             self.0.push(Line::raw(format!("{name:<18}{}", in_one_line(value.as_ref().as_bytes()))));
         }
@@ -27,51 +27,51 @@ impl Fields {
     }
 }
 
-pub fn draw(frame: &mut Frame<'_>, picture: &Dashboard, view: &View, palette: Palette) {
+pub fn draw(frame: &mut Frame<'_>, dashboard: &Dashboard, view: &View, palette: Palette) {
     let [all, keys] = Layout::vertical([Constraint::Min(3), Constraint::Length(1)]).areas(frame.area());
     let mut fields = Fields(Vec::new());
-    let title = match view.subject(picture) {
-        Some(Subject::Server(server)) => server_fields(&mut fields, server, picture),
-        Some(Subject::Tablet(tablet)) => tablet_fields(&mut fields, tablet, picture),
+    let title = match view.subject(dashboard) {
+        Some(Subject::Server(server)) => server_fields(&mut fields, server, dashboard),
+        Some(Subject::Tablet(tablet)) => tablet_fields(&mut fields, tablet, dashboard),
         Some(Subject::Slave(slave)) => slave_fields(&mut fields, slave),
         None => "nothing is chosen".into(),
     };
     let title = Line::styled(
-        format!("{} {title}", picture.name),
-        palette.state(picture.state).add_modifier(Modifier::BOLD),
+        format!("{} {title}", dashboard.name),
+        palette.state(dashboard.state).add_modifier(Modifier::BOLD),
     );
     let lines: Vec<Line<'_>> = [title].into_iter().chain(fields.0).collect();
     frame.render_widget(Paragraph::new(lines).wrap(Wrap { trim: false }), all);
     frame.render_widget(Paragraph::new("Esc back  Up/Down next row  q end"), keys);
 }
 
-fn server_fields(fields: &mut Fields, server: &ServerLine, picture: &Dashboard) -> String {
-    fields.say("state", format!("{} {}", server.state, server.ring));
-    fields.say("why", &server.what);
-    fields.say("address", &server.address);
+fn server_fields(fields: &mut Fields, server: &ServerLine, dashboard: &Dashboard) -> String {
+    fields.add("state", format!("{} {}", server.state, server.ring));
+    fields.add("why", &server.what);
+    fields.add("address", &server.address);
     if let Some(rates) = &server.rates {
-        fields.say("reads/s", rate(Some(rates.reads_per_s)));
-        fields.say("writes/s", rate(Some(rates.writes_per_s)));
-        fields.say("write latency", quantiles(&rates.write_latency));
+        fields.add("reads/s", rate(Some(rates.reads_per_s)));
+        fields.add("writes/s", rate(Some(rates.writes_per_s)));
+        fields.add("write latency", quantiles(&rates.write_latency));
     }
-    if let Some(said) = &server.said {
-        process(fields, said);
-        fields.say("connections", said.connections.to_string());
-        if let Some(said) = said.server() {
-            held(fields, said, picture);
+    if let Some(status) = &server.said {
+        process(fields, status);
+        fields.add("connections", status.connections.to_string());
+        if let Some(status) = status.server() {
+            held(fields, status, dashboard);
         }
     }
     format!("server {}", server.number)
 }
 
-fn process(fields: &mut Fields, said: &NodeStatus) {
-    fields.say("release", &said.release);
-    fields.say("uptime", duration(said.uptime_s));
-    let most = match said.memory_max_bytes {
+fn process(fields: &mut Fields, status: &NodeStatus) {
+    fields.add("release", &status.release);
+    fields.add("uptime", duration(status.uptime_s));
+    let most = match status.memory_max_bytes {
         0 => String::new(),
         most => format!(" of {}", bytes(most)),
     };
-    fields.say("memory", format!("{}{most}", bytes(said.memory_bytes)));
+    fields.add("memory", format!("{}{most}", bytes(status.memory_bytes)));
 }
 
 fn quantiles(of: &Latency) -> String {
@@ -79,8 +79,8 @@ fn quantiles(of: &Latency) -> String {
     format!("p50 {p50}  p90 {p90}  p99 {p99}  p99.9 {p999}")
 }
 
-fn held(fields: &mut Fields, said: &ServerStatus, picture: &Dashboard) {
-    fields.say("disk free", bytes(said.disk_free_bytes));
+fn held(fields: &mut Fields, status: &ServerStatus, dashboard: &Dashboard) {
+    fields.add("disk free", bytes(status.disk_free_bytes));
     let sent = |transfer: &dkc_cluster::control::Transfer| {
         let share = transfer.bytes_sent * 100 / transfer.bytes_total.max(1);
         format!(
@@ -90,13 +90,13 @@ fn held(fields: &mut Fields, said: &ServerStatus, picture: &Dashboard) {
             bytes(transfer.bytes_per_s)
         )
     };
-    said.transfers.iter().for_each(|transfer| fields.say("sends", sent(transfer)));
+    status.transfers.iter().for_each(|transfer| fields.add("sends", sent(transfer)));
     fields.head(format!(
         "{:<8}{:<8}{:<10}{:<12}{:<10}{}",
         "tablet", "leader", "term", "records", "size", "applied of"
     ));
-    for tablet in &said.tablets {
-        let of_ring = picture.tablets.iter().find(|line| line.tablet == tablet.tablet);
+    for tablet in &status.tablets {
+        let of_ring = dashboard.tablets.iter().find(|line| line.tablet == tablet.tablet);
         let leader = of_ring.and_then(|line| line.leader).map_or("-".into(), |number| number.to_string());
         fields.0.push(Line::raw(format!(
             "{:<8}{leader:<8}{:<10}{:<12}{:<10}{} of {}",
@@ -110,19 +110,19 @@ fn held(fields: &mut Fields, said: &ServerStatus, picture: &Dashboard) {
     }
 }
 
-fn tablet_fields(fields: &mut Fields, tablet: &TabletLine, picture: &Dashboard) -> String {
+fn tablet_fields(fields: &mut Fields, tablet: &TabletLine, dashboard: &Dashboard) -> String {
     let (first, count) = tablet.slots;
-    fields.say("slots", format!("{first} to {} ({count})", first + count.saturating_sub(1)));
-    fields.say("leader", tablet.leader.map_or("none known".into(), |number| format!("server {number}")));
-    fields.say("servers", voters(tablet));
-    fields.say("operations/s", rate(tablet.operations_per_s));
-    fields.say("records", tablet.records.to_string());
-    fields.say("size", bytes(tablet.bytes));
-    fields.say("lag", numbers::count(tablet.lag, "entry"));
+    fields.add("slots", format!("{first} to {} ({count})", first + count.saturating_sub(1)));
+    fields.add("leader", tablet.leader.map_or("none known".into(), |number| format!("server {number}")));
+    fields.add("servers", voters(tablet));
+    fields.add("operations/s", rate(tablet.operations_per_s));
+    fields.add("records", tablet.records.to_string());
+    fields.add("size", bytes(tablet.bytes));
+    fields.add("lag", numbers::count(tablet.lag, "entry"));
     fields.head(format!("{:<10}{:<10}{:<12}{}", "server", "term", "records", "applied of"));
-    for server in &picture.servers {
-        let Some(said) = server.said.as_ref().and_then(|said| said.server()) else { continue };
-        let Some(held) = said.tablets.iter().find(|held| held.tablet == tablet.tablet) else { continue };
+    for server in &dashboard.servers {
+        let Some(status) = server.said.as_ref().and_then(|status| status.server()) else { continue };
+        let Some(held) = status.tablets.iter().find(|held| held.tablet == tablet.tablet) else { continue };
         fields.0.push(Line::raw(format!(
             "{:<10}{:<10}{:<12}{} of {}",
             server.number.to_string(),
@@ -136,34 +136,34 @@ fn tablet_fields(fields: &mut Fields, tablet: &TabletLine, picture: &Dashboard) 
 }
 
 fn slave_fields(fields: &mut Fields, slave: &SlaveLine) -> String {
-    fields.say("state", slave.state.to_string());
-    fields.say("why", &slave.what);
-    fields.say("host", &slave.address);
-    fields.say("operations/s", rate(slave.operations_per_s));
+    fields.add("state", slave.state.to_string());
+    fields.add("why", &slave.what);
+    fields.add("host", &slave.address);
+    fields.add("operations/s", rate(slave.operations_per_s));
     if let Some(of_slave) = &slave.latency {
-        fields.say("latency", quantiles(of_slave));
+        fields.add("latency", quantiles(of_slave));
     }
-    if let Some(said) = &slave.said {
-        process(fields, said);
-        fields.say("clients", slave.connections.to_string());
-        if let Some(said) = said.slave() {
-            links(fields, said);
+    if let Some(status) = &slave.said {
+        process(fields, status);
+        fields.add("clients", slave.connections.to_string());
+        if let Some(status) = status.slave() {
+            links(fields, status);
         }
     }
     format!("slave {}", slave.id)
 }
 
-fn links(fields: &mut Fields, said: &SlaveStatus) {
-    fields.say("listens on", said.listeners.join(", "));
-    for upstream in &said.upstreams {
+fn links(fields: &mut Fields, status: &SlaveStatus) {
+    fields.add("listens on", status.listeners.join(", "));
+    for upstream in &status.upstreams {
         let counts = format!(
             "{}: {} keys asked for, {} found, {} failed",
             upstream.address, upstream.asked, upstream.found, upstream.failed
         );
-        fields.say("upstream", counts);
+        fields.add("upstream", counts);
     }
     fields.head(format!("{:<10}{:<28}{}", "server", "address", "connection"));
-    for link in &said.servers {
+    for link in &status.servers {
         let state = match (&link.error, link.is_connected) {
             (_, true) => "up".to_owned(),
             (Some(error), false) => format!("down: {error}"),

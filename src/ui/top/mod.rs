@@ -80,8 +80,8 @@ fn draw(frame: &mut Frame<'_>, live: &ClusterMonitor, view: &View, has_color: bo
             frame.render_widget(ratatui::text::Text::from_iter(lines), frame.area());
         }
         _ if view.is_activity => overview::draw_activity(frame, live),
-        Some(picture) if view.is_open() => detail::draw(frame, picture, view, palette),
-        Some(picture) => overview::draw(frame, live, picture, view, palette),
+        Some(dashboard) if view.is_open() => detail::draw(frame, dashboard, view, palette),
+        Some(dashboard) => overview::draw(frame, live, dashboard, view, palette),
         None => {}
     }
     if view.is_help {
@@ -91,14 +91,14 @@ fn draw(frame: &mut Frame<'_>, live: &ClusterMonitor, view: &View, has_color: bo
 
 fn read_keys(keys: &mpsc::Sender<Key>, is_left: &AtomicBool) {
     while !is_left.load(Ordering::Relaxed) {
-        let key = match event::poll(KEYS_INTERVAL).and_then(|is_there| is_there.then(event::read).transpose())
-        {
-            Ok(Some(Event::Key(key))) => key_of(key),
-            Ok(Some(Event::Resize(..))) => Some(Key::Redraw),
-            Ok(_) => None,
-            // The terminal is gone. Returning closes the channel, which ends `top`.
-            Err(_) => return,
-        };
+        let key =
+            match event::poll(KEYS_INTERVAL).and_then(|has_event| has_event.then(event::read).transpose()) {
+                Ok(Some(Event::Key(key))) => key_of(key),
+                Ok(Some(Event::Resize(..))) => Some(Key::Redraw),
+                Ok(_) => None,
+                // The terminal is gone. Returning closes the channel, which ends `top`.
+                Err(_) => return,
+            };
         if let Some(key) = key {
             // If the operator holds a key down, some repeats may be dropped.
             let _ = keys.try_send(key);

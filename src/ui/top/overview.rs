@@ -68,11 +68,11 @@ impl Palette {
 pub fn draw(
     frame: &mut Frame<'_>,
     live: &ClusterMonitor,
-    picture: &Dashboard,
+    dashboard: &Dashboard,
     view: &View,
     palette: Palette,
 ) {
-    let moving = moving_rows(picture);
+    let moving = moving_rows(dashboard);
     let events = if view.pane == Pane::Events { 0 } else { EVENTS_SHOWN };
     let worst = activity::lines(&live.activity, 1);
     let [head, ring, curves, moves, causes, tabs, list, below, keys] = Layout::vertical([
@@ -87,29 +87,29 @@ pub fn draw(
         Constraint::Length(1),
     ])
     .areas(frame.area());
-    frame.render_widget(Paragraph::new(heading(picture, palette).to_vec()), head);
-    frame.render_widget(Paragraph::new(ring_lines(&picture.tablets, ring.width, palette)), ring);
+    frame.render_widget(Paragraph::new(heading(dashboard, palette).to_vec()), head);
+    frame.render_widget(Paragraph::new(ring_lines(&dashboard.tablets, ring.width, palette)), ring);
     draw_curves(frame, live, curves, palette);
-    draw_moves(frame, picture, moves, palette);
+    draw_moves(frame, dashboard, moves, palette);
     frame.render_widget(Text::from_iter(worst), causes);
-    frame.render_widget(Paragraph::new(tab_line(live, picture, view)), tabs);
-    draw_list(frame, live, picture, view, palette, list);
+    frame.render_widget(Paragraph::new(tab_line(live, dashboard, view)), tabs);
+    draw_list(frame, live, dashboard, view, palette, list);
     let newest = live.events.iter().rev().take(usize::from(events));
     let newest: Vec<Line<'_>> = newest.map(|event| event_line(event, live, palette)).collect();
     frame.render_widget(Paragraph::new(newest), below);
     frame.render_widget(Paragraph::new(key_line(view)), keys);
 }
 
-fn heading(picture: &Dashboard, palette: Palette) -> [Line<'static>; 2] {
-    let state = palette.state(picture.state).add_modifier(Modifier::BOLD);
-    let ring = picture.ring_version.map(|version| format!("  ring {version}")).unwrap_or_default();
-    let rates = rates_words(picture.rates.as_ref());
+fn heading(dashboard: &Dashboard, palette: Palette) -> [Line<'static>; 2] {
+    let state = palette.state(dashboard.state).add_modifier(Modifier::BOLD);
+    let ring = dashboard.ring_version.map(|version| format!("  ring {version}")).unwrap_or_default();
+    let rates = describe_rates(dashboard.rates.as_ref());
     [
         Line::from(vec![
-            Span::styled(format!("{}: {}", picture.name, picture.state), state),
+            Span::styled(format!("{}: {}", dashboard.name, dashboard.state), state),
             Span::raw(format!("{ring}  {rates}")),
         ]),
-        Line::raw(in_one_line(picture.trouble.as_ref().unwrap_or(&picture.words).as_bytes())),
+        Line::raw(in_one_line(dashboard.trouble.as_ref().unwrap_or(&dashboard.words).as_bytes())),
     ]
 }
 
@@ -118,7 +118,7 @@ fn key_line(view: &View) -> String {
     format!("q end  Tab list  Enter open  a activity  d day  p pause  +/- {pace}  ? help")
 }
 
-fn rates_words(rates: Option<&Rates>) -> String {
+fn describe_rates(rates: Option<&Rates>) -> String {
     let Some(rates) = rates else { return "measuring".into() };
     let quantile = |per_mille| latency(rates.write_latency.per_mille_us(per_mille));
     format!(
@@ -193,13 +193,13 @@ fn draw_curves(frame: &mut Frame<'_>, live: &ClusterMonitor, area: Rect, palette
     }
 }
 
-fn moving_rows(picture: &Dashboard) -> u16 {
-    u16::from(picture.merge.is_some()) + u16::from(!picture.splits.is_empty())
+fn moving_rows(dashboard: &Dashboard) -> u16 {
+    u16::from(dashboard.merge.is_some()) + u16::from(!dashboard.splits.is_empty())
 }
 
-fn draw_moves(frame: &mut Frame<'_>, picture: &Dashboard, area: Rect, palette: Palette) {
+fn draw_moves(frame: &mut Frame<'_>, dashboard: &Dashboard, area: Rect, palette: Palette) {
     let mut rows = area.rows();
-    if let Some(merge) = &picture.merge
+    if let Some(merge) = &dashboard.merge
         && let Some(row) = rows.next()
     {
         let share = match merge.bytes {
@@ -210,19 +210,19 @@ fn draw_moves(frame: &mut Frame<'_>, picture: &Dashboard, area: Rect, palette: P
             LineGauge::default().ratio(share.clamp(0.0, 1.0)).label(in_one_line(merge.words().as_bytes()));
         frame.render_widget(gauge.filled_style(palette.color(Color::Cyan)), row);
     }
-    if !picture.splits.is_empty()
+    if !dashboard.splits.is_empty()
         && let Some(row) = rows.next()
     {
-        frame.render_widget(Paragraph::new(format!("splitting {}", picture.splits.join(", "))), row);
+        frame.render_widget(Paragraph::new(format!("splitting {}", dashboard.splits.join(", "))), row);
     }
 }
 
-fn tab_line(live: &ClusterMonitor, picture: &Dashboard, view: &View) -> Line<'static> {
+fn tab_line(live: &ClusterMonitor, dashboard: &Dashboard, view: &View) -> Line<'static> {
     let tab = |pane: Pane| {
         let (name, count) = match pane {
-            Pane::Servers => ("servers", picture.servers.len()),
-            Pane::Tablets => ("tablets", picture.tablets.len()),
-            Pane::Slaves => ("slaves", picture.slaves.len()),
+            Pane::Servers => ("servers", dashboard.servers.len()),
+            Pane::Tablets => ("tablets", dashboard.tablets.len()),
+            Pane::Slaves => ("slaves", dashboard.slaves.len()),
             Pane::Events => ("events", live.events.len()),
         };
         let style =
@@ -235,18 +235,18 @@ fn tab_line(live: &ClusterMonitor, picture: &Dashboard, view: &View) -> Line<'st
 fn draw_list(
     frame: &mut Frame<'_>,
     live: &ClusterMonitor,
-    picture: &Dashboard,
+    dashboard: &Dashboard,
     view: &View,
     palette: Palette,
     area: Rect,
 ) {
     let (head, widths, rows): (&[&str], &[u16], Vec<Row<'static>>) = match view.pane {
         Pane::Servers => {
-            (&SERVER_HEAD, &SERVER_WIDTHS, picture.servers.iter().map(|s| server_row(s, palette)).collect())
+            (&SERVER_HEAD, &SERVER_WIDTHS, dashboard.servers.iter().map(|s| server_row(s, palette)).collect())
         }
-        Pane::Tablets => (&TABLET_HEAD, &TABLET_WIDTHS, picture.tablets.iter().map(tablet_row).collect()),
+        Pane::Tablets => (&TABLET_HEAD, &TABLET_WIDTHS, dashboard.tablets.iter().map(tablet_row).collect()),
         Pane::Slaves => {
-            (&SLAVE_HEAD, &SLAVE_WIDTHS, picture.slaves.iter().map(|s| slave_row(s, palette)).collect())
+            (&SLAVE_HEAD, &SLAVE_WIDTHS, dashboard.slaves.iter().map(|s| slave_row(s, palette)).collect())
         }
         Pane::Events => {
             let newest_first = live.events.iter().rev();
@@ -258,7 +258,7 @@ fn draw_list(
         }
     };
     let widths = match view.pane {
-        Pane::Servers => fitting(widths, &SERVER_SPARE, area.width),
+        Pane::Servers => fit_columns(widths, &SERVER_SPARE, area.width),
         _ => widths.to_vec(),
     };
     // The last column takes the remaining width.
@@ -280,11 +280,11 @@ const SERVER_WIDTHS: [u16; 10] = [4, 9, 21, 8, 8, 7, 7, 11, 15, 10];
 const SERVER_SPARE: [usize; 3] = [8, 5, 7];
 
 /// Hides the `spare` columns one by one until the other columns fit without being truncated.
-fn fitting(widths: &[u16], spare: &[usize], room: u16) -> Vec<u16> {
+fn fit_columns(widths: &[u16], spare: &[usize], available: u16) -> Vec<u16> {
     let mut widths = widths.to_vec();
     for column in spare {
         let gaps = widths.len() as u16 - 1;
-        if widths.iter().sum::<u16>() + gaps > room {
+        if widths.iter().sum::<u16>() + gaps > available {
             widths[*column] = 0;
         }
     }
@@ -420,11 +420,11 @@ mod tests {
 
     #[test]
     fn a_narrow_terminal_shows_whole_addresses_and_fewer_columns() {
-        let check = |room: u16, gone: &[usize]| {
-            let widths = fitting(&SERVER_WIDTHS, &SERVER_SPARE, room);
+        let check = |available: u16, gone: &[usize]| {
+            let widths = fit_columns(&SERVER_WIDTHS, &SERVER_SPARE, available);
             let without: Vec<usize> = (0..widths.len()).filter(|column| widths[*column] == 0).collect();
-            assert_eq!(without, gone, "{room}");
-            assert!(widths.iter().sum::<u16>() + widths.len() as u16 - 1 <= room);
+            assert_eq!(without, gone, "{available}");
+            assert!(widths.iter().sum::<u16>() + widths.len() as u16 - 1 <= available);
         };
         check(120, &[]);
         check(100, &[8]);

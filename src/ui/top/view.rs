@@ -90,8 +90,8 @@ impl View {
         match key {
             Key::Up => self.row = self.row.min(last_row).saturating_sub(1),
             Key::Down => self.row = (self.row + 1).min(last_row),
-            Key::NextPane => self.turn(1),
-            Key::PreviousPane => self.turn(PANES.len() - 1),
+            Key::NextPane => self.cycle_pane(1),
+            Key::PreviousPane => self.cycle_pane(PANES.len() - 1),
             Key::Open => self.is_open = self.pane != Pane::Events && self.rows(live) > 0,
             Key::Day => (self.is_past, self.row) = (!self.is_past, 0),
             Key::Back if self.is_past => (self.is_past, self.row) = (false, 0),
@@ -106,9 +106,9 @@ impl View {
         }
     }
 
-    fn turn(&mut self, by: usize) {
+    fn cycle_pane(&mut self, steps: usize) {
         let now = PANES.iter().position(|pane| *pane == self.pane).unwrap_or(0);
-        self.pane = PANES[(now + by) % PANES.len()];
+        self.pane = PANES[(now + steps) % PANES.len()];
         (self.row, self.is_open) = (0, false);
     }
 
@@ -116,24 +116,24 @@ impl View {
         if let Some(past) = live.past.as_ref().filter(|_| self.is_past) {
             return crate::ui::past::lines(past).len();
         }
-        let count = |picture: &Dashboard| match self.pane {
-            Pane::Servers => picture.servers.len(),
-            Pane::Tablets => picture.tablets.len(),
-            Pane::Slaves => picture.slaves.len(),
+        let count = |dashboard: &Dashboard| match self.pane {
+            Pane::Servers => dashboard.servers.len(),
+            Pane::Tablets => dashboard.tablets.len(),
+            Pane::Slaves => dashboard.slaves.len(),
             Pane::Events => live.events.len(),
         };
         live.picture.as_ref().map_or(0, count)
     }
 
     /// Returns the selected row. If the list has become shorter than the selection, returns its last row.
-    pub fn subject<'a>(&self, picture: &'a Dashboard) -> Option<Subject<'a>> {
+    pub fn subject<'a>(&self, dashboard: &'a Dashboard) -> Option<Subject<'a>> {
         fn row<T>(all: &[T], row: usize) -> Option<&T> {
             all.get(row.min(all.len().saturating_sub(1)))
         }
         match self.pane {
-            Pane::Servers => row(&picture.servers, self.row).map(Subject::Server),
-            Pane::Tablets => row(&picture.tablets, self.row).map(Subject::Tablet),
-            Pane::Slaves => row(&picture.slaves, self.row).map(Subject::Slave),
+            Pane::Servers => row(&dashboard.servers, self.row).map(Subject::Server),
+            Pane::Tablets => row(&dashboard.tablets, self.row).map(Subject::Tablet),
+            Pane::Slaves => row(&dashboard.slaves, self.row).map(Subject::Slave),
             Pane::Events => None,
         }
     }
@@ -143,7 +143,7 @@ impl View {
 mod tests {
     use super::*;
 
-    fn pressed(keys: &[Key]) -> View {
+    fn view_after(keys: &[Key]) -> View {
         let mut view = View::new(Duration::from_secs(2));
         keys.iter().for_each(|key| view.press(*key, &ClusterMonitor::default()));
         view
@@ -151,28 +151,28 @@ mod tests {
 
     #[test]
     fn panes_cycle_in_both_directions() {
-        assert_eq!(pressed(&[Key::NextPane]).pane, Pane::Tablets);
-        assert_eq!(pressed(&[Key::PreviousPane]).pane, Pane::Events);
-        assert_eq!(pressed(&[Key::NextPane; 4]).pane, Pane::Servers);
+        assert_eq!(view_after(&[Key::NextPane]).pane, Pane::Tablets);
+        assert_eq!(view_after(&[Key::PreviousPane]).pane, Pane::Events);
+        assert_eq!(view_after(&[Key::NextPane; 4]).pane, Pane::Servers);
     }
 
     #[test]
     fn the_interval_stays_within_its_bounds() {
-        assert_eq!(pressed(&[Key::Slower; 20]).interval, INTERVAL_MAX);
-        assert_eq!(pressed(&[Key::Faster; 20]).interval, INTERVAL_MIN);
+        assert_eq!(view_after(&[Key::Slower; 20]).interval, INTERVAL_MAX);
+        assert_eq!(view_after(&[Key::Faster; 20]).interval, INTERVAL_MIN);
         assert_eq!(View::new(Duration::from_millis(1)).interval, INTERVAL_MIN);
     }
 
     #[test]
     fn any_key_ends_the_help_and_does_nothing_else() {
-        let view = pressed(&[Key::Help, Key::NextPane]);
+        let view = view_after(&[Key::Help, Key::NextPane]);
         assert_eq!(view, View::new(Duration::from_secs(2)));
-        assert!(pressed(&[Key::Help]).is_help);
+        assert!(view_after(&[Key::Help]).is_help);
     }
 
     #[test]
     fn the_open_key_does_nothing_in_an_empty_list() {
-        assert!(!pressed(&[Key::Open]).is_open());
-        assert_eq!(pressed(&[Key::Down, Key::Down]).row, 0);
+        assert!(!view_after(&[Key::Open]).is_open());
+        assert_eq!(view_after(&[Key::Down, Key::Down]).row, 0);
     }
 }

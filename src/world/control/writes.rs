@@ -16,7 +16,7 @@ pub fn is_write(request: &ControlRequest) -> bool {
     use ControlRequest::*;
     match request {
         Data(DataRequest::Command(command)) => matches!(command, Command::Write(_)),
-        Data(DataRequest::Run { commands, .. }) => commands.iter().any(|words| is_redis_write(words)),
+        Data(DataRequest::Run { commands, .. }) => commands.iter().any(|args| is_redis_write(args)),
         Execute { commands } => !commands.iter().all(is_encoded_read),
         Replica { request, .. } => match request {
             ReplicaRequest::SkipEntry { .. } | ReplicaRequest::Rebuild { .. } => true,
@@ -73,8 +73,8 @@ fn is_encoded_read(command: &Blob) -> bool {
     command.to_bytes().is_ok_and(|bytes| matches!(decode_command(&bytes.into()), Ok(Command::Read(_))))
 }
 
-fn is_redis_write(words: &[Bytes]) -> bool {
-    !words.is_empty() && dkc_resp::request(words, 0).is_ok_and(|request| request.is_write())
+fn is_redis_write(args: &[Bytes]) -> bool {
+    !args.is_empty() && dkc_resp::request(args, 0).is_ok_and(|request| request.is_write())
 }
 
 /// Returns whether the reply proves that a write has changed nothing.
@@ -88,9 +88,9 @@ pub fn had_no_effect(request: &ControlRequest, reply: &ControlReply) -> bool {
             ControlReply::Data(Reply::Value(value)),
         ) => match (commands.as_slice(), watched, value) {
             (all, Some(_), Value::Array(answers)) => {
-                all.iter().zip(answers).all(|(words, answer)| is_unchanged(words, answer))
+                all.iter().zip(answers).all(|(args, answer)| is_unchanged(args, answer))
             }
-            ([words], None, answer) => is_unchanged(words, answer),
+            ([args], None, answer) => is_unchanged(args, answer),
             (_, _, answer) => matches!(answer, Value::NilArray | Value::Fault(_)),
         },
         (_, ControlReply::Data(reply)) => matches!(
@@ -107,11 +107,11 @@ pub fn had_no_effect(request: &ControlRequest, reply: &ControlReply) -> bool {
     }
 }
 
-fn is_unchanged(words: &[Bytes], answer: &Value) -> bool {
+fn is_unchanged(args: &[Bytes], answer: &Value) -> bool {
     match answer {
         Value::Nil | Value::NilArray | Value::Fault(_) | Value::Error(_) => true,
-        Value::Integer(0) if words.first().is_some_and(|name| COUNTING_COMMANDS.contains(&&name[..])) => true,
-        _ => !is_redis_write(words),
+        Value::Integer(0) if args.first().is_some_and(|name| COUNTING_COMMANDS.contains(&&name[..])) => true,
+        _ => !is_redis_write(args),
     }
 }
 

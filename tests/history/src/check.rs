@@ -60,7 +60,7 @@ pub fn check(history: &[Operation]) -> Report {
         match check_key(&operations) {
             Verdict::Fine => {}
             Verdict::Violated(violation) => report.violations.push(violation),
-            Verdict::Undecided(why) => report.undecided.push((key, why)),
+            Verdict::Undecided(reason) => report.undecided.push((key, reason)),
         }
     }
     report

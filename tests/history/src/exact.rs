@@ -23,9 +23,9 @@ enum State {
 pub fn is_linearizable(operations: &[&Operation]) -> bool {
     assert!(operations.len() <= EXACT_MAX_OPERATIONS, "{} operations are too many", operations.len());
     let Some(versions) = versions(operations) else { return false };
-    let happened: Vec<&Operation> =
+    let not_refused: Vec<&Operation> =
         operations.iter().copied().filter(|operation| operation.outcome != Outcome::Refused).collect();
-    Search { operations: happened, versions, tried: HashSet::new() }.from(0, State::Absent)
+    Search { operations: not_refused, versions, tried: HashSet::new() }.from(0, State::Absent)
 }
 
 /// Maps each version to its value. Returns `None` if a version has two values or a value has two versions.
@@ -66,8 +66,8 @@ impl Search<'_> {
                 continue;
             }
             let (after, reply) = self.apply(&state, &operation.call);
-            let is_told = operation.reply().is_none_or(|told| is_same(told, &reply));
-            if is_told && self.from(done | 1 << i, after) {
+            let is_consistent = operation.reply().is_none_or(|recorded| is_same(recorded, &reply));
+            if is_consistent && self.from(done | 1 << i, after) {
                 return true;
             }
         }
@@ -106,10 +106,10 @@ impl Search<'_> {
 
 /// Compares a recorded reply with the model's reply. Versions are ignored, because they were checked earlier.
 /// A list of one piece equals a plain value.
-fn is_same(told: &Reply, reply: &Reply) -> bool {
-    match (told, reply) {
-        (Reply::Value { value: told, .. }, Reply::Value { value, .. }) => told == value,
-        (Reply::Pieces(told), Reply::Value { value, .. }) => **told == [*value],
-        _ => told == reply,
+fn is_same(recorded: &Reply, reply: &Reply) -> bool {
+    match (recorded, reply) {
+        (Reply::Value { value: recorded, .. }, Reply::Value { value, .. }) => recorded == value,
+        (Reply::Pieces(recorded), Reply::Value { value, .. }) => **recorded == [*value],
+        _ => recorded == reply,
     }
 }

@@ -12,11 +12,11 @@ pub(crate) fn explain(facts: &Facts<'_>, at: usize) -> Violation {
         Some(ReadObservation::Absent) => absent_seen(facts, operation),
         None => (Kind::NoOrder, String::new()),
     };
-    let told = format!(
+    let text = format!(
         "client {} called {:?} at {} and was told {:?} at {}",
         operation.client, operation.call, operation.begin, operation.outcome, operation.end
     );
-    let why = if why.is_empty() { told } else { format!("{told}; {why}") };
+    let why = if why.is_empty() { text } else { format!("{text}; {why}") };
     Violation { key: operation.key, kind, why }
 }
 
@@ -55,7 +55,7 @@ fn value_seen(facts: &Facts<'_>, reader: &Operation, value: u64) -> (Kind, Strin
     let Some(change) = facts.operations.iter().filter(is_between).max_by_key(|other| other.begin) else {
         return (Kind::NoOrder, String::new());
     };
-    let told = format!(
+    let text = format!(
         "client {} was told {:?} of {:?} at {}",
         change.client, change.outcome, change.call, change.end
     );
@@ -64,9 +64,9 @@ fn value_seen(facts: &Facts<'_>, reader: &Operation, value: u64) -> (Kind, Strin
         None => false,
     };
     match (change.written(), was_change_seen) {
-        (None, _) => (Kind::Resurrected, told),
-        (Some(_), true) => (Kind::Stale, told),
-        (Some(_), false) => (Kind::Lost, format!("{told}, and nobody ever saw it")),
+        (None, _) => (Kind::Resurrected, text),
+        (Some(_), true) => (Kind::Stale, text),
+        (Some(_), false) => (Kind::Lost, format!("{text}, and nobody ever saw it")),
     }
 }
 
@@ -91,11 +91,11 @@ fn absent_seen(facts: &Facts<'_>, reader: &Operation) -> (Kind, String) {
         return (Kind::NoOrder, String::new());
     }
     let value = write.written().unwrap_or_default();
-    let told = format!("value {value} of client {} was acknowledged at {}", write.client, write.end);
-    let comes_later = |other: &&Operation| {
+    let text = format!("value {value} of client {} was acknowledged at {}", write.client, write.end);
+    let is_later = |other: &&Operation| {
         matches!(other.reply(), Some(Reply::Value { value: seen, .. }) if *seen == value)
             && reader.end < other.begin
     };
-    let kind = if facts.operations.iter().any(comes_later) { Kind::Stale } else { Kind::Lost };
-    (kind, told)
+    let kind = if facts.operations.iter().any(is_later) { Kind::Stale } else { Kind::Lost };
+    (kind, text)
 }

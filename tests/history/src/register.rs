@@ -21,7 +21,7 @@ use crate::operation::{Call, Operation, Outcome, Reply};
 use crate::violation::{Kind, Verdict, Violation};
 
 /// The maximum number of concurrent calls on one key. Each takes one bit of a `u64`.
-const UNDER_WAY_MAX: usize = 64;
+const IN_FLIGHT_MAX: usize = 64;
 /// The number of states explored for one key before the check gives up. This is far more than a run with a
 /// dozen clients per key needs.
 const STATES_MAX: usize = 2_000_000;
@@ -38,7 +38,7 @@ enum RegisterContent {
 /// The precondition that the register must meet for an operation to give its recorded reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RegisterCondition {
-    Anything,
+    Any,
     Absent,
     Present,
     Is(u64),
@@ -48,7 +48,7 @@ enum RegisterCondition {
 impl RegisterCondition {
     fn is_met(self, now: RegisterContent) -> bool {
         match self {
-            RegisterCondition::Anything => true,
+            RegisterCondition::Any => true,
             RegisterCondition::Absent => now == RegisterContent::Absent,
             RegisterCondition::Present => now != RegisterContent::Absent,
             RegisterCondition::Is(value) => now == RegisterContent::Value(value),
@@ -115,11 +115,11 @@ pub(crate) fn check(operations: &[&Operation]) -> Verdict {
     match sweep(&steps, &spares) {
         Ok(()) => Verdict::Fine,
         Err(SweepFailure::At(at)) => Verdict::Violated(explain(&facts, at)),
-        Err(SweepFailure::TooMuch(why)) => Verdict::Undecided(why),
+        Err(SweepFailure::TooComplex(reason)) => Verdict::Undecided(reason),
     }
 }
 
-fn violated(operation: &Operation, kind: Kind, why: String) -> Verdict {
+fn violation(operation: &Operation, kind: Kind, why: String) -> Verdict {
     Verdict::Violated(Violation { key: operation.key, kind, why })
 }
 
@@ -150,15 +150,15 @@ impl Facts<'_> {
             let Some(version) = version else { continue };
             let before = *version_of.entry(value).or_insert(version);
             if before != version {
-                let why = format!(
+                let reason = format!(
                     "value {value} had version {before} and version {version}: it was written more than once"
                 );
-                return Err(violated(operation, Kind::Double, why));
+                return Err(violation(operation, Kind::Double, reason));
             }
             let named = *self.versions.entry(version).or_insert(value);
             if named != value {
-                let why = format!("version {version} names value {named} and value {value}");
-                return Err(violated(operation, Kind::NoOrder, why));
+                let reason = format!("version {version} names value {named} and value {value}");
+                return Err(violation(operation, Kind::NoOrder, reason));
             }
         }
         Ok(())
@@ -172,13 +172,13 @@ impl Facts<'_> {
                 continue;
             }
             if let Some(first) = winners.insert(version, operation) {
-                let why = format!(
+                let reason = format!(
                     "version {version} accepted {:?} of client {} and value {value} of client {}",
                     first.written(),
                     first.client,
                     operation.client
                 );
-                return Err(violated(operation, Kind::TwoWinners, why));
+                return Err(violation(operation, Kind::TwoWinners, reason));
             }
         }
         Ok(())
@@ -189,11 +189,11 @@ impl Facts<'_> {
         for operation in self.operations {
             let Some(&Reply::Value { value, .. }) = operation.reply() else { continue };
             let Some(writer) = self.writers.get(&value).map(|at| self.operations[*at]) else {
-                let why = format!(
+                let reason = format!(
                     "client {} read {value} at {}, which nobody wrote",
                     operation.client, operation.end
                 );
-                return Err(violated(operation, Kind::FromNowhere, why));
+                return Err(violation(operation, Kind::FromNowhere, reason));
             };
             let is_definite_failure = match &writer.outcome {
                 Outcome::Done(reply) => *reply != Reply::Stored,
@@ -201,11 +201,11 @@ impl Facts<'_> {
                 Outcome::Unknown => false,
             };
             if is_definite_failure {
-                let why = format!(
+                let reason = format!(
                     "value {value}, whose write was answered {:?} at {}, was read at {}",
                     writer.outcome, writer.end, operation.end
                 );
-                return Err(violated(operation, Kind::RefusedHappened, why));
+                return Err(violation(operation, Kind::RefusedHappened, reason));
             }
         }
         Ok(())
@@ -226,8 +226,8 @@ impl Facts<'_> {
                     && matches!(operation.call, Call::Cas { .. })
                     && *reply == Reply::Stored
                 {
-                    let why = "a cas was accepted for a version that no read showed".to_owned();
-                    return Err(violated(operation, Kind::NoOrder, why));
+                    let reason = "a cas was accepted for a version that no read showed".to_owned();
+                    return Err(violation(operation, Kind::NoOrder, reason));
                 }
                 steps.push(Step { at, begin, end, need, leaves });
                 Ok(())
@@ -254,7 +254,7 @@ impl Facts<'_> {
             | (Call::Cas { .. }, Reply::NotFound)
             | (Call::Delete, Reply::NotFound) => (RegisterCondition::Absent, None),
             (Call::Get, Reply::Value { value, .. }) => (RegisterCondition::Is(*value), None),
-            (Call::Set { value }, Reply::Stored) => (RegisterCondition::Anything, Some(written(value))),
+            (Call::Set { value }, Reply::Stored) => (RegisterCondition::Any, Some(written(value))),
             (Call::Add { value }, Reply::Stored) => (RegisterCondition::Absent, Some(written(value))),
             (Call::Add { .. }, Reply::NotStored) => (RegisterCondition::Present, None),
             (Call::Cas { version, value }, Reply::Stored) => (
@@ -286,7 +286,7 @@ impl Facts<'_> {
                 // No read returned this version, so the cas cannot have succeeded. Use a precondition that is
                 // never met.
                 (Call::Cas { .. }, None) => RegisterCondition::Is(value),
-                _ => RegisterCondition::Anything,
+                _ => RegisterCondition::Any,
             };
             steps.push(Step {
                 at,
@@ -311,7 +311,7 @@ impl Facts<'_> {
 enum SweepFailure {
     /// No order explains the reply of the operation at this index.
     At(usize),
-    TooMuch(&'static str),
+    TooComplex(&'static str),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -330,18 +330,20 @@ impl States {
     /// Adds a state. Returns `false` if the state is already known with the same or lower consumption of
     /// spares.
     fn insert(&mut self, now: RegisterContent, taken: u64, used: SpareCounts) -> bool {
-        let ways = self.0.entry((now, taken)).or_default();
+        let known_counts = self.0.entry((now, taken)).or_default();
         let is_within = |a: &SpareCounts, b: &SpareCounts| a.iter().zip(b).all(|(a, b)| a <= b);
-        if ways.iter().any(|way| is_within(way, &used)) {
+        if known_counts.iter().any(|counts| is_within(counts, &used)) {
             return false;
         }
-        ways.retain(|way| !is_within(&used, way));
-        ways.push(used);
+        known_counts.retain(|counts| !is_within(&used, counts));
+        known_counts.push(used);
         true
     }
 
     fn each(&self) -> impl Iterator<Item = (RegisterContent, u64, SpareCounts)> {
-        self.0.iter().flat_map(|((now, taken), ways)| ways.iter().map(|used| (*now, *taken, *used)))
+        self.0
+            .iter()
+            .flat_map(|((now, taken), known_counts)| known_counts.iter().map(|used| (*now, *taken, *used)))
     }
 }
 
@@ -349,14 +351,14 @@ struct Sweep<'a> {
     steps: &'a [Step],
     states: States,
     /// The in-flight step that occupies each bit position.
-    places: [Option<usize>; UNDER_WAY_MAX],
+    slots: [Option<usize>; IN_FLIGHT_MAX],
     /// For each bit position, the mask of interchangeable steps that end earlier. Those steps must take
     /// effect first.
-    before: [u64; UNDER_WAY_MAX],
+    before: [u64; IN_FLIGHT_MAX],
     /// The numbers of spare deletes, sets and adds whose calls have begun.
     spare: SpareCounts,
     spare_cas: HashSet<u64>,
-    looked_at: usize,
+    visited: usize,
 }
 
 fn sweep(steps: &[Step], spares: &[Spare]) -> Result<(), SweepFailure> {
@@ -372,11 +374,11 @@ fn sweep(steps: &[Step], spares: &[Spare]) -> Result<(), SweepFailure> {
     let mut sweep = Sweep {
         steps,
         states,
-        places: [None; UNDER_WAY_MAX],
-        before: [0; UNDER_WAY_MAX],
+        slots: [None; IN_FLIGHT_MAX],
+        before: [0; IN_FLIGHT_MAX],
         spare: [0; 3],
         spare_cas: HashSet::new(),
-        looked_at: 0,
+        visited: 0,
     };
     for (_, event) in events {
         match event {
@@ -399,12 +401,12 @@ impl Sweep<'_> {
     }
 
     fn begin(&mut self, step: usize) -> Result<(), SweepFailure> {
-        let free = self.places.iter().position(Option::is_none);
-        let free = free.ok_or(SweepFailure::TooMuch("more than 64 calls under way at once"))?;
-        self.places[free] = Some(step);
+        let free = self.slots.iter().position(Option::is_none);
+        let free = free.ok_or(SweepFailure::TooComplex("more than 64 calls under way at once"))?;
+        self.slots[free] = Some(step);
         let new = self.steps[step];
-        for other in (0..UNDER_WAY_MAX).filter(|place| *place != free) {
-            let Some(old) = self.places[other].map(|step| self.steps[step]) else { continue };
+        for other in (0..IN_FLIGHT_MAX).filter(|place| *place != free) {
+            let Some(old) = self.slots[other].map(|step| self.steps[step]) else { continue };
             if (old.need, old.leaves) != (new.need, new.leaves) {
                 continue;
             }
@@ -417,7 +419,7 @@ impl Sweep<'_> {
     /// search applies it, possibly after other in-flight calls. States in which that is impossible are
     /// dropped.
     fn end(&mut self, step: usize) -> Result<(), SweepFailure> {
-        let place = self.places.iter().position(|held| *held == Some(step));
+        let place = self.slots.iter().position(|held| *held == Some(step));
         let bit = 1u64 << place.expect("a step ends after it began");
         let mut next = States::default();
         let mut seen = States::default();
@@ -434,9 +436,9 @@ impl Sweep<'_> {
         }
         let wanted = self.steps[step];
         while let Some((now, taken, used)) = open.pop() {
-            self.looked_at += 1;
-            if self.looked_at > STATES_MAX {
-                return Err(SweepFailure::TooMuch("too many states to decide"));
+            self.visited += 1;
+            if self.visited > STATES_MAX {
+                return Err(SweepFailure::TooComplex("too many states to decide"));
             }
             if wanted.need.is_met(now) {
                 let after = wanted.leaves.unwrap_or(now);
@@ -457,7 +459,7 @@ impl Sweep<'_> {
         }
         self.states = next;
         let place = bit.trailing_zeros() as usize;
-        self.places[place] = None;
+        self.slots[place] = None;
         self.before[place] = 0;
         self.before.iter_mut().for_each(|before| *before &= !bit);
         Ok(())
@@ -467,7 +469,7 @@ impl Sweep<'_> {
     /// helps.
     fn take_reads(&self, now: RegisterContent, taken: u64) -> u64 {
         let mut all = taken;
-        for (place, step) in self.under_way() {
+        for (place, step) in self.in_flight() {
             if step.leaves.is_none() && step.need.is_met(now) {
                 all |= 1 << place;
             }
@@ -475,8 +477,8 @@ impl Sweep<'_> {
         all
     }
 
-    fn under_way(&self) -> impl Iterator<Item = (usize, &Step)> {
-        self.places.iter().enumerate().filter_map(|(place, held)| Some((place, &self.steps[(*held)?])))
+    fn in_flight(&self) -> impl Iterator<Item = (usize, &Step)> {
+        self.slots.iter().enumerate().filter_map(|(place, held)| Some((place, &self.steps[(*held)?])))
     }
 
     /// Calls `put` for each state that one more write leads to. The write is a spare, or an in-flight step
@@ -489,7 +491,7 @@ impl Sweep<'_> {
         but: u64,
         mut put: impl FnMut(RegisterContent, u64, SpareCounts),
     ) {
-        for (place, step) in self.under_way() {
+        for (place, step) in self.in_flight() {
             let bit = 1 << place;
             if let (Some(after), true) = (step.leaves, step.need.is_met(now))
                 && taken & bit == 0
@@ -502,10 +504,10 @@ impl Sweep<'_> {
         if !self.is_spare_wanted(now, taken) {
             return;
         }
-        let mut by_spare = |which: usize, after: RegisterContent| {
-            if used[which] < self.spare[which] {
+        let mut by_spare = |kind_index: usize, after: RegisterContent| {
+            if used[kind_index] < self.spare[kind_index] {
                 let mut used = used;
-                used[which] += 1;
+                used[kind_index] += 1;
                 put(after, self.take_reads(after, taken), used);
             }
         };
@@ -528,13 +530,14 @@ impl Sweep<'_> {
     /// Returns whether an in-flight call has an unmet precondition that a spare write could meet. Spare
     /// writes can always be delayed until then.
     fn is_spare_wanted(&self, now: RegisterContent, taken: u64) -> bool {
-        let is_meant = |need| {
+        let is_selected = |need| {
             matches!(
                 need,
                 RegisterCondition::Absent | RegisterCondition::Present | RegisterCondition::PresentAndNot(_)
             )
         };
-        self.under_way()
-            .any(|(place, step)| taken & (1 << place) == 0 && is_meant(step.need) && !step.need.is_met(now))
+        self.in_flight().any(|(place, step)| {
+            taken & (1 << place) == 0 && is_selected(step.need) && !step.need.is_met(now)
+        })
     }
 }

@@ -34,43 +34,43 @@ impl<'a> SequenceInterval<'a> {
 
 type CheckResult<T> = Result<T, Verdict>;
 
-fn violated<T>(operation: &Operation, kind: Kind, why: String) -> CheckResult<T> {
+fn violation<T>(operation: &Operation, kind: Kind, why: String) -> CheckResult<T> {
     Err(Verdict::Violated(Violation { key: operation.key, kind, why }))
 }
 
-const FOREIGN_ANSWER: Verdict = Verdict::Undecided("an answer that does not belong to its call");
+const MISMATCHED_ANSWER: Verdict = Verdict::Undecided("an answer that does not belong to its call");
 
-fn verdict(found: CheckResult<()>) -> Verdict {
+fn to_verdict(found: CheckResult<()>) -> Verdict {
     found.err().unwrap_or(Verdict::Fine)
 }
 
 pub(crate) fn check_counter(operations: &[&Operation]) -> Verdict {
-    verdict(counter(operations))
+    to_verdict(counter(operations))
 }
 
 /// Checks a counter, which is created by `add 0` and changed only by increments.
 fn counter(operations: &[&Operation]) -> CheckResult<()> {
-    let mut places = Vec::new();
+    let mut intervals = Vec::new();
     for &operation in operations {
         let Outcome::Done(reply) = &operation.outcome else { continue };
         match (&operation.call, reply) {
             (Call::Get, Reply::Value { value, .. }) => {
-                places.push(SequenceInterval::new(operation, *value, *value))
+                intervals.push(SequenceInterval::new(operation, *value, *value))
             }
             (Call::Increment { by }, Reply::Number(number)) => match number.checked_sub(*by) {
-                Some(low) => places.push(SequenceInterval::new(operation, low, *number)),
-                None => return violated(operation, Kind::Lost, format!("adding {by} made {number}")),
+                Some(low) => intervals.push(SequenceInterval::new(operation, low, *number)),
+                None => return violation(operation, Kind::Lost, format!("adding {by} made {number}")),
             },
-            (Call::Add { value: 0 }, Reply::Stored) => places.push(SequenceInterval::new(operation, 0, 0)),
+            (Call::Add { value: 0 }, Reply::Stored) => intervals.push(SequenceInterval::new(operation, 0, 0)),
             (Call::Add { value: 0 }, Reply::NotStored)
             | (Call::Get | Call::Increment { .. }, Reply::NotFound) => {}
-            _ => return Err(FOREIGN_ANSWER),
+            _ => return Err(MISMATCHED_ANSWER),
         }
     }
     check_presence(operations)?;
-    check_order(&mut places)?;
-    check_overlap(&mut places)?;
-    check_sums(operations, &places)
+    check_order(&mut intervals)?;
+    check_overlap(&mut intervals)?;
+    check_sums(operations, &intervals)
 }
 
 /// Checks that the key is created at most once, is not seen before that, and is never absent afterwards.
@@ -80,7 +80,7 @@ fn check_presence(operations: &[&Operation]) -> CheckResult<()> {
     };
     let mut makers = operations.iter().filter(stored);
     if let (Some(_), Some(second)) = (makers.next(), makers.next()) {
-        return violated(
+        return violation(
             second,
             Kind::Lost,
             format!("made a second time at {}, as if it had been absent", second.end),
@@ -90,12 +90,12 @@ fn check_presence(operations: &[&Operation]) -> CheckResult<()> {
         matches!(operation.call, Call::Add { .. })
             && matches!(operation.outcome, Outcome::Unknown | Outcome::Done(Reply::Stored))
     };
-    let made_from = operations.iter().copied().filter(makes).map(|operation| operation.begin).min();
+    let created_from = operations.iter().copied().filter(makes).map(|operation| operation.begin).min();
     let shows = |operation: &&Operation| is_presence(operation);
     let present_from = operations.iter().copied().filter(shows).map(|operation| operation.end).min();
     for operation in operations {
-        if is_presence(operation) && made_from.is_none_or(|from| operation.end < from) {
-            return violated(
+        if is_presence(operation) && created_from.is_none_or(|from| operation.end < from) {
+            return violation(
                 operation,
                 Kind::FromNowhere,
                 format!("there at {}, before it was made", operation.end),
@@ -106,9 +106,9 @@ fn check_presence(operations: &[&Operation]) -> CheckResult<()> {
             (_, Some(Reply::NotFound)) | (Call::Append { .. }, Some(Reply::NotStored))
         );
         if is_absent && present_from.is_some_and(|from| operation.begin > from) {
-            let why =
+            let reason =
                 format!("absent at {}, though it was there at {}", operation.end, present_from.unwrap_or(0));
-            return violated(operation, Kind::Lost, why);
+            return violation(operation, Kind::Lost, reason);
         }
     }
     Ok(())
@@ -122,20 +122,20 @@ fn is_presence(operation: &Operation) -> bool {
 }
 
 /// Checks real-time order: an operation that ended before another began must come first in the sequence.
-fn check_order(places: &mut [SequenceInterval<'_>]) -> CheckResult<()> {
-    places.sort_by_key(|place| place.operation.begin);
-    let mut by_end: Vec<SequenceInterval<'_>> = places.to_vec();
+fn check_order(intervals: &mut [SequenceInterval<'_>]) -> CheckResult<()> {
+    intervals.sort_by_key(|place| place.operation.begin);
+    let mut by_end: Vec<SequenceInterval<'_>> = intervals.to_vec();
     by_end.sort_by_key(|place| place.end);
     let mut ended = by_end.into_iter().peekable();
     let mut highest: Option<SequenceInterval<'_>> = None;
-    for place in places {
+    for place in intervals {
         while let Some(before) = ended.next_if(|before| before.end < place.operation.begin) {
             if highest.is_none_or(|highest| before.high > highest.high) {
                 highest = Some(before);
             }
         }
         if let Some(before) = highest.filter(|before| before.high > place.low) {
-            return violated(place.operation, out_of_order(place), said(&before, place));
+            return violation(place.operation, out_of_order(place), describe_order(&before, place));
         }
     }
     Ok(())
@@ -147,7 +147,7 @@ fn out_of_order(place: &SequenceInterval<'_>) -> Kind {
     if place.low == place.high { Kind::Stale } else { Kind::Lost }
 }
 
-fn said(before: &SequenceInterval<'_>, after: &SequenceInterval<'_>) -> String {
+fn describe_order(before: &SequenceInterval<'_>, after: &SequenceInterval<'_>) -> String {
     format!(
         "it stood at {} at {} (client {}), and at {} when client {} called {:?} at {}",
         before.high,
@@ -161,12 +161,12 @@ fn said(before: &SequenceInterval<'_>, after: &SequenceInterval<'_>) -> String {
 }
 
 /// Checks that no two writes overlap in the sequence, and that no read falls inside a write's interval.
-fn check_overlap(places: &mut [SequenceInterval<'_>]) -> CheckResult<()> {
-    places.sort_by_key(|place| (place.low, place.high));
+fn check_overlap(intervals: &mut [SequenceInterval<'_>]) -> CheckResult<()> {
+    intervals.sort_by_key(|place| (place.low, place.high));
     let mut highest: Option<SequenceInterval<'_>> = None;
-    for place in places {
+    for place in intervals {
         if let Some(before) = highest.filter(|before| before.high > place.low && before.low < place.high) {
-            let why = format!(
+            let reason = format!(
                 "client {} took it from {} to {}, client {} found {} to {}",
                 before.operation.client,
                 before.low,
@@ -176,7 +176,7 @@ fn check_overlap(places: &mut [SequenceInterval<'_>]) -> CheckResult<()> {
                 place.high
             );
             let kind = if place.low == place.high { Kind::NoOrder } else { Kind::Lost };
-            return violated(place.operation, kind, why);
+            return violation(place.operation, kind, reason);
         }
         if highest.is_none_or(|highest| place.high > highest.high) {
             highest = Some(*place);
@@ -187,27 +187,27 @@ fn check_overlap(places: &mut [SequenceInterval<'_>]) -> CheckResult<()> {
 
 /// Checks that the counter never exceeds the increments that clients sent. For every observed value, the part
 /// that acknowledged increments do not explain must be covered by unknown increments that had already begun.
-fn check_sums(operations: &[&Operation], places: &[SequenceInterval<'_>]) -> CheckResult<()> {
-    let unknown = UnknownSums::of(operations);
+fn check_sums(operations: &[&Operation], intervals: &[SequenceInterval<'_>]) -> CheckResult<()> {
+    let unknown = UnknownSums::new(operations);
     let mut acknowledged = 0;
     let mut last: Option<SequenceInterval<'_>> = None;
-    for place in places {
+    for place in intervals {
         acknowledged += place.high - place.low;
         // A read has an empty interval, so it adds nothing to `acknowledged`.
         let left_over = place.high.checked_sub(acknowledged);
         match left_over {
             None => {
-                let why = format!("{acknowledged} were acknowledged below {}", place.high);
-                return violated(place.operation, Kind::Lost, why);
+                let reason = format!("{acknowledged} were acknowledged below {}", place.high);
+                return violation(place.operation, Kind::Lost, reason);
             }
-            Some(left_over) if left_over > unknown.begun_until(place.operation.end) => {
-                let why = format!(
+            Some(left_over) if left_over > unknown.started_until(place.operation.end) => {
+                let reason = format!(
                     "it stood at {} at {}: {left_over} more than acknowledged, and only {} unknown",
                     place.high,
                     place.operation.end,
-                    unknown.begun_until(place.operation.end)
+                    unknown.started_until(place.operation.end)
                 );
-                return violated(place.operation, Kind::Double, why);
+                return violation(place.operation, Kind::Double, reason);
             }
             Some(_) => {}
         }
@@ -218,8 +218,8 @@ fn check_sums(operations: &[&Operation], places: &[SequenceInterval<'_>]) -> Che
     if unknown.reaches(left_over) {
         return Ok(());
     }
-    let why = format!("at the end {left_over} more than acknowledged, which no unknown increments make");
-    violated(last.operation, Kind::Double, why)
+    let reason = format!("at the end {left_over} more than acknowledged, which no unknown increments make");
+    violation(last.operation, Kind::Double, reason)
 }
 
 /// The increments whose outcome is unknown.
@@ -230,7 +230,7 @@ struct UnknownSums {
 }
 
 impl UnknownSums {
-    fn of(operations: &[&Operation]) -> UnknownSums {
+    fn new(operations: &[&Operation]) -> UnknownSums {
         let increment = |operation: &&Operation| match operation.call {
             Call::Increment { by } if operation.is_unknown() => Some((operation.begin, by)),
             _ => None,
@@ -246,7 +246,7 @@ impl UnknownSums {
         UnknownSums { sums: calls, steps }
     }
 
-    fn begun_until(&self, time: u64) -> u64 {
+    fn started_until(&self, time: u64) -> u64 {
         let count = self.sums.partition_point(|(begin, _)| *begin <= time);
         if count == 0 { 0 } else { self.sums[count - 1].1 }
     }
@@ -268,7 +268,7 @@ impl UnknownSums {
 }
 
 pub(crate) fn check_list(operations: &[&Operation]) -> Verdict {
-    verdict(list(operations))
+    to_verdict(list(operations))
 }
 
 /// Checks a list, which is created by an add of its first piece and changed only by appends.
@@ -277,16 +277,16 @@ fn list(operations: &[&Operation]) -> CheckResult<()> {
     let reads = operations.iter().copied().filter_map(|operation| Some((operation, pieces(operation)?)));
     let Some((longest, all)) = reads.max_by_key(|(_, pieces)| pieces.len()) else { return Ok(()) };
     let positions = positions(longest, all)?;
-    let mut places = Vec::new();
+    let mut intervals = Vec::new();
     for &operation in operations {
         if let Some(place) = list_place(operation, all, &positions)? {
-            places.push(place);
+            intervals.push(place);
         }
     }
-    check_missing(operations, &places, all, &positions)?;
+    check_missing(operations, &intervals, all, &positions)?;
     check_known(operations, longest, all)?;
-    check_order(&mut places)?;
-    check_overlap(&mut places)
+    check_order(&mut intervals)?;
+    check_overlap(&mut intervals)
 }
 
 fn pieces(operation: &Operation) -> Option<&[u64]> {
@@ -301,8 +301,8 @@ fn positions(longest: &Operation, all: &[u64]) -> CheckResult<HashMap<u64, u64>>
     let mut positions = HashMap::new();
     for (position, piece) in (0..).zip(all) {
         if let Some(first) = positions.insert(*piece, position) {
-            let why = format!("piece {piece} is in the list twice, at {first} and {position}");
-            return violated(longest, Kind::Double, why);
+            let reason = format!("piece {piece} is in the list twice, at {first} and {position}");
+            return violation(longest, Kind::Double, reason);
         }
     }
     Ok(positions)
@@ -315,8 +315,8 @@ fn list_place<'a>(
 ) -> CheckResult<Option<SequenceInterval<'a>>> {
     if let Some(read) = pieces(operation) {
         if !all.starts_with(read) {
-            let why = format!("{read:?}, read at {}, is no beginning of {all:?}", operation.end);
-            return violated(operation, Kind::Lost, why);
+            let reason = format!("{read:?}, read at {}, is no beginning of {all:?}", operation.end);
+            return violation(operation, Kind::Lost, reason);
         }
         let length = read.len() as u64;
         return Ok(Some(SequenceInterval::new(operation, length, length)));
@@ -327,8 +327,8 @@ fn list_place<'a>(
             Ok(Some(SequenceInterval::new(operation, *low, low + 1)))
         }
         (Outcome::Refused | Outcome::Done(Reply::NotStored), Some(_)) => {
-            let why = format!("piece {piece}, refused at {}, is in the list", operation.end);
-            violated(operation, Kind::RefusedHappened, why)
+            let reason = format!("piece {piece}, refused at {}, is in the list", operation.end);
+            violation(operation, Kind::RefusedHappened, reason)
         }
         _ => Ok(None),
     }
@@ -339,7 +339,7 @@ fn list_place<'a>(
 /// read.
 fn check_missing(
     operations: &[&Operation],
-    places: &[SequenceInterval<'_>],
+    intervals: &[SequenceInterval<'_>],
     all: &[u64],
     positions: &HashMap<u64, u64>,
 ) -> CheckResult<()> {
@@ -356,14 +356,14 @@ fn check_missing(
         .filter_map(|operation| Some((missing(operation)?, *operation)))
         .min_by_key(|((end, _), _)| *end);
     let Some(((end, piece), lost)) = first else { return Ok(()) };
-    match places.iter().find(|place| place.operation.begin > end) {
+    match intervals.iter().find(|place| place.operation.begin > end) {
         None => Ok(()),
         Some(later) => {
-            let why = format!(
+            let reason = format!(
                 "piece {piece}, acknowledged at {end}, is not in {all:?}, where {:?} of {} stands or read",
                 later.operation.call, later.operation.begin
             );
-            violated(lost, Kind::Lost, why)
+            violation(lost, Kind::Lost, reason)
         }
     }
 }
@@ -382,8 +382,9 @@ fn check_known(operations: &[&Operation], longest: &Operation, all: &[u64]) -> C
         let suspects =
             if std::ptr::eq(*operation, longest) { all } else { &read[read.len().saturating_sub(1)..] };
         if let Some(piece) = suspects.iter().find(|piece| !is_known(piece)) {
-            let why = format!("piece {piece} was in the list at {} before anybody wrote it", operation.end);
-            return violated(operation, Kind::FromNowhere, why);
+            let reason =
+                format!("piece {piece} was in the list at {} before anybody wrote it", operation.end);
+            return violation(operation, Kind::FromNowhere, reason);
         }
     }
     Ok(())

@@ -26,32 +26,32 @@ fn check_kind(text: &str, want: Option<Kind>) {
 }
 
 #[track_caller]
-fn fine(text: &str) {
+fn assert_linearizable(text: &str) {
     check_kind(text, None);
 }
 
 #[track_caller]
-fn wrong(text: &str, want: Kind) {
+fn assert_violation(text: &str, want: Kind) {
     check_kind(text, Some(want));
 }
 
 #[test]
 fn a_lost_write_is_found() {
-    wrong("1 1 0 1 set 5 stored\n1 2 2 3 get not_found", Kind::Lost);
-    wrong("1 1 0 1 set 5 stored\n1 1 2 3 set 6 stored\n1 2 4 5 get value 5", Kind::Lost);
-    wrong("1 1 0 1 set 5 stored\n1 1 2 3 add 6 stored", Kind::Lost);
-    wrong("1 1 0 1 set 5 stored\n1 1 2 3 delete not_found", Kind::Lost);
+    assert_violation("1 1 0 1 set 5 stored\n1 2 2 3 get not_found", Kind::Lost);
+    assert_violation("1 1 0 1 set 5 stored\n1 1 2 3 set 6 stored\n1 2 4 5 get value 5", Kind::Lost);
+    assert_violation("1 1 0 1 set 5 stored\n1 1 2 3 add 6 stored", Kind::Lost);
+    assert_violation("1 1 0 1 set 5 stored\n1 1 2 3 delete not_found", Kind::Lost);
 }
 
 #[test]
 fn a_stale_read_is_found() {
-    wrong(
+    assert_violation(
         "1 1 0 1 set 5 stored\n1 1 2 3 set 6 stored\n1 2 4 5 get value 6\n1 2 6 7 get value 5",
         Kind::Stale,
     );
-    wrong("1 1 0 1 set 5 stored\n1 2 2 3 get not_found\n1 2 4 5 get value 5", Kind::Stale);
+    assert_violation("1 1 0 1 set 5 stored\n1 2 2 3 get not_found\n1 2 4 5 get value 5", Kind::Stale);
     // Once one reader has seen an unknown write, later readers must see it too.
-    wrong(
+    assert_violation(
         "1 1 0 1 set 5 stored\n1 1 2 3 set 6 unknown\n1 2 4 5 get value 6\n1 3 6 7 get value 5",
         Kind::NoOrder,
     );
@@ -59,30 +59,32 @@ fn a_stale_read_is_found() {
 
 #[test]
 fn a_write_that_took_effect_twice_is_found() {
-    wrong("1 1 0 1 set 5 stored\n1 2 2 3 get value 5 10\n1 2 4 5 get value 5 11", Kind::Double);
-    wrong("1 1 0 1 set 5 stored\n1 1 2 3 delete deleted\n1 2 4 5 get value 5", Kind::Resurrected);
+    assert_violation("1 1 0 1 set 5 stored\n1 2 2 3 get value 5 10\n1 2 4 5 get value 5 11", Kind::Double);
+    assert_violation("1 1 0 1 set 5 stored\n1 1 2 3 delete deleted\n1 2 4 5 get value 5", Kind::Resurrected);
 }
 
 #[test]
 fn a_deleted_value_that_reappears_is_found() {
-    wrong(
+    assert_violation(
         "1 1 0 9 set 5 stored\n1 2 1 2 get value 5\n1 3 3 4 delete deleted\n1 2 10 11 get value 5",
         Kind::Resurrected,
     );
-    fine("1 1 0 9 set 5 stored\n1 3 3 4 delete not_found\n1 2 10 11 get value 5");
+    assert_linearizable("1 1 0 9 set 5 stored\n1 3 3 4 delete not_found\n1 2 10 11 get value 5");
 }
 
 #[test]
 fn two_winners_of_a_version_are_found() {
-    wrong(
+    assert_violation(
         "1 1 0 1 set 5 stored\n1 1 2 3 get value 5 10\n1 1 4 6 cas 10 7 stored\n1 2 4 6 cas 10 8 stored",
         Kind::TwoWinners,
     );
-    fine("1 1 0 1 set 5 stored\n1 1 2 3 get value 5 10\n1 1 4 6 cas 10 7 stored\n1 2 4 6 cas 10 8 exists");
+    assert_linearizable(
+        "1 1 0 1 set 5 stored\n1 1 2 3 get value 5 10\n1 1 4 6 cas 10 7 stored\n1 2 4 6 cas 10 8 exists",
+    );
     // The cas must not fail, because no other write changed the version.
-    wrong("1 1 0 1 set 5 stored\n1 1 2 3 get value 5 10\n1 2 4 6 cas 10 8 exists", Kind::NoOrder);
+    assert_violation("1 1 0 1 set 5 stored\n1 1 2 3 get value 5 10\n1 2 4 6 cas 10 8 exists", Kind::NoOrder);
     // The cas succeeded on a replaced version, so the set is lost.
-    wrong(
+    assert_violation(
         "1 1 0 1 set 5 stored\n1 1 2 3 get value 5 10\n1 2 4 5 set 6 stored\n1 1 6 7 cas 10 8 stored",
         Kind::Lost,
     );
@@ -90,53 +92,60 @@ fn two_winners_of_a_version_are_found() {
 
 #[test]
 fn a_value_that_was_never_written_is_found() {
-    wrong("1 1 0 1 set 5 stored\n1 2 2 3 get value 6", Kind::FromNowhere);
-    wrong("1 2 2 3 get value 6\n1 1 4 5 set 6 stored", Kind::FromNowhere);
-    wrong("1 2 2 3 get value 6\n1 1 4 5 set 6 unknown", Kind::FromNowhere);
+    assert_violation("1 1 0 1 set 5 stored\n1 2 2 3 get value 6", Kind::FromNowhere);
+    assert_violation("1 2 2 3 get value 6\n1 1 4 5 set 6 stored", Kind::FromNowhere);
+    assert_violation("1 2 2 3 get value 6\n1 1 4 5 set 6 unknown", Kind::FromNowhere);
 }
 
 #[test]
 fn a_refused_write_that_happened_is_found() {
-    wrong("1 1 0 1 set 5 refused\n1 2 2 3 get value 5", Kind::RefusedHappened);
-    wrong("1 1 0 1 set 4 stored\n1 1 2 3 add 5 not_stored\n1 2 4 5 get value 5", Kind::RefusedHappened);
+    assert_violation("1 1 0 1 set 5 refused\n1 2 2 3 get value 5", Kind::RefusedHappened);
+    assert_violation(
+        "1 1 0 1 set 4 stored\n1 1 2 3 add 5 not_stored\n1 2 4 5 get value 5",
+        Kind::RefusedHappened,
+    );
 }
 
 #[test]
 fn writes_with_an_unknown_outcome_can_explain_later_replies() {
-    fine("1 1 0 1 set 5 unknown\n1 2 2 3 get not_found\n1 2 4 5 get value 5");
+    assert_linearizable("1 1 0 1 set 5 unknown\n1 2 2 3 get not_found\n1 2 4 5 get value 5");
     // An unknown write that is never read can still explain other replies.
-    fine("1 1 0 1 set 5 unknown\n1 2 2 3 delete deleted");
-    fine("1 1 0 1 add 5 unknown\n1 2 2 3 add 6 not_stored");
-    fine("1 1 0 1 set 5 stored\n1 2 2 3 delete unknown\n1 3 4 5 get not_found\n1 3 6 7 get not_found");
-    fine(
+    assert_linearizable("1 1 0 1 set 5 unknown\n1 2 2 3 delete deleted");
+    assert_linearizable("1 1 0 1 add 5 unknown\n1 2 2 3 add 6 not_stored");
+    assert_linearizable(
+        "1 1 0 1 set 5 stored\n1 2 2 3 delete unknown\n1 3 4 5 get not_found\n1 3 6 7 get not_found",
+    );
+    assert_linearizable(
         "1 1 0 1 set 5 stored\n1 1 2 3 get value 5 10\n1 2 4 5 cas 10 8 unknown\n1 3 6 7 cas 10 9 exists\n\
          1 3 8 9 delete deleted",
     );
     // One unknown delete deletes once.
-    wrong(
+    assert_violation(
         "1 1 0 1 set 5 stored\n1 2 2 3 delete unknown\n1 3 4 5 get not_found\n1 1 6 7 set 6 stored\n\
          1 3 8 9 get not_found",
         Kind::NoOrder,
     );
-    fine(
+    assert_linearizable(
         "1 1 0 1 set 5 stored\n1 2 2 3 delete unknown\n1 2 2 3 delete unknown\n1 3 4 5 get not_found\n\
          1 1 6 7 set 6 stored\n1 3 8 9 get not_found",
     );
-    wrong("1 1 0 1 add 5 unknown\n1 2 2 3 delete deleted\n1 2 4 5 delete deleted", Kind::NoOrder);
+    assert_violation("1 1 0 1 add 5 unknown\n1 2 2 3 delete deleted\n1 2 4 5 delete deleted", Kind::NoOrder);
 }
 
 #[test]
 fn overlapping_operations_may_be_seen_in_either_order() {
-    fine("1 1 0 9 set 5 stored\n1 2 1 2 get not_found\n1 2 3 4 get value 5");
-    fine("1 1 0 9 set 5 stored\n1 2 0 9 set 6 stored\n1 3 10 11 get value 5");
-    fine("1 1 0 9 set 5 stored\n1 2 0 9 set 6 stored\n1 3 1 2 get value 6\n1 3 10 11 get value 5");
-    wrong(
+    assert_linearizable("1 1 0 9 set 5 stored\n1 2 1 2 get not_found\n1 2 3 4 get value 5");
+    assert_linearizable("1 1 0 9 set 5 stored\n1 2 0 9 set 6 stored\n1 3 10 11 get value 5");
+    assert_linearizable(
+        "1 1 0 9 set 5 stored\n1 2 0 9 set 6 stored\n1 3 1 2 get value 6\n1 3 10 11 get value 5",
+    );
+    assert_violation(
         "1 1 0 9 set 5 stored\n1 2 0 9 set 6 stored\n1 3 1 2 get value 6\n1 3 3 4 get value 5\n\
          1 3 10 11 get value 6",
         Kind::NoOrder,
     );
     // Equal times do not order two operations.
-    fine("1 1 0 5 set 5 stored\n1 2 5 6 get not_found");
+    assert_linearizable("1 1 0 5 set 5 stored\n1 2 5 6 get not_found");
 }
 
 #[test]
@@ -154,9 +163,9 @@ fn many_operations_that_overlap_during_an_outage_can_be_checked() {
         }
         check(&parse(&(text + others)).unwrap())
     };
-    let fine =
+    let valid =
         ["", "1 91 2000 2001 get not_found", "1 91 2000 2001 get value 138", "1 91 500 2001 get value 5"];
-    for others in fine {
+    for others in valid {
         let report = pile_up(others);
         assert!(report.is_fine() && report.undecided.is_empty(), "{others}: {report:?}");
     }
@@ -170,36 +179,43 @@ fn many_operations_that_overlap_during_an_outage_can_be_checked() {
 #[test]
 fn counters_include_all_acknowledged_increments_and_some_unknown_ones() {
     let begin = "1 1 0 1 add 0 stored\n1 1 2 3 increment 1 number 1\n";
-    fine(&format!("{begin}1 2 4 5 increment 1 number 2\n1 2 6 7 get value 2"));
-    fine(&format!("{begin}1 2 4 5 increment 1 unknown\n1 2 6 7 get value 1\n1 2 8 9 get value 2"));
-    wrong(&format!("{begin}1 2 4 5 increment 1 number 1"), Kind::Lost);
-    wrong(&format!("{begin}1 2 4 5 get value 0"), Kind::Stale);
-    wrong(&format!("{begin}1 2 4 5 get value 2"), Kind::Double);
-    wrong(&format!("{begin}1 2 4 5 increment 1 number 3"), Kind::Double);
-    wrong(&format!("{begin}1 2 4 5 increment 1 unknown\n1 2 6 7 get value 3"), Kind::Double);
-    wrong(&format!("{begin}1 2 4 5 increment 3 unknown\n1 2 6 7 get value 3"), Kind::Double);
-    wrong(&format!("{begin}1 2 4 5 get not_found"), Kind::Lost);
-    wrong(&format!("{begin}1 2 4 5 get value 2\n1 2 6 7 increment 1 unknown"), Kind::Double);
-    fine("1 1 0 9 add 0 stored\n1 2 1 2 increment 1 not_found\n1 2 3 4 increment 1 number 1");
+    assert_linearizable(&format!("{begin}1 2 4 5 increment 1 number 2\n1 2 6 7 get value 2"));
+    assert_linearizable(&format!(
+        "{begin}1 2 4 5 increment 1 unknown\n1 2 6 7 get value 1\n1 2 8 9 get value 2"
+    ));
+    assert_violation(&format!("{begin}1 2 4 5 increment 1 number 1"), Kind::Lost);
+    assert_violation(&format!("{begin}1 2 4 5 get value 0"), Kind::Stale);
+    assert_violation(&format!("{begin}1 2 4 5 get value 2"), Kind::Double);
+    assert_violation(&format!("{begin}1 2 4 5 increment 1 number 3"), Kind::Double);
+    assert_violation(&format!("{begin}1 2 4 5 increment 1 unknown\n1 2 6 7 get value 3"), Kind::Double);
+    assert_violation(&format!("{begin}1 2 4 5 increment 3 unknown\n1 2 6 7 get value 3"), Kind::Double);
+    assert_violation(&format!("{begin}1 2 4 5 get not_found"), Kind::Lost);
+    assert_violation(&format!("{begin}1 2 4 5 get value 2\n1 2 6 7 increment 1 unknown"), Kind::Double);
+    assert_linearizable("1 1 0 9 add 0 stored\n1 2 1 2 increment 1 not_found\n1 2 3 4 increment 1 number 1");
     // No client incremented it.
-    fine("1 1 0 1 add 0 stored\n1 2 2 3 add 0 not_stored\n1 2 4 5 get value 0");
-    wrong("1 1 0 1 add 0 stored\n1 2 2 3 add 0 stored\n1 2 4 5 get value 0", Kind::Lost);
+    assert_linearizable("1 1 0 1 add 0 stored\n1 2 2 3 add 0 not_stored\n1 2 4 5 get value 0");
+    assert_violation("1 1 0 1 add 0 stored\n1 2 2 3 add 0 stored\n1 2 4 5 get value 0", Kind::Lost);
 }
 
 #[test]
 fn lists_hold_each_piece_once_in_the_order_of_time() {
     let begin = "1 1 0 1 add 5 stored\n1 1 2 3 append 6 stored\n";
-    fine(&format!("{begin}1 2 4 5 get pieces 5 6"));
-    fine(&format!("{begin}1 2 4 5 append 7 unknown\n1 2 6 7 get pieces 5 6\n1 2 8 9 get pieces 5 6 7"));
-    wrong(&format!("{begin}1 2 4 5 get pieces 5"), Kind::Lost);
-    wrong(&format!("{begin}1 2 4 5 get pieces 5 6 6"), Kind::Double);
-    wrong(&format!("{begin}1 2 4 5 get pieces 5 6 9"), Kind::FromNowhere);
-    wrong(&format!("{begin}1 2 4 5 get pieces 5 6\n1 2 6 7 get pieces 5"), Kind::Stale);
-    wrong(&format!("{begin}1 1 4 5 append 7 refused\n1 2 6 7 get pieces 5 6 7"), Kind::RefusedHappened);
-    wrong(&format!("{begin}1 1 4 5 append 7 stored\n1 2 6 7 get pieces 5 7 6"), Kind::Lost);
+    assert_linearizable(&format!("{begin}1 2 4 5 get pieces 5 6"));
+    assert_linearizable(&format!(
+        "{begin}1 2 4 5 append 7 unknown\n1 2 6 7 get pieces 5 6\n1 2 8 9 get pieces 5 6 7"
+    ));
+    assert_violation(&format!("{begin}1 2 4 5 get pieces 5"), Kind::Lost);
+    assert_violation(&format!("{begin}1 2 4 5 get pieces 5 6 6"), Kind::Double);
+    assert_violation(&format!("{begin}1 2 4 5 get pieces 5 6 9"), Kind::FromNowhere);
+    assert_violation(&format!("{begin}1 2 4 5 get pieces 5 6\n1 2 6 7 get pieces 5"), Kind::Stale);
+    assert_violation(
+        &format!("{begin}1 1 4 5 append 7 refused\n1 2 6 7 get pieces 5 6 7"),
+        Kind::RefusedHappened,
+    );
+    assert_violation(&format!("{begin}1 1 4 5 append 7 stored\n1 2 6 7 get pieces 5 7 6"), Kind::Lost);
     // No client appended, but the key is a list because it was read as pieces.
-    fine("1 1 0 1 add 5 stored\n1 2 2 3 get pieces 5");
-    wrong("1 1 0 1 add 5 stored\n1 2 2 3 get not_found\n1 2 4 5 get pieces 5", Kind::Lost);
+    assert_linearizable("1 1 0 1 add 5 stored\n1 2 2 3 get pieces 5");
+    assert_violation("1 1 0 1 add 5 stored\n1 2 2 3 get not_found\n1 2 4 5 get pieces 5", Kind::Lost);
 }
 
 #[test]

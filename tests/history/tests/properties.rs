@@ -237,12 +237,12 @@ fn mutated(mut pieces: Vec<u64>, chance: &mut HistoryRng) -> Vec<u64> {
     pieces
 }
 
-fn is_fine(operations: &[Operation]) -> bool {
+fn is_accepted(operations: &[Operation]) -> bool {
     let operations: Vec<&Operation> = operations.iter().collect();
     match check_key(&operations) {
         Verdict::Fine => true,
         Verdict::Violated(_) => false,
-        Verdict::Undecided(why) => panic!("undecided: {why}"),
+        Verdict::Undecided(reason) => panic!("undecided: {reason}"),
     }
 }
 
@@ -258,12 +258,12 @@ proptest! {
         seed: u64, count in 3..14usize, clients in 1..5u64, unknown in 2..8u64, mutations in 0..3usize
     ) {
         let mut operations = history(1, Use::Register, count, clients, unknown, seed);
-        prop_assert!(is_fine(&operations) && exact(&operations), "the simulation is linearizable: {operations:?}");
+        prop_assert!(is_accepted(&operations) && exact(&operations), "the simulation is linearizable: {operations:?}");
         let mut chance = HistoryRng(seed);
         for _ in 0..mutations {
             mutate(&mut operations, Use::Register, &mut chance);
         }
-        prop_assert_eq!(is_fine(&operations), exact(&operations), "{:?}", operations);
+        prop_assert_eq!(is_accepted(&operations), exact(&operations), "{:?}", operations);
     }
 
     #[test]
@@ -274,7 +274,7 @@ proptest! {
         if is_mutated {
             mutate(&mut operations[1..], Use::Counter, &mut HistoryRng(seed));
         }
-        prop_assert_eq!(is_fine(&operations), exact(&operations), "{:?}", operations);
+        prop_assert_eq!(is_accepted(&operations), exact(&operations), "{:?}", operations);
     }
 
     #[test]
@@ -285,7 +285,7 @@ proptest! {
         if is_mutated {
             mutate(&mut operations[..], Use::List, &mut HistoryRng(seed));
         }
-        prop_assert_eq!(is_fine(&operations), exact(&operations), "{:?}", operations);
+        prop_assert_eq!(is_accepted(&operations), exact(&operations), "{:?}", operations);
     }
 }
 
@@ -295,9 +295,9 @@ proptest! {
 fn a_lost_piece_is_found_by_the_pieces_after_it() {
     let seed = 5_045_533_455_522_446_332;
     let mut operations = history(1, Use::List, 5, 3, 4, seed);
-    assert!(is_fine(&operations) && exact(&operations));
+    assert!(is_accepted(&operations) && exact(&operations));
     mutate(&mut operations[..], Use::List, &mut HistoryRng(seed));
-    assert!(!is_fine(&operations) && !exact(&operations), "{operations:?}");
+    assert!(!is_accepted(&operations) && !exact(&operations), "{operations:?}");
 }
 
 #[test]

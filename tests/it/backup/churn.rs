@@ -17,7 +17,7 @@ use super::client::{Answer, Client, words};
 use super::point_in_time::{Follower, stored_moment, windows};
 use crate::applications::{LIMIT, ask};
 use crate::host_variants::word_after;
-use crate::loopback::Here;
+use crate::loopback::Loopback;
 use crate::support::cluster::PACE;
 use crate::support::shared::free_port;
 use crate::support::wait_for;
@@ -38,15 +38,15 @@ fn value(version: u64) -> Vec<u8> {
 }
 
 /// Creates `c0` with three servers, its standby `c1`, and a slave for each. Returns the slaves' ports.
-fn create(here: &Here, released: Option<&str>) -> [String; 2] {
+fn create(loopback: &Loopback, released: Option<&str>) -> [String; 2] {
     let ok = |line: &str| {
-        let Some(released) = released else { return drop(here.ok(line)) };
-        let (current, mut command) = (here.stage.program(), Command::new(released));
+        let Some(released) = released else { return drop(loopback.ok(line)) };
+        let (current, mut command) = (loopback.stage.program(), Command::new(released));
         command.envs(current.get_envs().filter_map(|(name, value)| Some((name, value?))));
         let output = command.args(shlex::split(line).unwrap()).output().unwrap();
         assert!(output.status.success(), "{line}: {output:?}");
     };
-    let members = [0, 1, 2].map(|number| format!("127.0.0.1:{}", here.port(number))).join(" ");
+    let members = [0, 1, 2].map(|number| format!("127.0.0.1:{}", loopback.port(number))).join(" ");
     ok(&format!("register cluster -n c0 {PACE} --config persist_interval_ms=1s --tablets 2 {members}"));
     ok(&format!("register cluster -n c1 --replicas 1 --tablets 3 127.0.0.1:{}", free_port()));
     let ports = [0, 1].map(|id| {
@@ -58,7 +58,7 @@ fn create(here: &Here, released: Option<&str>) -> [String; 2] {
     if released.is_some() {
         ok("deploy --yes")
     } else {
-        here.deploy()
+        loopback.deploy()
     }
     for id in [0, 1] {
         ok(&format!("start cluster -n c{id} --yes"));
@@ -89,16 +89,16 @@ impl Drop for EndsWriter<'_> {
 }
 
 /// Runs a command, and repeats it with the confirmation if it asks for one.
-fn confirmed(here: &Here, line: &str) {
-    let output = here.run(line);
+fn confirmed(loopback: &Loopback, line: &str) {
+    let output = loopback.run(line);
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        here.ok(&format!("{line} --confirm {}", word_after(&said, "add --confirm ")));
+        let text = String::from_utf8_lossy(&output.stderr);
+        loopback.ok(&format!("{line} --confirm {}", word_after(&text, "add --confirm ")));
     }
 }
 
 /// Runs every operation once in each round. `members` has the numbers of the servers.
-fn churn(here: &Here, members: &mut [u32; 3]) {
+fn churn(loopback: &Loopback, members: &mut [u32; 3]) {
     let mut random = fastrand::Rng::with_seed(setting("CHURN_SEED", 1));
     for _ in 0..setting("CHURN_ROUNDS", 1) {
         let mut operations = ["detach", "replace", "restart", "kill"];
@@ -110,41 +110,43 @@ fn churn(here: &Here, members: &mut [u32; 3]) {
             match operation {
                 "detach" => {
                     for verb in ["detach", "stop cluster", "start cluster", "attach"] {
-                        confirmed(here, &format!("{verb} {server}"));
+                        confirmed(loopback, &format!("{verb} {server}"));
                     }
                 }
                 "replace" => {
-                    confirmed(here, &format!("replace {server} --address 127.0.0.1:{}", free_port()));
-                    let exists = |number: &u32| here.dir(&format!("c0-{number}")).join("node.yaml").exists();
+                    confirmed(loopback, &format!("replace {server} --address 127.0.0.1:{}", free_port()));
+                    let exists =
+                        |number: &u32| loopback.dir(&format!("c0-{number}")).join("node.yaml").exists();
                     members[place] = (0..1_000).rfind(exists).unwrap().max(members[place]);
                 }
-                "restart" => drop(here.ok("restart cluster -n c0 --yes")),
-                _ => here.crash(&format!("c0-{}", members[place])),
+                "restart" => drop(loopback.ok("restart cluster -n c0 --yes")),
+                _ => loopback.crash(&format!("c0-{}", members[place])),
             }
             wait_for("a healthy cluster", LIMIT, || {
-                here.run("status cluster -n c0 -q").status.success().then_some(())
+                loopback.run("status cluster -n c0 -q").status.success().then_some(())
             });
         }
     }
 }
 
 /// Merges all tables of a stopped server, which deletes every blob file that counts as dead.
-fn compact(here: &Here, number: u32) {
-    let store = Storage::open(&here.dir(&format!("c0-{number}")).join(STATE_DIR), StorageOptions::default());
+fn compact(loopback: &Loopback, number: u32) {
+    let store =
+        Storage::open(&loopback.dir(&format!("c0-{number}")).join(STATE_DIR), StorageOptions::default());
     let outcome = tokio::runtime::Runtime::new().unwrap().block_on(store.unwrap().reclaim(0));
     assert_ne!(outcome.unwrap(), ReclaimOutcome::Enough, "the store is too small to be compacted");
 }
 
 #[test]
 fn maintenance_under_load_loses_no_value_and_makes_no_gap() {
-    let (here, released) = (Here::bare(3), std::env::var("RELEASED_DKC").ok());
-    let [primary, standby] = create(&here, released.as_deref());
+    let (loopback, released) = (Loopback::bare(3), std::env::var("RELEASED_DKC").ok());
+    let [primary, standby] = create(&loopback, released.as_deref());
     let mut versions: BTreeMap<usize, u64> = (0..KEYS).zip(0..).collect();
     let writes: Vec<_> =
         versions.iter().map(|(key, it)| words!["SET", format!("k{key}"), value(*it)]).collect();
     assert!(Client::to(&primary).run_all(&writes).iter().all(|answer| answer.text() == b"OK"));
-    let follower = Follower::start(&here, "");
-    stored_moment(&here);
+    let follower = Follower::start(&loopback, "");
+    stored_moment(&loopback);
 
     let (is_over, mut members) = (AtomicBool::new(false), [0, 1, 2]);
     std::thread::scope(|scope| {
@@ -152,27 +154,27 @@ fn maintenance_under_load_loses_no_value_and_makes_no_gap() {
         scope.spawn(|| overwrite(&primary, &mut versions, &is_over));
         if released.is_some() {
             // An upgraded slave would close the writer's connection.
-            here.ok("upgrade -n c0 --without-slaves --yes");
-            here.ok("upgrade -n c1 --yes");
+            loopback.ok("upgrade -n c0 --without-slaves --yes");
+            loopback.ok("upgrade -n c1 --yes");
         }
-        churn(&here, &mut members);
+        churn(&loopback, &mut members);
     });
     assert_eq!(ask(&primary, "set last v"), "OK");
     wait_for("the standby to catch up", LIMIT, || (ask(&standby, "exists last") == "1").then_some(()));
-    stored_moment(&here);
+    stored_moment(&loopback);
     follower.stop();
-    assert_eq!(windows(&here).len(), 1, "the continuous backup has a gap");
-    let log = std::fs::read_to_string(here.dir("c1-0").join(LOG_FILE)).unwrap();
+    assert_eq!(windows(&loopback).len(), 1, "the continuous backup has a gap");
+    let log = std::fs::read_to_string(loopback.dir("c1-0").join(LOG_FILE)).unwrap();
     assert!(!log.contains("comparing all keys"), "the standby has had a gap:\n{log}");
 
-    here.ok("stop slave --id 0 --yes");
-    here.ok("stop cluster -n c0 --yes --confirm c0");
-    members.into_iter().for_each(|number| compact(&here, number));
-    here.ok("start cluster -n c0 --yes");
-    here.ok("start slave --id 0 --yes");
+    loopback.ok("stop slave --id 0 --yes");
+    loopback.ok("stop cluster -n c0 --yes --confirm c0");
+    members.into_iter().for_each(|number| compact(&loopback, number));
+    loopback.ok("start cluster -n c0 --yes");
+    loopback.ok("start slave --id 0 --yes");
     // A replacement may split tablets, so their number is not known.
-    let said = here.ok("check cluster -n c0 --data");
-    assert!(said.contains("with different replicas: 0, not fully compared: 0"), "{said}");
+    let output = loopback.ok("check cluster -n c0 --data");
+    assert!(output.contains("with different replicas: 0, not fully compared: 0"), "{output}");
     let reads: Vec<_> = versions.keys().map(|key| words!["GET", format!("k{key}")]).collect();
     for port in [primary, standby] {
         let wanted = versions.values().map(|version| Answer::Text(value(*version)));

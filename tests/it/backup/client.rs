@@ -8,12 +8,12 @@ use std::net::TcpStream;
 use crate::applications::LIMIT;
 
 /// The words of a Redis command.
-pub type Words = Vec<Vec<u8>>;
+pub type Args = Vec<Vec<u8>>;
 
 /// Commands that are sent before their replies are read.
 const PIPELINE: usize = 50;
 
-/// Builds `Words` from strings and byte strings.
+/// Builds `Args` from strings and byte strings.
 macro_rules! words {
     ($($word:expr),*) => { vec![$(AsRef::<[u8]>::as_ref(&$word).to_vec()),*] };
 }
@@ -53,13 +53,13 @@ impl Client {
     }
 
     /// Runs Redis commands. Errors are answers, too.
-    pub fn run_all(&mut self, commands: &[Words]) -> Vec<Answer> {
+    pub fn run_all(&mut self, commands: &[Args]) -> Vec<Answer> {
         let mut answers = Vec::new();
         for batch in commands.chunks(PIPELINE) {
             let mut request = Vec::new();
-            for words in batch {
-                request.extend(format!("*{}\r\n", words.len()).bytes());
-                for word in words {
+            for args in batch {
+                request.extend(format!("*{}\r\n", args.len()).bytes());
+                for word in args {
                     request.extend_from_slice(
                         &[format!("${}\r\n", word.len()).as_bytes(), word, b"\r\n"].concat(),
                     );
@@ -73,9 +73,9 @@ impl Client {
 
     /// Runs a Redis command that must succeed.
     #[track_caller]
-    pub fn ok(&mut self, words: Words) -> Answer {
-        let name = words[0].escape_ascii().to_string();
-        match self.run_all(&[words]).remove(0) {
+    pub fn ok(&mut self, args: Args) -> Answer {
+        let name = args[0].escape_ascii().to_string();
+        match self.run_all(&[args]).remove(0) {
             Answer::Error(error) => panic!("{name}: {error}"),
             answer => answer,
         }
@@ -112,7 +112,7 @@ impl Client {
     }
 
     /// For each key: its type, its expiry, its content, and for a hash the expiry of each field.
-    pub fn everything(&mut self) -> BTreeMap<Vec<u8>, Vec<Answer>> {
+    pub fn dump(&mut self) -> BTreeMap<Vec<u8>, Vec<Answer>> {
         let (mut all, mut cursor) = (BTreeMap::new(), b"0".to_vec());
         loop {
             let page = self.ok(words!["SCAN", cursor, "COUNT", "1000"]);
@@ -138,8 +138,7 @@ impl Client {
         });
         let mut field_times = Answer::Nil;
         if kind.text() == b"hash" {
-            let fields: Words =
-                content.array().iter().step_by(2).map(|field| field.text().to_vec()).collect();
+            let fields: Args = content.array().iter().step_by(2).map(|field| field.text().to_vec()).collect();
             field_times =
                 self.ok([words!["HPEXPIRETIME", key, "FIELDS", fields.len().to_string()], fields].concat());
         }

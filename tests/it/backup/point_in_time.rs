@@ -15,7 +15,7 @@ use crate::applications::{LIMIT, ask, slaves};
 use crate::clients::runs;
 use crate::export::content;
 use crate::host_variants::word_after;
-use crate::loopback::Here;
+use crate::loopback::Loopback;
 use crate::recover::Ring;
 use crate::support::shared::free_port;
 use crate::support::{wait_for, wait_for_slowly};
@@ -24,19 +24,19 @@ const ACCOUNTS: usize = 20;
 
 /// Registers a cluster `c1` of another shape than `c0`, and starts both. Returns the Redis and the memcached
 /// port of a slave of each.
-pub fn two_clusters(here: &Here) -> [(String, String); 2] {
-    here.ok(&format!("register cluster -n c1 --replicas 1 --tablets 3 127.0.0.1:{}", free_port()));
+pub fn two_clusters(loopback: &Loopback) -> [(String, String); 2] {
+    loopback.ok(&format!("register cluster -n c1 --replicas 1 --tablets 3 127.0.0.1:{}", free_port()));
     let ports = [0, 1].map(|id| {
         let (redis, memcached) = (free_port().to_string(), free_port().to_string());
-        here.ok(&format!("register slave -n c{id} --host 127.0.0.1 --id {id}"));
-        here.ok(&format!("register pair --id {id} --protocol redis --listen 127.0.0.1:{redis}"));
-        here.ok(&format!("register pair --id {id} --listen 127.0.0.1:{memcached}"));
+        loopback.ok(&format!("register slave -n c{id} --host 127.0.0.1 --id {id}"));
+        loopback.ok(&format!("register pair --id {id} --protocol redis --listen 127.0.0.1:{redis}"));
+        loopback.ok(&format!("register pair --id {id} --listen 127.0.0.1:{memcached}"));
         (redis, memcached)
     });
-    here.deploy();
+    loopback.deploy();
     for id in [0, 1] {
-        here.ok(&format!("start cluster -n c{id} --yes"));
-        here.ok(&format!("start slave --id {id} --yes"));
+        loopback.ok(&format!("start cluster -n c{id} --yes"));
+        loopback.ok(&format!("start slave --id {id} --yes"));
     }
     ports
 }
@@ -45,9 +45,9 @@ pub fn two_clusters(here: &Here) -> [(String, String); 2] {
 pub struct Follower(Child);
 
 impl Follower {
-    pub fn start(here: &Here, options: &str) -> Follower {
-        let words = shlex::split(&format!("backup follow -n c0 {options}")).unwrap();
-        Follower::of(here.stage.program().args(words))
+    pub fn start(loopback: &Loopback, options: &str) -> Follower {
+        let args = shlex::split(&format!("backup follow -n c0 {options}")).unwrap();
+        Follower::of(loopback.stage.program().args(args))
     }
 
     pub fn of(command: &mut Command) -> Follower {
@@ -66,8 +66,8 @@ impl Drop for Follower {
     }
 }
 
-pub fn rows(here: &Here, line: &str) -> Vec<Value> {
-    let output = here.run(&format!("{line} -o json"));
+pub fn rows(loopback: &Loopback, line: &str) -> Vec<Value> {
+    let output = loopback.run(&format!("{line} -o json"));
     serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"))
 }
 
@@ -79,12 +79,12 @@ fn windows_in(listed: &str) -> Vec<(String, String)> {
     rows.iter().filter_map(window).collect()
 }
 
-fn list(here: &Here) -> String {
-    String::from_utf8(here.run("backup list -o json").stdout).unwrap()
+fn list(loopback: &Loopback) -> String {
+    String::from_utf8(loopback.run("backup list -o json").stdout).unwrap()
 }
 
-pub fn windows(here: &Here) -> Vec<(String, String)> {
-    windows_in(&list(here))
+pub fn windows(loopback: &Loopback) -> Vec<(String, String)> {
+    windows_in(&list(loopback))
 }
 
 /// Waits until a marker after this call can be restored, and returns its time. `list` returns the JSON output
@@ -97,8 +97,8 @@ pub fn stored_moment_in(list: impl Fn() -> String) -> String {
     })
 }
 
-pub fn stored_moment(here: &Here) -> String {
-    stored_moment_in(|| list(here))
+pub fn stored_moment(loopback: &Loopback) -> String {
+    stored_moment_in(|| list(loopback))
 }
 
 /// Moves money between accounts in different tablets. A transfer is noted before it starts and after it ends,
@@ -106,10 +106,10 @@ pub fn stored_moment(here: &Here) -> String {
 fn transfer_until(redis: &mut Client, is_over: &AtomicBool) {
     for number in (0..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
         let [from, to] = [number, number * 7 + 3].map(|it: usize| format!("account{}", it % ACCOUNTS));
-        for words in
+        for args in
             [words!["INCR", "begun"], words!["DECR", from], words!["INCR", to], words!["INCR", "ended"]]
         {
-            redis.ok(words);
+            redis.ok(args);
         }
     }
 }
@@ -123,14 +123,14 @@ fn number(redis: &mut Client, key: &str) -> i64 {
 
 #[test]
 fn a_restore_to_the_second_before_a_flush_under_load_has_every_type() {
-    let here = Here::registered(2);
-    let [(source_port, source_items), (target_port, target_items)] = two_clusters(&here);
+    let loopback = Loopback::registered(2);
+    let [(source_port, source_items), (target_port, target_items)] = two_clusters(&loopback);
     let (mut source, mut target) = (Client::to(&source_port), Client::to(&target_port));
-    let key = here.stage.state().join("key").display().to_string();
+    let key = loopback.stage.state().join("key").display().to_string();
     let recipient = dkc::archive::seal::make_identity(key.as_ref()).unwrap();
     let encrypted = format!("--encrypt-to {recipient}");
-    let follower = Follower::start(&here, &encrypted);
-    stored_moment(&here);
+    let follower = Follower::start(&loopback, &encrypted);
+    stored_moment(&loopback);
     fill(&mut source, &source_items);
     ask(&source_port, "acl setuser shop on >word ~shop:* +@read");
     ask(
@@ -139,38 +139,38 @@ fn a_restore_to_the_second_before_a_flush_under_load_has_every_type() {
     );
     // A follower that was killed continues its window, and a scheduled backup serves as a later base.
     drop(follower);
-    let follower = Follower::start(&here, &encrypted);
-    here.ok(&format!("backup create -n c0 --name later {encrypted} --yes"));
+    let follower = Follower::start(&loopback, &encrypted);
+    loopback.ok(&format!("backup create -n c0 --name later {encrypted} --yes"));
     change_large_keys(&mut source);
-    let (wanted, filled_at) = (Seen::through(&mut source, &source_items), stored_moment(&here));
-    assert!(here.ok("status cluster -n c0").contains("s behind"));
+    let (wanted, filled_at) = (Seen::through(&mut source, &source_items), stored_moment(&loopback));
+    assert!(loopback.ok("status cluster -n c0").contains("s behind"));
 
     let is_over = AtomicBool::new(false);
     let flushed_at_ms = std::thread::scope(|scope| {
         scope.spawn(|| transfer_until(&mut Client::to(&source_port), &is_over));
         wait_for("transfers", LIMIT, || (number(&mut source, "ended") > 20).then_some(()));
-        stored_moment(&here);
+        stored_moment(&loopback);
         let flushed_at_ms = now_ms();
         source.ok(words!["FLUSHALL"]);
-        stored_moment(&here);
+        stored_moment(&loopback);
         is_over.store(true, Ordering::Relaxed);
         flushed_at_ms
     });
     follower.stop();
-    assert_eq!(windows(&here).len(), 1);
-    here.ok("backup prune --keep-last 1 --confirm prune");
+    assert_eq!(windows(&loopback).len(), 1);
+    loopback.ok("backup prune --keep-last 1 --confirm prune");
 
-    assert!(here.exits(&format!("restore -n c1 --at {filled_at} --yes"), 4).contains("--identity"));
-    let said = here.exits(&format!("restore -n c1 --at '2 hours ago' --identity {key} --yes"), 3);
-    assert!(said.contains("it has every moment from"), "{said}");
-    let said = here.ok(&format!("restore -n c1 --at {filled_at} --identity {key} --yes"));
-    assert!(said.contains(&format!("chose the state of c0 at {filled_at}")), "{said}");
+    assert!(loopback.exits(&format!("restore -n c1 --at {filled_at} --yes"), 4).contains("--identity"));
+    let output = loopback.exits(&format!("restore -n c1 --at '2 hours ago' --identity {key} --yes"), 3);
+    assert!(output.contains("it has every moment from"), "{output}");
+    let output = loopback.ok(&format!("restore -n c1 --at {filled_at} --identity {key} --yes"));
+    assert!(output.contains(&format!("chose the state of c0 at {filled_at}")), "{output}");
     Seen::through(&mut target, &target_items).assert_equals(&wanted);
     wait_for("the library", LIMIT, || (ask(&target_port, "fcall seven 0") == "7").then_some(()));
     assert!(ask(&target_port, "acl users").contains("shop"));
 
     let live = format!("--into-live --namespace default --as-namespace default-1 --identity {key} --yes");
-    here.ok(&format!("restore -n c0 --at {} {live}", moment::text(flushed_at_ms - 1)));
+    loopback.ok(&format!("restore -n c0 --at {} {live}", moment::text(flushed_at_ms - 1)));
     source.ok(words!["SELECT", "1"]);
     let (begun, ended) = (number(&mut source, "begun"), number(&mut source, "ended"));
     let sum: i64 = (0..ACCOUNTS).map(|account| number(&mut source, &format!("account{account}"))).sum();
@@ -179,51 +179,51 @@ fn a_restore_to_the_second_before_a_flush_under_load_has_every_type() {
         "{begun} {ended} {sum}"
     );
     assert!(
-        !rows(&here, "backup list").iter().any(|row| row["backup"].as_str().unwrap().starts_with("at-")),
+        !rows(&loopback, "backup list").iter().any(|row| row["backup"].as_str().unwrap().starts_with("at-")),
         "the temporary backups are gone"
     );
 }
 
 #[test]
 fn consumers_continue_after_a_restart_and_get_a_gap_in_a_recreated_cluster() {
-    let here = Here::running(1);
+    let loopback = Loopback::running(1);
     let watch = |from: &str| format!("data watch -n c0 --once --from {from}");
     let position = || {
-        let marker: Value = serde_json::from_slice(&here.run("data watch -n c0 --once").stdout).unwrap();
+        let marker: Value = serde_json::from_slice(&loopback.run("data watch -n c0 --once").stdout).unwrap();
         marker["position"].as_str().unwrap().to_owned()
     };
     let follow = || {
-        let follower = Follower::start(&here, "");
-        stored_moment(&here);
+        let follower = Follower::start(&loopback, "");
+        stored_moment(&loopback);
         follower.stop();
-        windows(&here).len()
+        windows(&loopback).len()
     };
     follow();
     let start = position();
-    here.ok("data set -n c0 before-restart v");
-    here.ok("restart cluster -n c0 --yes");
-    here.ok("data set -n c0 after-restart v");
-    let events = String::from_utf8(here.run(&watch(&start)).stdout).unwrap();
+    loopback.ok("data set -n c0 before-restart v");
+    loopback.ok("restart cluster -n c0 --yes");
+    loopback.ok("data set -n c0 after-restart v");
+    let events = String::from_utf8(loopback.run(&watch(&start)).stdout).unwrap();
     assert!(events.contains("before-restart") && events.contains("after-restart"), "{events}");
     // A file of an earlier version that names another chain must not cost a new base.
-    let stale = here.stage.inventory().join("backups/c0.changes/history.json");
+    let stale = loopback.stage.inventory().join("backups/c0.changes/history.json");
     std::fs::write(stale, r#"{"chain":1,"history":7}"#).unwrap();
     assert_eq!(follow(), 1);
 
     let old = position();
-    here.ok("stop cluster -n c0 --yes");
-    let plan = here.ok("destroy cluster -n c0 --dry-run");
-    here.ok(&format!("destroy cluster -n c0 --confirm {}", word_after(&plan, "to confirm: ")));
-    here.deploy();
-    here.ok("start cluster -n c0 --yes");
+    loopback.ok("stop cluster -n c0 --yes");
+    let plan = loopback.ok("destroy cluster -n c0 --dry-run");
+    loopback.ok(&format!("destroy cluster -n c0 --confirm {}", word_after(&plan, "to confirm: ")));
+    loopback.deploy();
+    loopback.ok("start cluster -n c0 --yes");
     position();
     // Release 0.2.0 prints no history. Its position is accepted once the new cluster has passed it.
     let ((as_released, _), mut keys) = (old.split_once('.').unwrap(), 0..);
     wait_for("the old position", LIMIT, || {
-        here.ok(&format!("data set -n c0 new{} v", keys.next().unwrap()));
-        here.run(&watch(as_released)).status.success().then_some(())
+        loopback.ok(&format!("data set -n c0 new{} v", keys.next().unwrap()));
+        loopback.run(&watch(as_released)).status.success().then_some(())
     });
-    assert!(here.exits(&watch(&old), 1).contains("no longer has all changes"));
+    assert!(loopback.exits(&watch(&old), 1).contains("no longer has all changes"));
     assert_eq!(follow(), 2);
 }
 
@@ -238,10 +238,11 @@ fn check_in(status: &Value) -> Option<&Value> {
 }
 
 /// Waits until `status` reports a window that reaches past this call, in a check that `is_wanted` accepts.
-fn reported_check(here: &Here, what: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
+fn reported_check(loopback: &Loopback, text: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
     let after_ms = now_ms() + 200;
-    wait_for_slowly(what, LIMIT, || {
-        let status: Value = serde_json::from_slice(&here.run("status cluster -n c0 -o json").stdout).ok()?;
+    wait_for_slowly(text, LIMIT, || {
+        let status: Value =
+            serde_json::from_slice(&loopback.run("status cluster -n c0 -o json").stdout).ok()?;
         let check = check_in(&status)?;
         (check["window"]["to_ms"].as_u64()? > after_ms && is_wanted(check)).then(|| check.clone())
     })
@@ -253,113 +254,117 @@ fn hole<'c>(check: &'c Value, cause: &str) -> Option<&'c Value> {
 }
 
 /// Restores the key `k` from a moment into the live cluster, and returns its value.
-fn restored_value(here: &Here, options: &str) -> String {
-    here.ok(&format!("restore -n c0 --into-live --key k {options} --yes"));
-    here.ok("data print -n c0 k")
+fn restored_value(loopback: &Loopback, options: &str) -> String {
+    loopback.ok(&format!("restore -n c0 --into-live --key k {options} --yes"));
+    loopback.ok("data print -n c0 k")
 }
 
 #[test]
 fn status_shows_an_absent_follower_and_removed_files_and_the_follower_repairs_the_backup() {
-    let here = Here::running(1);
-    here.ok("data set -n c0 k early");
-    let follower = Follower::start(&here, "");
-    reported_check(&here, "the first window", |_| true);
-    assert!(here.ok("status cluster -n c0").contains("restorable"));
+    let loopback = Loopback::running(1);
+    loopback.ok("data set -n c0 k early");
+    let follower = Follower::start(&loopback, "");
+    reported_check(&loopback, "the first window", |_| true);
+    assert!(loopback.ok("status cluster -n c0").contains("restorable"));
     follower.stop();
-    here.ok("data set -n c0 k meanwhile");
+    loopback.ok("data set -n c0 k meanwhile");
     std::thread::sleep(std::time::Duration::from_millis(MARKER_REACH_MS + 1_000));
     let away_at = moment::text(now_ms());
-    let follower = Follower::start(&here, "");
-    let check = reported_check(&here, "the hole", |check| hole(check, "no_markers").is_some());
-    let said = here.exits(&format!("restore -n c0 --into-live --at {away_at} --yes"), 3);
+    let follower = Follower::start(&loopback, "");
+    let check = reported_check(&loopback, "the hole", |check| hole(check, "no_markers").is_some());
+    let output = loopback.exits(&format!("restore -n c0 --into-live --at {away_at} --yes"), 3);
     let before = moment::text(hole(&check, "no_markers").unwrap()["from_ms"].as_u64().unwrap());
-    assert!(said.contains("backup follow was away") && said.contains(&before), "{said}");
-    assert!(list(&here).contains(&format!("except between {before}")));
+    assert!(output.contains("backup follow was away") && output.contains(&before), "{output}");
+    assert!(list(&loopback).contains(&format!("except between {before}")));
 
-    let backups = here.stage.inventory().join("backups");
+    let backups = loopback.stage.inventory().join("backups");
     let files = std::fs::read_dir(backups.join("c0.changes")).unwrap().map(|it| it.unwrap().path());
     let with_changes: Vec<_> = files.filter(|it| it.extension().is_some_and(|it| it == "changes")).collect();
-    stored_moment(&here);
+    stored_moment(&loopback);
     with_changes.iter().for_each(|file| std::fs::remove_file(file).unwrap());
-    let check =
-        reported_check(&here, "a new base", |check| check["lost_ms"].is_u64() && check["problem"].is_null());
+    let check = reported_check(&loopback, "a new base", |check| {
+        check["lost_ms"].is_u64() && check["problem"].is_null()
+    });
     let first_loss_ms = check["lost_ms"].as_u64();
     assert!(hole(&check, "missing_files").is_some(), "{check}");
 
     let removed_ms = now_ms();
     std::fs::rename(&backups, backups.with_extension("removed")).unwrap();
-    let check = reported_check(&here, "another base", |check| check["lost_ms"].as_u64() > first_loss_ms);
+    let check = reported_check(&loopback, "another base", |check| check["lost_ms"].as_u64() > first_loss_ms);
     assert!(check["window"]["from_ms"].as_u64() > Some(removed_ms), "{check}");
     follower.stop();
-    here.ok("data set -n c0 k late");
-    assert!(restored_value(&here, "--at latest").contains("meanwhile"));
+    loopback.ok("data set -n c0 k late");
+    assert!(restored_value(&loopback, "--at latest").contains("meanwhile"));
 }
 
 #[test]
 fn a_running_follower_survives_destroy_and_recover_and_each_history_stays_restorable() {
     let ring = Ring::started(2);
-    let here = &ring.here;
-    here.ok("data set -n c0 k destroyed");
+    let loopback = &ring.loopback;
+    loopback.ok("data set -n c0 k destroyed");
     // The old history must be longer than the new one at its base, so that the positions show the restart.
-    (0..8).for_each(|number| drop(here.ok(&format!("data set -n c0 filler{number} v"))));
-    let follower = Follower::start(here, "");
-    reported_check(here, "the first window", |_| true);
-    here.ok("stop cluster -n c0 --yes --confirm c0");
-    let plan = here.ok("destroy cluster -n c0 --dry-run");
-    here.ok(&format!("destroy cluster -n c0 --confirm {}", word_after(&plan, "to confirm: ")));
-    here.deploy();
-    here.ok("start cluster -n c0 --yes");
-    let check = reported_check(here, "the new history", |check| hole(check, "recreated").is_some());
+    (0..8).for_each(|number| drop(loopback.ok(&format!("data set -n c0 filler{number} v"))));
+    let follower = Follower::start(loopback, "");
+    reported_check(loopback, "the first window", |_| true);
+    loopback.ok("stop cluster -n c0 --yes --confirm c0");
+    let plan = loopback.ok("destroy cluster -n c0 --dry-run");
+    loopback.ok(&format!("destroy cluster -n c0 --confirm {}", word_after(&plan, "to confirm: ")));
+    loopback.deploy();
+    loopback.ok("start cluster -n c0 --yes");
+    let check = reported_check(loopback, "the new history", |check| hole(check, "recreated").is_some());
     let end = moment::text(hole(&check, "recreated").unwrap()["from_ms"].as_u64().unwrap());
-    let said = here.exits("restore -n c0 --at latest --yes", 3);
-    assert!(said.contains("c0 had no keys at that moment") && said.contains(&end), "{said}");
-    assert!(restored_value(here, &format!("--at {end}")).contains("destroyed"));
+    let output = loopback.exits("restore -n c0 --at latest --yes", 3);
+    assert!(output.contains("c0 had no keys at that moment") && output.contains(&end), "{output}");
+    assert!(restored_value(loopback, &format!("--at {end}")).contains("destroyed"));
 
-    let old_id = rows(here, "backup list").pop().unwrap()["cluster_id"].as_str().unwrap().to_owned();
-    stored_moment(here);
-    ring.wait_until_alike(&[0, 1]);
+    let old_id = rows(loopback, "backup list").pop().unwrap()["cluster_id"].as_str().unwrap().to_owned();
+    stored_moment(loopback);
+    ring.wait_until_caught_up(&[0, 1]);
     ring.kill(&[0, 1]);
     std::fs::remove_dir_all(ring.dir(1)).unwrap();
-    let plan = here.ok("recover -n c0 --dry-run");
-    here.ok(&format!("recover -n c0 --confirm {}", word_after(&plan, "to confirm: ")));
-    here.ok("data set -n c0 k recovered");
-    reported_check(here, "the window of the new cluster", |_| true);
+    let plan = loopback.ok("recover -n c0 --dry-run");
+    loopback.ok(&format!("recover -n c0 --confirm {}", word_after(&plan, "to confirm: ")));
+    loopback.ok("data set -n c0 k recovered");
+    reported_check(loopback, "the window of the new cluster", |_| true);
     follower.stop();
-    assert!(restored_value(here, &format!("--at latest --of {old_id}")).contains("destroyed"));
+    assert!(restored_value(loopback, &format!("--at latest --of {old_id}")).contains("destroyed"));
     let by_short_id = format!("restore -n c0 --into-live --at latest --of {} --dry-run", &old_id[..8]);
-    assert!(here.ok(&by_short_id).contains("chose the state of c0"));
-    assert!(restored_value(here, "--at latest").contains("recovered"));
+    assert!(loopback.ok(&by_short_id).contains("chose the state of c0"));
+    assert!(restored_value(loopback, "--at latest").contains("recovered"));
 
     // The two clusters now share a name and a place.
-    assert!(here.ok("backup delete c0.changes --confirm c0.changes").contains("of other clusters"));
-    assert!(here.exits("restore -n c0 --into-live --at latest --yes", 3).contains(&old_id));
-    assert!(here.exits("restore -n c0 --into-live --at latest --of c0 --yes", 3).contains(&old_id));
-    let said = here.ok("backup verify c0.changes");
-    assert!(said.contains("none of these changes belong") && said.contains(&old_id), "{said}");
-    assert!(!here.run("backup delete c0.changes --confirm c0.changes").status.success());
-    here.ok(&format!("backup delete c0.changes --confirm {}", &old_id[..8]));
-    assert_eq!(windows(here), []);
+    assert!(loopback.ok("backup delete c0.changes --confirm c0.changes").contains("of other clusters"));
+    assert!(loopback.exits("restore -n c0 --into-live --at latest --yes", 3).contains(&old_id));
+    assert!(loopback.exits("restore -n c0 --into-live --at latest --of c0 --yes", 3).contains(&old_id));
+    let output = loopback.ok("backup verify c0.changes");
+    assert!(output.contains("none of these changes belong") && output.contains(&old_id), "{output}");
+    assert!(!loopback.run("backup delete c0.changes --confirm c0.changes").status.success());
+    loopback.ok(&format!("backup delete c0.changes --confirm {}", &old_id[..8]));
+    assert_eq!(windows(loopback), []);
 }
 
 #[test]
 fn a_crash_ends_a_window_and_prune_keeps_it_by_default() {
-    let here = Here::running(1);
-    let follower = Follower::start(&here, "");
-    stored_moment(&here);
-    here.ok("data set -n c0 k first");
-    let first = stored_moment(&here);
+    let loopback = Loopback::running(1);
+    let follower = Follower::start(&loopback, "");
+    stored_moment(&loopback);
+    loopback.ok("data set -n c0 k first");
+    let first = stored_moment(&loopback);
     follower.stop();
-    here.ok("data set -n c0 k missed");
-    here.crash("c0-0");
-    here.wait_until_running();
-    assert!(here.ok("status cluster -n c0").contains("backup to"), "the stopped follower is still reported");
-    let follower = Follower::start(&here, "");
-    wait_for_slowly("another window", LIMIT, || (windows(&here).len() == 2).then_some(()));
-    here.ok("backup create -n c0 --name spare --yes");
-    here.ok("backup create -n c0 --name damaged --yes");
-    stored_moment(&here);
+    loopback.ok("data set -n c0 k missed");
+    loopback.crash("c0-0");
+    loopback.wait_until_running();
+    assert!(
+        loopback.ok("status cluster -n c0").contains("backup to"),
+        "the stopped follower is still reported"
+    );
+    let follower = Follower::start(&loopback, "");
+    wait_for_slowly("another window", LIMIT, || (windows(&loopback).len() == 2).then_some(()));
+    loopback.ok("backup create -n c0 --name spare --yes");
+    loopback.ok("backup create -n c0 --name damaged --yes");
+    stored_moment(&loopback);
     follower.stop();
-    let backups = here.stage.inventory().join("backups");
+    let backups = loopback.stage.inventory().join("backups");
     let files =
         |directory: &str| std::fs::read_dir(backups.join(directory)).unwrap().map(|it| it.unwrap().path());
     // Neither the first nor the newest base starts a window while it lacks its files.
@@ -369,53 +374,53 @@ fn a_crash_ends_a_window_and_prune_keeps_it_by_default() {
         let lost: Vec<_> = all.filter(|it| !it.ends_with("manifest.json")).collect();
         let hidden = |file: &std::path::Path| format!("{}.hidden", file.display());
         lost.iter().for_each(|file| std::fs::rename(file, hidden(file)).unwrap());
-        let said = here.ok(&format!("backup prune --keep-last 1{options} --dry-run"));
-        assert!(said.lines().any(|row| row.contains("spare") && row.contains("a window of")), "{said}");
+        let output = loopback.ok(&format!("backup prune --keep-last 1{options} --dry-run"));
+        assert!(output.lines().any(|row| row.contains("spare") && row.contains("a window of")), "{output}");
         lost.iter().for_each(|file| std::fs::rename(hidden(file), file).unwrap());
     }
-    here.ok("backup delete spare --confirm spare");
+    loopback.ok("backup delete spare --confirm spare");
     files("damaged")
         .filter(|it| !it.ends_with("manifest.json"))
         .for_each(|it| std::fs::write(it, "x").unwrap());
-    let said = here.ok("restore -n c0 --into-live --at latest --dry-run");
-    assert!(said.contains("starting from the earlier backup") && said.contains("replaces 1"), "{said}");
-    here.ok("backup delete damaged --confirm damaged");
-    assert!(here.ok("backup verify c0.changes").contains("can be restored"));
-    let said = here.ok("backup prune --keep-last 1 --confirm prune");
-    assert!(said.contains("a window of the continuous backup starts with it"), "{said}");
+    let output = loopback.ok("restore -n c0 --into-live --at latest --dry-run");
+    assert!(output.contains("starting from the earlier backup") && output.contains("replaces 1"), "{output}");
+    loopback.ok("backup delete damaged --confirm damaged");
+    assert!(loopback.ok("backup verify c0.changes").contains("can be restored"));
+    let output = loopback.ok("backup prune --keep-last 1 --confirm prune");
+    assert!(output.contains("a window of the continuous backup starts with it"), "{output}");
     for (moment, value) in [(first.as_str(), "first"), ("latest", "missed")] {
-        here.ok(&format!("restore -n c0 --into-live --at {moment} --key k --yes"));
-        assert!(here.ok("data print -n c0 k").contains(value));
+        loopback.ok(&format!("restore -n c0 --into-live --at {moment} --key k --yes"));
+        assert!(loopback.ok("data print -n c0 k").contains(value));
     }
-    let said = here.ok("backup prune --keep-last 1 --keep-window 1ms --confirm prune");
-    assert!(said.contains("it undoes a restore"), "{said}");
-    assert_eq!(windows(&here).len(), 1);
+    let output = loopback.ok("backup prune --keep-last 1 --keep-window 1ms --confirm prune");
+    assert!(output.contains("it undoes a restore"), "{output}");
+    assert_eq!(windows(&loopback).len(), 1);
     let bases = files("").filter(|it| it.to_string_lossy().ends_with("-base"));
     bases.for_each(|base| std::fs::remove_dir_all(base).unwrap());
-    assert!(here.ok("backup list").contains("have no base backup"));
-    assert!(here.exits("backup verify c0.changes", 4).contains("no moment of c0 can be restored"));
+    assert!(loopback.ok("backup list").contains("have no base backup"));
+    assert!(loopback.exits("backup verify c0.changes", 4).contains("no moment of c0 can be restored"));
     std::fs::write(files("c0.changes").find(|it| !it.ends_with("history.json")).unwrap(), "x").unwrap();
-    assert!(here.exits("backup verify c0.changes", 4).contains("c0.changes is damaged in 1 place"));
+    assert!(loopback.exits("backup verify c0.changes", 4).contains("c0.changes is damaged in 1 place"));
 
-    here.ok("backup delete c0.changes --confirm c0.changes");
-    assert!(!here.ok("backup list").contains("c0.changes"));
+    loopback.ok("backup delete c0.changes --confirm c0.changes");
+    assert!(!loopback.ok("backup list").contains("c0.changes"));
 
-    let units = here.stage.state().join("units");
-    here.ok(&format!("backup follow -n c0 --install --units {} --yes", units.display()));
+    let units = loopback.stage.state().join("units");
+    loopback.ok(&format!("backup follow -n c0 --install --units {} --yes", units.display()));
     let service = std::fs::read_to_string(units.join("dkc-follow-c0.service")).unwrap();
     assert!(service.contains(" backup follow -n c0 --yes\nRestart=always\n"), "{service}");
-    assert!(here.ok("status cluster -n c0").contains("backup to"));
-    here.ok(&format!("backup follow -n c0 --uninstall --units {} --yes", units.display()));
+    assert!(loopback.ok("status cluster -n c0").contains("backup to"));
+    loopback.ok(&format!("backup follow -n c0 --uninstall --units {} --yes", units.display()));
     assert!(
         !units.join("dkc-follow-c0.service").exists()
-            && !here.ok("status cluster -n c0").contains("backup to")
+            && !loopback.ok("status cluster -n c0").contains("backup to")
     );
 }
 
 #[test]
 fn a_restore_into_a_live_cluster_changes_only_its_keys_and_can_be_undone() {
-    let here = Here::registered(1);
-    let [port] = slaves(&here, [("c0", "default")]);
+    let loopback = Loopback::registered(1);
+    let [port] = slaves(&loopback, [("c0", "default")]);
     let mut redis = Client::to(&port);
     let many = |key: &str| {
         [words!["RPUSH", key], (0..25_000).map(|it| it.to_string().into_bytes()).collect()].concat()
@@ -426,44 +431,48 @@ fn a_restore_into_a_live_cluster_changes_only_its_keys_and_can_be_undone() {
         words!["SET", "other", "old"],
         words!["SET", "user:brief", "old", "PX", "4000"],
     ]);
-    here.ok("backup create -n c0 --name one --yes");
+    loopback.ok("backup create -n c0 --name one --yes");
     wait_for("the expiry", LIMIT, || (redis.ok(words!["EXISTS", "user:brief"]).text() == b"0").then_some(()));
     redis.run_all(&["user:1", "user:2", "user:3"].map(|key| words!["DEL", key]));
     redis.run_all(
         &["other", "user:10", "user:new", "user:brief", "user:list"].map(|key| words!["SET", key, "new"]),
     );
     redis.ok(many("user:3"));
-    let before = redis.everything();
+    let before = redis.dump();
 
     for (prefix, has_warning) in [("user:brief", true), ("user:", false)] {
-        let said = here.dkc(&format!("restore -n c0 --backup one --prefix {prefix} --dry-run")).stderr;
-        assert_eq!(said.contains("have expired by now"), has_warning, "{said}");
+        let text = loopback.dkc(&format!("restore -n c0 --backup one --prefix {prefix} --dry-run")).stderr;
+        assert_eq!(text.contains("have expired by now"), has_warning, "{text}");
     }
-    let said = here.ok("restore -n c0 --into-live --backup one --key user:1 --dry-run");
-    assert!(said.contains("namespace default: adds 1 key, replaces 0"), "{said}");
+    let text = loopback.ok("restore -n c0 --into-live --backup one --key user:1 --dry-run");
+    assert!(text.contains("namespace default: adds 1 key, replaces 0"), "{text}");
     assert!(
-        here.exits("restore -n c0 --into-live --backup one --key user: --yes", 3)
+        loopback
+            .exits("restore -n c0 --into-live --backup one --key user: --yes", 3)
             .contains("has no key user:")
     );
-    assert!(here.exits("restore -n c0 --into-live --backup one --key x --yes", 3).contains("has no key x"));
     assert!(
-        here.exits("restore -n c0 --into-live --backup one --prefix user:* --yes", 3)
+        loopback.exits("restore -n c0 --into-live --backup one --key x --yes", 3).contains("has no key x")
+    );
+    assert!(
+        loopback
+            .exits("restore -n c0 --into-live --backup one --prefix user:* --yes", 3)
             .contains("not patterns")
     );
-    let said = here.ok("restore -n c0 --into-live --backup one --prefix user: --yes");
-    assert!(said.contains("namespace default: adds 2 keys, replaces 1199"), "{said}");
+    let text = loopback.ok("restore -n c0 --into-live --backup one --prefix user: --yes");
+    assert!(text.contains("namespace default: adds 2 keys, replaces 1199"), "{text}");
     let values = ["user:1", "user:3", "user:10", "other", "user:new", "user:brief"]
         .map(|key| ask(&port, &format!("get {key}")));
     assert_eq!(values, ["old", "old", "old", "new", "new", "new"]);
     assert_eq!(ask(&port, "llen user:list"), "25000");
 
-    let undo = said.lines().find_map(|line| line.strip_prefix("to undo it: ")).expect(&said);
-    let said = here.ok(&format!("{undo} --yes"));
-    assert!(said.contains("adds 0 keys, replaces 1199, deletes 2"), "{said}");
-    assert!(redis.everything() == before);
+    let undo = text.lines().find_map(|line| line.strip_prefix("to undo it: ")).expect(&text);
+    let text = loopback.ok(&format!("{undo} --yes"));
+    assert!(text.contains("adds 0 keys, replaces 1199, deletes 2"), "{text}");
+    assert!(redis.dump() == before);
 
     let watch = |options: &str| -> Vec<Value> {
-        let output = here.run(&format!("data watch -n c0 --once {options}")).stdout;
+        let output = loopback.run(&format!("data watch -n c0 --once {options}")).stdout;
         String::from_utf8(output).unwrap().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     };
     let start = format!("--from {}", watch("")[0]["position"].as_str().unwrap());
@@ -500,31 +509,33 @@ fn a_restore_into_a_live_cluster_changes_only_its_keys_and_can_be_undone() {
         ask(&port, line);
     }
     let events: String = watch(&later).iter().map(|event| format!("{event}\n")).collect();
-    let exported = String::from_utf8(here.run("data export -n c0 --prefix new:").stdout).unwrap();
+    let exported = String::from_utf8(loopback.run("data export -n c0 --prefix new:").stdout).unwrap();
     assert_eq!((content(&events), content(&events).len()), (content(&exported), 6));
 }
 
 #[test]
 fn an_interrupted_live_restore_resumes_and_its_undo_has_the_values_from_before() {
-    let here = Here::registered(1);
-    let [port] = slaves(&here, [("c0", "default")]);
+    let loopback = Loopback::registered(1);
+    let [port] = slaves(&loopback, [("c0", "default")]);
     let mut redis = Client::to(&port);
     let keys = || (0..6_000).map(|it| format!("k{it}"));
     let set_all = |value: &str| keys().map(|key| words!["SET", key, value]).collect::<Vec<_>>();
     let get_all = || [words!["MGET"], keys().map(String::into_bytes).collect()].concat();
     redis.run_all(&set_all("old"));
     let saved = redis.ok(get_all());
-    here.ok("backup create -n c0 --name one --yes");
+    loopback.ok("backup create -n c0 --name one --yes");
     redis.run_all(&set_all("new"));
     let before = redis.ok(get_all());
     let sample = || get_all()[..=100].to_vec();
     let unchanged = redis.ok(sample());
-    killed_when(&here, "restore -n c0 --into-live --backup one --yes", || redis.ok(sample()) != unchanged);
-    assert!(here.ok("restore -n c0 --into-live --backup one --dry-run").contains("was interrupted"));
-    here.ok("resume --yes");
+    killed_when(&loopback, "restore -n c0 --into-live --backup one --yes", || {
+        redis.ok(sample()) != unchanged
+    });
+    assert!(loopback.ok("restore -n c0 --into-live --backup one --dry-run").contains("was interrupted"));
+    loopback.ok("resume --yes");
     assert!(redis.ok(get_all()) == saved);
-    let names = rows(&here, "backup list");
+    let names = rows(&loopback, "backup list");
     let undo = names.iter().filter_map(|row| row["backup"].as_str()).find(|name| name.starts_with("undo-"));
-    here.ok(&format!("restore -n c0 --into-live --backup {} --yes", undo.unwrap()));
+    loopback.ok(&format!("restore -n c0 --into-live --backup {} --yes", undo.unwrap()));
     assert!(redis.ok(get_all()) == before);
 }

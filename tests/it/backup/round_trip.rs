@@ -9,9 +9,9 @@ use dkc_cluster::ring::{SLOTS, slot_of};
 use dkc_kv::operation::stream::NAME_MAX_BYTES;
 use dkc_kv::{KEY_MAX_BYTES, VALUE_MAX_BYTES_DEFAULT};
 
-use super::client::{Answer, Client, Words, words};
+use super::client::{Answer, Args, Client, words};
 use crate::applications::{LIMIT, slaves};
-use crate::loopback::Here;
+use crate::loopback::Loopback;
 use crate::support::shared::free_port;
 use crate::support::wait_for;
 
@@ -56,7 +56,7 @@ impl Random {
         (FAR_AHEAD_MS + self.below(1_000_000) as u64).to_string()
     }
 
-    fn command(&mut self, step: usize) -> Words {
+    fn command(&mut self, step: usize) -> Args {
         let kind = self.one_of(&["string", "list", "hash", "set", "zset", "stream", "stream"]);
         let key = [kind.as_bytes(), &self.name()].concat();
         let (name, value, time) = (self.name(), self.value(), self.time());
@@ -95,7 +95,7 @@ impl Random {
 }
 
 /// Commands at the limits. All of them succeed.
-fn extreme_commands(random: &mut Random) -> Vec<Words> {
+fn extreme_commands(random: &mut Random) -> Vec<Args> {
     let longest = |first: u8| [vec![first], vec![b'k'; KEY_MAX_BYTES - 1]].concat();
     let (name, largest, time) = (longest(0xff), vec![b'v'; VALUE_MAX_BYTES_DEFAULT], random.time());
     let (group, last_id) = (vec![b'g'; NAME_MAX_BYTES], format!("{0}-{0}", u64::MAX));
@@ -144,7 +144,7 @@ impl Seen {
     pub fn through(redis: &mut Client, memcached_port: &str) -> Seen {
         let mut memcached = Client::to(memcached_port);
         let flags = |number| memcached.memcached(format!("mg item{number} f s\r\n").as_bytes());
-        Seen { keys: redis.everything(), flags: (0..MEMCACHED_KEYS).map(flags).collect() }
+        Seen { keys: redis.dump(), flags: (0..MEMCACHED_KEYS).map(flags).collect() }
     }
 
     #[track_caller]
@@ -167,7 +167,7 @@ impl Seen {
 
 /// Changes a few elements of each large key that [`fill`] has made.
 pub fn change_large_keys(redis: &mut Client) {
-    for words in [
+    for args in [
         words!["LSET", "large list", "5000", "changed"],
         words!["LTRIM", "large list", "10", "-10"],
         words!["SREM", "large set", "7"],
@@ -181,17 +181,17 @@ pub fn change_large_keys(redis: &mut Client) {
         words!["RENAME", "large list", "{large list} renamed"],
         words!["LPUSH", "{large list} renamed", "first"],
     ] {
-        redis.ok(words);
+        redis.ok(args);
     }
 }
 
 pub fn fill(redis: &mut Client, memcached_port: &str) {
     let seed = std::env::var("SEED").map_or(1, |seed| seed.parse::<u64>().expect("a number"));
     let mut random = Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
-    let commands: Vec<Words> = (1..=RANDOM_COMMANDS).map(|step| random.command(step)).collect();
+    let commands: Vec<Args> = (1..=RANDOM_COMMANDS).map(|step| random.command(step)).collect();
     let errors = redis.run_all(&commands).into_iter().filter(|answer| matches!(answer, Answer::Error(_)));
     assert!(errors.count() < RANDOM_COMMANDS / 5, "most random commands have an effect");
-    extreme_commands(&mut random).into_iter().for_each(|words| drop(redis.ok(words)));
+    extreme_commands(&mut random).into_iter().for_each(|args| drop(redis.ok(args)));
     let mut memcached = Client::to(memcached_port);
     for number in 0..MEMCACHED_KEYS {
         let (flags, value) = (u32::MAX >> random.below(32), random.value());
@@ -202,18 +202,18 @@ pub fn fill(redis: &mut Client, memcached_port: &str) {
 
 #[test]
 fn random_and_extreme_data_survives_backup_restore_export_and_import() {
-    let here = Here::registered(1);
-    here.ok(&format!("register cluster -n c1 --replicas 1 --tablets 3 127.0.0.1:{}", free_port()));
+    let loopback = Loopback::registered(1);
+    loopback.ok(&format!("register cluster -n c1 --replicas 1 --tablets 3 127.0.0.1:{}", free_port()));
     // The backed-up cluster has more in this namespace than the quota of the other one allows.
-    here.ok("modify config -c c0 quotas=default-2:1GB:lru,{jobs}:1GB:refuse");
-    here.ok("modify config -c c1 quotas=default-2:1MB:lru");
+    loopback.ok("modify config -c c0 quotas=default-2:1GB:lru,{jobs}:1GB:refuse");
+    loopback.ok("modify config -c c1 quotas=default-2:1MB:lru");
     let pair = |id: usize, options: &str| {
         let port = free_port().to_string();
-        here.ok(&format!("register pair --id {id} --listen 127.0.0.1:{port} {options}"));
+        loopback.ok(&format!("register pair --id {id} --listen 127.0.0.1:{port} {options}"));
         port
     };
     for id in [0, 1] {
-        here.ok(&format!("register slave -n c{id} --host 127.0.0.1 --id {id}"));
+        loopback.ok(&format!("register slave -n c{id} --host 127.0.0.1 --id {id}"));
     }
     let [source, target] = [0, 1].map(|id| pair(id, "--protocol redis"));
     let [source_items, restored_items] = [0, 1].map(|id| pair(id, ""));
@@ -221,10 +221,10 @@ fn random_and_extreme_data_survives_backup_restore_export_and_import() {
     for database in [2, 3] {
         pair(0, &format!("--namespace default-{database}"));
     }
-    here.deploy();
+    loopback.deploy();
     for id in [0, 1] {
-        here.ok(&format!("start cluster -n c{id} --yes"));
-        here.ok(&format!("start slave --id {id} --yes"));
+        loopback.ok(&format!("start cluster -n c{id} --yes"));
+        loopback.ok(&format!("start slave --id {id} --yes"));
     }
     let (mut source, mut target) = (Client::to(&source), Client::to(&target));
     source.ok(words!["SELECT", "2"]);
@@ -240,32 +240,32 @@ fn random_and_extreme_data_survives_backup_restore_export_and_import() {
     source.ok(words!["SELECT", "3"]);
     source.ok(words!["HSET", "brief", "f", "v"]);
     source.ok(words!["HPEXPIRE", "brief", "3000", "FIELDS", "1", "f"]);
-    here.ok("backup create -n c0 --name one --yes");
-    assert!(here.ok("backup verify one").contains("one: whole"));
+    loopback.ok("backup create -n c0 --name one --yes");
+    assert!(loopback.ok("backup verify one").contains("one: whole"));
     wait_for("the expiry", LIMIT, || (source.ok(words!["EXISTS", "brief"]).text() == b"0").then_some(()));
 
-    let said = here.exits("restore -n c0 --backup one --namespace default --prefix item --yes", 4);
-    assert!(said.contains("restore -n c0 --into-live --backup BACKUP"), "{said}");
-    assert!(!said.contains("remove") && !said.contains("data rm"), "{said}");
+    let output = loopback.exits("restore -n c0 --backup one --namespace default --prefix item --yes", 4);
+    assert!(output.contains("restore -n c0 --into-live --backup BACKUP"), "{output}");
+    assert!(!output.contains("remove") && !output.contains("data rm"), "{output}");
 
-    let said = here.ok("restore -n c1 --backup one --yes");
+    let output = loopback.ok("restore -n c1 --backup one --yes");
     Seen::through(&mut target, &restored_items).assert_equals(&wanted);
-    assert!(said.contains("c1 has a quota of 977 KiB for default-2"), "{said}");
+    assert!(output.contains("c1 has a quota of 977 KiB for default-2"), "{output}");
     let modify = "modify config -c c1 quotas='default-2:1GB:lru,{jobs}:1GB:refuse'";
-    assert!(said.contains(modify), "{said}");
-    here.ok(modify);
+    assert!(output.contains(modify), "{output}");
+    loopback.ok(modify);
 
-    let file = here.stage.state().join("export.jsonl").display().to_string();
-    here.ok(&format!("data export -n c0 --to {file}"));
-    here.ok(&format!("data import -n c1 --namespace default-1 {file}"));
+    let file = loopback.stage.state().join("export.jsonl").display().to_string();
+    loopback.ok(&format!("data export -n c0 --to {file}"));
+    loopback.ok(&format!("data import -n c1 --namespace default-1 {file}"));
     target.ok(words!["SELECT", "1"]);
     Seen::through(&mut target, &imported_items).assert_equals(&wanted);
 }
 
 #[test]
 fn the_export_of_a_large_collection_is_consistent_although_it_changes_between_pages() {
-    let here = Here::registered(2);
-    let [port] = slaves(&here, [("c0", "default")]);
+    let loopback = Loopback::registered(2);
+    let [port] = slaves(&loopback, [("c0", "default")]);
     let mut client = Client::to(&port);
     // One key in each tablet, so that one snapshot is kept by the exporting server and one by the other.
     let key_in = |half: u32| {
@@ -280,7 +280,7 @@ fn the_export_of_a_large_collection_is_consistent_although_it_changes_between_pa
     loop {
         let (namespace, prefix) = (Namespace::default(), Blob::Text(String::new()));
         let request = serde_json::to_string(&ControlRequest::Export { namespace, prefix, cursor }).unwrap();
-        let reply = serde_json::from_value(here.ask(0, &request)).unwrap();
+        let reply = serde_json::from_value(loopback.ask(0, &request)).unwrap();
         let ControlReply::Exported { records, next } = reply else { panic!("{reply:?}") };
         for record in records {
             let (Blob::Text(key), ExportedContent::List(part)) = (record.key, record.content) else {

@@ -15,23 +15,23 @@ use super::round_trip::{Seen, change_large_keys, fill};
 use crate::applications::{LIMIT, ask};
 use crate::clients::runs;
 use crate::host_variants::word_after;
-use crate::loopback::Here;
-use crate::support::cluster::{PACE, start_unchecked, talk};
+use crate::loopback::Loopback;
+use crate::support::cluster::{PACE, exchange, start_unchecked};
 use crate::support::lab::Lab;
 use crate::support::writer::{
-    acknowledged, all_acknowledged_are_there, end_writer, start_fast_writer, start_writer,
+    acknowledged, assert_acknowledged_writes_present, end_writer, start_fast_writer, start_writer,
     wait_until_acknowledged,
 };
 use crate::support::{wait_for, wait_for_slowly};
 
-fn wait_until_there(port: &str, key: &str) {
+fn wait_for_key(port: &str, key: &str) {
     wait_for(key, LIMIT, || (ask(port, &format!("exists {key}")) == "1").then_some(()));
 }
 
 /// Writes a key through one slave as soon as that works, and waits until the other slave reads it.
 fn pass(from: &str, to: &str, key: &str) {
     wait_for("a write", LIMIT, || (ask(from, &format!("set {key} v")) == "OK").then_some(()));
-    wait_until_there(to, key);
+    wait_for_key(to, key);
 }
 
 /// Waits until the slave of `c0` is connected to the standby `c1`. `dkc` runs a command and returns its
@@ -51,14 +51,14 @@ fn order(node: &str, number: u64, order: Order) -> FeedReply {
 
 /// Checks that a promotion of `c1` ends when its shell is killed, and that an open one is visible and can be
 /// cancelled. A shell that is killed after its first heartbeat leaves the order open for a few seconds.
-fn promotions_end_with_their_command_or_a_cancellation(here: &Here) {
-    let node = format!("{}/c1-0", here.data());
+fn promotions_end_with_their_command_or_a_cancellation(loopback: &Loopback) {
+    let node = format!("{}/c1-0", loopback.data());
     let promote = |number| {
         assert_eq!(order(&node, number, Order::Heartbeat), FeedReply::Done);
         order(&node, number, Order::Promote).into_error()
     };
-    let why = promote(1);
-    assert!(why.contains("stopped sending heartbeats; writes were not paused"), "{why}");
+    let reason = promote(1);
+    assert!(reason.contains("stopped sending heartbeats; writes were not paused"), "{reason}");
 
     // On a slow machine the order may end before the commands have run, so this is repeated.
     let mut number = 1;
@@ -67,23 +67,24 @@ fn promotions_end_with_their_command_or_a_cancellation(here: &Here) {
         std::thread::scope(|scope| {
             let promoting = scope.spawn(move || promote(number));
             let is_listed = wait_for("the open order", LIMIT, || {
-                let is_listed = rows(here, "standby status")[1]["order"]["stage"] == "catching_up";
+                let is_listed = rows(loopback, "standby status")[1]["order"]["stage"] == "catching_up";
                 (is_listed || promoting.is_finished()).then_some(is_listed)
             });
-            let is_reported = here.dkc("status cluster -n c1").stdout.contains("catching up for a promotion");
-            here.ok("standby promote -n c1 --cancel");
-            let why = promoting.join().unwrap();
-            (is_listed && is_reported && why.contains("was cancelled")).then_some(())
+            let is_reported =
+                loopback.dkc("status cluster -n c1").stdout.contains("catching up for a promotion");
+            loopback.ok("standby promote -n c1 --cancel");
+            let reason = promoting.join().unwrap();
+            (is_listed && is_reported && reason.contains("was cancelled")).then_some(())
         })
     });
     assert!(promote(number).contains("was cancelled"), "a repeated request does not reopen the order");
-    let roles = rows(here, "standby status");
+    let roles = rows(loopback, "standby status");
     assert!(roles[0]["role"] == "primary" && roles[1]["order"].is_null(), "{roles:?}");
 }
 
 /// Cuts the journal of a command back to its plan, as if its shell had been killed. Returns the operation.
-fn leave_unfinished(here: &Here, command: &str) -> String {
-    let journals = std::fs::read_dir(here.stage.inventory().join("journal")).unwrap();
+fn leave_unfinished(loopback: &Loopback, command: &str) -> String {
+    let journals = std::fs::read_dir(loopback.stage.inventory().join("journal")).unwrap();
     let mut plans = journals.map(|file| file.unwrap().path()).map(|path| {
         (std::fs::read_to_string(&path).unwrap().lines().next().unwrap_or_default().to_owned(), path)
     });
@@ -97,13 +98,13 @@ fn leave_unfinished(here: &Here, command: &str) -> String {
 
 #[test]
 fn a_standby_copies_every_type_and_fails_over_and_back() {
-    let here = Here::registered(2);
-    let [(first, first_items), (second, second_items)] = two_clusters(&here);
+    let loopback = Loopback::registered(2);
+    let [(first, first_items), (second, second_items)] = two_clusters(&loopback);
     let (mut source, mut target) = (Client::to(&first), Client::to(&second));
     fill(&mut source, &first_items);
     ask(&first, "acl setuser shop on >word ~shop:* +@read");
-    assert!(here.exits("standby create -n c1 --as c0 --yes", 4).contains("c0 is not empty"));
-    here.ok("standby create -n c0 --as c1 --yes");
+    assert!(loopback.exits("standby create -n c1 --as c0 --yes", 4).contains("c0 is not empty"));
+    loopback.ok("standby create -n c0 --as c1 --yes");
     change_large_keys(&mut source);
     source.ok(words!["SET", "brief", "v", "PX", "1500"]);
     wait_for("the expiry", LIMIT, || (ask(&first, "exists brief") == "0").then_some(()));
@@ -114,99 +115,101 @@ fn a_standby_copies_every_type_and_fails_over_and_back() {
     for write in ["set k v", "flushall", "mset a 1 b 2"] {
         assert!(ask(&second, write).starts_with("READONLY this cluster is a standby"), "{write}");
     }
-    assert!(!here.ok("status").contains("with a token"), "the links are no slaves");
-    let node = format!("{}/c1-0", here.data());
+    assert!(!loopback.ok("status").contains("with a token"), "the links are no slaves");
+    let node = format!("{}/c1-0", loopback.data());
     let metrics = runs(&format!("{node}/dkcd"), &["ctl", "--dir", &node, r#"{"do":"metrics"}"#]);
     assert!(metrics.contains("dkc_standby_lag_seconds "), "{metrics}");
-    assert!(here.ok("status cluster -n c1").contains("read-only standby of c0"));
+    assert!(loopback.ok("status cluster -n c1").contains("read-only standby of c0"));
 
     // A crash of the primary loses its recent changes, so the standby compares.
-    here.ok("stop slave --id 1 --yes");
-    here.ok("stop cluster -n c1 --yes");
+    loopback.ok("stop slave --id 1 --yes");
+    loopback.ok("stop cluster -n c1 --yes");
     ask(&first, "del followed");
-    here.crash("c0-0");
-    here.crash("c0-1");
-    here.wait_until_running();
-    here.ok("start cluster -n c1 --yes");
-    here.ok("start slave --id 1 --yes");
+    loopback.crash("c0-0");
+    loopback.crash("c0-1");
+    loopback.wait_until_running();
+    loopback.ok("start cluster -n c1 --yes");
+    loopback.ok("start slave --id 1 --yes");
     pass(&first, &second, "compared");
     assert_eq!(ask(&second, "exists followed"), "0");
-    here.ok("restart cluster -n c1 --yes");
+    loopback.ok("restart cluster -n c1 --yes");
     pass(&first, &second, "restarted");
 
-    wait_until_slave_reaches_standby(|line| here.ok(line));
-    let said = here.ok("status");
-    assert!(!said.contains("not in this inventory"), "the partner's nodes are no strangers: {said}");
-    promotions_end_with_their_command_or_a_cancellation(&here);
-    assert!(here.ok("standby promote -n c1 --dry-run").contains("writes pause for at most 5 s"));
-    here.ok("standby promote -n c1 --yes");
-    assert!(here.exits("standby promote -n c1 --cancel", 1).contains("is the primary"));
+    wait_until_slave_reaches_standby(|line| loopback.ok(line));
+    let output = loopback.ok("status");
+    assert!(!output.contains("not in this inventory"), "the partner's nodes are no strangers: {output}");
+    promotions_end_with_their_command_or_a_cancellation(&loopback);
+    assert!(loopback.ok("standby promote -n c1 --dry-run").contains("writes pause for at most 5 s"));
+    loopback.ok("standby promote -n c1 --yes");
+    assert!(loopback.exits("standby promote -n c1 --cancel", 1).contains("is the primary"));
     pass(&first, &second, "promoted");
-    assert!(here.exits("data set -n c0 k v", 1).contains("fenced"));
-    assert!(here.exits("data watch -n c0 --once", 1).contains("fenced"));
-    assert!(here.ok("status slave --id 0").contains("sends its commands to c1"));
-    assert!(here.ok("stop cluster -n c0 --dry-run").contains("paired with c1"));
-    let said = here.ok("standby create -n c1 --as c0 --yes");
-    assert!(!said.contains("back up"), "a planned promotion leaves nothing to save: {said}");
-    here.ok("standby promote -n c0 --yes");
+    assert!(loopback.exits("data set -n c0 k v", 1).contains("fenced"));
+    assert!(loopback.exits("data watch -n c0 --once", 1).contains("fenced"));
+    assert!(loopback.ok("status slave --id 0").contains("sends its commands to c1"));
+    assert!(loopback.ok("stop cluster -n c0 --dry-run").contains("paired with c1"));
+    let output = loopback.ok("standby create -n c1 --as c0 --yes");
+    assert!(!output.contains("back up"), "a planned promotion leaves nothing to save: {output}");
+    loopback.ok("standby promote -n c0 --yes");
     pass(&second, &first, "back");
-    let roles: Vec<Value> = rows(&here, "standby status").iter().map(|row| row["role"].clone()).collect();
+    let roles: Vec<Value> = rows(&loopback, "standby status").iter().map(|row| row["role"].clone()).collect();
     assert_eq!(roles, ["primary", "fenced"]);
-    let first_promotion = leave_unfinished(&here, "standby promote -n c1");
-    assert!(here.exits(&format!("resume {first_promotion} --yes"), 6).contains("have followed"));
-    assert!(here.dkc("resume --yes").stderr.contains("no unfinished operation"));
-    here.ok("standby remove -n c1 --yes");
-    here.ok("data set -n c1 own v");
-    assert!(rows(&here, "standby status").is_empty());
+    let first_promotion = leave_unfinished(&loopback, "standby promote -n c1");
+    assert!(loopback.exits(&format!("resume {first_promotion} --yes"), 6).contains("have followed"));
+    assert!(loopback.dkc("resume --yes").stderr.contains("no unfinished operation"));
+    loopback.ok("standby remove -n c1 --yes");
+    loopback.ok("data set -n c1 own v");
+    assert!(rows(&loopback, "standby status").is_empty());
 }
 
 #[test]
 fn a_link_survives_an_interruption_and_new_authorities_and_protects_the_only_copy() {
-    let here = Here::registered(2);
-    let [(first, _), (second, _)] = two_clusters(&here);
+    let loopback = Loopback::registered(2);
+    let [(first, _), (second, _)] = two_clusters(&loopback);
     let keys = (0..5_000).map(|it| words!["SET", format!("k{it}"), "v"]);
     Client::to(&first).run_all(&keys.collect::<Vec<_>>());
     // Each revocation raises the ring's version, so the two rings have different versions below.
     for _ in 0..3 {
-        here.ok(&format!("tls revoke -n c1 --slave {} --yes", uuid::Uuid::new_v4()));
+        loopback.ok(&format!("tls revoke -n c1 --slave {} --yes", uuid::Uuid::new_v4()));
     }
-    killed_when(&here, "standby create -n c0 --as c1 --yes", || ask(&second, "exists k1") != "0");
-    here.ok("resume --yes");
+    killed_when(&loopback, "standby create -n c0 --as c1 --yes", || ask(&second, "exists k1") != "0");
+    loopback.ok("resume --yes");
     pass(&first, &second, "resumed");
     assert_eq!(ask(&second, "dbsize"), "5001");
 
     for cluster in ["c0", "c1"] {
-        here.ok(&format!("tls rotate -n {cluster} --ca --yes"));
+        loopback.ok(&format!("tls rotate -n {cluster} --ca --yes"));
     }
-    here.ok("standby create -n c0 --as c1 --yes");
-    here.ok("restart cluster -n c1 --yes");
+    loopback.ok("standby create -n c0 --as c1 --yes");
+    loopback.ok("restart cluster -n c1 --yes");
     pass(&first, &second, "renewed");
 
     // A revoked slave loses its access to the partner too, even while it is using that cluster.
-    wait_until_slave_reaches_standby(|line| here.ok(line));
-    here.ok("standby promote -n c1 --yes");
+    wait_until_slave_reaches_standby(|line| loopback.ok(line));
+    loopback.ok("standby promote -n c1 --yes");
     pass(&first, &second, "promoted");
     assert!(
-        here.ok("tls revoke -n c0 --slave 0 --yes").contains("the partner cluster c1 revokes the slave too")
+        loopback
+            .ok("tls revoke -n c0 --slave 0 --yes")
+            .contains("the partner cluster c1 revokes the slave too")
     );
     wait_for("the slave to be cut off", LIMIT, || (ask(&first, "set k1 w") != "OK").then_some(()));
     assert_eq!(ask(&second, "set k1 w"), "OK");
 
-    here.ok("standby create -n c1 --as c0 --yes");
-    here.ok("stop cluster -n c0 --yes");
-    let (server, away) = (format!("{}/c0-1", here.data()), format!("{}/away", here.data()));
+    loopback.ok("standby create -n c1 --as c0 --yes");
+    loopback.ok("stop cluster -n c0 --yes");
+    let (server, away) = (format!("{}/c0-1", loopback.data()), format!("{}/away", loopback.data()));
     std::fs::rename(&server, &away).unwrap();
-    let said = here.ok("recover -n c0 --dry-run");
+    let output = loopback.ok("recover -n c0 --dry-run");
     std::fs::rename(&away, &server).unwrap();
-    assert!(said.contains("c1 is the primary of c0, and both would accept writes"), "{said}");
-    here.ok("start cluster -n c0 --yes");
+    assert!(output.contains("c1 is the primary of c0, and both would accept writes"), "{output}");
+    loopback.ok("start cluster -n c0 --yes");
 
-    here.ok("destroy slave --id 1 --yes");
-    let plan = here.ok("destroy cluster -n c1 --dry-run");
-    here.ok(&format!("destroy cluster -n c1 --confirm {}", word_after(&plan, "to confirm: ")));
-    here.deploy();
-    here.ok("start cluster -n c1 --yes");
-    assert!(here.exits("standby create -n c1 --as c0 --yes", 4).contains("c0 has the only copy"));
+    loopback.ok("destroy slave --id 1 --yes");
+    let plan = loopback.ok("destroy cluster -n c1 --dry-run");
+    loopback.ok(&format!("destroy cluster -n c1 --confirm {}", word_after(&plan, "to confirm: ")));
+    loopback.deploy();
+    loopback.ok("start cluster -n c1 --yes");
+    assert!(loopback.exits("standby create -n c1 --as c0 --yes", 4).contains("c0 has the only copy"));
 }
 
 /// A shell that is paused in the middle of a backup. Dropping the value kills it.
@@ -214,13 +217,13 @@ struct HangingBackup(Child);
 
 impl HangingBackup {
     /// Returns `None` if the backup ended before it could be paused.
-    fn start(here: &Here, name: &str) -> Option<HangingBackup> {
+    fn start(loopback: &Loopback, name: &str) -> Option<HangingBackup> {
         let is_open = || {
-            let journals = std::fs::read_dir(here.stage.inventory().join("journal")).unwrap();
+            let journals = std::fs::read_dir(loopback.stage.inventory().join("journal")).unwrap();
             let mut texts = journals.map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap());
             texts.any(|text| text.contains(name) && text.lines().count() == 1)
         };
-        let mut program = here.stage.program();
+        let mut program = loopback.stage.program();
         program.args(["backup", "create", "-n", "c0", "--name", name, "--yes"]).stderr(Stdio::null());
         let mut backup = HangingBackup(program.spawn().unwrap());
         while !is_open() {
@@ -243,32 +246,32 @@ impl Drop for HangingBackup {
 
 #[test]
 fn a_hanging_backup_blocks_no_emergency_command_and_the_advice_restores_the_pair() {
-    let here = Here::registered(2);
-    let [(first, _), (second, _)] = two_clusters(&here);
-    here.ok("standby create -n c0 --as c1 --yes");
+    let loopback = Loopback::registered(2);
+    let [(first, _), (second, _)] = two_clusters(&loopback);
+    loopback.ok("standby create -n c0 --as c1 --yes");
     pass(&first, &second, "copied");
     let mut attempts = 0;
     let _backup = wait_for("a paused backup", LIMIT, || {
         attempts += 1;
-        HangingBackup::start(&here, &format!("hanging-{attempts}"))
+        HangingBackup::start(&loopback, &format!("hanging-{attempts}"))
     });
-    assert!(here.ok("lock show").contains("the lock is free"));
-    here.ok("register config -n meanwhile log_level=info");
-    here.ok("stop slave --id 0 --yes");
-    here.ok("stop cluster -n c0 --yes");
-    let said = here.ok("standby status -n c0");
-    assert!(said.contains("if c0 is lost: standby promote -n c1 --force"), "{said}");
-    let plan = here.ok("standby promote -n c1 --force --dry-run");
-    here.ok(&format!("standby promote -n c1 --force --confirm {}", word_after(&plan, "to confirm: ")));
-    let said = here.ok("status");
-    assert!(said.contains("start cluster -n c0") && !said.contains("stop c0"), "{said}");
-    here.ok("start cluster -n c0 --yes");
+    assert!(loopback.ok("lock show").contains("the lock is free"));
+    loopback.ok("register config -n meanwhile log_level=info");
+    loopback.ok("stop slave --id 0 --yes");
+    loopback.ok("stop cluster -n c0 --yes");
+    let output = loopback.ok("standby status -n c0");
+    assert!(output.contains("if c0 is lost: standby promote -n c1 --force"), "{output}");
+    let plan = loopback.ok("standby promote -n c1 --force --dry-run");
+    loopback.ok(&format!("standby promote -n c1 --force --confirm {}", word_after(&plan, "to confirm: ")));
+    let output = loopback.ok("status");
+    assert!(output.contains("start cluster -n c0") && !output.contains("stop c0"), "{output}");
+    loopback.ok("start cluster -n c0 --yes");
     wait_for_slowly("the fence", LIMIT, || {
-        here.ok("standby status").contains("try: standby create -n c1 --as c0").then_some(())
+        loopback.ok("standby status").contains("try: standby create -n c1 --as c0").then_some(())
     });
-    here.ok("standby create -n c1 --as c0 --yes");
+    loopback.ok("standby create -n c1 --as c0 --yes");
     wait_for("a pair that needs nothing", LIMIT, || {
-        (!here.ok("standby status").contains("try:")).then_some(())
+        (!loopback.ok("standby status").contains("try:")).then_some(())
     });
 }
 
@@ -310,7 +313,7 @@ fn a_distant_site_takes_over_without_loss_and_keeps_a_prefix_after_a_power_cut()
     let more_writes = || wait_until_acknowledged(&lab, acknowledged(&lab).len() + 100);
     lab.dkc("standby promote -n c1 --yes").ok();
     more_writes();
-    all_acknowledged_are_there(&lab);
+    assert_acknowledged_writes_present(&lab);
     assert!(!lab.path_on("h4", "/tmp/refused").exists(), "the application saw an error");
 
     lab.dkc("standby create -n c1 --as c0 --yes").ok();
@@ -343,10 +346,10 @@ fn a_distant_site_takes_over_without_loss_and_keeps_a_prefix_after_a_power_cut()
     let list = lab.dkc("backup list").ok().stdout;
     let saved = list.split_whitespace().find(|word| word.starts_with("fenced-c1")).expect(&list);
     lab.dkc(&format!("restore -n c0 --into-live --backup {saved} --yes")).ok();
-    all_acknowledged_are_there(&lab);
+    assert_acknowledged_writes_present(&lab);
 
     // This time the power fails while the link is carrying changes.
-    assert_eq!(talk(&lab, "h4", 11211, "flush_all\r\nquit\r\n").trim(), "OK");
+    assert_eq!(exchange(&lab, "h4", 11211, "flush_all\r\nquit\r\n").trim(), "OK");
     wait_for_slowly("the flush to arrive", LIMIT, || numbers(&lab, "c1").is_empty().then_some(()));
     lab.sh("h4", "rm /tmp/enough /tmp/ended /tmp/acked").ok();
     start_fast_writer(&lab);

@@ -77,7 +77,7 @@ impl Reader {
             ("LC_ALL", "C.UTF-8"),
         ];
         let mut terminal = Terminal::start_wide(BOOK_COLUMNS, &[DKC, "playground"], &environment);
-        let seen = terminal.seen_until_asked(|| panic!("the playground asks no question"));
+        let seen = terminal.read_until_prompt(|| panic!("the playground asks no question"));
         let inventory = seen.split_whitespace().find(|word| word.ends_with("/inventory"));
         let directory = inventory.and_then(|path| path.strip_suffix("/inventory"));
         let directory = directory.unwrap_or_else(|| panic!("no inventory in {seen}")).to_owned();
@@ -86,11 +86,11 @@ impl Reader {
     }
 
     /// A command in the reader's shell. Both of its output streams go to `output`.
-    fn command(&mut self, words: &[&str], output: File) -> Command {
+    fn command(&mut self, args: &[&str], output: File) -> Command {
         let programs = Path::new(DKC).parent().expect("a directory").display();
-        let mut command = Command::new(words[0]);
+        let mut command = Command::new(args[0]);
         command
-            .args(&words[1..])
+            .args(&args[1..])
             .current_dir(self.home.path())
             // Only Debian's `python3` has the client libraries.
             .env("PATH", format!("{programs}:/usr/bin:{}", std::env::var("PATH").unwrap_or_default()))
@@ -111,8 +111,8 @@ impl Reader {
         let path = self.home.path().join("foreground.log");
         let output = File::create(&path).expect("a log file");
         let seconds = LIMIT.as_secs().to_string();
-        let words = ["timeout", &seconds, "bash", "-o", "pipefail", "-c", line];
-        let status = self.command(&words, output).status().expect("a shell");
+        let args = ["timeout", &seconds, "bash", "-o", "pipefail", "-c", line];
+        let status = self.command(&args, output).status().expect("a shell");
         let seen = std::fs::read_to_string(path).expect("text");
         assert!(status.success(), "`{line}` ended with {status}:\n{seen}");
         seen
@@ -162,14 +162,14 @@ impl Place for Reader {
         self.playground().terminal.shell_prompt()
     }
 
-    fn aside(&mut self, what: &str) {
-        match self.addresses.to_actual(what).split(' ').collect::<Vec<_>>()[..] {
+    fn run_directive(&mut self, directive: &str) {
+        match self.addresses.to_actual(directive).split(' ').collect::<Vec<_>>()[..] {
             [address, "starts", "listening"] => {
                 wait_for(address, LIMIT, || TcpStream::connect(address).ok());
             }
             // The time within which every slave applies a change to users or functions.
             ["a", "second", "passes"] => std::thread::sleep(Duration::from_secs(1)),
-            _ => panic!("unknown remark: {what}"),
+            _ => panic!("unknown remark: {directive}"),
         }
     }
 }

@@ -50,7 +50,7 @@ impl Sequence {
     /// Returns the command for the worst problem that has one, or `None` once the cluster is healthy.
     fn next_advice(&self) -> Option<String> {
         wait_for("advice, or a healthy cluster", WAIT_MAX, || {
-            let status = status(&self.site.here);
+            let status = status(&self.site.loopback);
             let problems = problems(&status);
             problems.iter().for_each(|problem| eprintln!("  problem: {problem}"));
             let is_harmless = |it: &Value| it["severity"] == "notice" || it["severity"] == "slow";

@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::forecast::confirmed;
 use super::keys::Keys;
 use super::site::{Site, first_json};
-use crate::loopback::Here;
+use crate::loopback::Loopback;
 use crate::support::program::preinstall;
 
 pub struct Backups {
@@ -30,7 +30,7 @@ struct Backup {
 
 impl Backups {
     pub fn beside(site: &Site) -> Backups {
-        let place = site.here.stage.state().join("backups").display().to_string();
+        let place = site.loopback.stage.state().join("backups").display().to_string();
         Backups { place, kept: Vec::new(), created: 0 }
     }
 
@@ -56,13 +56,13 @@ impl Backups {
         let own = self.kept.iter().filter(|backup| backup.is_own);
         let mut older: Vec<String> = own.map(|backup| backup.name.clone()).collect();
         if older.pop().is_some() {
-            self.prune(&site.here, &older);
+            self.prune(&site.loopback, &older);
         }
     }
 
     /// Starts another cluster `c0`, which writes one backup and prunes the place. It may delete nothing.
-    pub fn prune_as_twin(&mut self) {
-        let (twin, mut keys) = (Here::running(1), Keys::default());
+    pub fn prune_as_same_named_cluster(&mut self) {
+        let (twin, mut keys) = (Loopback::running(1), Keys::default());
         let (name, create) = self.next_creation();
         keys.write_batch(&twin, &format!("twin-{name}"));
         eprintln!("  in another inventory: dkc {create}");
@@ -76,11 +76,11 @@ impl Backups {
         if self.kept.is_empty() {
             return;
         }
-        let rows = first_json(&site.here.dkc(&format!("backup list --from {} -o json", self.place)).ok());
+        let rows = first_json(&site.loopback.dkc(&format!("backup list --from {} -o json", self.place)).ok());
         let kept: BTreeSet<String> = self.kept.iter().map(|backup| backup.name.clone()).collect();
         assert_eq!(names(&rows, |_| true), kept, "the listed backups, and those that no prune has named");
         for backup in self.kept.iter().filter(|backup| !backup.is_restored) {
-            let (scratch, restore) = (Here::bare(1), self.restore_command(&backup.name));
+            let (scratch, restore) = (Loopback::bare(1), self.restore_command(&backup.name));
             preinstall(Path::new(&scratch.data()));
             let line = format!("{restore} --replicas 1 --tablets 1 127.0.0.1:{}", scratch.port(0));
             eprintln!("  in a scratch inventory: dkc {line}");
@@ -91,13 +91,13 @@ impl Backups {
     }
 
     /// Prunes all but the newest backup of a cluster. The dry run may name only those in `deletable`.
-    fn prune(&mut self, here: &Here, deletable: &[String]) {
+    fn prune(&mut self, loopback: &Loopback, deletable: &[String]) {
         let line = format!("backup prune -n c0 --from {} --keep-last 1", self.place);
         eprintln!("  dkc {line}");
-        let rows = first_json(&here.dkc(&format!("{line} --dry-run -o json")).ok());
+        let rows = first_json(&loopback.dkc(&format!("{line} --dry-run -o json")).ok());
         let named = names(&rows, |row| row["decision"] == "remove");
         assert!(named.iter().all(|name| deletable.contains(name)), "only {deletable:?} may go: {rows}");
-        confirmed(|line| here.dkc(line), &line).ok();
+        confirmed(|line| loopback.dkc(line), &line).ok();
         self.kept.retain(|backup| !named.contains(&backup.name));
         self.kept.iter_mut().for_each(|backup| backup.is_restored &= named.is_empty());
     }

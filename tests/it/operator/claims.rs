@@ -16,7 +16,7 @@ impl Sequence {
         if !self.tested_states.insert(format!("{:?} {:?}", self.view.ring, self.view.members)) {
             return;
         }
-        let status = status(&self.site.here);
+        let status = status(&self.site.loopback);
         let tolerated = status["tolerates"].as_u64().unwrap_or(0) as usize;
         if tolerated == 0 {
             return;
@@ -51,11 +51,11 @@ impl Sequence {
         domains
     }
 
-    fn survive(&mut self, what: &str, victims: &[Member]) {
-        eprintln!("  status says that the cluster survives the loss of {what}");
+    fn survive(&mut self, text: &str, victims: &[Member]) {
+        eprintln!("  status says that the cluster survives the loss of {text}");
         let before = self.view.ring.clone();
         self.kill(victims);
-        assert!(self.view.has_quorum(), "the loss of {what} has stopped the cluster: {:?}", self.view.ring);
+        assert!(self.view.has_quorum(), "the loss of {text} has stopped the cluster: {:?}", self.view.ring);
         self.read_and_write();
         let numbers: Vec<String> = victims.iter().map(|victim| format!("--no {}", victim.number)).collect();
         self.site.dkc(&format!("start cluster -n c0 {} --yes", numbers.join(" "))).ok();

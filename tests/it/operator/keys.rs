@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::site::WAIT_MAX;
-use crate::loopback::Here;
+use crate::loopback::Loopback;
 use crate::support::{Ran, wait_for};
 
 /// The keys in one batch. With this many, a batch is very likely to reach every tablet.
@@ -17,8 +17,8 @@ pub struct Keys(BTreeMap<String, String>);
 
 impl Keys {
     /// Reads all keys of `c0`.
-    pub fn exported(here: &Here) -> Keys {
-        let export = once_served(here, "data export -n c0");
+    pub fn exported(loopback: &Loopback) -> Keys {
+        let export = once_served(loopback, "data export -n c0");
         let lines = export.stdout.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
         let record = |line: Value| {
             let key = line["key"]["text"].as_str()?;
@@ -28,20 +28,23 @@ impl Keys {
     }
 
     /// Writes a batch of keys to `c0`. No earlier batch may have had this name.
-    pub fn write_batch(&mut self, here: &Here, name: &str) {
-        self.write(here, (0..BATCH_KEYS).map(|at| (format!("{name}-{at}"), format!("value {at} of {name}"))));
+    pub fn write_batch(&mut self, loopback: &Loopback, name: &str) {
+        self.write(
+            loopback,
+            (0..BATCH_KEYS).map(|at| (format!("{name}-{at}"), format!("value {at} of {name}"))),
+        );
     }
 
-    pub fn write(&mut self, here: &Here, records: impl Iterator<Item = (String, String)>) {
+    pub fn write(&mut self, loopback: &Loopback, records: impl Iterator<Item = (String, String)>) {
         let mut lines = String::new();
         for (key, value) in records {
             lines += &json!({"key": {"text": key}, "type": "string", "value": {"text": value}}).to_string();
             lines.push('\n');
             self.0.insert(key, value);
         }
-        let file = here.stage.inventory().with_extension("jsonl");
+        let file = loopback.stage.inventory().with_extension("jsonl");
         std::fs::write(&file, lines).expect("the records are written");
-        once_served(here, &format!("data import -n c0 {} --yes", file.display()));
+        once_served(loopback, &format!("data import -n c0 {} --yes", file.display()));
     }
 
     /// Asserts that `found` has exactly these keys and values.
@@ -65,9 +68,9 @@ impl Keys {
 }
 
 /// Repeats a command until it succeeds, because a request may fail during an election.
-fn once_served(here: &Here, line: &str) -> Ran {
+fn once_served(loopback: &Loopback, line: &str) -> Ran {
     wait_for(line, WAIT_MAX, || {
-        let ran = here.dkc(line);
+        let ran = loopback.dkc(line);
         if ran.status != 0 {
             eprintln!("  dkc {line}\n{}", ran.stderr);
         }

@@ -29,7 +29,7 @@ fn maintenance_and_backups_match_their_forecasts_and_claims() {
         Backup,
         Backup,
         Prune,
-        TwinPrunes,
+        SameNamedClusterPrunes,
         Recreate,
         Stop,
         Deploy,

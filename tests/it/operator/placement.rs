@@ -17,7 +17,7 @@ fn restart_keeps_the_quorum_and_replace_names_a_critical_zone_or_host() {
     let site = Site::running();
     let mut view = View::settled(&site);
     restart_is_refused_while_another_server_is_down(&site, &mut view);
-    restart_hands_over_leaderships_first(&site, &mut view);
+    restart_transfers_leaderships_first(&site, &mut view);
     // No.0 is on the first host, in zone a. The fourth host is in that zone too.
     replace_names_the_critical_domain(&site, &mut view, (2, HOSTS[3].0), "zone a");
     replace_names_the_critical_domain(&site, &mut view, (3, HOSTS[0].0), "host 127.0.0.11");
@@ -33,24 +33,24 @@ fn restart_is_refused_while_another_server_is_down(site: &Site, view: &mut View)
     checked(site, view, "start cluster -n c0").plan();
 }
 
-fn restart_hands_over_leaderships_first(site: &Site, view: &mut View) {
+fn restart_transfers_leaderships_first(site: &Site, view: &mut View) {
     let Plan { steps, .. } = checked(site, view, "restart cluster -n c0 --no 1").plan();
     let actions: Vec<&Action> = steps.iter().map(|step| &step.action).collect();
-    let hands_over = matches!(
+    let transfers = matches!(
         actions[..],
         [Action::Host(HostAction::PrepareStop { .. }), Action::Host(HostAction::StopNode { .. }), ..]
     );
-    assert!(hands_over, "{actions:?}");
+    assert!(transfers, "{actions:?}");
 }
 
 /// Replaces the member with this number by a server on this host.
 fn replace_names_the_critical_domain(site: &Site, view: &mut View, (no, host): (u32, &str), domain: &str) {
     let warning = format!("does not survive the loss of {domain}");
-    assert_eq!(problem_with(&status(&site.here), &warning), None);
+    assert_eq!(problem_with(&status(&site.loopback), &warning), None);
     let line = format!("replace -n c0 --no {no} --address {}", site.new_address(host));
     let impact = checked(site, view, &line).plan().impact;
     assert!(impact.iter().any(|line| line.contains(&warning)), "{impact:?}");
-    let after = status(&site.here);
+    let after = status(&site.loopback);
     assert!(problem_with(&after, &warning).is_some(), "{after}");
     site.dkc("check cluster -n c0 -o json").says(&warning);
 }
@@ -79,7 +79,7 @@ fn replace_that_would_end_with_a_full_disk_is_refused() {
 
     let value = || std::iter::repeat_with(fastrand::alphanumeric).take(VALUE_BYTES as usize).collect();
     let records = (0..2 * SPARE_BYTES / VALUE_BYTES).map(|at| (format!("key{at}"), value()));
-    Keys::default().write(&site.here, records);
+    Keys::default().write(&site.loopback, records);
     wait_for("the servers to report their data", WAIT_MAX, || (dry_run().status != 0).then_some(()));
     let mut view = View::settled(&site);
     let Outcome::Refused(ran) = checked(&site, &mut view, &line) else {

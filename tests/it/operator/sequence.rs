@@ -75,7 +75,7 @@ impl Sequence {
 
     /// Compares the cluster's keys with the model. Keys may be missing only if a plan has named their loss.
     pub fn read_keys(&mut self) {
-        let found = Keys::exported(&self.site.here);
+        let found = Keys::exported(&self.site.loopback);
         if std::mem::take(&mut self.is_loss_named) {
             self.keys.assert_includes(&found, "the cluster");
             self.keys = found;
@@ -87,7 +87,7 @@ impl Sequence {
     pub fn read_and_write(&mut self) {
         self.read_keys();
         self.batches += 1;
-        self.keys.write_batch(&self.site.here, &format!("batch{}", self.batches));
+        self.keys.write_batch(&self.site.loopback, &format!("batch{}", self.batches));
     }
 
     /// Asserts that commands with these verbs have changed something, and were not only refused.

@@ -12,7 +12,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
-use crate::loopback::Here;
+use crate::loopback::Loopback;
 use crate::support::cluster::PACE;
 use crate::support::program::preinstall;
 use crate::support::shared::free_port;
@@ -33,7 +33,7 @@ pub const LOG_SEGMENT_BYTES: u64 = 4 << 20;
 pub const WAIT_MAX: Duration = Duration::from_secs(120);
 
 pub struct Site {
-    pub here: Here,
+    pub loopback: Loopback,
     /// The data directories of all registered hosts.
     roots: Vec<PathBuf>,
 }
@@ -41,7 +41,7 @@ pub struct Site {
 impl Site {
     /// Registers the hosts, and starts three servers in three zones.
     pub fn running() -> Site {
-        let mut site = Site { here: Here::bare(0), roots: Vec::new() };
+        let mut site = Site { loopback: Loopback::bare(0), roots: Vec::new() };
         for (host, zone) in HOSTS {
             let root = site.root(host);
             site.register(host, zone, &root);
@@ -68,11 +68,11 @@ impl Site {
     /// Runs a command, and prints it for the report of a failure.
     pub fn dkc(&self, line: &str) -> Ran {
         eprintln!("  dkc {line}");
-        self.here.dkc(line)
+        self.loopback.dkc(line)
     }
 
     pub fn store(&self) -> Store {
-        Store::at(self.here.stage.inventory().to_owned())
+        Store::at(self.loopback.stage.inventory().to_owned())
     }
 
     pub fn inventory(&self) -> Inventory {
@@ -95,7 +95,7 @@ impl Site {
 
     /// Returns the data directory of one of `HOSTS`.
     pub fn root(&self, host: &str) -> PathBuf {
-        format!("{}-{host}", self.here.data()).into()
+        format!("{}-{host}", self.loopback.data()).into()
     }
 }
 
@@ -106,8 +106,8 @@ impl Drop for Site {
 }
 
 /// Returns what `status` says about `c0`.
-pub fn status(here: &Here) -> Value {
-    let ran = here.dkc("status cluster -n c0 -o json");
+pub fn status(loopback: &Loopback) -> Value {
+    let ran = loopback.dkc("status cluster -n c0 -o json");
     first_json(&ran)[0].take()
 }
 
@@ -118,7 +118,9 @@ pub fn problems(status: &Value) -> &[Value] {
 
 /// Returns the first problem in a [`status`] whose description contains the text.
 pub fn problem_with<'a>(status: &'a Value, text: &str) -> Option<&'a Value> {
-    problems(status).iter().find(|problem| problem["what"].as_str().is_some_and(|what| what.contains(text)))
+    problems(status)
+        .iter()
+        .find(|problem| problem["what"].as_str().is_some_and(|message| message.contains(text)))
 }
 
 /// Returns the first JSON value in a command's output.

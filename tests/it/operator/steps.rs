@@ -38,7 +38,7 @@ pub enum Step {
     /// Destroys the cluster, creates it again, and restores its newest backup.
     Recreate,
     /// A cluster of the same name in another inventory backs up to the same place, and prunes it.
-    TwinPrunes,
+    SameNamedClusterPrunes,
     /// Kills one server, which stays down during the next steps.
     Kill,
     LoseHost,
@@ -69,7 +69,7 @@ impl Step {
             Backup,
             Prune,
             Recreate,
-            TwinPrunes,
+            SameNamedClusterPrunes,
             Kill,
             LoseHost,
             LoseZone,
@@ -108,7 +108,7 @@ impl Sequence {
             Step::Backup => self.back_up(),
             Step::Prune => self.backups.prune_own(&self.site),
             Step::Recreate => self.recreate(),
-            Step::TwinPrunes => self.backups.prune_as_twin(),
+            Step::SameNamedClusterPrunes => self.backups.prune_as_same_named_cluster(),
             Step::Kill => {
                 let victim = self.member(|it| it.is_running).expect("a running server");
                 self.kill(&[victim]);

@@ -59,7 +59,7 @@ impl View {
     /// Waits until the cluster has settled with this assessment of its ring.
     #[track_caller]
     pub fn settled_as(site: &Site, wanted: Option<&Assessment>) -> View {
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
             let view = View::of(site);
             let unsettled = view.unsettled();
@@ -67,11 +67,11 @@ impl View {
                 return view;
             }
             assert!(
-                begun.elapsed() < WAIT_MAX,
+                started.elapsed() < WAIT_MAX,
                 "{}\nexpected: {wanted:?}\nreal:          {:?}\n{}",
                 unsettled.as_deref().unwrap_or("the cluster has settled in another state"),
                 view.ring,
-                site.here.dkc("status cluster -n c0").stdout
+                site.loopback.dkc("status cluster -n c0").stdout
             );
             std::thread::sleep(PAUSE);
         }

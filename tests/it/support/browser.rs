@@ -96,9 +96,9 @@ impl Browser {
 
     #[track_caller]
     pub fn until(&self, condition: &str) -> &Browser {
-        let began = Instant::now();
+        let started = Instant::now();
         while self.evaluate(&format!("Boolean({condition})")) != true {
-            assert!(began.elapsed() < TIMEOUT, "not {condition}: {:?}", self.text());
+            assert!(started.elapsed() < TIMEOUT, "not {condition}: {:?}", self.text());
             std::thread::sleep(Duration::from_millis(100));
         }
         self
@@ -143,7 +143,7 @@ impl Browser {
         self
     }
 
-    pub fn picture(&self) -> Vec<u8> {
+    pub fn screenshot(&self) -> Vec<u8> {
         BASE64_STANDARD
             .decode(self.devtools("Page.captureScreenshot", json!({}))["data"].as_str().unwrap())
             .unwrap()

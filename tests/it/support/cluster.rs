@@ -15,7 +15,7 @@ const HOSTS: [&str; 4] = ["h1", "h2", "h3", "h4"];
 
 /// Registers, deploys and starts the cluster in a lab of four hosts.
 #[track_caller]
-pub fn founded(hosts: usize, systemd: &[usize]) -> Lab {
+pub fn bootstrapped(hosts: usize, systemd: &[usize]) -> Lab {
     let lab = Lab::up(hosts, systemd);
     registered(&lab);
     start(&lab);
@@ -24,7 +24,7 @@ pub fn founded(hosts: usize, systemd: &[usize]) -> Lab {
 
 /// Starts the cluster on four hosts whose disks are not in memory, for tests that write as fast as they can.
 #[track_caller]
-pub fn founded_on_disks() -> Lab {
+pub fn bootstrapped_on_disks() -> Lab {
     let lab = Lab::up_with_disk(4, DISK);
     registered(&lab);
     start(&lab);
@@ -33,7 +33,7 @@ pub fn founded_on_disks() -> Lab {
 
 /// Starts the cluster with a slave that also serves the Redis protocol.
 #[track_caller]
-pub fn founded_for_both_protocols(hosts: usize, systemd: &[usize]) -> Lab {
+pub fn bootstrapped_for_both_protocols(hosts: usize, systemd: &[usize]) -> Lab {
     let lab = Lab::up(hosts, systemd);
     registered(&lab);
     lab.dkc("register pair --id 0 --protocol redis --listen 127.0.0.1:6379").ok();
@@ -78,7 +78,7 @@ pub fn registered(lab: &Lab) {
 /// Sends bytes to a loopback port on a host, and returns everything that arrives until the peer closes the
 /// connection.
 #[track_caller]
-pub fn talk(lab: &Lab, host: &str, port: u16, bytes: &str) -> String {
+pub fn exchange(lab: &Lab, host: &str, port: u16, bytes: &str) -> String {
     let escaped = bytes.replace('\r', "\\r").replace('\n', "\\n");
     let line = format!("exec 3<>/dev/tcp/127.0.0.1/{port}; printf '{escaped}' >&3; timeout 20 cat <&3");
     let ran: Ran = lab.on(host, &["bash", "-c", &line]);

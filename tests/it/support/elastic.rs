@@ -2,26 +2,26 @@
 
 use std::time::Duration;
 
-use super::cluster::{founded, preinstall_on};
+use super::cluster::{bootstrapped, preinstall_on};
 use super::lab::Lab;
-use super::writer::{acknowledged, all_acknowledged_are_there, end_writer, wait_until_acknowledged};
+use super::writer::{acknowledged, assert_acknowledged_writes_present, end_writer, wait_until_acknowledged};
 use super::{STATE_WAIT_MAX, wait_for, wait_for_state};
 
 /// Checks that the application keeps writing, and that all its acknowledged writes are present.
-pub fn writes_go_on(lab: &Lab) {
+pub fn assert_writes_continue(lab: &Lab) {
     wait_until_acknowledged(lab, acknowledged(lab).len() + 200);
 }
 
 pub fn ends_well(lab: &Lab) {
-    writes_go_on(lab);
+    assert_writes_continue(lab);
     end_writer(lab);
-    all_acknowledged_are_there(lab);
+    assert_acknowledged_writes_present(lab);
 }
 
 /// Adds a fourth member in the state [SERVICE OUT], and cuts it off from the other servers but not from the
 /// admin. A merge that moves data to it then begins but cannot finish.
-pub fn with_a_spare_that_is_cut_off() -> Lab {
-    let lab = founded(5, &[]);
+pub fn with_a_partitioned_spare() -> Lab {
+    let lab = bootstrapped(5, &[]);
     lab.dkc("register host --accept-new 10.77.0.15").ok();
     preinstall_on(&lab, &["h5"]);
     lab.dkc("grow -n c0 10.77.0.15 --yes").ok();

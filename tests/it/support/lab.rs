@@ -22,22 +22,22 @@ static TAKEN: Mutex<[bool; LABS_MAX]> = Mutex::new([false; LABS_MAX]);
 static FREED: Condvar = Condvar::new();
 
 /// A number that no other lab of this process has.
-struct Turn(usize);
+struct LabSlot(usize);
 
-impl Turn {
-    fn wait() -> Turn {
+impl LabSlot {
+    fn wait() -> LabSlot {
         let mut taken = TAKEN.lock();
         loop {
             if let Some(free) = taken.iter().position(|is_taken| !is_taken) {
                 taken[free] = true;
-                return Turn(free);
+                return LabSlot(free);
             }
             FREED.wait(&mut taken);
         }
     }
 }
 
-impl Drop for Turn {
+impl Drop for LabSlot {
     fn drop(&mut self) {
         TAKEN.lock()[self.0] = false;
         FREED.notify_one();
@@ -52,7 +52,7 @@ pub fn name_of(number: usize) -> String {
 pub struct Lab {
     name: String,
     home: PathBuf,
-    _turn: Turn,
+    _slot: LabSlot,
 }
 
 impl Lab {
@@ -80,20 +80,20 @@ impl Lab {
 
     #[track_caller]
     fn up_with(count: usize, options: &[&str]) -> Lab {
-        let turn = Turn::wait();
-        let name = name_of(turn.0);
-        let lab = Lab { name, home: PathBuf::from(env!("CARGO_MANIFEST_DIR")), _turn: turn };
+        let permit = LabSlot::wait();
+        let name = name_of(permit.0);
+        let lab = Lab { name, home: PathBuf::from(env!("CARGO_MANIFEST_DIR")), _slot: permit };
         lab.run(&["down"]).ok();
         let count = count.to_string();
         lab.run(&[&["up", &count], options].concat()).ok();
         lab
     }
 
-    fn command(&self, words: &[&str]) -> Command {
+    fn command(&self, args: &[&str]) -> Command {
         let program = Path::new(env!("CARGO_BIN_EXE_dkc"));
         let mut command = Command::new(self.home.join("tests/lab/lab"));
         command
-            .args(words)
+            .args(args)
             .env("LAB_NAME", &self.name)
             .env("LAB_SHARE", format!("{} {}", program.parent().unwrap().display(), self.home.display()))
             .current_dir("/")
@@ -102,19 +102,19 @@ impl Lab {
     }
 
     /// Runs a command of the lab script.
-    pub fn run(&self, words: &[&str]) -> Ran {
+    pub fn run(&self, args: &[&str]) -> Ran {
         // Use files instead of pipes, because the processes that the lab leaves running would hold a pipe
         // open forever.
         let out = tempfile::NamedTempFile::new().unwrap();
         let err = tempfile::NamedTempFile::new().unwrap();
         let status = self
-            .command(words)
+            .command(args)
             .stdout(out.reopen().unwrap())
             .stderr(err.reopen().unwrap())
             .status()
             .unwrap_or_else(|e| panic!("tests/lab/lab does not start: {e}"));
         Ran {
-            command: format!("lab {}", words.join(" ")),
+            command: format!("lab {}", args.join(" ")),
             status: status.code().unwrap_or(-1),
             stdout: String::from_utf8_lossy(&std::fs::read(out.path()).unwrap()).into_owned(),
             stderr: String::from_utf8_lossy(&std::fs::read(err.path()).unwrap()).into_owned(),
@@ -147,9 +147,9 @@ impl Lab {
     }
 
     /// Runs a command as root on a host.
-    pub fn on(&self, host: &str, words: &[&str]) -> Ran {
+    pub fn on(&self, host: &str, args: &[&str]) -> Ran {
         let mut all = vec!["exec", host];
-        all.extend(words);
+        all.extend(args);
         self.run(&all)
     }
 
@@ -158,7 +158,7 @@ impl Lab {
         self.on(host, &["sh", "-c", line])
     }
 
-    fn dkc_words<'a>(&self, words: &[&'a str]) -> Vec<&'a str> {
+    fn dkc_args<'a>(&self, args: &[&'a str]) -> Vec<&'a str> {
         let mut all = vec![
             "exec",
             "admin",
@@ -171,20 +171,20 @@ impl Lab {
             "XDG_STATE_HOME=/root/state",
             env!("CARGO_BIN_EXE_dkc"),
         ];
-        all.extend(words);
+        all.extend(args);
         all
     }
 
     /// Returns the start of a shell line that runs `dkc` with its environment on the admin host.
     pub fn dkc_line(&self) -> String {
-        self.dkc_words(&[])[2..].join(" ")
+        self.dkc_args(&[])[2..].join(" ")
     }
 
     /// Runs `dkc` on the admin host, without a terminal.
     pub fn dkc(&self, line: &str) -> Ran {
-        let words = split(line);
-        let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        let mut ran = self.run(&self.dkc_words(&words));
+        let args = split(line);
+        let args: Vec<&str> = args.iter().map(String::as_str).collect();
+        let mut ran = self.run(&self.dkc_args(&args));
         ran.command = format!("dkc {line}");
         ran
     }
@@ -194,15 +194,15 @@ impl Lab {
     }
 
     /// Runs `dkc` on the admin host, on a terminal that the test types into.
-    pub fn terminal(&self, words: &[&str]) -> Terminal {
-        self.terminal_wide(COLUMNS, words)
+    pub fn terminal(&self, args: &[&str]) -> Terminal {
+        self.terminal_wide(COLUMNS, args)
     }
 
-    pub fn terminal_wide(&self, columns: u16, words: &[&str]) -> Terminal {
+    pub fn terminal_wide(&self, columns: u16, args: &[&str]) -> Terminal {
         let program = self.home.join("tests/lab/lab");
         // Ctrl-C must interrupt only dkc, and not the wrapper programs that start it.
         let mut all = vec!["sh", "-c", r#"trap "" INT; exec "$0" "$@""#, program.to_str().unwrap()];
-        all.extend(self.dkc_words(words));
+        all.extend(self.dkc_args(args));
         Terminal::start_wide(columns, &all, &[("LAB_NAME", &self.name)])
     }
 }
@@ -227,13 +227,13 @@ impl Drop for Lab {
 
 /// Splits a test's command line into arguments at spaces. Single quotes group words into one argument.
 fn split(line: &str) -> Vec<String> {
-    let mut words = Vec::new();
+    let mut args = Vec::new();
     for (i, part) in line.split('\'').enumerate() {
         if i % 2 == 1 {
-            words.push(part.to_owned());
+            args.push(part.to_owned());
         } else {
-            words.extend(part.split_whitespace().map(str::to_owned));
+            args.extend(part.split_whitespace().map(str::to_owned));
         }
     }
-    words
+    args
 }

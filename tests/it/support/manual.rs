@@ -3,17 +3,17 @@
 const LOST: &str = include_str!("../../../docs/src/operations/lost.md");
 
 /// Returns the screen messages in the manual's table of incidents. A `…` stands for a variable part.
-fn shown_words() -> impl Iterator<Item = &'static str> {
+fn shown_phrases() -> impl Iterator<Item = &'static str> {
     let rows = LOST.lines().filter_map(|line| line.strip_prefix("| `")?.split(" | ").next());
-    rows.flat_map(|cell| cell.split('`')).filter(|words| words.len() > 2)
+    rows.flat_map(|cell| cell.split('`')).filter(|text| text.len() > 2)
 }
 
 /// Checks that an operator who reads a message on the screen can find the same words in the manual.
 #[track_caller]
 pub fn is_in_the_manual(shown: &str) {
-    let is_found = |words: &str| {
-        let mut parts = words.split('…').map(str::trim);
+    let is_found = |text: &str| {
+        let mut parts = text.split('…').map(str::trim);
         parts.try_fold(shown, |rest, part| rest.split_once(part).map(|(_, rest)| rest)).is_some()
     };
-    assert!(shown_words().any(is_found), "the manual has no words for: {shown}");
+    assert!(shown_phrases().any(is_found), "the manual has no words for: {shown}");
 }

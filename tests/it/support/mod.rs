@@ -19,33 +19,33 @@ use std::net::TcpStream;
 use std::process::Output;
 use std::time::{Duration, Instant};
 
-/// The longest that [`talk`] waits for a part of the answer.
+/// The longest that [`exchange`] waits for a part of the answer.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
 /// The usual limit of [`wait_for_state`].
 pub const STATE_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Sends text to a loopback port, and returns everything that arrives until the peer closes the connection.
 #[track_caller]
-pub fn talk(port: u16, text: &str) -> String {
+pub fn exchange(port: u16, text: &str) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the pair listens");
     stream.set_read_timeout(Some(ANSWER_MAX)).expect("a limit");
     stream.write_all(text.as_bytes()).expect("the request is sent");
-    let mut said = String::new();
-    stream.read_to_string(&mut said).expect("an answer");
-    said
+    let mut output = String::new();
+    stream.read_to_string(&mut output).expect("an answer");
+    output
 }
 
-/// Waits until `ask` returns a value. The limit should be generous, because several tests may share two
+/// Waits until `probe` returns a value. The limit should be generous, because several tests may share two
 /// cores.
-pub fn wait_for<T>(what: &str, limit: Duration, ask: impl FnMut() -> Option<T>) -> T {
+pub fn wait_for<T>(text: &str, limit: Duration, probe: impl FnMut() -> Option<T>) -> T {
     // A query such as `status` takes processor time from the work that the test is waiting for.
-    poll(what, limit, |took| (2 * took).clamp(Duration::from_millis(50), Duration::from_secs(1)), ask)
+    poll(text, limit, |elapsed| (2 * elapsed).clamp(Duration::from_millis(50), Duration::from_secs(1)), probe)
 }
 
 /// Like [`wait_for`], but asks only every few seconds. Use it when the question logs in to hosts, and the
 /// condition takes many seconds to come true and then stays true.
-pub fn wait_for_slowly<T>(what: &str, limit: Duration, ask: impl FnMut() -> Option<T>) -> T {
-    poll(what, limit, |_| Duration::from_secs(4), ask)
+pub fn wait_for_slowly<T>(text: &str, limit: Duration, probe: impl FnMut() -> Option<T>) -> T {
+    poll(text, limit, |_| Duration::from_secs(4), probe)
 }
 
 /// Waits until `status` reports this state of the cluster `c0`. `dkc` runs a command, in a lab or on
@@ -57,19 +57,19 @@ pub fn wait_for_state(state: &str, limit: Duration, dkc: impl Fn(&str) -> Ran) {
 
 /// `pause` computes the time between two questions from the time that the last question took.
 fn poll<T>(
-    what: &str,
+    text: &str,
     limit: Duration,
     pause: fn(Duration) -> Duration,
-    mut ask: impl FnMut() -> Option<T>,
+    mut probe: impl FnMut() -> Option<T>,
 ) -> T {
-    let begun = Instant::now();
+    let started = Instant::now();
     loop {
-        let asked = Instant::now();
-        if let Some(answer) = ask() {
+        let polled_at = Instant::now();
+        if let Some(answer) = probe() {
             return answer;
         }
-        assert!(begun.elapsed() < limit, "waited {limit:?} in vain for: {what}");
-        std::thread::sleep(pause(asked.elapsed()));
+        assert!(started.elapsed() < limit, "waited {limit:?} in vain for: {text}");
+        std::thread::sleep(pause(polled_at.elapsed()));
     }
 }
 

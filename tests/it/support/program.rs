@@ -44,8 +44,8 @@ fn stripped() -> (PathBuf, String) {
     let (file, note) = (shared::path("program"), shared::path("program.digest"));
     let metadata = fs::metadata(built).expect("the program is built");
     let build = format!("{}.{} {} ", metadata.mtime(), metadata.mtime_nsec(), metadata.len());
-    let noted = fs::read_to_string(&note).unwrap_or_default();
-    if let Some(digest) = noted.strip_prefix(&build).filter(|_| file.exists()) {
+    let recorded = fs::read_to_string(&note).unwrap_or_default();
+    if let Some(digest) = recorded.strip_prefix(&build).filter(|_| file.exists()) {
         return (file, digest.to_owned());
     }
     let program = Program::read(built).expect("the program is read");

@@ -20,7 +20,7 @@ pub const COLUMNS: u16 = 140;
 
 /// The sequence that turns bracketed paste on, which the line editor writes when it starts to read a line.
 /// The prompt's own text is unsuitable, because it is redrawn with every key.
-const EDITOR_ASKS: &str = "\x1b[?2004h";
+const EDITOR_READY: &str = "\x1b[?2004h";
 const EDITOR_HAS_A_LINE: &str = "\x1b[?2004l";
 /// The endings of questions. The typed answer follows them.
 const QUESTIONS: [&str; 3] = ["[y/N]", "[Y/n]", "to continue:"];
@@ -39,18 +39,18 @@ pub struct Terminal {
 }
 
 impl Terminal {
-    pub fn start(words: &[&str], environment: &[(&str, &str)]) -> Terminal {
-        Terminal::start_wide(COLUMNS, words, environment)
+    pub fn start(args: &[&str], environment: &[(&str, &str)]) -> Terminal {
+        Terminal::start_wide(COLUMNS, args, environment)
     }
 
-    pub fn start_wide(columns: u16, words: &[&str], environment: &[(&str, &str)]) -> Terminal {
+    pub fn start_wide(columns: u16, args: &[&str], environment: &[(&str, &str)]) -> Terminal {
         let size = Winsize { ws_row: ROWS, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 };
         let pty = openpty(Some(&size), None).expect("a pseudo terminal");
         let end = |fd: &OwnedFd| Stdio::from(fd.try_clone().expect("a copy of the terminal"));
         // setsid makes the terminal the controlling terminal of a new session, as a login does.
         let child = Command::new("setsid")
             .args(["-c", "-w"])
-            .args(words)
+            .args(args)
             // Describe this terminal, regardless of the one from which the tests were started.
             .env("TERM", "xterm")
             .env("DKC_PAGER", "")
@@ -106,9 +106,9 @@ impl Terminal {
     pub fn shell_prompt(&self) -> String {
         wait_for("the prompt", TIMEOUT, || {
             let text = String::from_utf8_lossy(&self.screen.lock()[self.seen..]).into_owned();
-            let begun = text.find("(dkc")?;
-            let end = text[begun..].find(") ")?;
-            Some(text[begun..begun + end + 2].to_owned())
+            let start_index = text.find("(dkc")?;
+            let end = text[start_index..].find(") ")?;
+            Some(text[start_index..start_index + end + 2].to_owned())
         })
     }
 
@@ -117,26 +117,27 @@ impl Terminal {
     #[track_caller]
     pub fn run(&mut self, line: &str, answer: impl FnMut() -> String) -> String {
         self.line(line).expect(EDITOR_HAS_A_LINE);
-        self.seen_until_asked(answer)
+        self.read_until_prompt(answer)
     }
 
     /// Returns the visible output up to the next prompt or the end of the program.
     #[track_caller]
-    pub fn seen_until_asked(&mut self, mut answer: impl FnMut() -> String) -> String {
-        let begun = self.seen;
-        let mut answered = begun;
+    pub fn read_until_prompt(&mut self, mut answer: impl FnMut() -> String) -> String {
+        let start_index = self.seen;
+        let mut answered = start_index;
         wait_for("the line editor, or the end", TIMEOUT, || {
             let has_ended = self.reader.is_finished();
             let written = self.screen.lock().clone();
-            if let Some(at) = find(&written[begun..], EDITOR_ASKS.as_bytes()) {
-                self.seen = begun + at + EDITOR_ASKS.len();
-                return Some(self.drawn(ALL_ROWS, &written[begun..begun + at]));
+            if let Some(at) = find(&written[start_index..], EDITOR_READY.as_bytes()) {
+                self.seen = start_index + at + EDITOR_READY.len();
+                return Some(self.drawn(ALL_ROWS, &written[start_index..start_index + at]));
             }
             if has_ended {
-                return Some(self.drawn(ALL_ROWS, &written[begun..]));
+                return Some(self.drawn(ALL_ROWS, &written[start_index..]));
             }
-            let is_asked = |text: &str| QUESTIONS.iter().any(|question| text.trim_end().ends_with(question));
-            if is_asked(&String::from_utf8_lossy(&written[answered..])) {
+            let is_question =
+                |text: &str| QUESTIONS.iter().any(|question| text.trim_end().ends_with(question));
+            if is_question(&String::from_utf8_lossy(&written[answered..])) {
                 answered = written.len();
                 let reply = answer();
                 self.line(&reply);
@@ -182,7 +183,7 @@ impl Terminal {
     /// Waits until the line editor asks for a line.
     #[track_caller]
     pub fn prompt(&mut self) -> &mut Terminal {
-        self.expect(EDITOR_ASKS)
+        self.expect(EDITOR_READY)
     }
 
     pub fn type_text(&mut self, text: &str) -> &mut Terminal {

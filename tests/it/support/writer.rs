@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::cluster::talk;
+use super::cluster::exchange;
 use super::lab::Lab;
 use super::wait_for;
 
@@ -54,8 +54,8 @@ fn start(lab: &Lab, pause: &str) {
 }
 
 pub fn acknowledged(lab: &Lab) -> Vec<u64> {
-    let noted = std::fs::read_to_string(lab.path_on("h4", "/tmp/acked")).unwrap_or_default();
-    noted.lines().filter_map(|line| line.parse().ok()).collect()
+    let recorded = std::fs::read_to_string(lab.path_on("h4", "/tmp/acked")).unwrap_or_default();
+    recorded.lines().filter_map(|line| line.parse().ok()).collect()
 }
 
 pub fn wait_until_acknowledged(lab: &Lab, count: usize) {
@@ -78,21 +78,21 @@ pub fn end_writer(lab: &Lab) {
 
 /// Every acknowledged write must be readable through the slave.
 #[track_caller]
-pub fn all_acknowledged_are_there(lab: &Lab) {
-    all_are_there(&acknowledged(lab), |question| talk(lab, "h4", 11211, question));
+pub fn assert_acknowledged_writes_present(lab: &Lab) {
+    assert_all_present(&acknowledged(lab), |question| exchange(lab, "h4", 11211, question));
 }
 
-/// `ask` sends text to the slave and returns its replies.
+/// `send` sends text to the slave and returns its replies.
 #[track_caller]
-fn all_are_there(acked: &[u64], ask: impl Fn(&str) -> String) {
+fn assert_all_present(acked: &[u64], send: impl Fn(&str) -> String) {
     assert!(acked.len() >= 100, "only {} writes were acknowledged: the test proves nothing", acked.len());
     let mut found = BTreeMap::new();
     for part in acked.chunks(1000) {
         let mut question = String::new();
         part.iter().for_each(|n| question.push_str(&format!("get w:{n}\r\n")));
         question.push_str("quit\r\n");
-        let said = ask(&question);
-        let mut lines = said.lines();
+        let output = send(&question);
+        let mut lines = output.lines();
         while let Some(line) = lines.next() {
             if let Some(key) = line.strip_prefix("VALUE w:") {
                 let number: u64 = key.split(' ').next().unwrap().parse().unwrap();
@@ -155,7 +155,7 @@ impl Writer {
         self.progress.should_end.store(true, Ordering::Relaxed);
         self.thread.take().expect("a thread").join().expect("the writer ends");
         let acknowledged = self.progress.acknowledged.lock().clone();
-        all_are_there(&acknowledged, |question| super::talk(self.port, question));
+        assert_all_present(&acknowledged, |question| super::exchange(self.port, question));
         self.progress.refused.lock().clone()
     }
 }

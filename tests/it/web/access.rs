@@ -6,14 +6,14 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use super::address;
-use crate::loopback::Here;
+use crate::loopback::Loopback;
 use crate::support::terminal::Terminal;
 use crate::support::wait_for;
 
 #[test]
 fn the_secret_works_once_and_the_cookie_only_for_this_page() {
-    let here = Here::registered(1);
-    let mut shell = here.prompt();
+    let loopback = Loopback::registered(1);
+    let mut shell = loopback.prompt();
     let first = address(shell.line("dashboard --no-open"));
     let [_, _, host, root, _, secret] = first.split(['/', '#']).collect::<Vec<_>>()[..] else {
         panic!("{first}")
@@ -65,7 +65,7 @@ fn the_secret_works_once_and_the_cookie_only_for_this_page() {
         assert!(!response.contains(root) && !response.contains("Set-Cookie"));
     }
     assert!(send("GET ~inventory", &[own, cookie], "").contains(r#""jobs":[]"#));
-    here.exits(&format!("web --port {}", &host["127.0.0.1:".len()..]), 1);
+    loopback.exits(&format!("web --port {}", &host["127.0.0.1:".len()..]), 1);
 
     // Ctrl-C answers the open question with no, and returns to the prompt.
     send("POST ~job", &[own, origin, cookie], r#"["deploy", {}]"#);
@@ -78,9 +78,9 @@ fn the_secret_works_once_and_the_cookie_only_for_this_page() {
 
 #[test]
 fn a_desktop_gets_the_address_in_a_private_file() {
-    let here = Here::bare(0);
+    let loopback = Loopback::bare(0);
     let (state, inventory) =
-        (here.stage.state().display().to_string(), here.stage.inventory().display().to_string());
+        (loopback.stage.state().display().to_string(), loopback.stage.inventory().display().to_string());
     let opener = format!("{state}/xdg-open");
     std::fs::create_dir_all(&state).unwrap();
     std::fs::write(&opener, "#!/bin/sh\necho \"$1\" > \"$0.got\"").unwrap();

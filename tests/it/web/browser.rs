@@ -9,7 +9,7 @@ use nix::unistd::Pid;
 use serde_json::json;
 
 use super::address;
-use crate::loopback::Here;
+use crate::loopback::Loopback;
 use crate::support::browser::{Browser, ENTER, TAB};
 use crate::support::shared::free_port;
 use crate::support::terminal::Terminal;
@@ -20,7 +20,7 @@ const MARKUP: &str = "<img src=x onerror=alert(1)>";
 struct Playground {
     page: Browser,
     shell: Terminal,
-    here: Here,
+    loopback: Loopback,
     directory: String,
     /// The page's address without its secret.
     root: String,
@@ -28,13 +28,13 @@ struct Playground {
 
 impl Playground {
     fn start() -> Playground {
-        let here = Here::bare(0);
-        let mut shell = here.prompt();
+        let loopback = Loopback::bare(0);
+        let mut shell = loopback.prompt();
         let text = shell.line("playground").expect("quit removes it").prompt().text();
         let directory = text.split_once(" runs in ").unwrap().1.lines().next().unwrap().trim().to_owned();
         let address = address(shell.line("web --no-open --yes"));
         let root = address.split_once('#').unwrap().0.to_owned();
-        let it = Playground { page: Browser::start(), shell, here, directory, root };
+        let it = Playground { page: Browser::start(), shell, loopback, directory, root };
         it.page.open(&address.replace("127.0.0.1", "site.test")).shows("127.0.0.1 and localhost only");
         it.page.open(&it.root).shows("An address works once").open(&address).shows("c0 is serving");
         it
@@ -42,7 +42,7 @@ impl Playground {
 
     /// Runs commands in another shell.
     fn dkc(&self, commands: &str) -> String {
-        self.here.ok(&format!("--inventory {}/inventory -y -c '{commands}'", self.directory))
+        self.loopback.ok(&format!("--inventory {}/inventory -y -c '{commands}'", self.directory))
     }
 
     fn view(&self, view: &str) -> &Browser {
@@ -87,9 +87,9 @@ impl Playground {
         &self.page
     }
 
-    fn picture(&self, name: &str) {
+    fn screenshot(&self, name: &str) {
         if let Ok(directory) = std::env::var("PICTURES") {
-            std::fs::write(format!("{directory}/{name}.png"), self.page.picture()).unwrap();
+            std::fs::write(format!("{directory}/{name}.png"), self.page.screenshot()).unwrap();
         }
     }
 
@@ -102,7 +102,7 @@ impl Playground {
             std::fs::write(&file, text.replace("merge_bytes_per_s: 65536", "merge_bytes_per_s: 65536000"))
                 .unwrap();
             assert!(
-                self.here
+                self.loopback
                     .ok(&format!(r#"daemon ctl --dir {dir} '{{"do":"reload"}}'"#))
                     .contains("merge_bytes_per_s")
             );
@@ -111,7 +111,7 @@ impl Playground {
     }
 
     fn launches_a_cluster(&self) {
-        self.dkc(&format!("register host --local --data-dir {}/second 127.0.0.2", self.here.data()));
+        self.dkc(&format!("register host --local --data-dir {}/second 127.0.0.2", self.loopback.data()));
         let port = free_port().to_string();
         let fields = [("New name", "c1"), ("How many", "1"), ("Hosts", "127.0.0.2"), ("Port", &port)];
         self.submit("Launch a cluster", &fields).shows("impact:").click("Apply");
@@ -132,18 +132,18 @@ impl Playground {
         let server = format!("127.0.0.1:{}", free_port());
         self.view("form/grow/c0").press(&format!("{server}{ENTER}"));
         self.page.shows("Apply?").shows("impact:").shows("undo:").shows(&format!("grow --name c0 {server}"));
-        self.picture("plan");
+        self.screenshot("plan");
         self.dkc("register cluster -n other 127.0.0.1:1999");
         self.page.click("Apply");
         self.ends("failed").shows("DKC-E0601").call("/back", json!({}));
         self.page.click("Continue").shows("Apply?").press(&format!("{TAB}{TAB}{TAB}{ENTER}")).has("progress");
-        self.here.exits(
+        self.loopback.exits(
             &format!("--inventory {}/inventory modify config -c c0 merge_bytes_per_s=131072", self.directory),
             6,
         );
         assert!(self.dkc("data set -n c1 k meanwhile; data print -n c1 k").contains("meanwhile"));
         self.view("cluster/c0").has(".replica.moves").shows("Data moves");
-        self.picture("ring");
+        self.screenshot("ring");
         self.lift_the_limit_of_merges();
         self.view("operations").call("/refresh", json!({}));
         self.page.click(&format!("grow --name c0 {server}"));
@@ -274,7 +274,7 @@ impl Playground {
         self.page.has(".ring g.lost");
         eprintln!("a killed server was seen after {:?}", killed.elapsed());
         self.view("").shows("start cluster -n c0 --no 1");
-        self.picture("clusters");
+        self.screenshot("clusters");
         self.view("cluster/c0").has("td [data-state=degraded]").shows("not connected to server 1");
         assert_eq!(self.page.evaluate("document.querySelectorAll('dd')[1].innerText"), "1 / 1");
         // No cell of the heat map is white. It has 16 minutes and 64 ranges of slots.
@@ -297,12 +297,12 @@ impl Playground {
             .shows("elected leader")
             .shows("merge of")
             .shows("grow --name c0");
-        self.picture("past");
+        self.screenshot("past");
     }
 
     fn fits_a_telephone_far_away(&self) {
-        let far = json!({ "latency": 200, "throughput": 1_000_000 });
-        self.page.call("/chromium/network_conditions", json!({ "network_conditions": far }));
+        let slow_network = json!({ "latency": 200, "throughput": 1_000_000 });
+        self.page.call("/chromium/network_conditions", json!({ "network_conditions": slow_network }));
         self.page.resize(360, 740);
         self.page.click("dark").has("html.dark").click("日本語").has("html[lang=ja]");
         for (view, text) in [
@@ -320,7 +320,7 @@ impl Playground {
                 "[...document.querySelectorAll('.scrolls')].some(it => it.scrollWidth > it.clientWidth)";
             assert_eq!(self.page.evaluate(cut_off), false, "{view}");
         }
-        self.picture("narrow");
+        self.screenshot("narrow");
     }
 
     fn draws_a_large_ring_with_few_elements(&self) {

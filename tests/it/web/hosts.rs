@@ -22,18 +22,18 @@ fn a_host_with_another_key_is_shown_and_left_alone_until_its_entry_changes() {
     let (root, secret) = address.split_once('#').unwrap();
     let curl = "curl -sSf --noproxy '*' -b /root/cookies -c /root/cookies -H 'Origin: http://127.0.0.1:8040'";
     lab.sh("admin", &format!("{curl} -d '\"{secret}\"' {root}enter")).ok();
-    let look = || lab.sh("admin", &format!("sleep 0.4; {curl} {root}cluster/c0")).ok().stdout;
+    let fetch = || lab.sh("admin", &format!("sleep 0.4; {curl} {root}cluster/c0")).ok().stdout;
     let logins = || lab.sh("admin", "cat /root/logins").ok().stdout;
 
-    let first = look();
+    let first = fetch();
     assert!(first.contains(r#""state":"running""#) && first.contains("host key"), "{first}");
     let before = logins();
     assert!(before.contains("10.77.0.12"), "{before}");
-    (0..3).for_each(|_| assert!(look().contains("host key")));
+    (0..3).for_each(|_| assert!(fetch().contains("host key")));
     assert_eq!(logins(), before, "the other host's connection is kept, too");
 
     let listed = lab.sh("h2", "ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key").ok().stdout;
     lab.dkc(&format!("modify host --host-key {} 10.77.0.12", listed.split(' ').nth(1).unwrap())).ok();
-    wait_for("both hosts", Duration::from_secs(60), || (!look().contains("host key")).then_some(()));
+    wait_for("both hosts", Duration::from_secs(60), || (!fetch().contains("host key")).then_some(()));
     assert_eq!(shell.type_text("\x03").ends(), 0);
 }

@@ -24,7 +24,7 @@ fn the_web_page_passes_its_type_and_format_checks() {
 #[test]
 fn every_form_is_a_command_with_its_options_and_is_translated() {
     let forms: Vec<Value> = serde_json::from_str(include_str!("../../../src/web/page/forms.json")).unwrap();
-    let words = include_str!("../../../src/web/page/words.js").replace('"', "");
+    let translations = include_str!("../../../src/web/page/words.js").replace('"', "");
     let grammar = dkc::cli::line();
     for form in &forms {
         let verbs = form["command"].as_str().unwrap().split(' ');
@@ -37,7 +37,7 @@ fn every_form_is_a_command_with_its_options_and_is_translated() {
             );
         }
         for label in fields.iter().map(|field| &field["label"]).chain([&form["title"], &form["group"]]) {
-            assert!(words.contains(&format!("  {}:", label.as_str().unwrap())), "{label}");
+            assert!(translations.contains(&format!("  {}:", label.as_str().unwrap())), "{label}");
         }
     }
 }

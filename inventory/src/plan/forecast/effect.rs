@@ -53,7 +53,7 @@ pub(super) enum Effect<'a> {
 }
 
 impl<'a> Effect<'a> {
-    pub fn of(action: &'a Action) -> Effect<'a> {
+    pub fn from_action(action: &'a Action) -> Effect<'a> {
         match action {
             Action::Host(action) => on_host(action),
             Action::Cluster { action, .. } => on_cluster(action),

@@ -24,20 +24,20 @@ use crate::model::{Inventory, NodeName};
 use crate::observed::ObservedState;
 use crate::ring_facts::RingFacts;
 use crate::situation::Situation;
-pub use crate::situation::{Assessment, Cause, Domain, Excess, Growth, Room};
+pub use crate::situation::{Assessment, Cause, DiskSpace, Domain, Excess, Growth};
 
 /// A plan that has not been checked yet.
 pub(super) struct Draft {
     plan: Plan,
     /// The risks that the operator has accepted with a flag.
-    pub accepted: Accepted,
+    pub accepted: AcceptedRisks,
     /// Facts about the plan that its steps do not contain.
     pub inputs: Inputs,
 }
 
 /// The flags with which an operator accepts a risk. Each is `None` if the command has no such flag.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Accepted {
+pub(super) struct AcceptedRisks {
     /// `--allow-no-quorum`
     pub no_quorum: Option<bool>,
     /// `--allow-no-tolerance`
@@ -76,7 +76,7 @@ impl Draft {
             steps: Vec::new(),
             leaves: Vec::new(),
         };
-        Draft { plan, accepted: Accepted::default(), inputs: Inputs::default() }
+        Draft { plan, accepted: AcceptedRisks::default(), inputs: Inputs::default() }
     }
 
     /// Adds the steps of another draft after all own steps, with its danger, impact and flags.
@@ -98,29 +98,34 @@ impl Draft {
 
     /// Returns the plan with everything that it makes worse, or the reasons to refuse it.
     pub fn check(self, inventory: &Inventory, observed: &ObservedState) -> Result<Plan, PlanRefusals> {
-        let (plan, refusals) = self.judge(inventory, observed, &Rule::ALL);
+        let (plan, refusals) = self.apply_rules(inventory, observed, &Rule::ALL);
         PlanRefusals::unless_empty(refusals).map(|()| plan)
     }
 
     /// Checks the draft of a planner that cannot refuse. A refusal becomes an impact line that needs the
     /// confirmation word.
     pub fn check_or_confirm(self, inventory: &Inventory, observed: &ObservedState) -> Plan {
-        let (mut plan, refusals) = self.judge(inventory, observed, &Rule::ALL);
+        let (mut plan, refusals) = self.apply_rules(inventory, observed, &Rule::ALL);
         for refusal in refusals {
-            require_word(&mut plan, "risk");
+            require_confirmation(&mut plan, "risk");
             plan.impact.push(refusal.to_string());
         }
         plan
     }
 
-    fn judge(self, inventory: &Inventory, observed: &ObservedState, rules: &[Rule]) -> (Plan, Vec<Refusal>) {
+    fn apply_rules(
+        self,
+        inventory: &Inventory,
+        observed: &ObservedState,
+        rules: &[Rule],
+    ) -> (Plan, Vec<Refusal>) {
         let Draft { mut plan, accepted, inputs } = self;
         let mut refusals = Vec::new();
-        for course in timeline::predict(inventory, observed, &plan, &inputs) {
-            let case = rules::Case { plan: &plan, course: &course, accepted, inventory, observed };
-            let verdict = rules::judge(rules, &case);
+        for timeline in timeline::predict(inventory, observed, &plan, &inputs) {
+            let case = rules::Case { plan: &plan, timeline: &timeline, accepted, inventory, observed };
+            let verdict = rules::check_all(rules, &case);
             if verdict.needs_word {
-                require_word(&mut plan, course.cluster.as_str());
+                require_confirmation(&mut plan, timeline.cluster.as_str());
             }
             plan.impact.splice(..0, verdict.headline);
             plan.impact.extend(verdict.impact);
@@ -155,21 +160,22 @@ impl Plan {
     ) -> Result<Plan, PlanRefusals> {
         let mut rest = self.clone();
         rest.steps.retain(|step| !done.contains(&step.number));
-        rest.impact.retain(|line| !rules::is_about_availability(line));
+        rest.impact.retain(|line| !rules::is_availability_line(line));
         let has = |flag| self.command.split(' ').any(|word| word == flag);
         let no_quorum = has("--allow-no-quorum").then_some(true);
         let partial_stop =
             has("--allow-silent") && self.impact.iter().any(|line| line.ends_with(rules::STOPPED));
         let requires_service = rules::is_maintenance(self);
-        let accepted = Accepted { no_quorum, no_tolerance: None, partial_stop, requires_service };
+        let accepted = AcceptedRisks { no_quorum, no_tolerance: None, partial_stop, requires_service };
         let draft = Draft { plan: rest, accepted, inputs: Inputs::default() };
-        let (checked, refusals) = draft.judge(inventory, observed, &[Rule::Identity, Rule::Availability]);
+        let (checked, refusals) =
+            draft.apply_rules(inventory, observed, &[Rule::Identity, Rule::Availability]);
         PlanRefusals::unless_empty(refusals).map(|()| Plan { steps: self.steps.clone(), ..checked })
     }
 }
 
 /// Requires a confirmation word such as `c0@g42`, unless the plan has one.
-fn require_word(plan: &mut Plan, subject: &str) {
+fn require_confirmation(plan: &mut Plan, subject: &str) {
     plan.danger = Danger::LosesData;
     plan.confirm.get_or_insert(format!("{subject}@g{}", plan.base));
 }
@@ -191,7 +197,7 @@ impl DerefMut for Draft {
 /// Assesses a cluster as it was observed.
 pub fn assess(inventory: &Inventory, observed: &ObservedState, cluster: &ClusterName) -> Assessment {
     let facts = RingFacts::of(inventory, observed, cluster);
-    Situation::of(inventory, observed, cluster, facts.as_ref()).assess(&BTreeMap::new())
+    Situation::from_observed(inventory, observed, cluster, facts.as_ref()).assess(&BTreeMap::new())
 }
 
 /// Assesses a cluster as it will be after the plan.
@@ -202,6 +208,6 @@ pub fn assess_after(
     cluster: &ClusterName,
 ) -> Assessment {
     let mut courses = timeline::predict(inventory, observed, plan, &Inputs::default()).into_iter();
-    let course = courses.find(|course| course.cluster == *cluster);
-    course.map_or_else(|| assess(inventory, observed, cluster), |course| course.after.assessment)
+    let timeline = courses.find(|timeline| timeline.cluster == *cluster);
+    timeline.map_or_else(|| assess(inventory, observed, cluster), |timeline| timeline.after.assessment)
 }

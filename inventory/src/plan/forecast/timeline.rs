@@ -16,7 +16,7 @@ use super::Inputs;
 use super::effect::Effect;
 use crate::model::{Inventory, NodeName};
 use crate::observed::ObservedState;
-use crate::plan::cluster_state::{is_founded, members_up};
+use crate::plan::cluster_state::{is_bootstrapped, members_up};
 use crate::plan::{Action, Plan, Step};
 use crate::ring_facts::RingFacts;
 use crate::situation::{Assessment, Formats, NodeState, Ring, Situation};
@@ -30,7 +30,7 @@ const WIRE_VERSION_MORE_VOTERS: u8 = 16;
 const META_VOTERS_BEFORE: u32 = 3;
 
 /// The predicted states of one cluster.
-pub(super) struct Course {
+pub(super) struct Timeline {
     pub cluster: ClusterName,
     pub before: Assessment,
     /// The states in which servers that the plan has stopped are down.
@@ -77,7 +77,7 @@ pub(super) fn predict(
     observed: &ObservedState,
     plan: &Plan,
     inputs: &Inputs,
-) -> Vec<Course> {
+) -> Vec<Timeline> {
     let mut forecast =
         Forecast { inventory, observed, inputs, clusters: BTreeMap::new(), used_bytes: BTreeMap::new() };
     // A cluster that only shares a host is affected through the host's disk.
@@ -91,12 +91,12 @@ pub(super) fn predict(
     let names: Vec<ClusterName> = forecast.clusters.keys().cloned().collect();
     names.iter().for_each(|name| forecast.merge(name, None));
     let Forecast { clusters, used_bytes, .. } = forecast;
-    let finish = |mut cluster: Predicted| {
+    let finish = |mut cluster: PredictedCluster| {
         // Only a server that starts gives the meta group's leader a new choice.
-        if !cluster.course.started.is_empty() {
+        if !cluster.timeline.started.is_empty() {
             cluster.choose_meta_voters();
         }
-        Course { after: cluster.moment(&used_bytes), ..cluster.course }
+        Timeline { after: cluster.moment(&used_bytes), ..cluster.timeline }
     };
     clusters.into_values().map(finish).collect()
 }
@@ -114,34 +114,36 @@ struct Forecast<'a> {
     inventory: &'a Inventory,
     observed: &'a ObservedState,
     inputs: &'a Inputs,
-    clusters: BTreeMap<ClusterName, Predicted>,
+    clusters: BTreeMap<ClusterName, PredictedCluster>,
     /// The space that the plan has taken on each host. Space that it frees is not counted, because servers
     /// reclaim it later.
     used_bytes: BTreeMap<HostAddress, u64>,
 }
 
 /// The state of one cluster at the step that the prediction has reached.
-struct Predicted {
+struct PredictedCluster {
     situation: Situation,
-    course: Course,
+    timeline: Timeline,
     stopped: BTreeSet<NodeId>,
     /// The configurations that this or an earlier plan has written, and that the nodes have not read yet.
     written: BTreeMap<NodeName, NodeConfig>,
     /// The first step of a merge that has not been completed.
-    merge_begun: Option<u32>,
+    merge_first_step: Option<u32>,
     /// Whether the merge that was observed is still running.
     is_merging: bool,
 }
 
 impl Forecast<'_> {
-    fn cluster(&mut self, name: &ClusterName) -> &mut Predicted {
+    fn cluster(&mut self, name: &ClusterName) -> &mut PredictedCluster {
         let (inventory, observed, inputs) = (self.inventory, self.observed, self.inputs);
-        self.clusters.entry(name.clone()).or_insert_with(|| Predicted::of(inventory, observed, inputs, name))
+        self.clusters
+            .entry(name.clone())
+            .or_insert_with(|| PredictedCluster::new(inventory, observed, inputs, name))
     }
 
     fn phase(&mut self, steps: &[Step]) {
         let effects: Vec<_> =
-            steps.iter().map(|step| (step, node_of(step), Effect::of(&step.action))).collect();
+            steps.iter().map(|step| (step, node_of(step), Effect::from_action(&step.action))).collect();
         let mut interrupted = BTreeSet::new();
         for (_, node, effect) in &effects {
             if let (Some(node), Effect::Stops | Effect::Starts) = (node, effect)
@@ -153,7 +155,7 @@ impl Forecast<'_> {
         for name in interrupted {
             let cluster = self.clusters.get_mut(name).expect("it was just stopped");
             let moment = cluster.moment(&self.used_bytes);
-            cluster.course.interruptions.extend(Some(moment).filter(|moment| moment.stopped > 0));
+            cluster.timeline.interruptions.extend(Some(moment).filter(|moment| moment.stopped > 0));
         }
         for (step, node, effect) in effects {
             match (node, effect) {
@@ -189,7 +191,7 @@ impl Forecast<'_> {
             Effect::Submits(command) => _ = self.ring(name).map(|ring| ring.submit(&command)),
             Effect::Rebalances(command) => {
                 self.ring(name).map(|ring| ring.submit(&command));
-                self.cluster(name).merge_begun.get_or_insert(step.number);
+                self.cluster(name).merge_first_step.get_or_insert(step.number);
             }
             Effect::CompletesSplits => _ = self.ring(name).map(Ring::complete_splits),
             Effect::CompletesMerge => self.merge(name, Some(step.number)),
@@ -200,13 +202,13 @@ impl Forecast<'_> {
                 };
                 quotas.restore(restored, ring.map());
                 let bytes = restored.disk_bytes(ring.data_bytes());
-                let undone = restored.undone.iter().filter(|it| quotas.refuses(it)).cloned().collect();
-                self.cluster(name).course.undone = undone;
+                let undone = restored.undone.iter().filter(|item| quotas.refuses(item)).cloned().collect();
+                self.cluster(name).timeline.undone = undone;
                 self.store(name, bytes);
             }
             Effect::Follows(primary) => {
                 let [copied, present] =
-                    [primary, name].map(|it| self.ring(it).map_or(0, |it| it.data_bytes()));
+                    [primary, name].map(|item| self.ring(item).map_or(0, |item| item.data_bytes()));
                 self.store(name, copied.saturating_sub(present));
                 let sizes = self.cluster(primary).situation.quotas.clone();
                 self.cluster(name).situation.quotas.copy_sizes(&sizes);
@@ -231,7 +233,7 @@ impl Forecast<'_> {
     /// segment when it starts, and the reserve must have room for the others.
     fn log_bytes(&self, name: &ClusterName) -> u64 {
         let parameters =
-            self.inventory.clusters.get(name).and_then(|it| self.inventory.parameters_of(it).ok());
+            self.inventory.clusters.get(name).and_then(|item| self.inventory.parameters_of(item).ok());
         let segment = parameters.unwrap_or_default().log_segment_bytes;
         segment.max(segment.saturating_mul(LOG_SEGMENTS_MIN).saturating_sub(StateSize::BASE_RESERVE_BYTES))
     }
@@ -239,7 +241,7 @@ impl Forecast<'_> {
     /// Completes a merge. `step` is the step that waits for it. Without one, only a merge that the plan has
     /// begun is completed.
     fn merge(&mut self, name: &ClusterName, step: Option<u32>) {
-        let Some(first) = self.cluster(name).merge_begun.take().or(step) else { return };
+        let Some(first) = self.cluster(name).merge_first_step.take().or(step) else { return };
         let before = self.clusters[name].situation.assess(&self.used_bytes);
         let Some(received) = self.ring(name).and_then(Ring::complete_merge) else { return };
         self.receive(name, &received);
@@ -250,7 +252,7 @@ impl Forecast<'_> {
         let members = cluster.situation.ring.iter().flat_map(|ring| &ring.map().nodes);
         let receivers = members.filter(|node| received.contains_key(&node.node_id)).map(|node| node.number);
         let absent = receivers.filter(|number| after.down.contains(number)).collect();
-        cluster.course.merges.push(Merge { steps, was_running, absent, before, after });
+        cluster.timeline.merges.push(Merge { steps, was_running, absent, before, after });
     }
 
     fn store(&mut self, name: &ClusterName, bytes: u64) {
@@ -286,7 +288,7 @@ impl Forecast<'_> {
 
     fn promote(&mut self, name: &ClusterName, is_forced: bool) {
         let cluster = self.cluster(name);
-        cluster.course.is_promoted_by_force = is_forced;
+        cluster.timeline.is_promoted_by_force = is_forced;
         let Some((role, partner)) = &mut cluster.situation.pairing else { return };
         *role = ClusterRole::Primary;
         let partner = partner.clone();
@@ -294,20 +296,25 @@ impl Forecast<'_> {
     }
 }
 
-impl Predicted {
-    fn of(inventory: &Inventory, observed: &ObservedState, inputs: &Inputs, name: &ClusterName) -> Predicted {
+impl PredictedCluster {
+    fn new(
+        inventory: &Inventory,
+        observed: &ObservedState,
+        inputs: &Inputs,
+        name: &ClusterName,
+    ) -> PredictedCluster {
         let facts = RingFacts::of(inventory, observed, name);
-        let mut situation = Situation::of(inventory, observed, name, facts.as_ref());
+        let mut situation = Situation::from_observed(inventory, observed, name, facts.as_ref());
         situation.programs.extend(inputs.programs.clone());
-        if situation.ring.is_none() && is_founded(inventory, observed, name) {
+        if situation.ring.is_none() && is_bootstrapped(inventory, observed, name) {
             // Servers may run without reporting the ring. Assume the placement of a new cluster then.
             let up = members_up(inventory, observed, name).into_iter();
             let up: BTreeSet<NodeId> =
-                up.filter_map(|it| Some(inventory.server(name, it)?.node_id)).collect();
-            situation.ring = (!up.is_empty()).then(|| Ring::bootstrapped(inventory, name, up)).flatten();
+                up.filter_map(|item| Some(inventory.server(name, item)?.node_id)).collect();
+            situation.ring = (!up.is_empty()).then(|| Ring::after_bootstrap(inventory, name, up)).flatten();
         }
         let before = situation.assess(&BTreeMap::new());
-        let course = Course {
+        let timeline = Timeline {
             cluster: name.clone(),
             after: Moment { stopped: 0, assessment: Assessment::default() },
             before,
@@ -327,12 +334,12 @@ impl Predicted {
             Some((node.clone(), NodeConfig::parse(text, layout::CONFIG).ok()?))
         };
         let written = situation.nodes.keys().filter_map(unread).collect();
-        Predicted {
+        PredictedCluster {
             situation,
-            course,
+            timeline,
             stopped: BTreeSet::new(),
             written,
-            merge_begun: None,
+            merge_first_step: None,
             is_merging: facts.is_some_and(|facts| facts.view.merge.is_some()),
         }
     }
@@ -344,7 +351,7 @@ impl Predicted {
     }
 
     fn choose_meta_voters(&mut self) {
-        let is_new = self.situation.all_servers_speak(WIRE_VERSION_MORE_VOTERS);
+        let is_new = self.situation.all_servers_support(WIRE_VERSION_MORE_VOTERS);
         if let Some(ring) = &mut self.situation.ring {
             ring.choose_meta_voters(if is_new { REPLICAS_MAX } else { META_VOTERS_BEFORE });
         }
@@ -376,7 +383,7 @@ impl Predicted {
 
     fn start(&mut self, name: &NodeName) {
         self.read_config(name);
-        self.course.started.insert(name.clone());
+        self.timeline.started.insert(name.clone());
         let Some(node) = self.situation.nodes.get_mut(name) else { return };
         node.running.clone_from(&node.linked);
         if let Some((ring, node_id)) = self.situation.ring.as_mut().zip(node.node_id) {
@@ -401,7 +408,7 @@ impl Predicted {
     }
 
     fn delete(&mut self, name: &NodeName) {
-        self.course.deleted.extend(Some(name.clone()).filter(NodeName::is_server));
+        self.timeline.deleted.extend(Some(name.clone()).filter(NodeName::is_server));
         let was_member = self.situation.nodes.remove(name).is_some() && name.is_server();
         let is_left = |(name, node): (&NodeName, &NodeState)| name.is_server() && node.is_installed;
         if was_member && !self.situation.nodes.iter().any(is_left) {
@@ -412,8 +419,8 @@ impl Predicted {
     fn bootstrap(&mut self, inventory: &Inventory) {
         let running = self.situation.nodes.values().filter(|node| node.running.is_some());
         let up = running.filter_map(|node| node.node_id).collect();
-        self.situation.ring = Ring::bootstrapped(inventory, &self.course.cluster, up);
-        self.course.is_bootstrapped = true;
+        self.situation.ring = Ring::after_bootstrap(inventory, &self.timeline.cluster, up);
+        self.timeline.is_bootstrapped = true;
         self.choose_meta_voters();
     }
 }

@@ -18,7 +18,7 @@ use crate::observed::{HostView, ObservedState};
 use crate::plan::forecast::Draft;
 use crate::plan::{ClusterAction, Danger, Lock, PlanRefusals, Refusal, take_over};
 use crate::ring_facts::{RingFacts, amount, is_replica_change};
-use crate::zones::{self, ZoneDifference, can_change_zones, zone_change_words, zone_differences};
+use crate::zones::{self, ZoneDifference, can_change_zones, zone_change_description, zone_differences};
 
 impl ReplicaChange<'_> {
     /// Plans the change of zones and the change of the number of replicas, each with its own merge. Returns
@@ -81,20 +81,21 @@ impl ReplicaChange<'_> {
     ) -> Result<Option<Draft>, PlanRefusals> {
         let name = self.cluster;
         let Some(facts) = RingFacts::of(inventory, observed, name) else { return Ok(None) };
-        let (ring, what) = (&facts.view.ring, zone_change_words(name));
+        let (ring, text) = (&facts.view.ring, zone_change_description(name));
         let mut differences = zone_differences(inventory, name, ring);
-        differences.retain(|it| !self.leaving().contains(&it.node.number));
+        differences.retain(|difference| !self.leaving().contains(&difference.node.number));
         // An earlier stage that changes the members also finishes their operation.
         let running = facts.view.operation.as_ref().filter(|_| self.members.is_none());
-        let begun = running.filter(|running| running.what == what);
-        if differences.is_empty() && begun.is_none() {
+        let started = running.filter(|running| running.what == text);
+        if differences.is_empty() && started.is_none() {
             return Ok(None);
         }
-        let continuation = begun.and_then(|begun| take_over::goes_on(&facts, begun, &self.lock.holder));
+        let continuation =
+            started.and_then(|started| take_over::continuation(&facts, started, &self.lock.holder));
         if let Some(running) = running.filter(|_| continuation.is_none()) {
             return Err(take_over::refusal(&facts, name, running).into());
         }
-        if begun.is_none() && self.members.is_none() {
+        if started.is_none() && self.members.is_none() {
             check_ring_is_idle(name, &facts)?;
         }
         if !differences.is_empty() {
@@ -102,27 +103,27 @@ impl ReplicaChange<'_> {
         }
 
         let (_, copies) = self.copies(&facts, replicas);
-        let (id, mut actions) = self.lock_actions(begun.zip(continuation), what, copies);
+        let (id, mut actions) = self.lock_actions(started.zip(continuation), text, copies);
         let mut plan = Draft::new(inventory, self.operation, Danger::Disruptive);
         // A running merge has already chosen its placement, and must end before zones can change again.
-        if begun.is_some() && facts.view.merge.is_some() {
+        if started.is_some() && facts.view.merge.is_some() {
             let zones = ring.nodes.iter().map(|node| (node.node_id, node.zone.clone())).collect();
             actions.extend(change_actions(id, zones, "keep the zones of the running change".into()));
         }
-        if begun.is_some() {
+        if started.is_some() {
             plan.impact.push("continues the running change of zones".into());
         }
         if !differences.is_empty() {
-            let about = format!("move {}", zones::summary(&differences));
-            actions.extend(change_actions(id, wanted_zones(&differences), about));
+            let message = format!("move {}", zones::summary(&differences));
+            actions.extend(change_actions(id, wanted_zones(&differences), message));
             plan.impact.push(self.zone_impact(&facts, &differences, replicas));
             plan.impact.push(format!("after this, the servers of {name} cannot be rolled back to 0.2.0"));
         }
         actions.extend([wait_healthy(copies), ClusterAction::EndOperation { id }]);
-        let mut staying = inventory.servers_of(name);
-        staying
+        let mut remaining = inventory.servers_of(name);
+        remaining
             .retain(|node| !matches!(node, NodeName::Server(_, number) if self.leaving().contains(number)));
-        plan.steps = merge_steps(inventory, observed, &staying, actions);
+        plan.steps = merge_steps(inventory, observed, &remaining, actions);
         Ok(Some(plan))
     }
 
@@ -144,18 +145,18 @@ impl ReplicaChange<'_> {
             let server = NodeName::Server(name.clone(), node.number);
             let view = observed.node(&server).filter(|view| view.status.is_some());
             // Other operators learn a server's new zone from its file, so that file must be written.
-            let is_unwritten = view.is_none() && differences.iter().any(|it| it.node == node);
+            let is_unwritten = view.is_none() && differences.iter().any(|difference| difference.node == node);
             if !facts.takes_writes(node.node_id) || is_unwritten {
                 let state =
                     if facts.takes_writes(node.node_id) { "does not answer" } else { "accepts no writes" };
-                let what = format!("the zones of {name} cannot change while No.{} {state}", node.number);
-                return Err(Refusal::new(error_ids::DEGRADED, what)
+                let text = format!("the zones of {name} cannot change while No.{} {state}", node.number);
+                return Err(Refusal::new(error_ids::DEGRADED, text)
                     .advise(advice(format!("status cluster -n {name}"))));
             }
             if view.is_some_and(|view| !can_change_zones(view)) {
-                let what = format!("{server} runs a release that cannot change zones");
+                let text = format!("{server} runs a release that cannot change zones");
                 return Err(
-                    Refusal::new(error_ids::ILLEGAL_WORD, what).advise(advice(format!("upgrade -n {name}")))
+                    Refusal::new(error_ids::ILLEGAL_WORD, text).advise(advice(format!("upgrade -n {name}")))
                 );
             }
         }
@@ -205,13 +206,13 @@ fn check_ring_is_idle(cluster: &ClusterName, facts: &RingFacts<'_>) -> Result<()
     }
     let pending = facts.view.ring.nodes.iter().find(|node| node.operate == ActionProgress::Pending);
     let Some(node) = pending else { return Ok(()) };
-    let what = format!("the zones of {cluster} cannot change while No.{} is [Pending]", node.number);
-    Err(Refusal::new(error_ids::MERGING, what)
+    let text = format!("the zones of {cluster} cannot change while No.{} is [Pending]", node.number);
+    Err(Refusal::new(error_ids::MERGING, text)
         .advise([format!("ring merge -n {cluster}"), format!("or: ring abortmerge -n {cluster}")]))
 }
 
 fn wanted_zones(differences: &[ZoneDifference<'_>]) -> MemberZones {
-    differences.iter().map(|it| (it.node.node_id, it.wanted.clone())).collect()
+    differences.iter().map(|difference| (difference.node.node_id, difference.wanted.clone())).collect()
 }
 
 /// Returns the actions that set the zones and wait for the merge.

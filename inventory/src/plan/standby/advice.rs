@@ -39,14 +39,15 @@ impl ObservedState {
         let id = inventory.clusters.get(cluster)?.id;
         // A silent cluster cannot name its partner, but the partner names it.
         let mut sides = inventory.clusters.keys().filter_map(|name| side(inventory, self, name));
-        let own = side(inventory, self, cluster).or_else(|| sides.find(|it| it.status.partner_id == id))?;
+        let own =
+            side(inventory, self, cluster).or_else(|| sides.find(|item| item.status.partner_id == id))?;
         let name = inventory.name_of_cluster(own.status.partner_id).unwrap_or(&own.status.partner);
-        let needs_nothing = is_content(own.status);
+        let is_healthy_side = is_healthy(own.status);
         match partner(inventory, self, own) {
-            Partner::Paired(other) => together(own, other),
-            Partner::Estranged => Some(estranged(own)),
+            Partner::Paired(other) => connected_advice(own, other),
+            Partner::Estranged => Some(separated_advice(own)),
             Partner::Down => Some(format!("start cluster -n {name}; {}", without_partner(own, name))),
-            Partner::Unknown | Partner::Unregistered if needs_nothing => None,
+            Partner::Unknown | Partner::Unregistered if is_healthy_side => None,
             Partner::Unknown => Some(format!("standby status -n {}", own.name)),
             Partner::Unregistered => {
                 Some(format!("fetch HOST, with a server of {name}; {}", without_partner(own, name)))
@@ -71,13 +72,13 @@ fn partner<'a>(inventory: &'a Inventory, observed: &'a ObservedState, own: Side<
         return if is_mutual { Partner::Paired(other) } else { Partner::Estranged };
     }
     let servers = inventory.servers_of(name);
-    let is_asked =
-        |node: &NodeName| inventory.host_of(node).is_some_and(|it| observed.hosts.contains_key(&it));
+    let is_queried =
+        |node: &NodeName| inventory.host_of(node).is_some_and(|item| observed.hosts.contains_key(&item));
     // Only one server reports the role, so its absence means something only if all of them answer.
-    let is_whole = |ring: RingFacts<'_>| ring.statuses.len() == servers.len() && !ring.lacks_leader();
-    if RingFacts::of(inventory, observed, name).is_some_and(is_whole) {
+    let all_answer = |ring: RingFacts<'_>| ring.statuses.len() == servers.len() && !ring.lacks_leader();
+    if RingFacts::of(inventory, observed, name).is_some_and(all_answer) {
         Partner::Estranged
-    } else if servers.iter().all(is_asked) {
+    } else if servers.iter().all(is_queried) {
         Partner::Down
     } else {
         Partner::Unknown
@@ -85,7 +86,7 @@ fn partner<'a>(inventory: &'a Inventory, observed: &'a ObservedState, own: Side<
 }
 
 /// Returns whether a cluster sees no problem on its own side.
-fn is_content(status: &StandbyStatus) -> bool {
+fn is_healthy(status: &StandbyStatus) -> bool {
     status.order.is_none()
         && match status.role {
             ClusterRole::Primary => !status.must_fence,
@@ -122,7 +123,7 @@ fn without_partner(own: Side<'_>, partner: &ClusterName) -> String {
 }
 
 /// Advises a cluster whose partner was separated from it or rebuilt. It may have the only copy of the data.
-fn estranged(Side { name, status }: Side<'_>) -> String {
+fn separated_advice(Side { name, status }: Side<'_>) -> String {
     match status.role {
         ClusterRole::Primary => format!("standby remove -n {name}"),
         ClusterRole::Standby if !has_data(status) => format!("destroy cluster -n {name}"),
@@ -133,7 +134,7 @@ fn estranged(Side { name, status }: Side<'_>) -> String {
 }
 
 /// Advises two clusters that answer and name each other.
-fn together(one: Side<'_>, other: Side<'_>) -> Option<String> {
+fn connected_advice(one: Side<'_>, other: Side<'_>) -> Option<String> {
     use ClusterRole::{Fenced, Primary, Standby};
     // `first` has the better claim to accept writes.
     let rank = |side: Side<'_>| {

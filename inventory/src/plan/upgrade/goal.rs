@@ -14,13 +14,13 @@ use crate::plan::{PlanRefusals, Refusal};
 
 /// The program that a node should run after the upgrade.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Goal {
+pub(super) struct TargetProgram {
     pub digest: String,
     /// The versions that the program supports, or `None` if it does not report them.
     pub versions: Option<ProgramVersions>,
 }
 
-impl fmt::Display for Goal {
+impl fmt::Display for TargetProgram {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.versions {
             Some(versions) => write!(f, "{} ({})", versions.release, self.digest),
@@ -29,30 +29,30 @@ impl fmt::Display for Goal {
     }
 }
 
-/// Returns the target of each node, in the order of `places`.
-pub(super) fn of(
+/// Returns the target of each node, in the order of `nodes`.
+pub(super) fn target_programs(
     cluster: &ClusterName,
     to: &UpgradeTarget,
-    places: &[ObservedNode<'_>],
-) -> Result<Vec<Goal>, PlanRefusals> {
+    nodes: &[ObservedNode<'_>],
+) -> Result<Vec<TargetProgram>, PlanRefusals> {
     match to {
         UpgradeTarget::Program { program, versions, .. } => {
-            let goal = |place: &ObservedNode<'_>| Goal {
+            let target = |place: &ObservedNode<'_>| TargetProgram {
                 digest: program.for_host(place.facts).digest.clone(),
                 versions: Some(versions.clone()),
             };
-            Ok(places.iter().map(goal).collect())
+            Ok(nodes.iter().map(target).collect())
         }
-        UpgradeTarget::Kept { digest } => collect(places.iter().map(|place| kept(place, digest))),
+        UpgradeTarget::Kept { digest } => collect(nodes.iter().map(|place| kept_program(place, digest))),
         UpgradeTarget::Before => {
-            collect(before(cluster, places)?.iter().zip(places).map(|(digest, place)| {
+            collect(previous_digests(cluster, nodes)?.iter().zip(nodes).map(|(digest, place)| {
                 match digest {
-                    Some(digest) => kept(place, digest),
+                    Some(digest) => kept_program(place, digest),
                     // The node keeps its current program. A node without one is refused later as not
                     // installed.
                     None => {
                         let digest = place.view().program.unwrap_or_default();
-                        Ok(Goal { versions: versions_of(place.facts, &digest), digest })
+                        Ok(TargetProgram { versions: versions_of(place.facts, &digest), digest })
                     }
                 }
             }))
@@ -60,20 +60,22 @@ pub(super) fn of(
     }
 }
 
-fn collect(goals: impl Iterator<Item = Result<Goal, Refusal>>) -> Result<Vec<Goal>, PlanRefusals> {
+fn collect(
+    goals: impl Iterator<Item = Result<TargetProgram, Refusal>>,
+) -> Result<Vec<TargetProgram>, PlanRefusals> {
     let (mut found, mut refusals) = (Vec::new(), Vec::new());
-    for goal in goals {
-        match goal {
-            Ok(goal) => found.push(goal),
+    for target in goals {
+        match target {
+            Ok(target) => found.push(target),
             Err(refusal) => refusals.push(refusal),
         }
     }
     PlanRefusals::unless_empty(refusals).map(|()| found)
 }
 
-fn kept(place: &ObservedNode<'_>, digest: &str) -> Result<Goal, Refusal> {
+fn kept_program(place: &ObservedNode<'_>, digest: &str) -> Result<TargetProgram, Refusal> {
     if place.facts.programs.contains_key(digest) {
-        return Ok(Goal { digest: digest.to_owned(), versions: versions_of(place.facts, digest) });
+        return Ok(TargetProgram { digest: digest.to_owned(), versions: versions_of(place.facts, digest) });
     }
     let known = Vec::from_iter(place.facts.programs.keys().map(String::as_str));
     let known = if known.is_empty() { "none: deploy".into() } else { known.join(", ") };
@@ -91,8 +93,11 @@ fn versions_of(facts: &HostFacts, digest: &str) -> Option<ProgramVersions> {
 /// After an interrupted upgrade, the nodes that it did not reach still remember an older change, which must
 /// not be rolled back. They are recognised because their current program is the previous program of other
 /// nodes.
-fn before(cluster: &ClusterName, places: &[ObservedNode<'_>]) -> Result<Vec<Option<String>>, PlanRefusals> {
-    let changes: Vec<Option<(String, String)>> = places
+fn previous_digests(
+    cluster: &ClusterName,
+    nodes: &[ObservedNode<'_>],
+) -> Result<Vec<Option<String>>, PlanRefusals> {
+    let changes: Vec<Option<(String, String)>> = nodes
         .iter()
         .map(|place| {
             let view = place.view();

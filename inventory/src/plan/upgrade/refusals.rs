@@ -10,35 +10,36 @@ use crate::plan::Refusal;
 use crate::plan::value_limit::switch_refusal;
 use crate::ring_facts::RingFacts;
 
-pub(super) fn of(
+pub(super) fn all_refusals(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &UpgradeRequest,
-    turns: &[NodeUpgrade<'_>],
+    upgrades: &[NodeUpgrade<'_>],
 ) -> Vec<Refusal> {
-    let missing = turns.iter().map(|turn| &turn.place).filter(|place| place.view().identity.is_none());
+    let missing =
+        upgrades.iter().map(|upgrade| &upgrade.place).filter(|place| place.view().identity.is_none());
     let mut refusals = Vec::from_iter(missing.map(|place| Refusal::not_installed(&place.host, &place.node)));
-    refusals.extend(turns.iter().filter_map(untold));
-    let server = turns.iter().find(|turn| turn.place.node.is_server());
-    let switch = |turn: &NodeUpgrade<'_>| {
-        switch_refusal(inventory, observed, &request.cluster, turn.goal.versions.as_ref())
+    refusals.extend(upgrades.iter().filter_map(refuse_unknown_versions));
+    let server = upgrades.iter().find(|upgrade| upgrade.place.node.is_server());
+    let switch = |upgrade: &NodeUpgrade<'_>| {
+        switch_refusal(inventory, observed, &request.cluster, upgrade.target.versions.as_ref())
     };
     refusals.extend(server.and_then(switch));
-    refusals.extend(unhealthy(inventory, observed, request, turns));
+    refusals.extend(unhealthy(inventory, observed, request, upgrades));
     refusals
 }
 
 /// Refuses a program that does not report its versions. It might be unable to open the node's directory,
 /// which would show only after the node has stopped.
-fn untold(turn: &NodeUpgrade<'_>) -> Option<Refusal> {
-    if turn.goal.versions.is_some() {
+fn refuse_unknown_versions(upgrade: &NodeUpgrade<'_>) -> Option<Refusal> {
+    if upgrade.target.versions.is_some() {
         return None;
     }
-    let disk = turn.place.view().status.and_then(|status| status.program?.disk);
-    if let Some(why) = disk.and_then(|disk| ProgramVersions::first().cannot_read(&disk)) {
-        return Some(Refusal::disk_format(&turn.place.host, &turn.place.node, &why));
+    let disk = upgrade.place.view().status.and_then(|status| status.program?.disk);
+    if let Some(cause) = disk.and_then(|disk| ProgramVersions::first().cannot_read(&disk)) {
+        return Some(Refusal::disk_format(&upgrade.place.host, &upgrade.place.node, &cause));
     }
-    let (digest, cluster) = (&turn.goal.digest, turn.place.node.cluster());
+    let (digest, cluster) = (&upgrade.target.digest, upgrade.place.node.cluster());
     let what = format!("the program {digest} does not report its wire and disk versions");
     let reason = "it could stop nodes that it cannot start again";
     let advice = format!("keep the current program, or choose another: upgrade -n {cluster} --to FILE");
@@ -51,7 +52,7 @@ fn unhealthy(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &UpgradeRequest,
-    turns: &[NodeUpgrade<'_>],
+    upgrades: &[NodeUpgrade<'_>],
 ) -> Option<Refusal> {
     if request.to == UpgradeTarget::Before {
         return None;
@@ -63,6 +64,6 @@ fn unhealthy(
     }
     // Restarting servers does not fix a missing leader. The exception is a server that is down, because its
     // program may be the cause.
-    let all_run = facts.down().is_empty() && !turns.iter().any(NodeUpgrade::is_server_down);
-    facts.trouble().filter(|_| all_run).map(|why| Refusal::not_serving(&cluster, &why))
+    let all_run = facts.down().is_empty() && !upgrades.iter().any(NodeUpgrade::is_server_down);
+    facts.trouble().filter(|_| all_run).map(|reason| Refusal::not_serving(&cluster, &reason))
 }

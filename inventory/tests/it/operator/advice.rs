@@ -23,8 +23,8 @@ pub fn follow(world: &mut World) -> Result<(), Violation> {
     for _ in 0..ROUNDS_MAX {
         let (is_healthy, advice) = status(world);
         if is_healthy {
-            let is_whole = world.groups_without(&world.writers()) == 0 && world.meta.operation().is_none();
-            return if is_whole {
+            let is_healthy = world.groups_without(&world.writers()) == 0 && world.meta.operation().is_none();
+            return if is_healthy {
                 Ok(())
             } else {
                 Err("advice: status calls a broken cluster healthy".into())
@@ -81,12 +81,12 @@ fn try_lines(
 ) -> Result<Progress, Violation> {
     for alternative in lines.iter().flat_map(|line| line.split("; ")) {
         let before = fingerprint(world);
-        let words: Vec<&str> =
+        let args: Vec<&str> =
             alternative.split("   ").next().unwrap().split([' ', ',']).filter(|it| !it.is_empty()).collect();
         if alternative.ends_with("it is empty again") {
             return Ok(Progress::NeedsBackup);
         }
-        if let Some(line) = command_in(world, &words, refused) {
+        if let Some(line) = command_in(world, &args, refused) {
             let release = if line.starts_with("upgrade") { RELEASES[2] } else { newest_release(world) };
             if let Outcome::Refused(advice) = world.run(Command { line: &line, release, dies_after: None })?
                 && detours < DETOURS_MAX
@@ -96,7 +96,7 @@ fn try_lines(
                 return Ok(progress);
             }
         } else {
-            do_by_hand(world, &words);
+            do_manually(world, &args);
         }
         if fingerprint(world) != before {
             return Ok(Progress::Made);
@@ -113,38 +113,37 @@ fn newest_release(world: &World) -> &'static str {
 }
 
 /// Extracts the command from one line of advice, and fills in an address.
-fn command_in(world: &World, words: &[&str], refused: &str) -> Option<String> {
-    if let Some(at) =
-        words.iter().position(|word| *word == "add").filter(|at| words[at + 1].starts_with("--"))
+fn command_in(world: &World, args: &[&str], refused: &str) -> Option<String> {
+    if let Some(at) = args.iter().position(|word| *word == "add").filter(|at| args[at + 1].starts_with("--"))
     {
-        let flags = words[at + 1..].join(" ");
+        let flags = args[at + 1..].join(" ");
         return (!refused.contains(&flags)).then(|| format!("{refused} {flags}"));
     }
-    if words == ["deploy"] {
+    if args == ["deploy"] {
         return Some("deploy".into());
     }
     let is_start = |at: &usize| {
-        VERBS.contains(&words[*at]) && words[at + 1..].iter().take(2).any(|it| matches!(*it, "-n" | "-c"))
+        VERBS.contains(&args[*at]) && args[at + 1..].iter().take(2).any(|it| matches!(*it, "-n" | "-c"))
     };
-    let at = (0..words.len()).find(is_start).filter(|_| !words.contains(&"NO"))?;
+    let at = (0..args.len()).find(is_start).filter(|_| !args.contains(&"NO"))?;
     let spare = world.hosts.iter().filter(|(_, host)| host.power == Power::On);
     let (spare, _) =
         spare.max_by_key(|(address, host)| (host.facts.nodes.is_empty(), world.free_bytes(address)))?;
-    let words = words[at..].iter().take_while(|word| !matches!(**word, "continues" | "undoes"));
-    let line = Vec::from_iter(words.copied().filter(|word| *word != "--dry-run")).join(" ");
+    let args = args[at..].iter().take_while(|word| !matches!(**word, "continues" | "undoes"));
+    let line = Vec::from_iter(args.copied().filter(|word| *word != "--dry-run")).join(" ");
     Some(line.replace("HOST:PORT", &format!("{spare}:{}", 20_000 + world.history.len())))
 }
 
 /// Switches a host on or frees its disk, if the advice asks for that and it is possible.
-fn do_by_hand(world: &mut World, words: &[&str]) {
-    let named = world.hosts.iter_mut().filter(|(address, _)| words.contains(&address.as_str()));
+fn do_manually(world: &mut World, args: &[&str]) {
+    let named = world.hosts.iter_mut().filter(|(address, _)| args.contains(&address.as_str()));
     for (address, host) in named {
-        match words[0] {
+        match args[0] {
             "switch" | "check" if host.power == Power::Off => host.power = Power::On,
             "free" => host.disk_bytes = LARGE_DISK,
             _ => continue,
         }
-        world.history.push(format!("by hand: {} ({address})", words.join(" ")));
+        world.history.push(format!("by hand: {} ({address})", args.join(" ")));
     }
     world.settle();
 }

@@ -54,7 +54,7 @@ fn releases(world: &World) -> BTreeSet<String> {
     reachable.filter_map(|member| Some(versions(world.view(member)?.program.as_ref()?).release)).collect()
 }
 
-fn members_that(world: &World, test: impl Fn(&Node) -> bool) -> BTreeSet<NodeId> {
+fn members_where(world: &World, test: impl Fn(&Node) -> bool) -> BTreeSet<NodeId> {
     world.members().iter().filter(|member| test(member)).map(|member| member.node_id).collect()
 }
 
@@ -67,9 +67,9 @@ pub fn check_status(world: &World) -> Result<(), Violation> {
     let report = ClusterReport::of(&world.inventory, &world.observe(), &name()).unwrap();
     // Data is served even if the meta group accepts no writes.
     let serves = world.tablets().iter().all(|place| has_majority(&place.voters, &world.writers()));
-    let (said, real) = (report.tolerates, tolerance(world).or(serves.then_some(0)));
-    require(said.is_none() || said == real, || {
-        format!("status: it tolerates {real:?} failures, not {said:?}")
+    let (claimed, real) = (report.tolerates, tolerance(world).or(serves.then_some(0)));
+    require(claimed.is_none() || claimed == real, || {
+        format!("status: it tolerates {real:?} failures, not {claimed:?}")
     })?;
     let problems: String = report.troubles.iter().map(|problem| problem.sentence() + "\n").collect();
     for domain in critical_domains(world).iter().filter(|_| world.writers().len() == world.members().len()) {
@@ -99,8 +99,8 @@ impl<'a> Watch<'a> {
         Watch { before, plan, command, impact, tolerance: tolerance(world), groups_without_quorum }
     }
 
-    fn says(&self, words: &str) -> bool {
-        self.impact.contains(words)
+    fn mentions(&self, fragment: &str) -> bool {
+        self.impact.contains(fragment)
     }
 
     /// Returns whether the plan replaces the cluster or creates it.
@@ -111,7 +111,7 @@ impl<'a> Watch<'a> {
     pub fn step(&mut self, world: &World, step: &Step) -> Result<(), Violation> {
         match step.action.on_host() {
             Some(HostAction::RemoveNode { .. }) => {
-                let is_named = self.plan.confirm.is_some() && self.says("data");
+                let is_named = self.plan.confirm.is_some() && self.mentions("data");
                 require(is_named, || "Data: a directory was deleted without the word".into())
             }
             Some(HostAction::StopNode { .. }) if !self.is_another_cluster(world) => self.check_stop(world),
@@ -120,11 +120,13 @@ impl<'a> Watch<'a> {
     }
 
     fn check_stop(&self, world: &World) -> Result<(), Violation> {
-        if self.says("all data in c0 is lost") || self.command.verb() == "destroy" {
+        if self.mentions("all data in c0 is lost") || self.command.verb() == "destroy" {
             return Ok(());
         }
         if world.groups_without(&world.writers()) > self.groups_without_quorum {
-            require(self.says("unavailable"), || "Availability: keys became unavailable unannounced".into())?;
+            require(self.mentions("unavailable"), || {
+                "Availability: keys became unavailable unannounced".into()
+            })?;
             let stops = |member: &Node| self.plan.nodes().contains(&node_name(member));
             let (writers, is_rolling) = (self.before.writers(), self.command.has("--rolling"));
             let is_down = |member: &Node| {
@@ -132,14 +134,14 @@ impl<'a> Watch<'a> {
                     && (!stops(member) || (is_rolling && !world.runs(member) && !self.before.runs(member)))
             };
             let has_others_down = self.before.members().iter().any(is_down);
-            let is_whole =
+            let is_complete =
                 self.before.members().iter().all(|member| !self.before.runs(member) || stops(member));
             let is_accepted =
-                self.command.has("--allow-no-quorum") || (is_whole && !self.command.has("--rolling"));
+                self.command.has("--allow-no-quorum") || (is_complete && !self.command.has("--rolling"));
             return require(!has_others_down || is_accepted, || "Availability: an avoidable outage".into());
         }
         let now = tolerance(world);
-        let is_named = |count| self.says(&format!("tolerates {count} ")) || self.says("unavailable");
+        let is_named = |count| self.mentions(&format!("tolerates {count} ")) || self.mentions("unavailable");
         let is_named = now.is_some_and(|now| (0..=now).any(is_named));
         require(now >= self.tolerance || is_named, || {
             format!("Availability: it tolerates only {now:?} failures")
@@ -154,23 +156,23 @@ impl<'a> Watch<'a> {
         predicted: &Assessment,
     ) -> Result<(), Violation> {
         let before = &self.before;
-        let is_stopped_by = |words| failure.is_some_and(|why| why.contains(words));
+        let is_stopped_by = |fragment| failure.is_some_and(|reason| reason.contains(fragment));
         let (was_full, is_full) =
-            (members_that(before, |it| before.is_full(it)), members_that(world, |it| world.is_full(it)));
+            (members_where(before, |it| before.is_full(it)), members_where(world, |it| world.is_full(it)));
         let has_filled = is_full.difference(&was_full).any(|id| world.up().contains(id));
         let is_other = self.is_another_cluster(world);
         require((is_other || !has_filled) && !is_stopped_by("the disk is full"), || {
             "Disks: a disk became full".into()
         })?;
-        let broken = &members_that(world, |it| world.cannot_start(it))
-            - &members_that(before, |it| before.cannot_start(it));
+        let broken = &members_where(world, |it| world.cannot_start(it))
+            - &members_where(before, |it| before.cannot_start(it));
         require(broken.is_empty(), || format!("Programs: {broken:?} cannot start any more"))?;
         if failure.is_some() {
             return Ok(());
         }
         if fewest_replicas(world).is_some_and(|now| Some(now) < fewest_replicas(before)) {
             let is_named =
-                self.says("replica") && (self.plan.confirm.is_some() || self.command.verb() == "ring");
+                self.mentions("replica") && (self.plan.confirm.is_some() || self.command.verb() == "ring");
             require(is_named || !self.is_own_merge(), || {
                 "Redundancy: tablets lost a replica unannounced".into()
             })?;
@@ -178,22 +180,24 @@ impl<'a> Watch<'a> {
         for domain in
             critical_domains(world).difference(&critical_domains(before)).filter(|_| self.is_own_merge())
         {
-            require(self.says(domain), || format!("Domains: the cluster now needs {domain}"))?;
+            require(self.mentions(domain), || format!("Domains: the cluster now needs {domain}"))?;
         }
         let now = releases(world);
         for release in now.iter().filter(|_| now.len() > 1 && now != releases(before)) {
-            require(self.says(&format!("{release} on")), || {
+            require(self.mentions(&format!("{release} on")), || {
                 format!("Releases: {now:?} are mixed unannounced")
             })?;
         }
         let excess =
             |world: &World| world.quota.map_or(0, |quota| world.data_bytes.saturating_sub(quota.bytes_max));
         let is_measured = before.quota.is_some() && before.leaderless() == 0 && !is_other;
-        require(excess(world) <= excess(before) || !is_measured || self.says("quota"), || {
+        require(excess(world) <= excess(before) || !is_measured || self.mentions("quota"), || {
             "Quotas: keys are evicted".into()
         })?;
         let has_stopped = before.is_followed() && !before.running.is_empty() && !world.is_followed();
-        require(!has_stopped || self.says(FOLLOWER), || "Followers: the backup stopped unannounced".into())?;
+        require(!has_stopped || self.mentions(FOLLOWER), || {
+            "Followers: the backup stopped unannounced".into()
+        })?;
         self.check_prediction(world, predicted)
     }
 

@@ -55,15 +55,18 @@ impl World {
         });
         status.config_in_use = self.configs.get(node).cloned();
         status.ring_version = self.meta.ring().map_or(RingVersion(0), |ring| ring.version);
-        let RoleStatus::Server(said) = &mut status.role else { unreachable!() };
+        let RoleStatus::Server(server_status) = &mut status.role else { unreachable!() };
         match member {
-            Some(member) => self.describe(member, said),
-            None => (said.is_founded, said.meta_leader, said.members) = (false, None, Vec::new()),
+            Some(member) => self.describe(member, server_status),
+            None => {
+                (server_status.is_founded, server_status.meta_leader, server_status.members) =
+                    (false, None, Vec::new())
+            }
         }
         Some(status)
     }
 
-    fn describe(&self, member: &Node, said: &mut ServerStatus) {
+    fn describe(&self, member: &Node, server_status: &mut ServerStatus) {
         let up = self.up();
         let leader = |voters: &[NodeId]| {
             voters.iter().copied().find(|it| up.contains(it) && has_majority(voters, &up))
@@ -78,16 +81,17 @@ impl World {
                 replicas: 0,
             }
         };
-        said.members = self.members().iter().map(peer).collect();
-        (said.meta_leader, said.meta_voters) = (leader(&self.meta_voters), self.meta_voters.clone());
+        server_status.members = self.members().iter().map(peer).collect();
+        (server_status.meta_leader, server_status.meta_voters) =
+            (leader(&self.meta_voters), self.meta_voters.clone());
         let mut led_bytes = 0;
         for place in self.tablets() {
             let (tablet, leader, bytes) = (place.tablet, leader(&place.voters), self.tablet_bytes(place));
-            said.tablets_without_leader.extend(leader.is_none().then_some(tablet));
+            server_status.tablets_without_leader.extend(leader.is_none().then_some(tablet));
             led_bytes += if leader == Some(member.node_id) { bytes } else { 0 };
             if place.voters.contains(&member.node_id) {
                 let (term, last_index, applied_index, records) = (1, 1, 1, bytes / 1000);
-                said.tablets.push(TabletStatus {
+                server_status.tablets.push(TabletStatus {
                     tablet,
                     leader,
                     term,
@@ -100,20 +104,21 @@ impl World {
             }
         }
         // The shell must compute the tolerance itself.
-        said.tolerates = u32::MAX;
-        said.disk_free_bytes = self.free_bytes(&member.address.host);
-        said.trouble = self.is_full(member).then(|| "too little disk space".into());
-        (said.merge, said.operation) = (self.meta.merge().cloned(), self.meta.operation().cloned());
-        said.holder_silent_ms = said.operation.as_ref().map(|_| 600_000);
+        server_status.tolerates = u32::MAX;
+        server_status.disk_free_bytes = self.free_bytes(&member.address.host);
+        server_status.trouble = self.is_full(member).then(|| "too little disk space".into());
+        (server_status.merge, server_status.operation) =
+            (self.meta.merge().cloned(), self.meta.operation().cloned());
+        server_status.holder_silent_ms = server_status.operation.as_ref().map(|_| 600_000);
         let bytes = self.stored_bytes(member);
-        said.state =
+        server_status.state =
             StateSize { live_bytes: bytes, disk_bytes: bytes, reserve_bytes: StateSize::reserve_for(bytes) };
         let usage =
             |quota| QuotaStatus { namespace: Default::default(), quota, bytes: led_bytes, evicted: 0 };
-        said.quotas = self.quota.map(usage).into_iter().collect();
+        server_status.quotas = self.quota.map(usage).into_iter().collect();
         if self.is_followed() {
             let (name, kind) = (FOLLOWER.into(), ConsumerKind::Backup);
-            said.feed.consumers.push(ConsumerStatus {
+            server_status.feed.consumers.push(ConsumerStatus {
                 name,
                 kind,
                 lag_ms: 0,

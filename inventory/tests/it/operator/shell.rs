@@ -40,8 +40,8 @@ impl Command<'_> {
     }
 
     fn values<T: std::str::FromStr>(&self, flag: &str) -> Vec<T> {
-        let words: Vec<&str> = self.line.split(' ').collect();
-        words.windows(2).filter(|pair| pair[0] == flag).filter_map(|pair| pair[1].parse().ok()).collect()
+        let args: Vec<&str> = self.line.split(' ').collect();
+        args.windows(2).filter(|pair| pair[0] == flag).filter_map(|pair| pair[1].parse().ok()).collect()
     }
 
     fn addresses(&self) -> Vec<NodeAddress> {
@@ -139,7 +139,7 @@ impl World {
             self.record(&plan);
         }
         watch.finish(self, failure.as_deref(), &predicted)?;
-        self.history.extend(failure.iter().map(|why| format!("    stopped: {why}")));
+        self.history.extend(failure.iter().map(|reason| format!("    stopped: {reason}")));
         self.outcomes.push(format!(
             "{} {}",
             command.verb(),
@@ -160,14 +160,14 @@ impl World {
         for phase in plan.steps.chunk_by(|one, next| one.phase == next.phase) {
             let hosts: Vec<&[Step]> = phase.chunk_by(|one, next| one.host == next.host).collect();
             for step in
-                (0..phase.len()).flat_map(|turn| hosts.iter().filter_map(move |steps| steps.get(turn)))
+                (0..phase.len()).flat_map(|round| hosts.iter().filter_map(move |steps| steps.get(round)))
             {
                 if command.dies_after == Some(count) {
                     return Ok(Some("the shell died".into()));
                 }
                 count += 1;
-                if let Err(why) = self.carry_out(step) {
-                    return Ok(Some(format!("{}: {why}", step.action.words())));
+                if let Err(reason) = self.carry_out(step) {
+                    return Ok(Some(format!("{}: {reason}", step.action.words())));
                 }
                 watch.step(self, step)?;
             }
@@ -273,13 +273,13 @@ impl World {
                 plan::destroy(inventory, observed, &DestroyRequest { operation, target, with_roots: false })
             }
             "ring" => {
-                let words = [
+                let args = [
                     ("servicein", RingSubcommand::ServiceIn),
                     ("serviceout", RingSubcommand::ServiceOut),
                     ("abortmerge", RingSubcommand::AbortMerge),
                     ("merge", RingSubcommand::Merge),
                 ];
-                let word = words.into_iter().find(|(word, _)| command.has(word)).unwrap().1;
+                let word = args.into_iter().find(|(word, _)| command.has(word)).unwrap().1;
                 let (base, numbers, lock) = (inventory.generation, command.numbers(), self.lock());
                 plan::ring(
                     inventory,
@@ -326,23 +326,23 @@ impl World {
         observed: &ObservedState,
         command: Command<'_>,
     ) -> Planned {
-        let (mut come, mut leave) = (command.addresses(), command.numbers());
+        let (mut added, mut leave) = (command.addresses(), command.numbers());
         if command.verb() == "attach" {
             command.target().nodes(before)?;
-            come = leave
+            added = leave
                 .drain(..)
                 .map(|number| before.server(&name(), number).unwrap().address.clone())
                 .collect();
         } else if command.verb() == "rescue" {
             let (cluster, number, holder) = (name(), leave[0], self.lock().holder);
             let request = RescueRequest { cluster, number, port: None, allow_undamaged: false, holder };
-            come.extend(plan::rescue(before, observed, &request)?.address);
+            added.extend(plan::rescue(before, observed, &request)?.address);
         }
-        let edited = (!come.is_empty())
-            .then(|| edit::add_members(before, &name(), &come, &mut || self.uuid()).unwrap());
+        let edited = (!added.is_empty())
+            .then(|| edit::add_members(before, &name(), &added, &mut || self.uuid()).unwrap());
         let inventory = edited.map_or(before.clone(), |edited| edited.inventory);
         let joining =
-            inventory.clusters[&name()].servers.iter().filter(|server| come.contains(&server.address));
+            inventory.clusters[&name()].servers.iter().filter(|server| added.contains(&server.address));
         let request = MembersRequest {
             operation: operation(command.line),
             lock: self.lock(),

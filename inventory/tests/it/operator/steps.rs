@@ -11,7 +11,7 @@ use super::shell::Command;
 use super::world::{HOSTS, LARGE_DISK, MIB, Power, RELEASES, World, host, name, node_name, versions};
 use crate::lab;
 
-fn typed(world: &mut World, line: &str, release: &str) -> Result<(), Violation> {
+fn run_line(world: &mut World, line: &str, release: &str) -> Result<(), Violation> {
     world.run(Command { line, release, dies_after: None }).map(drop)
 }
 
@@ -27,8 +27,8 @@ pub fn create(world: &mut World, random: &mut Rng) -> Result<(), Violation> {
     world.inventory = edit::register_cluster(&before, &request, &mut || world.uuid()).unwrap().inventory;
     world.history.push(format!("register {count} servers with {:?} replicas", request.replicas));
     let release = RELEASES[random.usize(..3)];
-    typed(world, "deploy", release)?;
-    typed(world, "start cluster", release)?;
+    run_line(world, "deploy", release)?;
+    run_line(world, "start cluster", release)?;
     (world.data_bytes, world.has_follower) = (random.u64(1..3000) * MIB, random.bool());
     Ok(())
 }
@@ -36,7 +36,7 @@ pub fn create(world: &mut World, random: &mut Rng) -> Result<(), Violation> {
 pub fn step(world: &mut World, random: &mut Rng) -> Result<(), Violation> {
     match random.u8(..20) {
         0..5 => accident(world, random),
-        5 => return namesake(world, random),
+        5 => return register_same_named_cluster(world, random),
         _ => return command(world, random),
     }
     world.settle();
@@ -134,7 +134,7 @@ fn accident(world: &mut World, random: &mut Rng) {
         let host = world.hosts.get_mut(&address).unwrap();
         host.power = if host.power == Power::Lost { Power::Lost } else { power };
     };
-    let what = match random.u8(..11) {
+    let text = match random.u8(..11) {
         0 | 1 => {
             world.kill_all(&address);
             format!("the servers on {address} are killed")
@@ -177,12 +177,12 @@ fn accident(world: &mut World, random: &mut Rng) {
             format!("the data has format {}", world.format)
         }
     };
-    world.history.push(format!("accident: {what}"));
+    world.history.push(format!("accident: {text}"));
 }
 
 /// Another operator registers another cluster of the same name on the same hosts. None of that operator's
 /// commands may touch this cluster.
-fn namesake(world: &mut World, random: &mut Rng) -> Result<(), Violation> {
+fn register_same_named_cluster(world: &mut World, random: &mut Rng) -> Result<(), Violation> {
     let mut theirs: Inventory = world.inventory.clone();
     let cluster = theirs.clusters.get_mut(&name()).unwrap();
     cluster.id.0 = world.uuid();

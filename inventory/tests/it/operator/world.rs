@@ -311,7 +311,7 @@ impl World {
             return Err("the meta group has no leader".into());
         }
         match self.meta.apply(command) {
-            MetaReply::Refused(why) => Err(why.to_string()),
+            MetaReply::Refused(reason) => Err(reason.to_string()),
             _ => Ok(()),
         }
     }

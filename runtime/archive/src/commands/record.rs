@@ -12,38 +12,38 @@ pub fn redis(record: &ExportedRecord) -> Result<Vec<u8>, BadBase64> {
     let expires_at = record.expires_at_ms.map(|at| at.to_string());
     let all = |blobs: &[Blob]| blobs.iter().map(Blob::to_bytes).collect::<Result<Vec<_>, _>>();
     // The command that adds elements, the number of arguments per element, and the arguments of all elements.
-    let (verb, width, words): (&[u8], usize, Vec<Vec<u8>>) = match &record.content {
+    let (verb, width, args): (&[u8], usize, Vec<Vec<u8>>) = match &record.content {
         ExportedContent::String(value) => {
             let value = value.to_bytes()?;
-            let mut words: Vec<&[u8]> = vec![b"SET", &key, &value];
-            words.extend(expires_at.iter().flat_map(|at| [&b"PXAT"[..], at.as_bytes()]));
-            return Ok(dkc_resp::command(&words).to_vec());
+            let mut args: Vec<&[u8]> = vec![b"SET", &key, &value];
+            args.extend(expires_at.iter().flat_map(|at| [&b"PXAT"[..], at.as_bytes()]));
+            return Ok(dkc_resp::command(&args).to_vec());
         }
         ExportedContent::Stream(_) => (b"", 1, Vec::new()),
         ExportedContent::List(elements) => (b"RPUSH", 1, all(elements)?),
         ExportedContent::Set(members) => (b"SADD", 1, all(members)?),
         ExportedContent::ExpiringHash(fields) => {
-            let words = fields.iter().flat_map(|(field, value, _)| [field.to_bytes(), value.to_bytes()]);
-            (b"HSET", 2, words.collect::<Result<_, _>>()?)
+            let args = fields.iter().flat_map(|(field, value, _)| [field.to_bytes(), value.to_bytes()]);
+            (b"HSET", 2, args.collect::<Result<_, _>>()?)
         }
         ExportedContent::Hash(pairs) => {
-            let words = pairs.iter().flat_map(|(field, value)| [field.to_bytes(), value.to_bytes()]);
-            (b"HSET", 2, words.collect::<Result<_, _>>()?)
+            let args = pairs.iter().flat_map(|(field, value)| [field.to_bytes(), value.to_bytes()]);
+            (b"HSET", 2, args.collect::<Result<_, _>>()?)
         }
         ExportedContent::SortedSet(elements) => {
-            let words = elements
+            let args = elements
                 .iter()
                 .flat_map(|(member, score)| [Ok(score.clone().into_bytes()), member.to_bytes()]);
-            (b"ZADD", 2, words.collect::<Result<_, _>>()?)
+            (b"ZADD", 2, args.collect::<Result<_, _>>()?)
         }
     };
     let mut out = Vec::new();
     if !record.continues {
         out.extend(dkc_resp::command(&[b"DEL", &key]));
     }
-    for words in words.chunks(ELEMENTS_MAX * width) {
+    for args in args.chunks(ELEMENTS_MAX * width) {
         let head: [&[u8]; 2] = [verb, &key];
-        let line: Vec<&[u8]> = head.into_iter().chain(words.iter().map(Vec::as_slice)).collect();
+        let line: Vec<&[u8]> = head.into_iter().chain(args.iter().map(Vec::as_slice)).collect();
         out.extend(dkc_resp::command(&line));
     }
     if let ExportedContent::Stream(parts) = &record.content {
@@ -73,9 +73,9 @@ pub fn redis(record: &ExportedRecord) -> Result<Vec<u8>, BadBase64> {
 
 fn put_stream_part(key: &[u8], part: StreamPart<Vec<u8>>, out: &mut Vec<u8>) {
     let mut put = |names: &[&[u8]], rest: &str| {
-        let words: Vec<&[u8]> =
+        let args: Vec<&[u8]> =
             names.iter().copied().chain(rest.split_whitespace().map(str::as_bytes)).collect();
-        out.extend(dkc_resp::command(&words));
+        out.extend(dkc_resp::command(&args));
     };
     match part {
         StreamPart::Entry { id, fields } => {
@@ -157,9 +157,9 @@ mod tests {
     fn records_are_converted_to_redis_commands() {
         let check = |record: ExportedRecord, want: &[&[&str]]| {
             let mut wanted = Vec::new();
-            for words in want {
+            for args in want {
                 wanted
-                    .extend(dkc_resp::command(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>()));
+                    .extend(dkc_resp::command(&args.iter().map(|word| word.as_bytes()).collect::<Vec<_>>()));
             }
             assert_eq!(redis(&record).unwrap(), wanted, "{record:?}");
         };

@@ -82,10 +82,10 @@ impl Checker {
     fn list(&mut self, store: &dyn Store) -> Result<(Vec<Run>, Vec<SegmentName>), ArchiveError> {
         let names = list_segments(store)?;
         self.listed = names.len();
-        let (damaged, whole): (Vec<SegmentName>, Vec<SegmentName>) =
+        let (damaged, intact): (Vec<SegmentName>, Vec<SegmentName>) =
             names.iter().partition(|name| self.damaged.contains(*name));
         self.damaged = damaged.into_iter().collect();
-        let mut runs = runs_of_listing(store, whole, &crate::list(&self.place)?)?;
+        let mut runs = runs_of_listing(store, intact, &crate::list(&self.place)?)?;
         runs.retain(|run| run.cluster_id == self.cluster_id);
         skip_incomplete_bases(&self.place, &mut runs)?;
         Ok((runs, names))

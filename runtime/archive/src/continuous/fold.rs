@@ -143,7 +143,7 @@ struct FoldedValues {
     file: BufWriter<File>,
     length_bytes: u64,
     /// The stretches of the file for each namespace, each with its offset and its number of values.
-    stretches: BTreeMap<Namespace, Vec<(u64, u64)>>,
+    extents: BTreeMap<Namespace, Vec<(u64, u64)>>,
     last_namespace: Option<Namespace>,
 }
 
@@ -151,15 +151,15 @@ impl FoldedValues {
     fn new(directory: &Path) -> Result<FoldedValues, ArchiveError> {
         let path = temporary_path(directory);
         let file = temporary_file(&path).map_err(ArchiveError::file("create", &path))?;
-        Ok(FoldedValues { path, file, length_bytes: 0, stretches: BTreeMap::new(), last_namespace: None })
+        Ok(FoldedValues { path, file, length_bytes: 0, extents: BTreeMap::new(), last_namespace: None })
     }
 
     fn push(&mut self, namespace: Namespace, key: &Bytes, value: KeyValue) -> Result<(), ArchiveError> {
         let is_continued = self.last_namespace.replace(namespace.clone()).as_ref() == Some(&namespace);
-        let stretches = self.stretches.entry(namespace).or_default();
-        match stretches.last_mut().filter(|_| is_continued) {
+        let extents = self.extents.entry(namespace).or_default();
+        match extents.last_mut().filter(|_| is_continued) {
             Some((_, values)) => *values += 1,
-            None => stretches.push((self.length_bytes, 1)),
+            None => extents.push((self.length_bytes, 1)),
         }
         let written = write_item(&mut self.file, &(key, value.into_edits()));
         self.length_bytes += written.map_err(|source| ArchiveError::file("write", &self.path)(source))?;
@@ -167,12 +167,12 @@ impl FoldedValues {
     }
 
     fn write(self, to: &mut TabletWriter<'_>) -> Result<(), ArchiveError> {
-        let FoldedValues { path, file, stretches, .. } = self;
+        let FoldedValues { path, file, extents, .. } = self;
         let failed = |source: io::Error| ArchiveError::file("read", &path)(source);
         let mut from = BufReader::new(file.into_inner().map_err(|error| failed(error.into_error()))?);
-        for (namespace, stretches) in stretches {
+        for (namespace, extents) in extents {
             let mut page = SnapshotPage { namespace, records: Vec::new(), next: None };
-            for (offset, values) in stretches {
+            for (offset, values) in extents {
                 from.seek(SeekFrom::Start(offset)).map_err(failed)?;
                 for _ in 0..values {
                     let (key, edits): (Bytes, Vec<Edit>) = read_item(&mut from).map_err(failed)?;
@@ -271,7 +271,7 @@ impl Fold<'_> {
         let mut previous_end = None;
         let (store, identities) = (self.store, self.identities);
         // An idle segment is not read, because it may have been replaced.
-        let read = |name: SegmentName| (!name.is_idle).then(|| name.read_patiently(store, identities));
+        let read = |name: SegmentName| (!name.is_idle).then(|| name.read_with_retries(store, identities));
         for (name, segment) in map_concurrently(segments, read) {
             advance()?;
             let Some(segment) = segment.transpose()? else {
@@ -279,7 +279,7 @@ impl Fold<'_> {
                 continue;
             };
             if previous_end.replace(segment.end().clone()).is_some_and(|end| end != segment.start) {
-                return Err(name.damaged(self.store, "it does not continue the segment before it"));
+                return Err(name.damaged_error(self.store, "it does not continue the segment before it"));
             }
             for step in segment.steps {
                 if step.marker.time_ms > self.at_ms {

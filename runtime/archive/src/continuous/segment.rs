@@ -51,7 +51,9 @@ pub fn map_concurrently<T: Send>(
         std::thread::scope(|scope| {
             let threads: Vec<_> = some.iter().map(|name| scope.spawn(move || (*name, work(*name)))).collect();
             let results = threads.into_iter().map(|thread| thread.join());
-            results.map(|it| it.unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect::<Vec<_>>()
+            results
+                .map(|item| item.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+                .collect::<Vec<_>>()
         })
     })
 }
@@ -196,29 +198,31 @@ impl SegmentName {
         (name.from_ms < name.to_ms && name.to_string() == file).then_some(name)
     }
 
-    pub(super) fn damaged(self, store: &dyn Store, why: impl ToString) -> ArchiveError {
-        ArchiveError::Damaged { path: store.path(&self.to_string()), why: why.to_string() }
+    pub(super) fn damaged_error(self, store: &dyn Store, reason: impl ToString) -> ArchiveError {
+        ArchiveError::Damaged { path: store.path(&self.to_string()), why: reason.to_string() }
     }
 
     pub(super) fn open(self, store: &dyn Store) -> Result<OpenedSegment, ArchiveError> {
         let (file, mut line) = (self.to_string(), Vec::new());
         let path = store.path(&file);
         let mut body =
-            BufReader::new(store.read(&file)?.ok_or_else(|| self.damaged(store, "it is missing"))?);
+            BufReader::new(store.read(&file)?.ok_or_else(|| self.damaged_error(store, "it is missing"))?);
         let read = (&mut body).take(HEADER_MAX_BYTES).read_until(b'\n', &mut line);
         read.map_err(ArchiveError::file("read", &path))?;
-        let header: Header = serde_json::from_slice(&line).map_err(|error| self.damaged(store, error))?;
+        let header: Header =
+            serde_json::from_slice(&line).map_err(|error| self.damaged_error(store, error))?;
         if !(FORMAT..=FORMAT_WITH_SWAPS).contains(&header.format) {
             let why = format!("it has format {}, which needs a later release of dkc", header.format);
             return Err(ArchiveError::NoAccess { path, why });
         }
         let positions = FeedPosition::of_word(&header.start).zip(FeedPosition::of_word(&header.end));
-        let (start, end) = positions.ok_or_else(|| self.damaged(store, "its positions are unreadable"))?;
+        let (start, end) =
+            positions.ok_or_else(|| self.damaged_error(store, "its positions are unreadable"))?;
         Ok(OpenedSegment { header, start, end, body })
     }
 
     /// Repeats a read that fails, because a pass over thousands of files must survive a lost connection.
-    pub(super) fn read_patiently(
+    pub(super) fn read_with_retries(
         self,
         store: &dyn Store,
         identities: Option<&Identities>,
@@ -246,7 +250,7 @@ impl SegmentName {
         let (path, mut stored) = (store.path(&self.to_string()), Vec::new());
         body.read_to_end(&mut stored).map_err(ArchiveError::file("read", &path))?;
         if header.digest(self, &stored) != header.sha256 {
-            return Err(self.damaged(store, "it does not match its checksum"));
+            return Err(self.damaged_error(store, "it does not match its checksum"));
         }
         Ok((header, start, stored))
     }
@@ -260,15 +264,15 @@ impl SegmentName {
             (false, None) => return Err(ArchiveError::Locked { path, recipients: header.encrypted_to }),
             (false, given) => given,
         };
-        let opened =
-            seal::open(io::Cursor::new(stored), identities).map_err(|error| self.damaged(store, error))?;
+        let opened = seal::open(io::Cursor::new(stored), identities)
+            .map_err(|error| self.damaged_error(store, error))?;
         let packed = zstd::decode_all(opened.ok_or(ArchiveError::WrongKey { path })?);
-        let packed = packed.map_err(|error| self.damaged(store, error))?;
+        let packed = packed.map_err(|error| self.damaged_error(store, error))?;
         Ok(Segment {
             chain: self.chain,
             cluster_id: header.cluster_id,
             start: Marker { time_ms: self.from_ms, position: start },
-            steps: unpack(&packed, "segment").map_err(|error| self.damaged(store, error))?,
+            steps: unpack(&packed, "segment").map_err(|error| self.damaged_error(store, error))?,
         })
     }
 }

@@ -152,7 +152,7 @@ fn a_point_in_time_includes_each_change_after_its_base_backup_once() {
     });
     let [run] = &runs(&*store, &crate::list(&place).unwrap()).unwrap()[..] else { panic!("one run") };
     assert_eq!(run.window(), Some((3_000, 8_000)));
-    for (at_ms, moment_ms, want, misfits) in [
+    for (at_ms, moment_ms, want, mismatches) in [
         (3_999, 3_000, r#"a "v", list ["e"]"#, 0),
         (4_000, 4_000, r#"a "v", list ["e","e"]"#, 0),
         (5_500, 5_000, r#"a "v", b "v", list ["e","e"]"#, 0),
@@ -171,7 +171,7 @@ fn a_point_in_time_includes_each_change_after_its_base_backup_once() {
         };
         let state = backup(&place.join(&at_ms.to_string()), 0, |writer| {
             let folded = fold.write(directory.path(), writer).unwrap();
-            assert_eq!((folded.moment_ms, folded.misfits.len()), (moment_ms, misfits));
+            assert_eq!((folded.moment_ms, folded.misfits.len()), (moment_ms, mismatches));
         });
         assert_eq!(contents(&state), want, "at {at_ms}");
     }
@@ -222,11 +222,11 @@ fn a_segment_needs_its_key_and_no_changed_byte_goes_unnoticed() {
     assert!(matches!(name.read(&*store, None), Err(ArchiveError::Locked { .. })));
     let identities = Identities::read(&key_file).unwrap();
     assert_eq!(name.read(&*store, Some(&identities)).unwrap(), written);
-    let whole = std::fs::read(&path).unwrap();
-    for at in 0..whole.len() {
-        let mut changed = whole.clone();
+    let original = std::fs::read(&path).unwrap();
+    for at in 0..original.len() {
+        let mut changed = original.clone();
         changed[at] ^= 0x10;
-        for damaged in [&changed[..], &whole[..at]] {
+        for damaged in [&changed[..], &original[..at]] {
             std::fs::write(&path, damaged).unwrap();
             assert!(name.read(&*store, Some(&identities)).is_err(), "byte {at}");
         }
@@ -389,8 +389,8 @@ fn a_check_notices_lost_files_and_ignores_another_cluster_of_the_same_name() {
     // A listing finds a damaged first line, and a damaged body shortly before a base.
     let path = store.path(&segments[4].name().to_string());
     segments[4].write(&*store, &[]).unwrap();
-    let whole = std::fs::read(&path).unwrap();
-    for damaged in [&whole[..whole.len() - 1], &whole[..0]] {
+    let original = std::fs::read(&path).unwrap();
+    for damaged in [&original[..original.len() - 1], &original[..0]] {
         std::fs::write(&path, damaged).unwrap();
         let (runs, damage) = readable_runs(&*store, &crate::list(&place).unwrap()).unwrap();
         let windows: Vec<_> = runs.iter().filter_map(Run::window).collect();

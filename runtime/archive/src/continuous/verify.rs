@@ -31,10 +31,13 @@ pub fn verify(
 ) -> Result<Option<Verification>, ArchiveError> {
     let names = list_segments(store)?;
     let mut found = Verification { missing: missing_periods(&names), ..Verification::default() };
-    let count = |name: SegmentName| match name.read_patiently(store, identities) {
-        Ok(segment) => {
-            Ok(segment.steps.iter().flat_map(|step| &step.entries).map(|it| it.changes.len()).sum::<usize>())
-        }
+    let count = |name: SegmentName| match name.read_with_retries(store, identities) {
+        Ok(segment) => Ok(segment
+            .steps
+            .iter()
+            .flat_map(|step| &step.entries)
+            .map(|item| item.changes.len())
+            .sum::<usize>()),
         // A running `backup follow` replaces its last idle segment.
         Err(_) if name.is_idle && matches!(store.read(&name.to_string()), Ok(None)) => Ok(0),
         Err(error) => Err(error),

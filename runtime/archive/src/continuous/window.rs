@@ -88,7 +88,8 @@ pub fn readable_runs(
 ) -> Result<(Vec<Run>, Vec<ArchiveError>), ArchiveError> {
     let mut damage = Damage::new();
     let mut runs = runs_without(store, list_segments(store)?, backups, &mut damage)?;
-    let newest_first = runs.iter().rev().flat_map(|run| run.segments.iter().rev().map(move |it| (run, *it)));
+    let newest_first =
+        runs.iter().rev().flat_map(|run| run.segments.iter().rev().map(move |item| (run, *item)));
     let with_changes = newest_first.filter(|(_, name)| !name.is_idle);
     let precedes_base = |(run, name): &(&Run, SegmentName)| {
         let times = name.from_ms..=name.to_ms + CLOCK_MARGIN_MS;
@@ -158,7 +159,7 @@ fn runs_without(
 pub(super) fn join(mut names: Vec<SegmentName>) -> Vec<Vec<SegmentName>> {
     names.sort_unstable_by(|a, b| b.cmp(a));
     let mut by_end: BTreeMap<(u32, u64), SegmentName> =
-        names.iter().map(|it| ((it.chain, it.to_ms), *it)).collect();
+        names.iter().map(|item| ((item.chain, item.to_ms), *item)).collect();
     let mut runs = Vec::new();
     while let Some((_, last)) = by_end.pop_last() {
         let mut run = vec![last];
@@ -185,20 +186,20 @@ fn separate_histories(all: Vec<(Run, FeedPosition)>) -> Vec<Run> {
             && earlier.end.time_ms < later.segments[0].from_ms
             && (*start == earlier.end.position || !start.is_at_least(&earlier.end.position))
     };
-    let rivals_of = |one: &(Run, FeedPosition)| -> Vec<(u64, u64)> {
-        let rivals = all.iter().filter(|&other| repeats(one, other) || repeats(other, one));
-        rivals.map(|(run, _)| times(run)).collect()
+    let conflicts_of = |one: &(Run, FeedPosition)| -> Vec<(u64, u64)> {
+        let conflicting = all.iter().filter(|&other| repeats(one, other) || repeats(other, one));
+        conflicting.map(|(run, _)| times(run)).collect()
     };
-    let rivals: Vec<_> = all.iter().map(rivals_of).collect();
-    let separate = |((mut run, _), rivals): ((Run, FeedPosition), Vec<(u64, u64)>)| {
+    let conflicting: Vec<_> = all.iter().map(conflicts_of).collect();
+    let separate = |((mut run, _), conflicting): ((Run, FeedPosition), Vec<(u64, u64)>)| {
         let own = times(&run);
         run.bases.retain(|(_, base)| {
             let own_ms = distance_ms(own, base.taken_at_ms);
-            rivals.iter().all(|rival| own_ms <= distance_ms(*rival, base.taken_at_ms))
+            conflicting.iter().all(|rival| own_ms <= distance_ms(*rival, base.taken_at_ms))
         });
         run
     };
-    all.into_iter().zip(rivals).map(separate).collect()
+    all.into_iter().zip(conflicting).map(separate).collect()
 }
 
 /// Returns the run of these segments, and the position at its start.
@@ -222,7 +223,7 @@ fn describe(
     };
     let readable = backups.iter().filter_map(|(name, read)| Some((name, read.as_ref().ok()?)));
     let mut bases: Vec<_> =
-        readable.filter(|(_, it)| is_base(it)).map(|(name, it)| (name.clone(), it.clone())).collect();
+        readable.filter(|(_, item)| is_base(item)).map(|(name, item)| (name.clone(), item.clone())).collect();
     bases.sort_by_key(|(_, base)| base.taken_at_ms);
     Ok((Run { segments, cluster_id, end, bases }, start))
 }
@@ -235,7 +236,7 @@ mod tests {
     fn a_missing_segment_or_another_chain_ends_a_run() {
         let runs = |all: &[(u32, u64, u64)]| -> Vec<Vec<(u64, u64)>> {
             let name = |&(chain, from_ms, to_ms)| SegmentName { chain, from_ms, to_ms, is_idle: false };
-            let times = |run: Vec<SegmentName>| run.iter().map(|it| (it.from_ms, it.to_ms)).collect();
+            let times = |run: Vec<SegmentName>| run.iter().map(|item| (item.from_ms, item.to_ms)).collect();
             join(all.iter().map(name).collect()).into_iter().map(times).collect()
         };
         assert_eq!(runs(&[(1, 2, 3), (1, 1, 2), (1, 4, 5)]), [vec![(1, 2), (2, 3)], vec![(4, 5)]]);

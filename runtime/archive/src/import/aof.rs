@@ -104,7 +104,7 @@ impl<R: BufRead> Commands<R> {
                 return Ok(None);
             }
             if argument.split_off(length as usize) != b"\r\n" {
-                return Err(damaged(self.at - 2));
+                return Err(damage_message(self.at - 2));
             }
             command.push(argument.into());
         }
@@ -117,7 +117,7 @@ impl<R: BufRead> Commands<R> {
         let read = self.from.by_ref().take(LINE_MAX_BYTES).read_until(b'\n', &mut line);
         let bytes = read.map_err(|error| read_failure(&error))? as u64;
         if bytes == LINE_MAX_BYTES {
-            return Err(damaged(self.at));
+            return Err(damage_message(self.at));
         }
         self.at += bytes;
         Ok(line)
@@ -140,12 +140,12 @@ impl<R: BufRead> Commands<R> {
         let number = std::str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok());
         match number.filter(|number| is_number && valid.contains(number)) {
             Some(number) => Ok(Some(number)),
-            None => Err(damaged(self.at - line.len() as u64)),
+            None => Err(damage_message(self.at - line.len() as u64)),
         }
     }
 }
 
-fn damaged(at: u64) -> String {
+fn damage_message(at: u64) -> String {
     format!(
         "byte {at}: expected a command of an append-only file; if Redis wrote the file, redis-check-aof can repair it"
     )

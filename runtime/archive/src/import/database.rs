@@ -50,8 +50,8 @@ impl Database {
         | Act::Fields(_, FieldAct::Expire(expiry, _)) = &mut operation.act
         {
             *expiry = match *expiry {
-                Expiry::At(at_ms) => Expiry::At(self.shifted(at_ms)),
-                Expiry::After(ms @ 1..) => Expiry::At(self.shifted(self.now_ms.saturating_add(ms))),
+                Expiry::At(at_ms) => Expiry::At(self.shift_time(at_ms)),
+                Expiry::After(ms @ 1..) => Expiry::At(self.shift_time(self.now_ms.saturating_add(ms))),
                 other => other,
             };
         }
@@ -80,12 +80,12 @@ impl Database {
         Ok(outcomes.pop())
     }
 
-    fn shifted(&self, at_ms: u64) -> u64 {
+    fn shift_time(&self, at_ms: u64) -> u64 {
         if at_ms < DISTANT_MS { at_ms.max(1) + self.now_ms } else { at_ms }
     }
 
     /// Converts an expiry time in a reply of the tablet back to the original time.
-    fn unshifted(&self, at_ms: u64) -> u64 {
+    fn unshift_time(&self, at_ms: u64) -> u64 {
         if at_ms < DISTANT_MS { at_ms.saturating_sub(self.now_ms) } else { at_ms }
     }
 
@@ -118,7 +118,7 @@ impl Database {
 
     fn reply(&self, read: &Read) -> Result<Reply, String> {
         let reply = self.tablet.read(&self.rows, read, 1).map_err(|error| error.to_string())?;
-        reply.ok_or_else(unexpected)
+        reply.ok_or_else(unexpected_reply)
     }
 
     fn read(&self, key: &Bytes, act: Act) -> Result<Value, String> {
@@ -138,7 +138,7 @@ impl Database {
             limit: PIECE_ELEMENTS as u32,
         })? {
             Reply::Keys { keys, next } => Ok((keys, next)),
-            _ => Err(unexpected()),
+            _ => Err(unexpected_reply()),
         }
     }
 
@@ -152,7 +152,7 @@ impl Database {
         let field_expiries =
             if let Content::Hash(pairs) = &content { self.field_expiries(key, pairs)? } else { Vec::new() };
         let expires_at_ms = match self.read(key, Act::Key(KeyAct::ExpiresAt { in_seconds: false }))? {
-            Value::Integer(at_ms @ 0..) => Some(self.unshifted(at_ms as u64)),
+            Value::Integer(at_ms @ 0..) => Some(self.unshift_time(at_ms as u64)),
             _ => None,
         };
         Ok(SavedKey { database, key: key.clone(), content: Some(content), expires_at_ms, field_expiries })
@@ -162,21 +162,23 @@ impl Database {
         let mut expiries = Vec::new();
         for piece in pairs.chunks(PIECE_ELEMENTS) {
             let Value::Array(times) = self.read(key, field_times_act(piece))? else {
-                return Err(unexpected());
+                return Err(unexpected_reply());
             };
             expiries.extend(field_expiries(piece, &times));
         }
-        Ok(expiries.into_iter().map(|(field, at_ms)| (field, self.unshifted(at_ms))).collect())
+        Ok(expiries.into_iter().map(|(field, at_ms)| (field, self.unshift_time(at_ms))).collect())
     }
 
     fn collection(&self, key: &Bytes) -> Result<Content, String> {
-        let Value::Word(name) = self.read(key, Act::Key(KeyAct::Type))? else { return Err(unexpected()) };
-        let mut reader = PartReader::new(&name, PIECE_ELEMENTS as u32).ok_or_else(unexpected)?;
+        let Value::Word(name) = self.read(key, Act::Key(KeyAct::Type))? else {
+            return Err(unexpected_reply());
+        };
+        let mut reader = PartReader::new(&name, PIECE_ELEMENTS as u32).ok_or_else(unexpected_reply)?;
         let mut read_part = |from: Position| loop {
             match self.read(key, reader.act(&from)) {
                 // The elements are too large for one answer.
                 Err(_) if reader.shrink() => {}
-                reply => return reader.decode(&from, &reply?).ok_or_else(unexpected),
+                reply => return reader.decode(&from, &reply?).ok_or_else(unexpected_reply),
             }
         };
         let (mut content, mut next) = read_part(Position::default())?;
@@ -195,11 +197,11 @@ fn value_of(reply: Reply) -> Result<Value, String> {
         Reply::Value(Value::Error(message)) => Err(String::from_utf8_lossy(&message).into_owned()),
         Reply::Value(value) => Ok(value),
         Reply::TooLarge => Err(Fault::ElementTooLong.to_string()),
-        _ => Err(unexpected()),
+        _ => Err(unexpected_reply()),
     }
 }
 
-fn unexpected() -> String {
+fn unexpected_reply() -> String {
     "unexpected reply".into()
 }
 

@@ -17,7 +17,7 @@ const HEAD_BYTES: u64 = 1024;
 
 /// Unsupported formats. Each entry has an offset, the magic bytes at that offset, and advice for the
 /// operator.
-const FOREIGN_FORMATS: &[(usize, &[u8], &str)] = &[
+const UNSUPPORTED_FORMATS: &[(usize, &[u8], &str)] = &[
     (0, b"\xfd7zXZ", "it is compressed with xz; decompress it first"),
     (0, b"BZh", "it is compressed with bzip2; decompress it first"),
     (0, b"\x04\x22\x4d\x18", "it is compressed with lz4; decompress it first"),
@@ -63,9 +63,8 @@ impl Input {
     }
 
     pub fn new(name: String, from: Box<dyn Read>, file: Option<(File, u64)>) -> Result<Input, ImportError> {
-        let (head, from) =
-            decompressed(from).and_then(with_head).map_err(|error| read_error(&name, &error))?;
-        let format = format_of(&head).map_err(|why| invalid(&name, why))?;
+        let (head, from) = decompress(from).and_then(with_head).map_err(|error| read_error(&name, &error))?;
+        let format = format_of(&head).map_err(|reason| invalid(&name, reason))?;
         Ok(Input { name, format, file, unread: Some(Box::new(BufReader::new(from))) })
     }
 
@@ -77,7 +76,7 @@ impl Input {
     pub fn read(&mut self) -> Result<Box<dyn BufRead>, ImportError> {
         match (self.unread.take(), &self.file) {
             (Some(unread), _) => Ok(unread),
-            (None, Some((file, length))) => match rewound(file, *length).and_then(decompressed) {
+            (None, Some((file, length))) => match rewound(file, *length).and_then(decompress) {
                 Ok(from) => Ok(Box::new(BufReader::new(from))),
                 Err(error) => Err(read_error(&self.name, &error)),
             },
@@ -99,7 +98,7 @@ fn with_head(mut from: Box<dyn Read>) -> io::Result<(Vec<u8>, Box<dyn Read>)> {
     Ok((head.clone(), Box::new(Cursor::new(head).chain(from))))
 }
 
-fn decompressed(from: Box<dyn Read>) -> io::Result<Box<dyn Read>> {
+fn decompress(from: Box<dyn Read>) -> io::Result<Box<dyn Read>> {
     let (head, from) = with_head(from)?;
     Ok(match head[..] {
         [0x1f, 0x8b, ..] => Box::new(flate2::read::MultiGzDecoder::new(from)),
@@ -125,7 +124,7 @@ fn format_of(mut head: &[u8]) -> Result<Format, String> {
         return Ok(Format::Json);
     }
     let has = |at: usize, magic: &[u8]| head.get(at..).is_some_and(|rest| rest.starts_with(magic));
-    match FOREIGN_FORMATS.iter().find(|(at, magic, _)| has(*at, magic)) {
+    match UNSUPPORTED_FORMATS.iter().find(|(at, magic, _)| has(*at, magic)) {
         Some((.., advice)) => Err((*advice).into()),
         None => Ok(Format::Json),
     }

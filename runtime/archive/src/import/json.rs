@@ -32,7 +32,7 @@ pub struct JsonRecords<'r> {
     position: Position,
     lines: Lines,
     /// An object that `namespace` has read ahead, with its line.
-    ahead: Option<(u64, Fields)>,
+    peeked: Option<(u64, Fields)>,
     /// The line on which each ignored field first appears.
     ignored: BTreeMap<String, u64>,
 }
@@ -44,15 +44,15 @@ impl<'r> JsonRecords<'r> {
             line: 1,
             position: Position::OutsideArray,
             lines: Lines::default(),
-            ahead: None,
+            peeked: None,
             ignored: BTreeMap::new(),
         }
     }
 
     /// Returns the namespace in the header, if the file begins with one.
     pub fn namespace(&mut self) -> Result<Option<Namespace>, String> {
-        self.ahead = self.object()?;
-        let header = self.ahead.as_ref().and_then(|(_, fields)| fields.get("dkc_export"));
+        self.peeked = self.object()?;
+        let header = self.peeked.as_ref().and_then(|(_, fields)| fields.get("dkc_export"));
         Ok(header.and_then(|header| header["namespace"].as_str()?.parse().ok()))
     }
 
@@ -66,7 +66,7 @@ impl<'r> JsonRecords<'r> {
     /// Returns the next record with its line number, or `None` at the end of a complete file.
     pub fn next(&mut self) -> Result<Option<(u64, ExportedRecord)>, String> {
         while let Some((line, mut fields)) = self.object()? {
-            let in_line = |why: String| format!("line {line}: {why}");
+            let in_line = |reason: String| format!("line {line}: {reason}");
             self.lines.check_open(line)?;
             if let Some(header) = fields.remove("dkc_export") {
                 self.lines.take_header(line, header_of(header).map_err(in_line)?)?;
@@ -90,8 +90,8 @@ impl<'r> JsonRecords<'r> {
     }
 
     fn object(&mut self) -> Result<Option<(u64, Fields)>, String> {
-        if self.ahead.is_some() {
-            return Ok(self.ahead.take());
+        if self.peeked.is_some() {
+            return Ok(self.peeked.take());
         }
         if !self.skip_to_object()? {
             return Ok(None);
@@ -100,15 +100,19 @@ impl<'r> JsonRecords<'r> {
         let text = self.object_text()?;
         let syntax = |error: serde_json::Error| {
             let message = error.to_string();
-            let why = message.split(" at line ").next().unwrap_or(&message);
-            let why = match why {
+            let reason = message.split(" at line ").next().unwrap_or(&message);
+            let reason = match reason {
                 _ if error.is_eof() => "it is cut short",
                 "invalid unicode code point" => {
                     "the text is not UTF-8; write other bytes as {\"base64\":\"…\"}"
                 }
-                why => why,
+                reason => reason,
             };
-            format!("line {}, column {}: {why}", line + error.line().saturating_sub(1) as u64, error.column())
+            format!(
+                "line {}, column {}: {reason}",
+                line + error.line().saturating_sub(1) as u64,
+                error.column()
+            )
         };
         serde_json::from_slice::<IgnoredAny>(&text).map_err(syntax)?;
         let text = with_quoted_numbers(&text);

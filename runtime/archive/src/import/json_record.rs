@@ -28,17 +28,17 @@ pub fn take_record(fields: &mut Fields) -> Result<Option<ExportedRecord>, String
     let continues = match optional("continues") {
         None => false,
         Some(Value::Bool(continues)) => continues,
-        Some(other) => return Err(wrong("continues", "true or false", &other)),
+        Some(other) => return Err(type_error("continues", "true or false", &other)),
     };
     let recache = match optional("recache") {
         None => Default::default(),
         Some(value) => serde_json::from_value(value.clone())
-            .map_err(|_| wrong("recache", "an object with is_stale and winner", &value))?,
+            .map_err(|_| type_error("recache", "an object with is_stale and winner", &value))?,
     };
     let mut flags = 0;
     if let Some(value) = optional("flags") {
         flags = u32::try_from(integer(&value, "flags")?)
-            .map_err(|_| wrong("flags", "at most 4294967295", &value))?;
+            .map_err(|_| type_error("flags", "at most 4294967295", &value))?;
         if flags != 0 && !matches!(content, ExportedContent::String(_)) {
             fields.insert("flags".into(), value);
         }
@@ -54,7 +54,7 @@ pub fn take_record(fields: &mut Fields) -> Result<Option<ExportedRecord>, String
         return if continues {
             Ok(None)
         } else {
-            Err(wrong("value", "an array with at least one element", &value))
+            Err(type_error("value", "an array with at least one element", &value))
         };
     }
     Ok(Some(ExportedRecord { key, content, flags, expires_at_ms, continues, recache }))
@@ -67,7 +67,7 @@ fn looks_like_expiry(name: &str) -> bool {
         || name.contains("expir")
 }
 
-fn wrong(field: &str, expected: &str, found: &Value) -> String {
+fn type_error(field: &str, expected: &str, found: &Value) -> String {
     let found = found.to_string();
     let shown: String = found.chars().take(SHOWN_MAX_CHARS).collect();
     format!("\"{field}\" must be {expected}, not {shown}{}", if shown.len() < found.len() { "…" } else { "" })
@@ -81,16 +81,19 @@ pub fn integer(value: &Value, field: &str) -> Result<u64, String> {
     let float =
         || text.parse::<f64>().ok().filter(|float| float.fract() == 0.0 && (0.0..=EXACT_MAX).contains(float));
     let number = text.parse().ok().or_else(|| float().map(|float| float as u64));
-    number.ok_or_else(|| wrong(field, "a whole number of at least 0", value))
+    number.ok_or_else(|| type_error(field, "a whole number of at least 0", value))
 }
 
 fn expiry(value: &Value, field: &str) -> Result<u64, String> {
     // Drop the fraction, which often results from multiplying a time in seconds by 1000.
-    let whole = value
+    let integer_part = value
         .as_str()
         .and_then(|text| text.split_once('.'))
         .filter(|(_, fraction)| fraction.bytes().all(|byte| byte.is_ascii_digit()));
-    match integer(&whole.map_or_else(|| value.clone(), |(whole, _)| whole.into()), field)? {
+    match integer(
+        &integer_part.map_or_else(|| value.clone(), |(integer_part, _)| integer_part.into()),
+        field,
+    )? {
         0 => Err(format!("\"{field}\" has the expiry time 0; write null if it never expires")),
         time @ ..EXPIRY_MIN_MS => Err(format!(
             "\"{field}\" has the expiry time {time}, which looks like seconds or a time to live; write milliseconds since 1970"
@@ -105,9 +108,9 @@ fn blob(value: &Value, field: &str) -> Result<Blob, String> {
         (Value::String(text), _) | (_, Some(("text", Value::String(text)))) => Ok(Blob::Text(text.clone())),
         (_, Some(("base64", Value::String(text)))) => {
             let blob = Blob::Base64(text.clone());
-            if blob.to_bytes().is_ok() { Ok(blob) } else { Err(wrong(field, "valid base64", value)) }
+            if blob.to_bytes().is_ok() { Ok(blob) } else { Err(type_error(field, "valid base64", value)) }
         }
-        _ => Err(wrong(field, "a string, {\"text\":\"…\"} or {\"base64\":\"…\"}", value)),
+        _ => Err(type_error(field, "a string, {\"text\":\"…\"} or {\"base64\":\"…\"}", value)),
     }
 }
 
@@ -117,11 +120,11 @@ fn only_field(value: &Value) -> Option<(&str, &Value)> {
 }
 
 fn each<T>(value: &Value, field: &str, read: impl Fn(&Value) -> Result<T, String>) -> Result<Vec<T>, String> {
-    value.as_array().ok_or_else(|| wrong(field, "an array", value))?.iter().map(read).collect()
+    value.as_array().ok_or_else(|| type_error(field, "an array", value))?.iter().map(read).collect()
 }
 
 fn tuple<'v, const N: usize>(value: &'v Value, field: &str, shape: &str) -> Result<&'v [Value; N], String> {
-    value.as_array().and_then(|all| all[..].try_into().ok()).ok_or_else(|| wrong(field, shape, value))
+    value.as_array().and_then(|all| all[..].try_into().ok()).ok_or_else(|| type_error(field, shape, value))
 }
 
 fn content(kind: &Value, value: &Value) -> Result<ExportedContent, String> {
@@ -144,10 +147,10 @@ fn content(kind: &Value, value: &Value) -> Result<ExportedContent, String> {
                 .as_str()
                 .map(str::trim)
                 .filter(|text| text.parse().is_ok_and(|score: f64| !score.is_nan()));
-            Ok((text(member)?, number.ok_or_else(|| wrong("score", "a number", score))?.to_owned()))
+            Ok((text(member)?, number.ok_or_else(|| type_error("score", "a number", score))?.to_owned()))
         })?),
         "stream" => ExportedContent::Stream(each(value, "value", stream_part)?),
-        _ => return Err(wrong("type", TYPES, kind)),
+        _ => return Err(type_error("type", TYPES, kind)),
     })
 }
 
@@ -184,7 +187,7 @@ fn stream_part(value: &Value) -> Result<StreamPart<Blob>, String> {
             deliveries: number("deliveries")?,
         },
         _ => {
-            return Err(wrong(
+            return Err(type_error(
                 "value",
                 "an array of entry, state, group, consumer and pending objects",
                 value,

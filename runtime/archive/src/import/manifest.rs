@@ -64,8 +64,8 @@ pub fn find(path: &Path) -> Result<Option<PathBuf>, ImportError> {
     }
     // An upgrade to Redis 7 makes the old appendonly.aof the base file and keeps its name.
     let name = plain_name(path);
-    let lists_it = |manifest: &PathBuf| names(manifest).is_ok_and(|names| names.contains(&name));
-    Ok(manifests_in(directory_of(path)).into_iter().find(lists_it))
+    let lists_file = |manifest: &PathBuf| names(manifest).is_ok_and(|names| names.contains(&name));
+    Ok(manifests_in(directory_of(path)).into_iter().find(lists_file))
 }
 
 /// Opens the base file and the incremental files, in the order in which Redis loads them.
@@ -91,18 +91,18 @@ fn names(manifest: &Path) -> Result<Vec<String>, ImportError> {
         Ok(_) => parse(&text),
         Err(error) => Err(read_failure(&error)),
     };
-    names.map_err(|why| invalid(&input.name, why))
+    names.map_err(|reason| invalid(&input.name, reason))
 }
 
 fn parse(text: &str) -> Result<Vec<String>, String> {
     let (mut base, mut increments) = (None, Vec::new());
     for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
-        let words = shlex::split(line).ok_or_else(|| format!("line {number} has an open quote"))?;
-        if words.is_empty() {
+        let fields = shlex::split(line).ok_or_else(|| format!("line {number} has an open quote"))?;
+        if fields.is_empty() {
             continue;
         }
         let field =
-            |name: &str| words.chunks_exact(2).find(|pair| pair[0] == name).map(|pair| pair[1].as_str());
+            |name: &str| fields.chunks_exact(2).find(|pair| pair[0] == name).map(|pair| pair[1].as_str());
         match (field("file"), field("type")) {
             (Some(name), _) if name.contains('/') => {
                 return Err(format!("line {number} has a path, not a file name"));

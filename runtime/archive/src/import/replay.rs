@@ -22,7 +22,7 @@ use super::ImportError;
 use super::aof::{Command, Commands};
 use super::database::Database;
 use super::input::{Format, Input, invalid};
-use super::saved::{FOREIGN_TYPE, ImportLimits};
+use super::saved::{ImportLimits, UNSUPPORTED_TYPE};
 use super::step::{self, Step};
 
 /// A key with its content, or a lost key: its database, its name and the reason.
@@ -138,16 +138,16 @@ impl Replay {
                         cursor = next;
                         keys.into_iter().map(Ok).collect()
                     }
-                    Err(why) => vec![Err((number, Bytes::new(), why))],
+                    Err(reason) => vec![Err((number, Bytes::new(), reason))],
                 })
             });
             let found = pages.flatten().map(move |key| {
                 let key = key?;
                 database
                     .load(number, &key)
-                    .map_err(|why| (number, key, format!("that cannot be read back ({why})")))
+                    .map_err(|reason| (number, key, format!("that cannot be read back ({reason})")))
             });
-            found.chain(lost.iter().map(move |(key, why)| Err((number, key.clone(), why.to_string()))))
+            found.chain(lost.iter().map(move |(key, reason)| Err((number, key.clone(), reason.to_string()))))
         })
     }
 
@@ -178,7 +178,7 @@ impl Replay {
     fn step(&mut self, step: Step, command: &[Bytes]) -> Result<(), String> {
         let selected = self.selected;
         let failed =
-            |why: String| format!("changed by {}, which failed here ({why})", step::name_of(command));
+            |reason: String| format!("changed by {}, which failed here ({reason})", step::name_of(command));
         match step {
             Step::Select(number) => self.selected = number,
             Step::LoadLibrary => self.libraries += 1,
@@ -194,21 +194,22 @@ impl Replay {
             Step::Restore { key, content, expiry } => {
                 let keyspace = self.keyspace(selected)?;
                 keyspace.lost.remove(&key);
-                if let Err(why) = keyspace.database.store(&key, content.into(), expiry) {
-                    keyspace.lose(&key, failed(why).into());
+                if let Err(reason) = keyspace.database.store(&key, content.into(), expiry) {
+                    keyspace.lose(&key, failed(reason).into());
                 }
             }
             Step::SetFieldsKeepingExpiry { key, pairs } => {
                 let keyspace = self.keyspace(selected)?;
                 if !keyspace.lost.contains_key(&key)
-                    && let Err(why) = keyspace.database.set_fields_keeping_expiry(&key, pairs)
+                    && let Err(reason) = keyspace.database.set_fields_keeping_expiry(&key, pairs)
                 {
-                    keyspace.lose(&key, failed(why).into());
+                    keyspace.lose(&key, failed(reason).into());
                 }
             }
             Step::Unsupported { key } => {
-                let why = format!("changed by a form of {} that dkc does not have", step::name_of(command));
-                self.keyspace(selected)?.lose(&key, why.into());
+                let reason =
+                    format!("changed by a form of {} that dkc does not have", step::name_of(command));
+                self.keyspace(selected)?.lose(&key, reason.into());
             }
             Step::Transfer { key, to, database, replaces, removes } => {
                 if !self.keyspace(selected)?.contains(&key)
@@ -218,8 +219,8 @@ impl Replay {
                 }
                 let source = self.keyspace(selected)?;
                 let value = match source.lost.get(&key) {
-                    Some(why) => Err(why.clone()),
-                    None => source.database.load(database, &key).map_err(|why| failed(why).into()),
+                    Some(reason) => Err(reason.clone()),
+                    None => source.database.load(database, &key).map_err(|reason| failed(reason).into()),
                 };
                 if removes {
                     source.delete(&key);
@@ -228,7 +229,7 @@ impl Replay {
                 target.delete(&to);
                 match value {
                     Ok(saved) => target.store(SavedKey { key: to, ..saved }),
-                    Err(why) => target.lose(&to, why),
+                    Err(reason) => target.lose(&to, reason),
                 }
             }
         }
@@ -253,16 +254,16 @@ impl Keyspace {
     }
 
     /// Deletes the key and marks it as lost. If it is already lost, the first reason is kept.
-    fn lose(&mut self, key: &Bytes, why: Rc<str>) {
-        let why = self.delete(key).unwrap_or(why);
-        self.lost.insert(key.clone(), why);
+    fn lose(&mut self, key: &Bytes, reason: Rc<str>) {
+        let reason = self.delete(key).unwrap_or(reason);
+        self.lost.insert(key.clone(), reason);
     }
 
     fn store(&mut self, SavedKey { key, content, expires_at_ms, field_expiries, .. }: SavedKey) {
-        let Some(content) = content else { return self.lose(&key, FOREIGN_TYPE.into()) };
+        let Some(content) = content else { return self.lose(&key, UNSUPPORTED_TYPE.into()) };
         let expiry = expires_at_ms.map_or(Expiry::Never, Expiry::At);
-        if let Err(why) = self.database.store(&key, ValuePart { content, field_expiries }, expiry) {
-            self.lose(&key, format!("that dkc cannot store ({why})").into());
+        if let Err(reason) = self.database.store(&key, ValuePart { content, field_expiries }, expiry) {
+            self.lose(&key, format!("that dkc cannot store ({reason})").into());
         }
     }
 
@@ -272,8 +273,8 @@ impl Keyspace {
             Act::Key(KeyAct::Delete { .. }) => return drop(self.delete(key)),
             Act::Key(KeyAct::Rename { to, .. }) if to != key => {
                 self.lost.remove(to);
-                if let Some(why) = self.lost.remove(key) {
-                    return self.lose(to, why);
+                if let Some(reason) = self.lost.remove(key) {
+                    return self.lose(to, reason);
                 }
             }
             // The new value does not depend on the old one.
@@ -289,12 +290,12 @@ impl Keyspace {
         } else {
             operation.keys().find_map(|key| self.lost.get(key))
         };
-        let why = match lost_input {
-            Some(why) => Some(why.clone()),
-            None => self.database.run(operation).err().map(|why| failed(why).into()),
+        let reason = match lost_input {
+            Some(reason) => Some(reason.clone()),
+            None => self.database.run(operation).err().map(|reason| failed(reason).into()),
         };
-        if let Some(why) = why {
-            targets.iter().for_each(|key| self.lose(key, why.clone()));
+        if let Some(reason) = reason {
+            targets.iter().for_each(|key| self.lose(key, reason.clone()));
         }
     }
 }
@@ -327,7 +328,7 @@ fn read(
             Ok(Some(truncation)) if index == last => {
                 return Ok(Some(format!("{}: {truncation}", input.name)));
             }
-            Ok(Some(why)) | Err(why) => return Err(invalid(&input.name, why)),
+            Ok(Some(reason)) | Err(reason) => return Err(invalid(&input.name, reason)),
         }
     }
     Ok(None)

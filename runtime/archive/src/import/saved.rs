@@ -16,7 +16,7 @@ const PIECE_BYTES: usize = 1024 * 1024;
 /// per key.
 const NAMED_MAX: usize = 100;
 
-pub const FOREIGN_TYPE: &str = "of a module's type or of the array type";
+pub const UNSUPPORTED_TYPE: &str = "of a module's type or of the array type";
 
 /// The settings that decide which keys are imported.
 #[derive(Debug, Clone, Copy)]
@@ -33,7 +33,7 @@ impl ImportLimits {
     /// [`ImportLimits::refusal`].
     pub(crate) fn records(&self, saved: SavedKey) -> Result<Vec<ExportedRecord>, String> {
         let SavedKey { key, content, expires_at_ms, field_expiries, .. } = saved;
-        let part = ValuePart { content: content.ok_or(FOREIGN_TYPE)?, field_expiries };
+        let part = ValuePart { content: content.ok_or(UNSUPPORTED_TYPE)?, field_expiries };
         let content = ExportedContent::encode(&part, |score| score.to_string());
         let attributes = Attributes { expires_at_ms, ..Attributes::default() };
         let record = ExportedRecord::new(Blob::from_bytes(&key), content, attributes, false);
@@ -88,16 +88,16 @@ impl Converter {
         if !self.is_wanted(database, &key) {
             return Vec::new();
         }
-        self.limits.records(saved).unwrap_or_else(|why| {
-            self.note(&key, why);
+        self.limits.records(saved).unwrap_or_else(|reason| {
+            self.note(&key, reason);
             Vec::new()
         })
     }
 
     /// Reports a key as left out because its value is unknown.
-    pub fn lose(&mut self, database: u64, key: &[u8], why: String) {
+    pub fn lose(&mut self, database: u64, key: &[u8], reason: String) {
         if self.is_wanted(database, key) {
-            self.note(key, why);
+            self.note(key, reason);
         }
     }
 
@@ -108,18 +108,22 @@ impl Converter {
         database == self.limits.database.unwrap_or(0)
     }
 
-    pub fn note(&mut self, key: &[u8], why: String) {
-        let has_room = self.left_out.len() < NAMED_MAX || self.left_out.contains_key(&why);
-        let why = if has_room { why } else { "for other reasons".into() };
-        let (count, named) = self.left_out.entry(why).or_default();
+    pub fn note(&mut self, key: &[u8], reason: String) {
+        let has_room = self.left_out.len() < NAMED_MAX || self.left_out.contains_key(&reason);
+        let reason = if has_room { reason } else { "for other reasons".into() };
+        let (count, named) = self.left_out.entry(reason).or_default();
         *count += 1;
         named.extend((named.len() < NAMED_MAX).then(|| quoted(&key[..key.len().min(NAMED_MAX)])));
     }
 
     /// Describes the keys that were left out, with one line for each reason.
     pub fn left_out(&self) -> Vec<String> {
-        let line = |(why, (count, named)): (&String, &(u64, Vec<String>))| {
-            format!("{count} {why}: {}{}", named.join(" "), if *count > NAMED_MAX as u64 { " …" } else { "" })
+        let line = |(reason, (count, named)): (&String, &(u64, Vec<String>))| {
+            format!(
+                "{count} {reason}: {}{}",
+                named.join(" "),
+                if *count > NAMED_MAX as u64 { " …" } else { "" }
+            )
         };
         self.left_out.iter().map(line).collect()
     }

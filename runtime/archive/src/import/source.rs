@@ -30,7 +30,7 @@ impl Files {
     pub fn open(path: &Path, limits: ImportLimits) -> Result<Files, ImportError> {
         let manifest = if path == Path::new("-") { None } else { manifest::find(path)? };
         let Some(manifest) = manifest else {
-            let mut files = Files::of(Input::open(path)?, limits)?;
+            let mut files = Files::from_input(Input::open(path)?, limits)?;
             files.is_incomplete |= manifest::is_part(path);
             return Ok(files);
         };
@@ -46,7 +46,7 @@ impl Files {
         Ok(Files { inputs, limits, replay, is_incomplete: false, notes: note.into_iter().collect() })
     }
 
-    fn of(input: Input, limits: ImportLimits) -> Result<Files, ImportError> {
+    fn from_input(input: Input, limits: ImportLimits) -> Result<Files, ImportError> {
         let format = input.format;
         if format == Format::Json && limits.database.is_some() {
             return Err(ImportError::NoDatabases);
@@ -132,7 +132,7 @@ impl Source<'_> {
     /// Returns the namespace that an export names in its header. Call this before [`Source::next_record`].
     pub fn namespace(&mut self) -> Result<Option<Namespace>, ImportError> {
         let Some(json) = &mut self.json else { return Ok(None) };
-        json.namespace().map_err(|why| invalid(&self.files.inputs[0].name, why))
+        json.namespace().map_err(|reason| invalid(&self.files.inputs[0].name, reason))
     }
 
     /// Reads and counts all remaining records.
@@ -168,7 +168,7 @@ impl Source<'_> {
             let Some(key) = self.next_key()? else { break };
             match key {
                 Ok(saved) => self.pieces = self.converter.records(saved).into_iter(),
-                Err((database, key, why)) => self.converter.lose(database, &key, why),
+                Err((database, key, reason)) => self.converter.lose(database, &key, reason),
             }
         }
         Ok(self.pieces.next())

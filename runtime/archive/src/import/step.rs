@@ -141,14 +141,14 @@ fn number(word: &Bytes) -> Option<u64> {
 
 /// Parses a command as a slave does.
 fn run(name: &str, arguments: &[&[Bytes]]) -> Option<Step> {
-    let mut words = vec![Bytes::copy_from_slice(name.as_bytes())];
-    words.extend(arguments.iter().copied().flatten().cloned());
-    dkc_resp::request(&words, 0).ok()?.operation().cloned().map(Step::Run)
+    let mut args = vec![Bytes::copy_from_slice(name.as_bytes())];
+    args.extend(arguments.iter().copied().flatten().cloned());
+    dkc_resp::request(&args, 0).ok()?.operation().cloned().map(Step::Run)
 }
 
 /// Splits off `count` pairs.
-fn counted_pairs<'w>(count: &Bytes, words: &'w [Bytes]) -> Option<(&'w [Bytes], &'w [Bytes])> {
-    words.split_at_checked(usize::try_from(number(count)?).ok()?.checked_mul(2)?)
+fn counted_pairs<'w>(count: &Bytes, args: &'w [Bytes]) -> Option<(&'w [Bytes], &'w [Bytes])> {
+    args.split_at_checked(usize::try_from(number(count)?).ok()?.checked_mul(2)?)
 }
 
 fn set_each(pairs: &[Bytes], options: &[Bytes]) -> Option<Vec<Step>> {
@@ -203,7 +203,7 @@ fn without_new_stream_options(mut rest: &[Bytes]) -> Vec<Bytes> {
     let mut kept = Vec::new();
     while let Some(option) = rest.first() {
         let has_operator = rest.get(1).is_some_and(|next| is_any(next, &["=", "~"]));
-        let (words, is_kept) = match &option.to_ascii_lowercase()[..] {
+        let (args, is_kept) = match &option.to_ascii_lowercase()[..] {
             b"maxlen" | b"minid" => (2 + usize::from(has_operator), true),
             b"limit" => (2, true),
             b"nomkstream" => (1, true),
@@ -212,9 +212,9 @@ fn without_new_stream_options(mut rest: &[Bytes]) -> Vec<Bytes> {
             b"idmp" => (3, false),
             _ => break,
         };
-        let Some(words) = rest.split_off(..words) else { break };
+        let Some(args) = rest.split_off(..args) else { break };
         if is_kept {
-            kept.extend_from_slice(words);
+            kept.extend_from_slice(args);
         }
     }
     kept.extend_from_slice(rest);
@@ -238,10 +238,10 @@ mod tests {
             matches!(step, Step::Unsupported { .. } | Step::Run(Operation { act: Act::Compound(_), .. }))
         };
         for example in EXAMPLES.iter().filter(|it| !NEVER_LOGGED.iter().any(|start| it.starts_with(start))) {
-            let words = words_of(example);
-            let row = dkc_resp::find_whole(dkc_resp::whole_name(&words)).unwrap();
+            let args = words_of(example);
+            let row = dkc_resp::find_whole(dkc_resp::whole_name(&args)).unwrap();
             if matches!(row.access, Access::Writes | Access::Grows) {
-                assert!(!steps(&words).unwrap().iter().any(needs_arm), "add an arm to `steps` for {example}");
+                assert!(!steps(&args).unwrap().iter().any(needs_arm), "add an arm to `steps` for {example}");
             }
         }
     }

@@ -43,8 +43,8 @@ impl FromStr for SourceUrl {
         Ok(SourceUrl {
             addresses: hosts.split(',').map(address).collect::<Result<_, _>>()?,
             has_tls,
-            user: decoded(user),
-            password: decoded(password),
+            user: percent_decode(user),
+            password: percent_decode(password),
             database: database.map(str::parse).transpose().map_err(|_| "its database is not a number")?,
         })
     }
@@ -56,7 +56,7 @@ fn address(text: &str) -> Result<NodeAddress, String> {
 }
 
 /// Replaces each `%XX`. A percent sign without two hexadecimal digits stands for itself.
-fn decoded(text: &str) -> Option<String> {
+fn percent_decode(text: &str) -> Option<String> {
     let (mut rest, mut bytes) = (text.as_bytes(), Vec::new());
     while let Some(byte) = rest.split_off_first() {
         match rest.get(..2).filter(|_| *byte == b'%').and_then(|digits| hex::decode(digits).ok()) {

@@ -79,41 +79,50 @@ impl Comparison {
         migration: &mut Migration<'m>,
         found: Findings<'_, 'm>,
     ) -> Result<bool, MigrateError> {
-        let ours = if let Some(&database) = self.databases.last() {
+        let in_cluster = if let Some(&database) = self.databases.last() {
             self.next_of_cluster(&migration.target, database)?
         } else if let Some(mut keys) = self.scan.next_page(&mut migration.source)? {
             keys.retain(|(database, name)| {
                 !self.seen.contains(&self.seen.hasher().hash_one((database, name)))
             });
-            missing(&migration.target, keys)?
+            missing_keys(&migration.target, keys)?
         } else if !self.named.is_empty() {
             let keys = self.named.split_off(self.named.len().saturating_sub(NAMED_KEYS));
             read_by_name(&mut migration.target, keys, found)?
         } else {
             return Ok(false);
         };
-        self.compared += ours.len() as u64;
+        self.compared += in_cluster.len() as u64;
         let Migration { source, target, .. } = migration;
         let tolerance_ms = if source.has_exact_expiry { 0 } else { EXPIRY_MARGIN_MS };
-        let mut ours: HashMap<_, _> = ours.into_iter().collect();
-        source.fetch(ours.keys().cloned().collect::<Vec<_>>(), self.needs_moments, &mut |theirs| {
-            let horizon_ms = now_ms() + EXPIRY_MARGIN_MS;
-            let ours = ours.remove(&theirs.key).flatten();
-            let has_same_counters = read_counters(ours.as_ref()) == read_counters(theirs.value.as_ref());
-            if !is_same(ours, theirs.value.clone(), horizon_ms, tolerance_ms) {
-                found(target, Finding::Differs(Box::new(theirs)))
-            } else if has_same_counters {
-                Ok(())
-            } else {
-                found(target, Finding::Unverified(theirs.key))
-            }
-        })?;
+        let mut in_cluster: HashMap<_, _> = in_cluster.into_iter().collect();
+        source.fetch(
+            in_cluster.keys().cloned().collect::<Vec<_>>(),
+            self.needs_moments,
+            &mut |in_source| {
+                let horizon_ms = now_ms() + EXPIRY_MARGIN_MS;
+                let in_cluster = in_cluster.remove(&in_source.key).flatten();
+                let has_same_counters =
+                    read_counters(in_cluster.as_ref()) == read_counters(in_source.value.as_ref());
+                if !is_same(in_cluster, in_source.value.clone(), horizon_ms, tolerance_ms) {
+                    found(target, Finding::Differs(Box::new(in_source)))
+                } else if has_same_counters {
+                    Ok(())
+                } else {
+                    found(target, Finding::Unverified(in_source.key))
+                }
+            },
+        )?;
         Ok(true)
     }
 
     /// Reads the next keys of the cluster. It never stops inside a collection, which the commands that are
     /// applied before the next step could delete.
-    fn next_of_cluster(&mut self, target: &Target<'_>, database: u64) -> Result<Vec<OurKey>, MigrateError> {
+    fn next_of_cluster(
+        &mut self,
+        target: &Target<'_>,
+        database: u64,
+    ) -> Result<Vec<ClusterKey>, MigrateError> {
         let (mut keys, mut assembler) = (Vec::new(), KeyAssembler::default());
         loop {
             let (records, next) = target.export(database, self.cursor.take())?;
@@ -138,40 +147,40 @@ impl Comparison {
 }
 
 /// A key with its value in the cluster, if it has one.
-type OurKey = (SourceKey, Option<SavedKey>);
+type ClusterKey = (SourceKey, Option<SavedKey>);
 
 /// Returns the given keys that do not exist in the cluster. It skips keys that the cluster cannot store.
-fn missing(target: &Target<'_>, mut keys: Vec<SourceKey>) -> Result<Vec<OurKey>, MigrateError> {
+fn missing_keys(target: &Target<'_>, mut keys: Vec<SourceKey>) -> Result<Vec<ClusterKey>, MigrateError> {
     keys.retain(|key| !target.left_out.contains_key(key));
     let answers = target.on_each(&keys, &[KeyAct::Exists { others: Vec::new() }.into()])?;
-    let lacking =
+    let missing =
         keys.into_iter().zip(answers).filter(|(_, answers)| answers.as_deref() != Ok(&[Value::Integer(1)]));
-    Ok(lacking.map(|(key, _)| (key, None)).collect())
+    Ok(missing.map(|(key, _)| (key, None)).collect())
 }
 
 fn read_by_name<'m>(
     target: &mut Target<'m>,
     keys: Vec<SourceKey>,
     found: Findings<'_, 'm>,
-) -> Result<Vec<OurKey>, MigrateError> {
+) -> Result<Vec<ClusterKey>, MigrateError> {
     let answers =
         target.on_each(&keys, &[KeyAct::Dump.into(), KeyAct::ExpiresAt { in_seconds: false }.into()])?;
-    let mut ours = Vec::new();
+    let mut in_cluster = Vec::new();
     for (key, answers) in keys.into_iter().zip(answers) {
         match answers.as_deref() {
-            Ok([Value::Nil, _]) => ours.push((key, None)),
+            Ok([Value::Nil, _]) => in_cluster.push((key, None)),
             Ok([Value::Text(payload), Value::Integer(at_ms)])
                 if let Ok((content, field_expiries)) = decode_dump(payload) =>
             {
                 let expires_at_ms = u64::try_from(*at_ms).ok();
                 let saved =
                     SavedKey { database: key.0, key: key.1.clone(), content, expires_at_ms, field_expiries };
-                ours.push((key, Some(saved)));
+                in_cluster.push((key, Some(saved)));
             }
             _ => found(target, Finding::Unverified(key))?,
         }
     }
-    Ok(ours)
+    Ok(in_cluster)
 }
 
 /// Returns the number of entries that each consumer group of a stream has read, on which its lag depends.
@@ -185,23 +194,28 @@ fn read_counters(saved: Option<&SavedKey>) -> HashMap<Bytes, Option<u64>> {
     parts.iter().filter_map(counter).collect()
 }
 
-fn is_same(mut ours: Option<SavedKey>, theirs: Option<SavedKey>, horizon_ms: u64, tolerance_ms: u64) -> bool {
+fn is_same(
+    mut in_cluster: Option<SavedKey>,
+    in_source: Option<SavedKey>,
+    horizon_ms: u64,
+    tolerance_ms: u64,
+) -> bool {
     // The tolerance comes first, because the horizon may lie between the two times.
     if let (
         Some(SavedKey { expires_at_ms: Some(one), .. }),
         Some(SavedKey { expires_at_ms: Some(other), .. }),
-    ) = (&mut ours, &theirs)
+    ) = (&mut in_cluster, &in_source)
         && one.abs_diff(*other) <= tolerance_ms
     {
         *one = *other;
     }
-    let [ours, theirs] = [ours, theirs].map(|saved| normalised(saved?, horizon_ms));
-    ours == theirs
+    let [in_cluster, in_source] = [in_cluster, in_source].map(|saved| normalise(saved?, horizon_ms));
+    in_cluster == in_source
 }
 
 /// Brings a value into a form in which equal values are identical. Returns `None` if all of it expires before
 /// `horizon_ms`.
-fn normalised(mut saved: SavedKey, horizon_ms: u64) -> Option<SavedKey> {
+fn normalise(mut saved: SavedKey, horizon_ms: u64) -> Option<SavedKey> {
     let due = saved.field_expiries.extract_if(.., |(_, at_ms)| *at_ms < horizon_ms);
     let due: BTreeSet<Bytes> = due.map(|(field, _)| field).collect();
     saved.field_expiries.sort_unstable();
@@ -242,7 +256,7 @@ mod tests {
 
     use super::*;
 
-    fn saved(content: Content, expires_at_ms: Option<u64>) -> Option<SavedKey> {
+    fn saved_key(content: Content, expires_at_ms: Option<u64>) -> Option<SavedKey> {
         Some(SavedKey {
             database: 0,
             key: "k".into(),
@@ -254,15 +268,17 @@ mod tests {
 
     #[test]
     fn only_the_order_of_a_list_and_a_distant_expiry_make_a_difference() {
-        let same = |ours, theirs| is_same(ours, theirs, 1000, 0);
+        let same = |in_cluster, in_source| is_same(in_cluster, in_source, 1000, 0);
         let texts = |all: [&'static str; 2]| all.map(Bytes::from).to_vec();
-        let (set, list) =
-            (|all| saved(Content::Set(texts(all)), None), |all| saved(Content::List(texts(all)), None));
+        let (set, list) = (
+            |all| saved_key(Content::Set(texts(all)), None),
+            |all| saved_key(Content::List(texts(all)), None),
+        );
         assert!(same(set(["a", "b"]), set(["b", "a"])) && !same(list(["a", "b"]), list(["b", "a"])));
         assert!(!same(set(["a", "b"]), list(["a", "b"])) && !same(None, set(["a", "b"])));
-        let scored = |score| saved(Content::SortedSet(vec![(Score(score), "m".into())]), None);
+        let scored = |score| saved_key(Content::SortedSet(vec![(Score(score), "m".into())]), None);
         assert!(same(scored(-0.0), scored(0.0)) && !same(scored(1.0), scored(2.0)));
-        let string = |at_ms| saved(Content::String("v".into()), at_ms);
+        let string = |at_ms| saved_key(Content::String("v".into()), at_ms);
         assert!(same(string(Some(999)), None) && !same(string(Some(1000)), None));
         assert!(!same(string(Some(5000)), string(None)) && !same(string(Some(5000)), string(Some(5001))));
         assert!(is_same(string(Some(999)), string(Some(1001)), 1000, 2));

@@ -58,8 +58,8 @@ impl Feed {
         let mut link = Link::open(address, options)?;
         // A server that refuses these also refuses `PSYNC`, or needs none of them. Valkey sends expiring hash
         // fields only to a replica that reports version 9.
-        link.ask(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"])?;
-        link.ask(&[b"REPLCONF", b"version", b"9.0.0"])?;
+        link.request(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"])?;
+        link.request(&[b"REPLCONF", b"version", b"9.0.0"])?;
         let start =
             position.cloned().unwrap_or(Position { replication_id: "?".into(), offset: 0, database: 0 });
         let next = position.map_or("-1".into(), |position| (position.offset + 1).to_string());
@@ -80,13 +80,13 @@ impl Feed {
     }
 
     /// Describes a failed read. It is temporary if the connection has ended.
-    fn failed(&self, why: impl std::fmt::Display) -> MigrateError {
+    fn read_error(&self, reason: impl std::fmt::Display) -> MigrateError {
         match self.spool.end_reason() {
-            Some(why) => {
-                MigrateError::Temporary(format!("the replication from {} has ended: {why}", self.address))
+            Some(reason) => {
+                MigrateError::Temporary(format!("the replication from {} has ended: {reason}", self.address))
             }
             None => MigrateError::Refused(format!(
-                "cannot read the replication stream of {}: {why}",
+                "cannot read the replication stream of {}: {reason}",
                 self.address
             )),
         }
@@ -107,7 +107,7 @@ impl Feed {
             if self.wait(POLL_INTERVAL) {
                 line.clear();
                 let read = self.commands.input().take(LINE_MAX_BYTES).read_until(b'\n', &mut line);
-                read.map_err(|error| self.failed(error))?;
+                read.map_err(|error| self.read_error(error))?;
             }
         }
         Ok(spoken(line.trim_ascii()))
@@ -117,7 +117,7 @@ impl Feed {
         let line = self.line(shell)?;
         let kind = match line.split(' ').collect::<Vec<_>>()[..] {
             ["+FULLRESYNC", id, offset] => {
-                let offset = offset.parse().map_err(|_| self.failed(&line))?;
+                let offset = offset.parse().map_err(|_| self.read_error(&line))?;
                 (self.start, self.database) =
                     (Position { replication_id: id.into(), offset, database: 0 }, 0);
                 SyncKind::Full
@@ -129,7 +129,7 @@ impl Feed {
                 SyncKind::Continued
             }
             _ => match refusal(&self.address, line.trim_start_matches('-')) {
-                MigrateError::Refused(why) => return Ok(SyncKind::Refused(why)),
+                MigrateError::Refused(reason) => return Ok(SyncKind::Refused(reason)),
                 error => return Err(error),
             },
         };
@@ -155,10 +155,10 @@ impl Feed {
             }
         };
         self.database = file.stream_database();
-        outcome.map_err(|why| self.failed(why))?;
+        outcome.map_err(|reason| self.read_error(reason))?;
         if head.starts_with("$EOF:") {
             let read = self.commands.input().read_exact(&mut [0; END_MARKER_BYTES]);
-            read.map_err(|error| self.failed(error))?;
+            read.map_err(|error| self.read_error(error))?;
         }
         Ok(())
     }
@@ -168,7 +168,7 @@ impl Feed {
         if !self.wait(Duration::ZERO) {
             return Ok(None);
         }
-        self.commands.next().map_err(|why| self.failed(why))
+        self.commands.next().map_err(|reason| self.read_error(reason))
     }
 
     pub fn is_in_transaction(&self) -> bool {
@@ -200,12 +200,12 @@ impl Drop for Feed {
 /// Each acknowledgement names offset 0. That keeps the connection open, but the source's `WAIT` and
 /// `FAILOVER` never take dkc for a replica that has a write.
 fn receive(mut link: Link, spool: &Spool, is_accepted: &AtomicBool) -> Result<(), String> {
-    let (mut heard, mut acknowledged) = (Instant::now(), Instant::now());
-    while spool.end_reason().is_none() && heard.elapsed() < SILENCE_MAX {
+    let (mut last_contact, mut acknowledged) = (Instant::now(), Instant::now());
+    while spool.end_reason().is_none() && last_contact.elapsed() < SILENCE_MAX {
         let bytes = link.receive(POLL_INTERVAL)?;
         if !bytes.is_empty() {
             spool.write(&bytes).map_err(|error| format!("cannot buffer it in a file: {error}"))?;
-            heard = Instant::now();
+            last_contact = Instant::now();
         }
         if is_accepted.load(Ordering::Relaxed) && acknowledged.elapsed() >= ACKNOWLEDGE_INTERVAL {
             link.send(&dkc_resp::command(&[b"REPLCONF", b"ACK", b"0"])).map_err(|error| error.to_string())?;

@@ -380,8 +380,8 @@ impl Follower {
     }
 
     fn copy_stale(&mut self, migration: &mut Migration<'_>) -> Result<(), MigrateError> {
-        let (Migration { source, target, .. }, began) = (&mut *migration, Instant::now());
-        if self.stale.is_empty() || began < self.next_copy {
+        let (Migration { source, target, .. }, started) = (&mut *migration, Instant::now());
+        if self.stale.is_empty() || started < self.next_copy {
             return Ok(());
         }
         source.fetch(std::mem::take(&mut self.stale), true, &mut |fetched| {
@@ -389,7 +389,7 @@ impl Follower {
             target.replace(fetched.key, fetched.value).map(drop)
         })?;
         migration.finish()?;
-        self.next_copy = Instant::now() + (began.elapsed() * COPY_PAUSE_FACTOR).min(COPY_PAUSE_MAX);
+        self.next_copy = Instant::now() + (started.elapsed() * COPY_PAUSE_FACTOR).min(COPY_PAUSE_MAX);
         Ok(())
     }
 }

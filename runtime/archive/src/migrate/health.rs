@@ -29,8 +29,9 @@ impl Health {
         }
         let number = |name: &str| field(name).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
         // An id of zeros means that there is none.
-        let id =
-            |name: &str| field(name).filter(|id| id.contains(|it: char| it != '0')).unwrap_or("").to_owned();
+        let id = |name: &str| {
+            field(name).filter(|id| id.contains(|item: char| item != '0')).unwrap_or("").to_owned()
+        };
         Ok(Health {
             history: History {
                 address: String::new(),

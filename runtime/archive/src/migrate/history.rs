@@ -45,8 +45,8 @@ impl History {
     pub fn is_lost(&self, earlier_shards: usize, now: &[History]) -> bool {
         let has_left = now.iter().all(|shard| shard.address != self.address);
         // A shard that was removed has given its keys to others. Without ids, a failover cannot be judged.
-        let is_excused = has_left && (now.len() < earlier_shards || self.replication_id.is_empty());
-        !is_excused && !now.iter().any(|shard| shard.continues(self))
+        let is_explained = has_left && (now.len() < earlier_shards || self.replication_id.is_empty());
+        !is_explained && !now.iter().any(|shard| shard.continues(self))
     }
 }
 

@@ -105,8 +105,8 @@ pub trait Shell {
     /// from an interrupted migration, unless applications have switched in the meantime.
     fn confirm_loss(&self, keys: &[(Namespace, u64)], is_resuming: bool) -> Result<(), MigrateError>;
     /// Returns the error that ends the migration because the cluster may hold the last copy of some keys.
-    fn keep_copy(&self, why: String) -> MigrateError {
-        MigrateError::Refused(why)
+    fn keep_copy(&self, reason: String) -> MigrateError {
+        MigrateError::Refused(reason)
     }
     /// Fails if the operator has interrupted the migration.
     fn check_stop(&self) -> Result<(), MigrateError>;

@@ -41,7 +41,7 @@ fn within<T>(time: Duration, work: impl Future<Output = T>) -> Option<T> {
 pub struct Link {
     pub address: NodeAddress,
     /// The longest time for which the server may be silent.
-    pub patience: Duration,
+    pub timeout: Duration,
     stream: Box<dyn Stream>,
     input: BytesMut,
     /// Explains a failure before the first reply. With TLS 1.3, a client learns only then that the server has
@@ -50,9 +50,9 @@ pub struct Link {
 }
 
 /// Classifies an error reply.
-pub fn refusal(address: &NodeAddress, why: &str) -> MigrateError {
-    let text = format!("{address} answered: {why}");
-    match why.split(' ').next().unwrap_or_default() {
+pub fn refusal(address: &NodeAddress, reason: &str) -> MigrateError {
+    let text = format!("{address} answered: {reason}");
+    match reason.split(' ').next().unwrap_or_default() {
         word if TEMPORARY_ERRORS.contains(&word) => MigrateError::Temporary(text),
         "NOAUTH" => {
             MigrateError::Refused(format!("{address} needs a password; give it with --password-file"))
@@ -79,12 +79,12 @@ impl Link {
         };
         let stream = within(CONNECT_MAX, redis_client::connect(address, tls))
             .unwrap_or_else(|| Err(silence.into()))
-            .map_err(|why| {
-                let why = why.trim_start_matches("cannot connect: ");
-                let hint = if why.contains("alert") { hint } else { "" };
-                MigrateError::Temporary(format!("cannot connect to {address}: {why}{hint}"))
+            .map_err(|reason| {
+                let reason = reason.trim_start_matches("cannot connect: ");
+                let hint = if reason.contains("alert") { hint } else { "" };
+                MigrateError::Temporary(format!("cannot connect to {address}: {reason}{hint}"))
             })?;
-        Ok(Link { address: address.clone(), patience: SILENCE_MAX, stream, input: BytesMut::new(), hint })
+        Ok(Link { address: address.clone(), timeout: SILENCE_MAX, stream, input: BytesMut::new(), hint })
     }
 
     /// Connects and logs in.
@@ -97,9 +97,8 @@ impl Link {
     }
 
     pub fn log_in(&mut self, user: Option<&str>, password: &str) -> Result<(), MigrateError> {
-        let outcome =
-            within(self.patience, redis_client::log_in(&mut self.stream, user, password.as_bytes()));
-        match self.checked(outcome)? {
+        let outcome = within(self.timeout, redis_client::log_in(&mut self.stream, user, password.as_bytes()));
+        match self.check_outcome(outcome)? {
             Some(word) => {
                 Err(MigrateError::Refused(format!("{} refuses the password ({word})", self.address)))
             }
@@ -108,18 +107,18 @@ impl Link {
     }
 
     /// Turns a timeout or a failure of the connection into an error.
-    fn checked<T>(&self, outcome: Option<Result<T, String>>) -> Result<T, MigrateError> {
-        outcome.unwrap_or_else(|| Err("no answer".into())).map_err(|why| {
+    fn check_outcome<T>(&self, outcome: Option<Result<T, String>>) -> Result<T, MigrateError> {
+        outcome.unwrap_or_else(|| Err("no answer".into())).map_err(|reason| {
             MigrateError::Temporary(format!(
-                "the connection to {} has failed: {why}{}",
+                "the connection to {} has failed: {reason}{}",
                 self.address, self.hint
             ))
         })
     }
 
     pub fn send(&mut self, bytes: &[u8]) -> Result<(), MigrateError> {
-        let outcome = within(self.patience, redis_client::send(&mut self.stream, bytes));
-        self.checked(outcome)
+        let outcome = within(self.timeout, redis_client::send(&mut self.stream, bytes));
+        self.check_outcome(outcome)
     }
 
     /// Returns the bytes that arrive within `time`, which may be none.
@@ -136,36 +135,36 @@ impl Link {
         let parsed = loop {
             let before = self.input.len();
             let reading = redis_client::next_reply(&mut self.stream, &mut self.input, &take);
-            let outcome = within(self.patience, reading);
+            let outcome = within(self.timeout, reading);
             // A large value may take longer, as long as its bytes keep arriving.
             if outcome.is_some() || self.input.len() == before {
-                break self.checked(outcome)?;
+                break self.check_outcome(outcome)?;
             }
         };
-        let (reply, end) =
-            parsed.map_err(|why| MigrateError::Refused(format!("{} is no Redis: {why}", self.address)))?;
+        let (reply, end) = parsed
+            .map_err(|reason| MigrateError::Refused(format!("{} is no Redis: {reason}", self.address)))?;
         self.input.advance(end);
         self.hint = "";
         Ok(reply)
     }
 
     /// Reads the next reply, and fails if it is an error reply.
-    pub fn good_reply(&mut self) -> Result<ServerReply, MigrateError> {
+    pub fn ok_reply(&mut self) -> Result<ServerReply, MigrateError> {
         match self.reply()? {
-            ServerReply::Error(why) => Err(refusal(&self.address, &why)),
+            ServerReply::Error(reason) => Err(refusal(&self.address, &reason)),
             reply => Ok(reply),
         }
     }
 
-    pub fn ask(&mut self, words: &[&[u8]]) -> Result<ServerReply, MigrateError> {
-        self.send(&dkc_resp::command(words))?;
+    pub fn request(&mut self, args: &[&[u8]]) -> Result<ServerReply, MigrateError> {
+        self.send(&dkc_resp::command(args))?;
         self.reply()
     }
 
-    /// Like [`Link::ask`], but fails on an error reply.
-    pub fn require(&mut self, words: &[&[u8]]) -> Result<ServerReply, MigrateError> {
-        self.send(&dkc_resp::command(words))?;
-        self.good_reply()
+    /// Like [`Link::request`], but fails on an error reply.
+    pub fn require(&mut self, args: &[&[u8]]) -> Result<ServerReply, MigrateError> {
+        self.send(&dkc_resp::command(args))?;
+        self.ok_reply()
     }
 }
 
@@ -176,16 +175,17 @@ fn tls(options: &Settings<'_>) -> Result<ClientTls, String> {
     let of_system = || SYSTEM_CA_FILES.iter().map(PathBuf::from).find(|path| path.exists());
     let path = options.ca_file.clone().or_else(of_system);
     let path = path.ok_or("this machine has no CA certificates; name a file with --ca-file")?;
-    let tls = ClientTls::trusting(&read(&path)?).map_err(|why| format!("{}: {why}", path.display()))?;
+    let tls =
+        ClientTls::with_trusted(&read(&path)?).map_err(|reason| format!("{}: {reason}", path.display()))?;
     let Some((chain, key)) = &options.client_certificate else { return Ok(tls) };
-    tls.presenting(&read(chain)?, &read(key)?).map_err(|why| {
+    tls.with_client_certificate(&read(chain)?, &read(key)?).map_err(|reason| {
         if chain == key {
             format!(
-                "cannot use --cert-file {}: {why}; if its key is in another file, add --key-file",
+                "cannot use --cert-file {}: {reason}; if its key is in another file, add --key-file",
                 chain.display()
             )
         } else {
-            format!("cannot use --cert-file {} with --key-file: {why}", chain.display())
+            format!("cannot use --cert-file {} with --key-file: {reason}", chain.display())
         }
     })
 }

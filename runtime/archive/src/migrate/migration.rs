@@ -60,11 +60,11 @@ impl<'m> Migration<'m> {
 
     /// Returns the error that ends the migration because the cluster may hold the last copy. A later
     /// migration from another URL then stops too.
-    pub fn keep_copy(&mut self, why: String) -> MigrateError {
+    pub fn keep_copy(&mut self, reason: String) -> MigrateError {
         if let Err(error) = self.state.set_copy_kept(true) {
             self.shell.warn(&error.to_string());
         }
-        self.shell.keep_copy(why)
+        self.shell.keep_copy(reason)
     }
 
     /// Returns the databases that move and have keys, and the number of those keys.
@@ -106,24 +106,27 @@ impl<'m> Migration<'m> {
         }
         let (mut at_risk, mut emptied) = (Vec::new(), Vec::new());
         for database in &databases {
-            if let ours @ 1.. = self.target.count(*database)? {
-                at_risk.push((self.target.namespace(*database), ours));
+            if let cluster_count @ 1.. = self.target.count(*database)? {
+                at_risk.push((self.target.namespace(*database), cluster_count));
                 emptied.extend((starts_over || !claimed.contains(database)).then_some(*database));
             }
         }
         let is_resuming = is_first && !starts_over && !claimed.is_empty();
         // These keys may be from a migration that has finished, or that has used another address.
-        let ours: u64 = at_risk.iter().map(|(_, keys)| keys).sum();
-        if ours > 0 && keys == 0 && !starts_over {
-            return Err(self.keep_copy(format!("the source is empty, but dkc has {}", count(ours, "key"))));
+        let cluster_count: u64 = at_risk.iter().map(|(_, keys)| keys).sum();
+        if cluster_count > 0 && keys == 0 && !starts_over {
+            return Err(
+                self.keep_copy(format!("the source is empty, but dkc has {}", count(cluster_count, "key")))
+            );
         }
-        let counts = format!("dkc has {}, and the source has {}", count(ours, "key"), count(keys, "key"));
-        let is_protected = is_first && !starts_over && ours > 0;
+        let counts =
+            format!("dkc has {}, and the source has {}", count(cluster_count, "key"), count(keys, "key"));
+        let is_protected = is_first && !starts_over && cluster_count > 0;
         if let Some(other) = self.state.other_kept_source.clone().filter(|_| is_protected) {
             return Err(
                 self.keep_copy(format!("the migration from {other} has stopped and kept its copy; {counts}"))
             );
-        } else if has_lost_keys(ours, &[keys]) {
+        } else if has_lost_keys(cluster_count, &[keys]) {
             self.shell.warn(&format!("{counts}; check that dkc does not hold the last copy"));
         } else if !emptied.is_empty() {
             self.shell.warn(&counts);
@@ -156,8 +159,9 @@ impl<'m> Migration<'m> {
         let now: Vec<History> = health.iter().map(|shard| shard.history.clone()).collect();
         if copied.iter().any(|history| history.is_lost(copied.len(), &now)) {
             let claimed = self.state.get().claimed.iter();
-            let ours = claimed.map(|database| self.target.count(*database)).sum::<Result<u64, _>>()?;
-            if ours > 0 {
+            let cluster_count =
+                claimed.map(|database| self.target.count(*database)).sum::<Result<u64, _>>()?;
+            if cluster_count > 0 {
                 let is_restarted = |old: &History| {
                     now.iter().any(|new| new.address == old.address && new.run_id != old.run_id)
                 };
@@ -169,7 +173,7 @@ impl<'m> Migration<'m> {
                 return Err(self.keep_copy(format!(
                     "the source {event}, and may have lost writes. dkc has copied {} from a history of writes \
                      that the source cannot show to be complete",
-                    count(ours, "key")
+                    count(cluster_count, "key")
                 )));
             }
         }
@@ -194,22 +198,22 @@ impl<'m> Migration<'m> {
     /// changed. dkc may then hold the last copy.
     pub fn protect_copy(&mut self) -> Result<(), MigrateError> {
         // The cluster is counted first, so that the source's count is at least as new.
-        let count_ours = |database: &u64| Ok((*database, self.target.count(*database)?));
+        let count_in_cluster = |database: &u64| Ok((*database, self.target.count(*database)?));
         let copied: Vec<(u64, u64)> =
-            self.state.get().claimed.iter().map(count_ours).collect::<Result<_, MigrateError>>()?;
+            self.state.get().claimed.iter().map(count_in_cluster).collect::<Result<_, MigrateError>>()?;
         let shards = self.source.keyspaces()?;
         let is_empty =
             copied.iter().all(|(database, _)| shards.iter().all(|all| !all.contains_key(database)));
-        for (database, ours) in copied {
-            let theirs: Vec<u64> =
+        for (database, cluster_count) in copied {
+            let source_counts: Vec<u64> =
                 shards.iter().map(|all| all.get(&database).copied().unwrap_or(0)).collect();
-            if ours > 0 && is_empty || has_lost_keys(ours, &theirs) {
+            if cluster_count > 0 && is_empty || has_lost_keys(cluster_count, &source_counts) {
                 return Err(self.keep_copy(format!(
                     "namespace {} has {}, but database {database} of the source has only {} now. The source may have \
                      restarted without its data, been flushed, or failed over to an empty server",
                     self.target.namespace(database),
-                    count(ours, "key"),
-                    theirs.iter().sum::<u64>()
+                    count(cluster_count, "key"),
+                    source_counts.iter().sum::<u64>()
                 )));
             }
         }
@@ -246,9 +250,12 @@ impl<'m> Migration<'m> {
 
 /// Returns whether a shard seems to have lost its data, given the keys in the cluster and in each shard. Then
 /// the source lacks more than half of one shard's share, and some shard has less than half of its share.
-fn has_lost_keys(ours: u64, theirs: &[u64]) -> bool {
-    let (half_share, lacking) = (ours / (2 * theirs.len() as u64), ours.saturating_sub(theirs.iter().sum()));
-    lacking >= LOSS_MIN_KEYS && lacking > half_share && theirs.iter().any(|keys| *keys < half_share)
+fn has_lost_keys(cluster_count: u64, source_counts: &[u64]) -> bool {
+    let (half_share, missing) = (
+        cluster_count / (2 * source_counts.len() as u64),
+        cluster_count.saturating_sub(source_counts.iter().sum()),
+    );
+    missing >= LOSS_MIN_KEYS && missing > half_share && source_counts.iter().any(|keys| *keys < half_share)
 }
 
 #[cfg(test)]

@@ -82,7 +82,7 @@ pub fn run_with(options: &Settings<'_>, shell: &dyn Shell) -> Result<Report, Mig
     let mut connected = Some(Source::connect(options, &[])?);
     loop {
         let source = connected.take().map_or_else(|| Source::connect(options, &peers), Ok);
-        let (began, mut has_forked) = (Instant::now(), false);
+        let (started, mut has_forked) = (Instant::now(), false);
         let outcome = source.and_then(|source| {
             peers.clone_from(&source.peers);
             let mut migration = Migration::new(options, shell, source, &mut state);
@@ -103,7 +103,7 @@ pub fn run_with(options: &Settings<'_>, shell: &dyn Shell) -> Result<Report, Mig
         }
         let can_resume = !state.get().positions.is_empty();
         let (pause, warning) =
-            retries.after(error, Attempt { duration: began.elapsed(), has_forked, can_resume })?;
+            retries.after(error, Attempt { duration: started.elapsed(), has_forked, can_resume })?;
         warning.inspect(|warning| shell.warn(warning));
         let mut waiting = Retry::within(pause, STOP_INTERVAL);
         while waiting.pause_blocking() {

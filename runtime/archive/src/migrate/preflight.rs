@@ -59,7 +59,7 @@ pub fn check_reading(migration: &mut Migration<'_>) -> Result<(), MigrateError> 
 /// only `PSYNC` would get a snapshot, but could not acknowledge it.
 pub fn replication_refusal(migration: &mut Migration<'_>) -> Result<Option<String>, MigrateError> {
     match migration.source.offsets() {
-        Err(MigrateError::Refused(why)) => return Ok(Some(why)),
+        Err(MigrateError::Refused(reason)) => return Ok(Some(reason)),
         other => drop(other?),
     }
     refusal_of(migration, &[b"REPLCONF", b"capa", b"eof"], &["NOPERM"])
@@ -72,10 +72,10 @@ fn refusal_of(
     beginnings: &[&str],
 ) -> Result<Option<String>, MigrateError> {
     for address in migration.source.addresses() {
-        if let ServerReply::Error(why) = Link::open(&address, migration.options)?.ask(command)?
-            && beginnings.iter().any(|beginning| why.starts_with(beginning))
+        if let ServerReply::Error(reason) = Link::open(&address, migration.options)?.request(command)?
+            && beginnings.iter().any(|beginning| reason.starts_with(beginning))
         {
-            return Ok(Some(format!("{address} answered: {why}")));
+            return Ok(Some(format!("{address} answered: {reason}")));
         }
     }
     Ok(None)
@@ -99,7 +99,7 @@ pub fn dry_run(migration: &mut Migration<'_>) -> Result<Preview, MigrateError> {
         shell.check_stop()?;
         seen += keys.len() as u64;
         let Migration { source, target, .. } = &mut *migration;
-        let keys = if options.keeps_existing { remaining::unsettled(target, keys)? } else { keys };
+        let keys = if options.keeps_existing { remaining::unsettled_keys(target, keys)? } else { keys };
         source.fetch(keys, false, &mut |fetched| {
             let Some(saved) = fetched.value else { return Ok(()) };
             let bytes = saved.key.len() + saved.content.as_ref().map_or(0, |content| content.size_bytes());
@@ -109,7 +109,7 @@ pub fn dry_run(migration: &mut Migration<'_>) -> Result<Preview, MigrateError> {
                 target.limits().records(saved).err()
             };
             match refusal {
-                Some(why) => drop(target.left_out.insert(fetched.key, why)),
+                Some(reason) => drop(target.left_out.insert(fetched.key, reason)),
                 None => *sizes.entry(fetched.key.0).or_default() += bytes as u64 + ROW_OVERHEAD_BYTES,
             }
             Ok(())
@@ -142,8 +142,10 @@ fn warn_of_scan(migration: &mut Migration<'_>) -> Result<(), MigrateError> {
         None => refusal_of(migration, probe, &["NOPERM", "ERR unknown command"])?,
         refusal => refusal,
     };
-    if let Some(why) = refusal {
-        migration.shell.warn(&format!("dkc cannot follow the source as a replica, and would scan it: {why}"));
+    if let Some(reason) = refusal {
+        migration
+            .shell
+            .warn(&format!("dkc cannot follow the source as a replica, and would scan it: {reason}"));
     }
     Ok(())
 }

@@ -30,7 +30,7 @@ pub fn copy(migration: &mut Migration<'_>) -> Result<Report, MigrateError> {
         migration.shell.check_stop()?;
         seen += keys.len() as u64;
         let Migration { source, target, .. } = migration;
-        source.fetch(unsettled(target, keys)?, false, &mut |fetched| {
+        source.fetch(unsettled_keys(target, keys)?, false, &mut |fetched| {
             fetched.value.map_or(Ok(()), |saved| batch.add(target, saved))
         })?;
         batch.send(target)?;
@@ -58,8 +58,8 @@ fn mark_of(key: &[u8]) -> Option<Bytes> {
 }
 
 /// Returns the keys for which the cluster has neither a value nor a mark.
-pub fn unsettled(target: &mut Target<'_>, keys: Vec<SourceKey>) -> Result<Vec<SourceKey>, MigrateError> {
-    let (mut asked, mut looks) = (Vec::new(), Vec::new());
+pub fn unsettled_keys(target: &mut Target<'_>, keys: Vec<SourceKey>) -> Result<Vec<SourceKey>, MigrateError> {
+    let (mut queried, mut checks) = (Vec::new(), Vec::new());
     for key in keys {
         let Some(mark) = mark_of(&key.1) else {
             target
@@ -67,15 +67,15 @@ pub fn unsettled(target: &mut Target<'_>, keys: Vec<SourceKey>) -> Result<Vec<So
                 .insert(key, "with a name that is empty, too long, or has } but no hash tag".into());
             continue;
         };
-        let look = Operation { key: key.1.clone(), act: KeyAct::Exists { others: vec![mark] }.into() };
-        looks.push(transaction(target.namespace(key.0), Vec::new(), vec![look]));
-        asked.push(key);
+        let check = Operation { key: key.1.clone(), act: KeyAct::Exists { others: vec![mark] }.into() };
+        checks.push(transaction(target.namespace(key.0), Vec::new(), vec![check]));
+        queried.push(key);
     }
-    let mut answers = target.execute(&looks)?.into_iter();
-    asked.retain(|_| {
+    let mut answers = target.execute(&checks)?.into_iter();
+    queried.retain(|_| {
         !matches!(answers.next().as_ref().map(Result::as_deref), Some(Ok([Value::Integer(1..)])))
     });
-    Ok(asked)
+    Ok(queried)
 }
 
 #[derive(Default)]
@@ -92,7 +92,7 @@ impl Batch {
         let bytes = saved.content.as_ref().map_or(0, |content| content.size_bytes());
         let refusal = refusal(target, &saved);
         let (None, Some(content)) = (&refusal, saved.content) else {
-            target.left_out.extend(refusal.map(|why| (key, why)));
+            target.left_out.extend(refusal.map(|reason| (key, reason)));
             return Ok(());
         };
         let expiry = saved.expires_at_ms.map_or(Expiry::Never, Expiry::At);
@@ -111,19 +111,21 @@ impl Batch {
         let outcomes = target.execute(&std::mem::take(&mut self.writes))?;
         self.bytes = 0;
         for (key, answers) in self.keys.drain(..).zip(outcomes) {
-            let why = match answers.as_deref() {
+            let reason = match answers.as_deref() {
                 // An application has used the key in the meantime.
                 Ok([]) => continue,
                 Ok([first, ..]) if *first == Value::OKAY => {
                     self.stored += 1;
                     continue;
                 }
-                Err(why) if why.starts_with(NO_SPACE) => return Err(MigrateError::Refused(why.clone())),
-                Err(why) => why.clone(),
+                Err(reason) if reason.starts_with(NO_SPACE) => {
+                    return Err(MigrateError::Refused(reason.clone()));
+                }
+                Err(reason) => reason.clone(),
                 Ok([Value::Fault(fault), ..]) => fault.to_string(),
                 Ok(other) => format!("{other:?}"),
             };
-            target.left_out.insert(key, format!("that the cluster has refused ({why})"));
+            target.left_out.insert(key, format!("that the cluster has refused ({reason})"));
         }
         Ok(())
     }

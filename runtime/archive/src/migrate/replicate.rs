@@ -12,7 +12,7 @@ use super::follow::Follower;
 use super::interface::{MigrateError, SourceKey};
 use super::migration::Migration;
 use super::preflight::replication_refusal;
-use super::verdict::{Equal, conclude, resharded};
+use super::verdict::{Equal, conclude, resharded_error};
 
 /// The interval at which the position is saved and the lag is measured.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(500);
@@ -54,14 +54,14 @@ fn warn_of_left_out(migration: &Migration<'_>) {
 fn synchronise(migration: &mut Migration<'_>, keys: u64) -> Result<Option<Follower>, MigrateError> {
     let (shell, saved) = (migration.shell, migration.state.get().clone());
     if !saved.positions.is_empty() && saved.layout != migration.source.layout {
-        return Err(resharded());
+        return Err(resharded_error());
     }
-    let scan_instead = |why: &str| {
-        shell.warn(&format!("dkc cannot follow the source as a replica, and scans it instead: {why}"));
+    let fall_back_to_scan = |reason: &str| {
+        shell.warn(&format!("dkc cannot follow the source as a replica, and scans it instead: {reason}"));
         Ok(None)
     };
-    if let Some(why) = replication_refusal(migration)? {
-        return scan_instead(&why);
+    if let Some(reason) = replication_refusal(migration)? {
+        return fall_back_to_scan(&reason);
     }
     let addresses = migration.source.addresses();
     let request = |(shard, address)| Feed::request(address, migration.options, saved.positions.get(shard));
@@ -69,7 +69,7 @@ fn synchronise(migration: &mut Migration<'_>, keys: u64) -> Result<Option<Follow
     let mut kinds = Vec::new();
     for feed in &mut feeds {
         match feed.sync_kind(shell)? {
-            SyncKind::Refused(why) => return scan_instead(&why),
+            SyncKind::Refused(reason) => return fall_back_to_scan(&reason),
             kind => kinds.push(kind),
         }
         migration.has_forked = kinds.contains(&SyncKind::Full);
@@ -83,16 +83,16 @@ fn synchronise(migration: &mut Migration<'_>, keys: u64) -> Result<Option<Follow
     }
     if !saved.positions.is_empty() {
         let is_previous = |id: &String| health.iter().any(|shard| shard.history.previous_id == *id);
-        let why = if saved.positions.iter().any(|position| is_previous(&position.replication_id)) {
+        let reason = if saved.positions.iter().any(|position| is_previous(&position.replication_id)) {
             "the source has failed over or restarted, and cannot continue from the saved position"
         } else {
             "the source no longer has the changes since the interruption (its repl-backlog-size \
              or repl-backlog-ttl may be too small)"
         };
         if kinds.contains(&SyncKind::Continued) {
-            return Err(MigrateError::StartOver(why.into()));
+            return Err(MigrateError::StartOver(reason.into()));
         }
-        shell.warn(&format!("{why}; the copy starts over"));
+        shell.warn(&format!("{reason}; the copy starts over"));
     }
     store_snapshots(migration, &mut feeds, keys)?;
     Ok(Some(Follower::new(feeds, vec![0; offsets.len()])))
@@ -187,7 +187,7 @@ impl Replication {
             }
             has_more = comparison.step(migration, &mut |_, finding| {
                 match finding {
-                    Finding::Differs(theirs) => self.follower.suspect(theirs.key, theirs.moment),
+                    Finding::Differs(source_key) => self.follower.suspect(source_key.key, source_key.moment),
                     Finding::Unverified(key) => self.follower.copy_again(key),
                 }
                 Ok(())
@@ -288,8 +288,8 @@ fn scan_once(migration: &mut Migration<'_>) -> Result<bool, MigrateError> {
     shell.begin("scan", total);
     let mut comparison = Comparison::new(migration, None, false);
     while comparison.step(migration, &mut |target, finding| {
-        let Finding::Differs(theirs) = finding else { return Ok(()) };
-        copied += u64::from(!target.replace(theirs.key, theirs.value)?);
+        let Finding::Differs(source_key) = finding else { return Ok(()) };
+        copied += u64::from(!target.replace(source_key.key, source_key.value)?);
         Ok(())
     })? {
         migration.finish()?;

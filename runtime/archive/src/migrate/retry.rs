@@ -51,40 +51,41 @@ impl Retries {
         attempt: Attempt,
     ) -> Result<(Duration, Option<String>), MigrateError> {
         self.snapshots += u32::from(attempt.has_forked);
-        let why = match error {
-            MigrateError::StartOver(why) if self.restarts < RESTARTS_MAX => {
+        let reason = match error {
+            MigrateError::StartOver(reason) if self.restarts < RESTARTS_MAX => {
                 self.restarts += 1;
-                why
+                reason
             }
-            MigrateError::Temporary(why) => {
+            MigrateError::Temporary(reason) => {
                 let is_new = attempt.duration >= RECOVERED_AFTER || self.failing_since.is_none();
                 if is_new {
                     (self.outages, self.failing_since) = (self.outages + 1, Some(Instant::now()));
                 }
                 // The first complete snapshot is no cause for a pause, in which the backlog could overflow.
                 if attempt.has_forked && (!attempt.can_resume || self.snapshots > 1) {
-                    let pause = self.snapshot_pause(&format!("{why}. {SNAPSHOT_ADVICE}"))?;
-                    let warning = format!("{why}; trying again in {} s. {SNAPSHOT_ADVICE}", pause.as_secs());
+                    let pause = self.snapshot_pause(&format!("{reason}. {SNAPSHOT_ADVICE}"))?;
+                    let warning =
+                        format!("{reason}; trying again in {} s. {SNAPSHOT_ADVICE}", pause.as_secs());
                     return Ok((pause, Some(warning)));
                 } else if self.outages > OUTAGES_MAX
                     || self.failing_since.is_some_and(|since| since.elapsed() > RETRY_MAX)
                 {
-                    return Err(MigrateError::Temporary(why));
+                    return Err(MigrateError::Temporary(reason));
                 }
-                return Ok((RETRY_PAUSE, is_new.then(|| format!("{why}; trying again"))));
+                return Ok((RETRY_PAUSE, is_new.then(|| format!("{reason}; trying again"))));
             }
             MigrateError::StartOver(_) | MigrateError::Refused(_) | MigrateError::Stopped => {
                 return Err(error);
             }
         };
-        let pause = if attempt.has_forked { self.snapshot_pause(&why)? } else { RETRY_PAUSE };
-        Ok((pause, Some(format!("{why}; the copy starts over"))))
+        let pause = if attempt.has_forked { self.snapshot_pause(&reason)? } else { RETRY_PAUSE };
+        Ok((pause, Some(format!("{reason}; the copy starts over"))))
     }
 
-    fn snapshot_pause(&self, why: &str) -> Result<Duration, MigrateError> {
+    fn snapshot_pause(&self, reason: &str) -> Result<Duration, MigrateError> {
         if self.snapshots >= SNAPSHOTS_MAX {
             let text =
-                format!("dkc has stopped after {} snapshots, to spare the source: {why}", self.snapshots);
+                format!("dkc has stopped after {} snapshots, to spare the source: {reason}", self.snapshots);
             return Err(MigrateError::Refused(text));
         }
         Ok(backoff(SNAPSHOT_PAUSE, self.snapshots - 1, Duration::MAX))

@@ -7,7 +7,7 @@ use dkc_base::ids::NodeAddress;
 use dkc_kv::rdb::file::{SavedKey, decode_dump};
 use dkc_platform::clock::now_ms;
 use dkc_resp::reply::ServerReply;
-use dkc_resp::topology::{ASKED_MAX, Topology, cluster_slot};
+use dkc_resp::topology::{QUERIED_MAX, Topology, cluster_slot};
 
 use super::health::Health;
 use super::interface::{MigrateError, Settings, SourceKey};
@@ -58,7 +58,7 @@ pub struct FetchedKey {
 /// Asks a server for the primaries. A server that is neither a Sentinel nor in a cluster names itself.
 fn topology(address: &NodeAddress, options: &Settings<'_>) -> Result<Topology, MigrateError> {
     let mut link = Link::connect(address, options)?;
-    link.patience = CONNECT_MAX;
+    link.timeout = CONNECT_MAX;
     match (&options.sentinel, &options.sentinel_password, &options.url.password) {
         (Some(_), Some(password), _) => link.log_in(None, password)?,
         // A Sentinel need not have the password of its master.
@@ -68,7 +68,7 @@ fn topology(address: &NodeAddress, options: &Settings<'_>) -> Result<Topology, M
     }
     link.require(&[b"PING"])?;
     let queries = Topology::queries(options.sentinel.as_deref());
-    let replies = queries.iter().map(|query| link.ask(query)).collect::<Result<Vec<_>, _>>()?;
+    let replies = queries.iter().map(|query| link.request(query)).collect::<Result<Vec<_>, _>>()?;
     match (Topology::of_replies(&replies, &address.host), &options.sentinel) {
         (Some(topology), _) => Ok(topology),
         (None, Some(name)) => {
@@ -93,22 +93,22 @@ fn topology(address: &NodeAddress, options: &Settings<'_>) -> Result<Topology, M
 }
 
 /// Asks several Sentinels or cluster nodes for the topology, and returns the newest answer. Peers that an
-/// answer lists are asked too. A server that fails does not count towards [`ASKED_MAX`].
+/// answer lists are asked too. A server that fails does not count towards [`QUERIED_MAX`].
 fn newest_topology(options: &Settings<'_>, peers: &[NodeAddress]) -> Result<Topology, MigrateError> {
     let mut waiting: Vec<NodeAddress> = options.url.addresses.iter().chain(peers).cloned().collect();
-    let (mut asked, mut views, mut failure) = (Vec::new(), Vec::new(), None);
-    while views.len() < ASKED_MAX && asked.len() < TRIED_MAX {
-        let first = asked.len();
+    let (mut queried, mut views, mut failure) = (Vec::new(), Vec::new(), None);
+    while views.len() < QUERIED_MAX && queried.len() < TRIED_MAX {
+        let first = queried.len();
         for address in &waiting {
-            if asked.len() - first + views.len() < ASKED_MAX && !asked.contains(address) {
-                asked.push(address.clone());
+            if queried.len() - first + views.len() < QUERIED_MAX && !queried.contains(address) {
+                queried.push(address.clone());
             }
         }
-        if asked.len() == first {
+        if queried.len() == first {
             break;
         }
         let answers: Vec<_> = std::thread::scope(|scope| {
-            let threads: Vec<_> = asked[first..]
+            let threads: Vec<_> = queried[first..]
                 .iter()
                 .map(|address| scope.spawn(move || topology(address, options)))
                 .collect();
@@ -146,7 +146,7 @@ impl Source {
             layout.push((last_slot, index));
         }
         // Only a server that knows the command complains about its arguments.
-        let probe = shards[0].link.ask(&[b"PEXPIRETIME"])?;
+        let probe = shards[0].link.request(&[b"PEXPIRETIME"])?;
         let has_exact_expiry = matches!(probe, ServerReply::Error(why) if why.contains("wrong number"));
         let mut source = Source { shards, layout, has_exact_expiry, peers, fetch_keys: 1 };
         source.health()?;
@@ -160,7 +160,7 @@ impl Source {
                 return Err(refusal(&link.address, "an invalid reply to INFO"));
             };
             let mut health = Health::of_info(&String::from_utf8_lossy(&info))
-                .map_err(|why| MigrateError::Temporary(format!("{} {why}", link.address)))?;
+                .map_err(|reason| MigrateError::Temporary(format!("{} {reason}", link.address)))?;
             health.history.address = link.address.to_string();
             Ok(health)
         };
@@ -202,7 +202,7 @@ impl Source {
 
     /// Returns the number of function libraries, or 0 if the source does not tell.
     pub fn libraries(&mut self) -> Result<usize, MigrateError> {
-        Ok(self.shards[0].link.ask(&[b"FUNCTION", b"LIST"])?.items().len())
+        Ok(self.shards[0].link.request(&[b"FUNCTION", b"LIST"])?.items().len())
     }
 
     /// Returns the current end of each shard's replication stream.
@@ -256,19 +256,19 @@ impl Source {
                     let mut all: Vec<Vec<&[u8]>> =
                         vec![vec![b"MULTI"], vec![b"DUMP", name], vec![ask_expiry, name]];
                     all.extend(needs_moments.then(|| vec![&b"ROLE"[..]]));
-                    all.into_iter().chain([vec![&b"EXEC"[..]]]).map(|words| dkc_resp::command(&words))
+                    all.into_iter().chain([vec![&b"EXEC"[..]]]).map(|args| dkc_resp::command(&args))
                 };
                 link.send(&names.iter().flat_map(|name| commands(name)).collect::<Vec<_>>().concat())?;
                 let epoch_ms = if self.has_exact_expiry { 0 } else { now_ms() };
                 for name in names {
-                    (0..3 + usize::from(needs_moments)).try_for_each(|_| link.good_reply().map(drop))?;
-                    let replies = link.good_reply()?;
+                    (0..3 + usize::from(needs_moments)).try_for_each(|_| link.ok_reply().map(drop))?;
+                    let replies = link.ok_reply()?;
                     if let [ServerReply::Text(Some(payload)), ..] = replies.items() {
                         self.fetch_keys = self.fetch_keys.min(1 + FETCH_BYTES / (1 + payload.len()));
                     }
                     let key = (database, name.clone());
-                    let value =
-                        value_in(&replies, &key, epoch_ms).map_err(|why| refusal(&link.address, &why))?;
+                    let value = value_in(&replies, &key, epoch_ms)
+                        .map_err(|reason| refusal(&link.address, &reason))?;
                     let offset = replies.items().get(2).and_then(offset_in).unwrap_or(0);
                     visit(FetchedKey { key, value, moment: Moment { shard, offset } })?;
                 }
@@ -318,7 +318,7 @@ fn value_in(
                 field_expiries,
             }))
         }
-        [ServerReply::Error(why), ..] => Err(why.clone()),
+        [ServerReply::Error(reason), ..] => Err(reason.clone()),
         _ => Err("an invalid reply to DUMP".into()),
     }
 }

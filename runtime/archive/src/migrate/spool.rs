@@ -47,8 +47,8 @@ impl Spool {
     }
 
     /// Records that no more bytes follow. The first reason is kept.
-    pub fn end(&self, why: String) {
-        self.state.lock().end.get_or_insert(why);
+    pub fn end(&self, reason: String) {
+        self.state.lock().end.get_or_insert(reason);
         self.changed.notify_one();
     }
 
@@ -98,15 +98,15 @@ mod tests {
         let spool = Spool::create(directory.path()).unwrap();
         assert!(!spool.wait(Duration::ZERO) && directory.path().read_dir().unwrap().next().is_none());
         let want: Vec<u8> = (0..100_000_u32).flat_map(u32::to_be_bytes).collect();
-        let mut got = Vec::new();
+        let mut received = Vec::new();
         let error = std::thread::scope(|scope| {
             scope.spawn(|| {
                 want.chunks(999).for_each(|chunk| spool.write(chunk).unwrap());
                 spool.end("closed".into());
             });
-            SpoolReader(spool.clone()).read_to_end(&mut got).unwrap_err()
+            SpoolReader(spool.clone()).read_to_end(&mut received).unwrap_err()
         });
-        assert!(got == want && error.to_string() == "closed");
+        assert!(received == want && error.to_string() == "closed");
         assert_eq!(spool.file.metadata().unwrap().len(), 0);
     }
 }

@@ -130,7 +130,7 @@ impl StateFile {
             return Ok(());
         }
         let text = serde_json::to_vec(&self.state).expect("the state is plain data");
-        durable_file::replace(&self.path, &text, crate::FILE_MODE).map_err(|error| self.failed(&error))
+        durable_file::replace(&self.path, &text, crate::FILE_MODE).map_err(|error| self.file_error(&error))
     }
 
     /// Forgets a finished migration. Applications now write to the namespaces, so another run must ask before
@@ -140,11 +140,11 @@ impl StateFile {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             removed => removed
                 .and_then(|()| durable_file::sync_directory_of(&self.path))
-                .map_err(|error| self.failed(&error)),
+                .map_err(|error| self.file_error(&error)),
         }
     }
 
-    fn failed(&self, error: &io::Error) -> MigrateError {
+    fn file_error(&self, error: &io::Error) -> MigrateError {
         MigrateError::Refused(format!("cannot write {}: {error}", self.path.display()))
     }
 }

@@ -32,7 +32,7 @@ pub struct Target<'m> {
     pub left_out: BTreeMap<SourceKey, String>,
 }
 
-fn unexpected(reply: &ControlReply) -> MigrateError {
+fn unexpected_reply(reply: &ControlReply) -> MigrateError {
     MigrateError::Refused(format!("unexpected reply of a server: {reply:?}"))
 }
 
@@ -62,7 +62,7 @@ impl<'m> Target<'m> {
         let request = DataRequest::Count { namespace: self.namespace(database) };
         match self.shell.ask(ControlRequest::Data(request))? {
             ControlReply::Data(Reply::Count { records, .. }) => Ok(records),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 
@@ -86,7 +86,7 @@ impl<'m> Target<'m> {
                     ControlReply::Executed(replies) => {
                         all.extend(replies.into_iter().map(|reply| answers(&reply?)))
                     }
-                    other => return Err(unexpected(&other)),
+                    other => return Err(unexpected_reply(&other)),
                 }
             }
         }
@@ -110,7 +110,7 @@ impl<'m> Target<'m> {
         let (namespace, prefix) = (self.namespace(database), Blob::Text(String::new()));
         match self.shell.ask(ControlRequest::Export { namespace, prefix, cursor })? {
             ControlReply::Exported { records, next } => Ok((records, next)),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 
@@ -126,7 +126,7 @@ impl<'m> Target<'m> {
             refused => {
                 self.deletions.extend((key.1.len() <= KEY_MAX_BYTES).then(|| key.clone()));
                 match refused.and_then(Result::err) {
-                    Some(why) => self.left_out.insert(key.clone(), why),
+                    Some(reason) => self.left_out.insert(key.clone(), reason),
                     None => self.left_out.remove(&key),
                 };
                 return Ok(self.left_out.contains_key(&key));
@@ -172,7 +172,7 @@ impl<'m> Target<'m> {
     /// Describes the keys that were left out, with one line for each reason.
     pub fn describe_left_out(&self) -> Vec<String> {
         let mut report = Converter::new(self.limits());
-        self.left_out.iter().for_each(|((_, key), why)| report.note(key, why.clone()));
+        self.left_out.iter().for_each(|((_, key), reason)| report.note(key, reason.clone()));
         report.left_out()
     }
 }
@@ -184,7 +184,7 @@ fn answers(encoded: &Blob) -> Answers {
         Reply::Value(Value::Array(answers)) => Ok(answers),
         Reply::Value(Value::NilArray) | Reply::Done => Ok(Vec::new()),
         Reply::Value(Value::Fault(fault)) => Err(fault.to_string()),
-        Reply::Value(Value::Error(why)) => Err(String::from_utf8_lossy(&why).into_owned()),
+        Reply::Value(Value::Error(reason)) => Err(String::from_utf8_lossy(&reason).into_owned()),
         other => Err(format!("unexpected reply: {other:?}")),
     }
 }

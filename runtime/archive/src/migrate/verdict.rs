@@ -38,7 +38,7 @@ pub fn conclude<'m>(
     }
     let now = Source::connect(migration.options, &migration.source.peers)?;
     if now.layout != migration.source.layout {
-        return Err(resharded());
+        return Err(resharded_error());
     } else if now.addresses() != migration.source.addresses() {
         // The old primary is idle only because the applications have left it.
         return Err(MigrateError::Temporary("the source has a new primary".into()));
@@ -54,7 +54,7 @@ pub fn conclude<'m>(
     Ok(Some(Equal(Report { keys, left_out })))
 }
 
-pub fn resharded() -> MigrateError {
+pub fn resharded_error() -> MigrateError {
     MigrateError::StartOver("the slots of the source have moved".into())
 }
 

@@ -65,10 +65,10 @@ impl Access {
             let bytes = Path::new(path).exists().then(|| std::fs::read(path)).transpose()?;
             Ok(bytes.map(|bytes| String::from_utf8_lossy(&dkc_base::saved_text::plain(bytes)).into_owned()))
         };
-        Access::of(&variable, &file)
+        Access::load_from(&variable, &file)
     }
 
-    pub(super) fn of(variable: Variables<'_>, file: Files<'_>) -> Result<Access, String> {
+    pub(super) fn load_from(variable: Variables<'_>, file: Files<'_>) -> Result<Access, String> {
         let environment_keys = keys_of_environment(variable)?;
         let profile = Profile::load(variable, file, environment_keys.is_some())?;
         let setting = |variables: &[&str], name: &str| {
@@ -117,9 +117,9 @@ impl Access {
             None if region.starts_with("cn-") => format!("https://s3.{region}.amazonaws.com.cn"),
             None => format!("https://s3.{region}.amazonaws.com"),
         };
-        let invalid = |why: &dyn std::fmt::Display| {
+        let invalid = |reason: &dyn std::fmt::Display| {
             format!(
-                "AWS_ENDPOINT_URL or endpoint_url is {endpoint}, not a URL such as https://HOST:PORT ({why})"
+                "AWS_ENDPOINT_URL or endpoint_url is {endpoint}, not a URL such as https://HOST:PORT ({reason})"
             )
         };
         let is_address =

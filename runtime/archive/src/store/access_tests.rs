@@ -16,7 +16,7 @@ fn access(config: &str, set: Variables<'_>) -> Result<Access, String> {
         let found = set.iter().chain(&[("HOME", "/home/me")]).find(|(set, _)| *set == name);
         found.map(|(_, value)| (*value).to_owned())
     };
-    Access::of(&variable, &|path| match path {
+    Access::load_from(&variable, &|path| match path {
         "/home/me/.aws/credentials" => Ok(Some(CREDENTIALS.into())),
         "/home/me/.aws/config" => Ok(Some(config.into())),
         "/home/me/other" => Ok(Some("[default]\nendpoint_url = http://other".into())),
@@ -37,25 +37,26 @@ fn credentials_come_from_the_same_sources_as_in_the_aws_tools() {
                   [profile plain]\naws_access_key_id = three\naws_secret_access_key = third\n\
                   [profile tool]\ncredential_process = get 'a # b'\naws_access_key_id = x\n\
                   aws_secret_access_key = y\n[profile sso]\nsso_session = work\n[profile bare]";
-    let of = |set: Variables<'_>| access(config, set).and_then(|access| access.keys.current());
-    let of_profile = |name: &str| of(&[("AWS_PROFILE", name)]);
-    assert_eq!(of(&[key, ("AWS_SECRET_ACCESS_KEY", "s")]), Ok(Credentials::new("k", "s")));
-    assert_eq!(of(&[]), Ok(Credentials::new("one", "first")));
+    let access_with = |set: Variables<'_>| access(config, set).and_then(|access| access.keys.current());
+    let of_profile = |name: &str| access_with(&[("AWS_PROFILE", name)]);
+    assert_eq!(access_with(&[key, ("AWS_SECRET_ACCESS_KEY", "s")]), Ok(Credentials::new("k", "s")));
+    assert_eq!(access_with(&[]), Ok(Credentials::new("one", "first")));
     assert_eq!(of_profile("team"), Ok(Credentials::new_with_token("two", "second", "t")));
-    assert_eq!(of(&[("AWS_DEFAULT_PROFILE", "plain")]), Ok(Credentials::new("three", "third")));
+    assert_eq!(access_with(&[("AWS_DEFAULT_PROFILE", "plain")]), Ok(Credentials::new("three", "third")));
     let tool = access(config, &[("AWS_PROFILE", "tool")]).unwrap().keys;
     assert!(matches!(tool, Keys::Process(command) if command == "get 'a # b'"));
-    assert!(of(&[key]).unwrap_err().contains("AWS_SECRET_ACCESS_KEY is not"));
+    assert!(access_with(&[key]).unwrap_err().contains("AWS_SECRET_ACCESS_KEY is not"));
     assert!(of_profile("none").unwrap_err().contains("profile none is not in"));
     assert!(of_profile("bare").unwrap_err().contains("profile bare has no keys"));
     assert!(of_profile("sso").unwrap_err().contains("uses sso_session, which dkc does not support"));
-    assert!(of(&[("HOME", "/empty")]).is_err());
+    assert!(access_with(&[("HOME", "/empty")]).is_err());
     for name in ["AWS_SHARED_CREDENTIALS_FILE", "AWS_CONFIG_FILE"] {
-        let error = of(&[("AWS_PROFILE", "none"), (name, "aws_secret_access_key = S3CRET")]).unwrap_err();
+        let error =
+            access_with(&[("AWS_PROFILE", "none"), (name, "aws_secret_access_key = S3CRET")]).unwrap_err();
         assert!(error.contains(name) && !error.contains("S3CRET"), "{error}");
     }
     let unused = [("AWS_PROFILE", "none"), ("AWS_SHARED_CREDENTIALS_FILE", "/closed")];
-    assert!(of(&[key, ("AWS_SECRET_ACCESS_KEY", "s"), unused[0], unused[1]]).is_ok());
+    assert!(access_with(&[key, ("AWS_SECRET_ACCESS_KEY", "s"), unused[0], unused[1]]).is_ok());
 }
 
 #[test]

@@ -20,8 +20,8 @@ impl AwsFile {
         let mut title = None;
         // The name and the indentation of the open group.
         let mut group: Option<(String, usize)> = None;
-        for (index, whole) in text.trim_start_matches('\u{feff}').lines().enumerate() {
-            let line = whole.trim();
+        for (index, raw_line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
+            let line = raw_line.trim();
             if line.is_empty() || line.starts_with(['#', ';']) {
                 continue;
             }
@@ -37,7 +37,8 @@ impl AwsFile {
                 file.invalid_line.get_or_insert(index + 1);
                 continue;
             };
-            let (name, indent) = (name.trim().to_ascii_lowercase(), whole.len() - whole.trim_start().len());
+            let (name, indent) =
+                (name.trim().to_ascii_lowercase(), raw_line.len() - raw_line.trim_start().len());
             // A command line may contain the characters that start a comment.
             let value = if name == "credential_process" { value } else { without_comment(value) }.trim();
             group = group.filter(|(_, group_indent)| indent > *group_indent);

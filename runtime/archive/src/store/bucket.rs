@@ -9,7 +9,7 @@ use rusty_s3::actions::ListObjectsV2;
 use super::super::ArchiveError;
 use super::access::Access;
 use super::object::{ObjectReader, ObjectWriter};
-use super::remote::{S3Client, unexpected};
+use super::remote::{S3Client, unexpected_response};
 use super::{NewFile, Store, join_path};
 
 /// Maximum number of pages in one listing. A page has up to a thousand names.
@@ -37,7 +37,7 @@ impl BucketStore {
 
     fn page(&self, token: Option<&str>) -> std::io::Result<(Sizes, Option<String>)> {
         let text = self.remote.list(&self.prefix, token)?;
-        let page = ListObjectsV2::parse_response(&text).map_err(unexpected)?;
+        let page = ListObjectsV2::parse_response(&text).map_err(unexpected_response)?;
         let keys = page.contents.into_iter().map(|object| (object.key, object.size));
         let keys = keys.chain(page.common_prefixes.into_iter().map(|common| (common.prefix, None)));
         let names = keys.filter_map(|(key, bytes)| Some((key.strip_prefix(&self.prefix)?.to_owned(), bytes)));
@@ -83,7 +83,7 @@ impl Store for BucketStore {
                 return Ok(names);
             }
         }
-        Err(failed()(unexpected("the listing never ends")))
+        Err(failed()(unexpected_response("the listing never ends")))
     }
 
     fn remove(&self, file: &str) -> Result<(), ArchiveError> {

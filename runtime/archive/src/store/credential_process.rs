@@ -21,7 +21,7 @@ const OUTPUT_MAX_BYTES: u64 = 64 * 1024;
 /// Keys are renewed this long before they expire, or after half of their life if that is later.
 const RENEWAL_MARGIN: Duration = Duration::from_secs(300);
 /// Keys without an expiration are cached for this time, so that an open prompt notices a rotation.
-const DEFAULT_LIFE: Duration = Duration::from_secs(3600);
+const DEFAULT_TTL: Duration = Duration::from_secs(3600);
 
 struct CachedKeys {
     credentials: Credentials,
@@ -42,19 +42,19 @@ pub fn credentials(command: &str, now: SystemTime) -> Result<Credentials, String
     let (credentials, expires_at) = match (fetch(command, now), cache.get(command)) {
         (Ok(fresh), _) => fresh,
         (Err(_), Some(old)) if now < old.expires_at => (old.credentials.clone(), old.expires_at),
-        (Err(why), _) => return Err(why),
+        (Err(reason), _) => return Err(reason),
     };
-    let life = expires_at.duration_since(now).unwrap_or_default();
-    let renew_at = expires_at - RENEWAL_MARGIN.min(life / 2);
+    let ttl = expires_at.duration_since(now).unwrap_or_default();
+    let renew_at = expires_at - RENEWAL_MARGIN.min(ttl / 2);
     cache.insert(command.into(), CachedKeys { credentials: credentials.clone(), renew_at, expires_at });
     Ok(credentials)
 }
 
 fn fetch(command: &str, now: SystemTime) -> Result<(Credentials, SystemTime), String> {
-    let words = shlex::split(command).ok_or("credential_process has an unclosed quote")?;
-    let (program, arguments) = words.split_first().ok_or("credential_process names no program")?;
+    let args = shlex::split(command).ok_or("credential_process has an unclosed quote")?;
+    let (program, arguments) = args.split_first().ok_or("credential_process names no program")?;
     let keys = run(program, arguments, RUN_LIMIT).and_then(|output| parse(&output, now));
-    keys.map_err(|why| format!("credential_process {program} {why}"))
+    keys.map_err(|reason| format!("credential_process {program} {reason}"))
 }
 
 /// Returns the standard output of a successful run.
@@ -118,7 +118,7 @@ fn parse(output: &[u8], now: SystemTime) -> Result<(Credentials, SystemTime), St
         Some(token) => Credentials::new_with_token(key, secret, token),
         None => Credentials::new(key, secret),
     };
-    let Some(expiration) = text("Expiration") else { return Ok((credentials, now + DEFAULT_LIFE)) };
+    let Some(expiration) = text("Expiration") else { return Ok((credentials, now + DEFAULT_TTL)) };
     let expires_at = OffsetDateTime::parse(expiration, &Rfc3339)
         .map_err(|_| "printed an Expiration that is not a time such as 2030-01-31T12:00:00Z")?;
     if expires_at <= now {

@@ -20,8 +20,8 @@ impl DirectoryStore {
     }
 
     fn make(&self) -> Result<(), ArchiveError> {
-        let made = DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(&self.path);
-        made.map_err(ArchiveError::file("create", &self.path))
+        let created = DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(&self.path);
+        created.map_err(ArchiveError::file("create", &self.path))
     }
 }
 

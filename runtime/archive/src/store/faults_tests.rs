@@ -34,7 +34,7 @@ enum Fault {
     /// The server carries out the request, and the client gets no response.
     LostResponse,
     /// The server carries out the request, and the connection breaks shortly before the response ends.
-    CutResponse,
+    TruncatedResponse,
 }
 
 type Faults = Arc<Mutex<VecDeque<(Request, Fault)>>>;
@@ -60,7 +60,7 @@ impl FaultyBucket {
 
     /// Runs `action`, which must trigger all of the faults.
     #[track_caller]
-    fn with<T>(&self, faults: &[(Request, Fault)], action: impl FnOnce(&BucketStore) -> T) -> T {
+    fn with_faults<T>(&self, faults: &[(Request, Fault)], action: impl FnOnce(&BucketStore) -> T) -> T {
         self.faults.lock().extend(faults);
         let result = action(&self.store);
         assert!(self.faults.lock().is_empty(), "not met: {:?}", self.faults);
@@ -90,7 +90,7 @@ fn relay(mut client: TcpStream, port: u16, faults: &Faults) {
                 .into_bytes()
         }
         Some(Fault::EmptySuccess) => own(200, "  ").into_bytes(),
-        Some(Fault::LostResponse | Fault::CutResponse) | None => {
+        Some(Fault::LostResponse | Fault::TruncatedResponse) | None => {
             let (mut server, mut response) = (TcpStream::connect(("127.0.0.1", port)).unwrap(), Vec::new());
             server.write_all(head.replacen("\r\n", "\r\nconnection: close\r\n", 1).as_bytes()).unwrap();
             server.write_all(&body).unwrap();
@@ -100,7 +100,7 @@ fn relay(mut client: TcpStream, port: u16, faults: &Faults) {
     };
     let end = match fault {
         Some(Fault::LostResponse) => 0,
-        Some(Fault::CutResponse) => response.len() - 10,
+        Some(Fault::TruncatedResponse) => response.len() - 10,
         _ => response.len(),
     };
     // The client does not wait for a body that it does not need.
@@ -109,28 +109,28 @@ fn relay(mut client: TcpStream, port: u16, faults: &Faults) {
 
 #[test]
 fn every_request_survives_transient_errors() {
-    use Fault::{CutResponse, EmptySuccess, Error, LostResponse};
+    use Fault::{EmptySuccess, Error, LostResponse, TruncatedResponse};
     let (bucket, large) = (FaultyBucket::started(), bytes(LARGE_BYTES));
     let upload = [
         (BEGIN, Error(500, "InternalError")),
-        (BEGIN, CutResponse),
+        (BEGIN, TruncatedResponse),
         (PART, Error(400, "RequestTimeout")),
         (PART, LostResponse),
         (COMPLETE, Error(200, "InternalError")),
         (COMPLETE, Error(200, "SlowDown")),
         (COMPLETE, EmptySuccess),
     ];
-    bucket.with(&upload, |store| store.replace("large", &large)).unwrap();
-    let download = [(GET, Error(429, "")), (GET, CutResponse), (GET, Error(502, ""))];
-    assert!(bucket.with(&download, |store| read(store, "large")) == Some(large));
-    bucket.with(&[(PUT, Error(503, "SlowDown")); 9], |store| store.replace("small", b"x")).unwrap();
-    bucket.with(&[(DELETE, LostResponse)], |store| store.remove("large")).unwrap();
-    let listing = [(GET, CutResponse), (GET, Error(200, "InternalError"))];
-    assert_eq!(bucket.with(&listing, BucketStore::names).unwrap(), ["small"]);
+    bucket.with_faults(&upload, |store| store.replace("large", &large)).unwrap();
+    let download = [(GET, Error(429, "")), (GET, TruncatedResponse), (GET, Error(502, ""))];
+    assert!(bucket.with_faults(&download, |store| read(store, "large")) == Some(large));
+    bucket.with_faults(&[(PUT, Error(503, "SlowDown")); 9], |store| store.replace("small", b"x")).unwrap();
+    bucket.with_faults(&[(DELETE, LostResponse)], |store| store.remove("large")).unwrap();
+    let listing = [(GET, TruncatedResponse), (GET, Error(200, "InternalError"))];
+    assert_eq!(bucket.with_faults(&listing, BucketStore::names).unwrap(), ["small"]);
 
     // An eleventh attempt, or a second one after a permanent error, would succeed.
     let failed = |faults: &[(Request, Fault)]| {
-        bucket.with(faults, |store| store.replace("small", b"y")).unwrap_err().to_string()
+        bucket.with_faults(faults, |store| store.replace("small", b"y")).unwrap_err().to_string()
     };
     let throttled = failed(&[(PUT, Error(503, "SlowDown")); 10]);
     assert!(throttled.contains("SlowDown") && throttled.contains("after 10 attempts"), "{throttled}");
@@ -138,7 +138,8 @@ fn every_request_survives_transient_errors() {
     assert!(failed(&[(PUT, Error(501, "NotImplemented"))]).contains("NotImplemented"));
 
     bucket.store.replace("small", &bytes(100)).unwrap();
-    let mut reader = bucket.with(&[(GET, CutResponse)], |store| store.read("small")).unwrap().unwrap();
+    let mut reader =
+        bucket.with_faults(&[(GET, TruncatedResponse)], |store| store.read("small")).unwrap().unwrap();
     store(&bucket.server, "backups", ACCOUNT).replace("small", &[0; 100]).unwrap();
     let replaced = reader.read_to_end(&mut Vec::new()).unwrap_err();
     assert!(replaced.to_string().contains("was replaced"), "{replaced}");
@@ -149,14 +150,15 @@ fn an_upload_that_the_server_has_forgotten_counts_only_if_its_own_object_exists(
     let (bucket, large) = (FaultyBucket::started(), bytes(LARGE_BYTES));
     let forgotten = (COMPLETE, Fault::Error(404, "NoSuchUpload"));
     bucket
-        .with(&[(COMPLETE, Fault::LostResponse), forgotten], |store| store.replace("file", &large))
+        .with_faults(&[(COMPLETE, Fault::LostResponse), forgotten], |store| store.replace("file", &large))
         .unwrap();
     assert!(read(&bucket.store, "file") == Some(large));
 
     // The first name has an older object of the same size, and the second has none.
     for name in ["file", "missing"] {
         let faults = [(COMPLETE, Fault::Error(500, "InternalError")), forgotten];
-        let error = bucket.with(&faults, |store| store.replace(name, &vec![0; LARGE_BYTES])).unwrap_err();
+        let error =
+            bucket.with_faults(&faults, |store| store.replace(name, &vec![0; LARGE_BYTES])).unwrap_err();
         assert!(error.to_string().contains("NoSuchUpload"), "{error}");
     }
 }

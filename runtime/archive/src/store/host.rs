@@ -57,8 +57,8 @@ impl HostStore {
     /// Starts a script on the host, with pipes for its input and output.
     fn begin(&self, script: &str, file: &str, more: &[&str]) -> io::Result<Ssh> {
         let path = join_path(&self.dir, file).to_string_lossy().into_owned();
-        let words = ["sh", "-c", script, "sh", &path].into_iter().chain(more.iter().copied());
-        let line = shlex::try_join(words).map_err(io::Error::other)?;
+        let args = ["sh", "-c", script, "sh", &path].into_iter().chain(more.iter().copied());
+        let line = shlex::try_join(args).map_err(io::Error::other)?;
         Command::new("ssh")
             .args(OPTIONS)
             .args([&format!("ssh://{}", self.host), &line])
@@ -75,9 +75,9 @@ impl HostStore {
         let mut ssh = self.begin(script, file, more)?;
         // If the write fails, the script's error message explains why, so it is reported first.
         let written = ssh.0.stdin.take().map_or(Ok(()), |mut stdin| stdin.write_all(input));
-        let mut said = String::new();
-        let read = ssh.0.stdout.take().map_or(Ok(0), |mut stdout| stdout.read_to_string(&mut said));
-        ssh.ended().and(written).and(read).map(|_| said)
+        let mut stderr_text = String::new();
+        let read = ssh.0.stdout.take().map_or(Ok(0), |mut stdout| stdout.read_to_string(&mut stderr_text));
+        ssh.wait_for_exit().and(written).and(read).map(|_| stderr_text)
     }
 }
 
@@ -86,17 +86,17 @@ struct Ssh(Child);
 
 impl Ssh {
     /// Waits for ssh to exit. On failure, the error is the last line of its standard error.
-    fn ended(&mut self) -> io::Result<()> {
-        let mut said = Vec::new();
+    fn wait_for_exit(&mut self) -> io::Result<()> {
+        let mut stderr_text = Vec::new();
         if let Some(stderr) = self.0.stderr.take() {
-            stderr.take(REASON_MAX_BYTES).read_to_end(&mut said)?;
+            stderr.take(REASON_MAX_BYTES).read_to_end(&mut stderr_text)?;
         }
         let status = self.0.wait()?;
         if status.success() {
             return Ok(());
         }
-        let said = String::from_utf8_lossy(&said);
-        Err(match said.lines().rfind(|line| !line.trim().is_empty()) {
+        let stderr_text = String::from_utf8_lossy(&stderr_text);
+        Err(match stderr_text.lines().rfind(|line| !line.trim().is_empty()) {
             Some(reason) => io::Error::other(reason.trim().to_owned()),
             None => io::Error::other(format!("ssh ended: {status}")),
         })
@@ -119,7 +119,7 @@ impl Read for RemoteFile {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         let read = self.from.read(bytes)?;
         if read == 0 && !bytes.is_empty() {
-            self.ssh.ended()?;
+            self.ssh.wait_for_exit()?;
         }
         Ok(read)
     }
@@ -134,7 +134,7 @@ impl Write for NewRemoteFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.to.as_mut().map_or(Ok(0), |to| to.write(bytes));
         // Prefer the host's error message to "broken pipe".
-        written.or_else(|error| self.ssh.ended().and(Err(error)))
+        written.or_else(|error| self.ssh.wait_for_exit().and(Err(error)))
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -145,7 +145,7 @@ impl Write for NewRemoteFile {
 impl NewFile for NewRemoteFile {
     fn finish(mut self: Box<Self>) -> io::Result<()> {
         drop(self.to.take());
-        self.ssh.ended()
+        self.ssh.wait_for_exit()
     }
 }
 
@@ -159,13 +159,13 @@ impl Store for HostStore {
             let mut ssh = self.begin(READ, file, &[])?;
             drop(ssh.0.stdin.take());
             let stdout = ssh.0.stdout.take().ok_or_else(|| io::Error::other("ssh has no output"))?;
-            let (mut from, mut is_there) = (BufReader::new(stdout), String::new());
-            from.read_line(&mut is_there)?;
-            match is_there.as_str() {
+            let (mut from, mut exists_line) = (BufReader::new(stdout), String::new());
+            from.read_line(&mut exists_line)?;
+            match exists_line.as_str() {
                 "yes\n" => Ok(Some(Box::new(RemoteFile { ssh, from }))),
-                "no\n" => ssh.ended().map(|()| None),
+                "no\n" => ssh.wait_for_exit().map(|()| None),
                 other => {
-                    ssh.ended()?;
+                    ssh.wait_for_exit()?;
                     Err(io::Error::other(format!("unexpected answer: {other:?}")))
                 }
             }

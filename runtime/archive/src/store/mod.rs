@@ -34,7 +34,7 @@ use super::ArchiveError;
 const S3_SCHEME: &str = "s3";
 const SSH_SCHEME: &str = "ssh";
 /// The accepted forms of a location, for error messages.
-const PLACES: &str = "a directory, ssh://HOST/DIR or s3://BUCKET/PREFIX";
+const LOCATION_FORMS: &str = "a directory, ssh://HOST/DIR or s3://BUCKET/PREFIX";
 /// S3's limits on the length of a bucket's name.
 const BUCKET_NAME_BYTES: std::ops::RangeInclusive<usize> = 3..=63;
 /// Maximum length of a prefix. An S3 key has at most 1,024 bytes, and must also hold the names of the backup
@@ -63,14 +63,16 @@ impl BackupLocation {
     /// Parses a directory, `file:///DIR`, `ssh://[USER@]HOST[:PORT]/DIR` or `s3://BUCKET/PREFIX`.
     pub fn parse(word: &str) -> Result<BackupLocation, String> {
         match word.split_once("://") {
-            None if word.is_empty() => Err(format!("a place for backups is {PLACES}")),
+            None if word.is_empty() => Err(format!("a place for backups is {LOCATION_FORMS}")),
             None => Ok(BackupLocation::Directory(PathBuf::from(word))),
             Some(("file", path)) if path.starts_with('/') => {
                 Ok(BackupLocation::Directory(PathBuf::from(path)))
             }
             Some((S3_SCHEME, rest)) => parse_bucket(rest),
             Some((SSH_SCHEME, rest)) => parse_host(rest),
-            Some((scheme, _)) => Err(format!("{scheme}:// is not a place for backups here; give {PLACES}")),
+            Some((scheme, _)) => {
+                Err(format!("{scheme}:// is not a place for backups here; give {LOCATION_FORMS}"))
+            }
         }
     }
 
@@ -120,9 +122,9 @@ impl BackupLocation {
         match self {
             BackupLocation::Directory(path) => Ok(Box::new(DirectoryStore::new(path))),
             BackupLocation::Bucket { bucket, prefix } => {
-                let access = Access::of_environment().map_err(|why| self.unusable(why))?;
+                let access = Access::of_environment().map_err(|reason| self.unusable(reason))?;
                 let store = BucketStore::new(&access, bucket, prefix, &self.shown());
-                Ok(Box::new(store.map_err(|why| self.unusable(why))?))
+                Ok(Box::new(store.map_err(|reason| self.unusable(reason))?))
             }
             BackupLocation::Host { host, path } => Ok(Box::new(HostStore::new(host, path, &self.shown()))),
         }
@@ -147,10 +149,10 @@ fn parse_host(rest: &str) -> Result<BackupLocation, String> {
         return Err(format!("'{host}' is not a host; write {SSH_SCHEME}://[USER@]HOST[:PORT]/DIR"));
     }
     let path = path.trim_end_matches('/');
-    let is_sound =
+    let is_valid =
         |part: &str| !part.is_empty() && part != "." && part != ".." && !part.contains(char::is_control);
     match path.strip_prefix('/') {
-        Some(parts) if parts.split('/').all(is_sound) => {
+        Some(parts) if parts.split('/').all(is_valid) => {
             Ok(BackupLocation::Host { host: host.into(), path: path.into() })
         }
         _ => Err(format!("'{path}' is not a directory for backups; use an absolute path other than /")),
@@ -175,8 +177,8 @@ fn parse_bucket(rest: &str) -> Result<BackupLocation, String> {
     }
     let prefix = prefix.trim_end_matches('/');
     let is_inner = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
-    let is_sound = |part: &str| !part.is_empty() && part.bytes().all(is_inner) && part != "." && part != "..";
-    if !prefix.is_empty() && (prefix.len() > PREFIX_MAX_BYTES || !prefix.split('/').all(is_sound)) {
+    let is_valid = |part: &str| !part.is_empty() && part.bytes().all(is_inner) && part != "." && part != "..";
+    if !prefix.is_empty() && (prefix.len() > PREFIX_MAX_BYTES || !prefix.split('/').all(is_valid)) {
         return Err(format!(
             "'{prefix}' is not a prefix for backups: parts of letters, digits, '.', '_' and '-' with a slash between them, \
              at most {PREFIX_MAX_BYTES} bytes"
@@ -277,13 +279,13 @@ mod tests {
             BackupLocation::parse("s3://backups/a").unwrap().join("one").to_string(),
             "s3://backups/a/one"
         );
-        for (word, beside) in [
+        for (word, sibling) in [
             ("/b/one", "/b/two"),
             ("s3://backups/one", "s3://backups/two"),
             ("s3://backups/a/one", "s3://backups/a/two"),
             ("ssh://nas/b/one", "ssh://nas/b/two"),
         ] {
-            assert_eq!(BackupLocation::parse(word).unwrap().beside("two").to_string(), beside);
+            assert_eq!(BackupLocation::parse(word).unwrap().beside("two").to_string(), sibling);
         }
         for bad in [
             "",

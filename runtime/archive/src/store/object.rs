@@ -12,7 +12,7 @@ use std::sync::Arc;
 use ureq::BodyReader;
 
 use super::NewFile;
-use super::remote::{S3Client, Upload, header, unexpected};
+use super::remote::{S3Client, Upload, header, unexpected_response};
 use super::retry::{Backoff, Failure, FailureKind};
 
 /// Part size of a multipart upload. S3 allows 10,000 parts of at least 5 MiB each.
@@ -109,7 +109,7 @@ impl ObjectReader {
     fn reconnect(&mut self) -> io::Result<()> {
         let response = self.remote.get(&self.key, self.read)?;
         if self.read > 0 && response.status().as_u16() != 206 {
-            return Err(unexpected("the server cannot resume a partial download"));
+            return Err(unexpected_response("the server cannot resume a partial download"));
         }
         if header(&response, "etag").zip(self.etag.as_deref()).is_some_and(|(now, before)| now != before) {
             return Err(io::Error::other("the object was replaced while it was read"));
@@ -123,19 +123,19 @@ impl Read for ObjectReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let mut backoff = Backoff::default();
         loop {
-            let why = match self.body.read(into) {
+            let reason = match self.body.read(into) {
                 // The object has ended, or the buffer is empty.
                 Ok(0) if self.bytes.is_none_or(|bytes| bytes == self.read) || into.is_empty() => {
                     return Ok(0);
                 }
-                Ok(0) => unexpected("the object ended early"),
+                Ok(0) => unexpected_response("the object ended early"),
                 Ok(read) => {
                     self.read += read as u64;
                     return Ok(read);
                 }
                 Err(error) => error,
             };
-            backoff.wait(self.remote.retry, Failure::new(FailureKind::Transient, why))?;
+            backoff.wait(self.remote.retry, Failure::new(FailureKind::Transient, reason))?;
             self.reconnect()?;
         }
     }

@@ -64,22 +64,22 @@ impl S3Client {
 
     /// Returns one page of the names directly below a prefix, as XML.
     pub fn list(&self, prefix: &str, token: Option<&str>) -> Result<String, Failure> {
-        self.retrying(self.retry, |keys| {
+        self.with_retries(self.retry, |keys| {
             let mut list = self.bucket.list_objects_v2(Some(keys));
             list.with_prefix(prefix);
             list.with_delimiter("/");
             if let Some(token) = token {
                 list.with_continuation_token(token);
             }
-            document(self.successful(self.agent.get(signed(&list)).call())?, "ListBucketResult")
+            document(self.successful(self.agent.get(signed_url(&list)).call())?, "ListBucketResult")
         })
     }
 
     /// Requests an object from `from_byte` on. The caller reads the body, and calls this again if the
     /// connection breaks.
     pub fn get(&self, key: &str, from_byte: u64) -> Result<Response<Body>, Failure> {
-        self.retrying(self.retry, |keys| {
-            let request = self.agent.get(signed(&self.bucket.get_object(Some(keys), key)));
+        self.with_retries(self.retry, |keys| {
+            let request = self.agent.get(signed_url(&self.bucket.get_object(Some(keys), key)));
             let request =
                 if from_byte > 0 { request.header("range", format!("bytes={from_byte}-")) } else { request };
             self.successful(request.call())
@@ -87,43 +87,45 @@ impl S3Client {
     }
 
     pub fn put(&self, key: &str, bytes: &[u8]) -> Result<(), Failure> {
-        self.retrying(self.retry, |keys| self.send(self.bucket.put_object(Some(keys), key), bytes).map(drop))
+        self.with_retries(self.retry, |keys| {
+            self.send(self.bucket.put_object(Some(keys), key), bytes).map(drop)
+        })
     }
 
     pub fn delete(&self, key: &str) -> Result<(), Failure> {
-        self.retrying(self.retry, |keys| {
+        self.with_retries(self.retry, |keys| {
             let delete = self.bucket.delete_object(Some(keys), key);
-            self.successful(self.agent.delete(signed(&delete)).call()).map(drop)
+            self.successful(self.agent.delete(signed_url(&delete)).call()).map(drop)
         })
     }
 
     pub fn begin_upload(&self, key: &str) -> io::Result<Upload> {
         let marker = uuid::Uuid::new_v4().simple().to_string();
-        let text = self.retrying(self.retry, |keys| {
+        let text = self.with_retries(self.retry, |keys| {
             let mut create = self.bucket.create_multipart_upload(Some(keys), key);
             create.headers_mut().insert(MARKER_HEADER, marker.as_str());
-            let sent = self.agent.post(signed(&create)).header(MARKER_HEADER, &marker).send(&[][..]);
+            let sent = self.agent.post(signed_url(&create)).header(MARKER_HEADER, &marker).send(&[][..]);
             document(self.successful(sent)?, "UploadId")
         })?;
-        let id = element(&text, "UploadId").ok_or_else(|| unexpected("an upload without an id"))?;
+        let id = element(&text, "UploadId").ok_or_else(|| unexpected_response("an upload without an id"))?;
         Ok(Upload { id: id.into(), marker, etags: Vec::new() })
     }
 
     pub fn put_part(&self, key: &str, upload: &mut Upload, bytes: &[u8]) -> io::Result<()> {
         let number = upload.etags.len() as u16 + 1;
-        let response = self.retrying(self.retry, |keys| {
+        let response = self.with_retries(self.retry, |keys| {
             self.send(self.bucket.upload_part(Some(keys), key, number, &upload.id), bytes)
         })?;
-        let etag = header(&response, "etag").ok_or_else(|| unexpected("a part without an etag"))?;
+        let etag = header(&response, "etag").ok_or_else(|| unexpected_response("a part without an etag"))?;
         upload.etags.push(etag.into());
         Ok(())
     }
 
     pub fn complete_upload(&self, key: &str, upload: &Upload) -> Result<(), Failure> {
-        let completed = self.retrying(self.retry, |keys| {
+        let completed = self.with_retries(self.retry, |keys| {
             let etags = upload.etags.iter().map(String::as_str);
             let complete = self.bucket.complete_multipart_upload(Some(keys), key, &upload.id, etags);
-            let sent = self.agent.post(signed(&complete)).send(complete.body().as_bytes());
+            let sent = self.agent.post(signed_url(&complete)).send(complete.body().as_bytes());
             document(self.successful(sent)?, "ETag").map(drop)
         });
         match completed {
@@ -134,16 +136,16 @@ impl S3Client {
     }
 
     fn is_stored(&self, key: &str, upload: &Upload) -> bool {
-        let head = self.retrying(self.retry, |keys| {
-            self.successful(self.agent.head(signed(&self.bucket.head_object(Some(keys), key))).call())
+        let head = self.with_retries(self.retry, |keys| {
+            self.successful(self.agent.head(signed_url(&self.bucket.head_object(Some(keys), key))).call())
         });
         head.is_ok_and(|response| header(&response, MARKER_HEADER) == Some(&upload.marker))
     }
 
     pub fn abort_upload(&self, key: &str, upload: &Upload) -> Result<(), Failure> {
-        self.retrying(self.retry.at_most(ABORT_ATTEMPTS), |keys| {
+        self.with_retries(self.retry.at_most(ABORT_ATTEMPTS), |keys| {
             let abort = self.bucket.abort_multipart_upload(Some(keys), key, &upload.id);
-            self.successful(self.agent.delete(signed(&abort)).call()).map(drop)
+            self.successful(self.agent.delete(signed_url(&abort)).call()).map(drop)
         })
     }
 
@@ -151,17 +153,17 @@ impl S3Client {
     fn send<'a>(&self, mut action: impl S3Action<'a>, bytes: &[u8]) -> Result<Response<Body>, Failure> {
         let digest = BASE64_STANDARD.encode(Md5::digest(bytes));
         action.headers_mut().insert("content-md5", digest.clone());
-        self.successful(self.agent.put(signed(&action)).header("content-md5", &digest).send(bytes))
+        self.successful(self.agent.put(signed_url(&action)).header("content-md5", &digest).send(bytes))
     }
 
-    fn retrying<T>(
+    fn with_retries<T>(
         &self,
         policy: RetryPolicy,
         attempt: impl Fn(&Credentials) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let mut backoff = Backoff::default();
         loop {
-            let keys = self.keys.current().map_err(|why| Failure::new(FailureKind::Permanent, why))?;
+            let keys = self.keys.current().map_err(|reason| Failure::new(FailureKind::Permanent, reason))?;
             match attempt(&keys) {
                 Ok(result) => return Ok(result),
                 Err(failure) if self.has_responded.load(Ordering::Relaxed) => {
@@ -190,7 +192,7 @@ impl S3Client {
     }
 }
 
-fn signed<'a>(action: &impl S3Action<'a>) -> String {
+fn signed_url<'a>(action: &impl S3Action<'a>) -> String {
     action.sign(SIGNATURE_LIMIT).into()
 }
 
@@ -207,7 +209,8 @@ fn agent(access: &Access) -> Result<Agent, String> {
     let config = match &access.ca_bundle {
         None => config,
         Some(path) => {
-            let unusable = |why: String| format!("AWS_CA_BUNDLE or ca_bundle {}: {why}", path.display());
+            let unusable =
+                |reason: String| format!("AWS_CA_BUNDLE or ca_bundle {}: {reason}", path.display());
             let text = std::fs::read(path).map_err(|error| unusable(error.to_string()))?;
             let items: Result<Vec<_>, _> = parse_pem(&text).collect();
             let items = items.map_err(|error| unusable(error.to_string()))?;
@@ -252,7 +255,7 @@ fn document(mut response: Response<Body>, expected: &str) -> Result<String, Fail
     } else if text.contains(&format!("</{expected}>")) {
         Ok(text.replace(NAMESPACE_OF_OTHERS, NAMESPACE))
     } else {
-        Err(Failure::new(FailureKind::Transient, unexpected(format!("it has no {expected}"))))
+        Err(Failure::new(FailureKind::Transient, unexpected_response(format!("it has no {expected}"))))
     }
 }
 
@@ -280,6 +283,6 @@ fn element<'t>(text: &'t str, name: &str) -> Option<&'t str> {
 }
 
 /// Creates the error for a response that does not follow the S3 API.
-pub fn unexpected(error: impl std::fmt::Display) -> io::Error {
+pub fn unexpected_response(error: impl std::fmt::Display) -> io::Error {
     io::Error::other(format!("unexpected answer: {error}"))
 }

@@ -159,14 +159,14 @@ mod tests {
         assert_eq!([0.0, 1.0].map(|jitter| seconds(FailureKind::Transient, jitter)), [32, 65]);
         assert_eq!(seconds(FailureKind::Permanent, 1.0), 0);
 
-        let asking = |seconds| Failure {
+        let throttled_for = |seconds| Failure {
             retry_after: Some(Duration::from_secs(seconds)),
             ..Failure::new(FailureKind::Throttled, "")
         };
-        assert_eq!(policy.pause(&asking(7), 1, Duration::ZERO, 0.0), Some(Duration::from_secs(7)));
-        assert_eq!(policy.pause(&asking(u64::MAX), 1, Duration::ZERO, 0.0), Some(PAUSE_MAX));
-        assert_eq!(policy.pause(&asking(0), 1, RETRYING_MAX, 0.0), None);
-        let many = RetryPolicy { attempts_max: 100, ..policy };
-        assert_eq!(many.pause(&asking(0), 99, Duration::ZERO, 1.0), Some(PAUSE_MAX));
+        assert_eq!(policy.pause(&throttled_for(7), 1, Duration::ZERO, 0.0), Some(Duration::from_secs(7)));
+        assert_eq!(policy.pause(&throttled_for(u64::MAX), 1, Duration::ZERO, 0.0), Some(PAUSE_MAX));
+        assert_eq!(policy.pause(&throttled_for(0), 1, RETRYING_MAX, 0.0), None);
+        let many_attempts = RetryPolicy { attempts_max: 100, ..policy };
+        assert_eq!(many_attempts.pause(&throttled_for(0), 99, Duration::ZERO, 1.0), Some(PAUSE_MAX));
     }
 }

@@ -91,22 +91,22 @@ fn a_multipart_object_round_trips_and_an_unfinished_one_does_not_exist() {
 #[test]
 fn the_servers_error_message_is_passed_on() {
     let server = S3Server::started();
-    let said = |store: BucketStore| {
+    let message = |store: BucketStore| {
         let listed = store.names().unwrap_err().to_string();
         let written = store.replace("x", b"y").unwrap_err().to_string();
         let read = store.read("x").err().expect("an error").to_string();
         [listed, written, read]
     };
-    for error in said(store(&server, "backups", "STRANGER")) {
+    for error in message(store(&server, "backups", "STRANGER")) {
         assert!(error.contains("InvalidAccessKeyId") && error.contains("s3://backups/a/b"), "{error}");
         assert!(!error.contains("X-Amz"), "{error}");
     }
-    for error in said(store(&server, "nowhere", ACCOUNT)) {
+    for error in message(store(&server, "nowhere", ACCOUNT)) {
         assert!(error.contains("NoSuchBucket"), "{error}");
     }
     let store = store(&server, "backups", ACCOUNT);
     drop(server);
-    for error in said(store) {
+    for error in message(store) {
         assert!(error.contains("s3://backups/a/b") && !error.contains("X-Amz"), "{error}");
     }
 }

@@ -7,7 +7,7 @@ const FRACTION_DIGITS_MAX: usize = 20;
 
 /// A non-negative number with an optional decimal point.
 pub struct Decimal<'a> {
-    whole: &'a str,
+    integer: &'a str,
     fraction: &'a str,
 }
 
@@ -15,10 +15,10 @@ impl<'a> Decimal<'a> {
     /// Accepts `2`, `1.5`, `.5` and `2.`, each with an optional `+`.
     pub fn parse(text: &'a str) -> Option<Decimal<'a>> {
         let text = text.strip_prefix('+').unwrap_or(text);
-        let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-        let is_digits = whole.bytes().chain(fraction.bytes()).all(|byte| byte.is_ascii_digit());
-        (is_digits && whole.len() + fraction.len() > 0)
-            .then(|| Decimal { whole, fraction: fraction.trim_end_matches('0') })
+        let (integer, fraction) = text.split_once('.').unwrap_or((text, ""));
+        let is_digits = integer.bytes().chain(fraction.bytes()).all(|byte| byte.is_ascii_digit());
+        (is_digits && integer.len() + fraction.len() > 0)
+            .then(|| Decimal { integer, fraction: fraction.trim_end_matches('0') })
     }
 
     /// Returns the product rounded down and whether it is exact, or `None` on overflow.
@@ -26,7 +26,7 @@ impl<'a> Decimal<'a> {
         let kept = &self.fraction[..self.fraction.len().min(FRACTION_DIGITS_MAX)];
         let scale = 10_u128.pow(kept.len() as u32);
         let part = value_of(kept)?.checked_mul(factor)?;
-        let product = value_of(self.whole)?.checked_mul(factor)?.checked_add(part / scale)?;
+        let product = value_of(self.integer)?.checked_mul(factor)?.checked_add(part / scale)?;
         Some((product, part % scale == 0 && kept.len() == self.fraction.len()))
     }
 }

@@ -76,7 +76,7 @@ impl Unit {
 
     /// Parses a text into a whole number of this unit. A plain number is already in this unit.
     pub fn parse(self, text: &str) -> Result<u64, UnitError> {
-        let whole = |unit: Duration, name| {
+        let in_unit = |unit: Duration, name| {
             let (ns, unit_ns) = (parse_unambiguous_time(text, unit)?.as_nanos(), unit.as_nanos());
             if ns % unit_ns != 0 {
                 return Err(UnitError::Fraction(name));
@@ -86,8 +86,8 @@ impl Unit {
         match self {
             Unit::Bytes => parse_size(text),
             Unit::BytesPerSecond => parse_size(text.trim_end().strip_suffix("/s").unwrap_or(text)),
-            Unit::Milliseconds => whole(MILLISECOND, "milliseconds"),
-            Unit::Seconds => whole(SECOND, "seconds"),
+            Unit::Milliseconds => in_unit(MILLISECOND, "milliseconds"),
+            Unit::Seconds => in_unit(SECOND, "seconds"),
         }
     }
 
@@ -129,6 +129,6 @@ impl Visitor<'_> for Unit {
         Ok(number)
     }
     fn visit_str<E: de::Error>(self, text: &str) -> Result<u64, E> {
-        self.parse(text).map_err(|why| E::custom(format!("invalid value {text:?}: {why}")))
+        self.parse(text).map_err(|reason| E::custom(format!("invalid value {text:?}: {reason}")))
     }
 }

@@ -12,7 +12,7 @@ const PREFIXES: [&str; 5] = ["", "k", "m", "g", "t"];
 const PRINTED_UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
 
 pub fn parse(text: &str) -> Result<u64, UnitError> {
-    match parse_with_remark(text)? {
+    match parse_rounded(text)? {
         (bytes, false) => Ok(bytes),
         (_, true) => Err(UnitError::Fraction("bytes, or a unit as in 1.5GiB")),
     }
@@ -21,11 +21,11 @@ pub fn parse(text: &str) -> Result<u64, UnitError> {
 /// Parses a size like [`parse_size`](super::parse_size), but rounds down a fractional number of bytes instead
 /// of refusing it. Quotas accept such numbers for compatibility.
 pub fn parse_size_rounding_down(text: &str) -> Result<u64, UnitError> {
-    parse_with_remark(text).map(|(bytes, _)| bytes)
+    parse_rounded(text).map(|(bytes, _)| bytes)
 }
 
 /// Returns the size rounded down, and whether it was written as a fractional number of bytes.
-fn parse_with_remark(text: &str) -> Result<(u64, bool), UnitError> {
+fn parse_rounded(text: &str) -> Result<(u64, bool), UnitError> {
     let text = text.trim().to_ascii_lowercase();
     let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
     let unit = unit.strip_suffix('b').unwrap_or(unit);

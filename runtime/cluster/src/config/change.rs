@@ -74,9 +74,11 @@ impl NodeConfig {
     /// Returns whether a server's own zone or the zone of one of its seeds differs in `wanted`. A server uses
     /// these zones only at bootstrap. Afterwards, the ring map has the zones that count.
     fn has_other_zones(&self, wanted: &NodeConfig) -> bool {
-        let (Role::Server(now), Role::Server(then)) = (&self.role, &wanted.role) else { return false };
+        let (Role::Server(now), Role::Server(wanted_role)) = (&self.role, &wanted.role) else { return false };
         let mut seeds = self.servers.iter().zip(&wanted.servers);
-        now.zone != then.zone || seeds.any(|(now, then)| now.node_id == then.node_id && now.zone != then.zone)
+        now.zone != wanted_role.zone
+            || seeds
+                .any(|(now, wanted_role)| now.node_id == wanted_role.node_id && now.zone != wanted_role.zone)
     }
 
     /// Returns the settings that change when a node that runs with `self` is given `wanted`.
@@ -149,7 +151,7 @@ fn can_open(wanted: &[Pair], open: &[Pair]) -> bool {
     new.all(|pair| match directory(pair) {
         // The systemd unit lets the process write only to the directories of its existing sockets.
         Some(wanted) => open.iter().any(|other| directory(other) == Some(wanted)),
-        None => !open.iter().any(|other| is_in_the_way(&other.listen, &pair.listen)),
+        None => !open.iter().any(|other| addresses_conflict(&other.listen, &pair.listen)),
     })
 }
 
@@ -160,7 +162,7 @@ fn directory(pair: &Pair) -> Option<&str> {
 
 /// Returns whether two TCP addresses conflict: they have the same port, and their IP addresses are equal or
 /// one is a wildcard.
-fn is_in_the_way(open: &str, new: &str) -> bool {
+fn addresses_conflict(open: &str, new: &str) -> bool {
     let (Ok(open), Ok(new)) = (open.parse::<SocketAddr>(), new.parse::<SocketAddr>()) else { return false };
     let is_everywhere = open.ip().is_unspecified() || new.ip().is_unspecified();
     open.port() == new.port() && (is_everywhere || open.ip() == new.ip())

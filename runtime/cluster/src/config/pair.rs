@@ -180,8 +180,8 @@ impl Pair {
         }
         let is_near = self.staleness_max_ms.is_some() || self.cache.is_some();
         (self.upstream.is_some() && is_near).then(|| {
-            let what = "pair with an upstream".into();
-            (what, "it reads from the leaders, without a cache, until the move is over".into())
+            let subject = "pair with an upstream".into();
+            (subject, "it reads from the leaders, without a cache, until the move is over".into())
         })
     }
 }

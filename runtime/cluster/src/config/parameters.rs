@@ -386,22 +386,22 @@ impl Parameter {
     fn read(&self, typed: &Setting) -> Result<Setting, String> {
         let value = match (Unit::named(self.unit), typed) {
             (Some(unit), Setting::Text(text)) => {
-                Setting::Number(unit.parse(text).map_err(|why| match why {
+                Setting::Number(unit.parse(text).map_err(|reason| match reason {
                     UnitError::NotASize | UnitError::NotATime | UnitError::TooLarge => self.refusal(typed),
-                    why => format!("{} cannot be {typed}: {why}", self.name),
+                    reason => format!("{} cannot be {typed}: {reason}", self.name),
                 })?)
             }
             _ => typed.clone(),
         };
-        let is_good = match (self.range, &value) {
+        let is_valid = match (self.range, &value) {
             (Range::Number { min, max }, Setting::Number(number)) => (min..=max).contains(number),
-            (Range::Words(words), Setting::Text(word)) => words.contains(&word.as_str()),
+            (Range::Words(choices), Setting::Text(word)) => choices.contains(&word.as_str()),
             (Range::Text { max_bytes }, Setting::Text(text)) => {
                 !text.is_empty() && text.len() <= max_bytes && !text.chars().any(char::is_control)
             }
             _ => false,
         };
-        if is_good { Ok(value) } else { Err(self.refusal(typed)) }
+        if is_valid { Ok(value) } else { Err(self.refusal(typed)) }
     }
 
     fn refusal(&self, value: &Setting) -> String {
@@ -424,7 +424,7 @@ impl std::fmt::Display for Range {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Range::Number { min, max } => write!(f, "a number from {min} to {max}"),
-            Range::Words(words) => f.write_str(&words.join(" or ")),
+            Range::Words(choices) => f.write_str(&choices.join(" or ")),
             Range::Text { max_bytes } => write!(f, "a line of 1 to {max_bytes} bytes"),
         }
     }
@@ -447,7 +447,7 @@ impl Parameters {
         for (name, value) in overrides {
             Parameter::named(name).ok_or_else(|| unknown(name))?.set(&mut parameters, value)?;
         }
-        parameters.check().map_err(|(_, why)| why)?;
+        parameters.check().map_err(|(_, reason)| reason)?;
         Ok(parameters)
     }
 
@@ -478,13 +478,13 @@ impl Parameters {
     /// parameter and the reason.
     pub fn check(&self) -> Result<(), (&'static str, String)> {
         for parameter in PARAMETERS {
-            parameter.check(&parameter.value_in(self)).map_err(|why| (parameter.name, why))?;
+            parameter.check(&parameter.value_in(self)).map_err(|reason| (parameter.name, reason))?;
         }
         self.check_elections()?;
         self.check_serviceout()?;
         self.check_segments()?;
         self.metrics_access()?;
-        self.quotas().map_err(|why| ("quotas", why))?;
+        self.quotas().map_err(|reason| ("quotas", reason))?;
         self.check_before_start()
     }
 
@@ -497,21 +497,21 @@ impl Parameters {
     /// The error holds the name of the invalid parameter and the reason.
     pub fn metrics_access(&self) -> Result<MetricsAccess, (&'static str, String)> {
         let address: IpAddr = self.metrics_address.parse().map_err(|_| {
-            let why =
+            let reason =
                 format!("metrics_address is an IP address such as 0.0.0.0, not {}", self.metrics_address);
-            ("metrics_address", why)
+            ("metrics_address", reason)
         })?;
         let token = some_text(&self.metrics_token_sha256).map(|hex| PasswordHash::try_from(hex.to_owned()));
         let token = token
             .transpose()
-            .map_err(|why| ("metrics_token_sha256", format!("metrics_token_sha256 is {why}")))?;
+            .map_err(|reason| ("metrics_token_sha256", format!("metrics_token_sha256 is {reason}")))?;
         let is_protected = !address.is_loopback() && self.metrics_protection == Switch::On;
         if is_protected && token.is_none() {
-            let why = format!(
+            let reason = format!(
                 "metrics on {address} need a token: run `prometheus -n CLUSTER --to DIR` to generate one, or \
                  set metrics_protection=off"
             );
-            return Err(("metrics_address", why));
+            return Err(("metrics_address", reason));
         }
         Ok(MetricsAccess { address, token: token.filter(|_| is_protected) })
     }
@@ -580,20 +580,20 @@ impl Parameters {
     fn check_elections(&self) -> Result<(), (&'static str, String)> {
         let shortest = self.heartbeat_ms * HEARTBEATS_PER_ELECTION_MIN;
         if self.election_timeout_min_ms < shortest {
-            let why = format!(
+            let reason = format!(
                 "election_timeout_min_ms is {}, but must be at least {HEARTBEATS_PER_ELECTION_MIN} heartbeats \
                  ({shortest} ms), or one late packet replaces a leader",
                 self.election_timeout_min_ms
             );
-            return Err(("election_timeout_min_ms", why));
+            return Err(("election_timeout_min_ms", reason));
         }
         if self.election_timeout_max_ms <= self.election_timeout_min_ms {
-            let why = format!(
+            let reason = format!(
                 "election_timeout_max_ms is {}, but must be more than election_timeout_min_ms ({}), or elections \
                  collide",
                 self.election_timeout_max_ms, self.election_timeout_min_ms
             );
-            return Err(("election_timeout_max_ms", why));
+            return Err(("election_timeout_max_ms", reason));
         }
         Ok(())
     }
@@ -602,29 +602,29 @@ impl Parameters {
         match self.serviceout_after_ms {
             0 | SERVICEOUT_AFTER_MIN_MS.. => Ok(()),
             short => {
-                let why = format!(
+                let reason = format!(
                     "serviceout_after_ms is {}, but must be 0 or at least {}, so that a restarting server is not removed",
                     Unit::Milliseconds.spell(short),
                     Unit::Milliseconds.spell(SERVICEOUT_AFTER_MIN_MS)
                 );
-                Err(("serviceout_after_ms", why))
+                Err(("serviceout_after_ms", reason))
             }
         }
     }
 
     fn check_before_start(&self) -> Result<(), (&'static str, String)> {
         if self.awaited_pid_file().is_some_and(|path| !path.starts_with('/')) {
-            let why = format!(
+            let reason = format!(
                 "before_start_pid_file is {NONE} or begins with /, not {}",
                 self.before_start_pid_file
             );
-            return Err(("before_start_pid_file", why));
+            return Err(("before_start_pid_file", reason));
         }
         let units = self.units_before_start().unwrap_or_default();
         if let Some(unit) = units.split(' ').find(|unit| !unit.is_empty() && !is_unit(unit)) {
-            let why =
+            let reason =
                 format!("before_start_units is {NONE} or names of units such as app.service, not {unit}");
-            return Err(("before_start_units", why));
+            return Err(("before_start_units", reason));
         }
         Ok(())
     }
@@ -632,13 +632,13 @@ impl Parameters {
     fn check_segments(&self) -> Result<(), (&'static str, String)> {
         let segment_min_bytes = self.value_max_bytes + SEGMENT_ROOM_BYTES;
         if self.log_segment_bytes < segment_min_bytes {
-            let why = format!(
+            let reason = format!(
                 "log_segment_bytes is {}, but must be at least {} to hold a value of value_max_bytes ({})",
                 Unit::Bytes.spell(self.log_segment_bytes),
                 Unit::Bytes.spell(segment_min_bytes),
                 Unit::Bytes.spell(self.value_max_bytes)
             );
-            return Err(("log_segment_bytes", why));
+            return Err(("log_segment_bytes", reason));
         }
         Ok(())
     }
@@ -652,8 +652,8 @@ fn some_text(text: &str) -> Option<&str> {
 /// silence all other modules.
 fn check_log_level(text: &str) -> Result<(), String> {
     let is_level = |word: &str| LOG_LEVELS.iter().any(|level| level.eq_ignore_ascii_case(word));
-    let mut words = text.split(',').map(str::trim);
-    match words.find(|word| !word.is_empty() && !word.contains('=') && !is_level(word)) {
+    let mut choices = text.split(',').map(str::trim);
+    match choices.find(|word| !word.is_empty() && !word.contains('=') && !is_level(word)) {
         None => Ok(()),
         Some(word) => {
             let levels = LOG_LEVELS.join(" or ");

@@ -25,9 +25,9 @@ pub struct BadConfig {
 }
 
 /// A validation error for the value at a path of keys and list indexes.
-struct Complaint {
+struct ValidationError {
     path: Vec<PathSegment>,
-    what: String,
+    message: String,
 }
 
 #[derive(Clone)]
@@ -38,8 +38,8 @@ enum PathSegment {
 }
 use PathSegment::{Entry, Key};
 
-fn complaint(path: &[PathSegment], what: impl Into<String>) -> Complaint {
-    Complaint { path: path.to_vec(), what: what.into() }
+fn validation_error(path: &[PathSegment], message: impl Into<String>) -> ValidationError {
+    ValidationError { path: path.to_vec(), message: message.into() }
 }
 
 impl NodeConfig {
@@ -47,9 +47,9 @@ impl NodeConfig {
     pub fn parse(text: &str, file_name: &str) -> Result<NodeConfig, BadConfig> {
         let config: NodeConfig =
             serde_yaml::from_str(text).map_err(|error| shape_error(&error, file_name))?;
-        config.check().map_err(|complaint| {
-            let (line, column) = locate(text, &complaint.path);
-            BadConfig { file: file_name.to_owned(), line, column, what: complaint.what }
+        config.check().map_err(|invalid| {
+            let (line, column) = locate(text, &invalid.path);
+            BadConfig { file: file_name.to_owned(), line, column, what: invalid.message }
         })?;
         Ok(config)
     }
@@ -65,13 +65,13 @@ impl NodeConfig {
         if let Role::Server(server) = &self.role {
             let servers = self.servers.len();
             if server.is_founder && server.replicas as usize > servers {
-                let there_are = if servers == 1 {
+                let count_text = if servers == 1 {
                     "is only 1 server".into()
                 } else {
                     format!("are only {servers} servers")
                 };
                 warnings.push(format!(
-                    "replicas is {}, but there {there_are}: every server holds all data",
+                    "replicas is {}, but there {count_text}: every server holds all data",
                     server.replicas
                 ));
             }
@@ -84,11 +84,11 @@ impl NodeConfig {
         warnings
     }
 
-    fn check(&self) -> Result<(), Complaint> {
+    fn check(&self) -> Result<(), ValidationError> {
         if self.version != NODE_CONFIG_VERSION {
-            let what =
+            let message =
                 format!("version {} is unknown; this program reads {NODE_CONFIG_VERSION}", self.version);
-            return Err(complaint(&[Key("version")], what));
+            return Err(validation_error(&[Key("version")], message));
         }
         self.check_servers()?;
         match &self.role {
@@ -98,14 +98,14 @@ impl NodeConfig {
         check_parameters(&self.parameters)
     }
 
-    fn check_servers(&self) -> Result<(), Complaint> {
+    fn check_servers(&self) -> Result<(), ValidationError> {
         if self.servers.is_empty() {
-            return Err(complaint(&[Key("servers")], "servers is empty: name at least one"));
+            return Err(validation_error(&[Key("servers")], "servers is empty: name at least one"));
         }
         let mut seen = BTreeMap::new();
         for (n, server) in self.servers.iter().enumerate() {
             if server.node_id.0 == 0 {
-                return Err(complaint(
+                return Err(validation_error(
                     &[Key("servers"), Entry(n), Key("node_id")],
                     "node_id 0 means 'no node'",
                 ));
@@ -118,17 +118,18 @@ impl NodeConfig {
             ];
             for (key, value) in facts {
                 if let Some(first) = seen.insert((key, value.clone()), n + 1) {
-                    let what = format!("{key} {value} is used by server {first} earlier in this list");
-                    return Err(complaint(&[Key("servers"), Entry(n), Key(key)], what));
+                    let message = format!("{key} {value} is used by server {first} earlier in this list");
+                    return Err(validation_error(&[Key("servers"), Entry(n), Key(key)], message));
                 }
             }
         }
         Ok(())
     }
 
-    fn check_server(&self, server: &ServerRole) -> Result<(), Complaint> {
-        let at =
-            |key: &'static str, what: String| Err(complaint(&[Key("role"), Key("server"), Key(key)], what));
+    fn check_server(&self, server: &ServerRole) -> Result<(), ValidationError> {
+        let at = |key: &'static str, message: String| {
+            Err(validation_error(&[Key("role"), Key("server"), Key(key)], message))
+        };
         if server.node_id.0 == 0 {
             return at("node_id", "node_id 0 means 'no node'".into());
         }
@@ -157,17 +158,18 @@ impl NodeConfig {
     }
 }
 
-fn check_slave(slave: &SlaveRole) -> Result<(), Complaint> {
+fn check_slave(slave: &SlaveRole) -> Result<(), ValidationError> {
     let mut seen = BTreeMap::new();
     for (n, pair) in slave.pairs.iter().enumerate() {
         let path = [Key("role"), Key("slave"), Key("pairs"), Entry(n), Key("listen")];
-        check_listen(&pair.listen, pair.password_sha256.is_some()).map_err(|what| complaint(&path, what))?;
+        check_listen(&pair.listen, pair.password_sha256.is_some())
+            .map_err(|message| validation_error(&path, message))?;
         if let Some(first) = seen.insert(&pair.listen, n + 1) {
-            let what = format!("{} is used by pair {first} earlier in this list", pair.listen);
-            return Err(complaint(&path, what));
+            let message = format!("{} is used by pair {first} earlier in this list", pair.listen);
+            return Err(validation_error(&path, message));
         }
         if let Some((value, rule)) = pair.fault() {
-            return Err(complaint(&path[..4], format!("{value}: {rule}")));
+            return Err(validation_error(&path[..4], format!("{value}: {rule}")));
         }
     }
     Ok(())
@@ -199,16 +201,16 @@ fn check_listen(listen: &str, has_password: bool) -> Result<(), String> {
     }
 }
 
-fn check_parameters(parameters: &Parameters) -> Result<(), Complaint> {
-    parameters.check().map_err(|(name, what)| complaint(&[Key("parameters"), Key(name)], what))
+fn check_parameters(parameters: &Parameters) -> Result<(), ValidationError> {
+    parameters.check().map_err(|(name, message)| validation_error(&[Key("parameters"), Key(name)], message))
 }
 
 fn shape_error(error: &serde_yaml::Error, file_name: &str) -> BadConfig {
     let (line, column) = error.location().map_or((1, 1), |place| (place.line(), place.column()));
     let text = error.to_string();
     // Remove the position that the library appends, because `BadConfig` prints it as a prefix.
-    let what = text.find(" at line ").map_or(text.as_str(), |end| &text[..end]);
-    BadConfig { file: file_name.to_owned(), line, column, what: what.to_owned() }
+    let message = text.find(" at line ").map_or(text.as_str(), |end| &text[..end]);
+    BadConfig { file: file_name.to_owned(), line, column, what: message.to_owned() }
 }
 
 /// Returns the line and column, counted from 1, of the value at `path` in block-style YAML.
@@ -216,7 +218,7 @@ fn shape_error(error: &serde_yaml::Error, file_name: &str) -> BadConfig {
 /// If the path cannot be followed to its end, for example into a flow-style list or to a missing key, the
 /// position of the last segment that was found is returned.
 fn locate(text: &str, path: &[PathSegment]) -> (usize, usize) {
-    let lines: Vec<Line> = text.lines().enumerate().filter_map(|(n, raw)| Line::of(n + 1, raw)).collect();
+    let lines: Vec<Line> = text.lines().enumerate().filter_map(|(n, raw)| Line::parse(n + 1, raw)).collect();
     let mut found = (1, 1);
     let mut inside: &[Line] = &lines;
     for step in path {
@@ -237,7 +239,7 @@ struct Line<'a> {
 }
 
 impl<'a> Line<'a> {
-    fn of(number: usize, raw: &'a str) -> Option<Line<'a>> {
+    fn parse(number: usize, raw: &'a str) -> Option<Line<'a>> {
         let text = raw.trim_start();
         if text.is_empty() || text.starts_with('#') {
             return None;

@@ -101,10 +101,10 @@ fn parse(text: &str) -> Result<NodeConfig, String> {
     NodeConfig::parse(text, "node.yaml").map_err(|error| error.to_string())
 }
 
-/// Checks that `good` is refused with this message after the first `old` is replaced by `new`.
-fn refused(good: &str, old: &str, new: &str, want: &str) {
-    assert!(good.contains(old), "{old}");
-    let got = parse(&good.replacen(old, new, 1)).expect_err(new);
+/// Checks that `valid` is refused with this message after the first `old` is replaced by `new`.
+fn assert_refused(valid: &str, old: &str, new: &str, want: &str) {
+    assert!(valid.contains(old), "{old}");
+    let got = parse(&valid.replacen(old, new, 1)).expect_err(new);
     assert_eq!(got, want, "{old} → {new}");
 }
 
@@ -130,40 +130,45 @@ fn a_retired_parameter_is_read_with_a_warning_and_not_written() {
     for retired in &RETIRED {
         assert!(Parameter::named(retired.name).is_none() && Parameter::named(retired.instead).is_some());
         let typed = BTreeMap::from([(retired.name.to_owned(), Setting::Number(16_777_216))]);
-        let why = Parameters::with_overrides(&typed).unwrap_err();
-        assert!(why.contains("not a parameter any more") && why.contains(retired.instead), "{why}");
+        let reason = Parameters::with_overrides(&typed).unwrap_err();
+        assert!(reason.contains("not a parameter any more") && reason.contains(retired.instead), "{reason}");
     }
 }
 
 #[test]
 fn a_malformed_file_is_refused_with_the_error_position() {
-    refused(SERVER, "version: 1", "version: 2", "node.yaml:1:1: version 2 is unknown; this program reads 1");
-    refused(
+    assert_refused(
+        SERVER,
+        "version: 1",
+        "version: 2",
+        "node.yaml:1:1: version 2 is unknown; this program reads 1",
+    );
+    assert_refused(
         SERVER,
         "    replicas: 3",
         "    replicas: many",
         "node.yaml:12:15: role.server.replicas: invalid type: string \"many\", expected u32",
     );
-    refused(
+    assert_refused(
         SERVER,
         "read: lease",
         "read: guess",
         "node.yaml:34:9: parameters.read: unknown variant `guess`, expected `lease` or `index`",
     );
-    refused(
+    assert_refused(
         SERVER,
         "is_founder: true",
         "founder: true",
         "node.yaml:13:5: role.server: unknown field `founder`, expected one of `number`, `node_id`, `listen`, \
          `zone`, `tablets`, `replicas`, `is_founder`",
     );
-    refused(
+    assert_refused(
         SERVER,
         "cluster: c0",
         "cluster: c 0",
         "node.yaml:1:1: 'c 0' is not a cluster name: letters, digits, '_' and '-', beginning with a letter or digit",
     );
-    refused(
+    assert_refused(
         SERVER,
         "parameters:",
         "parameters: [",
@@ -175,42 +180,57 @@ fn a_malformed_file_is_refused_with_the_error_position() {
 
 #[test]
 fn a_semantically_invalid_file_is_refused_with_the_error_position() {
-    refused(
+    assert_refused(
         SERVER,
         "node_id: 2",
         "node_id: 1",
         "node.yaml:21:3: node_id 1 is used by server 1 earlier in this list",
     );
-    refused(
+    assert_refused(
         SERVER,
         "address: 10.77.0.13:8020",
         "address: 10.77.0.12:8020",
         "node.yaml:27:3: address 10.77.0.12:8020 is used by server 2 earlier in this list",
     );
-    refused(SERVER, "    number: 1", "    number: 2", "node.yaml:7:5: number is 2, but servers says 1");
-    refused(SERVER, "tablets: 12", "tablets: 0", "node.yaml:11:5: tablets is 0: 1 to 16384 are possible");
-    refused(SERVER, "replicas: 3", "replicas: 9", "node.yaml:12:5: replicas is 9: 1 to 7 are possible");
-    refused(
+    assert_refused(
+        SERVER,
+        "    number: 1",
+        "    number: 2",
+        "node.yaml:7:5: number is 2, but servers says 1",
+    );
+    assert_refused(
+        SERVER,
+        "tablets: 12",
+        "tablets: 0",
+        "node.yaml:11:5: tablets is 0: 1 to 16384 are possible",
+    );
+    assert_refused(
+        SERVER,
+        "replicas: 3",
+        "replicas: 9",
+        "node.yaml:12:5: replicas is 9: 1 to 7 are possible",
+    );
+    assert_refused(
         SERVER,
         "222222222221\nrole",
         "222222222229\nrole",
         "node.yaml:13:5: an initial server's node_uuid must be listed in servers",
     );
-    refused(
+    assert_refused(
         SERVER,
         "heartbeat_ms: 75",
         "heartbeat_ms: 200",
         "node.yaml:30:3: election_timeout_min_ms is 250, but must be at least 3 heartbeats (600 ms), or one late \
          packet replaces a leader",
     );
-    refused(
+    assert_refused(
         SERVER,
         "election_timeout_max_ms: 450",
         "election_timeout_max_ms: 200",
         "node.yaml:31:3: election_timeout_max_ms is 200, but must be more than election_timeout_min_ms (250), or \
          elections collide",
     );
-    refused(
+    assert_refused(
         SERVER,
         "value_max_bytes: 1048576",
         "value_max_bytes: 99999999",
@@ -221,7 +241,7 @@ fn a_semantically_invalid_file_is_refused_with_the_error_position() {
 #[test]
 fn a_pair_without_a_password_listens_only_on_local_addresses() {
     let at = |listen: &str, want: &str| {
-        refused(SLAVE, "127.0.0.1:11211", listen, &format!("node.yaml:9:7: {want}"))
+        assert_refused(SLAVE, "127.0.0.1:11211", listen, &format!("node.yaml:9:7: {want}"))
     };
     let allowed = "ADDRESS:PORT on loopback (as in 127.0.0.1:11211), or the absolute path of a Unix socket";
     for listen in ["0.0.0.0:11211", "10.77.0.21:11211"] {
@@ -231,14 +251,14 @@ fn a_pair_without_a_password_listens_only_on_local_addresses() {
     at("localhost", &format!("localhost is not {allowed}"));
     at("app.sock", &format!("app.sock is not {allowed}"));
     at("127.0.0.1:0", "127.0.0.1:0 has port 0; applications need a fixed port");
-    refused(
+    assert_refused(
         SLAVE,
         "listen: /run/dkc/app.sock",
         "listen: 127.0.0.1:11211",
         "node.yaml:12:7: 127.0.0.1:11211 is used by pair 1 earlier in this list",
     );
-    for good in ["127.0.0.2:1", "'[::1]:11211'", "/x"] {
-        parse(&SLAVE.replacen("127.0.0.1:11211", good, 1)).expect(good);
+    for valid in ["127.0.0.2:1", "'[::1]:11211'", "/x"] {
+        parse(&SLAVE.replacen("127.0.0.1:11211", valid, 1)).expect(valid);
     }
 }
 
@@ -256,7 +276,7 @@ fn a_pair_with_a_password_listens_anywhere_but_on_a_unix_socket() {
         assert_eq!((slave.pairs[0].password_sha256, slave.pairs[1].password_sha256), (Some(digest), None));
     }
     assert!(!parse(SLAVE).unwrap().to_yaml().contains("password"), "the release before reads it");
-    refused(
+    assert_refused(
         &protected("namespace: app"),
         "id: 0",
         "id: 1",
@@ -297,7 +317,7 @@ fn overrides_are_checked_by_name_and_value() {
     let check = |name: &str, value: &str, want: &str| {
         let value: Setting = value.parse().unwrap();
         let got = Parameters::with_overrides(&BTreeMap::from([(name.to_owned(), value)]));
-        assert_eq!(got.map(|_| "good".to_owned()).unwrap_or_else(|why| why), want, "{name}");
+        assert_eq!(got.map(|_| "good".to_owned()).unwrap_or_else(|reason| reason), want, "{name}");
     };
     check("heartbeat_ms", "50", "good");
     check("read", "index", "good");
@@ -338,8 +358,8 @@ fn overrides_are_checked_by_name_and_value() {
         ["app", ".service", "a.service\u{a0}b.service", "%n.service", "a.service;b.service", "a.service\\"]
     {
         let wrong = bad.split(' ').next().unwrap();
-        let why = format!("before_start_units is none or names of units such as app.service, not {wrong}");
-        check("before_start_units", bad, &why);
+        let reason = format!("before_start_units is none or names of units such as app.service, not {wrong}");
+        check("before_start_units", bad, &reason);
     }
     check(
         "before_start_units",
@@ -350,8 +370,8 @@ fn overrides_are_checked_by_name_and_value() {
     check("connections_max", "4294967297", "connections_max is a number from 16 to 1000000, not 4294967297");
     check("value_max_bytes", "[1, 2]", "value_max_bytes is a size from 1KiB to 64MiB, not [1, 2]");
     let long = "x".repeat(61);
-    let cut = format!("read is lease or index, not {}…", &long[..60]);
-    check("read", &long, &cut);
+    let truncated = format!("read is lease or index, not {}…", &long[..60]);
+    check("read", &long, &truncated);
     check(
         "heartbeat",
         "5",
@@ -512,19 +532,19 @@ fn a_slave_can_reload_its_pairs_but_not_its_id() {
 
 #[test]
 fn timeouts_that_would_break_the_leases_of_other_servers_are_incompatible() {
-    let check = |(min, max): (u64, u64), is_good: bool| {
+    let check = |(min, max): (u64, u64), is_valid: bool| {
         let (election_timeout_min_ms, election_timeout_max_ms) = (min, max);
         let other = Parameters { election_timeout_min_ms, election_timeout_max_ms, ..Parameters::default() };
         for (one, two) in [(Parameters::default(), other.clone()), (other, Parameters::default())] {
-            assert_eq!(one.check_beside(&two).is_ok(), is_good, "{min} {max}");
+            assert_eq!(one.check_beside(&two).is_ok(), is_valid, "{min} {max}");
         }
     };
     check((250, 450), true);
     check((500, 900), true);
     check((502, 900), false);
     check((250, 2_000), true);
-    let far = Parameters { round_trip_ms: 200, ..Parameters::default() };
-    assert_eq!(Parameters::default().check_beside(&far), Ok(()), "a second region is one change");
+    let distant = Parameters { round_trip_ms: 200, ..Parameters::default() };
+    assert_eq!(Parameters::default().check_beside(&distant), Ok(()), "a second region is one change");
     check((50, 225), true);
     check((50, 224), false);
 }

@@ -113,7 +113,7 @@ impl Vocabulary {
     /// Returns whether this vocabulary includes `word`. `added` lists the words that each release added,
     /// oldest first.
     fn has(self, added: &[&[&str]], word: &str) -> bool {
-        self >= Vocabulary::NEWEST || added.iter().take(self.0 as usize).any(|words| words.contains(&word))
+        self >= Vocabulary::NEWEST || added.iter().take(self.0 as usize).any(|known| known.contains(&word))
     }
 
     /// Returns the fields of a pair that this vocabulary lacks, such as `cache` or `upstream.address`.
@@ -216,13 +216,13 @@ impl NodeConfig {
         if vocabulary < Vocabulary::THIRD && !self.moved.is_empty() {
             return Err("changed addresses of servers".into());
         }
-        let mut said = self.clone();
+        let mut adapted = self.clone();
         if vocabulary == Vocabulary::FIRST
-            && said.parameters.persist_interval_ms == Parameters::default().persist_interval_ms
+            && adapted.parameters.persist_interval_ms == Parameters::default().persist_interval_ms
         {
-            said.parameters.persist_interval_ms = PERSIST_INTERVAL_FIRST_MS;
+            adapted.parameters.persist_interval_ms = PERSIST_INTERVAL_FIRST_MS;
         }
-        let mut file = serde_yaml::to_value(&said).expect("a configuration is plain data");
+        let mut file = serde_yaml::to_value(&adapted).expect("a configuration is plain data");
         if let Some(Value::Mapping(parameters)) = file.get_mut("parameters") {
             parameters.retain(|name, _| name.as_str().is_some_and(|name| vocabulary.has_parameter(name)));
             if let Some(bytes) =
@@ -235,13 +235,13 @@ impl NodeConfig {
             && let Some(Value::Sequence(pairs)) =
                 file.get_mut("role").and_then(|role| role.get_mut("slave")?.get_mut("pairs"))
         {
-            pairs.iter_mut().try_for_each(|pair| pair_in_words_of(vocabulary, pair))?;
+            pairs.iter_mut().try_for_each(|pair| pair_in_vocabulary(vocabulary, pair))?;
         }
         Ok(file)
     }
 }
 
-fn pair_in_words_of(vocabulary: Vocabulary, pair: &mut Value) -> Result<(), String> {
+fn pair_in_vocabulary(vocabulary: Vocabulary, pair: &mut Value) -> Result<(), String> {
     let unknown = vocabulary.unknown_fields(pair);
     let Value::Mapping(fields) = pair else { return Ok(()) };
     if !unknown.is_empty() {
@@ -309,7 +309,7 @@ mod tests {
         assert!(Vocabulary::THIRD.reads(&text) && !Vocabulary::SECOND.reads(&text));
 
         let readers = |file: &str| {
-            [Vocabulary::SECOND, Vocabulary::THIRD, Vocabulary::NEWEST].map(|words| words.reads(file))
+            [Vocabulary::SECOND, Vocabulary::THIRD, Vocabulary::NEWEST].map(|known| known.reads(file))
         };
         let with_pair = |pair: &str| readers(&format!("role: {{slave: {{pairs: [{pair}]}}}}"));
         assert_eq!(readers("moved: {}"), [false, true, true]);
@@ -318,7 +318,7 @@ mod tests {
         assert_eq!(with_pair("{upstream_access: {sentinel: a}}"), [false, true, true]);
         assert_eq!(with_pair("{upstream_access: {later: a}}"), [false, false, true]);
         let mut pair: Value = serde_yaml::from_str("upstream: {address: a, later: b}").unwrap();
-        assert_eq!(pair_in_words_of(Vocabulary::THIRD, &mut pair).unwrap_err(), "upstream.later of a pair");
+        assert_eq!(pair_in_vocabulary(Vocabulary::THIRD, &mut pair).unwrap_err(), "upstream.later of a pair");
     }
 
     #[test]
@@ -361,9 +361,9 @@ mod tests {
         let raised = Parameters { feed_buffer_bytes: 1 << 30, ..Parameters::default() };
         assert_eq!(raised.for_joining_slave(), Parameters::default().for_joining_slave());
         let names = PARAMETERS.iter().map(|row| row.name);
-        let withheld: Vec<_> = names.filter(|name| !Vocabulary::THIRD.has_parameter(name)).collect();
+        let omitted: Vec<_> = names.filter(|name| !Vocabulary::THIRD.has_parameter(name)).collect();
         assert_eq!(
-            withheld,
+            omitted,
             [SEVENTH, &METRICS_ACCESS[..]].concat(),
             "does a joining slave need the new one?"
         );
@@ -371,8 +371,8 @@ mod tests {
 
     #[test]
     fn pair_features_that_an_older_vocabulary_lacks_are_reported() {
-        let near = Pair { cache: Some(PairCache { bytes: 1 << 20, ttl_ms: 9 }), ..redis() };
-        let config = slave(near);
+        let cached = Pair { cache: Some(PairCache { bytes: 1 << 20, ttl_ms: 9 }), ..redis() };
+        let config = slave(cached);
         config.in_words_of(Vocabulary::SECOND).unwrap();
         assert_eq!(config.in_words_of(Vocabulary::FIRST).unwrap_err(), "cache of a pair");
     }

@@ -111,8 +111,8 @@ enum ReplyJson {
     Answer(AnswerJson),
 }
 
-fn unspeakable<E: ser::Error>(what: impl std::fmt::Debug) -> E {
-    E::custom(format!("the control socket does not support {what:?}"))
+fn unsupported<E: ser::Error>(value: impl std::fmt::Debug) -> E {
+    E::custom(format!("the control socket does not support {value:?}"))
 }
 
 fn text_of<E: ser::Error>(cursor: &Bytes) -> Result<String, E> {
@@ -127,7 +127,7 @@ impl Serialize for DataRequest {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let (namespace, operation) = match self {
             DataRequest::Command(command) => {
-                let key = command.key().ok_or_else(|| unspeakable(command))?;
+                let key = command.key().ok_or_else(|| unsupported(command))?;
                 (&key.namespace, command_to_json(command, Blob::from_bytes(&key.bytes))?)
             }
             DataRequest::Keys { namespace, prefix, cursor, limit } => {
@@ -146,7 +146,7 @@ fn run_to_json(commands: &[Vec<Bytes>], watched: &Option<Vec<(Bytes, u64)>>) -> 
     let blob = |bytes: &Bytes| Blob::from_bytes(bytes);
     let watched = watched.as_ref();
     OperationJson::Run {
-        commands: commands.iter().map(|words| words.iter().map(blob).collect()).collect(),
+        commands: commands.iter().map(|args| args.iter().map(blob).collect()).collect(),
         watched: watched.map(|all| all.iter().map(|(key, version)| (blob(key), *version)).collect()),
     }
 }
@@ -155,7 +155,7 @@ fn command_to_json<E: ser::Error>(command: &Command, key: Blob) -> Result<Operat
     let expires_in_ms = |expiry: &Expiry| match expiry {
         Expiry::Never => Ok(None),
         Expiry::After(ms) => Ok(Some(*ms)),
-        Expiry::At(_) => Err(unspeakable(expiry)),
+        Expiry::At(_) => Err(unsupported(expiry)),
     };
     Ok(match command {
         Command::Read(Read::Get { .. }) => OperationJson::Get { key },
@@ -173,7 +173,7 @@ fn command_to_json<E: ser::Error>(command: &Command, key: Blob) -> Result<Operat
         Command::Write(Write::Touch { expiry, .. }) => {
             OperationJson::Touch { key, expires_in_ms: expires_in_ms(expiry)? }
         }
-        other => return Err(unspeakable(other)),
+        other => return Err(unsupported(other)),
     })
 }
 
@@ -189,7 +189,7 @@ fn mode_to_json<E: ser::Error>(mode: StoreMode) -> Result<ModeJson, E> {
         | StoreMode::PrependIf(_)
         | StoreMode::SetAs(_)
         | StoreMode::AddAs(_)
-        | StoreMode::CasOrStale(_) => return Err(unspeakable(mode)),
+        | StoreMode::CasOrStale(_) => return Err(unsupported(mode)),
     })
 }
 
@@ -205,8 +205,8 @@ impl<'de> Deserialize<'de> for DataRequest {
             }
             OperationJson::Count => return Ok(DataRequest::Count { namespace }),
             OperationJson::Run { commands, watched } => {
-                let words = |words: &Vec<Blob>| words.iter().map(bytes_of::<D::Error>).collect();
-                let commands = commands.iter().map(words).collect::<Result<_, _>>()?;
+                let args = |args: &Vec<Blob>| args.iter().map(bytes_of::<D::Error>).collect();
+                let commands = commands.iter().map(args).collect::<Result<_, _>>()?;
                 let version = |(key, version): &(Blob, u64)| Ok((bytes_of::<D::Error>(key)?, *version));
                 let watched = watched.map(|all| all.iter().map(version).collect()).transpose()?;
                 return Ok(DataRequest::Run { namespace, commands, watched });
@@ -273,7 +273,7 @@ pub(super) fn serialize<S: Serializer>(reply: &Reply, serializer: S) -> Result<S
         Reply::Count { records, bytes } => ReplyJson::Count { records: *records, bytes: *bytes },
         Reply::WrongType => ReplyJson::WrongType,
         Reply::Value(value) => ReplyJson::Answer(AnswerJson::from(value)),
-        Reply::OutOfRange | Reply::Done => return Err(unspeakable(reply)),
+        Reply::OutOfRange | Reply::Done => return Err(unsupported(reply)),
     };
     json.serialize(serializer)
 }

@@ -27,7 +27,8 @@ impl Latency {
             return self.clone();
         }
         let earlier = before.counts.iter().copied().chain(std::iter::repeat(0));
-        let counts = self.counts.iter().zip(earlier).map(|(now, then)| now.saturating_sub(then)).collect();
+        let counts =
+            self.counts.iter().zip(earlier).map(|(now, previous)| now.saturating_sub(previous)).collect();
         Latency { counts, sum_us: self.sum_us.saturating_sub(before.sum_us) }
     }
 

@@ -146,13 +146,15 @@ mod tests {
     use super::*;
 
     /// One letter for each replica's checksum, or `-` for a replica that gave none.
-    fn compared(index: u64, letters: &str) -> Comparison {
+    fn comparison_of(index: u64, letters: &str) -> Comparison {
         let all = || (1..).map(NodeId).zip(letters.chars());
         let checksums = all().filter(|(_, letter)| *letter != '-');
         Comparison {
             tablet: TabletId(0),
             index,
-            checksums: checksums.map(|(node, it)| ReplicaChecksum { node, checksum: it.into() }).collect(),
+            checksums: checksums
+                .map(|(node, item)| ReplicaChecksum { node, checksum: item.into() })
+                .collect(),
             missing: all().filter(|(_, letter)| *letter == '-').map(|(node, _)| node).collect(),
         }
     }
@@ -160,7 +162,7 @@ mod tests {
     #[test]
     fn a_majority_needs_more_than_half_of_the_checksums() {
         let check = |letters: &str, differs: bool, majority: &[u64]| {
-            let comparison = compared(1, letters);
+            let comparison = comparison_of(1, letters);
             let found: Vec<u64> = comparison.majority().iter().map(|node| node.0).collect();
             assert_eq!((comparison.differs(), &found[..]), (differs, majority), "{letters}");
         };
@@ -174,11 +176,11 @@ mod tests {
 
     #[test]
     fn a_difference_is_kept_until_the_same_replicas_are_compared_again() {
-        let difference = compared(5, "aab");
-        assert!(compared(6, "aaa").supersedes(&difference));
-        assert!(compared(6, "-ab").supersedes(&difference));
-        assert!(!compared(6, "aa-").supersedes(&difference));
-        assert!(!compared(4, "aaa").supersedes(&difference));
-        assert!(compared(6, "aa-").supersedes(&compared(5, "aaa")));
+        let difference = comparison_of(5, "aab");
+        assert!(comparison_of(6, "aaa").supersedes(&difference));
+        assert!(comparison_of(6, "-ab").supersedes(&difference));
+        assert!(!comparison_of(6, "aa-").supersedes(&difference));
+        assert!(!comparison_of(4, "aaa").supersedes(&difference));
+        assert!(comparison_of(6, "aa-").supersedes(&comparison_of(5, "aaa")));
     }
 }

@@ -62,9 +62,9 @@ fn the_json_of_requests_never_changes() {
         ControlRequest::Data(DataRequest::Count { namespace: Namespace::default() }),
         r#"{"do":"data","namespace":"default","operation":"count"}"#,
     );
-    let words = |line: &str| line.split(' ').map(|word| word.to_owned().into()).collect();
+    let args = |line: &str| line.split(' ').map(|word| word.to_owned().into()).collect();
     let run = |watched| {
-        let commands = vec![words("LLEN q"), words("LPOP q")];
+        let commands = vec![args("LLEN q"), args("LPOP q")];
         ControlRequest::Data(DataRequest::Run { namespace: Namespace::default(), commands, watched })
     };
     check(

@@ -27,7 +27,7 @@ pub struct BackupCheck {
 
 impl BackupCheck {
     /// Keeps only the newest holes, and makes the problem short and safe for a terminal.
-    pub fn limited(mut self) -> BackupCheck {
+    pub fn truncated(mut self) -> BackupCheck {
         if let Some(window) = &mut self.window {
             let omitted = window.holes.len().saturating_sub(HOLES_MAX);
             window.holes.drain(..omitted);

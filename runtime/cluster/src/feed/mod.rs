@@ -207,7 +207,7 @@ impl FeedReply {
     /// Describes a reply that the caller did not hope for.
     pub fn into_error(self) -> String {
         match self {
-            FeedReply::Unavailable(why) | FeedReply::Refused(why) => why,
+            FeedReply::Unavailable(reason) | FeedReply::Refused(reason) => reason,
             FeedReply::Gap => "the servers no longer have these changes".into(),
             _ => "unexpected reply to a request for the change feed".into(),
         }

@@ -82,7 +82,9 @@ impl FeedPosition {
 
     /// Returns whether this position includes every change that `other` includes, in the slots of both.
     pub fn is_at_least(&self, other: &FeedPosition) -> bool {
-        self.0.iter().all(|ours| other.overlapping(ours.slots).all(|theirs| ours.order() >= theirs.order()))
+        self.0.iter().all(|own_part| {
+            other.overlapping(own_part.slots).all(|other_part| own_part.order() >= other_part.order())
+        })
     }
 
     /// Returns the changes of an entry that come after this position. Changes in slots that it does not
@@ -129,9 +131,12 @@ mod tests {
         let is_complete = |all: &[_]| FeedPosition::complete(parts(all)).is_some();
         assert!(is_complete(&[(1, 8_000, 16_383, 0), (0, 0, 7_999, 9)]));
         assert!(!is_complete(&[]));
-        let whole = FeedPosition(parts(&[(0, 0, 16_383, 9)]));
-        assert_eq!(whole.to_word(), "AQAA_38J");
-        assert_eq!((FeedPosition::of_word("AQAA_38J"), FeedPosition::of_word("AQAA")), (Some(whole), None));
+        let position = FeedPosition(parts(&[(0, 0, 16_383, 9)]));
+        assert_eq!(position.to_word(), "AQAA_38J");
+        assert_eq!(
+            (FeedPosition::of_word("AQAA_38J"), FeedPosition::of_word("AQAA")),
+            (Some(position), None)
+        );
         assert!(!is_complete(&[(0, 0, 7_999, 9)]));
         assert!(!is_complete(&[(0, 0, 16_383, 9), (1, 8_000, 16_383, 0)]));
     }
@@ -150,10 +155,10 @@ mod tests {
             changes: vec![change.clone()],
         };
         let slot = slot_of(&Namespace::default(), b"foo").0;
-        let whole = FeedPosition(parts(&[(1, slot, slot, 2)]));
-        assert_eq!(whole.later_changes(entry(0, 99, &delete)), []);
-        assert_eq!(whole.later_changes(entry(1, 2, &delete)), []);
-        assert_eq!(whole.later_changes(entry(1, 3, &delete)), std::slice::from_ref(&delete));
+        let position = FeedPosition(parts(&[(1, slot, slot, 2)]));
+        assert_eq!(position.later_changes(entry(0, 99, &delete)), []);
+        assert_eq!(position.later_changes(entry(1, 2, &delete)), []);
+        assert_eq!(position.later_changes(entry(1, 3, &delete)), std::slice::from_ref(&delete));
         assert_eq!(FeedPosition::default().later_changes(entry(1, 3, &delete)), []);
         assert_eq!(after.later_changes(entry(0, 56, &flush(0, 16_383))), [flush(0, 7_999)]);
     }

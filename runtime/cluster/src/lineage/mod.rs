@@ -122,7 +122,7 @@ pub struct Lineage {
 }
 
 /// Checks that `runs` contain the history that `mark` records. `end` is the synced position of the last run.
-fn judge(runs: &[ServerRun], end: LogEnd, mark: &RunMark) -> Result<(), RollbackEvidence> {
+fn check_history(runs: &[ServerRun], end: LogEnd, mark: &RunMark) -> Result<(), RollbackEvidence> {
     let Some(at) = runs.iter().position(|run| (run.number, run.id) == (mark.number, mark.id)) else {
         return match runs.first() {
             // The recorded run is older than all runs that are kept, so only its log position can be checked.
@@ -130,11 +130,11 @@ fn judge(runs: &[ServerRun], end: LogEnd, mark: &RunMark) -> Result<(), Rollback
             _ => Err(RollbackEvidence::Unknown(mark.number)),
         };
     };
-    let here = runs.get(at + 1).map_or(end, |next| next.begins);
-    if here >= mark.end || mutant::is_active(Mutant::ShorterLogAdmitted) {
+    let run_end = runs.get(at + 1).map_or(end, |next| next.begins);
+    if run_end >= mark.end || mutant::is_active(Mutant::ShorterLogAdmitted) {
         Ok(())
     } else {
-        Err(RollbackEvidence::Shorter { number: mark.number, end: mark.end.0, here: here.0 })
+        Err(RollbackEvidence::Shorter { number: mark.number, end: mark.end.0, here: run_end.0 })
     }
 }
 
@@ -154,7 +154,7 @@ impl Lineage {
 
     /// Checks another server's record of this server against the local runs. An error means a rollback.
     pub fn check(&self, remembered: &RunMark, end: LogEnd) -> Result<(), RollbackEvidence> {
-        judge(&self.runs, end, remembered)
+        check_history(&self.runs, end, remembered)
     }
 
     /// Returns this server's record of another server.
@@ -164,11 +164,11 @@ impl Lineage {
 
     /// Stores the latest run and log position from the report of `node`. A report that lacks the history
     /// stored so far is ignored, so that a rolled-back server cannot erase the evidence.
-    pub fn hear(&mut self, node: NodeUuid, told: &LineageReport) -> ReportOutcome {
-        let Some(run) = told.runs.last() else { return ReportOutcome::Nothing };
-        let mark = RunMark { number: run.number, id: run.id, end: told.end };
+    pub fn hear(&mut self, node: NodeUuid, report: &LineageReport) -> ReportOutcome {
+        let Some(run) = report.runs.last() else { return ReportOutcome::Nothing };
+        let mark = RunMark { number: run.number, id: run.id, end: report.end };
         let before = self.remembered(node);
-        let follows = before.is_none_or(|before| judge(&told.runs, told.end, &before).is_ok());
+        let follows = before.is_none_or(|before| check_history(&report.runs, report.end, &before).is_ok());
         if before == Some(mark) || !follows {
             return ReportOutcome::Nothing;
         }

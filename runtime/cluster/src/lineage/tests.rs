@@ -19,7 +19,7 @@ impl Server {
     }
 
     /// Reports to another server, and checks that server's previous record of this one.
-    fn tell(&self, other: &mut Server) -> Result<(), RollbackEvidence> {
+    fn report_to(&self, other: &mut Server) -> Result<(), RollbackEvidence> {
         let remembered = other.lineage.remembered(node(1));
         other.lineage.hear(node(1), &self.lineage.tell(LogEnd(self.end)));
         remembered.map_or(Ok(()), |mark| self.lineage.check(&mark, LogEnd(self.end)))
@@ -29,7 +29,7 @@ impl Server {
 fn started() -> (Server, Server) {
     let (mut one, mut other) = (Server { end: 100, ..Server::default() }, Server::default());
     one.start(7);
-    one.tell(&mut other).unwrap();
+    one.report_to(&mut other).unwrap();
     (one, other)
 }
 
@@ -39,15 +39,15 @@ fn a_server_that_was_not_rolled_back_is_never_refused() {
     for id in 0..3 * RUNS_MAX as u64 {
         one.end += id % 3;
         if id % 5 > 0 {
-            one.tell(&mut other).unwrap();
+            one.report_to(&mut other).unwrap();
         }
         one.start(1000 + id);
     }
-    one.tell(&mut other).unwrap();
+    one.report_to(&mut other).unwrap();
     // Also check against a server with a very old record, and against a server with no record.
     let (_, mut absent) = started();
-    one.tell(&mut absent).unwrap();
-    one.tell(&mut Server::default()).unwrap();
+    one.report_to(&mut absent).unwrap();
+    one.report_to(&mut Server::default()).unwrap();
 }
 
 #[test]
@@ -55,24 +55,33 @@ fn a_copy_of_an_earlier_run_is_refused_by_its_run_or_by_its_log() {
     let (mut one, mut other) = started();
     let copy = one.clone();
     one.end = 130;
-    one.tell(&mut other).unwrap();
-    let mut back = copy.clone();
-    back.start(8);
-    assert_eq!(back.tell(&mut other), Err(RollbackEvidence::Shorter { number: 1, end: 130, here: 100 }));
+    one.report_to(&mut other).unwrap();
+    let mut rolled_back = copy.clone();
+    rolled_back.start(8);
+    assert_eq!(
+        rolled_back.report_to(&mut other),
+        Err(RollbackEvidence::Shorter { number: 1, end: 130, here: 100 })
+    );
     // The rollback is still detected after the new run has written past the recorded position.
-    back.end = 500;
-    assert_eq!(back.tell(&mut other), Err(RollbackEvidence::Shorter { number: 1, end: 130, here: 100 }));
-    back.start(9);
-    assert_eq!(back.tell(&mut other), Err(RollbackEvidence::Shorter { number: 1, end: 130, here: 100 }));
+    rolled_back.end = 500;
+    assert_eq!(
+        rolled_back.report_to(&mut other),
+        Err(RollbackEvidence::Shorter { number: 1, end: 130, here: 100 })
+    );
+    rolled_back.start(9);
+    assert_eq!(
+        rolled_back.report_to(&mut other),
+        Err(RollbackEvidence::Shorter { number: 1, end: 130, here: 100 })
+    );
 
     one.start(10);
-    one.tell(&mut other).unwrap();
-    let mut back = copy;
-    back.end = 500;
-    back.start(11);
-    assert_eq!(back.tell(&mut other), Err(RollbackEvidence::Unknown(2)));
+    one.report_to(&mut other).unwrap();
+    let mut rolled_back = copy;
+    rolled_back.end = 500;
+    rolled_back.start(11);
+    assert_eq!(rolled_back.report_to(&mut other), Err(RollbackEvidence::Unknown(2)));
     // The original directory is still accepted.
-    one.tell(&mut other).unwrap();
+    one.report_to(&mut other).unwrap();
 }
 
 #[test]
@@ -80,19 +89,22 @@ fn a_virtual_machine_that_is_rolled_back_while_running_is_refused() {
     let (mut one, mut other) = started();
     let mut snapshot = one.clone();
     one.end = 130;
-    one.tell(&mut other).unwrap();
-    assert_eq!(snapshot.tell(&mut other), Err(RollbackEvidence::Shorter { number: 1, end: 130, here: 100 }));
+    one.report_to(&mut other).unwrap();
+    assert_eq!(
+        snapshot.report_to(&mut other),
+        Err(RollbackEvidence::Shorter { number: 1, end: 130, here: 100 })
+    );
     snapshot.end = 130;
-    snapshot.tell(&mut other).unwrap();
+    snapshot.report_to(&mut other).unwrap();
 }
 
 #[test]
 fn a_directory_without_a_history_is_refused_if_peers_remember_one() {
     let (_, mut other) = started();
     let mut wiped = Server::default();
-    assert_eq!(wiped.tell(&mut other), Err(RollbackEvidence::Unknown(1)));
+    assert_eq!(wiped.report_to(&mut other), Err(RollbackEvidence::Unknown(1)));
     wiped.start(8);
-    assert_eq!(wiped.tell(&mut other), Err(RollbackEvidence::Unknown(1)));
+    assert_eq!(wiped.report_to(&mut other), Err(RollbackEvidence::Unknown(1)));
 }
 
 #[test]
@@ -101,10 +113,10 @@ fn a_cluster_rolled_back_as_a_whole_to_one_moment_is_accepted() {
     let copies = (one.clone(), other.clone());
     one.end = 130;
     one.start(8);
-    one.tell(&mut other).unwrap();
+    one.report_to(&mut other).unwrap();
     let (mut one, mut other) = copies;
     one.start(9);
-    one.tell(&mut other).unwrap();
+    one.report_to(&mut other).unwrap();
 }
 
 #[test]
@@ -134,8 +146,8 @@ fn the_file_round_trips_and_other_content_is_refused() {
     for lineage in [Lineage::default(), one.lineage, other.lineage] {
         let text = lineage.render();
         assert_eq!(Lineage::parse(&text), Ok(lineage));
-        for cut in 0..text.len() {
-            assert!(Lineage::parse(&text[..cut]).is_err(), "cut at {cut}");
+        for length in 0..text.len() {
+            assert!(Lineage::parse(&text[..length]).is_err(), "cut at {length}");
         }
         for at in 0..text.len() {
             let mut bytes = text.clone().into_bytes();
@@ -153,8 +165,8 @@ fn messages_round_trip_and_truncated_ones_are_refused() {
     let (one, other) = started();
     let bytes = one.lineage.tell(LogEnd(130)).encode();
     assert_eq!(LineageReport::decode(&bytes).unwrap(), one.lineage.tell(LogEnd(130)));
-    for cut in 0..bytes.len() {
-        assert!(LineageReport::decode(&bytes[..cut]).is_err(), "cut at {cut}");
+    for length in 0..bytes.len() {
+        assert!(LineageReport::decode(&bytes[..length]).is_err(), "cut at {length}");
     }
     for mark in [None, other.lineage.remembered(node(1))] {
         let bytes = RunMark::encode_answer(mark);

@@ -8,7 +8,7 @@ use super::{Lineage, LogEnd, RunMark, ServerRun};
 
 /// The format version of the lineage file. It is the only version that can be read.
 pub const FORMAT_VERSION: u32 = 1;
-const FIRST_WORDS: &str = "dkcd lineage";
+const HEADER_PREFIX: &str = "dkcd lineage";
 
 /// An error in parsing a lineage file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -27,7 +27,7 @@ pub enum BadLineage {
 impl Lineage {
     /// Returns the content of the lineage file.
     pub fn render(&self) -> String {
-        let mut text = format!("{FIRST_WORDS} {FORMAT_VERSION}\n");
+        let mut text = format!("{HEADER_PREFIX} {FORMAT_VERSION}\n");
         for ServerRun { number, id, begins } in &self.runs {
             // Writing into a string cannot fail.
             let _ = writeln!(text, "run {number} {id:016x} begins {}", begins.0);
@@ -43,7 +43,7 @@ impl Lineage {
     pub fn parse(text: &str) -> Result<Lineage, BadLineage> {
         let first = text.lines().next().unwrap_or_default();
         let version =
-            first.strip_prefix(FIRST_WORDS).ok_or(BadLineage::Damaged("it has an invalid header"))?;
+            first.strip_prefix(HEADER_PREFIX).ok_or(BadLineage::Damaged("it has an invalid header"))?;
         if version.trim() != FORMAT_VERSION.to_string() {
             return Err(BadLineage::Version { found: version.trim().chars().take(20).collect() });
         }

@@ -83,10 +83,10 @@ impl MemberState {
     /// Formats the state with its code, such as `0x21(SAFE -> [SERVICE IN][UP][n/a][Nothing][NoSuspend])`.
     pub fn with_code(&self) -> String {
         let safe = if self.is_safe() { "SAFE" } else { "NOT SAFE" };
-        format!("{:#x}({safe} -> {})", self.code(), self.words().concat())
+        format!("{:#x}({safe} -> {})", self.code(), self.labels().concat())
     }
 
-    fn words(&self) -> [String; 5] {
+    fn labels(&self) -> [String; 5] {
         let live = if self.is_up { "[UP]" } else { "[DOWN]" };
         let suspend = if self.is_suspended { "[Suspend]" } else { "[NoSuspend]" };
         [
@@ -102,6 +102,6 @@ impl MemberState {
 /// Formats the state as, for example, `[SERVICE IN] [UP] [n/a] [Nothing] [NoSuspend]`.
 impl fmt::Display for MemberState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.words().join(" "))
+        f.write_str(&self.labels().join(" "))
     }
 }

@@ -49,20 +49,20 @@ pub fn self_status(status: &NodeStatus) -> String {
 }
 
 fn server_self(block: &mut Block, status: &NodeStatus, server: &ServerStatus) {
-    let me = server.members.iter().find(|member| member.node.node_id == server.node_id);
+    let own_member = server.members.iter().find(|member| member.node.node_id == server.node_id);
     block.line("Server Name", &server.address.host);
     common(block, status, "Server");
     block.group("Status", |block| {
-        block.line("Server Status", &own_state(server, me));
-        if let Some(trouble) = &server.trouble {
-            block.line("Trouble", trouble);
+        block.line("Server Status", &own_state(server, own_member));
+        if let Some(problem) = &server.trouble {
+            block.line("Trouble", problem);
         }
     });
     block.group("Ring", |block| {
         block.line("Ring Version", &status.ring_version);
         block.line("Member Number", &server.number);
-        block.line("Replicas", &me.map_or(0, |member| member.replicas));
-        block.line("Leaders", &me.map_or(0, |member| member.leaders));
+        block.line("Replicas", &own_member.map_or(0, |member| member.replicas));
+        block.line("Leaders", &own_member.map_or(0, |member| member.leaders));
         block.line("Without Leader", &server.tablets_without_leader.len());
         block.line("Tolerates", &format!("{} failure(s)", server.tolerates));
     });
@@ -82,10 +82,12 @@ fn server_self(block: &mut Block, status: &NodeStatus, server: &ServerStatus) {
     });
 }
 
-/// Formats this server's own member state. `me` is `None` while the ring map does not list the server.
-fn own_state(server: &ServerStatus, me: Option<&MemberView>) -> String {
-    let Some(me) = me else { return "not on the ring".into() };
-    let state = MemberState { is_suspended: server.trouble.is_some(), ..MemberState::of(&me.node, true) };
+/// Formats this server's own member state. `own_member` is `None` while the ring map does not list the
+/// server.
+fn own_state(server: &ServerStatus, own_member: Option<&MemberView>) -> String {
+    let Some(own_member) = own_member else { return "not on the ring".into() };
+    let state =
+        MemberState { is_suspended: server.trouble.is_some(), ..MemberState::of(&own_member.node, true) };
     state.with_code()
 }
 
@@ -103,8 +105,8 @@ fn slave_self(block: &mut Block, status: &NodeStatus, slave: &SlaveStatus) {
         }
         for server in &slave.servers {
             let state = if server.is_connected { "connected" } else { "not connected" };
-            let why = server.error.as_deref().map_or_else(String::new, |why| format!(": {why}"));
-            block.line("To Server", &format!("No.{} {} {state}{why}", server.number, server.address));
+            let reason = server.error.as_deref().map_or_else(String::new, |reason| format!(": {reason}"));
+            block.line("To Server", &format!("No.{} {} {state}{reason}", server.number, server.address));
         }
         block.line("SSL Connection", &"yes");
     });
@@ -154,9 +156,9 @@ pub fn all_status(status: &NodeStatus) -> String {
 }
 
 fn member_block(block: &mut Block, server: &ServerStatus, member: &MemberView) {
-    let is_me = member.node.node_id == server.node_id;
+    let is_self = member.node.node_id == server.node_id;
     let state = MemberState {
-        is_suspended: is_me && server.trouble.is_some(),
+        is_suspended: is_self && server.trouble.is_some(),
         ..MemberState::of(&member.node, member.is_up)
     };
     block.head(&format!("No.{}", member.node.number), |block| {
@@ -190,8 +192,8 @@ pub fn dump(status: &NodeStatus, ring: Option<&RingMap>) -> String {
         for place in &ring.tablets {
             block.line(&format!("Tablet {}", place.tablet), &place_line(ring, place, &status.role));
         }
-        for tablet in outside(ring, &status.role) {
-            let line = format!("being split off or dropped{}", here(tablet, &status.role));
+        for tablet in unlisted_tablets(ring, &status.role) {
+            let line = format!("being split off or dropped{}", local_replica_text(tablet, &status.role));
             block.line(&format!("Tablet {tablet}"), &line);
         }
     });
@@ -217,22 +219,22 @@ fn place_line(ring: &RingMap, place: &TabletPlace, role: &RoleStatus) -> String 
     if !place.learners.is_empty() {
         let _ = write!(line, ", catching up {}", numbers(&place.learners));
     }
-    line + &here(place.tablet, role)
+    line + &local_replica_text(place.tablet, role)
 }
 
 /// Returns the tablets that this node holds but the ring map does not list.
-fn outside(ring: &RingMap, role: &RoleStatus) -> Vec<TabletId> {
+fn unlisted_tablets(ring: &RingMap, role: &RoleStatus) -> Vec<TabletId> {
     let RoleStatus::Server(server) = role else { return Vec::new() };
     let held = server.tablets.iter().map(|status| status.tablet);
     held.filter(|tablet| ring.place_of(*tablet).is_none()).collect()
 }
 
-fn here(tablet: TabletId, role: &RoleStatus) -> String {
+fn local_replica_text(tablet: TabletId, role: &RoleStatus) -> String {
     let RoleStatus::Server(server) = role else { return String::new() };
-    let Some(here) = server.tablets.iter().find(|status| status.tablet == tablet) else {
+    let Some(local) = server.tablets.iter().find(|status| status.tablet == tablet) else {
         return String::new();
     };
-    let (term, applied, last, records) = (here.term, here.applied_index, here.last_index, here.records);
+    let (term, applied, last, records) = (local.term, local.applied_index, local.last_index, local.records);
     format!(", here: term {term}, index {applied}/{last}, {records} records")
 }
 

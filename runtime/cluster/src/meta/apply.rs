@@ -43,9 +43,9 @@ impl MetaState {
     fn try_apply(&mut self, command: &MetaCommand) -> Outcome {
         match command {
             MetaCommand::Found { cluster, nodes, tablets, replicas } => {
-                self.found(*cluster, nodes, *tablets, *replicas)
+                self.bootstrap(*cluster, nodes, *tablets, *replicas)
             }
-            MetaCommand::TabletFounded { tablet } => self.tablet_founded(*tablet),
+            MetaCommand::TabletFounded { tablet } => self.tablet_bootstrapped(*tablet),
             MetaCommand::BeginOperation { id, holder, what } => self.begin_operation(*id, holder, what),
             MetaCommand::EndOperation { id } => self.end_operation(*id),
             MetaCommand::Change { operation, change } => {
@@ -73,7 +73,7 @@ impl MetaState {
                 self.leaving.retain(|one| *one != leaving);
                 Ok(MetaReply::Done)
             }
-            MetaCommand::Moved { node, address } => self.moved(*node, address),
+            MetaCommand::Moved { node, address } => self.set_address(*node, address),
             MetaCommand::TabletSplit { child } => self.tablet_split(*child),
             MetaCommand::RevokeSlave { uuid, id, by } => self.revoke_slave(*uuid, *id, by),
             MetaCommand::IssueToken { token, now_ms } => self.issue_token(token, *now_ms, false),
@@ -125,14 +125,14 @@ impl MetaState {
         }
     }
 
-    fn begin_operation(&mut self, id: OperationId, holder: &str, what: &str) -> Outcome {
-        self.founded_ring()?;
+    fn begin_operation(&mut self, id: OperationId, holder: &str, text: &str) -> Outcome {
+        self.bootstrapped_ring()?;
         match &self.operation {
             Some(running) if running.id != id => Err(held_by(running)),
             Some(_) => Ok(MetaReply::Done),
             None => {
                 self.operation =
-                    Some(MembershipOperation { id, holder: holder.to_owned(), what: what.to_owned() });
+                    Some(MembershipOperation { id, holder: holder.to_owned(), what: text.to_owned() });
                 Ok(MetaReply::Done)
             }
         }
@@ -147,8 +147,8 @@ impl MetaState {
 
     /// Refuses a change unless it names the operation that holds the lock, or names none while the lock is
     /// free.
-    fn check_operation(&self, asked: Option<OperationId>) -> Result<(), MetaRefusal> {
-        match (&self.operation, asked) {
+    fn check_operation(&self, requested: Option<OperationId>) -> Result<(), MetaRefusal> {
+        match (&self.operation, requested) {
             (None, None) => Ok(()),
             (Some(running), Some(id)) if running.id == id => Ok(()),
             (Some(running), _) => Err(held_by(running)),
@@ -156,11 +156,11 @@ impl MetaState {
         }
     }
 
-    pub(super) fn founded_ring(&self) -> Result<&RingMap, MetaRefusal> {
+    pub(super) fn bootstrapped_ring(&self) -> Result<&RingMap, MetaRefusal> {
         self.ring().ok_or(MetaRefusal::NotFounded)
     }
 
-    pub(super) fn founded_ring_mut(&mut self) -> Result<&mut RingMap, MetaRefusal> {
+    pub(super) fn bootstrapped_ring_mut(&mut self) -> Result<&mut RingMap, MetaRefusal> {
         self.ring.as_mut().map(Arc::make_mut).ok_or(MetaRefusal::NotFounded)
     }
 }

@@ -17,14 +17,14 @@ use crate::ring::{
 const FIRST_EPOCH: u32 = 1;
 
 impl MetaState {
-    pub(super) fn found(
+    pub(super) fn bootstrap(
         &mut self,
         cluster: ClusterId,
-        founders: &[InitialMember],
+        initial_members: &[InitialMember],
         tablets: u16,
         replicas: u32,
     ) -> Outcome {
-        let nodes = first_nodes(founders, tablets, replicas)?;
+        let nodes = first_nodes(initial_members, tablets, replicas)?;
         if let Some(ring) = &self.ring {
             // The cluster is already bootstrapped. Accept a retry with the same settings that names no new
             // node. The lists need not be equal, because members may have joined or left since.
@@ -46,8 +46,8 @@ impl MetaState {
         Ok(MetaReply::Done)
     }
 
-    pub(super) fn tablet_founded(&mut self, tablet: TabletId) -> Outcome {
-        self.founded_ring()?.place_of(tablet).ok_or(MetaRefusal::NoSuchTablet(tablet))?;
+    pub(super) fn tablet_bootstrapped(&mut self, tablet: TabletId) -> Outcome {
+        self.bootstrapped_ring()?.place_of(tablet).ok_or(MetaRefusal::NoSuchTablet(tablet))?;
         Arc::make_mut(&mut self.founded_tablets).insert(tablet);
         Ok(MetaReply::Done)
     }
@@ -55,12 +55,13 @@ impl MetaState {
 
 /// Validates the bootstrap settings, and returns the members of the first ring map sorted by id.
 pub fn first_nodes(
-    founders: &[InitialMember],
+    initial_members: &[InitialMember],
     tablets: u16,
     replicas: u32,
 ) -> Result<Vec<Node>, MetaRefusal> {
-    check_founders(founders, tablets, replicas).map_err(|why| MetaRefusal::BadFounding { why })?;
-    let mut nodes: Vec<Node> = founders.iter().map(first_node).collect();
+    check_initial_members(initial_members, tablets, replicas)
+        .map_err(|why| MetaRefusal::BadFounding { why })?;
+    let mut nodes: Vec<Node> = initial_members.iter().map(first_node).collect();
     nodes.sort_by_key(|node| node.node_id);
     Ok(nodes)
 }
@@ -84,25 +85,29 @@ fn first_ring(cluster: ClusterId, nodes: Vec<Node>, tablets: u16, replicas: u32)
     RingMap { cluster, version: RingVersion(1), replicas, nodes, tablets }
 }
 
-fn first_node(founder: &InitialMember) -> Node {
+fn first_node(initial_member: &InitialMember) -> Node {
     Node {
-        node_id: founder.node_id,
-        uuid: founder.uuid,
-        number: founder.number,
-        address: founder.address.clone(),
-        zone: founder.zone.clone(),
+        node_id: initial_member.node_id,
+        uuid: initial_member.uuid,
+        number: initial_member.number,
+        address: initial_member.address.clone(),
+        zone: initial_member.zone.clone(),
         in_ring: ServiceState::ServiceIn,
         action: MemberAction::None,
         operate: ActionProgress::Nothing,
     }
 }
 
-fn check_founders(founders: &[InitialMember], tablets: u16, replicas: u32) -> Result<(), String> {
-    if founders.is_empty() {
+fn check_initial_members(
+    initial_members: &[InitialMember],
+    tablets: u16,
+    replicas: u32,
+) -> Result<(), String> {
+    if initial_members.is_empty() {
         return Err("it has no members".into());
     }
-    if founders.len() > SERVERS_MAX {
-        return Err(format!("{} members: {SERVERS_MAX} are possible", founders.len()));
+    if initial_members.len() > SERVERS_MAX {
+        return Err(format!("{} members: {SERVERS_MAX} are possible", initial_members.len()));
     }
     if tablets == 0 || u32::from(tablets) > SLOTS {
         return Err(format!("{tablets} tablets: 1 to {SLOTS} are possible"));
@@ -110,22 +115,23 @@ fn check_founders(founders: &[InitialMember], tablets: u16, replicas: u32) -> Re
     if replicas == 0 || replicas > REPLICAS_MAX {
         return Err(format!("{replicas} replicas: 1 to {REPLICAS_MAX} are possible"));
     }
-    if founders.iter().any(|founder| founder.node_id.0 == 0) {
+    if initial_members.iter().any(|initial_member| initial_member.node_id.0 == 0) {
         return Err("node id 0 means 'no node'".into());
     }
-    let is_unique = |count: usize| count == founders.len();
-    let ids: BTreeSet<_> = founders.iter().map(|founder| founder.node_id).collect();
-    let uuids: BTreeSet<_> = founders.iter().map(|founder| founder.uuid).collect();
-    let numbers: BTreeSet<_> = founders.iter().map(|founder| founder.number).collect();
-    let addresses: BTreeSet<_> = founders.iter().map(|founder| &founder.address).collect();
-    for (what, count) in [
+    let is_unique = |count: usize| count == initial_members.len();
+    let ids: BTreeSet<_> = initial_members.iter().map(|initial_member| initial_member.node_id).collect();
+    let uuids: BTreeSet<_> = initial_members.iter().map(|initial_member| initial_member.uuid).collect();
+    let numbers: BTreeSet<_> = initial_members.iter().map(|initial_member| initial_member.number).collect();
+    let addresses: BTreeSet<_> =
+        initial_members.iter().map(|initial_member| &initial_member.address).collect();
+    for (noun, count) in [
         ("node id", ids.len()),
         ("UUID", uuids.len()),
         ("number", numbers.len()),
         ("address", addresses.len()),
     ] {
         if !is_unique(count) {
-            return Err(format!("two members have the same {what}"));
+            return Err(format!("two members have the same {noun}"));
         }
     }
     Ok(())

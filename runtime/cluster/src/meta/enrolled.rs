@@ -52,7 +52,7 @@ impl Pages {
     }
 
     /// Returns how many slaves were ever added, including the slaves of discarded pages.
-    pub(super) fn ever(&self) -> u32 {
+    pub(super) fn total_added(&self) -> u32 {
         self.0.last_key_value().map_or(0, |(number, page)| number * PAGE_SLAVES as u32 + page.len() as u32)
     }
 

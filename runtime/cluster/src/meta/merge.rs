@@ -128,7 +128,7 @@ impl Merge {
 
 impl MetaState {
     pub(super) fn start_merge(&mut self, plan: Option<&MergePlan>) -> Outcome {
-        self.check_nothing_splits("MERGE")?;
+        self.check_no_split("MERGE")?;
         if let Some(merge) = &self.merge {
             let next = match (merge.is_completing, merge.is_caught_up()) {
                 (true, _) => "wait until COMPMERGE has ended",
@@ -137,7 +137,7 @@ impl MetaState {
             };
             return illegal("MERGE", merge.describe(), next);
         }
-        self.founded_ring()?;
+        self.bootstrapped_ring()?;
         if !self.needs_merge() {
             return illegal("MERGE", "no member is [Pending]".into(), "SERVICEIN or SERVICEOUT");
         }
@@ -146,7 +146,7 @@ impl MetaState {
 
     /// Lists the moves towards the planned or computed placement. No merge or split may be running.
     pub(super) fn begin_merge(&mut self, plan: Option<&MergePlan>) -> Outcome {
-        let ring = self.founded_ring_mut()?;
+        let ring = self.bootstrapped_ring_mut()?;
         let target = match plan {
             Some(plan) => plan.target(ring)?,
             None => placement_after(ring, &[], &[]),
@@ -169,7 +169,7 @@ impl MetaState {
         if one.state == MoveState::Waiting {
             one.state = MoveState::CatchingUp;
             let learners = one.add.clone();
-            let ring = self.founded_ring_mut()?;
+            let ring = self.bootstrapped_ring_mut()?;
             ring.place_of_mut(tablet).ok_or(MetaRefusal::NoSuchTablet(tablet))?.learners = learners;
             ring.version.0 += 1;
         }
@@ -214,7 +214,7 @@ impl MetaState {
         one.state = MoveState::Done;
         let given_up = one.remove.clone();
         let assigned = self.assigned(tablet).cloned().ok_or(MetaRefusal::NoSuchTablet(tablet))?;
-        let ring = self.founded_ring_mut()?;
+        let ring = self.bootstrapped_ring_mut()?;
         let place = ring.place_of_mut(tablet).ok_or(MetaRefusal::NoSuchTablet(tablet))?;
         (place.voters, place.preferred_leader) = (assigned.voters, assigned.preferred_leader);
         place.learners.clear();
@@ -250,16 +250,16 @@ impl MetaState {
     /// Allows a node to drop a replica that is no longer needed. Until `ReplicaDropped`, no merge starts to
     /// copy that tablet to the node.
     pub(super) fn leave_replica(&mut self, tablet: TabletId, node: NodeId) -> Outcome {
-        let ring = self.founded_ring()?;
+        let ring = self.bootstrapped_ring()?;
         let place = ring.place_of(tablet).ok_or(MetaRefusal::NoSuchTablet(tablet))?;
         let since = ring.version;
-        let is_coming = self
+        let is_joining = self
             .merge
             .iter()
             .flat_map(|merge| &merge.moves)
             .any(|one| one.tablet == tablet && one.add.contains(&node) && one.state != MoveState::Done);
         let is_leaving = self.is_leaving(tablet, node);
-        if place.replicas().any(|replica| replica == node) || (is_coming && !is_leaving) {
+        if place.replicas().any(|replica| replica == node) || (is_joining && !is_leaving) {
             let state = format!("node {node} holds a replica of tablet {tablet}, or is about to");
             return illegal("dropping a replica", state, "SERVICEOUT, then MERGE");
         }
@@ -290,7 +290,7 @@ impl MetaState {
         let Some(merge) = self.merge.take() else { return Ok(MetaReply::Done) };
         self.settle_replicas();
         self.settle_zones();
-        let ring = self.founded_ring_mut()?;
+        let ring = self.bootstrapped_ring_mut()?;
         for (place, assigned) in ring.tablets.iter_mut().zip(&merge.target.tablets) {
             place.preferred_leader = assigned.preferred_leader;
         }
@@ -311,7 +311,7 @@ impl MetaState {
         if let Some(merge) = self.merge.as_ref().filter(|merge| merge.is_completing) {
             return illegal("ABORTMERGE", merge.describe(), "wait until COMPMERGE has ended");
         }
-        let ring = self.founded_ring()?;
+        let ring = self.bootstrapped_ring()?;
         let has_leaving_member = ring.nodes.iter().any(|node| node.action == MemberAction::Delete);
         if self.merge.is_none() && !has_leaving_member && !self.has_pending_replicas() {
             return self.refuse_without_merge("ABORTMERGE");
@@ -319,7 +319,7 @@ impl MetaState {
         self.merge = None;
         self.is_automerge_held = true;
         let (replicas_before, zones_before) = (self.settle_replicas(), self.settle_zones());
-        let ring = self.founded_ring_mut()?;
+        let ring = self.bootstrapped_ring_mut()?;
         ring.replicas = replicas_before.unwrap_or(ring.replicas);
         ring.set_zones(&zones_before);
         let mut given_up = Vec::new();
@@ -362,7 +362,7 @@ impl MetaState {
     }
 
     fn refuse_without_merge(&self, word: &str) -> Outcome {
-        let nodes = &self.founded_ring()?.nodes;
+        let nodes = &self.bootstrapped_ring()?.nodes;
         match nodes.iter().find(|node| node.operate == ActionProgress::Pending) {
             Some(node) => illegal(word, notation(node), "MERGE"),
             None if self.has_pending_replicas() => {
@@ -382,8 +382,8 @@ impl MetaState {
         if merge.is_completing {
             let open = merge.moves.iter().filter(|one| one.state != MoveState::Done);
             // Moves and target are both in the order of the ring map.
-            let places = self.ring().into_iter().flat_map(|ring| &ring.tablets);
-            let mut target = places.zip(&merge.target.tablets);
+            let placements = self.ring().into_iter().flat_map(|ring| &ring.tablets);
+            let mut target = placements.zip(&merge.target.tablets);
             let change_voters = |one: &Move| {
                 let (_, assigned) = target.find(|(place, _)| place.tablet == one.tablet)?;
                 Some(MergeStep::ChangeVoters { tablet: one.tablet, voters: assigned.voters.clone() })

@@ -56,8 +56,8 @@ mod tests {
 
     const AFTER: Duration = Duration::from_secs(600);
 
-    fn founded(servers: u64, replicas: u32) -> MetaState {
-        let founder = |n: u64| InitialMember {
+    fn bootstrapped(servers: u64, replicas: u32) -> MetaState {
+        let initial_member = |n: u64| InitialMember {
             node_id: NodeId(n),
             uuid: NodeUuid(Uuid::from_u128(n.into())),
             number: MemberNo(n as u32 - 1),
@@ -66,7 +66,7 @@ mod tests {
         };
         let mut state = MetaState::default();
         let cluster = ClusterId(Uuid::from_u128(99));
-        let nodes = (1..=servers).map(founder).collect();
+        let nodes = (1..=servers).map(initial_member).collect();
         state.apply(&MetaCommand::Found { cluster, nodes, tablets: 3, replicas });
         state
     }
@@ -82,18 +82,18 @@ mod tests {
 
     #[test]
     fn a_single_silent_server_is_overdue_after_the_timeout_if_enough_others_remain() {
-        let state = founded(4, 3);
+        let state = bootstrapped(4, 3);
         assert_eq!(overdue(&state, &[]), None);
         assert_eq!(overdue(&state, &[(2, 599)]), None);
         assert_eq!(overdue(&state, &[(2, 600)]), Some(2));
         assert_eq!(overdue(&state, &[(2, 6000), (3, 1)]), None, "it may be we who are cut off");
-        assert_eq!(overdue(&founded(3, 3), &[(2, 6000)]), None, "three replicas need three servers");
+        assert_eq!(overdue(&bootstrapped(3, 3), &[(2, 6000)]), None, "three replicas need three servers");
         assert_eq!(overdue(&MetaState::default(), &[(2, 6000)]), None);
     }
 
     #[test]
     fn a_server_in_maintenance_keeps_its_replicas() {
-        let mut state = founded(4, 3);
+        let mut state = bootstrapped(4, 3);
         for (is_on, want) in [(true, None), (false, Some(2))] {
             let change = MemberChange::SetMaintenance { nodes: vec![NodeUuid(Uuid::from_u128(2))], is_on };
             state.apply(&MetaCommand::Change { operation: None, change });
@@ -105,7 +105,7 @@ mod tests {
     #[test]
     fn no_server_is_overdue_during_another_change() {
         let check = |commands: &[MetaCommand]| {
-            let mut state = founded(4, 3);
+            let mut state = bootstrapped(4, 3);
             commands.iter().for_each(|command| drop(state.apply(command)));
             assert_eq!(overdue(&state, &[(2, 6000)]), None, "{commands:?}");
         };

@@ -37,14 +37,14 @@ impl MergePlan {
         for (at, assigned) in &self.changes {
             target.tablets.get_mut(usize::from(*at)).ok_or(MetaRefusal::BadPlan)?.clone_from(assigned);
         }
-        let staying: BTreeSet<NodeId> =
+        let remaining: BTreeSet<NodeId> =
             ring.nodes.iter().filter(|node| node.stays()).map(|node| node.node_id).collect();
-        let is_sound = |TabletAssignment { voters, preferred_leader }: &TabletAssignment| {
+        let is_valid = |TabletAssignment { voters, preferred_leader }: &TabletAssignment| {
             voters.len() <= REPLICAS_MAX as usize
                 && voters.is_sorted_by(|one, next| one < next)
                 && voters.contains(preferred_leader)
-                && voters.iter().all(|voter| staying.contains(voter))
+                && voters.iter().all(|voter| remaining.contains(voter))
         };
-        if target.tablets.iter().all(is_sound) { Ok(target) } else { Err(MetaRefusal::BadPlan) }
+        if target.tablets.iter().all(is_valid) { Ok(target) } else { Err(MetaRefusal::BadPlan) }
     }
 }

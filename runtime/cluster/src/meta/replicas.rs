@@ -54,7 +54,7 @@ impl MetaState {
     }
 
     pub(super) fn set_replicas(&mut self, replicas: u32) -> Outcome {
-        let ring = self.founded_ring()?;
+        let ring = self.bootstrapped_ring()?;
         if replicas == ring.replicas {
             return Ok(MetaReply::Done);
         }
@@ -62,7 +62,7 @@ impl MetaState {
         if !(1..=REPLICAS_MAX).contains(&replicas) {
             return refuse(format!("{replicas} is not from 1 to {REPLICAS_MAX}"), "another number");
         }
-        self.check_nothing_moves(WORD)?;
+        self.check_no_merge(WORD)?;
         if ring.has_pending_member() {
             return refuse("a member is [Pending]".into(), "MERGE");
         }
@@ -70,7 +70,7 @@ impl MetaState {
             Some(ReplicaChange::Pending { before }) => before,
             Some(ReplicaChange::Settled) | None => ring.replicas,
         };
-        let ring = self.founded_ring_mut()?;
+        let ring = self.bootstrapped_ring_mut()?;
         ring.replicas = replicas;
         ring.version.0 += 1;
         let needs_merge = ring.needs_other_replicas();

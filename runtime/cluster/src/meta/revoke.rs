@@ -14,8 +14,8 @@ pub const REVOKED_MAX: usize = 16_384;
 
 impl MetaState {
     /// Revokes an identity permanently, so the slave needs a new one to connect again. Idempotent.
-    pub(super) fn revoke_slave(&mut self, uuid: NodeUuid, id: SlaveId, by: &str) -> Outcome {
-        let ring = self.founded_ring()?;
+    pub(super) fn revoke_slave(&mut self, uuid: NodeUuid, id: SlaveId, revoked_by: &str) -> Outcome {
+        let ring = self.bootstrapped_ring()?;
         if let Some(node) = ring.nodes.iter().find(|node| node.uuid == uuid) {
             return illegal(
                 "revoking",
@@ -33,8 +33,8 @@ impl MetaState {
                 "tls rotate --ca, which invalidates all certificates",
             );
         }
-        self.revoked.insert(uuid, RevokedSlave { id, by: by.to_owned() });
-        self.founded_ring_mut()?.version.0 += 1;
+        self.revoked.insert(uuid, RevokedSlave { id, by: revoked_by.to_owned() });
+        self.bootstrapped_ring_mut()?.version.0 += 1;
         Ok(MetaReply::Done)
     }
 }

@@ -23,7 +23,7 @@ impl MetaState {
             return Err(MetaRefusal::RemovedForEver { uuid, number: gone.number });
         }
         let next_node_id = self.next_node_id;
-        let ring = self.founded_ring_mut()?;
+        let ring = self.bootstrapped_ring_mut()?;
         if let Some(node) = ring.nodes.iter().find(|node| node.uuid == uuid) {
             return if (node.node_id, node.number) == (node_id, number) && node.address == *address {
                 Ok(MetaReply::Registered { node_id: node.node_id })
@@ -61,8 +61,8 @@ impl MetaState {
         Ok(MetaReply::Registered { node_id })
     }
 
-    pub(super) fn moved(&mut self, node_id: NodeId, address: &NodeAddress) -> Outcome {
-        let ring = self.founded_ring_mut()?;
+    pub(super) fn set_address(&mut self, node_id: NodeId, address: &NodeAddress) -> Outcome {
+        let ring = self.bootstrapped_ring_mut()?;
         let node = ring
             .nodes
             .iter_mut()
@@ -79,7 +79,7 @@ impl MetaState {
         let node = self.known_node(node_id)?;
         match (node.in_ring, node.action) {
             (ServiceState::ServiceIn, MemberAction::None | MemberAction::Add) => return Ok(MetaReply::Done),
-            _ => self.check_nothing_moves("SERVICEIN")?,
+            _ => self.check_no_merge("SERVICEIN")?,
         }
         match node.in_ring {
             ServiceState::ServiceOut => {
@@ -96,10 +96,10 @@ impl MetaState {
         let node = self.known_node(node_id)?;
         match (node.in_ring, node.action) {
             (ServiceState::ServiceOut, _) | (_, MemberAction::Delete) => return Ok(MetaReply::Done),
-            _ => self.check_nothing_moves("SERVICEOUT")?,
+            _ => self.check_no_merge("SERVICEOUT")?,
         }
-        let stays = |other: &&Node| other.node_id != node_id && other.stays();
-        if self.founded_ring()?.nodes.iter().filter(stays).count() == 0 {
+        let remains = |other: &&Node| other.node_id != node_id && other.stays();
+        if self.bootstrapped_ring()?.nodes.iter().filter(remains).count() == 0 {
             return illegal(
                 "SERVICEOUT",
                 format!("{} and the last member in service", notation(&node)),
@@ -125,26 +125,28 @@ impl MetaState {
         let node = self.known_node(node_id)?;
         let holds_data =
             |place: &crate::ring::TabletPlace| place.replicas().any(|replica| replica == node_id);
-        if node.in_ring != ServiceState::ServiceOut || self.founded_ring()?.tablets.iter().any(holds_data) {
+        if node.in_ring != ServiceState::ServiceOut
+            || self.bootstrapped_ring()?.tablets.iter().any(holds_data)
+        {
             return illegal("removing a node", notation(&node), next_towards_out(&node));
         }
         let gone = RemovedNode { node_id, number: node.number, address: node.address };
         self.removed.insert(node.uuid, gone);
         self.maintenance.iter_mut().for_each(|nodes| _ = nodes.remove(&node.uuid));
         self.leaving.retain(|one| one.node != node_id);
-        let ring = self.founded_ring_mut()?;
+        let ring = self.bootstrapped_ring_mut()?;
         ring.nodes.retain(|other| other.node_id != node_id);
         ring.version.0 += 1;
         Ok(MetaReply::Done)
     }
 
     fn known_node(&self, node_id: NodeId) -> Result<Node, MetaRefusal> {
-        self.founded_ring()?.node(node_id).cloned().ok_or(MetaRefusal::NoSuchNode(node_id))
+        self.bootstrapped_ring()?.node(node_id).cloned().ok_or(MetaRefusal::NoSuchNode(node_id))
     }
 
     /// Returns a refusal while a merge is running, as CHMPX does. `word` names the refused command in the
     /// message.
-    pub(super) fn check_nothing_moves(&self, word: &str) -> Result<(), MetaRefusal> {
+    pub(super) fn check_no_merge(&self, word: &str) -> Result<(), MetaRefusal> {
         let Some(merge) = &self.merge else { return Ok(()) };
         let next = if merge.is_completing() {
             "wait until COMPMERGE has ended"
@@ -164,7 +166,7 @@ impl MetaState {
         operate: ActionProgress,
     ) -> Outcome {
         self.is_automerge_held = false;
-        let ring = self.founded_ring_mut()?;
+        let ring = self.bootstrapped_ring_mut()?;
         for node in ring.nodes.iter_mut().filter(|node| node.node_id == node_id) {
             (node.in_ring, node.action, node.operate) = (in_ring, action, operate);
         }

@@ -65,13 +65,13 @@ impl MetaState {
     pub fn founding_tablets(&self) -> u16 {
         match self.splits.founding_tablets {
             0 => self.ring().map_or(0, |ring| ring.tablets.len() as u16),
-            founding => founding,
+            initial => initial,
         }
     }
 
     pub(super) fn split_tablet(&mut self, tablet: TabletId, child: TabletId) -> Outcome {
         let word = "splitting a tablet";
-        let ring = self.founded_ring()?;
+        let ring = self.bootstrapped_ring()?;
         let place = ring.place_of(tablet).ok_or(MetaRefusal::NoSuchTablet(tablet))?;
         let is_retry = self.splits.pending.iter().any(|one| (one.tablet, one.child) == (tablet, child));
         let is_done = ring.place_of(child).is_some_and(|after| {
@@ -103,8 +103,8 @@ impl MetaState {
         let Some(first_slot) = middle_of(place) else {
             return refused(format!("tablet {tablet} has one slot of {SLOTS}"), "another tablet");
         };
-        let founding_tablets = self.founding_tablets();
-        self.splits.founding_tablets = founding_tablets;
+        let initial_tablets = self.founding_tablets();
+        self.splits.founding_tablets = initial_tablets;
         self.splits.pending.push(Split { tablet, child, first_slot });
         Ok(MetaReply::Done)
     }
@@ -112,13 +112,13 @@ impl MetaState {
     /// Completes a split by adding the child, which now has a leader, to the ring map.
     pub(super) fn tablet_split(&mut self, child: TabletId) -> Outcome {
         let Some(at) = self.splits.pending.iter().position(|one| one.child == child) else {
-            return match self.founded_ring()?.place_of(child) {
+            return match self.bootstrapped_ring()?.place_of(child) {
                 Some(_) => Ok(MetaReply::Done),
                 None => Err(MetaRefusal::NoSuchTablet(child)),
             };
         };
         let Split { tablet, first_slot, .. } = self.splits.pending.remove(at);
-        let ring = self.founded_ring_mut()?;
+        let ring = self.bootstrapped_ring_mut()?;
         let at = ring.tablets.iter().position(|place| place.tablet == tablet);
         let at = at.ok_or(MetaRefusal::NoSuchTablet(tablet))?;
         let parent = &mut ring.tablets[at];
@@ -134,7 +134,7 @@ impl MetaState {
 
     /// Returns a refusal while a split is pending, because a merge moves whole tablets. `word` names the
     /// refused command in the message.
-    pub(super) fn check_nothing_splits(&self, word: &str) -> Result<(), MetaRefusal> {
+    pub(super) fn check_no_split(&self, word: &str) -> Result<(), MetaRefusal> {
         match self.splits.pending.first() {
             None => Ok(()),
             Some(one) => {

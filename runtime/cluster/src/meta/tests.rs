@@ -30,16 +30,16 @@ fn server_entry(n: u64) -> ServerEntry {
     }
 }
 
-fn founder(n: u64) -> InitialMember {
+fn initial_member(n: u64) -> InitialMember {
     InitialMember::from(&server_entry(n))
 }
 
 fn found(members: u64) -> MetaCommand {
-    let nodes = (1..=members).map(founder).collect();
+    let nodes = (1..=members).map(initial_member).collect();
     MetaCommand::Found { cluster: cluster(), nodes, tablets: TABLETS, replicas: 3 }
 }
 
-pub(super) fn founded(members: u64) -> MetaState {
+pub(super) fn bootstrapped(members: u64) -> MetaState {
     let mut state = MetaState::default();
     assert_eq!(state.apply(&found(members)), MetaReply::Done);
     state
@@ -50,11 +50,11 @@ pub(super) fn register(n: u64) -> MemberChange {
 }
 
 pub(super) fn change(state: &mut MetaState, change: MemberChange) -> String {
-    words(&state.apply(&MetaCommand::Change { operation: None, change }))
+    reply_text(&state.apply(&MetaCommand::Change { operation: None, change }))
 }
 
 /// Formats the reply as readable text.
-pub(super) fn words(reply: &MetaReply) -> String {
+pub(super) fn reply_text(reply: &MetaReply) -> String {
     match reply {
         MetaReply::Done => "done".into(),
         MetaReply::Registered { node_id } => format!("node {node_id}"),
@@ -103,7 +103,7 @@ pub(super) fn drive(state: &mut MetaState) {
 
 #[test]
 fn bootstrap_places_every_tablet_and_is_idempotent() {
-    let mut state = founded(3);
+    let mut state = bootstrapped(3);
     let ring = state.ring().unwrap().clone();
     assert_eq!((ring.version, ring.tablets.len(), ring.nodes.len()), (RingVersion(1), 12, 3));
     assert!(
@@ -124,21 +124,21 @@ fn bootstrap_places_every_tablet_and_is_idempotent() {
 
 #[test]
 fn a_different_second_bootstrap_is_refused() {
-    let mut state = founded(3);
+    let mut state = bootstrapped(3);
     assert_eq!(
-        words(&state.apply(&found(4))),
+        reply_text(&state.apply(&found(4))),
         "the cluster was already founded as 11111111-1111-4111-8111-111111111111 with other members or settings"
     );
     let nothing = MetaCommand::Found { cluster: cluster(), nodes: vec![], tablets: 12, replicas: 3 };
-    assert_eq!(words(&state.apply(&nothing)), "the cluster cannot be founded: it has no members");
+    assert_eq!(reply_text(&state.apply(&nothing)), "the cluster cannot be founded: it has no members");
     let twice = MetaCommand::Found {
         cluster: cluster(),
-        nodes: vec![founder(1), founder(1)],
+        nodes: vec![initial_member(1), initial_member(1)],
         tablets: 1,
         replicas: 1,
     };
     assert_eq!(
-        words(&state.apply(&twice)),
+        reply_text(&state.apply(&twice)),
         "the cluster cannot be founded: two members have the same node id"
     );
     let mut empty = MetaState::default();
@@ -147,12 +147,12 @@ fn a_different_second_bootstrap_is_refused() {
         "the cluster is not founded yet; `dkc start cluster` founds it"
     );
     let unknown = MetaCommand::TabletFounded { tablet: TabletId(99) };
-    assert_eq!(words(&state.apply(&unknown)), "there is no tablet 99");
+    assert_eq!(reply_text(&state.apply(&unknown)), "there is no tablet 99");
 }
 
 #[test]
 fn a_node_joins_merges_by_itself_and_takes_its_share() {
-    let mut state = founded(3);
+    let mut state = bootstrapped(3);
     assert_eq!(change(&mut state, register(4)), "node 4");
     assert_eq!(change(&mut state, register(4)), "node 4");
     assert_eq!(state_of(&state, 4), "[SERVICE OUT] [n/a] [Nothing]");
@@ -171,7 +171,7 @@ fn a_node_joins_merges_by_itself_and_takes_its_share() {
 
 #[test]
 fn one_node_grows_to_three_and_shrinks_back() {
-    let mut state = founded(1);
+    let mut state = bootstrapped(1);
     for n in 2..=3 {
         change(&mut state, register(n));
         change(&mut state, node_in(n));
@@ -200,7 +200,7 @@ fn one_node_grows_to_three_and_shrinks_back() {
 
 #[test]
 fn the_last_member_in_service_cannot_leave_even_if_it_is_new() {
-    let mut state = founded(1);
+    let mut state = bootstrapped(1);
     change(&mut state, register(2));
     change(&mut state, node_in(2));
     change(&mut state, node_out(1));
@@ -217,7 +217,7 @@ fn the_last_member_in_service_cannot_leave_even_if_it_is_new() {
 
 #[test]
 fn the_driver_respects_its_move_limit_and_every_step_is_idempotent() {
-    let mut state = founded(3);
+    let mut state = bootstrapped(3);
     change(&mut state, register(4));
     change(&mut state, node_in(4));
     change(&mut state, MemberChange::Merge);
@@ -236,14 +236,14 @@ fn the_driver_respects_its_move_limit_and_every_step_is_idempotent() {
     }
     assert_eq!(state_of(&state, 4), "[SERVICE IN] [ADD] [Doing]");
     assert_eq!(
-        words(&state.apply(&MetaCommand::MoveDone { merge, tablet })),
+        reply_text(&state.apply(&MetaCommand::MoveDone { merge, tablet })),
         "ending a move is not possible: a merge is Doing (1 of 9 tablets have caught up); next: COMPMERGE"
     );
 }
 
 #[test]
 fn an_abandoned_replica_is_added_again_only_after_it_was_dropped() {
-    let mut state = founded(3);
+    let mut state = bootstrapped(3);
     change(&mut state, register(4));
     change(&mut state, node_in(4));
     change(&mut state, MemberChange::Merge);
@@ -256,24 +256,24 @@ fn an_abandoned_replica_is_added_again_only_after_it_was_dropped() {
     let left = LeavingReplica { tablet, node: NodeId(4), since: state.ring().unwrap().version };
     assert_eq!(state.leaving(), [left]);
     assert_eq!(
-        words(&state.apply(&confirm)),
+        reply_text(&state.apply(&confirm)),
         "moving a tablet is not possible: that merge is not running; next: MERGE"
     );
 
     change(&mut state, MemberChange::Merge);
-    let is_begun = |state: &MetaState| {
+    let is_started = |state: &MetaState| {
         state
             .steps(100)
             .iter()
             .any(|step| matches!(step, MergeStep::AddLearners { tablet: t, .. } if *t == tablet))
     };
-    assert!(!is_begun(&state) && state.steps(100).len() == 8, "the other tablets need not wait");
+    assert!(!is_started(&state) && state.steps(100).len() == 8, "the other tablets need not wait");
     // A report about an earlier replica of the tablet is ignored.
     let dropped = |since| MetaCommand::ReplicaDropped { tablet, node: NodeId(4), since };
     state.apply(&dropped(RingVersion(left.since.0 - 1)));
-    assert!(!is_begun(&state));
+    assert!(!is_started(&state));
     state.apply(&dropped(left.since));
-    assert!(is_begun(&state) && state.leaving().is_empty());
+    assert!(is_started(&state) && state.leaving().is_empty());
 
     // Removing a node also clears the replicas that it has not dropped.
     drive(&mut state);
@@ -299,7 +299,7 @@ fn an_abandoned_replica_is_added_again_only_after_it_was_dropped() {
 
 #[test]
 fn a_late_report_from_an_aborted_merge_does_not_count_for_the_next() {
-    let mut state = founded(3);
+    let mut state = bootstrapped(3);
     change(&mut state, register(4));
     change(&mut state, node_in(4));
     change(&mut state, MemberChange::Merge);
@@ -312,7 +312,7 @@ fn a_late_report_from_an_aborted_merge_does_not_count_for_the_next() {
 
     change(&mut state, MemberChange::Merge);
     assert_eq!(
-        words(&state.apply(&MetaCommand::CaughtUp { merge: old, tablet })),
+        reply_text(&state.apply(&MetaCommand::CaughtUp { merge: old, tablet })),
         "catching up is not possible: that merge is not running; next: MERGE"
     );
     assert_eq!(state.merge().unwrap().moves[0].state, MoveState::Waiting);
@@ -320,7 +320,7 @@ fn a_late_report_from_an_aborted_merge_does_not_count_for_the_next() {
 
 #[test]
 fn a_change_in_the_wrong_state_is_refused_with_the_state_and_the_next_step() {
-    let mut state = founded(3);
+    let mut state = bootstrapped(3);
     state.apply(&MetaCommand::SetAutomerge { is_on: false });
     let check = |state: &mut MetaState, word: MemberChange, want: &str| assert_eq!(change(state, word), want);
     let nothing = "nothing is merging; next: SERVICEIN or SERVICEOUT";
@@ -383,7 +383,7 @@ fn a_change_in_the_wrong_state_is_refused_with_the_state_and_the_next_step() {
 
 #[test]
 fn suspended_merges_gather_several_nodes_and_merge_once() {
-    let mut state = founded(3);
+    let mut state = bootstrapped(3);
     change(&mut state, MemberChange::SuspendMerge);
     for n in 4..=6 {
         change(&mut state, register(n));
@@ -400,7 +400,7 @@ fn suspended_merges_gather_several_nodes_and_merge_once() {
 
 #[test]
 fn a_removed_node_never_comes_back() {
-    let mut state = founded(4);
+    let mut state = bootstrapped(4);
     change(&mut state, node_out(2));
     drive(&mut state);
     let remove = MemberChange::RemoveNode { node: NodeId(2) };
@@ -432,35 +432,35 @@ fn a_removed_node_never_comes_back() {
 
 #[test]
 fn a_second_operation_is_refused_with_the_name_of_the_first() {
-    let mut state = founded(3);
+    let mut state = bootstrapped(3);
     let id = |n: u128| OperationId(uuid::Uuid::from_u128(n));
-    let begin = |n, holder: &str, what: &str| MetaCommand::BeginOperation {
+    let begin = |n, holder: &str, text: &str| MetaCommand::BeginOperation {
         id: id(n),
         holder: holder.into(),
-        what: what.into(),
+        what: text.into(),
     };
-    assert_eq!(words(&state.apply(&begin(1, "ann@admin1", "grow c0 by 10.77.0.14:8020"))), "done");
-    assert_eq!(words(&state.apply(&begin(1, "ann@admin1", "grow c0 by 10.77.0.14:8020"))), "done");
+    assert_eq!(reply_text(&state.apply(&begin(1, "ann@admin1", "grow c0 by 10.77.0.14:8020"))), "done");
+    assert_eq!(reply_text(&state.apply(&begin(1, "ann@admin1", "grow c0 by 10.77.0.14:8020"))), "done");
     let held = "ann@admin1 is doing 'grow c0 by 10.77.0.14:8020' (operation 00000000-0000-0000-0000-000000000001); \
                 wait for it, or resume or abort it first";
-    assert_eq!(words(&state.apply(&begin(2, "bob@admin2", "shrink c0"))), held);
+    assert_eq!(reply_text(&state.apply(&begin(2, "bob@admin2", "shrink c0"))), held);
     assert_eq!(change(&mut state, register(4)), held);
     let own = MetaCommand::Change { operation: Some(id(1)), change: register(4) };
-    assert_eq!(words(&state.apply(&own)), "node 4");
+    assert_eq!(reply_text(&state.apply(&own)), "node 4");
     let own = MetaCommand::Change { operation: Some(id(1)), change: node_in(4) };
-    assert_eq!(words(&state.apply(&own)), "done");
+    assert_eq!(reply_text(&state.apply(&own)), "done");
     drive(&mut state);
-    assert_eq!(words(&state.apply(&MetaCommand::EndOperation { id: id(1) })), "done");
+    assert_eq!(reply_text(&state.apply(&MetaCommand::EndOperation { id: id(1) })), "done");
     let late = MetaCommand::Change { operation: Some(id(1)), change: node_out(4) };
     assert_eq!(
-        words(&state.apply(&late)),
+        reply_text(&state.apply(&late)),
         "operation 00000000-0000-0000-0000-000000000001 is not running; begin one first"
     );
 }
 
 #[test]
 fn state_commands_and_answers_round_trip() {
-    let mut state = founded(3);
+    let mut state = bootstrapped(3);
     change(&mut state, register(4));
     change(&mut state, node_in(4));
     change(&mut state, MemberChange::Merge);
@@ -478,34 +478,34 @@ fn revoke(number: u8) -> MetaCommand {
 fn a_revocation_is_permanent_and_makes_every_server_recheck_its_connections() {
     let mut state = MetaState::default();
     assert!(matches!(state.apply(&revoke(9)), MetaReply::Refused(MetaRefusal::NotFounded)));
-    state = founded(3);
+    state = bootstrapped(3);
     let version = state.ring().unwrap().version;
     assert_eq!(state.apply(&revoke(9)), MetaReply::Done);
     assert_eq!(state.ring().unwrap().version.0, version.0 + 1);
     assert_eq!(state.apply(&revoke(9)), MetaReply::Done);
     assert_eq!(state.ring().unwrap().version.0, version.0 + 1, "nothing was changed");
     assert_eq!(state.revoked(uuid(9)).unwrap().by, "ann@admin1");
-    let MetaReply::Refused(why) = state.apply(&revoke(2)) else { panic!("a server was revoked") };
-    assert!(why.to_string().contains("is No.2, a server"), "{why}");
+    let MetaReply::Refused(reason) = state.apply(&revoke(2)) else { panic!("a server was revoked") };
+    assert!(reason.to_string().contains("is No.2, a server"), "{reason}");
     assert!(state.revoked(uuid(2)).is_none());
     for number in state.revoked.len()..REVOKED_MAX {
         let uuid = NodeUuid(uuid::Uuid::from_u128(number as u128));
         let command = MetaCommand::RevokeSlave { uuid, id: SlaveId(1), by: String::new() };
         assert_eq!(state.apply(&command), MetaReply::Done);
     }
-    let MetaReply::Refused(why) = state.apply(&revoke(10)) else { panic!("one too many") };
-    assert!(why.to_string().contains("which is the limit"), "{why}");
+    let MetaReply::Refused(reason) = state.apply(&revoke(10)) else { panic!("one too many") };
+    assert!(reason.to_string().contains("which is the limit"), "{reason}");
 }
 
 #[test]
 fn a_state_without_revoked_identities_is_written_as_earlier_releases_read_it() {
-    let mut state = founded(3);
+    let mut state = bootstrapped(3);
     assert_eq!(state.encode()[0], META_FORMAT_VERSION);
     state.apply(&revoke(9));
     let bytes = state.encode();
     assert_eq!((bytes[0], MetaState::decode(&bytes)), (2, Ok(state)));
-    for cut in 1..bytes.len() {
-        assert!(MetaState::decode(&bytes[..cut]).is_err(), "cut at {cut}");
+    for length in 1..bytes.len() {
+        assert!(MetaState::decode(&bytes[..length]).is_err(), "cut at {length}");
     }
     let long = [&bytes[..], &[0]].concat();
     assert!(MetaState::decode(&long).unwrap_err().to_string().contains("1 bytes too many"));
@@ -532,7 +532,7 @@ fn bytes_of_another_version_or_kind_are_refused_with_a_message() {
     };
     check(&[], "the meta snapshot is empty");
     check(&[11, 1, 2], "the meta snapshot has format version 11; this program knows 1 to 1");
-    let mut long = founded(1).encode();
+    let mut long = bootstrapped(1).encode();
     long.push(0);
     check(&long, "the meta snapshot is damaged: 1 bytes too many");
     long.truncate(40);
@@ -565,18 +565,19 @@ mod random {
     }
 
     fn any_command() -> impl Strategy<Value = MetaCommand> {
-        let told = (1..60_u64, 0..TABLETS).prop_map(|(merge, tablet)| (RingVersion(merge), TabletId(tablet)));
+        let merge_and_tablet =
+            (1..60_u64, 0..TABLETS).prop_map(|(merge, tablet)| (RingVersion(merge), TabletId(tablet)));
         prop_oneof![
             5 => any_change().prop_map(|change| MetaCommand::Change { operation: None, change }),
-            1 => told.clone().prop_map(|(merge, tablet)| MetaCommand::MoveStarted { merge, tablet }),
-            1 => told.clone().prop_map(|(merge, tablet)| MetaCommand::CaughtUp { merge, tablet }),
-            1 => told.prop_map(|(merge, tablet)| MetaCommand::MoveDone { merge, tablet }),
+            1 => merge_and_tablet.clone().prop_map(|(merge, tablet)| MetaCommand::MoveStarted { merge, tablet }),
+            1 => merge_and_tablet.clone().prop_map(|(merge, tablet)| MetaCommand::CaughtUp { merge, tablet }),
+            1 => merge_and_tablet.prop_map(|(merge, tablet)| MetaCommand::MoveDone { merge, tablet }),
             1 => any::<bool>().prop_map(|is_on| MetaCommand::SetAutomerge { is_on }),
         ]
     }
 
     /// Checks the invariants that must hold after any sequence of commands.
-    fn check_sound(state: &MetaState, before: Option<&MetaState>) {
+    fn check_invariants(state: &MetaState, before: Option<&MetaState>) {
         let ring = state.ring().unwrap();
         for place in &ring.tablets {
             assert!(!place.voters.is_empty() && place.voters.contains(&place.preferred_leader));
@@ -605,7 +606,7 @@ mod random {
         fn any_commands_leave_a_sound_state_that_can_be_brought_to_rest(
             members in 1..5_u64, commands in prop::collection::vec((any_command(), any::<bool>()), 1..60),
         ) {
-            let mut state = founded(members);
+            let mut state = bootstrapped(members);
             for (command, is_driven) in commands {
                 let mut before = state.clone();
                 if matches!(command, MetaCommand::Change { change: MemberChange::SetZones { .. }, .. }) {
@@ -616,10 +617,10 @@ mod random {
                 if matches!(reply, MetaReply::Refused(_)) {
                     prop_assert_eq!(&state, &before, "a refusal changed something");
                 }
-                check_sound(&state, Some(&before));
+                check_invariants(&state, Some(&before));
                 if is_driven {
                     drive(&mut state);
-                    check_sound(&state, Some(&before));
+                    check_invariants(&state, Some(&before));
                 }
             }
             prop_assert!(MetaState::decode(&state.encode()).as_ref() == Ok(&state));
@@ -649,7 +650,7 @@ proptest::proptest! {
         come in proptest::collection::btree_set(10u64..16, 0..4),
         leave in proptest::collection::btree_set(1u64..16, 0..4),
     ) {
-        let mut state = founded(members);
+        let mut state = bootstrapped(members);
         (0..TABLETS).map(TabletId).for_each(|tablet| drop(state.apply(&MetaCommand::TabletFounded { tablet })));
         change(&mut state, MemberChange::SuspendMerge);
         come.iter().for_each(|n| drop(change(&mut state, register(*n))));
@@ -678,11 +679,11 @@ proptest::proptest! {
 #[test]
 fn a_ring_takes_no_more_members_than_its_log_can_name() {
     let full = crate::ring::SERVERS_MAX as u64;
-    let mut state = founded(full - 1);
+    let mut state = bootstrapped(full - 1);
     assert_eq!(change(&mut state, register(full)), "node 1024");
     let refusal = change(&mut state, register(full + 1));
     assert!(refusal.contains("the ring has 1024 members, which is the limit"), "{refusal}");
     assert_eq!(change(&mut state, register(full)), "node 1024", "a retry is answered as before");
-    let refusal = words(&MetaState::default().apply(&found(full + 1)));
+    let refusal = reply_text(&MetaState::default().apply(&found(full + 1)));
     assert!(refusal.contains("1025 members: 1024 are possible"), "{refusal}");
 }

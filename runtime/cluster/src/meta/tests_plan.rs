@@ -2,11 +2,11 @@
 
 use proptest::prelude::*;
 
-use super::tests::{change, drive, founded, node_in, node_out, register, words};
+use super::tests::{bootstrapped, change, drive, node_in, node_out, register, reply_text};
 use super::*;
 use crate::ring::TabletAssignment;
 
-fn planned(plan: MergePlan) -> MetaCommand {
+fn planned_merge(plan: MergePlan) -> MetaCommand {
     MetaCommand::PlannedMerge { operation: None, plan }
 }
 
@@ -15,16 +15,16 @@ fn plan_of(state: &MetaState) -> MergePlan {
 }
 
 /// Returns a cluster of five members in which the fifth is about to leave.
-fn shrinking() -> MetaState {
-    let mut state = founded(5);
+fn shrinking_cluster() -> MetaState {
+    let mut state = bootstrapped(5);
     assert_eq!(change(&mut state, node_out(5)), "done");
     state
 }
 
 fn check_refused(mut state: MetaState, plan: MergePlan, want: &str) {
     let before = state.clone();
-    let said = words(&state.apply(&planned(plan)));
-    assert!(said.contains(want), "{said}");
+    let reply = reply_text(&state.apply(&planned_merge(plan)));
+    assert!(reply.contains(want), "{reply}");
     assert_eq!(state, before);
 }
 
@@ -36,7 +36,7 @@ proptest! {
         members in 1..8_u64,
         rounds in prop::collection::vec(prop::collection::vec((1..12_u64, any::<bool>()), 0..4), 1..5),
     ) {
-        let mut state = founded(members);
+        let mut state = bootstrapped(members);
         for round in rounds {
             for (node, is_in) in round {
                 change(&mut state, register(node));
@@ -44,7 +44,7 @@ proptest! {
             }
             let mut computed = state.clone();
             let want = change(&mut computed, MemberChange::Merge);
-            prop_assert_eq!(words(&state.apply(&planned(plan_of(&state)))), want);
+            prop_assert_eq!(reply_text(&state.apply(&planned_merge(plan_of(&state)))), want);
             computed.has_planned_merge = state.has_planned_merge;
             prop_assert_eq!(&state, &computed);
             drive(&mut state);
@@ -54,19 +54,19 @@ proptest! {
 
 #[test]
 fn servers_take_the_leaders_placement_and_compute_none() {
-    let mut state = shrinking();
+    let mut state = shrinking_cluster();
     let mut plan = plan_of(&state);
     let (at, assigned) = &mut plan.changes[0];
     let other = assigned.voters.iter().find(|voter| **voter != assigned.preferred_leader);
     assigned.preferred_leader = *other.unwrap();
     let (at, want) = (usize::from(*at), assigned.clone());
-    assert_eq!(state.apply(&planned(plan)), MetaReply::Done);
+    assert_eq!(state.apply(&planned_merge(plan)), MetaReply::Done);
     assert_eq!(state.merge().unwrap().target.tablets[at], want);
 }
 
 #[test]
 fn a_plan_of_another_ring_map_is_refused() {
-    let mut state = shrinking();
+    let mut state = shrinking_cluster();
     let plan = plan_of(&state);
     change(&mut state, node_out(4));
     check_refused(state, plan, "the ring has changed");
@@ -74,7 +74,7 @@ fn a_plan_of_another_ring_map_is_refused() {
 
 #[test]
 fn a_planned_merge_waits_for_the_operation_that_runs() {
-    let mut state = shrinking();
+    let mut state = shrinking_cluster();
     let id = OperationId(uuid::Uuid::from_u128(1));
     state.apply(&MetaCommand::BeginOperation { id, holder: "ann@admin1".into(), what: "shrink".into() });
     let plan = plan_of(&state);
@@ -84,7 +84,7 @@ fn a_planned_merge_waits_for_the_operation_that_runs() {
 
 #[test]
 fn a_plan_that_would_break_the_ring_is_refused() {
-    let state = shrinking();
+    let state = shrinking_cluster();
     let check = |at: u16, voters: &[u64], leader: u64| {
         let mut plan = plan_of(&state);
         let voters = voters.iter().copied().map(NodeId).collect();
@@ -97,15 +97,15 @@ fn a_plan_that_would_break_the_ring_is_refused() {
     check(0, &[1, 2, 3], 4);
     check(0, &[1, 2, 5], 1);
     check(0, &[1, 2, 9], 1);
-    let nothing = MergePlan { changes: Vec::new(), ..plan_of(&state) };
-    check_refused(state, nothing, "does not fit the ring");
+    let empty_plan = MergePlan { changes: Vec::new(), ..plan_of(&state) };
+    check_refused(state, empty_plan, "does not fit the ring");
 }
 
 #[test]
 fn the_first_planned_merge_raises_the_format_permanently() {
-    let mut state = shrinking();
+    let mut state = shrinking_cluster();
     assert_eq!(state.format_version(), 1);
-    state.apply(&planned(plan_of(&state)));
+    state.apply(&planned_merge(plan_of(&state)));
     drive(&mut state);
     assert_eq!(state.merge(), None);
     let bytes = state.encode();
@@ -115,7 +115,7 @@ fn the_first_planned_merge_raises_the_format_permanently() {
 #[test]
 fn the_bytes_of_a_planned_merge_never_change() {
     let assigned = TabletAssignment { voters: vec![NodeId(1), NodeId(4)], preferred_leader: NodeId(4) };
-    let command = planned(MergePlan { ring_version: RingVersion(7), changes: vec![(300, assigned)] });
+    let command = planned_merge(MergePlan { ring_version: RingVersion(7), changes: vec![(300, assigned)] });
     let want = [1, 20, 0, 7, 1, 0xac, 0x02, 2, 1, 4, 4];
     assert_eq!((command.encode(), MetaCommand::decode(&want)), (want.to_vec(), Ok(command)));
 }

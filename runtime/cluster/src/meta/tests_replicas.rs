@@ -1,6 +1,6 @@
 //! Tests changes of the number of replicas.
 
-use super::tests::{change, drive, founded, node_out};
+use super::tests::{bootstrapped, change, drive, node_out};
 use super::*;
 
 fn set(state: &mut MetaState, replicas: u32) -> String {
@@ -18,7 +18,7 @@ fn check(state: &MetaState, replicas: u32, voters: usize) {
 #[test]
 fn a_merge_can_change_any_replica_count_to_any_other() {
     for (from, to) in (1..=7).flat_map(|from| (1..=7).map(move |to| (from, to))) {
-        let mut state = founded(5);
+        let mut state = bootstrapped(5);
         for replicas in [from, to] {
             assert_eq!(set(&mut state, replicas), "done");
             assert_eq!(MetaState::decode(&state.encode()).as_ref(), Ok(&state));
@@ -30,10 +30,10 @@ fn a_merge_can_change_any_replica_count_to_any_other() {
 
 #[test]
 fn an_abort_restores_the_previous_replica_count() {
-    for has_begun in [false, true] {
-        let mut state = founded(5);
+    for has_started in [false, true] {
+        let mut state = bootstrapped(5);
         assert_eq!([set(&mut state, 4), set(&mut state, 5)], ["done", "done"]);
-        if has_begun {
+        if has_started {
             assert_eq!(change(&mut state, MemberChange::Merge), "done");
         }
         assert_eq!(change(&mut state, MemberChange::AbortMerge), "done");
@@ -44,7 +44,7 @@ fn an_abort_restores_the_previous_replica_count() {
 
 #[test]
 fn the_replica_count_is_fixed_during_another_change() {
-    let mut state = founded(5);
+    let mut state = bootstrapped(5);
     assert!(set(&mut state, 0).contains("0 is not from 1 to 7"));
     assert!(set(&mut state, 8).contains("8 is not from 1 to 7"));
     assert_eq!(change(&mut state, node_out(5)), "done");
@@ -57,7 +57,7 @@ fn the_replica_count_is_fixed_during_another_change() {
 
 #[test]
 fn the_format_rises_with_the_first_command() {
-    let mut state = founded(5);
+    let mut state = bootstrapped(5);
     assert_eq!(state.format_version(), 1);
     let change = MemberChange::SetReplicas { replicas: 5 };
     let reply = state.apply(&MetaCommand::Change { operation: Some(OperationId(uuid::Uuid::nil())), change });
@@ -67,7 +67,7 @@ fn the_format_rises_with_the_first_command() {
 
 #[test]
 fn a_view_is_enough_to_predict_the_merge() {
-    let mut state = founded(5);
+    let mut state = bootstrapped(5);
     assert_eq!(set(&mut state, 5), "done");
     let mut predicted = MetaState::from(&MetaView::of(&state).unwrap());
     [&mut state, &mut predicted].into_iter().for_each(drive);

@@ -3,7 +3,7 @@
 use dkc_base::ids::{Namespace, TabletId};
 use dkc_kv::Key;
 
-use super::tests::{change, drive, founded, node_in, register, words};
+use super::tests::{bootstrapped, change, drive, node_in, register, reply_text};
 use super::*;
 use crate::ring::{SLOTS, TabletPlace};
 
@@ -12,11 +12,11 @@ fn split(state: &mut MetaState, tablet: u16, child: u16) -> String {
 }
 
 fn done(state: &mut MetaState, child: u16) -> String {
-    words(&state.apply(&MetaCommand::TabletSplit { child: TabletId(child) }))
+    reply_text(&state.apply(&MetaCommand::TabletSplit { child: TabletId(child) }))
 }
 
-fn begun(members: u64) -> MetaState {
-    let mut state = founded(members);
+fn with_tablets(members: u64) -> MetaState {
+    let mut state = bootstrapped(members);
     for tablet in (0..12).map(TabletId) {
         state.apply(&MetaCommand::TabletFounded { tablet });
     }
@@ -25,7 +25,7 @@ fn begun(members: u64) -> MetaState {
 
 #[test]
 fn a_split_is_recorded_reported_and_then_in_the_ring_map() {
-    let mut state = begun(3);
+    let mut state = with_tablets(3);
     let before = state.ring().unwrap().clone();
     assert_eq!(split(&mut state, 3, 12), "done");
     assert_eq!(split(&mut state, 3, 12), "done", "a retry");
@@ -54,11 +54,11 @@ fn a_split_is_recorded_reported_and_then_in_the_ring_map() {
 #[test]
 fn impossible_splits_are_refused() {
     let check = |state: &mut MetaState, tablet, child, want: &str| {
-        let said = split(state, tablet, child);
-        assert!(said.contains(want), "{said}");
+        let reply = split(state, tablet, child);
+        assert!(reply.contains(want), "{reply}");
     };
-    check(&mut founded(3), 0, 12, "tablet 0 has had no leader yet");
-    let mut state = begun(3);
+    check(&mut bootstrapped(3), 0, 12, "tablet 0 has had no leader yet");
+    let mut state = with_tablets(3);
     check(&mut state, 12, 13, "there is no tablet 12");
     check(&mut state, 0, 13, "tablet id 13 is not the next one, 12");
     split(&mut state, 0, 12);
@@ -66,27 +66,27 @@ fn impossible_splits_are_refused() {
     check(&mut state, 1, 12, "tablet id 12 is not the next one, 13");
     assert_eq!(split(&mut state, 1, 13), "done");
     assert_eq!(
-        words(&state.apply(&MetaCommand::TabletSplit { child: TabletId(14) })),
+        reply_text(&state.apply(&MetaCommand::TabletSplit { child: TabletId(14) })),
         "there is no tablet 14"
     );
 }
 
 #[test]
 fn merges_and_splits_wait_for_each_other() {
-    let mut state = begun(3);
+    let mut state = with_tablets(3);
     split(&mut state, 0, 12);
     change(&mut state, register(4));
     change(&mut state, node_in(4));
     assert!(state.steps(1).is_empty(), "automerge waits");
-    let said = change(&mut state, MemberChange::Merge);
-    assert!(said.contains("tablet 0 is being split"), "{said}");
+    let reply = change(&mut state, MemberChange::Merge);
+    assert!(reply.contains("tablet 0 is being split"), "{reply}");
     done(&mut state, 12);
     let step = state.steps(1).remove(0);
     let MergeStep::Propose(command) = step else { panic!("{step:?}") };
-    assert_eq!(words(&state.apply(&command)), "done");
+    assert_eq!(reply_text(&state.apply(&command)), "done");
     assert!(state.merge().is_some());
-    let said = split(&mut state, 1, 13);
-    assert!(said.contains("a merge is Doing"), "{said}");
+    let reply = split(&mut state, 1, 13);
+    assert!(reply.contains("a merge is Doing"), "{reply}");
     drive(&mut state);
     assert!(state.merge().is_none());
     assert_eq!(split(&mut state, 1, 13), "done");
@@ -95,7 +95,7 @@ fn merges_and_splits_wait_for_each_other() {
 /// A merge moves tablets correctly when splits have left them out of id order.
 #[test]
 fn split_tablets_are_balanced_by_the_next_merge() {
-    let mut state = begun(3);
+    let mut state = with_tablets(3);
     for child in 12..24 {
         assert_eq!(split(&mut state, child - 12, child), "done");
         assert_eq!(done(&mut state, child), "done");
@@ -113,7 +113,7 @@ fn split_tablets_are_balanced_by_the_next_merge() {
 
 #[test]
 fn a_tablet_of_one_slot_is_not_split() {
-    let mut state = begun(1);
+    let mut state = with_tablets(1);
     let (mut tablet, mut child) = (0, 12);
     while state
         .ring()
@@ -125,13 +125,13 @@ fn a_tablet_of_one_slot_is_not_split() {
         done(&mut state, child);
         (tablet, child) = (child, child + 1);
     }
-    let said = split(&mut state, tablet, child);
-    assert!(said.contains(&format!("has one slot of {SLOTS}")), "{said}");
+    let reply = split(&mut state, tablet, child);
+    assert!(reply.contains(&format!("has one slot of {SLOTS}")), "{reply}");
 }
 
 #[test]
 fn keys_find_their_tablet_in_a_ring_of_thousands_of_split_tablets() {
-    let mut state = begun(3);
+    let mut state = with_tablets(3);
     for child in 12..1536 {
         let width = |place: &&TabletPlace| place.last_slot.0 - place.first_slot.0;
         let widest = state.ring().unwrap().tablets.iter().max_by_key(width).unwrap().tablet;

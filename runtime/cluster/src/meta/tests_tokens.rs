@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
 
-use super::tests::{founded, words};
+use super::tests::{bootstrapped, reply_text};
 use super::*;
 use crate::token::{SecretHash, TokenId};
 
@@ -37,16 +37,16 @@ fn token(n: u64) -> NewToken {
 }
 
 fn issue(state: &mut MetaState, token: NewToken) -> String {
-    words(&state.apply(&MetaCommand::IssueToken { token, now_ms: ISSUED_MS }))
+    reply_text(&state.apply(&MetaCommand::IssueToken { token, now_ms: ISSUED_MS }))
 }
 
-fn redeem(state: &mut MetaState, n: u64, of: u64, now_ms: u64) -> String {
-    let command = MetaCommand::RedeemToken { id: id(n), hash: hash(n), slave: slave(of), now_ms };
-    words(&state.apply(&command))
+fn redeem(state: &mut MetaState, n: u64, slave_number: u64, now_ms: u64) -> String {
+    let command = MetaCommand::RedeemToken { id: id(n), hash: hash(n), slave: slave(slave_number), now_ms };
+    reply_text(&state.apply(&command))
 }
 
-fn issued(token: NewToken) -> MetaState {
-    let mut state = founded(3);
+fn with_token(token: NewToken) -> MetaState {
+    let mut state = bootstrapped(3);
     assert_eq!(issue(&mut state, token), "done");
     state
 }
@@ -57,7 +57,7 @@ fn end_of(state: &MetaState) -> Option<TokenEnd> {
 
 #[test]
 fn a_single_use_token_enrols_one_of_a_thousand_competing_slaves() {
-    let mut state = issued(token(1));
+    let mut state = with_token(token(1));
     let won: Vec<u64> =
         (0..1000).filter(|racer| redeem(&mut state, 1, *racer, ISSUED_MS) == "slave 1000000").collect();
     assert_eq!((won, state.enrolled().count()), (vec![0], 1));
@@ -67,7 +67,7 @@ fn a_single_use_token_enrols_one_of_a_thousand_competing_slaves() {
 
 #[test]
 fn a_retry_of_the_same_slave_takes_no_second_use_and_gets_the_same_answer() {
-    let mut state = issued(NewToken { uses: 2, ..token(1) });
+    let mut state = with_token(NewToken { uses: 2, ..token(1) });
     assert_eq!(redeem(&mut state, 1, 5, ISSUED_MS), "slave 1000000");
     assert_eq!(redeem(&mut state, 1, 5, ISSUED_MS + 1), "slave 1000000");
     assert_eq!(state.tokens()[0].uses_left, 1);
@@ -79,10 +79,10 @@ fn a_retry_of_the_same_slave_takes_no_second_use_and_gets_the_same_answer() {
 
 #[test]
 fn an_expired_token_stays_expired_when_the_clock_goes_back() {
-    let mut state = issued(token(1));
+    let mut state = with_token(token(1));
     assert!(redeem(&mut state, 1, 5, ISSUED_MS + HOUR_MS).contains("has expired"));
     assert!(redeem(&mut state, 1, 5, ISSUED_MS).contains("has expired"));
-    let mut state = issued(token(1));
+    let mut state = with_token(token(1));
     assert_eq!(state.apply(&MetaCommand::ExpireTokens { now_ms: ISSUED_MS + HOUR_MS - 1 }), MetaReply::Done);
     assert_eq!(end_of(&state), None);
     assert_eq!(state.apply(&MetaCommand::ExpireTokens { now_ms: ISSUED_MS + HOUR_MS }), MetaReply::Done);
@@ -92,10 +92,10 @@ fn an_expired_token_stays_expired_when_the_clock_goes_back() {
 
 #[test]
 fn a_clock_a_day_behind_enrols_no_slave_and_one_a_day_ahead_spoils_no_later_token() {
-    let mut state = issued(token(1));
+    let mut state = with_token(token(1));
     assert!(redeem(&mut state, 1, 5, ISSUED_MS - DAY_MS).contains("clock is behind"));
     assert_eq!(redeem(&mut state, 1, 5, ISSUED_MS - HOUR_MS), "slave 1000000", "as far as is tolerated");
-    state = issued(token(1));
+    state = with_token(token(1));
     assert!(redeem(&mut state, 1, 5, ISSUED_MS + DAY_MS).contains("has expired"));
     assert_eq!(issue(&mut state, token(2)), "done");
     assert_eq!(redeem(&mut state, 2, 5, ISSUED_MS), "slave 1000000");
@@ -103,33 +103,34 @@ fn a_clock_a_day_behind_enrols_no_slave_and_one_a_day_ahead_spoils_no_later_toke
 
 #[test]
 fn a_revoked_token_refuses_even_slaves_that_it_has_enrolled() {
-    let mut state = issued(NewToken { uses: 2, ..token(1) });
+    let mut state = with_token(NewToken { uses: 2, ..token(1) });
     assert_eq!(redeem(&mut state, 1, 5, ISSUED_MS), "slave 1000000");
-    let revoke = |n, by: &str| MetaCommand::RevokeToken { id: id(n), by: by.into() };
+    let revoke = |n, revoked_by: &str| MetaCommand::RevokeToken { id: id(n), by: revoked_by.into() };
     assert_eq!(state.apply(&revoke(1, "ann@admin1")), MetaReply::Done);
     assert_eq!(state.apply(&revoke(1, "bob@admin1")), MetaReply::Done);
     assert_eq!(end_of(&state), Some(TokenEnd::Revoked("ann@admin1".into())));
     assert!(redeem(&mut state, 1, 6, ISSUED_MS).contains("was revoked by ann@admin1"));
     assert!(redeem(&mut state, 1, 5, ISSUED_MS).contains("was revoked by ann@admin1"));
-    assert!(words(&state.apply(&revoke(2, "ann@admin1"))).contains("no such token"));
+    assert!(reply_text(&state.apply(&revoke(2, "ann@admin1"))).contains("no such token"));
     assert_eq!(state.enrolled().count(), 1);
 }
 
 #[test]
 fn an_unknown_token_and_a_wrong_secret_get_the_same_answer() {
-    let mut state = issued(token(1));
+    let mut state = with_token(token(1));
     let unknown = redeem(&mut state, 2, 5, ISSUED_MS);
-    let wrong = MetaCommand::RedeemToken { id: id(1), hash: hash(2), slave: slave(5), now_ms: ISSUED_MS };
-    assert_eq!(words(&state.apply(&wrong)), unknown);
+    let wrong_hash =
+        MetaCommand::RedeemToken { id: id(1), hash: hash(2), slave: slave(5), now_ms: ISSUED_MS };
+    assert_eq!(reply_text(&state.apply(&wrong_hash)), unknown);
     assert_eq!((state.tokens()[0].uses_left, state.enrolled().count()), (1, 0));
 }
 
 #[test]
 fn an_identity_in_use_cannot_enrol() {
-    let mut state = issued(NewToken { uses: 3, ..token(1) });
+    let mut state = with_token(NewToken { uses: 3, ..token(1) });
     let server = state.ring().unwrap().nodes[0].uuid;
     let as_server = MetaCommand::RedeemToken { id: id(1), hash: hash(1), slave: server, now_ms: ISSUED_MS };
-    assert!(words(&state.apply(&as_server)).contains("belongs to a server"));
+    assert!(reply_text(&state.apply(&as_server)).contains("belongs to a server"));
     let revoked = MetaCommand::RevokeSlave { uuid: slave(5), id: SlaveId(7), by: "ann@admin1".into() };
     assert_eq!(state.apply(&revoked), MetaReply::Done);
     assert!(redeem(&mut state, 1, 5, ISSUED_MS).contains("make a new key"));
@@ -143,9 +144,9 @@ fn every_token_must_expire_and_every_limit_is_enforced() {
     let check = |change: fn(&mut NewToken), want: &str| {
         let mut bad = token(1);
         change(&mut bad);
-        let mut state = founded(1);
-        let said = issue(&mut state, bad);
-        assert!(said.contains(want), "{said}");
+        let mut state = bootstrapped(1);
+        let reply = issue(&mut state, bad);
+        assert!(reply.contains(want), "{reply}");
         assert!(state.tokens().is_empty());
     };
     check(|token| token.ttl_ms = 0, "7 days");
@@ -155,7 +156,7 @@ fn every_token_must_expire_and_every_limit_is_enforced() {
     check(|token| token.label = "x".repeat(TOKEN_LABEL_MAX_BYTES + 1), "label");
     check(|token| token.namespaces.clear(), "no namespace");
     check(|token| token.namespaces = vec![token.namespaces[0].clone(); TOKEN_NAMESPACES_MAX + 1], "too many");
-    let mut state = issued(token(1));
+    let mut state = with_token(token(1));
     let other = NewToken { hash: hash(9), ..token(1) };
     assert!(issue(&mut state, other).contains("another token has its id"));
     assert!(issue(&mut MetaState::default(), token(1)).contains("not founded"));
@@ -163,7 +164,7 @@ fn every_token_must_expire_and_every_limit_is_enforced() {
 
 #[test]
 fn the_oldest_ended_token_is_evicted_and_valid_ones_never_are() {
-    let mut state = founded(1);
+    let mut state = bootstrapped(1);
     for n in 0..TOKENS_MAX as u64 {
         assert_eq!(issue(&mut state, token(n)), "done");
     }
@@ -177,13 +178,13 @@ fn the_oldest_ended_token_is_evicted_and_valid_ones_never_are() {
 
 #[test]
 fn a_reusable_token_admits_slaves_for_a_year_and_the_state_does_not_grow() {
-    let mut state = founded(3);
+    let mut state = bootstrapped(3);
     let reusable = NewToken { uses: TOKEN_USES_UNLIMITED, ttl_ms: 366 * DAY_MS, ..token(0) };
     let refused = MetaCommand::IssueReusableToken { token: token(0), now_ms: ISSUED_MS };
-    assert_ne!(words(&state.apply(&refused)), "done");
+    assert_ne!(reply_text(&state.apply(&refused)), "done");
     assert_eq!(state.format_version(), 8, "earlier releases cannot read the log");
     let command = MetaCommand::IssueReusableToken { token: reusable, now_ms: ISSUED_MS };
-    assert_eq!(words(&state.apply(&command)), "done");
+    assert_eq!(reply_text(&state.apply(&command)), "done");
     let before = state.encode();
     assert_eq!((before[0], MetaState::decode(&before)), (8, Ok(state.clone())));
     // One pod starts every five minutes.
@@ -198,18 +199,18 @@ fn a_reusable_token_admits_slaves_for_a_year_and_the_state_does_not_grow() {
     // It stays revocable after its expiry, because its slaves still run.
     (1..TOKENS_MAX as u64).for_each(|n| assert_eq!(issue(&mut state, token(n)), "done"));
     assert!(issue(&mut state, token(TOKENS_MAX as u64)).contains("revoke some"));
-    assert_eq!(words(&state.apply(&MetaCommand::RevokeToken { id: id(0), by: String::new() })), "done");
+    assert_eq!(reply_text(&state.apply(&MetaCommand::RevokeToken { id: id(0), by: String::new() })), "done");
     assert!(MetaView::of(&state).unwrap().revoked.contains_key(&NodeUuid(id(0).0)));
 }
 
 #[test]
 fn a_state_with_tokens_decodes_completely_or_not_at_all_and_shows_no_hash() {
-    let mut state = issued(token(1));
+    let mut state = with_token(token(1));
     redeem(&mut state, 1, 5, ISSUED_MS);
     let bytes = state.encode();
     assert_eq!((bytes[0], MetaState::decode(&bytes)), (4, Ok(state.clone())));
-    for cut in 1..bytes.len() {
-        assert!(MetaState::decode(&bytes[..cut]).is_err(), "cut at {cut}");
+    for length in 1..bytes.len() {
+        assert!(MetaState::decode(&bytes[..length]).is_err(), "cut at {length}");
     }
     assert!(MetaState::decode(&[&bytes[..], &[0]].concat()).is_err());
     let shown = serde_json::to_string(&(state.tokens(), MetaView::of(&state))).unwrap();
@@ -226,26 +227,26 @@ struct Fleet {
 
 impl Fleet {
     fn new() -> Fleet {
-        Fleet { state: founded(3), stored: MetaState::default(), rows: BTreeMap::new(), count: 0 }
+        Fleet { state: bootstrapped(3), stored: MetaState::default(), rows: BTreeMap::new(), count: 0 }
     }
 
-    fn enrol(&mut self, all_know_pages: bool) -> String {
+    fn enrol(&mut self, all_support_pages: bool) -> String {
         let of_token = self.count / u64::from(TOKEN_USES_MAX);
         if self.count.is_multiple_of(u64::from(TOKEN_USES_MAX)) {
             assert_eq!(issue(&mut self.state, NewToken { uses: TOKEN_USES_MAX, ..token(of_token) }), "done");
         }
         let (id, hash, slave, now_ms) = (id(of_token), hash(of_token), slave(self.count), ISSUED_MS);
         self.count += 1;
-        words(&self.state.apply(&if all_know_pages && self.state.wants_pages() {
+        reply_text(&self.state.apply(&if all_support_pages && self.state.wants_pages() {
             MetaCommand::RedeemTokenToPage { id, hash, slave, now_ms }
         } else {
             MetaCommand::RedeemToken { id, hash, slave, now_ms }
         }))
     }
 
-    fn enrol_until(&mut self, count: usize, all_know_pages: bool) {
+    fn enrol_until(&mut self, count: usize, all_support_pages: bool) {
         for number in self.count..count as u64 {
-            assert_eq!(self.enrol(all_know_pages), format!("slave {}", 1_000_000 + number));
+            assert_eq!(self.enrol(all_support_pages), format!("slave {}", 1_000_000 + number));
         }
     }
 
@@ -289,9 +290,9 @@ fn slave_churn_is_unlimited_and_each_change_writes_one_page() {
     assert_eq!(around_the_oldest_page.map(is_known), [true, false, false, true]);
 
     fleet.rows.pop_last();
-    let said = fleet.read().err().map(|error| error.to_string());
+    let reply = fleet.read().err().map(|error| error.to_string());
     assert_eq!(
-        said.as_deref(),
+        reply.as_deref(),
         Some("the meta snapshot is damaged: page 256 of its enrolled slaves is missing")
     );
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 
-use super::tests::{change, drive, founded, node_in, node_out, register};
+use super::tests::{bootstrapped, change, drive, node_in, node_out, register};
 use super::*;
 use crate::ring::{Assignment, placement_after};
 
@@ -30,7 +30,7 @@ fn is_in_three_zones(state: &MetaState) -> bool {
 
 #[test]
 fn replicas_follow_first_changed_and_removed_zones() {
-    let mut state = founded(4);
+    let mut state = bootstrapped(4);
     let mut replicas_after = |letters| {
         assert_eq!(set(&mut state, letters), "done");
         drive(&mut state);
@@ -44,7 +44,7 @@ fn replicas_follow_first_changed_and_removed_zones() {
 
 #[test]
 fn an_abort_restores_the_zones_of_the_running_change_only() {
-    let mut state = founded(4);
+    let mut state = bootstrapped(4);
     assert_eq!(set(&mut state, "aabc"), "done");
     drive(&mut state);
     let before = placement(&state);
@@ -58,7 +58,7 @@ fn an_abort_restores_the_zones_of_the_running_change_only() {
 
 #[test]
 fn an_abort_of_a_later_merge_keeps_the_new_zones() {
-    let mut state = founded(4);
+    let mut state = bootstrapped(4);
     assert_eq!(set(&mut state, "aabc"), "done");
     drive(&mut state);
     for next in [node_out(4), MemberChange::Merge, MemberChange::AbortMerge] {
@@ -69,7 +69,7 @@ fn an_abort_of_a_later_merge_keeps_the_new_zones() {
 
 #[test]
 fn a_repeated_command_changes_nothing_during_its_merge() {
-    let mut state = founded(4);
+    let mut state = bootstrapped(4);
     assert_eq!(set(&mut state, "aabc"), "done");
     let first = state.clone();
     assert_eq!(set(&mut state, "aabc"), "done");
@@ -78,7 +78,7 @@ fn a_repeated_command_changes_nothing_during_its_merge() {
 
 #[test]
 fn zones_do_not_change_during_another_change() {
-    let mut state = founded(4);
+    let mut state = bootstrapped(4);
     assert_eq!(set(&mut state, "aabcc"), "no member has node id 5");
     assert_eq!([change(&mut state, register(5)), change(&mut state, node_in(5))], ["node 5", "done"]);
     assert!(set(&mut state, "aabc").contains("another change is waiting for its merge"));
@@ -90,7 +90,7 @@ fn zones_do_not_change_during_another_change() {
 
 #[test]
 fn the_format_rises_with_the_first_zone_command() {
-    let mut state = founded(3);
+    let mut state = bootstrapped(3);
     assert_eq!(state.format_version(), 1);
     let change = MemberChange::SetZones { zones: zones("a") };
     let reply = state.apply(&MetaCommand::Change { operation: Some(OperationId(uuid::Uuid::nil())), change });
@@ -113,7 +113,7 @@ proptest! {
     fn each_change_of_zones_ends_in_the_predicted_placement(
         series in prop::collection::vec("[a-d]{6}", 1..4),
     ) {
-        let mut state = founded(6);
+        let mut state = bootstrapped(6);
         for letters in series {
             let mut predicted = state.ring().unwrap().clone();
             if predicted.has_zones(&zones(&letters)) {

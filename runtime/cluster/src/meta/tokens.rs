@@ -183,7 +183,7 @@ impl Tokens {
 
     /// Returns the id for the next enrolled slave. Ids are consecutive.
     fn next_id(&self) -> SlaveId {
-        SlaveId(ENROLLED_ID_FIRST.0 + self.enrolled.len() as u32 + self.pages.ever())
+        SlaveId(ENROLLED_ID_FIRST.0 + self.enrolled.len() as u32 + self.pages.total_added())
     }
 
     fn all_pages(&self) -> impl Iterator<Item = &Page> {
@@ -198,7 +198,7 @@ impl NewToken {
     }
 
     /// Like [`NewToken::flaw`], for a reusable token.
-    fn flaw_as_reusable(&self) -> Option<String> {
+    fn problem_as_reusable(&self) -> Option<String> {
         if !self.is_reusable() || !(1..=REUSABLE_TOKEN_TTL_MAX_MS).contains(&self.ttl_ms) {
             return Some("a reusable token has unlimited uses and lives for 1 ms to 5 years".into());
         }
@@ -207,7 +207,7 @@ impl NewToken {
 
     /// Describes the first limit that the token violates, if any.
     pub fn flaw(&self) -> Option<String> {
-        let bounds = |what: &str, max: usize| Some(format!("{what}; at most {max}"));
+        let bounds = |text: &str, max: usize| Some(format!("{text}; at most {max}"));
         if self.uses == 0 || self.uses > TOKEN_USES_MAX {
             return Some(format!("uses are 1 to {TOKEN_USES_MAX}"));
         }
@@ -269,8 +269,8 @@ impl MetaState {
 
     /// Stores a new token. Idempotent for the same token.
     pub(super) fn issue_token(&mut self, new: &NewToken, now_ms: u64, is_reusable: bool) -> Outcome {
-        self.founded_ring()?;
-        if let Some(why) = if is_reusable { new.flaw_as_reusable() } else { new.flaw() } {
+        self.bootstrapped_ring()?;
+        if let Some(why) = if is_reusable { new.problem_as_reusable() } else { new.flaw() } {
             return Err(MetaRefusal::BadToken { why });
         }
         self.tokens.expire(now_ms);
@@ -299,14 +299,14 @@ impl MetaState {
     ///
     /// The certificates of a reusable token's slaves have the token's id as their access id. That id is
     /// revoked too, because the operator cannot list these slaves to revoke them one by one.
-    pub(super) fn revoke_token(&mut self, id: TokenId, by: &str) -> Outcome {
-        self.founded_ring()?;
+    pub(super) fn revoke_token(&mut self, id: TokenId, revoked_by: &str) -> Outcome {
+        self.bootstrapped_ring()?;
         if self.tokens.tokens.get(&id).is_some_and(|token| token.new.is_reusable()) {
-            self.revoke_slave(NodeUuid(id.0), SlaveId(UNRECORDED_IDS.start), by)?;
+            self.revoke_slave(NodeUuid(id.0), SlaveId(UNRECORDED_IDS.start), revoked_by)?;
         }
         let token = self.tokens.tokens.get_mut(&id).ok_or(MetaRefusal::NoSuchToken)?;
         if !matches!(token.end, Some(TokenEnd::Revoked(_))) {
-            token.end = Some(TokenEnd::Revoked(by.to_owned()));
+            token.end = Some(TokenEnd::Revoked(revoked_by.to_owned()));
         }
         Ok(MetaReply::Done)
     }
@@ -330,7 +330,7 @@ impl MetaState {
         now_ms: u64,
         may_begin_pages: bool,
     ) -> Outcome {
-        self.check_newcomer(slave)?;
+        self.check_new_identity(slave)?;
         self.tokens.expire(now_ms);
         let next_id = self.tokens.next_id();
         let enrolled_before = self.enrolled_slave(slave).cloned();
@@ -341,7 +341,7 @@ impl MetaState {
         let token = token.ok_or(MetaRefusal::NoSuchToken)?;
         let end = |why: &str| Err(MetaRefusal::TokenEnded { id, why: why.into() });
         match (&token.end, enrolled_before) {
-            (Some(TokenEnd::Revoked(by)), _) => return end(&format!("was revoked by {by}")),
+            (Some(TokenEnd::Revoked(revoked_by)), _) => return end(&format!("was revoked by {revoked_by}")),
             (_, Some(before)) if before.token == id => {
                 return Ok(MetaReply::Enrolled { slave: before.id, namespaces: before.namespaces });
             }
@@ -381,8 +381,8 @@ impl MetaState {
     }
 
     /// Refuses the identity of a server, a removed member or a revoked slave.
-    fn check_newcomer(&self, slave: NodeUuid) -> Result<(), MetaRefusal> {
-        let ring = self.founded_ring()?;
+    fn check_new_identity(&self, slave: NodeUuid) -> Result<(), MetaRefusal> {
+        let ring = self.bootstrapped_ring()?;
         let is_server = ring.nodes.iter().any(|node| node.uuid == slave);
         if is_server || self.removed.contains_key(&slave) || self.revoked.contains_key(&slave) {
             return Err(MetaRefusal::BadToken {

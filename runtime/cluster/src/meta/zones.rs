@@ -51,7 +51,7 @@ impl MetaState {
     }
 
     pub(super) fn set_zones(&mut self, zones: &[(NodeId, Option<String>)]) -> Outcome {
-        let ring = self.founded_ring()?;
+        let ring = self.bootstrapped_ring()?;
         let mut before = MemberZones::new();
         for (id, zone) in zones {
             let node = ring.node(*id).ok_or(MetaRefusal::NoSuchNode(*id))?;
@@ -62,13 +62,13 @@ impl MetaState {
         if before.is_empty() {
             return Ok(MetaReply::Done);
         }
-        self.check_nothing_moves(WORD)?;
-        self.check_nothing_splits(WORD)?;
+        self.check_no_merge(WORD)?;
+        self.check_no_split(WORD)?;
         if self.needs_merge() {
             let state = "another change is waiting for its merge".into();
             return illegal(WORD, state, "MERGE");
         }
-        self.founded_ring_mut()?.set_zones(zones);
+        self.bootstrapped_ring_mut()?.set_zones(zones);
         self.zones_before = Some(before);
         self.begin_merge(None)
     }

@@ -27,18 +27,18 @@ impl Node {
     }
 }
 
-/// Returns the members that hold replicas after `come` have joined and `leave` have left. A node in both
+/// Returns the members that hold replicas after `joining` have joined and `leave` have left. A node in both
 /// lists leaves.
-pub fn members_after(ring: &RingMap, come: &[PlaceNode], leave: &[NodeId]) -> Vec<PlaceNode> {
-    let is_new = |id: NodeId| come.iter().any(|node| node.node_id == id);
+pub fn members_after(ring: &RingMap, joining: &[PlaceNode], leave: &[NodeId]) -> Vec<PlaceNode> {
+    let is_new = |id: NodeId| joining.iter().any(|node| node.node_id == id);
     let present = ring.nodes.iter().filter(|node| node.stays() && !is_new(node.node_id)).map(PlaceNode::from);
-    present.chain(come.iter().cloned()).filter(|node| !leave.contains(&node.node_id)).collect()
+    present.chain(joining.iter().cloned()).filter(|node| !leave.contains(&node.node_id)).collect()
 }
 
-/// Returns the placement after `come` have joined and `leave` have left. It stays as close to the current
+/// Returns the placement after `joining` have joined and `leave` have left. It stays as close to the current
 /// placement as balance allows.
-pub fn placement_after(ring: &RingMap, come: &[PlaceNode], leave: &[NodeId]) -> Assignment {
+pub fn placement_after(ring: &RingMap, joining: &[PlaceNode], leave: &[NodeId]) -> Assignment {
     let previous = Assignment::from(ring);
-    let members = members_after(ring, come, leave);
+    let members = members_after(ring, joining, leave);
     place(&members, ring.tablets.len() as u16, ring.replicas, Some(&previous))
 }

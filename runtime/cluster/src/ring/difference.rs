@@ -57,18 +57,18 @@ impl RingDifference {
             cluster: earlier.cluster,
             version: self.version,
             replicas: self.replicas,
-            nodes: joined(&earlier.nodes, &self.nodes)?,
-            tablets: joined(&earlier.tablets, &self.tablets)?,
+            nodes: join_pieces(&earlier.nodes, &self.nodes)?,
+            tablets: join_pieces(&earlier.tablets, &self.tablets)?,
         };
         (digest(&later) == self.digest && later.covers_every_slot_once()).then_some(later)
     }
 }
 
 fn digest(ring: &RingMap) -> u64 {
-    xxh3_64(&encoded(ring))
+    xxh3_64(&to_bytes(ring))
 }
 
-fn encoded(value: &impl Serialize) -> Vec<u8> {
+fn to_bytes(value: &impl Serialize) -> Vec<u8> {
     postcard::to_extend(value, Vec::new()).expect("plain data always encodes")
 }
 
@@ -88,7 +88,7 @@ fn pieces<T: Clone + PartialEq, K: Ord>(earlier: &[T], later: &[T], key: impl Fn
 
 /// Builds the later list from its pieces. It copies at most as many items as `earlier` has, so that a small
 /// message cannot expand into a huge list.
-fn joined<T: Clone>(earlier: &[T], pieces: &[Piece<T>]) -> Option<Vec<T>> {
+fn join_pieces<T: Clone>(earlier: &[T], pieces: &[Piece<T>]) -> Option<Vec<T>> {
     let (mut later, mut left) = (Vec::new(), earlier.len());
     for piece in pieces {
         match piece {
@@ -111,7 +111,7 @@ mod tests {
     use super::*;
     use crate::ring::{ActionProgress, MemberAction, ServiceState, tablet_ranges};
 
-    fn ring(servers: impl IntoIterator<Item = u64>, tablets: u16) -> RingMap {
+    fn ring_with(servers: impl IntoIterator<Item = u64>, tablets: u16) -> RingMap {
         let node = |id: u64| Node {
             node_id: NodeId(id),
             uuid: NodeUuid(Uuid::from_u128(id.into())),
@@ -142,21 +142,21 @@ mod tests {
 
     #[test]
     fn a_change_of_a_large_ring_takes_a_few_bytes() {
-        let earlier = ring(1..=1000, 10_000);
-        let mut later = RingMap { version: RingVersion(2), ..ring(1..=1001, 10_000) };
+        let earlier = ring_with(1..=1000, 10_000);
+        let mut later = RingMap { version: RingVersion(2), ..ring_with(1..=1001, 10_000) };
         later.tablets[5000].learners.push(NodeId(1001));
-        let bytes = |later| encoded(&RingDifference::between(&earlier, later)).len();
-        assert!(encoded(&later).len() > 150_000);
+        let bytes = |later| to_bytes(&RingDifference::between(&earlier, later)).len();
+        assert!(to_bytes(&later).len() > 150_000);
         assert!(bytes(&later) < 128 && bytes(&earlier) < 32, "{}, {}", bytes(&later), bytes(&earlier));
     }
 
     #[test]
     fn a_difference_does_not_apply_to_another_map_of_the_same_version() {
-        let difference = RingDifference::between(&ring(1..=3, 4), &ring(1..=4, 4));
-        for other in [ring([1, 2, 5], 4), ring(1..=2, 4), ring(1..=3, 8)] {
+        let difference = RingDifference::between(&ring_with(1..=3, 4), &ring_with(1..=4, 4));
+        for other in [ring_with([1, 2, 5], 4), ring_with(1..=2, 4), ring_with(1..=3, 8)] {
             assert_eq!(difference.applied_to(&other), None);
         }
-        assert_eq!(joined(&[1, 2], &[0, 0].map(|from| Piece::Kept { from, count: 2 })), None);
+        assert_eq!(join_pieces(&[1, 2], &[0, 0].map(|from| Piece::Kept { from, count: 2 })), None);
     }
 
     proptest! {
@@ -166,8 +166,8 @@ mod tests {
             tablets in [(); 2].map(|()| 6..9_u16),
             moved in proptest::collection::vec(0..6_usize, 0..4),
         ) {
-            let earlier = ring(servers[0].clone(), tablets[0]);
-            let mut later = RingMap { version: RingVersion(9), replicas: 5, ..ring(servers[1].clone(), tablets[1]) };
+            let earlier = ring_with(servers[0].clone(), tablets[0]);
+            let mut later = RingMap { version: RingVersion(9), replicas: 5, ..ring_with(servers[1].clone(), tablets[1]) };
             moved.into_iter().for_each(|at| later.tablets[at].epoch += 1);
             prop_assert_eq!(RingDifference::between(&earlier, &later).applied_to(&earlier), Some(later));
         }

@@ -91,7 +91,7 @@ pub fn place(nodes: &[PlaceNode], tablets: u16, replicas: u32, previous: Option<
         return Assignment::default();
     }
     let mut placement = Placement::new(nodes, usize::from(tablets), replicas as usize, previous);
-    placement.keep_what_is_allowed();
+    placement.keep_allowed_holders();
     placement.fill();
     placement.balance();
     placement.finish(previous)
@@ -121,13 +121,13 @@ struct Placement {
 impl Placement {
     fn new(nodes: &[PlaceNode], tablets: usize, replicas: usize, previous: Option<&Assignment>) -> Self {
         let sorted: BTreeMap<NodeId, &PlaceNode> = nodes.iter().map(|node| (node.node_id, node)).collect();
-        let host_of = numbered(sorted.values().map(|node| node.host.as_str().to_owned()));
+        let host_of = number_names(sorted.values().map(|node| node.host.as_str().to_owned()));
         // A node without a zone counts as being in a zone that consists of its host.
         let zone_name = |node: &&PlaceNode| match &node.zone {
             Some(zone) => format!("zone {zone}"),
             None => format!("host {}", node.host),
         };
-        let zone_of = numbered(sorted.values().map(zone_name));
+        let zone_of = number_names(sorted.values().map(zone_name));
         let replicas = replicas.clamp(1, sorted.len());
         let replicas_on_host_max = smallest_limit(&sizes(&host_of), replicas);
         let in_host = |size: usize| size.min(replicas_on_host_max);
@@ -226,7 +226,7 @@ impl Placement {
 
     /// Keeps the previous holders that are still among the nodes and fit the limits per host and zone. If a
     /// tablet then has too many holders, the most loaded ones are dropped.
-    fn keep_what_is_allowed(&mut self) {
+    fn keep_allowed_holders(&mut self) {
         for tablet in 0..self.holders.len() {
             for node in self.previous[tablet].clone() {
                 if self.is_allowed(tablet, node, None) {
@@ -351,8 +351,8 @@ impl Placement {
             let used = chain_tablets(&came_by, start, from);
             let mut tablets = Vec::from_iter(free.unwrap_or(&self.held)[from].iter().copied());
             tablets.retain(|tablet| !used.contains(tablet));
-            let few = free.and_then(|_| self.former_holders(from, &tablets));
-            for &to in few.as_deref().unwrap_or(emptiest_first) {
+            let preferred = free.and_then(|_| self.former_holders(from, &tablets));
+            for &to in preferred.as_deref().unwrap_or(emptiest_first) {
                 let is_barred = self.is_in_closed_zone(to) && self.zone_of[to] != self.zone_of[from];
                 if to == start || came_by[to].is_some() || is_barred {
                     continue;
@@ -499,7 +499,7 @@ fn chain_tablets(came_by: &[Option<(usize, usize)>], start: usize, end: usize) -
 }
 
 /// Replaces each name with a number. Distinct names are numbered in the order of their first appearance.
-fn numbered(names: impl Iterator<Item = String>) -> Vec<usize> {
+fn number_names(names: impl Iterator<Item = String>) -> Vec<usize> {
     let mut seen = BTreeMap::new();
     names
         .map(|name| {
@@ -521,6 +521,6 @@ fn sizes(numbers: &[usize]) -> Vec<usize> {
 /// Returns the smallest limit of replicas per group (host or zone) with which `replicas` replicas fit into
 /// groups of these sizes.
 fn smallest_limit(sizes: &[usize], replicas: usize) -> usize {
-    let room = |limit: usize| sizes.iter().map(|size| (*size).min(limit)).sum::<usize>();
-    (1..=replicas).find(|limit| room(*limit) >= replicas).unwrap_or(replicas)
+    let capacity = |limit: usize| sizes.iter().map(|size| (*size).min(limit)).sum::<usize>();
+    (1..=replicas).find(|limit| capacity(*limit) >= replicas).unwrap_or(replicas)
 }

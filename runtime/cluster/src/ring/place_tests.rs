@@ -8,13 +8,13 @@ use proptest::prelude::*;
 use super::*;
 
 /// Nodes 1, 2, … on hosts `h<host>` in zones `z<zone>`.
-fn nodes(places: &[(u64, usize, Option<usize>)]) -> Vec<PlaceNode> {
+fn nodes(locations: &[(u64, usize, Option<usize>)]) -> Vec<PlaceNode> {
     let node = |(id, host, zone): &(u64, usize, Option<usize>)| PlaceNode {
         node_id: NodeId(*id),
         host: format!("h{host}").parse().unwrap(),
         zone: zone.map(|zone| format!("z{zone}")),
     };
-    places.iter().map(node).collect()
+    locations.iter().map(node).collect()
 }
 
 /// Returns one node per host, with ids that start at 1.
@@ -28,7 +28,7 @@ fn spread(nodes: &[PlaceNode], count: impl Fn(NodeId) -> usize) -> usize {
 }
 
 /// Checks the properties that every assignment must have.
-fn check_sound(assignment: &Assignment, nodes: &[PlaceNode], tablets: u16, replicas: u32) {
+fn check_invariants(assignment: &Assignment, nodes: &[PlaceNode], tablets: u16, replicas: u32) {
     assert_eq!(assignment.tablets.len(), usize::from(tablets));
     let wanted = (replicas as usize).min(nodes.len());
     for tablet in &assignment.tablets {
@@ -60,7 +60,7 @@ fn distinct_places(
 fn three_nodes_hold_everything_and_lead_a_third_each() {
     let nodes = plain(3);
     let assignment = place(&nodes, 12, 3, None);
-    check_sound(&assignment, &nodes, 12, 3);
+    check_invariants(&assignment, &nodes, 12, 3);
     for node in &nodes {
         assert_eq!((assignment.replicas_of(node.node_id), assignment.leaders_of(node.node_id)), (12, 4));
     }
@@ -82,7 +82,7 @@ fn adding_or_removing_a_node_moves_only_its_share() {
         for count in 2..=20_u64 {
             let nodes = plain(count);
             let next = place(&nodes, tablets, replicas, Some(&previous));
-            check_sound(&next, &nodes, tablets, replicas);
+            check_invariants(&next, &nodes, tablets, replicas);
             check_balanced(&next, &nodes);
             let all = next.tablets.iter().map(|t| t.voters.len()).sum::<usize>();
             let share = all.div_ceil(count as usize);
@@ -139,7 +139,7 @@ fn replicas_lie_on_different_hosts_and_zones_while_there_are_enough() {
     // All nodes are on one host. That is allowed, because there is no other host.
     let playground = nodes(&[(1, 1, None), (2, 1, None), (3, 1, None)]);
     let assignment = place(&playground, 12, 3, None);
-    check_sound(&assignment, &playground, 12, 3);
+    check_invariants(&assignment, &playground, 12, 3);
     check_balanced(&assignment, &playground);
 }
 
@@ -164,9 +164,9 @@ fn without_nodes_there_is_no_assignment() {
 
 fn any_nodes() -> impl Strategy<Value = Vec<PlaceNode>> {
     let place = (1..40_u64, 1..12_usize, prop::option::of(0..4_usize));
-    prop::collection::vec(place, 1..25).prop_map(|places| {
+    prop::collection::vec(place, 1..25).prop_map(|locations| {
         let mut seen = BTreeSet::new();
-        let distinct: Vec<_> = places.into_iter().filter(|(id, _, _)| seen.insert(*id)).collect();
+        let distinct: Vec<_> = locations.into_iter().filter(|(id, _, _)| seen.insert(*id)).collect();
         nodes(&distinct)
     })
 }
@@ -180,9 +180,9 @@ proptest! {
         before in any_nodes(), after in any_nodes(), tablets in 1..40_u16, replicas in 1..6_u32,
     ) {
         let first = place(&before, tablets, replicas, None);
-        check_sound(&first, &before, tablets, replicas);
+        check_invariants(&first, &before, tablets, replicas);
         let second = place(&after, tablets, replicas, Some(&first));
-        check_sound(&second, &after, tablets, replicas);
+        check_invariants(&second, &after, tablets, replicas);
         let mut shuffled = after.clone();
         shuffled.reverse();
         prop_assert_eq!(&place(&shuffled, tablets, replicas, Some(&first)), &second);
@@ -207,7 +207,7 @@ proptest! {
         let first = place(&before, tablets, replicas, None);
         check_balanced(&first, &before);
         let second = place(&after, tablets, replicas, Some(&first));
-        check_sound(&second, &after, tablets, replicas);
+        check_invariants(&second, &after, tablets, replicas);
         check_balanced(&second, &after);
     }
 }
@@ -218,16 +218,16 @@ fn placements_are_those_of_earlier_releases() {
     let hash = |text: String| xxhash_rust::xxh3::xxh3_64(text.as_bytes());
     let mut all = 0;
     for seed in 0..300 {
-        let draw = |what: u64, below: u64| hash(format!("{seed} {what}")) % below;
+        let draw = |message: u64, below: u64| hash(format!("{seed} {message}")) % below;
         let mut previous = None;
         for step in 0..4 {
             let present = (1..3 + draw(0, 20)).filter(|id| draw(100 * id + step, 4) > 0);
-            let places = present.map(|id| {
+            let locations = present.map(|id| {
                 let host = draw(id + 10, 16) as usize;
                 (id, host, (seed % 2 == 0).then_some(host % 4))
             });
             let next = place(
-                &nodes(&Vec::from_iter(places)),
+                &nodes(&Vec::from_iter(locations)),
                 1 + draw(1, 70) as u16,
                 1 + draw(2 + step / 3, 5) as u32,
                 previous.as_ref(),
@@ -245,7 +245,7 @@ fn a_server_added_to_a_large_ring_gets_its_share_and_no_more() {
     for (servers, tablets) in [(100, 4096), (1000, 10_000)] {
         let ids = |tablet: u64| {
             [0, 1 + tablet / servers, 50 + tablet / servers]
-                .map(|apart| NodeId(1 + (tablet + apart) % servers))
+                .map(|distance| NodeId(1 + (tablet + distance) % servers))
         };
         let assigned = |tablet| TabletAssignment {
             voters: Vec::from_iter(BTreeSet::from(ids(tablet))),

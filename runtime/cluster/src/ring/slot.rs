@@ -62,16 +62,16 @@ pub const UPSTREAM_MARK: &str = "moved";
 
 /// Returns the name of an auxiliary key in the same slot as `key`, so that both can change in one log entry.
 ///
-/// `what` names its purpose, such as `history`. Different keys have different companions. Returns `None` for
-/// a key that contains `}` but has no hash tag, because such a key cannot be wrapped in a tag.
-pub fn companion(key: &[u8], what: &str) -> Option<Bytes> {
+/// `suffix` names its purpose, such as `history`. Different keys have different companions. Returns `None`
+/// for a key that contains `}` but has no hash tag, because such a key cannot be wrapped in a tag.
+pub fn companion(key: &[u8], suffix: &str) -> Option<Bytes> {
     let has_tag = routing_part(key).len() < key.len();
     let (before, after): (&[u8], &[u8]) = match has_tag {
         true => (b"", b"::"),
         false if key.contains(&b'}') => return None,
         false => (b"{", b"}:"),
     };
-    Some([before, key, after, what.as_bytes()].concat().into())
+    Some([before, key, after, suffix.as_bytes()].concat().into())
 }
 
 /// Returns the first and last slot of a tablet when the slots are divided evenly among `tablets` tablets.
@@ -83,15 +83,15 @@ pub fn tablet_range(tablet: TabletId, tablets: u16) -> (SlotId, SlotId) {
     (SlotId(start_of(n) as u16), SlotId((start_of(n + 1) - 1) as u16))
 }
 
-/// Returns the initial slots of a tablet in a cluster that was bootstrapped with `founding` tablets.
+/// Returns the initial slots of a tablet in a cluster that was bootstrapped with `initial_tablets` tablets.
 ///
 /// For a tablet that was created by a split, it returns all slots as a placeholder. Such a tablet's real
 /// range is in its stored state.
-pub fn founding_slots(tablet: TabletId, founding: u16) -> std::ops::RangeInclusive<SlotId> {
-    if tablet.0 >= founding {
+pub fn founding_slots(tablet: TabletId, initial_tablets: u16) -> std::ops::RangeInclusive<SlotId> {
+    if tablet.0 >= initial_tablets {
         return super::ALL_SLOTS;
     }
-    let (first, last) = tablet_range(tablet, founding);
+    let (first, last) = tablet_range(tablet, initial_tablets);
     first..=last
 }
 
@@ -136,8 +136,8 @@ mod tests {
         assert_eq!(slot("{user}.name"), slot("user"));
         assert_eq!(slot("a{user}b{other}"), slot("user"));
         assert_eq!(slot("a{{user}}b"), slot("{user"));
-        for whole in ["a{}b{user}", "a{user", "a}user{", "{}", "}{"] {
-            assert_eq!(routing_part(whole.as_bytes()), whole.as_bytes());
+        for untagged in ["a{}b{user}", "a{user", "a}user{", "{}", "}{"] {
+            assert_eq!(routing_part(untagged.as_bytes()), untagged.as_bytes());
         }
     }
 

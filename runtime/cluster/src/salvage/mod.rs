@@ -153,10 +153,10 @@ pub fn choose(servers: &[SalvagedServer]) -> SalvagePlan {
     // The servers that have everything that they acknowledged for a tablet, or for the meta group.
     let trusted = |tablet: Option<TabletId>| -> BTreeSet<NodeId> {
         let is_damaged =
-            |it: &SalvagedTablet| Some(it.tablet) == tablet && it.replica == SalvagedReplica::damaged();
-        let is_whole =
+            |item: &SalvagedTablet| Some(item.tablet) == tablet && item.replica == SalvagedReplica::damaged();
+        let is_intact =
             |server: &&SalvagedServer| !server.is_put_back && !server.tablets.iter().any(is_damaged);
-        servers.iter().filter(is_whole).map(|server| server.node_id).collect()
+        servers.iter().filter(is_intact).map(|server| server.node_id).collect()
     };
     let best = best_replicas(servers);
     let mut is_free = vec![true; SLOTS as usize];

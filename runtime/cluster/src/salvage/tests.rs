@@ -143,9 +143,9 @@ fn a_split_child_takes_precedence_over_a_parent_that_missed_the_split() {
 #[test]
 fn a_split_child_counts_only_if_the_chosen_log_contains_the_split() {
     let voters: &[&[u64]] = &[&[1, 2, 3, 4, 5]];
-    let begun =
+    let child =
         SalvagedTablet { split_from: Some(TabletId(0)), ..tablet(1, (9_000, 16_383), replica(0, 0, voters)) };
-    let split = server(1, &[1, 2, 3, 4, 5], vec![tablet(0, (0, 8_999), replica(2, 8, voters)), begun]);
+    let split = server(1, &[1, 2, 3, 4, 5], vec![tablet(0, (0, 8_999), replica(2, 8, voters)), child]);
     let salvage = choose(std::slice::from_ref(&split));
     assert_eq!(shown(&salvage), [(1, 0, vec![(0, 8_999)], false), (1, 1, vec![(9_000, 16_383)], false)]);
     // A later leader's log does not contain the split. That log wins, so the parent keeps all slots.

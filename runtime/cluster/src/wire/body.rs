@@ -73,7 +73,7 @@ pub enum BadBody {
     Versioned(#[from] crate::meta::BadBytes),
 }
 
-fn need(body: &Bytes, bytes: usize, what: &'static str) -> Result<(), BadBody> {
+fn require_bytes(body: &Bytes, bytes: usize, what: &'static str) -> Result<(), BadBody> {
     if body.len() < bytes { Err(BadBody::Layout { what, rule: "ends too early" }) } else { Ok(()) }
 }
 
@@ -102,7 +102,7 @@ impl Request {
 
     /// Decodes a request. Its keys and values are slices of `body`.
     pub fn decode(mut body: Bytes) -> Result<Request, BadBody> {
-        need(&body, REQUEST_HEAD_BYTES, "request")?;
+        require_bytes(&body, REQUEST_HEAD_BYTES, "request")?;
         let (ring_version, epoch) = (RingVersion(body.get_u64()), body.get_u32());
         let (session, sequence, answered_below) = (body.get_u64(), body.get_u64(), body.get_u64());
         let flags = body.get_u8();
@@ -138,7 +138,7 @@ impl Relay {
 
     /// Decodes a relayed request. Its keys and values are slices of `body`.
     pub fn decode(mut body: Bytes) -> Result<Relay, BadBody> {
-        need(&body, 8, "relay")?;
+        require_bytes(&body, 8, "relay")?;
         let leader = NodeId(body.get_u64());
         Ok(Relay { leader, request: Request::decode(body)? })
     }
@@ -153,7 +153,7 @@ impl ReadAny {
 
     /// Decodes a read for any replica. Its keys are slices of `body`.
     pub fn decode(mut body: Bytes) -> Result<ReadAny, BadBody> {
-        need(&body, 4, "read of any replica")?;
+        require_bytes(&body, 4, "read of any replica")?;
         let staleness_max_ms = body.get_u32();
         Ok(ReadAny { staleness_max_ms, request: Request::decode(body)? })
     }
@@ -168,10 +168,10 @@ fn put_part(out: &mut BytesMut, part: impl FnOnce(&mut BytesMut)) {
     out[begin..begin + 4].copy_from_slice(&bytes.to_be_bytes());
 }
 
-fn take_part(body: &mut Bytes, what: &'static str) -> Result<Bytes, BadBody> {
-    need(body, 4, what)?;
+fn take_part(body: &mut Bytes, subject: &'static str) -> Result<Bytes, BadBody> {
+    require_bytes(body, 4, subject)?;
     let bytes = body.get_u32() as usize;
-    need(body, bytes, what)?;
+    require_bytes(body, bytes, subject)?;
     Ok(body.split_to(bytes))
 }
 
@@ -193,7 +193,7 @@ impl Reads {
     /// Decodes a batch of 1 to [`READS_MAX`] reads. Their keys are slices of `body`.
     pub fn decode(mut body: Bytes) -> Result<Reads, BadBody> {
         let what = "reads";
-        need(&body, 9, what)?;
+        require_bytes(&body, 9, what)?;
         let (epoch, timeout_ms) = (body.get_u32(), body.get_u32());
         let are_tracked = match body.get_u8() {
             0 => false,
@@ -238,7 +238,7 @@ impl Run {
     /// Decodes a run of 1 to [`RUN_MAX`] writes. Their keys and values are slices of `body`.
     pub fn decode(mut body: Bytes) -> Result<Run, BadBody> {
         let what = "run";
-        need(&body, 4 + 8 + 8 + 1 + 4, what)?;
+        require_bytes(&body, 4 + 8 + 8 + 1 + 4, what)?;
         let (epoch, session, answered_below) = (body.get_u32(), body.get_u64(), body.get_u64());
         let is_retry = match body.get_u8() {
             0 => false,
@@ -247,7 +247,7 @@ impl Run {
         };
         let (timeout_ms, mut writes) = (body.get_u32(), Vec::new());
         while writes.is_empty() || !body.is_empty() {
-            need(&body, 8, what)?;
+            require_bytes(&body, 8, what)?;
             let sequence = body.get_u64();
             match codec::decode_command(&take_part(&mut body, what)?)? {
                 Command::Write(write) if writes.len() < RUN_MAX => writes.push((sequence, write)),
@@ -320,9 +320,9 @@ impl Answer {
                 out.put_u8(tag::REPLY);
                 codec::encode_reply(reply, out);
             }
-            Answer::Refused(why) => {
+            Answer::Refused(reason) => {
                 out.put_u8(tag::REFUSED);
-                out.put_slice(why.as_bytes());
+                out.put_slice(reason.as_bytes());
             }
             Answer::NoSession => {
                 out.put_u8(tag::REFUSED);
@@ -349,24 +349,24 @@ impl Answer {
     /// Decodes an answer. Its values are slices of `body`.
     pub fn decode(mut body: Bytes) -> Result<Answer, BadBody> {
         let what = "answer";
-        need(&body, 1, what)?;
+        require_bytes(&body, 1, what)?;
         let answer = match body.get_u8() {
             tag::REPLY => return Ok(Answer::Reply(codec::decode_reply(&body)?)),
             tag::REFUSED if body == NO_SESSION => return Ok(Answer::NoSession),
             tag::REFUSED => return Ok(Answer::Refused(text(&body)?)),
             tag::NOT_LEADER => {
-                need(&body, 16, what)?;
+                require_bytes(&body, 16, what)?;
                 let leader = Some(NodeId(body.get_u64())).filter(|node| node.0 != 0);
                 Answer::NotLeader { leader, ring_version: RingVersion(body.get_u64()) }
             }
             tag::NOT_HERE => {
-                need(&body, 8, what)?;
+                require_bytes(&body, 8, what)?;
                 Answer::NotHere { ring_version: RingVersion(body.get_u64()) }
             }
             tag::BUSY => Answer::Busy,
             tag::UNKNOWN => Answer::Unknown,
             tag::TOO_LARGE => {
-                need(&body, 8, what)?;
+                require_bytes(&body, 8, what)?;
                 Answer::TooLarge { bytes: usize::try_from(body.get_u64()).unwrap_or(usize::MAX) }
             }
             _ => return Err(BadBody::Layout { what, rule: "the tag is unknown" }),
@@ -409,7 +409,7 @@ pub fn encode_ring_watch(newer_than: RingVersion) -> Bytes {
 
 /// Decodes the body of `Kind::RingWatch`, which is the ring version that the sender already has.
 pub fn decode_ring_watch(mut body: Bytes) -> Result<RingVersion, BadBody> {
-    need(&body, 8, "ring watch")?;
+    require_bytes(&body, 8, "ring watch")?;
     let newer_than = RingVersion(body.get_u64());
     end(&body, "ring watch")?;
     Ok(newer_than)

@@ -132,9 +132,9 @@ fn batched_reads_of_one_tablet_and_their_answers_each_use_one_body() {
         Ok(Reads { epoch: 2, timeout_ms: 6, are_tracked: true, commands })
     );
     // A body that is truncated exactly between two reads is still valid.
-    let is_whole = |cut: usize| cut == 9 + 4 + 14;
-    let bad = (0..bytes.len()).filter(|cut| !is_whole(*cut));
-    bad.for_each(|cut| assert!(Reads::decode(bytes.slice(..cut)).is_err(), "{cut} bytes"));
+    let is_complete = |length: usize| length == 9 + 4 + 14;
+    let bad = (0..bytes.len()).filter(|length| !is_complete(*length));
+    bad.for_each(|length| assert!(Reads::decode(bytes.slice(..length)).is_err(), "{length} bytes"));
     let delete = Command::Write(Write::Delete { key: key("k"), version: None });
     for refused in [vec![], vec![delete], vec![get("k"); READS_MAX + 1]] {
         assert!(Reads::decode(encoded(|out| Reads::encode(2, 6, false, refused.iter(), out))).is_err());
@@ -154,7 +154,8 @@ fn a_relay_frame_is_the_leader_id_and_the_unchanged_request() {
     let unchanged = encoded(|out| request.encode(out));
     assert_eq!(hex(&bytes), format!("0000000000000007{}", hex(&unchanged)));
     assert_eq!(Relay::decode(bytes.clone()), Ok(Relay { leader: NodeId(7), request }));
-    (0..bytes.len()).for_each(|cut| assert!(Relay::decode(bytes.slice(..cut)).is_err(), "{cut} bytes"));
+    (0..bytes.len())
+        .for_each(|length| assert!(Relay::decode(bytes.slice(..length)).is_err(), "{length} bytes"));
 }
 
 #[test]
@@ -187,9 +188,9 @@ fn the_encoding_of_answers_never_changes() {
     check(Answer::NotLeader { leader: None, ring_version }, "03 0000000000000000 0000000000000005");
     check(Answer::NotHere { ring_version }, "04 0000000000000005");
     check(Answer::Busy, "05");
-    let words = "too many slaves write to this tablet for a slave of this release; upgrade it";
+    let message = "too many slaves write to this tablet for a slave of this release; upgrade it";
     let [mut refused, mut no_session] = [bytes::BytesMut::new(), bytes::BytesMut::new()];
-    Answer::Refused(words.into()).encode(&mut refused);
+    Answer::Refused(message.into()).encode(&mut refused);
     Answer::NoSession.encode(&mut no_session);
     assert_eq!(no_session, refused);
     assert_eq!(Answer::decode(refused.freeze()), Ok(Answer::NoSession));
@@ -412,8 +413,8 @@ fn the_encoding_of_a_run_never_changes() {
     let writes = vec![(4, delete.clone()), (5, delete)];
     let run = Run { epoch: 1, session: 2, answered_below: 3, is_retry: true, timeout_ms: 6, writes };
     assert_eq!(Run::decode(bytes.clone()), Ok(run));
-    let whole = (0..bytes.len()).filter(|end| Run::decode(bytes.slice(..*end)).is_ok());
-    assert_eq!(whole.count(), 1, "only the end of the first write is the end of a run");
+    let complete_lengths = (0..bytes.len()).filter(|end| Run::decode(bytes.slice(..*end)).is_ok());
+    assert_eq!(complete_lengths.count(), 1, "only the end of the first write is the end of a run");
     assert!(Run::decode(encoded(|out| Run::encode(&first, [&second; RUN_MAX].into_iter(), out))).is_err());
     let read = numbered(5, Command::Read(dkc_kv::Read::Get { key }));
     assert!(Run::decode(encoded(|out| Run::encode(&first, [&read].into_iter(), out))).is_err());

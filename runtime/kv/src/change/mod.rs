@@ -283,7 +283,7 @@ impl Change {
     /// Returns why this change is a gap for a consumer of this form, if it is one.
     #[doc(hidden)]
     pub fn gap_cause(&self, form: ChangeForm) -> Option<String> {
-        let (key, what) = match self {
+        let (key, text) = match self {
             Change::Key(key, Edit::TooLarge(bytes)) => (key, format!("got {bytes} bytes at once")),
             Change::Key(key, Edit::Swap(_)) if form != ChangeForm::Compact => {
                 (key, "got a large value by a rename".to_owned())
@@ -292,7 +292,7 @@ impl Change {
         };
         let shown = String::from_utf8_lossy(&key.bytes[..key.bytes.len().min(KEY_SHOWN_BYTES)]);
         Some(format!(
-            "key {shown:?} in namespace {} {what}, and the change feed had no room for that; raise \
+            "key {shown:?} in namespace {} {text}, and the change feed had no room for that; raise \
              feed_buffer_bytes to more than twice the key's size",
             key.namespace
         ))
@@ -343,13 +343,13 @@ mod tests {
         let pieces = Edit::of_elements(Kind::Set, true, None, members());
         assert!(pieces.len() > 1);
         let sum = pieces.iter().fold(0, |sum: u64, edit| sum.wrapping_add(edit.digest(&key)));
-        let whole = |expires_at_ms| Edit::Collection {
+        let full_copy = |expires_at_ms| Edit::Collection {
             kind: Kind::Set,
             is_new: true,
             expires_at_ms,
             elements: members().collect(),
         };
-        assert_eq!(sum, whole(None).digest(&key));
-        assert_ne!(sum, whole(Some(1)).digest(&key));
+        assert_eq!(sum, full_copy(None).digest(&key));
+        assert_ne!(sum, full_copy(Some(1)).digest(&key));
     }
 }

@@ -27,13 +27,13 @@ pub enum ExpireCondition {
 impl ExpireCondition {
     /// Returns whether the expiry may change from `old_ms` to `new_ms`. `None` is later than any time.
     pub fn allows(self, old_ms: Option<u64>, new_ms: Option<u64>) -> bool {
-        let is_sooner = new_ms.is_some_and(|new| old_ms.is_none_or(|old| new < old));
+        let is_earlier = new_ms.is_some_and(|new| old_ms.is_none_or(|old| new < old));
         match self {
             ExpireCondition::Never => old_ms.is_none(),
             ExpireCondition::Expires => old_ms.is_some(),
             ExpireCondition::Later => old_ms.is_some_and(|old| new_ms.is_none_or(|new| new > old)),
-            ExpireCondition::Sooner => is_sooner,
-            ExpireCondition::SoonerIfExpires => is_sooner && old_ms.is_some(),
+            ExpireCondition::Sooner => is_earlier,
+            ExpireCondition::SoonerIfExpires => is_earlier && old_ms.is_some(),
         }
     }
 }

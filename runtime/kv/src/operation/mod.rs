@@ -285,8 +285,8 @@ impl Operations {
     }
 
     /// Returns whether any operation's action satisfies the predicate.
-    pub fn has(&self, is_such: impl Fn(&Act) -> bool) -> bool {
-        self.all.iter().any(|operation| is_such(&operation.act))
+    pub fn has(&self, predicate: impl Fn(&Act) -> bool) -> bool {
+        self.all.iter().any(|operation| predicate(&operation.act))
     }
 
     /// Returns the approximate size of the operations in a log entry.

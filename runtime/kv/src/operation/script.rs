@@ -95,11 +95,11 @@ impl Script {
         let Value::Array(parts) = answer else { return Vec::new() };
         let [_, .., Value::Set(calls)] = &parts[..] else { return Vec::new() };
         let word = |word: &Value| if let Value::Text(word) = word { Some(word.clone()) } else { None };
-        let words = |call: &Value| {
-            let Value::Array(words) = call else { return None };
-            words.iter().map(word).collect()
+        let args = |call: &Value| {
+            let Value::Array(args) = call else { return None };
+            args.iter().map(word).collect()
         };
-        calls.iter().filter_map(words).collect()
+        calls.iter().filter_map(args).collect()
     }
 
     /// Packs the script's return value together with the messages that the slave must publish, because the

@@ -251,7 +251,12 @@ fn expiring_hash(kind: u8, from: &mut Source<'_>) -> Read<Vec<(Bytes, Bytes, i64
     if kind == REDIS_EXPIRING_LISTPACK {
         let field =
             |three: &[Bytes]| Some((three[0].clone(), three.get(1)?.clone(), parse_exact(three.get(2)?)?));
-        return from.packed(listpack)?.chunks(3).map(field).collect::<Option<_>>().ok_or(BadDump::Content);
+        return from
+            .read_packed(listpack)?
+            .chunks(3)
+            .map(field)
+            .collect::<Option<_>>()
+            .ok_or(BadDump::Content);
     }
     (0..from.length()?)
         .map(|_| {

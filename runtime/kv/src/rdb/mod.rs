@@ -121,7 +121,7 @@ mod tests {
 
     /// An LZF text: `head`, followed by `length` repetitions of the last byte of `head`, and `tail`.
     fn compressed(head: &[u8], mut length: usize, tail: &[u8]) -> Vec<u8> {
-        let whole = head.len() + length + tail.len();
+        let total = head.len() + length + tail.len();
         let mut packed = [&[head.len() as u8 - 1], head].concat();
         while length >= 264 {
             packed.extend([0xe0, 255, 0]);
@@ -130,7 +130,7 @@ mod tests {
         let rest = std::iter::repeat_n(head[head.len() - 1], length).chain(tail.iter().copied());
         packed.extend(rest.flat_map(|byte| [0, byte]));
         let number = |number: usize| [&[0x80][..], &(number as u32).to_be_bytes()].concat();
-        [vec![0xc3], number(packed.len()), number(whole), packed].concat()
+        [vec![0xc3], number(packed.len()), number(total), packed].concat()
     }
 
     fn payload_of(kind: u8, body: &[u8]) -> Bytes {

@@ -13,7 +13,7 @@ fn number(bytes: &Bytes, at: usize, width: usize) -> Read<i64> {
     Ok((unsigned << unused) as i64 >> unused)
 }
 
-fn unsigned(bytes: &Bytes, at: usize, width: usize) -> Read<usize> {
+fn read_unsigned(bytes: &Bytes, at: usize, width: usize) -> Read<usize> {
     let signed = number(bytes, at, width)? as u64;
     Ok((signed << (64 - 8 * width as u32) >> (64 - 8 * width as u32)) as usize)
 }
@@ -25,7 +25,7 @@ fn text(bytes: &Bytes, at: usize, length: usize) -> Read<Bytes> {
 
 /// Decodes an intset: u32 width, u32 count, integers.
 pub fn intset(bytes: &Bytes, allowance: &mut DecodeBudget) -> Read<Vec<Bytes>> {
-    let (width, count) = (unsigned(bytes, 0, 4)?, unsigned(bytes, 4, 4)?);
+    let (width, count) = (read_unsigned(bytes, 0, 4)?, read_unsigned(bytes, 4, 4)?);
     let is_right = matches!(width, 2 | 4 | 8) && count.checked_mul(width) == bytes.len().checked_sub(8);
     if !is_right {
         return Err(BadDump::Content);
@@ -37,12 +37,12 @@ pub fn intset(bytes: &Bytes, allowance: &mut DecodeBudget) -> Read<Vec<Bytes>> {
 /// Decodes a listpack: u32 total bytes, u16 count, entries, 0xff. Each entry is followed by its length, for
 /// reading backwards.
 pub fn listpack(bytes: &Bytes, allowance: &mut DecodeBudget) -> Read<Vec<Bytes>> {
-    if unsigned(bytes, 0, 4)? != bytes.len() {
+    if read_unsigned(bytes, 0, 4)? != bytes.len() {
         return Err(BadDump::Content);
     }
     let (mut at, mut all) = (6, Vec::new());
     loop {
-        let first = unsigned(bytes, at, 1)?;
+        let first = read_unsigned(bytes, at, 1)?;
         if first == 0xff {
             return if at + 1 == bytes.len() { Ok(all) } else { Err(BadDump::Content) };
         }
@@ -50,16 +50,16 @@ pub fn listpack(bytes: &Bytes, allowance: &mut DecodeBudget) -> Read<Vec<Bytes>>
             0..=0x7f => (first.to_string().into(), 1),
             0x80..=0xbf => (text(bytes, at + 1, first & 0x3f)?, 1 + (first & 0x3f)),
             0xc0..=0xdf => {
-                let number = ((first & 0x1f) << 8 | unsigned(bytes, at + 1, 1)?) as i64;
+                let number = ((first & 0x1f) << 8 | read_unsigned(bytes, at + 1, 1)?) as i64;
                 let number = if number >= 1 << 12 { number - (1 << 13) } else { number };
                 (number.to_string().into(), 2)
             }
             0xe0..=0xef => {
-                let length = (first & 0x0f) << 8 | unsigned(bytes, at + 1, 1)?;
+                let length = (first & 0x0f) << 8 | read_unsigned(bytes, at + 1, 1)?;
                 (text(bytes, at + 2, length)?, 2 + length)
             }
             0xf0 => {
-                let length = unsigned(bytes, at + 1, 4)?;
+                let length = read_unsigned(bytes, at + 1, 4)?;
                 (text(bytes, at + 5, length)?, 5 + length)
             }
             0xf1..=0xf4 => {
@@ -112,19 +112,19 @@ fn length_of_length(length: usize) -> usize {
 /// Decodes a ziplist: u32 total bytes, u32 offset of the last entry, u16 count, entries, 0xff. Each entry
 /// begins with the length of the previous entry.
 pub fn ziplist(bytes: &Bytes, allowance: &mut DecodeBudget) -> Read<Vec<Bytes>> {
-    if unsigned(bytes, 0, 4)? != bytes.len() {
+    if read_unsigned(bytes, 0, 4)? != bytes.len() {
         return Err(BadDump::Content);
     }
     let (mut at, mut all) = (10, Vec::new());
     loop {
-        let before = unsigned(bytes, at, 1)?;
+        let before = read_unsigned(bytes, at, 1)?;
         if before == 0xff {
             return if at + 1 == bytes.len() { Ok(all) } else { Err(BadDump::Content) };
         }
         at += if before == 0xfe { 5 } else { 1 };
-        let first = unsigned(bytes, at, 1)?;
+        let first = read_unsigned(bytes, at, 1)?;
         let big_endian = |from: usize, width: usize| {
-            (0..width).try_fold(0, |sum, n| Ok(sum << 8 | unsigned(bytes, from + n, 1)?))
+            (0..width).try_fold(0, |sum, n| Ok(sum << 8 | read_unsigned(bytes, from + n, 1)?))
         };
         let (entry, length) = match first {
             0..=0x3f => (text(bytes, at + 1, first)?, 1 + first),
@@ -159,19 +159,19 @@ pub fn ziplist(bytes: &Bytes, allowance: &mut DecodeBudget) -> Read<Vec<Bytes>> 
 /// unused bytes after the value.
 pub fn zipmap(bytes: &Bytes, allowance: &mut DecodeBudget) -> Read<Vec<(Bytes, Bytes)>> {
     // Returns a length and the position after it.
-    let length = |at: usize| match unsigned(bytes, at, 1)? {
+    let length = |at: usize| match read_unsigned(bytes, at, 1)? {
         0xff => Err(BadDump::Content),
-        0xfe => Ok((unsigned(bytes, at + 1, 4)?, at + 5)),
+        0xfe => Ok((read_unsigned(bytes, at + 1, 4)?, at + 5)),
         short => Ok((short, at + 1)),
     };
     let (mut at, mut all) = (1, Vec::new());
-    while unsigned(bytes, at, 1)? != 0xff {
+    while read_unsigned(bytes, at, 1)? != 0xff {
         let (field_bytes, field_at) = length(at)?;
         let field = text(bytes, field_at, field_bytes)?;
         let (value_bytes, unused_at) = length(field_at + field_bytes)?;
         allowance.count_items(2)?;
         all.push((field, text(bytes, unused_at + 1, value_bytes)?));
-        at = unused_at + 1 + value_bytes + unsigned(bytes, unused_at, 1)?;
+        at = unused_at + 1 + value_bytes + read_unsigned(bytes, unused_at, 1)?;
     }
     if at + 1 == bytes.len() { Ok(all) } else { Err(BadDump::Content) }
 }

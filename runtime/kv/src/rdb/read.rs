@@ -27,7 +27,7 @@ pub fn decode_bounded(payload: &Bytes) -> Read<Option<Content>> {
     let mut body = body_of(payload, u16::MAX)?;
     let mut from = Source::new(&mut body);
     from.allowance = DecodeBudget::new(RESTORE_MAX_BYTES, RESTORE_ITEMS_MAX);
-    match whole_content(&mut from) {
+    match read_content(&mut from) {
         Err(_) if from.allowance.is_exceeded => Ok(None),
         decoded => Ok(Some(decoded?).filter(|content| content.size_bytes() <= RESTORE_MAX_BYTES)),
     }
@@ -56,10 +56,10 @@ pub fn body_of(payload: &[u8], version_max: u16) -> Read<&[u8]> {
 }
 
 fn decode_until(payload: &Bytes, version_max: u16) -> Read<Content> {
-    whole_content(&mut Source::new(&mut body_of(payload, version_max)?))
+    read_content(&mut Source::new(&mut body_of(payload, version_max)?))
 }
 
-fn whole_content(from: &mut Source<'_>) -> Read<Content> {
+fn read_content(from: &mut Source<'_>) -> Read<Content> {
     let kind = from.byte().map_err(|_| BadDump::Footer)?;
     let content = content(kind, from)?;
     if is_empty(&content) || from.byte().is_ok() { Err(BadDump::Content) } else { Ok(content) }
@@ -87,14 +87,14 @@ pub fn content(kind: u8, from: &mut Source<'_>) -> Read<Content> {
             }
             Content::SortedSet(all)
         }
-        kind::SET_INTSET => Content::Set(from.packed(intset)?),
-        kind::SET_LISTPACK => Content::Set(from.packed(listpack)?),
-        kind::LIST_ZIPLIST => Content::List(from.packed(ziplist)?),
-        kind::HASH_ZIPMAP => Content::Hash(from.packed(zipmap)?),
-        kind::HASH_ZIPLIST => Content::Hash(pairs(from.packed(ziplist)?)?),
-        kind::HASH_LISTPACK => Content::Hash(pairs(from.packed(listpack)?)?),
-        kind::SORTED_SET_ZIPLIST => scored(from.packed(ziplist)?)?,
-        kind::SORTED_SET_LISTPACK => scored(from.packed(listpack)?)?,
+        kind::SET_INTSET => Content::Set(from.read_packed(intset)?),
+        kind::SET_LISTPACK => Content::Set(from.read_packed(listpack)?),
+        kind::LIST_ZIPLIST => Content::List(from.read_packed(ziplist)?),
+        kind::HASH_ZIPMAP => Content::Hash(from.read_packed(zipmap)?),
+        kind::HASH_ZIPLIST => Content::Hash(pairs(from.read_packed(ziplist)?)?),
+        kind::HASH_LISTPACK => Content::Hash(pairs(from.read_packed(listpack)?)?),
+        kind::SORTED_SET_ZIPLIST => sorted_set_of(from.read_packed(ziplist)?)?,
+        kind::SORTED_SET_LISTPACK => sorted_set_of(from.read_packed(listpack)?)?,
         kind::QUICKLIST | kind::QUICKLIST_2 => {
             let count = from.length()?;
             let mut all = Vec::new();
@@ -123,7 +123,7 @@ fn pairs(all: Vec<Bytes>) -> Read<Vec<(Bytes, Bytes)>> {
 }
 
 /// Builds a sorted set from alternating members and scores.
-fn scored(all: Vec<Bytes>) -> Read<Content> {
+fn sorted_set_of(all: Vec<Bytes>) -> Read<Content> {
     let score = |text: &Bytes| parse_float(text).map(Score).ok_or(BadDump::Content);
     let all = pairs(all)?.into_iter().map(|(member, text)| Ok((score(&text)?, member)));
     all.collect::<Read<_>>().map(Content::SortedSet)

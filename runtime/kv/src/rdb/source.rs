@@ -54,7 +54,9 @@ impl<'r> Source<'r> {
         let mut bytes = Vec::with_capacity(count.min(ROOM_MAX_BYTES));
         let read = (&mut *self.from).take(count as u64).read_to_end(&mut bytes);
         self.note(
-            read.and_then(|got| if got == count { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }),
+            read.and_then(
+                |received| if received == count { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) },
+            ),
             &bytes,
         )?;
         Ok(bytes.into())
@@ -127,7 +129,7 @@ impl<'r> Source<'r> {
     }
 
     /// Reads a text that holds a packed collection, and returns its elements.
-    pub fn packed<T>(&mut self, unpack: fn(&Bytes, &mut DecodeBudget) -> Read<T>) -> Read<T> {
+    pub fn read_packed<T>(&mut self, unpack: fn(&Bytes, &mut DecodeBudget) -> Read<T>) -> Read<T> {
         unpack(&self.text()?, &mut self.allowance)
     }
 
@@ -178,8 +180,8 @@ fn decompress(packed: &[u8], length: usize) -> Read<Bytes> {
         if count == 7 {
             count += byte(&mut at)?;
         }
-        let back = ((control & 0x1f) << 8) + byte(&mut at)? + 1;
-        let begin = out.len().checked_sub(back).ok_or(BadDump::Content)?;
+        let distance = ((control & 0x1f) << 8) + byte(&mut at)? + 1;
+        let begin = out.len().checked_sub(distance).ok_or(BadDump::Content)?;
         // Copy byte by byte, because a back-reference may overlap its own output.
         (begin..begin + count + 2).for_each(|at| out.push(out[at]));
     }

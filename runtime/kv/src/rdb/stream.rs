@@ -33,7 +33,7 @@ pub fn read(kind: u8, from: &mut Source<'_>) -> Read<Parts> {
     let mut parts = Parts::new();
     for _ in 0..from.length()? {
         let first = raw_id(from.text()?[..].try_into().map_err(|_| BadDump::Content)?);
-        node(first, &from.packed(listpack)?, &mut parts).ok_or(BadDump::Content)?;
+        node(first, &from.read_packed(listpack)?, &mut parts).ok_or(BadDump::Content)?;
     }
     let (mut added, last, mut deleted_max) = (from.number()?, id(from)?, StreamId::MIN);
     if kind >= kind::STREAM_2 {

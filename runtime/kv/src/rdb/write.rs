@@ -23,7 +23,7 @@ pub fn encode_any(content: &Content) -> Bytes {
 fn encode_as(content: &Content, version: u16) -> Bytes {
     let mut out = BytesMut::new();
     put_content(content, &mut out);
-    sealed(out, if matches!(content, Content::Stream(_)) { VERSION } else { version })
+    with_footer(out, if matches!(content, Content::Stream(_)) { VERSION } else { version })
 }
 
 /// Appends the type code of a value, and the value.
@@ -62,7 +62,7 @@ pub fn encode_libraries<'s>(sources: impl Iterator<Item = &'s str>) -> Bytes {
         out.put_u8(kind::LIBRARY);
         put_text(source.as_bytes(), &mut out);
     }
-    sealed(out, VERSION)
+    with_footer(out, VERSION)
 }
 
 #[derive(Default)]
@@ -146,7 +146,7 @@ fn put_stream_node(id: StreamId, fields: &[Bytes], out: &mut BytesMut) {
 }
 
 /// Appends the version and the checksum.
-fn sealed(mut out: BytesMut, version: u16) -> Bytes {
+fn with_footer(mut out: BytesMut, version: u16) -> Bytes {
     out.put_u16_le(version);
     let crc = crc64(0, &out);
     out.put_u64_le(crc);

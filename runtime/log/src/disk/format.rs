@@ -145,9 +145,9 @@ pub fn decode<'a>(bytes: &'a [u8], segment: &SegmentHeader, offset: u32) -> Opti
     if u32_at(header, 8) != segment.generation as u32 {
         return None;
     }
-    let whole = bytes.get(..RECORD_HEADER_BYTES.checked_add(u32_at(header, 4) as usize)?)?;
+    let intact = bytes.get(..RECORD_HEADER_BYTES.checked_add(u32_at(header, 4) as usize)?)?;
     let kind = RecordKind::from_byte(header[26])?;
-    if checksum(segment, offset, &whole[4..]) != u32_at(header, 0) {
+    if checksum(segment, offset, &intact[4..]) != u32_at(header, 0) {
         return None;
     }
     Some(LogRecord {
@@ -155,20 +155,20 @@ pub fn decode<'a>(bytes: &'a [u8], segment: &SegmentHeader, offset: u32) -> Opti
         group: u16::from_le_bytes([header[24], header[25]]),
         index: u64_at(header, 16),
         round: u32_at(header, 12),
-        payload: &whole[RECORD_HEADER_BYTES..],
+        payload: &intact[RECORD_HEADER_BYTES..],
     })
 }
 
 /// How a segment's sequence of valid records ends.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Ending {
+pub enum SegmentEnd {
     /// The last record is a seal, so the log continues in the next segment.
     Sealed,
     /// The records end at offset `at`. `has_leftovers` is true if intact records of a torn round follow.
     Open { at: u32, has_leftovers: bool },
-    /// The record at offset `at` is invalid, although the later record at `witness` proves that it was
+    /// The record at offset `at` is invalid, although the later record at `later_record` proves that it was
     /// durable.
-    Damaged { at: u32, witness: u32 },
+    Damaged { at: u32, later_record: u32 },
 }
 
 /// Visits the valid records of a segment in order, except the seal, and returns how they end.
@@ -176,26 +176,26 @@ pub fn scan<E>(
     bytes: &[u8],
     segment: &SegmentHeader,
     mut visit: impl FnMut(u32, LogRecord<'_>) -> Result<(), E>,
-) -> Result<Ending, E> {
+) -> Result<SegmentEnd, E> {
     let mut at = HEADER_BYTES;
     while let Some(record) = bytes.get(at..).and_then(|rest| decode(rest, segment, at as u32)) {
         if record.kind == RecordKind::Seal {
-            return Ok(Ending::Sealed);
+            return Ok(SegmentEnd::Sealed);
         }
         visit(at as u32, record)?;
         at += record_bytes(record.payload.len());
     }
-    Ok(judge_end(bytes, segment, at))
+    Ok(classify_end(bytes, segment, at))
 }
 
 /// Searches the bytes after the last valid record, to distinguish a torn last round from damage.
-fn judge_end(bytes: &[u8], segment: &SegmentHeader, at: usize) -> Ending {
+fn classify_end(bytes: &[u8], segment: &SegmentHeader, at: usize) -> SegmentEnd {
     let mut has_leftovers = false;
     let mut place = at + ALIGN_BYTES;
     while place + RECORD_HEADER_BYTES <= bytes.len() {
         match decode(&bytes[place..], segment, place as u32) {
             Some(record) if record.round as usize > at => {
-                return Ending::Damaged { at: at as u32, witness: place as u32 };
+                return SegmentEnd::Damaged { at: at as u32, later_record: place as u32 };
             }
             Some(record) => {
                 has_leftovers = true;
@@ -204,7 +204,7 @@ fn judge_end(bytes: &[u8], segment: &SegmentHeader, at: usize) -> Ending {
             None => place += ALIGN_BYTES,
         }
     }
-    Ending::Open { at: at as u32, has_leftovers }
+    SegmentEnd::Open { at: at as u32, has_leftovers }
 }
 
 fn checksum(segment: &SegmentHeader, offset: u32, body: &[u8]) -> u32 {
@@ -239,17 +239,17 @@ mod tests {
     /// Returns a segment with these records, and the offset of each.
     fn segment_of(records: &[LogRecord<'_>]) -> (Vec<u8>, Vec<u32>) {
         let mut bytes = encode_header(&SEGMENT).to_vec();
-        let mut places = Vec::new();
+        let mut offsets = Vec::new();
         for record in records {
             let place = bytes.len() as u32;
-            places.push(place);
+            offsets.push(place);
             encode(&mut bytes, &SEGMENT, place, record);
         }
         bytes.resize(SEGMENT.segment_bytes as usize, 0);
-        (bytes, places)
+        (bytes, offsets)
     }
 
-    fn check(bytes: &[u8], want_indexes: &[u64], want: Ending) {
+    fn check(bytes: &[u8], want_indexes: &[u64], want: SegmentEnd) {
         let mut indexes = Vec::new();
         let ending = scan(bytes, &SEGMENT, |_, record| {
             indexes.push(record.index);
@@ -281,42 +281,42 @@ mod tests {
     fn records_are_read_back_in_order() {
         let (bytes, _) =
             segment_of(&[record(1, 4096, b""), record(2, 4096, b"x"), record(3, 4096, &[9; 100])]);
-        check(&bytes, &[1, 2, 3], Ending::Open { at: 4096 + 32 + 40 + 136, has_leftovers: false });
+        check(&bytes, &[1, 2, 3], SegmentEnd::Open { at: 4096 + 32 + 40 + 136, has_leftovers: false });
     }
 
     #[test]
     fn damage_to_synced_records_is_distinguished_from_a_torn_tail() {
-        let (whole, places) =
+        let (intact, offsets) =
             segment_of(&[record(1, 4096, b"a"), record(2, 4136, b"b"), record(3, 4136, b"c")]);
-        let mut damaged = whole.clone();
-        damaged[places[0] as usize + 32] ^= 1;
-        check(&damaged, &[], Ending::Damaged { at: places[0], witness: places[1] });
-        let mut torn = whole;
-        torn[places[1] as usize + 32] ^= 1;
-        check(&torn, &[1], Ending::Open { at: places[1], has_leftovers: true });
+        let mut damaged = intact.clone();
+        damaged[offsets[0] as usize + 32] ^= 1;
+        check(&damaged, &[], SegmentEnd::Damaged { at: offsets[0], later_record: offsets[1] });
+        let mut torn = intact;
+        torn[offsets[1] as usize + 32] ^= 1;
+        check(&torn, &[1], SegmentEnd::Open { at: offsets[1], has_leftovers: true });
     }
 
     #[test]
     fn a_record_of_another_segment_generation_or_offset_is_ignored() {
-        let (bytes, places) = segment_of(&[record(1, 4096, b"a")]);
-        let at = places[0] as usize;
-        assert!(decode(&bytes[at..], &SEGMENT, places[0]).is_some());
-        assert!(decode(&bytes[at..], &SegmentHeader { salt: 1, ..SEGMENT }, places[0]).is_none());
-        assert!(decode(&bytes[at..], &SegmentHeader { generation: 8, ..SEGMENT }, places[0]).is_none());
-        assert!(decode(&bytes[at..], &SEGMENT, places[0] + 8).is_none());
+        let (bytes, offsets) = segment_of(&[record(1, 4096, b"a")]);
+        let at = offsets[0] as usize;
+        assert!(decode(&bytes[at..], &SEGMENT, offsets[0]).is_some());
+        assert!(decode(&bytes[at..], &SegmentHeader { salt: 1, ..SEGMENT }, offsets[0]).is_none());
+        assert!(decode(&bytes[at..], &SegmentHeader { generation: 8, ..SEGMENT }, offsets[0]).is_none());
+        assert!(decode(&bytes[at..], &SEGMENT, offsets[0] + 8).is_none());
     }
 
     #[test]
     fn a_foreign_header_is_refused() {
-        let good = encode_header(&SEGMENT);
-        assert_eq!(decode_header(&good), Ok(SEGMENT));
-        let mut later = good;
+        let valid = encode_header(&SEGMENT);
+        assert_eq!(decode_header(&valid), Ok(SEGMENT));
+        let mut later = valid;
         later[8] = 2;
         assert_eq!(decode_header(&later), Err(BadHeader::Version(2)));
-        let mut flipped = good;
+        let mut flipped = valid;
         flipped[13] ^= 1;
         assert!(matches!(decode_header(&flipped), Err(BadHeader::Damaged(_))));
         assert!(matches!(decode_header(&[0; HEADER_BYTES]), Err(BadHeader::Damaged(_))));
-        assert!(matches!(decode_header(&good[..100]), Err(BadHeader::Damaged(_))));
+        assert!(matches!(decode_header(&valid[..100]), Err(BadHeader::Damaged(_))));
     }
 }

@@ -74,7 +74,7 @@ impl Tail {
     }
 
     /// Returns the index that the next entry must have, or `None` if any index is allowed.
-    fn expected(&self) -> Option<u64> {
+    fn next_index(&self) -> Option<u64> {
         match (&self.purged, self.payloads.is_empty()) {
             (_, false) => Some(self.next()),
             (Some((purged, _)), true) => Some(purged + 1),
@@ -83,7 +83,7 @@ impl Tail {
     }
 
     pub fn append(&mut self, entries: &[(u64, Bytes)]) -> Result<(), String> {
-        let mut expected = self.expected();
+        let mut expected = self.next_index();
         for (index, _) in entries {
             if expected.is_some_and(|want| want != *index) {
                 return Err(format!(

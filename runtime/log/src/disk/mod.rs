@@ -161,7 +161,7 @@ impl SharedLog {
     /// Returns a description of the problem, usually a full disk, that blocks writes now or will block them
     /// soon.
     pub fn trouble(&self) -> Option<String> {
-        self.open.shared.pool.trouble()
+        self.open.shared.pool.problem()
     }
 
     /// Returns the measured durations of recent syncs.
@@ -241,11 +241,11 @@ impl GroupLog {
                 let truncations = tail.truncations;
                 self.enqueue(tail, Submission::Append { entries, truncations }, done);
             }
-            Err(why) => {
+            Err(reason) => {
                 drop(tail);
                 done(Err(io::Error::new(
                     io::ErrorKind::InvalidInput,
-                    format!("group {}: {why}", self.group),
+                    format!("group {}: {reason}", self.group),
                 )));
             }
         }
@@ -306,8 +306,8 @@ impl GroupLog {
             };
             let entries = self.payloads(found, bytes_max);
             let tail = self.tail.lock();
-            let is_whole = entries.is_ok() || tail.purged_to() == purged;
-            if tail.truncations == truncations && is_whole {
+            let is_complete = entries.is_ok() || tail.purged_to() == purged;
+            if tail.truncations == truncations && is_complete {
                 return entries;
             }
         }
@@ -340,7 +340,7 @@ impl GroupLog {
         let mut queue = self.open.shared.queue.lock();
         if queue.is_closing {
             drop(queue);
-            return done(Err(closed()));
+            return done(Err(closed_error()));
         }
         queue.bytes += operation.bytes();
         queue.requests.push(Request { group: self.group, tail: Arc::clone(&self.tail), operation, done });
@@ -423,6 +423,6 @@ impl Drop for OpenLog {
     }
 }
 
-fn closed() -> io::Error {
+fn closed_error() -> io::Error {
     io::Error::new(io::ErrorKind::BrokenPipe, "the Raft log is closed")
 }

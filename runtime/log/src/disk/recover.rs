@@ -12,7 +12,7 @@ use dkc_base::ids::GroupId;
 use nix::fcntl::{Flock, FlockArg};
 use parking_lot::{Condvar, Mutex};
 
-use super::format::{Ending, HEADER_BYTES, LogRecord, RecordKind, SegmentHeader};
+use super::format::{HEADER_BYTES, LogRecord, RecordKind, SegmentEnd, SegmentHeader};
 use super::group::{RecordIndex, RecordPosition, Tail};
 use super::segment::{SegmentFile, SegmentPool, corrupt};
 use super::writer::{Writer, new_salt};
@@ -121,8 +121,8 @@ fn first_segment(
     bytes: u64,
 ) -> Result<Arc<SegmentFile>, LogError> {
     let header = SegmentHeader { generation, salt: new_salt(), segment_bytes: bytes };
-    let made = pool.new_segment(header).map_err(LogError::io("create a log segment in", directory))?;
-    Ok(Arc::new(made))
+    let created = pool.new_segment(header).map_err(LogError::io("create a log segment in", directory))?;
+    Ok(Arc::new(created))
 }
 
 type Replays = BTreeMap<GroupId, Replay>;
@@ -152,8 +152,8 @@ fn check_generation(
     at: usize,
 ) -> Result<(), LogError> {
     if file.header.generation != named {
-        let why = format!("its header says generation {}, its name {named}", file.header.generation);
-        return Err(corrupt(&file.path, 0, why));
+        let reason = format!("its header says generation {}, its name {named}", file.header.generation);
+        return Err(corrupt(&file.path, 0, reason));
     }
     match at.checked_sub(1).map(|before| paths[before].0) {
         Some(before) if before + 1 != named => {
@@ -179,22 +179,22 @@ fn read_segment(
         Ok(())
     })?;
     match ending {
-        Ending::Sealed if is_newest => {
+        SegmentEnd::Sealed if is_newest => {
             sync(file)?;
             Ok(None)
         }
-        Ending::Sealed => Ok(None),
-        Ending::Damaged { at, witness } => {
-            let why = format!(
-                "the record there is damaged, but the one at byte {witness} was written after it was durable"
+        SegmentEnd::Sealed => Ok(None),
+        SegmentEnd::Damaged { at, later_record } => {
+            let reason = format!(
+                "the record there is damaged, but the one at byte {later_record} was written after it was durable"
             );
-            Err(corrupt(&file.path, u64::from(at), why))
+            Err(corrupt(&file.path, u64::from(at), reason))
         }
-        Ending::Open { at, .. } if !is_newest => {
-            let why = "the records end without a seal although a later segment exists";
-            Err(corrupt(&file.path, u64::from(at), why))
+        SegmentEnd::Open { at, .. } if !is_newest => {
+            let reason = "the records end without a seal although a later segment exists";
+            Err(corrupt(&file.path, u64::from(at), reason))
         }
-        Ending::Open { at, has_leftovers } => {
+        SegmentEnd::Open { at, has_leftovers } => {
             if has_leftovers {
                 tracing::warn!(path = %file.path.display(), offset = at, "torn last write discarded; it was not acknowledged");
                 file.clear_from(at).map_err(LogError::io("clear the torn end of", &file.path))?;
@@ -221,8 +221,8 @@ fn finish_replay(
     let mut tails = BTreeMap::new();
     for (group, replay) in replays {
         if let Some(index) = replay.gap() {
-            let why = format!("entry {index} of group {group} is missing, although later ones exist");
-            return Err(corrupt(directory, 0, why));
+            let reason = format!("entry {index} of group {group} is missing, although later ones exist");
+            return Err(corrupt(directory, 0, reason));
         }
         let first = replay.entries.first_key_value().map_or(0, |(first, _)| *first);
         replay.entries.values().for_each(|position| locations.add_live(*position));

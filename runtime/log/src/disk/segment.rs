@@ -69,7 +69,7 @@ fn read_header(file: &File, path: &Path) -> Result<(SegmentHeader, u64), LogErro
         format::BadHeader::Version(found) => {
             LogError::Version { segment: path.into(), found, known: format::FORMAT_VERSION }
         }
-        format::BadHeader::Damaged(why) => corrupt(path, 0, why),
+        format::BadHeader::Damaged(reason) => corrupt(path, 0, reason),
     })?;
     Ok((header, length))
 }
@@ -87,8 +87,8 @@ impl SegmentFile {
             OpenOptions::new().read(true).write(true).open(path).map_err(LogError::io("open", path))?;
         let (header, length) = read_header(&file, path)?;
         if header.segment_bytes != length {
-            let why = format!("the file has {length} bytes, its header says {}", header.segment_bytes);
-            return Err(corrupt(path, 0, why));
+            let reason = format!("the file has {length} bytes, its header says {}", header.segment_bytes);
+            return Err(corrupt(path, 0, reason));
         }
         Ok(SegmentFile { header, path: path.into(), file })
     }
@@ -120,13 +120,13 @@ impl SegmentFile {
     }
 }
 
-pub(super) fn corrupt(path: &Path, offset: u64, why: impl Into<String>) -> LogError {
-    LogError::Corrupt { segment: path.into(), offset, why: why.into() }
+pub(super) fn corrupt(path: &Path, offset: u64, reason: impl Into<String>) -> LogError {
+    LogError::Corrupt { segment: path.into(), offset, why: reason.into() }
 }
 
 /// Returns the segment size to use on a disk of this size. A log has one active segment, a spare and some
 /// segments that are not purged yet. Together they must leave most of the disk free.
-fn allowed(segment_bytes: u64, disk_bytes: u64) -> u64 {
+fn segment_bytes_for_disk(segment_bytes: u64, disk_bytes: u64) -> u64 {
     let of_disk = (disk_bytes / SEGMENTS_OF_DISK_MIN).next_multiple_of(HEADER_BYTES as u64);
     segment_bytes.min(of_disk).clamp(*SEGMENT_BYTES.start(), *SEGMENT_BYTES.end())
 }
@@ -163,12 +163,12 @@ impl Spare {
 #[derive(Default)]
 struct PoolState {
     spares: VecDeque<Spare>,
-    spares_made: u64,
+    spares_created: u64,
     is_spare_wanted: bool,
     /// True while a caller is blocked until a spare is ready. The spare is then filled without pauses.
     is_awaited: bool,
     is_closing: bool,
-    trouble: Option<String>,
+    problem: Option<String>,
 }
 
 impl SegmentPool {
@@ -178,14 +178,14 @@ impl SegmentPool {
         directory: &Path,
         segment_bytes: u64,
     ) -> Result<(SegmentPool, Vec<(u64, PathBuf)>), LogError> {
-        let segment_bytes = allowed(segment_bytes, disk_bytes(directory));
+        let segment_bytes = segment_bytes_for_disk(segment_bytes, disk_bytes(directory));
         let mut segments = Vec::new();
         let mut state = PoolState::default();
         for item in fs::read_dir(directory).map_err(LogError::io("list", directory))? {
             let item = item.map_err(LogError::io("list", directory))?;
             let (path, name) = (item.path(), item.file_name().to_string_lossy().into_owned());
             if let Some(number) = name.strip_suffix(SUFFIX).and_then(|n| n.strip_prefix(SPARE_PREFIX)) {
-                state.spares_made = state.spares_made.max(number.parse().unwrap_or(0));
+                state.spares_created = state.spares_created.max(number.parse().unwrap_or(0));
                 let length = item.metadata().map_err(LogError::io("read", &path))?.len();
                 if length == segment_bytes && state.spares.len() < SPARES_MAX {
                     state.spares.push_back(Spare { path, bytes: length });
@@ -215,7 +215,7 @@ impl SegmentPool {
 
     /// Sets the size of future segments, and deletes the spares if the size changes.
     pub fn set_segment_bytes(&self, bytes: u64) {
-        let bytes = allowed(bytes, disk_bytes(&self.directory));
+        let bytes = segment_bytes_for_disk(bytes, disk_bytes(&self.directory));
         let mut state = self.state.lock();
         if self.segment_bytes.swap(bytes, Ordering::Relaxed) != bytes {
             state.spares.drain(..).for_each(Spare::remove);
@@ -224,12 +224,12 @@ impl SegmentPool {
         self.changed.notify_all();
     }
 
-    pub fn trouble(&self) -> Option<String> {
-        self.state.lock().trouble.clone()
+    pub fn problem(&self) -> Option<String> {
+        self.state.lock().problem.clone()
     }
 
-    pub fn set_trouble(&self, trouble: Option<String>) {
-        self.state.lock().trouble = trouble;
+    pub fn set_problem(&self, problem: Option<String>) {
+        self.state.lock().problem = problem;
     }
 
     /// Asks the filler thread to prepare a spare before it is needed.
@@ -273,11 +273,11 @@ impl SegmentPool {
                 Ok(path) => {
                     let mut state = self.state.lock();
                     state.spares.push_back(Spare { path, bytes });
-                    (state.trouble, state.is_spare_wanted) = (None, false);
+                    (state.problem, state.is_spare_wanted) = (None, false);
                     self.changed.notify_all();
                 }
                 Err(error) => {
-                    self.set_trouble(Some(self.explain("make the next log segment", &error)));
+                    self.set_problem(Some(self.explain("make the next log segment", &error)));
                     self.wait_to_retry();
                 }
             }
@@ -358,19 +358,19 @@ impl SegmentPool {
     /// Flushing a whole segment at once would stall every log on the disk. So this syncs each chunk
     /// separately. Unless a caller is waiting for the spare, it then pauses for as long as the sync took.
     fn let_others_sync(&self, file: &File) -> io::Result<()> {
-        let began = Instant::now();
+        let started = Instant::now();
         file.sync_data()?;
         let mut state = self.state.lock();
         if !state.is_awaited && !state.is_closing {
-            self.changed.wait_for(&mut state, began.elapsed());
+            self.changed.wait_for(&mut state, started.elapsed());
         }
         Ok(())
     }
 
     fn new_spare_path(&self) -> PathBuf {
         let mut state = self.state.lock();
-        state.spares_made += 1;
-        self.directory.join(format!("{SPARE_PREFIX}{}{SUFFIX}", state.spares_made))
+        state.spares_created += 1;
+        self.directory.join(format!("{SPARE_PREFIX}{}{SUFFIX}", state.spares_created))
     }
 
     /// Removes an unneeded segment from the log, by turning its file into a spare or deleting it. The
@@ -425,7 +425,8 @@ mod tests {
 
     #[test]
     fn segments_never_fill_a_small_disk() {
-        let check = |wanted: u64, disk: u64, want: u64| assert_eq!(allowed(wanted, disk), want);
+        let check =
+            |wanted: u64, disk: u64, want: u64| assert_eq!(segment_bytes_for_disk(wanted, disk), want);
         check(64 << 20, 100 << 30, 64 << 20);
         check(1 << 30, 100 << 30, 1 << 30);
         check(1 << 30, 800 << 20, 50 << 20);

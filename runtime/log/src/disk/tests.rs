@@ -379,14 +379,14 @@ fn a_dropped_group_leaves_nothing_and_needs_no_segment() {
 fn only_one_process_can_open_the_log() {
     let directory = tempfile::tempdir().unwrap();
     let log = SharedLog::open(directory.path(), SMALL).unwrap();
-    refused(directory.path(), "is in use by another process");
+    assert_refused(directory.path(), "is in use by another process");
     let group = log.group(GroupId(1));
     log.close();
     let error = durably(|done| group.append(vec![(1, bytes("a"))], done)).unwrap_err();
     assert_eq!(error.to_string(), "the Raft log is closed");
 }
 
-fn refused(directory: &Path, want: &str) {
+fn assert_refused(directory: &Path, want: &str) {
     let message = SharedLog::open(directory, SMALL).err().expect("should be refused").to_string();
     assert!(message.contains(want), "{message}");
 }
@@ -412,22 +412,22 @@ fn three_rounds(directory: &Path) -> (PathBuf, Vec<u8>, Vec<Range<usize>>) {
     let segment = segments(directory).pop().unwrap();
     let content = fs::read(&segment).unwrap();
     let header = format::decode_header(&content).unwrap();
-    let mut places = Vec::new();
+    let mut offsets = Vec::new();
     let ending = format::scan(&content, &header, |offset, record| {
         if record.kind == format::RecordKind::Entry {
-            places.push(offset as usize..offset as usize + RECORD_HEADER_BYTES + record.payload.len());
+            offsets.push(offset as usize..offset as usize + RECORD_HEADER_BYTES + record.payload.len());
         }
         Ok::<(), ()>(())
     });
-    assert!(matches!(ending, Ok(format::Ending::Open { has_leftovers: false, .. })));
-    (segment, content, places)
+    assert!(matches!(ending, Ok(format::SegmentEnd::Open { has_leftovers: false, .. })));
+    (segment, content, offsets)
 }
 
 #[test]
 fn a_tail_torn_at_any_byte_of_the_last_record_is_accepted() {
     let directory = tempfile::tempdir().unwrap();
-    let (segment, content, places) = three_rounds(directory.path());
-    let last = places.last().unwrap().clone();
+    let (segment, content, offsets) = three_rounds(directory.path());
+    let last = offsets.last().unwrap().clone();
     for garbage in [0, 0xAA] {
         for torn_at in last.clone() {
             let mut torn = content.clone();
@@ -448,13 +448,16 @@ fn a_tail_torn_at_any_byte_of_the_last_record_is_accepted() {
 #[test]
 fn a_flipped_byte_in_acknowledged_data_is_refused() {
     let directory = tempfile::tempdir().unwrap();
-    let (segment, content, places) = three_rounds(directory.path());
-    for place in places {
+    let (segment, content, offsets) = three_rounds(directory.path());
+    for place in offsets {
         for flipped_at in place.clone() {
             let mut flipped = content.clone();
             flipped[flipped_at] ^= 0x10;
             fs::write(&segment, &flipped).unwrap();
-            refused(directory.path(), &format!("at byte {}: the record there is damaged", place.start));
+            assert_refused(
+                directory.path(),
+                &format!("at byte {}: the record there is damaged", place.start),
+            );
             assert_eq!(fs::read(&segment).unwrap(), flipped, "nothing was changed");
         }
     }
@@ -473,15 +476,15 @@ fn leftovers_of_a_torn_write_never_reappear() {
     let segment = segments(directory.path()).pop().unwrap();
     let mut content = fs::read(&segment).unwrap();
     let header = format::decode_header(&content).unwrap();
-    let (mut places, mut end) = (Vec::new(), HEADER_BYTES);
+    let (mut offsets, mut end) = (Vec::new(), HEADER_BYTES);
     let _ = format::scan(&content, &header, |offset, record| {
         if record.kind == format::RecordKind::Entry {
-            places.push(offset as usize);
+            offsets.push(offset as usize);
             end = offset as usize + format::record_bytes(record.payload.len());
         }
         Ok::<(), ()>(())
     });
-    content[places[2] + RECORD_HEADER_BYTES] ^= 1;
+    content[offsets[2] + RECORD_HEADER_BYTES] ^= 1;
     content[end..].fill(0);
     fs::write(&segment, content).unwrap();
     let log = SharedLog::open(directory.path(), SMALL).unwrap();
@@ -501,16 +504,16 @@ fn a_log_that_lacks_a_segment_or_the_end_of_one_is_refused() {
     let all = segments(directory.path());
     assert!(all.len() >= 3, "{all:?}");
     let check = |at: usize, change: &dyn Fn(&mut Vec<u8>), want: &str| {
-        let good = fs::read(&all[at]).unwrap();
-        let mut changed = good.clone();
+        let valid = fs::read(&all[at]).unwrap();
+        let mut changed = valid.clone();
         change(&mut changed);
         if changed.is_empty() {
             fs::remove_file(&all[at]).unwrap()
         } else {
             fs::write(&all[at], changed).unwrap()
         }
-        refused(directory.path(), want);
-        fs::write(&all[at], good).unwrap();
+        assert_refused(directory.path(), want);
+        fs::write(&all[at], valid).unwrap();
     };
     check(0, &|content| content.clear(), "entry 1 of group 1 is missing");
     check(1, &|content| content.clear(), "generation 2, is missing");
@@ -569,8 +572,8 @@ fn kill_9_loses_nothing_that_was_acknowledged() {
     let lines = BufReader::new(child.stdout.take().unwrap()).lines().map(|line| line.unwrap());
     let mut durable = [0u64; 3];
     for line in lines.filter(|line| line.starts_with("durable ")).take(3000) {
-        let words: Vec<u64> = line.split(' ').skip(1).map(|word| word.parse().unwrap()).collect();
-        durable[words[0] as usize] = words[1];
+        let numbers: Vec<u64> = line.split(' ').skip(1).map(|word| word.parse().unwrap()).collect();
+        durable[numbers[0] as usize] = numbers[1];
     }
     child.kill().unwrap();
     assert_eq!(child.wait().unwrap().signal(), Some(9));
@@ -588,10 +591,10 @@ fn small_disk() -> SmallDisk {
     SmallDisk::mount(2 << 20, 1 << 20)
 }
 
-fn wait_for(what: &str, mut is_so: impl FnMut() -> bool) {
-    let begun = Instant::now();
+fn wait_for(text: &str, mut is_so: impl FnMut() -> bool) {
+    let started = Instant::now();
     while !is_so() {
-        assert!(begun.elapsed() < Duration::from_secs(60), "never happened: {what}");
+        assert!(started.elapsed() < Duration::from_secs(60), "never happened: {text}");
         std::thread::sleep(Duration::from_millis(5));
     }
 }
@@ -617,9 +620,9 @@ fn a_full_disk_blocks_writes_until_space_is_freed() {
     let disk = small_disk();
     let log = SharedLog::open(&disk.path().join("log"), ON_SMALL_DISK).unwrap();
     let receiver = fill(&log, 300);
-    let trouble = log.trouble().unwrap();
-    assert!(trouble.contains("No space left on device"), "{trouble}");
-    assert!(trouble.contains("writes wait until there is space again"), "{trouble}");
+    let problem = log.trouble().unwrap();
+    assert!(problem.contains("No space left on device"), "{problem}");
+    assert!(problem.contains("writes wait until there is space again"), "{problem}");
     assert_eq!(log.group(GroupId(1)).read(300..301).unwrap().len(), 1, "reading goes on");
     disk.make_space();
     for want in 1..=300 {

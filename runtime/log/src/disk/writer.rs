@@ -21,7 +21,7 @@ use dkc_platform::durable_file::is_disk_full;
 use super::format::{HEADER_BYTES, LogRecord, RecordKind, SEAL_BYTES, SegmentHeader, record_bytes};
 use super::group::RecordPosition;
 use super::segment::SegmentFile;
-use super::{LiveSegment, Request, Shared, Submission, closed, end_of, format};
+use super::{LiveSegment, Request, Shared, Submission, closed_error, end_of, format};
 use crate::Done;
 
 /// The newest unwritten commit position of each group.
@@ -103,7 +103,7 @@ impl Writer {
                     is_open = self.do_round(requests, committed).is_ok();
                 }
                 Work::Round(requests, _) => {
-                    requests.into_iter().for_each(|request| (request.done)(Err(closed())));
+                    requests.into_iter().for_each(|request| (request.done)(Err(closed_error())));
                 }
                 Work::Quiet if is_open => is_open = self.mark().is_ok(),
                 Work::Quiet => self.is_marked = true,
@@ -151,7 +151,7 @@ impl Writer {
         }
         result = result.and_then(|()| self.finish_round(committed));
         if result.is_err() {
-            dones.into_iter().for_each(|done| done(Err(closed())));
+            dones.into_iter().for_each(|done| done(Err(closed_error())));
             return result;
         }
         self.shared.rounds.fetch_add(1, Ordering::Relaxed);
@@ -232,14 +232,20 @@ impl Writer {
         if u64::from(self.at) + (bytes + SEAL_BYTES) as u64 > self.file.header.segment_bytes {
             self.begin_next_segment(bytes)?;
         }
-        let position = self.put_here(kind, group, index, payload);
+        let position = self.put_in_segment(kind, group, index, payload);
         if self.buffer.len() > BUFFER_BYTES {
             self.write_buffer()?;
         }
         Ok(position)
     }
 
-    fn put_here(&mut self, kind: RecordKind, group: GroupId, index: u64, payload: &[u8]) -> RecordPosition {
+    fn put_in_segment(
+        &mut self,
+        kind: RecordKind,
+        group: GroupId,
+        index: u64,
+        payload: &[u8],
+    ) -> RecordPosition {
         let header = &self.file.header;
         let position = RecordPosition {
             generation: header.generation,
@@ -253,7 +259,7 @@ impl Writer {
     }
 
     fn begin_next_segment(&mut self, bytes_wanted: usize) -> Result<(), LogClosedError> {
-        self.put_here(RecordKind::Seal, GroupId::META, 0, &[]);
+        self.put_in_segment(RecordKind::Seal, GroupId::META, 0, &[]);
         self.write_buffer()?;
         self.sync();
         let least = HEADER_BYTES + self.state_of_groups_bytes() + bytes_wanted + SEAL_BYTES;
@@ -270,7 +276,7 @@ impl Writer {
     }
 
     fn wait_for_segment(&self, header: SegmentHeader) -> Result<SegmentFile, LogClosedError> {
-        self.until_there_is_space("make the next log segment", || self.shared.pool.next_segment(header))
+        self.retry_while_full("make the next log segment", || self.shared.pool.next_segment(header))
     }
 
     fn state_of_groups_bytes(&self) -> usize {
@@ -303,30 +309,26 @@ impl Writer {
 
     fn write_buffer(&mut self) -> Result<(), LogClosedError> {
         let from = self.at - self.buffer.len() as u32;
-        self.until_there_is_space("write", || self.file.write_at(&self.buffer, from))?;
+        self.retry_while_full("write", || self.file.write_at(&self.buffer, from))?;
         self.buffer.clear();
         Ok(())
     }
 
     /// Runs `work`, and retries for as long as the disk is full. Any other error ends the process, because
     /// the disk can no longer be trusted.
-    fn until_there_is_space<T>(
-        &self,
-        step: &str,
-        work: impl Fn() -> io::Result<T>,
-    ) -> Result<T, LogClosedError> {
+    fn retry_while_full<T>(&self, step: &str, work: impl Fn() -> io::Result<T>) -> Result<T, LogClosedError> {
         let pool = &self.shared.pool;
         let mut has_waited = false;
         loop {
             match work() {
                 Ok(result) => {
                     if has_waited {
-                        pool.set_trouble(None);
+                        pool.set_problem(None);
                     }
                     return Ok(result);
                 }
                 Err(error) if !is_disk_full(&error) => stop_process(step, &self.file.path, &error),
-                Err(error) => pool.set_trouble(Some(pool.explain(step, &error))),
+                Err(error) => pool.set_problem(Some(pool.explain(step, &error))),
             }
             has_waited = true;
             if !pool.wait_to_retry() {
@@ -352,7 +354,7 @@ impl Writer {
     fn mark(&mut self) -> Result<(), LogClosedError> {
         self.is_marked = true;
         if u64::from(self.at) + 2 * SEAL_BYTES as u64 <= self.file.header.segment_bytes {
-            self.put_here(RecordKind::Mark, GroupId::META, 0, &[]);
+            self.put_in_segment(RecordKind::Mark, GroupId::META, 0, &[]);
             self.write_buffer()?;
         }
         Ok(())
@@ -400,16 +402,16 @@ impl Writer {
     fn segment_to_rewrite(&self) -> Option<u64> {
         let locations = self.shared.locations.lock();
         let bytes: u64 = locations.segments.values().map(|segment| segment.file.header.segment_bytes).sum();
-        let is_worth_it =
+        let should_rewrite =
             locations.segments.len() > SEGMENTS_BEFORE_REWRITE && locations.live_bytes() * 2 < bytes;
-        locations.segments.keys().next().copied().filter(|_| is_worth_it)
+        locations.segments.keys().next().copied().filter(|_| should_rewrite)
     }
 
     fn entries_in(&self, generation: u64) -> VecDeque<(GroupId, u64)> {
         let locations = self.shared.locations.lock();
         let of_group = locations.indexes.iter().flat_map(|(group, group_index)| {
-            let here = group_index.iter().filter(|(_, position)| position.generation == generation);
-            here.map(|(index, _)| (*group, index))
+            let in_segment = group_index.iter().filter(|(_, position)| position.generation == generation);
+            in_segment.map(|(index, _)| (*group, index))
         });
         of_group.collect()
     }
@@ -451,9 +453,9 @@ pub(super) fn read_entry(
     });
     if !is_the_one {
         let (path, offset) = (file.path.display(), position.offset);
-        let why =
+        let reason =
             format!("the Raft log is damaged: {path} at byte {offset} is not entry {index} of group {group}");
-        return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
     }
     let end = format::RECORD_HEADER_BYTES + position.payload_length as usize;
     Ok(Bytes::from(bytes).slice(format::RECORD_HEADER_BYTES..end))

@@ -63,7 +63,7 @@ pub fn write_mechanisms(out: &mut BytesMut, head: Head) {
 
 /// Appends the reply to a command. Returns true if the caller must append the record's value.
 pub fn write_packet(out: &mut BytesMut, head: Head, key: &[u8], reply: &Reply) -> bool {
-    let Some((opcode, is_quiet)) = Opcode::of(head.opcode) else { return false };
+    let Some((opcode, is_quiet)) = Opcode::decode(head.opcode) else { return false };
     let status = match reply {
         Reply::Record(record) if matches!(opcode, Opcode::Increment | Opcode::Decrement) => {
             if !is_quiet {
@@ -141,7 +141,7 @@ pub fn write_stats(out: &mut BytesMut, head: Head, lines: &[u8]) {
 }
 
 fn is_quiet(head: Head) -> bool {
-    Opcode::of(head.opcode).is_some_and(|(_, is_quiet)| is_quiet)
+    Opcode::decode(head.opcode).is_some_and(|(_, is_quiet)| is_quiet)
 }
 
 fn is_get(opcode: Opcode) -> bool {

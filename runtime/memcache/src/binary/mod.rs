@@ -34,7 +34,7 @@ pub struct Head {
 impl Head {
     /// Returns whether the request is a `set`, with or without a cas value.
     pub fn is_set(self) -> bool {
-        matches!(Opcode::of(self.opcode), Some((Opcode::Set, _)))
+        matches!(Opcode::decode(self.opcode), Some((Opcode::Set, _)))
     }
 }
 
@@ -67,7 +67,7 @@ enum Opcode {
 impl Opcode {
     /// Decodes an opcode, and returns whether it is the quiet form. Quiet commands omit the reply for a
     /// successful write or a missed read.
-    fn of(byte: u8) -> Option<(Opcode, bool)> {
+    fn decode(byte: u8) -> Option<(Opcode, bool)> {
         Some(match byte {
             0x00 => (Opcode::Get, false),
             0x01 => (Opcode::Set, false),

@@ -12,7 +12,7 @@ use crate::expiry::expiry_of;
 use crate::{KEY_MAX_BYTES, LOGIN_MAX_BYTES};
 
 /// The expiry with which an increment or decrement asks not to create a missing record.
-const CREATES_NOTHING: u32 = u32::MAX;
+const NO_CREATE: u32 = u32::MAX;
 /// The only supported SASL mechanism.
 const MECHANISM: &[u8] = b"PLAIN";
 
@@ -102,7 +102,7 @@ impl BinaryParser {
         if announced.key_bytes + announced.extras_bytes > announced.body_bytes {
             return self.end(announced.head, Status::Unknown);
         }
-        let Some((opcode, _)) = Opcode::of(announced.head.opcode) else {
+        let Some((opcode, _)) = Opcode::decode(announced.head.opcode) else {
             return if is_admitted {
                 self.leave_out(buffer, &announced, HEAD_BYTES, Status::Unknown)
             } else {
@@ -126,7 +126,7 @@ impl BinaryParser {
             return if buffer.len() < before_value {
                 Packet::NeedMore { bytes_min: before_value - buffer.len() }
             } else {
-                self.unstored(buffer, announced, opcode, Status::TooLarge)
+                self.refuse_store(buffer, announced, opcode, Status::TooLarge)
             };
         }
         let total = HEAD_BYTES + announced.body_bytes;
@@ -142,14 +142,14 @@ impl BinaryParser {
     /// unfinished request has no value, or its key has not arrived yet.
     pub fn refuse_value(&mut self, buffer: &mut BytesMut) -> Option<Packet> {
         let announced = RequestHeader::read(buffer.get(..HEAD_BYTES)?)?;
-        let (opcode, _) = Opcode::of(announced.head.opcode)?;
+        let (opcode, _) = Opcode::decode(announced.head.opcode)?;
         let is_value = announced.has_form_of(opcode) && announced.value_bytes() > 0;
-        let is_there = buffer.len() >= HEAD_BYTES + announced.extras_bytes + announced.key_bytes;
-        (is_value && is_there).then(|| self.unstored(buffer, &announced, opcode, Status::OutOfMemory))
+        let has_arrived = buffer.len() >= HEAD_BYTES + announced.extras_bytes + announced.key_bytes;
+        (is_value && has_arrived).then(|| self.refuse_store(buffer, &announced, opcode, Status::OutOfMemory))
     }
 
     /// Refuses a store and discards its value. As in the text protocol, only `set` deletes the old value.
-    fn unstored(
+    fn refuse_store(
         &mut self,
         buffer: &mut BytesMut,
         announced: &RequestHeader,
@@ -167,17 +167,17 @@ impl BinaryParser {
         Packet::Request(announced.head, BinaryRequest::Unstored { key, status })
     }
 
-    /// Refuses a request. It removes the first `there` bytes from the buffer, and discards the rest as it
+    /// Refuses a request. It removes the first `buffered` bytes from the buffer, and discards the rest as it
     /// arrives.
     fn leave_out(
         &mut self,
         buffer: &mut BytesMut,
         announced: &RequestHeader,
-        there: usize,
+        buffered: usize,
         status: Status,
     ) -> Packet {
-        buffer.advance(there);
-        self.swallow_bytes = HEAD_BYTES + announced.body_bytes - there;
+        buffer.advance(buffered);
+        self.swallow_bytes = HEAD_BYTES + announced.body_bytes - buffered;
         Packet::Request(announced.head, BinaryRequest::Answer(status))
     }
 
@@ -224,7 +224,7 @@ impl BinaryParser {
                 let delta =
                     Delta::Unsigned { by: extras.get_u64(), is_decrement: opcode == Opcode::Decrement };
                 let (initial, seconds) = (extras.get_u64(), extras.get_u32());
-                let initial = (seconds != CREATES_NOTHING).then(|| Initial {
+                let initial = (seconds != NO_CREATE).then(|| Initial {
                     value: initial.to_string().into(),
                     expiry: expiry_of(seconds.into()),
                 });

@@ -52,7 +52,7 @@ fn write_record(out: &mut BytesMut, meta: &Meta, record: &Record, usage: Usage, 
     each_flag(meta, |letter, token| match letter {
         b't' => {
             out.put_slice(b" t");
-            put_life(out, record, now_ms);
+            put_ttl(out, record, now_ms);
         }
         b'c' => put_number(out, b'c', record.version),
         b's' if is_get => put_number(out, b's', record.value.len() as u64),
@@ -76,7 +76,7 @@ fn put_recache(out: &mut BytesMut, recache: Recache) {
         (recache.is_stale, b" X"),
         (recache.winner == Winner::Reader, b" W"),
     ];
-    marks.iter().filter(|(is_said, _)| *is_said).for_each(|(_, mark)| out.put_slice(*mark));
+    marks.iter().filter(|(is_set, _)| *is_set).for_each(|(_, mark)| out.put_slice(*mark));
 }
 
 /// Appends a reply line without a record. `version` is returned if the flag `c` asks for it.
@@ -94,7 +94,7 @@ fn write_debug(out: &mut BytesMut, meta: &Meta, record: &Record, usage: Usage, n
     out.put_slice(b"ME ");
     out.put_slice(&meta.key);
     out.put_slice(b" exp=");
-    put_life(out, record, now_ms);
+    put_ttl(out, record, now_ms);
     out.put_slice(b" la=");
     put_decimal(out, usage.idle_s);
     out.put_slice(b" cas=");
@@ -137,7 +137,7 @@ fn put_number(out: &mut BytesMut, letter: u8, number: u64) {
 }
 
 /// Appends the seconds until the record expires, rounded up, or -1 if it never expires.
-fn put_life(out: &mut BytesMut, record: &Record, now_ms: u64) {
+fn put_ttl(out: &mut BytesMut, record: &Record, now_ms: u64) {
     match seconds_left(record.expires_at_ms, now_ms) {
         None => out.put_slice(b"-1"),
         Some(left_s) => put_decimal(out, left_s),

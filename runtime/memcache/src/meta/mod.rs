@@ -28,7 +28,7 @@ pub enum Verb {
 }
 
 impl Verb {
-    pub(super) fn of(word: &[u8]) -> Option<Verb> {
+    pub(super) fn parse(word: &[u8]) -> Option<Verb> {
         Some(match word {
             b"mg" => Verb::Get,
             b"ms" => Verb::Set,
@@ -51,7 +51,7 @@ pub struct Meta {
     is_quiet: bool,
     wants_value: bool,
     /// Whether the flag `u` is set, with which an `mg` does not count as an access.
-    pub(super) is_unnoted: bool,
+    pub(super) skips_access_time: bool,
     /// The recache options of an `mg` with `N` or `R`. Boxed, because most commands have neither.
     renewal: Option<Box<Renewal>>,
     /// The flags as they were sent, separated by spaces.

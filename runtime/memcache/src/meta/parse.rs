@@ -33,7 +33,7 @@ struct Flags {
     is_base64: bool,
     is_quiet: bool,
     wants_value: bool,
-    is_unnoted: bool,
+    skips_access_time: bool,
     is_invalidation: bool,
     is_opaque_too_long: bool,
     client_flags: u32,
@@ -108,13 +108,14 @@ impl MetaLine {
     }
 
     fn meta(self, flags: &Flags) -> Meta {
-        let Flags { is_base64, is_quiet, wants_value, is_unnoted, expiry: touch, vivify, recache, .. } =
-            *flags;
+        let Flags {
+            is_base64, is_quiet, wants_value, skips_access_time, expiry: touch, vivify, recache, ..
+        } = *flags;
         let is_renewal = self.verb == Verb::Get && (vivify.is_some() || recache.is_some());
         let renewal =
             is_renewal.then(|| Box::new(Renewal { touch, vivify: vivify.and(flags.last_expiry), recache }));
         let MetaLine { verb, key, flags } = self;
-        Meta { verb, key, is_base64, is_quiet, wants_value, is_unnoted, renewal, flags }
+        Meta { verb, key, is_base64, is_quiet, wants_value, skips_access_time, renewal, flags }
     }
 }
 
@@ -150,7 +151,7 @@ impl Flags {
         match letter {
             b'q' => self.is_quiet = true,
             b'v' => self.wants_value = true,
-            b'u' => self.is_unnoted = true,
+            b'u' => self.skips_access_time = true,
             b'I' => self.is_invalidation = true,
             b'T' => {
                 self.expiry = Some(expiry(token).ok_or(BAD_TOKEN)?);

@@ -86,8 +86,8 @@ impl Meta {
     }
 
     /// Returns the selected option as a time in milliseconds since the Unix epoch.
-    fn time(&self, of: impl Fn(&Renewal) -> Option<Expiry>, now_ms: u64) -> Option<u64> {
-        match self.renewal.as_deref().and_then(of)? {
+    fn time(&self, select: impl Fn(&Renewal) -> Option<Expiry>, now_ms: u64) -> Option<u64> {
+        match self.renewal.as_deref().and_then(select)? {
             Expiry::Never => None,
             Expiry::At(ms) => Some(ms),
             Expiry::After(ms) => Some(now_ms.saturating_add(ms)),

@@ -95,8 +95,8 @@ impl LeafIssuer {
         key: &impl PublicKeyData,
     ) -> Result<String, CertificateError> {
         let validity = before.validity.renewed(now_s, self.until_s);
-        let ends_sooner = validity.until_s < before.validity.until_s && !before.validity.is_early(now_s);
-        if ends_sooner || validity.until_s <= now_s {
+        let expires_earlier = validity.until_s < before.validity.until_s && !before.validity.is_early(now_s);
+        if expires_earlier || validity.until_s <= now_s {
             return Err(CertificateError::IssuerEnds);
         }
         let leaf =

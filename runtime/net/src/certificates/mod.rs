@@ -99,12 +99,12 @@ pub struct Certificates {
     directory: PathBuf,
     tls: Arc<Tls>,
     /// The reason why the most recent renewal failed, or `None` if it succeeded.
-    trouble: Mutex<Option<String>>,
+    problem: Mutex<Option<String>>,
 }
 
 impl Certificates {
     pub fn new(tls: Arc<Tls>, directory: PathBuf) -> Arc<Certificates> {
-        Arc::new(Certificates { directory, tls, trouble: Mutex::default() })
+        Arc::new(Certificates { directory, tls, problem: Mutex::default() })
     }
 
     /// Reloads the files and returns true if they have changed.
@@ -125,7 +125,7 @@ impl Certificates {
             from_s: own.validity.from_s,
             until_s: own.validity.until_s,
             namespaces: own.namespaces.iter().flat_map(|named| named.iter().cloned()).collect(),
-            trouble: self.trouble.lock().clone(),
+            trouble: self.problem.lock().clone(),
         })
     }
 
@@ -167,22 +167,25 @@ impl Certificates {
     /// Signs the first certificate of a slave and returns the chain in PEM.
     pub fn enrol(
         &self,
-        newcomer: &FirstCertificateRequest,
+        first_request: &FirstCertificateRequest,
         namespaces: &[Namespace],
     ) -> Result<String, CertificateError> {
-        self.enrol_with_access(newcomer, namespaces, None)
+        self.enrol_with_access(first_request, namespaces, None)
     }
 
     /// Like [`Self::enrol`], with an access id by which the certificate and its renewals can be revoked.
     pub fn enrol_with_access(
         &self,
-        newcomer: &FirstCertificateRequest,
+        first_request: &FirstCertificateRequest,
         namespaces: &[Namespace],
         access: Option<dkc_base::ids::NodeUuid>,
     ) -> Result<String, CertificateError> {
         let now_s = clock::certificate_now_s();
-        let identity =
-            Identity { cluster: self.tls.identity().cluster, role: NodeRole::Slave, node: newcomer.node };
+        let identity = Identity {
+            cluster: self.tls.identity().cluster,
+            role: NodeRole::Slave,
+            node: first_request.node,
+        };
         let first = Peer {
             identity,
             issuer: None,
@@ -192,7 +195,7 @@ impl Certificates {
             validity: Validity::days(now_s, LEAF_DAYS),
             serial: String::new(),
         };
-        newcomer.issuer.renew(&first, now_s, &newcomer.key)
+        first_request.issuer.renew(&first, now_s, &first_request.key)
     }
 
     fn sign_for_slave(&self, peer: &Peer, request: &[u8]) -> Result<String, CertificateError> {
@@ -210,23 +213,23 @@ impl Certificates {
     /// Reloads the TLS files when they change, and renews the certificate when it is due or its signing
     /// server is leaving. Runs until the future is dropped.
     pub async fn keep(self: Arc<Self>, signer: Signer) {
-        let (mut not_before_s, mut looked_at_s) = (i64::MIN, i64::MIN);
-        let mut file_trouble = String::new();
+        let (mut not_before_s, mut checked_at_s) = (i64::MIN, i64::MIN);
+        let mut file_problem = String::new();
         while let Some(own) = self.tls.own() {
             match self.reload().inspect_err(|error| worker::record_error(error)) {
-                Ok(_) => file_trouble.clear(),
-                Err(error) if error.to_string() != file_trouble => {
-                    file_trouble = error.to_string();
+                Ok(_) => file_problem.clear(),
+                Err(error) if error.to_string() != file_problem => {
+                    file_problem = error.to_string();
                     tracing::warn!(%error, "certificates not reloaded; keeping the ones in use");
                 }
                 Err(_) => {}
             }
             let now_s = clock::certificate_now_s();
-            if now_s < looked_at_s {
+            if now_s < checked_at_s {
                 // The clock has gone back, so the retry time that was computed from it is meaningless.
                 not_before_s = i64::MIN;
             }
-            looked_at_s = now_s;
+            checked_at_s = now_s;
             // Also renew a certificate that is not yet valid. It was signed while a clock was ahead, and all
             // peers refuse it.
             let is_due_by_time = now_s >= own.validity.renew_at_s() || own.validity.is_early(now_s);
@@ -248,14 +251,14 @@ impl Certificates {
     }
 
     /// Stores the result of a renewal. A failure is logged only when its reason changes.
-    fn remember(&self, trouble: Option<String>) {
-        trouble.iter().for_each(worker::record_error);
-        let mut known = self.trouble.lock();
-        if let Some(error) = &trouble
-            && *known != trouble
+    fn remember(&self, problem: Option<String>) {
+        problem.iter().for_each(worker::record_error);
+        let mut known = self.problem.lock();
+        if let Some(error) = &problem
+            && *known != problem
         {
             tracing::warn!(error, "certificate not renewed; will retry");
         }
-        *known = trouble;
+        *known = problem;
     }
 }

@@ -36,8 +36,8 @@ impl Signer {
     pub(super) fn is_urgent(&self, own: &Peer) -> bool {
         let Signer::Servers(servers) = self else { return false };
         let servers = servers();
-        let is_there = |issuer| servers.iter().any(|server| server.node == Some(issuer));
-        !servers.is_empty() && own.issuer.is_some_and(|issuer| !is_there(issuer))
+        let is_listed = |issuer| servers.iter().any(|server| server.node == Some(issuer));
+        !servers.is_empty() && own.issuer.is_some_and(|issuer| !is_listed(issuer))
     }
 }
 
@@ -82,7 +82,7 @@ impl Certificates {
         let request = key.request()?;
         let mut answers = Vec::new();
         for server in servers {
-            match self.ask(server, &request).await {
+            match self.request_certificate(server, &request).await {
                 Ok(chain) => return Ok(chain),
                 Err(error) => answers.push(error.to_string()),
             }
@@ -90,14 +90,14 @@ impl Certificates {
         Err(CertificateError::NoServer(answers))
     }
 
-    async fn ask(&self, server: &Target, request: &[u8]) -> Result<String, CertificateError> {
+    async fn request_certificate(&self, server: &Target, request: &[u8]) -> Result<String, CertificateError> {
         let hello = self.tls.identity().hello(NodeId(0), RingVersion(0));
         let client = Client::connect(&self.tls, Alpn::Slave, server, &hello).await?;
         let answer = client.request(Kind::Certify, GroupId::META, request, ANSWER_MAX).await?;
         match CertifyOutcome::decode(&answer.body) {
             Ok(CertifyOutcome::Chain(chain)) => Ok(chain),
-            Ok(CertifyOutcome::Refused(why)) => {
-                Err(CertificateError::Refused(format!("{}: {why}", server.address)))
+            Ok(CertifyOutcome::Refused(reason)) => {
+                Err(CertificateError::Refused(format!("{}: {reason}", server.address)))
             }
             Err(error) => Err(CertificateError::Refused(format!("{}: {error}", server.address))),
         }
@@ -110,9 +110,9 @@ impl Certificates {
         let bad = |why: String| TlsError::Content { path: path.clone(), why };
         let renewed = self.tls.check_own(&certificates(chain.as_bytes()).map_err(bad)?)?;
         let now_s = clock::certificate_now_s();
-        let ends_sooner =
+        let expires_earlier =
             |own: Peer| renewed.validity.until_s < own.validity.until_s && !own.validity.is_early(now_s);
-        if self.tls.own().is_some_and(ends_sooner) {
+        if self.tls.own().is_some_and(expires_earlier) {
             return Err(CertificateError::IssuerEnds);
         }
         let text = key.with_chain(chain);

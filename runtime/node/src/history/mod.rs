@@ -84,11 +84,11 @@ impl History {
             return None;
         };
         let (now, disk_bytes) = match status.role {
-            RoleStatus::Server(it) => (
-                Totals::now(it.served.reads + it.served.writes, it.served.write_latency),
-                it.state.disk_bytes,
+            RoleStatus::Server(server) => (
+                Totals::now(server.served.reads + server.served.writes, server.served.write_latency),
+                server.state.disk_bytes,
             ),
-            RoleStatus::Slave(it) => (Totals::now(it.operations, it.latency), 0),
+            RoleStatus::Slave(server) => (Totals::now(server.operations, server.latency), 0),
         };
         let latency = now.latency.since(&last.latency);
         let [p50_us, p99_us, p99_9_us] =

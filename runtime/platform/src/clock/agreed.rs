@@ -40,7 +40,7 @@ struct ClockReport {
 #[derive(Default)]
 struct PeerClocks {
     /// The last report of each server. `None` means that its release does not report the time.
-    told: BTreeMap<NodeId, Option<ClockReport>>,
+    reports: BTreeMap<NodeId, Option<ClockReport>>,
     /// True once another server's clock has been near the agreed time. Until then, the agreed time is only
     /// this host's guess.
     has_confirmed: bool,
@@ -53,9 +53,12 @@ impl PeerClocks {
     /// `own_ms` is this host's clock, and `passed_ms` is the monotonic time since the start.
     fn agree(&mut self, own_ms: i64, before_ms: i64, logged_ms: i64, passed_ms: i64) -> i64 {
         let is_far = |one_ms: i64, other_ms: i64| one_ms.abs_diff(other_ms) > LEAP_MIN_MS;
-        let told = self.told.values().flatten();
-        let clocks =
-            || told.clone().map(|told| (told.at_beginning_ms.saturating_add(passed_ms), told.passed_ms));
+        let reports = self.reports.values().flatten();
+        let clocks = || {
+            reports
+                .clone()
+                .map(|reports| (reports.at_beginning_ms.saturating_add(passed_ms), reports.passed_ms))
+        };
         let median_since = |since_ms: i64| {
             let counted = |(clock_ms, at_ms)| {
                 if at_ms < since_ms && is_far(clock_ms, before_ms) { before_ms } else { clock_ms }
@@ -76,7 +79,7 @@ impl PeerClocks {
 /// Every clock is stored as its value at the moment when this object was created, and is advanced with the
 /// monotonic clock. Setting this host's clock therefore does not change what is known about the others.
 pub struct AgreedClock {
-    began: Instant,
+    started: Instant,
     others: Mutex<PeerClocks>,
     agreed_ms: AtomicI64,
     /// The latest time that any log of this server has reached.
@@ -87,7 +90,7 @@ pub struct AgreedClock {
 impl Default for AgreedClock {
     fn default() -> Self {
         AgreedClock {
-            began: Instant::now(),
+            started: Instant::now(),
             others: Mutex::default(),
             agreed_ms: AtomicI64::new(now_ms() as i64),
             logged_ms: AtomicI64::default(),
@@ -98,7 +101,7 @@ impl Default for AgreedClock {
 
 impl AgreedClock {
     fn passed_ms(&self) -> i64 {
-        self.began.elapsed().as_millis() as i64
+        self.started.elapsed().as_millis() as i64
     }
 
     /// Returns milliseconds since the Unix epoch. This is the host's clock if that is within a second of the
@@ -118,11 +121,11 @@ impl AgreedClock {
     /// Records the time that another server has reported, and updates the agreed time.
     pub fn hear(&self, node: NodeId, now_ms: Option<u64>) {
         let (mut others, passed_ms) = (self.others.lock(), self.passed_ms());
-        let told = |now_ms: u64| ClockReport {
+        let reports = |now_ms: u64| ClockReport {
             at_beginning_ms: now_ms.min(i64::MAX as u64) as i64 - passed_ms,
             passed_ms,
         };
-        others.told.insert(node, now_ms.map(told));
+        others.reports.insert(node, now_ms.map(reports));
         self.compare_at(&mut others, passed_ms);
     }
 
@@ -134,13 +137,13 @@ impl AgreedClock {
     /// Returns whether enough voters have answered to form a majority together with this server.
     pub fn has_heard_majority(&self, own: NodeId, voters: &BTreeSet<NodeId>) -> bool {
         let others = self.others.lock();
-        let heard = voters.iter().filter(|voter| **voter != own && others.told.contains_key(voter));
-        heard.count() >= voters.len() / 2
+        let reporting = voters.iter().filter(|voter| **voter != own && others.reports.contains_key(voter));
+        reporting.count() >= voters.len() / 2
     }
 
     /// Forgets the reports of all servers for which `is_kept` returns false.
     pub fn retain(&self, is_kept: impl Fn(NodeId) -> bool) {
-        self.others.lock().told.retain(|node, _| is_kept(*node));
+        self.others.lock().reports.retain(|node, _| is_kept(*node));
     }
 
     /// Recomputes the agreed time from the current values of all clocks.
@@ -203,11 +206,11 @@ mod tests {
         let (mut others, mut agreed_ms, mut passed_ms) = (PeerClocks::default(), NOW, 0);
         // Each call is a second later. A server reports its time, while this host's clock is off by
         // `own_error`.
-        let mut check = |node: u64, its_error: i64, own_error: i64, want_error: i64| {
+        let mut check = |node: u64, peer_error: i64, own_error: i64, want_error: i64| {
             passed_ms += 1_000;
             others
-                .told
-                .insert(NodeId(node), Some(ClockReport { at_beginning_ms: NOW + its_error, passed_ms }));
+                .reports
+                .insert(NodeId(node), Some(ClockReport { at_beginning_ms: NOW + peer_error, passed_ms }));
             agreed_ms = others.agree(NOW + passed_ms + own_error, agreed_ms + 1_000, NOW, passed_ms);
             assert_eq!(agreed_ms - NOW - passed_ms, want_error, "after {passed_ms} ms");
         };
@@ -234,11 +237,11 @@ mod tests {
         clock.compare();
         assert!(clock.now_ms().abs_diff(own_ms - hour_ms) < 1_000, "theirs");
         assert!(clock.ahead_ms().abs_diff(hour_ms as i64) < 1_000, "{}", clock.ahead_ms());
-        let has_heard = |voters: &[u64]| {
+        let has_reports = |voters: &[u64]| {
             clock.has_heard_majority(NodeId(1), &voters.iter().copied().map(NodeId).collect())
         };
-        assert!(has_heard(&[1]) && has_heard(&[1, 3, 4]) && has_heard(&[1, 2, 3, 4, 5]));
-        assert!(!has_heard(&[1, 4]) && !has_heard(&[1, 2, 4, 5, 6]));
+        assert!(has_reports(&[1]) && has_reports(&[1, 3, 4]) && has_reports(&[1, 2, 3, 4, 5]));
+        assert!(!has_reports(&[1, 4]) && !has_reports(&[1, 2, 4, 5, 6]));
         clock.retain(|_| false);
         clock.compare();
         assert!(clock.now_ms().abs_diff(own_ms) < 1_000, "its own, alone");

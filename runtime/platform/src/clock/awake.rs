@@ -51,12 +51,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_the_time_after_an_overdue_tick_is_left_out() {
         let (clock, ms) = (AwakeClock::default(), Duration::from_millis);
-        let began = clock.now();
+        let started = clock.now();
         for (sleep_ms, awake_ms) in [(500, 500), (100, 600), (150, 750), (900, 900), (100, 1_000)] {
             tokio::time::advance(ms(sleep_ms)).await;
-            assert_eq!(clock.now() - began, ms(awake_ms), "a pause counts before the tick notices it");
+            assert_eq!(clock.now() - started, ms(awake_ms), "a pause counts before the tick notices it");
             clock.tick(ms(150));
-            assert_eq!(clock.now() - began, ms(awake_ms));
+            assert_eq!(clock.now() - started, ms(awake_ms));
         }
     }
 }

@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
-static BEGAN: LazyLock<Instant> = LazyLock::new(|| std::time::Instant::now().into());
+static STARTED: LazyLock<Instant> = LazyLock::new(|| std::time::Instant::now().into());
 
 /// Returns the last common tick at or before `at`.
 fn last(period: Duration, at: Instant) -> Instant {
     if cfg!(feature = "simulation") {
         return at;
     }
-    let beyond_ns = at.saturating_duration_since(*BEGAN).as_nanos() % period.as_nanos().max(1);
+    let beyond_ns = at.saturating_duration_since(*STARTED).as_nanos() % period.as_nanos().max(1);
     at - Duration::from_nanos(beyond_ns as u64)
 }
 
@@ -46,7 +46,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn timers_started_at_different_times_fire_together_and_never_early() {
         let period = Duration::from_millis(250);
-        tokio::time::sleep_until(*BEGAN + period).await;
+        tokio::time::sleep_until(*STARTED + period).await;
         let first = next(period);
         for _ in 0..100 {
             tokio::time::advance(Duration::from_millis(7)).await;

@@ -27,13 +27,13 @@ pub fn ahead_us() -> i64 {
     /// A reading that takes longer than this was interrupted between the two clocks, and is repeated.
     const READING_MAX: Duration = Duration::from_millis(1);
     const READINGS_MAX: u32 = 100;
-    static BEGAN: LazyLock<Instant> = LazyLock::new(Instant::now);
-    let began = *BEGAN;
-    let mut looks = 0;
+    static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let started = *STARTED;
+    let mut readings = 0;
     loop {
-        let (before, now, after) = (began.elapsed(), SystemTime::now(), began.elapsed());
-        looks += 1;
-        if after - before < READING_MAX || looks == READINGS_MAX {
+        let (before, now, after) = (started.elapsed(), SystemTime::now(), started.elapsed());
+        readings += 1;
+        if after - before < READING_MAX || readings == READINGS_MAX {
             let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
             let ahead_us = now.as_micros() as i64 - after.as_micros() as i64;
             #[cfg(debug_assertions)]

@@ -69,9 +69,9 @@ impl Disk {
         self.lock().slowness_ms = slowness_ms;
     }
 
-    pub(super) fn crash(&self, how: CrashKind) {
+    pub(super) fn crash(&self, crash_kind: CrashKind) {
         let mut disk = self.lock();
-        disk.log.crash(how);
+        disk.log.crash(crash_kind);
     }
 
     /// Returns a copy of the durable data, like a disk image.
@@ -117,7 +117,7 @@ pub fn fill_now_and_then() {
 }
 
 /// Draws how many unsynced writes survive a crash: all, none or a prefix.
-fn surviving(count: usize) -> usize {
+fn surviving_writes(count: usize) -> usize {
     let world = world();
     match world.draw(3) {
         0 => 0,
@@ -209,9 +209,9 @@ impl LogDisk {
 
     /// Simulates a crash. A kill may interrupt a write, but the written records stay in the page cache. A
     /// power cut empties the page cache, and only a prefix of it reaches the disk.
-    fn crash(&mut self, how: CrashKind) {
-        let surviving = surviving(self.written.len());
-        match how {
+    fn crash(&mut self, crash_kind: CrashKind) {
+        let surviving = surviving_writes(self.written.len());
+        match crash_kind {
             CrashKind::Kill => self.written.truncate(surviving),
             CrashKind::PowerCut => {
                 self.sync(surviving);

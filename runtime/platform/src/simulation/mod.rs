@@ -45,7 +45,7 @@ const BEGINNING_MS: u64 = 1_800_000_000_000;
 /// The whole simulated world.
 pub struct World {
     chance: Mutex<SeededRng>,
-    began: Instant,
+    started: Instant,
     network: Network,
     disks: Mutex<BTreeMap<String, Arc<Disk>>>,
     failure: Mutex<Option<String>>,
@@ -72,7 +72,7 @@ pub fn run<F: Future>(seed: u64, scenario: impl FnOnce() -> F) -> F::Output {
     let output = runtime.block_on(scope::scope(seed, async {
         WORLD.set(Some(Arc::new(World {
             chance: Mutex::new(SeededRng::new(seed)),
-            began: Instant::now(),
+            started: Instant::now(),
             network: Network::default(),
             disks: Mutex::default(),
             failure: Mutex::default(),
@@ -98,7 +98,7 @@ impl World {
     }
 
     pub fn elapsed(&self) -> Duration {
-        self.began.elapsed()
+        self.started.elapsed()
     }
 
     /// Returns a random number below `bound`.
@@ -112,8 +112,8 @@ impl World {
     }
 
     /// Records a violation. Only the first one is kept.
-    pub fn fail(&self, what: String) {
-        self.failure.lock().get_or_insert(what);
+    pub fn fail(&self, text: String) {
+        self.failure.lock().get_or_insert(text);
     }
 
     pub fn failure(&self) -> Option<String> {

@@ -51,7 +51,7 @@ struct State {
     /// The newest process of each host.
     processes: BTreeMap<String, Arc<Process>>,
     /// The links that are cut, as pairs of sender and receiver.
-    cuts: BTreeSet<(String, String)>,
+    partitions: BTreeSet<(String, String)>,
     /// The largest delay of each slow link, in milliseconds.
     slow: BTreeMap<(String, String), u64>,
     /// The additional latency between the hosts of servers in different regions.
@@ -97,12 +97,12 @@ impl Network {
 
     pub fn is_cut(&self, from: &str, to: &str) -> bool {
         let state = self.state.lock();
-        !state.cuts.is_empty() && state.cuts.contains(&(from.to_owned(), to.to_owned()))
+        !state.partitions.is_empty() && state.partitions.contains(&(from.to_owned(), to.to_owned()))
     }
 
     /// Cuts a link in one direction until [`Network::heal`]. Bytes that are sent meanwhile arrive afterwards.
     pub fn cut(&self, from: &str, to: &str) {
-        self.state.lock().cuts.insert((from.to_owned(), to.to_owned()));
+        self.state.lock().partitions.insert((from.to_owned(), to.to_owned()));
     }
 
     pub fn slow_down(&self, from: &str, to: &str, delay_max_ms: u64) {
@@ -118,7 +118,7 @@ impl Network {
     /// Heals all links and makes them fast again.
     pub fn heal(&self) {
         let mut state = self.state.lock();
-        state.cuts.clear();
+        state.partitions.clear();
         state.slow.clear();
         state.heals += 1;
         drop(state);

@@ -35,7 +35,7 @@ pub struct Process {
     /// The start of the host's current suspension, if it is suspended.
     still_since: Mutex<Option<Instant>>,
     /// The total duration of the host's past suspensions.
-    stood_still: Mutex<Duration>,
+    suspended_for: Mutex<Duration>,
     /// Tasks that were ready while the process was paused.
     parked: Mutex<Vec<Waker>>,
     tasks: Mutex<Tasks>,
@@ -80,7 +80,7 @@ impl Process {
             is_paused: AtomicBool::new(false),
             clock_offset_ms: AtomicI64::new(clock_offset_ms),
             still_since: Mutex::default(),
-            stood_still: Mutex::default(),
+            suspended_for: Mutex::default(),
             parked: Mutex::default(),
             tasks: Mutex::default(),
             traffic: Mutex::default(),
@@ -155,22 +155,22 @@ impl Process {
 
     /// Returns the time that the host's monotonic clock has lost through suspensions.
     pub fn stood_still(&self) -> Duration {
-        *self.stood_still.lock()
+        *self.suspended_for.lock()
     }
 
     pub fn resume(&self) {
         if let Some(since) = self.still_since.lock().take() {
-            *self.stood_still.lock() += since.elapsed();
+            *self.suspended_for.lock() += since.elapsed();
         }
         self.is_paused.store(false, Ordering::Relaxed);
         self.parked.lock().drain(..).for_each(Waker::wake);
     }
 
     /// Ends the process immediately. Its disk decides which unsynced data survives.
-    pub fn end(&self, how: CrashKind) {
-        let state = if how == CrashKind::Kill { KILLED } else { WITHOUT_POWER };
+    pub fn end(&self, crash_kind: CrashKind) {
+        let state = if crash_kind == CrashKind::Kill { KILLED } else { WITHOUT_POWER };
         self.state.store(state, Ordering::Relaxed);
-        world().disk(&self.host).crash(how);
+        world().disk(&self.host).crash(crash_kind);
         self.tasks.lock().handles.drain(..).for_each(|task| task.abort());
         self.parked.lock().clear();
         world().network().wake_all();
@@ -178,12 +178,12 @@ impl Process {
 }
 
 /// Ends the current process. Anything but a clean exit is a violation.
-pub fn exit(is_orderly: bool, words: &str) -> ! {
+pub fn exit(is_orderly: bool, message: &str) -> ! {
     let process = Process::current().expect("only processes end themselves");
     if is_orderly {
         process.end(CrashKind::Kill);
     }
-    panic!("{words}");
+    panic!("{message}");
 }
 
 /// Installs a panic hook that records a panic in a live process as a violation, even if a task catches it.

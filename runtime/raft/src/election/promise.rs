@@ -29,7 +29,7 @@ pub struct Promise {
 impl Promise {
     /// Derives the promise from the stored vote. A committed vote for another node means that this server
     /// followed that leader. An uncommitted vote means that any earlier promise had already ended.
-    pub fn of(log: &GroupLog, node: NodeId, until: Instant) -> io::Result<Option<Promise>> {
+    pub fn from_stored_vote(log: &GroupLog, node: NodeId, until: Instant) -> io::Result<Option<Promise>> {
         let Some(vote) = log.state().vote else { return Ok(None) };
         let vote = codec::decode_vote(vote).map_err(io::Error::other)?;
         let to = NodeId(vote.leader_id.voted_for);

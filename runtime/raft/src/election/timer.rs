@@ -30,7 +30,7 @@ const REMEMBERED: Duration = Duration::from_secs(RECENT_ELECTIONS_S);
 pub type ConnectedFor = Box<dyn Fn(NodeId) -> Option<Duration> + Send + Sync>;
 
 /// One replica's knowledge of its leader's silence and of recent elections.
-pub struct Patience {
+pub struct ElectionTimer {
     clock: Arc<AwakeClock>,
     /// The silence that is required without a backoff.
     least: Duration,
@@ -59,13 +59,13 @@ impl State {
     }
 }
 
-impl Patience {
-    pub(crate) fn new(clock: Arc<AwakeClock>, least: Duration, connected_for: ConnectedFor) -> Patience {
-        Patience { clock, least, connected_for, state: Mutex::default() }
+impl ElectionTimer {
+    pub(crate) fn new(clock: Arc<AwakeClock>, least: Duration, connected_for: ConnectedFor) -> ElectionTimer {
+        ElectionTimer { clock, least, connected_for, state: Mutex::default() }
     }
 
     /// Records a message from the current leader, or that this node has become the leader.
-    pub(crate) fn hear_leader(&self, leader: NodeId) {
+    pub(crate) fn record_leader_contact(&self, leader: NodeId) {
         let (now, mut state) = (self.clock.now(), self.state.lock());
         (state.leader, state.silent_since) = (Some((leader, Instant::now())), Some(now));
     }
@@ -84,7 +84,7 @@ impl Patience {
 
     /// Delays this replica's next campaign. A replica that wakes from hibernation has heard nothing for long,
     /// and must give its leader the time to send a heartbeat.
-    pub(crate) fn hold(&self, time: Duration) {
+    pub(crate) fn delay_campaign(&self, time: Duration) {
         self.state.lock().not_before = Some(self.clock.now() + time);
     }
 
@@ -94,7 +94,9 @@ impl Patience {
     }
 
     fn is_leader_connected(&self, state: &State) -> bool {
-        state.leader.is_some_and(|(leader, heard)| (self.connected_for)(leader) >= Some(heard.elapsed()))
+        state.leader.is_some_and(|(leader, last_contact)| {
+            (self.connected_for)(leader) >= Some(last_contact.elapsed())
+        })
     }
 
     /// Returns how much longer the leader must stay silent.
@@ -106,7 +108,7 @@ impl Patience {
     }
 
     /// Returns whether this replica may grant another's pre-vote.
-    pub(crate) fn has_run_out(&self) -> bool {
+    pub(crate) fn has_expired(&self) -> bool {
         self.remaining(&mut self.state.lock()).is_zero()
     }
 
@@ -140,51 +142,51 @@ mod tests {
     const ALIVE: NodeId = NodeId(1);
     const DEAD: NodeId = NodeId(2);
 
-    fn patience() -> Patience {
-        Patience::new(Arc::default(), LEAST, Box::new(|node| (node == ALIVE).then_some(Duration::MAX)))
+    fn election_timer() -> ElectionTimer {
+        ElectionTimer::new(Arc::default(), LEAST, Box::new(|node| (node == ALIVE).then_some(Duration::MAX)))
     }
 
-    async fn required_silence(patience: &Patience, leader: NodeId) -> Duration {
-        patience.hear_leader(leader);
-        let began = Instant::now();
-        while !patience.has_run_out() {
+    async fn required_silence(timer: &ElectionTimer, leader: NodeId) -> Duration {
+        timer.record_leader_contact(leader);
+        let started = Instant::now();
+        while !timer.has_expired() {
             advance(Duration::from_millis(10)).await;
         }
-        began.elapsed()
+        started.elapsed()
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_pause_of_this_process_is_not_silence_of_the_leader() {
-        let patience = patience();
-        patience.hear_leader(ALIVE);
-        patience.clock.tick(Duration::from_millis(150));
+        let timer = election_timer();
+        timer.record_leader_contact(ALIVE);
+        timer.clock.tick(Duration::from_millis(150));
         advance(Duration::from_secs(5)).await;
-        assert!(!patience.has_run_out() && !patience.may_campaign().await);
-        patience.clock.tick(Duration::from_secs(1));
-        assert!(patience.may_campaign().await, "the remaining timeout must elapse");
+        assert!(!timer.has_expired() && !timer.may_campaign().await);
+        timer.clock.tick(Duration::from_secs(1));
+        assert!(timer.may_campaign().await, "the remaining timeout must elapse");
     }
 
     #[tokio::test(start_paused = true)]
     async fn needless_elections_double_the_timeout_up_to_a_limit_and_for_a_while() {
-        let patience = patience();
+        let timer = election_timer();
         for (term, times) in (1..).zip([1, 2, 4, 8, 8, 8]) {
-            assert_eq!(required_silence(&patience, ALIVE).await, LEAST * times);
-            patience.note_vote(term);
-            patience.note_vote(term);
+            assert_eq!(required_silence(&timer, ALIVE).await, LEAST * times);
+            timer.note_vote(term);
+            timer.note_vote(term);
         }
-        assert_eq!(patience.recent_elections(), 6);
-        assert_eq!(required_silence(&patience, DEAD).await, LEAST, "a dead leader is replaced at once");
-        patience.note_vote(7);
-        assert_eq!(patience.recent_elections(), 6);
+        assert_eq!(timer.recent_elections(), 6);
+        assert_eq!(required_silence(&timer, DEAD).await, LEAST, "a dead leader is replaced at once");
+        timer.note_vote(7);
+        assert_eq!(timer.recent_elections(), 6);
         advance(REMEMBERED).await;
-        assert_eq!(required_silence(&patience, ALIVE).await, LEAST);
+        assert_eq!(required_silence(&timer, ALIVE).await, LEAST);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_heartbeat_ends_the_campaign_of_a_replica_that_has_just_woken() {
-        let patience = patience();
-        patience.hold(LEAST / 2);
-        let heartbeat = async { patience.hear_leader(ALIVE) };
-        assert!(!tokio::join!(biased; patience.may_campaign(), heartbeat).0);
+        let timer = election_timer();
+        timer.delay_campaign(LEAST / 2);
+        let heartbeat = async { timer.record_leader_contact(ALIVE) };
+        assert!(!tokio::join!(biased; timer.may_campaign(), heartbeat).0);
     }
 }

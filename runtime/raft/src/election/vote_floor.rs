@@ -97,8 +97,8 @@ mod tests {
         ] {
             let bytes = vote_floor.encode();
             assert_eq!(VoteFloor::decode(&bytes).unwrap(), vote_floor);
-            for cut in 0..bytes.len() {
-                assert!(VoteFloor::decode(&bytes.slice(..cut)).is_err(), "cut at {cut}");
+            for length in 0..bytes.len() {
+                assert!(VoteFloor::decode(&bytes.slice(..length)).is_err(), "cut at {length}");
             }
         }
     }

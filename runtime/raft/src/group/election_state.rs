@@ -21,7 +21,7 @@ use super::{Group, GroupContext, MetricsReceiver};
 use crate::codec;
 use crate::election::promise::Promise;
 use crate::election::tie_break::PreVoteTieBreak;
-use crate::election::timer::Patience;
+use crate::election::timer::ElectionTimer;
 use crate::election::vote_floor::{VoteFloor, later};
 use crate::hibernate::Hibernation;
 use crate::machine::Machine;
@@ -42,8 +42,8 @@ pub struct ElectionState {
     /// applied that far, it does not campaign and votes only for candidates whose log reaches this id. `None`
     /// if there was no such replica, or this one had already caught up when the group was opened.
     floor: Option<LogId>,
-    pub(crate) rivals: Arc<PreVoteTieBreak>,
-    pub(crate) patience: Arc<Patience>,
+    pub(crate) tie_break: Arc<PreVoteTieBreak>,
+    pub(crate) timer: Arc<ElectionTimer>,
 }
 
 impl ElectionState {
@@ -61,14 +61,15 @@ impl ElectionState {
         let connected_for =
             move |node| if node == own { Some(Duration::MAX) } else { transport.link(node)?.connected_for() };
         let least = Duration::from_millis(context.parameters.election_ms().start);
-        let patience = Arc::new(Patience::new(context.tuning.awake.clone(), least, Box::new(connected_for)));
+        let timer =
+            Arc::new(ElectionTimer::new(context.tuning.awake.clone(), least, Box::new(connected_for)));
         Ok(ElectionState {
             may_elect: Arc::new(AtomicBool::new(may_elect)),
             takes_part: context.takes_part.clone(),
             promise,
             floor,
-            rivals: Arc::new(PreVoteTieBreak::with_patience(patience.clone())),
-            patience,
+            tie_break: Arc::new(PreVoteTieBreak::with_timer(timer.clone())),
+            timer,
         })
     }
 
@@ -81,7 +82,7 @@ impl Group {
     /// Returns how often this replica has recently voted to replace a leader that was still connected.
     #[doc(hidden)]
     pub fn recent_elections(&self) -> u32 {
-        self.election.patience.recent_elections() as u32
+        self.election.timer.recent_elections() as u32
     }
 
     /// Returns whether the vote floor allows a vote for a candidate with this last log id. Either the
@@ -139,8 +140,8 @@ async fn restore_vote_limits(
         restore_vote(log, vote).await?;
     }
     let promise_max = Duration::from_millis(context.parameters.election_ms().end);
-    let promise =
-        Promise::of(log, context.node, since + promise_max)?.filter(|promise| promise.until > Instant::now());
+    let promise = Promise::from_stored_vote(log, context.node, since + promise_max)?
+        .filter(|promise| promise.until > Instant::now());
     Ok((promise, floor))
 }
 

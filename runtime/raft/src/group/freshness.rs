@@ -12,7 +12,7 @@ pub struct Freshness {
     /// The follower has applied every write that was acknowledged before this time.
     as_of: Mutex<Option<Instant>>,
     /// Held by the task that asks the leader for its read index, so that concurrent reads share one request.
-    pub(crate) asking: tokio::sync::Mutex<()>,
+    pub(crate) refresh_lock: tokio::sync::Mutex<()>,
 }
 
 impl Freshness {

@@ -41,7 +41,7 @@ pub struct LeaseQuery(u64);
 pub struct LeaseCacheGuard<'l>(&'l HeldLease);
 
 impl HeldLease {
-    /// Returns the term of the cached lease. On a cache miss, returns the token to pass to [`Self::hold`].
+    /// Returns the term of the cached lease. On a cache miss, returns the token to pass to [`Self::store`].
     pub fn term_at(&self, now: Instant) -> Result<u64, LeaseQuery> {
         let state = self.0.lock();
         state.held.filter(|(_, until)| now < *until).map(|(term, _)| term).ok_or(LeaseQuery(state.ended))
@@ -49,7 +49,7 @@ impl HeldLease {
 
     /// Caches the lease until `until`. Does nothing if a [`LeaseCacheGuard`] has existed at any time since
     /// `question` was taken, because a transfer or a vote may then have ended the lease.
-    pub fn hold(&self, question: LeaseQuery, term: u64, until: Instant) {
+    pub fn store(&self, question: LeaseQuery, term: u64, until: Instant) {
         let mut state = self.0.lock();
         if state.ending == 0 && state.ended == question.0 {
             state.held = Some((term, until));
@@ -85,7 +85,7 @@ mod tests {
     #[test]
     fn a_lease_is_held_until_it_expires_or_is_ended() {
         let (lease, now) = (HeldLease::default(), Types::now());
-        lease.hold(lease.term_at(now).unwrap_err(), 7, now + HELD);
+        lease.store(lease.term_at(now).unwrap_err(), 7, now + HELD);
         assert_eq!(lease.term_at(now + HELD / 2).ok(), Some(7));
         assert_eq!(lease.term_at(now + HELD).ok(), None);
         drop(lease.end());
@@ -96,7 +96,7 @@ mod tests {
     fn a_confirmation_requested_before_the_lease_ended_does_not_renew_it() {
         let (lease, now) = (HeldLease::default(), Types::now());
         let held_after = |question: LeaseQuery| {
-            lease.hold(question, 7, now + HELD);
+            lease.store(question, 7, now + HELD);
             lease.term_at(now).ok()
         };
         let before = lease.term_at(now).unwrap_err();

@@ -37,8 +37,8 @@ impl Group {
     pub fn agree_to_hibernate(&self, process: LeaderProcess, term: u64, last: LogId) -> bool {
         let progress = self.progress();
         let is_follower = progress.leader == Some(process.leader) && process.leader != self.node;
-        let lacks_nothing = progress.last_index == last.index && self.machine.applied() == Some(last);
-        is_follower && progress.term == term && lacks_nothing && self.hibernation.hibernate(process)
+        let is_caught_up = progress.last_index == last.index && self.machine.applied() == Some(last);
+        is_follower && progress.term == term && is_caught_up && self.hibernation.hibernate(process)
     }
 
     #[doc(hidden)]

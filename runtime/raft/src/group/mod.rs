@@ -49,7 +49,7 @@ use tokio::time::Instant;
 
 pub use self::feed_report::FeedReport;
 pub use self::members::Members;
-use crate::election::timer::Patience;
+use crate::election::timer::ElectionTimer;
 use crate::election::vote_floor::VoteFloor;
 use crate::group::election_state::ElectionState;
 use crate::group::freshness::Freshness;
@@ -78,7 +78,7 @@ const APPEND_ENTRIES_MAX: u64 = 1024;
 
 /// [`Group::is_deserted`] reports a leader as cut off if no quorum has answered it for this many lease
 /// periods. Voters that still form a quorum elect a new leader much sooner.
-const DESERTED_LEASES: u32 = 20;
+const ISOLATED_LEASES: u32 = 20;
 
 /// How long [`Group::propose_meta`] and [`Group::split`] wait for a commit beyond their timeout. The margin
 /// lets a late proposal finish, and lets a leader without a lease report that it has certainly appended
@@ -294,7 +294,7 @@ impl Group {
         queue: mpsc::Receiver<AdmittedWrite>,
     ) -> Vec<JoinHandle<()>> {
         let following =
-            follow_role(self.id, self.raft.clone(), self.machine.clone(), self.election.patience.clone());
+            follow_role(self.id, self.raft.clone(), self.machine.clone(), self.election.timer.clone());
         let mut tasks = vec![dkc_platform::task::spawn(following)];
         tasks.extend(self.spawn_elect_later(context));
         if self.id != GroupId::META {
@@ -310,7 +310,7 @@ impl Group {
             clock: EntryClock::new(self.node, self.raft.clone(), self.clock.clone()),
             ring_version: self.ring_version.clone(),
             hibernation: self.hibernation.clone(),
-            hold: self.hold.clone(),
+            pause: self.hold.clone(),
             overdue: self.proposer.overdue.clone(),
             latency: context.write_latency.clone(),
             rehearser: ScriptEvaluator::new(self.services.clone(), self.space.clone()),
@@ -377,12 +377,12 @@ impl Group {
     }
 
     /// Returns whether this leader seems cut off: it is not hibernating, and no quorum has answered it for
-    /// `DESERTED_LEASES` lease periods, or at all in its term. The server then need not wait for it to step
+    /// `ISOLATED_LEASES` lease periods, or at all in its term. The server then need not wait for it to step
     /// down before dropping the replica. The result has no meaning on a follower.
     pub fn is_deserted(&self) -> bool {
         let answered = self.metrics.borrow_watched().last_quorum_acked;
         self.hibernation.hibernating_under().is_none()
-            && answered.is_none_or(|at| *at + self.read_lease * DESERTED_LEASES < Types::now())
+            && answered.is_none_or(|at| *at + self.read_lease * ISOLATED_LEASES < Types::now())
             && !mutant::is_active(Mutant::DesertedLeaderStays)
     }
 
@@ -416,7 +416,7 @@ async fn start_raft(
     let ends = Arc::<LogEnds>::default();
     let network = NetworkOfGroup {
         ends: ends.clone(),
-        rivals: election.rivals.clone(),
+        rivals: election.tie_break.clone(),
         transport: context.transport.clone(),
         group,
     };
@@ -441,13 +441,13 @@ async fn start_raft(
 ///
 /// The loop watches the server metrics and not the full metrics, which change with every entry. The channel
 /// of the server metrics closes when the Raft task ends, and the full metrics then hold the error.
-async fn follow_role(group: GroupId, raft: Raft, machine: Arc<Machine>, patience: Arc<Patience>) {
+async fn follow_role(group: GroupId, raft: Raft, machine: Arc<Machine>, election_timer: Arc<ElectionTimer>) {
     let mut role = raft.server_metrics();
     let mut led = false;
     while role.changed().await.is_ok() {
         let leads = role.borrow_watched().state == ServerState::Leader;
         if !std::mem::replace(&mut led, leads) && leads {
-            patience.hear_leader(machine.node());
+            election_timer.record_leader_contact(machine.node());
             group.tablet().into_iter().for_each(dkc_platform::activity::elected);
         }
         machine.tracking.changed_all();

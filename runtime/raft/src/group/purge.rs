@@ -89,10 +89,10 @@ impl Group {
     /// does not replay the whole history. openraft sends a snapshot only if the log lacks entries that a
     /// follower needs.
     pub async fn shorten_log(&self) {
-        let is_whole = self.metrics.borrow_watched().purged.is_none();
+        let is_unpurged = self.metrics.borrow_watched().purged.is_none();
         // An error is ignored here, because the server's periodic purge makes the same call and reports it.
         let Ok(Some(persisted)) = self.machine.persisted() else { return };
-        if !is_whole || persisted.index < SHORT_LOG_ENTRIES {
+        if !is_unpurged || persisted.index < SHORT_LOG_ENTRIES {
             return;
         }
         let upto = Some(persisted.index);

@@ -61,7 +61,7 @@ pub struct OutgoingCopy {
     /// the rows of these slots are copied.
     pub slots: Option<RangeInclusive<SlotId>>,
     /// The time of the last request for this copy. A copy that is no longer read is released.
-    pub asked: Instant,
+    pub requested_at: Instant,
 }
 
 /// The status that a replica reports to the other replicas.

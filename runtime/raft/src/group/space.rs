@@ -23,7 +23,7 @@ impl Group {
         match self.space.judge_write(&*self.services, write) {
             Verdict::Room => None,
             Verdict::Wait => Some(Answer::Busy),
-            Verdict::Short(Shortage::Quota(why) | Shortage::Disk(why)) => Some(Answer::Refused(why)),
+            Verdict::Short(Shortage::Quota(reason) | Shortage::Disk(reason)) => Some(Answer::Refused(reason)),
         }
     }
 }

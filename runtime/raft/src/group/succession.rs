@@ -16,7 +16,7 @@ use super::Group;
 const MARGIN: Duration = Duration::from_millis(5);
 /// The followers campaign one after another at this interval, so that they do not split the vote. It is
 /// longer than an election takes within one region.
-const TURN: Duration = Duration::from_millis(15);
+const CAMPAIGN_INTERVAL: Duration = Duration::from_millis(15);
 
 impl Group {
     /// Campaigns after a delay if `leader` led this group and is disconnected. The server calls this when a
@@ -34,9 +34,9 @@ impl Group {
         let voters: Vec<NodeId> = self.voters().into_iter().filter(|voter| *voter != leader).collect();
         let Some(place) = voters.iter().position(|voter| *voter == self.node) else { return };
         // The order of candidates depends on the group, which spreads the lost leaderships across the voters.
-        let turn = (place + usize::from(self.id.0)) % voters.len();
+        let order = (place + usize::from(self.id.0)) % voters.len();
         let promise = Duration::from_millis(self.raft.config().election_timeout_max);
-        tokio::time::sleep(promise + TURN * turn as u32).await;
+        tokio::time::sleep(promise + CAMPAIGN_INTERVAL * order as u32).await;
         // The connection is not checked again. An old leader that has restarted and reconnected no longer
         // leads, so the election is still needed. If the leader is healthy after all, the campaign is
         // harmless, because it starts with a pre-vote, which changes no term.

@@ -34,7 +34,7 @@ async fn a_meta_command_that_is_not_committed_in_time_has_an_unknown_outcome() {
 }
 
 /// Calls [`Group::stand`], and returns the term after the Raft task has handled any election trigger.
-async fn term_after_standing(group: &Group) -> u64 {
+async fn term_after_campaign(group: &Group) -> u64 {
     group.stand().await;
     group.raft.with_raft_state(|state| state.vote_ref().leader_id.term).await.unwrap()
 }
@@ -59,9 +59,9 @@ async fn a_replica_stands_for_election_only_if_it_may_elect() {
     let wait = group.raft.wait(Some(LIMIT));
     wait.metrics(|now| now.current_term == 2 && now.current_leader.is_none(), "no leader").await.unwrap();
 
-    assert_eq!(term_after_standing(group).await, 2);
+    assert_eq!(term_after_campaign(group).await, 2);
     group.election.may_elect.store(true, Ordering::Relaxed);
-    assert_eq!(term_after_standing(group).await, 3);
+    assert_eq!(term_after_campaign(group).await, 3);
 }
 
 #[tokio::test]

@@ -52,7 +52,7 @@ impl Group {
     /// must apply the entry, so a write is refused if a server's release is too old for it.
     pub fn write(&self, write: QueuedWrite) {
         match self.admit(&write.item, 0) {
-            Ok(room) => self.enqueue(AdmittedWrite { write, room, followers: Vec::new() }),
+            Ok(reservation) => self.enqueue(AdmittedWrite { write, reservation, followers: Vec::new() }),
             Err(answer) => write.respond.send(answer),
         }
     }
@@ -65,7 +65,7 @@ impl Group {
             bytes += size_bytes(&write.item.write);
             has_ended |= !run.is_empty() && bytes > BATCH_BYTES_MAX;
             match if has_ended { Err(Answer::Busy) } else { self.admit(&write.item, run.len()) } {
-                Ok(room) => run.push(AdmittedWrite { write, room, followers: Vec::new() }),
+                Ok(reservation) => run.push(AdmittedWrite { write, reservation, followers: Vec::new() }),
                 Err(answer) => {
                     has_ended = true;
                     write.respond.send(answer);

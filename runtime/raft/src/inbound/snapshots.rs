@@ -38,12 +38,12 @@ pub async fn receive(mut connection: Connection, group_of: impl Fn(GroupId) -> O
         for frame in batch {
             let (id, group) = (frame.id, frame.group);
             let body = match take_step(&mut unfinished, frame, &group_of).await {
-                Ok(None) => vec![answer::GO_ON],
+                Ok(None) => vec![answer::CONTINUE],
                 Ok(Some(vote)) => [&[answer::VOTE], &codec::encode_vote(&vote)[..]].concat(),
-                Err(why) => {
-                    tracing::warn!(%group, peer = %connection.peer, %why, "snapshot not received");
+                Err(reason) => {
+                    tracing::warn!(%group, peer = %connection.peer, why = %reason, "snapshot not received");
                     unfinished.remove(&group);
-                    [&[answer::FAILED], why.as_bytes()].concat()
+                    [&[answer::FAILED], reason.as_bytes()].concat()
                 }
             };
             if connection.sender.send(Kind::PeerAnswer, id, group, &body).is_err() {
@@ -69,8 +69,8 @@ async fn take_step(
             let (vote, meta) = codec::decode_snapshot_head(body).map_err(|error| error.to_string())?;
             let machine = group.machine.clone();
             let beginning = dkc_platform::task::spawn_blocking(move || machine.begin_install());
-            let begun = beginning.await.map_err(|error| error.to_string())?;
-            let install = begun.map_err(|error| error.to_string())?;
+            let started = beginning.await.map_err(|error| error.to_string())?;
+            let install = started.map_err(|error| error.to_string())?;
             tracing::info!(group = %id, upto = ?meta.last_log_id, "receiving snapshot");
             unfinished
                 .insert(id, IncomingSnapshot { group, vote, meta, install: Box::new(install), chunks: 0 });

@@ -62,7 +62,7 @@ impl Applier {
         log: LogStore,
         files: Arc<SkippedEntries>,
     ) -> Applier {
-        let (end, skipped) = (machine.next_index(), files.of(machine.group));
+        let (end, skipped) = (machine.next_index(), files.for_group(machine.group));
         let backlog = Backlog { end, waiting: BTreeMap::new(), to_skip: BTreeSet::new(), skipped };
         Applier { machine, outbox, log, files, backlog: Mutex::new(backlog) }
     }
@@ -103,14 +103,14 @@ impl Applier {
         entry: &Entry,
         responder: Option<ApplyResponder<Types>>,
     ) -> io::Result<()> {
-        let marker = Marker::of(entry);
+        let marker = Marker::from_entry(entry);
         if let Some(Marker::Skip(index)) = marker {
             backlog.to_skip.insert(index);
             if self.machine.stop().is_some_and(|stop| stop.index == index && stop.is_entry_bad) {
                 self.catch_up(backlog).await?;
             }
         }
-        match (responder, unapplied(entry)) {
+        match (responder, unapplied_outcome(entry)) {
             // The batch stays unanswered while it is in the backlog. That keeps the backlog short, because
             // the proposer starts no further entry while two are in flight.
             (Some(responder), batch @ ApplyOutcome::Batch(_)) => {
@@ -130,7 +130,7 @@ impl Applier {
         entry: &Entry,
         is_proposed_here: bool,
     ) -> io::Result<Option<ApplyOutcome>> {
-        let (machine, index, marker) = (&self.machine, entry.log_id.index, Marker::of(entry));
+        let (machine, index, marker) = (&self.machine, entry.log_id.index, Marker::from_entry(entry));
         machine.store.room().await;
         if let Some(feed) = machine.feed() {
             feed.admit(index).await;
@@ -142,7 +142,7 @@ impl Applier {
         }
         if backlog.skipped.contains(&index) {
             machine.skip(entry).map_err(io_error)?;
-            return Ok(Some(unapplied(entry)));
+            return Ok(Some(unapplied_outcome(entry)));
         }
         let applied = match marker {
             Some(Marker::Skip(named)) if !backlog.skipped.contains(&named) => {
@@ -258,9 +258,9 @@ impl Applier {
 
 /// Returns the answer for the proposer of an entry that this replica does not apply. Every write of a batch
 /// gets the outcome `Unknown`.
-fn unapplied(entry: &Entry) -> ApplyOutcome {
+fn unapplied_outcome(entry: &Entry) -> ApplyOutcome {
     match &entry.payload {
-        Payload::Normal(_) if Marker::of(entry).is_some() => ApplyOutcome::Marker(entry.log_id.index),
+        Payload::Normal(_) if Marker::from_entry(entry).is_some() => ApplyOutcome::Marker(entry.log_id.index),
         Payload::Normal(proposal) => match dkc_platform::contain::catch(|| Batch::decode(&proposal.0)) {
             Ok(Ok(batch)) => ApplyOutcome::Batch(vec![Outcome::Unknown; batch.items.len()]),
             _ => ApplyOutcome::Nothing,

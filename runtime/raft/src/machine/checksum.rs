@@ -54,7 +54,7 @@ struct Job {
     /// The hashing thread stores its result here. It holds only a weak reference, and ends early once the job
     /// is dropped.
     result: Arc<OnceLock<ChecksumProgress>>,
-    asked: Instant,
+    requested_at: Instant,
 }
 
 impl Checksum {
@@ -62,7 +62,7 @@ impl Checksum {
     /// contain rows that a split gave to another tablet.
     pub fn keep(&self, index: u64, snapshot: TabletSnapshot, slots: Option<RangeInclusive<SlotId>>) {
         let state = Some((snapshot, slots));
-        *self.0.lock() = Some(Job { index, state, result: Arc::default(), asked: Instant::now() });
+        *self.0.lock() = Some(Job { index, state, result: Arc::default(), requested_at: Instant::now() });
     }
 
     /// Returns the progress of the checksum at this index. The first call starts the hashing.
@@ -71,7 +71,7 @@ impl Checksum {
         let Some(job) = job.as_mut().filter(|job| job.index == index) else {
             return ChecksumProgress::Unavailable;
         };
-        job.asked = Instant::now();
+        job.requested_at = Instant::now();
         if let Some((snapshot, slots)) = job.state.take() {
             let pause = if is_background { BACKGROUND_PAUSE } else { Duration::ZERO };
             let rows =
@@ -82,7 +82,7 @@ impl Checksum {
     }
 
     pub fn release_if_idle(&self) {
-        self.0.lock().take_if(|job| job.asked.elapsed() > IDLE_MAX);
+        self.0.lock().take_if(|job| job.requested_at.elapsed() > IDLE_MAX);
     }
 
     pub fn release(&self) {

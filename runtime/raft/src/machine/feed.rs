@@ -29,9 +29,13 @@ fn position_of(tablet: &Tablet, applied: Option<LogId>) -> ReplicaPosition {
     ReplicaPosition { term, index, slots }
 }
 
-fn contained<T>(work: impl FnOnce() -> Result<T, StorageError>) -> Option<T> {
+fn contain_failure<T>(work: impl FnOnce() -> Result<T, StorageError>) -> Option<T> {
     let result = catch(work).and_then(|result| result.map_err(|error| error.to_string()));
-    result.inspect_err(|why| tracing::error!(why, "changes not recorded; the change feed has a gap")).ok()
+    result
+        .inspect_err(|reason| {
+            tracing::error!(why = reason, "changes not recorded; the change feed has a gap")
+        })
+        .ok()
 }
 
 impl FeedRecorder {
@@ -46,7 +50,8 @@ impl FeedRecorder {
             return Some(Capture::default());
         }
         let rows = || TimedRows::new(store, LongWorkPolicy::LeaveRuntime);
-        let capture = self.feed.buffer.is_recording().then(|| contained(|| tablet.capture(&rows(), changes)));
+        let capture =
+            self.feed.buffer.is_recording().then(|| contain_failure(|| tablet.capture(&rows(), changes)));
         Some(capture??.with_copies(self.feed.buffer.wants_copies()))
     }
 
@@ -63,7 +68,7 @@ impl FeedRecorder {
         let changes = capture.and_then(|capture| {
             let rows = TimedRows::new(store, LongWorkPolicy::LeaveRuntime);
             let bytes_max = self.feed.buffer.limit_bytes() / WHOLE_KEY_DIVISOR;
-            contained(|| tablet.finish_capture(&rows, capture, bytes_max))?
+            contain_failure(|| tablet.finish_capture(&rows, capture, bytes_max))?
         });
         self.feed.advance(position_of(tablet, applied), changes);
     }

@@ -37,7 +37,7 @@ impl Marker {
     }
 
     /// Returns the marker that this entry holds, if any.
-    pub fn of(entry: &Entry) -> Option<Marker> {
+    pub fn from_entry(entry: &Entry) -> Option<Marker> {
         let Payload::Normal(Proposal(bytes)) = &entry.payload else { return None };
         if bytes.get(TIME_AND_EPOCH)?.iter().any(|byte| *byte != 0) {
             return None;
@@ -60,7 +60,9 @@ mod tests {
 
     #[test]
     fn a_marker_round_trips_and_an_identical_client_write_is_not_a_marker() {
-        let read = |proposal| Marker::of(&Entry { log_id: log_id(1, 1), payload: Payload::Normal(proposal) });
+        let read = |proposal| {
+            Marker::from_entry(&Entry { log_id: log_id(1, 1), payload: Payload::Normal(proposal) })
+        };
         for marker in [Marker::Skip(0), Marker::Skip(u64::MAX), Marker::Checksum] {
             assert_eq!(read(marker.proposal()), Some(marker));
             let batch = Batch::decode(&marker.proposal().0).unwrap();

@@ -95,15 +95,15 @@ struct RowsBefore<'m> {
 }
 
 impl RowsBefore<'_> {
-    fn look<T>(
+    fn read<T>(
         &self,
-        look: impl FnOnce(&TimedRows<'_>) -> Result<T, StorageError>,
+        read: impl FnOnce(&TimedRows<'_>) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
         let state = self.machine.state.read_recursive();
         if state.next_index() != self.index {
             return Err(StorageError::Dropped("the evaluation state".into()));
         }
-        look(&self.rows)
+        read(&self.rows)
     }
 }
 
@@ -113,11 +113,11 @@ impl Rows for RowsBefore<'_> {
     fn get(&self, row: &[u8]) -> Result<Option<Bytes>, StorageError> {
         #[cfg(debug_assertions)]
         crate::injected::panic_at("panic-rehearsal", &String::from_utf8_lossy(row));
-        self.look(|store| store.get(row))
+        self.read(|store| store.get(row))
     }
 
     fn scan(&self, from: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), StorageError> {
-        self.look(|store| store.scan(from, visit))
+        self.read(|store| store.scan(from, visit))
     }
 
     fn scan_range(
@@ -126,7 +126,7 @@ impl Rows for RowsBefore<'_> {
         to: &[u8],
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
-        self.look(|store| store.scan_range(from, to, visit))
+        self.read(|store| store.scan_range(from, to, visit))
     }
 }
 
@@ -309,9 +309,11 @@ impl Machine {
 
     pub(crate) fn stop(&self) -> Option<Stop> {
         match self.unreadable() {
-            Some(why) => {
-                Some(Stop { index: self.next_index(), failure: Some(why.to_string()), is_entry_bad: false })
-            }
+            Some(reason) => Some(Stop {
+                index: self.next_index(),
+                failure: Some(reason.to_string()),
+                is_entry_bad: false,
+            }),
             None => self.stop.lock().clone(),
         }
     }
@@ -451,36 +453,36 @@ impl Machine {
 
     /// Evaluates a batch as if it were the next entry, without changing the state. Returns `None` if an entry
     /// was applied meanwhile, or if the replica cannot be read.
-    pub(crate) fn rehearse(&self, batch: &Batch, leader: &dyn Leader) -> Option<EvaluatedBatch> {
+    pub(crate) fn evaluate(&self, batch: &Batch, leader: &dyn Leader) -> Option<EvaluatedBatch> {
         let state = self.read_state();
         let index = state.next_index();
-        let rehearsal = Evaluation::new(state.tablet()?, batch, index);
+        let evaluation = Evaluation::new(state.tablet()?, batch, index);
         drop(state);
         let rows = RowsBefore {
             machine: self,
             rows: TimedRows::new(&self.store, LongWorkPolicy::LeaveRuntime),
             index,
         };
-        match catch(|| rehearsal.run(&rows, batch, leader)) {
-            Ok(Ok(rehearsed)) => Some(rehearsed),
+        match catch(|| evaluation.run(&rows, batch, leader)) {
+            Ok(Ok(evaluated)) => Some(evaluated),
             Ok(Err(StorageError::Dropped(_) | StorageError::Unreadable(_))) => None,
             Ok(Err(error)) => dkc_platform::fatal::disk(&error),
-            Err(_) => self.rehearse_after_panic(batch, leader, index),
+            Err(_) => self.evaluate_after_panic(batch, leader, index),
         }
     }
 
     /// Handles a panic during an evaluation by evaluating the batch's first write alone. The other writes are
     /// left out, and their senders retry. If the batch had only one write and the leader must evaluate it,
     /// that write gets an error reply and has no effects.
-    fn rehearse_after_panic(&self, batch: &Batch, leader: &dyn Leader, index: u64) -> Option<EvaluatedBatch> {
+    fn evaluate_after_panic(&self, batch: &Batch, leader: &dyn Leader, index: u64) -> Option<EvaluatedBatch> {
         let first = batch.items.first()?;
         let only = |item| Batch { items: vec![item], ..*batch };
         if batch.items.len() > 1 {
-            return self.rehearse(&only(first.clone()), leader);
+            return self.evaluate(&only(first.clone()), leader);
         }
         let item = if first.write.needs_evaluation() {
-            let ScriptAbort(why) = ScriptAbort::because("ran into a bug in the server");
-            first.with_effects(index, first.write.key()?, Vec::new(), Some(Value::error(why)))
+            let ScriptAbort(reason) = ScriptAbort::because("ran into a bug in the server");
+            first.with_effects(index, first.write.key()?, Vec::new(), Some(Value::error(reason)))
         } else {
             first.clone()
         };
@@ -499,11 +501,11 @@ impl Machine {
     /// Selects keys to evict, see [`Tablet::victims`]. This call reads rows, so it may block on the disk.
     pub fn victims(
         &self,
-        of: (&Namespace, Quota),
+        limit: (&Namespace, Quota),
         hand: &mut EvictionHand,
         read_ms: &dyn Fn(u64) -> u64,
     ) -> Victims {
-        let victims = |tablet: &Tablet| catch(|| tablet.victims(&self.store, of, hand, read_ms)).ok();
+        let victims = |tablet: &Tablet| catch(|| tablet.victims(&self.store, limit, hand, read_ms)).ok();
         match self.read_state().tablet().and_then(victims) {
             Some(Ok(victims)) => victims,
             None | Some(Err(StorageError::Dropped(_) | StorageError::Unreadable(_))) => Victims::default(),
@@ -560,8 +562,8 @@ impl Machine {
                         }
                         _ => meta.apply(&command),
                     };
-                    if let MetaReply::Refused(why) = &reply {
-                        tracing::info!(?command, %why, "meta command refused");
+                    if let MetaReply::Refused(reason) = &reply {
+                        tracing::info!(?command, why = %reason, "meta command refused");
                     }
                     ApplyOutcome::Meta(reply)
                 }
@@ -695,10 +697,10 @@ impl Machine {
         }
         self.lines.changed(rows::changed_keys(&changes));
         let published = tablet.take_published().into_iter();
-        let (here, elsewhere) =
-            published.partition(|it| tablet.slots().contains(&slot_of(&it.namespace, &channels::KEY)));
-        self.channels.add(here, tablet.position());
-        *self.events.lock() = elsewhere;
+        let (local, moved) =
+            published.partition(|entry| tablet.slots().contains(&slot_of(&entry.namespace, &channels::KEY)));
+        self.channels.add(local, tablet.position());
+        *self.events.lock() = moved;
         Ok((ApplyOutcome::Batch(outcomes), changes))
     }
 
@@ -707,7 +709,7 @@ impl Machine {
         let Kind::Tablet(tablet) = &mut state.kind else { panic!("group {} is not a tablet", self.group) };
         state.applied = Some(entry.log_id);
         let applied = codec::encode_log_id(Some(&entry.log_id));
-        let Some((changes, birth)) = catch(|| tablet.split(split)).map_err(MachineError::Entry)? else {
+        let Some((changes, new_tablet)) = catch(|| tablet.split(split)).map_err(MachineError::Entry)? else {
             self.store.commit(Changes::new(), applied, None)?;
             return Ok(ApplyOutcome::Split);
         };
@@ -723,8 +725,8 @@ impl Machine {
         let membership = StoredMembership::new(Some(first_log_id()), membership);
         let new = split.voters.contains(&self.bounds.node).then(|| NewTablet {
             group: split.child.group(),
-            slots: birth.slots,
-            rows: birth.rows,
+            slots: new_tablet.slots,
+            rows: new_tablet.rows,
             applied: codec::encode_log_id(Some(&first_log_id())),
             membership: codec::encode_stored_membership(&membership),
         });

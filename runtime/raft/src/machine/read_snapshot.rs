@@ -155,7 +155,7 @@ mod tests {
     }
 
     /// Returns the value that an application reads, or `None` if it has to wait.
-    async fn served(machine: &Arc<Machine>) -> Option<Bytes> {
+    async fn served_value(machine: &Arc<Machine>) -> Option<Bytes> {
         let read = Read::Get { key: key() };
         let mut found = machine.read_aside(std::iter::once((&read, 1)), usize::MAX, 0).await;
         assert_eq!(found.applied, machine.applied());
@@ -173,18 +173,18 @@ mod tests {
         machine.join_feed(&Arc::default());
         drive(&machine, set_mode(Mode::Applying));
         drive(&machine, store(1, "old"));
-        assert_eq!(served(&machine).await, None, "no snapshot was asked for");
+        assert_eq!(served_value(&machine).await, None, "no snapshot was asked for");
 
         drive(&machine, StandbyAction::Apply(2, Vec::new()));
         drive(&machine, store(3, "new"));
-        assert_eq!(served(&machine).await, Some("old".into()));
+        assert_eq!(served_value(&machine).await, Some("old".into()));
         let own = machine.read_aside(std::iter::once((&Read::Standby, 1)), usize::MAX, 0).await;
         assert_eq!(own.mode, Mode::Applying, "the driver reads the latest state");
 
         drive(&machine, set_mode(Mode::Applying));
         drive(&machine, StandbyAction::Apply(2, Vec::new()));
-        assert_eq!(served(&machine).await, None, "a delayed request takes no snapshot amid the batch");
+        assert_eq!(served_value(&machine).await, None, "a delayed request takes no snapshot amid the batch");
         drive(&machine, set_mode(Mode::Following));
-        assert_eq!(served(&machine).await, Some("new".into()));
+        assert_eq!(served_value(&machine).await, Some("new".into()));
     }
 }

@@ -35,7 +35,7 @@ impl SkippedEntries {
     }
 
     /// Returns the indexes of the entries that were skipped in one group.
-    pub(crate) fn of(&self, group: GroupId) -> BTreeSet<u64> {
+    pub(crate) fn for_group(&self, group: GroupId) -> BTreeSet<u64> {
         self.entries.lock().range((group, 0)..=(group, u64::MAX)).map(|(_, index)| *index).collect()
     }
 

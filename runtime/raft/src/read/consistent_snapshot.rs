@@ -60,15 +60,16 @@ impl Group {
         if !self.leads_for_certain().await {
             return Ok(None);
         }
-        Ok(FrozenTablet::of(&self.machine)?.filter(|cut| !self.awaits_split(*cut.bounds.slots.end())))
+        Ok(FrozenTablet::capture(&self.machine)?
+            .filter(|snapshot| !self.awaits_split(*snapshot.bounds.slots.end())))
     }
 
-    /// Returns whether this node still leads and `cut` is still the tablet's latest state. Ends the write
-    /// pause in either case.
-    pub async fn confirm_and_resume(&self, cut: &FrozenTablet) -> bool {
+    /// Returns whether this node still leads and `snapshot` is still the tablet's latest state. Ends the
+    /// write pause in either case.
+    pub async fn confirm_and_resume(&self, snapshot: &FrozenTablet) -> bool {
         let is_current = self.leads_for_certain().await
-            && self.machine.applied() == Some(cut.applied)
-            && !self.awaits_split(*cut.bounds.slots.end())
+            && self.machine.applied() == Some(snapshot.applied)
+            && !self.awaits_split(*snapshot.bounds.slots.end())
             // A standby that is loading or applying changes has a state that its primary never had, so the
             // snapshot would not be consistent.
             && !matches!(self.machine.mode(), Mode::Loading | Mode::Applying);
@@ -77,8 +78,8 @@ impl Group {
     }
 
     #[doc(hidden)]
-    pub async fn is_still(&self, cut: &FrozenTablet) -> bool {
-        self.confirm_and_resume(cut).await
+    pub async fn is_still(&self, snapshot: &FrozenTablet) -> bool {
+        self.confirm_and_resume(snapshot).await
     }
 
     /// Returns whether this node is the confirmed leader and has applied an entry of its own term. A new
@@ -115,7 +116,7 @@ impl FrozenTablet {
 
     /// Takes a snapshot of a replica without any leadership check. Returns `None` if the replica has applied
     /// no entry.
-    pub(crate) fn of(machine: &Machine) -> Result<Option<FrozenTablet>, StorageError> {
+    pub(crate) fn capture(machine: &Machine) -> Result<Option<FrozenTablet>, StorageError> {
         let (applied, snapshot, bounds) = machine.cut()?;
         Ok(applied.map(|applied| FrozenTablet { snapshot, applied, bounds }))
     }

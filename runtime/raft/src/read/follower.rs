@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use super::{AGAIN_PAUSE, QueuedRead, REPLIES_AT_ONCE_MAX_BYTES};
 use crate::group::Group;
 use crate::machine::ReadState;
-use crate::respond::bounded;
+use crate::respond::bound_answer;
 
 /// How long a follower may take to get the read index and apply up to it, and separately how long a read
 /// waits for another read's request. After that the reader is redirected to the leader, so the time can be
@@ -45,7 +45,7 @@ impl Group {
     async fn read_as_follower(&self, read: &QueuedRead, staleness_max: Duration) -> Option<Answer> {
         self.hibernation.touch();
         if !self.is_fresh(staleness_max) {
-            let _asking = tokio::time::timeout(ASK_MAX, self.freshness.asking.lock()).await.ok()?;
+            let _asking = tokio::time::timeout(ASK_MAX, self.freshness.refresh_lock.lock()).await.ok()?;
             // The previous holder of the lock may have just refreshed the state.
             if !self.is_fresh(staleness_max) {
                 let before = Instant::now();
@@ -55,14 +55,18 @@ impl Group {
         }
         let ReadState { mut replies, is_overdue, mode, .. } = self
             .machine
-            .read_aside(std::iter::once(read.routed()), REPLIES_AT_ONCE_MAX_BYTES, self.clock.now_ms())
+            .read_aside(
+                std::iter::once(read.read_and_epoch()),
+                REPLIES_AT_ONCE_MAX_BYTES,
+                self.clock.now_ms(),
+            )
             .await;
         // Freshness is checked again after the read, because the process may have been paused in between.
         if is_overdue || !matches!(mode, Mode::Primary | Mode::Following) || !self.is_fresh(staleness_max) {
             return None;
         }
         let reply = replies.pop().flatten().filter(|reply| *reply != Reply::TooLarge)?;
-        Some(bounded(Answer::Reply(reply), read.reply_is_bounded))
+        Some(bound_answer(Answer::Reply(reply), read.reply_is_bounded))
     }
 
     fn is_fresh(&self, staleness_max: Duration) -> bool {

@@ -46,7 +46,7 @@ use tokio::time::Instant;
 
 use crate::group::Group;
 use crate::machine::{ReadState, is_drivers};
-use crate::respond::{ReplySender, bounded};
+use crate::respond::{ReplySender, bound_answer};
 use crate::types::{LogId, Types};
 
 /// The pause before a check is repeated, for example one that a new leader cannot pass yet.
@@ -80,7 +80,7 @@ pub struct QueuedRead {
 }
 
 impl QueuedRead {
-    pub(super) fn routed(&self) -> (&Read, u32) {
+    pub(super) fn read_and_epoch(&self) -> (&Read, u32) {
         (&self.read, self.epoch)
     }
 
@@ -103,7 +103,7 @@ enum ReadRefusal {
     /// Another node leads, or the leader is unknown.
     NotLeader(Option<NodeId>),
     /// This node is the leader or about to become it, but cannot answer yet. The read is retried.
-    NotYet,
+    NotReady,
     /// An entry must first remove expired data. The read is retried.
     Overdue,
 }
@@ -111,19 +111,19 @@ enum ReadRefusal {
 impl Group {
     /// Answers reads that arrived together on one connection.
     pub async fn read(&self, mut reads: Vec<QueuedRead>) {
-        let (mut turn, mut deferred) = (None, Vec::new());
+        let (mut permit, mut deferred) = (None, Vec::new());
         while !reads.is_empty() {
             let answers = self.answers(&reads).await;
             let rest = reads.split_off(answers.len());
             for (read, answer) in reads.into_iter().zip(answers) {
                 deferred.extend(large::answer_or_defer(read, answer));
             }
-            drop(turn.take());
+            drop(permit.take());
             let Some(next) = rest.first() else { break };
-            turn = next.respond.turn_of_bulk().await;
+            permit = next.respond.turn_of_bulk().await;
             reads = still_waited_for(rest);
         }
-        drop(turn);
+        drop(permit);
         for read in deferred {
             Box::pin(self.read_large(read)).await;
         }
@@ -141,7 +141,7 @@ impl Group {
         let mut has_read = false;
         let mut now_ms = u64::MAX;
         loop {
-            let began = Instant::now();
+            let started = Instant::now();
             now_ms = now_ms.min(self.clock.now_ms());
             // A retry checks the lease before it reads. Repeating a large read would take the processor time
             // that is needed to renew the lease. With the `Index` policy, this check would only cost an extra
@@ -150,22 +150,22 @@ impl Group {
             let leads = if awaits_lease { self.check_leadership().await.map(drop) } else { Ok(()) };
             let answers = match leads {
                 Ok(()) => self.try_read(reads, bytes_max, now_ms).await,
-                Err(why) => Err(why),
+                Err(reason) => Err(reason),
             };
-            let took = if answers.is_ok() { Duration::ZERO } else { began.elapsed() };
+            let elapsed = if answers.is_ok() { Duration::ZERO } else { started.elapsed() };
             // If the first attempt found expired data, the deadline is extended to leave time for retries.
             // The sender keeps waiting for a slow read, because the leader reports its progress.
             if !std::mem::replace(&mut has_read, true) && matches!(answers, Err(ReadRefusal::Overdue)) {
-                until += 2 * took;
+                until += 2 * elapsed;
             }
             match answers {
                 Ok(answers) => return answers,
                 Err(ReadRefusal::Overdue) if Instant::now() < until => {
-                    tokio::time::sleep(took.clamp(AGAIN_PAUSE, SLOW_READ_PAUSE_MAX)).await;
+                    tokio::time::sleep(elapsed.clamp(AGAIN_PAUSE, SLOW_READ_PAUSE_MAX)).await;
                 }
                 Err(ReadRefusal::Overdue) => return vec![Answer::Busy; reads.len()],
-                Err(ReadRefusal::NotYet) if Instant::now() < until => tokio::time::sleep(AGAIN_PAUSE).await,
-                Err(ReadRefusal::NotYet) => return vec![self.not_leader(None); reads.len()],
+                Err(ReadRefusal::NotReady) if Instant::now() < until => tokio::time::sleep(AGAIN_PAUSE).await,
+                Err(ReadRefusal::NotReady) => return vec![self.not_leader(None); reads.len()],
                 Err(ReadRefusal::NotLeader(leader)) => return vec![self.not_leader(leader); reads.len()],
             }
         }
@@ -182,7 +182,7 @@ impl Group {
         for read in reads.iter().filter(|read| read.may_be_use()) {
             self.tuning.quotas.note_read(&read.read, now_ms);
         }
-        let routed = reads.iter().map(QueuedRead::routed);
+        let routed = reads.iter().map(QueuedRead::read_and_epoch);
         let ReadState { replies, applied, last_slot, is_overdue, mode } =
             self.machine.read_aside(routed, bytes_max, now_ms).await;
         let leading_term = if mutant::is_active(Mutant::ReadWithoutLease) {
@@ -191,7 +191,7 @@ impl Group {
             self.check_leadership().await?
         };
         match applied {
-            _ if self.is_splitting(last_slot, reads) => Err(ReadRefusal::NotYet),
+            _ if self.is_splitting(last_slot, reads) => Err(ReadRefusal::NotReady),
             _ if is_overdue => {
                 self.proposer.overdue.notify_one();
                 Err(ReadRefusal::Overdue)
@@ -207,12 +207,12 @@ impl Group {
                     (_, Mode::Applying) if !mutant::is_active(Mutant::StandbyReadsWhileApplying) => {
                         Answer::Busy
                     }
-                    (Some(reply), _) => bounded(Answer::Reply(reply), read.reply_is_bounded),
+                    (Some(reply), _) => bound_answer(Answer::Reply(reply), read.reply_is_bounded),
                 };
                 Ok(replies.into_iter().zip(reads).map(answer).collect())
             }
             // This leader was just elected and has not applied the first entry of its term.
-            _ => Err(ReadRefusal::NotYet),
+            _ => Err(ReadRefusal::NotReady),
         }
     }
 
@@ -270,11 +270,11 @@ impl Group {
         let held = self.read_lease / HELD_PARTS;
         match self.confirm(younger_than(self.read_lease - held)).await {
             Ok(term) => {
-                self.held_lease.hold(question, term, now + held);
+                self.held_lease.store(question, term, now + held);
                 Ok(term)
             }
-            Err(ReadRefusal::NotYet) => self.confirm(younger_than(self.read_lease)).await,
-            Err(why) => Err(why),
+            Err(ReadRefusal::NotReady) => self.confirm(younger_than(self.read_lease)).await,
+            Err(reason) => Err(reason),
         }
     }
 
@@ -340,10 +340,10 @@ fn still_waited_for(reads: Vec<QueuedRead>) -> Vec<QueuedRead> {
 fn not_readable(error: RaftError<Types, LinearizableReadError<Types>>) -> ReadRefusal {
     match error {
         RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)) => match forward.reason {
-            ForwardReason::LeaseExpired => ReadRefusal::NotYet,
+            ForwardReason::LeaseExpired => ReadRefusal::NotReady,
             _ => ReadRefusal::NotLeader(forward.leader_id.map(NodeId)),
         },
-        RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)) => ReadRefusal::NotYet,
+        RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)) => ReadRefusal::NotReady,
         RaftError::Fatal(_) => ReadRefusal::NotLeader(None),
     }
 }

@@ -58,8 +58,8 @@ impl Group {
     }
 
     async fn collect_checksum(&self, node: NodeId, index: u64, is_background: bool) -> Option<u64> {
-        let (began, mut pause, mut failures) = (Instant::now(), POLL_MIN, 0);
-        while began.elapsed() < HASHING_MAX && failures < FAILURES_MAX {
+        let (started, mut pause, mut failures) = (Instant::now(), POLL_MIN, 0);
+        while started.elapsed() < HASHING_MAX && failures < FAILURES_MAX {
             let progress = if node == self.node {
                 Some(self.checksum_at(index, is_background))
             } else {
@@ -68,7 +68,7 @@ impl Group {
             failures = match progress {
                 Some(ChecksumProgress::Done(checksum)) => return Some(checksum),
                 Some(ChecksumProgress::Unavailable) => return None,
-                Some(ChecksumProgress::Behind) if began.elapsed() > BEHIND_MAX => return None,
+                Some(ChecksumProgress::Behind) if started.elapsed() > BEHIND_MAX => return None,
                 Some(ChecksumProgress::Behind | ChecksumProgress::Hashing) => 0,
                 None => failures + 1,
             };

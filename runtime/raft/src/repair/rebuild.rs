@@ -35,8 +35,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The source of a rebuild releases its storage snapshot if no rows were requested from it for this long.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
-fn refused(why: impl Display) -> RepairError {
-    RepairError::Refused(why.to_string())
+fn refusal(reason: impl Display) -> RepairError {
+    RepairError::Refused(reason.to_string())
 }
 
 impl Group {
@@ -50,13 +50,14 @@ impl Group {
             return Some(Err(error));
         }
         let (views, voters, difference) = (self.exchange_views().await, self.voters(), self.difference());
-        let is_trusted = |node: &NodeId| difference.as_ref().is_none_or(|it| it.majority().contains(node));
+        let is_trusted =
+            |node: &NodeId| difference.as_ref().is_none_or(|item| item.majority().contains(node));
         let running = views.iter().filter(|(_, view)| !view.is_stopped).map(|(node, _)| *node);
         // A follower has more spare capacity than the leader.
         let source = running
             .filter(|node| voters.contains(node) && is_trusted(node))
             .min_by_key(|node| self.leader() == Some(*node));
-        let Some(source) = source else { return Some(Err(refused("no intact replica answers"))) };
+        let Some(source) = source else { return Some(Err(refusal("no intact replica answers"))) };
         Some(self.rebuild(source, self.transport.sending.bytes_per_s()).await)
     }
 
@@ -64,9 +65,9 @@ impl Group {
     /// transfer its leadership to `source`. The future must not be cancelled, or the replica stays paused.
     pub async fn rebuild(&self, source: NodeId, bytes_per_s: u64) -> Result<(), RepairError> {
         if source == self.node || !self.voters().contains(&source) {
-            return Err(refused("the source must be another replica of the tablet"));
+            return Err(refusal("the source must be another replica of the tablet"));
         }
-        let _only = self.repair.rebuilding.try_lock().map_err(|_| refused("it is already being rebuilt"))?;
+        let _only = self.repair.rebuilding.try_lock().map_err(|_| refusal("it is already being rebuilt"))?;
         if self.is_leader() && !self.is_stopped_at(source) {
             self.transfer_leader(source).await;
             Retry::within(HANDOVER_MAX, POLL_INTERVAL).until(|| !self.is_leader()).await;
@@ -86,9 +87,9 @@ impl Group {
         self.exchange_views().await;
         match resumed {
             Ok(Ok(true)) => Ok(()),
-            Ok(Ok(false)) => Err(refused("the replica received newer data meanwhile")),
+            Ok(Ok(false)) => Err(refusal("the replica received newer data meanwhile")),
             Ok(Err(error)) => Err(error),
-            Err(_) if self.machine.is_dropped() => Err(refused("the replica has moved to another server")),
+            Err(_) if self.machine.is_dropped() => Err(refusal("the replica has moved to another server")),
             Err(error) => dkc_platform::fatal::disk(&error),
         }
     }
@@ -108,7 +109,7 @@ impl Group {
             match codec::decode_snapshot_head(head) {
                 Ok((_, meta)) => break meta,
                 Err(_) if retry.pause().await => {}
-                Err(_) => return Err(refused("the source replica has stopped or is too far behind")),
+                Err(_) => return Err(refusal("the source replica has stopped or is too far behind")),
             }
         };
         let index = meta.last_log_id.map_or(0, |last| last.index);
@@ -123,7 +124,7 @@ impl Group {
                 Ok(step::CHUNK) => rows_of(chunk).filter(|rows| !rows.is_empty()),
                 _ => None,
             };
-            let rows = rows.ok_or_else(|| refused("the source ended the copy early"))?;
+            let rows = rows.ok_or_else(|| refusal("the source ended the copy early"))?;
             after = rows.last().map(|(row, _)| row.to_vec());
             let writing = off_runtime(move || install.add_chunk(rows).map(|()| install));
             install = tokio::join!(writing, tokio::time::sleep(pause)).0?;
@@ -131,7 +132,7 @@ impl Group {
         let mut retry = Retry::within(STEP_MAX, POLL_INTERVAL);
         while !self.repair.applier.is_committed(index).await {
             if !retry.pause().await {
-                return Err(refused("the replica does not receive the log from the tablet's leader"));
+                return Err(refusal("the replica does not receive the log from the tablet's leader"));
             }
         }
         Ok((meta, install))
@@ -140,14 +141,14 @@ impl Group {
     /// Sends a request to the source. It uses the connection for relayed requests, so that rows never delay a
     /// heartbeat.
     async fn ask_source(&self, source: NodeId, question: RepairQuery) -> Result<Bytes, RepairError> {
-        let link = self.transport.relay_link(source).ok_or_else(|| refused("the source is not a member"))?;
+        let link = self.transport.relay_link(source).ok_or_else(|| refusal("the source is not a member"))?;
         let body = self.message(question);
-        let asking =
+        let request_future =
             async { link.client().await?.request(Kind::PeerControl, GroupId::META, &body, STEP_MAX).await };
-        match tokio::time::timeout(STEP_MAX, asking).await {
+        match tokio::time::timeout(STEP_MAX, request_future).await {
             Ok(Ok(answer)) => Ok(answer.body),
-            Ok(Err(error)) => Err(refused(format_args!("the source does not answer: {error}"))),
-            Err(_) => Err(refused("the source does not answer")),
+            Ok(Err(error)) => Err(refusal(format_args!("the source does not answer: {error}"))),
+            Err(_) => Err(refusal("the source does not answer")),
         }
     }
 
@@ -158,7 +159,8 @@ impl Group {
             return None;
         }
         let (meta, snapshot, slots) = self.machine.copy().ok()?;
-        let copy = OutgoingCopy { index: meta.last_log_id?.index, snapshot, slots, asked: Instant::now() };
+        let copy =
+            OutgoingCopy { index: meta.last_log_id?.index, snapshot, slots, requested_at: Instant::now() };
         self.repair.copies.lock().insert(to, copy);
         // The reply reuses the format of a Raft snapshot's head. Its vote is a placeholder that the receiver
         // ignores.
@@ -171,7 +173,7 @@ impl Group {
         let OutgoingCopy { snapshot, slots, .. } = {
             let mut copies = self.repair.copies.lock();
             let copy = copies.get_mut(&to).filter(|copy| copy.index == index)?;
-            copy.asked = Instant::now();
+            copy.requested_at = Instant::now();
             copy.clone()
         };
         let chunk = off_runtime(move || chunk_after(&snapshot, after.as_deref(), slots)).await;
@@ -183,7 +185,7 @@ impl Group {
 
     /// Releases storage snapshots that were kept for a copy or a checksum and are no longer read.
     pub fn release_unused_snapshots(&self) {
-        self.repair.copies.lock().retain(|_, copy| copy.asked.elapsed() < IDLE_MAX);
+        self.repair.copies.lock().retain(|_, copy| copy.requested_at.elapsed() < IDLE_MAX);
         self.machine.checksum.release_if_idle();
     }
 }
@@ -191,5 +193,5 @@ impl Group {
 async fn off_runtime<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
 ) -> Result<T, RepairError> {
-    dkc_platform::task::spawn_blocking(work).await.map_err(refused)?.map_err(refused)
+    dkc_platform::task::spawn_blocking(work).await.map_err(refusal)?.map_err(refusal)
 }

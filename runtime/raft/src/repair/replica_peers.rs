@@ -22,7 +22,7 @@ impl Group {
     pub async fn answer_replica(&self, from: NodeId, question: RepairQuery) -> Bytes {
         match question {
             RepairQuery::View(view) => {
-                self.hear(from, &view);
+                self.record_view(from, &view);
                 json(&self.view())
             }
             RepairQuery::Checksum { index, is_background } => json(&self.checksum_at(index, is_background)),
@@ -45,15 +45,15 @@ impl Group {
         question: RepairQuery,
     ) -> Option<T> {
         let body = self.message(question);
-        let asking = self.transport.ask_control(node, body, ANSWER_MAX);
-        serde_json::from_slice(&tokio::time::timeout(ANSWER_MAX, asking).await.ok()?.ok()?).ok()
+        let pending = self.transport.ask_control(node, body, ANSWER_MAX);
+        serde_json::from_slice(&tokio::time::timeout(ANSWER_MAX, pending).await.ok()?.ok()?).ok()
     }
 
     /// Sends this replica's status to all other replicas, and returns the status of each one that answers.
     pub async fn exchange_views(&self) -> Vec<(NodeId, ReplicaView)> {
         let exchange = async |node: NodeId| {
             let view = self.ask_replica(node, RepairQuery::View(self.view())).await?;
-            self.hear(node, &view);
+            self.record_view(node, &view);
             Some((node, view))
         };
         let others = self.membership().nodes.into_iter().filter(|node| *node != self.node);
@@ -70,7 +70,7 @@ impl Group {
         ReplicaView { is_stopped, next_index, comparison: self.repair.comparison.lock().clone() }
     }
 
-    fn hear(&self, from: NodeId, view: &ReplicaView) {
+    fn record_view(&self, from: NodeId, view: &ReplicaView) {
         if view.is_stopped {
             self.repair.stopped_peers.lock().insert(from, Instant::now());
         } else {

@@ -58,10 +58,12 @@ pub fn replay_tablet(
         }
         Ok(())
     })?;
-    if let (Some(cut), Some(slots)) = (FrozenTablet::of(machine)?, machine.slots()) {
+    if let (Some(cut), Some(slots)) = (FrozenTablet::capture(machine)?, machine.slots()) {
         let slots = SlotRange { first: *slots.start(), last: *slots.end() };
-        found
-            .push(RecoveredTablet { tablet: described(machine, tablet, slots, replica(machine), None), cut });
+        found.push(RecoveredTablet {
+            tablet: describe_replica(machine, tablet, slots, replica(machine), None),
+            cut,
+        });
     }
     Ok(found)
 }
@@ -118,14 +120,14 @@ fn child(
     let slots = SlotRange { first: split.first_slot, last: *slots.end() };
     let end = LogPosition { term: first_log_id().leader_id.term, index: first_log_id().index };
     let replica = SalvagedReplica { end, voters: vec![split.voters.iter().copied().collect()] };
-    let cut = FrozenTablet::of(machine)?;
+    let cut = FrozenTablet::capture(machine)?;
     Ok(cut.map(|cut| RecoveredTablet {
-        tablet: described(machine, split.child, slots, replica, Some(parent)),
+        tablet: describe_replica(machine, split.child, slots, replica, Some(parent)),
         cut,
     }))
 }
 
-fn described(
+fn describe_replica(
     machine: &Machine,
     tablet: TabletId,
     slots: SlotRange,

@@ -71,7 +71,7 @@ impl Group {
         };
         let (mut views, voters) = (self.exchange_views().await, self.voters());
         views.retain(|(node, _)| voters.contains(node));
-        self.repair.is_tablet_stopped.store(views.iter().all(|(_, it)| it.is_stopped), Ordering::Relaxed);
+        self.repair.is_tablet_stopped.store(views.iter().all(|(_, item)| item.is_stopped), Ordering::Relaxed);
         let caught_up = self.caught_up(LAG_MAX_ENTRIES);
         let can_lead = |(node, view): &&(NodeId, ReplicaView)| {
             caught_up.contains(node)

@@ -21,21 +21,24 @@ use crate::types::{Entry, LogId, Types, Vote};
 #[derive(Clone)]
 pub struct LogStore(pub GroupLog, pub Arc<LogEnds>);
 
-fn damaged(error: CodecError) -> io::Error {
+fn damaged_error(error: CodecError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
 /// Submits a request with a callback to the log, and waits for the callback.
-async fn durable(hand_over: impl FnOnce(dkc_log::Done)) -> io::Result<()> {
+async fn durable(submit: impl FnOnce(dkc_log::Done)) -> io::Result<()> {
     let (sender, receiver) = oneshot::channel();
-    hand_over(Box::new(move |result| drop(sender.send(result))));
+    submit(Box::new(move |result| drop(sender.send(result))));
     receiver.await.unwrap_or_else(|_| Err(io::Error::other("the log was closed before it was durable")))
 }
 
 impl LogStore {
     pub(crate) fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let entries = self.0.read_up_to(from..to, bytes_max)?;
-        entries.into_iter().map(|(index, bytes)| codec::decode_entry(index, bytes).map_err(damaged)).collect()
+        entries
+            .into_iter()
+            .map(|(index, bytes)| codec::decode_entry(index, bytes).map_err(damaged_error))
+            .collect()
     }
 }
 
@@ -62,7 +65,8 @@ impl RaftLogReader<Types> for LogStore {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        let vote = self.0.state().vote.map(|bytes| codec::decode_vote(bytes).map_err(damaged)).transpose()?;
+        let vote =
+            self.0.state().vote.map(|bytes| codec::decode_vote(bytes).map_err(damaged_error)).transpose()?;
         // openraft also keeps the promise of a committed vote, so the mutant must hide it there too.
         let is_forgotten = mutant::is_active(Mutant::PromiseForgotten);
         Ok(vote.map(|vote| Vote { committed: vote.committed && !is_forgotten, ..vote }))
@@ -75,7 +79,7 @@ impl RaftLogStorage<Types> for LogStore {
     async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
         let state = self.0.state();
         let purged = match state.purged {
-            Some((_, marker)) => codec::decode_log_id(marker).map_err(damaged)?,
+            Some((_, marker)) => codec::decode_log_id(marker).map_err(damaged_error)?,
             None => None,
         };
         let last = match state.last_index {
@@ -103,7 +107,7 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         match self.0.state().committed {
-            Some(bytes) => codec::decode_log_id(bytes).map_err(damaged),
+            Some(bytes) => codec::decode_log_id(bytes).map_err(damaged_error),
             None => Ok(None),
         }
     }

@@ -97,7 +97,7 @@ pub fn replicate(
         due: Box::pin(tokio::time::sleep(DEFER_MAX)),
     };
     replication.send(&first);
-    stream::unfold(replication, |mut it| async { Some((it.next_answer().await?, it)) })
+    stream::unfold(replication, |mut item| async { Some((item.next_answer().await?, item)) })
 }
 
 impl<S: Stream<Item = Append> + Unpin, F: Follower> Replication<S, F> {
@@ -205,10 +205,10 @@ mod tests {
     impl Leader {
         /// Creates a leader with one entry in flight.
         fn new() -> Leader {
-            let ((requests, asked), unanswered, ends) =
+            let ((requests, received), unanswered, ends) =
                 (mpsc::unbounded(), Unanswered::default(), Arc::<LogEnds>::default());
             ends.set_appended(2);
-            let answers = replicate(append(1..2), asked, unanswered.clone(), ends.clone()).boxed();
+            let answers = replicate(append(1..2), received, unanswered.clone(), ends.clone()).boxed();
             Leader { requests, unanswered, ends, answers }
         }
 

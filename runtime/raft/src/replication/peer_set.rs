@@ -14,14 +14,14 @@ use dkc_net::{ALL_CONNECTED_MAX, is_large};
 /// A server pings a silent peer, and closes the connection if no reply arrives. In a large ring it waits
 /// longer before it pings some peers (see [`patience`]). The extra wait is one step from 32 servers, two
 /// steps from 48, and so on for every `ALL_CONNECTED_MAX` servers.
-const PATIENCE_STEP: Duration = Duration::from_millis(250);
-const PATIENCE_MAX: Duration = Duration::from_secs(3);
+const EXTRA_SILENCE_STEP: Duration = Duration::from_millis(250);
+const EXTRA_SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// Returns how much longer than usual a connection may be silent before it counts as dead, if it joins a
 /// voter of the meta group and a server that is not its partner. The time grows with the number of servers,
 /// because pings are most of a voter's work and no client request depends on these pings.
 pub fn patience(servers: usize) -> Duration {
-    (PATIENCE_STEP * (servers / ALL_CONNECTED_MAX).saturating_sub(1) as u32).min(PATIENCE_MAX)
+    (EXTRA_SILENCE_STEP * (servers / ALL_CONNECTED_MAX).saturating_sub(1) as u32).min(EXTRA_SILENCE_MAX)
 }
 
 /// The peer set of a server. None of its sets contains the server itself.

@@ -69,7 +69,7 @@ pub struct Transport {
     peer_set: watch::Sender<Arc<PeerSet>>,
     /// The oldest wire (protocol) version in the ring, as reported by a voter of the meta group. It is used
     /// in a large ring, where this server is not connected to all others.
-    oldest_wire_heard: AtomicU8,
+    oldest_wire_reported: AtomicU8,
     pub sending: SnapshotSends,
 }
 
@@ -77,8 +77,8 @@ impl Transport {
     /// Creates a transport without targets. `sending` limits the rate of outgoing snapshots.
     pub fn new(messages: Peers, snapshots: Peers, relays: Peers, sending: SnapshotSends) -> Transport {
         let (targets, peer_set) = Default::default();
-        let oldest_wire_heard = AtomicU8::new(WIRE_VERSION);
-        Transport { messages, snapshots, relays, targets, peer_set, oldest_wire_heard, sending }
+        let oldest_wire_reported = AtomicU8::new(WIRE_VERSION);
+        Transport { messages, snapshots, relays, targets, peer_set, oldest_wire_reported, sending }
     }
 
     /// Sets the addresses of the other servers, and closes the connections to addresses that are not among
@@ -186,14 +186,14 @@ impl Transport {
     /// Returns the oldest wire version that any server is known to use. See [`Self::all_speak`].
     pub fn oldest_wire(&self) -> u8 {
         let peer_set = self.peer_set();
-        let heard =
-            if peer_set.is_whole { WIRE_VERSION } else { self.oldest_wire_heard.load(Ordering::Relaxed) };
-        peer_set.watched.iter().filter_map(|node| self.link(*node)?.wire_version()).fold(heard, u8::min)
+        let reported =
+            if peer_set.is_whole { WIRE_VERSION } else { self.oldest_wire_reported.load(Ordering::Relaxed) };
+        peer_set.watched.iter().filter_map(|node| self.link(*node)?.wire_version()).fold(reported, u8::min)
     }
 
     /// Records the oldest wire version in the ring, as reported by a voter of the meta group.
     pub fn hear_oldest_wire(&self, version: u8) {
-        self.oldest_wire_heard.store(version, Ordering::Relaxed);
+        self.oldest_wire_reported.store(version, Ordering::Relaxed);
     }
 
     /// Returns the link for relayed requests of slaves and for rebuilds. It connects on first use.
@@ -248,8 +248,8 @@ impl Transport {
         let is_connected = |node: &NodeId| self.link(*node).is_some_and(|link| link.state().is_connected);
         let peer_set = self.peer_set();
         let telling = peer_set.watched.iter().copied().filter(is_connected).map(|node| {
-            let asking = self.ask_control(node, body.clone(), REPORT_TIMEOUT);
-            tokio::time::timeout(REPORT_TIMEOUT, asking)
+            let pending = self.ask_control(node, body.clone(), REPORT_TIMEOUT);
+            tokio::time::timeout(REPORT_TIMEOUT, pending)
         });
         futures::future::join_all(telling).await;
     }
@@ -267,7 +267,7 @@ impl RaftNetworkFactory<Types> for NetworkOfGroup {
     type Network = Network;
     async fn new_client(&mut self, target: u64, _: &openraft::impls::EmptyNode) -> Network {
         Network {
-            rivals: self.rivals.clone(),
+            tie_break: self.rivals.clone(),
             ends: self.ends.clone(),
             transport: self.transport.clone(),
             group: self.group,
@@ -280,7 +280,7 @@ impl RaftNetworkFactory<Types> for NetworkOfGroup {
 /// One group's connection to one node.
 pub struct Network {
     ends: Arc<LogEnds>,
-    rivals: Arc<PreVoteTieBreak>,
+    tie_break: Arc<PreVoteTieBreak>,
     transport: Arc<Transport>,
     group: GroupId,
     target: NodeId,
@@ -311,23 +311,24 @@ impl Network {
     /// Returns whether to omit this heartbeat, because a learner of a large meta group has just received an
     /// identical one. openraft has one heartbeat interval for voters and learners, and tolerates a failed
     /// heartbeat.
-    fn is_spared(&mut self, request: &Append) -> bool {
+    fn skips_heartbeat(&mut self, request: &Append) -> bool {
         if self.group != GroupId::META || !request.entries.is_empty() {
             return false;
         }
-        let said = (request.vote, request.prev_log_id, request.leader_commit);
-        let is_repeated =
-            self.last_heartbeat.is_some_and(|(at, last)| last == said && at.elapsed() < LEARNER_HEARTBEAT);
+        let heartbeat = (request.vote, request.prev_log_id, request.leader_commit);
+        let is_repeated = self
+            .last_heartbeat
+            .is_some_and(|(at, last)| last == heartbeat && at.elapsed() < LEARNER_HEARTBEAT);
         if is_repeated && self.transport.ring_of_learner(self.group, self.target).is_some() {
             return true;
         }
-        self.last_heartbeat = Some((Instant::now(), said));
+        self.last_heartbeat = Some((Instant::now(), heartbeat));
         false
     }
 
-    async fn ask(&self, kind: Kind, body: Bytes, timeout: Duration) -> Rpc<Bytes> {
-        let asking = self.transport.ask(self.target, kind, self.group, body, timeout);
-        match tokio::time::timeout(timeout, asking).await {
+    async fn request(&self, kind: Kind, body: Bytes, timeout: Duration) -> Rpc<Bytes> {
+        let pending = self.transport.ask(self.target, kind, self.group, body, timeout);
+        match tokio::time::timeout(timeout, pending).await {
             Ok(answer) => answer.map_err(rpc_error),
             Err(_) => Err(rpc_error(NetError::NoAnswer { after_ms: timeout.as_millis() as u64 })),
         }
@@ -335,7 +336,7 @@ impl Network {
 
     async fn ask_vote(&self, request: VoteRequest<Types>, is_pre_vote: bool) -> Rpc<VoteResponse<Types>> {
         let body =
-            self.ask(Kind::RaftVote, codec::encode_vote_request(&request, is_pre_vote), VOTE_MAX).await?;
+            self.request(Kind::RaftVote, codec::encode_vote_request(&request, is_pre_vote), VOTE_MAX).await?;
         codec::decode_vote_answer(body).map_err(bad_answer)
     }
 }
@@ -386,7 +387,7 @@ impl RaftNetworkV2<Types> for Network {
     async fn append_entries(&mut self, request: AppendEntriesRequest<Types>, _: RPCOption) -> AppendResult {
         let body = codec::encode_append(&request);
         let timeout = append_timeout(body.len());
-        let body = self.ask(Kind::RaftAppend, body, timeout).await?;
+        let body = self.request(Kind::RaftAppend, body, timeout).await?;
         codec::decode_append_result(body, AppendedRange::of(&request)).map_err(bad_answer)
     }
 
@@ -403,7 +404,7 @@ impl RaftNetworkV2<Types> for Network {
                 return Ok(stream::empty().boxed());
             };
             let client = self.transport.client(self.target).await.map_err(rpc_error)?;
-            if self.is_spared(&first) {
+            if self.skips_heartbeat(&first) {
                 return Err(rpc_error(NetError::NotSent("a learner just got this message".into())));
             }
             client.ready().await;
@@ -418,23 +419,24 @@ impl RaftNetworkV2<Types> for Network {
     }
 
     async fn vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> Rpc<VoteResponse<Types>> {
-        if let Some(patience) = self.rivals.patience().filter(|_| request.leadership_transfer_from.is_none())
+        if let Some(timer) =
+            self.tie_break.election_timer().filter(|_| request.leadership_transfer_from.is_none())
         {
-            patience.note_vote(request.vote.leader_id.term);
+            timer.note_vote(request.vote.leader_id.term);
         }
         self.ask_vote(request, false).await
     }
 
     async fn pre_vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> Rpc<VoteResponse<Types>> {
-        if let Some(patience) = self.rivals.patience()
-            && !patience.may_campaign().await
+        if let Some(timer) = self.tie_break.election_timer()
+            && !timer.may_campaign().await
         {
             // openraft ignores a refusal that has the lowest vote, and would log an error.
             return Ok(VoteResponse::new(Vote::new(0, 0), None, false));
         }
-        self.rivals.ask(self.target, &request);
+        self.tie_break.ask(self.target, &request);
         let answer = self.ask_vote(request, true).await;
-        self.rivals.answered(self.target);
+        self.tie_break.answered(self.target);
         answer
     }
 
@@ -447,8 +449,8 @@ impl RaftNetworkV2<Types> for Network {
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let sending = async {
             let client = self.transport.snapshot_client(self.target).await.map_err(rpc_error)?;
-            let way = (&self.transport.sending, self.target);
-            snapshot::send(&client, self.group, vote, snapshot, way).await
+            let destination = (&self.transport.sending, self.target);
+            snapshot::send(&client, self.group, vote, snapshot, destination).await
         };
         tokio::select! {
             result = sending => result,
@@ -461,7 +463,7 @@ impl RaftNetworkV2<Types> for Network {
         request: TransferLeaderRequest<Types>,
         _: RPCOption,
     ) -> Rpc<TransferLeaderResponse<Types>> {
-        let body = self.ask(Kind::RaftTransfer, codec::encode_transfer(&request), VOTE_MAX).await?;
+        let body = self.request(Kind::RaftTransfer, codec::encode_transfer(&request), VOTE_MAX).await?;
         codec::decode_transfer_answer(body).map_err(bad_answer)
     }
 }

@@ -54,7 +54,7 @@ pub(super) mod step {
 }
 /// The first byte of each reply.
 pub(super) mod answer {
-    pub const GO_ON: u8 = 0;
+    pub const CONTINUE: u8 = 0;
     pub const VOTE: u8 = 1;
     pub const FAILED: u8 = 2;
 }
@@ -149,27 +149,27 @@ pub async fn send(
         panic!("only the state of this node can be sent")
     };
     tracing::info!(%group, upto = ?snapshot.meta.last_log_id, "sending snapshot");
-    // While `under_way` exists, a purge tries to keep the entries that follow the snapshot.
+    // While `in_progress` exists, a purge tries to keep the entries that follow the snapshot.
     let upto = snapshot.meta.last_log_id.map_or(0, |last| last.index);
-    let under_way = sending.begin(group, to, upto, bytes);
+    let in_progress = sending.begin(group, to, upto, bytes);
     let mut head = vec![step::HEAD];
     head.extend_from_slice(&codec::encode_snapshot_head(&vote, &snapshot.meta));
-    if let Some(vote) = ask(client, group, head.into(), CHUNK_MAX).await? {
+    if let Some(vote) = send_request(client, group, head.into(), CHUNK_MAX).await? {
         return Ok(SnapshotResponse::new(vote));
     }
-    let chunks = send_chunks(client, group, (state, slots), &under_way).await?;
+    let chunks = send_chunks(client, group, (state, slots), &in_progress).await?;
     let mut end = vec![step::END];
     end.extend_from_slice(&chunks.to_be_bytes());
-    match ask(client, group, end.into(), INSTALL_MAX).await? {
-        Some(answered) => Ok(finish(&under_way, vote, answered)),
+    match send_request(client, group, end.into(), INSTALL_MAX).await? {
+        Some(answered) => Ok(finish(&in_progress, vote, answered)),
         None => Err(broken("the receiver did not confirm the snapshot")),
     }
 }
 
 /// Handles the receiver's final reply. A vote other than the sender's own means that it refused the snapshot.
-fn finish(under_way: &SnapshotSend, own: Vote, answered: Vote) -> SnapshotResponse<Types> {
+fn finish(in_progress: &SnapshotSend, own: Vote, answered: Vote) -> SnapshotResponse<Types> {
     if answered == own {
-        under_way.taken();
+        in_progress.taken();
     }
     SnapshotResponse::new(answered)
 }
@@ -178,7 +178,7 @@ async fn send_chunks(
     client: &Client,
     group: GroupId,
     (state, slots): (TabletSnapshot, Option<RangeInclusive<SlotId>>),
-    under_way: &SnapshotSend,
+    in_progress: &SnapshotSend,
 ) -> Result<u64, StreamingError<Types>> {
     let mut in_flight = VecDeque::new();
     let mut chunks = 0_u64;
@@ -188,11 +188,12 @@ async fn send_chunks(
         let reading = dkc_platform::task::spawn_blocking(move || chunk_after(&state, from.as_deref(), slots));
         let chunk = reading.await.map_err(|error| broken(&error.to_string()))?;
         let Some((body, next)) = chunk.map_err(|error| read_failed(group, &error))? else { break };
-        under_way.chunk(body.len()).await;
+        in_progress.chunk(body.len()).await;
         client.ready().await;
         let client = client.clone();
-        in_flight
-            .push_back(dkc_platform::task::spawn(async move { ask(&client, group, body, CHUNK_MAX).await }));
+        in_flight.push_back(dkc_platform::task::spawn(async move {
+            send_request(&client, group, body, CHUNK_MAX).await
+        }));
         chunks += 1;
         if in_flight.len() >= CHUNKS_IN_FLIGHT
             && let Some(oldest) = in_flight.pop_front()
@@ -212,7 +213,7 @@ async fn send_chunks(
 
 /// Sends one request of the stream. Returns the receiver's vote if that was its final reply, or `None` if the
 /// stream should continue.
-async fn ask(
+async fn send_request(
     client: &Client,
     group: GroupId,
     body: Bytes,
@@ -222,15 +223,15 @@ async fn ask(
     let mut body =
         answered.map_err(|error: NetError| StreamingError::Network(NetworkError::new(&error)))?.body;
     match body.try_get_u8() {
-        Ok(answer::GO_ON) => Ok(None),
+        Ok(answer::CONTINUE) => Ok(None),
         Ok(answer::VOTE) => codec::decode_vote(body).map(Some).map_err(|error| broken(&error.to_string())),
         Ok(answer::FAILED) => Err(broken(&String::from_utf8_lossy(&body))),
         _ => Err(broken("invalid reply from the receiver")),
     }
 }
 
-fn broken(why: &str) -> StreamingError<Types> {
-    StreamingError::Network(NetworkError::from_string(why))
+fn broken(reason: &str) -> StreamingError<Types> {
+    StreamingError::Network(NetworkError::from_string(reason))
 }
 /// A storage error ends the process. A tablet's leader that cannot be read only fails this transfer, and then
 /// hands its leadership to another replica.

@@ -19,7 +19,7 @@ struct Inner {
     bytes_per_s: AtomicU64,
     /// The earliest time at which the next chunk may be sent.
     free_at: Mutex<Instant>,
-    under_way: Mutex<BTreeMap<(GroupId, NodeId), SendProgress>>,
+    in_progress: Mutex<BTreeMap<(GroupId, NodeId), SendProgress>>,
     /// For each group and follower, the last log index of the latest snapshot that the follower has
     /// installed. A purge tries to keep the entries after it.
     taken: Mutex<BTreeMap<(GroupId, NodeId), u64>>,
@@ -27,7 +27,7 @@ struct Inner {
 
 #[derive(Clone, Copy)]
 struct SendProgress {
-    began: Instant,
+    started: Instant,
     /// The index of the last entry that the snapshot includes.
     upto: u64,
     bytes_sent: u64,
@@ -39,7 +39,7 @@ impl SnapshotSends {
         SnapshotSends(Arc::new(Inner {
             bytes_per_s: AtomicU64::new(bytes_per_s.max(1)),
             free_at: Mutex::new(Instant::now()),
-            under_way: Mutex::default(),
+            in_progress: Mutex::default(),
             taken: Mutex::default(),
         }))
     }
@@ -56,16 +56,16 @@ impl SnapshotSends {
     /// Registers a snapshot as being sent, until the returned guard is dropped. `upto` is the index of the
     /// last entry that it includes.
     pub fn begin(&self, group: GroupId, to: NodeId, upto: u64, bytes_total: u64) -> SnapshotSend {
-        let progress = SendProgress { began: Instant::now(), upto, bytes_sent: 0, bytes_total };
-        self.0.under_way.lock().insert((group, to), progress);
+        let progress = SendProgress { started: Instant::now(), upto, bytes_sent: 0, bytes_total };
+        self.0.in_progress.lock().insert((group, to), progress);
         SnapshotSend { sending: self.clone(), key: (group, to) }
     }
 
     /// Returns the last log index of the snapshot that is being sent to this follower, or else of the last
     /// snapshot that it installed.
     pub fn covered(&self, group: GroupId, to: NodeId) -> Option<u64> {
-        let under_way = self.0.under_way.lock().get(&(group, to)).map(|progress| progress.upto);
-        under_way.or_else(|| self.0.taken.lock().get(&(group, to)).copied())
+        let in_progress = self.0.in_progress.lock().get(&(group, to)).map(|progress| progress.upto);
+        in_progress.or_else(|| self.0.taken.lock().get(&(group, to)).copied())
     }
 
     /// Reserves bandwidth for a chunk after all earlier chunks, and returns when it may be sent.
@@ -79,9 +79,9 @@ impl SnapshotSends {
 
     /// Returns the progress of the tablet snapshots that are being sent, for the node's status.
     pub fn transfers(&self) -> Vec<Transfer> {
-        let under_way = self.0.under_way.lock();
+        let in_progress = self.0.in_progress.lock();
         let transfer = |(&(group, to), progress): (&(GroupId, NodeId), &SendProgress)| {
-            let elapsed_ms = progress.began.elapsed().as_millis().max(1) as u64;
+            let elapsed_ms = progress.started.elapsed().as_millis().max(1) as u64;
             Some(Transfer {
                 tablet: group.tablet()?,
                 to,
@@ -90,7 +90,7 @@ impl SnapshotSends {
                 bytes_per_s: progress.bytes_sent.saturating_mul(1000) / elapsed_ms,
             })
         };
-        under_way.iter().filter_map(transfer).collect()
+        in_progress.iter().filter_map(transfer).collect()
     }
 }
 
@@ -103,7 +103,7 @@ pub struct SnapshotSend {
 impl SnapshotSend {
     /// Records that the follower has installed the snapshot.
     pub fn taken(&self) {
-        let upto = self.sending.0.under_way.lock().get(&self.key).map(|progress| progress.upto);
+        let upto = self.sending.0.in_progress.lock().get(&self.key).map(|progress| progress.upto);
         if let Some(upto) = upto {
             self.sending.0.taken.lock().insert(self.key, upto);
         }
@@ -112,7 +112,7 @@ impl SnapshotSend {
     /// Waits until the rate limit allows a chunk of this size, and adds it to the bytes sent.
     pub async fn chunk(&self, bytes: usize) {
         tokio::time::sleep_until(self.sending.allow(bytes, Instant::now())).await;
-        if let Some(progress) = self.sending.0.under_way.lock().get_mut(&self.key) {
+        if let Some(progress) = self.sending.0.in_progress.lock().get_mut(&self.key) {
             progress.bytes_sent += bytes as u64;
         }
     }
@@ -120,7 +120,7 @@ impl SnapshotSend {
 
 impl Drop for SnapshotSend {
     fn drop(&mut self) {
-        self.sending.0.under_way.lock().remove(&self.key);
+        self.sending.0.in_progress.lock().remove(&self.key);
     }
 }
 

@@ -4,7 +4,7 @@
 //! are likely to arrive soon. That is the case while an entry is in flight, and briefly afterwards, when the
 //! clients that were just answered send their next writes.
 //!
-//! *Invariant:* while no entry is in flight, a write waits at most [`HOLD`].
+//! *Invariant:* while no entry is in flight, a write waits at most [`LINGER`].
 
 use std::time::Duration;
 
@@ -17,14 +17,14 @@ const ENTRIES_MAX: usize = 2;
 const ENOUGH: usize = 256;
 /// If fewer writes than this are expected after an entry, the proposer does not wait for them. The CPUs are
 /// mostly idle then, so waiting would only add latency.
-const WORTH_HOLDING: usize = 8;
+const LINGER_WRITES_MIN: usize = 8;
 /// The longest time for which the proposer waits for the next writes of clients that were just answered. The
 /// runtime's timer supports no shorter delay.
-const HOLD: Duration = Duration::from_millis(1);
+const LINGER: Duration = Duration::from_millis(1);
 
 /// The state from which the proposer decides when to start an entry.
 pub struct BatchPacer {
-    under_way: usize,
+    in_flight: usize,
     /// The proposer delays the next entry until this many writes are queued, or until `hold_until`. The
     /// number is the queue's length when the last entry finished, plus the writes that this entry answered.
     expected: usize,
@@ -33,12 +33,12 @@ pub struct BatchPacer {
 
 impl BatchPacer {
     pub fn new(now: Instant) -> BatchPacer {
-        BatchPacer { under_way: 0, expected: 0, hold_until: now }
+        BatchPacer { in_flight: 0, expected: 0, hold_until: now }
     }
 
     /// Returns whether an entry with the waiting writes should be proposed now.
     pub fn may_begin(&self, waiting: usize, now: Instant) -> bool {
-        match self.under_way {
+        match self.in_flight {
             _ if waiting == 0 => false,
             0 => waiting >= self.expected.min(ENOUGH) || now >= self.hold_until,
             entries => entries < ENTRIES_MAX && waiting >= ENOUGH,
@@ -48,24 +48,24 @@ impl BatchPacer {
     /// Returns whether fewer than `ENTRIES_MAX` entries are in flight. An entry without writes, such as one
     /// that removes expired records, need not pass [`Self::may_begin`].
     pub fn has_room(&self) -> bool {
-        self.under_way < ENTRIES_MAX
+        self.in_flight < ENTRIES_MAX
     }
 
     /// Returns when the proposer should check again if no other event wakes it.
-    pub fn look_again_at(&self, waiting: usize) -> Option<Instant> {
-        (waiting > 0 && self.under_way == 0).then_some(self.hold_until)
+    pub fn next_check_at(&self, waiting: usize) -> Option<Instant> {
+        (waiting > 0 && self.in_flight == 0).then_some(self.hold_until)
     }
 
-    pub fn began(&mut self) {
-        self.under_way += 1;
+    pub fn entry_started(&mut self) {
+        self.in_flight += 1;
     }
 
     /// Records that an entry has finished. The proposer now expects the `waiting` writes and one more for
-    /// each of the `answered` ones, and may wait up to `HOLD` for them.
-    pub fn ended(&mut self, answered: usize, waiting: usize, now: Instant) {
-        self.under_way -= 1;
+    /// each of the `answered` ones, and may wait up to `LINGER` for them.
+    pub fn entry_finished(&mut self, answered: usize, waiting: usize, now: Instant) {
+        self.in_flight -= 1;
         self.expected = answered + waiting;
-        self.hold_until = if self.expected >= WORTH_HOLDING { now + HOLD } else { now };
+        self.hold_until = if self.expected >= LINGER_WRITES_MIN { now + LINGER } else { now };
     }
 }
 
@@ -77,8 +77,8 @@ mod tests {
         let now = Instant::now();
         let mut pace = BatchPacer::new(now);
         assert!(pace.may_begin(1, now), "the first write waits for nothing");
-        pace.began();
-        pace.ended(answered, waiting, now);
+        pace.entry_started();
+        pace.entry_finished(answered, waiting, now);
         (pace, now)
     }
 
@@ -91,8 +91,8 @@ mod tests {
                 want,
                 "{answered} answered, {left} left, {waiting} wait"
             );
-            assert_eq!(pace.may_begin(waiting, now + HOLD), waiting > 0);
-            assert_eq!(pace.look_again_at(waiting).is_some(), waiting > 0);
+            assert_eq!(pace.may_begin(waiting, now + LINGER), waiting > 0);
+            assert_eq!(pace.next_check_at(waiting).is_some(), waiting > 0);
         };
         check(1, 0, 1, true);
         check(1, 0, 0, false);
@@ -109,12 +109,12 @@ mod tests {
         let (mut pace, now) = after_an_entry(1, 0);
         let check = |pace: &BatchPacer, waiting: usize, want: bool| {
             assert_eq!(pace.may_begin(waiting, now), want, "{waiting} wait");
-            assert_eq!(pace.look_again_at(waiting), None);
+            assert_eq!(pace.next_check_at(waiting), None);
         };
-        pace.began();
+        pace.entry_started();
         check(&pace, ENOUGH - 1, false);
         check(&pace, ENOUGH, true);
-        pace.began();
+        pace.entry_started();
         check(&pace, ENOUGH, false);
         assert!(!pace.has_room());
     }

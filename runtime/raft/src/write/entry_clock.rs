@@ -1,9 +1,9 @@
 //! Provides the timestamp that a leader writes into a tablet's log entries.
 //!
 //! *Invariant (T1):* a leader writes no timestamp before it has heard the time from a majority of the voters,
-//! itself included, or has waited `ASKED_MAX` for that. Its own clock may be off by years. The wait is rare,
-//! because a server asks the others for their time when it starts. Only voters that started later can be
-//! missing.
+//! itself included, or has waited `MAJORITY_WAIT_MAX` for that. Its own clock may be off by years. The wait
+//! is rare, because a server asks the others for their time when it starts. Only voters that started later
+//! can be missing.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,7 +21,7 @@ use crate::machine::Raft;
 
 /// How long a leader waits for a majority of the voters to report their time of day. After that, it
 /// timestamps entries without them. Connected servers answer sooner.
-const ASKED_MAX: Duration = Duration::from_secs(1);
+const MAJORITY_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The time of day on which the servers agree, with a check of whether this leader may use it for entries
 /// yet.
@@ -42,12 +42,12 @@ struct MajorityWait {
 }
 
 impl MajorityWait {
-    /// Returns whether `ASKED_MAX` has passed since the first call in this term.
+    /// Returns whether `MAJORITY_WAIT_MAX` has passed since the first call in this term.
     fn is_over(&mut self, term: u64, now: Instant) -> bool {
         if self.term != term {
             *self = MajorityWait { term, until: None };
         }
-        now >= *self.until.get_or_insert(now + ASKED_MAX)
+        now >= *self.until.get_or_insert(now + MAJORITY_WAIT_MAX)
     }
 }
 
@@ -77,12 +77,12 @@ impl EntryClock {
             return mutant::is_active(Mutant::TimeOfCandidate);
         }
         let term = self.raft.metrics().borrow_watched().current_term;
-        let is_known = self.is_majority_asked() || self.wait.lock().is_over(term, Instant::now());
+        let is_known = self.has_majority_reported() || self.wait.lock().is_over(term, Instant::now());
         self.is_known.store(is_known, Ordering::Relaxed);
         is_known
     }
 
-    fn is_majority_asked(&self) -> bool {
+    fn has_majority_reported(&self) -> bool {
         let voters = self.raft.metrics().borrow_watched().membership_config.voter_ids().map(NodeId).collect();
         self.clock.has_heard_majority(self.node, &voters)
     }
@@ -94,11 +94,11 @@ mod tests {
 
     #[test]
     fn a_wait_from_an_earlier_term_does_not_count() {
-        let (mut wait, began) = (MajorityWait::default(), Instant::now());
-        assert!(!wait.is_over(1, began));
-        let later = began + ASKED_MAX * 10;
+        let (mut wait, started) = (MajorityWait::default(), Instant::now());
+        assert!(!wait.is_over(1, started));
+        let later = started + MAJORITY_WAIT_MAX * 10;
         assert!(!wait.is_over(3, later));
-        assert!(!wait.is_over(3, later + ASKED_MAX / 2));
-        assert!(wait.is_over(3, later + ASKED_MAX));
+        assert!(!wait.is_over(3, later + MAJORITY_WAIT_MAX / 2));
+        assert!(wait.is_over(3, later + MAJORITY_WAIT_MAX));
     }
 }

@@ -16,12 +16,12 @@ use crate::replication::transport::Transport;
 pub fn layout_to_start(machine: &Machine, transport: &Transport, batch: &Batch) -> Option<Layout> {
     Layout::newest(|layout| {
         let version = first_version_with(layout.feature());
-        let knows_it = |node: NodeId| {
+        let supports_layout = |node: NodeId| {
             node == machine.node()
                 || transport.link(node).and_then(|link| link.wire_version()) >= Some(version)
         };
         machine.needs(layout, batch)
             && transport.all_speak(version)
-            && machine.membership().nodes().all(|(node, _)| knows_it(NodeId(*node)))
+            && machine.membership().nodes().all(|(node, _)| supports_layout(NodeId(*node)))
     })
 }

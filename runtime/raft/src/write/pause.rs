@@ -66,17 +66,17 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_pause_ends_when_it_is_released_or_times_out() {
-        let hold = WritePause::default();
-        assert_eq!(hold.held_until(), None);
-        hold.begin();
-        assert!(hold.held_until().is_some());
-        hold.say_drained();
-        hold.drained().await;
-        hold.release();
-        assert_eq!(hold.held_until(), None);
-        hold.begin();
-        let began = Instant::now();
-        hold.drained().await;
-        assert!(began.elapsed() >= HOLD_MAX && hold.held_until().is_none());
+        let pause = WritePause::default();
+        assert_eq!(pause.held_until(), None);
+        pause.begin();
+        assert!(pause.held_until().is_some());
+        pause.say_drained();
+        pause.drained().await;
+        pause.release();
+        assert_eq!(pause.held_until(), None);
+        pause.begin();
+        let started = Instant::now();
+        pause.drained().await;
+        assert!(started.elapsed() >= HOLD_MAX && pause.held_until().is_none());
     }
 }

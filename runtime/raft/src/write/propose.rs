@@ -39,7 +39,7 @@ use crate::hibernate::Hibernation;
 use crate::limits::{BATCH_BYTES_MAX, ITEM_REST_MAX_BYTES};
 use crate::machine::{Machine, Raft};
 use crate::replication::transport::Transport;
-use crate::respond::{ReplySender, bounded, write_refusal};
+use crate::respond::{ReplySender, bound_answer, write_refusal};
 use crate::ring_version::RingVersionSource;
 use crate::types::{ApplyOutcome, LogId, Proposal, Types};
 use crate::write_budget::WriteReservation;
@@ -82,7 +82,7 @@ pub struct QueuedWrite {
 /// An admitted write, with its reservation in the memory budget.
 pub struct AdmittedWrite {
     pub write: QueuedWrite,
-    pub room: WriteReservation,
+    pub reservation: WriteReservation,
     /// The remaining writes of the run that this write begins.
     pub followers: Vec<AdmittedWrite>,
 }
@@ -124,7 +124,7 @@ pub struct Proposer {
     pub clock: EntryClock,
     pub ring_version: RingVersionSource,
     pub hibernation: Arc<Hibernation>,
-    pub hold: Arc<WritePause>,
+    pub pause: Arc<WritePause>,
     /// Signals that a read has found expired data, so the proposer should not wait for its next expiry check.
     pub overdue: Arc<Notify>,
     pub latency: Arc<Histogram>,
@@ -142,38 +142,38 @@ struct PendingWriteReply {
     until: Instant,
     reply_is_bounded: bool,
     /// Keeps the write's memory reserved until it is answered.
-    _room: WriteReservation,
+    _reservation: WriteReservation,
 }
 
 impl Proposer {
     /// Runs until the queue's senders are dropped.
     pub async fn run(self, mut queue: mpsc::Receiver<AdmittedWrite>) {
         let mut in_flight = FuturesUnordered::new();
-        let mut look = grid::interval(EXPIRY_POLL_INTERVAL);
+        let mut poll_timer = grid::interval(EXPIRY_POLL_INTERVAL);
         let mut waiting: Vec<AdmittedWrite> = Vec::new();
         let mut pace = BatchPacer::new(Instant::now());
-        let mut holds = self.hold.changes();
+        let mut holds = self.pause.changes();
         // Set when an entry may contain a write that the leader evaluates, such as a script. No other entry
         // may start while it is in flight, because an entry applied before it would void its effects (S1).
         // The flag stays set for one more pass of the loop after that entry has finished, for the check
         // below.
         let mut is_alone = false;
         loop {
-            let held_until = self.hold.held_until();
+            let held_until = self.pause.held_until();
             // Entries with evaluated writes can follow each other without a gap, and no other entry may start
             // beside them, so expired records would never be removed. The entry that removes them is
             // therefore proposed here, between two such entries.
             if is_alone
                 && in_flight.is_empty()
                 && held_until.is_none()
-                && look.tick().now_or_never().is_some()
+                && poll_timer.tick().now_or_never().is_some()
                 && self.is_something_expired()
             {
-                pace.began();
+                pace.entry_started();
                 in_flight.push(self.propose(Batch::default(), Vec::new(), None));
             }
             if held_until.is_some() && in_flight.is_empty() {
-                self.hold.say_drained();
+                self.pause.say_drained();
             }
             let awaits_time = !waiting.is_empty() && self.clock.is_awaited();
             while held_until.is_none()
@@ -181,28 +181,28 @@ impl Proposer {
                 && let Some((batch, taken, permit)) =
                     self.next_entry(&mut waiting, &pace, in_flight.is_empty(), &mut is_alone)
             {
-                pace.began();
+                pace.entry_started();
                 in_flight.push(self.propose(batch, taken, permit));
             }
             is_alone &= !in_flight.is_empty();
             let time_at = awaits_time.then(|| Instant::now() + LEASE_PAUSE);
-            let look_again_at = held_until.or(time_at).or_else(|| pace.look_again_at(waiting.len()));
+            let next_check_at = held_until.or(time_at).or_else(|| pace.next_check_at(waiting.len()));
             tokio::select! {
                 biased;
                 Some(answered) = in_flight.next() => {
-                    pace.ended(answered, count_writes(&waiting), Instant::now());
+                    pace.entry_finished(answered, count_writes(&waiting), Instant::now());
                     if answered == 0 && self.machine.next_expiry_ms().is_some_and(|at| at <= self.machine.clock_ms()) {
-                        look.reset_after(REMOVAL_PAUSE);
+                        poll_timer.reset_after(REMOVAL_PAUSE);
                     }
                 }
                 count = queue.recv_many(&mut waiting, BATCH_ITEMS_MAX), if waiting.len() < BATCH_ITEMS_MAX => {
                     if count == 0 { break }
                 }
-                () = until(look_again_at), if look_again_at.is_some() => {}
+                () = until(next_check_at), if next_check_at.is_some() => {}
                 Ok(()) = holds.changed() => {}
-                () = self.wait_for_expiry(&mut look), if held_until.is_none() && pace.has_room() && !is_alone => {
+                () = self.wait_for_expiry(&mut poll_timer), if held_until.is_none() && pace.has_room() && !is_alone => {
                     if self.is_something_expired() {
-                        pace.began();
+                        pace.entry_started();
                         in_flight.push(self.propose(Batch::default(), Vec::new(), None));
                     }
                 }
@@ -254,9 +254,9 @@ impl Proposer {
         permit
     }
 
-    async fn wait_for_expiry(&self, look: &mut tokio::time::Interval) {
+    async fn wait_for_expiry(&self, poll_timer: &mut tokio::time::Interval) {
         tokio::select! {
-            _ = look.tick() => {}
+            _ = poll_timer.tick() => {}
             () = self.overdue.notified() => {}
         }
     }
@@ -286,11 +286,11 @@ impl Proposer {
             let (count, ring_version) = (taken.len(), self.ring_version.get());
             taken
                 .into_iter()
-                .for_each(|it| it.respond.send(Answer::NotLeader { leader: None, ring_version }));
+                .for_each(|entry| entry.respond.send(Answer::NotLeader { leader: None, ring_version }));
             return count;
         }
         batch.now_ms = self.clock.now_ms();
-        let began = Instant::now();
+        let started = Instant::now();
         let starts = layout_upgrade::layout_to_start(&self.machine, &self.transport, &batch);
         let terms = EntryTerms { starts, ..self.rehearser.terms() };
         let (mut large_answers, mut unlogged) = (Vec::new(), None);
@@ -298,8 +298,8 @@ impl Proposer {
             let first;
             EvaluatedBatch { first, batch, large_answers, unlogged } =
                 self.rehearser.rehearse(batch, terms).await;
-            let behind = taken.split_off(first + batch.items.len());
-            taken.drain(..first).chain(behind).for_each(|left_out| left_out.respond.send(Answer::Busy));
+            let rest = taken.split_off(first + batch.items.len());
+            taken.drain(..first).chain(rest).for_each(|left_out| left_out.respond.send(Answer::Busy));
             if taken.is_empty() {
                 return 0;
             }
@@ -317,7 +317,7 @@ impl Proposer {
         };
         let answers = match applied {
             Ok(ApplyOutcome::Batch(outcomes)) if outcomes.len() == count => {
-                self.latency.record(began.elapsed(), count as u64);
+                self.latency.record(started.elapsed(), count as u64);
                 // The tablet reports `NotHere` for the writes at the end that exceeded the entry's memory
                 // budget. If it took any earlier write, all trailing `NotHere` outcomes become `Busy`, so
                 // that their senders retry.
@@ -337,7 +337,7 @@ impl Proposer {
             }
         };
         for (waiting, answer) in taken.into_iter().zip(answers) {
-            waiting.respond.send(bounded(answer, waiting.reply_is_bounded));
+            waiting.respond.send(bound_answer(answer, waiting.reply_is_bounded));
         }
         count
     }
@@ -404,30 +404,30 @@ fn not_written(error: &RaftError<Types, ClientWriteError<Types>>) -> Option<&For
 /// time.
 fn next_batch(waiting: &mut Vec<AdmittedWrite>) -> (Batch, PendingReplies) {
     let now = Instant::now();
-    let count = fitting(waiting);
+    let count = count_fitting(waiting);
     let mut batch = Batch { now_ms: 0, epoch: waiting[0].write.epoch, items: Vec::with_capacity(count + 1) };
     let mut taken = PendingReplies::with_capacity(count);
     // The writes of a run have the same deadline, so they expire together.
-    for AdmittedWrite { write, room, .. } in waiting.drain(..count).flat_map(AdmittedWrite::into_all) {
+    for AdmittedWrite { write, reservation, .. } in waiting.drain(..count).flat_map(AdmittedWrite::into_all) {
         if write.until <= now {
             write.respond.send(Answer::Busy);
         } else {
             let QueuedWrite { item, until, reply_is_bounded, respond, .. } = write;
             batch.items.push(item);
-            taken.push(PendingWriteReply { respond, until, reply_is_bounded, _room: room });
+            taken.push(PendingWriteReply { respond, until, reply_is_bounded, _reservation: reservation });
         }
     }
     (batch, taken)
 }
 
 /// Returns how many single writes and whole runs fit into one entry. The first always fits.
-fn fitting(waiting: &[AdmittedWrite]) -> usize {
+fn count_fitting(waiting: &[AdmittedWrite]) -> usize {
     let (mut count, mut items, mut bytes) = (0, 0, 0);
     for queued in waiting {
         items += 1 + queued.followers.len();
-        bytes += queued.all().map(|queued| queued.room.bytes).sum::<usize>();
-        let is_too_much = items > BATCH_ITEMS_MAX || bytes > BATCH_BYTES_MAX;
-        if count > 0 && (is_too_much || queued.write.epoch != waiting[0].write.epoch) {
+        bytes += queued.all().map(|queued| queued.reservation.bytes).sum::<usize>();
+        let exceeds_limits = items > BATCH_ITEMS_MAX || bytes > BATCH_BYTES_MAX;
+        if count > 0 && (exceeds_limits || queued.write.epoch != waiting[0].write.epoch) {
             break;
         }
         count += 1;
@@ -459,7 +459,7 @@ mod tests {
     use crate::limits::ENTRY_MAX_BYTES;
     use crate::write_budget::WriteBudget;
 
-    fn room_for(write: &Write) -> WriteReservation {
+    fn reservation_for(write: &Write) -> WriteReservation {
         WriteBudget::new(0).take(size_bytes(write)).expect("nothing else is there")
     }
 
@@ -469,10 +469,10 @@ mod tests {
         let write = Write::Store { key, mode: StoreMode::Set, flags: 0, expiry: Expiry::Never, value };
         let until = if is_late { Instant::now() } else { Instant::now() + Duration::from_secs(60) };
         let item = Item { session: 1, sequence, answered_below: 0, is_retry: false, write };
-        let (room, respond) = (room_for(&item.write), ReplySender::nobody());
+        let (reservation, respond) = (reservation_for(&item.write), ReplySender::nobody());
         AdmittedWrite {
             write: QueuedWrite { item, epoch: 1, until, reply_is_bounded: false, respond },
-            room,
+            reservation,
             followers: Vec::new(),
         }
     }
@@ -551,12 +551,12 @@ mod tests {
         let waiting: Vec<AdmittedWrite> = (0..3)
             .map(|sequence| {
                 let (mut queued, adjust) = (write(sequence, 0, false), write_of(1, 1, value.clone()));
-                queued.room = room_for(&adjust);
+                queued.reservation = reservation_for(&adjust);
                 queued.write.item.write = adjust;
                 queued
             })
             .collect();
-        assert_eq!(fitting(&waiting), 1);
+        assert_eq!(count_fitting(&waiting), 1);
     }
 
     #[test]

@@ -78,7 +78,8 @@ impl User {
                     .next()
                     .ok_or_else(|| format!("Unmatched parenthesis in acl selector starting at '{first}'."))?;
             }
-            self.apply(&rule).map_err(|why| format!("Error in ACL SETUSER modifier '{rule}': {why}"))?;
+            self.apply(&rule)
+                .map_err(|reason| format!("Error in ACL SETUSER modifier '{rule}': {reason}"))?;
         }
         if self.to_string().len() > RULES_MAX_BYTES { Err(too_long()) } else { Ok(self) }
     }
@@ -86,8 +87,8 @@ impl User {
     fn apply(&mut self, rule: &str) -> Result<(), String> {
         match rule.to_ascii_lowercase().as_str() {
             state @ ("on" | "off") => self.is_on = state == "on",
-            how @ ("nopass" | "resetpass") => {
-                (self.needs_no_password, self.passwords) = (how == "nopass", Vec::new())
+            keyword @ ("nopass" | "resetpass") => {
+                (self.needs_no_password, self.passwords) = (keyword == "nopass", Vec::new())
             }
             // The sanitize rules have no effect, because dkc validates every `RESTORE` payload.
             "" | "sanitize-payload" | "skip-sanitize-payload" => {}
@@ -138,13 +139,13 @@ impl User {
 
     /// Checks whether the user may run a command. A single selector must allow the command with all its keys
     /// and channels.
-    pub fn check(&self, words: &[Bytes], request: &Request) -> Result<(), MissingPermission> {
-        let name = whole_name(words);
+    pub fn check(&self, args: &[Bytes], request: &Request) -> Result<(), MissingPermission> {
+        let name = whole_name(args);
         if ALWAYS_ALLOWED.contains(&name) {
             return Ok(());
         }
         let denials: Option<Vec<MissingPermission>> =
-            self.selectors().map(|selector| selector.check(name, words, request).err()).collect();
+            self.selectors().map(|selector| selector.check(name, args, request).err()).collect();
         denials.into_iter().flatten().max().map_or(Ok(()), Err)
     }
 
@@ -168,9 +169,13 @@ impl User {
 
     /// Returns the reply to `ACL GETUSER`.
     pub fn described(&self) -> Value {
-        let rights = |of: &Selector| {
-            [("commands", of.commands_text()), ("keys", of.keys_text()), ("channels", of.channels_text())]
-                .map(|(name, text)| (name, Value::Text(text.into())))
+        let rights = |selector: &Selector| {
+            [
+                ("commands", selector.commands_text()),
+                ("keys", selector.keys_text()),
+                ("channels", selector.channels_text()),
+            ]
+            .map(|(name, text)| (name, Value::Text(text.into())))
         };
         let flags = Value::Set(self.flags().into_iter().map(|flag| Value::Text(flag.into())).collect());
         let passwords = Value::texts(self.passwords.iter().map(|hash| String::from(*hash).into()));

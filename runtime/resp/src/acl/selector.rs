@@ -64,10 +64,10 @@ pub struct Selector {
     channels: Vec<String>,
 }
 
-fn after_all(kind: &str, of: &str) -> String {
+fn after_all(kind: &str, target: &str) -> String {
     format!(
         "Adding a pattern after the * pattern (or the 'all{kind}' flag) is not valid and does not have any \
-         effect. Try 'reset{kind}' to start with an empty list of {of}"
+         effect. Try 'reset{kind}' to start with an empty list of {target}"
     )
 }
 
@@ -194,12 +194,12 @@ impl Selector {
     pub fn check(
         &self,
         name: &'static str,
-        words: &[Bytes],
+        args: &[Bytes],
         request: &Request,
     ) -> Result<(), MissingPermission> {
         let has_argument = |(command, argument): &(&str, String)| {
             *command == name
-                && words.get(1).is_some_and(|first| first.eq_ignore_ascii_case(argument.as_bytes()))
+                && args.get(1).is_some_and(|first| first.eq_ignore_ascii_case(argument.as_bytes()))
         };
         if !self.commands.contains(name) && !self.first_arguments.iter().any(has_argument) {
             return Err(MissingPermission::Command(name));

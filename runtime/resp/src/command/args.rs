@@ -6,14 +6,14 @@ use dkc_kv::decimal::parse_float;
 use dkc_kv::number::parse_exact;
 use dkc_kv::operation::Span;
 
-use super::{NOT_AN_INTEGER, NOT_POSITIVE, Refused, SYNTAX, wrong_number};
+use super::{ErrorMessage, NOT_AN_INTEGER, NOT_POSITIVE, SYNTAX, wrong_number};
 
 /// Units of time, in milliseconds.
 pub const SECONDS: i64 = 1000;
 pub const MILLISECONDS: i64 = 1;
 
 /// A cursor over the words of one command. `at` is the index of the next word.
-pub struct Words<'a> {
+pub struct Args<'a> {
     /// The name in the command's row, for error messages and for the slave. Parsers do not branch on it. A
     /// parser that serves several rows gets their differences as arguments.
     pub name: &'static str,
@@ -22,7 +22,7 @@ pub struct Words<'a> {
     pub seed: u64,
 }
 
-impl Words<'_> {
+impl Args<'_> {
     /// Returns the name without its subcommand.
     pub fn command(&self) -> &'static str {
         self.name.split_once('|').map_or(self.name, |(command, _)| command)
@@ -32,7 +32,7 @@ impl Words<'_> {
         self.all.len() - self.at
     }
 
-    pub fn next(&mut self) -> Result<Bytes, Refused> {
+    pub fn next(&mut self) -> Result<Bytes, ErrorMessage> {
         let word = self.all.get(self.at).cloned().ok_or(SYNTAX)?;
         self.at += 1;
         Ok(word)
@@ -46,7 +46,7 @@ impl Words<'_> {
     }
 
     /// Consumes all remaining words as pairs. An odd number of words is an error.
-    pub fn pairs(&mut self) -> Result<Vec<(Bytes, Bytes)>, Refused> {
+    pub fn pairs(&mut self) -> Result<Vec<(Bytes, Bytes)>, ErrorMessage> {
         let rest = self.rest();
         if !rest.len().is_multiple_of(2) {
             return Err(wrong_number(self.name));
@@ -56,42 +56,42 @@ impl Words<'_> {
 
     /// Consumes the next word if it equals `word`, ignoring case.
     pub fn takes(&mut self, word: &str) -> bool {
-        let is_it = self.all.get(self.at).is_some_and(|next| next.eq_ignore_ascii_case(word.as_bytes()));
-        self.at += usize::from(is_it);
-        is_it
+        let is_match = self.all.get(self.at).is_some_and(|next| next.eq_ignore_ascii_case(word.as_bytes()));
+        self.at += usize::from(is_match);
+        is_match
     }
 
-    /// Consumes and returns the next word if it is one of `words`, ignoring case.
-    pub fn takes_any(&mut self, words: &[&'static str]) -> Option<&'static str> {
-        words.iter().copied().find(|word| self.takes(word))
+    /// Consumes and returns the next word if it is one of `keywords`, ignoring case.
+    pub fn takes_any(&mut self, keywords: &[&'static str]) -> Option<&'static str> {
+        keywords.iter().copied().find(|word| self.takes(word))
     }
 
-    pub fn integer(&mut self) -> Result<i64, Refused> {
+    pub fn integer(&mut self) -> Result<i64, ErrorMessage> {
         parse_exact(&self.next()?).ok_or(NOT_AN_INTEGER)
     }
 
     /// Parses a number of elements. Despite the function's name, 0 is allowed.
-    pub fn positive(&mut self) -> Result<u64, Refused> {
+    pub fn positive(&mut self) -> Result<u64, ErrorMessage> {
         let number = parse_exact(&self.next()?).ok_or(NOT_POSITIVE)?;
         u64::try_from(number).map_err(|_| NOT_POSITIVE)
     }
 
-    pub fn float(&mut self) -> Result<f64, Refused> {
+    pub fn float(&mut self) -> Result<f64, ErrorMessage> {
         let number = parse_float(&self.next()?);
         number.ok_or("ERR value is not a valid float".into())
     }
 
-    pub fn span(&mut self) -> Result<Span, Refused> {
+    pub fn span(&mut self) -> Result<Span, ErrorMessage> {
         Ok(Span { start: self.integer()?, end: self.integer()? })
     }
 
     /// Checks that no words remain.
-    pub fn end(&self) -> Result<(), Refused> {
+    pub fn end(&self) -> Result<(), ErrorMessage> {
         if self.left() == 0 { Ok(()) } else { Err(SYNTAX) }
     }
 
     /// Parses a count, followed by that many keys.
-    pub fn counted_keys(&mut self) -> Result<Vec<Bytes>, Refused> {
+    pub fn counted_keys(&mut self) -> Result<Vec<Bytes>, ErrorMessage> {
         let count = parse_exact(&self.next()?).filter(|count| *count > 0);
         let count = count.ok_or("ERR numkeys should be greater than 0")? as usize;
         if count > self.left() {
@@ -102,12 +102,12 @@ impl Words<'_> {
         Ok(keys)
     }
 
-    pub fn bad_expiry(&self) -> Refused {
+    pub fn bad_expiry(&self) -> ErrorMessage {
         format!("ERR invalid expire time in '{}' command", self.name).into()
     }
 
     /// Parses an expiry whose number must be greater than 0.
-    pub fn expiry(&mut self, unit_ms: i64, is_absolute: bool) -> Result<Expiry, Refused> {
+    pub fn expiry(&mut self, unit_ms: i64, is_absolute: bool) -> Result<Expiry, ErrorMessage> {
         let number = self.integer()?;
         if number <= 0 {
             return Err(self.bad_expiry());
@@ -116,12 +116,12 @@ impl Words<'_> {
     }
 
     /// Parses an expiry whose number may be 0 or negative.
-    pub fn any_expiry(&mut self, unit_ms: i64, is_absolute: bool) -> Result<Expiry, Refused> {
+    pub fn any_expiry(&mut self, unit_ms: i64, is_absolute: bool) -> Result<Expiry, ErrorMessage> {
         let number = self.integer()?;
         self.expiry_of(number, unit_ms, is_absolute)
     }
 
-    fn expiry_of(&self, number: i64, unit_ms: i64, is_absolute: bool) -> Result<Expiry, Refused> {
+    fn expiry_of(&self, number: i64, unit_ms: i64, is_absolute: bool) -> Result<Expiry, ErrorMessage> {
         let ms = number.checked_mul(unit_ms).ok_or_else(|| self.bad_expiry())?;
         // The sum with the current time must still fit into an i64.
         if !is_absolute && ms > i64::MAX / 2 {

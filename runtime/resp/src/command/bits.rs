@@ -4,57 +4,57 @@ use bytes::Bytes;
 use dkc_kv::number::parse_exact;
 use dkc_kv::operation::{BitField, BitFieldAct, BitOperator, Overflow, StringAct};
 
-use super::args::Words;
+use super::args::Args;
 use super::row::*;
-use super::{NOT_AN_INTEGER, Parse, Refused, SYNTAX, on};
+use super::{ErrorMessage, NOT_AN_INTEGER, Parse, SYNTAX, on_key};
 
 #[rustfmt::skip]
 pub const ROWS: &[CommandInfo] = &group("bitmap", [
     row("bitcount", -2, Reads, Linear, Basic, one(READ), BITMAP | SLOW,
-        |words| on(words.next()?, bit_count(words)?)),
+        |args| on_key(args.next()?, bit_count(args)?)),
     row("bitfield", -2, Grows, PerItem, Basic, one(READ_UPDATE), BITMAP | SLOW,
-        |words| on(words.next()?, bit_fields(words, false)?)),
+        |args| on_key(args.next()?, bit_fields(args, false)?)),
     row("bitfield_ro", -2, Reads, PerItem, Basic, one(READ), BITMAP | FAST,
-        |words| on(words.next()?, bit_fields(words, true)?)),
+        |args| on_key(args.next()?, bit_fields(args, true)?)),
     row("bitop", -4, Grows, Linear, Basic, at((2, -1, 1), REPLACE, READ), BITMAP | SLOW, bit_operation),
     row("bitpos", -3, Reads, Linear, Basic, one(READ), BITMAP | SLOW,
-        |words| on(words.next()?, bit_position(words)?)),
+        |args| on_key(args.next()?, bit_position(args)?)),
     row("getbit", 3, Reads, Constant, Basic, one(READ), BITMAP | FAST,
-        |words| on(words.next()?, StringAct::GetBit { offset: bit_offset(words)? })),
+        |args| on_key(args.next()?, StringAct::GetBit { offset: bit_offset(args)? })),
     row("setbit", 4, Grows, Constant, Basic, one(READ_UPDATE), BITMAP | SLOW, set_bit),
 ]);
 
 /// The largest bit offset, as in Redis.
 const BIT_OFFSET_MAX: i64 = (1 << 32) - 1;
 
-fn set_bit(words: &mut Words<'_>) -> Parse {
-    let (key, offset) = (words.next()?, bit_offset(words)?);
-    on(
+fn set_bit(args: &mut Args<'_>) -> Parse {
+    let (key, offset) = (args.next()?, bit_offset(args)?);
+    on_key(
         key,
-        StringAct::SetBit { offset, bit: bit(&words.next()?, "ERR bit is not an integer or out of range")? },
+        StringAct::SetBit { offset, bit: bit(&args.next()?, "ERR bit is not an integer or out of range")? },
     )
 }
 
-fn bit_offset(words: &mut Words<'_>) -> Result<u64, Refused> {
-    let offset = parse_exact(&words.next()?).filter(|offset| (0..=BIT_OFFSET_MAX).contains(offset));
+fn bit_offset(args: &mut Args<'_>) -> Result<u64, ErrorMessage> {
+    let offset = parse_exact(&args.next()?).filter(|offset| (0..=BIT_OFFSET_MAX).contains(offset));
     offset.map(|offset| offset as u64).ok_or("ERR bit offset is not an integer or out of range".into())
 }
 
-fn bit_fields(words: &mut Words<'_>, is_read_only: bool) -> Result<StringAct, Refused> {
+fn bit_fields(args: &mut Args<'_>, is_read_only: bool) -> Result<StringAct, ErrorMessage> {
     let (mut acts, mut overflow) = (Vec::new(), Overflow::Wrap);
-    while words.left() > 0 {
-        if words.left() > 2 && words.takes("get") {
-            acts.push(BitFieldAct::Get(bit_field(words)?));
-        } else if words.left() > 1 && words.takes("overflow") {
-            overflow = overflow_of(words)?;
+    while args.left() > 0 {
+        if args.left() > 2 && args.takes("get") {
+            acts.push(BitFieldAct::Get(bit_field(args)?));
+        } else if args.left() > 1 && args.takes("overflow") {
+            overflow = overflow_of(args)?;
         } else {
-            let has_room = words.left() > 3;
-            let is_set = has_room && words.takes("set");
-            let is_known = is_set || has_room && words.takes("incrby");
+            let has_room = args.left() > 3;
+            let is_set = has_room && args.takes("set");
+            let is_known = is_set || has_room && args.takes("incrby");
             if !is_known {
                 return Err(SYNTAX);
             }
-            let (field, number) = (bit_field(words)?, words.integer()?);
+            let (field, number) = (bit_field(args)?, args.integer()?);
             acts.push(if is_set {
                 BitFieldAct::Set(field, number, overflow)
             } else {
@@ -68,16 +68,16 @@ fn bit_fields(words: &mut Words<'_>, is_read_only: bool) -> Result<StringAct, Re
     Ok(StringAct::BitFields { acts })
 }
 
-fn overflow_of(words: &mut Words<'_>) -> Result<Overflow, Refused> {
+fn overflow_of(args: &mut Args<'_>) -> Result<Overflow, ErrorMessage> {
     let all = [("wrap", Overflow::Wrap), ("sat", Overflow::Saturate), ("fail", Overflow::Fail)];
-    let found = all.into_iter().find(|(word, _)| words.takes(word)).map(|(_, overflow)| overflow);
+    let found = all.into_iter().find(|(word, _)| args.takes(word)).map(|(_, overflow)| overflow);
     found.ok_or("ERR Invalid OVERFLOW type specified".into())
 }
 
 /// Parses a type such as `u8` and an offset. The offset is in bits, or in multiples of the type's width if it
 /// starts with `#`.
-fn bit_field(words: &mut Words<'_>) -> Result<BitField, Refused> {
-    let (kind, place) = (words.next()?, words.next()?);
+fn bit_field(args: &mut Args<'_>) -> Result<BitField, ErrorMessage> {
+    let (kind, place) = (args.next()?, args.next()?);
     let is_signed = kind.first() == Some(&b'i');
     let is_known = is_signed || kind.first() == Some(&b'u');
     let bits_max = if is_signed { 64 } else { 63 };
@@ -95,57 +95,57 @@ fn bit_field(words: &mut Words<'_>) -> Result<BitField, Refused> {
     Ok(BitField { is_signed, bits: bits as u8, offset: offset as u64 })
 }
 
-fn bit(word: &Bytes, otherwise: &'static str) -> Result<bool, Refused> {
+fn bit(word: &Bytes, error_message: &'static str) -> Result<bool, ErrorMessage> {
     match &word[..] {
         b"0" => Ok(false),
         b"1" => Ok(true),
-        _ => Err(otherwise.into()),
+        _ => Err(error_message.into()),
     }
 }
 
 /// Parses an optional final `BYTE` or `BIT`. Returns true for `BIT`.
-fn unit(words: &mut Words<'_>) -> Result<bool, Refused> {
-    let in_bits = words.takes("bit");
+fn unit(args: &mut Args<'_>) -> Result<bool, ErrorMessage> {
+    let in_bits = args.takes("bit");
     if !in_bits {
-        words.takes("byte");
+        args.takes("byte");
     }
-    words.end()?;
+    args.end()?;
     Ok(in_bits)
 }
 
-fn bit_count(words: &mut Words<'_>) -> Result<StringAct, Refused> {
-    match words.left() {
+fn bit_count(args: &mut Args<'_>) -> Result<StringAct, ErrorMessage> {
+    match args.left() {
         0 => Ok(StringAct::BitCount { span: None, in_bits: false }),
         2 | 3 => {
-            let span = words.span()?;
-            Ok(StringAct::BitCount { span: Some(span), in_bits: unit(words)? })
+            let span = args.span()?;
+            Ok(StringAct::BitCount { span: Some(span), in_bits: unit(args)? })
         }
         _ => Err(SYNTAX),
     }
 }
 
-fn bit_position(words: &mut Words<'_>) -> Result<StringAct, Refused> {
-    let wanted = parse_exact(&words.next()?).ok_or(NOT_AN_INTEGER)?;
+fn bit_position(args: &mut Args<'_>) -> Result<StringAct, ErrorMessage> {
+    let wanted = parse_exact(&args.next()?).ok_or(NOT_AN_INTEGER)?;
     if !(0..=1).contains(&wanted) {
         return Err("ERR The bit argument must be 1 or 0.".into());
     }
-    let start = if words.left() > 0 { Some(words.integer()?) } else { None };
-    let end = if words.left() > 0 { Some(words.integer()?) } else { None };
-    Ok(StringAct::BitPosition { bit: wanted == 1, start, end, in_bits: unit(words)? })
+    let start = if args.left() > 0 { Some(args.integer()?) } else { None };
+    let end = if args.left() > 0 { Some(args.integer()?) } else { None };
+    Ok(StringAct::BitPosition { bit: wanted == 1, start, end, in_bits: unit(args)? })
 }
 
-fn bit_operation(words: &mut Words<'_>) -> Parse {
+fn bit_operation(args: &mut Args<'_>) -> Parse {
     let all = [
         ("and", BitOperator::And),
         ("or", BitOperator::Or),
         ("xor", BitOperator::Xor),
         ("not", BitOperator::Not),
     ];
-    let operator = all.into_iter().find(|(word, _)| words.takes(word)).ok_or(SYNTAX)?.1;
-    let key = words.next()?;
-    let sources = words.rest();
+    let operator = all.into_iter().find(|(word, _)| args.takes(word)).ok_or(SYNTAX)?.1;
+    let key = args.next()?;
+    let sources = args.rest();
     if operator == BitOperator::Not && sources.len() != 1 {
         return Err("ERR BITOP NOT must be called with a single source key.".into());
     }
-    on(key, StringAct::BitOperation { operator, sources })
+    on_key(key, StringAct::BitOperation { operator, sources })
 }

@@ -6,35 +6,35 @@ use dkc_kv::channels::TopicKind::{Channel, Pattern, Shard};
 use dkc_kv::channels::{LeaderQueryKind, Message, TopicKind};
 use dkc_kv::operation::Act;
 
-use super::args::Words;
+use super::args::Args;
 use super::row::*;
 use super::subcommands::{bad_syntax, help};
-use super::{Parse, Request, on};
+use super::{Parse, Request, on_key};
 
 #[rustfmt::skip]
 pub const ROWS: &[CommandInfo] = &group("pubsub", [
     row("psubscribe", -2, NoData, PerItem, Scripts, NO_KEYS, PUBSUB | SLOW,
-        |words| subscription(words, Pattern, false)),
-    row("publish", 3, Publishes, ServerState, Scripts, NO_KEYS, PUBSUB | FAST, |words| publish(words, false)),
+        |args| subscription(args, Pattern, false)),
+    row("publish", 3, Publishes, ServerState, Scripts, NO_KEYS, PUBSUB | FAST, |args| publish(args, false)),
     container("pubsub", NO_KEYS, QUESTIONS),
     row("punsubscribe", -1, NoData, PerItem, Scripts, NO_KEYS, PUBSUB | SLOW,
-        |words| subscription(words, Pattern, true)),
-    row("spublish", 3, Publishes, ServerState, Scripts, NO_KEYS, PUBSUB | FAST, |words| publish(words, true)),
+        |args| subscription(args, Pattern, true)),
+    row("spublish", 3, Publishes, ServerState, Scripts, NO_KEYS, PUBSUB | FAST, |args| publish(args, true)),
     row("ssubscribe", -2, NoData, PerItem, Scripts, NO_KEYS, PUBSUB | SLOW,
-        |words| subscription(words, Shard, false)),
+        |args| subscription(args, Shard, false)),
     row("subscribe", -2, NoData, PerItem, Scripts, NO_KEYS, PUBSUB | SLOW,
-        |words| subscription(words, Channel, false)),
+        |args| subscription(args, Channel, false)),
     row("sunsubscribe", -1, NoData, PerItem, Scripts, NO_KEYS, PUBSUB | SLOW,
-        |words| subscription(words, Shard, true)),
+        |args| subscription(args, Shard, true)),
     row("unsubscribe", -1, NoData, PerItem, Scripts, NO_KEYS, PUBSUB | SLOW,
-        |words| subscription(words, Channel, true)),
+        |args| subscription(args, Channel, true)),
 ]);
 
 #[rustfmt::skip]
 const QUESTIONS: &[Subcommand] = &[
     subcommand(
         row("pubsub|channels", -2, NoData, ServerState, Scripts, NO_KEYS, PUBSUB | SLOW,
-            |words| names(words, Channel)),
+            |args| names(args, Channel)),
         &["CHANNELS [<pattern>]", "    List the channels that have subscribers."],
     ),
     subcommand(
@@ -44,17 +44,17 @@ const QUESTIONS: &[Subcommand] = &[
     ),
     subcommand(
         row("pubsub|numsub", -2, NoData, PerItem, Scripts, NO_KEYS, PUBSUB | SLOW,
-            |words| subscribers(words, Channel)),
+            |args| subscribers(args, Channel)),
         &["NUMSUB [<channel> ...]", "    Count the subscribers of channels."],
     ),
     subcommand(
         row("pubsub|shardchannels", -2, NoData, ServerState, Scripts, NO_KEYS, PUBSUB | SLOW,
-            |words| names(words, Shard)),
+            |args| names(args, Shard)),
         &["SHARDCHANNELS [<pattern>]", "    List the shard channels that have subscribers."],
     ),
     subcommand(
         row("pubsub|shardnumsub", -2, NoData, PerItem, Scripts, NO_KEYS, PUBSUB | SLOW,
-            |words| subscribers(words, Shard)),
+            |args| subscribers(args, Shard)),
         &["SHARDNUMSUB [<channel> ...]", "    Count the subscribers of shard channels."],
     ),
     help("pubsub|help", SLOW),
@@ -73,21 +73,21 @@ pub struct Subscription {
     pub is_ending: bool,
 }
 
-fn subscription(words: &mut Words<'_>, kind: TopicKind, is_ending: bool) -> Parse {
-    Ok(Request::Subscription(Subscription { verb: words.name, kind, names: words.rest(), is_ending }))
+fn subscription(args: &mut Args<'_>, kind: TopicKind, is_ending: bool) -> Parse {
+    Ok(Request::Subscription(Subscription { verb: args.name, kind, names: args.rest(), is_ending }))
 }
 
-fn publish(words: &mut Words<'_>, is_sharded: bool) -> Parse {
-    on(channels::KEY, Act::Publish(Message { channel: words.next()?, payload: words.next()?, is_sharded }))
+fn publish(args: &mut Args<'_>, is_sharded: bool) -> Parse {
+    on_key(channels::KEY, Act::Publish(Message { channel: args.next()?, payload: args.next()?, is_sharded }))
 }
 
-fn names(words: &mut Words<'_>, kind: TopicKind) -> Parse {
-    if words.left() > 1 {
-        return Err(bad_syntax(words));
+fn names(args: &mut Args<'_>, kind: TopicKind) -> Parse {
+    if args.left() > 1 {
+        return Err(bad_syntax(args));
     }
-    Ok(Request::Channels(LeaderQueryKind::Names(kind, words.next().ok())))
+    Ok(Request::Channels(LeaderQueryKind::Names(kind, args.next().ok())))
 }
 
-fn subscribers(words: &mut Words<'_>, kind: TopicKind) -> Parse {
-    Ok(Request::Channels(LeaderQueryKind::Subscribers(kind, words.rest())))
+fn subscribers(args: &mut Args<'_>, kind: TopicKind) -> Parse {
+    Ok(Request::Channels(LeaderQueryKind::Subscribers(kind, args.rest())))
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dkc_kv::Value;
 
-use super::args::Words;
+use super::args::Args;
 use super::row::*;
 use super::subcommands::help;
 use super::{Parse, Request, SYNTAX, wrong_number};
@@ -13,7 +13,7 @@ pub const ROWS: &[CommandInfo] = &group("connection", [
     row("auth", -2, NoData, ServerState, Basic, NO_KEYS, CONNECTION | FAST, for_slave),
     container("client", NO_KEYS, CLIENT),
     row("echo", 2, NoData, Constant, Basic, NO_KEYS, CONNECTION | FAST,
-        |words| Ok(Request::Known(Value::Text(words.next()?)))),
+        |args| Ok(Request::Known(Value::Text(args.next()?)))),
     row("hello", -1, NoData, Constant, Basic, NO_KEYS, CONNECTION | FAST, for_slave),
     row("ping", -1, NoData, Constant, Basic, NO_KEYS, CONNECTION | FAST, ping),
     row("quit", -1, NoData, Constant, Basic, NO_KEYS, CONNECTION | FAST, |_| Ok(Request::Quit)),
@@ -28,7 +28,7 @@ pub const TRANSACTION_ROWS: &[CommandInfo] = &group("transactions", [
     row("multi", 1, NoData, Constant, Basic, NO_KEYS, TRANSACTION | FAST, |_| Ok(Request::Multi)),
     row("unwatch", 1, NoData, Constant, Basic, NO_KEYS, TRANSACTION | FAST, |_| Ok(Request::Unwatch)),
     row("watch", -2, NoData, PerItem, Basic, all(INSPECT, INSPECT), TRANSACTION | FAST,
-        |words| Ok(Request::Watch { keys: words.rest() })),
+        |args| Ok(Request::Watch { keys: args.rest() })),
 ]);
 
 #[rustfmt::skip]
@@ -126,26 +126,26 @@ pub enum Replies {
 }
 
 /// Parses a command that the slave answers from its own state. The slave checks the arguments.
-pub fn for_slave(words: &mut Words<'_>) -> Parse {
-    Ok(Request::Connection(ConnectionCommand { name: words.name, words: words.rest() }))
+pub fn for_slave(args: &mut Args<'_>) -> Parse {
+    Ok(Request::Connection(ConnectionCommand { name: args.name, words: args.rest() }))
 }
 
-fn ping(words: &mut Words<'_>) -> Parse {
-    match words.left() {
+fn ping(args: &mut Args<'_>) -> Parse {
+    match args.left() {
         0 => Ok(Request::Known(Value::Word(Bytes::from_static(b"PONG")))),
-        1 => Ok(Request::Known(Value::Text(words.next()?))),
-        _ => Err(wrong_number(words.name)),
+        1 => Ok(Request::Known(Value::Text(args.next()?))),
+        _ => Err(wrong_number(args.name)),
     }
 }
 
-fn replies(words: &mut Words<'_>) -> Parse {
+fn replies(args: &mut Args<'_>) -> Parse {
     let all = [("on", Replies::On), ("off", Replies::Off), ("skip", Replies::Skip)];
-    let found = all.into_iter().find(|(word, _)| words.takes(word));
+    let found = all.into_iter().find(|(word, _)| args.takes(word));
     found.map(|(_, replies)| Request::Replies(replies)).ok_or(SYNTAX)
 }
 
 /// Accepts `CLIENT NO-EVICT` and `CLIENT NO-TOUCH` without effect. dkc never evicts clients, and reads never
 /// count for `OBJECT IDLETIME`.
-fn ignored_switch(words: &mut Words<'_>) -> Parse {
-    words.takes_any(&["on", "off"]).map(|_| Request::Known(Value::OKAY)).ok_or(SYNTAX)
+fn ignored_switch(args: &mut Args<'_>) -> Parse {
+    args.takes_any(&["on", "off"]).map(|_| Request::Known(Value::OKAY)).ok_or(SYNTAX)
 }

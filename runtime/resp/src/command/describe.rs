@@ -6,7 +6,7 @@ use dkc_kv::Value;
 use dkc_kv::glob::matches;
 
 use super::row::{Access, CommandInfo, KeyFlags, READ, REPLACE};
-use super::{COMMANDS, Refused, SYNTAX, find_whole, rows};
+use super::{COMMANDS, ErrorMessage, SYNTAX, find_whole, rows};
 
 /// The commands that need neither a login nor a permission.
 pub const ALWAYS_ALLOWED: [&str; 4] = ["auth", "hello", "quit", "reset"];
@@ -108,7 +108,7 @@ fn text(text: &'static str) -> Value {
     Value::Text(text.into())
 }
 
-fn words<W: Into<Bytes>>(all: impl Iterator<Item = W>) -> Value {
+fn word_set<W: Into<Bytes>>(all: impl Iterator<Item = W>) -> Value {
     Value::Set(all.map(|word| Value::Word(word.into())).collect())
 }
 
@@ -133,7 +133,7 @@ fn describe_key_spec((flags, begin, find): KeySpec) -> Value {
         ),
         Find::Unknown => typed("unknown", Vec::new()),
     };
-    Value::fields([("flags", words(flags.split(' '))), ("begin_search", begin), ("find_keys", find)])
+    Value::fields([("flags", word_set(flags.split(' '))), ("begin_search", begin), ("find_keys", find)])
 }
 
 fn flags(command: &CommandInfo, specs: &[KeySpec]) -> Value {
@@ -151,7 +151,7 @@ fn flags(command: &CommandInfo, specs: &[KeySpec]) -> Value {
         ("no_auth", ALWAYS_ALLOWED.contains(&command.name)),
         ("movablekeys", !specs.iter().all(is_fixed)),
     ];
-    words(all.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag)))
+    word_set(all.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag)))
 }
 
 fn describe(command: &CommandInfo) -> Value {
@@ -163,7 +163,7 @@ fn describe(command: &CommandInfo) -> Value {
         Value::Integer(first.into()),
         Value::Integer(last.into()),
         Value::Integer(step.into()),
-        words(command.categories().map(|category| format!("@{category}"))),
+        word_set(command.categories().map(|category| format!("@{category}"))),
         // There are no tips, because they describe how to spread a command over several shards.
         Value::Set(Vec::new()),
         Value::Array(specs.into_iter().map(describe_key_spec).collect()),
@@ -171,7 +171,7 @@ fn describe(command: &CommandInfo) -> Value {
     ])
 }
 
-fn named(name: &Bytes) -> Option<&'static CommandInfo> {
+fn find_by_name(name: &Bytes) -> Option<&'static CommandInfo> {
     find_whole(&std::str::from_utf8(name).ok()?.to_ascii_lowercase())
 }
 
@@ -179,7 +179,7 @@ fn named(name: &Bytes) -> Option<&'static CommandInfo> {
 /// size of the reply.
 const NAMES_MAX: usize = 4096;
 
-fn check_count(names: &[Bytes]) -> Result<(), Refused> {
+fn check_count(names: &[Bytes]) -> Result<(), ErrorMessage> {
     if names.len() <= NAMES_MAX {
         Ok(())
     } else {
@@ -188,20 +188,20 @@ fn check_count(names: &[Bytes]) -> Result<(), Refused> {
 }
 
 /// Answers `COMMAND` and `COMMAND INFO`. Without names, it describes all commands.
-pub fn command_info(names: &[Bytes]) -> Result<Value, Refused> {
+pub fn command_info(names: &[Bytes]) -> Result<Value, ErrorMessage> {
     check_count(names)?;
     Ok(Value::Array(match names {
         [] => COMMANDS.iter().map(describe).collect(),
-        names => names.iter().map(|name| named(name).map_or(Value::NilArray, describe)).collect(),
+        names => names.iter().map(|name| find_by_name(name).map_or(Value::NilArray, describe)).collect(),
     }))
 }
 
 /// Answers `COMMAND DOCS`. It names the group of each command, but has no texts.
-pub fn command_docs(names: &[Bytes]) -> Result<Value, Refused> {
+pub fn command_docs(names: &[Bytes]) -> Result<Value, ErrorMessage> {
     check_count(names)?;
     let all: Vec<&CommandInfo> = match names {
         [] => COMMANDS.iter().collect(),
-        names => names.iter().filter_map(named).collect(),
+        names => names.iter().filter_map(find_by_name).collect(),
     };
     let each = |command: &CommandInfo| {
         [text(command.name), Value::fields([("summary", text("")), ("group", text(command.group))])]
@@ -210,7 +210,7 @@ pub fn command_docs(names: &[Bytes]) -> Result<Value, Refused> {
 }
 
 /// Answers `COMMAND LIST`, given the arguments that follow its name.
-pub fn command_list(arguments: &[Bytes]) -> Result<Value, Refused> {
+pub fn command_list(arguments: &[Bytes]) -> Result<Value, ErrorMessage> {
     let lower: Vec<Vec<u8>> = arguments.iter().map(|word| word.to_ascii_lowercase()).collect();
     let (kind, wanted): (&[u8], &[u8]) = match &lower[..] {
         [] => (b"pattern", b"*"),

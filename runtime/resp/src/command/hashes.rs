@@ -6,79 +6,79 @@ use dkc_kv::decimal::parse_float;
 use dkc_kv::operation::HashAct::*;
 use dkc_kv::operation::{Act, CompoundAct, Condition, ExpireCondition, FieldAct};
 
-use super::args::Words;
+use super::args::Args;
 use super::row::*;
 use super::strings::expiry_option;
-use super::{Parse, Refused, SYNTAX, on, scans, wrong_number};
+use super::{ErrorMessage, Parse, SYNTAX, on_key, scans, wrong_number};
 
 #[rustfmt::skip]
 pub const ROWS: &[CommandInfo] = &group("hash", [
     row("hdel", -3, Writes, PerItem, Basic, one(DELETE), HASH | FAST,
-        |words| on(words.next()?, Delete { fields: words.rest() })),
+        |args| on_key(args.next()?, Delete { fields: args.rest() })),
     row("hexists", 3, Reads, Constant, Basic, one(INSPECT), HASH | FAST,
-        |words| on(words.next()?, Exists { field: words.next()? })),
+        |args| on_key(args.next()?, Exists { field: args.next()? })),
     row("hexpire", -6, Writes, PerItem, Settings, one(UPDATE), HASH | FAST,
-        |words| expire(words, 1000, Expiry::After)),
+        |args| expire(args, 1000, Expiry::After)),
     row("hexpireat", -6, Writes, PerItem, Settings, one(UPDATE), HASH | FAST,
-        |words| expire(words, 1000, Expiry::At)),
+        |args| expire(args, 1000, Expiry::At)),
     row("hexpiretime", -5, Reads, PerItem, Settings, one(READ), HASH | FAST,
-        |words| on_fields(words, FieldAct::Time { is_absolute: true, in_seconds: true })),
+        |args| on_fields(args, FieldAct::Time { is_absolute: true, in_seconds: true })),
     row("hget", 3, Reads, Constant, Basic, one(READ), HASH | FAST,
-        |words| on(words.next()?, Get { field: words.next()? })),
-    row("hgetall", 2, Reads, Linear, Basic, one(READ), HASH | SLOW, |words| on(words.next()?, All)),
+        |args| on_key(args.next()?, Get { field: args.next()? })),
+    row("hgetall", 2, Reads, Linear, Basic, one(READ), HASH | SLOW, |args| on_key(args.next()?, All)),
     row("hgetdel", -5, Writes, PerItem, Scripts, one(TAKE), HASH | FAST,
-        |words| on(words.next()?, CompoundAct::TakeFields(counted_fields(words)?))),
+        |args| on_key(args.next()?, CompoundAct::TakeFields(counted_fields(args)?))),
     row("hgetex", -5, Writes, PerItem, Settings, one(READ_UPDATE), HASH | FAST, get_and_expire),
     row("hincrby", 4, Grows, Constant, Basic, one(READ_UPDATE), HASH | FAST,
-        |words| on(words.next()?, Increment { field: words.next()?, by: words.integer()? })),
+        |args| on_key(args.next()?, Increment { field: args.next()?, by: args.integer()? })),
     row("hincrbyfloat", 4, Grows, Constant, Basic, one(READ_UPDATE), HASH | FAST, increment_float),
-    row("hkeys", 2, Reads, Linear, Basic, one(READ), HASH | SLOW, |words| on(words.next()?, Fields)),
-    row("hlen", 2, Reads, Constant, Basic, one(INSPECT), HASH | FAST, |words| on(words.next()?, Length)),
+    row("hkeys", 2, Reads, Linear, Basic, one(READ), HASH | SLOW, |args| on_key(args.next()?, Fields)),
+    row("hlen", 2, Reads, Constant, Basic, one(INSPECT), HASH | FAST, |args| on_key(args.next()?, Length)),
     row("hmget", -3, Reads, PerItem, Basic, one(READ), HASH | FAST,
-        |words| on(words.next()?, GetMany { fields: words.rest() })),
+        |args| on_key(args.next()?, GetMany { fields: args.rest() })),
     row("hmset", -4, Grows, PerItem, Basic, one(UPDATE), HASH | FAST,
-        |words| on(words.next()?, Set { pairs: words.pairs()?, says_okay: true })),
+        |args| on_key(args.next()?, Set { pairs: args.pairs()?, says_okay: true })),
     row("hpersist", -5, Writes, PerItem, Settings, one(UPDATE), HASH | FAST,
-        |words| on_fields(words, FieldAct::Persist)),
+        |args| on_fields(args, FieldAct::Persist)),
     row("hpexpire", -6, Writes, PerItem, Settings, one(UPDATE), HASH | FAST,
-        |words| expire(words, 1, Expiry::After)),
+        |args| expire(args, 1, Expiry::After)),
     row("hpexpireat", -6, Writes, PerItem, Settings, one(UPDATE), HASH | FAST,
-        |words| expire(words, 1, Expiry::At)),
+        |args| expire(args, 1, Expiry::At)),
     row("hpexpiretime", -5, Reads, PerItem, Settings, one(READ), HASH | FAST,
-        |words| on_fields(words, FieldAct::Time { is_absolute: true, in_seconds: false })),
+        |args| on_fields(args, FieldAct::Time { is_absolute: true, in_seconds: false })),
     row("hpttl", -5, Reads, PerItem, Settings, one(READ), HASH | FAST,
-        |words| on_fields(words, FieldAct::Time { is_absolute: false, in_seconds: false })),
+        |args| on_fields(args, FieldAct::Time { is_absolute: false, in_seconds: false })),
     row("hrandfield", -2, Reads, PerItem, Basic, one(READ), HASH | SLOW, random),
     row("hscan", -3, Reads, Constant, Scripts, one(READ), HASH | SLOW, scans::of_hash),
     row("hset", -4, Grows, PerItem, Basic, one(UPDATE), HASH | FAST,
-        |words| on(words.next()?, Set { pairs: words.pairs()?, says_okay: false })),
+        |args| on_key(args.next()?, Set { pairs: args.pairs()?, says_okay: false })),
     row("hsetex", -6, Grows, PerItem, Settings, one(UPDATE), HASH | FAST, set_expiring),
     row("hsetnx", 4, Grows, Constant, Basic, one(INSERT), HASH | FAST,
-        |words| on(words.next()?, SetIfAbsent { field: words.next()?, value: words.next()? })),
+        |args| on_key(args.next()?, SetIfAbsent { field: args.next()?, value: args.next()? })),
     row("hstrlen", 3, Reads, Constant, Basic, one(INSPECT), HASH | FAST,
-        |words| on(words.next()?, ValueLength { field: words.next()? })),
+        |args| on_key(args.next()?, ValueLength { field: args.next()? })),
     row("httl", -5, Reads, PerItem, Settings, one(READ), HASH | FAST,
-        |words| on_fields(words, FieldAct::Time { is_absolute: false, in_seconds: true })),
-    row("hvals", 2, Reads, Linear, Basic, one(READ), HASH | SLOW, |words| on(words.next()?, Values)),
+        |args| on_fields(args, FieldAct::Time { is_absolute: false, in_seconds: true })),
+    row("hvals", 2, Reads, Linear, Basic, one(READ), HASH | SLOW, |args| on_key(args.next()?, Values)),
 ]);
 
 /// The largest expiry of a field. Redis stores it in 46 bits.
 const FIELD_TIME_MAX_MS: u64 = (1 << 46) - 1;
-const NO_FIELDS: Refused =
-    Refused::Borrowed("ERR Mandatory argument FIELDS is missing or not at the right position");
+const NO_FIELDS: ErrorMessage =
+    ErrorMessage::Borrowed("ERR Mandatory argument FIELDS is missing or not at the right position");
 
-fn expire(words: &mut Words<'_>, unit_ms: u64, expiry: fn(u64) -> Expiry) -> Parse {
+fn expire(args: &mut Args<'_>, unit_ms: u64, expiry: fn(u64) -> Expiry) -> Parse {
     use ExpireCondition::*;
-    let key = words.next()?;
-    let ms = field_time_ms(words, unit_ms)?;
+    let key = args.next()?;
+    let ms = field_time_ms(args, unit_ms)?;
     let all = [("nx", Never), ("xx", Expires), ("gt", Later), ("lt", Sooner)];
-    let condition = all.into_iter().find(|(word, _)| words.takes(word)).map(|(_, condition)| condition);
-    on(key, Act::Fields(counted_fields(words)?, FieldAct::Expire(expiry(ms), condition)))
+    let condition = all.into_iter().find(|(word, _)| args.takes(word)).map(|(_, condition)| condition);
+    on_key(key, Act::Fields(counted_fields(args)?, FieldAct::Expire(expiry(ms), condition)))
 }
 
-fn field_time_ms(words: &mut Words<'_>, unit_ms: u64) -> Result<u64, Refused> {
-    let time = u64::try_from(words.integer()?).map_err(|_| "ERR invalid expire time, must be >= 0")?;
-    Some(time.saturating_mul(unit_ms)).filter(|ms| *ms <= FIELD_TIME_MAX_MS).ok_or_else(|| words.bad_expiry())
+fn field_time_ms(args: &mut Args<'_>, unit_ms: u64) -> Result<u64, ErrorMessage> {
+    let time = u64::try_from(args.integer()?).map_err(|_| "ERR invalid expire time, must be >= 0")?;
+    Some(time.saturating_mul(unit_ms)).filter(|ms| *ms <= FIELD_TIME_MAX_MS).ok_or_else(|| args.bad_expiry())
 }
 
 /// The arguments of `HGETEX` and `HSETEX`. As in Redis 8, options may come before or after the fields.
@@ -92,30 +92,30 @@ struct FieldArguments {
     has_switch: bool,
 }
 
-fn field_arguments(words: &mut Words<'_>, sets: bool) -> Result<FieldArguments, Refused> {
+fn field_arguments(args: &mut Args<'_>, sets: bool) -> Result<FieldArguments, ErrorMessage> {
     let (switch, width) = if sets { ("KEEPTTL", 2) } else { ("PERSIST", 1) };
     let mut found = FieldArguments::default();
-    while words.left() > 0 {
+    while args.left() > 0 {
         let had_expiry = found.has_switch || found.expiry.is_some();
-        if found.fields.is_empty() && words.takes("fields") {
+        if found.fields.is_empty() && args.takes("fields") {
             let count =
-                words.positive().ok().filter(|count| *count > 0).ok_or("ERR invalid number of fields")?;
-            if count > words.left() as u64 / width {
-                return Err(wrong_number(words.name));
+                args.positive().ok().filter(|count| *count > 0).ok_or("ERR invalid number of fields")?;
+            if count > args.left() as u64 / width {
+                return Err(wrong_number(args.name));
             }
-            found.fields = (0..count * width).map(|_| words.next()).collect::<Result<_, _>>()?;
+            found.fields = (0..count * width).map(|_| args.next()).collect::<Result<_, _>>()?;
             continue;
-        } else if sets && let Some(word) = words.takes_any(&["fnx", "fxx"]) {
+        } else if sets && let Some(word) = args.takes_any(&["fnx", "fxx"]) {
             let condition = if word == "fnx" { Condition::Absent } else { Condition::Present };
             if found.condition.replace(condition).is_some() {
                 return Err("ERR Only one of FXX or FNX arguments can be specified".into());
             }
             continue;
-        } else if words.takes(switch) {
+        } else if args.takes(switch) {
             found.has_switch = true;
         } else {
-            let (unit_ms, is_absolute) = expiry_option(words).ok_or(SYNTAX)?;
-            let ms = field_time_ms(words, unit_ms.unsigned_abs())?;
+            let (unit_ms, is_absolute) = expiry_option(args).ok_or(SYNTAX)?;
+            let ms = field_time_ms(args, unit_ms.unsigned_abs())?;
             found.expiry = Some(if is_absolute { Expiry::At(ms) } else { Expiry::After(ms) });
         }
         if had_expiry {
@@ -127,60 +127,60 @@ fn field_arguments(words: &mut Words<'_>, sets: bool) -> Result<FieldArguments, 
     if found.fields.is_empty() { Err(NO_FIELDS) } else { Ok(found) }
 }
 
-fn get_and_expire(words: &mut Words<'_>) -> Parse {
+fn get_and_expire(args: &mut Args<'_>) -> Parse {
     let (key, FieldArguments { fields, expiry, has_switch, .. }) =
-        (words.next()?, field_arguments(words, false)?);
+        (args.next()?, field_arguments(args, false)?);
     match expiry.or(has_switch.then_some(Expiry::Never)) {
-        Some(expiry) => on(key, CompoundAct::GetFieldsAndExpire(fields, expiry)),
-        None => on(key, GetMany { fields }),
+        Some(expiry) => on_key(key, CompoundAct::GetFieldsAndExpire(fields, expiry)),
+        None => on_key(key, GetMany { fields }),
     }
 }
 
-fn set_expiring(words: &mut Words<'_>) -> Parse {
-    let (key, found) = (words.next()?, field_arguments(words, true)?);
+fn set_expiring(args: &mut Args<'_>) -> Parse {
+    let (key, found) = (args.next()?, field_arguments(args, true)?);
     let pairs = found.fields.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect();
     let expiry = found.expiry.or((!found.has_switch).then_some(Expiry::Never));
-    on(key, CompoundAct::SetFields { pairs, condition: found.condition, expiry })
+    on_key(key, CompoundAct::SetFields { pairs, condition: found.condition, expiry })
 }
 
-fn on_fields(words: &mut Words<'_>, act: FieldAct) -> Parse {
-    on(words.next()?, Act::Fields(counted_fields(words)?, act))
+fn on_fields(args: &mut Args<'_>, act: FieldAct) -> Parse {
+    on_key(args.next()?, Act::Fields(counted_fields(args)?, act))
 }
 
-fn counted_fields(words: &mut Words<'_>) -> Result<Vec<Bytes>, Refused> {
-    if !words.takes("fields") {
+fn counted_fields(args: &mut Args<'_>) -> Result<Vec<Bytes>, ErrorMessage> {
+    if !args.takes("fields") {
         return Err(NO_FIELDS);
     }
-    match words.positive() {
+    match args.positive() {
         Ok(0) | Err(_) => Err("ERR Parameter `numFields` should be greater than 0".into()),
-        Ok(count) if count == words.left() as u64 => Ok(words.rest()),
+        Ok(count) if count == args.left() as u64 => Ok(args.rest()),
         Ok(_) => Err("ERR The `numfields` parameter must match the number of arguments".into()),
     }
 }
 
-fn increment_float(words: &mut Words<'_>) -> Parse {
-    let (key, field, by) = (words.next()?, words.next()?, words.next()?);
+fn increment_float(args: &mut Args<'_>) -> Parse {
+    let (key, field, by) = (args.next()?, args.next()?, args.next()?);
     match parse_float(&by) {
         None => Err("ERR value is not a valid float".into()),
         Some(number) if !number.is_finite() => Err("ERR value is NaN or Infinity".into()),
-        Some(_) => on(key, IncrementFloat { field, by }),
+        Some(_) => on_key(key, IncrementFloat { field, by }),
     }
 }
 
-fn random(words: &mut Words<'_>) -> Parse {
-    let (key, (count, with_values)) = (words.next()?, drawn(words, "withvalues")?);
-    on(key, Random { count, with_values, seed: words.seed })
+fn random(args: &mut Args<'_>) -> Parse {
+    let (key, (count, with_values)) = (args.next()?, drawn(args, "withvalues")?);
+    on_key(key, Random { count, with_values, seed: args.seed })
 }
 
-/// Parses the optional count of a command that returns random elements, and the option `with` that may follow
-/// it, such as `WITHVALUES`.
-pub fn drawn(words: &mut Words<'_>, with: &str) -> Result<(Option<i64>, bool), Refused> {
-    if words.left() == 0 {
+/// Parses the optional count of a command that returns random elements, and the option `with_option` that may
+/// follow it, such as `WITHVALUES`.
+pub fn drawn(args: &mut Args<'_>, with_option: &str) -> Result<(Option<i64>, bool), ErrorMessage> {
+    if args.left() == 0 {
         return Ok((None, false));
     }
-    let count = words.integer()?;
-    let is_with = words.left() > 0;
-    if is_with && !words.takes(with) || words.left() > 0 {
+    let count = args.integer()?;
+    let is_with = args.left() > 0;
+    if is_with && !args.takes(with_option) || args.left() > 0 {
         return Err(SYNTAX);
     }
     if !(-i64::MAX / 2..=i64::MAX / 2).contains(&count) {

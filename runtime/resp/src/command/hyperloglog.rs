@@ -2,15 +2,15 @@
 
 use dkc_kv::operation::HyperLogLogAct::*;
 
-use super::on;
+use super::on_key;
 use super::row::*;
 
 #[rustfmt::skip]
 pub const ROWS: &[CommandInfo] = &group("hyperloglog", [
     row("pfadd", -2, Grows, PerItem, Settings, one(INSERT), HYPERLOGLOG | FAST,
-        |words| on(words.next()?, Add(words.rest()))),
+        |args| on_key(args.next()?, Add(args.rest()))),
     row("pfcount", -2, Reads, PerItem, Settings, all(READ, READ), HYPERLOGLOG | SLOW,
-        |words| on(words.next()?, Count(words.rest()))),
+        |args| on_key(args.next()?, Count(args.rest()))),
     row("pfmerge", -2, Grows, PerItem, Settings, all(READ_INSERT, READ), HYPERLOGLOG | SLOW,
-        |words| on(words.next()?, Merge(words.rest()))),
+        |args| on_key(args.next()?, Merge(args.rest()))),
 ]);

@@ -4,54 +4,54 @@ use dkc_kv::number::parse_exact;
 use dkc_kv::operation::{Act, ExpireCondition, KeyAct, Sort};
 use dkc_kv::{Expiry, RESTORE_MAX_BYTES, rdb};
 
-use super::args::{MILLISECONDS, SECONDS, Words};
+use super::args::{Args, MILLISECONDS, SECONDS};
 use super::row::*;
 use super::subcommands::help;
-use super::{NOT_AN_INTEGER, Parse, Refused, Request, SYNTAX, on, scans};
+use super::{ErrorMessage, NOT_AN_INTEGER, Parse, Request, SYNTAX, on_key, scans};
 
 #[rustfmt::skip]
 pub const ROWS: &[CommandInfo] = &group("generic", [
     row("copy", -3, Grows, Linear, Basic, two(READ, REPLACE), KEYSPACE | SLOW, copy),
     row("del", -2, Writes, Linear, Basic, all(REMOVE, REMOVE), KEYSPACE | SLOW, delete),
-    row("dump", 2, Reads, Linear, Basic, one(READ), KEYSPACE | SLOW, |words| on(words.next()?, KeyAct::Dump)),
+    row("dump", 2, Reads, Linear, Basic, one(READ), KEYSPACE | SLOW, |args| on_key(args.next()?, KeyAct::Dump)),
     row("exists", -2, Reads, PerItem, Basic, all(INSPECT, INSPECT), KEYSPACE | FAST, exists),
     row("expire", -3, Writes, Constant, Basic, one(UPDATE), KEYSPACE | FAST,
-        |words| expire(words, SECONDS, false)),
+        |args| expire(args, SECONDS, false)),
     row("expireat", -3, Writes, Constant, Basic, one(UPDATE), KEYSPACE | FAST,
-        |words| expire(words, SECONDS, true)),
+        |args| expire(args, SECONDS, true)),
     row("expiretime", 2, Reads, Constant, Basic, one(READ), KEYSPACE | FAST,
-        |words| on(words.next()?, KeyAct::ExpiresAt { in_seconds: true })),
+        |args| on_key(args.next()?, KeyAct::ExpiresAt { in_seconds: true })),
     row("keys", 2, Reads, Linear, Settings, NO_KEYS, KEYSPACE | SLOW | DANGEROUS,
-        |words| Ok(Request::Keys { pattern: words.next()? })),
+        |args| Ok(Request::Keys { pattern: args.next()? })),
     row("move", 3, Writes, Constant, Basic, one(UPDATE), KEYSPACE | FAST, |_| Err(NO_MOVE.into())),
     container("object", second(INSPECT), OBJECT),
     row("persist", 2, Writes, Constant, Basic, one(UPDATE), KEYSPACE | FAST,
-        |words| on(words.next()?, KeyAct::Persist)),
+        |args| on_key(args.next()?, KeyAct::Persist)),
     row("pexpire", -3, Writes, Constant, Basic, one(UPDATE), KEYSPACE | FAST,
-        |words| expire(words, MILLISECONDS, false)),
+        |args| expire(args, MILLISECONDS, false)),
     row("pexpireat", -3, Writes, Constant, Basic, one(UPDATE), KEYSPACE | FAST,
-        |words| expire(words, MILLISECONDS, true)),
+        |args| expire(args, MILLISECONDS, true)),
     row("pexpiretime", 2, Reads, Constant, Basic, one(READ), KEYSPACE | FAST,
-        |words| on(words.next()?, KeyAct::ExpiresAt { in_seconds: false })),
+        |args| on_key(args.next()?, KeyAct::ExpiresAt { in_seconds: false })),
     row("pttl", 2, Reads, Constant, Basic, one(READ), KEYSPACE | FAST,
-        |words| on(words.next()?, KeyAct::Remaining { in_seconds: false })),
+        |args| on_key(args.next()?, KeyAct::Remaining { in_seconds: false })),
     row("randomkey", 1, Reads, Constant, Basic, NO_KEYS, KEYSPACE | SLOW, |_| Ok(Request::RandomKey)),
     row("rename", 3, Writes, Constant, Basic, two(TAKE, REPLACE), KEYSPACE | SLOW,
-        |words| rename(words, false)),
+        |args| rename(args, false)),
     row("renamenx", 3, Writes, Constant, Basic, two(TAKE, CREATE), KEYSPACE | FAST,
-        |words| rename(words, true)),
+        |args| rename(args, true)),
     row("restore", -4, Grows, PerItem, Settings, one(REPLACE), KEYSPACE | SLOW | DANGEROUS,
-        |words| on(words.next()?, restore(words)?)),
+        |args| on_key(args.next()?, restore(args)?)),
     row("scan", -2, Reads, Constant, Settings, NO_KEYS, KEYSPACE | SLOW, scans::of_keys),
     row("sort", -2, Grows, Linear, Settings, one_and(READ, REPLACE), SET | ZSET | LIST | SLOW | DANGEROUS,
-        |words| sort(words, true)),
+        |args| sort(args, true)),
     row("sort_ro", -2, Reads, Linear, Settings, one(READ), SET | ZSET | LIST | SLOW | DANGEROUS,
-        |words| sort(words, false)),
+        |args| sort(args, false)),
     row("touch", -2, Reads, PerItem, Basic, all(INSPECT, INSPECT), KEYSPACE | FAST, exists),
     row("ttl", 2, Reads, Constant, Basic, one(READ), KEYSPACE | FAST,
-        |words| on(words.next()?, KeyAct::Remaining { in_seconds: true })),
+        |args| on_key(args.next()?, KeyAct::Remaining { in_seconds: true })),
     row("type", 2, Reads, Constant, Basic, one(INSPECT), KEYSPACE | FAST,
-        |words| on(words.next()?, KeyAct::Type)),
+        |args| on_key(args.next()?, KeyAct::Type)),
     row("unlink", -2, Writes, PerItem, Basic, all(REMOVE, REMOVE), KEYSPACE | FAST, delete),
 ]);
 
@@ -59,7 +59,7 @@ pub const ROWS: &[CommandInfo] = &group("generic", [
 const OBJECT: &[Subcommand] = &[
     subcommand(
         row("object|encoding", 3, Reads, Constant, Basic, second(INSPECT), KEYSPACE | SLOW,
-            |words| on(words.next()?, KeyAct::Encoding)),
+            |args| on_key(args.next()?, KeyAct::Encoding)),
         &[
             "ENCODING <key>",
             "    Return the kind of internal representation used in order to store the value",
@@ -68,7 +68,7 @@ const OBJECT: &[Subcommand] = &[
     ),
     subcommand(
         row("object|freq", 3, Reads, Constant, Basic, second(INSPECT), KEYSPACE | SLOW,
-            |words| on(words.next()?, KeyAct::Frequency)),
+            |args| on_key(args.next()?, KeyAct::Frequency)),
         &[
             "FREQ <key>",
             "    Return the access frequency index of the <key>. The returned integer is",
@@ -77,7 +77,7 @@ const OBJECT: &[Subcommand] = &[
     ),
     subcommand(
         row("object|idletime", 3, Reads, Constant, Basic, second(INSPECT), KEYSPACE | SLOW,
-            |words| on(words.next()?, KeyAct::IdleTime)),
+            |args| on_key(args.next()?, KeyAct::IdleTime)),
         &[
             "IDLETIME <key>",
             "    Return the idle time of the <key>, that is the approximated number of",
@@ -86,7 +86,7 @@ const OBJECT: &[Subcommand] = &[
     ),
     subcommand(
         row("object|refcount", 3, Reads, Constant, Basic, second(INSPECT), KEYSPACE | SLOW,
-            |words| on(words.next()?, KeyAct::References)),
+            |args| on_key(args.next()?, KeyAct::References)),
         &[
             "REFCOUNT <key>",
             "    Return the number of references of the value associated with the specified",
@@ -98,25 +98,25 @@ const OBJECT: &[Subcommand] = &[
 
 const NO_MOVE: &str = "ERR MOVE is not supported: databases lie on different servers; use DUMP and RESTORE";
 
-fn delete(words: &mut Words<'_>) -> Parse {
-    on(words.next()?, KeyAct::Delete { others: words.rest() })
+fn delete(args: &mut Args<'_>) -> Parse {
+    on_key(args.next()?, KeyAct::Delete { others: args.rest() })
 }
 
-fn exists(words: &mut Words<'_>) -> Parse {
-    on(words.next()?, KeyAct::Exists { others: words.rest() })
+fn exists(args: &mut Args<'_>) -> Parse {
+    on_key(args.next()?, KeyAct::Exists { others: args.rest() })
 }
 
-fn rename(words: &mut Words<'_>, only_if_absent: bool) -> Parse {
-    on(words.next()?, KeyAct::Rename { to: words.next()?, only_if_absent })
+fn rename(args: &mut Args<'_>, only_if_absent: bool) -> Parse {
+    on_key(args.next()?, KeyAct::Rename { to: args.next()?, only_if_absent })
 }
 
-fn expire(words: &mut Words<'_>, unit_ms: i64, is_absolute: bool) -> Parse {
-    let (key, number) = (words.next()?, words.next()?);
+fn expire(args: &mut Args<'_>, unit_ms: i64, is_absolute: bool) -> Parse {
+    let (key, number) = (args.next()?, args.next()?);
     let (mut nx, mut xx, mut gt, mut lt) = (false, false, false, false);
-    while words.left() > 0 {
+    while args.left() > 0 {
         let all = [("nx", &mut nx), ("xx", &mut xx), ("gt", &mut gt), ("lt", &mut lt)];
-        let Some((_, flag)) = all.into_iter().find(|(word, _)| words.takes(word)) else {
-            return Err(format!("ERR Unsupported option {}", String::from_utf8_lossy(&words.next()?)).into());
+        let Some((_, flag)) = all.into_iter().find(|(word, _)| args.takes(word)) else {
+            return Err(format!("ERR Unsupported option {}", String::from_utf8_lossy(&args.next()?)).into());
         };
         *flag = true;
     }
@@ -127,7 +127,7 @@ fn expire(words: &mut Words<'_>, unit_ms: i64, is_absolute: bool) -> Parse {
         return Err("ERR GT and LT options at the same time are not compatible".into());
     }
     let all = [number];
-    let mut number = Words { name: words.name, all: &all, at: 0, seed: 0 };
+    let mut number = Args { name: args.name, all: &all, at: 0, seed: 0 };
     let expiry: Expiry = number.any_expiry(unit_ms, is_absolute)?;
     let all = [
         (nx, ExpireCondition::Never),
@@ -137,24 +137,24 @@ fn expire(words: &mut Words<'_>, unit_ms: i64, is_absolute: bool) -> Parse {
         (xx, ExpireCondition::Expires),
     ];
     let condition = all.into_iter().find(|(is, _)| *is).map(|(_, condition)| condition);
-    on(key, KeyAct::Expire { expiry, condition })
+    on_key(key, KeyAct::Expire { expiry, condition })
 }
 
 /// Parses `RESTORE`. `IDLETIME` and `FREQ` are validated and then ignored, because dkc does not store them.
-fn restore(words: &mut Words<'_>) -> Result<KeyAct, Refused> {
-    let (time, payload) = (words.next()?, words.next()?);
+fn restore(args: &mut Args<'_>) -> Result<KeyAct, ErrorMessage> {
+    let (time, payload) = (args.next()?, args.next()?);
     let (mut replaces, mut is_absolute) = (false, false);
-    while words.left() > 0 {
-        if words.takes("replace") {
+    while args.left() > 0 {
+        if args.takes("replace") {
             replaces = true;
-        } else if words.takes("absttl") {
+        } else if args.takes("absttl") {
             is_absolute = true;
-        } else if words.left() > 1 && words.takes("idletime") {
-            if words.integer()? < 0 {
+        } else if args.left() > 1 && args.takes("idletime") {
+            if args.integer()? < 0 {
                 return Err("ERR Invalid IDLETIME value, must be >= 0".into());
             }
-        } else if words.left() > 1 && words.takes("freq") {
-            if !(0..=255).contains(&words.integer()?) {
+        } else if args.left() > 1 && args.takes("freq") {
+            if !(0..=255).contains(&args.integer()?) {
                 return Err("ERR Invalid FREQ value, must be >= 0 and <= 255".into());
             }
         } else {
@@ -175,36 +175,36 @@ fn restore(words: &mut Words<'_>) -> Result<KeyAct, Refused> {
             rdb::RESTORE_ITEMS_MAX
         )
         .into()),
-        Err(why) if replaces => Err(why.to_string().into()),
-        Err(why) => Ok(KeyAct::BadRestore(why.to_string())),
+        Err(reason) if replaces => Err(reason.to_string().into()),
+        Err(reason) => Ok(KeyAct::BadRestore(reason.to_string())),
     }
 }
 
-fn sort(words: &mut Words<'_>, may_store: bool) -> Parse {
-    let (key, mut sort) = (words.next()?, Sort::default());
-    while let Ok(option) = words.next() {
+fn sort(args: &mut Args<'_>, may_store: bool) -> Parse {
+    let (key, mut sort) = (args.next()?, Sort::default());
+    while let Ok(option) = args.next() {
         match &option.to_ascii_lowercase()[..] {
             order @ (b"asc" | b"desc") => sort.is_descending = order == b"desc",
             b"alpha" => sort.by_bytes = true,
-            b"by" => sort.by = Some(words.next()?),
-            b"get" => sort.gets.push(words.next()?),
-            b"store" if may_store => sort.into = Some(words.next()?),
-            b"limit" if words.left() > 1 => {
-                (sort.offset, sort.count) = (words.integer()?.max(0) as u64, words.integer()?.try_into().ok())
+            b"by" => sort.by = Some(args.next()?),
+            b"get" => sort.gets.push(args.next()?),
+            b"store" if may_store => sort.into = Some(args.next()?),
+            b"limit" if args.left() > 1 => {
+                (sort.offset, sort.count) = (args.integer()?.max(0) as u64, args.integer()?.try_into().ok())
             }
             _ => return Err(SYNTAX),
         }
     }
-    on(key, Act::Sort(Box::new(sort)))
+    on_key(key, Act::Sort(Box::new(sort)))
 }
 
-fn copy(words: &mut Words<'_>) -> Parse {
-    let (key, to) = (words.next()?, words.next()?);
+fn copy(args: &mut Args<'_>) -> Parse {
+    let (key, to) = (args.next()?, args.next()?);
     let mut replaces = false;
-    while words.left() > 0 {
-        if words.takes("replace") {
+    while args.left() > 0 {
+        if args.takes("replace") {
             replaces = true;
-        } else if words.takes("db") {
+        } else if args.takes("db") {
             return Err("ERR COPY to another database is not supported".into());
         } else {
             return Err(SYNTAX);
@@ -213,5 +213,5 @@ fn copy(words: &mut Words<'_>) -> Parse {
     if to == key {
         return Err("ERR source and destination objects are the same".into());
     }
-    on(key, KeyAct::Copy { to, replaces })
+    on_key(key, KeyAct::Copy { to, replaces })
 }

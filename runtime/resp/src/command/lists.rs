@@ -6,96 +6,98 @@ use dkc_kv::number::parse_exact;
 use dkc_kv::operation::End::{Left, Right};
 use dkc_kv::operation::{End, ListAct, Operation};
 
-use super::args::Words;
+use super::args::Args;
 use super::row::*;
-use super::{NOT_AN_INTEGER, Parse, Refused, Request, SYNTAX, blocking, on, operation, wrong_number};
+use super::{
+    ErrorMessage, NOT_AN_INTEGER, Parse, Request, SYNTAX, blocking_request, on_key, operation, wrong_number,
+};
 
 #[rustfmt::skip]
 pub const ROWS: &[CommandInfo] = &group("list", [
     row("blmove", 6, Writes, Constant, Basic, two(TAKE, INSERT), LIST | SLOW | BLOCKING,
-        |words| blocking(move_element(words)?, timeout_ms(words)?)),
+        |args| blocking_request(move_element(args)?, timeout_ms(args)?)),
     row("blmpop", -5, Writes, PerItem, Basic, movable(TAKE), LIST | SLOW | BLOCKING, blocking_pop_first),
     row("blpop", -3, Writes, PerItem, Basic, but_last(TAKE), LIST | SLOW | BLOCKING,
-        |words| blocking_pop(words, Left)),
+        |args| blocking_pop(args, Left)),
     row("brpop", -3, Writes, PerItem, Basic, but_last(TAKE), LIST | SLOW | BLOCKING,
-        |words| blocking_pop(words, Right)),
+        |args| blocking_pop(args, Right)),
     row("brpoplpush", 4, Writes, Constant, Basic, two(TAKE, INSERT), LIST | SLOW | BLOCKING,
-        |words| blocking(move_right_to_left(words)?, timeout_ms(words)?)),
+        |args| blocking_request(move_right_to_left(args)?, timeout_ms(args)?)),
     row("lindex", 3, Reads, Distance, Basic, one(READ), LIST | SLOW,
-        |words| on(words.next()?, ListAct::Index { index: words.integer()? })),
+        |args| on_key(args.next()?, ListAct::Index { index: args.integer()? })),
     row("linsert", 5, Grows, Distance, Basic, one(INSERT), LIST | SLOW, insert),
     row("llen", 2, Reads, Constant, Basic, one(INSPECT), LIST | FAST,
-        |words| on(words.next()?, ListAct::Length)),
+        |args| on_key(args.next()?, ListAct::Length)),
     row("lmove", 5, Writes, Constant, Basic, two(TAKE, INSERT), LIST | SLOW,
-        |words| move_element(words).map(Request::Operation)),
+        |args| move_element(args).map(Request::Operation)),
     row("lmpop", -4, Writes, PerItem, Basic, movable(TAKE), LIST | SLOW,
-        |words| pop_first(words).map(Request::Operation)),
-    row("lpop", -2, Writes, PerItem, Basic, one(TAKE), LIST | FAST, |words| pop(words, Left)),
+        |args| pop_first(args).map(Request::Operation)),
+    row("lpop", -2, Writes, PerItem, Basic, one(TAKE), LIST | FAST, |args| pop(args, Left)),
     row("lpos", -3, Reads, Distance, Basic, one(READ), LIST | SLOW,
-        |words| on(words.next()?, position(words)?)),
-    row("lpush", -3, Grows, PerItem, Basic, one(INSERT), LIST | FAST, |words| push(words, Left, false)),
-    row("lpushx", -3, Grows, PerItem, Basic, one(INSERT), LIST | FAST, |words| push(words, Left, true)),
+        |args| on_key(args.next()?, position(args)?)),
+    row("lpush", -3, Grows, PerItem, Basic, one(INSERT), LIST | FAST, |args| push(args, Left, false)),
+    row("lpushx", -3, Grows, PerItem, Basic, one(INSERT), LIST | FAST, |args| push(args, Left, true)),
     row("lrange", 4, Reads, Distance, Basic, one(READ), LIST | SLOW,
-        |words| on(words.next()?, ListAct::Range { span: words.span()? })),
+        |args| on_key(args.next()?, ListAct::Range { span: args.span()? })),
     row("lrem", 4, Writes, Distance, Basic, one(DELETE), LIST | SLOW,
-        |words| on(words.next()?, ListAct::Remove { count: words.integer()?, element: words.next()? })),
+        |args| on_key(args.next()?, ListAct::Remove { count: args.integer()?, element: args.next()? })),
     row("lset", 4, Grows, Distance, Basic, one(UPDATE), LIST | SLOW,
-        |words| on(words.next()?, ListAct::Set { index: words.integer()?, element: words.next()? })),
+        |args| on_key(args.next()?, ListAct::Set { index: args.integer()?, element: args.next()? })),
     row("ltrim", 4, Writes, PerItem, Basic, one(DELETE), LIST | SLOW,
-        |words| on(words.next()?, ListAct::Trim { span: words.span()? })),
-    row("rpop", -2, Writes, PerItem, Basic, one(TAKE), LIST | FAST, |words| pop(words, Right)),
+        |args| on_key(args.next()?, ListAct::Trim { span: args.span()? })),
+    row("rpop", -2, Writes, PerItem, Basic, one(TAKE), LIST | FAST, |args| pop(args, Right)),
     row("rpoplpush", 3, Writes, Constant, Basic, two(TAKE, INSERT), LIST | SLOW,
-        |words| move_right_to_left(words).map(Request::Operation)),
-    row("rpush", -3, Grows, PerItem, Basic, one(INSERT), LIST | FAST, |words| push(words, Right, false)),
-    row("rpushx", -3, Grows, PerItem, Basic, one(INSERT), LIST | FAST, |words| push(words, Right, true)),
+        |args| move_right_to_left(args).map(Request::Operation)),
+    row("rpush", -3, Grows, PerItem, Basic, one(INSERT), LIST | FAST, |args| push(args, Right, false)),
+    row("rpushx", -3, Grows, PerItem, Basic, one(INSERT), LIST | FAST, |args| push(args, Right, true)),
 ]);
 
-fn push(words: &mut Words<'_>, end: End, only_if_present: bool) -> Parse {
-    on(words.next()?, ListAct::Push { end, elements: words.rest(), only_if_present })
+fn push(args: &mut Args<'_>, end: End, only_if_present: bool) -> Parse {
+    on_key(args.next()?, ListAct::Push { end, elements: args.rest(), only_if_present })
 }
 
-fn pop(words: &mut Words<'_>, end: End) -> Parse {
-    let key = words.next()?;
-    if words.left() > 1 {
-        return Err(wrong_number(words.name));
+fn pop(args: &mut Args<'_>, end: End) -> Parse {
+    let key = args.next()?;
+    if args.left() > 1 {
+        return Err(wrong_number(args.name));
     }
-    let count = if words.left() > 0 { Some(words.positive()?) } else { None };
-    on(key, ListAct::Pop { end, count })
+    let count = if args.left() > 0 { Some(args.positive()?) } else { None };
+    on_key(key, ListAct::Pop { end, count })
 }
 
-fn insert(words: &mut Words<'_>) -> Parse {
-    let (key, is_before) = (words.next()?, words.takes("before"));
-    if !is_before && !words.takes("after") {
+fn insert(args: &mut Args<'_>) -> Parse {
+    let (key, is_before) = (args.next()?, args.takes("before"));
+    if !is_before && !args.takes("after") {
         return Err(SYNTAX);
     }
-    on(key, ListAct::Insert { is_before, pivot: words.next()?, element: words.next()? })
+    on_key(key, ListAct::Insert { is_before, pivot: args.next()?, element: args.next()? })
 }
 
-fn move_element(words: &mut Words<'_>) -> Result<Operation, Refused> {
-    let (from, to) = (words.next()?, words.next()?);
-    Ok(operation(from, ListAct::Move { to, from_end: end(words)?, to_end: end(words)? }))
+fn move_element(args: &mut Args<'_>) -> Result<Operation, ErrorMessage> {
+    let (from, to) = (args.next()?, args.next()?);
+    Ok(operation(from, ListAct::Move { to, from_end: end(args)?, to_end: end(args)? }))
 }
 
-fn move_right_to_left(words: &mut Words<'_>) -> Result<Operation, Refused> {
-    Ok(operation(words.next()?, ListAct::Move { to: words.next()?, from_end: Right, to_end: Left }))
+fn move_right_to_left(args: &mut Args<'_>) -> Result<Operation, ErrorMessage> {
+    Ok(operation(args.next()?, ListAct::Move { to: args.next()?, from_end: Right, to_end: Left }))
 }
 
-fn end(words: &mut Words<'_>) -> Result<End, Refused> {
-    if words.takes("left") {
+fn end(args: &mut Args<'_>) -> Result<End, ErrorMessage> {
+    if args.takes("left") {
         return Ok(Left);
     }
-    if words.takes("right") { Ok(Right) } else { Err(SYNTAX) }
+    if args.takes("right") { Ok(Right) } else { Err(SYNTAX) }
 }
 
-fn position(words: &mut Words<'_>) -> Result<ListAct, Refused> {
-    let element = words.next()?;
+fn position(args: &mut Args<'_>) -> Result<ListAct, ErrorMessage> {
+    let element = args.next()?;
     let (mut rank, mut count, mut look_at_max) = (1, None, 0);
-    while words.left() > 0 {
-        let option = ["rank", "count", "maxlen"].into_iter().find(|word| words.takes(word)).ok_or(SYNTAX)?;
-        if words.left() == 0 {
+    while args.left() > 0 {
+        let option = ["rank", "count", "maxlen"].into_iter().find(|word| args.takes(word)).ok_or(SYNTAX)?;
+        if args.left() == 0 {
             return Err(SYNTAX);
         }
-        let number = parse_exact(&words.next()?).ok_or(NOT_AN_INTEGER)?;
+        let number = parse_exact(&args.next()?).ok_or(NOT_AN_INTEGER)?;
         match (option, u64::try_from(number)) {
             ("rank", _) if number == 0 => {
                 return Err(
@@ -115,8 +117,8 @@ fn position(words: &mut Words<'_>) -> Result<ListAct, Refused> {
 }
 
 /// Parses a timeout in seconds into milliseconds. 0 means no timeout and gives `None`.
-pub fn timeout_ms(words: &mut Words<'_>) -> Result<Option<u64>, Refused> {
-    let seconds = parse_float(&words.next()?).ok_or("ERR timeout is not a float or out of range")?;
+pub fn timeout_ms(args: &mut Args<'_>) -> Result<Option<u64>, ErrorMessage> {
+    let seconds = parse_float(&args.next()?).ok_or("ERR timeout is not a float or out of range")?;
     if seconds < 0.0 {
         return Err("ERR timeout is negative".into());
     }
@@ -127,38 +129,38 @@ pub fn timeout_ms(words: &mut Words<'_>) -> Result<Option<u64>, Refused> {
 }
 
 /// Parses the first key, the other keys and the timeout that follows them.
-pub fn keys_and_timeout(words: &mut Words<'_>) -> Result<(Bytes, Vec<Bytes>, Option<u64>), Refused> {
-    let key = words.next()?;
-    let others = (1..words.left()).map(|_| words.next()).collect::<Result<_, _>>()?;
-    Ok((key, others, timeout_ms(words)?))
+pub fn keys_and_timeout(args: &mut Args<'_>) -> Result<(Bytes, Vec<Bytes>, Option<u64>), ErrorMessage> {
+    let key = args.next()?;
+    let others = (1..args.left()).map(|_| args.next()).collect::<Result<_, _>>()?;
+    Ok((key, others, timeout_ms(args)?))
 }
 
-fn blocking_pop(words: &mut Words<'_>, end: End) -> Parse {
-    let (key, others, timeout_ms) = keys_and_timeout(words)?;
-    blocking(operation(key, ListAct::PopOne { others, end }), timeout_ms)
+fn blocking_pop(args: &mut Args<'_>, end: End) -> Parse {
+    let (key, others, timeout_ms) = keys_and_timeout(args)?;
+    blocking_request(operation(key, ListAct::PopOne { others, end }), timeout_ms)
 }
 
-fn blocking_pop_first(words: &mut Words<'_>) -> Parse {
-    let timeout_ms = timeout_ms(words)?;
-    blocking(pop_first(words)?, timeout_ms)
+fn blocking_pop_first(args: &mut Args<'_>) -> Parse {
+    let timeout_ms = timeout_ms(args)?;
+    blocking_request(pop_first(args)?, timeout_ms)
 }
 
-fn pop_first(words: &mut Words<'_>) -> Result<Operation, Refused> {
-    let mut keys = words.counted_keys()?;
-    let end = end(words)?;
-    let count = count(words)?;
+fn pop_first(args: &mut Args<'_>) -> Result<Operation, ErrorMessage> {
+    let mut keys = args.counted_keys()?;
+    let end = end(args)?;
+    let count = count(args)?;
     let key = keys.remove(0);
     Ok(operation(key, ListAct::PopFirst { others: keys, end, count }))
 }
 
 /// Parses an optional `COUNT n` at the end of the command. The default is 1.
-pub fn count(words: &mut Words<'_>) -> Result<u64, Refused> {
+pub fn count(args: &mut Args<'_>) -> Result<u64, ErrorMessage> {
     let mut count = 1;
-    if words.left() > 0 {
-        if !words.takes("count") || words.left() != 1 {
+    if args.left() > 0 {
+        if !args.takes("count") || args.left() != 1 {
             return Err(SYNTAX);
         }
-        let number = parse_exact(&words.next()?).filter(|count| *count > 0);
+        let number = parse_exact(&args.next()?).filter(|count| *count > 0);
         count = number.ok_or("ERR count should be greater than 0")? as u64;
     }
     Ok(count)

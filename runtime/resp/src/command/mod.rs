@@ -31,7 +31,7 @@ mod tests;
 
 use std::borrow::Cow;
 
-use args::Words;
+use args::Args;
 use bytes::Bytes;
 pub use channels::Subscription;
 pub use connection::{ConnectionCommand, Replies};
@@ -50,13 +50,13 @@ pub const SCAN_COUNT_DEFAULT: u32 = 10;
 /// The maximum length of a command name. Longer names are unknown without a lookup.
 const NAME_MAX_BYTES: usize = 32;
 /// The maximum number of bytes of the name, and of the arguments, that an "unknown command" error repeats.
-const TOLD_MAX_BYTES: usize = 128;
+const QUOTED_MAX_BYTES: usize = 128;
 
 /// The error message for an invalid command.
-pub type Refused = Cow<'static, str>;
+pub type ErrorMessage = Cow<'static, str>;
 
 /// The result of a command's parser.
-type Parse = Result<Request, Refused>;
+type Parse = Result<Request, ErrorMessage>;
 
 /// A parsed command, which says what the slave has to do.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -190,15 +190,15 @@ pub struct Scan {
 
 /// Parses the words of a command, or returns Redis's error message. `seed` determines the result of commands
 /// that choose random elements.
-pub fn request(words: &[Bytes], seed: u64) -> Result<Request, Refused> {
-    let Some(name) = words.first() else { return Err("ERR unknown command".into()) };
+pub fn request(args: &[Bytes], seed: u64) -> Result<Request, ErrorMessage> {
+    let Some(name) = args.first() else { return Err("ERR unknown command".into()) };
     let Some(command) = named(name) else {
-        return Err(unknown(words));
+        return Err(unknown(args));
     };
-    if !has_arity(command.arity, words) {
+    if !has_arity(command.arity, args) {
         return Err(wrong_number(command.name));
     }
-    understand(command, words, seed)
+    understand(command, args, seed)
 }
 
 /// Derives the seed for the next command, without a system call.
@@ -208,12 +208,12 @@ pub fn next_seed(seed: u64) -> u64 {
 
 /// Like [`request`], but for a command that a script calls. Redis uses different messages there for an
 /// unknown command and a wrong number of arguments.
-pub fn request_of_script(words: &[Bytes], seed: u64) -> Result<Request, Refused> {
-    let command = words.first().and_then(named).ok_or("ERR Unknown Redis command called from script")?;
-    if !has_arity(command.arity, words) {
+pub fn request_of_script(args: &[Bytes], seed: u64) -> Result<Request, ErrorMessage> {
+    let command = args.first().and_then(named).ok_or("ERR Unknown Redis command called from script")?;
+    if !has_arity(command.arity, args) {
         return Err("ERR Wrong number of args calling Redis command from script".into());
     }
-    understand(command, words, seed)
+    understand(command, args, seed)
 }
 
 /// Looks up a command by its name, ignoring case.
@@ -226,63 +226,67 @@ pub fn named(name: &Bytes) -> Option<&'static CommandInfo> {
 }
 
 /// Returns the name of a valid command including its subcommand, such as `client|id`.
-pub fn whole_name(words: &[Bytes]) -> &'static str {
-    let Some(command) = words.first().and_then(named) else { return "" };
-    words.get(1).and_then(|word| command.subcommand(word)).unwrap_or(command).name
+pub fn whole_name(args: &[Bytes]) -> &'static str {
+    let Some(command) = args.first().and_then(named) else { return "" };
+    args.get(1).and_then(|word| command.subcommand(word)).unwrap_or(command).name
 }
 
 /// Checks the number of words against [`CommandInfo::arity`].
-fn has_arity(arity: i32, words: &[Bytes]) -> bool {
+fn has_arity(arity: i32, args: &[Bytes]) -> bool {
     match arity {
-        exact @ 0.. => words.len() == exact as usize,
-        at_least => words.len() >= at_least.unsigned_abs() as usize,
+        exact @ 0.. => args.len() == exact as usize,
+        at_least => args.len() >= at_least.unsigned_abs() as usize,
     }
 }
 
 /// Runs the parser of a command whose arity was checked, or the parser of its subcommand.
 fn understand(command: &CommandInfo, all: &[Bytes], seed: u64) -> Parse {
     let Some(word) = all.get(1).filter(|_| !command.subcommands.is_empty()) else {
-        return (command.parser)(&mut Words { name: command.name, all, at: 1, seed });
+        return (command.parser)(&mut Args { name: command.name, all, at: 1, seed });
     };
     let subcommand = command.subcommand(word).ok_or_else(|| subcommands::unknown(command.name, word))?;
     if !has_arity(subcommand.arity, all) {
         return Err(wrong_number(subcommand.name));
     }
-    (subcommand.parser)(&mut Words { name: subcommand.name, all, at: 2, seed })
+    (subcommand.parser)(&mut Args { name: subcommand.name, all, at: 2, seed })
 }
 
-fn unknown(words: &[Bytes]) -> Refused {
-    let cut = |text: &[u8], max: usize| String::from_utf8_lossy(&text[..text.len().min(max)]).into_owned();
-    let mut told = String::new();
-    for word in &words[1..] {
-        if told.len() >= TOLD_MAX_BYTES {
+fn unknown(args: &[Bytes]) -> ErrorMessage {
+    let truncate =
+        |text: &[u8], max: usize| String::from_utf8_lossy(&text[..text.len().min(max)]).into_owned();
+    let mut quoted = String::new();
+    for word in &args[1..] {
+        if quoted.len() >= QUOTED_MAX_BYTES {
             break;
         }
-        told += &format!("'{}' ", cut(word, TOLD_MAX_BYTES - told.len()));
+        quoted += &format!("'{}' ", truncate(word, QUOTED_MAX_BYTES - quoted.len()));
     }
-    format!("ERR unknown command '{}', with args beginning with: {told}", cut(&words[0], TOLD_MAX_BYTES))
-        .into()
+    format!(
+        "ERR unknown command '{}', with args beginning with: {quoted}",
+        truncate(&args[0], QUOTED_MAX_BYTES)
+    )
+    .into()
 }
 
-fn wrong_number(name: &str) -> Refused {
+fn wrong_number(name: &str) -> ErrorMessage {
     format!("ERR wrong number of arguments for '{name}' command").into()
 }
 
-const SYNTAX: Refused = Cow::Borrowed("ERR syntax error");
-const NOT_AN_INTEGER: Refused = Cow::Borrowed("ERR value is not an integer or out of range");
-const NOT_POSITIVE: Refused = Cow::Borrowed("ERR value is out of range, must be positive");
+const SYNTAX: ErrorMessage = Cow::Borrowed("ERR syntax error");
+const NOT_AN_INTEGER: ErrorMessage = Cow::Borrowed("ERR value is not an integer or out of range");
+const NOT_POSITIVE: ErrorMessage = Cow::Borrowed("ERR value is out of range, must be positive");
 
 fn operation(key: Bytes, act: impl Into<Act>) -> Operation {
     Operation { key, act: act.into() }
 }
 
 /// Returns the request for one action on a key.
-fn on(key: Bytes, act: impl Into<Act>) -> Parse {
+fn on_key(key: Bytes, act: impl Into<Act>) -> Parse {
     Ok(Request::Operation(operation(key, act)))
 }
 
 /// Returns the request for an operation that waits for data.
-fn blocking(operation: Operation, timeout_ms: Option<u64>) -> Parse {
+fn blocking_request(operation: Operation, timeout_ms: Option<u64>) -> Parse {
     Ok(Request::Blocking(BlockingCommand { operation, timeout_ms, nothing: Value::NilArray }))
 }
 

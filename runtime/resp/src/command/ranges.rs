@@ -4,8 +4,8 @@ use bytes::Bytes;
 use dkc_kv::decimal::parse_float;
 use dkc_kv::operation::{LexBound, Part, ScoreBound, SortedSetRange};
 
-use super::args::Words;
-use super::{Refused, SYNTAX, score};
+use super::args::Args;
+use super::{ErrorMessage, SYNTAX, score};
 
 /// The meaning of the two bounds of a range.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -23,38 +23,38 @@ pub enum Form {
     /// `ZRANGESTORE`, which has the same options except for `WITHSCORES`.
     Stored,
     /// An older command that begins with the lowest element.
-    Up(BoundKind),
+    Ascending(BoundKind),
     /// An older command that begins with the highest element.
-    Down(BoundKind),
+    Descending(BoundKind),
 }
 
 pub struct Range {
-    pub which: SortedSetRange,
+    pub selection: SortedSetRange,
     pub is_reverse: bool,
     pub part: Part,
     pub with_scores: bool,
 }
 
 /// Parses two bounds and the options that follow them.
-pub fn range(words: &mut Words<'_>, form: Form) -> Result<Range, Refused> {
-    let (first, second) = (words.next()?, words.next()?);
-    let (by, mut is_reverse, is_general) = match form {
+pub fn range(args: &mut Args<'_>, form: Form) -> Result<Range, ErrorMessage> {
+    let (first, second) = (args.next()?, args.next()?);
+    let (bound_kind, mut is_reverse, is_general) = match form {
         Form::General | Form::Stored => (BoundKind::Rank, false, true),
-        Form::Up(by) => (by, false, false),
-        Form::Down(by) => (by, true, false),
+        Form::Ascending(bound_kind) => (bound_kind, false, false),
+        Form::Descending(bound_kind) => (bound_kind, true, false),
     };
-    let (mut by_score, mut by_lex) = (by == BoundKind::Score, by == BoundKind::Lex);
+    let (mut by_score, mut by_lex) = (bound_kind == BoundKind::Score, bound_kind == BoundKind::Lex);
     let (mut with_scores, mut limit) = (false, None);
-    while words.left() > 0 {
-        if form != Form::Stored && words.takes("withscores") {
+    while args.left() > 0 {
+        if form != Form::Stored && args.takes("withscores") {
             with_scores = true;
-        } else if words.takes("limit") && words.left() >= 2 {
-            limit = Some((words.integer()?, words.integer()?));
-        } else if is_general && words.takes("byscore") {
+        } else if args.takes("limit") && args.left() >= 2 {
+            limit = Some((args.integer()?, args.integer()?));
+        } else if is_general && args.takes("byscore") {
             by_score = true;
-        } else if is_general && words.takes("bylex") {
+        } else if is_general && args.takes("bylex") {
             by_lex = true;
-        } else if is_general && words.takes("rev") {
+        } else if is_general && args.takes("rev") {
             is_reverse = true;
         } else {
             return Err(SYNTAX);
@@ -69,8 +69,8 @@ pub fn range(words: &mut Words<'_>, form: Form) -> Result<Range, Refused> {
         return Err("ERR syntax error, WITHSCORES not supported in combination with BYLEX".into());
     }
     let all = [first, second];
-    let mut bounds = Words { name: words.name, all: &all, at: 0, seed: 0 };
-    let which = match (by_score, by_lex) {
+    let mut bounds = Args { name: args.name, all: &all, at: 0, seed: 0 };
+    let selection = match (by_score, by_lex) {
         (true, _) => scores(&mut bounds, is_reverse)?,
         (_, true) => lex(&mut bounds, is_reverse)?,
         _ => SortedSetRange::Ranks(bounds.span()?),
@@ -78,16 +78,16 @@ pub fn range(words: &mut Words<'_>, form: Form) -> Result<Range, Refused> {
     // A negative offset selects nothing, and a negative count means no limit.
     let (offset, count) = limit.unwrap_or((0, -1));
     let part = Part { offset: u64::try_from(offset).unwrap_or(u64::MAX), count: u64::try_from(count).ok() };
-    Ok(Range { which, is_reverse, part, with_scores })
+    Ok(Range { selection, is_reverse, part, with_scores })
 }
 
-pub fn scores(words: &mut Words<'_>, is_reverse: bool) -> Result<SortedSetRange, Refused> {
-    let (first, second) = (score_bound(&words.next()?)?, score_bound(&words.next()?)?);
+pub fn scores(args: &mut Args<'_>, is_reverse: bool) -> Result<SortedSetRange, ErrorMessage> {
+    let (first, second) = (score_bound(&args.next()?)?, score_bound(&args.next()?)?);
     let (min, max) = if is_reverse { (second, first) } else { (first, second) };
     Ok(SortedSetRange::Scores { min, max })
 }
 
-fn score_bound(word: &Bytes) -> Result<ScoreBound, Refused> {
+fn score_bound(word: &Bytes) -> Result<ScoreBound, ErrorMessage> {
     let (is_exclusive, number) = match word.strip_prefix(b"(") {
         Some(number) => (true, number),
         None => (false, &word[..]),
@@ -96,13 +96,13 @@ fn score_bound(word: &Bytes) -> Result<ScoreBound, Refused> {
     Ok(ScoreBound { score: score(number), is_exclusive })
 }
 
-pub fn lex(words: &mut Words<'_>, is_reverse: bool) -> Result<SortedSetRange, Refused> {
-    let (first, second) = (lex_bound(&words.next()?)?, lex_bound(&words.next()?)?);
+pub fn lex(args: &mut Args<'_>, is_reverse: bool) -> Result<SortedSetRange, ErrorMessage> {
+    let (first, second) = (lex_bound(&args.next()?)?, lex_bound(&args.next()?)?);
     let (min, max) = if is_reverse { (second, first) } else { (first, second) };
     Ok(SortedSetRange::Lex { min, max })
 }
 
-fn lex_bound(word: &Bytes) -> Result<LexBound, Refused> {
+fn lex_bound(word: &Bytes) -> Result<LexBound, ErrorMessage> {
     match word.first() {
         Some(b'-') if word.len() == 1 => Ok(LexBound::Lowest),
         Some(b'+') if word.len() == 1 => Ok(LexBound::Highest),

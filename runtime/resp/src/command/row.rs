@@ -9,7 +9,7 @@ pub use Feature::{Basic, Scripts, Settings};
 use dkc_kv::Feature;
 
 use super::Parse;
-use super::args::Words;
+use super::args::Args;
 
 /// One Redis command or subcommand. Where its arguments make a difference, as `STORE` does for `SORT`, the
 /// row describes the form that does the most.
@@ -38,7 +38,7 @@ pub struct CommandInfo {
     pub(super) key_flags: (KeyFlags, KeyFlags),
     categories: Categories,
     /// The parser. It is called after the arity was checked, with the words that follow the name.
-    pub(super) parser: fn(&mut Words<'_>) -> Parse,
+    pub(super) parser: fn(&mut Args<'_>) -> Parse,
 }
 
 /// Compares only the names, because they are unique and function pointers cannot be compared reliably.
@@ -114,7 +114,7 @@ pub const fn row(
     feature: Feature,
     keys: Keys,
     categories: Categories,
-    parser: fn(&mut Words<'_>) -> Parse,
+    parser: fn(&mut Args<'_>) -> Parse,
 ) -> CommandInfo {
     assert!((categories & FAST == 0) != (categories & SLOW == 0), "a command is either FAST or SLOW");
     let (is_write, implied) = match access {
@@ -147,8 +147,7 @@ pub const fn container(name: &'static str, keys: Keys, subcommands: &'static [Su
         writers += subcommands[at].command.is_write as usize;
         at += 1;
     }
-    let bare =
-        row(name, -2, NoData, Constant, Basic, keys, SLOW, |words| Err(super::wrong_number(words.name)));
+    let bare = row(name, -2, NoData, Constant, Basic, keys, SLOW, |args| Err(super::wrong_number(args.name)));
     CommandInfo { is_write: writers + 1 == subcommands.len(), subcommands, ..bare }
 }
 

@@ -12,8 +12,8 @@ use dkc_kv::glob::matches;
 use dkc_kv::number::parse_exact;
 use dkc_kv::operation::{Act, CompoundAct, HashAct};
 
-use super::args::Words;
-use super::{NOT_AN_INTEGER, Parse, Refused, Request, SCAN_COUNT_DEFAULT, SYNTAX, Scan, operation};
+use super::args::Args;
+use super::{ErrorMessage, NOT_AN_INTEGER, Parse, Request, SCAN_COUNT_DEFAULT, SYNTAX, Scan, operation};
 
 /// The number of low bits of a tablet's cursor that the client does not get.
 const DROPPED_BITS: u32 = 9;
@@ -21,37 +21,37 @@ const DROPPED_BITS: u32 = 9;
 const ANY_NAME: &[u8] = b"*";
 
 /// Parses `SCAN`.
-pub fn of_keys(words: &mut Words<'_>) -> Parse {
-    arguments(words, true, &mut |_| false).map(Request::Scan)
+pub fn of_keys(args: &mut Args<'_>) -> Parse {
+    arguments(args, true, &mut |_| false).map(Request::Scan)
 }
 
 /// Parses a scan of one collection. `act` builds the action from the cursor and the count. `in_pairs` says
 /// that a value or a score follows each name in the reply.
-pub fn of_collection<A: Into<Act>>(words: &mut Words<'_>, in_pairs: bool, act: fn(u64, u32) -> A) -> Parse {
-    let key = words.next()?;
-    let Scan { cursor, pattern, count, .. } = arguments(words, false, &mut |_| false)?;
-    Ok(filtered(key, act(tablet_cursor(cursor), count).into(), pattern, in_pairs))
+pub fn of_collection<A: Into<Act>>(args: &mut Args<'_>, in_pairs: bool, act: fn(u64, u32) -> A) -> Parse {
+    let key = args.next()?;
+    let Scan { cursor, pattern, count, .. } = arguments(args, false, &mut |_| false)?;
+    Ok(filtered_request(key, act(tablet_cursor(cursor), count).into(), pattern, in_pairs))
 }
 
 /// Parses `HSCAN`.
-pub fn of_hash(words: &mut Words<'_>) -> Parse {
-    let (key, mut has_values) = (words.next()?, true);
-    let mut takes_no_values = |words: &mut Words<'_>| {
-        let is_taken = words.takes("novalues");
+pub fn of_hash(args: &mut Args<'_>) -> Parse {
+    let (key, mut has_values) = (args.next()?, true);
+    let mut takes_no_values = |args: &mut Args<'_>| {
+        let is_taken = args.takes("novalues");
         has_values &= !is_taken;
         is_taken
     };
-    let Scan { cursor, pattern, count, .. } = arguments(words, false, &mut takes_no_values)?;
+    let Scan { cursor, pattern, count, .. } = arguments(args, false, &mut takes_no_values)?;
     let after = tablet_cursor(cursor);
     let act = if has_values {
         HashAct::Scan { after, count }.into()
     } else {
         CompoundAct::ScanFields { after, count }.into()
     };
-    Ok(filtered(key, act, pattern, has_values))
+    Ok(filtered_request(key, act, pattern, has_values))
 }
 
-fn filtered(key: Bytes, act: Act, pattern: Option<Bytes>, in_pairs: bool) -> Request {
+fn filtered_request(key: Bytes, act: Act, pattern: Option<Bytes>, in_pairs: bool) -> Request {
     let pattern = pattern.unwrap_or(Bytes::from_static(ANY_NAME));
     Request::Matching { operation: operation(key, act), pattern, in_pairs }
 }
@@ -79,30 +79,30 @@ pub fn matching(mut page: Value, pattern: &[u8], in_pairs: bool) -> Value {
 }
 
 /// Parses a cursor, which is a decimal number.
-fn cursor(word: &Bytes) -> Result<u64, Refused> {
+fn cursor(word: &Bytes) -> Result<u64, ErrorMessage> {
     let cursor = std::str::from_utf8(word).ok().and_then(|word| word.parse().ok());
     cursor.ok_or("ERR invalid cursor".into())
 }
 
 /// Parses the cursor and the options. `takes_switch` may consume an option that has no argument.
 fn arguments(
-    words: &mut Words<'_>,
+    args: &mut Args<'_>,
     takes_type: bool,
-    takes_switch: &mut dyn FnMut(&mut Words<'_>) -> bool,
-) -> Result<Scan, Refused> {
+    takes_switch: &mut dyn FnMut(&mut Args<'_>) -> bool,
+) -> Result<Scan, ErrorMessage> {
     let mut options =
-        Scan { cursor: cursor(&words.next()?)?, pattern: None, count: SCAN_COUNT_DEFAULT, kind: None };
-    while words.left() > 0 {
-        if takes_switch(words) {
+        Scan { cursor: cursor(&args.next()?)?, pattern: None, count: SCAN_COUNT_DEFAULT, kind: None };
+    while args.left() > 0 {
+        if takes_switch(args) {
             continue;
         }
-        let is_pattern = words.takes("match");
-        let is_count = !is_pattern && words.takes("count");
-        let is_kind = !is_pattern && !is_count && takes_type && words.takes("type");
-        if !(is_pattern || is_count || is_kind) || words.left() == 0 {
+        let is_pattern = args.takes("match");
+        let is_count = !is_pattern && args.takes("count");
+        let is_kind = !is_pattern && !is_count && takes_type && args.takes("type");
+        if !(is_pattern || is_count || is_kind) || args.left() == 0 {
             return Err(SYNTAX);
         }
-        let word = words.next()?;
+        let word = args.next()?;
         if is_pattern {
             options.pattern = Some(word).filter(|pattern| pattern != "*");
         } else if is_kind {

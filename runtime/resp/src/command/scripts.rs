@@ -2,7 +2,7 @@
 
 use dkc_kv::operation::Script;
 
-use super::args::Words;
+use super::args::Args;
 use super::connection::for_slave;
 use super::row::*;
 use super::subcommands::help;
@@ -11,17 +11,17 @@ use super::{Parse, Request};
 #[rustfmt::skip]
 pub const ROWS: &[CommandInfo] = &group("scripting", [
     row("eval", -3, RunsScript, Delegated, Scripts, movable(READ_UPDATE), SCRIPTING | SLOW,
-        |words| call(words, ScriptReferenceKind::Source, false)),
+        |args| call(args, ScriptReferenceKind::Source, false)),
     row("eval_ro", -3, RunsReader, Delegated, Scripts, movable(READ), SCRIPTING | SLOW,
-        |words| call(words, ScriptReferenceKind::Source, true)),
+        |args| call(args, ScriptReferenceKind::Source, true)),
     row("evalsha", -3, RunsScript, Delegated, Scripts, movable(READ_UPDATE), SCRIPTING | SLOW,
-        |words| call(words, ScriptReferenceKind::Digest, false)),
+        |args| call(args, ScriptReferenceKind::Digest, false)),
     row("evalsha_ro", -3, RunsReader, Delegated, Scripts, movable(READ), SCRIPTING | SLOW,
-        |words| call(words, ScriptReferenceKind::Digest, true)),
+        |args| call(args, ScriptReferenceKind::Digest, true)),
     row("fcall", -3, RunsScript, Delegated, Scripts, movable(READ_UPDATE), SCRIPTING | SLOW,
-        |words| call(words, ScriptReferenceKind::Function, false)),
+        |args| call(args, ScriptReferenceKind::Function, false)),
     row("fcall_ro", -3, RunsReader, Delegated, Scripts, movable(READ), SCRIPTING | SLOW,
-        |words| call(words, ScriptReferenceKind::Function, true)),
+        |args| call(args, ScriptReferenceKind::Function, true)),
     container("function", NO_KEYS, FUNCTION),
     container("script", NO_KEYS, SCRIPT),
 ]);
@@ -38,7 +38,7 @@ const FUNCTION: &[Subcommand] = &[
     ),
     subcommand(
         row("function|flush", -2, Writes, ServerState, Settings, NO_KEYS, SCRIPTING | SLOW,
-            |words| flush(words, "ERR FUNCTION FLUSH only supports SYNC|ASYNC option")),
+            |args| flush(args, "ERR FUNCTION FLUSH only supports SYNC|ASYNC option")),
         &["FLUSH [ASYNC|SYNC]", "    Remove all libraries."],
     ),
     subcommand(
@@ -72,7 +72,7 @@ const SCRIPT: &[Subcommand] = &[
     ),
     subcommand(
         row("script|flush", -2, NoData, ServerState, Basic, NO_KEYS, SCRIPTING | SLOW,
-            |words| flush(words, "ERR SCRIPT FLUSH only support SYNC|ASYNC option")),
+            |args| flush(args, "ERR SCRIPT FLUSH only support SYNC|ASYNC option")),
         &["FLUSH [ASYNC|SYNC]", "    Forget all scripts."],
     ),
     subcommand(
@@ -96,27 +96,30 @@ enum ScriptReferenceKind {
     Function,
 }
 
-fn call(words: &mut Words<'_>, by: ScriptReferenceKind, is_read_only: bool) -> Parse {
-    let named = words.next()?;
-    let count = usize::try_from(words.integer()?).map_err(|_| "ERR Number of keys can't be negative")?;
-    if count > words.left() {
+fn call(args: &mut Args<'_>, reference_kind: ScriptReferenceKind, is_read_only: bool) -> Parse {
+    let named = args.next()?;
+    let count = usize::try_from(args.integer()?).map_err(|_| "ERR Number of keys can't be negative")?;
+    if count > args.left() {
         return Err("ERR Number of keys can't be greater than number of args".into());
     }
-    let mut keys = words.rest();
+    let mut keys = args.rest();
     let arguments = keys.split_off(count);
-    let mut script = Script { keys, arguments, is_read_only, seed: words.seed, ..Script::default() };
-    match by {
+    let mut script = Script { keys, arguments, is_read_only, seed: args.seed, ..Script::default() };
+    match reference_kind {
         ScriptReferenceKind::Source => script.source = named,
         ScriptReferenceKind::Digest => script.digest = named.to_ascii_lowercase().into(),
         ScriptReferenceKind::Function => {
             script.caller.function = Some(String::from_utf8_lossy(&named).into())
         }
     }
-    Ok(Request::Script { script: Box::new(script), is_by_digest: by == ScriptReferenceKind::Digest })
+    Ok(Request::Script {
+        script: Box::new(script),
+        is_by_digest: reference_kind == ScriptReferenceKind::Digest,
+    })
 }
 
-fn flush(words: &mut Words<'_>, bad_option: &'static str) -> Parse {
-    words.takes_any(&["async", "sync"]);
-    words.end().map_err(|_| bad_option)?;
-    for_slave(words)
+fn flush(args: &mut Args<'_>, bad_option: &'static str) -> Parse {
+    args.takes_any(&["async", "sync"]);
+    args.end().map_err(|_| bad_option)?;
+    for_slave(args)
 }

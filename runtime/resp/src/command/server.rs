@@ -4,12 +4,12 @@ use bytes::Bytes;
 use dkc_kv::Value;
 use dkc_kv::operation::KeyAct;
 
-use super::args::Words;
+use super::args::Args;
 use super::connection::for_slave;
 use super::key_uses::key_uses;
 use super::row::*;
 use super::subcommands::help;
-use super::{Parse, Refused, Request, has_arity, named, on, whole_name};
+use super::{ErrorMessage, Parse, Request, has_arity, named, on_key, whole_name};
 
 #[rustfmt::skip]
 pub const ROWS: &[CommandInfo] = &group("server", [
@@ -108,12 +108,12 @@ const COMMAND: &[Subcommand] = &[
     ),
     subcommand(
         row("command|getkeys", -4, NoData, PerItem, Basic, NO_KEYS, CONNECTION | SLOW,
-            |words| keys(words, false)),
+            |args| keys(args, false)),
         &["GETKEYS <full-command>", "    Return the keys from a full Redis command."],
     ),
     subcommand(
         row("command|getkeysandflags", -4, NoData, PerItem, Basic, NO_KEYS, CONNECTION | SLOW,
-            |words| keys(words, true)),
+            |args| keys(args, true)),
         &["GETKEYSANDFLAGS <full-command>", "    Return the keys and the access flags"],
     ),
     help("command|help", CONNECTION | SLOW),
@@ -216,49 +216,49 @@ pub fn time(now_ms: u64) -> Value {
     Value::texts([(now_ms / 1000).to_string().into(), (now_ms % 1000 * 1000).to_string().into()])
 }
 
-fn okay(_: &mut Words<'_>) -> Parse {
+fn okay(_: &mut Args<'_>) -> Parse {
     Ok(Request::Known(Value::OKAY))
 }
 
-fn flush(words: &mut Words<'_>) -> Parse {
-    words.takes_any(&["async", "sync"]);
-    words.end().map(|()| Request::Flush)
+fn flush(args: &mut Args<'_>) -> Parse {
+    args.takes_any(&["async", "sync"]);
+    args.end().map(|()| Request::Flush)
 }
 
-fn role(_: &mut Words<'_>) -> Parse {
+fn role(_: &mut Args<'_>) -> Parse {
     let master = Value::Text(Bytes::from_static(b"master"));
     Ok(Request::Known(Value::Array(vec![master, Value::Integer(0), Value::Array(Vec::new())])))
 }
 
-fn memory_usage(words: &mut Words<'_>) -> Parse {
-    let key = words.next()?;
-    if words.takes("samples") {
-        words.integer()?;
+fn memory_usage(args: &mut Args<'_>) -> Parse {
+    let key = args.next()?;
+    if args.takes("samples") {
+        args.integer()?;
     }
-    words.end()?;
-    on(key, KeyAct::Size)
+    args.end()?;
+    on_key(key, KeyAct::Size)
 }
 
 /// Answers `COMMAND GETKEYS` and `GETKEYSANDFLAGS`. It finds the keys by fully parsing the given command.
-fn keys(words: &mut Words<'_>, with_flags: bool) -> Parse {
-    const NONE: Refused = Refused::Borrowed("ERR The command has no key arguments");
-    let words = &words.rest();
-    let command = named(&words[0]).ok_or("ERR Invalid command specified")?;
+fn keys(args: &mut Args<'_>, with_flags: bool) -> Parse {
+    const NONE: ErrorMessage = ErrorMessage::Borrowed("ERR The command has no key arguments");
+    let args = &args.rest();
+    let command = named(&args[0]).ok_or("ERR Invalid command specified")?;
     // Check this before parsing, because `COMMAND GETKEYS` could otherwise recurse thousands of levels deep.
     if matches!(command.group, "connection" | "server" | "pubsub") && command.name != "memory" {
         return Err(NONE);
     }
-    if !has_arity(command.arity, words) {
+    if !has_arity(command.arity, args) {
         return Err("ERR Invalid number of arguments specified for command".into());
     }
-    let request = super::request(words, 0).map_err(|_| "ERR Invalid arguments specified for command")?;
-    let uses = key_uses(whole_name(words), &request);
+    let request = super::request(args, 0).map_err(|_| "ERR Invalid arguments specified for command")?;
+    let uses = key_uses(whole_name(args), &request);
     if uses.is_empty() && !matches!(request, Request::Script { .. }) {
         return Err(NONE);
     }
-    let told = uses.into_iter().map(|(key, flags)| {
+    let entries = uses.into_iter().map(|(key, flags)| {
         let (key, flags) = (Value::Text(key.clone()), flags.split(' ').map(|flag| Value::Word(flag.into())));
         if with_flags { Value::Array(vec![key, Value::Set(flags.collect())]) } else { key }
     });
-    Ok(Request::Known(Value::Array(told.collect())))
+    Ok(Request::Known(Value::Array(entries.collect())))
 }

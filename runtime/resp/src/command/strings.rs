@@ -5,79 +5,79 @@ use dkc_kv::Expiry;
 use dkc_kv::operation::StringAct::*;
 use dkc_kv::operation::{Act, CompoundAct, Condition, OPERATIONS_MAX, SetAnswer, StringAct};
 
-use super::args::{MILLISECONDS, SECONDS, Words};
+use super::args::{Args, MILLISECONDS, SECONDS};
 use super::row::*;
-use super::{Parse, Refused, SYNTAX, on};
+use super::{ErrorMessage, Parse, SYNTAX, on_key};
 
 #[rustfmt::skip]
 pub const ROWS: &[CommandInfo] = &group("string", [
     row("append", 3, Grows, Constant, Basic, one(INSERT), STRING | FAST,
-        |words| on(words.next()?, Append { value: words.next()? })),
+        |args| on_key(args.next()?, Append { value: args.next()? })),
     row("decr", 2, Grows, Constant, Basic, one(READ_UPDATE), STRING | FAST,
-        |words| on(words.next()?, Increment { by: -1 })),
+        |args| on_key(args.next()?, Increment { by: -1 })),
     row("decrby", 3, Grows, Constant, Basic, one(READ_UPDATE), STRING | FAST, decrement_by),
-    row("get", 2, Reads, Constant, Basic, one(READ), STRING | FAST, |words| on(words.next()?, Get)),
+    row("get", 2, Reads, Constant, Basic, one(READ), STRING | FAST, |args| on_key(args.next()?, Get)),
     row("getdel", 2, Writes, Constant, Basic, one(TAKE), STRING | FAST,
-        |words| on(words.next()?, GetAndDelete)),
+        |args| on_key(args.next()?, GetAndDelete)),
     row("getex", -2, Writes, Constant, Basic, one(READ_UPDATE), STRING | FAST,
-        |words| on(words.next()?, get_and_expire(words)?)),
+        |args| on_key(args.next()?, get_and_expire(args)?)),
     row("getrange", 4, Reads, PerItem, Basic, one(READ), STRING | SLOW, get_range),
     row("getset", 3, Grows, Constant, Basic, one(READ_UPDATE), STRING | FAST,
-        |words| set_plainly(words, None, SetAnswer::Old)),
+        |args| set_plainly(args, None, SetAnswer::Old)),
     row("incr", 2, Grows, Constant, Basic, one(READ_UPDATE), STRING | FAST,
-        |words| on(words.next()?, Increment { by: 1 })),
+        |args| on_key(args.next()?, Increment { by: 1 })),
     row("incrby", 3, Grows, Constant, Basic, one(READ_UPDATE), STRING | FAST,
-        |words| on(words.next()?, Increment { by: words.integer()? })),
+        |args| on_key(args.next()?, Increment { by: args.integer()? })),
     row("incrbyfloat", 3, Grows, Constant, Basic, one(READ_UPDATE), STRING | FAST,
-        |words| on(words.next()?, IncrementFloat { by: words.next()? })),
+        |args| on_key(args.next()?, IncrementFloat { by: args.next()? })),
     row("lcs", -3, Reads, Quadratic, Basic, two(READ, READ), STRING | SLOW,
-        |words| on(words.next()?, longest_common(words)?)),
+        |args| on_key(args.next()?, longest_common(args)?)),
     row("mget", -2, Reads, PerItem, Basic, all(READ, READ), STRING | FAST,
-        |words| on(words.next()?, GetMany { others: words.rest() })),
+        |args| on_key(args.next()?, GetMany { others: args.rest() })),
     row("mset", -3, Grows, PerItem, Basic, at((1, -1, 2), REPLACE, REPLACE), STRING | SLOW,
-        |words| set_many(words, false)),
+        |args| set_many(args, false)),
     row("msetex", -4, Grows, PerItem, Scripts, movable(REPLACE), STRING | SLOW, set_many_expiring),
     row("msetnx", -3, Grows, PerItem, Basic, at((1, -1, 2), CREATE, CREATE), STRING | SLOW,
-        |words| set_many(words, true)),
+        |args| set_many(args, true)),
     row("psetex", 4, Grows, Constant, Basic, one(REPLACE), STRING | SLOW,
-        |words| set_expiring(words, MILLISECONDS)),
+        |args| set_expiring(args, MILLISECONDS)),
     row("set", -3, Grows, Constant, Scripts, one(REPLACE), STRING | SLOW,
-        |words| on(words.next()?, set(words)?)),
+        |args| on_key(args.next()?, set(args)?)),
     row("setex", 4, Grows, Constant, Basic, one(REPLACE), STRING | SLOW,
-        |words| set_expiring(words, SECONDS)),
+        |args| set_expiring(args, SECONDS)),
     row("setnx", 3, Grows, Constant, Basic, one(CREATE), STRING | FAST,
-        |words| set_plainly(words, Some(Condition::Absent), SetAnswer::Flag)),
+        |args| set_plainly(args, Some(Condition::Absent), SetAnswer::Flag)),
     row("setrange", 4, Grows, Constant, Basic, one(UPDATE), STRING | SLOW, set_range),
-    row("strlen", 2, Reads, Constant, Basic, one(INSPECT), STRING | FAST, |words| on(words.next()?, Length)),
+    row("strlen", 2, Reads, Constant, Basic, one(INSPECT), STRING | FAST, |args| on_key(args.next()?, Length)),
     row("substr", 4, Reads, PerItem, Basic, one(READ), STRING | SLOW, get_range),
 ]);
 
-fn decrement_by(words: &mut Words<'_>) -> Parse {
-    let key = words.next()?;
-    on(key, Increment { by: words.integer()?.checked_neg().ok_or("ERR decrement would overflow")? })
+fn decrement_by(args: &mut Args<'_>) -> Parse {
+    let key = args.next()?;
+    on_key(key, Increment { by: args.integer()?.checked_neg().ok_or("ERR decrement would overflow")? })
 }
 
-fn get_range(words: &mut Words<'_>) -> Parse {
-    on(words.next()?, GetRange { span: words.span()? })
+fn get_range(args: &mut Args<'_>) -> Parse {
+    on_key(args.next()?, GetRange { span: args.span()? })
 }
 
-fn set_range(words: &mut Words<'_>) -> Parse {
-    let key = words.next()?;
-    let offset = u64::try_from(words.integer()?).map_err(|_| "ERR offset is out of range")?;
-    on(key, SetRange { offset, value: words.next()? })
+fn set_range(args: &mut Args<'_>) -> Parse {
+    let key = args.next()?;
+    let offset = u64::try_from(args.integer()?).map_err(|_| "ERR offset is out of range")?;
+    on_key(key, SetRange { offset, value: args.next()? })
 }
 
-fn set_plainly(words: &mut Words<'_>, condition: Option<Condition>, answer: SetAnswer) -> Parse {
-    on(words.next()?, Set { value: words.next()?, condition, expiry: Some(Expiry::Never), answer })
+fn set_plainly(args: &mut Args<'_>, condition: Option<Condition>, answer: SetAnswer) -> Parse {
+    on_key(args.next()?, Set { value: args.next()?, condition, expiry: Some(Expiry::Never), answer })
 }
 
-fn set_expiring(words: &mut Words<'_>, unit_ms: i64) -> Parse {
-    let (key, expiry) = (words.next()?, words.expiry(unit_ms, false)?);
-    on(key, Set { value: words.next()?, condition: None, expiry: Some(expiry), answer: SetAnswer::Okay })
+fn set_expiring(args: &mut Args<'_>, unit_ms: i64) -> Parse {
+    let (key, expiry) = (args.next()?, args.expiry(unit_ms, false)?);
+    on_key(key, Set { value: args.next()?, condition: None, expiry: Some(expiry), answer: SetAnswer::Okay })
 }
 
-fn set_many(words: &mut Words<'_>, only_if_none: bool) -> Parse {
-    on(words.next()?, SetMany { value: words.next()?, others: words.pairs()?, only_if_none })
+fn set_many(args: &mut Args<'_>, only_if_none: bool) -> Parse {
+    on_key(args.next()?, SetMany { value: args.next()?, others: args.pairs()?, only_if_none })
 }
 
 /// The options that `SET` and `MSETEX` share.
@@ -91,115 +91,114 @@ struct SetOptions {
 
 impl SetOptions {
     /// Consumes the next option.
-    fn take(&mut self, words: &mut Words<'_>) -> Result<(), Refused> {
+    fn take(&mut self, args: &mut Args<'_>) -> Result<(), ErrorMessage> {
         let has_expiry = self.keeps_expiry || self.expiry.is_some();
-        if self.condition != Some(Condition::Present) && words.takes("nx") {
+        if self.condition != Some(Condition::Present) && args.takes("nx") {
             self.condition = Some(Condition::Absent);
-        } else if self.condition != Some(Condition::Absent) && words.takes("xx") {
+        } else if self.condition != Some(Condition::Absent) && args.takes("xx") {
             self.condition = Some(Condition::Present);
-        } else if !has_expiry && words.takes("keepttl") {
+        } else if !has_expiry && args.takes("keepttl") {
             self.keeps_expiry = true;
         } else {
-            let (unit_ms, is_absolute) = expiry_option(words).filter(|_| !has_expiry).ok_or(SYNTAX)?;
-            self.expiry = Some((unit_ms, is_absolute, words.next()?));
+            let (unit_ms, is_absolute) = expiry_option(args).filter(|_| !has_expiry).ok_or(SYNTAX)?;
+            self.expiry = Some((unit_ms, is_absolute, args.next()?));
         }
         Ok(())
     }
 
     /// Returns the new expiry, or `None` for `KEEPTTL`. Call it last, because Redis checks the syntax of all
     /// options before it validates the time.
-    fn expiry(&self, name: &'static str) -> Result<Option<Expiry>, Refused> {
+    fn expiry(&self, name: &'static str) -> Result<Option<Expiry>, ErrorMessage> {
         let Some((unit_ms, is_absolute, number)) = &self.expiry else {
             return Ok((!self.keeps_expiry).then_some(Expiry::Never));
         };
-        Words { name, all: std::slice::from_ref(number), at: 0, seed: 0 }
+        Args { name, all: std::slice::from_ref(number), at: 0, seed: 0 }
             .expiry(*unit_ms, *is_absolute)
             .map(Some)
     }
 }
 
-fn set(words: &mut Words<'_>) -> Result<Act, Refused> {
-    let value = words.next()?;
+fn set(args: &mut Args<'_>) -> Result<Act, ErrorMessage> {
+    let value = args.next()?;
     let (mut options, mut answer, mut expected) = (SetOptions::default(), SetAnswer::Okay, None);
-    while words.left() > 0 {
-        if words.takes("get") {
+    while args.left() > 0 {
+        if args.takes("get") {
             answer = SetAnswer::Old;
-        } else if expected.is_none() && words.takes("ifeq") {
-            expected = Some(words.next()?);
+        } else if expected.is_none() && args.takes("ifeq") {
+            expected = Some(args.next()?);
         } else {
-            options.take(words)?;
+            options.take(args)?;
         }
     }
     match (expected, options.condition) {
         (Some(_), Some(_)) => Err(SYNTAX),
         (Some(expected), None) => {
-            Ok(CompoundAct::SetIfEqual { value, expected, expiry: options.expiry(words.name)?, answer }
-                .into())
+            Ok(CompoundAct::SetIfEqual { value, expected, expiry: options.expiry(args.name)?, answer }.into())
         }
-        (None, condition) => Ok(Set { value, condition, expiry: options.expiry(words.name)?, answer }.into()),
+        (None, condition) => Ok(Set { value, condition, expiry: options.expiry(args.name)?, answer }.into()),
     }
 }
 
-fn set_many_expiring(words: &mut Words<'_>) -> Parse {
-    let count = words.positive().ok().filter(|count| *count > 0).ok_or("ERR invalid numkeys value")?;
-    if count > words.left() as u64 / 2 {
+fn set_many_expiring(args: &mut Args<'_>) -> Parse {
+    let count = args.positive().ok().filter(|count| *count > 0).ok_or("ERR invalid numkeys value")?;
+    if count > args.left() as u64 / 2 {
         return Err("ERR wrong number of key-value pairs".into());
     }
     if count > OPERATIONS_MAX as u64 {
         return Err(format!("ERR MSETEX sets at most {OPERATIONS_MAX} keys").into());
     }
-    let (key, value) = (words.next()?, words.next()?);
-    let others = (1..count).map(|_| Ok((words.next()?, words.next()?))).collect::<Result<_, Refused>>()?;
+    let (key, value) = (args.next()?, args.next()?);
+    let others = (1..count).map(|_| Ok((args.next()?, args.next()?))).collect::<Result<_, ErrorMessage>>()?;
     let mut options = SetOptions::default();
-    while words.left() > 0 {
-        options.take(words)?;
+    while args.left() > 0 {
+        options.take(args)?;
     }
-    on(
+    on_key(
         key,
         CompoundAct::SetMany {
             value,
             others,
             condition: options.condition,
-            expiry: options.expiry(words.name)?,
+            expiry: options.expiry(args.name)?,
         },
     )
 }
 
 /// Parses `EX`, `PX`, `EXAT` or `PXAT`. Returns the unit in milliseconds, and whether the time is absolute.
-pub fn expiry_option(words: &mut Words<'_>) -> Option<(i64, bool)> {
+pub fn expiry_option(args: &mut Args<'_>) -> Option<(i64, bool)> {
     let all = [("ex", (1000, false)), ("px", (1, false)), ("exat", (1000, true)), ("pxat", (1, true))];
-    all.into_iter().find(|(word, _)| words.takes(word)).map(|(_, option)| option)
+    all.into_iter().find(|(word, _)| args.takes(word)).map(|(_, option)| option)
 }
 
-fn get_and_expire(words: &mut Words<'_>) -> Result<StringAct, Refused> {
-    if words.left() == 0 {
+fn get_and_expire(args: &mut Args<'_>) -> Result<StringAct, ErrorMessage> {
+    if args.left() == 0 {
         return Ok(GetAndExpire { expiry: None });
     }
-    let expiry = if words.takes("persist") {
+    let expiry = if args.takes("persist") {
         Expiry::Never
     } else {
-        let (unit_ms, is_absolute) = expiry_option(words).ok_or(SYNTAX)?;
-        if words.left() != 1 {
+        let (unit_ms, is_absolute) = expiry_option(args).ok_or(SYNTAX)?;
+        if args.left() != 1 {
             return Err(SYNTAX);
         }
-        words.expiry(unit_ms, is_absolute)?
+        args.expiry(unit_ms, is_absolute)?
     };
-    words.end()?;
+    args.end()?;
     Ok(GetAndExpire { expiry: Some(expiry) })
 }
 
-fn longest_common(words: &mut Words<'_>) -> Result<StringAct, Refused> {
-    let other = words.next()?;
+fn longest_common(args: &mut Args<'_>) -> Result<StringAct, ErrorMessage> {
+    let other = args.next()?;
     let (mut length_only, mut with_ranges, mut with_length, mut length_min) = (false, false, false, 0);
-    while words.left() > 0 {
-        if words.takes("len") {
+    while args.left() > 0 {
+        if args.takes("len") {
             length_only = true;
-        } else if words.takes("idx") {
+        } else if args.takes("idx") {
             with_ranges = true;
-        } else if words.takes("withmatchlen") {
+        } else if args.takes("withmatchlen") {
             with_length = true;
-        } else if words.left() > 1 && words.takes("minmatchlen") {
-            length_min = words.integer()?.max(0).unsigned_abs();
+        } else if args.left() > 1 && args.takes("minmatchlen") {
+            length_min = args.integer()?.max(0).unsigned_abs();
         } else {
             return Err(SYNTAX);
         }

@@ -28,7 +28,7 @@ const GROUPS: &[&[CommandInfo]] = &[
 ];
 
 /// All commands, sorted by name. Subcommands are in the rows of their commands.
-pub const COMMANDS: &[CommandInfo] = &sorted::<{ count() }>();
+pub const COMMANDS: &[CommandInfo] = &sorted_rows::<{ count() }>();
 
 /// Looks up a command by its lower-case name.
 pub fn find(name: &str) -> Option<&'static CommandInfo> {
@@ -61,7 +61,7 @@ const fn count() -> usize {
 
 /// Joins and sorts the rows by binary insertion sort, because the standard library cannot sort at compile
 /// time.
-const fn sorted<const N: usize>() -> [CommandInfo; N] {
+const fn sorted_rows<const N: usize>() -> [CommandInfo; N] {
     let (mut all, mut filled, mut group) = ([GROUPS[0][0]; N], 0, 0);
     while group < GROUPS.len() {
         let mut rest = GROUPS[group];

@@ -16,11 +16,11 @@ const REFUSED: [&str; 4] = ["function|kill", "move", "script|kill", "swapdb"];
 fn examples_of(row: &CommandInfo) -> Vec<(Vec<Bytes>, Request)> {
     let own = |example: &&&str| example.split(' ').next() == row.name.split('|').next();
     let all = EXAMPLES.iter().filter(own).map(|example| words_of(example));
-    let parsed = |words: Vec<Bytes>| match request(&words, 1) {
-        Ok(request) => (words, request),
-        Err(why) => panic!("{words:?}: {why}"),
+    let parsed = |args: Vec<Bytes>| match request(&args, 1) {
+        Ok(request) => (args, request),
+        Err(reason) => panic!("{args:?}: {reason}"),
     };
-    all.filter(|words| whole_name(words) == row.name).map(parsed).collect()
+    all.filter(|args| whole_name(args) == row.name).map(parsed).collect()
 }
 
 /// Returns the action that a request sends to a tablet, if it sends one.
@@ -88,20 +88,20 @@ fn every_row_declares_the_access_and_the_feature_of_its_acts() {
 #[test]
 fn every_row_declares_the_keys_that_its_parser_finds() {
     for row in rows() {
-        for (words, request) in examples_of(row) {
+        for (args, request) in examples_of(row) {
             let named: Vec<&Bytes> =
-                words[row.name.split('|').count()..].iter().filter(|word| word.starts_with(b"key")).collect();
+                args[row.name.split('|').count()..].iter().filter(|word| word.starts_with(b"key")).collect();
             let uses = key_uses(row.name, &request);
-            assert_eq!(uses.iter().map(|(key, _)| *key).collect::<Vec<_>>(), named, "{words:?}");
+            assert_eq!(uses.iter().map(|(key, _)| *key).collect::<Vec<_>>(), named, "{args:?}");
             let (first, last, step) = row.keys;
             if first > 0 {
-                let last = if last < 0 { words.len() as i32 + last } else { last };
+                let last = if last < 0 { args.len() as i32 + last } else { last };
                 let fixed: Vec<_> =
-                    words[first as usize..=last as usize].iter().step_by(step as usize).collect();
-                assert!(named.starts_with(&fixed), "{words:?}");
+                    args[first as usize..=last as usize].iter().step_by(step as usize).collect();
+                assert!(named.starts_with(&fixed), "{args:?}");
             }
             if matches!(row.access, Access::Reads | Access::ReadsViaLog | Access::RunsReader) {
-                assert!(uses.iter().all(|(_, flags)| flags.starts_with("RO")), "{words:?}");
+                assert!(uses.iter().all(|(_, flags)| flags.starts_with("RO")), "{args:?}");
             }
         }
     }
@@ -122,13 +122,12 @@ fn only_synonyms_produce_the_same_operation() {
     ];
     let mut same = BTreeMap::new();
     for row in rows() {
-        for (words, own) in examples_of(row).into_iter().filter(|(_, request)| act_of(request).is_some()) {
-            let arguments = &words[row.name.split('|').count()..];
+        for (args, own) in examples_of(row).into_iter().filter(|(_, request)| act_of(request).is_some()) {
+            let arguments = &args[row.name.split('|').count()..];
             for other in rows().filter(|other| other.name != row.name) {
-                let words: Vec<_> =
-                    other.name.split('|').map(Bytes::from).chain(arguments.to_vec()).collect();
-                if request(&words, 1).as_ref() == Ok(&own) {
-                    same.insert([row.name.min(other.name), row.name.max(other.name)], words);
+                let args: Vec<_> = other.name.split('|').map(Bytes::from).chain(arguments.to_vec()).collect();
+                if request(&args, 1).as_ref() == Ok(&own) {
+                    same.insert([row.name.min(other.name), row.name.max(other.name)], args);
                 }
             }
         }
@@ -148,17 +147,17 @@ const EXTREMES: &[&str] = &[
 #[test]
 fn no_argument_makes_a_parser_panic_or_exceed_its_row() {
     for example in EXAMPLES {
-        let words = words_of(example);
-        for at in 1..=words.len() {
-            let (before, after) = (&words[..at], words.get(at + 1..).unwrap_or_default());
+        let args = words_of(example);
+        for at in 1..=args.len() {
+            let (before, after) = (&args[..at], args.get(at + 1..).unwrap_or_default());
             let replaced = EXTREMES.iter().map(|word| [before, &[Bytes::from(*word)], after].concat());
-            for words in replaced.chain([before.to_vec(), [before, after].concat()]) {
-                let Ok(request) = request(&words, 1) else { continue };
-                let row = find_whole(whole_name(&words)).unwrap();
+            for args in replaced.chain([before.to_vec(), [before, after].concat()]) {
+                let Ok(request) = request(&args, 1) else { continue };
+                let row = find_whole(whole_name(&args)).unwrap();
                 key_uses(row.name, &request);
                 let Some(act) = act_of(&request) else { continue };
-                assert!(actual(&act) <= declared(row.access), "{words:?}");
-                assert!(act.feature() <= row.feature, "{words:?}");
+                assert!(actual(&act) <= declared(row.access), "{args:?}");
+                assert!(act.feature() <= row.feature, "{args:?}");
             }
         }
     }

@@ -55,8 +55,8 @@ const UNDECODABLE: &str = "bad bytes in command ";
 
 /// Returns the error for a server's refusal. A router sends only valid commands, so a server that cannot
 /// decode one runs an older release.
-fn refusal(why: String) -> RouteError {
-    RouteError::Refused(if why.starts_with(UNDECODABLE) { NOT_EVERYWHERE.into() } else { why })
+fn refusal(reason: String) -> RouteError {
+    RouteError::Refused(if reason.starts_with(UNDECODABLE) { NOT_EVERYWHERE.into() } else { reason })
 }
 
 /// One command and the state of its attempts.
@@ -77,15 +77,15 @@ pub(super) struct InFlightCommand {
     relay: Option<NodeUuid>,
     /// The last relayed attempt was answered with `NotLeader` or `Busy`, so the next attempt is sent
     /// directly.
-    is_relay_useless: bool,
+    skips_relay: bool,
     /// The staleness bound of a follower read. The first attempt clears it, so retries go to the leader.
     staleness_max_ms: Option<u32>,
     /// The caller wants to cache the reply. `request.is_tracked` says whether the last attempt really asked
     /// the server for invalidations.
     is_cached: bool,
     /// When the current attempt was sent, if it is a follower read.
-    asked_any: Option<Instant>,
-    began: Instant,
+    follower_read_at: Option<Instant>,
+    started: Instant,
     deadline: Instant,
     failures: u32,
     redirections: u32,
@@ -141,18 +141,18 @@ enum NextStep {
 
 impl InFlightCommand {
     /// Makes the first attempt.
-    pub fn begin(shared: &Arc<Shared>, call: Call, began: Instant, batch: Arc<ReplyBatch>, index: usize) {
-        InFlightCommand::new(shared, call, began, batch, index).send();
+    pub fn begin(shared: &Arc<Shared>, call: Call, started: Instant, batch: Arc<ReplyBatch>, index: usize) {
+        InFlightCommand::new(shared, call, started, batch, index).send();
     }
 
     fn new(
         shared: &Arc<Shared>,
         call: Call,
-        began: Instant,
+        started: Instant,
         batch: Arc<ReplyBatch>,
         index: usize,
     ) -> Box<InFlightCommand> {
-        let deadline = began + shared.deadline();
+        let deadline = started + shared.deadline();
         let request = Request {
             ring_version: RingVersion(0),
             epoch: 0,
@@ -173,11 +173,11 @@ impl InFlightCommand {
             session: None,
             node: NodeId(0),
             relay: None,
-            is_relay_useless: false,
+            skips_relay: false,
             staleness_max_ms: call.staleness_max_ms,
             is_cached: call.is_tracked,
-            asked_any: None,
-            began,
+            follower_read_at: None,
+            started,
             deadline,
             failures: 0,
             redirections: 0,
@@ -253,7 +253,7 @@ impl InFlightCommand {
         until: Instant,
         staleness_max_ms: u32,
     ) {
-        self.asked_any = Some(Instant::now());
+        self.follower_read_at = Some(Instant::now());
         self.track_by(Some(client));
         client.submit_held(Kind::ReadAny, tablet.group(), until, self, |held, out| {
             ReadAny::encode(staleness_max_ms, &held.request, out);
@@ -310,14 +310,14 @@ impl InFlightCommand {
     /// Returns a connection to a server that can relay the attempt, if `self.node` is not reachable directly.
     /// Returns `None` once after a relayed attempt that did not help.
     fn detour(&mut self, view: &View, link: &Arc<Link>, voters: &[NodeId]) -> Option<Client> {
-        let is_useless = std::mem::take(&mut self.is_relay_useless);
-        let is_wanted = !is_useless && relay::is_wanted(link);
+        let skips_relay = std::mem::take(&mut self.skips_relay);
+        let is_wanted = !skips_relay && relay::is_wanted(link);
         is_wanted.then(|| relay::through(view, self.node, voters)).flatten()
     }
 
     /// Returns when this attempt times out. Also sets the time after which the server must not start it.
     fn attempt_until(&mut self) -> Instant {
-        let now = if self.state.is_none() { self.began } else { Instant::now() };
+        let now = if self.state.is_none() { self.started } else { Instant::now() };
         let until = self.deadline.min(now + ATTEMPT_MIN.saturating_mul(1 << self.timeouts.min(10)));
         self.start_by = if self.has_queued_too_long { self.deadline } else { until };
         self.request.timeout_ms = self.start_by.saturating_duration_since(now).as_millis().max(1) as u32;
@@ -334,7 +334,7 @@ impl InFlightCommand {
         match self.state.replace(state.clone()) {
             None => {
                 self.followers.all.iter_mut().for_each(|follower| follower.state = Some(state.clone()));
-                if self.is_write() && !state.is_crowded(self.began) {
+                if self.is_write() && !state.is_crowded(self.started) {
                     let ticket = state.begin_many(1 + self.followers.all.len());
                     for (follower, sequence) in self.followers.all.iter_mut().zip(ticket.sequence + 1..) {
                         (follower.request.session, follower.request.sequence) = (ticket.session.id, sequence);
@@ -359,7 +359,7 @@ impl InFlightCommand {
     }
 
     /// Decides the next step from the reply to an attempt, or from its network error.
-    fn judge(&mut self, answer: Result<Frame, NetError>) -> NextStep {
+    fn next_step(&mut self, answer: Result<Frame, NetError>) -> NextStep {
         if let Some(outcome) = self.late_reply.as_ref().and_then(LateReply::take) {
             return NextStep::Done(outcome);
         }
@@ -368,8 +368,8 @@ impl InFlightCommand {
             self.last_error = LastError::Slow(self.node);
             return NextStep::Later;
         }
-        if let Some(asked) = self.asked_any.take() {
-            return self.judge_any(asked, answer);
+        if let Some(sent_at) = self.follower_read_at.take() {
+            return self.step_for_follower_read(sent_at, answer);
         }
         let node = self.node;
         let answer = match answer {
@@ -385,28 +385,28 @@ impl InFlightCommand {
                 return NextStep::Later;
             }
         };
-        self.judge_answer(answer)
+        self.step_for_answer(answer)
     }
 
-    fn judge_answer(&mut self, answer: Result<Answer, BadBody>) -> NextStep {
+    fn step_for_answer(&mut self, answer: Result<Answer, BadBody>) -> NextStep {
         let node = self.node;
         if self.relay.is_some() {
-            self.judge_relay(&answer);
+            self.record_relay(&answer);
         }
         match answer {
             Ok(Answer::Reply(reply)) => return NextStep::Done(Ok(reply)),
             Ok(Answer::TooLarge { bytes }) => return NextStep::Done(Err(RouteError::NoRoom { bytes })),
-            Ok(Answer::Refused(why)) if why == FENCED && self.shared.is_following => {
+            Ok(Answer::Refused(reason)) if reason == FENCED && self.shared.is_following => {
                 // A tablet refuses a retry only after it has found no earlier attempt in the session.
                 self.is_ambiguous = false;
                 self.followers.all.iter_mut().for_each(|follower| follower.is_ambiguous = false);
                 self.shared.fenced.notify_one();
                 self.last_error = LastError::Fenced;
             }
-            Ok(Answer::Refused(why)) if self.may_have_happened() => {
-                return NextStep::Done(Err(self.unknown(why)));
+            Ok(Answer::Refused(reason)) if self.may_have_applied() => {
+                return NextStep::Done(Err(self.unknown(reason)));
             }
-            Ok(Answer::Refused(why)) => return NextStep::Done(Err(refusal(why))),
+            Ok(Answer::Refused(reason)) => return NextStep::Done(Err(refusal(reason))),
             Ok(Answer::NotLeader { leader, ring_version }) => return self.redirect(leader, ring_version),
             Ok(Answer::NotHere { ring_version }) => {
                 self.shared.notice_ring(ring_version);
@@ -429,7 +429,7 @@ impl InFlightCommand {
                 self.last_error = LastError::Unknown(node);
                 self.unknown_answers += 1;
                 if self.unknown_answers > UNKNOWN_ANSWERS_MAX {
-                    return NextStep::Done(Err(self.unknown(self.why())));
+                    return NextStep::Done(Err(self.unknown(self.failure_reason())));
                 }
             }
             Err(error) => {
@@ -457,7 +457,7 @@ impl InFlightCommand {
         self.end_session();
         self.followers.all.iter_mut().for_each(|follower| follower.move_to(successor));
         (self.shared, self.state, self.late_reply) = (successor.clone(), None, None);
-        (self.began, self.failures, self.redirections) = (Instant::now(), 0, 0);
+        (self.started, self.failures, self.redirections) = (Instant::now(), 0, 0);
         (self.is_ambiguous, self.last_error) = (false, LastError::None);
     }
 
@@ -480,14 +480,14 @@ impl InFlightCommand {
 
     /// Handles the reply to a follower read, and records the replica's latency. If the replica gave no
     /// result, the next attempt goes to the leader.
-    fn judge_any(&mut self, asked: Instant, answer: Result<Frame, NetError>) -> NextStep {
+    fn step_for_follower_read(&mut self, sent_at: Instant, answer: Result<Frame, NetError>) -> NextStep {
         if let Some(pace) = self.shared.view().as_ref().and_then(|view| view.pace(self.node)) {
-            pace.note(asked.elapsed());
+            pace.note(sent_at.elapsed());
         }
         match answer.ok().and_then(|frame| Answer::decode(frame.body).ok()) {
             Some(Answer::Reply(reply)) => NextStep::Done(Ok(reply)),
             Some(Answer::TooLarge { bytes }) => NextStep::Done(Err(RouteError::NoRoom { bytes })),
-            Some(Answer::Refused(why)) => NextStep::Done(Err(refusal(why))),
+            Some(Answer::Refused(reason)) => NextStep::Done(Err(refusal(reason))),
             Some(Answer::NotLeader { ring_version, .. } | Answer::NotHere { ring_version }) => {
                 self.shared.notice_ring(ring_version);
                 NextStep::AtOnce
@@ -498,13 +498,13 @@ impl InFlightCommand {
 
     /// Counts a relayed attempt for the status report. If its answer is `NotLeader` or `Busy`, it makes the
     /// next attempt skip the relay instead.
-    fn judge_relay(&mut self, answer: &Result<Answer, BadBody>) {
+    fn record_relay(&mut self, answer: &Result<Answer, BadBody>) {
         let reached = !matches!(answer, Ok(Answer::NotLeader { .. } | Answer::Busy));
         let number = |view: Arc<View>| view.ring.node(self.node).map(|node| node.number);
         if reached {
-            self.shared.view().and_then(number).into_iter().for_each(|it| self.shared.relayed.note(it))
+            self.shared.view().and_then(number).into_iter().for_each(|item| self.shared.relayed.note(item))
         } else {
-            self.is_relay_useless = true
+            self.skips_relay = true
         }
     }
 
@@ -536,8 +536,8 @@ impl InFlightCommand {
     fn later(mut self: Box<Self>) {
         let is_cut_off =
             matches!(self.last_error, LastError::NoRing | LastError::Net(..) | LastError::Relay(..));
-        if is_cut_off && let Some(why) = self.shared.revoked() {
-            return self.give_up(why);
+        if is_cut_off && let Some(reason) = self.shared.revocation_reason() {
+            return self.give_up(reason);
         }
         let pause = backoff(BACKOFF_MIN, self.failures, BACKOFF_MAX);
         self.failures += 1;
@@ -545,25 +545,25 @@ impl InFlightCommand {
         let is_final =
             self.is_ambiguous && self.is_sent_once() && !mutant::is_active(Mutant::RetryWithoutSession);
         if due >= self.deadline || is_final {
-            let why = self.why();
-            return self.give_up(why);
+            let reason = self.failure_reason();
+            return self.give_up(reason);
         }
         let shared = self.shared.clone();
         shared.retries.put(due, self);
     }
 
-    fn may_have_happened(&self) -> bool {
-        let is_told = !mutant::is_active(Mutant::UnknownReportedAsFailed);
-        is_told && self.is_ambiguous && self.is_write()
+    fn may_have_applied(&self) -> bool {
+        let reports_unknown = !mutant::is_active(Mutant::UnknownReportedAsFailed);
+        reports_unknown && self.is_ambiguous && self.is_write()
     }
 
     fn unknown(&self, why: String) -> RouteError {
-        RouteError::Unknown { after_ms: self.began.elapsed().as_millis() as u64, why }
+        RouteError::Unknown { after_ms: self.started.elapsed().as_millis() as u64, why }
     }
 
     fn give_up(self: Box<Self>, why: String) {
-        let after_ms = self.began.elapsed().as_millis() as u64;
-        let error = if self.may_have_happened() {
+        let after_ms = self.started.elapsed().as_millis() as u64;
+        let error = if self.may_have_applied() {
             RouteError::Unknown { after_ms, why }
         } else {
             RouteError::Unreachable { after_ms, why }
@@ -616,7 +616,7 @@ impl InFlightCommand {
         self.batch.complete(self.index, outcome, is_kept);
     }
 
-    fn why(&self) -> String {
+    fn failure_reason(&self) -> String {
         let name = |node: &NodeId| match self.shared.view().as_ref().and_then(|view| view.link(*node)) {
             Some(link) => link.target().address.to_string(),
             None => format!("node {node}"),
@@ -635,7 +635,7 @@ impl InFlightCommand {
             LastError::Fenced => FENCED.into(),
             LastError::Slow(node) => format!("{TOO_SLOW}: {} is still working on it", name(node)),
             LastError::Unknown(node) => format!("{} does not know the outcome", name(node)),
-            LastError::BadAnswer(node, why) => format!("{} sent an invalid reply: {why}", name(node)),
+            LastError::BadAnswer(node, reason) => format!("{} sent an invalid reply: {reason}", name(node)),
         }
     }
 }
@@ -645,7 +645,7 @@ impl Receive for InFlightCommand {
         if self.followers.sent > 0 {
             return self.receive_run(answer);
         }
-        let next = self.judge(answer);
+        let next = self.next_step(answer);
         self.proceed(next);
     }
 

@@ -51,7 +51,7 @@ pub(super) enum LoggedRead {
 impl InFlightCommand {
     /// Makes the first attempt of a run.
     pub fn begin_run(shared: &Arc<Shared>, commands: Vec<Command>, batch: &Arc<ReplyBatch>) {
-        let began = Instant::now();
+        let started = Instant::now();
         let member = |(index, command): (usize, Command)| {
             let (logged_read, command) = match command {
                 Command::Read(read) => {
@@ -61,7 +61,7 @@ impl InFlightCommand {
                 }
                 write => (None, write),
             };
-            let mut member = InFlightCommand::new(shared, Call::from(command), began, batch.clone(), index);
+            let mut member = InFlightCommand::new(shared, Call::from(command), started, batch.clone(), index);
             member.logged_read = logged_read;
             member
         };
@@ -130,7 +130,7 @@ impl InFlightCommand {
                 self.last_error = LastError::BadAnswer(self.node, "invalid reply to a batch".into());
                 NextStep::Later
             }
-            Err(error) => self.judge(Err(error)),
+            Err(error) => self.next_step(Err(error)),
         };
         self.followers.all.iter_mut().take(sent).for_each(|follower| follower.is_ambiguous |= !is_never_sent);
         self.proceed(next);
@@ -168,7 +168,7 @@ impl InFlightCommand {
             None => NextStep::AtOnce,
             // The log entry was full. The next entry takes the remaining commands.
             Some(Answer::Busy) if last_reply.is_some() => NextStep::AtOnce,
-            Some(answer) => head.judge_answer(Ok(answer)),
+            Some(answer) => head.step_for_answer(Ok(answer)),
         };
         head.proceed(next);
     }
@@ -199,7 +199,7 @@ impl InFlightCommand {
         // the head and apply a later command.
         for follower in followers.into_iter().rev() {
             let error = match &error {
-                _ if follower.may_have_happened() => follower.unknown(error.to_string()),
+                _ if follower.may_have_applied() => follower.unknown(error.to_string()),
                 RouteError::Unknown { after_ms, why } => {
                     RouteError::Unreachable { after_ms: *after_ms, why: why.clone() }
                 }
@@ -218,8 +218,8 @@ impl InFlightCommand {
     /// Returns the error for a `Read::Get` that the leader could not answer through its log. A refusal tells
     /// the caller that no later command has started, so it can send an ordinary read instead.
     fn unanswered_get(&self) -> RouteError {
-        let why = "the leader does not answer reads from its log".to_owned();
-        if self.is_ambiguous { self.unknown(why) } else { RouteError::Refused(why) }
+        let reason = "the leader does not answer reads from its log".to_owned();
+        if self.is_ambiguous { self.unknown(reason) } else { RouteError::Refused(reason) }
     }
 
     /// Converts the outcome of a logged read, which was sent as a write, into the outcome of the original

@@ -45,7 +45,7 @@ use crate::state::replicas::Replicas;
 
 /// The prefix of the `PeerControl` request and of its reply. In the request, a step byte and the snapshot id
 /// follow.
-const CUT: &[u8] = b"\x01cut";
+const SNAPSHOT: &[u8] = b"\x01cut";
 /// How long the coordinating server waits for another server's reply in one round.
 const ROUND_MAX: Duration = Duration::from_secs(4);
 /// The limit on attempts, including the first, to take one consistent snapshot. After that the request fails.
@@ -134,7 +134,7 @@ impl ConsistentSnapshots {
     /// Takes a consistent snapshot of the cluster. Returns its id and the server that keeps each tablet. The
     /// id consists of `request`, a random number from the shell, and the number of the attempt.
     pub async fn take(&self, request: u64) -> Result<(u64, Vec<SnapshotPart>), ConsistentSnapshotError> {
-        let mut why = String::new();
+        let mut cause = String::new();
         for attempt in 0..ATTEMPTS_MAX {
             let id = (request << ATTEMPT_BITS) | u64::from(attempt);
             if attempt > 0 {
@@ -148,11 +148,11 @@ impl ConsistentSnapshots {
                     self.end(id).await;
                     return Err(ConsistentSnapshotError::InUse);
                 }
-                Err(SnapshotFailure::Failed(reason)) => why = reason,
+                Err(SnapshotFailure::Failed(reason)) => cause = reason,
             }
         }
         self.end(request << ATTEMPT_BITS).await;
-        Err(ConsistentSnapshotError::Failed(why))
+        Err(ConsistentSnapshotError::Failed(cause))
     }
 
     async fn try_take(&self, ring: &RingMap, id: u64) -> Result<Vec<SnapshotPart>, SnapshotFailure> {
@@ -163,7 +163,7 @@ impl ConsistentSnapshots {
             match answer {
                 Ok(tablets) => parts.extend(tablets.into_iter().map(|taken| (taken, node))),
                 Err(SnapshotFailure::InUse) => return Err(SnapshotFailure::InUse),
-                Err(SnapshotFailure::Failed(why)) => failures.push(why),
+                Err(SnapshotFailure::Failed(reason)) => failures.push(reason),
             }
         }
         let confirmed: Vec<(SnapshotRange, NodeId)> = self
@@ -173,11 +173,11 @@ impl ConsistentSnapshots {
             .flat_map(|(node, answer)| answer.unwrap_or_default().into_iter().map(move |taken| (taken, node)))
             .collect();
         parts.retain(|part| confirmed.contains(part));
-        if let Some(slot) = first_slot_amiss(&parts) {
-            let why = failures.first().cloned();
-            let why =
-                why.unwrap_or_else(|| "its leader is changing, or it was written or split meanwhile".into());
-            return Err(SnapshotFailure::Failed(format!("the tablet of slot {slot}: {why}")));
+        if let Some(slot) = first_bad_slot(&parts) {
+            let reason = failures.first().cloned();
+            let reason = reason
+                .unwrap_or_else(|| "its leader is changing, or it was written or split meanwhile".into());
+            return Err(SnapshotFailure::Failed(format!("the tablet of slot {slot}: {reason}")));
         }
         Ok(parts.into_iter().map(|(taken, node)| SnapshotPart { tablet: taken.tablet, node }).collect())
     }
@@ -198,11 +198,16 @@ impl ConsistentSnapshots {
         let each = ring
             .nodes
             .iter()
-            .map(|node| async move { (node.node_id, self.ask(node.node_id, step, id).await) });
+            .map(|node| async move { (node.node_id, self.send_step(node.node_id, step, id).await) });
         futures::future::join_all(each).await
     }
 
-    async fn ask(&self, node: NodeId, step: Step, id: u64) -> Result<Vec<SnapshotRange>, SnapshotFailure> {
+    async fn send_step(
+        &self,
+        node: NodeId,
+        step: Step,
+        id: u64,
+    ) -> Result<Vec<SnapshotRange>, SnapshotFailure> {
         if node == self.local.id() {
             return self.carry_out(step, id).await;
         }
@@ -224,8 +229,8 @@ impl ConsistentSnapshots {
 
     async fn carry_out(&self, step: Step, id: u64) -> Result<Vec<SnapshotRange>, SnapshotFailure> {
         match step {
-            Step::Take => self.take_here(id).await,
-            Step::Confirm => Ok(self.confirm_here(id).await),
+            Step::Take => self.take_local(id).await,
+            Step::Confirm => Ok(self.confirm_local(id).await),
             Step::Drop => {
                 self.kept.lock().take_if(|kept| is_of_one_request(kept.id, id));
                 Ok(Vec::new())
@@ -239,19 +244,19 @@ impl ConsistentSnapshots {
         }
     }
 
-    async fn take_here(&self, id: u64) -> Result<Vec<SnapshotRange>, SnapshotFailure> {
+    async fn take_local(&self, id: u64) -> Result<Vec<SnapshotRange>, SnapshotFailure> {
         self.may_take(id)?;
         let led: Vec<_> = self.replicas.tablets().into_iter().filter(|group| group.is_leader()).collect();
-        let cuts = led.iter().map(|group| async { (group.id, group.cut().await) });
+        let snapshots = led.iter().map(|group| async { (group.id, group.cut().await) });
         let mut tablets = BTreeMap::new();
-        for (group, cut) in futures::future::join_all(cuts).await {
-            match (group.tablet(), cut) {
-                (Some(tablet), Ok(Some(cut))) => drop(tablets.insert(tablet, Arc::new(cut))),
+        for (group, snapshot) in futures::future::join_all(snapshots).await {
+            match (group.tablet(), snapshot) {
+                (Some(tablet), Ok(Some(snapshot))) => drop(tablets.insert(tablet, Arc::new(snapshot))),
                 (_, Ok(_)) => {}
                 (_, Err(error)) => return Err(SnapshotFailure::Failed(error.to_string())),
             }
         }
-        let taken = tablets.iter().map(|(tablet, cut)| SnapshotRange::of(*tablet, cut)).collect();
+        let taken = tablets.iter().map(|(tablet, snapshot)| SnapshotRange::new(*tablet, snapshot)).collect();
         self.may_take(id)?;
         *self.kept.lock() =
             Some(LocalSnapshotPart { id, tablets, open: None, used_at: Instant::now(), was_read: false });
@@ -270,14 +275,14 @@ impl ConsistentSnapshots {
         }
     }
 
-    async fn confirm_here(&self, id: u64) -> Vec<SnapshotRange> {
+    async fn confirm_local(&self, id: u64) -> Vec<SnapshotRange> {
         let tablets = match &*self.kept.lock() {
             Some(kept) if kept.id == id => kept.tablets.clone(),
             _ => return Vec::new(),
         };
-        let each = tablets.into_iter().map(|(tablet, cut)| async move {
+        let each = tablets.into_iter().map(|(tablet, snapshot)| async move {
             let group = self.replicas.get(tablet.group())?;
-            group.confirm_and_resume(&cut).await.then(|| SnapshotRange::of(tablet, &cut))
+            group.confirm_and_resume(&snapshot).await.then(|| SnapshotRange::new(tablet, &snapshot))
         });
         futures::future::join_all(each).await.into_iter().flatten().collect()
     }
@@ -289,16 +294,16 @@ impl ConsistentSnapshots {
         id: u64,
         tablet: TabletId,
     ) -> Result<Arc<FrozenTabletReader>, ConsistentSnapshotError> {
-        let cut = {
+        let snapshot = {
             let mut kept = self.kept.lock();
             let kept = kept.as_mut().filter(|kept| kept.id == id).ok_or(ConsistentSnapshotError::Gone)?;
             (kept.used_at, kept.was_read) = (Instant::now(), true);
             match &kept.open {
-                Some((open, cut)) if *open == tablet => return Ok(cut.clone()),
+                Some((open, snapshot)) if *open == tablet => return Ok(snapshot.clone()),
                 _ => kept.tablets.get(&tablet).ok_or(ConsistentSnapshotError::Gone)?.clone(),
             }
         };
-        let open = Arc::new(cut.open()?);
+        let open = Arc::new(snapshot.open()?);
         if let Some(kept) = self.kept.lock().as_mut().filter(|kept| kept.id == id) {
             kept.open = Some((tablet, open.clone()));
         }
@@ -308,9 +313,9 @@ impl ConsistentSnapshots {
     /// Returns the change feed position of each tablet in this server's part of the consistent snapshot `id`.
     /// The list is empty if this server does not keep that snapshot.
     pub fn positions(&self, id: u64) -> Vec<TabletPosition> {
-        let position = |(tablet, cut): (&TabletId, &Arc<FrozenTablet>)| {
-            let slots = feed_slots(&cut.slots());
-            TabletPosition { tablet: *tablet, slots, index: cut.index() }
+        let position = |(tablet, snapshot): (&TabletId, &Arc<FrozenTablet>)| {
+            let slots = feed_slots(&snapshot.slots());
+            TabletPosition { tablet: *tablet, slots, index: snapshot.index() }
         };
         self.kept
             .lock()
@@ -333,14 +338,14 @@ impl ConsistentSnapshots {
     /// Periodically drops consistent snapshots and single-tablet snapshots that are idle, and frees the
     /// change feed's buffer once no consumer needs it. Returns when the `ConsistentSnapshots` has been
     /// dropped.
-    pub async fn keep_tidy(cuts: Weak<ConsistentSnapshots>) {
+    pub async fn keep_tidy(snapshots: Weak<ConsistentSnapshots>) {
         loop {
             worker::sleep(IDLE_POLL_INTERVAL).await;
-            let Some(cuts) = cuts.upgrade() else { return };
-            cuts.report_reads().await;
-            cuts.kept.lock().take_if(|kept| kept.used_at.elapsed() > IDLE_MAX);
-            cuts.snapshots.drop_idle();
-            cuts.local.tuning().feed.stop_if_idle();
+            let Some(snapshots) = snapshots.upgrade() else { return };
+            snapshots.report_reads().await;
+            snapshots.kept.lock().take_if(|kept| kept.used_at.elapsed() > IDLE_MAX);
+            snapshots.snapshots.drop_idle();
+            snapshots.local.tuning().feed.stop_if_idle();
         }
     }
 }
@@ -358,15 +363,15 @@ struct SnapshotRange {
 }
 
 impl SnapshotRange {
-    fn of(tablet: TabletId, cut: &FrozenTablet) -> SnapshotRange {
-        let slots = cut.slots();
+    fn new(tablet: TabletId, snapshot: &FrozenTablet) -> SnapshotRange {
+        let slots = snapshot.slots();
         SnapshotRange { tablet, first_slot: slots.start().0, last_slot: slots.end().0 }
     }
 }
 
 /// Returns the first slot that is covered by no tablet or by two. The ranges come from the tablets
 /// themselves, because the ring map may not show a recent split yet.
-fn first_slot_amiss(parts: &[(SnapshotRange, NodeId)]) -> Option<u16> {
+fn first_bad_slot(parts: &[(SnapshotRange, NodeId)]) -> Option<u16> {
     let mut ranges: Vec<(u16, u16)> =
         parts.iter().map(|(taken, _)| (taken.first_slot, taken.last_slot)).collect();
     ranges.sort_unstable();
@@ -388,14 +393,14 @@ enum SnapshotFailure {
 }
 
 fn encode(step: Step, id: u64) -> Bytes {
-    let mut body = BytesMut::from(CUT);
+    let mut body = BytesMut::from(SNAPSHOT);
     body.put_u8(step as u8);
     body.put_u64(id);
     body.freeze()
 }
 
 fn decode(body: &[u8]) -> Option<(Step, u64)> {
-    let (step, id) = body.strip_prefix(CUT)?.split_first()?;
+    let (step, id) = body.strip_prefix(SNAPSHOT)?.split_first()?;
     let step = [Step::Take, Step::Confirm, Step::Drop, Step::Keep]
         .into_iter()
         .find(|known| *known as u8 == *step)?;
@@ -405,7 +410,7 @@ fn decode(body: &[u8]) -> Option<(Step, u64)> {
 /// Encodes a reply. Tag 0 is followed by six bytes for each tablet and its slots. Tag 1 means that another
 /// snapshot is in use. Tag 2 is followed by an error message.
 fn encode_answer(answer: &Result<Vec<SnapshotRange>, SnapshotFailure>) -> Bytes {
-    let mut body = BytesMut::from(CUT);
+    let mut body = BytesMut::from(SNAPSHOT);
     match answer {
         Ok(tablets) => {
             body.put_u8(0);
@@ -416,9 +421,9 @@ fn encode_answer(answer: &Result<Vec<SnapshotRange>, SnapshotFailure>) -> Bytes 
             }
         }
         Err(SnapshotFailure::InUse) => body.put_u8(1),
-        Err(SnapshotFailure::Failed(why)) => {
+        Err(SnapshotFailure::Failed(reason)) => {
             body.put_u8(2);
-            body.put_slice(why.as_bytes());
+            body.put_slice(reason.as_bytes());
         }
     }
     body.freeze()
@@ -427,7 +432,7 @@ fn encode_answer(answer: &Result<Vec<SnapshotRange>, SnapshotFailure>) -> Bytes 
 /// Decodes a reply. Returns `None` if it is invalid, for example because the sender runs a release without
 /// backups.
 fn decode_answer(body: &[u8]) -> Option<Result<Vec<SnapshotRange>, SnapshotFailure>> {
-    let (tag, rest) = body.strip_prefix(CUT)?.split_first()?;
+    let (tag, rest) = body.strip_prefix(SNAPSHOT)?.split_first()?;
     match tag {
         0 if rest.len() % 6 == 0 => {
             let number = |bytes: &[u8], at: usize| u16::from_be_bytes([bytes[at], bytes[at + 1]]);
@@ -457,7 +462,7 @@ mod tests {
         let check = |ranges: &[(u16, u16)], want| {
             let parts: Vec<_> =
                 ranges.iter().map(|(first, last)| (taken(0, *first, *last), NodeId(1))).collect();
-            assert_eq!(first_slot_amiss(&parts), want, "{ranges:?}");
+            assert_eq!(first_bad_slot(&parts), want, "{ranges:?}");
         };
         check(&[(0, 16_383)], None);
         check(&[(8_000, 16_383), (0, 7_999)], None);

@@ -79,7 +79,7 @@ impl Snapshots {
         voters.sort_by_key(|node| *node != place.preferred_leader);
         for node in voters {
             let id = SnapshotId { node, number: random::unique_u64() };
-            if self.ask(id, TAKE, &arguments).await.is_some() {
+            if self.send_step(id, TAKE, &arguments).await.is_some() {
                 return Some(id);
             }
         }
@@ -91,13 +91,13 @@ impl Snapshots {
     pub async fn read(&self, id: SnapshotId, read: Read) -> Option<Reply> {
         let mut arguments = BytesMut::new();
         encode_command(&Command::Read(read), &mut arguments);
-        decode_reply(&self.ask(id, READ, &arguments).await?).ok()
+        decode_reply(&self.send_step(id, READ, &arguments).await?).ok()
     }
 
     /// Asks the server to drop the snapshot. A failure is harmless, because idle snapshots are dropped
     /// anyway.
     pub async fn release(&self, id: SnapshotId) {
-        self.ask(id, RELEASE, &[]).await;
+        self.send_step(id, RELEASE, &[]).await;
     }
 
     /// Returns a snapshot that this server keeps, and restarts its idle timeout.
@@ -117,7 +117,7 @@ impl Snapshots {
         self.kept.lock().retain(|_, (_, used_at)| used_at.elapsed() <= IDLE_MAX);
     }
 
-    async fn ask(&self, id: SnapshotId, step: u8, arguments: &[u8]) -> Option<Bytes> {
+    async fn send_step(&self, id: SnapshotId, step: u8, arguments: &[u8]) -> Option<Bytes> {
         let body: Bytes = [SNAPSHOT, &[step], &id.number.to_be_bytes(), arguments].concat().into();
         let answer = if id.node == self.replicas.node() {
             self.answer(&body).await?
@@ -139,24 +139,24 @@ impl Snapshots {
         let mut answer = BytesMut::new();
         answer.put_slice(SNAPSHOT);
         let done = match *step {
-            TAKE => self.take_here(number, arguments).await,
-            READ => self.read_here(number, arguments).map(|reply| encode_reply(&reply, &mut answer)),
+            TAKE => self.take_local(number, arguments).await,
+            READ => self.read_local(number, arguments).map(|reply| encode_reply(&reply, &mut answer)),
             RELEASE => self.drop_local(number),
             _ => None,
         };
         Some(done.map_or_else(Bytes::new, |()| answer.freeze()))
     }
 
-    async fn take_here(&self, number: u64, arguments: &[u8]) -> Option<()> {
+    async fn take_local(&self, number: u64, arguments: &[u8]) -> Option<()> {
         let ([tablet, slot], []) = arguments.as_chunks() else { return None };
         let tablet = TabletId(u16::from_be_bytes(*tablet));
         let group = self.replicas.get(tablet.group())?;
-        let cut = group.snapshot_if_leader().await.ok()??;
+        let snapshot = group.snapshot_if_leader().await.ok()??;
         // A split may have moved the slot to another tablet before the requesting server's ring map shows it.
-        if !cut.slots().contains(&SlotId(u16::from_be_bytes(*slot))) {
+        if !snapshot.slots().contains(&SlotId(u16::from_be_bytes(*slot))) {
             return None;
         }
-        let open = Arc::new(blocking::in_place(|| cut.open()).ok()?);
+        let open = Arc::new(blocking::in_place(|| snapshot.open()).ok()?);
         let mut kept = self.kept.lock();
         if kept.len() >= KEPT_MAX {
             let oldest = *kept.iter().min_by_key(|(_, (_, used_at))| *used_at)?.0;
@@ -166,7 +166,7 @@ impl Snapshots {
         Some(())
     }
 
-    fn read_here(&self, number: u64, arguments: &[u8]) -> Option<Reply> {
+    fn read_local(&self, number: u64, arguments: &[u8]) -> Option<Reply> {
         let Command::Read(read) = decode_command(&Bytes::copy_from_slice(arguments)).ok()? else {
             return None;
         };

@@ -19,7 +19,7 @@ use dkc_tablet::rows::data_row;
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::ServerControl;
-use super::kv::{Cursor, DataRequestError, SCANS_MAX, failed, not_given_out, shown};
+use super::kv::{Cursor, DataRequestError, SCANS_MAX, error_reply, not_given_out, shown};
 use crate::consistent_snapshot::snapshots::{SnapshotId, Snapshots};
 
 /// The maximum number of keys in a page.
@@ -59,7 +59,7 @@ pub(super) enum KeyReadResult {
     /// The exported key or part of a collection, and where the next part begins if more elements may follow.
     Record(ExportedRecord, Option<CollectionProgress>),
     /// The key does not exist.
-    Nothing,
+    Missing,
     /// The collection must be read again from its beginning, because it changed between two reads or its
     /// snapshot was lost.
     Changed,
@@ -78,7 +78,7 @@ impl ServerControl {
             let place = cursor.map_or(Ok(ExportPosition::default()), ExportPosition::parse)?;
             self.export_page(&namespace, &prefix, place).await
         };
-        page.await.map_or_else(failed, exported_page)
+        page.await.map_or_else(error_reply, exported_page)
     }
 
     /// Answers [`dkc_cluster::control::ControlRequest::ExportKeys`].
@@ -106,7 +106,7 @@ impl ServerControl {
                 None => Ok((records, None)),
             }
         };
-        page.await.map_or_else(failed, exported_page)
+        page.await.map_or_else(error_reply, exported_page)
     }
 
     /// Completes a page after `read_all` stopped early on the live cluster. If it stopped at a collection
@@ -184,7 +184,7 @@ impl ServerControl {
             // Send the collection again from its beginning. If it no longer exists, fail, because the client
             // would mistake the parts already sent for the whole collection.
             KeyReadResult::Changed => match self.first_part(key, attempts + 1).await? {
-                KeyReadResult::Nothing => Err(DataRequestError::Bad(format!(
+                KeyReadResult::Missing => Err(DataRequestError::Bad(format!(
                     "{} was deleted after a part of it was exported; run the export again",
                     shown(&key.bytes)
                 ))),
@@ -247,7 +247,7 @@ pub(super) enum ExportSource<'a> {
     /// The live cluster.
     Now(&'a Router),
     /// One tablet of a backup's consistent snapshot, or of a salvaged server.
-    Cut(&'a FrozenTabletReader),
+    Frozen(&'a FrozenTabletReader),
     /// A salvaged tablet that has lost rows.
     Remains(&'a FrozenTabletReader),
     /// A single-tablet snapshot on this or another server.
@@ -267,11 +267,11 @@ impl ExportSource<'_> {
     pub async fn read(&self, read: Read) -> Result<Reply, DataRequestError> {
         match self {
             ExportSource::Now(router) => Ok(router.execute(Command::Read(read)).await?),
-            ExportSource::Cut(cut) => {
-                cut.read(&read).map_err(|error| DataRequestError::Bad(error.to_string()))
+            ExportSource::Frozen(snapshot) => {
+                snapshot.read(&read).map_err(|error| DataRequestError::Bad(error.to_string()))
             }
             // A key may break any assumption of the tablet if some of its rows are missing.
-            ExportSource::Remains(cut) => match dkc_platform::contain::catch(|| cut.read(&read)) {
+            ExportSource::Remains(snapshot) => match dkc_platform::contain::catch(|| snapshot.read(&read)) {
                 Ok(reply) => reply.map_err(|error| DataRequestError::Bad(error.to_string())),
                 Err(failure) => Err(DataRequestError::Bad(failure)),
             },
@@ -292,7 +292,7 @@ impl ExportSource<'_> {
     ) -> Result<KeyReadResult, DataRequestError> {
         if matches!((self, &found), (ExportSource::Remains(_), Err(_) | Ok(KeyReadResult::Changed))) {
             tracing::warn!(key = shown(&key.bytes), "a damaged key is left out, wholly or in part");
-            return Ok(KeyReadResult::Nothing);
+            return Ok(KeyReadResult::Missing);
         }
         found
     }
@@ -312,25 +312,25 @@ impl ExportSource<'_> {
         });
         let mut found = stream::iter(reads).buffered(READ_AT_ONCE);
         let (mut records, mut bytes, mut last) = (Vec::new(), 0, None);
-        let behind = |key: &Key| Cursor { tablet, after: data_row(key)[1..].to_vec() };
+        let cursor_after = |key: &Key| Cursor { tablet, after: data_row(key)[1..].to_vec() };
         while let Some((key, found)) = found.try_next().await? {
             let size = match &found {
-                KeyReadResult::Nothing => continue,
+                KeyReadResult::Missing => continue,
                 KeyReadResult::Record(record, _) => record.size_bytes(),
                 KeyReadResult::Changed => 0,
             };
             // A very large record gets a page of its own, so that the reply stays within the control socket's
             // maximum line length.
             if let Some(last) = last.filter(|_| size > PAGE_BYTES) {
-                return Ok((records, Some(ReadStop { at: behind(&last), large: None })));
+                return Ok((records, Some(ReadStop { at: cursor_after(&last), large: None })));
             }
             let KeyReadResult::Record(record, None) = found else {
-                return Ok((records, Some(ReadStop { at: behind(&key), large: Some((key, found)) })));
+                return Ok((records, Some(ReadStop { at: cursor_after(&key), large: Some((key, found)) })));
             };
             bytes += size;
             records.push(record);
             if bytes >= PAGE_BYTES {
-                return Ok((records, Some(ReadStop { at: behind(&key), large: None })));
+                return Ok((records, Some(ReadStop { at: cursor_after(&key), large: None })));
             }
             last = Some(key);
         }
@@ -344,7 +344,7 @@ impl ExportSource<'_> {
                     (Content::String(value).into(), Attributes { flags, expires_at_ms, recache });
                 Ok(KeyReadResult::Record(exported(key, &part, attributes, false), None))
             }
-            Reply::NotFound => Ok(KeyReadResult::Nothing),
+            Reply::NotFound => Ok(KeyReadResult::Missing),
             Reply::WrongType => self.part(key, None).await,
             other => Err(DataRequestError::Bad(format!("unexpected reply to a read: {other:?}"))),
         }
@@ -379,7 +379,7 @@ impl ExportSource<'_> {
         let answers = self.read_operations(key, vec![Act::Key(KeyAct::Type)]).await?;
         match &answers[..] {
             [Value::Word(word)] => Ok(PartReader::new(word, PART_ELEMENTS)),
-            other => Err(unexpected(key, other)),
+            other => Err(unexpected_reply(key, other)),
         }
     }
 
@@ -401,14 +401,14 @@ impl ExportSource<'_> {
             }
         };
         let [Value::Integer(version), Value::Integer(expires_at_ms), elements] = &answers[..] else {
-            return Err(unexpected(key, &answers));
+            return Err(unexpected_reply(key, &answers));
         };
         if *version == 0 || *elements == Value::Fault(Fault::WrongType) {
             return Ok(None);
         }
         let (content, next) = reader
             .decode(position, elements)
-            .ok_or_else(|| unexpected(key, std::slice::from_ref(elements)))?;
+            .ok_or_else(|| unexpected_reply(key, std::slice::from_ref(elements)))?;
         let mut part = ValuePart::from(content);
         if let Content::Hash(pairs) = &part.content {
             let Some(expiries) = self.field_times(key, *version, pairs).await? else { return Ok(None) };
@@ -434,8 +434,8 @@ impl ExportSource<'_> {
             answers => answers?,
         };
         let [Value::Integer(now), Value::Array(times)] = &answers[..] else { return Ok(None) };
-        let is_of_that_moment = *now == version || times.iter().all(|time| *time == Value::Integer(-1));
-        Ok(is_of_that_moment.then(|| field_expiries(pairs, times)))
+        let is_unchanged = *now == version || times.iter().all(|time| *time == Value::Integer(-1));
+        Ok(is_unchanged.then(|| field_expiries(pairs, times)))
     }
 
     async fn read_operations(&self, key: &Key, acts: Vec<Act>) -> Result<Vec<Value>, DataRequestError> {
@@ -461,7 +461,7 @@ fn exported(key: &Key, part: &ValuePart, attributes: Attributes, continues: bool
     ExportedRecord::new(Blob::from_bytes(&key.bytes), content, attributes, continues)
 }
 
-fn unexpected(key: &Key, answers: &[Value]) -> DataRequestError {
+fn unexpected_reply(key: &Key, answers: &[Value]) -> DataRequestError {
     let fault = answers.iter().find_map(|answer| match answer {
         Value::Fault(fault) => Some(fault.to_string()),
         _ => None,

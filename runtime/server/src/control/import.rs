@@ -13,7 +13,7 @@ use dkc_kv::{Command, Reply, Value, Write};
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::ServerControl;
-use super::kv::{DataRequestError, failed, shown};
+use super::kv::{DataRequestError, error_reply, shown};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RecordImportOutcome {
@@ -53,7 +53,7 @@ impl ServerControl {
                         written.into_iter().filter(|(_, imported)| *imported == RecordImportOutcome::Kept);
                     kept.extend(not_stored.map(|(key, _)| key));
                 }
-                Err(error) => return failed(error),
+                Err(error) => return error_reply(error),
             }
         }
         ControlReply::Imported { kept }
@@ -79,18 +79,18 @@ impl ServerControl {
     async fn write_piece(&self, write: Write) -> Result<RecordImportOutcome, DataRequestError> {
         let key = write.key().map(|key| key.bytes.clone()).unwrap_or_default();
         let reply = self.router.execute(Command::Write(write)).await?;
-        let why = match reply {
+        let reason = match reply {
             Reply::Stored { .. } => return Ok(RecordImportOutcome::Stored),
             Reply::NotStored | Reply::Value(Value::NilArray) => return Ok(RecordImportOutcome::Kept),
             Reply::Value(Value::Array(answers)) => match answers.iter().find_map(Value::error_text) {
                 None => return Ok(RecordImportOutcome::Stored),
-                Some(why) => why,
+                Some(reason) => reason,
             },
             Reply::Value(Value::Fault(fault)) => fault.to_string(),
             Reply::TooLarge => "key or value exceeds the cluster's size limit".into(),
             other => format!("unexpected reply to a write: {other:?}"),
         };
-        Err(DataRequestError::Bad(format!("{}: {why}", shown(&key))))
+        Err(DataRequestError::Bad(format!("{}: {reason}", shown(&key))))
     }
 }
 

@@ -38,7 +38,7 @@ impl From<RouteError> for DataRequestError {
 
 impl ServerControl {
     pub async fn data(&self, request: DataRequest) -> ControlReply {
-        self.try_data(request).await.map_or_else(failed, ControlReply::Data)
+        self.try_data(request).await.map_or_else(error_reply, ControlReply::Data)
     }
 
     /// Answers [`dkc_cluster::control::ControlRequest::Execute`].
@@ -47,21 +47,21 @@ impl ServerControl {
             return ControlReply::refusal(format!("at most {COMMANDS_MAX} commands"));
         }
         let outcomes = join_all(commands.iter().map(|command| self.execute_encoded(command))).await;
-        let (mut replies, mut room) = (Vec::with_capacity(outcomes.len()), REPLIES_MAX_BYTES);
+        let (mut replies, mut bytes_left) = (Vec::with_capacity(outcomes.len()), REPLIES_MAX_BYTES);
         for outcome in outcomes {
             replies.push(match outcome {
                 Ok(reply) => {
                     let mut encoded = BytesMut::new();
                     encode_reply(&reply, &mut encoded);
-                    room = room.saturating_sub(encoded.len());
-                    if room > 0 {
+                    bytes_left = bytes_left.saturating_sub(encoded.len());
+                    if bytes_left > 0 {
                         Ok(Blob::compact(&encoded))
                     } else {
                         Err("the replies are too large".into())
                     }
                 }
-                Err(DataRequestError::Bad(why) | DataRequestError::Route(RouteError::Refused(why))) => {
-                    Err(why)
+                Err(DataRequestError::Bad(reason) | DataRequestError::Route(RouteError::Refused(reason))) => {
+                    Err(reason)
                 }
                 Err(DataRequestError::Route(error)) => return ControlReply::unknown(error.to_string()),
             });
@@ -164,9 +164,9 @@ pub(super) struct ScannedKeys {
     pub next: Cursor,
 }
 
-pub(super) fn failed(error: DataRequestError) -> ControlReply {
+pub(super) fn error_reply(error: DataRequestError) -> ControlReply {
     match error {
-        DataRequestError::Bad(why) => ControlReply::refusal(why),
+        DataRequestError::Bad(reason) => ControlReply::refusal(reason),
         DataRequestError::Route(error) => ControlReply::Error {
             is_outcome_unknown: error.is_outcome_unknown(),
             is_unreachable: matches!(error, RouteError::Unreachable { .. }),
@@ -189,21 +189,21 @@ fn as_command(
         )));
     }
     let mut all = Vec::with_capacity(commands.len());
-    for words in commands {
-        if let [name, key] = &words[..]
+    for args in commands {
+        if let [name, key] = &args[..]
             && name == VERSION_WORD
         {
             all.push(Operation { key: key.clone(), act: Act::Key(KeyAct::Version) });
             continue;
         }
-        match dkc_resp::request(words, random::unique_u64()) {
+        match dkc_resp::request(args, random::unique_u64()) {
             Ok(dkc_resp::Request::Operation(operation) | dkc_resp::Request::Matching { operation, .. }) => {
                 all.push(operation)
             }
             Ok(_) => {
-                return Err(DataRequestError::Bad(format!("{} is not a command on keys", shown(&words[0]))));
+                return Err(DataRequestError::Bad(format!("{} is not a command on keys", shown(&args[0]))));
             }
-            Err(why) => return Err(DataRequestError::Bad(why.into_owned())),
+            Err(reason) => return Err(DataRequestError::Bad(reason.into_owned())),
         }
     }
     let watched_keys = watched.iter().flatten().map(|(key, _)| key);
@@ -221,10 +221,10 @@ fn as_command(
 
 /// Applies [`dkc_resp::matching`] to the answers of the commands that scan a collection.
 fn finish_scans(commands: &[Vec<Bytes>], answers: &mut [Value]) {
-    let is_scan = |words: &[Bytes]| matches!(dkc_resp::whole_name(words), "hscan" | "sscan" | "zscan");
-    for (words, answer) in commands.iter().zip(answers) {
-        if is_scan(words)
-            && let Ok(dkc_resp::Request::Matching { pattern, in_pairs, .. }) = dkc_resp::request(words, 0)
+    let is_scan = |args: &[Bytes]| matches!(dkc_resp::whole_name(args), "hscan" | "sscan" | "zscan");
+    for (args, answer) in commands.iter().zip(answers) {
+        if is_scan(args)
+            && let Ok(dkc_resp::Request::Matching { pattern, in_pairs, .. }) = dkc_resp::request(args, 0)
         {
             *answer = dkc_resp::matching(std::mem::replace(answer, Value::Nil), &pattern, in_pairs);
         }
@@ -282,13 +282,13 @@ mod tests {
         let check = |lines: &[&str], watched: Option<Vec<(Bytes, u64)>>, want: &str| {
             let split = |line: &&str| line.split(' ').map(|word| word.to_owned().into()).collect();
             let commands: Vec<Vec<Bytes>> = lines.iter().map(split).collect();
-            let got = match as_command(Namespace::default(), &commands, watched) {
+            let actual = match as_command(Namespace::default(), &commands, watched) {
                 Ok(Command::Read(_)) => "read".to_owned(),
                 Ok(Command::Write(_)) => "write".to_owned(),
-                Err(DataRequestError::Bad(why)) => why,
+                Err(DataRequestError::Bad(reason)) => reason,
                 Err(DataRequestError::Route(error)) => error.to_string(),
             };
-            assert!(got.contains(want), "{lines:?}: {got}");
+            assert!(actual.contains(want), "{lines:?}: {actual}");
         };
         check(&["LLEN q"], None, "read");
         check(&["HSCAN h 0"], None, "read");

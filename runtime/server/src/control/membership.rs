@@ -118,7 +118,7 @@ impl MetaGroup {
             Ok(MetaReply::Registered { node_id }) => ControlReply::Registered { node_id },
             // This cannot happen here, because only the node port redeems join tokens.
             Ok(MetaReply::Enrolled { .. }) => ControlReply::refusal("a slave was enrolled"),
-            Ok(MetaReply::Refused(why)) => ControlReply::refusal(why.to_string()),
+            Ok(MetaReply::Refused(reason)) => ControlReply::refusal(reason.to_string()),
             Err(ProposeError::NotLeader(_)) => ControlReply::refusal(format!(
                 "the meta group has had no leader for {} s, so nothing was changed; are most of its voters up?",
                 CHANGE_TIMEOUT.as_secs()

@@ -55,19 +55,19 @@ impl Handler for ServerControl {
                 ControlRequest::Import { namespace, records, keeps_existing } => {
                     self.import(namespace, records, keeps_existing).await
                 }
-                ControlRequest::Cut { id } => self.take_cut(id).await,
+                ControlRequest::Cut { id } => self.take_snapshot(id).await,
                 ControlRequest::CutPage { id, tablet, cursor } => {
-                    self.cut_page(id, tablet, cursor.as_deref()).await
+                    self.snapshot_page(id, tablet, cursor.as_deref()).await
                 }
                 ControlRequest::CutPageOf { id, tablet, namespace, cursor } => {
-                    self.cut_page_of(id, tablet, namespace, cursor.as_deref()).await
+                    self.snapshot_page_of(id, tablet, namespace, cursor.as_deref()).await
                 }
                 ControlRequest::Execute { commands } => self.execute(&commands).await,
                 ControlRequest::Feed { request } => self.feed(&request).await,
                 ControlRequest::ExportKeys { namespace, keys, cursor } => {
                     self.export_keys(namespace, &keys, cursor.as_deref()).await
                 }
-                ControlRequest::EndCut { id } => self.end_cut(id).await,
+                ControlRequest::EndCut { id } => self.release_snapshot(id).await,
                 ControlRequest::Salvage | ControlRequest::SalvagePage { .. } | ControlRequest::EndSalvage => {
                     ControlReply::refusal("this server is running; a recovery reads only stopped ones")
                 }

@@ -27,7 +27,7 @@ impl ServerControl {
             }
         };
         reply.unwrap_or_else(|error| match error {
-            RepairError::Refused(why) => ControlReply::refusal(why),
+            RepairError::Refused(reason) => ControlReply::refusal(reason),
             RepairError::Unconfirmed => ControlReply::unknown(error.to_string()),
         })
     }

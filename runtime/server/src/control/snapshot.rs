@@ -10,7 +10,7 @@ use dkc_raft::read::consistent_snapshot::FrozenTabletReader;
 
 use super::ServerControl;
 use super::export::{ExportPosition, ExportSource, KeyReadResult, PAGE_KEYS_MAX, Page, ReadStop};
-use super::kv::{Cursor, DataRequestError, SCANS_MAX, failed, not_given_out};
+use super::kv::{Cursor, DataRequestError, SCANS_MAX, error_reply, not_given_out};
 use crate::consistent_snapshot::ConsistentSnapshotError;
 
 impl From<ConsistentSnapshotError> for DataRequestError {
@@ -20,7 +20,7 @@ impl From<ConsistentSnapshotError> for DataRequestError {
 }
 
 impl ServerControl {
-    pub async fn take_cut(&self, id: u64) -> ControlReply {
+    pub async fn take_snapshot(&self, id: u64) -> ControlReply {
         match self.server.cuts().take(id).await {
             Ok((id, parts)) => ControlReply::Cut {
                 id,
@@ -32,19 +32,19 @@ impl ServerControl {
         }
     }
 
-    pub async fn end_cut(&self, id: u64) -> ControlReply {
+    pub async fn release_snapshot(&self, id: u64) -> ControlReply {
         self.server.cuts().end(id).await;
         ControlReply::Ok
     }
 
-    pub async fn cut_page(&self, id: u64, tablet: TabletId, cursor: Option<&str>) -> ControlReply {
+    pub async fn snapshot_page(&self, id: u64, tablet: TabletId, cursor: Option<&str>) -> ControlReply {
         match self.server.cuts().open(id, tablet) {
             Ok(open) => page_reply(page_of((&open, false), tablet, cursor).await),
             Err(error) => not_opened(error),
         }
     }
 
-    pub async fn cut_page_of(
+    pub async fn snapshot_page_of(
         &self,
         id: u64,
         tablet: TabletId,
@@ -57,7 +57,7 @@ impl ServerControl {
         };
         let read = async {
             let place = cursor.map_or(Ok(begin(tablet)), ExportPosition::parse)?;
-            let (records, next) = page(&ExportSource::Cut(&open), &namespace, tablet, place).await?;
+            let (records, next) = page(&ExportSource::Frozen(&open), &namespace, tablet, place).await?;
             Ok(SnapshotPage { namespace, records, next: next.map(|place| place.text()) })
         };
         page_reply(read.await)
@@ -67,12 +67,12 @@ impl ServerControl {
 fn not_opened(error: ConsistentSnapshotError) -> ControlReply {
     match error {
         ConsistentSnapshotError::Gone => ControlReply::CutPage(None),
-        error => failed(error.into()),
+        error => error_reply(error.into()),
     }
 }
 
 fn page_reply(page: Result<SnapshotPage, DataRequestError>) -> ControlReply {
-    page.map_or_else(failed, |page| ControlReply::CutPage(Some(page)))
+    page.map_or_else(error_reply, |page| ControlReply::CutPage(Some(page)))
 }
 
 /// Reads a page of a stopped server's tablet for a recovery. Only records in `slots` are returned.
@@ -93,7 +93,7 @@ pub async fn page_of_salvaged(
             page.records.retain(|record| is_wanted(&page.namespace, record));
             ControlReply::CutPage(Some(page))
         }
-        Err(error) => failed(error),
+        Err(error) => error_reply(error),
     }
 }
 
@@ -105,7 +105,7 @@ async fn page_of(
     let namespaces = open.namespaces();
     let (index, place) = parse_cursor(cursor, tablet)?;
     let Some(namespace) = namespaces.get(index) else { return Ok(SnapshotPage::default()) };
-    let source = if is_damaged { ExportSource::Remains(open) } else { ExportSource::Cut(open) };
+    let source = if is_damaged { ExportSource::Remains(open) } else { ExportSource::Frozen(open) };
     let (records, next) = page(&source, namespace, tablet, place).await?;
     let next = match next {
         Some(place) => Some(format!("{index}/{}", place.text())),

@@ -37,11 +37,11 @@ pub struct LineageStore {
     /// Whether reports from other servers have changed the lineage since the file was written.
     is_behind: Arc<AtomicBool>,
     /// The number of new runs that other servers have reported to this process.
-    runs_heard: AtomicU64,
-    /// How many of `runs_heard` need no further wait, because they were written or the disk was full.
+    runs_reported: AtomicU64,
+    /// How many of `runs_reported` need no further wait, because they were written or the disk was full.
     runs_written: AtomicU64,
     /// Serialises writes of the file, so that an older version cannot replace a newer one.
-    turn: Arc<tokio::sync::Mutex<()>>,
+    write_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl LineageStore {
@@ -53,10 +53,10 @@ impl LineageStore {
         let text = lineage_file::read(directory).map_err(failed)?;
         let parsed = text.map_or_else(|| Ok(Lineage::default()), |text| Lineage::parse(&text));
         let mut lineage = parsed.map_err(|why| LineageError::Bad { directory: directory.into(), why })?;
-        let mut begun = lineage.clone();
-        begun.begin(dkc_platform::random::unique_u64(), log.synced_end());
-        match lineage_file::write(directory, &begun.render()) {
-            Ok(()) => lineage = begun,
+        let mut started = lineage.clone();
+        started.begin(dkc_platform::random::unique_u64(), log.synced_end());
+        match lineage_file::write(directory, &started.render()) {
+            Ok(()) => lineage = started,
             Err(error) if is_disk_full(&error) => {
                 tracing::warn!(%error, "run not recorded; keeping the last one")
             }
@@ -70,9 +70,9 @@ impl LineageStore {
             directory: directory.into(),
             lineage: Mutex::new(lineage),
             is_behind: Arc::default(),
-            runs_heard: AtomicU64::new(0),
+            runs_reported: AtomicU64::new(0),
             runs_written: AtomicU64::new(0),
-            turn: Arc::default(),
+            write_lock: Arc::default(),
         }
     }
 
@@ -89,17 +89,17 @@ impl LineageStore {
     /// Records another server's report of its runs (starts) and log end. If that server has started a new
     /// run, the file is written before this returns, even if the report repeats an unanswered one. Returns
     /// the record of that server from before the report.
-    pub async fn hear(&self, node: NodeUuid, told: &LineageReport) -> Option<RunMark> {
-        let (before, runs_heard) = {
+    pub async fn hear(&self, node: NodeUuid, report: &LineageReport) -> Option<RunMark> {
+        let (before, runs_reported) = {
             let mut lineage = self.lineage.lock();
-            let (before, heard) = (lineage.remembered(node), lineage.hear(node, told));
-            self.is_behind.fetch_or(heard != ReportOutcome::Nothing, Ordering::Relaxed);
-            self.runs_heard.fetch_add(u64::from(heard == ReportOutcome::NewRun), Ordering::Relaxed);
-            (before, self.runs_heard.load(Ordering::Relaxed))
+            let (before, outcome) = (lineage.remembered(node), lineage.hear(node, report));
+            self.is_behind.fetch_or(outcome != ReportOutcome::Nothing, Ordering::Relaxed);
+            self.runs_reported.fetch_add(u64::from(outcome == ReportOutcome::NewRun), Ordering::Relaxed);
+            (before, self.runs_reported.load(Ordering::Relaxed))
         };
-        if self.runs_written.load(Ordering::Relaxed) < runs_heard {
+        if self.runs_written.load(Ordering::Relaxed) < runs_reported {
             self.persist().await;
-            self.runs_written.fetch_max(runs_heard, Ordering::Relaxed);
+            self.runs_written.fetch_max(runs_reported, Ordering::Relaxed);
         }
         before
     }
@@ -114,7 +114,7 @@ impl LineageStore {
     /// `retain` alone causes no write. On a full disk, the next call retries. Any other error ends the
     /// process.
     pub async fn persist(&self) {
-        let turn = self.turn.clone().lock_owned().await;
+        let guard = self.write_lock.clone().lock_owned().await;
         if !self.is_behind.swap(false, Ordering::Relaxed) || mutant::is_active(Mutant::OthersForgotten) {
             return;
         }
@@ -133,7 +133,7 @@ impl LineageStore {
                     dkc_platform::fatal::disk(&format_args!("the lineage cannot be written: {error}"))
                 }
             }
-            drop(turn);
+            drop(guard);
         });
         writing.await.unwrap_or_else(|error| panic!("writing ended without a result: {error}"));
     }

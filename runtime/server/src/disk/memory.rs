@@ -35,7 +35,7 @@ pub fn queue_bytes(parameters: &Parameters) -> u64 {
 }
 
 impl MemorySplit {
-    pub fn of(parameters: &Parameters, role: &ServerRole) -> MemorySplit {
+    pub fn new(parameters: &Parameters, role: &ServerRole) -> MemorySplit {
         let sixteenths = |count: u64| parameters.memory_bytes / 16 * count;
         let groups = u64::from(role.tablets) + 1;
         MemorySplit {

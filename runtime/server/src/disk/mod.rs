@@ -91,7 +91,7 @@ impl Disk {
         config: &NodeConfig,
         role: &ServerRole,
     ) -> Result<(SharedLog, Storage), DiskError> {
-        let split = MemorySplit::of(&config.parameters, role);
+        let split = MemorySplit::new(&config.parameters, role);
         let log_options = LogOptions {
             segment_bytes: config.parameters.log_segment_bytes,
             group_cache_bytes: split.group_cache_bytes as usize,

@@ -27,10 +27,10 @@ pub async fn announce_address(address: NodeAddress, meta: Arc<MetaGroup>, transp
         // while any server is known to run a release that cannot apply the command.
         let links: Vec<_> = others.iter().filter_map(|node| transport.link(*node)).collect();
         join_all(links.iter().map(|link| link.client())).await;
-        if links.iter().filter_map(|link| link.wire_version()).all(|spoken| spoken >= WIRE_VERSION_MOVED) {
-            let there = join_all(others.iter().map(|node| meta.propose_at(*node, &command, PROPOSE_MAX)));
-            let (here, there) = tokio::join!(meta.propose_here(&command, PROPOSE_MAX), there);
-            if there.into_iter().chain([here]).any(|reply| matches!(reply, Ok(MetaReply::Done))) {
+        if links.iter().filter_map(|link| link.wire_version()).all(|version| version >= WIRE_VERSION_MOVED) {
+            let remote = join_all(others.iter().map(|node| meta.propose_at(*node, &command, PROPOSE_MAX)));
+            let (local, remote) = tokio::join!(meta.propose_here(&command, PROPOSE_MAX), remote);
+            if remote.into_iter().chain([local]).any(|reply| matches!(reply, Ok(MetaReply::Done))) {
                 return;
             }
         }

@@ -17,7 +17,7 @@ use crate::state::meta_group::MetaGroup;
 use crate::state::replicas::Replicas;
 
 /// The timeout of the whole bootstrap, which takes about a second on three nodes.
-const FOUND_MAX: Duration = Duration::from_secs(60);
+const BOOTSTRAP_MAX: Duration = Duration::from_secs(60);
 /// The interval at which progress is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// The timeout for asking another member to initialise the meta group.
@@ -35,7 +35,7 @@ pub enum BootstrapError {
     BadFounders(String),
     #[error("the cluster was not founded: {0}")]
     Refused(String),
-    #[error("the cluster is not complete after {} s: {missing}", FOUND_MAX.as_secs())]
+    #[error("the cluster is not complete after {} s: {missing}", BOOTSTRAP_MAX.as_secs())]
     Slow { missing: String },
 }
 
@@ -50,23 +50,23 @@ pub struct Bootstrapper {
 impl Bootstrapper {
     /// Bootstraps the cluster if it has no ring map yet, then waits until the tablets have leaders.
     pub async fn found(&self) -> Result<(), BootstrapError> {
-        let until = Instant::now() + FOUND_MAX;
+        let until = Instant::now() + BOOTSTRAP_MAX;
         if self.meta.state().ring().is_none() {
             self.begin_meta(&self.first_voters()?, until).await?;
-            self.make_ring(&self.founding(), until).await?;
+            self.make_ring(&self.bootstrap_command(), until).await?;
         }
         self.wait_for_tablets(until).await
     }
 
-    fn founders(&self) -> Vec<InitialMember> {
+    fn initial_members(&self) -> Vec<InitialMember> {
         self.local.config().servers.iter().map(InitialMember::from).collect()
     }
 
-    fn founding(&self) -> MetaCommand {
+    fn bootstrap_command(&self) -> MetaCommand {
         // The replication factor may exceed the number of members. Each member then holds every tablet.
         MetaCommand::Found {
             cluster: self.local.config().cluster_id,
-            nodes: self.founders(),
+            nodes: self.initial_members(),
             tablets: self.local.role().tablets,
             replicas: self.local.role().replicas,
         }
@@ -78,8 +78,8 @@ impl Bootstrapper {
         if !role.is_founder {
             return Err(BootstrapError::NotAFounder);
         }
-        let nodes = first_nodes(&self.founders(), role.tablets, role.replicas);
-        Ok(voters_of_meta(&nodes.map_err(|why| BootstrapError::BadFounders(why.to_string()))?))
+        let nodes = first_nodes(&self.initial_members(), role.tablets, role.replicas);
+        Ok(voters_of_meta(&nodes.map_err(|reason| BootstrapError::BadFounders(reason.to_string()))?))
     }
 
     /// Initialises the meta group here if this server is one of `voters`, and otherwise asks the first voter
@@ -120,7 +120,7 @@ impl Bootstrapper {
     async fn make_ring(&self, command: &MetaCommand, until: Instant) -> Result<(), BootstrapError> {
         let timeout = until.saturating_duration_since(Instant::now());
         match self.meta.propose(command, timeout).await {
-            Ok(MetaReply::Refused(why)) => Err(BootstrapError::Refused(why.to_string())),
+            Ok(MetaReply::Refused(reason)) => Err(BootstrapError::Refused(reason.to_string())),
             Ok(_) => Ok(()),
             Err(error) => Err(BootstrapError::Slow {
                 missing: format!("the meta group did not accept the ring map ({error:?})"),

@@ -30,9 +30,9 @@ pub async fn watch_disk(
     replicas: Arc<Replicas>,
 ) {
     let (mut declined_at, mut was_any_full) = (None, false);
-    let mut looks = grid::interval(POLL_INTERVAL);
+    let mut ticks = grid::interval(POLL_INTERVAL);
     loop {
-        worker::idle(looks.tick()).await;
+        worker::idle(ticks.tick()).await;
         disk.look();
         let mut full = liveness.full();
         full.extend(disk.is_full().then(|| replicas.node()));

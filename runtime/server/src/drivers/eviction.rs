@@ -38,7 +38,7 @@ const MARGIN_PART: u64 = 4;
 #[derive(Default)]
 struct Sweep {
     hand: EvictionHand,
-    round_took: Duration,
+    round_duration: Duration,
     rests_until: Option<Instant>,
 }
 
@@ -52,7 +52,7 @@ pub async fn keep_quotas(quotas: &Quotas, replicas: &Replicas, router: Router) {
         }
         let (mut before, mut steps) = (std::mem::take(&mut sweeps), Vec::new());
         for (group, (namespace, quota)) in
-            groups.iter().flat_map(|group| all.iter().map(move |of| (group, of)))
+            groups.iter().flat_map(|group| all.iter().map(move |target| (group, target)))
         {
             let id = (group.id, namespace.clone());
             let sweep = before.remove(&id).unwrap_or_default();
@@ -86,17 +86,18 @@ impl Sweep {
         usage: Usage,
         router: &Router,
     ) -> Sweep {
-        let (margin, began) = (usage.share_bytes / MARGIN_PART, Instant::now());
+        let (margin, started) = (usage.share_bytes / MARGIN_PART, Instant::now());
         let excess =
             *group.excess.lock().entry(namespace.clone()).or_insert(Excess::UpTo(usage.bytes + margin));
-        let (of, name) = (group.clone(), namespace.clone());
+        let (target, name) = (group.clone(), namespace.clone());
         let searching = dkc_platform::task::spawn_blocking(move || {
-            let victims =
-                of.machine.victims((&name, quota), &mut self.hand, &|key| of.tuning.quotas.read_ms(key));
+            let victims = target
+                .machine
+                .victims((&name, quota), &mut self.hand, &|key| target.tuning.quotas.read_ms(key));
             (self, victims)
         });
         let Ok((mut sweep, victims)) = searching.await else { return Sweep::default() };
-        sweep.round_took += began.elapsed();
+        sweep.round_duration += started.elapsed();
         let evict = |operation| {
             Command::Write(Write::Operations(Box::new(Operations::one(namespace.clone(), operation)))).into()
         };
@@ -107,7 +108,7 @@ impl Sweep {
             return sweep;
         }
         if sweep.hand.is_at_rest() {
-            let rest = POLL_INTERVAL.max(RESTS * std::mem::take(&mut sweep.round_took));
+            let rest = POLL_INTERVAL.max(RESTS * std::mem::take(&mut sweep.round_duration));
             sweep.rests_until = sweep.hand.has_found_none().then(|| Instant::now() + rest);
         }
         let excess = match excess {

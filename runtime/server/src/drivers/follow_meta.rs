@@ -76,9 +76,9 @@ impl MetaFollower {
     /// Opens and drops groups after every change of the meta state. Each round also initialises tablets
     /// during bootstrap and updates the members of the meta group.
     pub async fn keep_groups(self: Arc<Self>) {
-        let (mut meta, mut births) = (self.meta.subscribe(), self.replicas.births());
+        let (mut meta, mut new_tablets) = (self.meta.subscribe(), self.replicas.births());
         loop {
-            births.borrow_and_update();
+            new_tablets.borrow_and_update();
             let state = meta.borrow_and_update().clone();
             self.open_groups(&state).await;
             self.begin_tablets(&state).await;
@@ -89,7 +89,7 @@ impl MetaFollower {
             tokio::select! {
                 biased;
                 changed = meta.changed() => if changed.is_err() { return },
-                _ = births.changed() => {}
+                _ = new_tablets.changed() => {}
                 () = worker::sleep(POLL_INTERVAL) => {}
             }
         }
@@ -175,13 +175,13 @@ impl MetaFollower {
     /// the meta group once it has a leader.
     async fn begin_tablets(&self, state: &MetaState) {
         let Some(ring) = state.ring().filter(|_| !state.is_founded()) else { return };
-        let is_unfounded = |place: &&TabletPlace| {
+        let needs_bootstrap = |place: &&TabletPlace| {
             place.preferred_leader == self.local.id()
                 && place.epoch == FIRST_EPOCH
                 && !state.is_tablet_founded(place.tablet)
         };
         let mut led = Vec::new();
-        for TabletPlace { tablet, voters, .. } in self.meta.own_places(ring).iter().filter(is_unfounded) {
+        for TabletPlace { tablet, voters, .. } in self.meta.own_places(ring).iter().filter(needs_bootstrap) {
             let Some(group) = self.replicas.get(tablet.group()) else { continue };
             match group.initialise(voters).await {
                 Ok(()) => led.extend(group.leader().map(|_| *tablet)),

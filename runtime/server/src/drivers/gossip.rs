@@ -52,18 +52,18 @@ impl Gossip {
     pub async fn run(self: Arc<Self>) {
         // Each server asks a different voter first, depending on its id, to spread the load. It moves to the
         // next voter only when it gets no usable answer.
-        let mut turn = self.node.0 as usize;
+        let mut next_voter = self.node.0 as usize;
         loop {
             let peer_set = self.transport.peer_set();
             let is_needed = !peer_set.is_whole || self.liveness.is_told_nothing();
-            let voter = peer_set.voters.iter().nth(turn % peer_set.voters.len().max(1));
+            let voter = peer_set.voters.iter().nth(next_voter % peer_set.voters.len().max(1));
             let is_settled = match voter.filter(|_| is_needed) {
-                Some(voter) => self.ask(*voter).await,
+                Some(voter) => self.query(*voter).await,
                 None => true,
             };
             if !is_settled {
                 worker::record_error("a voter of the meta group gave no usable answer");
-                turn = turn.wrapping_add(1);
+                next_voter = next_voter.wrapping_add(1);
             }
             let mut changes = self.transport.peer_set_changes();
             let pause = worker::sleep(if is_settled { ASK_INTERVAL } else { ASK_AGAIN });
@@ -76,9 +76,9 @@ impl Gossip {
     }
 
     /// Asks one voter for gossip. Returns false if another voter should be tried.
-    async fn ask(&self, voter: NodeId) -> bool {
-        let asking = self.transport.ask_control(voter, SEEN.into(), ASK_MAX);
-        let Ok(Ok(answer)) = tokio::time::timeout(ASK_MAX, asking).await else { return false };
+    async fn query(&self, voter: NodeId) -> bool {
+        let pending = self.transport.ask_control(voter, SEEN.into(), ASK_MAX);
+        let Ok(Ok(answer)) = tokio::time::timeout(ASK_MAX, pending).await else { return false };
         let Some(seen) = answer.strip_prefix(SEEN) else {
             self.liveness.hear(None);
             return true;
@@ -98,7 +98,7 @@ impl Gossip {
             return Some(SEEN.into());
         }
         let mut kept = self.answer.lock();
-        kept.take_if(|(made, _)| made.elapsed() >= ANSWER_KEPT);
+        kept.take_if(|(created_at, _)| created_at.elapsed() >= ANSWER_KEPT);
         Some(kept.get_or_insert_with(|| (Instant::now(), self.seen())).1.clone())
     }
 

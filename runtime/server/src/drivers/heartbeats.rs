@@ -13,25 +13,25 @@ use tokio::time::Instant;
 pub struct Beats {
     /// A random id of this process. It is sent in each beat, so that peers notice a restart.
     pub run: u64,
-    heard: Mutex<BTreeMap<NodeId, (u64, Instant)>>,
+    received: Mutex<BTreeMap<NodeId, (u64, Instant)>>,
 }
 
 impl Default for Beats {
     fn default() -> Self {
-        Beats { run: dkc_platform::random::unique_u64(), heard: Mutex::default() }
+        Beats { run: dkc_platform::random::unique_u64(), received: Mutex::default() }
     }
 }
 
 impl Beats {
-    pub fn hear(&self, process: LeaderProcess, now: Instant) {
-        let mut heard = self.heard.lock();
-        heard.insert(process.leader, (process.run, now));
+    pub fn record(&self, process: LeaderProcess, now: Instant) {
+        let mut received = self.received.lock();
+        received.insert(process.leader, (process.run, now));
     }
 
     /// Returns whether the leader's last beat is missing, older than `timeout`, or from another process.
     pub fn is_missed(&self, process: LeaderProcess, now: Instant, timeout: Duration) -> bool {
-        let heard = self.heard.lock();
-        heard.get(&process.leader).is_none_or(|(run, at)| *run != process.run || now > *at + timeout)
+        let received = self.received.lock();
+        received.get(&process.leader).is_none_or(|(run, at)| *run != process.run || now > *at + timeout)
     }
 }
 
@@ -45,7 +45,7 @@ mod tests {
         let process = LeaderProcess { leader: NodeId(1), run: 5 };
         let (now, timeout) = (Instant::now(), Duration::from_millis(300));
         assert!(beats.is_missed(process, now, timeout));
-        beats.hear(process, now);
+        beats.record(process, now);
         assert!(!beats.is_missed(process, now + timeout, timeout));
         assert!(beats.is_missed(process, now + timeout + Duration::from_millis(1), timeout));
         assert!(beats.is_missed(LeaderProcess { run: 6, ..process }, now, timeout));

@@ -37,7 +37,7 @@ use crate::state::replicas::Replicas;
 /// Interval of the search for idle groups.
 const POLL_INTERVAL: Duration = Duration::from_millis(if cfg!(feature = "simulation") { 40 } else { 1_000 });
 /// A group hibernates after it was idle in this many consecutive intervals of `POLL_INTERVAL`.
-/// `Idleness::look` describes the exception.
+/// `Idleness::sample` describes the exception.
 const IDLE_POLLS: u32 = if cfg!(feature = "simulation") { 2 } else { 5 };
 /// The limit on groups that this server hibernates concurrently. Further groups wait for the next batch. The
 /// limit is needed because the followers of all groups in a batch must answer within one heartbeat interval.
@@ -105,7 +105,7 @@ impl Idleness {
     /// A group must normally be idle for `IDLE_POLLS` intervals. For a tablet that has had no client
     /// operation for that long, one idle interval is enough. A merge wakes hundreds of such tablets, and
     /// their heartbeats would otherwise use more processor time than the merge itself.
-    fn look(&mut self, id: GroupId, is_idle: bool, operations: (u64, u64)) -> bool {
+    fn sample(&mut self, id: GroupId, is_idle: bool, operations: (u64, u64)) -> bool {
         let is_unused = std::mem::replace(&mut self.operations, operations) == operations;
         self.idle = if is_idle { self.idle.saturating_add(1) } else { 0 };
         self.unused = if is_unused { self.unused.saturating_add(1) } else { 0 };
@@ -191,8 +191,8 @@ impl Hibernator {
             let (transport, body) = (self.transport.clone(), body.clone());
             dkc_platform::task::spawn(async move {
                 // Errors need no handling, because a peer that misses beats wakes its groups.
-                let asking = transport.ask_control(node, body, timeout);
-                let _ = tokio::time::timeout(timeout, asking).await;
+                let pending = transport.ask_control(node, body, timeout);
+                let _ = tokio::time::timeout(timeout, pending).await;
             });
         }
     }
@@ -224,8 +224,11 @@ impl Hibernator {
             let mut idle = Vec::new();
             for group in self.replicas.all() {
                 let is_idle = group.hibernation.take_idle() && group.is_leader();
-                let is_due =
-                    idleness.entry(group.id).or_default().look(group.id, is_idle, group.operations.by_half());
+                let is_due = idleness.entry(group.id).or_default().sample(
+                    group.id,
+                    is_idle,
+                    group.operations.by_half(),
+                );
                 if is_due && group.hibernation.hibernating_under().is_none() {
                     idle.push(group);
                 }
@@ -233,12 +236,11 @@ impl Hibernator {
             if let Some(at) = idle.iter().position(|group| group.id == GroupId::META) {
                 absent = self.try_hibernate_meta(&idle.remove(at)).await;
             }
-            let nobody = BTreeSet::new();
-            idle.retain(|group| self.may_hibernate(group, &nobody));
+            let empty = BTreeSet::new();
+            idle.retain(|group| self.may_hibernate(group, &empty));
             for some in idle.chunks(HIBERNATIONS_AT_ONCE) {
-                let hibernate = async |group: &Arc<Group>| {
-                    self.try_hibernate(group, group.settled(&nobody), &nobody).await
-                };
+                let hibernate =
+                    async |group: &Arc<Group>| self.try_hibernate(group, group.settled(&empty), &empty).await;
                 futures::future::join_all(some.iter().map(hibernate)).await;
             }
         }
@@ -264,7 +266,7 @@ impl Hibernator {
 
     fn may_hibernate(&self, group: &Group, absent: &BTreeSet<NodeId>) -> bool {
         let meta = self.meta.state();
-        let is_calm = match group.id.tablet() {
+        let is_quiet = match group.id.tablet() {
             None => meta.is_founded() && meta.merge().is_none() && meta.leaving().is_empty(),
             Some(tablet) => {
                 meta.is_tablet_founded(tablet)
@@ -272,11 +274,11 @@ impl Hibernator {
                     && meta.leaving().iter().all(|leaving| leaving.tablet != tablet)
             }
         };
-        let is_there = |node: &NodeId| self.liveness.is_up(*node) && !self.liveness.is_draining(*node);
-        is_calm
+        let is_available = |node: &NodeId| self.liveness.is_up(*node) && !self.liveness.is_draining(*node);
+        is_quiet
             && self.leadership.is_willing()
             && self.leadership.better_leader(group).is_none()
-            && kept_awake(group).iter().all(is_there)
+            && kept_awake(group).iter().all(is_available)
             && group.settled(absent).is_some()
     }
 
@@ -309,28 +311,28 @@ impl Hibernator {
         timeout: Duration,
     ) -> bool {
         let body = HibernateRequest { process: self.own_process(), group: group.id, term, last }.encode();
-        let ask = |node: NodeId| {
-            let asking = self.transport.ask_control(node, body.clone(), timeout);
+        let request = |node: NodeId| {
+            let pending = self.transport.ask_control(node, body.clone(), timeout);
             async move {
-                let answer = tokio::time::timeout(timeout, asking).await;
+                let answer = tokio::time::timeout(timeout, pending).await;
                 matches!(answer, Ok(Ok(body)) if body == AGREED)
             }
         };
         let others = members.into_iter().filter(|node| *node != self.local.id());
-        futures::future::join_all(others.map(ask)).await.into_iter().all(|is_agreed| is_agreed)
+        futures::future::join_all(others.map(request)).await.into_iter().all(|is_agreed| is_agreed)
     }
 
     /// Answers a beat or a request to hibernate. Returns `None` for other messages.
     pub fn answer(&self, body: &[u8]) -> Option<Bytes> {
         if let Some(mut rest) = body.strip_prefix(BEAT) {
-            self.beats.hear(take_process(&mut rest)?, self.now());
+            self.beats.record(take_process(&mut rest)?, self.now());
             return Some(Bytes::new());
         }
-        let ask = HibernateRequest::decode(body.strip_prefix(HIBERNATE)?)?;
-        self.beats.hear(ask.process, self.now());
-        let group = self.replicas.get(ask.group)?;
-        let is_agreed =
-            !self.leadership.is_stopping() && group.agree_to_hibernate(ask.process, ask.term, ask.last);
+        let request = HibernateRequest::decode(body.strip_prefix(HIBERNATE)?)?;
+        self.beats.record(request.process, self.now());
+        let group = self.replicas.get(request.group)?;
+        let is_agreed = !self.leadership.is_stopping()
+            && group.agree_to_hibernate(request.process, request.term, request.last);
         Some(if is_agreed { Bytes::from_static(AGREED) } else { Bytes::new() })
     }
 
@@ -348,9 +350,9 @@ mod tests {
     fn a_tablet_that_no_application_uses_hibernates_after_one_interval() {
         let check = |id: GroupId, operations: (u64, u64), want: u32| {
             let mut idleness = Idleness::default();
-            (0..IDLE_POLLS).for_each(|_| _ = idleness.look(id, true, (0, 0)));
-            assert!(!idleness.look(id, false, operations));
-            assert_eq!((1..).find(|_| idleness.look(id, true, operations)), Some(want));
+            (0..IDLE_POLLS).for_each(|_| _ = idleness.sample(id, true, (0, 0)));
+            assert!(!idleness.sample(id, false, operations));
+            assert_eq!((1..).find(|_| idleness.sample(id, true, operations)), Some(want));
         };
         check(GroupId(7), (0, 0), 1);
         check(GroupId(7), (0, 1), IDLE_POLLS);
@@ -360,12 +362,12 @@ mod tests {
     #[test]
     fn a_hibernation_request_round_trips_and_a_truncated_one_is_refused() {
         let process = LeaderProcess { leader: NodeId(3), run: 0x0102_0304 };
-        let ask = HibernateRequest { process, group: GroupId(7), term: 9, last: log_id(8, 77) };
-        let bytes = ask.encode();
+        let request = HibernateRequest { process, group: GroupId(7), term: 9, last: log_id(8, 77) };
+        let bytes = request.encode();
         let body = bytes.strip_prefix(HIBERNATE).unwrap();
-        assert_eq!(HibernateRequest::decode(body), Some(ask));
-        for cut in 0..body.len() {
-            assert_eq!(HibernateRequest::decode(&body[..cut]), None, "cut at {cut}");
+        assert_eq!(HibernateRequest::decode(body), Some(request));
+        for length in 0..body.len() {
+            assert_eq!(HibernateRequest::decode(&body[..length]), None, "cut at {length}");
         }
         assert_eq!(HibernateRequest::decode(&[body, b"x"].concat()), None);
     }

@@ -61,7 +61,7 @@ enum MergeStepError {
     #[error("refused: {0}")]
     Refused(String),
     #[error("waiting for node {0}")]
-    Behind(NodeId),
+    Lagging(NodeId),
     #[error("not done within {} s", STEP_MAX.as_secs())]
     Slow,
 }
@@ -78,13 +78,13 @@ impl MergeDriver {
     /// Performs the steps that the meta state requires of this server, until the meta group closes.
     pub async fn run(self) {
         let mut meta = self.meta.subscribe();
-        let (mut turns, mut tidy_at) = (VoterChangeSchedule::default(), Instant::now());
+        let (mut schedule, mut tidy_at) = (VoterChangeSchedule::default(), Instant::now());
         loop {
             let state = meta.borrow_and_update().clone();
-            let look = if state.merge().is_some() { POLL_DOING } else { POLL_IDLE };
+            let poll_interval = if state.merge().is_some() { POLL_DOING } else { POLL_IDLE };
             if state.is_founded() && !self.leadership.is_stopping() {
                 self.keep_automerge(&state).await;
-                self.do_steps(&state, &mut turns).await;
+                self.do_steps(&state, &mut schedule).await;
                 // During a merge, search for leftover learners at most once per `POLL_IDLE`. The search
                 // visits every local tablet, and a merge changes the meta state many times a second.
                 if state.merge().is_none() || tidy_at <= Instant::now() {
@@ -92,7 +92,7 @@ impl MergeDriver {
                     tidy_at = Instant::now() + POLL_IDLE;
                 }
             }
-            if let Ok(Err(_)) = worker::idle(tokio::time::timeout(look, meta.changed())).await {
+            if let Ok(Err(_)) = worker::idle(tokio::time::timeout(poll_interval, meta.changed())).await {
                 return;
             }
         }
@@ -110,12 +110,14 @@ impl MergeDriver {
         }
     }
 
-    async fn do_steps(&self, state: &MetaState, turns: &mut VoterChangeSchedule) {
+    async fn do_steps(&self, state: &MetaState, schedule: &mut VoterChangeSchedule) {
         let merge = state.merge().map_or(RingVersion(0), |merge| merge.id);
         let (now, mut doing) = (Instant::now(), Vec::new());
         for step in state.steps(self.local.parameters().merge_incoming_max as usize) {
             let since = match (&step, state.merge()) {
-                (MergeStep::ChangeVoters { tablet, .. }, Some(merge)) => turns.of(merge, *tablet, now),
+                (MergeStep::ChangeVoters { tablet, .. }, Some(merge)) => {
+                    schedule.earliest_for(merge, *tablet, now)
+                }
                 _ => now,
             };
             if since <= now {
@@ -141,14 +143,15 @@ impl MergeDriver {
                 }
             }
         };
-        if let Err(why) = tokio::time::timeout(STEP_MAX, doing).await.unwrap_or(Err(MergeStepError::Slow)) {
-            worker::failed!(debug, %why, "merge step failed; will retry", ?step);
+        if let Err(reason) = tokio::time::timeout(STEP_MAX, doing).await.unwrap_or(Err(MergeStepError::Slow))
+        {
+            worker::failed!(debug, %reason, "merge step failed; will retry", ?step);
         }
     }
 
     /// Returns the tablet's group if this server is its leader and a voter. A leader that is no longer a
     /// voter is about to step down, and openraft does not let it change the members.
-    fn led(&self, tablet: TabletId) -> Option<Arc<Group>> {
+    fn led_group(&self, tablet: TabletId) -> Option<Arc<Group>> {
         self.replicas
             .get(tablet.group())
             .filter(|group| group.is_leader() && group.voters().contains(&self.local.id()))
@@ -156,7 +159,7 @@ impl MergeDriver {
 
     async fn report(&self, command: &MetaCommand) -> Result<(), MergeStepError> {
         match self.meta.propose(command, REPORT_TIMEOUT).await {
-            Ok(MetaReply::Refused(why)) => Err(MergeStepError::Refused(why.to_string())),
+            Ok(MetaReply::Refused(reason)) => Err(MergeStepError::Refused(reason.to_string())),
             Ok(_) => Ok(()),
             Err(error) => Err(MergeStepError::NotProposed(error)),
         }
@@ -171,7 +174,7 @@ impl MergeDriver {
         tablet: TabletId,
         learners: &[NodeId],
     ) -> Result<(), MergeStepError> {
-        let Some(group) = self.led(tablet) else { return Ok(()) };
+        let Some(group) = self.led_group(tablet) else { return Ok(()) };
         let members = group.membership();
         self.report(&MetaCommand::ConfirmMove { merge, tablet }).await?;
         let stale: Vec<NodeId> = learners
@@ -194,10 +197,10 @@ impl MergeDriver {
         tablet: TabletId,
         learners: &[NodeId],
     ) -> Result<(), MergeStepError> {
-        let Some(group) = self.led(tablet) else { return Ok(()) };
+        let Some(group) = self.led_group(tablet) else { return Ok(()) };
         self.keep_following(&group, merge, tablet, learners).await?;
-        if let Some(behind) = behind(&group, learners).first() {
-            return Err(MergeStepError::Behind(*behind));
+        if let Some(laggards) = lagging(&group, learners).first() {
+            return Err(MergeStepError::Lagging(*laggards));
         }
         tracing::info!(%tablet, ?learners, "learners caught up");
         self.report(&MetaCommand::CaughtUp { merge, tablet }).await
@@ -229,13 +232,13 @@ impl MergeDriver {
         voters: &[NodeId],
         since: Instant,
     ) -> Result<(), MergeStepError> {
-        let Some(group) = self.led(tablet) else { return Ok(()) };
+        let Some(group) = self.led_group(tablet) else { return Ok(()) };
         let members = group.membership();
         let is_changed = !members.is_joint && members.voters == voters.iter().copied().collect();
         if !is_changed {
             self.keep_following(&group, merge, tablet, voters).await?;
             let members = group.membership();
-            let newcomers: Vec<NodeId> = voters
+            let new_voters: Vec<NodeId> = voters
                 .iter()
                 .copied()
                 .filter(|node| !members.voters.contains(node) || members.is_joint)
@@ -245,22 +248,22 @@ impl MergeDriver {
             // A change that has already begun (a joint configuration) skips this check.
             let is_away = |node: &&NodeId| !self.liveness.is_up(**node);
             let mut silent: Vec<NodeId> = voters.iter().filter(is_away).copied().collect();
-            silent.extend(behind(&group, voters).into_iter().filter(|node| self.liveness.is_up(*node)));
+            silent.extend(lagging(&group, voters).into_iter().filter(|node| self.liveness.is_up(*node)));
             if let Some(node) =
                 silent.first().filter(|_| !members.is_joint && silent.len() * 2 >= voters.len())
             {
-                return Err(MergeStepError::Behind(*node));
+                return Err(MergeStepError::Lagging(*node));
             }
-            let behind = behind(&group, &newcomers);
+            let laggards = lagging(&group, &new_voters);
             let is_late = since.elapsed() >= STRAGGLER_GRACE;
-            if let Some(node) = behind.first().filter(|_| !is_late || behind.len() * 2 >= voters.len()) {
-                return Err(MergeStepError::Behind(*node));
+            if let Some(node) = laggards.first().filter(|_| !is_late || laggards.len() * 2 >= voters.len()) {
+                return Err(MergeStepError::Lagging(*node));
             }
             self.report(&MetaCommand::ConfirmMove { merge, tablet }).await?;
             group.change_voters(voters, &members).await?;
             tracing::info!(%tablet, ?voters, "voters changed");
             if !voters.contains(&self.local.id()) && !mutant::is_active(Mutant::RemovedLeaderLingers) {
-                self.hand_over(&group, tablet).await;
+                self.transfer_leadership(&group, tablet).await;
             }
         }
         self.report(&MetaCommand::MoveDone { merge, tablet }).await
@@ -269,7 +272,7 @@ impl MergeDriver {
     /// Transfers the tablet's leadership after this server has ceased to be a voter. Call it before reporting
     /// the move as done. Once the merge is complete, the operator may stop this server before openraft has
     /// transferred the leadership, and the tablet would then have to wait for an election.
-    async fn hand_over(&self, group: &Group, tablet: TabletId) {
+    async fn transfer_leadership(&self, group: &Group, tablet: TabletId) {
         let preferred = self.meta.state().assigned(tablet).map(|assigned| assigned.preferred_leader);
         let preferred = preferred.filter(|node| self.leadership.can_lead(group, *node));
         if let Some(to) = preferred.or_else(|| self.leadership.successor(group)) {
@@ -286,7 +289,7 @@ impl MergeDriver {
         let moves = state.merge().into_iter().flat_map(|merge| &merge.moves);
         let moving: BTreeSet<TabletId> = moves.map(|one| one.tablet).collect();
         for place in own.iter().filter(|place| !moving.contains(&place.tablet)) {
-            let Some(group) = self.led(place.tablet) else { continue };
+            let Some(group) = self.led_group(place.tablet) else { continue };
             let members = group.membership();
             let leftover: Vec<NodeId> = members
                 .nodes
@@ -307,10 +310,10 @@ impl MergeDriver {
 
 /// Returns the servers in `nodes` whose log lags this leader's by more than `LAG_MAX_ENTRIES` entries, or
 /// that have acknowledged nothing yet.
-fn behind(group: &Group, nodes: &[NodeId]) -> Vec<NodeId> {
+fn lagging(group: &Group, nodes: &[NodeId]) -> Vec<NodeId> {
     if mutant::is_active(Mutant::RemoveBeforeCatchUp) {
         return Vec::new();
     }
-    let near = group.caught_up(LAG_MAX_ENTRIES);
-    nodes.iter().copied().filter(|node| *node != group.node && !near.contains(node)).collect()
+    let caught_up = group.caught_up(LAG_MAX_ENTRIES);
+    nodes.iter().copied().filter(|node| *node != group.node && !caught_up.contains(node)).collect()
 }

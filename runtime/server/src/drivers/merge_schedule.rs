@@ -28,7 +28,7 @@ pub struct VoterChangeSchedule(Option<(RingVersion, BTreeMap<TabletId, Instant>)
 impl VoterChangeSchedule {
     /// Returns the earliest time at which the tablet may change its voters. Each server computes the schedule
     /// itself, and counts the turns from its first call for this merge.
-    pub fn of(&mut self, merge: &Merge, tablet: TabletId, now: Instant) -> Instant {
+    pub fn earliest_for(&mut self, merge: &Merge, tablet: TabletId, now: Instant) -> Instant {
         self.0.take_if(|(id, _)| *id != merge.id);
         let (_, turns) = self.0.get_or_insert_with(|| (merge.id, plan(&merge.moves, now)));
         turns.get(&tablet).copied().unwrap_or(now)
@@ -39,21 +39,21 @@ fn plan(moves: &[Move], first: Instant) -> BTreeMap<TabletId, Instant> {
     let mut free: BTreeSet<usize> = (0..moves.len() * TURNS_OF_SERVER).collect();
     // For each server, the number of its moves that are scheduled so far, and the turn of the last one.
     let mut servers: BTreeMap<NodeId, (usize, usize)> = BTreeMap::new();
-    let give_turn = |one: &Move| {
-        let concerned = || one.add.iter().chain(&one.remove);
+    let assign_turn = |one: &Move| {
+        let affected = || one.add.iter().chain(&one.remove);
         let after = |(count, last): &(usize, usize)| {
             last + if *count < FIRST_OF_SERVER { 1 } else { TURNS_OF_SERVER }
         };
-        let earliest = concerned().filter_map(|node| servers.get(node)).map(after).max().unwrap_or(0);
+        let earliest = affected().filter_map(|node| servers.get(node)).map(after).max().unwrap_or(0);
         let turn = free.range(earliest..).next().copied().unwrap_or(earliest);
         free.remove(&turn);
-        for node in concerned() {
+        for node in affected() {
             let (count, last) = servers.entry(*node).or_default();
             (*count, *last) = (*count + 1, turn);
         }
         (one.tablet, first + TURN * turn as u32)
     };
-    moves.iter().filter(|one| one.state != MoveState::Done).map(give_turn).collect()
+    moves.iter().filter(|one| one.state != MoveState::Done).map(assign_turn).collect()
 }
 
 #[cfg(test)]
@@ -61,9 +61,9 @@ mod tests {
     use super::*;
 
     /// Returns the turn number of each tablet.
-    fn planned(count: u16, of: impl Fn(u64) -> (u64, u64, MoveState)) -> Vec<u128> {
+    fn planned_turns(count: u16, move_of: impl Fn(u64) -> (u64, u64, MoveState)) -> Vec<u128> {
         let one = |number: u16| {
-            let (add, remove, state) = of(number.into());
+            let (add, remove, state) = move_of(number.into());
             Move { tablet: TabletId(number), add: vec![NodeId(add)], remove: vec![NodeId(remove)], state }
         };
         let first = Instant::now();
@@ -74,16 +74,16 @@ mod tests {
     #[test]
     fn a_joining_or_leaving_server_moves_its_first_tablets_fast_and_then_ten_per_second() {
         let want = Vec::from_iter((0..16).chain([19, 23, 27, 31]));
-        assert_eq!(planned(20, |number| (99, number, MoveState::CaughtUp)), want);
-        assert_eq!(planned(20, |number| (number, 99, MoveState::CaughtUp)), want);
+        assert_eq!(planned_turns(20, |number| (99, number, MoveState::CaughtUp)), want);
+        assert_eq!(planned_turns(20, |number| (number, 99, MoveState::CaughtUp)), want);
     }
 
     #[test]
     fn many_servers_share_the_move_rate_of_the_ring() {
-        let mut turns = planned(2_000, |number| (number / 100, 100 + number % 50, MoveState::CaughtUp));
+        let mut turns = planned_turns(2_000, |number| (number / 100, 100 + number % 50, MoveState::CaughtUp));
         turns.sort();
         assert!(turns.windows(2).all(|two| two[0] < two[1]), "one tablet in a turn");
-        let mut spread = planned(2_000, |number| (number % 20, 100 + number % 50, MoveState::CaughtUp));
+        let mut spread = planned_turns(2_000, |number| (number % 20, 100 + number % 50, MoveState::CaughtUp));
         spread.sort();
         assert_eq!(spread, Vec::from_iter(0..2_000));
     }
@@ -91,6 +91,6 @@ mod tests {
     #[test]
     fn after_a_restart_finished_moves_do_not_delay_the_rest() {
         let state = |number| if number < 98 { MoveState::Done } else { MoveState::CaughtUp };
-        assert_eq!(planned(100, |number| (999, number, state(number))), [0, 1]);
+        assert_eq!(planned_turns(100, |number| (999, number, state(number))), [0, 1]);
     }
 }

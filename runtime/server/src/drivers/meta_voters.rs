@@ -54,8 +54,9 @@ async fn try_keep_meta_members(
         tracing::info!(nodes = ?new, "meta group learners added");
         return Ok(());
     }
-    let near = group.caught_up(LAG_MAX_ENTRIES);
-    let is_ready = |node: &NodeId| *node == meta.node() || (near.contains(node) && leadership.is_up(*node));
+    let caught_up = group.caught_up(LAG_MAX_ENTRIES);
+    let is_ready =
+        |node: &NodeId| *node == meta.node() || (caught_up.contains(node) && leadership.is_up(*node));
     let ready = members.nodes.iter().copied().filter(is_ready).collect();
     // A leader of release 0.2.0 would return to three voters, and may choose servers that are down.
     let replicas = if meta.all_speak(WIRE_VERSION_MORE_VOTERS) { ring.replicas } else { 3 };

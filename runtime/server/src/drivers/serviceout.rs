@@ -43,7 +43,9 @@ pub async fn take_out_the_overdue(local: Arc<LocalNode>, meta: Arc<MetaGroup>, l
 /// Logs the outcome of a proposal. The meta group refuses it if another change has begun in the meantime.
 fn log_outcome(node: NodeId, after_ms: u64, outcome: Result<MetaReply, ProposeError>) {
     match outcome {
-        Ok(MetaReply::Refused(why)) => tracing::info!(%node, %why, "silent server not taken out; will retry"),
+        Ok(MetaReply::Refused(reason)) => {
+            tracing::info!(%node, why = %reason, "silent server not taken out; will retry")
+        }
         Ok(reply) => tracing::warn!(%node, after_ms, ?reply, "silent server taken out of service"),
         Err(error) => worker::failed!(debug, ?error, "silent server not taken out; will retry", %node),
     }
@@ -57,7 +59,7 @@ mod tests {
 
     use super::*;
 
-    fn logged(reply: MetaReply) -> String {
+    fn log_of(reply: MetaReply) -> String {
         let (mut reader, writer) = std::io::pipe().unwrap();
         let subscriber = tracing_subscriber::fmt().with_writer(std::sync::Mutex::new(writer)).finish();
         tracing::subscriber::with_default(subscriber, || log_outcome(NodeId(2), 1_000, Ok(reply)));
@@ -68,9 +70,9 @@ mod tests {
 
     #[test]
     fn a_refusal_is_not_logged_as_a_success() {
-        let refused = logged(MetaReply::Refused(MetaRefusal::NotFounded));
+        let refused = log_of(MetaReply::Refused(MetaRefusal::NotFounded));
         assert!(refused.contains("not taken out") && !refused.contains("taken out of service"), "{refused}");
-        let done = logged(MetaReply::Done);
+        let done = log_of(MetaReply::Done);
         assert!(done.contains("taken out of service"), "{done}");
     }
 }

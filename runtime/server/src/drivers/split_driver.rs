@@ -41,7 +41,7 @@ const POLL_IDLE: Duration = Duration::from_millis(500);
 /// The timeout of a proposal or a report. The next round retries.
 const STEP_MAX: Duration = Duration::from_secs(2);
 /// The pause before the parent's leader starts another election in a child tablet that still has no leader.
-const STAND_AGAIN: Duration = Duration::from_millis(200);
+const CAMPAIGN_INTERVAL: Duration = Duration::from_millis(200);
 
 pub struct SplitDriver {
     pub local: Arc<LocalNode>,
@@ -56,7 +56,7 @@ struct TabletLoadHistory {
     windows: LoadWindows,
     /// For each tablet, the number of consecutive windows in which its load justified a split.
     for_windows: BTreeMap<TabletId, u32>,
-    was_told: bool,
+    was_reported: bool,
 }
 
 impl SplitDriver {
@@ -64,20 +64,20 @@ impl SplitDriver {
     /// meta group closes.
     pub async fn run(self) {
         let mut meta = self.meta.subscribe();
-        let mut stood: BTreeMap<TabletId, Instant> = BTreeMap::new();
+        let mut campaigned_at: BTreeMap<TabletId, Instant> = BTreeMap::new();
         let mut busy = TabletLoadHistory::new(Instant::now());
         let mut prepared = BTreeSet::new();
         loop {
             let state = meta.borrow_and_update().clone();
             self.prepare(state.splits(), &mut prepared).await;
-            stood.retain(|_, at| at.elapsed() < STAND_AGAIN);
+            campaigned_at.retain(|_, at| at.elapsed() < CAMPAIGN_INTERVAL);
             for split in state.splits() {
-                self.go_on(&state, split, &mut stood).await;
+                self.advance(&state, split, &mut campaigned_at).await;
             }
             self.split_large(&state).await;
             self.split_busy(&state, &mut busy).await;
-            let look = if state.splits().is_empty() { POLL_IDLE } else { POLL_SPLITTING };
-            if let Ok(Err(_)) = worker::idle(tokio::time::timeout(look, meta.changed())).await {
+            let poll_interval = if state.splits().is_empty() { POLL_IDLE } else { POLL_SPLITTING };
+            if let Ok(Err(_)) = worker::idle(tokio::time::timeout(poll_interval, meta.changed())).await {
                 return;
             }
         }
@@ -121,18 +121,18 @@ impl SplitDriver {
         let Some(loads) = busy.windows.end(Instant::now(), window, counted) else { return };
         let own_per_s = loads.values().map(TabletLoad::per_s).sum();
         // Report a load of zero only once, when this server becomes idle.
-        if own_per_s > 0 || busy.was_told {
-            self.loads.tell(own_per_s).await;
+        if own_per_s > 0 || busy.was_reported {
+            self.loads.report(own_per_s).await;
         }
-        busy.was_told = own_per_s > 0;
+        busy.was_reported = own_per_s > 0;
         let cluster = ClusterLoad {
             per_s: self.loads.add_up(own_per_s, window * 2),
             servers: ring.nodes.iter().filter(|node| node.stays()).count(),
             tablets: ring.tablets.len(),
         };
-        let is_worth =
+        let needs_split =
             |load: &TabletLoad| is_worth_a_split(*load, cluster, parameters.split_operations_per_s);
-        let Some(tablet) = busy.look(&loads, is_worth) else { return };
+        let Some(tablet) = busy.sample(&loads, needs_split) else { return };
         if let Some(ring) = may_split(state) {
             tracing::info!(%tablet, load = ?loads.get(&tablet), ?cluster, "asking for the split of a busy tablet");
             busy.for_windows.clear();
@@ -161,10 +161,15 @@ impl SplitDriver {
         }
     }
 
-    /// Takes the next step of a running split, if this server leads the parent or the child. `stood` lists
-    /// the children in which this server has recently started an election, so that it does not start another
-    /// too soon.
-    async fn go_on(&self, state: &MetaState, split: &Split, stood: &mut BTreeMap<TabletId, Instant>) {
+    /// Takes the next step of a running split, if this server leads the parent or the child. `campaigned_at`
+    /// lists the children in which this server has recently started an election, so that it does not start
+    /// another too soon.
+    async fn advance(
+        &self,
+        state: &MetaState,
+        split: &Split,
+        campaigned_at: &mut BTreeMap<TabletId, Instant>,
+    ) {
         let leads = |tablet: dkc_base::ids::TabletId| {
             self.replicas.get(tablet.group()).filter(|group| group.is_leader())
         };
@@ -177,8 +182,8 @@ impl SplitDriver {
         }
         let Some(parent) = leads(split.tablet) else { return };
         if let Some(child) = self.replicas.get(split.child.group()) {
-            if let Entry::Vacant(not_lately) = stood.entry(split.child) {
-                not_lately.insert(Instant::now());
+            if let Entry::Vacant(vacant) = campaigned_at.entry(split.child) {
+                vacant.insert(Instant::now());
                 child.stand().await;
             }
             return;
@@ -200,20 +205,25 @@ impl SplitDriver {
 
 impl TabletLoadHistory {
     fn new(now: Instant) -> TabletLoadHistory {
-        TabletLoadHistory { windows: LoadWindows::new(now), for_windows: BTreeMap::new(), was_told: false }
+        TabletLoadHistory {
+            windows: LoadWindows::new(now),
+            for_windows: BTreeMap::new(),
+            was_reported: false,
+        }
     }
 
     /// Records one window. Returns the busiest tablet whose load has justified a split for `LOAD_WINDOWS`
     /// consecutive windows.
-    fn look(
+    fn sample(
         &mut self,
         loads: &BTreeMap<TabletId, TabletLoad>,
-        is_worth: impl Fn(&TabletLoad) -> bool,
+        needs_split: impl Fn(&TabletLoad) -> bool,
     ) -> Option<TabletId> {
         let before = std::mem::take(&mut self.for_windows);
-        let worth = loads.iter().filter(|(_, load)| is_worth(load));
-        self.for_windows =
-            worth.map(|(tablet, _)| (*tablet, before.get(tablet).map_or(1, |windows| windows + 1))).collect();
+        let candidates = loads.iter().filter(|(_, load)| needs_split(load));
+        self.for_windows = candidates
+            .map(|(tablet, _)| (*tablet, before.get(tablet).map_or(1, |windows| windows + 1)))
+            .collect();
         let long = self.for_windows.iter().filter(|(_, windows)| **windows >= LOAD_WINDOWS);
         long.map(|(tablet, _)| *tablet).max_by_key(|tablet| loads.get(tablet).map(TabletLoad::per_s))
     }
@@ -243,15 +253,15 @@ mod tests {
         let mut busy = TabletLoadHistory::new(Instant::now());
         let load = |per_s| TabletLoad { lower_per_s: per_s, upper_per_s: per_s };
         let loads = |first, second| BTreeMap::from([(TabletId(0), load(first)), (TabletId(1), load(second))]);
-        let is_worth = |load: &TabletLoad| load.per_s() >= 100;
+        let needs_split = |load: &TabletLoad| load.per_s() >= 100;
         for _ in 1..LOAD_WINDOWS {
-            assert_eq!(busy.look(&loads(60, 0), is_worth), None);
+            assert_eq!(busy.sample(&loads(60, 0), needs_split), None);
         }
-        assert_eq!(busy.look(&loads(0, 0), is_worth), None, "a quiet window begins the time anew");
+        assert_eq!(busy.sample(&loads(0, 0), needs_split), None, "a quiet window begins the time anew");
         for _ in 1..LOAD_WINDOWS {
-            assert_eq!(busy.look(&loads(60, 90), is_worth), None);
+            assert_eq!(busy.sample(&loads(60, 90), needs_split), None);
         }
-        assert_eq!(busy.look(&loads(60, 90), is_worth), Some(TabletId(1)));
+        assert_eq!(busy.sample(&loads(60, 90), needs_split), Some(TabletId(1)));
     }
 
     #[test]

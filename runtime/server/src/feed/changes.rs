@@ -88,20 +88,20 @@ impl Feed {
         };
         let mut nodes: Vec<_> = place.replicas().collect();
         nodes.sort_by_key(|node| (*node != self.replicas.node(), !self.liveness.is_up(*node)));
-        let (mut lacking, mut is_awaited, mut why) = (0, false, "no replica has them yet".to_owned());
+        let (mut missing, mut is_awaited, mut reason) = (0, false, "no replica has them yet".to_owned());
         for node in nodes {
             match self.replica_changes(node, form, start, last, namespace).await {
                 Ok(PeerReply::Feed(changes @ FeedReply::Changes(..))) => return changes,
-                Ok(PeerReply::Feed(FeedReply::Gap)) => lacking += usize::from(place.voters.contains(&node)),
-                Ok(PeerReply::Feed(other)) => (is_awaited, why) = (true, other.into_error()),
+                Ok(PeerReply::Feed(FeedReply::Gap)) => missing += usize::from(place.voters.contains(&node)),
+                Ok(PeerReply::Feed(other)) => (is_awaited, reason) = (true, other.into_error()),
                 Ok(_) => {}
-                Err(error) => why = error.to_string(),
+                Err(error) => reason = error.to_string(),
             }
         }
-        if lacking > place.voters.len() / 2 && !is_awaited {
+        if missing > place.voters.len() / 2 && !is_awaited {
             return FeedReply::Gap;
         }
-        FeedReply::Unavailable(format!("the changes of tablet {}: {why}", start.tablet))
+        FeedReply::Unavailable(format!("the changes of tablet {}: {reason}", start.tablet))
     }
 
     /// Asks one server for a tablet's changes. A server of release 0.2.0 is asked again for its own form,
@@ -116,12 +116,12 @@ impl Feed {
     ) -> Result<PeerReply, AskError> {
         if form != ChangeForm::Released {
             let request = PeerRequest::ChangesIn(form, start, last, namespace.clone());
-            match self.ask(node, &request, READ_MAX).await {
+            match self.request(node, &request, READ_MAX).await {
                 Err(AskError::OldRelease) => {}
                 reply => return reply,
             }
         }
-        self.ask(node, &PeerRequest::Changes(start, last, namespace.clone()), READ_MAX).await
+        self.request(node, &PeerRequest::Changes(start, last, namespace.clone()), READ_MAX).await
     }
 
     /// Reads one page of a tablet's recorded changes from this server's replica, up to the log index `last`.

@@ -86,13 +86,13 @@ impl Consumers {
             self.must_save.notify_one();
         }
         if all.len() > CONSUMERS_MAX {
-            let oldest = all.iter().min_by_key(|(_, it)| it.heard_ms).map(|(name, _)| name.clone());
+            let oldest = all.iter().min_by_key(|(_, item)| item.heard_ms).map(|(name, _)| name.clone());
             all.retain(|name, _| Some(name) != oldest.as_ref());
         }
     }
 
     /// Ignores the check of a backup that has not taken a marker.
-    pub fn hear_check(&self, name: &str, mut check: BackupCheck, now_ms: u64) {
+    pub fn record_check(&self, name: &str, mut check: BackupCheck, now_ms: u64) {
         let mut all = self.all.lock();
         let Some(consumer) = all.get_mut(&safe(name)) else { return };
         let lost_ms = check.lost_ms.max(consumer.check.as_ref().and_then(|(earlier, _)| earlier.lost_ms));
@@ -155,14 +155,14 @@ mod tests {
         let lost = BackupCheck { lost_ms: Some(1), ..BackupCheck::default() };
         consumers.hear(&report, 1);
         assert_eq!(shown(1), None);
-        consumers.hear_check("b", lost.clone(), 1);
+        consumers.record_check("b", lost.clone(), 1);
         consumers.hear(&report, 2);
         assert_eq!(shown(100_000), Some(lost.clone()), "a stopped follower keeps its last check");
         consumers.hear(&report, 100_000);
         assert_eq!(shown(100_000), None);
-        consumers.hear_check("b", BackupCheck::default(), 100_000);
+        consumers.record_check("b", BackupCheck::default(), 100_000);
         assert_eq!(shown(100_000), Some(lost));
-        consumers.hear_check("b", BackupCheck::default(), LOSS_SHOWN_MS + 1);
+        consumers.record_check("b", BackupCheck::default(), LOSS_SHOWN_MS + 1);
         assert_eq!(shown(100_000), Some(BackupCheck::default()));
     }
 }

@@ -34,7 +34,7 @@ impl Feed {
     }
 
     pub(super) async fn use_copy(&self, id: CopyId, request: CopyRequest) -> FeedReply {
-        match self.ask(id.node, &PeerRequest::Copy(id.number, request), STEP_MAX).await {
+        match self.request(id.node, &PeerRequest::Copy(id.number, request), STEP_MAX).await {
             Ok(PeerReply::Feed(reply)) => reply,
             Ok(_) => FeedReply::Refused("unexpected reply of a server".into()),
             Err(error) => FeedReply::Unavailable(error.to_string()),

@@ -41,7 +41,7 @@ impl Histories {
         }
     }
 
-    pub fn knows(&self, id: FeedHistoryId) -> bool {
+    pub fn contains(&self, id: FeedHistoryId) -> bool {
         self.known.lock().contains(&id)
     }
 
@@ -56,22 +56,22 @@ impl Feed {
     pub async fn announce_history(&self) -> FeedHistoryId {
         let id = *self.histories.own.get_or_init(|| FeedHistoryId(random::unique_u64()));
         self.histories.remember(id);
-        self.ask_all(&PeerRequest::RememberHistory(id), ANSWER_MAX).await;
+        self.request_all(&PeerRequest::RememberHistory(id), ANSWER_MAX).await;
         id
     }
 
     /// Fails with the reply for the consumer, unless this id belongs to the cluster's history.
     pub async fn check_history(&self, id: FeedHistoryId) -> Result<(), FeedReply> {
-        if self.histories.knows(id) {
+        if self.histories.contains(id) {
             return Ok(());
         }
-        verdict(&self.ask_all(&PeerRequest::FindHistory(id), ANSWER_MAX).await)
+        check_replies(&self.request_all(&PeerRequest::FindHistory(id), ANSWER_MAX).await)
     }
 }
 
 /// Judges the servers' replies to `FindHistory`. A server of release 0.2.0 remembers no ids, so the id is
 /// accepted. A majority is enough for a gap, because a dead server would otherwise hide it forever.
-fn verdict(replies: &[Result<PeerReply, AskError>]) -> Result<(), FeedReply> {
+fn check_replies(replies: &[Result<PeerReply, AskError>]) -> Result<(), FeedReply> {
     if replies
         .iter()
         .any(|reply| matches!(reply, Ok(PeerReply::Feed(FeedReply::Done)) | Err(AskError::OldRelease)))
@@ -94,10 +94,10 @@ mod tests {
     fn a_history_is_foreign_only_if_a_majority_denies_it_and_no_server_may_know_it() {
         let (yes, no) = (|| Ok(PeerReply::Feed(FeedReply::Done)), || Ok(PeerReply::Feed(FeedReply::Gap)));
         let silent = || Err(AskError::Silent(String::new()));
-        assert_eq!(verdict(&[no(), no(), yes()]), Ok(()));
-        assert_eq!(verdict(&[no(), no(), Err(AskError::OldRelease)]), Ok(()));
-        assert_eq!(verdict(&[no(), no(), silent()]), Err(FeedReply::Gap));
-        assert!(matches!(verdict(&[no(), silent(), silent()]), Err(FeedReply::Unavailable(_))));
-        assert!(matches!(verdict(&[]), Err(FeedReply::Unavailable(_))));
+        assert_eq!(check_replies(&[no(), no(), yes()]), Ok(()));
+        assert_eq!(check_replies(&[no(), no(), Err(AskError::OldRelease)]), Ok(()));
+        assert_eq!(check_replies(&[no(), no(), silent()]), Err(FeedReply::Gap));
+        assert!(matches!(check_replies(&[no(), silent(), silent()]), Err(FeedReply::Unavailable(_))));
+        assert!(matches!(check_replies(&[]), Err(FeedReply::Unavailable(_))));
     }
 }

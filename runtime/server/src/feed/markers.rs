@@ -41,28 +41,28 @@ type Reports = BTreeMap<NodeId, Vec<ReplicaReport>>;
 
 impl Feed {
     pub(super) async fn mark(&self, consumer: Option<ConsumerReport>) -> FeedReply {
-        let mut why = String::new();
+        let mut cause = String::new();
         for attempt in 0..ATTEMPTS_MAX {
             match self.try_mark(consumer.clone(), attempt).await {
                 Ok(marker) => return marker,
-                Err(reason) => why = reason,
+                Err(reason) => cause = reason,
             }
             tokio::time::sleep(ATTEMPT_PAUSE).await;
         }
-        FeedReply::Unavailable(format!("no consistent position: {why}"))
+        FeedReply::Unavailable(format!("no consistent position: {cause}"))
     }
 
     async fn try_mark(&self, consumer: Option<ConsumerReport>, attempt: u32) -> Result<FeedReply, String> {
         let ring = self.ring.map().ok_or("this server knows no ring map yet")?;
-        let (prepare, began) = (&PeerRequest::Prepare(consumer), Instant::now());
+        let (prepare, started) = (&PeerRequest::Prepare(consumer), Instant::now());
         let prepared = ring.nodes.iter().map(|node| async move {
-            (node.node_id, self.ask(node.node_id, prepare, PREPARE_MAX).await, began.elapsed())
+            (node.node_id, self.request(node.node_id, prepare, PREPARE_MAX).await, started.elapsed())
         });
         let mut answered = Vec::new();
-        for (node, reply, took) in join_all(prepared).await {
+        for (node, reply, elapsed) in join_all(prepared).await {
             match reply {
                 Ok(PeerReply::Feed(refusal @ FeedReply::Refused(_))) => return Ok(refusal),
-                Ok(_) => answered.push((took, node)),
+                Ok(_) => answered.push((elapsed, node)),
                 Err(AskError::OldRelease) => return Ok(FeedReply::Refused(NOT_EVERYWHERE.into())),
                 Err(AskError::Silent(_)) => {}
             }
@@ -72,14 +72,14 @@ impl Feed {
         // plus `PAUSE_MIN`. Later attempts include them, because a quorum may need them.
         answered.sort_unstable();
         if let Some((median, _)) = answered.get(answered.len() / 2).copied().filter(|_| attempt == 0) {
-            answered.retain(|(took, _)| *took <= median * 2 + PAUSE_MIN);
+            answered.retain(|(elapsed, _)| *elapsed <= median * 2 + PAUSE_MIN);
         }
-        let slowest = answered.last().map_or(Duration::ZERO, |(took, _)| *took);
+        let slowest = answered.last().map_or(Duration::ZERO, |(elapsed, _)| *elapsed);
         let nodes: Vec<NodeId> = answered.into_iter().map(|(_, node)| node).collect();
         let limit = backoff((slowest * 2).max(PAUSE_MIN), attempt, PAUSE_MAX);
-        let (number, began) = (random::unique_u64(), Instant::now());
+        let (number, started) = (random::unique_u64(), Instant::now());
         let first = self.round(&nodes, &PeerRequest::Close(number, limit.as_millis() as u32), limit).await;
-        let (time_ms, pause_ms) = (self.now_ms(), began.elapsed().as_millis() as u32);
+        let (time_ms, pause_ms) = (self.now_ms(), started.elapsed().as_millis() as u32);
         let second = self.round(&nodes, &PeerRequest::Open(number), PREPARE_MAX).await;
         let position =
             position_of(&first, if mutant::is_active(Mutant::MarkerTooEarly) { &first } else { &second })?;
@@ -87,13 +87,13 @@ impl Feed {
     }
 
     async fn round(&self, nodes: &[NodeId], request: &PeerRequest, timeout: Duration) -> Reports {
-        let asking = nodes.iter().map(|node| async move {
-            match self.ask(*node, request, timeout).await {
+        let pending = nodes.iter().map(|node| async move {
+            match self.request(*node, request, timeout).await {
                 Ok(PeerReply::Reports(reports)) => Some((*node, reports)),
                 _ => None,
             }
         });
-        join_all(asking).await.into_iter().flatten().collect()
+        join_all(pending).await.into_iter().flatten().collect()
     }
 
     pub(super) fn reports(&self) -> PeerReply {
@@ -167,17 +167,17 @@ mod tests {
         let index = |first: &[_], second: &[_]| {
             position_of(&reports(first), &reports(second)).ok().map(|at| at.0[0].index)
         };
-        let calm = [(1, 7, 2), (2, 6, 2)];
-        assert_eq!(index(&calm, &calm), Some(7));
-        assert_eq!(index(&calm, &[(1, 7, 2), (2, 7, 2)]), Some(7), "a follower has caught up");
+        let quiet = [(1, 7, 2), (2, 6, 2)];
+        assert_eq!(index(&quiet, &quiet), Some(7));
+        assert_eq!(index(&quiet, &[(1, 7, 2), (2, 7, 2)]), Some(7), "a follower has caught up");
         assert_eq!(
             index(&[(1, 7, 2), (2, 8, 2)], &[(1, 7, 2), (2, 8, 2)]),
             Some(8),
             "a follower applies first"
         );
-        assert_eq!(index(&calm, &[(1, 8, 2), (2, 6, 2)]), None, "the leader has moved");
-        assert_eq!(index(&calm, &[(1, 7, 2)]), None, "nodes 2 and 3 may have a new leader");
-        assert_eq!(index(&calm, &[(1, 7, 2), (2, 6, 3)]), None, "node 2 may have elected node 3");
-        assert_eq!(index(&calm, &[(2, 7, 2), (3, 7, 2)]), None, "the silent leader may be further");
+        assert_eq!(index(&quiet, &[(1, 8, 2), (2, 6, 2)]), None, "the leader has moved");
+        assert_eq!(index(&quiet, &[(1, 7, 2)]), None, "nodes 2 and 3 may have a new leader");
+        assert_eq!(index(&quiet, &[(1, 7, 2), (2, 6, 3)]), None, "node 2 may have elected node 3");
+        assert_eq!(index(&quiet, &[(2, 7, 2), (3, 7, 2)]), None, "the silent leader may be further");
     }
 }

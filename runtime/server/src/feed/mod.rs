@@ -78,17 +78,17 @@ impl Feed {
             FeedRequest::Changes(request) => {
                 // A consumer of release 0.2.0 needs copies, also from the server that it asks next.
                 if !self.buffer.wanted_copies_within(COPIES_RENEWAL_INTERVAL) {
-                    self.ask_all(&PeerRequest::Prepare(None), FORGET_MAX).await;
+                    self.request_all(&PeerRequest::Prepare(None), FORGET_MAX).await;
                 }
                 self.changes(ChangeForm::Released, request).await
             }
             FeedRequest::ChangesIn(form, request) => self.changes(form, request).await,
             FeedRequest::Forget(name) => {
-                self.ask_all(&PeerRequest::Forget(name), FORGET_MAX).await;
+                self.request_all(&PeerRequest::Forget(name), FORGET_MAX).await;
                 FeedReply::Done
             }
             FeedRequest::ReportCheck(name, check) => {
-                self.ask_all(&PeerRequest::ReportCheck(name, check.limited()), REPORT_MAX).await;
+                self.request_all(&PeerRequest::ReportCheck(name, check.truncated()), REPORT_MAX).await;
                 FeedReply::Done
             }
             FeedRequest::SnapshotPosition(id) => FeedReply::Positions(self.cuts.positions(id)),
@@ -99,14 +99,18 @@ impl Feed {
     }
 
     /// Sends a request to all servers at once, including this one.
-    async fn ask_all(&self, request: &PeerRequest, timeout: Duration) -> Vec<Result<PeerReply, AskError>> {
+    async fn request_all(
+        &self,
+        request: &PeerRequest,
+        timeout: Duration,
+    ) -> Vec<Result<PeerReply, AskError>> {
         let ring = self.ring.map();
         let nodes = ring.iter().flat_map(|ring| &ring.nodes);
-        let asking: Vec<_> = nodes.map(|node| self.ask(node.node_id, request, timeout)).collect();
-        futures::future::join_all(asking).await
+        let pending: Vec<_> = nodes.map(|node| self.request(node.node_id, request, timeout)).collect();
+        futures::future::join_all(pending).await
     }
 
-    async fn ask(
+    async fn request(
         &self,
         node: NodeId,
         request: &PeerRequest,
@@ -116,10 +120,10 @@ impl Feed {
             return Ok(self.carry_out(request.clone()).await);
         }
         let body = [PREFIX, &pack(request)].concat().into();
-        let asking = self.transport.ask_control(node, body, timeout);
-        let silent = |why: String| AskError::Silent(format!("node {node}: {why}"));
+        let pending = self.transport.ask_control(node, body, timeout);
+        let silent = |reason: String| AskError::Silent(format!("node {node}: {reason}"));
         let answer =
-            tokio::time::timeout(timeout, asking).await.map_err(|_| silent("no reply in time".into()))?;
+            tokio::time::timeout(timeout, pending).await.map_err(|_| silent("no reply in time".into()))?;
         let answer = answer.map_err(|error| silent(error.to_string()))?;
         answer.strip_prefix(PREFIX).and_then(|reply| unpack(reply, "reply").ok()).ok_or(AskError::OldRelease)
     }
@@ -163,7 +167,7 @@ impl Feed {
                 FeedReply::Done
             }
             PeerRequest::ReportCheck(name, check) => {
-                self.consumers.hear_check(&name, check, self.now_ms());
+                self.consumers.record_check(&name, check, self.now_ms());
                 FeedReply::Done
             }
             PeerRequest::Changes(start, last, namespace) => {
@@ -177,7 +181,7 @@ impl Feed {
                 self.histories.remember(id);
                 FeedReply::Done
             }
-            PeerRequest::FindHistory(id) if self.histories.knows(id) => FeedReply::Done,
+            PeerRequest::FindHistory(id) if self.histories.contains(id) => FeedReply::Done,
             PeerRequest::FindHistory(_) => FeedReply::Gap,
         })
     }

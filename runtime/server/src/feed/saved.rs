@@ -112,7 +112,9 @@ impl Feed {
             Ok(file) => SavedFeed::decode(&file).ok_or_else(|| "damaged, or of another release".to_owned()),
         };
         let SavedFeed { histories, requests, ranges, entries } = saved
-            .inspect_err(|why| tracing::warn!(why, "saved changes not read; the change feed may have a gap"))
+            .inspect_err(|reason| {
+                tracing::warn!(why = reason, "saved changes not read; the change feed may have a gap")
+            })
             .ok()?;
         histories.into_iter().for_each(|id| self.histories.remember(id));
         self.buffer.resume(requests);

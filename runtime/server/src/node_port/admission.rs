@@ -43,15 +43,15 @@ impl Admission {
                 return Some(revocation(slave.id, &taken.by));
             }
             // This refusal is temporary. The slave has a newer certificate, or will load it within seconds.
-            let words = format!("its certificate was replaced by one for fewer namespaces ({})", taken.by);
-            return Some(Refusal::Other(words));
+            let message = format!("its certificate was replaced by one for fewer namespaces ({})", taken.by);
+            return Some(Refusal::Other(message));
         }
         let issuer = meta.removed(peer.issuer?)?;
-        let words = format!(
+        let message = format!(
             "its certificate was signed by server No.{}, which was removed; deploy it",
             issuer.number
         );
-        Some(Refusal::Other(words))
+        Some(Refusal::Other(message))
     }
 
     fn hello(&self) -> Hello {

@@ -30,8 +30,8 @@ impl Admission {
             EnrolAnswer::Enrolled(enrolment) => {
                 tracing::info!(%token, slave = %enrolment.slave, node = %enrolment.node, "slave enrolled")
             }
-            EnrolAnswer::Refused(why) => tracing::info!(%token, why, "enrolment refused"),
-            EnrolAnswer::NotNow(why) => tracing::info!(%token, why, "enrolment not possible now"),
+            EnrolAnswer::Refused(reason) => tracing::info!(%token, why = reason, "enrolment refused"),
+            EnrolAnswer::NotNow(reason) => tracing::info!(%token, why = reason, "enrolment not possible now"),
         }
         answer
     }
@@ -49,11 +49,11 @@ impl Admission {
         if !state.has_token(request.token, &hash) {
             return Err(EnrolAnswer::Refused(dkc_cluster::meta::MetaRefusal::NoSuchToken.to_string()));
         }
-        let newcomer = self.certificates.newcomer(&request.request);
-        let newcomer = newcomer.map_err(|error| EnrolAnswer::NotNow(error.to_string()))?;
+        let first_request = self.certificates.newcomer(&request.request);
+        let first_request = first_request.map_err(|error| EnrolAnswer::NotNow(error.to_string()))?;
         let no_time = || EnrolAnswer::NotNow("this server has not compared clocks with another yet".into());
         let (id, slave, now_ms) =
-            (request.token, newcomer.node, self.meta.agreed_now_ms().ok_or_else(no_time)?);
+            (request.token, first_request.node, self.meta.agreed_now_ms().ok_or_else(no_time)?);
         let command = if state.wants_pages() && self.meta.all_speak(WIRE_VERSION_PAGES) {
             MetaCommand::RedeemTokenToPage { id, hash, slave, now_ms }
         } else {
@@ -61,15 +61,15 @@ impl Admission {
         };
         // Try the command on a copy of the local state first, so that an expired or spent token never causes
         // a log entry.
-        if let MetaReply::Refused(why) = MetaState::clone(&state).apply(&command) {
-            return Err(EnrolAnswer::Refused(why.to_string()));
+        if let MetaReply::Refused(reason) = MetaState::clone(&state).apply(&command) {
+            return Err(EnrolAnswer::Refused(reason.to_string()));
         }
         match self.meta.propose(&command, REDEEM_MAX).await {
             Ok(MetaReply::Enrolled { slave, namespaces }) => {
-                let access = state.unrecorded_slave(id, newcomer.node, now_ms).map(|_| NodeUuid(id.0));
-                self.sign(&newcomer, slave, namespaces, access)
+                let access = state.unrecorded_slave(id, first_request.node, now_ms).map(|_| NodeUuid(id.0));
+                self.sign(&first_request, slave, namespaces, access)
             }
-            Ok(MetaReply::Refused(why)) => Err(EnrolAnswer::Refused(why.to_string())),
+            Ok(MetaReply::Refused(reason)) => Err(EnrolAnswer::Refused(reason.to_string())),
             Ok(other) => Err(EnrolAnswer::NotNow(format!("unexpected answer of the meta group: {other:?}"))),
             Err(ProposeError::NotLeader(_) | ProposeError::Unknown) => {
                 Err(EnrolAnswer::NotNow("the meta group has no leader; try again with the same key".into()))
@@ -79,18 +79,18 @@ impl Admission {
 
     fn sign(
         &self,
-        newcomer: &FirstCertificateRequest,
+        first_request: &FirstCertificateRequest,
         slave: dkc_base::ids::SlaveId,
         namespaces: Vec<dkc_base::ids::Namespace>,
         access: Option<NodeUuid>,
     ) -> Result<Enrolment, EnrolAnswer> {
-        let chain = self.certificates.enrol_with_access(newcomer, &namespaces, access);
+        let chain = self.certificates.enrol_with_access(first_request, &namespaces, access);
         let chain = chain.map_err(|error| EnrolAnswer::NotNow(error.to_string()))?;
         let state = self.meta.state();
         let nodes = state.ring().map(|ring| ring.nodes.as_slice()).unwrap_or_default();
         let servers = nodes.iter().filter(|node| node.stays()).cloned().collect();
         let cluster = self.local.config().cluster.clone();
         let parameters = self.local.parameters().for_joining_slave();
-        Ok(Enrolment { cluster, node: newcomer.node, slave, namespaces, chain, servers, parameters })
+        Ok(Enrolment { cluster, node: first_request.node, slave, namespaces, chain, servers, parameters })
     }
 }

@@ -113,7 +113,7 @@ async fn take_frames(port: Arc<NodePort>, mut connection: Connection) {
     if connection.alpn == Alpn::Peer
         && let Some(node) = port.ring.member(connection.peer.identity.node)
     {
-        dkc_platform::task::spawn(has_come_back(port.clone(), node));
+        dkc_platform::task::spawn(on_reconnect(port.clone(), node));
     }
     let mut work: FuturesUnordered<Work> = FuturesUnordered::new();
     let mut ring = port.ring.subscribe();
@@ -151,9 +151,9 @@ async fn take_frames(port: Arc<NodePort>, mut connection: Connection) {
 ///
 /// Those groups are woken from hibernation first, because that server may have restarted and lost its commit
 /// index. If it is a learner, it has no election timer and could not wake them itself.
-async fn has_come_back(port: Arc<NodePort>, node: NodeId) {
-    let has_it = |group: &Arc<Group>| group.is_leader() && group.membership().nodes.contains(&node);
-    let led = || port.replicas.all().into_iter().filter(has_it);
+async fn on_reconnect(port: Arc<NodePort>, node: NodeId) {
+    let includes_node = |group: &Arc<Group>| group.is_leader() && group.membership().nodes.contains(&node);
+    let led = || port.replicas.all().into_iter().filter(includes_node);
     if !mutant::is_active(Mutant::RestartWakesNoGroup) {
         led().for_each(|group| group.hibernation.wake());
     }

@@ -70,7 +70,7 @@ impl OwnProgram {
     /// directory, is compared here. The downloading script verifies the whole digest.
     fn earlier(&self, digest: &str) -> Option<File> {
         let is_digest =
-            digest.len() == 2 * Sha256::output_size() && digest.bytes().all(|it| it.is_ascii_hexdigit());
+            digest.len() == 2 * Sha256::output_size() && digest.bytes().all(|item| item.is_ascii_hexdigit());
         let name = digest.get(..DIRECTORY_DIGITS).filter(|_| is_digest)?;
         File::open(self.kept.join(name).join(layout::PROGRAM)).ok()
     }

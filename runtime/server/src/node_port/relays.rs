@@ -15,7 +15,7 @@ use dkc_net::{Connection, NetError};
 use dkc_raft::{ReplySender, Transport};
 use tokio::sync::Semaphore;
 
-use super::requests::{TIMEOUT_MAX, permitted};
+use super::requests::{TIMEOUT_MAX, check_permitted};
 use crate::state::known_ring::KnownRing;
 use crate::state::replicas::Replicas;
 
@@ -29,14 +29,14 @@ pub struct Relays {
     ring: Arc<KnownRing>,
     replicas: Arc<Replicas>,
     transport: Arc<Transport>,
-    places: Semaphore,
+    permits: Semaphore,
     passed_on: AtomicU64,
 }
 
 impl Relays {
     pub fn new(ring: Arc<KnownRing>, replicas: Arc<Replicas>, transport: Arc<Transport>) -> Relays {
-        let places = Semaphore::new(RELAYS_MAX);
-        Relays { ring, replicas, transport, places, passed_on: AtomicU64::new(0) }
+        let permits = Semaphore::new(RELAYS_MAX);
+        Relays { ring, replicas, transport, permits, passed_on: AtomicU64::new(0) }
     }
 
     /// Returns the number of relayed requests that a leader has answered since this process started.
@@ -51,12 +51,13 @@ impl Relays {
         connection: &Connection,
     ) -> impl Future<Output = ()> + Send + use<> {
         let respond = ReplySender::connection(connection.sender.clone(), frame.id, frame.group);
-        let checked =
-            permitted(&connection.peer, &self.replicas, Relay::decode(frame.body), |relay| &relay.request);
+        let checked = check_permitted(&connection.peer, &self.replicas, Relay::decode(frame.body), |relay| {
+            &relay.request
+        });
         async move {
             respond.send(match checked {
                 Ok(relay) => self.pass_on(frame.group, relay).await,
-                Err(why) => Answer::Refused(why),
+                Err(reason) => Answer::Refused(reason),
             })
         }
     }
@@ -67,11 +68,11 @@ impl Relays {
     /// reach it either.
     async fn pass_on(&self, group: GroupId, relay: Relay) -> Answer {
         let ring_version = self.ring.version();
-        let nobody = Answer::NotLeader { leader: None, ring_version };
-        let Ok(_place) = self.places.try_acquire() else { return Answer::Busy };
+        let no_leader = Answer::NotLeader { leader: None, ring_version };
+        let Ok(_place) = self.permits.try_acquire() else { return Answer::Busy };
         if let Some(replica) = self.replicas.get(group) {
             match replica.leader() {
-                None => return nobody,
+                None => return no_leader,
                 Some(leader) if leader != relay.leader => {
                     return Answer::NotLeader { leader: Some(leader), ring_version };
                 }
@@ -82,12 +83,12 @@ impl Relays {
         // the leader responds. A server outside the leader's peer set normally has no such connection, and
         // then does not relay. The slave then tries the tablet's other replicas.
         if self.transport.link(relay.leader).and_then(|link| link.answering()).is_none() {
-            return nobody;
+            return no_leader;
         }
-        let Some(link) = self.transport.relay_link(relay.leader) else { return nobody };
+        let Some(link) = self.transport.relay_link(relay.leader) else { return no_leader };
         let client = match tokio::time::timeout(CONNECT_MAX, link.client()).await {
             Ok(Ok(client)) if !client.is_silent() => client,
-            _ => return nobody,
+            _ => return no_leader,
         };
         let mut body = BytesMut::new();
         relay.request.encode(&mut body);
@@ -97,7 +98,7 @@ impl Relays {
                 self.passed_on.fetch_add(1, Ordering::Relaxed);
                 Answer::decode(answer.body).unwrap_or(Answer::Unknown)
             }
-            Err(error) if NetError::is_never_sent(&error) => nobody,
+            Err(error) if NetError::is_never_sent(&error) => no_leader,
             Err(_) => Answer::Unknown,
         }
     }

@@ -44,15 +44,15 @@ pub struct Requests {
 
 /// Returns the decoded message if the peer may use its namespace, and otherwise the reason for the refusal.
 /// `request` extracts the request from the message.
-pub(super) fn permitted<T>(
+pub(super) fn check_permitted<T>(
     peer: &Peer,
     replicas: &Replicas,
-    asked: Result<T, BadBody>,
+    decoded: Result<T, BadBody>,
     request: impl Fn(&T) -> &Request,
 ) -> Result<T, String> {
-    let asked = asked.map_err(|error| error.to_string())?;
-    check_namespace(peer, replicas, &request(&asked).command)?;
-    Ok(asked)
+    let decoded = decoded.map_err(|error| error.to_string())?;
+    check_namespace(peer, replicas, &request(&decoded).command)?;
+    Ok(decoded)
 }
 
 /// Returns whether the peer may send this command for the namespace [`STAGING`]. It is an ordinary namespace
@@ -133,29 +133,29 @@ impl Requests {
             respond.send(Answer::Busy);
             return connection.sender.close(&unknown.to_string());
         }
-        match permitted(&connection.peer, &self.replicas, request, |request| request) {
+        match check_permitted(&connection.peer, &self.replicas, request, |request| request) {
             Ok(request) => self.route(frame.group, request, connection, respond, reads),
-            Err(why) => respond.send(Answer::Refused(why)),
+            Err(reason) => respond.send(Answer::Refused(reason)),
         }
     }
 
     /// Accepts a frame with several reads on one tablet. They are answered in one frame.
     pub fn take_reads(&self, frame: Frame, connection: &Connection, reads: &mut Reads) {
         let (sender, id) = (connection.sender.clone(), frame.group);
-        let asked = wire::Reads::decode(frame.body).map_err(|error| Answer::Refused(error.to_string()));
-        let is_permitted = |asked: &wire::Reads| {
-            asked
+        let decoded = wire::Reads::decode(frame.body).map_err(|error| Answer::Refused(error.to_string()));
+        let is_permitted = |decoded: &wire::Reads| {
+            decoded
                 .commands
                 .iter()
                 .all(|command| check_namespace(&connection.peer, &self.replicas, command).is_ok())
         };
-        let checked = asked.and_then(|asked| {
+        let checked = decoded.and_then(|decoded| {
             // If the peer may not use the namespace of some read, answer the whole frame with `Busy`. The
             // sender then retries the reads one by one, so that only the forbidden ones are refused.
-            if !is_permitted(&asked) {
+            if !is_permitted(&decoded) {
                 return Err(Answer::Busy);
             }
-            Ok((self.check(id, asked.epoch, &asked.commands)?, asked))
+            Ok((self.check(id, decoded.epoch, &decoded.commands)?, decoded))
         });
         let (group, wire::Reads { epoch, timeout_ms, are_tracked, commands }) = match checked {
             Ok(checked) => checked,
@@ -236,11 +236,13 @@ impl Requests {
         connection: &Connection,
     ) -> Option<(Arc<Group>, QueuedRead, Duration)> {
         let respond = ReplySender::connection(connection.sender.clone(), frame.id, frame.group);
-        let asked =
-            permitted(&connection.peer, &self.replicas, ReadAny::decode(frame.body), |asked| &asked.request);
-        let checked = asked.map_err(Answer::Refused).and_then(|asked| {
-            let Request { epoch, command, .. } = &asked.request;
-            Ok((self.check_replica(frame.group, *epoch, std::slice::from_ref(command))?, asked))
+        let decoded =
+            check_permitted(&connection.peer, &self.replicas, ReadAny::decode(frame.body), |decoded| {
+                &decoded.request
+            });
+        let checked = decoded.map_err(Answer::Refused).and_then(|decoded| {
+            let Request { epoch, command, .. } = &decoded.request;
+            Ok((self.check_replica(frame.group, *epoch, std::slice::from_ref(command))?, decoded))
         });
         let (group, ReadAny { staleness_max_ms, request }) = match checked {
             Ok(checked) => checked,

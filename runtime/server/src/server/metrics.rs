@@ -22,7 +22,7 @@ impl Server {
         let log = self.disk.log_usage();
         let problems = self.replica_checks.problems();
         let stopped = problems.stopped.iter().filter(|replica| replica.failure.is_some());
-        let figures = [
+        let values = [
             (&metrics::CONNECTIONS, u64::from(self.connections.count())),
             (&metrics::RELAYED, self.relays.passed_on()),
             (&metrics::MEMORY, resident_bytes()),
@@ -46,7 +46,7 @@ impl Server {
             (&metrics::TABLETS_DIFFERING, problems.differences.len() as u64),
             (&metrics::COMPARISONS, self.replica_checks.comparisons()),
         ];
-        figures.into_iter().for_each(|(metric, value)| text.sample(metric, "", value));
+        values.into_iter().for_each(|(metric, value)| text.sample(metric, "", value));
         text.seconds(&metrics::STATE_WAITED, state.waited_ms);
         self.risk_metrics(&mut text);
         self.health_metrics(&mut text);
@@ -68,7 +68,7 @@ impl Server {
     /// certificates.
     fn risk_metrics(&self, text: &mut Text) {
         let (directory, ring) = (&self.home.directory, self.ring.map());
-        let figures = [
+        let values = [
             (&metrics::DISK_FREE, self.disk.free_bytes().ok()),
             (&metrics::DISK_SIZE, directory_metrics::disk_size_bytes(directory)),
             (&metrics::DISK_RESERVE, Some(self.disk.reserve_bytes())),
@@ -83,7 +83,7 @@ impl Server {
             (&metrics::FAILURES_TOLERATED, ring.as_deref().map(|ring| self.tolerates(ring).into())),
             (&metrics::BACKUP_TIME, Some(directory_metrics::last_backup_ms(directory) / 1000)),
         ];
-        for (metric, value) in figures {
+        for (metric, value) in values {
             value.into_iter().for_each(|value| text.sample(metric, "", value));
         }
         directory_metrics::write_certificates(text, directory, &self.certificates);
@@ -92,13 +92,17 @@ impl Server {
     fn quota_metrics(&self, text: &mut Text) {
         let quotas = self.quotas();
         let mut each = |metric: &'static Metric, value: fn(&QuotaStatus) -> u64| {
-            quotas.iter().for_each(|of| {
-                text.sample(metric, &format!("{{namespace=\"{}\"}}", of.namespace), value(of))
+            quotas.iter().for_each(|quota_status| {
+                text.sample(
+                    metric,
+                    &format!("{{namespace=\"{}\"}}", quota_status.namespace),
+                    value(quota_status),
+                )
             });
         };
-        each(&metrics::QUOTA, |of| of.quota.bytes_max);
-        each(&metrics::QUOTA_USED, |of| of.bytes);
-        each(&metrics::QUOTA_EVICTED, |of| of.evicted);
+        each(&metrics::QUOTA, |quota_status| quota_status.quota.bytes_max);
+        each(&metrics::QUOTA_USED, |quota_status| quota_status.bytes);
+        each(&metrics::QUOTA_EVICTED, |quota_status| quota_status.evicted);
     }
 
     fn feed_metrics(&self, text: &mut Text) {
@@ -117,8 +121,8 @@ impl Server {
         let health = self.health_monitor.health();
         let disk =
             [(&metrics::DISK_SYNC, health.disk_sync_us), (&metrics::DISK_SYNC_MAX, health.disk_sync_max_us)];
-        for (metric, took_us) in disk {
-            took_us.into_iter().for_each(|took_us| text.gauge(metric, "", took_us as f64 / 1e6));
+        for (metric, elapsed_us) in disk {
+            elapsed_us.into_iter().for_each(|elapsed_us| text.gauge(metric, "", elapsed_us as f64 / 1e6));
         }
         text.gauge(&metrics::CLOCK_AHEAD, "", health.clock_ahead_ms as f64 / 1e3);
         let ring = self.ring.map();

@@ -101,7 +101,7 @@ pub struct Server {
     hibernator: Arc<Hibernator>,
     requests: Arc<Requests>,
     relays: Arc<Relays>,
-    cuts: Arc<ConsistentSnapshots>,
+    snapshots: Arc<ConsistentSnapshots>,
     feed: Arc<Feed>,
     standby: Arc<Standby>,
     loads: Arc<ServerLoads>,
@@ -181,7 +181,7 @@ impl Server {
         };
         let requests = Requests::new(local.clone(), ring.clone(), replicas.clone(), disk.clone());
         let relays = Relays::new(ring.clone(), replicas.clone(), transport.clone());
-        let cuts = Arc::new(ConsistentSnapshots::new(
+        let snapshots = Arc::new(ConsistentSnapshots::new(
             local.clone(),
             ring.clone(),
             replicas.clone(),
@@ -192,7 +192,7 @@ impl Server {
             replicas: replicas.clone(),
             transport: transport.clone(),
             liveness: liveness.clone(),
-            cuts: cuts.clone(),
+            cuts: snapshots.clone(),
             clock,
             buffer: local.tuning().feed.clone(),
             consumers: Arc::new(Consumers::load(directory.join(dkc_cluster::config::layout::CONSUMERS))),
@@ -219,7 +219,7 @@ impl Server {
             hibernator: Arc::new(hibernator),
             requests: Arc::new(requests),
             relays: Arc::new(relays),
-            cuts,
+            snapshots,
             feed,
             standby,
             loads,
@@ -311,8 +311,7 @@ impl Server {
         workers.spawn(tasks, "rollback-check", self.rollback_check.clone().run());
         workers.spawn(tasks, "clocks", self.clocks.clone().run(replicas.clone()));
         let probe = workers.register("disk-probe", self.health_monitor.clone().keep_disk_measured());
-        let links =
-            workers.register("one-way-links", self.health_monitor.clone().keep_looking_for_the_deaf());
+        let links = workers.register("one-way-links", self.health_monitor.clone().watch_one_way_peers());
         tasks.spawn(of_this_node(futures::future::join(probe, links).map(drop)));
         workers.spawn(tasks, "splits", splits.run());
         if local.config().moved.contains_key(&local.config().node_uuid) {
@@ -320,7 +319,11 @@ impl Server {
                 announce_address(local.role().listen.clone(), meta.clone(), self.transport.clone());
             workers.spawn(tasks, "new-address", announcing);
         }
-        workers.spawn(tasks, "snapshot-expiry", ConsistentSnapshots::keep_tidy(Arc::downgrade(&self.cuts)));
+        workers.spawn(
+            tasks,
+            "snapshot-expiry",
+            ConsistentSnapshots::keep_tidy(Arc::downgrade(&self.snapshots)),
+        );
         workers.spawn(tasks, "merges", merges.run());
         workers.spawn(tasks, "connections", liveness.clone().keep_connected());
         workers.spawn(tasks, "gossip", self.gossip.clone().run());
@@ -425,7 +428,7 @@ impl Server {
     }
 
     pub fn cuts(&self) -> &ConsistentSnapshots {
-        &self.cuts
+        &self.snapshots
     }
 
     /// Returns the part that answers requests for the change feed, and requests about the cluster's role as a
@@ -455,8 +458,8 @@ impl Server {
 /// Creates the transport to other servers. Until there is a ring map, it connects to the servers that the
 /// configuration lists.
 fn open_transport(local: &Arc<LocalNode>, ring: &Arc<KnownRing>, tls: Arc<Tls>) -> Arc<Transport> {
-    let (speaker, known) = (local.clone(), ring.clone());
-    let hello = Arc::new(move || speaker.hello(known.version()));
+    let (local_node, known) = (local.clone(), ring.clone());
+    let hello = Arc::new(move || local_node.hello(known.version()));
     let messages = Peers::new(tls.clone(), Alpn::Peer, hello.clone());
     let sending = SnapshotSends::new(local.parameters().merge_bytes_per_s);
     let relays = Peers::new(tls.clone(), Alpn::Peer, hello.clone());

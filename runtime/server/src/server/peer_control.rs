@@ -21,7 +21,7 @@ impl Server {
         if let Some(answer) = at_once.or_else(|| self.gossip.answer(body)) {
             return answer;
         }
-        if let Some(answer) = self.cuts.answer(body).await {
+        if let Some(answer) = self.snapshots.answer(body).await {
             return answer;
         }
         if let Some(answer) = self.feed.answer(body).await {
@@ -37,7 +37,7 @@ impl Server {
             if let Err(error) = self.bootstrapper.begin_meta_if_voter().await {
                 tracing::warn!(%error, "founding the meta group failed");
             }
-        } else if !self.liveness.hear_declined(body) && !self.loads.hear(body) {
+        } else if !self.liveness.hear_declined(body) && !self.loads.record(body) {
             tracing::debug!("unknown control message ignored");
         }
         Bytes::from_static(DONE)

@@ -105,7 +105,7 @@ impl Server {
             tablets_without_leader,
             tolerates: ring.as_deref().map_or(0, |ring| self.tolerates(ring)),
             disk_free_bytes: self.disk.free_bytes().unwrap_or(0),
-            trouble: self.disk.trouble().or_else(|| self.rollback_check.trouble()),
+            trouble: self.disk.trouble().or_else(|| self.rollback_check.problem()),
             merge: self.meta.state().merge().filter(|_| !is_brief).cloned(),
             operation: self.meta.state().operation().cloned(),
             holder_silent_ms: self.holder_silent_ms(),
@@ -201,10 +201,10 @@ impl Server {
     /// Returns whether a majority of `voters` is up. Callers cannot infer this from `Group::leader`, because
     /// a group that has lost its quorum keeps naming its last leader.
     fn has_quorum(&self, voters: &[NodeId]) -> bool {
-        self.up(voters) > voters.len() / 2
+        self.count_up(voters) > voters.len() / 2
     }
 
-    fn up(&self, voters: &[NodeId]) -> usize {
+    fn count_up(&self, voters: &[NodeId]) -> usize {
         voters.iter().filter(|node| self.liveness.is_up(**node)).count()
     }
 
@@ -216,7 +216,7 @@ impl Server {
             let is_own = node == self.local.id();
             group
                 .as_ref()
-                .is_some_and(|it| if is_own { it.machine.is_stopped() } else { it.is_stopped_at(node) })
+                .is_some_and(|item| if is_own { item.machine.is_stopped() } else { item.is_stopped_at(node) })
         };
         place.voters.iter().copied().filter(|node| !has_stopped(*node)).collect()
     }
@@ -233,7 +233,7 @@ impl Server {
         let (wanted, is_changing) =
             (holders.count().min(ring.replicas as usize), self.meta.state().has_pending_replicas());
         let is_short = |place: &&TabletPlace| {
-            self.up(&self.intact_voters(place))
+            self.count_up(&self.intact_voters(place))
                 < if is_changing { wanted.min(place.voters.len()) } else { wanted }
         };
         ring.tablets.iter().filter(is_short).count()

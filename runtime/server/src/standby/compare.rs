@@ -20,7 +20,7 @@ use dkc_kv::standby::StandbyAction;
 use dkc_platform::retry::Retry;
 use tokio::time::Instant;
 
-use super::follow::{ATTEMPT_PAUSE, ATTEMPTS_MAX, Fetched, patiently};
+use super::follow::{ATTEMPT_PAUSE, ATTEMPTS_MAX, FetchOutcome, with_retries};
 use super::queue::{Queue, segments};
 use super::session::Session;
 
@@ -82,8 +82,8 @@ impl Session<'_> {
 }
 
 impl Comparison<'_, '_> {
-    async fn ask(&self, side: Side, request: &FeedRequest) -> Result<FeedReply, String> {
-        patiently(|| self.ask_once(side, request)).await
+    async fn request(&self, side: Side, request: &FeedRequest) -> Result<FeedReply, String> {
+        with_retries(|| self.ask_once(side, request)).await
     }
 
     async fn ask_once(&self, side: Side, request: &FeedRequest) -> Result<FeedReply, String> {
@@ -100,7 +100,7 @@ impl Comparison<'_, '_> {
             return Ok(());
         }
         if let Some(source) = self.source {
-            self.ask(Side::Primary, &FeedRequest::Copy(source.id, CopyRequest::Describe)).await?;
+            self.request(Side::Primary, &FeedRequest::Copy(source.id, CopyRequest::Describe)).await?;
         }
         // Retry, because an error would restart the whole comparison, and an election on the primary is
         // short.
@@ -112,7 +112,7 @@ impl Comparison<'_, '_> {
             }
         };
         let range = (&self.reached.position, &marker.position);
-        if let Fetched::Gap(cause) = self.session.fetch(range, &self.floor, &mut self.changed).await? {
+        if let FetchOutcome::Gap(cause) = self.session.fetch(range, &self.floor, &mut self.changed).await? {
             return Err(cause.unwrap_or_else(|| GAP.into()));
         }
         (self.reached, self.next_marker_at) = (marker, Instant::now() + interval);
@@ -120,7 +120,7 @@ impl Comparison<'_, '_> {
     }
 
     async fn open(&self, side: Side, slot: u16) -> Result<CopySource, String> {
-        match self.ask(side, &FeedRequest::OpenCopy(slot)).await? {
+        match self.request(side, &FeedRequest::OpenCopy(slot)).await? {
             FeedReply::CopySource(source) => Ok(source),
             other => Err(other.into_error()),
         }
@@ -211,7 +211,7 @@ impl Comparison<'_, '_> {
         loop {
             self.keep_up().await?;
             let request = CopyRequest::Digest(slots, sums.len() as u32, cursor);
-            let (digests, next) = match self.ask(side, &FeedRequest::Copy(source.id, request)).await? {
+            let (digests, next) = match self.request(side, &FeedRequest::Copy(source.id, request)).await? {
                 FeedReply::Digests(digests, next) => (digests, next),
                 other => return Err(other.into_error()),
             };
@@ -226,7 +226,7 @@ impl Comparison<'_, '_> {
         loop {
             self.keep_up().await?;
             let request = CopyRequest::Read(scope.clone(), cursor);
-            let page = match self.ask(side, &FeedRequest::Copy(source.id, request)).await? {
+            let page = match self.request(side, &FeedRequest::Copy(source.id, request)).await? {
                 FeedReply::CopyPage(page) => page,
                 other => return Err(other.into_error()),
             };

@@ -30,7 +30,7 @@ pub fn first_replica(context: &Context) -> Option<Arc<Group>> {
 
 fn has_work(state: &Option<StandbyState>) -> bool {
     let is_busy = |state: &StandbyState| {
-        Note::of(state).is_ok_and(|note| note.has_duties() || note.open_order(state).is_some())
+        Note::from_state(state).is_ok_and(|note| note.has_duties() || note.open_order(state).is_some())
     };
     state.as_ref().is_some_and(is_busy)
 }
@@ -67,7 +67,7 @@ pub async fn run(context: &Context, promotions: &Promotions, router: &Router) {
             () = has_new_order => {}
             () = is_deposed => {}
             result = drive(context, promotions, router) => if let Err(why) = result {
-                context.report_trouble(Some(why));
+                context.report_problem(Some(why));
                 worker::sleep(RETRY_PAUSE).await;
             }
         }
@@ -76,16 +76,16 @@ pub async fn run(context: &Context, promotions: &Promotions, router: &Router) {
 
 async fn drive(context: &Context, promotions: &Promotions, router: &Router) -> Result<(), String> {
     let (tablets, state) = Tablets::claim(router.clone()).await?;
-    let note = Note::of(&state)?;
+    let note = Note::from_state(&state)?;
     let order = note.open_order(&state);
     let promotion = promotions.open(&note, &state, context.feed.now_ms());
     let promotion = promotion.as_ref();
-    let ending = || promotions.ending(promotion?, Instant::now(), context.feed.now_ms());
+    let ending = || promotions.abort_reason(promotion?, Instant::now(), context.feed.now_ms());
     let mut session = Session::new(context, tablets, note);
     // This comes before `take_over`, which may have a large batch to finish.
     if let Some((open, ending)) = promotion.zip(ending()) {
         session.end_promotion(open.number, ending).await?;
-        context.report_trouble(None);
+        context.report_problem(None);
         return Ok(());
     }
     let has_ended = async {

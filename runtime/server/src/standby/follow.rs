@@ -12,7 +12,7 @@ use dkc_kv::change::{Change, ChangeForm};
 use dkc_platform::retry::Retry;
 use tokio::sync::Notify;
 
-use super::queue::{Queue, Staged};
+use super::queue::{Queue, StagedChanges};
 use super::session::Session;
 
 /// While the primary has no new changes, the driver stores its newest marker at most this often.
@@ -25,7 +25,7 @@ pub const ATTEMPT_PAUSE: Duration = Duration::from_millis(300);
 
 /// The outcome of fetching the changes between two positions.
 #[derive(PartialEq, Eq)]
-pub enum Fetched {
+pub enum FetchOutcome {
     All,
     /// The primary lacks some of them. If a large key is the cause, the text names it.
     Gap(Option<String>),
@@ -36,14 +36,14 @@ pub fn consumer_name(standby: &dkc_base::ids::ClusterName) -> String {
     format!("standby {standby}")
 }
 
-/// Calls `ask` up to `ATTEMPTS_MAX` times, until its result is neither an error nor `Unavailable`.
-pub async fn patiently<Asking>(ask: impl Fn() -> Asking) -> Result<FeedReply, String>
+/// Calls `send` up to `ATTEMPTS_MAX` times, until its result is neither an error nor `Unavailable`.
+pub async fn with_retries<Asking>(send: impl Fn() -> Asking) -> Result<FeedReply, String>
 where
     Asking: Future<Output = Result<FeedReply, String>>,
 {
     let mut retry = Retry::times(ATTEMPTS_MAX, ATTEMPT_PAUSE);
     loop {
-        match ask().await {
+        match send().await {
             Err(_) | Ok(FeedReply::Unavailable(_)) if retry.pause().await => {}
             reply => return reply,
         }
@@ -62,7 +62,7 @@ impl Session<'_> {
         };
         match self.ask_partner(&FeedRequest::Mark(Some(report))).await? {
             FeedReply::Marker(marker, pause_ms)
-                if reached.is_none_or(|it| marker.position.is_at_least(it)) =>
+                if reached.is_none_or(|item| marker.position.is_at_least(item)) =>
             {
                 Ok((marker, marker_interval(pause_ms)))
             }
@@ -78,11 +78,11 @@ impl Session<'_> {
         (from, to): (&FeedPosition, &FeedPosition),
         floor: &FeedPosition,
         queue: &mut Queue,
-    ) -> Result<Fetched, String> {
+    ) -> Result<FetchOutcome, String> {
         let mut request =
             ChangesRequest { from: from.clone(), to: to.clone(), cursor: None, namespace: None };
         if from == to {
-            return Ok(Fetched::All);
+            return Ok(FetchOutcome::All);
         }
         loop {
             let entries;
@@ -92,29 +92,29 @@ impl Session<'_> {
             } else {
                 FeedRequest::Changes(request.clone())
             };
-            (entries, request.cursor) = match patiently(|| self.ask_partner(&page)).await? {
+            (entries, request.cursor) = match with_retries(|| self.ask_partner(&page)).await? {
                 FeedReply::Changes(entries, next) => (entries, next),
-                FeedReply::Gap => return Ok(Fetched::Gap(None)),
+                FeedReply::Gap => return Ok(FetchOutcome::Gap(None)),
                 other => return Err(other.into_error()),
             };
             let changes: Vec<Change> =
                 entries.into_iter().flat_map(|entry| floor.later_changes(entry)).collect();
             if let Some(cause) = changes.iter().find_map(|change| change.gap_cause(ChangeForm::Compact)) {
-                return Ok(Fetched::Gap(Some(cause)));
+                return Ok(FetchOutcome::Gap(Some(cause)));
             }
             queue.push(&self.tablets, changes).await?;
             if request.cursor.is_none() {
-                return Ok(Fetched::All);
+                return Ok(FetchOutcome::All);
             }
         }
     }
 
     /// Stages the primary's changes up to `marker`, and advances `staged` to it. After a gap or an error,
     /// `staged` keeps its previous marker and segments.
-    async fn stage_to(&self, marker: Marker, staged: &mut Staged) -> Result<Fetched, String> {
+    async fn stage_to(&self, marker: Marker, staged: &mut StagedChanges) -> Result<FetchOutcome, String> {
         let (from, segments) = (&staged.marker.position, staged.queue.segments);
         let fetched = self.fetch((from, &marker.position), from, &mut staged.queue).await;
-        if fetched == Ok(Fetched::All) {
+        if fetched == Ok(FetchOutcome::All) {
             staged.marker = marker;
         } else {
             staged.queue.segments = segments;
@@ -125,8 +125,8 @@ impl Session<'_> {
     /// Keeps fetching and staging the primary's newer changes while a batch is applied, until `is_done` is
     /// notified. During a large batch the primary's buffer would otherwise overflow. The standby would then
     /// have to compare all keys, which would produce the next large batch.
-    pub async fn read_ahead(&self, is_done: &Notify) -> Option<Staged> {
-        let (mut staged, mut pause) = (Staged::after(self.note.marker.clone()?), marker_interval(0));
+    pub async fn read_ahead(&self, is_done: &Notify) -> Option<StagedChanges> {
+        let (mut staged, mut pause) = (StagedChanges::after(self.note.marker.clone()?), marker_interval(0));
         while tokio::time::timeout(pause, is_done.notified()).await.is_err() {
             let marked = tokio::select! {
                 biased;
@@ -135,7 +135,7 @@ impl Session<'_> {
             };
             let Ok((marker, interval)) = marked else { continue };
             pause = interval;
-            if let Ok(Fetched::Gap(_)) = self.stage_to(marker, &mut staged).await {
+            if let Ok(FetchOutcome::Gap(_)) = self.stage_to(marker, &mut staged).await {
                 break;
             }
         }
@@ -148,22 +148,22 @@ impl Session<'_> {
         let Some(reached) = self.note.marker.clone().filter(|_| !self.note.must_compare) else {
             return Ok(None);
         };
-        let mut staged = self.staged.take().unwrap_or_else(|| Staged::after(reached));
+        let mut staged = self.staged.take().unwrap_or_else(|| StagedChanges::after(reached));
         let marked = self.mark(Some(&staged.marker.position)).await;
         let (marker, interval) = match marked {
             Ok(marked) => marked,
-            Err(why) => {
+            Err(reason) => {
                 self.staged = Some(staged);
-                return Err(why);
+                return Err(reason);
             }
         };
         self.is_clean = false;
-        if let Fetched::Gap(cause) = self.stage_to(marker, &mut staged).await? {
+        if let FetchOutcome::Gap(cause) = self.stage_to(marker, &mut staged).await? {
             tracing::warn!(
                 "the primary no longer has the changes that this standby needs; comparing all keys"
             );
             if cause.is_some() {
-                self.context.report_trouble(cause);
+                self.context.report_problem(cause);
             }
             self.note.must_compare = true;
             self.save().await?;

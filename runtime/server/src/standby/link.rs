@@ -42,7 +42,7 @@ struct State {
 impl Link {
     /// Sends a request to the partner cluster. After an error or an `Unavailable` reply, it drops the
     /// connection, and the next request connects to the partner's next server.
-    pub async fn ask(&self, token: &JoinToken, request: &FeedRequest) -> Result<FeedReply, String> {
+    pub async fn request(&self, token: &JoinToken, request: &FeedRequest) -> Result<FeedReply, String> {
         let client = self.client(token).await?;
         let earlier = request.for_earlier_release().filter(|_| client.wire_version() < WIRE_VERSION_SWAPS);
         let body = pack(earlier.as_ref().unwrap_or(request));
@@ -58,7 +58,7 @@ impl Link {
 
     /// Returns `token` with the server addresses and certificate authorities that the partner reported at the
     /// last connection. Returns it unchanged unless that connection used the same token.
-    pub fn refreshed(&self, token: &JoinToken) -> JoinToken {
+    pub fn refresh_token(&self, token: &JoinToken) -> JoinToken {
         self.state
             .lock()
             .refreshed
@@ -73,7 +73,7 @@ impl Link {
         if let Some((client, _)) = open.filter(|(client, id)| client.is_open() && *id == token.id) {
             return Ok(client);
         }
-        let (token, mut why) = (self.refreshed(token), "the token names no server".to_owned());
+        let (token, mut reason) = (self.refresh_token(token), "the token names no server".to_owned());
         for _ in &token.servers {
             let address = &token.servers[self.state.lock().failures % token.servers.len()];
             match connect(&token, address).await {
@@ -82,11 +82,11 @@ impl Link {
                     (state.client, state.refreshed) = (Some((client.clone(), token.id)), Some(refreshed));
                     return Ok(client);
                 }
-                Err(error) => why = error,
+                Err(error) => reason = error,
             }
             self.state.lock().failures += 1;
         }
-        Err(why)
+        Err(reason)
     }
 }
 

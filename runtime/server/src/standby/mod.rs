@@ -84,7 +84,7 @@ impl Standby {
             group.machine.standby().borrow().as_ref().map(|state| state.settings.clone()).unwrap_or_default()
         });
         // A pause is the first state of its generation.
-        settings.max_by_key(|it| (it.generation, !it.pairing.is_empty(), !is_paused(it)))
+        settings.max_by_key(|item| (item.generation, !item.pairing.is_empty(), !is_paused(item)))
     }
 
     fn pairing(&self) -> Option<Pairing> {
@@ -109,7 +109,7 @@ impl Standby {
     pub fn status(&self) -> Option<StandbyStatus> {
         let group = driver::first_replica(&self.context).filter(|group| group.is_leader())?;
         let state = Option::clone(&group.machine.standby().borrow())?;
-        let note = Note::of(&state).ok()?;
+        let note = Note::from_state(&state).ok()?;
         let order = open_order(&note, &state, self.context.feed.now_ms());
         let (pairing, activity) = (note.pairing?, self.context.activity.lock().clone());
         let moment_ms = note.marker.map(|marker| marker.time_ms.max(activity.moment_ms.unwrap_or(0)));
@@ -125,7 +125,7 @@ impl Standby {
                 .then(|| activity.copied_percent.unwrap_or(0)),
             must_fence: note.must_fence,
             was_forced: note.was_forced,
-            trouble: activity.trouble,
+            trouble: activity.problem,
             order,
         })
     }
@@ -136,7 +136,7 @@ impl Standby {
         match request {
             FeedRequest::Role => self.role(),
             FeedRequest::Order(number, Order::Heartbeat) => {
-                self.promotions.hear(number, Instant::now());
+                self.promotions.record_heartbeat(number, Instant::now());
                 FeedReply::Done
             }
             // Any server may become the driver, and one of release 0.2.0 would ignore these orders.
@@ -147,12 +147,12 @@ impl Standby {
             }
             FeedRequest::Order(number, order) => self.order(number, order).await,
             // A continuous backup must keep trying, because writes resume here if the promotion fails.
-            FeedRequest::Mark(_) if self.settings().is_some_and(|it| is_paused(&it)) => {
+            FeedRequest::Mark(_) if self.settings().is_some_and(|item| is_paused(&item)) => {
                 FeedReply::Unavailable("the cluster has paused for the promotion of its standby".into())
             }
             // A fenced cluster (a former primary) gives out no markers. A continuous backup would otherwise
             // look up to date, although new writes go to the partner cluster.
-            FeedRequest::Mark(_) if self.settings().is_some_and(|it| it.mode == Mode::Fenced) => {
+            FeedRequest::Mark(_) if self.settings().is_some_and(|item| item.mode == Mode::Fenced) => {
                 FeedReply::Refused(FENCED.into())
             }
             other => self.context.feed.serve(other).await,
@@ -177,10 +177,14 @@ impl Standby {
             // through the pairing (`is_link`) is refused. Otherwise a slave that the partner has revoked
             // could use this cluster to get a new certificate from the partner.
             FeedRequest::PartnerCertificate(signing, namespaces)
-                if !peer.access.is_some_and(is_link) && namespaces.iter().all(|it| peer.may_use(it)) =>
+                if !peer.access.is_some_and(is_link) && namespaces.iter().all(|item| peer.may_use(item)) =>
             {
                 let request = FeedRequest::Certify(peer.identity.node, signing, namespaces);
-                self.context.link.ask(&pairing.token, &request).await.unwrap_or_else(FeedReply::Unavailable)
+                self.context
+                    .link
+                    .request(&pairing.token, &request)
+                    .await
+                    .unwrap_or_else(FeedReply::Unavailable)
             }
             FeedRequest::Certify(slave, signing, namespaces) if is_partner => self
                 .certify(&pairing, slave, &signing, &namespaces)
@@ -216,13 +220,16 @@ impl Standby {
             return Err("the slave's certificate names no usable namespaces; deploy the slave".into());
         }
         let ring = self.context.feed.ring.map().ok_or("this server knows no ring map yet")?;
-        let mut newcomer = self.certificates.newcomer(signing).map_err(|error| error.to_string())?;
-        newcomer.node = slave;
-        let chain =
-            self.certificates.enrol_with_access(&newcomer, namespaces, Some(NodeUuid(pairing.accepts.0)));
+        let mut first_request = self.certificates.newcomer(signing).map_err(|error| error.to_string())?;
+        first_request.node = slave;
+        let chain = self.certificates.enrol_with_access(
+            &first_request,
+            namespaces,
+            Some(NodeUuid(pairing.accepts.0)),
+        );
         Ok(PartnerCertificate {
             cluster: ring.cluster,
-            node: newcomer.node,
+            node: first_request.node,
             anchors: String::from_utf8_lossy(&self.certificates.tls().anchors()).into_owned(),
             chain: chain.map_err(|error| error.to_string())?,
             servers: ring.nodes.iter().filter(|node| node.stays()).cloned().collect(),
@@ -236,7 +243,7 @@ impl Standby {
             return FeedReply::Unavailable("the server is starting".into());
         };
         let outcome = async {
-            if self.pairing().is_none() && Tablets::keys_in_the_way(router).await? > 0 {
+            if self.pairing().is_none() && Tablets::conflicting_keys(router).await? > 0 {
                 return Ok(Err(format!(
                     "{} has keys in the namespace {}, which a standby and its primary reserve; move them \
                      to another namespace with data export and data import, and then remove them from this one",
@@ -253,7 +260,7 @@ impl Standby {
         };
         match tokio::time::timeout(OUTCOME_MAX, outcome).await {
             Ok(Ok(outcome)) => outcome.map_or_else(FeedReply::Refused, |()| FeedReply::Done),
-            Ok(Err(why)) => FeedReply::Unavailable(why),
+            Ok(Err(reason)) => FeedReply::Unavailable(reason),
             Err(_) => FeedReply::Unavailable("the cluster is still working on it".into()),
         }
     }
@@ -264,7 +271,7 @@ impl Standby {
         if stored_number(&Tablets::state(router.clone()).await?) == Some(number) {
             return Ok(());
         }
-        let has_heartbeats = self.promotions.heard_at(number).is_some();
+        let has_heartbeats = self.promotions.heartbeat_at(number).is_some();
         let terms = Terms::starting_at(self.context.feed.now_ms(), has_heartbeats);
         Tablets::order(router.clone(), terms.order(number)).await
     }
@@ -278,7 +285,7 @@ fn stored_number(state: &StandbyState) -> Option<u64> {
 async fn outcome_of(router: &Router, number: u64) -> Result<Result<(), String>, String> {
     loop {
         let state = Tablets::state(router.clone()).await?;
-        match Note::of(&state)?.outcome {
+        match Note::from_state(&state)?.outcome {
             Some((done, outcome)) if done == number => return Ok(outcome),
             _ if stored_number(&state) != Some(number) => {
                 return Ok(Err("a later order has replaced this one".into()));
@@ -291,7 +298,7 @@ async fn outcome_of(router: &Router, number: u64) -> Result<Result<(), String>, 
 /// Marks the open planned promotion as cancelled, if there is one, and waits until the driver has ended it.
 async fn cancel_promotion(router: &Router) -> Result<Result<(), String>, String> {
     let state = Tablets::state(router.clone()).await?;
-    let note = Note::of(&state)?;
+    let note = Note::from_state(&state)?;
     let is_too_late = match note.open_order(&state) {
         _ if note.role == ClusterRole::Primary || note.is_promoting => true,
         Some((_, Order::ForcePromote)) => true,
@@ -311,7 +318,7 @@ fn open_order(note: &Note, state: &StandbyState, now_ms: u64) -> Option<OpenOrde
     }
     let (stage, terms) = match note.open_order(state)?.1 {
         Order::Promote if note.role == ClusterRole::Standby && !note.is_promoting => {
-            (OrderStage::CatchingUp, Terms::of(state))
+            (OrderStage::CatchingUp, Terms::from_state(state))
         }
         Order::Promote | Order::ForcePromote => (OrderStage::TakingOver, None),
         _ => (OrderStage::ChangingRole, None),

@@ -28,7 +28,7 @@ pub struct Note {
     pub marker: Option<Marker>,
     /// A batch of changes that is stored completely on the standby. This driver or the next must finish
     /// applying it.
-    pub pending: Option<Pending>,
+    pub pending: Option<PendingBatch>,
     /// Whether the standby must compare all keys with the primary's before it follows the feed again. It is
     /// set when the primary no longer has the changes after `marker`, or when a change did not match the
     /// data.
@@ -53,7 +53,7 @@ pub struct Note {
 
 /// A batch of staged changes that leads from one marker to a later one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Pending {
+pub struct PendingBatch {
     /// The id and the segment count of each queue of staged changes. The queues are applied in this order.
     pub queues: Vec<(u64, u32)>,
     /// The sequence number of the batch's first segment. The following segments count up from it, and tablets
@@ -80,7 +80,7 @@ impl Regions {
 }
 
 impl Note {
-    pub fn of(state: &StandbyState) -> Result<Note, String> {
+    pub fn from_state(state: &StandbyState) -> Result<Note, String> {
         if state.note.is_empty() {
             return Ok(Note::default());
         }
@@ -135,12 +135,12 @@ mod tests {
     fn a_note_of_release_0_2_0_is_readable_and_is_a_prefix_of_the_current_format() {
         // A standby of generation 3 that is promoting, and has finished order 7.
         let released = vec![1, 3, 0, 0, 0, 0, 1, 0, 0, 1, 7, 0];
-        let of = |note| Note::of(&StandbyState { note, ..StandbyState::default() }).unwrap();
+        let parse_note = |note| Note::from_state(&StandbyState { note, ..StandbyState::default() }).unwrap();
         let (role, outcome) = (ClusterRole::Standby, Some((7, Ok(()))));
         let note = Note { role, generation: 3, is_promoting: true, outcome, ..Note::default() };
-        assert_eq!(of(released.clone().into()), note);
+        assert_eq!(parse_note(released.clone().into()), note);
         let note = Note { pause_ends_ms: Some(9), paused_for: Some(8), ..note };
         assert!(pack(&note).starts_with(&released));
-        assert_eq!(of(pack(&note)), note);
+        assert_eq!(parse_note(pack(&note)), note);
     }
 }

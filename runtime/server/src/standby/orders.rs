@@ -31,7 +31,7 @@ impl Session<'_> {
     async fn change_role(&mut self, number: u64, order: Order) -> Outcome {
         let partner = self.note.pairing.as_ref().map(|pairing| pairing.token.cluster);
         let context = self.context;
-        let named = |why: &str| format!("{} {why}", context.name);
+        let named = |reason: &str| format!("{} {reason}", context.name);
         match (order, self.note.role) {
             (Order::Pair(pairing), ClusterRole::Primary) => self.note.pairing = Some(pairing),
             (Order::Pair(_), _) => return Ok(Err("only a primary can get a standby".into())),
@@ -90,31 +90,31 @@ impl Session<'_> {
                     self.note.must_fence = false;
                     self.save().await?;
                 }
-                Err(why) => {
-                    self.context.report_trouble(Some(why));
+                Err(reason) => {
+                    self.context.report_problem(Some(reason));
                     worker::sleep(RETRY_INTERVAL).await;
                 }
             }
         }
         while self.note.role == ClusterRole::Standby {
-            let began = Instant::now();
+            let started = Instant::now();
             let interval = match self.follow_once().await {
                 Ok(Some(interval)) => interval,
                 Ok(None) => self.compare().await.map(|()| Duration::ZERO)?,
                 // No tablet was written, because only the request for a marker failed. Retry here, since
                 // restarting the driver would write to every tablet and wake the hibernating ones.
-                Err(why) if self.is_clean => {
-                    self.context.report_trouble(Some(why));
+                Err(reason) if self.is_clean => {
+                    self.context.report_problem(Some(reason));
                     worker::sleep(RETRY_INTERVAL).await;
                     continue;
                 }
-                Err(why) => return Err(why),
+                Err(reason) => return Err(reason),
             };
             self.context.activity.lock().moment_ms = self.note.marker.as_ref().map(|marker| marker.time_ms);
-            self.context.report_trouble(None);
-            worker::idle(tokio::time::sleep_until(began + interval)).await;
+            self.context.report_problem(None);
+            worker::idle(tokio::time::sleep_until(started + interval)).await;
         }
-        self.context.report_trouble(None);
+        self.context.report_problem(None);
         Ok(())
     }
 }

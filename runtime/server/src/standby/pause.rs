@@ -101,7 +101,7 @@ mod tests {
     const END_MS: u64 = PAUSE_MAX.as_millis() as u64;
 
     /// Returns a primary that paused at time 0 for generation 1.
-    fn paused() -> Note {
+    fn paused_note() -> Note {
         let mut note = Note::default();
         note.pause(1, 0).unwrap();
         note
@@ -109,7 +109,7 @@ mod tests {
 
     #[test]
     fn a_lifted_pause_refuses_the_late_orders_of_its_promotion() {
-        let mut note = paused();
+        let mut note = paused_note();
         note.lift_overdue_pause(END_MS - 1);
         assert_eq!(note.role, ClusterRole::Fenced);
         note.lift_overdue_pause(END_MS);
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn a_fence_stays_permanent_after_a_late_pause() {
-        let mut note = paused();
+        let mut note = paused_note();
         note.fence(1).unwrap();
         note.pause(1, 0).unwrap();
         note.lift_overdue_pause(10 * END_MS);
@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn a_second_promotion_does_not_extend_the_pause_and_voids_the_fence_of_the_first() {
-        let mut note = paused();
+        let mut note = paused_note();
         note.pause(2, END_MS - 1).unwrap();
         assert!(note.fence(1).is_err() && note.pause(1, 0).is_err());
         assert_eq!(note.pause_left(END_MS - 1), Some(Duration::from_millis(1)));

@@ -19,15 +19,15 @@ use dkc_kv::standby::Mode;
 use dkc_platform::random;
 use tokio::time::Instant;
 
-use super::follow::{ATTEMPT_PAUSE, patiently};
+use super::follow::{ATTEMPT_PAUSE, with_retries};
 use super::session::Session;
-use super::terms::Ending;
+use super::terms::AbortReason;
 
 /// The standby pauses the primary once a round of fetching and applying changes takes less than this. The
 /// last round has only the changes that arrived meanwhile, so it takes about as long.
 const CAUGHT_UP: Duration = Duration::from_millis(500);
 /// From this round on, `ROUND_MAX` is fast enough, because a distant primary may never allow `CAUGHT_UP`.
-const PATIENT_FROM_ROUND: u32 = 5;
+const RELAXED_FROM_ROUND: u32 = 5;
 /// The slowest round after which the standby pauses the primary. `PAUSE_MAX` must also cover two orders to
 /// the primary, and a burst of writes.
 const ROUND_MAX: Duration = Duration::from_millis(1_500);
@@ -44,8 +44,8 @@ const REDUCE_WRITES: &str = "reduce the writes to the primary, and promote again
 pub type Outcome = Result<Result<(), String>, String>;
 
 /// Returns whether the changes that arrived during a round of this length fit in a pause.
-fn is_caught_up(round: u32, took: Duration) -> bool {
-    took < if round < PATIENT_FROM_ROUND { CAUGHT_UP } else { ROUND_MAX }
+fn is_caught_up(round: u32, elapsed: Duration) -> bool {
+    elapsed < if round < RELAXED_FROM_ROUND { CAUGHT_UP } else { ROUND_MAX }
 }
 
 impl Session<'_> {
@@ -63,13 +63,13 @@ impl Session<'_> {
         } else {
             let generation = match self.catch_up().await {
                 Ok(generation) => generation,
-                Err(why) if self.is_clean => return Ok(Err(why)),
-                Err(why) => return Err(why),
+                Err(reason) if self.is_clean => return Ok(Err(reason)),
+                Err(reason) => return Err(reason),
             };
             self.note.generation = self.note.generation.max(generation) + 1;
             self.note.paused_for = Some(number);
             self.save().await?;
-            self.context.report_trouble(None);
+            self.context.report_problem(None);
             let pausing = tokio::time::timeout(PAUSE_MAX, self.apply_during_pause()).await;
             let too_slow = |_| format!("the last changes took more than {} s", PAUSE_MAX.as_secs());
             has_all_changes = pausing.map_err(too_slow)??;
@@ -87,19 +87,19 @@ impl Session<'_> {
 
     /// Applies the primary's changes until the rest fits in a pause, and returns the primary's generation.
     async fn catch_up(&mut self) -> Result<u64, String> {
-        let mut took = Duration::ZERO;
+        let mut elapsed = Duration::ZERO;
         for round in 1..=ROUNDS_MAX {
-            let began = Instant::now();
+            let started = Instant::now();
             self.follow_once().await?.ok_or(MUST_COMPARE)?;
-            took = began.elapsed();
-            if is_caught_up(round, took) {
+            elapsed = started.elapsed();
+            if is_caught_up(round, elapsed) {
                 return Ok(self.partner_role().await?.generation);
             }
         }
         Err(format!(
             "the standby still needs {:.1} s for each batch of changes, which is too long for a pause of at \
              most {} s; writes were not paused; {REDUCE_WRITES}",
-            took.as_secs_f64(),
+            elapsed.as_secs_f64(),
             PAUSE_MAX.as_secs()
         ))
     }
@@ -109,9 +109,11 @@ impl Session<'_> {
     async fn apply_during_pause(&mut self) -> Result<bool, String> {
         if !mutant::is_active(Mutant::TwoPrimaries) {
             let request = FeedRequest::Order(random::unique_u64(), Order::Pause(self.note.generation));
-            match patiently(|| self.ask_partner(&request)).await? {
+            match with_retries(|| self.ask_partner(&request)).await? {
                 FeedReply::Done => {}
-                FeedReply::Refused(why) if why == NOT_EVERYWHERE || why.ends_with(UNKNOWN_REQUEST) => {
+                FeedReply::Refused(reason)
+                    if reason == NOT_EVERYWHERE || reason.ends_with(UNKNOWN_REQUEST) =>
+                {
                     return Ok(false);
                 }
                 other => return Err(other.into_error()),
@@ -122,33 +124,33 @@ impl Session<'_> {
                 Ok(Some(_)) => return Ok(true),
                 Ok(None) => return Err(MUST_COMPARE.into()),
                 Err(_) if self.is_clean => tokio::time::sleep(ATTEMPT_PAUSE).await,
-                Err(why) => return Err(why),
+                Err(reason) => return Err(reason),
             }
         }
     }
 
     /// Records that the planned promotion with this order number has failed.
-    pub async fn end_promotion(&mut self, number: u64, ending: Ending) -> Result<(), String> {
-        let trouble = self.context.activity.lock().trouble.clone();
-        let cause = trouble.map(|why| format!(" ({why})")).unwrap_or_default();
+    pub async fn end_promotion(&mut self, number: u64, ending: AbortReason) -> Result<(), String> {
+        let problem = self.context.activity.lock().problem.clone();
+        let cause = problem.map(|reason| format!(" ({reason})")).unwrap_or_default();
         let writes = if self.note.paused_for == Some(number) {
             format!("the primary resumes writes within {} s, and none is lost", PAUSE_MAX.as_secs())
         } else {
             "writes were not paused".into()
         };
-        let why = match ending {
-            Ending::Cancelled => format!("the promotion was cancelled; {writes}"),
-            Ending::Abandoned => format!("the promotion's command stopped sending heartbeats; {writes}"),
-            Ending::PauseFailed => {
+        let reason = match ending {
+            AbortReason::Cancelled => format!("the promotion was cancelled; {writes}"),
+            AbortReason::Abandoned => format!("the promotion's command stopped sending heartbeats; {writes}"),
+            AbortReason::PauseFailed => {
                 format!("the standby did not finish within the pause{cause}; {writes}; promote again")
             }
-            Ending::Overdue => format!(
+            AbortReason::Overdue => format!(
                 "the standby did not catch up within {} s{cause}; {writes}; {REDUCE_WRITES}",
                 PROMOTION_MAX.as_secs()
             ),
         };
-        tracing::warn!(why, "a planned promotion has failed");
-        self.note.outcome = Some((number, Err(why)));
+        tracing::warn!(why = reason, "a planned promotion has failed");
+        self.note.outcome = Some((number, Err(reason)));
         self.save().await
     }
 
@@ -185,6 +187,6 @@ mod tests {
     #[test]
     fn no_number_of_slow_rounds_allows_a_pause() {
         let first_fit = |ms| (1..=ROUNDS_MAX).find(|round| is_caught_up(*round, Duration::from_millis(ms)));
-        assert_eq!([100, 900, 2_000].map(first_fit), [Some(1), Some(PATIENT_FROM_ROUND), None]);
+        assert_eq!([100, 900, 2_000].map(first_fit), [Some(1), Some(RELAXED_FROM_ROUND), None]);
     }
 }

@@ -41,14 +41,14 @@ pub struct Queue {
 
 /// Changes that are stored on the standby but not yet scheduled to be applied, and the marker of the primary
 /// that the standby reaches by applying them.
-pub struct Staged {
+pub struct StagedChanges {
     pub queue: Queue,
     pub marker: Marker,
 }
 
-impl Staged {
-    pub fn after(marker: Marker) -> Staged {
-        Staged { queue: Queue::new(), marker }
+impl StagedChanges {
+    pub fn after(marker: Marker) -> StagedChanges {
+        StagedChanges { queue: Queue::new(), marker }
     }
 }
 
@@ -116,7 +116,7 @@ fn flushes_first(changes: Vec<Change>) -> Vec<Change> {
             ranges.push(joined);
         } else if !flushed
             .get(change.namespace())
-            .is_some_and(|all| all.iter().any(|it| it.covers(slots_of(&change))))
+            .is_some_and(|all| all.iter().any(|item| item.covers(slots_of(&change))))
         {
             kept.push(change);
         }
@@ -156,15 +156,15 @@ mod tests {
         let key = Key { namespace: Namespace::default(), bytes: "k".into() };
         let value: Vec<u8> = (0..3 * STRING_PART_BYTES + 5).map(|place| (place % 251) as u8).collect();
         let attributes = Attributes { flags: 7, expires_at_ms: Some(9), ..Attributes::default() };
-        let (whole, mut rebuilt) = (Edit::String(attributes, value.into()), KeyValue::default());
-        for segment in segments(vec![Change::Key(key, whole.clone())]) {
+        let (full_edit, mut rebuilt) = (Edit::String(attributes, value.into()), KeyValue::default());
+        for segment in segments(vec![Change::Key(key, full_edit.clone())]) {
             assert!(packed_bytes(&segment) < STRING_PART_BYTES + 100);
             for change in segment {
                 let Change::Key(_, edit) = change else { panic!("no flush was given") };
                 rebuilt.apply(edit).unwrap();
             }
         }
-        assert!(rebuilt.into_edits() == [whole]);
+        assert!(rebuilt.into_edits() == [full_edit]);
     }
 
     #[test]

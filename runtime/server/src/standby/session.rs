@@ -23,8 +23,8 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::link::Link;
-use super::note::{Note, Pending, Regions};
-use super::queue::{Queue, Staged, is_long, segment_key};
+use super::note::{Note, PendingBatch, Regions};
+use super::queue::{Queue, StagedChanges, is_long, segment_key};
 use super::tablets::Tablets;
 use crate::feed::Feed;
 
@@ -40,7 +40,7 @@ pub struct Activity {
     /// because a marker without changes is not saved at once.
     pub moment_ms: Option<u64>,
     pub copied_percent: Option<u8>,
-    pub trouble: Option<String>,
+    pub problem: Option<String>,
 }
 
 /// The parts of a server that the standby driver uses.
@@ -54,11 +54,11 @@ pub struct Context {
 impl Context {
     /// Records why the driver's last attempt failed, or `None` after a success. Logs the reason only if it
     /// differs from the previous one.
-    pub fn report_trouble(&self, trouble: Option<String>) {
-        trouble.iter().for_each(worker::record_error);
-        let before = std::mem::replace(&mut self.activity.lock().trouble, trouble.clone());
-        if let Some(why) = trouble.filter(|why| before.as_ref() != Some(why)) {
-            tracing::warn!(why, "standby: an attempt failed and will be repeated");
+    pub fn report_problem(&self, problem: Option<String>) {
+        problem.iter().for_each(worker::record_error);
+        let before = std::mem::replace(&mut self.activity.lock().problem, problem.clone());
+        if let Some(reason) = problem.filter(|reason| before.as_ref() != Some(reason)) {
+            tracing::warn!(why = reason, "standby: an attempt failed and will be repeated");
         }
     }
 }
@@ -73,7 +73,7 @@ pub struct Session<'c> {
     pub is_clean: bool,
     /// The primary's changes after `note.marker` that were fetched and staged while the last batch was
     /// applied. The next batch starts with them.
-    pub staged: Option<Staged>,
+    pub staged: Option<StagedChanges>,
     /// How many segment numbers `number_segments` has handed out in this session.
     segments: u64,
 }
@@ -110,7 +110,7 @@ impl<'c> Session<'c> {
 
     pub async fn save(&mut self) -> Result<(), String> {
         if let Some(pairing) = &mut self.note.pairing {
-            pairing.token = self.context.link.refreshed(&pairing.token);
+            pairing.token = self.context.link.refresh_token(&pairing.token);
         }
         self.tablets.write_first(StandbyAction::Note(pack(&self.note))).await?;
         self.saved_at = Instant::now();
@@ -123,8 +123,8 @@ impl<'c> Session<'c> {
 
     pub async fn ask_partner(&self, request: &FeedRequest) -> Result<FeedReply, String> {
         let pairing = self.pairing()?;
-        let reply = self.context.link.ask(&pairing.token, request).await;
-        reply.map_err(|why| format!("{} does not answer: {why}", pairing.name))
+        let reply = self.context.link.request(&pairing.token, request).await;
+        reply.map_err(|reason| format!("{} does not answer: {reason}", pairing.name))
     }
 
     /// Reserves `count` consecutive sequence numbers for segments, and returns the first.
@@ -141,16 +141,16 @@ impl<'c> Session<'c> {
         let (is_long, snapshot_segment) = (is_long(queues), self.number_segments(1));
         let first_segment = self.number_segments(queues.iter().map(|queue| u64::from(queue.segments)).sum());
         let queues = queues.iter().map(|queue| (queue.id, queue.segments)).collect();
-        self.note.pending = Some(Pending { queues, first_segment });
+        self.note.pending = Some(PendingBatch { queues, first_segment });
         let was_loading = self.note.marker.replace(marker).is_none();
         self.note.must_compare = false;
         self.save().await?;
-        let is_concerned = |slots| was_loading || regions.touches(slots);
+        let is_affected = |slots| was_loading || regions.touches(slots);
         // Pause reads in the affected tablets, and record their slot ranges. If such a tablet splits
         // meanwhile, both halves stay paused, even a half that the batch does not affect. The recorded ranges
         // resume both.
         let closed = Mutex::new(Vec::new());
-        let close = |slots| is_concerned(slots).then(|| closed.lock().push(slots)).is_some();
+        let close = |slots| is_affected(slots).then(|| closed.lock().push(slots)).is_some();
         self.tablets.set(&self.note.settings(Mode::Applying), &close).await?;
         let closed = closed.into_inner();
         let is_closed = |slots: Slots| closed.iter().any(|closed| closed.common(slots).is_some());
@@ -179,7 +179,7 @@ impl<'c> Session<'c> {
         let applying = async {
             let mut fits = true;
             for (number, key) in (pending.first_segment..).zip(&keys) {
-                fits &= self.tablets.apply(number, &self.tablets.staged(key.clone()).await?).await?;
+                fits &= self.tablets.apply(number, &self.tablets.staged_changes(key.clone()).await?).await?;
             }
             if has_snapshots {
                 // Setting the mode again drops the snapshots. All must be gone before any tablet opens (C3).

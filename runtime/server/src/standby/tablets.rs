@@ -64,7 +64,7 @@ impl Tablets {
 
     /// Returns the number of keys that applications have in the staging namespace of a cluster that has never
     /// been paired. The first order would reserve that namespace, and so lock these keys out.
-    pub async fn keys_in_the_way(router: &Router) -> Result<u64, String> {
+    pub async fn conflicting_keys(router: &Router) -> Result<u64, String> {
         if Tablets::state(router.clone()).await? != StandbyState::default() {
             return Ok(0);
         }
@@ -107,7 +107,7 @@ impl Tablets {
         self.write(TabletId(0), None, StandbyAction::Stage(key, segment)).await.map(drop)
     }
 
-    pub async fn staged(&self, key: Key) -> Result<Vec<Change>, String> {
+    pub async fn staged_changes(&self, key: Key) -> Result<Vec<Change>, String> {
         let reply = self.router.execute(Command::Read(Read::Get { key })).await;
         match reply.map_err(|error| error.to_string())? {
             Reply::Record(record) => unpack(&record.value, "staged changes").map_err(|bad| bad.to_string()),
@@ -130,10 +130,10 @@ impl Tablets {
     /// that they have already applied. Returns false if a change did not match the standby's data, such as an
     /// edit of a missing key.
     pub async fn apply(&self, number: u64, segment: &[Change]) -> Result<bool, String> {
-        let concerned: Vec<Slots> = segment.iter().map(slots_of).collect();
+        let affected: Vec<Slots> = segment.iter().map(slots_of).collect();
         let action = |slots: Slots| {
-            let all = (0..).zip(segment).zip(&concerned);
-            let own = all.filter(|(_, concerned)| concerned.common(slots).is_some());
+            let all = (0..).zip(segment).zip(&affected);
+            let own = all.filter(|(_, affected)| affected.common(slots).is_some());
             let own: Vec<_> = own.map(|((place, change), _)| (place, change.clone())).collect();
             (!own.is_empty()).then_some(StandbyAction::Apply(number, own))
         };
@@ -153,7 +153,7 @@ impl Tablets {
             let all = ring
                 .tablets
                 .iter()
-                .map(|it| (it.tablet, Slots { first: it.first_slot.0, last: it.last_slot.0 }));
+                .map(|item| (item.tablet, Slots { first: item.first_slot.0, last: item.last_slot.0 }));
             let open: Vec<_> =
                 all.filter(|(_, slots)| !done.iter().any(|done| done.covers(*slots))).collect();
             let writing = stream::iter(open).map(|(tablet, slots)| async move {

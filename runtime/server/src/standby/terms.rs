@@ -32,7 +32,7 @@ impl Terms {
     }
 
     /// Returns the terms of the stored order. It has none if a server of release 0.2.0 stored it.
-    pub fn of(state: &StandbyState) -> Option<Terms> {
+    pub fn from_state(state: &StandbyState) -> Option<Terms> {
         unpack::<(u64, Order, Terms)>(&state.order, "order").ok().map(|(_, _, terms)| terms)
     }
 
@@ -54,7 +54,7 @@ pub struct OpenPromotion {
 
 /// The reason why a planned promotion ends without success.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ending {
+pub enum AbortReason {
     Cancelled,
     /// Its pause failed or was interrupted. One order pauses writes at most once.
     PauseFailed,
@@ -68,18 +68,21 @@ pub enum Ending {
 #[derive(Default)]
 pub struct Promotions {
     /// The last heartbeat.
-    heard: Mutex<Option<(u64, Instant)>>,
+    last_heartbeat: Mutex<Option<(u64, Instant)>>,
     /// When this server first worked on the order, by its own clock and in milliseconds since the Unix epoch.
     found: Mutex<Option<(u64, Instant, u64)>>,
 }
 
 impl Promotions {
-    pub fn hear(&self, number: u64, now: Instant) {
-        *self.heard.lock() = Some((number, now));
+    pub fn record_heartbeat(&self, number: u64, now: Instant) {
+        *self.last_heartbeat.lock() = Some((number, now));
     }
 
-    pub fn heard_at(&self, number: u64) -> Option<Instant> {
-        self.heard.lock().filter(|(heard, _)| *heard == number).map(|(_, at)| at)
+    pub fn heartbeat_at(&self, number: u64) -> Option<Instant> {
+        self.last_heartbeat
+            .lock()
+            .filter(|(heartbeat_number, _)| *heartbeat_number == number)
+            .map(|(_, at)| at)
     }
 
     /// Returns the open order if it is a planned promotion in which the standby is not yet taking over.
@@ -91,26 +94,26 @@ impl Promotions {
         let mut found = self.found.lock();
         let known = found.filter(|(found, ..)| *found == number);
         let (_, found_at, found_ms) = *found.insert(known.unwrap_or((number, Instant::now(), now_ms)));
-        let terms = Terms::of(state).unwrap_or(Terms::starting_at(found_ms, false));
+        let terms = Terms::from_state(state).unwrap_or(Terms::starting_at(found_ms, false));
         Some(OpenPromotion { number, terms, has_paused: note.paused_for == Some(number), found_at })
     }
 
     /// Returns whether the shell has sent a heartbeat since this server found the order. A new driver waits
     /// for one, because the shell may have been killed while the cluster had no driver.
     pub fn may_start(&self, open: &OpenPromotion) -> bool {
-        !open.terms.has_heartbeats || self.heard_at(open.number).is_some_and(|at| at >= open.found_at)
+        !open.terms.has_heartbeats || self.heartbeat_at(open.number).is_some_and(|at| at >= open.found_at)
     }
 
-    pub fn ending(&self, open: &OpenPromotion, now: Instant, now_ms: u64) -> Option<Ending> {
-        let silent_since = self.heard_at(open.number).map_or(open.found_at, |at| at.max(open.found_at));
+    pub fn abort_reason(&self, open: &OpenPromotion, now: Instant, now_ms: u64) -> Option<AbortReason> {
+        let silent_since = self.heartbeat_at(open.number).map_or(open.found_at, |at| at.max(open.found_at));
         if open.terms.is_cancelled {
-            Some(Ending::Cancelled)
+            Some(AbortReason::Cancelled)
         } else if open.has_paused {
-            Some(Ending::PauseFailed)
+            Some(AbortReason::PauseFailed)
         } else if open.terms.has_heartbeats && now > silent_since + SILENCE_MAX {
-            Some(Ending::Abandoned)
+            Some(AbortReason::Abandoned)
         } else {
-            (now_ms >= open.terms.deadline_ms).then_some(Ending::Overdue)
+            (now_ms >= open.terms.deadline_ms).then_some(AbortReason::Overdue)
         }
     }
 }
@@ -125,51 +128,51 @@ mod tests {
         Note { role: ClusterRole::Standby, ..Note::default() }
     }
 
-    fn stored(order: Bytes) -> StandbyState {
+    fn state_with(order: Bytes) -> StandbyState {
         StandbyState { order, ..StandbyState::default() }
     }
 
     #[test]
     fn a_new_driver_keeps_the_deadline_of_the_order() {
-        let (server, state) = (Promotions::default(), stored(Terms::starting_at(0, false).order(7)));
+        let (server, state) = (Promotions::default(), state_with(Terms::starting_at(0, false).order(7)));
         let open = server.open(&standby(), &state, DEADLINE_MS - 1).unwrap();
         let later = open.found_at + 2 * SILENCE_MAX;
         assert!(server.may_start(&open), "a shell of release 0.2.0 sends no heartbeats");
-        assert_eq!(server.ending(&open, later, DEADLINE_MS - 1), None);
-        assert_eq!(server.ending(&open, later, DEADLINE_MS), Some(Ending::Overdue));
+        assert_eq!(server.abort_reason(&open, later, DEADLINE_MS - 1), None);
+        assert_eq!(server.abort_reason(&open, later, DEADLINE_MS), Some(AbortReason::Overdue));
     }
 
     #[test]
     fn an_order_without_terms_gets_one_deadline_for_all_restarts_of_the_driver() {
-        let (server, state) = (Promotions::default(), stored(pack(&(7_u64, Order::Promote))));
+        let (server, state) = (Promotions::default(), state_with(pack(&(7_u64, Order::Promote))));
         let ending = |now_ms| {
             let open = server.open(&standby(), &state, now_ms).unwrap();
-            server.ending(&open, open.found_at, now_ms)
+            server.abort_reason(&open, open.found_at, now_ms)
         };
-        assert_eq!([5, DEADLINE_MS, DEADLINE_MS + 5].map(ending), [None, None, Some(Ending::Overdue)]);
+        assert_eq!([5, DEADLINE_MS, DEADLINE_MS + 5].map(ending), [None, None, Some(AbortReason::Overdue)]);
     }
 
     #[test]
     fn an_order_starts_and_stays_open_only_with_its_own_heartbeats() {
-        let (server, state) = (Promotions::default(), stored(Terms::starting_at(0, true).order(7)));
+        let (server, state) = (Promotions::default(), state_with(Terms::starting_at(0, true).order(7)));
         let open = server.open(&standby(), &state, 0).unwrap();
         let later = open.found_at + 2 * SILENCE_MAX;
-        server.hear(8, later);
+        server.record_heartbeat(8, later);
         assert!(!server.may_start(&open));
-        assert_eq!(server.ending(&open, open.found_at, 0), None);
-        assert_eq!(server.ending(&open, later, 0), Some(Ending::Abandoned));
-        server.hear(7, later);
+        assert_eq!(server.abort_reason(&open, open.found_at, 0), None);
+        assert_eq!(server.abort_reason(&open, later, 0), Some(AbortReason::Abandoned));
+        server.record_heartbeat(7, later);
         assert!(server.may_start(&open));
-        assert_eq!(server.ending(&open, later, 0), None);
+        assert_eq!(server.abort_reason(&open, later, 0), None);
     }
 
     #[test]
     fn a_restart_ends_a_promotion_during_its_pause_but_not_during_the_takeover() {
-        let (server, state) = (Promotions::default(), stored(Terms::starting_at(0, false).order(7)));
+        let (server, state) = (Promotions::default(), state_with(Terms::starting_at(0, false).order(7)));
         let paused = Note { paused_for: Some(7), ..standby() };
         let open = server.open(&paused, &state, 0).unwrap();
-        assert_eq!(server.ending(&open, open.found_at, 0), Some(Ending::PauseFailed));
-        let cancelled = stored(Terms::CANCELLED.order(7));
+        assert_eq!(server.abort_reason(&open, open.found_at, 0), Some(AbortReason::PauseFailed));
+        let cancelled = state_with(Terms::CANCELLED.order(7));
         assert!(server.open(&Note { is_promoting: true, ..paused.clone() }, &cancelled, 0).is_none());
         assert!(server.open(&Note { role: ClusterRole::Primary, ..paused }, &cancelled, 0).is_none());
     }

@@ -77,11 +77,11 @@ mod tests {
             "07 0000000000000005 0000000000000004 00 0000000000000102 0000000000000009 01 0000000000000000";
         assert_eq!(hex, want.replace(' ', ""));
         assert_eq!(GossipSummary::decode(&bytes), Some(gossip));
-        for cut in 0..bytes.len() {
+        for length in 0..bytes.len() {
             assert_eq!(
-                GossipSummary::decode(&bytes[..cut]).is_some(),
-                [9, 26].contains(&cut),
-                "cut at {cut}"
+                GossipSummary::decode(&bytes[..length]).is_some(),
+                [9, 26].contains(&length),
+                "cut at {length}"
             );
         }
     }

@@ -112,9 +112,9 @@ impl Leadership {
             if !self.is_willing() {
                 continue;
             }
-            skip.retain(|_, looks: &mut u32| {
-                *looks -= 1;
-                *looks > 0
+            skip.retain(|_, polls_left: &mut u32| {
+                *polls_left -= 1;
+                *polls_left > 0
             });
             let tablets = self.replicas.tablets().into_iter().filter(|group| !skip.contains_key(&group.id));
             let mut due: Vec<_> =
@@ -140,13 +140,13 @@ impl Leadership {
         let zone = group.tuning.leader_zone.lock().clone();
         let is_near =
             |node: &NodeId| zone.is_some() && ring.node(*node).is_some_and(|node| node.zone == zone);
-        let mut near: Vec<NodeId> = place.voters.iter().copied().filter(is_near).collect();
+        let mut caught_up: Vec<NodeId> = place.voters.iter().copied().filter(is_near).collect();
         // Start at a different voter for each tablet, to spread leadership over the zone.
-        let first = usize::from(place.tablet.0).checked_rem(near.len()).unwrap_or(0);
-        near.rotate_left(first);
-        let is_steady = |node: NodeId| self.liveness.up_for(node).is_some_and(|up| up >= STEADY_MIN);
+        let first = usize::from(place.tablet.0).checked_rem(caught_up.len()).unwrap_or(0);
+        caught_up.rotate_left(first);
+        let is_steady = |node: NodeId| self.liveness.up_for(node).is_some_and(|uptime| uptime >= STEADY_MIN);
         let mut better =
-            near.into_iter().chain([place.preferred_leader]).take_while(|node| *node != self.node);
+            caught_up.into_iter().chain([place.preferred_leader]).take_while(|node| *node != self.node);
         better.find(|node| is_steady(*node) && self.can_lead(group, *node))
     }
 
@@ -221,8 +221,8 @@ impl Leadership {
     /// ([`Self::can_lead`]). It does not wait for the results, so call it again to retry failed transfers.
     pub async fn offer(&self) {
         let led = self.replicas.all().into_iter().filter(|group| group.is_leader());
-        for (turn, group) in led.enumerate() {
-            if let Some(to) = self.successor_in_turn(&group, turn) {
+        for (index, group) in led.enumerate() {
+            if let Some(to) = self.successor_in_turn(&group, index) {
                 group.transfer_leader(to).await;
             }
         }
@@ -232,15 +232,15 @@ impl Leadership {
         self.successor_in_turn(group, 0)
     }
 
-    /// Picks one of the other voters that could take over now, selected by `turn`. Callers vary `turn` to
+    /// Picks one of the other voters that could take over now, selected by `index`. Callers vary `index` to
     /// spread the groups over those servers.
-    fn successor_in_turn(&self, group: &Group, turn: usize) -> Option<NodeId> {
+    fn successor_in_turn(&self, group: &Group, index: usize) -> Option<NodeId> {
         let able: Vec<NodeId> = group
             .voters()
             .into_iter()
             .filter(|node| *node != self.node && self.can_lead(group, *node))
             .collect();
-        able.get(turn % able.len().max(1)).copied()
+        able.get(index % able.len().max(1)).copied()
     }
 }
 

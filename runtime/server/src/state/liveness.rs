@@ -46,9 +46,9 @@ const GOSSIP_AGE_MAX: Duration = Duration::from_secs(8);
 #[derive(Default)]
 enum GossipReply {
     #[default]
-    NotYet,
+    Pending,
     /// The voter of the meta group that answered runs a release that does not support gossip.
-    Nothing,
+    Unsupported,
     Summary(Instant, GossipSummary),
 }
 
@@ -63,13 +63,13 @@ pub struct Liveness {
     since: Instant,
     /// The time at which each peer last announced a full disk.
     full: Mutex<BTreeMap<NodeId, Instant>>,
-    told: Mutex<GossipReply>,
+    gossip: Mutex<GossipReply>,
 }
 
 impl Liveness {
     pub fn new(node: NodeId, transport: Arc<Transport>) -> Liveness {
-        let (draining, seen, full, told) = Default::default();
-        Liveness { node, transport, draining, seen, since: Instant::now(), full, told }
+        let (draining, seen, full, gossip) = Default::default();
+        Liveness { node, transport, draining, seen, since: Instant::now(), full, gossip }
     }
 
     /// Returns whether `node` is up. This server itself always is.
@@ -92,7 +92,7 @@ impl Liveness {
 
     /// Applies `read` to the latest gossip. Returns `None` if there is no recent gossip.
     pub fn with_gossip<T>(&self, read: impl FnOnce(&GossipSummary) -> T) -> Option<T> {
-        match &*self.told.lock() {
+        match &*self.gossip.lock() {
             GossipReply::Summary(at, gossip) if at.elapsed() < GOSSIP_AGE_MAX => Some(read(gossip)),
             _ => None,
         }
@@ -105,14 +105,14 @@ impl Liveness {
 
     /// Stores a voter's gossip. `None` means that the voter runs a release without gossip.
     pub fn hear(&self, gossip: Option<GossipSummary>) {
-        *self.told.lock() =
-            gossip.map_or(GossipReply::Nothing, |gossip| GossipReply::Summary(Instant::now(), gossip));
+        *self.gossip.lock() =
+            gossip.map_or(GossipReply::Unsupported, |gossip| GossipReply::Summary(Instant::now(), gossip));
     }
 
     /// Returns whether the last voter of the meta group that answered runs a release without gossip. This
     /// server must then connect to all other servers to learn their state.
     pub fn is_told_nothing(&self) -> bool {
-        matches!(*self.told.lock(), GossipReply::Nothing)
+        matches!(*self.gossip.lock(), GossipReply::Unsupported)
     }
 
     /// Returns the servers that are down or decline leadership, for gossip. A server counts as down only
@@ -133,7 +133,7 @@ impl Liveness {
         if self.is_up(node) {
             return None;
         }
-        Some(match &*self.told.lock() {
+        Some(match &*self.gossip.lock() {
             GossipReply::Summary(at, gossip) if !self.is_watched(node) => match gossip.hindered.get(&node) {
                 Some(UnavailableReason::Down { silent }) => silent.saturating_add(at.elapsed()),
                 _ => at.elapsed(),
@@ -153,7 +153,7 @@ impl Liveness {
     pub fn is_declining(&self, node: NodeId) -> bool {
         if !self.is_watched(node) {
             return self
-                .with_gossip(|heard| heard.hindered.get(&node) == Some(&UnavailableReason::Declining))
+                .with_gossip(|gossip| gossip.hindered.get(&node) == Some(&UnavailableReason::Declining))
                 == Some(true);
         }
         let draining = self.draining.lock();
@@ -181,7 +181,7 @@ impl Liveness {
         for round in 0_usize.. {
             let peer_set = changes.borrow_and_update().clone();
             self.seen.lock().retain(|node, _| peer_set.watched.contains(node));
-            self.set_patience(&peer_set);
+            self.set_extra_silence(&peer_set);
             let connected = peer_set.watched.iter().filter(|node| self.connect(**node)).count();
             // If no server of the peer set is reachable, also try one of all known servers, a different one
             // every two rounds. While this server was down, its whole peer set may have left the ring, or it
@@ -200,11 +200,11 @@ impl Liveness {
         }
     }
 
-    fn set_patience(&self, peer_set: &PeerSet) {
+    fn set_extra_silence(&self, peer_set: &PeerSet) {
         let with_others = patience(self.transport.others().len() + 1);
         for node in &peer_set.watched {
-            let patience = if peer_set.partners.contains(node) { Duration::ZERO } else { with_others };
-            self.transport.link(*node).inspect(|link| link.set_patience(patience));
+            let extra_silence = if peer_set.partners.contains(node) { Duration::ZERO } else { with_others };
+            self.transport.link(*node).inspect(|link| link.set_patience(extra_silence));
         }
     }
 
@@ -245,7 +245,7 @@ impl Liveness {
         self.full
             .lock()
             .iter()
-            .filter(|(_, said)| said.elapsed() < DECLINING_MAX)
+            .filter(|(_, declined_at)| declined_at.elapsed() < DECLINING_MAX)
             .map(|(node, _)| *node)
             .collect()
     }

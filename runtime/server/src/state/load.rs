@@ -28,28 +28,28 @@ pub struct ServerLoads {
     node: NodeId,
     transport: Arc<Transport>,
     liveness: Arc<Liveness>,
-    told: Mutex<BTreeMap<NodeId, (u64, Instant)>>,
+    reported: Mutex<BTreeMap<NodeId, (u64, Instant)>>,
     total_per_s: AtomicU64,
 }
 
 impl ServerLoads {
     pub fn new(node: NodeId, transport: Arc<Transport>, liveness: Arc<Liveness>) -> ServerLoads {
-        ServerLoads { node, transport, liveness, told: Mutex::default(), total_per_s: AtomicU64::new(0) }
+        ServerLoads { node, transport, liveness, reported: Mutex::default(), total_per_s: AtomicU64::new(0) }
     }
 
     /// Records another server's load. Returns false for other messages.
-    pub fn hear(&self, body: &[u8]) -> bool {
+    pub fn record(&self, body: &[u8]) -> bool {
         let Some((node, per_s)) = decode(body) else { return false };
-        self.told.lock().insert(node, (per_s, Instant::now()));
+        self.reported.lock().insert(node, (per_s, Instant::now()));
         true
     }
 
     /// Returns the operations per second of the whole cluster. That is `own_per_s` plus the reports that are
     /// at most `recent` old, or the total from gossip if that is higher. Older reports are deleted.
     pub fn add_up(&self, own_per_s: u64, recent: Duration) -> u64 {
-        let mut told = self.told.lock();
-        told.retain(|_, (_, at)| at.elapsed() <= recent);
-        let seen = told.values().fold(own_per_s, |sum, (per_s, _)| sum.saturating_add(*per_s));
+        let mut reported = self.reported.lock();
+        reported.retain(|_, (_, at)| at.elapsed() <= recent);
+        let seen = reported.values().fold(own_per_s, |sum, (per_s, _)| sum.saturating_add(*per_s));
         self.total_per_s.store(seen, Ordering::Relaxed);
         seen.max(self.liveness.with_gossip(|gossip| gossip.load_per_s).unwrap_or(0))
     }
@@ -61,7 +61,7 @@ impl ServerLoads {
 
     /// Reports this server's load to the connected servers of the peer set. A lost report is replaced in the
     /// next window.
-    pub async fn tell(&self, per_s: u64) {
+    pub async fn report(&self, per_s: u64) {
         self.transport.tell_connected(encode(self.node, per_s)).await;
     }
 }
@@ -120,10 +120,10 @@ mod tests {
 
     #[test]
     fn a_load_report_round_trips_and_malformed_ones_are_refused() {
-        let told = encode(NodeId(7), 1_000_000);
-        assert_eq!(decode(&told), Some((NodeId(7), 1_000_000)));
-        assert_eq!(decode(&told[..told.len() - 1]), None);
-        assert_eq!(decode(&[&told[..], b"x"].concat()), None);
+        let reported = encode(NodeId(7), 1_000_000);
+        assert_eq!(decode(&reported), Some((NodeId(7), 1_000_000)));
+        assert_eq!(decode(&reported[..reported.len() - 1]), None);
+        assert_eq!(decode(&[&reported[..], b"x"].concat()), None);
         assert_eq!(decode(b"\x01stopping"), None);
     }
 

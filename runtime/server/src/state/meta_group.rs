@@ -33,7 +33,7 @@ const APPLIED_POLL_INTERVAL: Duration = Duration::from_millis(2);
 const FORWARDED_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest wait for a first connection to a server whose wire version is still unknown. After it,
 /// [`MetaGroup::all_are_known_to_speak`] treats that server as too old.
-const NEWCOMER_MAX: Duration = Duration::from_secs(1);
+const FIRST_CONNECTION_MAX: Duration = Duration::from_secs(1);
 
 pub struct MetaGroup {
     node: NodeId,
@@ -110,9 +110,10 @@ impl MetaGroup {
         let state = self.state();
         let members = state.ring().into_iter().flat_map(|ring| &ring.nodes).map(|node| node.node_id);
         let others = members.filter(|node| *node != self.node);
-        let asked: Vec<_> =
-            others.map(|node| self.transport.is_known_to_speak(node, version, NEWCOMER_MAX)).collect();
-        futures::future::join_all(asked).await.into_iter().all(|can| can)
+        let queried: Vec<_> = others
+            .map(|node| self.transport.is_known_to_speak(node, version, FIRST_CONNECTION_MAX))
+            .collect();
+        futures::future::join_all(queried).await.into_iter().all(|can| can)
     }
 
     fn applied_index(&self) -> u64 {

@@ -37,7 +37,7 @@ fn slow_down(cluster: &Cluster) {
 async fn moves() -> bool {
     let cluster = Cluster::new(3, 1, 0);
     cluster.found().await.expect("it is founded");
-    let client = Client::new(1, &cluster, cluster.founders.clone());
+    let client = Client::new(1, &cluster, cluster.initial_members.clone());
     for number in 0..KEYS {
         client.execute(store(number)).await.expect("it is stored");
     }

@@ -31,7 +31,7 @@ pub const EXPIRING: std::ops::Range<u32> = 30..32;
 pub const CLIENTS: std::ops::RangeInclusive<u32> = 1..=2;
 /// The longest pause between two calls of a task.
 const PAUSE_MAX_MS: u64 = 60;
-const LIFE_MAX_MS: u64 = 1_500;
+const TTL_MAX_MS: u64 = 1_500;
 
 /// The state that all clients of a simulation share.
 pub struct Clients {
@@ -155,7 +155,7 @@ impl Clients {
     }
 
     /// Reads every key once more, after all faults and writes have ended.
-    pub async fn read_everything(&self, client: &Client) -> Result<(), String> {
+    pub async fn read_all_keys(&self, client: &Client) -> Result<(), String> {
         for number in REGISTERS.chain(COUNTERS).chain(LISTS) {
             self.call(client, number, Call::Get).await;
             let history = self.record.history.borrow();
@@ -174,7 +174,7 @@ impl Clients {
         let result = client.execute(command(number, &call)).await;
         let end = self.record.now();
         let outcome = match result {
-            Ok(reply) => Outcome::Done(told(number, reply, &self.versions)),
+            Ok(reply) => Outcome::Done(history_reply(number, reply, &self.versions)),
             Err(error) if error.is_outcome_unknown() => Outcome::Unknown,
             Err(_) => Outcome::Refused,
         };
@@ -195,7 +195,7 @@ impl Clients {
 
     async fn use_expiring(&self, client: &Client) {
         let number = draw_from(EXPIRING);
-        let expiry = Expiry::After(1 + world().draw(LIFE_MAX_MS));
+        let expiry = Expiry::After(1 + world().draw(TTL_MAX_MS));
         let value = self.value();
         let command = match world().draw(10) {
             0..=2 => Command::Write(store(number, StoreMode::Set, expiry, value.to_string())),
@@ -206,13 +206,13 @@ impl Clients {
         let result = client.execute(command).await;
         let end = self.record.now();
         tracing::debug!(key = number, begin, end, value, ?result, "call on a key that expires");
-        let what = match result {
+        let call = match result {
             Ok(Reply::Stored { .. }) => ExpiringCall::Stored(value),
             Ok(Reply::Record(record)) => ExpiringCall::Found(number_of(&record.value)),
             Ok(Reply::NotFound) => ExpiringCall::NotFound,
             _ => return,
         };
-        self.record.expiring.borrow_mut().push(ExpiryEvent { key: number, begin, end, what });
+        self.record.expiring.borrow_mut().push(ExpiryEvent { key: number, begin, end, call });
     }
 }
 
@@ -244,7 +244,7 @@ pub fn number_of(value: &[u8]) -> u64 {
     String::from_utf8_lossy(value).trim_end_matches(',').parse().unwrap_or(u64::MAX)
 }
 
-fn told(number: u32, reply: Reply, versions: &RefCell<BTreeMap<u32, u64>>) -> Told {
+fn history_reply(number: u32, reply: Reply, versions: &RefCell<BTreeMap<u32, u64>>) -> Told {
     match reply {
         Reply::Record(record) if LISTS.contains(&number) => {
             let pieces = record.value.split(|byte| *byte == b',').filter(|piece| !piece.is_empty());

@@ -15,12 +15,12 @@ use uuid::Uuid;
 use crate::clients::{Client, key};
 use crate::cluster::{CLOCK_ERROR_MS, Cluster, Member};
 use crate::leases::{
-    SILENCE, campaign, cut, founded, leader, others, seeds_with, tablet_of, write, write_surely,
+    SILENCE, bootstrapped, campaign, leader, others, partition, seeds_with, tablet_of, write, write_surely,
 };
 
 const KEYS: u32 = 6;
 /// The time to live of the stored values.
-const LIFE: Duration = Duration::from_secs(20);
+const TTL: Duration = Duration::from_secs(20);
 /// For `ELECTION_MS`, a write arrives every millisecond and a server campaigns every `CAMPAIGN_MS`.
 const ELECTION_MS: u64 = 600;
 const CAMPAIGN_MS: u64 = 60;
@@ -32,46 +32,46 @@ const TOKEN_TTL_MS: u64 = 3_600_000;
 /// Bootstraps a cluster whose servers have these clock errors, and stores values. Returns how many values
 /// exist shortly afterwards and after their time to live. It also checks that a write survives once the
 /// clocks are corrected.
-async fn lives(errors_ms: &[i64]) -> (usize, usize) {
+async fn count_unexpired_keys(errors_ms: &[i64]) -> (usize, usize) {
     let cluster = Cluster::new(errors_ms.len() as u32, 1, 0);
     for (member, error_ms) in cluster.all().iter().zip(errors_ms) {
         member.set_clock_error_ms(*error_ms);
     }
     cluster.found().await.expect("it is founded");
-    let client = Client::new(1, &cluster, cluster.founders.clone());
+    let client = Client::new(1, &cluster, cluster.initial_members.clone());
     for number in 0..KEYS {
-        store(&client, number, LIFE).await;
+        store(&client, number, TTL).await;
     }
     // Restart the servers whose clocks are right, so that the remaining server leads.
-    tokio::time::sleep(LIFE / 4).await;
+    tokio::time::sleep(TTL / 4).await;
     for (member, _) in cluster.all().iter().zip(errors_ms).filter(|(_, error_ms)| **error_ms == 0) {
         member.end(CrashKind::Kill);
-        tokio::time::sleep(LIFE / 10).await;
+        tokio::time::sleep(TTL / 10).await;
         member.start().await;
-        tokio::time::sleep(LIFE / 20).await;
+        tokio::time::sleep(TTL / 20).await;
     }
     let before = count(&client).await;
-    tokio::time::sleep(LIFE).await;
+    tokio::time::sleep(TTL).await;
     let after = count(&client).await;
     cluster.all().iter().for_each(|member| member.set_clock_error_ms(0));
     tokio::time::sleep(Duration::from_secs(2)).await;
-    store(&client, 1, LIFE).await;
+    store(&client, 1, TTL).await;
     assert_eq!(count(&client).await, after.max(1), "what is written lives");
     (before, after)
 }
 
 /// Sets each server's clock ahead in turn, while the other servers still remember the previous wrong clock.
 /// Returns the number of surviving values.
-async fn lives_through_turns() -> usize {
+async fn count_keys_after_rotating_skew() -> usize {
     let cluster = Cluster::new(3, 3, 0);
     cluster.found().await.expect("it is founded");
-    let client = Client::new(1, &cluster, cluster.founders.clone());
+    let client = Client::new(1, &cluster, cluster.initial_members.clone());
     for number in 0..KEYS {
-        store(&client, number, 3 * LIFE).await;
+        store(&client, number, 3 * TTL).await;
     }
     for member in cluster.all() {
         member.set_clock_error_ms(CLOCK_ERROR_MS);
-        tokio::time::sleep(LIFE / 3).await;
+        tokio::time::sleep(TTL / 3).await;
         member.set_clock_error_ms(0);
     }
     count(&client).await
@@ -79,15 +79,15 @@ async fn lives_through_turns() -> usize {
 
 /// Starts a server with a fast clock in isolation. It is elected as soon as it reaches another server, while
 /// writes arrive. Returns whether the tablet's clock is ahead afterwards.
-async fn elected_before_it_has_asked() -> bool {
-    let cluster = founded().await;
+async fn elected_before_clock_exchange() -> bool {
+    let cluster = bootstrapped().await;
     write_surely(&cluster.all(), "old").await;
     tokio::time::sleep(SILENCE).await;
     let old = leader(&cluster.all()).await;
     let [wrong, other] = &others(&cluster, &old)[..] else { panic!("three servers") };
     [&old, wrong].iter().for_each(|member| member.end(CrashKind::Kill));
     wrong.set_clock_error_ms(CLOCK_ERROR_MS);
-    cut(wrong, other);
+    partition(wrong, other);
     wrong.start().await;
     tokio::time::sleep(SILENCE + Duration::from_millis(world().draw(1_000))).await;
     world().disk(wrong.host()).set_slowness_ms(SLOW_DISK_MS);
@@ -121,13 +121,13 @@ async fn issue_token(at: &Member) {
 
 /// Asks a server with a fast clock for a token before it can reach another server. Returns whether the token
 /// is valid for years.
-async fn issues_before_it_has_asked() -> bool {
-    let cluster = founded().await;
+async fn issues_before_clock_exchange() -> bool {
+    let cluster = bootstrapped().await;
     let [first, wrong, other] = &cluster.all()[..] else { panic!("three servers") };
     tokio::time::sleep(FIRST_SWEEP).await;
     wrong.end(CrashKind::Kill);
     wrong.set_clock_error_ms(CLOCK_ERROR_MS);
-    [first, other].iter().for_each(|member| cut(wrong, member));
+    [first, other].iter().for_each(|member| partition(wrong, member));
     wrong.start().await;
     let healing = async {
         tokio::time::sleep(Duration::from_millis(world().draw(ELECTION_MS))).await;
@@ -141,14 +141,14 @@ async fn issues_before_it_has_asked() -> bool {
 
 /// The meta group elects a server with a fast clock just before that server checks for expired tokens.
 /// Returns whether the token has expired.
-async fn sweeps_before_it_has_asked() -> bool {
-    let cluster = founded().await;
+async fn sweeps_before_clock_exchange() -> bool {
+    let cluster = bootstrapped().await;
     let [first, wrong, other] = &cluster.all()[..] else { panic!("three servers") };
     issue_token(first).await;
     tokio::time::sleep(FIRST_SWEEP).await;
     [first, wrong].iter().for_each(|member| member.end(CrashKind::Kill));
     wrong.set_clock_error_ms(CLOCK_ERROR_MS);
-    cut(wrong, other);
+    partition(wrong, other);
     wrong.start().await;
     tokio::time::sleep(FIRST_SWEEP - Duration::from_millis(world().draw(ELECTION_MS))).await;
     world().network().heal();
@@ -165,8 +165,8 @@ async fn sweeps_before_it_has_asked() -> bool {
     token.end.is_some()
 }
 
-async fn store(client: &Client, number: u32, life: Duration) {
-    let (key, expiry) = (key(number), Expiry::After(life.as_millis() as u64));
+async fn store(client: &Client, number: u32, ttl: Duration) {
+    let (key, expiry) = (key(number), Expiry::After(ttl.as_millis() as u64));
     let store = Write::Store { key, mode: StoreMode::Set, flags: 0, expiry, value: "v".into() };
     client.execute(Command::Write(store)).await.expect("it is stored");
 }
@@ -184,7 +184,9 @@ async fn count(client: &Client) -> usize {
 fn one_wrong_clock_neither_shortens_nor_extends_a_ttl() {
     let all = KEYS as usize;
     let check = |errors_ms: &[i64]| {
-        simulation::run(1, async || assert_eq!(lives(errors_ms).await, (all, 0), "{errors_ms:?}"));
+        simulation::run(1, async || {
+            assert_eq!(count_unexpired_keys(errors_ms).await, (all, 0), "{errors_ms:?}")
+        });
     };
     for error_ms in [CLOCK_ERROR_MS, -CLOCK_ERROR_MS] {
         check(&[error_ms, 0, 0]);
@@ -197,7 +199,7 @@ fn one_wrong_clock_neither_shortens_nor_extends_a_ttl() {
     set_active(Some(Mutant::OneClockDecides));
     let seen = [0, 1, 2].map(|wrong: usize| {
         let errors_ms = [0, 1, 2].map(|server| if server == wrong { CLOCK_ERROR_MS } else { 0 });
-        simulation::run(1, async || lives(&errors_ms).await)
+        simulation::run(1, async || count_unexpired_keys(&errors_ms).await)
     });
     set_active(None);
     assert_ne!(seen, [(all, 0); 3], "the test sees nothing");
@@ -206,27 +208,29 @@ fn one_wrong_clock_neither_shortens_nor_extends_a_ttl() {
 #[test]
 fn clocks_that_are_wrong_one_after_the_other_expire_no_key() {
     for seed in 1..=5 {
-        simulation::run(seed, async || assert_eq!(lives_through_turns().await, KEYS as usize, "seed {seed}"));
+        simulation::run(seed, async || {
+            assert_eq!(count_keys_after_rotating_skew().await, KEYS as usize, "seed {seed}")
+        });
     }
 }
 
 #[test]
 fn a_candidate_logs_no_time_before_it_has_a_peers_clock_report() {
-    let [with, without] =
-        [None, Some(Mutant::TimeOfCandidate)].map(|m| seeds_with(m, elected_before_it_has_asked));
-    assert!(with.is_empty() && !without.is_empty(), "seeds {with:?}; with its own time {without:?}");
+    let [with_fix, without] =
+        [None, Some(Mutant::TimeOfCandidate)].map(|m| seeds_with(m, elected_before_clock_exchange));
+    assert!(with_fix.is_empty() && !without.is_empty(), "seeds {with_fix:?}; with its own time {without:?}");
 }
 
 #[test]
 fn one_wrong_clock_expires_no_token() {
-    let [with, without] =
-        [None, Some(Mutant::TokensByOneClock)].map(|m| seeds_with(m, sweeps_before_it_has_asked));
-    assert!(with.is_empty() && !without.is_empty(), "seeds {with:?}; by its own clock {without:?}");
+    let [with_fix, without] =
+        [None, Some(Mutant::TokensByOneClock)].map(|m| seeds_with(m, sweeps_before_clock_exchange));
+    assert!(with_fix.is_empty() && !without.is_empty(), "seeds {with_fix:?}; by its own clock {without:?}");
 }
 
 #[test]
 fn one_wrong_clock_does_not_decide_when_a_token_is_issued() {
-    let [with, without] =
-        [None, Some(Mutant::TokensByOneClock)].map(|m| seeds_with(m, issues_before_it_has_asked));
-    assert!(with.is_empty() && !without.is_empty(), "seeds {with:?}; by its own clock {without:?}");
+    let [with_fix, without] =
+        [None, Some(Mutant::TokensByOneClock)].map(|m| seeds_with(m, issues_before_clock_exchange));
+    assert!(with_fix.is_empty() && !without.is_empty(), "seeds {with_fix:?}; by its own clock {without:?}");
 }

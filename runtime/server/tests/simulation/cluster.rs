@@ -29,7 +29,7 @@ const CLOCK_OFF_MAX_MS: u64 = 3_000;
 pub const CLOCK_ERROR_MS: i64 = 10 * 365 * 24 * 60 * 60 * 1_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
+pub enum Lifecycle {
     Member,
     /// The server and its disk are permanently lost.
     Lost,
@@ -40,7 +40,7 @@ pub enum Fate {
 pub struct Member {
     pub config: NodeConfig,
     pub entry: ServerEntry,
-    pub fate: Cell<Fate>,
+    pub lifecycle: Cell<Lifecycle>,
     /// The error of the server's clock. It persists across restarts.
     clock_error_ms: Cell<i64>,
     is_starting: Cell<bool>,
@@ -51,7 +51,7 @@ pub struct Cluster {
     pub id: ClusterId,
     pub members: RefCell<Vec<Rc<Member>>>,
     pub parameters: Parameters,
-    pub founders: Vec<ServerEntry>,
+    pub initial_members: Vec<ServerEntry>,
     pub replicas: u32,
     /// Whether a host has been permanently lost. A simulation loses at most one.
     pub has_lost: Cell<bool>,
@@ -79,9 +79,9 @@ fn in_zone(entry: ServerEntry) -> ServerEntry {
 
 impl Cluster {
     /// Creates a cluster whose parameters allow for this round-trip time between servers.
-    pub fn new(founders: u32, tablets: u16, round_trip_ms: u64) -> Cluster {
+    pub fn new(initial_members: u32, tablets: u16, round_trip_ms: u64) -> Cluster {
         let world = world();
-        let entries = (1..=founders).map(entry).collect();
+        let entries = (1..=initial_members).map(entry).collect();
         let parameters = Parameters {
             read: if world.chance(70) { ReadPolicy::Lease } else { ReadPolicy::Index },
             persist_interval_ms: 300 + world.draw(2_500),
@@ -91,19 +91,23 @@ impl Cluster {
             round_trip_ms,
             ..Parameters::default()
         };
-        Cluster::of(entries, tablets, parameters)
+        Cluster::with_members(entries, tablets, parameters)
     }
 
     /// Like [`Cluster::new`], on other hosts. Their numbers start after `before`.
-    pub fn second(founders: u32, tablets: u16, before: u32, parameters: Parameters) -> Cluster {
-        Cluster::of((before + 1..=before + founders).map(entry).collect(), tablets, parameters)
+    pub fn second(initial_members: u32, tablets: u16, before: u32, parameters: Parameters) -> Cluster {
+        Cluster::with_members(
+            (before + 1..=before + initial_members).map(entry).collect(),
+            tablets,
+            parameters,
+        )
     }
 
     /// Creates three servers that are `round_trip` apart, with parameters that allow for `allowed_ms`.
-    pub fn apart(round_trip: Duration, allowed_ms: u64) -> Cluster {
+    pub fn with_latency(round_trip: Duration, allowed_ms: u64) -> Cluster {
         let parameters = Parameters { round_trip_ms: allowed_ms, ..Parameters::default() };
         world().network().set_regions(3, round_trip);
-        Cluster::of((1..=3).map(entry).collect(), 3, parameters)
+        Cluster::with_members((1..=3).map(entry).collect(), 3, parameters)
     }
 
     /// Creates a cluster whose servers are assigned to three zones in turn. Rows are ingested as rarely as on
@@ -111,21 +115,25 @@ impl Cluster {
     pub fn of_size(servers: u32, tablets: u16) -> Cluster {
         let parameters =
             Parameters { memory_bytes: Parameters::default().memory_bytes << 12, ..Parameters::default() };
-        Cluster::of((1..=servers).map(|number| in_zone(entry(number))).collect(), tablets, parameters)
+        Cluster::with_members(
+            (1..=servers).map(|number| in_zone(entry(number))).collect(),
+            tablets,
+            parameters,
+        )
     }
 
-    fn of(founders: Vec<ServerEntry>, tablets: u16, parameters: Parameters) -> Cluster {
+    fn with_members(initial_members: Vec<ServerEntry>, tablets: u16, parameters: Parameters) -> Cluster {
         let id = ClusterId(draw_uuid());
         let cluster = Cluster {
             id,
             members: RefCell::default(),
             parameters,
-            founders: founders.clone(),
+            initial_members: initial_members.clone(),
             replicas: 3,
             has_lost: Cell::new(false),
             tablets,
         };
-        for entry in founders {
+        for entry in initial_members {
             cluster.add(entry, true);
         }
         cluster
@@ -145,11 +153,11 @@ impl Cluster {
             .members
             .borrow()
             .iter()
-            .filter(|m| m.fate.get() == Fate::Member)
+            .filter(|m| m.lifecycle.get() == Lifecycle::Member)
             .map(|m| m.entry.clone())
             .collect();
         if is_founder {
-            servers = self.founders.clone();
+            servers = self.initial_members.clone();
         } else {
             // The shell lists the first sixteen servers. This lists the last sixteen, which are rarely voters
             // of the meta group.
@@ -169,7 +177,7 @@ impl Cluster {
         let member = Rc::new(Member {
             config,
             entry,
-            fate: Cell::new(Fate::Member),
+            lifecycle: Cell::new(Lifecycle::Member),
             clock_error_ms: Cell::new(0),
             is_starting: Cell::new(false),
             node: RefCell::default(),
@@ -180,8 +188,8 @@ impl Cluster {
 
     /// Returns an entry for a host that has never been a member.
     pub fn fresh(&self) -> ServerEntry {
-        let fresh = entry(self.founders[0].number.0 + self.members.borrow().len() as u32);
-        if self.founders[0].zone.is_some() { in_zone(fresh) } else { fresh }
+        let fresh = entry(self.initial_members[0].number.0 + self.members.borrow().len() as u32);
+        if self.initial_members[0].zone.is_some() { in_zone(fresh) } else { fresh }
     }
 
     /// Gives a registered node its configuration.
@@ -193,13 +201,16 @@ impl Cluster {
         self.members.borrow().clone()
     }
 
-    pub fn of_fate(&self, fate: Fate) -> Vec<Rc<Member>> {
-        self.all().into_iter().filter(|member| member.fate.get() == fate).collect()
+    pub fn with_lifecycle(&self, lifecycle: Lifecycle) -> Vec<Rc<Member>> {
+        self.all().into_iter().filter(|member| member.lifecycle.get() == lifecycle).collect()
     }
 
     /// Returns the members whose process is running.
     pub fn running(&self) -> Vec<Rc<Member>> {
-        self.of_fate(Fate::Member).into_iter().filter(|member| member.server().is_some()).collect()
+        self.with_lifecycle(Lifecycle::Member)
+            .into_iter()
+            .filter(|member| member.server().is_some())
+            .collect()
     }
 
     pub fn any_running(&self) -> Option<Rc<Member>> {
@@ -213,20 +224,21 @@ impl Cluster {
 
     pub async fn found(&self) -> Result<(), String> {
         // Starting a thousand servers one by one would take minutes of simulated time.
-        for some in self.all().chunks(if self.founders.len() > STARTED_IN_TURN_MAX { usize::MAX } else { 1 })
+        for some in
+            self.all().chunks(if self.initial_members.len() > STARTED_IN_TURN_MAX { usize::MAX } else { 1 })
         {
             futures::future::join_all(some.iter().map(|member| member.start())).await;
         }
         let first = self.all()[0].clone();
         let (process, server) = (first.process().ok_or("no process")?, first.server().ok_or("no server")?);
-        let founded = spawn_in(&process, async move { server.bootstrapper().found().await }).await;
-        founded.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+        let bootstrap = spawn_in(&process, async move { server.bootstrapper().found().await }).await;
+        bootstrap.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 }
 
 /// Returns a random element.
-pub fn pick<T: Clone>(those: &[T]) -> Option<T> {
-    (!those.is_empty()).then(|| those[world().draw(those.len() as u64) as usize].clone())
+pub fn pick<T: Clone>(items: &[T]) -> Option<T> {
+    (!items.is_empty()).then(|| items[world().draw(items.len() as u64) as usize].clone())
 }
 
 impl Member {
@@ -262,7 +274,7 @@ impl Member {
 
     /// Starts the server from its disk, unless it is already running.
     pub async fn start(&self) {
-        if self.process().is_some() || self.is_starting.get() || self.fate.get() == Fate::Lost {
+        if self.process().is_some() || self.is_starting.get() || self.lifecycle.get() == Lifecycle::Lost {
             return;
         }
         self.is_starting.set(true);
@@ -272,9 +284,9 @@ impl Member {
         self.is_starting.set(false);
     }
 
-    pub fn end(&self, how: CrashKind) {
+    pub fn end(&self, crash_kind: CrashKind) {
         if let Some(process) = self.process() {
-            process.end(how);
+            process.end(crash_kind);
         }
         *self.node.borrow_mut() = None;
     }
@@ -302,7 +314,7 @@ impl Member {
         &self,
         question: impl Future<Output = T> + Send + 'static,
     ) -> Option<T> {
-        let asking = spawn_in(&self.process()?, question);
-        tokio::time::timeout(ASK_MAX, asking).await.ok()?.ok()
+        let task = spawn_in(&self.process()?, question);
+        tokio::time::timeout(ASK_MAX, task).await.ok()?.ok()
     }
 }

@@ -16,8 +16,8 @@ use dkc_platform::simulation::{Mutant, world};
 use dkc_server::server::Server;
 use tokio::time::Instant;
 
-use crate::cluster::{Cluster, Fate, Member, pick};
-use crate::leases::{founded, seeds_with, write_surely};
+use crate::cluster::{Cluster, Lifecycle, Member, pick};
+use crate::leases::{bootstrapped, seeds_with, write_surely};
 use crate::operators::can_spare_one;
 use crate::record::{DiskRollback, Record};
 
@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub const WORLDS_PERCENT: u64 = 20;
 /// The time that partitioned servers get to reconnect and merges get to finish. After that, the rollback is
 /// skipped.
-const CALM_MAX: Duration = Duration::from_secs(8);
+const SETTLE_MAX: Duration = Duration::from_secs(8);
 /// The minimum time for which the server keeps running after its disk is copied.
 const AGE_MIN_MS: u64 = 300;
 const AGE_MORE_MS: u64 = 1_500;
@@ -58,19 +58,19 @@ fn cast(cluster: &Cluster) -> Option<Cast> {
 }
 
 impl Cast {
-    fn is_whole(&self) -> bool {
+    fn is_intact(&self) -> bool {
         [&self.old, &self.witness, &self.third]
             .iter()
-            .all(|member| member.fate.get() == Fate::Member && member.process().is_some())
+            .all(|member| member.lifecycle.get() == Lifecycle::Member && member.process().is_some())
     }
 
     /// Returns whether the old server and the witness are in contact.
     fn is_witnessed(&self) -> bool {
         let witness = self.witness.id();
-        let tells = |server: Arc<Server>| {
+        let reports_to_witness = |server: Arc<Server>| {
             server.transport().peer_set().partners.contains(&witness) && server.liveness().is_up(witness)
         };
-        self.is_whole() && self.old.server().is_some_and(tells)
+        self.is_intact() && self.old.server().is_some_and(reports_to_witness)
     }
 }
 
@@ -99,8 +99,8 @@ fn synced_count(member: &Member) -> u64 {
 }
 
 /// Waits until the cluster can spare a server and that server is in contact with a witness.
-async fn calm(cluster: &Cluster) -> Option<Cast> {
-    let until = Instant::now() + CALM_MAX;
+async fn wait_for_stable_cast(cluster: &Cluster) -> Option<Cast> {
+    let until = Instant::now() + SETTLE_MAX;
     while Instant::now() < until {
         let cast = cast(cluster).filter(|cast| cast.is_witnessed() && can_spare_one(cluster, 3));
         if cast.is_some() {
@@ -114,7 +114,7 @@ async fn calm(cluster: &Cluster) -> Option<Cast> {
 /// Runs the rollback scenario. The caller must have repaired all faults, and must inject none until this
 /// function returns.
 pub async fn put_back(cluster: &Cluster, record: &Record) {
-    let Some(cast) = calm(cluster).await else { return };
+    let Some(cast) = wait_for_stable_cast(cluster).await else { return };
     let copy = world().disk(cast.old.host()).copy();
     let (copied_count, copied) = (copy.log.synced_count, promises(&copy.log));
     if world().chance(50) {
@@ -153,9 +153,9 @@ pub async fn put_back(cluster: &Cluster, record: &Record) {
         is_refused,
         has_promised: has_promised(&copied, &promises(&world().disk(cast.old.host()).lock().log)),
     });
-    if copied_count < last_count && cast.old.fate.get() == Fate::Member {
+    if copied_count < last_count && cast.old.lifecycle.get() == Lifecycle::Member {
         cast.old.end(CrashKind::PowerCut);
-        cast.old.fate.set(Fate::Lost);
+        cast.old.lifecycle.set(Lifecycle::Lost);
     }
     cast.third.start().await;
 }
@@ -172,19 +172,19 @@ async fn ends(member: &Member) -> bool {
 #[test]
 fn a_peer_still_refuses_a_rolled_back_server_after_a_power_cut() {
     let is_admitted = || async {
-        let cluster = founded().await;
+        let cluster = bootstrapped().await;
         let cast = cast(&cluster).expect("three servers");
-        tokio::time::sleep(CALM_MAX).await;
+        tokio::time::sleep(SETTLE_MAX).await;
         let copy = world().disk(cast.old.host()).copy();
         write_surely(&cluster.all(), "v").await;
-        tokio::time::sleep(CALM_MAX).await;
+        tokio::time::sleep(SETTLE_MAX).await;
         cluster.all().iter().for_each(|member| member.end(CrashKind::PowerCut));
         world().disk(cast.old.host()).put_back(copy);
         cast.witness.start().await;
         cast.old.start().await;
         !ends(&cast.old).await
     };
-    let [sound, mutated] =
+    let [unmutated, mutated] =
         [None, Some(Mutant::OthersForgotten)].map(|mutant| seeds_with(mutant, is_admitted));
-    assert!(sound.is_empty() && !mutated.is_empty(), "seeds {sound:?}; without a memory {mutated:?}");
+    assert!(unmutated.is_empty() && !mutated.is_empty(), "seeds {unmutated:?}; without a memory {mutated:?}");
 }

@@ -15,7 +15,7 @@ use dkc_platform::simulation::world;
 use tokio::time::Instant;
 
 use crate::clients::{CLIENTS, client_host};
-use crate::cluster::{CLOCK_ERROR_MS, Cluster, Fate, Member, pick};
+use crate::cluster::{CLOCK_ERROR_MS, Cluster, Lifecycle, Member, pick};
 use crate::operators::{OUTVOTED_MIN, outvotes_each};
 use crate::record::{IsolatedChange, Record};
 
@@ -25,8 +25,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const PAUSE_MAX_MS: u64 = 1_200;
 const DOWN_MAX_MS: u64 = 2_500;
 const PAUSED_MAX_MS: u64 = 2_000;
-const CUT_MAX_MS: u64 = 3_000;
-const WAY_SLOW_MAX_MS: u64 = 150;
+const PARTITION_MAX_MS: u64 = 3_000;
+const LINK_DELAY_MAX_MS: u64 = 150;
 const DISK_SLOW_MAX_MS: u64 = 250;
 const CLOCK_JUMP_MAX_MS: u64 = 5_000;
 /// How long an isolated server gets to attempt a membership change.
@@ -88,15 +88,15 @@ async fn begin(cluster: &Cluster, record: &Record) -> Vec<(Instant, FaultRecover
     match world.draw(100) {
         0..=19 => {
             record.count("kill -9");
-            down(member, CrashKind::Kill)
+            crash(member, CrashKind::Kill)
         }
         20..=37 => {
             record.count("power cuts");
-            down(member, CrashKind::PowerCut)
+            crash(member, CrashKind::PowerCut)
         }
         38..=43 => {
             record.count("power cuts of all");
-            cluster.running().into_iter().flat_map(|member| down(member, CrashKind::PowerCut)).collect()
+            cluster.running().into_iter().flat_map(|member| crash(member, CrashKind::PowerCut)).collect()
         }
         44..=48 => {
             record.count("pauses");
@@ -114,33 +114,33 @@ async fn begin(cluster: &Cluster, record: &Record) -> Vec<(Instant, FaultRecover
         }
         54..=57 => {
             record.count("clients cut off from one server");
-            cut_off_clients(&member);
-            vec![(in_time(CUT_MAX_MS), FaultRecovery::Heal)]
+            partition_clients(&member);
+            vec![(in_time(PARTITION_MAX_MS), FaultRecovery::Heal)]
         }
         58..=67 => {
             record.count("one-way cuts");
-            cut_one_way(cluster, &member);
-            vec![(in_time(CUT_MAX_MS), FaultRecovery::Heal)]
+            partition_one_way(cluster, &member);
+            vec![(in_time(PARTITION_MAX_MS), FaultRecovery::Heal)]
         }
         68..=77 => {
             record.count("isolations");
             isolate(&member, cluster);
-            vec![(in_time(CUT_MAX_MS), FaultRecovery::Heal)]
+            vec![(in_time(PARTITION_MAX_MS), FaultRecovery::Heal)]
         }
         78..=80 => {
             record.count("isolations with a change of members");
             change_while_isolated(cluster, record, &member).await;
-            vec![(in_time(CUT_MAX_MS), FaultRecovery::Heal)]
+            vec![(in_time(PARTITION_MAX_MS), FaultRecovery::Heal)]
         }
         81..=87 => {
             record.count("slow ways");
-            slow_ways(cluster, &member);
-            vec![(in_time(CUT_MAX_MS), FaultRecovery::Heal)]
+            slow_links(cluster, &member);
+            vec![(in_time(PARTITION_MAX_MS), FaultRecovery::Heal)]
         }
         88..=94 => {
             record.count("slow disks");
             world.disk(member.host()).set_slowness_ms(1 + world.draw(DISK_SLOW_MAX_MS));
-            vec![(in_time(CUT_MAX_MS), FaultRecovery::FastDisk(member))]
+            vec![(in_time(PARTITION_MAX_MS), FaultRecovery::FastDisk(member))]
         }
         _ if world.chance(50)
             && cluster.has_no_other_clock_error(&member)
@@ -161,8 +161,8 @@ async fn begin(cluster: &Cluster, record: &Record) -> Vec<(Instant, FaultRecover
     }
 }
 
-fn down(member: Rc<Member>, how: CrashKind) -> Vec<(Instant, FaultRecovery)> {
-    member.end(how);
+fn crash(member: Rc<Member>, crash_kind: CrashKind) -> Vec<(Instant, FaultRecovery)> {
+    member.end(crash_kind);
     vec![(in_time(DOWN_MAX_MS), FaultRecovery::Start(member))]
 }
 
@@ -170,11 +170,11 @@ fn hosts_but(cluster: &Cluster, member: &Member) -> Vec<String> {
     cluster.all().iter().filter(|m| m.host() != member.host()).map(|m| m.host().to_owned()).collect()
 }
 
-fn cut_one_way(cluster: &Cluster, member: &Member) {
+fn partition_one_way(cluster: &Cluster, member: &Member) {
     let world = world();
-    let is_deaf = world.chance(50);
+    let is_inbound = world.chance(50);
     for other in hosts_but(cluster, member).into_iter().filter(|_| world.chance(60)) {
-        if is_deaf {
+        if is_inbound {
             world.network().cut(&other, member.host());
         } else {
             world.network().cut(member.host(), &other);
@@ -183,7 +183,7 @@ fn cut_one_way(cluster: &Cluster, member: &Member) {
 }
 
 /// Partitions some clients from one server. The other servers can still reach it.
-fn cut_off_clients(member: &Member) {
+fn partition_clients(member: &Member) {
     for client in CLIENTS.map(client_host).filter(|_| world().chance(60)) {
         world().network().cut(&client, member.host());
         world().network().cut(member.host(), &client);
@@ -198,17 +198,17 @@ fn isolate(member: &Member, cluster: &Cluster) {
     }
 }
 
-fn slow_ways(cluster: &Cluster, member: &Member) {
+fn slow_links(cluster: &Cluster, member: &Member) {
     let world = world();
     for other in hosts_but(cluster, member) {
-        world.network().slow_down(member.host(), &other, world.draw(WAY_SLOW_MAX_MS));
-        world.network().slow_down(&other, member.host(), world.draw(WAY_SLOW_MAX_MS));
+        world.network().slow_down(member.host(), &other, world.draw(LINK_DELAY_MAX_MS));
+        world.network().slow_down(&other, member.host(), world.draw(LINK_DELAY_MAX_MS));
     }
 }
 
 /// Isolates a server and asks it to take another member out of service, which must fail (M4).
 async fn change_while_isolated(cluster: &Cluster, record: &Record, member: &Member) {
-    let members = cluster.of_fate(Fate::Member);
+    let members = cluster.with_lifecycle(Lifecycle::Member);
     let Some(other) = pick(&members).filter(|other| other.id() != member.id()) else { return };
     // A small meta group may have a quorum on this server alone.
     if member.server().is_none_or(|server| server.meta().group().voters().len() < 3) {
@@ -218,8 +218,8 @@ async fn change_while_isolated(cluster: &Cluster, record: &Record, member: &Memb
     let heals = world().network().heals();
     let change = MemberChange::ServiceOut { node: other.id() };
     let word = change.word();
-    let asking = member.change(None, change);
-    let Ok(answer) = tokio::time::timeout(ISOLATED_FOR, asking).await else { return };
+    let task = member.change(None, change);
+    let Ok(answer) = tokio::time::timeout(ISOLATED_FOR, task).await else { return };
     let is_done = matches!(answer, Some(dkc_cluster::control::ControlReply::Ok));
     if world().network().heals() != heals {
         return;

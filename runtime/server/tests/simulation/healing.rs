@@ -14,9 +14,9 @@ use dkc_platform::simulation::world;
 use dkc_server::server::Server;
 use tokio::time::Instant;
 
-use crate::cluster::{Cluster, Fate, Member, pick};
+use crate::cluster::{Cluster, Lifecycle, Member, pick};
 use crate::operators::{newest_ring, notice_removals};
-use crate::record::{Comeback, FinalState, Record, Replica};
+use crate::record::{FinalState, Record, RejoinAttempt, Replica};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval at which the simulated operator checks for manual work.
@@ -37,14 +37,14 @@ pub async fn repair(cluster: &Cluster) {
         world().disk(member.host()).set_slowness_ms(0);
         member.set_clock_error_ms(0);
     }
-    for member in cluster.of_fate(Fate::Member) {
+    for member in cluster.with_lifecycle(Lifecycle::Member) {
         member.start().await;
     }
 }
 
 /// Waits until the cluster has converged. The simulated operator only lets merges continue and takes lost
 /// nodes out of the cluster.
-pub async fn come_to_rest(cluster: &Cluster, record: &Record) -> Result<(), String> {
+pub async fn settle(cluster: &Cluster, record: &Record) -> Result<(), String> {
     let until = Instant::now() + REST_MAX;
     let mut next_operation = Instant::now();
     loop {
@@ -52,12 +52,12 @@ pub async fn come_to_rest(cluster: &Cluster, record: &Record) -> Result<(), Stri
             return Err(failure);
         }
         notice_removals(cluster);
-        let why = match unrest(cluster) {
+        let reason = match unrest(cluster) {
             None => return Ok(()),
-            Some(why) => why,
+            Some(reason) => reason,
         };
         if Instant::now() >= until {
-            return Err(format!("not at rest {} s after all faults ended: {why}", REST_MAX.as_secs()));
+            return Err(format!("not at rest {} s after all faults ended: {reason}", REST_MAX.as_secs()));
         }
         if Instant::now() >= next_operation {
             operate(cluster, record).await;
@@ -70,7 +70,7 @@ pub async fn come_to_rest(cluster: &Cluster, record: &Record) -> Result<(), Stri
 async fn operate(cluster: &Cluster, record: &Record) {
     let Some(member) = cluster.any_running() else { return };
     let Some(server) = member.server() else { return };
-    let (meta, lost) = (server.meta().state(), cluster.of_fate(Fate::Lost));
+    let (meta, lost) = (server.meta().state(), cluster.with_lifecycle(Lifecycle::Lost));
     let waits_for =
         |merge: &Merge, lost: &Rc<Member>| merge.moves.iter().any(|one| one.add.contains(&lost.id()));
     let is_stuck = |merge: &Merge| !merge.is_completing() && lost.iter().any(|lost| waits_for(merge, lost));
@@ -86,7 +86,7 @@ async fn operate(cluster: &Cluster, record: &Record) {
     if may_merge && (meta.is_merge_suspended() || meta.is_automerge_held()) {
         member.change(None, MemberChange::NoSuspendMerge).await;
     }
-    for lost in cluster.of_fate(Fate::Lost) {
+    for lost in cluster.with_lifecycle(Lifecycle::Lost) {
         let Some(ring) = newest_ring(cluster) else { return };
         match ring.node(lost.id()).map(|node| node.in_ring) {
             Some(ServiceState::ServiceIn) => {
@@ -103,7 +103,7 @@ async fn operate(cluster: &Cluster, record: &Record) {
 
 /// Returns the reason why the cluster has not converged yet.
 fn unrest(cluster: &Cluster) -> Option<String> {
-    let members = cluster.of_fate(Fate::Member);
+    let members = cluster.with_lifecycle(Lifecycle::Member);
     let mut servers: Vec<(Rc<Member>, Arc<Server>)> = Vec::new();
     for member in members {
         let Some(server) = member.server() else { return Some(format!("node {} does not run", member.id())) };
@@ -127,16 +127,18 @@ fn unrest(cluster: &Cluster) -> Option<String> {
         if let Some(split) = meta.splits().first() {
             return Some(format!("node {} sees tablet {} being split", member.id(), split.tablet));
         }
-        if let Some(lost) = cluster.of_fate(Fate::Lost).iter().find(|lost| meta.node(lost.id()).is_some()) {
+        if let Some(lost) =
+            cluster.with_lifecycle(Lifecycle::Lost).iter().find(|lost| meta.node(lost.id()).is_some())
+        {
             return Some(format!("lost node {} is still registered", lost.id()));
         }
     }
     if let Some(node) = newest.nodes.iter().find(|node| node.operate != ActionProgress::Nothing) {
         return Some(format!("node {} is {} {} {}", node.node_id, node.in_ring, node.action, node.operate));
     }
-    let last = look(cluster, &newest);
-    if let Some(why) = unlike("the meta group", &last.meta) {
-        return Some(why);
+    let last = final_state(cluster, &newest);
+    if let Some(reason) = unlike("the meta group", &last.meta) {
+        return Some(reason);
     }
     newest.tablets.iter().find_map(|place| {
         let replicas = last.tablets.get(&place.tablet)?;
@@ -178,7 +180,7 @@ fn leaderless(cluster: &Cluster, tablet: TabletId, listed: &BTreeSet<NodeId>) ->
 }
 
 /// Captures the current state of the cluster.
-pub fn look(cluster: &Cluster, ring: &RingMap) -> FinalState {
+pub fn final_state(cluster: &Cluster, ring: &RingMap) -> FinalState {
     let mut last = FinalState::default();
     let in_service = ring.nodes.iter().filter(|node| node.in_ring == ServiceState::ServiceIn).count();
     last.replicas_wanted = in_service.min(ring.replicas as usize);
@@ -211,15 +213,15 @@ pub fn look(cluster: &Cluster, ring: &RingMap) -> FinalState {
 
 /// Removed nodes start with their old disks in the middle of a healthy cluster.
 pub async fn let_zombies_rise(cluster: &Cluster, record: &Record) {
-    let Some(zombie) = pick(&cluster.of_fate(Fate::Removed)) else { return };
+    let Some(zombie) = pick(&cluster.with_lifecycle(Lifecycle::Removed)) else { return };
     zombie.start().await;
     tokio::time::sleep(ZOMBIE_MAX).await;
     if let Some(server) = zombie.server() {
         for member in cluster.running().into_iter().filter(|member| server.liveness().is_up(member.id())) {
-            let knows =
+            let knows_removal =
                 member.server().is_some_and(|s| s.meta().state().removed(zombie.entry.node_uuid).is_some());
-            if knows && member.id() != zombie.id() {
-                record.comebacks.borrow_mut().push(Comeback::Connected { to: member.id() });
+            if knows_removal && member.id() != zombie.id() {
+                record.comebacks.borrow_mut().push(RejoinAttempt::Connected { to: member.id() });
             }
         }
     }
@@ -227,7 +229,7 @@ pub async fn let_zombies_rise(cluster: &Cluster, record: &Record) {
         for group in member.server().iter().flat_map(|server| server.replicas().tablets()) {
             if let (Some(tablet), true) = (group.id.tablet(), group.leader() == Some(zombie.id())) {
                 let in_the_eyes_of = member.id();
-                record.comebacks.borrow_mut().push(Comeback::Leads { tablet, in_the_eyes_of });
+                record.comebacks.borrow_mut().push(RejoinAttempt::Leads { tablet, in_the_eyes_of });
             }
         }
     }

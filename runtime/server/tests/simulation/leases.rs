@@ -25,10 +25,10 @@ const SEEDS: u64 = 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 const LEADER_MAX: Duration = Duration::from_secs(20);
 /// The number of polls between two campaigns.
-const CAMPAIGN_LOOKS: u32 = 25;
+const CAMPAIGN_POLLS: u32 = 25;
 const ASK_MAX: Duration = Duration::from_secs(2);
 /// Within this time after its start, a server learns from the other servers that it may take part.
-const ASKING: Duration = Duration::from_millis(20);
+const ADMISSION_TIME: Duration = Duration::from_millis(20);
 /// After this time without a message from the leader, followers may vote for another server.
 pub const SILENCE: Duration = Duration::from_millis(1_200);
 /// Parameters for this round-trip time make the lease so long that an election fits into the part of the
@@ -40,11 +40,11 @@ pub fn tablet_of(member: &Member) -> Option<Arc<Group>> {
 }
 
 /// Waits until one of these members leads the tablet, and returns it.
-pub async fn leader(of: &[Rc<Member>]) -> Rc<Member> {
+pub async fn leader(members: &[Rc<Member>]) -> Rc<Member> {
     let until = Instant::now() + LEADER_MAX;
     loop {
         let leads = |member: &&Rc<Member>| tablet_of(member).is_some_and(|group| group.is_leader());
-        if let Some(member) = of.iter().find(leads) {
+        if let Some(member) = members.iter().find(leads) {
             return member.clone();
         }
         assert!(Instant::now() < until, "nobody leads");
@@ -87,7 +87,7 @@ async fn read(member: &Member) -> Option<String> {
     }
 }
 
-pub async fn founded() -> Cluster {
+pub async fn bootstrapped() -> Cluster {
     let cluster = Cluster::new(3, 1, 0);
     cluster.found().await.expect("it is founded");
     cluster
@@ -98,14 +98,14 @@ pub fn others(cluster: &Cluster, than: &Member) -> Vec<Rc<Member>> {
 }
 
 /// Retries the write until it is acknowledged, because a new leader needs a moment.
-pub async fn write_surely(those: &[Rc<Member>], value: &str) {
+pub async fn write_surely(members: &[Rc<Member>], value: &str) {
     let until = Instant::now() + LEADER_MAX;
-    while !write(&*leader(those).await, value).await {
+    while !write(&*leader(members).await, value).await {
         assert!(Instant::now() < until, "{value} is not written");
     }
 }
 
-pub fn cut(one: &Member, other: &Member) {
+pub fn partition(one: &Member, other: &Member) {
     world().network().cut(one.host(), other.host());
     world().network().cut(other.host(), one.host());
 }
@@ -120,13 +120,13 @@ pub fn campaign(member: &Member) {
 /// Suspends the leader during an election, and returns whether it answers a read with a stale value
 /// afterwards.
 async fn suspended_leader() -> bool {
-    let cluster = founded().await;
+    let cluster = bootstrapped().await;
     write_surely(&cluster.all(), "old").await;
     let old = leader(&cluster.all()).await;
     let process = old.process().expect("it runs");
     process.suspend();
     // Isolate the old leader, so that it does not learn of the new leader as soon as it resumes.
-    others(&cluster, &old).iter().for_each(|other| cut(&old, other));
+    others(&cluster, &old).iter().for_each(|other| partition(&old, other));
     tokio::time::sleep(SILENCE).await;
     write_surely(&others(&cluster, &old), "new").await;
     process.resume();
@@ -136,22 +136,22 @@ async fn suspended_leader() -> bool {
 /// Returns whether a read is stale after a follower confirms the leader and restarts at once. Both followers
 /// are cut off from the old leader, because they would otherwise inform it of the new leader.
 async fn forgetful_follower() -> bool {
-    let cluster = founded().await;
+    let cluster = bootstrapped().await;
     write_surely(&cluster.all(), "old").await;
     let old = leader(&cluster.all()).await;
-    let [follower, cut_off] = &others(&cluster, &old)[..] else { panic!("three servers") };
-    cut(&old, cut_off);
+    let [follower, isolated] = &others(&cluster, &old)[..] else { panic!("three servers") };
+    partition(&old, isolated);
     tokio::time::sleep(SILENCE).await;
     follower.end(CrashKind::Kill);
     follower.start().await;
-    tokio::time::sleep(ASKING).await;
-    cut(&old, follower);
+    tokio::time::sleep(ADMISSION_TIME).await;
+    partition(&old, follower);
     let until = Instant::now() + SILENCE;
     while Instant::now() < until {
-        campaign(cut_off);
-        for _ in 0..CAMPAIGN_LOOKS {
+        campaign(isolated);
+        for _ in 0..CAMPAIGN_POLLS {
             tokio::time::sleep(POLL_INTERVAL).await;
-            if tablet_of(cut_off).is_some_and(|group| group.is_leader()) && write(cut_off, "new").await {
+            if tablet_of(isolated).is_some_and(|group| group.is_leader()) && write(isolated, "new").await {
                 return read(&old).await.is_some_and(|value| value == "old");
             }
         }
@@ -176,7 +176,7 @@ async fn last_voter() -> bool {
         assert!(Instant::now() < until, "the voters do not change");
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    cut(&old, &rest[0]);
+    partition(&old, &rest[0]);
     // As the only voter, a server of release 0.2.0 elects itself at once.
     let group = tablet_of(&rest[0]).expect("it votes");
     drop(spawn_in(
@@ -190,10 +190,10 @@ async fn last_voter() -> bool {
 /// Returns whether a read is stale after the leader reads under its lease, transfers the leadership and
 /// receives no more messages.
 async fn handed_over() -> bool {
-    let cluster = Cluster::apart(Duration::ZERO, LONG_ROUND_TRIP_MS);
+    let cluster = Cluster::with_latency(Duration::ZERO, LONG_ROUND_TRIP_MS);
     cluster.found().await.expect("it is founded");
     write_surely(&cluster.all(), "old").await;
-    tokio::time::sleep(ASKING).await;
+    tokio::time::sleep(ADMISSION_TIME).await;
     let old = leader(&cluster.all()).await;
     assert_eq!(read(&old).await.as_deref(), Some("old"));
     let rest = others(&cluster, &old);
@@ -220,25 +220,33 @@ pub fn seeds_with<F: Future<Output = bool>>(mutant: Option<Mutant>, play: impl F
 
 #[test]
 fn a_leader_whose_host_was_suspended_serves_no_stale_read() {
-    let [with, without] =
+    let [with_fix, without] =
         [None, Some(Mutant::LeaseThroughStandstill)].map(|m| seeds_with(m, suspended_leader));
-    assert!(with.is_empty() && !without.is_empty(), "seeds {with:?}; without the look {without:?}");
+    assert!(with_fix.is_empty() && !without.is_empty(), "seeds {with_fix:?}; without the look {without:?}");
 }
 
 #[test]
 fn a_follower_that_restarts_keeps_its_promise_to_the_leader() {
-    let [with, without] = [None, Some(Mutant::PromiseForgotten)].map(|m| seeds_with(m, forgetful_follower));
-    assert!(with.is_empty() && !without.is_empty(), "seeds {with:?}; without the promise {without:?}");
+    let [with_fix, without] =
+        [None, Some(Mutant::PromiseForgotten)].map(|m| seeds_with(m, forgetful_follower));
+    assert!(
+        with_fix.is_empty() && !without.is_empty(),
+        "seeds {with_fix:?}; without the promise {without:?}"
+    );
 }
 
 #[test]
 fn a_leader_that_leaves_one_voter_behind_serves_no_stale_read() {
-    let [with, without] = [None, Some(Mutant::LeaseWithoutVote)].map(|m| seeds_with(m, last_voter));
-    assert!(with.is_empty() && !without.is_empty(), "seeds {with:?}; by lease {without:?}");
+    let [with_fix, without] = [None, Some(Mutant::LeaseWithoutVote)].map(|m| seeds_with(m, last_voter));
+    assert!(with_fix.is_empty() && !without.is_empty(), "seeds {with_fix:?}; by lease {without:?}");
 }
 
 #[test]
 fn a_leader_that_transfers_leadership_drops_its_lease() {
-    let [with, without] = [None, Some(Mutant::LeaseHeldThroughTransfer)].map(|m| seeds_with(m, handed_over));
-    assert!(with.is_empty() && !without.is_empty(), "seeds {with:?}; by the remembered lease {without:?}");
+    let [with_fix, without] =
+        [None, Some(Mutant::LeaseHeldThroughTransfer)].map(|m| seeds_with(m, handed_over));
+    assert!(
+        with_fix.is_empty() && !without.is_empty(),
+        "seeds {with_fix:?}; by the remembered lease {without:?}"
+    );
 }

@@ -114,13 +114,13 @@ fn every_seed_keeps_every_property() {
         }
     };
     show_log();
-    let began = Instant::now();
+    let started = Instant::now();
     let totals = Arc::new(Mutex::new(Totals::default()));
     run_all(seeds, None, |run| {
         let mut totals = totals.lock();
         totals.runs += 1;
-        for (what, count) in &run.counts {
-            *totals.counts.entry(what).or_default() += count;
+        for (text, count) in &run.counts {
+            *totals.counts.entry(text).or_default() += count;
         }
         if !run.violations.is_empty() {
             println!("seed {}: {}", run.seed, run.violations.join("\n    "));
@@ -129,7 +129,7 @@ fn every_seed_keeps_every_property() {
         totals.failures.len() < FAILURES_MAX
     });
     let totals = totals.lock();
-    println!("{} seeds in {:.1} s: {:?}", totals.runs, began.elapsed().as_secs_f64(), totals.counts);
+    println!("{} seeds in {:.1} s: {:?}", totals.runs, started.elapsed().as_secs_f64(), totals.counts);
     let failed: Vec<u64> = totals.failures.iter().map(|run| run.seed).collect();
     assert!(
         failed.is_empty(),

@@ -27,7 +27,7 @@ const SHOWN_MAX: usize = 300;
 ///   window. The simulation sometimes fills the leader's store at that moment, but a thousand seeds were not
 ///   enough.
 /// - `ValuesMovedOutOfTurn`: a row must be ingested between the two steps that move its value.
-const NOT_NOTICED_YET: [Mutant; 3] =
+const NOT_DETECTED_YET: [Mutant; 3] =
     [Mutant::DropWithoutVoteFloor, Mutant::ReadWhileSplitting, Mutant::ValuesMovedOutOfTurn];
 
 /// The mutants whose bug can no longer be switched on. Their names stay, because they are public.
@@ -61,8 +61,8 @@ const PLAYED: [Mutant; 21] = [
 
 /// Returns the violations of a run, unless its seed also fails without the mutant.
 fn detection(run: &Run) -> Option<(u64, String)> {
-    let is_noticed = !run.violations.is_empty() && scenario::run(run.seed, None).violations.is_empty();
-    is_noticed.then(|| (run.seed, run.violations.join("; ").replace('\n', " ")))
+    let is_detected = !run.violations.is_empty() && scenario::run(run.seed, None).violations.is_empty();
+    is_detected.then(|| (run.seed, run.violations.join("; ").replace('\n', " ")))
 }
 
 fn search(mutant: Mutant) -> Option<(u64, String)> {
@@ -80,10 +80,10 @@ fn search(mutant: Mutant) -> Option<(u64, String)> {
 fn check(mutant: Mutant, known: Option<u64>) -> u64 {
     let known = known.filter(|seed| *seed <= SEEDS_MAX);
     let found = known.and_then(|seed| detection(&scenario::run(seed, Some(mutant))));
-    let Some((seed, what)) = found.or_else(|| search(mutant)) else {
+    let Some((seed, text)) = found.or_else(|| search(mutant)) else {
         panic!("{mutant:?} was not noticed in {SEEDS_MAX} seeds")
     };
-    println!("{mutant:?}: seed {seed}: {}", what.chars().take(SHOWN_MAX).collect::<String>());
+    println!("{mutant:?}: seed {seed}: {}", text.chars().take(SHOWN_MAX).collect::<String>());
     seed
 }
 
@@ -96,7 +96,7 @@ fn every_mutant_is_noticed() {
     for mutant in Mutant::ALL {
         let is_wanted = match &wanted {
             Some(wanted) => *wanted == format!("{mutant:?}"),
-            None => ![&NOT_NOTICED_YET[..], &PLAYED, &IMPOSSIBLE].concat().contains(&mutant),
+            None => ![&NOT_DETECTED_YET[..], &PLAYED, &IMPOSSIBLE].concat().contains(&mutant),
         };
         if is_wanted {
             let name = format!("{mutant:?}");

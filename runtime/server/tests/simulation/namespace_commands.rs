@@ -86,13 +86,13 @@ impl Clients {
     async fn flushable<T>(
         &self,
         calling: impl Future<Output = T>,
-        told: impl FnOnce(T) -> Option<FlushableCall>,
+        to_call: impl FnOnce(T) -> Option<FlushableCall>,
     ) {
         let begin = self.record.now();
         let result = calling.await;
         let end = self.record.now();
-        let Some(what) = told(result) else { return };
-        self.record.flushable.borrow_mut().push(FlushEvent { begin, end, what });
+        let Some(call) = to_call(result) else { return };
+        self.record.flushable.borrow_mut().push(FlushEvent { begin, end, call });
     }
 }
 

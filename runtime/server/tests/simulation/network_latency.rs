@@ -52,13 +52,13 @@ async fn longest(client: &Client, during: Duration) -> [Duration; 2] {
 
 /// Returns the longest latencies, first in a steady state and then after a server has lost power.
 async fn play(round_trip: Duration, allowed_ms: u64, is_steady: bool) -> [[Duration; 2]; 2] {
-    let cluster = Cluster::apart(round_trip, allowed_ms);
+    let cluster = Cluster::with_latency(round_trip, allowed_ms);
     cluster.found().await.expect("it is founded");
     cluster
         .all()
         .iter()
         .for_each(|member| simulation::world().disk(member.host()).lock().is_steady = is_steady);
-    let client = Client::new(1, &cluster, cluster.founders.clone());
+    let client = Client::new(1, &cluster, cluster.initial_members.clone());
     longest(&client, Duration::from_secs(3)).await;
     let steady = longest(&client, STEADY).await;
     cluster.all()[0].end(CrashKind::PowerCut);
@@ -72,15 +72,15 @@ fn reads_and_writes_are_answered_at_any_network_latency() {
         for (seed, slack) in [(1, SLACK), (2, SLACK + SLOW_SYNCS), (3, SLACK)] {
             let found = Cell::default();
             simulation::run(seed, || async { found.set(play(round_trip, allowed_ms, slack == SLACK).await) });
-            let [[read, write], [read_after_cut, _]] = found.get();
+            let [[read, write], [read_after_partition, _]] = found.get();
             println!(
-                "{round_trip_ms} ms, {allowed_ms} allowed, seed {seed}: {read:?} {write:?} {read_after_cut:?}"
+                "{round_trip_ms} ms, {allowed_ms} allowed, seed {seed}: {read:?} {write:?} {read_after_partition:?}"
             );
             // If the configured round-trip time is too short, reads have to wait, but they are still
             // answered.
             if allowed_ms > 0 || round_trip_ms <= 100 {
                 assert!(read <= slack + round_trip / 2 && write <= slack + round_trip);
-                assert!(read_after_cut <= ELECTION + round_trip * 10);
+                assert!(read_after_partition <= ELECTION + round_trip * 10);
             }
         }
     }

@@ -14,8 +14,8 @@ use dkc_platform::simulation::world;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::cluster::{Cluster, Fate, pick};
-use crate::record::{Comeback, Lock, Record};
+use crate::cluster::{Cluster, Lifecycle, pick};
+use crate::record::{Lock, Record, RejoinAttempt};
 
 const PAUSE_MAX_MS: u64 = 1_000;
 /// The maximum number of members, which keeps a simulation small.
@@ -60,7 +60,7 @@ pub async fn run(cluster: &Cluster, record: &Record, until: Instant) {
     }
 }
 
-async fn ask(cluster: &Cluster, record: &Record, change: MemberChange) -> Option<ControlReply> {
+async fn request_change(cluster: &Cluster, record: &Record, change: MemberChange) -> Option<ControlReply> {
     let member = cluster.any_running()?;
     record.count("changes asked for");
     let reply = member.change(None, change).await;
@@ -71,12 +71,12 @@ async fn ask(cluster: &Cluster, record: &Record, change: MemberChange) -> Option
 }
 
 async fn grow(cluster: &Cluster, record: &Record) {
-    if cluster.of_fate(Fate::Member).len() >= MEMBERS_MAX {
+    if cluster.with_lifecycle(Lifecycle::Member).len() >= MEMBERS_MAX {
         return;
     }
     let entry = cluster.fresh();
     if !matches!(
-        ask(cluster, record, MemberChange::register(&entry)).await,
+        request_change(cluster, record, MemberChange::register(&entry)).await,
         Some(ControlReply::Registered { .. })
     ) {
         return;
@@ -84,7 +84,7 @@ async fn grow(cluster: &Cluster, record: &Record) {
     let node = entry.node_id;
     cluster.deploy(entry).start().await;
     record.count("nodes grown");
-    ask(cluster, record, MemberChange::ServiceIn { node }).await;
+    request_change(cluster, record, MemberChange::ServiceIn { node }).await;
 }
 
 async fn shrink(cluster: &Cluster, record: &Record) {
@@ -104,9 +104,9 @@ async fn shrink(cluster: &Cluster, record: &Record) {
     }
     // An operator never takes a live server out of service while another server is dead, because the shell
     // refuses that.
-    let lost = cluster.of_fate(Fate::Lost).first().map(|lost| lost.id());
+    let lost = cluster.with_lifecycle(Lifecycle::Lost).first().map(|lost| lost.id());
     if let Some(node) = lost.filter(|lost| serving.contains(lost)).or_else(|| pick(&serving)) {
-        ask(cluster, record, MemberChange::ServiceOut { node }).await;
+        request_change(cluster, record, MemberChange::ServiceOut { node }).await;
     }
 }
 
@@ -121,11 +121,11 @@ pub async fn remove(cluster: &Cluster, record: &Record) {
         .map(|node| node.node_id)
         .collect();
     let Some(node) = pick(&out) else { return };
-    let removed = ask(cluster, record, MemberChange::RemoveNode { node }).await;
+    let removed = request_change(cluster, record, MemberChange::RemoveNode { node }).await;
     let Some(member) = cluster.all().into_iter().find(|member| member.id() == node) else { return };
-    if is_ok(&removed) && member.fate.get() == Fate::Member {
+    if is_ok(&removed) && member.lifecycle.get() == Lifecycle::Member {
         record.count("nodes removed");
-        member.fate.set(Fate::Removed);
+        member.lifecycle.set(Lifecycle::Removed);
         if world().chance(50) {
             member.end(CrashKind::Kill);
         }
@@ -136,9 +136,9 @@ pub async fn remove(cluster: &Cluster, record: &Record) {
 pub fn notice_removals(cluster: &Cluster) {
     let metas: Vec<_> =
         cluster.running().iter().filter_map(|member| Some(member.server()?.meta().state())).collect();
-    for member in cluster.of_fate(Fate::Member) {
+    for member in cluster.with_lifecycle(Lifecycle::Member) {
         if metas.iter().any(|meta| meta.removed(member.entry.node_uuid).is_some()) {
-            member.fate.set(Fate::Removed);
+            member.lifecycle.set(Lifecycle::Removed);
         }
     }
 }
@@ -152,7 +152,7 @@ pub fn can_spare_one(cluster: &Cluster, serving_min: usize) -> bool {
 /// Returns whether no member is joining or leaving, and every group keeps a majority without any one of its
 /// voters. A group of two voters does not.
 pub fn outvotes_each(cluster: &Cluster, serving_min: usize) -> bool {
-    let members = cluster.of_fate(Fate::Member);
+    let members = cluster.with_lifecycle(Lifecycle::Member);
     let servers: Vec<_> = members.iter().filter_map(|member| member.server()).collect();
     let Some(ring) = newest_ring(cluster) else { return false };
     let is_at_rest = servers.len() == members.len()
@@ -175,17 +175,17 @@ fn lose(cluster: &Cluster, record: &Record) {
     if !can_spare_one(cluster, 4) {
         return;
     }
-    if let Some(member) = pick(&cluster.of_fate(Fate::Member)) {
+    if let Some(member) = pick(&cluster.with_lifecycle(Lifecycle::Member)) {
         cluster.has_lost.set(true);
         record.count("hosts lost for good");
         member.end(CrashKind::PowerCut);
-        member.fate.set(Fate::Lost);
+        member.lifecycle.set(Lifecycle::Lost);
     }
 }
 
 /// Starts a removed node again with its old disk.
 async fn zombie(cluster: &Cluster, record: &Record) {
-    if let Some(member) = pick(&cluster.of_fate(Fate::Removed)) {
+    if let Some(member) = pick(&cluster.with_lifecycle(Lifecycle::Removed)) {
         record.count("removed nodes started again");
         member.start().await;
     }
@@ -193,14 +193,14 @@ async fn zombie(cluster: &Cluster, record: &Record) {
 
 /// Tries to register a node with the UUID of a removed node, and another node with its node id (M3).
 pub async fn same_name_again(cluster: &Cluster, record: &Record) {
-    let Some(member) = pick(&cluster.of_fate(Fate::Removed)) else { return };
+    let Some(member) = pick(&cluster.with_lifecycle(Lifecycle::Removed)) else { return };
     let fresh = cluster.fresh();
     let by_uuid = MemberChange::register(&ServerEntry { node_uuid: member.entry.node_uuid, ..fresh.clone() });
-    let is_taken = is_ok(&ask(cluster, record, by_uuid).await);
-    record.comebacks.borrow_mut().push(Comeback::Registered { is_taken });
+    let is_taken = is_ok(&request_change(cluster, record, by_uuid).await);
+    record.comebacks.borrow_mut().push(RejoinAttempt::Registered { is_taken });
     let by_id = MemberChange::register(&ServerEntry { node_id: member.id(), ..fresh });
-    let is_taken = is_ok(&ask(cluster, record, by_id).await);
-    record.comebacks.borrow_mut().push(Comeback::IdAskedFor { is_taken });
+    let is_taken = is_ok(&request_change(cluster, record, by_id).await);
+    record.comebacks.borrow_mut().push(RejoinAttempt::IdRequested { is_taken });
 }
 
 /// Splits tablets at random times, regardless of other operations. The meta group refuses a split that is not
@@ -233,7 +233,7 @@ async fn word(cluster: &Cluster, record: &Record) {
         4 => MemberChange::SetReplicas { replicas: (OUTVOTED_MIN as u64 + world().draw(3)) as u32 },
         _ => MemberChange::NoSuspendMerge,
     };
-    ask(cluster, record, change).await;
+    request_change(cluster, record, change).await;
 }
 
 /// Simulates an operator who takes the operation lock at random times and releases it (M2).
@@ -243,17 +243,17 @@ pub async fn operate(cluster: &Cluster, record: &Record, operator: u64, until: I
         pause().await;
         let Some(member) = cluster.any_running() else { continue };
         let id = OperationId(Uuid::from_u64_pair(operator, world().draw(u64::MAX)));
-        let asked = record.now();
-        let begun = member.begin_operation(id).await;
+        let requested_at = record.now();
+        let begin_reply = member.begin_operation(id).await;
         let held = record.now();
-        if is_ok(&begun) {
+        if is_ok(&begin_reply) {
             tokio::time::sleep(Duration::from_millis(world().draw(HOLD_MAX_MS))).await;
             let held = (held, record.now());
-            record.locks.borrow_mut().push(Lock { operator, held, asked });
+            record.locks.borrow_mut().push(Lock { operator, held, requested_at });
         }
         // Release the lock even if it is not known to be held, because it would block all other operators.
         // The healing phase ends any operation that is left after the safety phase.
-        let is_refused = matches!(begun, Some(ControlReply::Error { is_outcome_unknown: false, .. }));
+        let is_refused = matches!(begin_reply, Some(ControlReply::Error { is_outcome_unknown: false, .. }));
         while !is_refused && Instant::now() < until {
             let Some(member) = cluster.any_running() else {
                 pause().await;

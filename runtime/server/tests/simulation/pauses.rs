@@ -31,14 +31,14 @@ const PAUSE_MAX: Duration = Duration::from_millis(300);
 /// Returns the latency of the slowest write to any key while `change` runs.
 async fn longest_write(cluster: &Cluster, change: impl Future<Output = ()>) -> Duration {
     cluster.all().iter().for_each(|member| world().disk(member.host()).lock().is_never_full = true);
-    let client = Client::new(1, cluster, cluster.founders.clone());
+    let client = Client::new(1, cluster, cluster.initial_members.clone());
     let (longest, is_over) = (Cell::new(Duration::ZERO), Cell::new(false));
     let write = async |number: u32| {
         while !is_over.get() {
-            let began = Instant::now();
+            let started = Instant::now();
             let delete = Write::Delete { key: key(number), version: None };
             client.execute(Command::Write(delete)).await.expect("it is answered");
-            longest.set(longest.get().max(began.elapsed()));
+            longest.set(longest.get().max(started.elapsed()));
             sleep(Duration::from_millis(10)).await;
         }
     };
@@ -89,12 +89,12 @@ async fn longest_write_and_lag_during_a_grow() -> (Duration, Duration) {
             first.change(None, MemberChange::ServiceIn { node: node_id }).await,
             Some(ControlReply::Ok)
         );
-        let (began, mut current) = (Instant::now(), vec![Instant::now(); servers.len()]);
+        let (started, mut current) = (Instant::now(), vec![Instant::now(); servers.len()]);
         let is_joined = |meta: &MetaState| {
             meta.node(node_id).is_some_and(|it| it.action == MemberAction::None) && meta.leaving().is_empty()
         };
         while !is_joined(&servers[0].meta().state()) {
-            assert!(began.elapsed() < CHANGE_MAX, "not joined in time");
+            assert!(started.elapsed() < CHANGE_MAX, "not joined in time");
             sleep(Duration::from_millis(2)).await;
             for (server, current) in servers.iter().zip(&mut current) {
                 if server.meta().state().ring().is_none_or(|ring| ring.version == server.ring().version()) {
@@ -116,12 +116,12 @@ async fn longest_write_during_a_shrink() -> Duration {
     cluster.all().iter().for_each(|member| world().disk(member.host()).lock().is_steady = true);
     let (first, last) = (cluster.all()[0].clone(), cluster.all()[3].clone());
     let shrink = async {
-        let (began, node) = (Instant::now(), last.id());
+        let (started, node) = (Instant::now(), last.id());
         assert_eq!(first.change(None, MemberChange::ServiceOut { node }).await, Some(ControlReply::Ok));
         let is_out =
             |ring: Arc<RingMap>| ring.node(node).is_some_and(|it| it.in_ring == ServiceState::ServiceOut);
         while !newest_ring(&cluster).is_some_and(is_out) {
-            assert!(began.elapsed() < CHANGE_MAX, "not out in time");
+            assert!(started.elapsed() < CHANGE_MAX, "not out in time");
             sleep(Duration::from_millis(2)).await;
         }
         sleep(ROUND_TRIP * 2).await;
@@ -134,10 +134,10 @@ async fn longest_write_during_a_shrink() -> Duration {
 #[test]
 fn a_leaving_server_has_transferred_its_leaderships_when_its_merge_ends() {
     let stalls = || async { longest_write_during_a_shrink().await >= PAUSE_MAX };
-    let [sound, mutated] =
+    let [unmutated, mutated] =
         [None, Some(Mutant::RemovedLeaderLingers)].map(|mutant| seeds_with(mutant, stalls));
     println!("RemovedLeaderLingers: seeds {mutated:?}");
-    assert!(sound.is_empty() && !mutated.is_empty(), "seeds {sound:?} stall");
+    assert!(unmutated.is_empty() && !mutated.is_empty(), "seeds {unmutated:?} stall");
 }
 
 #[test]

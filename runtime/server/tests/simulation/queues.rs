@@ -56,7 +56,7 @@ impl Clients {
         &self,
         client: &Client,
         act: ListAct,
-        told: impl FnOnce(Option<Value>) -> Option<QueueCall>,
+        to_call: impl FnOnce(Option<Value>) -> Option<QueueCall>,
     ) {
         let list = key(QUEUE);
         let operation = Operation { key: list.bytes, act: Act::List(act) };
@@ -69,14 +69,14 @@ impl Clients {
         let begin = self.record.now();
         let result = client.execute(command).await;
         let end = self.record.now();
-        let what = match result {
-            Ok(Reply::Value(value)) => told(Some(value)),
+        let call = match result {
+            Ok(Reply::Value(value)) => to_call(Some(value)),
             Ok(other) => panic!("a command on a list was answered with {other:?}"),
-            Err(error) if error.is_outcome_unknown() => told(None),
+            Err(error) if error.is_outcome_unknown() => to_call(None),
             Err(_) => return,
         };
-        if let Some(what) = what {
-            self.record.queue.borrow_mut().push(QueueEvent { begin, end, what });
+        if let Some(call) = call {
+            self.record.queue.borrow_mut().push(QueueEvent { begin, end, call });
         }
     }
 }

@@ -21,8 +21,8 @@ pub struct Record {
     pub pipelines: RefCell<Pipelines>,
     pub locks: RefCell<Vec<Lock>>,
     pub isolated_changes: RefCell<Vec<IsolatedChange>>,
-    pub comebacks: RefCell<Vec<Comeback>>,
-    pub newcomers: RefCell<Vec<NewVoter>>,
+    pub comebacks: RefCell<Vec<RejoinAttempt>>,
+    pub new_voters: RefCell<Vec<NewVoter>>,
     pub put_backs: RefCell<Vec<DiskRollback>>,
     pub applied: RefCell<Vec<ObservedBatch>>,
     pub last: RefCell<Option<FinalState>>,
@@ -41,8 +41,8 @@ impl Record {
         self.events.get()
     }
 
-    pub fn count(&self, what: &'static str) {
-        *self.counts.borrow_mut().entry(what).or_default() += 1;
+    pub fn count(&self, text: &'static str) {
+        *self.counts.borrow_mut().entry(text).or_default() += 1;
     }
 }
 
@@ -52,7 +52,7 @@ pub struct ExpiryEvent {
     pub key: u32,
     pub begin: u64,
     pub end: u64,
-    pub what: ExpiringCall,
+    pub call: ExpiringCall,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,7 +68,7 @@ pub struct Journal {
     /// The counter values that were returned to clients, each with its call id if a script produced it.
     pub answered: Vec<(u64, Option<u64>)>,
     /// The messages that the subscriber received, split at each reported gap.
-    pub heard: Vec<Vec<u64>>,
+    pub received: Vec<Vec<u64>>,
     /// The counter values and call ids in the stream at the end of the run.
     pub entries: Option<Vec<(u64, u64)>>,
 }
@@ -108,7 +108,7 @@ impl PipelineStep {
 pub struct QueueEvent {
     pub begin: u64,
     pub end: u64,
-    pub what: QueueCall,
+    pub call: QueueCall,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -125,7 +125,7 @@ pub enum QueueCall {
 pub struct FlushEvent {
     pub begin: u64,
     pub end: u64,
-    pub what: FlushableCall,
+    pub call: FlushableCall,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -160,7 +160,7 @@ pub struct Lock {
     /// lock in between.
     pub held: (u64, u64),
     /// When the lock was requested. The operator certainly did not hold it earlier.
-    pub asked: u64,
+    pub requested_at: u64,
 }
 
 /// A membership change that was requested from an isolated server.
@@ -173,11 +173,11 @@ pub struct IsolatedChange {
 
 /// The result of an attempt to bring back a removed node or to reuse its identity.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Comeback {
+pub enum RejoinAttempt {
     /// The removed node's UUID was submitted for registration again.
     Registered { is_taken: bool },
     /// A new node asked for the removed node's id.
-    IdAskedFor { is_taken: bool },
+    IdRequested { is_taken: bool },
     /// The removed node was started with its old disk, and connected to a server that knows of the removal.
     Connected { to: NodeId },
     /// At the end of the run, a member regarded the removed node as the leader of a tablet.

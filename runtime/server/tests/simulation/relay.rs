@@ -18,7 +18,7 @@ const ANSWER_MAX: Duration = Duration::from_millis(1_500);
 const SEEDS: u64 = 6;
 const KEYS: u32 = 12;
 const CLIENT: u32 = 1;
-const CUT_FOR: Duration = Duration::from_secs(6);
+const PARTITION_DURATION: Duration = Duration::from_secs(6);
 const REST_MAX: Duration = Duration::from_secs(30);
 
 fn get(number: u32) -> Command {
@@ -29,7 +29,7 @@ fn increment(number: u32) -> Command {
     Command::Write(Write::Increment { key: key(number), by: 1, is_decrement: false })
 }
 
-fn cut(member: &Member) {
+fn partition(member: &Member) {
     let client = client_host(CLIENT);
     world().network().cut(&client, member.host());
     world().network().cut(member.host(), &client);
@@ -47,9 +47,9 @@ async fn round(client: &Client, want: u64) -> Result<Duration, RouteError> {
     let mut longest = Duration::ZERO;
     for number in 0..KEYS {
         for command in [increment(number), get(number)] {
-            let began = Instant::now();
+            let started = Instant::now();
             let reply = client.execute(command).await?;
-            longest = longest.max(began.elapsed());
+            longest = longest.max(started.elapsed());
             match reply {
                 Reply::Number { value, .. } => assert_eq!(value, want, "key {number}"),
                 Reply::Record(record) => assert_eq!(number_of(&record.value), want, "key {number}"),
@@ -64,7 +64,7 @@ async fn is_served_through_another(seed: u64) {
     let mut cluster = Cluster::new(3, 3, 0);
     cluster.parameters.request_deadline_ms = 10_000;
     cluster.found().await.expect("it is founded");
-    let client = Client::new(CLIENT, &cluster, cluster.founders.clone());
+    let client = Client::new(CLIENT, &cluster, cluster.initial_members.clone());
     for number in 0..KEYS {
         let (key, value) = (key(number), "0".into());
         let store = Write::Store { key, mode: StoreMode::Set, flags: 0, expiry: Expiry::Never, value };
@@ -74,8 +74,8 @@ async fn is_served_through_another(seed: u64) {
     round(&client, rounds).await.expect("all is well");
     for member in cluster.all() {
         let (before, _) = link(&client, member.id()).await;
-        cut(&member);
-        let until = Instant::now() + CUT_FOR;
+        partition(&member);
+        let until = Instant::now() + PARTITION_DURATION;
         while Instant::now() < until {
             rounds += 1;
             let longest = round(&client, rounds).await;

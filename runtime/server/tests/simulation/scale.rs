@@ -52,7 +52,7 @@ const ENTRIES_PER_CHANGE: u64 = 12;
 struct Ring {
     cluster: Cluster,
     client: Client,
-    began: std::time::Instant,
+    started: std::time::Instant,
 }
 
 fn server(member: &Member) -> Arc<Server> {
@@ -78,22 +78,22 @@ impl Ring {
         server(&self.meta_leader()).meta().group().progress().last_index
     }
 
-    fn say(&self, what: &str) {
+    fn report(&self, text: &str) {
         println!(
-            "{:6.1} s ({:5.1} s real) {what}",
+            "{:6.1} s ({:5.1} s real) {text}",
             world().elapsed().as_secs_f64(),
-            self.began.elapsed().as_secs_f64()
+            self.started.elapsed().as_secs_f64()
         );
     }
 
-    async fn until(&self, what: &str, is_so: impl Fn() -> bool) {
+    async fn until(&self, text: &str, is_so: impl Fn() -> bool) {
         let until = Instant::now() + PHASE_MAX;
         while !is_so() {
             assert_eq!(world().failure(), None);
-            assert!(Instant::now() < until, "not in time: {what}");
+            assert!(Instant::now() < until, "not in time: {text}");
             sleep(POLL_INTERVAL).await;
         }
-        self.say(what);
+        self.report(text);
     }
 
     /// Waits until every server has the newest ring map and all its groups hibernate.
@@ -139,7 +139,7 @@ impl Ring {
             *of_kind = (of_kind.0.max(connections), of_kind.1.max(messages), of_kind.2.max(bytes));
         }
         let [plain, voter] = most;
-        self.say(&format!(
+        self.report(&format!(
             "idle; most connections, messages and bytes a second: {plain:?}, of a voter {voter:?}"
         ));
     }
@@ -175,7 +175,7 @@ impl Ring {
             entries <= ENTRIES_PER_CHANGE + moved * ENTRIES_PER_MOVE,
             "{entries} entries for {moved} moves"
         );
-        self.say(&format!("{moved} tablets moved in {entries} entries"));
+        self.report(&format!("{moved} tablets moved in {entries} entries"));
         moved
     }
 
@@ -198,7 +198,7 @@ impl Ring {
 
     /// Starts slaves that each write a key and follow a membership change, and then stops them.
     async fn with_slaves(&self, count: u32, change: impl Future<Output = u64>) {
-        let new = |number| Client::new(number, &self.cluster, self.cluster.founders.clone());
+        let new = |number| Client::new(number, &self.cluster, self.cluster.initial_members.clone());
         let slaves: Vec<Client> = (2..count + 2).map(new).collect();
         let write = async |(number, slave): (u32, &Client)| {
             let delete = Write::Delete { key: key(KEYS + number), version: None };
@@ -214,7 +214,7 @@ impl Ring {
         assert_eq!(all, slaves.len() + 1, "an idle slave has one connection");
         assert!(most <= 8 + 2 * all / each.len(), "{most} of {all} slaves follow the ring at one server");
         let before: Vec<u64> = slaves.iter().map(|slave| slave.process().traffic().received_bytes).collect();
-        let (began, moved) = (Instant::now(), change.await);
+        let (started, moved) = (Instant::now(), change.await);
         sleep(IDLE).await;
         let (version, mut most_bytes) = (self.map().version, 0);
         for (slave, before) in slaves.iter().zip(before) {
@@ -222,9 +222,9 @@ impl Ring {
             assert_eq!(ring.map(|ring| ring.version), Some(version));
             most_bytes = most_bytes.max(slave.process().traffic().received_bytes - before);
         }
-        let idle_bytes = (began.elapsed().as_secs() + 1) * IDLE_MESSAGES_TO_SLAVE * IDLE_BYTES_PER_MESSAGE;
+        let idle_bytes = (started.elapsed().as_secs() + 1) * IDLE_MESSAGES_TO_SLAVE * IDLE_BYTES_PER_MESSAGE;
         assert!(most_bytes <= idle_bytes + moved * BYTES_PER_MOVE_TO_SLAVE, "a slave got {most_bytes} bytes");
-        self.say(&format!(
+        self.report(&format!(
             "{count} slaves, {most} at one server at most, were told it in {most_bytes} bytes each"
         ));
         slaves.iter().for_each(|slave| slave.process().end(CrashKind::Kill));
@@ -240,7 +240,7 @@ impl Ring {
             |it: &Rc<Member>| server(it).replicas().get(tablet).is_some_and(|group| group.is_leader());
         let leader = self.cluster.running().into_iter().find(leads).expect("the tablet has a leader");
         world().network().cut(&client_host(number), leader.host());
-        let slave = Client::new(number, &self.cluster, self.cluster.founders.clone());
+        let slave = Client::new(number, &self.cluster, self.cluster.initial_members.clone());
         let deleted = slave.execute(Command::Write(Write::Delete { key, version: None })).await;
         assert_eq!(deleted, Ok(Reply::NotFound));
         slave.process().end(CrashKind::Kill);
@@ -264,19 +264,19 @@ impl Ring {
     /// other servers only through gossip.
     fn sees_down(&self, dead: &BTreeSet<NodeId>, tolerates: u32) -> bool {
         let last = self.cluster.running().pop().expect("a server");
-        let said = status(&last, false);
+        let full_status = status(&last, false);
         let down: BTreeSet<NodeId> =
-            said.members.iter().filter(|it| !it.is_up).map(|it| it.node.node_id).collect();
-        down == *dead && said.tolerates == tolerates && said.tablets_without_leader.is_empty()
+            full_status.members.iter().filter(|it| !it.is_up).map(|it| it.node.node_id).collect();
+        down == *dead && full_status.tolerates == tolerates && full_status.tablets_without_leader.is_empty()
     }
 }
 
 async fn play(servers: u32, tablets: u16, slaves: u32) {
-    let (began, cluster) = (std::time::Instant::now(), Cluster::of_size(servers, tablets));
+    let (started, cluster) = (std::time::Instant::now(), Cluster::of_size(servers, tablets));
     cluster.found().await.expect("it is founded");
-    let client = Client::new(1, &cluster, cluster.founders.clone());
-    let ring = Ring { cluster, client, began };
-    ring.say(&format!("{servers} servers with {tablets} tablets are founded"));
+    let client = Client::new(1, &cluster, cluster.initial_members.clone());
+    let ring = Ring { cluster, client, started };
+    ring.report(&format!("{servers} servers with {tablets} tablets are founded"));
     ring.counts(0).await;
     ring.hibernates().await;
     ring.idles().await;
@@ -285,11 +285,11 @@ async fn play(servers: u32, tablets: u16, slaves: u32) {
     assert!(brief.is_brief && brief.members.len() <= 2 * brief.tablets.len() + 4, "{brief:?}");
     let connections = || server(&last).transport().connections();
     // Simulate a voter that answers this server as an earlier release would.
-    let is_whole = || {
+    let is_fully_connected = || {
         server(&last).liveness().hear(None);
         connections() == servers as usize - 1
     };
-    ring.until("told nothing, a server connects to all", is_whole).await;
+    ring.until("told nothing, a server connects to all", is_fully_connected).await;
     ring.until("and to few again", || connections() < brief.members.len()).await;
 
     let entry = ring.cluster.fresh();

@@ -25,7 +25,7 @@ use crate::{disk_rollback, faults, healing, operators};
 const SAFETY_MIN_MS: u64 = 5_000;
 const SAFETY_MORE_MS: u64 = 6_000;
 /// How long clients keep working after the repair, so that they observe the writes with unknown outcomes.
-const AFTERWARDS: Duration = Duration::from_millis(1_500);
+const EPILOGUE: Duration = Duration::from_millis(1_500);
 /// The interval at which `observe` inspects the servers.
 const OBSERVE: Duration = Duration::from_millis(10);
 /// One in this many seeds has two regions, with a round-trip time of up to `FARTHEST_MS` between them.
@@ -70,24 +70,24 @@ fn digest(record: &Record) -> u64 {
 }
 
 async fn play(seed: u64, record: Rc<Record>) {
-    if let Err(why) = phases(seed, &record).await {
-        *record.unrest.borrow_mut() = Some(why);
+    if let Err(reason) = phases(seed, &record).await {
+        *record.unrest.borrow_mut() = Some(reason);
     }
     *record.failure.borrow_mut() = world().failure();
 }
 
 async fn phases(seed: u64, record: &Rc<Record>) -> Result<(), String> {
-    let founders = [1, 3, 3, 3, 4, 5][world().draw(6) as usize];
+    let initial_members = [1, 3, 3, 3, 4, 5][world().draw(6) as usize];
     let round_trip_ms = if seed.is_multiple_of(REGIONS_EVERY) { FARTHEST_MS - seed % FARTHEST_MS } else { 0 };
     if round_trip_ms > 0 {
         record.count("worlds with two regions");
         world().network().set_regions(2, Duration::from_millis(round_trip_ms));
     }
-    let cluster = Cluster::new(founders, 1 + world().draw(3) as u16, round_trip_ms);
-    let founding = tokio::time::timeout(FOUND_MAX, cluster.found()).await;
-    founding.map_err(|_| "not founded in time")?.map_err(|why| format!("not founded: {why}"))?;
+    let cluster = Cluster::new(initial_members, 1 + world().draw(3) as u16, round_trip_ms);
+    let bootstrap = tokio::time::timeout(FOUND_MAX, cluster.found()).await;
+    bootstrap.map_err(|_| "not founded in time")?.map_err(|reason| format!("not founded: {reason}"))?;
     let clients: Vec<Client> =
-        CLIENTS.map(|number| Client::new(number, &cluster, cluster.founders.clone())).collect();
+        CLIENTS.map(|number| Client::new(number, &cluster, cluster.initial_members.clone())).collect();
     let work = Clients::new(record.clone());
     let is_observed = Cell::new(true);
     let working = futures::future::join_all(clients.iter().flat_map(|client| {
@@ -102,14 +102,13 @@ async fn phases(seed: u64, record: &Rc<Record>) -> Result<(), String> {
     };
     let senders = clients.iter().filter(|_| seed % PIPELINES_EVERY == 1);
     let pipelines = futures::future::join_all(senders.map(|client| work.send_pipelines(client)));
-    let ordeal = async {
-        let ended = ordeal(&cluster, record).await;
+    let fault_phase = async {
+        let ended = run_faults(&cluster, record).await;
         work.is_over.set(true);
         is_observed.set(false);
         ended
     };
-    let (_, (), _, (), ended) =
-        tokio::join!(biased; working, scripts, pipelines, observe(&cluster, record, &is_observed), ordeal);
+    let (_, (), _, (), ended) = tokio::join!(biased; working, scripts, pipelines, observe(&cluster, record, &is_observed), fault_phase);
     ended?;
     finish(&cluster, record, &work, &clients[0]).await?;
     work.read_pipelines(&clients[0]).await?;
@@ -117,7 +116,7 @@ async fn phases(seed: u64, record: &Rc<Record>) -> Result<(), String> {
 }
 
 /// Runs the safety phase and then repairs all faults.
-async fn ordeal(cluster: &Cluster, record: &Record) -> Result<(), String> {
+async fn run_faults(cluster: &Cluster, record: &Record) -> Result<(), String> {
     let until = Instant::now() + Duration::from_millis(SAFETY_MIN_MS + world().draw(SAFETY_MORE_MS));
     tokio::join!(
         biased;
@@ -131,7 +130,7 @@ async fn ordeal(cluster: &Cluster, record: &Record) -> Result<(), String> {
     if world().chance(disk_rollback::WORLDS_PERCENT) {
         disk_rollback::put_back(cluster, record).await;
     }
-    tokio::time::sleep(AFTERWARDS).await;
+    tokio::time::sleep(EPILOGUE).await;
     match world().failure() {
         Some(failure) => Err(failure),
         None => Ok(()),
@@ -139,13 +138,13 @@ async fn ordeal(cluster: &Cluster, record: &Record) -> Result<(), String> {
 }
 
 async fn finish(cluster: &Cluster, record: &Record, work: &Clients, client: &Client) -> Result<(), String> {
-    healing::come_to_rest(cluster, record).await?;
-    work.read_everything(client).await?;
+    healing::settle(cluster, record).await?;
+    work.read_all_keys(client).await?;
     healing::let_zombies_rise(cluster, record).await;
     operators::same_name_again(cluster, record).await;
-    healing::come_to_rest(cluster, record).await?;
+    healing::settle(cluster, record).await?;
     let ring = operators::newest_ring(cluster).ok_or("no ring map")?;
-    *record.last.borrow_mut() = Some(healing::look(cluster, &ring));
+    *record.last.borrow_mut() = Some(healing::final_state(cluster, &ring));
     Ok(())
 }
 
@@ -165,17 +164,17 @@ async fn observe(cluster: &Cluster, record: &Record, is_observed: &Cell<bool>) {
                 if term < *newest {
                     continue;
                 }
-                let newcomers: Vec<NodeId> = voters.difference(before).copied().collect();
+                let new_voters: Vec<NodeId> = voters.difference(before).copied().collect();
                 (*newest, *before) = (term, voters);
-                for node in newcomers {
-                    look_at_newcomer(cluster, record, tablet, node);
+                for node in new_voters {
+                    record_new_voter(cluster, record, tablet, node);
                 }
             }
         }
     }
 }
 
-fn look_at_newcomer(cluster: &Cluster, record: &Record, tablet: TabletId, node: NodeId) {
+fn record_new_voter(cluster: &Cluster, record: &Record, tablet: TabletId, node: NodeId) {
     let member = cluster.running().into_iter().find(|member| member.id() == node);
     // A server that is down cannot be inspected. The merge driver has a separate rule for that case.
     let Some(member) = member else { return };
@@ -185,5 +184,5 @@ fn look_at_newcomer(cluster: &Cluster, record: &Record, tablet: TabletId, node: 
         disk.has_log_of(tablet.group()) || has_position_of(&disk.state, tablet.group())
     };
     record.count("replicas that got a vote");
-    record.newcomers.borrow_mut().push(NewVoter { tablet, node, has_state });
+    record.new_voters.borrow_mut().push(NewVoter { tablet, node, has_state });
 }

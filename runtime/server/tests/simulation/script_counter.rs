@@ -76,7 +76,7 @@ impl Clients {
     }
 
     async fn listen(&self, client: &Client) {
-        let (mut base, mut after, mut heard) = (0, None, Vec::new());
+        let (mut base, mut after, mut received) = (0, None, Vec::new());
         while !self.is_over.get() {
             let changes = vec![(Topic { kind: TopicKind::Channel, name: "numbers".into() }, 1)];
             let inquiry = LeaderQuery::new(
@@ -91,20 +91,20 @@ impl Clients {
                         (base, after) = (1, Some(reached));
                         for (_, message) in messages {
                             self.record.count("messages heard");
-                            heard.push(number_of(&message.payload));
+                            received.push(number_of(&message.payload));
                         }
                     }
                     Delivery::UnknownBase => base = 0,
                     Delivery::Gap => {
                         after = None;
                         self.record.count("gaps in messages");
-                        self.record.journal.borrow_mut().heard.push(std::mem::take(&mut heard));
+                        self.record.journal.borrow_mut().received.push(std::mem::take(&mut received));
                     }
                 }
             }
             tokio::time::sleep(Duration::from_millis(1 + world().draw(PAUSE_MAX_MS))).await;
         }
-        self.record.journal.borrow_mut().heard.push(heard);
+        self.record.journal.borrow_mut().received.push(received);
     }
 
     pub async fn read_journal(&self, client: &Client) -> Result<(), String> {

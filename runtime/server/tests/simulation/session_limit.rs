@@ -51,7 +51,7 @@ async fn counts_twice() -> bool {
     cluster.found().await.expect("it is founded");
     let first = leader(&cluster.all()).await;
     crowd(&first).await;
-    let client = Client::new(1, &cluster, cluster.founders.clone());
+    let client = Client::new(1, &cluster, cluster.initial_members.clone());
     let (known, unknown, is_over) = (Cell::new(0), Cell::new(0), Cell::new(false));
     let write = async || {
         while !is_over.get() {
@@ -95,7 +95,7 @@ async fn counts_twice() -> bool {
 fn a_slave_without_a_session_can_write_and_no_write_is_applied_twice() {
     assert!((1..=SEEDS).all(|seed| !simulation::run(seed, counts_twice)));
     set_active(Some(Mutant::RetryWithoutSession));
-    let is_noticed = (1..=SEEDS).any(|seed| simulation::run(seed, counts_twice));
+    let is_detected = (1..=SEEDS).any(|seed| simulation::run(seed, counts_twice));
     set_active(None);
-    assert!(is_noticed, "the test sees nothing");
+    assert!(is_detected, "the test sees nothing");
 }

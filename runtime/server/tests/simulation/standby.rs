@@ -80,7 +80,7 @@ async fn order(cluster: &Cluster, order: Order) -> Result<(), String> {
 }
 
 fn pairing(partner: &Cluster) -> Pairing {
-    let (first, id) = (partner.founders[0].number.0, TokenId(partner.id.0));
+    let (first, id) = (partner.initial_members[0].number.0, TokenId(partner.id.0));
     let servers =
         (first..first + HOSTS_MAX).map(|number| format!("host{number}:8020").parse().expect("an address"));
     let token = JoinToken {
@@ -94,8 +94,8 @@ fn pairing(partner: &Cluster) -> Pairing {
 }
 
 impl Run {
-    fn violate(&self, what: String) {
-        self.violation.borrow_mut().get_or_insert(what);
+    fn violate(&self, text: String) {
+        self.violation.borrow_mut().get_or_insert(text);
     }
 
     /// Extends a chain until the run is over. It outlasts a fence, because the primary may resume writes.
@@ -239,7 +239,7 @@ impl Run {
         }
     }
 
-    async fn ordeal(&self, primary: &Cluster, standby: &Cluster) -> Result<(), String> {
+    async fn run_faults(&self, primary: &Cluster, standby: &Cluster) -> Result<(), String> {
         sleep(Duration::from_secs(1)).await;
         order(primary, Order::Pair(pairing(standby))).await?;
         order(standby, Order::Follow(pairing(primary), 0)).await?;
@@ -247,7 +247,7 @@ impl Run {
         let suffer = async |cluster: &Cluster| {
             tokio::join!(biased; faults::run(cluster, record, until), operators::run(cluster, record, until), operators::split(cluster, record, until));
             healing::repair(cluster).await;
-            healing::come_to_rest(cluster, record).await
+            healing::settle(cluster, record).await
         };
         let promote = async {
             // Half of the promotions start amid the faults.
@@ -268,16 +268,16 @@ impl Run {
             Cluster::second(size(), 1 + world().draw(4) as u16, SECOND_SITE, primary.parameters.clone());
         primary.found().await?;
         standby.found().await?;
-        let [writer, reader] =
-            [(1, &primary), (2, &standby)].map(|(number, it)| Client::new(number, it, it.founders.clone()));
-        let ordeal = async {
-            let outcome = self.ordeal(&primary, &standby).await;
+        let [writer, reader] = [(1, &primary), (2, &standby)]
+            .map(|(number, it)| Client::new(number, it, it.initial_members.clone()));
+        let fault_phase = async {
+            let outcome = self.run_faults(&primary, &standby).await;
             self.is_over.set(true);
             outcome
         };
         let writing = join_all((0..CHAINS).map(|chain| self.write(&writer, chain)));
         let reading = join_all((0..CHAINS).map(|chain| self.read(&reader, chain)));
-        tokio::join!(biased; ordeal, writing, reading, self.follow(&primary)).0?;
+        tokio::join!(biased; fault_phase, writing, reading, self.follow(&primary)).0?;
         self.compare(&reader).await;
         world().failure().map_or(Ok(()), Err)
     }
@@ -312,7 +312,7 @@ fn violation(seed: u64, counts: &mut BTreeMap<&'static str, u64>) -> Option<Stri
         async move { run.play().await }
     });
     dkc_raft::observe::take_applied();
-    run.record.counts.take().into_iter().for_each(|(what, count)| *counts.entry(what).or_default() += count);
+    run.record.counts.take().into_iter().for_each(|(text, count)| *counts.entry(text).or_default() += count);
     run.violation.take().or(outcome.err())
 }
 
@@ -343,8 +343,8 @@ fn the_mutants_of_the_feed_and_the_standby_are_noticed() {
     for (mutant, first) in known {
         set_active(Some(mutant));
         let mut seeds = first..first + MUTANT_SEEDS_MAX;
-        let noticed = seeds.find_map(|seed| Some((seed, violation(seed, &mut BTreeMap::new())?)));
+        let detected = seeds.find_map(|seed| Some((seed, violation(seed, &mut BTreeMap::new())?)));
         set_active(None);
-        println!("{mutant:?}: {:?}", noticed.unwrap_or_else(|| panic!("{mutant:?} was not noticed")));
+        println!("{mutant:?}: {:?}", detected.unwrap_or_else(|| panic!("{mutant:?} was not noticed")));
     }
 }

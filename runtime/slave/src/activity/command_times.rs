@@ -55,15 +55,15 @@ impl CommandTimes {
         self.entry(name).calls += count;
     }
 
-    /// Records `count` calls that each took `took_us`. It ignores an empty name, which stands for a request
-    /// such as an invalid command. Only [`Self::count_calls`] raises `calls`.
-    pub(super) fn record(&mut self, name: &'static str, took_us: u64, count: u64) {
+    /// Records `count` calls that each took `elapsed_us`. It ignores an empty name, which stands for a
+    /// request such as an invalid command. Only [`Self::count_calls`] raises `calls`.
+    pub(super) fn record(&mut self, name: &'static str, elapsed_us: u64, count: u64) {
         if name.is_empty() {
             return;
         }
         let entry = self.entry(name);
-        entry.total_us += took_us * count;
-        entry.buckets[(took_us.next_power_of_two().ilog2() as usize).min(BUCKETS - 1)] += count;
+        entry.total_us += elapsed_us * count;
+        entry.buckets[(elapsed_us.next_power_of_two().ilog2() as usize).min(BUCKETS - 1)] += count;
     }
 
     /// Returns the commands that were called, sorted by name.
@@ -82,8 +82,8 @@ mod tests {
     fn the_histogram_is_cumulative_and_its_bounds_are_inclusive() {
         let mut times = CommandTimes::default();
         times.count_calls("get", 5);
-        for took_us in [0, 1, 4, 5, u64::from(u32::MAX)] {
-            times.record("get", took_us, 1);
+        for elapsed_us in [0, 1, 4, 5, u64::from(u32::MAX)] {
+            times.record("get", elapsed_us, 1);
         }
         assert_eq!(times.sorted()[0].histogram(), [(1, 2), (4, 3), (8, 4), (1 << 27, 5)]);
     }

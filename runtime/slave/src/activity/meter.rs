@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dkc_base::ids::Namespace;
 
 use super::command_times::is_same_name;
-use super::{CommandTimes, shortened};
+use super::{CommandTimes, shorten};
 
 /// The source of connection numbers, which distinguish the clients of a Unix socket.
 static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
@@ -54,7 +54,7 @@ impl Meter {
     }
 
     pub fn set_name(&mut self, name: &[u8]) {
-        self.client.name = shortened(name);
+        self.client.name = shorten(name);
     }
 
     pub fn count_call(&mut self, name: &'static str) {

@@ -51,12 +51,12 @@ pub(crate) struct AnsweredBatch<'a> {
     pub targets: &'a [CommandTarget],
     /// For each command, the bytes that it has written plus the bytes of the value that it has returned.
     pub sizes: &'a [usize],
-    pub began: Instant,
+    pub started: Instant,
 }
 
 /// Copies a key or a client name. A text longer than `TEXT_MAX_BYTES` is cut to that length, and `...` is
 /// appended.
-fn shortened(text: &[u8]) -> Bytes {
+fn shorten(text: &[u8]) -> Bytes {
     if text.len() <= TEXT_MAX_BYTES {
         Bytes::copy_from_slice(text)
     } else {
@@ -65,7 +65,7 @@ fn shortened(text: &[u8]) -> Bytes {
 }
 
 fn shortened_key(key: &Key) -> Key {
-    Key { namespace: key.namespace.clone(), bytes: shortened(&key.bytes) }
+    Key { namespace: key.namespace.clone(), bytes: shorten(&key.bytes) }
 }
 
 impl PairActivity {
@@ -77,7 +77,7 @@ impl PairActivity {
         requests: &mut dyn Iterator<Item = (&'static str, Range<usize>)>,
     ) {
         let now = Instant::now();
-        let took_us = (now - batch.began).as_micros() as u64;
+        let elapsed_us = (now - batch.started).as_micros() as u64;
         let state = &mut *self.0.lock();
         state.recent.advance(now);
         meter.flush_calls(&mut state.times);
@@ -87,21 +87,21 @@ impl PairActivity {
         let mut heaviest: Option<(usize, &'static str, usize)> = None;
         // To save lookups, consecutive requests with the same command name are recorded in one call.
         let (mut run_name, mut run_length, mut is_counted) = ("", 0, true);
-        for (name, places) in requests {
-            command_count += places.len().max(1);
-            if places.is_empty() {
+        for (name, positions) in requests {
+            command_count += positions.len().max(1);
+            if positions.is_empty() {
                 state.times.record(name, 0, 1);
                 continue;
             }
             request_count += 1;
             if !std::ptr::eq(name, run_name) {
-                state.times.record(run_name, took_us, run_length);
+                state.times.record(run_name, elapsed_us, run_length);
                 // `redis-cli --hotkeys` asks about every key, which must not make them hot.
                 (run_name, run_length, is_counted) = (name, 0, name != "object|freq");
             }
             run_length += 1;
-            let (first, mut bytes) = (places.start, 0);
-            for place in places {
+            let (first, mut bytes) = (positions.start, 0);
+            for place in positions {
                 bytes += batch.sizes[place];
                 if is_counted && let Some(key) = &batch.targets[place].key {
                     state.recent.record_key(key, batch.sizes[place]);
@@ -112,25 +112,31 @@ impl PairActivity {
                 heaviest = Some((bytes, name, first));
             }
         }
-        state.times.record(run_name, took_us, run_length);
+        state.times.record(run_name, elapsed_us, run_length);
         state.recent.record_client(meter, command_count, all_bytes);
         if let Some((_, name, first)) = heaviest {
-            state.slow.record(meter, took_us, name, batch.targets[first].key.as_ref(), request_count);
+            state.slow.record(meter, elapsed_us, name, batch.targets[first].key.as_ref(), request_count);
         }
     }
 
     /// Records a request that ran outside a batch. `name` is `None` if it has mostly waited for other
     /// clients, so that its duration means nothing.
-    pub fn record_alone(&self, meter: &mut Meter, name: Option<&'static str>, began: Instant, bytes: usize) {
+    pub fn record_alone(
+        &self,
+        meter: &mut Meter,
+        name: Option<&'static str>,
+        started: Instant,
+        bytes: usize,
+    ) {
         let now = Instant::now();
         let state = &mut *self.0.lock();
         state.recent.advance(now);
         meter.flush_calls(&mut state.times);
         state.recent.record_client(meter, 1, bytes);
         if let Some(name) = name {
-            let took_us = (now - began).as_micros() as u64;
-            state.times.record(name, took_us, 1);
-            state.slow.record(meter, took_us, name, None, 1);
+            let elapsed_us = (now - started).as_micros() as u64;
+            state.times.record(name, elapsed_us, 1);
+            state.slow.record(meter, elapsed_us, name, None, 1);
         }
     }
 
@@ -158,7 +164,7 @@ impl PairActivity {
         let slow = |entry: &SlowEntry| SlowCommand {
             slave,
             at_ms: entry.at_ms,
-            took_us: entry.took_us,
+            took_us: entry.duration_us,
             command: entry.name.replace('|', " "),
             key: entry.key.as_deref().map(in_one_line),
             namespace: entry.namespace.clone(),

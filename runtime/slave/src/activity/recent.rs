@@ -95,9 +95,9 @@ impl RecentLoad {
             Some((_, end)) if now < end => return,
             Some((_, end)) if now < end + PERIOD => {
                 self.span = Some((end - PERIOD, now + PERIOD));
-                self.hot.turn();
-                self.big.turn();
-                self.clients.turn();
+                self.hot.rotate();
+                self.big.rotate();
+                self.clients.rotate();
             }
             _ => *self = RecentLoad { span: Some((now, now + PERIOD)), ..RecentLoad::default() },
         }
@@ -149,7 +149,7 @@ impl RecentLoad {
 
     /// Returns a report without slow commands.
     pub fn report(&self, slave: SlaveId, now: Instant) -> Activity {
-        let covered = self.span.map_or(Duration::ZERO, |(began, _)| now.saturating_duration_since(began));
+        let covered = self.span.map_or(Duration::ZERO, |(started, _)| now.saturating_duration_since(started));
         let per_s = |count: u64| count.saturating_mul(1000).div_ceil((covered.as_millis() as u64).max(1000));
         let hot = |row: KeyRequests| HotKey {
             key: in_one_line(&row.key.bytes),
@@ -188,26 +188,30 @@ mod tests {
 
     #[test]
     fn a_key_with_a_fiftieth_of_a_million_requests_is_found_with_its_rate() {
-        let (mut load, began) = (RecentLoad::default(), Instant::now());
-        load.advance(began);
+        let (mut load, started) = (RecentLoad::default(), Instant::now());
+        load.advance(started);
         for number in 0..1_000_000 {
             // The hot key comes at a fixed interval, which a fixed gap between samples could miss.
             load.record_key(&key(if number % 50 == 7 { "hot".into() } else { number.to_string() }), 10);
         }
-        let report = load.report(SlaveId(0), began + Duration::from_secs(5));
+        let report = load.report(SlaveId(0), started + Duration::from_secs(5));
         let [HotKey { key, requests_per_s, .. }] = &report.hot_keys[..] else { panic!("{report:?}") };
         assert!(key == "hot" && (3200..=4800).contains(requests_per_s), "{report:?}");
     }
 
     #[test]
     fn a_key_is_reported_escaped_and_truncated_for_two_periods() {
-        let (mut load, began) = (RecentLoad::default(), Instant::now());
-        load.advance(began);
+        let (mut load, started) = (RecentLoad::default(), Instant::now());
+        load.advance(started);
         load.record_key(&key(format!("\u{1b}[2J\n{}", "k".repeat(60_000))), BIG_MIN_BYTES);
         load.record_key(&key("small"), BIG_MIN_BYTES - 1);
         let mut big_keys_after = |time: Duration| {
-            load.advance(began + time);
-            load.report(SlaveId(0), began + time).big_keys.into_iter().map(|row| row.key).collect::<Vec<_>>()
+            load.advance(started + time);
+            load.report(SlaveId(0), started + time)
+                .big_keys
+                .into_iter()
+                .map(|row| row.key)
+                .collect::<Vec<_>>()
         };
         assert_eq!(big_keys_after(PERIOD), [format!("\\u{{1b}}[2J\\n{}...", "k".repeat(195))]);
         assert!(big_keys_after(2 * PERIOD).is_empty());

@@ -8,7 +8,7 @@ use dkc_kv::Key;
 use dkc_platform::clock;
 
 use super::meter::ClientLabel;
-use super::{Meter, shortened};
+use super::{Meter, shorten};
 
 /// The highest value that `CONFIG SET` accepts for `slowlog-max-len`.
 pub(crate) const SLOW_LOG_MAX: usize = 10_000;
@@ -22,7 +22,7 @@ const SPIKES_MAX: usize = 160;
 pub(crate) struct SlowEntry {
     pub id: u64,
     pub at_ms: u64,
-    pub took_us: u64,
+    pub duration_us: u64,
     pub name: &'static str,
     pub key: Option<Bytes>,
     pub namespace: Namespace,
@@ -67,21 +67,21 @@ impl SlowLog {
     pub(super) fn record(
         &mut self,
         meter: &Meter,
-        took_us: u64,
+        duration_us: u64,
         name: &'static str,
         key: Option<&Key>,
         pipelined: usize,
     ) {
-        if self.spike_threshold_ms > 0 && took_us / 1000 >= self.spike_threshold_ms {
-            self.record_spike(clock::now_ms() / 1000, took_us / 1000);
+        if self.spike_threshold_ms > 0 && duration_us / 1000 >= self.spike_threshold_ms {
+            self.record_spike(clock::now_ms() / 1000, duration_us / 1000);
         }
-        if u64::try_from(self.threshold_us).is_ok_and(|threshold_us| took_us >= threshold_us) {
+        if u64::try_from(self.threshold_us).is_ok_and(|threshold_us| duration_us >= threshold_us) {
             self.entries.push_front(SlowEntry {
                 id: self.next_id,
                 at_ms: clock::now_ms(),
-                took_us,
+                duration_us,
                 name,
-                key: key.map(|key| shortened(&key.bytes)),
+                key: key.map(|key| shorten(&key.bytes)),
                 namespace: key.map_or(&meter.namespace, |key| &key.namespace).clone(),
                 pipelined,
                 client: meter.client.clone(),
@@ -91,11 +91,11 @@ impl SlowLog {
         }
     }
 
-    fn record_spike(&mut self, at_s: u64, took_ms: u64) {
-        self.worst_ms = self.worst_ms.max(took_ms);
+    fn record_spike(&mut self, at_s: u64, duration_ms: u64) {
+        self.worst_ms = self.worst_ms.max(duration_ms);
         match self.spikes.back_mut() {
-            Some((second, most_ms)) if *second == at_s => *most_ms = took_ms.max(*most_ms),
-            _ => self.spikes.push_back((at_s, took_ms)),
+            Some((second, most_ms)) if *second == at_s => *most_ms = duration_ms.max(*most_ms),
+            _ => self.spikes.push_back((at_s, duration_ms)),
         }
         if self.spikes.len() > SPIKES_MAX {
             self.spikes.pop_front();

@@ -44,7 +44,7 @@ impl<R: Row> TopList<R> {
     }
 
     /// Begins a new period. The current rows become the previous ones, and the older rows are dropped.
-    pub fn turn(&mut self) {
+    pub fn rotate(&mut self) {
         self.previous = std::mem::take(&mut self.current);
     }
 

@@ -58,15 +58,15 @@ impl<P: Protocol> PipelineBatch<P> {
     pub fn divide(&mut self) -> Option<PipelineBatch<P>> {
         let has_lanes = self.has_lanes();
         let must_wait = |pending: &PendingRequest<P::Answer>| {
-            (0..pending.places.start)
+            (0..pending.positions.start)
                 .filter(|earlier| !has_lanes || self.roles[*earlier].has_sequel)
-                .any(|earlier| pending.places.clone().any(|later| self.depends(later, earlier)))
+                .any(|earlier| pending.positions.clone().any(|later| self.depends(later, earlier)))
         };
         let request = self.answers.iter().position(must_wait)?;
-        let first = self.answers[request].places.start;
+        let first = self.answers[request].positions.start;
         let mut answers = self.answers.split_off(request);
-        for PendingRequest { places, .. } in &mut answers {
-            *places = places.start - first..places.end - first;
+        for PendingRequest { positions, .. } in &mut answers {
+            *positions = positions.start - first..positions.end - first;
         }
         self.lanes.iter_mut().for_each(|lanes| lanes.tablets.clear());
         Some(PipelineBatch {

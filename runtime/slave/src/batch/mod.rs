@@ -90,7 +90,7 @@ pub(super) struct PendingRequest<A> {
     /// The name of the command, for statistics.
     pub name: &'static str,
     /// The positions of its commands.
-    pub places: Range<usize>,
+    pub positions: Range<usize>,
     /// False if the request has further commands, which wait for the next batch.
     pub is_last: bool,
 }
@@ -116,10 +116,12 @@ impl<P: Protocol> PipelineBatch<P> {
     }
 
     pub fn is_full(&self) -> bool {
-        self.answers.len() >= REQUESTS_MAX || self.room() == 0 || self.written_bytes >= WRITES_MAX_BYTES
+        self.answers.len() >= REQUESTS_MAX
+            || self.free_capacity() == 0
+            || self.written_bytes >= WRITES_MAX_BYTES
     }
 
-    fn room(&self) -> usize {
+    fn free_capacity(&self) -> usize {
         (if self.has_writes { self.calls_max } else { self.reads_max }).saturating_sub(self.calls.len())
     }
 
@@ -140,21 +142,21 @@ impl<P: Protocol> PipelineBatch<P> {
             return Some(request);
         }
         let first = self.calls.len();
-        while self.room() > 0 {
+        while self.free_capacity() > 0 {
             let Some(command) = request.commands.next() else { break };
             self.push(command, &request.answer);
         }
-        let places = first..self.calls.len();
+        let positions = first..self.calls.len();
         if request.commands.is_empty() {
-            self.answers.push(PendingRequest { answer: request.answer, name, places, is_last: true });
+            self.answers.push(PendingRequest { answer: request.answer, name, positions, is_last: true });
             return None;
         }
-        self.answers.push(PendingRequest { answer: request.answer.clone(), name, places, is_last: false });
+        self.answers.push(PendingRequest { answer: request.answer.clone(), name, positions, is_last: false });
         Some(request)
     }
 
     fn role(&self, command: &Command, answer: &P::Answer) -> Role {
-        let mut role = Role::of(command, P::may_write(answer), P::is_barrier(answer));
+        let mut role = Role::classify(command, P::may_write(answer), P::is_barrier(answer));
         // A get-and-touch of a large value and an `mg` of a stale record both need a further write after the
         // batch. Predict from the batch's earlier writes to the key whether that can happen.
         let is_touch = matches!(command, Command::Write(Write::GetAndTouch { .. }));
@@ -170,7 +172,7 @@ impl<P: Protocol> PipelineBatch<P> {
     }
 
     fn push(&mut self, command: Command, answer: &P::Answer) {
-        let (mut touched, role) = (touched(&command), self.role(&command, answer));
+        let (mut touched, role) = (target_of(&command), self.role(&command, answer));
         touched.is_write = role.is_write();
         self.has_reads_only &= role.is_plain_read();
         self.leaves_messages |= P::leaves_messages(answer);
@@ -192,14 +194,15 @@ impl<P: Protocol> PipelineBatch<P> {
             return true;
         }
         let mut needed = Vec::new();
-        let room = self.room();
+        let capacity = self.free_capacity();
         let mut can_join = |command: &Command| self.can_join(command, &request.answer, router, &mut needed);
         let has_room = match &request.commands {
             Commands::None => true,
             Commands::One(command) => can_join(command),
-            Commands::Many(many) => {
-                many.clone().enumerate().all(|(count, command)| count < room && can_join(&command))
-            }
+            Commands::Many(commands_iter) => commands_iter
+                .clone()
+                .enumerate()
+                .all(|(count, command)| count < capacity && can_join(&command)),
         };
         if has_room && let Some(lanes) = &mut self.lanes {
             lanes.open.extend(needed);
@@ -259,7 +262,7 @@ impl<P: Protocol> PipelineBatch<P> {
 
     /// Returns the positions of each request's commands.
     pub fn requests(&self) -> impl Iterator<Item = Range<usize>> {
-        self.answers.iter().map(|pending| pending.places.clone())
+        self.answers.iter().map(|pending| pending.positions.clone())
     }
 
     /// Arranges the commands for execution. Returns `None` if the batch has no lanes and no barrier, so that
@@ -296,7 +299,7 @@ impl<P: Protocol> PipelineBatch<P> {
         plan.runs
             .iter_mut()
             .chain([&mut plan.concurrent, &mut plan.reads])
-            .for_each(|places| places.reverse());
+            .for_each(|positions| positions.reverse());
         Some(plan)
     }
 
@@ -312,7 +315,7 @@ impl<P: Protocol> PipelineBatch<P> {
         &self.touched
     }
 
-    pub fn touched(&self, place: usize) -> &CommandTarget {
+    pub fn target_at(&self, place: usize) -> &CommandTarget {
         &self.touched[place]
     }
 
@@ -333,18 +336,18 @@ impl<P: Protocol> PipelineBatch<P> {
     pub fn part<'a>(
         &'a self,
         pending: &PendingRequest<P::Answer>,
-        places: Range<usize>,
+        positions: Range<usize>,
         outcomes: &'a mut [Outcome],
     ) -> Part<'a> {
         Part {
-            is_last: pending.is_last && places.end == pending.places.end,
-            touched: &self.touched[places.clone()],
-            outcomes: &mut outcomes[places],
+            is_last: pending.is_last && positions.end == pending.positions.end,
+            touched: &self.touched[positions.clone()],
+            outcomes: &mut outcomes[positions],
         }
     }
 }
 
-fn touched(command: &Command) -> CommandTarget {
+fn target_of(command: &Command) -> CommandTarget {
     let fetch = match command {
         Command::Read(Read::Get { .. }) => Some(Fetch::Record),
         Command::Read(Read::Operations(operations)) => Some(Fetch::Operations(operations.clone())),

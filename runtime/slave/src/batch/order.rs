@@ -34,9 +34,9 @@ pub(super) struct Role {
 }
 
 impl Role {
-    pub fn of(command: &Command, may_write: bool, is_barrier: bool) -> Role {
+    pub fn classify(command: &Command, may_write: bool, is_barrier: bool) -> Role {
         let is_write = may_write || matches!(command, Command::Write(_));
-        let kind = is_write.then(|| WriteKind::of(command));
+        let kind = is_write.then(|| WriteKind::classify(command));
         Role { kind, is_barrier, has_sequel: may_write, probe_max_bytes: None }
     }
 
@@ -99,7 +99,7 @@ pub(super) fn forecast<'c>(
 /// publishes a command's messages after the batch.
 pub(super) fn may_publish_at_once(command: &Command) -> bool {
     operations_of(command).is_some_and(|all| {
-        all.has(|act| matches!(act, Act::Publish(_) | Act::Script(_))) && is_beside_channels(all)
+        all.has(|act| matches!(act, Act::Publish(_) | Act::Script(_))) && is_in_channels_slot(all)
     })
 }
 
@@ -107,7 +107,7 @@ fn operations_of(command: &Command) -> Option<&Operations> {
     if let Command::Write(Write::Operations(all)) = command { Some(all) } else { None }
 }
 
-fn is_beside_channels(operations: &Operations) -> bool {
+fn is_in_channels_slot(operations: &Operations) -> bool {
     let Key { namespace, bytes } = &operations.key;
     slot_of(namespace, bytes) == slot_of(namespace, &channels::KEY)
 }
@@ -126,7 +126,7 @@ enum WriteKind {
 impl WriteKind {
     /// Classifies a command. A read that may write in a follow-up, such as `mg N`, counts as `Data`, so that
     /// it waits for no write to another key.
-    fn of(command: &Command) -> WriteKind {
+    fn classify(command: &Command) -> WriteKind {
         let Command::Write(write) = command else { return WriteKind::Data };
         match write {
             Write::Operations(all) if all.has(is_push) => WriteKind::Push,

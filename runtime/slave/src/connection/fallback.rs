@@ -8,25 +8,25 @@ use super::Connection;
 use crate::batch::PipelineBatch;
 use crate::protocol::{Fallback, Outcome, Protocol};
 
-/// Runs the fallbacks of failed commands. `is_meant` selects the commands by their position in the batch.
+/// Runs the fallbacks of failed commands. `is_selected` selects the commands by their position in the batch.
 /// The original error stays in `outcomes` if a clean-up succeeds or a retry finds no key. Otherwise the
 /// fallback's outcome replaces it.
 pub(super) async fn carry_out<P: Protocol>(
     connection: &Connection<'_, P>,
     batch: &PipelineBatch<P>,
-    is_meant: impl Fn(usize) -> bool,
+    is_selected: impl Fn(usize) -> bool,
     outcomes: &mut [Outcome],
 ) {
-    let (mut places, mut calls) = (Vec::new(), Vec::new());
+    let (mut positions, mut calls) = (Vec::new(), Vec::new());
     for pending in batch.answers() {
-        for place in pending.places.clone().filter(|place| is_meant(*place)) {
+        for place in pending.positions.clone().filter(|place| is_selected(*place)) {
             let Err(error) = &outcomes[place] else { continue };
-            let (command, is_retry) = match P::fallback(&pending.answer, batch.touched(place), error) {
+            let (command, is_retry) = match P::fallback(&pending.answer, batch.target_at(place), error) {
                 Some(Fallback::CleanUp(command)) => (command, false),
                 Some(Fallback::Retry(command)) => (command, true),
                 None => continue,
             };
-            places.push((place, is_retry));
+            positions.push((place, is_retry));
             calls.push(Call::from(command));
         }
     }
@@ -34,7 +34,7 @@ pub(super) async fn carry_out<P: Protocol>(
         return;
     }
     let results = connection.execute_through(calls, std::iter::empty()).await;
-    for ((place, is_retry), result) in places.into_iter().zip(results) {
+    for ((place, is_retry), result) in positions.into_iter().zip(results) {
         if result.is_err() || is_retry && !matches!(result, Ok(Reply::NotFound)) {
             outcomes[place] = result;
         }

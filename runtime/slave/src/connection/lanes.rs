@@ -32,8 +32,8 @@ pub(super) async fn execute<P: Protocol>(
     let runs = futures::future::join_all(plan.runs.iter().map(|run| execution.run(run)));
     let (of_runs, concurrent) = futures::join!(runs, execution.concurrently(&plan.concurrent));
     let reads = execution.concurrently(&plan.reads).await;
-    let places = plan.runs.iter().flatten().chain(&plan.concurrent).chain(&plan.reads);
-    for (place, outcome) in places.zip(of_runs.into_iter().flatten().chain(concurrent).chain(reads)) {
+    let positions = plan.runs.iter().flatten().chain(&plan.concurrent).chain(&plan.reads);
+    for (place, outcome) in positions.zip(of_runs.into_iter().flatten().chain(concurrent).chain(reads)) {
         outcomes[*place] = outcome;
     }
     fallback::carry_out(
@@ -44,14 +44,14 @@ pub(super) async fn execute<P: Protocol>(
     )
     .await;
     if plan.has_barrier {
-        execution.afterwards(&mut outcomes).await;
+        execution.publish_messages(&mut outcomes).await;
     }
     outcomes
 }
 
 impl<P: Protocol> Execution<'_, '_, P> {
-    async fn concurrently(&self, places: &[usize]) -> Vec<Outcome> {
-        let calls: Vec<Call> = places.iter().map(|place| self.calls[*place].clone()).collect();
+    async fn concurrently(&self, positions: &[usize]) -> Vec<Outcome> {
+        let calls: Vec<Call> = positions.iter().map(|place| self.calls[*place].clone()).collect();
         if calls.is_empty() {
             return Vec::new();
         }
@@ -60,26 +60,26 @@ impl<P: Protocol> Execution<'_, '_, P> {
         }
         // Bypass the cache and follower reads, because a barrier must see the effects of all earlier
         // commands.
-        let outcomes = self.connection.ask(calls).await;
-        self.note_writes(places);
+        let outcomes = self.connection.send_calls(calls).await;
+        self.note_writes(positions);
         outcomes
     }
 
-    fn note_writes(&self, places: &[usize]) {
-        places.iter().for_each(|place| self.connection.service.note_write(&self.calls[*place].command));
+    fn note_writes(&self, positions: &[usize]) {
+        positions.iter().for_each(|place| self.connection.service.note_write(&self.calls[*place].command));
     }
 
     /// Executes the commands at these positions in order. The router executes nothing after a refused
     /// command, so this function resolves the refusal with `settle_refusal` and sends the remaining commands
     /// as a new run.
-    async fn run(&self, places: &[usize]) -> Vec<Outcome> {
-        let mut outcomes = Vec::with_capacity(places.len());
-        self.note_writes(places);
-        while outcomes.len() < places.len() {
-            let left = &places[outcomes.len()..];
+    async fn run(&self, positions: &[usize]) -> Vec<Outcome> {
+        let mut outcomes = Vec::with_capacity(positions.len());
+        self.note_writes(positions);
+        while outcomes.len() < positions.len() {
+            let left = &positions[outcomes.len()..];
             let commands = left.iter().map(|place| self.calls[*place].command.clone()).collect();
-            let told = self.connection.service.router.execute_in_order(commands, self.admit()).await;
-            for (place, outcome) in left.iter().zip(told) {
+            let results = self.connection.service.router.execute_in_order(commands, self.admit()).await;
+            for (place, outcome) in left.iter().zip(results) {
                 if matches!(outcome, Err(RouteError::Refused(_))) {
                     outcomes.push(self.settle_refusal(*place, outcome).await);
                     break;
@@ -87,7 +87,7 @@ impl<P: Protocol> Execution<'_, '_, P> {
                 outcomes.push(outcome);
             }
         }
-        self.note_writes(places);
+        self.note_writes(positions);
         outcomes
     }
 
@@ -110,13 +110,16 @@ impl<P: Protocol> Execution<'_, '_, P> {
         outcomes.swap_remove(place)
     }
 
-    /// Publishes the messages from `Protocol::afterwards` in order, and records the results in `outcomes`.
-    async fn afterwards(&self, outcomes: &mut [Outcome]) {
+    /// Publishes the messages from `Protocol::messages_to_publish` in order, and records the results in
+    /// `outcomes`.
+    async fn publish_messages(&self, outcomes: &mut [Outcome]) {
         let (mut origins, mut commands) = (Vec::new(), Vec::new());
         for pending in self.batch.answers() {
-            for place in pending.places.clone() {
+            for place in pending.positions.clone() {
                 let Ok(reply) = &outcomes[place] else { continue };
-                for (part, command) in P::afterwards(&pending.answer, self.batch.touched(place), reply) {
+                for (part, command) in
+                    P::messages_to_publish(&pending.answer, self.batch.target_at(place), reply)
+                {
                     origins.push((&pending.answer, place, part));
                     commands.push(command);
                 }
@@ -131,7 +134,7 @@ impl<P: Protocol> Execution<'_, '_, P> {
                 let ((answer, place, part), is_refused) =
                     (origins[done], matches!(outcome, Err(RouteError::Refused(_))));
                 if let Ok(reply) = &mut outcomes[place] {
-                    P::note_afterwards(answer, reply, part, outcome);
+                    P::record_published(answer, reply, part, outcome);
                 }
                 done += 1;
                 // The commands after a refused one were not executed. The outer loop sends them again.

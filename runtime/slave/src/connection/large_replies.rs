@@ -58,26 +58,26 @@ pub(super) async fn answer<P: Protocol>(
     batch: &PipelineBatch<P>,
     mut outcomes: Vec<Outcome>,
 ) -> Flow {
-    let mut flow = Flow::GoOn;
+    let mut flow = Flow::Continue;
     for pending in batch.answers() {
-        let mut of_this = Flow::GoOn;
-        if pending.places.is_empty() {
-            let part = batch.part(pending, pending.places.clone(), &mut outcomes);
+        let mut of_this = Flow::Continue;
+        if pending.positions.is_empty() {
+            let part = batch.part(pending, pending.positions.clone(), &mut outcomes);
             of_this = connection.protocol.answer(&pending.answer, part, &mut connection.output);
         }
-        for place in pending.places.clone() {
+        for place in pending.positions.clone() {
             if is_missing(&outcomes[place]) {
-                if connection.socket.is_broken() && batch.touched(place).is_repeatable() {
+                if connection.socket.is_broken() && batch.target_at(place).is_repeatable() {
                     continue;
                 }
                 // Release this connection's memory before waiting for more, so that connections do not block
                 // each other: drop the later replies and send the earlier ones.
-                let_go(batch, &mut outcomes, place);
+                drop_rereadable(batch, &mut outcomes, place);
                 connection.write().await;
                 read_again(connection, batch, &mut outcomes, place).await;
             }
             // Run each command's follow-up just before its reply is written. If follow-ups ran earlier,
-            // `let_go` could drop a reply together with the follow-up's result.
+            // `drop_rereadable` could drop a reply together with the follow-up's result.
             recache::carry_out(connection, batch, place..place + 1, &mut outcomes).await;
             let part = batch.part(pending, place..place + 1, &mut outcomes);
             of_this = connection.protocol.answer(&pending.answer, part, &mut connection.output);
@@ -98,10 +98,10 @@ pub(super) fn is_missing(outcome: &Outcome) -> bool {
 
 /// Drops the replies from `place` on that can be read again, to free their memory. Tiny replies are kept,
 /// because they need no reservation.
-fn let_go<P: Protocol>(batch: &PipelineBatch<P>, outcomes: &mut [Outcome], place: usize) {
+fn drop_rereadable<P: Protocol>(batch: &PipelineBatch<P>, outcomes: &mut [Outcome], place: usize) {
     for (at, outcome) in outcomes.iter_mut().enumerate().skip(place) {
         let bytes = outcome.as_ref().map_or(0, Reply::value_bytes);
-        if bytes > UNCOUNTED_MAX_BYTES && batch.touched(at).is_repeatable() {
+        if bytes > UNCOUNTED_MAX_BYTES && batch.target_at(at).is_repeatable() {
             *outcome = Err(RouteError::NoRoom { bytes });
         }
     }
@@ -119,7 +119,7 @@ pub(crate) async fn read_bounded<P: Protocol>(
     for _ in 0..READS_MAX {
         let Err(RouteError::NoRoom { bytes }) = outcome else { break };
         share.settle(0);
-        let Some(_turn) = share.take_in_turn(bytes, TURN_TIMEOUT).await else { break };
+        let Some(_turn) = share.take_with_permit(bytes, TURN_TIMEOUT).await else { break };
         let call = Call { reply_is_bounded: false, ..call.clone() };
         outcome = one(service, call, ValueReservation::new(share.clone(), bytes)).await;
     }
@@ -143,7 +143,7 @@ async fn read_again<P: Protocol>(
         if read.is_break() || !is_missing(&outcomes[place]) {
             return;
         }
-        let_go(batch, outcomes, place);
+        drop_rereadable(batch, outcomes, place);
         connection.share.settle(0);
     }
 }
@@ -156,27 +156,29 @@ async fn read_from<P: Protocol>(
     outcomes: &mut [Outcome],
     place: usize,
 ) -> ControlFlow<()> {
-    let (places, bytes) = group(batch, outcomes, place);
+    let (positions, bytes) = group(batch, outcomes, place);
     let share = &connection.share;
-    if places.is_empty() {
+    if positions.is_empty() {
         return ControlFlow::Break(());
     }
-    let Some(_turn) = share.take_in_turn(bytes, TURN_TIMEOUT).await else { return ControlFlow::Break(()) };
+    let Some(_turn) = share.take_with_permit(bytes, TURN_TIMEOUT).await else {
+        return ControlFlow::Break(());
+    };
     let call = |place: &usize| Call::from(batch.fetch(*place).expect("only these can batch"));
-    let calls = places.iter().map(call).collect();
+    let calls = positions.iter().map(call).collect();
     let taken = ValueReservation::new(share.clone(), bytes);
     let read = connection.service.router.execute_admitted(calls, Some(taken)).await;
     let mut writes = Vec::new();
-    for (place, outcome) in places.into_iter().zip(read) {
+    for (place, outcome) in positions.into_iter().zip(read) {
         outcomes[place] = outcome;
-        if !batch.touched(place).is_repeatable() {
+        if !batch.target_at(place).is_repeatable() {
             writes.extend(batch.fetch(place).map(|command| (command, place)));
         }
     }
     writes.iter().for_each(|(command, _)| connection.service.note_write(command));
     if let Some(upstream) = &connection.service.upstream {
         let done: Vec<_> = writes.iter().map(|(command, place)| (command, &outcomes[*place])).collect();
-        upstream.tell_written(done.into_iter()).await;
+        upstream.copy_written(done.into_iter()).await;
     }
     ControlFlow::Continue(())
 }
@@ -185,15 +187,15 @@ async fn read_from<P: Protocol>(
 /// `IN_FLIGHT_MAX_BYTES`. The first value may exceed that limit. The group ends before a value that cannot be
 /// fetched again, such as a reply from a run, so it may be empty.
 fn group<P: Protocol>(batch: &PipelineBatch<P>, outcomes: &[Outcome], place: usize) -> (Vec<usize>, usize) {
-    let (mut places, mut sum_bytes) = (Vec::new(), 0);
+    let (mut positions, mut sum_bytes) = (Vec::new(), 0);
     for at in (place..outcomes.len()).filter(|at| is_missing(&outcomes[*at])) {
         let bytes = value_bytes(&outcomes[at]);
-        let fits = places.is_empty() || sum_bytes + bytes <= IN_FLIGHT_MAX_BYTES;
-        if !fits || batch.touched(at).fetch.is_none() {
+        let fits = positions.is_empty() || sum_bytes + bytes <= IN_FLIGHT_MAX_BYTES;
+        if !fits || batch.target_at(at).fetch.is_none() {
             break;
         }
-        places.push(at);
+        positions.push(at);
         sum_bytes += bytes;
     }
-    (places, sum_bytes)
+    (positions, sum_bytes)
 }

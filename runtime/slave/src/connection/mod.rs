@@ -60,16 +60,16 @@ pub(super) async fn serve<P: Protocol>(
     stream: ClientStream,
     service: &Arc<Service<P>>,
     share: Arc<MemoryShare>,
-    noted: Arc<WaitState>,
+    wait_state: Arc<WaitState>,
     admission: Admission,
 ) -> io::Result<()> {
     let _counted = service.traffic.connection();
-    let revoked = admission.revoked();
+    let revoked = admission.until_revoked();
     let mut connection = Connection {
         socket: Socket::new(stream),
         service,
         share,
-        noted,
+        wait_state,
         protocol: P::new(service.clone(), admission),
         input: BytesMut::new(),
         has_filled_input: false,
@@ -78,7 +78,7 @@ pub(super) async fn serve<P: Protocol>(
         window: Window::default(),
         skipped: None,
     };
-    let killed = connection.protocol.killed();
+    let killed = connection.protocol.until_killed();
     let serving = async {
         while !connection.is_over() && connection.step().await? {}
         connection.close().await
@@ -98,7 +98,7 @@ fn only_reads<P: Protocol>(request: &Request<P>) -> bool {
         && match &request.commands {
             Commands::None => true,
             Commands::One(command) => is_read(command),
-            Commands::Many(many) => many.clone().all(|command| is_read(&command)),
+            Commands::Many(commands_iter) => commands_iter.clone().all(|command| is_read(&command)),
         }
 }
 
@@ -113,7 +113,7 @@ pub(super) struct Connection<'a, P: Protocol> {
     socket: Socket,
     pub service: &'a Service<P>,
     pub share: Arc<MemoryShare>,
-    noted: Arc<WaitState>,
+    wait_state: Arc<WaitState>,
     pub protocol: P,
     input: BytesMut,
     /// The last read has filled the buffer, so the socket probably holds more.
@@ -133,7 +133,7 @@ enum Next<P: Protocol> {
     /// Read more input. At least this many bytes are missing from the next request.
     Read(usize),
     /// Start the next batch without reading.
-    GoOn,
+    Continue,
     Alone(P::Alone),
     Close,
 }
@@ -142,17 +142,17 @@ impl<P: Protocol> Connection<'_, P> {
     /// Returns whether the connection must end because its pair has stopped. A request in `held` is finished
     /// first.
     fn is_over(&self) -> bool {
-        self.noted.is_ending() && self.held.is_none()
+        self.wait_state.is_ending() && self.held.is_none()
     }
 
     /// Executes and answers one batch, then reads more input if needed. Returns false when the connection
     /// must end.
     async fn step(&mut self) -> io::Result<bool> {
         let mut batch = PipelineBatch::new(self.window.calls_max(), self.window.calls_with_writes_max());
-        let (mut next, mut ahead) = (self.fill(&mut batch), ReadAhead::default());
+        let (mut next, mut read_ahead) = (self.fill(&mut batch), ReadAhead::default());
         while let Next::Read(bytes_min) = next
             && batch.has_writes()
-            && self.read_ahead(&mut ahead, bytes_min).await
+            && self.read_ahead(&mut read_ahead, bytes_min).await
         {
             next = self.fill(&mut batch);
         }
@@ -171,7 +171,7 @@ impl<P: Protocol> Connection<'_, P> {
         match next {
             Next::Read(_) if self.skipped.is_some() => Ok(false),
             Next::Read(bytes_min) => self.read(bytes_min).await,
-            Next::GoOn => Ok(true),
+            Next::Continue => Ok(true),
             Next::Alone(request) => Ok(self.run_alone(request).await),
             Next::Close => Ok(false),
         }
@@ -179,7 +179,7 @@ impl<P: Protocol> Connection<'_, P> {
 
     /// Executes a request outside any batch. Returns false if the connection must end.
     async fn run_alone(&mut self, request: P::Alone) -> bool {
-        let (name, began, bytes_before) =
+        let (name, started, bytes_before) =
             (self.protocol.name_of_alone(&request), Instant::now(), self.output.len());
         if P::waits_for_others(&request) {
             // The client must have all earlier replies before the request blocks.
@@ -193,15 +193,15 @@ impl<P: Protocol> Connection<'_, P> {
             }
             self.note(WaitReason::Others);
             tokio::select! {
-                () = self.protocol.alone(request, &self.share, &mut self.output) => {}
-                () = self.socket.closed(&mut self.input, READ_BYTES, &self.service.memory) => return false,
+                () = self.protocol.execute_alone(request, &self.share, &mut self.output) => {}
+                () = self.socket.until_closed(&mut self.input, READ_BYTES, &self.service.memory) => return false,
             }
         } else if !(self.socket.is_broken() && P::only_reads(&request)) {
-            self.note(WaitReason::Nothing);
-            self.protocol.alone(request, &self.share, &mut self.output).await;
+            self.note(WaitReason::NotWaiting);
+            self.protocol.execute_alone(request, &self.share, &mut self.output).await;
         }
         let bytes = self.output.len().saturating_sub(bytes_before);
-        self.service.activity.record_alone(self.protocol.meter(), name, began, bytes);
+        self.service.activity.record_alone(self.protocol.meter(), name, started, bytes);
         self.write().await;
         true
     }
@@ -211,7 +211,7 @@ impl<P: Protocol> Connection<'_, P> {
     fn fill(&mut self, batch: &mut PipelineBatch<P>) -> Next<P> {
         loop {
             if batch.is_full() {
-                return Next::GoOn;
+                return Next::Continue;
             }
             let request = match self.held.take() {
                 Some(request) => request,
@@ -228,11 +228,11 @@ impl<P: Protocol> Connection<'_, P> {
             }
             // If the pair mirrors writes, the upstream receives the writes of a batch in any order. Commands
             // that depend on each other must then be in separate batches.
-            let is_mirrored = self.service.upstream.as_ref().is_some_and(|upstream| upstream.gets_writes());
+            let is_mirrored = self.service.upstream.as_ref().is_some_and(|upstream| upstream.copies_writes());
             let name = self.protocol.name_of(&request.answer);
             self.held = batch.offer(request, name, (!is_mirrored).then_some(&self.service.router));
             if self.held.is_some() {
-                return Next::GoOn;
+                return Next::Continue;
             }
         }
     }
@@ -241,7 +241,7 @@ impl<P: Protocol> Connection<'_, P> {
     /// records of `mg` and `gat` commands (see `probes.rs`). If either step shows that the commands cannot be
     /// sent as runs, it splits the batch, and executes and answers the parts in turn.
     async fn check_and_carry_out(&mut self, mut batch: PipelineBatch<P>) {
-        self.note(WaitReason::Nothing);
+        self.note(WaitReason::NotWaiting);
         if let Some(upstream) = &self.service.upstream {
             upstream_first::prepare(upstream, &mut batch).await;
         }
@@ -258,10 +258,11 @@ impl<P: Protocol> Connection<'_, P> {
         if batch.answers().is_empty() {
             return;
         }
-        self.note(WaitReason::Nothing);
+        self.note(WaitReason::NotWaiting);
         let (plan, calls) = (batch.take_plan(), batch.take_calls());
         let has_plan = plan.is_some();
-        let (began, mut sizes): (_, Vec<usize>) = (Instant::now(), calls.iter().map(request_bytes).collect());
+        let (started, mut sizes): (_, Vec<usize>) =
+            (Instant::now(), calls.iter().map(request_bytes).collect());
         let mut outcomes = if calls.is_empty() {
             Vec::new()
         } else {
@@ -272,7 +273,7 @@ impl<P: Protocol> Connection<'_, P> {
                     Box::pin(upstream_first::execute_plan(self, upstream, &batch, calls, plan)).await
                 }
             };
-            self.service.traffic.latency.record(began.elapsed(), 1);
+            self.service.traffic.latency.record(started.elapsed(), 1);
             outcomes
         };
         self.window.learn(&outcomes);
@@ -287,8 +288,8 @@ impl<P: Protocol> Connection<'_, P> {
         } else {
             large_replies::answer(self, &batch, outcomes).await
         };
-        let answered = AnsweredBatch { targets: batch.targets(), sizes: &sizes, began };
-        let mut requests = batch.answers().iter().map(|pending| (pending.name, pending.places.clone()));
+        let answered = AnsweredBatch { targets: batch.targets(), sizes: &sizes, started };
+        let mut requests = batch.answers().iter().map(|pending| (pending.name, pending.positions.clone()));
         self.service.activity.record_batch(self.protocol.meter(), answered, &mut requests);
         if flow == Flow::Stop {
             self.held = None;
@@ -312,37 +313,37 @@ impl<P: Protocol> Connection<'_, P> {
     }
 
     async fn execute(&self, calls: Vec<Call>) -> Vec<Outcome> {
-        match self.service.near() {
-            None => self.ask(calls).await,
-            Some(near) => self.ask_near(near, calls).await,
+        match self.service.read_cache() {
+            None => self.send_calls(calls).await,
+            Some(read_cache) => self.send_through_cache(read_cache, calls).await,
         }
     }
 
     /// Answers calls from the read cache where possible, and sends the others to the servers, as follower
     /// reads if the pair allows that. It also records the writes and caches the records that were read.
-    async fn ask_near(&self, near: &ReadCache, calls: Vec<Call>) -> Vec<Outcome> {
+    async fn send_through_cache(&self, read_cache: &ReadCache, calls: Vec<Call>) -> Vec<Outcome> {
         // Record the writes first, because a read may follow a write of its key in the same batch.
-        calls.iter().for_each(|call| near.own.note(&call.command));
-        let cached: Vec<Option<Record>> = calls.iter().map(|call| near.cached(&call.command)).collect();
+        calls.iter().for_each(|call| read_cache.own.note(&call.command));
+        let cached: Vec<Option<Record>> = calls.iter().map(|call| read_cache.cached(&call.command)).collect();
         let left = calls.into_iter().zip(&cached).filter(|(_, cached)| cached.is_none());
         let mut left: Vec<Call> = left.map(|(call, _)| call).collect();
-        let mut asked_for = Vec::new();
+        let mut fetched = Vec::new();
         if !left.is_empty() {
-            let asked = near.prepare(&mut left);
-            asked_for = self.ask(left).await;
-            near.learn(&asked, &asked_for);
+            let pending = read_cache.prepare(&mut left);
+            fetched = self.send_calls(left).await;
+            read_cache.learn(&pending, &fetched);
         }
-        let mut asked_for = asked_for.into_iter();
+        let mut fetched = fetched.into_iter();
         let outcome = |cached: Option<Record>| match cached {
             Some(record) => Ok(Reply::Record(record)),
-            None => asked_for.next().expect("one for each call that was left"),
+            None => fetched.next().expect("one for each call that was left"),
         };
         cached.into_iter().map(outcome).collect()
     }
 
-    async fn ask(&self, calls: Vec<Call>) -> Vec<Outcome> {
+    async fn send_calls(&self, calls: Vec<Call>) -> Vec<Outcome> {
         if calls.iter().any(touches::needs_size) {
-            return Box::pin(touches::ask(self, calls)).await;
+            return Box::pin(touches::execute_calls(self, calls)).await;
         }
         self.route(calls).await
     }
@@ -353,7 +354,7 @@ impl<P: Protocol> Connection<'_, P> {
     async fn route(&self, mut calls: Vec<Call>) -> Vec<Outcome> {
         let (router, share) = (&self.service.router, &self.share);
         if let Some(bytes) = self.window.expected_bytes(&calls)
-            && let Some(_turn) = self.service.memory.try_turn(bytes)
+            && let Some(_turn) = self.service.memory.try_acquire_permit(bytes)
             && share.try_take(bytes)
         {
             calls.iter_mut().for_each(|call| call.reply_is_bounded = false);
@@ -366,9 +367,9 @@ impl<P: Protocol> Connection<'_, P> {
     /// Appends the replies. Returns `Stop` if the batch's last request has commands left for the next batch,
     /// but an error has already ended its reply. The caller then drops those commands.
     fn answer(&mut self, batch: &PipelineBatch<P>, mut outcomes: Vec<Outcome>) -> Flow {
-        let mut flow = Flow::GoOn;
+        let mut flow = Flow::Continue;
         for pending in batch.answers() {
-            let part = batch.part(pending, pending.places.clone(), &mut outcomes);
+            let part = batch.part(pending, pending.positions.clone(), &mut outcomes);
             let of_this = self.protocol.answer(&pending.answer, part, &mut self.output);
             if !pending.is_last {
                 flow = of_this;
@@ -383,28 +384,28 @@ impl<P: Protocol> Connection<'_, P> {
         if self.input.is_empty() && self.input.capacity() > BUFFER_KEEP_BYTES {
             self.input = BytesMut::new();
         }
-        let room = self.input.capacity() - self.input.len();
+        let spare = self.input.capacity() - self.input.len();
         let wanted = bytes_min.clamp(READ_BYTES / 4, READ_AHEAD_MAX_BYTES);
-        if room < wanted {
+        if spare < wanted {
             let wanted = wanted.max(READ_BYTES);
             if !self.has_room_for(self.input.len() + wanted).await {
                 let flow = self.protocol.refuse_unfinished(&mut self.input, &mut self.output);
                 self.share.settle(0);
                 self.write().await;
-                return Ok(flow == Flow::GoOn);
+                return Ok(flow == Flow::Continue);
             }
             self.input.reserve(wanted);
         }
-        let is_begun = !self.input.is_empty() || bytes_min > 1;
+        let has_partial_request = !self.input.is_empty() || bytes_min > 1;
         let is_subscribed = self.protocol.is_subscribed();
-        let count = if (is_subscribed || self.protocol.may_get_pushes()) && !is_begun {
+        let count = if (is_subscribed || self.protocol.may_get_pushes()) && !has_partial_request {
             self.note(if is_subscribed { WaitReason::Others } else { WaitReason::Request });
             tokio::select! {
                 count = self.socket.read(&mut self.input) => count?,
-                flow = self.protocol.pushed(&mut self.output) => return Ok(flow == Flow::GoOn),
+                flow = self.protocol.next_pushes(&mut self.output) => return Ok(flow == Flow::Continue),
             }
         } else {
-            self.note(if is_begun { WaitReason::Rest } else { WaitReason::Request });
+            self.note(if has_partial_request { WaitReason::Rest } else { WaitReason::Request });
             self.socket.read(&mut self.input).await?
         };
         self.has_filled_input = self.input.len() == self.input.capacity();
@@ -417,7 +418,7 @@ impl<P: Protocol> Connection<'_, P> {
         if bytes <= READ_BYTES {
             return true;
         }
-        self.note(WaitReason::Nothing);
+        self.note(WaitReason::NotWaiting);
         let before = self.share.used_bytes();
         self.share.take((bytes * COPIES).saturating_sub(before), ROOM_TIMEOUT).await
     }
@@ -432,6 +433,6 @@ impl<P: Protocol> Connection<'_, P> {
     fn note(&self, waiting: WaitReason) {
         let is_admitted = self.protocol.admission().is_admitted();
         let waiting = if is_admitted { waiting } else { WaitReason::Login };
-        self.service.timeouts.note(&self.noted, waiting);
+        self.service.timeouts.note(&self.wait_state, waiting);
     }
 }

@@ -28,16 +28,16 @@ impl<P: Protocol> Connection<'_, P> {
     /// only if a request is incomplete and the batch has already read `BUFFER_KEEP_BYTES` ahead, and then for
     /// at most `WAIT_MAX` per batch. At the end of the stream it just returns false, and `read` later ends
     /// the connection.
-    pub(super) async fn read_ahead(&mut self, ahead: &mut ReadAhead, bytes_min: usize) -> bool {
-        let is_begun = !self.input.is_empty() || bytes_min > 1;
-        let is_allowed = ahead.bytes + bytes_min <= TOTAL_MAX_BYTES
+    pub(super) async fn read_ahead(&mut self, state: &mut ReadAhead, bytes_min: usize) -> bool {
+        let has_partial_request = !self.input.is_empty() || bytes_min > 1;
+        let is_allowed = state.bytes + bytes_min <= TOTAL_MAX_BYTES
             && self.skipped.is_none()
             && !self.service.memory.is_short();
-        if !is_allowed || !(is_begun || self.has_filled_input || ahead.bytes > 0) {
+        if !is_allowed || !(has_partial_request || self.has_filled_input || state.bytes > 0) {
             return false;
         }
         if self.input.capacity() - self.input.len() < bytes_min.max(1) {
-            let wanted = (2 * ahead.bytes).max(bytes_min).clamp(BUFFER_KEEP_BYTES, READ_AHEAD_MAX_BYTES);
+            let wanted = (2 * state.bytes).max(bytes_min).clamp(BUFFER_KEEP_BYTES, READ_AHEAD_MAX_BYTES);
             if !self.share.try_take(wanted * COPIES) {
                 return false;
             }
@@ -45,8 +45,8 @@ impl<P: Protocol> Connection<'_, P> {
         }
         let before = self.input.len();
         let reading = self.socket.read(&mut self.input);
-        let result = if is_begun && ahead.bytes >= BUFFER_KEEP_BYTES {
-            let until = *ahead.wait_until.get_or_insert_with(|| tokio::time::Instant::now() + WAIT_MAX);
+        let result = if has_partial_request && state.bytes >= BUFFER_KEEP_BYTES {
+            let until = *state.wait_until.get_or_insert_with(|| tokio::time::Instant::now() + WAIT_MAX);
             tokio::time::timeout_at(until, reading).await.ok()
         } else {
             reading.now_or_never()
@@ -55,7 +55,7 @@ impl<P: Protocol> Connection<'_, P> {
             self.socket.end_input();
         }
         let count = self.input.len() - before;
-        ahead.bytes += count;
+        state.bytes += count;
         self.count_read(count);
         count > 0
     }

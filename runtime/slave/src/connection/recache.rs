@@ -23,14 +23,14 @@ pub(super) async fn carry_out<P: Protocol>(
 ) {
     let mut failed = Vec::new();
     for _ in 0..ROUNDS_MAX {
-        let (mut places, mut calls) = (Vec::new(), Vec::new());
+        let (mut positions, mut calls) = (Vec::new(), Vec::new());
         for pending in batch.answers() {
             for place in
-                pending.places.clone().filter(|place| among.contains(place) && !failed.contains(place))
+                pending.positions.clone().filter(|place| among.contains(place) && !failed.contains(place))
             {
                 let Ok(reply) = &outcomes[place] else { continue };
-                if let Some(next) = P::next(&pending.answer, batch.touched(place), reply) {
-                    places.push((place, &pending.answer));
+                if let Some(next) = P::next(&pending.answer, batch.target_at(place), reply) {
+                    positions.push((place, &pending.answer));
                     calls.push(Call::from(next));
                 }
             }
@@ -38,8 +38,8 @@ pub(super) async fn carry_out<P: Protocol>(
         if calls.is_empty() {
             return;
         }
-        let told = connection.execute_through(calls, std::iter::empty()).await;
-        for ((place, answer), next) in places.into_iter().zip(told) {
+        let results = connection.execute_through(calls, std::iter::empty()).await;
+        for ((place, answer), next) in positions.into_iter().zip(results) {
             if next.is_err() {
                 failed.push(place);
             }

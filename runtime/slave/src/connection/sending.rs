@@ -56,10 +56,10 @@ impl<P: Protocol> Connection<'_, P> {
     /// Sends the remaining replies and errors, and ends the stream.
     pub(super) async fn close(&mut self) -> io::Result<()> {
         self.flush().await;
-        while let Some(owed @ 1..) = self.skipped.filter(|_| !self.socket.is_broken()) {
-            let count = owed.min(ERRORS_PER_WRITE);
+        while let Some(unanswered @ 1..) = self.skipped.filter(|_| !self.socket.is_broken()) {
+            let count = unanswered.min(ERRORS_PER_WRITE);
             (0..count).for_each(|_| self.protocol.write_skipped(&mut self.output));
-            self.skipped = Some(owed - count);
+            self.skipped = Some(unanswered - count);
             self.flush().await;
         }
         self.socket.shutdown().await?;
@@ -99,7 +99,7 @@ impl<P: Protocol> Connection<'_, P> {
             }
             if progress_bytes >= PROGRESS_BYTES {
                 progress_bytes = 0;
-                self.note(WaitReason::Nothing);
+                self.note(WaitReason::NotWaiting);
             }
         }
         self.socket.backlog.release();

@@ -15,8 +15,8 @@ use super::backlog::{Backlog, CHUNK_BYTES, Queue};
 use crate::memory::Memory;
 use crate::output::Output;
 
-/// How long [`Socket::closed`] waits before it reads the rest of a long pipeline into the backlog. A blocking
-/// command that succeeds within this time thus needs no backlog.
+/// How long [`Socket::until_closed`] waits before it reads the rest of a long pipeline into the backlog. A
+/// blocking command that succeeds within this time thus needs no backlog.
 const BLOCKED_AFTER: Duration = Duration::from_millis(200);
 
 /// A TCP, TLS or Unix stream. The box hides its type, so that the code of a connection is compiled only once.
@@ -79,7 +79,7 @@ impl Socket {
     /// Waits until the client disconnects, so that its blocking command can be cancelled. A disconnect shows
     /// only after all input has been read, so this reads into `input` until that holds `input_max_bytes`, and
     /// then into the backlog. If the backlog cannot grow, it stops reading and never completes.
-    pub async fn closed(&mut self, input: &mut BytesMut, input_max_bytes: usize, memory: &Arc<Memory>) {
+    pub async fn until_closed(&mut self, input: &mut BytesMut, input_max_bytes: usize, memory: &Arc<Memory>) {
         while input.len() < input_max_bytes {
             input.reserve(1);
             if !matches!(self.read(input).await, Ok(1..)) {

@@ -32,7 +32,10 @@ fn read_length(key: &Key) -> Call {
 }
 
 /// Executes the calls. A get-and-touch with a large value is not executed, and gets the outcome `NoRoom`.
-pub(super) async fn ask<P: Protocol>(connection: &Connection<'_, P>, calls: Vec<Call>) -> Vec<Outcome> {
+pub(super) async fn execute_calls<P: Protocol>(
+    connection: &Connection<'_, P>,
+    calls: Vec<Call>,
+) -> Vec<Outcome> {
     let reads = calls.iter().filter_map(key_of).map(read_length).collect();
     let mut lengths = connection.service.router.execute_all(reads).await.into_iter();
     let mut left_bytes = REPLY_BOUNDED_MAX_BYTES;

@@ -22,12 +22,12 @@ pub(super) async fn execute<P: Protocol>(
     calls: Vec<Call>,
     requests: &[Range<usize>],
 ) -> Vec<Outcome> {
-    let refused = refused(upstream, &calls, requests).await;
+    let refused = prepare_calls(upstream, &calls, requests).await;
     let left: Vec<usize> = (0..calls.len()).filter(|at| refused[*at].is_none()).collect();
-    let told = connection.execute(left.iter().map(|at| calls[*at].clone()).collect()).await;
+    let results = connection.execute(left.iter().map(|at| calls[*at].clone()).collect()).await;
     let mut outcomes: Vec<Outcome> =
-        refused.into_iter().map(|why| why.map_or(Ok(Reply::NotFound), Err)).collect();
-    left.into_iter().zip(told).for_each(|(at, outcome)| outcomes[at] = outcome);
+        refused.into_iter().map(|reason| reason.map_or(Ok(Reply::NotFound), Err)).collect();
+    left.into_iter().zip(results).for_each(|(at, outcome)| outcomes[at] = outcome);
     finish(connection, upstream, &calls, |_| true, &mut outcomes).await;
     outcomes
 }
@@ -38,8 +38,8 @@ pub(super) async fn execute<P: Protocol>(
 pub(super) async fn prepare<P: Protocol>(upstream: &Upstream, batch: &mut PipelineBatch<P>) {
     let calls = batch.calls();
     let is_written_before = |place: usize, key: &Key| {
-        let writes_it = |call: &Call| matches!(&call.command, Command::Write(it) if it.key() == Some(key));
-        calls[..place].iter().any(writes_it)
+        let writes_key = |call: &Call| matches!(&call.command, Command::Write(it) if it.key() == Some(key));
+        calls[..place].iter().any(writes_key)
     };
     // A plain get normally fetches its key only after a miss, and is then repeated. If a later command
     // depends on the get, the repetition would see that command's write, so fetch the key now. Do so before
@@ -48,8 +48,8 @@ pub(super) async fn prepare<P: Protocol>(upstream: &Upstream, batch: &mut Pipeli
         plain_read(&call.command).filter(|key| batch.has_dependent(place) && !is_written_before(place, key))
     });
     let keys: Vec<Key> = unrepeatable.cloned().collect();
-    upstream.look_up(keys.into_iter()).await;
-    if refused(upstream, calls, &[]).await.iter().all(Option::is_none) {
+    upstream.fetch_for_gets(keys.into_iter()).await;
+    if prepare_calls(upstream, calls, &[]).await.iter().all(Option::is_none) {
         batch.is_prepared = true;
     } else {
         batch.close_lanes();
@@ -66,9 +66,9 @@ pub(super) async fn execute_plan<P: Protocol>(
     plan: Plan,
 ) -> Vec<Outcome> {
     if !batch.is_prepared
-        && let Some(why) = refused(upstream, &calls, &[]).await.into_iter().flatten().next()
+        && let Some(reason) = prepare_calls(upstream, &calls, &[]).await.into_iter().flatten().next()
     {
-        return vec![Err(why); calls.len()];
+        return vec![Err(reason); calls.len()];
     }
     let in_runs = plan.runs.concat();
     let mut outcomes = lanes::execute(connection, batch, calls.clone(), plan).await;
@@ -90,20 +90,24 @@ async fn finish<P: Protocol>(
     let missed = (0..calls.len()).filter(|at| matches!(outcomes[*at], Ok(Reply::NotFound)));
     let missing: Vec<Key> = missed.filter_map(read_key).cloned().collect();
     if !missing.is_empty() {
-        let brought = upstream.look_up(missing.into_iter()).await;
-        let is_brought = |at: &usize| read_key(*at).is_some_and(|key| brought.contains(key));
-        let places: Vec<usize> = (0..calls.len()).filter(is_brought).collect();
-        let again = connection.execute(places.iter().map(|at| calls[*at].clone()).collect()).await;
-        places.into_iter().zip(again).for_each(|(at, outcome)| outcomes[at] = outcome);
+        let fetched = upstream.fetch_for_gets(missing.into_iter()).await;
+        let is_fetched = |at: &usize| read_key(*at).is_some_and(|key| fetched.contains(key));
+        let positions: Vec<usize> = (0..calls.len()).filter(is_fetched).collect();
+        let again = connection.execute(positions.iter().map(|at| calls[*at].clone()).collect()).await;
+        positions.into_iter().zip(again).for_each(|(at, outcome)| outcomes[at] = outcome);
     }
     upstream.settle(calls.iter().map(|call| &call.command).zip(&mut *outcomes)).await;
-    upstream.tell_written(calls.iter().map(|call| &call.command).zip(&*outcomes)).await;
+    upstream.copy_written(calls.iter().map(|call| &call.command).zip(&*outcomes)).await;
 }
 
 /// Prepares all calls except plain gets with [`Upstream::prepare`], which fetches the keys that they read and
 /// marks the keys that they write. Returns an error for each call that must not run because that has failed.
 /// The other calls of the same request get that error too, so that no part of the request is executed.
-async fn refused(upstream: &Upstream, calls: &[Call], requests: &[Range<usize>]) -> Vec<Option<RouteError>> {
+async fn prepare_calls(
+    upstream: &Upstream,
+    calls: &[Call],
+    requests: &[Range<usize>],
+) -> Vec<Option<RouteError>> {
     let others: Vec<usize> =
         (0..calls.len()).filter(|at| plain_read(&calls[*at].command).is_none()).collect();
     let commands: Vec<&Command> = others.iter().map(|at| &calls[*at].command).collect();
@@ -111,10 +115,10 @@ async fn refused(upstream: &Upstream, calls: &[Call], requests: &[Range<usize>])
     for (at, prepared) in others.into_iter().zip(upstream.prepare(&commands).await) {
         refused[at] = prepared.err();
     }
-    for places in requests {
-        let of_request = &mut refused[places.clone()];
-        if let Some(why) = of_request.iter().flatten().next().cloned() {
-            of_request.fill(Some(why));
+    for positions in requests {
+        let of_request = &mut refused[positions.clone()];
+        if let Some(reason) = of_request.iter().flatten().next().cloned() {
+            of_request.fill(Some(reason));
         }
     }
     refused

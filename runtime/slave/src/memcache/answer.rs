@@ -28,9 +28,9 @@ pub(super) fn answer(
         Answer::Version => write_version(output.buffer(), VERSION),
         Answer::Meta { ref meta, kind } => answer_meta(service, meta, kind, part, output),
         Answer::Write { kind, noreply, .. } => answer_write(service, &part, kind, noreply, output),
-        Answer::Unstored { why, noreply } => match &part.outcomes[0] {
+        Answer::Unstored { reason, noreply } => match &part.outcomes[0] {
             _ if noreply => {}
-            Ok(_) => output.put(why),
+            Ok(_) => output.put(reason),
             Err(error) => answer_error(error, &service.traffic, output),
         },
         Answer::Packet(head, form) => binary::answer(service, head, form, part, output),
@@ -38,7 +38,7 @@ pub(super) fn answer(
             return answer_get(service, part, with_version, is_touch, output);
         }
     }
-    Flow::GoOn
+    Flow::Continue
 }
 
 fn answer_write(
@@ -127,7 +127,7 @@ fn answer_get(
     if part.is_last {
         write_end(output.buffer());
     }
-    Flow::GoOn
+    Flow::Continue
 }
 
 /// Writes the error of a write. A quota error uses memcached's exact text, by which clients recognize a full

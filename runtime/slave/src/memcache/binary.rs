@@ -35,7 +35,7 @@ pub(crate) enum AlonePacket {
 }
 
 /// Converts a parsed packet into a request. Logins are checked here.
-pub(super) fn understood(packet: Packet, admission: &mut Admission) -> ParseOutcome<Memcache> {
+pub(super) fn translate_request(packet: Packet, admission: &mut Admission) -> ParseOutcome<Memcache> {
     let (head, request) = match packet {
         Packet::NeedMore { bytes_min } => return ParseOutcome::NeedMore { bytes_min },
         Packet::Close => return ParseOutcome::Close,
@@ -128,7 +128,7 @@ pub(super) async fn carry_out(
     output: &mut Output,
 ) {
     match packet {
-        AlonePacket::Flush(when) => match flush_all(service, when).await {
+        AlonePacket::Flush(flush_time) => match flush_all(service, flush_time).await {
             Ok(()) => write_status(output.buffer(), head, Status::Success),
             Err(error) => answer_error(service, head, &error, output.buffer()),
         },

@@ -43,7 +43,7 @@ impl Prefixes {
         self.counts.lock().clear();
     }
 
-    pub fn note(&self, key: &[u8], what: PrefixAccess) {
+    pub fn note(&self, key: &[u8], access: PrefixAccess) {
         if !self.is_on() {
             return;
         }
@@ -53,7 +53,7 @@ impl Prefixes {
             return;
         }
         let [gets, hits, sets, deletes] = counts.entry(key[..end].to_vec()).or_default();
-        match what {
+        match access {
             PrefixAccess::Hit => (*gets, *hits) = (*gets + 1, *hits + 1),
             PrefixAccess::Miss => *gets += 1,
             PrefixAccess::Set => *sets += 1,

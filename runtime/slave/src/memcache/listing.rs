@@ -61,9 +61,10 @@ async fn page(
     let (mut keys, next) = service.keys_behind(&service.namespace, walk.after.clone(), PAGE_KEYS).await?;
     // Skip keys that are too long for memcached, and the internal keys of a migration.
     keys.retain(|key| key.len() <= KEY_MAX_BYTES && !service.is_hidden(key));
-    let outcomes = service.router.execute_all(keys.iter().map(|key| about(service, key).into()).collect());
+    let outcomes =
+        service.router.execute_all(keys.iter().map(|key| metadata_command(service, key).into()).collect());
     for (key, outcome) in keys.iter().zip(outcomes.await) {
-        if let Some(listed) = listed(key, outcome)?
+        if let Some(listed) = parse_listed(key, outcome)?
             && !walk.is_full()
             && write_listed(output.buffer(), walk.listing, &listed)
         {
@@ -76,7 +77,7 @@ async fn page(
 }
 
 /// Returns a command that reads the key's expiry time, version and value length, but not the value.
-fn about(service: &Service<Memcache>, key: &Bytes) -> Command {
+fn metadata_command(service: &Service<Memcache>, key: &Bytes) -> Command {
     let acts = [
         Act::Key(KeyAct::ExpiresAt { in_seconds: true }),
         Act::Key(KeyAct::Version),
@@ -88,8 +89,8 @@ fn about(service: &Service<Memcache>, key: &Bytes) -> Command {
     Command::Read(Read::Operations(Box::new(Operations { key, watched: Some(Vec::new()), all })))
 }
 
-/// Parses the reply to [`about`]. Returns `None` if the key was deleted or does not hold a string.
-fn listed(key: &Bytes, outcome: Outcome) -> Result<Option<ListedKey<'_>>, RouteError> {
+/// Parses the reply to [`metadata_command`]. Returns `None` if the key was deleted or does not hold a string.
+fn parse_listed(key: &Bytes, outcome: Outcome) -> Result<Option<ListedKey<'_>>, RouteError> {
     let Reply::Value(Value::Array(answers)) = outcome? else { return Ok(None) };
     let [Value::Integer(expires_at_s), Value::Integer(version @ 1..), Value::Integer(value_bytes)] =
         answers[..]

@@ -53,7 +53,7 @@ pub(super) struct Memcache {
     parser: Parser,
     /// `None` if the connection uses the text protocol.
     binary: Option<BinaryParser>,
-    has_begun: bool,
+    has_started: bool,
     /// The key listing in progress. No further request is parsed until it ends.
     walk: Option<ListingProgress>,
     /// The parser's result for a storage command, such as `set`, whose value was discarded for lack of
@@ -86,7 +86,7 @@ pub(super) enum Answer {
     /// The value of a `set` or `ms` was refused, for example because it is too large. As in memcached, the
     /// request deletes the key's old value instead, and the client gets the error text `why`.
     Unstored {
-        why: &'static [u8],
+        reason: &'static [u8],
         noreply: bool,
     },
     Meta {
@@ -98,7 +98,7 @@ pub(super) enum Answer {
 
 /// A request that runs outside a batch.
 pub(super) enum Alone {
-    FlushAll { when: Expiry, noreply: bool },
+    FlushAll { flush_time: Expiry, noreply: bool },
     Stats { word: Bytes },
     Detail(Detail),
     List(ListingProgress),
@@ -107,12 +107,12 @@ pub(super) enum Alone {
 
 /// The commands of a get: one per key, created lazily.
 #[derive(Debug, Clone)]
-pub(super) struct Gets {
+pub(super) struct GetCommands {
     keys: Keys,
     touch: Option<Expiry>,
 }
 
-impl Iterator for Gets {
+impl Iterator for GetCommands {
     type Item = Command;
 
     fn next(&mut self) -> Option<Command> {
@@ -127,17 +127,17 @@ fn get(key: Key, touch: Option<Expiry>) -> Command {
     }
 }
 
-fn gets(keys: Keys, touch: Option<Expiry>) -> Commands<Gets> {
+fn get_commands(keys: Keys, touch: Option<Expiry>) -> Commands<GetCommands> {
     match keys.single() {
         Ok(key) => Commands::One(get(key, touch)),
-        Err(keys) => Commands::Many(Gets { keys, touch }),
+        Err(keys) => Commands::Many(GetCommands { keys, touch }),
     }
 }
 
 impl Protocol for Memcache {
     type Statistics = Statistics;
     type Common = ();
-    type Many = Gets;
+    type Many = GetCommands;
     type Answer = Answer;
     type Alone = Alone;
 
@@ -153,7 +153,7 @@ impl Protocol for Memcache {
             login: LoginParser::default(),
             parser,
             binary: None,
-            has_begun: false,
+            has_started: false,
             walk: None,
             refused: None,
             refused_packet: None,
@@ -198,8 +198,8 @@ impl Protocol for Memcache {
     }
 
     fn parse(&mut self, input: &mut BytesMut) -> ParseOutcome<Memcache> {
-        if let (false, Some(first)) = (self.has_begun, input.first()) {
-            self.has_begun = true;
+        if let (false, Some(first)) = (self.has_started, input.first()) {
+            self.has_started = true;
             let parser = || BinaryParser::new(self.service.namespace.clone(), self.service.value_max_bytes);
             self.binary = (*first == BINARY_REQUEST).then(parser);
         }
@@ -209,7 +209,7 @@ impl Protocol for Memcache {
             }
             let refused = self.refused_packet.take();
             let packet = refused.unwrap_or_else(|| parser.next(input, self.admission.is_admitted()));
-            return binary::understood(packet, &mut self.admission);
+            return binary::translate_request(packet, &mut self.admission);
         }
         if !self.admission.is_admitted() {
             return self.log_in(input);
@@ -220,11 +220,11 @@ impl Protocol for Memcache {
         let found = self.refused.take().unwrap_or_else(|| self.parser.next(input));
         match found {
             Found::NeedMore { bytes_min } => ParseOutcome::NeedMore { bytes_min },
-            Found::Request(request) => understood(request.kind, request.noreply),
-            Found::Answer(text) => answered(text),
+            Found::Request(request) => translate_request(request.kind, request.noreply),
+            Found::Answer(text) => fixed_reply(text),
             Found::Close => ParseOutcome::Close,
-            Found::Foreign(what) => {
-                tracing::warn!(protocol = %what, "client connection closed: not memcached's text protocol");
+            Found::Foreign(foreign) => {
+                tracing::warn!(protocol = %foreign, "client connection closed: not memcached's text protocol");
                 ParseOutcome::Close
             }
         }
@@ -279,7 +279,7 @@ impl Protocol for Memcache {
         answer::answer(&self.service, answer, part, output)
     }
 
-    async fn alone(&mut self, request: Alone, _: &Arc<MemoryShare>, output: &mut Output) {
+    async fn execute_alone(&mut self, request: Alone, _: &Arc<MemoryShare>, output: &mut Output) {
         self.walk = unbatched::carry_out(&self.service, request, output).await;
     }
 
@@ -289,12 +289,12 @@ impl Protocol for Memcache {
         }
         if let Some(parser) = &mut self.binary {
             self.refused_packet = parser.refuse_value(input);
-            return if self.refused_packet.is_some() { Flow::GoOn } else { Flow::Stop };
+            return if self.refused_packet.is_some() { Flow::Continue } else { Flow::Stop };
         }
         match self.parser.refuse_value(input) {
             Some(refused) => {
                 self.refused = Some(refused);
-                Flow::GoOn
+                Flow::Continue
             }
             None => Flow::Stop,
         }
@@ -306,7 +306,7 @@ impl Protocol for Memcache {
             let packet = self.refused_packet.take().unwrap_or_else(|| parser.next(input, true));
             let packet = match packet {
                 Packet::NeedMore { .. } => parser.refuse_value(input),
-                whole => Some(whole),
+                complete => Some(complete),
             };
             match packet {
                 Some(Packet::Request(head, _)) => self.skipped_packet = Some(head),
@@ -337,9 +337,9 @@ impl Memcache {
         }
         match self.login.next(input) {
             Login::NeedMore { bytes_min } => ParseOutcome::NeedMore { bytes_min },
-            Login::Refused(text) => answered(text),
+            Login::Refused(text) => fixed_reply(text),
             Login::Shown { user, password } => {
-                answered(if self.admission.log_in(&user, &password) { LOGGED_IN } else { WRONG_LOGIN })
+                fixed_reply(if self.admission.log_in(&user, &password) { LOGGED_IN } else { WRONG_LOGIN })
             }
             Login::Close => ParseOutcome::Close,
         }
@@ -353,19 +353,19 @@ fn is_over_quota(error: &RouteError) -> bool {
 }
 
 /// Returns a request that needs no command and has this fixed reply.
-fn answered(text: &'static [u8]) -> ParseOutcome<Memcache> {
+fn fixed_reply(text: &'static [u8]) -> ParseOutcome<Memcache> {
     ParseOutcome::Request(Request { commands: Commands::None, answer: Answer::Text(text) })
 }
 
-fn understood(kind: RequestKind, noreply: bool) -> ParseOutcome<Memcache> {
+fn translate_request(kind: RequestKind, noreply: bool) -> ParseOutcome<Memcache> {
     let (commands, answer) = match kind {
         RequestKind::Get { keys, with_version } => {
             let answer = Answer::Get { with_version, is_touch: false };
-            (gets(keys, None), answer)
+            (get_commands(keys, None), answer)
         }
         RequestKind::GetAndTouch { keys, expiry, with_version } => {
             let answer = Answer::Get { with_version, is_touch: true };
-            (gets(keys, Some(expiry)), answer)
+            (get_commands(keys, Some(expiry)), answer)
         }
         RequestKind::Write(write) => {
             let kind = WriteKind::of(&write);
@@ -374,13 +374,15 @@ fn understood(kind: RequestKind, noreply: bool) -> ParseOutcome<Memcache> {
         }
         RequestKind::Unstored { key, why } => {
             let delete = Command::Write(Write::Delete { key, version: None });
-            (Commands::One(delete), Answer::Unstored { why, noreply })
+            (Commands::One(delete), Answer::Unstored { reason: why, noreply })
         }
         RequestKind::Meta { command, meta } => {
             let kind = WriteKind::of_command(&command);
             (Commands::One(command), Answer::Meta { meta, kind })
         }
-        RequestKind::FlushAll { when } => return ParseOutcome::Alone(Alone::FlushAll { when, noreply }),
+        RequestKind::FlushAll { when } => {
+            return ParseOutcome::Alone(Alone::FlushAll { flush_time: when, noreply });
+        }
         RequestKind::Version => (Commands::None, Answer::Version),
         RequestKind::Stats { word } => return ParseOutcome::Alone(Alone::Stats { word }),
         RequestKind::Detail(detail) => return ParseOutcome::Alone(Alone::Detail(detail)),

@@ -89,8 +89,10 @@ pub(super) async fn stats(service: &Service<Memcache>, word: &[u8], output: &mut
 }
 
 async fn general(service: &Service<Memcache>, out: &mut BytesMut) {
-    let (counted, quota) =
-        futures::join!(service.count_soon(&service.namespace), service.quota_soon(&service.namespace));
+    let (counted, quota) = futures::join!(
+        service.count_for_stats(&service.namespace),
+        service.quota_for_stats(&service.namespace)
+    );
     let usage = getrusage(UsageWho::RUSAGE_SELF).ok();
     let connections = service.traffic.connections();
     let facts: [(&str, &dyn Display); 10] = [
@@ -142,7 +144,7 @@ async fn settings(service: &Service<Memcache>, out: &mut BytesMut) {
     write_stat(out, "detail_enabled", &is_detailed);
     let has_password = if service.credentials.has_password() { "yes" } else { "no" };
     ["auth_enabled_ascii", "ssl_enabled"].iter().for_each(|name| write_stat(out, name, &has_password));
-    let quota = service.quota_soon(&service.namespace).await.map(|(quota, _)| quota);
+    let quota = service.quota_for_stats(&service.namespace).await.map(|(quota, _)| quota);
     write_stat(out, "maxbytes", &quota.map_or(0, |quota| quota.bytes_max));
     write_stat(
         out,
@@ -154,10 +156,10 @@ async fn settings(service: &Service<Memcache>, out: &mut BytesMut) {
 
 /// Writes `stats items`. All keys are reported as slab class 1, which is omitted while it is empty.
 async fn items(service: &Service<Memcache>, out: &mut BytesMut) {
-    let Some((records @ 1.., bytes)) = service.count_soon(&service.namespace).await else { return };
+    let Some((records @ 1.., bytes)) = service.count_for_stats(&service.namespace).await else { return };
     write_stat(out, "items:1:number", &records);
     write_stat(out, "items:1:mem_requested", &bytes);
-    let quota = service.quota_soon(&service.namespace).await;
+    let quota = service.quota_for_stats(&service.namespace).await;
     write_stat(out, "items:1:evicted", &quota.map_or(0, |(_, evicted)| evicted));
     ITEMS_ZEROS.iter().for_each(|name| write_stat(out, &format!("items:1:{name}"), &0));
 }

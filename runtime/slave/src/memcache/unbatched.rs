@@ -18,8 +18,8 @@ pub(super) async fn carry_out(
     output: &mut Output,
 ) -> Option<ListingProgress> {
     match request {
-        Alone::FlushAll { when, noreply } => {
-            let outcome = flush_all(service, when).await;
+        Alone::FlushAll { flush_time, noreply } => {
+            let outcome = flush_all(service, flush_time).await;
             match outcome {
                 _ if noreply => {}
                 Ok(()) => write_reply(output.buffer(), &Reply::Done),

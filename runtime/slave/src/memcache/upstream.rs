@@ -17,7 +17,7 @@ pub(crate) struct MemcacheDialect;
 
 /// Returns the key as sent in a meta command, and the extra flag. A key with spaces or control characters is
 /// encoded in base64 and gets the flag `b`.
-fn spelled(key: &UpstreamKey) -> (Vec<u8>, &'static str) {
+fn encode_key(key: &UpstreamKey) -> (Vec<u8>, &'static str) {
     if key.bytes.iter().any(|byte| *byte <= b' ' || *byte == 0x7f) {
         (STANDARD.encode(&key.bytes).into_bytes(), " b")
     } else {
@@ -26,41 +26,41 @@ fn spelled(key: &UpstreamKey) -> (Vec<u8>, &'static str) {
 }
 
 impl Dialect for MemcacheDialect {
-    fn ask(&self, key: &UpstreamKey, out: &mut BytesMut) {
-        let (key, binary) = spelled(key);
+    fn put_lookup(&self, key: &UpstreamKey, out: &mut BytesMut) {
+        let (key, binary) = encode_key(key);
         out.put_slice(b"mg ");
         out.put_slice(&key);
         out.put_slice(format!(" v f t{binary}\r\n").as_bytes());
     }
 
-    fn asked(&self, input: &mut BytesMut) -> Result<Option<Lookup>, String> {
+    fn parse_lookup(&self, input: &mut BytesMut) -> Result<Option<Lookup>, String> {
         let Some((head, after)) = line(input, 0) else { return Ok(None) };
-        let words: Vec<&str> = std::str::from_utf8(head).unwrap_or_default().split(' ').collect();
-        let read = match words[..] {
-            ["EN"] => Some((Lookup::Nothing, after)),
+        let fields: Vec<&str> = std::str::from_utf8(head).unwrap_or_default().split(' ').collect();
+        let read = match fields[..] {
+            ["EN"] => Some((Lookup::Missing, after)),
             ["VA", length, ref flags @ ..] => {
-                let length = length.parse().map_err(|_| unexpected(head))?;
+                let length = length.parse().map_err(|_| unexpected_reply(head))?;
                 let flag = |name: char| flags.iter().find_map(|flag| flag.strip_prefix(name));
                 let item_flags =
-                    flag('f').and_then(|flags| flags.parse().ok()).ok_or_else(|| unexpected(head))?;
+                    flag('f').and_then(|flags| flags.parse().ok()).ok_or_else(|| unexpected_reply(head))?;
                 let left_s: i64 =
-                    flag('t').and_then(|left| left.parse().ok()).ok_or_else(|| unexpected(head))?;
+                    flag('t').and_then(|left| left.parse().ok()).ok_or_else(|| unexpected_reply(head))?;
                 block(input, after, length).map(|(value, end)| {
                     let left_ms = u64::try_from(left_s).ok().map(|left_s| left_s * 1000);
                     let found = Lookup::Found { content: Content::String(value), flags: item_flags, left_ms };
                     // Treat an item with a remaining TTL of 0 seconds as missing, because it is about to
                     // expire.
-                    (if left_ms == Some(0) { Lookup::Nothing } else { found }, end)
+                    (if left_ms == Some(0) { Lookup::Missing } else { found }, end)
                 })
             }
             ["ERROR"] => return Err("it does not know mg: memcached 1.6 or later is needed".into()),
-            _ => return Err(unexpected(head)),
+            _ => return Err(unexpected_reply(head)),
         };
         Ok(taken(input, read))
     }
 
-    fn tell(&self, key: &UpstreamKey, held: Option<&UpstreamRecord>, now_ms: u64, out: &mut BytesMut) {
-        let (key, binary) = spelled(key);
+    fn put_write(&self, key: &UpstreamKey, held: Option<&UpstreamRecord>, now_ms: u64, out: &mut BytesMut) {
+        let (key, binary) = encode_key(key);
         let left_s = |until_ms: u64| until_ms.saturating_sub(now_ms).div_ceil(1000);
         match held {
             Some(UpstreamRecord { content: Content::String(value), flags, expires_at_ms })
@@ -91,20 +91,20 @@ impl Dialect for MemcacheDialect {
         out.put_slice(b"flush_all\r\n");
     }
 
-    fn told(&self, input: &mut BytesMut) -> Result<Option<Acknowledgement>, String> {
+    fn parse_ack(&self, input: &mut BytesMut) -> Result<Option<Acknowledgement>, String> {
         let Some((head, after)) = line(input, 0) else { return Ok(None) };
-        let told = match head {
+        let acknowledgement = match head {
             b"HD" | b"NF" | b"OK" => Ok(()),
             // Only this write has failed, for example because memcached has no room for the item. memcached
             // has consumed the value, so the connection remains usable.
-            _ if head.starts_with(b"SERVER_ERROR ") => Err(unexpected(head)),
-            _ => return Err(unexpected(head)),
+            _ if head.starts_with(b"SERVER_ERROR ") => Err(unexpected_reply(head)),
+            _ => return Err(unexpected_reply(head)),
         };
-        Ok(taken(input, Some((told, after))))
+        Ok(taken(input, Some((acknowledgement, after))))
     }
 }
 
-fn unexpected(head: &[u8]) -> String {
+fn unexpected_reply(head: &[u8]) -> String {
     format!("it answered \"{}\"", spoken(head))
 }
 
@@ -112,36 +112,40 @@ fn unexpected(head: &[u8]) -> String {
 mod tests {
     use super::*;
 
-    fn asked(input: &str) -> Result<Option<Lookup>, String> {
-        MemcacheDialect.asked(&mut BytesMut::from(input))
+    fn parse_lookup(input: &str) -> Result<Option<Lookup>, String> {
+        MemcacheDialect.parse_lookup(&mut BytesMut::from(input))
     }
 
     #[test]
     fn answers_are_read_when_they_are_complete() {
         let found = |left_ms| Lookup::Found { content: Content::String("hello".into()), flags: 7, left_ms };
-        let whole = "VA 5 f7 t-1\r\nhello\r\n";
-        (0..whole.len()).for_each(|end| assert_eq!(asked(&whole[..end]), Ok(None), "{end} bytes"));
-        assert_eq!(asked(whole), Ok(Some(found(None))));
-        assert_eq!(asked("VA 5 f7 t90\r\nhello\r\nEN\r\n"), Ok(Some(found(Some(90_000)))));
-        assert_eq!(asked("VA 5 f7 t0\r\nhello\r\n"), Ok(Some(Lookup::Nothing)));
-        assert_eq!(asked("EN\r\n"), Ok(Some(Lookup::Nothing)));
-        assert!(asked("ERROR\r\n").unwrap_err().contains("1.6 or later"));
-        assert_eq!(asked("SERVER_ERROR busy\r\n").unwrap_err(), "it answered \"SERVER_ERROR busy\"");
+        let full_reply = "VA 5 f7 t-1\r\nhello\r\n";
+        (0..full_reply.len())
+            .for_each(|end| assert_eq!(parse_lookup(&full_reply[..end]), Ok(None), "{end} bytes"));
+        assert_eq!(parse_lookup(full_reply), Ok(Some(found(None))));
+        assert_eq!(parse_lookup("VA 5 f7 t90\r\nhello\r\nEN\r\n"), Ok(Some(found(Some(90_000)))));
+        assert_eq!(parse_lookup("VA 5 f7 t0\r\nhello\r\n"), Ok(Some(Lookup::Missing)));
+        assert_eq!(parse_lookup("EN\r\n"), Ok(Some(Lookup::Missing)));
+        assert!(parse_lookup("ERROR\r\n").unwrap_err().contains("1.6 or later"));
+        assert_eq!(parse_lookup("SERVER_ERROR busy\r\n").unwrap_err(), "it answered \"SERVER_ERROR busy\"");
     }
 
     #[test]
     fn keys_and_times_are_spelled_as_memcached_reads_them() {
         let now_ms = 1_700_000_000_000;
-        let tell = |key: &'static [u8], expires_at_ms| {
+        let encode_write = |key: &'static [u8], expires_at_ms| {
             let key = UpstreamKey { database: 0, bytes: key.into() };
             let held = UpstreamRecord { content: Content::String("v".into()), flags: 3, expires_at_ms };
             let mut out = BytesMut::new();
-            MemcacheDialect.tell(&key, Some(&held), now_ms, &mut out);
+            MemcacheDialect.put_write(&key, Some(&held), now_ms, &mut out);
             String::from_utf8(out.to_vec()).unwrap()
         };
-        assert_eq!(tell(b"k", None), "ms k 1 F3 T0\r\nv\r\n");
-        assert_eq!(tell(b"k", Some(now_ms + 1)), "ms k 1 F3 T1\r\nv\r\n");
-        assert_eq!(tell(b"a b", Some(now_ms + 40 * 86_400_000)), "ms YSBi 1 F3 T1703456000 b\r\nv\r\n");
-        assert_eq!(tell(b"k", Some(now_ms)), "md k\r\n", "it is over");
+        assert_eq!(encode_write(b"k", None), "ms k 1 F3 T0\r\nv\r\n");
+        assert_eq!(encode_write(b"k", Some(now_ms + 1)), "ms k 1 F3 T1\r\nv\r\n");
+        assert_eq!(
+            encode_write(b"a b", Some(now_ms + 40 * 86_400_000)),
+            "ms YSBi 1 F3 T1703456000 b\r\nv\r\n"
+        );
+        assert_eq!(encode_write(b"k", Some(now_ms)), "md k\r\n", "it is over");
     }
 }

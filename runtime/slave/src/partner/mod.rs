@@ -61,7 +61,7 @@ pub(crate) struct Follower {
     directory: PathBuf,
     partner: Option<Partner>,
     /// When the last request for a certificate ended.
-    asked_at: Option<Instant>,
+    requested_at: Option<Instant>,
     last_error: String,
 }
 
@@ -70,8 +70,14 @@ impl Follower {
     pub fn load(slave: Arc<Slave>, cache: Arc<dyn CachedReads>) -> Follower {
         let directory = slave.directory.join(layout::PARTNER_DIR);
         let saved = SavedPartner::read(&directory).map_err(|error| error.to_string());
-        let mut follower =
-            Follower { slave, cache, directory, partner: None, asked_at: None, last_error: String::new() };
+        let mut follower = Follower {
+            slave,
+            cache,
+            directory,
+            partner: None,
+            requested_at: None,
+            last_error: String::new(),
+        };
         let opened = saved.and_then(|saved| saved.map_or(Ok(()), |saved| follower.open(saved)));
         follower.log(opened);
         follower
@@ -134,21 +140,21 @@ impl Follower {
                 () = self.slave.router.is_fenced() => {}
                 () = partner_is_fenced => {}
             }
-            let result = self.look().await;
+            let result = self.check_roles().await;
             self.log(result);
             interval = if self.partner.is_some() { PAIRED_INTERVAL } else { ALONE_INTERVAL };
             tokio::time::sleep(URGENT_INTERVAL).await;
         }
     }
 
-    async fn look(&mut self) -> Result<(), String> {
-        let asking_partner = async { self.partner.as_ref()?.router.ask_role(ROLE_TIMEOUT).await };
-        let (home, other) = tokio::join!(self.slave.router.ask_role(ROLE_TIMEOUT), asking_partner);
+    async fn check_roles(&mut self) -> Result<(), String> {
+        let partner_role = async { self.partner.as_ref()?.router.ask_role(ROLE_TIMEOUT).await };
+        let (own_cluster, other) = tokio::join!(self.slave.router.ask_role(ROLE_TIMEOUT), partner_role);
         let deadline = self.deadline();
         if let Some(partner) = &mut self.partner {
             partner.router.set_deadline(deadline);
             let before = partner.saved.clone();
-            partner.choose(&self.slave, home, other);
+            partner.choose(&self.slave, own_cluster, other);
             let SavedPartner { cluster, is_used, .. } = partner.saved;
             *self.slave.partner.lock() = Some(PartnerLink { cluster, is_reached: other.is_some(), is_used });
             if partner.saved != before {
@@ -156,21 +162,21 @@ impl Follower {
                 on_disk(move || saved.write(&directory)).await?;
             }
         }
-        let Some(home) = home else { return Ok(()) };
+        let Some(own_cluster) = own_cluster else { return Ok(()) };
         let (granted, known) = (self.slave.granted.lock().clone(), self.partner.as_ref());
         let is_used = known.is_some_and(|partner| partner.saved.is_used);
-        let is_same = known.map(|partner| partner.saved.cluster) == home.partner;
+        let is_same = known.map(|partner| partner.saved.cluster) == own_cluster.partner;
         // After the link is renewed, the partner may have another certificate authority, so the slave gets a
         // new certificate. That means reconnecting, so it is put off while commands go to the partner and the
         // partner answers.
-        let may_renew =
-            !(is_used && other.is_some()) && self.asked_at.is_none_or(|at| at.elapsed() > RENEWAL_INTERVAL);
+        let may_renew = !(is_used && other.is_some())
+            && self.requested_at.is_none_or(|at| at.elapsed() > RENEWAL_INTERVAL);
         let is_usable = |partner: &Partner| {
             partner.saved.namespaces == granted
                 && partner.reached_at.elapsed() < SILENCE_MAX
-                && (partner.saved.link == home.link || !may_renew)
+                && (partner.saved.link == own_cluster.link || !may_renew)
         };
-        match home.partner {
+        match own_cluster.partner {
             // The slave sends its commands to the partner, but its own cluster no longer names that partner.
             // Keep using the partner.
             _ if is_used && !is_same => Ok(()),
@@ -179,19 +185,21 @@ impl Follower {
                 let directory = self.directory.clone();
                 on_disk(move || saved::remove(&directory)).await
             }
-            Some(_) if is_same && !known.is_some_and(is_usable) => self.obtain(home).await,
-            Some(_) if !is_same && home.role != ClusterRole::Standby => self.obtain(home).await,
+            Some(_) if is_same && !known.is_some_and(is_usable) => self.obtain(own_cluster).await,
+            Some(_) if !is_same && own_cluster.role != ClusterRole::Standby => self.obtain(own_cluster).await,
             _ => Ok(()),
         }
     }
 
     /// Asks the slave's own cluster for a certificate that the partner accepts, saves it, and connects to the
     /// partner with it.
-    async fn obtain(&mut self, home: RoleView) -> Result<(), String> {
-        let known = self.partner.as_mut().filter(|partner| Some(partner.saved.cluster) == home.partner);
+    async fn obtain(&mut self, own_cluster: RoleView) -> Result<(), String> {
+        let known =
+            self.partner.as_mut().filter(|partner| Some(partner.saved.cluster) == own_cluster.partner);
         // A fenced cluster reports the generation of the primary that has replaced it. Subtract one, so that
         // this primary counts as newer and the slave switches to it.
-        let own_generation = home.generation.saturating_sub(u64::from(home.role == ClusterRole::Fenced));
+        let own_generation =
+            own_cluster.generation.saturating_sub(u64::from(own_cluster.role == ClusterRole::Fenced));
         let (generation, is_used) = known.map_or((own_generation, false), |partner| {
             partner.reached_at = Instant::now();
             (partner.saved.generation, partner.saved.is_used)
@@ -201,14 +209,15 @@ impl Follower {
         let request = key.request().map_err(|error| error.to_string())?;
         let request = FeedRequest::PartnerCertificate(request.into(), namespaces.clone());
         let reply = self.slave.router.ask_feed(&request, CERTIFICATE_TIMEOUT).await;
-        self.asked_at = Some(Instant::now());
+        self.requested_at = Some(Instant::now());
         let certificate = match reply {
             Some(FeedReply::Certificate(certificate)) => certificate,
             other => return Err(other.map_or_else(|| "no server has answered".into(), FeedReply::into_error)),
         };
         let servers = certificate.servers.iter().map(ServerEntry::from).collect();
         let (cluster, node) = (certificate.cluster, certificate.node);
-        let saved = SavedPartner { cluster, node, link: home.link, namespaces, servers, generation, is_used };
+        let saved =
+            SavedPartner { cluster, node, link: own_cluster.link, namespaces, servers, generation, is_used };
         let (written, directory) = (saved.clone(), self.directory.clone());
         on_disk(move || {
             saved::write_certificates(&directory, &certificate.anchors, &key.with_chain(&certificate.chain))?;
@@ -228,23 +237,24 @@ async fn on_disk(work: impl FnOnce() -> std::io::Result<()> + Send + 'static) ->
 impl Partner {
     /// Makes the router of the unused cluster forward its commands to the other router. `saved.is_used` says
     /// whether the partner is the cluster in use.
-    fn direct(&self, home: &Router) {
-        let (from, to) = if self.saved.is_used { (home, &self.router) } else { (&self.router, home) };
+    fn direct(&self, own_cluster: &Router) {
+        let (from, to) =
+            if self.saved.is_used { (own_cluster, &self.router) } else { (&self.router, own_cluster) };
         to.forward_to(None);
         from.forward_to(Some(to));
     }
 
-    fn choose(&mut self, slave: &Slave, home: Option<RoleView>, other: Option<RoleView>) {
+    fn choose(&mut self, slave: &Slave, own_cluster: Option<RoleView>, other: Option<RoleView>) {
         if other.is_some() {
             self.reached_at = Instant::now();
         }
         if let Some(ring) = &*self.router.own_ring().borrow() {
             self.saved.servers = ring.nodes.iter().map(ServerEntry::from).collect();
         }
-        let home = home.filter(|view| view.partner == Some(self.saved.cluster));
+        let own_cluster = own_cluster.filter(|view| view.partner == Some(self.saved.cluster));
         let other = other.filter(|view| view.partner == Some(slave.config.cluster_id));
         let was_used = self.saved.is_used;
-        for (view, is_partner) in [(home, false), (other, true)] {
+        for (view, is_partner) in [(own_cluster, false), (other, true)] {
             let primary = view.filter(|view| view.role == ClusterRole::Primary);
             if let Some(primary) = primary.filter(|primary| primary.generation > self.saved.generation) {
                 (self.saved.generation, self.saved.is_used) = (primary.generation, is_partner);

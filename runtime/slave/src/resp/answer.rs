@@ -16,21 +16,21 @@ use crate::protocol::{Flow, Outcome, Part, partly_done};
 const SHARED_MIN_BYTES: usize = 1024;
 
 impl Resp {
-    pub(super) fn tell(&mut self, answer: &Answer, part: Part<'_>, output: &mut Output) -> Flow {
+    pub(super) fn write_answer(&mut self, answer: &Answer, part: Part<'_>, output: &mut Output) -> Flow {
         match answer {
             Answer::Known(value) => self.write(value, output),
-            Answer::Error(why) => write_error(output.buffer(), why),
-            Answer::Barrier { form, is_heard: true, preamble, .. } => {
+            Answer::Error(reason) => write_error(output.buffer(), reason),
+            Answer::Barrier { form, wants_reply: true, preamble, .. } => {
                 self.write_preamble(*preamble, output);
                 match value_of(take(&mut part.outcomes[0])) {
                     Ok(answer) => {
-                        form.each_script(&answer, &|answer| self.tell_monitors_of_script(answer));
+                        form.each_script(&answer, &|answer| self.feed_monitors_script(answer));
                         self.write(&form.reply(answer), output);
                     }
                     Err(error) => self.fail(&error, output),
                 }
             }
-            Answer::Unheard | Answer::Barrier { .. } => {
+            Answer::Suppressed | Answer::Barrier { .. } => {
                 let failures = part.outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
                 failures.for_each(|error| self.count_failure(error));
             }
@@ -47,7 +47,7 @@ impl Resp {
                 if *is_read {
                     self.service.statistics.count_read(is_hit);
                 }
-                self.tell_outcome(outcome, output);
+                self.write_command_outcome(outcome, output);
             }
             Answer::Page { pattern, in_pairs } => {
                 self.service.statistics.count_read(true);
@@ -59,7 +59,7 @@ impl Resp {
             Answer::Gathered(ReplyAggregation::Array, count) => return self.each(*count, part, output),
             Answer::Gathered(gather, count) => return self.gather(*gather, *count, part, output),
         }
-        Flow::GoOn
+        Flow::Continue
     }
 
     /// Writes the reply to an `MGET` across slots element by element, as the outcomes arrive. If the first
@@ -79,10 +79,10 @@ impl Resp {
             match outcome {
                 // As in Redis, `MGET` returns nil for a key that is not a string.
                 Ok(Reply::WrongType | Reply::Value(Value::Fault(_))) => self.write(&Value::Nil, output),
-                outcome => self.tell_outcome(outcome, output),
+                outcome => self.write_command_outcome(outcome, output),
             }
         }
-        Flow::GoOn
+        Flow::Continue
     }
 
     /// Collects the partial results of a multi-key command, which are all small, and writes the combined
@@ -96,8 +96,8 @@ impl Resp {
     ) -> Flow {
         // If some of the writes may have been applied, the outcome of the whole command is unknown.
         let is_not_done = |outcome: &Outcome| outcome.as_ref().is_err_and(RouteError::is_not_carried_out);
-        let has_begun = part.outcomes.len() < count || !part.outcomes.iter().all(is_not_done);
-        let is_partly_done = has_begun && part.touched.iter().any(|touched| touched.is_write);
+        let has_started = part.outcomes.len() < count || !part.outcomes.iter().all(is_not_done);
+        let is_partly_done = has_started && part.touched.iter().any(|touched| touched.is_write);
         for outcome in part.outcomes.iter_mut() {
             match value_of(take(outcome)) {
                 Ok(value) => self.gathered.push(value),
@@ -112,10 +112,10 @@ impl Resp {
             let value = gathered(gather, std::mem::take(&mut self.gathered));
             self.write(&value, output);
         }
-        Flow::GoOn
+        Flow::Continue
     }
 
-    pub(super) fn tell_outcome(&self, outcome: Outcome, output: &mut Output) {
+    pub(super) fn write_command_outcome(&self, outcome: Outcome, output: &mut Output) {
         match outcome {
             Ok(Reply::Record(Record { value, .. })) if value.len() >= SHARED_MIN_BYTES => {
                 write_bulk_head(output.buffer(), value.len());
@@ -139,7 +139,7 @@ impl Resp {
 
     pub(super) fn fail(&self, error: &RouteError, output: &mut Output) {
         self.count_failure(error);
-        write_error(output.buffer(), &words_of(error));
+        write_error(output.buffer(), &error_message(error));
     }
 }
 
@@ -161,7 +161,7 @@ pub(super) fn value_of(outcome: Outcome) -> Result<Value, RouteError> {
     })
 }
 
-pub(super) fn words_of(error: &RouteError) -> String {
+pub(super) fn error_message(error: &RouteError) -> String {
     match error {
         RouteError::Unknown { .. } => {
             "UNKNOWN outcome unknown: the write may or may not have been carried out".to_owned()
@@ -170,8 +170,10 @@ pub(super) fn words_of(error: &RouteError) -> String {
         RouteError::Unreachable { .. } if error.is_too_slow() => format!("ERR {error}"),
         RouteError::Unreachable { .. } => format!("CLUSTERDOWN {error}"),
         // These refusals begin with the error code that Redis uses for them.
-        RouteError::Refused(why) if why.starts_with(NO_SPACE) || why == READ_ONLY || why == LOADING => {
-            why.clone()
+        RouteError::Refused(reason)
+            if reason.starts_with(NO_SPACE) || reason == READ_ONLY || reason == LOADING =>
+        {
+            reason.clone()
         }
         RouteError::Refused(_) => format!("ERR {error}"),
     }

@@ -113,7 +113,7 @@ impl Form {
     /// Records the outcome of publishing a message in the reply. It appends the result of a transaction's
     /// `PUBLISH`. If a script's message has failed, it replaces the script's answer with an error.
     pub(super) fn note_publication(&self, reply: &mut Reply, part: usize, outcome: Outcome) {
-        let result = value_of(outcome).map_err(|error| unpublished(&error));
+        let result = value_of(outcome).map_err(|error| publish_failed_reply(&error));
         match (self, reply, result) {
             (Form::Transaction(_), Reply::Value(Value::Array(answers)), Ok(result) | Err(result))
                 if part >= answers.len() =>
@@ -128,7 +128,7 @@ impl Form {
 }
 
 /// Returns the reply for a script or transaction whose writes succeeded but whose message has failed.
-pub(super) fn unpublished(error: &RouteError) -> Value {
+pub(super) fn publish_failed_reply(error: &RouteError) -> Value {
     Value::error(format!("UNKNOWN the writes are done, but a message may not be published: {error}"))
 }
 
@@ -150,7 +150,7 @@ impl Resp {
         let answer = Answer::Barrier {
             leaves_messages: form.has_messages() || self.scripts_leave_messages(&command),
             form,
-            is_heard: !self.is_unheard,
+            wants_reply: !self.is_reply_suppressed,
             preamble: std::mem::take(&mut self.preamble),
         };
         ParseOutcome::Request(Request { commands: Commands::One(command), answer })

@@ -43,21 +43,21 @@ impl Resp {
         let pop = as_command(Operations::one(self.namespace.clone(), blocking.operation.clone()));
         if let Some(read) = with_last_entries {
             let outcome = self.write_through(as_command(Operations::one(self.namespace.clone(), read))).await;
-            if !matches!(&outcome, Ok(Reply::Value(value)) if is_nothing(value)) {
-                return self.tell_outcome(outcome, output);
+            if !matches!(&outcome, Ok(Reply::Value(value)) if is_empty_reply(value)) {
+                return self.write_command_outcome(outcome, output);
             }
         }
         let service = self.service.clone();
-        let (looks, (unblock, mut unblocked)) = (looks(&blocking.operation), oneshot::channel());
+        let (checks, (unblock, mut unblocked)) = (readiness_checks(&blocking.operation), oneshot::channel());
         let (mut unblock, mut ticket, mut blocked) = (Some(unblock), None, None);
         let rights = |resp: &Resp| resp.user.as_ref().map(|(_, user)| user.rights());
         let (allowed_by, mut is_turn) =
-            (rights(self), self.may_have_element(&blocking.operation, &looks).await);
+            (rights(self), self.may_have_element(&blocking.operation, &checks).await);
         loop {
             if is_turn {
                 let outcome = self.write_through(pop.clone()).await;
-                if !matches!(&outcome, Ok(Reply::Value(value)) if is_nothing(value)) {
-                    return self.tell_outcome(outcome, output);
+                if !matches!(&outcome, Ok(Reply::Value(value)) if is_empty_reply(value)) {
+                    return self.write_command_outcome(outcome, output);
                 }
             }
             let left = until.map(|until| until.saturating_duration_since(Instant::now()));
@@ -66,20 +66,20 @@ impl Resp {
             }
             blocked.get_or_insert_with(|| {
                 self.client.shown.lock().unblock = unblock.take();
-                service.traffic.blocking()
+                service.traffic.count_blocked()
             });
             let wait =
-                Wait { ticket, looks: looks.clone(), left_ms: left.map(|left| left.as_millis() as u64 + 1) };
-            let turn = tokio::select! {
+                Wait { ticket, looks: checks.clone(), left_ms: left.map(|left| left.as_millis() as u64 + 1) };
+            let wait_reply = tokio::select! {
                 biased;
                 is_error = &mut unblocked => return match is_error {
                     Ok(true) => write_error(output.buffer(), "UNBLOCKED client unblocked via CLIENT UNBLOCK"),
                     _ => self.write(&blocking.nothing, output),
                 },
-                turn = self.turn(&blocking.operation, wait) => turn,
+                wait_reply = self.wait_in_queue(&blocking.operation, wait) => wait_reply,
             };
-            match turn {
-                Ok(turn) => (ticket, is_turn) = turn,
+            match wait_reply {
+                Ok(wait_reply) => (ticket, is_turn) = wait_reply,
                 Err(error) => return self.fail(&error, output),
             }
             if !self.renew_user().await || rights(self) != allowed_by {
@@ -90,18 +90,18 @@ impl Resp {
 
     /// Waits in the leader's wait queue for a limited time. Returns the ticket with which the client keeps
     /// its place in the queue in the next call, and whether to attempt the pop now.
-    async fn turn(&self, pop: &Operation, wait: Wait) -> Result<(Option<u64>, bool), RouteError> {
+    async fn wait_in_queue(&self, pop: &Operation, wait: Wait) -> Result<(Option<u64>, bool), RouteError> {
         let key = Key { namespace: self.namespace.clone(), bytes: pop.key.clone() };
         let inquiry = LeaderQuery { key, question: LeaderQueryKind::Wait(wait) };
         match self.service.router.execute(Command::Read(Read::Channels(Box::new(inquiry)))).await {
-            Ok(Reply::Value(Value::Text(turn))) => {
+            Ok(Reply::Value(Value::Text(wait_reply))) => {
                 let WaitReply { ticket, has_come } =
-                    unpack(&turn, "turn").map_err(|bad| RouteError::Refused(bad.to_string()))?;
+                    unpack(&wait_reply, "turn").map_err(|bad| RouteError::Refused(bad.to_string()))?;
                 Ok((Some(ticket), has_come))
             }
             Ok(_) | Err(RouteError::Refused(_)) => {
                 tokio::time::sleep(POLL).await;
-                Ok((None, self.may_have_element(pop, &looks(pop)).await))
+                Ok((None, self.may_have_element(pop, &readiness_checks(pop)).await))
             }
             Err(error) => Err(error),
         }
@@ -113,13 +113,13 @@ impl Resp {
         if !after.contains(&None) {
             return Ok(());
         }
-        let look = Operation {
+        let check = Operation {
             key: operation.key.clone(),
             act: Act::Stream(StreamAct::LastIds { others: others.clone() }),
         };
         // If a key has the wrong type, the read itself reports that later.
         if let Reply::Value(Value::Text(ends)) =
-            self.service.router.execute(as_command(Operations::one(self.namespace.clone(), look))).await?
+            self.service.router.execute(as_command(Operations::one(self.namespace.clone(), check))).await?
         {
             let ends: Vec<StreamId> =
                 unpack(&ends, "ends of streams").map_err(|bad| RouteError::Refused(bad.to_string()))?;
@@ -131,15 +131,15 @@ impl Resp {
     /// Checks with a read, which costs no log entry, whether the pop could succeed. In doubt it returns true
     /// and lets the pop decide. The result only decides whether to try the pop now or to wait, because an
     /// element may arrive right after the read.
-    async fn may_have_element(&self, pop: &Operation, looks: &[Operation]) -> bool {
+    async fn may_have_element(&self, pop: &Operation, checks: &[Operation]) -> bool {
         match &pop.act {
             Act::Stream(StreamAct::ReadGroup { after, .. }) if after.iter().all(Option::is_none) => {}
             Act::Stream(_) => return true,
             _ => {}
         }
         let key = Key { namespace: self.namespace.clone(), bytes: pop.key.clone() };
-        let look = as_command(Operations { key, watched: Some(Vec::new()), all: looks.to_vec() });
-        !matches!(self.service.router.execute(look).await, Ok(Reply::Value(Value::Array(all))) if all.iter().all(is_nothing))
+        let check = as_command(Operations { key, watched: Some(Vec::new()), all: checks.to_vec() });
+        !matches!(self.service.router.execute(check).await, Ok(Reply::Value(Value::Array(all))) if all.iter().all(is_empty_reply))
     }
 }
 
@@ -154,12 +154,12 @@ fn wait_for_new_entries(operation: &mut Operation) -> Option<Operation> {
     Some(Operation { key: operation.key.clone(), act: std::mem::replace(&mut operation.act, act) })
 }
 
-fn is_nothing(answer: &Value) -> bool {
+fn is_empty_reply(answer: &Value) -> bool {
     matches!(answer, Value::Nil | Value::NilArray | Value::Integer(0))
 }
 
 /// Returns one read for each source key of a pop, which tests whether that key has an element.
-fn looks(pop: &Operation) -> Vec<Operation> {
+fn readiness_checks(pop: &Operation) -> Vec<Operation> {
     let act = |place: usize| match &pop.act {
         Act::Stream(StreamAct::ReadGroup { reader, .. }) => {
             Act::Stream(StreamAct::HasUndelivered { others: Vec::new(), group: reader.0.clone() })

@@ -88,7 +88,7 @@ impl Clients {
     /// Closes the connections to this pair that are logged in as one of these deleted ACL users, except for
     /// the client with the id `except`. Connections to other pairs close when they next reload their user and
     /// find it gone.
-    pub fn end_those_of(&self, users: &[&str], except: u64) {
+    pub fn close_for_users(&self, users: &[&str], except: u64) {
         let all: Vec<_> = self.all.lock().values().filter(|client| client.id != except).cloned().collect();
         for client in all {
             if client.shown.lock().user.as_deref().is_some_and(|user| users.contains(&user)) {
@@ -121,14 +121,14 @@ impl Clients {
         }
     }
 
-    pub fn pause(&self, words: &[Bytes]) -> CommandResult {
-        let ms = parse_exact(&words[0])
+    pub fn pause(&self, args: &[Bytes]) -> CommandResult {
+        let ms = parse_exact(&args[0])
             .and_then(|ms| i32::try_from(ms).ok())
             .ok_or("ERR timeout is not an integer or out of range")?;
         let until =
             Instant::now() + Duration::from_millis(ms.try_into().map_err(|_| "ERR timeout is negative")?);
         let is_of_all =
-            !is_second_of(words, ["all", "write"]).ok_or("ERR CLIENT PAUSE mode must be WRITE or ALL")?;
+            !is_second_of(args, ["all", "write"]).ok_or("ERR CLIENT PAUSE mode must be WRITE or ALL")?;
         let mut pause = self.pause.lock();
         let before = pause.filter(|(before, _)| Instant::now() < *before).unwrap_or((until, is_of_all));
         *pause = Some((until.max(before.0), is_of_all || before.1));
@@ -142,18 +142,18 @@ impl Clients {
         Value::OKAY
     }
 
-    pub fn unblock(&self, words: &[Bytes]) -> CommandResult {
-        let is_error = is_second_of(words, ["timeout", "error"])
+    pub fn unblock(&self, args: &[Bytes]) -> CommandResult {
+        let is_error = is_second_of(args, ["timeout", "error"])
             .ok_or("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")?;
-        let unblock = self.get(&words[0])?.and_then(|client| client.shown.lock().unblock.take());
+        let unblock = self.get(&args[0])?.and_then(|client| client.shown.lock().unblock.take());
         Ok(Value::flag(unblock.is_some_and(|unblock| unblock.send(is_error).is_ok())))
     }
 }
 
 /// Parses an optional second argument. Returns true for the second option, false for the first option or no
 /// argument, and `None` for anything else.
-fn is_second_of(words: &[Bytes], options: [&str; 2]) -> Option<bool> {
-    match words {
+fn is_second_of(args: &[Bytes], options: [&str; 2]) -> Option<bool> {
+    match args {
         [_] => Some(false),
         [_, word] => options
             .iter()
@@ -205,7 +205,7 @@ impl Resp {
     }
 
     /// Returns the clients that match all filters of `CLIENT KILL` or `CLIENT LIST`.
-    fn chosen(&self, conditions: &[Bytes], mut skips_me: bool) -> Result<Vec<Arc<Client>>, String> {
+    fn chosen(&self, conditions: &[Bytes], mut skips_self: bool) -> Result<Vec<Arc<Client>>, String> {
         let mut all: Vec<_> = self.service.common.clients.all.lock().values().cloned().collect();
         for pair in conditions.chunks(2) {
             let [name, value] = pair else { return Err(SYNTAX.into()) };
@@ -232,21 +232,21 @@ impl Resp {
                     let age_s = age_s.ok_or("ERR maxage should be greater than 0")?;
                     all.retain(|client| client.since.elapsed().as_secs() >= age_s);
                 }
-                (b"skipme", is @ (b"yes" | b"no")) => skips_me = is == b"yes",
+                (b"skipme", is @ (b"yes" | b"no")) => skips_self = is == b"yes",
                 _ => return Err(SYNTAX.into()),
             }
         }
-        all.retain(|client| !skips_me || client.id != self.client.id);
+        all.retain(|client| !skips_self || client.id != self.client.id);
         Ok(all)
     }
 
-    pub(super) fn list_clients(&self, words: &[Bytes]) -> CommandResult {
-        let all = match words {
+    pub(super) fn list_clients(&self, args: &[Bytes]) -> CommandResult {
+        let all = match args {
             [first, ids @ ..] if first.eq_ignore_ascii_case(b"id") => ids
                 .iter()
                 .filter_map(|id| self.service.common.clients.get(id).transpose())
                 .collect::<Result<_, _>>()?,
-            _ => self.chosen(words, false)?,
+            _ => self.chosen(args, false)?,
         };
         let mut lines = String::new();
         for client in &all {
@@ -260,16 +260,16 @@ impl Resp {
         Ok(Value::Text(lines.into()))
     }
 
-    pub(super) fn kill_clients(&mut self, words: &[Bytes]) -> CommandResult {
-        let all = match words {
+    pub(super) fn kill_clients(&mut self, args: &[Bytes]) -> CommandResult {
+        let all = match args {
             [address] => self.chosen(&["addr".into(), address.clone()], false)?,
-            _ => self.chosen(words, true)?,
+            _ => self.chosen(args, true)?,
         };
         for client in &all {
             self.service.common.clients.remove(client.id);
             if client.id == self.client.id { self.is_closing = true } else { client.killed.notify_one() }
         }
-        match (words.len(), all.len()) {
+        match (args.len(), all.len()) {
             (1, 0) => Err("ERR No such client".into()),
             (1, _) => Ok(Value::OKAY),
             (_, count) => Ok(Value::count(count)),
@@ -288,29 +288,29 @@ impl Resp {
         clients.is_attended.load(Ordering::Relaxed) && !clients.monitors.lock().is_empty()
     }
 
-    pub(super) fn tell_monitors(&self, name: &str, words: &[Bytes]) {
+    pub(super) fn feed_monitors(&self, name: &str, args: &[Bytes]) {
         if self.is_monitored() && !commands_in("admin").is_some_and(|admin| admin.contains(name)) {
-            self.write_to_monitors(&self.client.address, name, words);
+            self.write_to_monitors(&self.client.address, name, args);
         }
     }
 
     /// Sends the commands that a script has called to the `MONITOR` clients. The script's answer lists them
     /// only if the slave asked for a trace, which it does while a client is monitoring.
-    pub(super) fn tell_monitors_of_script(&self, answer: &Value) {
-        for words in Script::trace(answer) {
-            self.write_to_monitors("lua", dkc_resp::whole_name(&words), &words);
+    pub(super) fn feed_monitors_script(&self, answer: &Value) {
+        for args in Script::trace(answer) {
+            self.write_to_monitors("lua", dkc_resp::whole_name(&args), &args);
         }
     }
 
-    fn write_to_monitors(&self, source: &str, name: &str, words: &[Bytes]) {
+    fn write_to_monitors(&self, source: &str, name: &str, args: &[Bytes]) {
         let (clients, now_ms) = (&self.service.common.clients, clock::now_ms());
         let mut line = format!("{}.{:03}000 [{} {source}]", now_ms / 1000, now_ms % 1000, self.database);
-        for (place, word) in words.iter().enumerate() {
-            let Some(room) = MONITORED_MAX_BYTES.checked_sub(line.len()) else { break };
+        for (place, word) in args.iter().enumerate() {
+            let Some(available) = MONITORED_MAX_BYTES.checked_sub(line.len()) else { break };
             let word = if place > 0 && matches!(name, "auth" | "hello") {
                 b"(redacted)"
             } else {
-                &word[..word.len().min(room)]
+                &word[..word.len().min(available)]
             };
             // Writing into a string cannot fail.
             let _ = write!(line, " \"{}\"", word.escape_ascii().to_string().replace("\\'", "'"));

@@ -109,7 +109,7 @@ impl Inbox {
     }
 
     /// Waits until the inbox has a message or is closed.
-    pub async fn filled(&self) {
+    pub async fn until_ready(&self) {
         let is_empty = |waiting: &InboxQueue| waiting.letters.is_empty() && !waiting.is_closed;
         while is_empty(&self.waiting.lock()) {
             self.changed.notified().await;

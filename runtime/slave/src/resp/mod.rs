@@ -74,7 +74,7 @@ const PIPELINE_TOO_LONG: &str = "OOM the pipeline is too long, and this command 
 /// The state that all Redis connections of a pair share.
 #[derive(Default)]
 pub(super) struct Common {
-    places: ScanPositions,
+    scan_positions: ScanPositions,
     scripts: Scripts,
     hubs: Hubs,
     broadcasts: Broadcasts,
@@ -124,7 +124,7 @@ pub(super) struct Resp {
     subscriber: Option<Subscriber>,
     unanswered: ReplySuppression,
     /// True if `CLIENT REPLY` suppresses the reply to the command that was parsed last.
-    is_unheard: bool,
+    is_reply_suppressed: bool,
     /// Partial results of a multi-key command that continues in the next batch.
     gathered: Vec<Value>,
     /// The number of elements that the slave has yet to write for an `MGET` across slots, after the array's
@@ -157,14 +157,14 @@ pub(super) enum Answer {
     /// command.
     Barrier {
         form: Form,
-        is_heard: bool,
+        wants_reply: bool,
         leaves_messages: bool,
         /// The replies to a deferred `WATCH`, `MULTI` and the queued commands, which must be written before
         /// this reply.
         preamble: Preamble,
     },
     /// `CLIENT REPLY` suppresses the reply.
-    Unheard,
+    Suppressed,
 }
 
 /// A request that runs outside a batch, unless [`Resp::as_barrier`] lets it join one.
@@ -188,12 +188,12 @@ pub(super) enum Alone {
 /// The commands of a request on several keys. Every batch clones this iterator, so the clones share one list
 /// of commands instead of copying it.
 #[derive(Clone)]
-pub(super) struct Many {
+pub(super) struct MultiKeyCommands {
     commands: Arc<Vec<Command>>,
     taken: usize,
 }
 
-impl Iterator for Many {
+impl Iterator for MultiKeyCommands {
     type Item = Command;
 
     fn next(&mut self) -> Option<Command> {
@@ -206,7 +206,7 @@ impl Iterator for Many {
 impl Protocol for Resp {
     type Statistics = Statistics;
     type Common = Common;
-    type Many = Many;
+    type Many = MultiKeyCommands;
     type Answer = Answer;
     type Alone = Alone;
 
@@ -235,7 +235,7 @@ impl Protocol for Resp {
             subscriber: None,
             seed: random::unique_u64(),
             unanswered: ReplySuppression::default(),
-            is_unheard: false,
+            is_reply_suppressed: false,
             gathered: Vec::new(),
             elements_left: 0,
             is_closing: false,
@@ -272,7 +272,7 @@ impl Protocol for Resp {
         }
         loop {
             let parsed = self.next(input);
-            let parsed = self.heard(parsed);
+            let parsed = self.apply_suppression(parsed);
             if let Some(parsed) = self.defer_watch(parsed) {
                 return self.as_barrier(parsed);
             }
@@ -287,7 +287,7 @@ impl Protocol for Resp {
         matches!(answer, Answer::Barrier { .. })
     }
 
-    fn afterwards(answer: &Answer, touched: &CommandTarget, reply: &Reply) -> Vec<(usize, Command)> {
+    fn messages_to_publish(answer: &Answer, touched: &CommandTarget, reply: &Reply) -> Vec<(usize, Command)> {
         let Answer::Barrier { form, .. } = answer else { return Vec::new() };
         form.publications(touched, reply)
     }
@@ -296,7 +296,7 @@ impl Protocol for Resp {
         matches!(answer, Answer::Barrier { leaves_messages: true, .. })
     }
 
-    fn note_afterwards(answer: &Answer, reply: &mut Reply, part: usize, outcome: Outcome) {
+    fn record_published(answer: &Answer, reply: &mut Reply, part: usize, outcome: Outcome) {
         if let Answer::Barrier { form, .. } = answer {
             form.note_publication(reply, part, outcome);
         }
@@ -310,22 +310,22 @@ impl Protocol for Resp {
     }
 
     fn answer(&mut self, answer: &Answer, part: Part<'_>, output: &mut Output) -> Flow {
-        self.tell(answer, part, output)
+        self.write_answer(answer, part, output)
     }
 
-    async fn alone(&mut self, request: Alone, share: &Arc<MemoryShare>, output: &mut Output) {
-        let mut unheard = Output::default();
+    async fn execute_alone(&mut self, request: Alone, share: &Arc<MemoryShare>, output: &mut Output) {
+        let mut discarded = Output::default();
         // `CLIENT REPLY` does not suppress subscription confirmations. It does not affect a deferred `WATCH`
         // either, because a `WATCH` is deferred only if its reply is wanted.
-        let is_heard =
-            !self.is_unheard || matches!(request, Alone::Subscription(_) | Alone::DeferredWatch(_));
-        let output = if is_heard { output } else { &mut unheard };
+        let wants_reply =
+            !self.is_reply_suppressed || matches!(request, Alone::Subscription(_) | Alone::DeferredWatch(_));
+        let output = if wants_reply { output } else { &mut discarded };
         self.carry_out(request, share, output).await;
     }
 
     fn refuse_unfinished(&mut self, input: &mut BytesMut, output: &mut Output) -> Flow {
         if self.parser.refuse(input) {
-            return Flow::GoOn;
+            return Flow::Continue;
         }
         dkc_resp::write_error(output.buffer(), NO_ROOM);
         Flow::Stop
@@ -375,12 +375,12 @@ impl Protocol for Resp {
         self.version == Version::Three
     }
 
-    fn killed(&self) -> impl Future<Output = ()> + Send + use<> {
+    fn until_killed(&self) -> impl Future<Output = ()> + Send + use<> {
         let client = self.client.clone();
         async move { client.killed.notified().await }
     }
 
-    async fn pushed(&mut self, output: &mut Output) -> Flow {
+    async fn next_pushes(&mut self, output: &mut Output) -> Flow {
         self.next_messages(output).await
     }
 
@@ -399,8 +399,8 @@ fn text(text: impl Into<String>) -> Value {
     Value::Text(Bytes::from(text.into()))
 }
 
-fn error(why: impl Into<Arc<str>>) -> ParseOutcome<Resp> {
-    known_as(Answer::Error(why.into()))
+fn error(reason: impl Into<Arc<str>>) -> ParseOutcome<Resp> {
+    known_as(Answer::Error(reason.into()))
 }
 
 fn known(value: Value) -> ParseOutcome<Resp> {
@@ -425,12 +425,12 @@ impl Resp {
         }
         match parsed {
             dkc_resp::RespParseOutcome::NeedMore { bytes_min } => ParseOutcome::NeedMore { bytes_min },
-            dkc_resp::RespParseOutcome::Command(words) => self.understand(words),
-            dkc_resp::RespParseOutcome::TooLarge => self.refused(self.parser.too_large_error()),
-            dkc_resp::RespParseOutcome::NoRoom => self.refused(NO_ROOM.to_owned()),
-            dkc_resp::RespParseOutcome::Broken(why) => {
+            dkc_resp::RespParseOutcome::Command(args) => self.translate_command(args),
+            dkc_resp::RespParseOutcome::TooLarge => self.refuse(self.parser.too_large_error()),
+            dkc_resp::RespParseOutcome::NoRoom => self.refuse(NO_ROOM.to_owned()),
+            dkc_resp::RespParseOutcome::Broken(reason) => {
                 self.is_closing = true;
-                error(why)
+                error(reason)
             }
             dkc_resp::RespParseOutcome::Foreign => {
                 tracing::warn!(protocol = "HTTP", "client connection closed: not RESP");
@@ -447,7 +447,7 @@ impl Resp {
         let is_login =
             |name: &Bytes| ALWAYS_ALLOWED.iter().any(|word| name.eq_ignore_ascii_case(word.as_bytes()));
         match parsed {
-            dkc_resp::RespParseOutcome::Command(words) if is_login(&words[0]) => None,
+            dkc_resp::RespParseOutcome::Command(args) if is_login(&args[0]) => None,
             dkc_resp::RespParseOutcome::Broken(_) | dkc_resp::RespParseOutcome::Foreign => None,
             dkc_resp::RespParseOutcome::NeedMore { bytes_min }
                 if input_bytes + bytes_min <= BEFORE_LOGIN_MAX_BYTES =>
@@ -464,25 +464,25 @@ impl Resp {
 
     /// Returns an error reply for a command that is refused before it is sent, and makes an open transaction
     /// fail at `EXEC`.
-    fn refused(&mut self, why: impl Into<Arc<str>>) -> ParseOutcome<Resp> {
-        self.transaction.spoil();
-        error(why)
+    fn refuse(&mut self, reason: impl Into<Arc<str>>) -> ParseOutcome<Resp> {
+        self.transaction.mark_aborted();
+        error(reason)
     }
 
-    fn understand(&mut self, words: Vec<Bytes>) -> ParseOutcome<Resp> {
+    fn translate_command(&mut self, args: Vec<Bytes>) -> ParseOutcome<Resp> {
         self.service.statistics.count_command();
         self.seed = dkc_resp::next_seed(self.seed);
-        let request = match dkc_resp::request(&words, self.seed) {
+        let request = match dkc_resp::request(&args, self.seed) {
             Ok(request) => request,
-            Err(why) => return self.refused(why.into_owned()),
+            Err(reason) => return self.refuse(reason.into_owned()),
         };
         let keys = self.keys_to_track(&request);
         let is_paused = self.service.common.clients.paused_until(|| self.is_write(&request)).is_some();
         if is_paused || !keys.is_empty() || !self.is_user_fresh() || self.lacks_library(&request) {
-            self.held = Some(Box::new((words, request)));
+            self.held = Some(Box::new((args, request)));
             return ParseOutcome::Alone(Alone::Prepare(keys));
         }
-        self.begin(&words, request)
+        self.begin(&args, request)
     }
 
     fn is_write(&self, request: &dkc_resp::Request) -> bool {
@@ -493,38 +493,38 @@ impl Resp {
 
     fn lacks_library(&self, request: &dkc_resp::Request) -> bool {
         let dkc_resp::Request::Script { script, .. } = request else { return false };
-        let lacks = |name| {
+        let is_missing = |name| {
             self.service
                 .common
                 .libraries
                 .if_fresh()
                 .is_none_or(|all| scripting::functions::find(&all, name).is_none())
         };
-        script.caller.function.as_deref().is_some_and(lacks)
+        script.caller.function.as_deref().is_some_and(is_missing)
     }
 
-    fn begin(&mut self, words: &[Bytes], request: dkc_resp::Request) -> ParseOutcome<Resp> {
-        if let Err(why) = self.check_rights(words, &request) {
-            return self.refused(why);
+    fn begin(&mut self, args: &[Bytes], request: dkc_resp::Request) -> ParseOutcome<Resp> {
+        if let Err(reason) = self.check_rights(args, &request) {
+            return self.refuse(reason);
         }
         if self.service.upstream.is_some()
             && request.operation().is_some_and(|operation| operation.act.has_patterns())
         {
-            return self.refused("ERR on a pair with an upstream SORT takes no patterns");
+            return self.refuse("ERR on a pair with an upstream SORT takes no patterns");
         }
-        let name = dkc_resp::whole_name(words);
+        let name = dkc_resp::whole_name(args);
         self.command = name;
         self.meter.count_call(name);
-        self.tell_monitors(name, words);
-        let parsed = self.route(words, request);
+        self.feed_monitors(name, args);
+        let parsed = self.route(args, request);
         let mut shown = self.client.shown.lock();
         (shown.last, shown.queued) =
             (Some((name, tokio::time::Instant::now())), self.transaction.length().filter(|_| name != "exec"));
         parsed
     }
 
-    fn route(&mut self, words: &[Bytes], request: dkc_resp::Request) -> ParseOutcome<Resp> {
-        if let Some(answer) = self.answer_to_subscriber(words, &request) {
+    fn route(&mut self, args: &[Bytes], request: dkc_resp::Request) -> ParseOutcome<Resp> {
+        if let Some(answer) = self.answer_to_subscriber(args, &request) {
             return known(answer);
         }
         // The parser's constant reply to `ROLE` serves scripts, which run only on a primary.
@@ -535,7 +535,7 @@ impl Resp {
         if self.transaction.is_open()
             && !matches!(request, dkc_resp::Request::Quit | dkc_resp::Request::Reset)
         {
-            return self.within_transaction(request, words.iter().map(Bytes::len).sum());
+            return self.within_transaction(request, args.iter().map(Bytes::len).sum());
         }
         match request {
             dkc_resp::Request::Operation(operation) => self.operation(operation),
@@ -551,7 +551,7 @@ impl Resp {
                         ParseOutcome::Alone(Alone::Script(operation))
                     }
                     Ok(_) => error(self.cross_slot()),
-                    Err(why) => error(why),
+                    Err(reason) => error(reason),
                 }
             }
             dkc_resp::Request::Subscription(change) => ParseOutcome::Alone(Alone::Subscription(change)),
@@ -648,12 +648,12 @@ impl Resp {
             // commands.
             return ParseOutcome::Alone(Alone::Operation(operation));
         }
-        let Some((operations, gather)) = operation.split() else { return self.refused(self.cross_slot()) };
+        let Some((operations, gather)) = operation.split() else { return self.refuse(self.cross_slot()) };
         let commands: Vec<Command> =
             operations.into_iter().map(|operation| command(&self.namespace, operation)).collect();
         let count = commands.len();
         ParseOutcome::Request(Request {
-            commands: Commands::Many(Many { commands: Arc::new(commands), taken: 0 }),
+            commands: Commands::Many(MultiKeyCommands { commands: Arc::new(commands), taken: 0 }),
             answer: Answer::Gathered(gather, count),
         })
     }
@@ -663,17 +663,19 @@ impl Resp {
 /// protocols share.
 fn command(namespace: &Namespace, operation: Operation) -> Command {
     let Operation { key, act } = operation;
-    let whole = |key: Bytes| Key { namespace: namespace.clone(), bytes: key };
+    let full_key = |key: Bytes| Key { namespace: namespace.clone(), bytes: key };
     match act {
-        Act::String(StringAct::Get) => Command::Read(Read::Get { key: whole(key) }),
+        Act::String(StringAct::Get) => Command::Read(Read::Get { key: full_key(key) }),
         Act::String(StringAct::Set {
             value,
             condition: None,
             expiry: Some(expiry),
             answer: SetAnswer::Okay,
-        }) => Command::Write(Write::Store { key: whole(key), mode: StoreMode::Set, flags: 0, expiry, value }),
+        }) => {
+            Command::Write(Write::Store { key: full_key(key), mode: StoreMode::Set, flags: 0, expiry, value })
+        }
         Act::Key(KeyAct::Delete { others }) if others.is_empty() => {
-            Command::Write(Write::Delete { key: whole(key), version: None })
+            Command::Write(Write::Delete { key: full_key(key), version: None })
         }
         act => {
             let operations = Operations::one(namespace.clone(), Operation { key, act });

@@ -15,7 +15,7 @@ use dkc_resp::settings::MAX_BYTES;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::answer::{value_of, words_of};
+use super::answer::{error_message, value_of};
 use super::{CommandResult, Resp, as_command};
 use crate::protocol::Service;
 
@@ -35,7 +35,7 @@ pub trait Setting: PartialEq {
 pub type SettingsByName<T> = BTreeMap<String, Arc<T>>;
 
 struct SettingsSnapshot<T> {
-    asked: Instant,
+    requested_at: Instant,
     version: u64,
     all: Arc<SettingsByName<T>>,
 }
@@ -46,12 +46,16 @@ pub struct Settings<T> {
     /// Makes callers take turns to read from the cluster, so that waiting callers can share one read. A
     /// caller reuses another's result only if that read began after its own call. After waiting one second
     /// (`FRESH`) for the lock, a caller reads without it.
-    turn: tokio::sync::Mutex<()>,
+    read_lock: tokio::sync::Mutex<()>,
 }
 
 impl<T: Setting> Settings<T> {
     pub fn if_fresh(&self) -> Option<Arc<SettingsByName<T>>> {
-        self.last.lock().as_ref().filter(|last| last.asked.elapsed() < FRESH).map(|last| last.all.clone())
+        self.last
+            .lock()
+            .as_ref()
+            .filter(|last| last.requested_at.elapsed() < FRESH)
+            .map(|last| last.all.clone())
     }
 
     /// Returns the cached copy, regardless of its age.
@@ -68,9 +72,9 @@ impl<T: Setting> Settings<T> {
         let wanted = Instant::now();
         // After the timeout, read without the lock. Otherwise, while the cluster is down, each caller would
         // wait for the request deadlines of all callers before it.
-        let _turn = tokio::time::timeout(FRESH, self.turn.lock()).await;
-        let known = self.last.lock().as_ref().map(|last| (last.asked, last.version, last.all.clone()));
-        let (asked, of_version) = (Instant::now(), || Act::Key(KeyAct::Version));
+        let _turn = tokio::time::timeout(FRESH, self.read_lock.lock()).await;
+        let known = self.last.lock().as_ref().map(|last| (last.requested_at, last.version, last.all.clone()));
+        let (requested_at, of_version) = (Instant::now(), || Act::Key(KeyAct::Version));
         let (version, all) = match known {
             Some((since, version, all)) if since > wanted => return Ok((version, all)),
             Some((_, version, all))
@@ -81,7 +85,7 @@ impl<T: Setting> Settings<T> {
             }
             _ => match &Self::run(service, None, vec![of_version(), Act::Hash(HashAct::All)]).await?[..] {
                 [Value::Integer(version), Value::Map(all)] => {
-                    (*version as u64, Arc::new(all.chunks(2).filter_map(named).collect()))
+                    (*version as u64, Arc::new(all.chunks(2).filter_map(parse_entry).collect()))
                 }
                 _ => {
                     return Err(format!(
@@ -93,8 +97,8 @@ impl<T: Setting> Settings<T> {
             },
         };
         let mut last = self.last.lock();
-        if last.as_ref().is_none_or(|last| last.asked <= asked) {
-            *last = Some(SettingsSnapshot { asked, version, all: all.clone() });
+        if last.as_ref().is_none_or(|last| last.requested_at <= requested_at) {
+            *last = Some(SettingsSnapshot { requested_at, version, all: all.clone() });
         }
         Ok((version, all))
     }
@@ -112,7 +116,7 @@ impl<T: Setting> Settings<T> {
         match value_of(service.router.execute(as_command(Operations { key, watched, all })).await) {
             Ok(Value::Array(answers)) => Ok(answers),
             Ok(_) => Ok(Vec::new()),
-            Err(error) => Err(words_of(&error)),
+            Err(error) => Err(error_message(&error)),
         }
     }
 
@@ -126,7 +130,7 @@ impl<T: Setting> Settings<T> {
         for _ in 0..ATTEMPTS_MAX {
             let (version, before) = self.read(service).await?;
             let mut after = SettingsByName::clone(&before);
-            let told = change(&mut after)?;
+            let result = change(&mut after)?;
             let fields: Vec<Bytes> = before
                 .keys()
                 .filter(|name| !after.contains_key(*name))
@@ -152,14 +156,14 @@ impl<T: Setting> Settings<T> {
                 if self.read(service).await.is_err() {
                     *self.last.lock() = None;
                 }
-                return Ok(told);
+                return Ok(result);
             }
         }
         Err(format!("TRYAGAIN others change the {} at the same time", T::KEY))
     }
 }
 
-fn named<T: Setting>(pair: &[Value]) -> Option<(String, Arc<T>)> {
+fn parse_entry<T: Setting>(pair: &[Value]) -> Option<(String, Arc<T>)> {
     let [Value::Text(name), Value::Text(text)] = pair else { return None };
     Some((String::from_utf8_lossy(name).into(), Arc::new(T::of_text(&String::from_utf8_lossy(text)))))
 }

@@ -18,7 +18,7 @@ use crate::protocol::Outcome;
 
 impl Resp {
     pub(super) async fn carry_out(&mut self, request: Alone, share: &Arc<MemoryShare>, output: &mut Output) {
-        let told = match request {
+        let result = match request {
             Alone::Operation(operation) => self.run(operation, share).await,
             Alone::Script(operation) => self.run_script(operation, share).await,
             Alone::Subscription(change) => return self.change_subscription(change, output).await,
@@ -30,7 +30,7 @@ impl Resp {
             Alone::Exec => return self.exec(share, output).await,
             Alone::Blocking(blocking) => return self.block(blocking, output).await,
         };
-        match told {
+        match result {
             Ok(value) => self.write(&value, output),
             Err(error) => self.fail(&error, output),
         }
@@ -63,13 +63,13 @@ impl Resp {
     /// Makes the command in `held` ready to run. It waits for the end of `CLIENT PAUSE`, reloads the function
     /// libraries and the connection's ACL user if necessary, and registers `keys` for `CLIENT TRACKING`.
     async fn prepare(&mut self, keys: Vec<Bytes>, output: &mut Output) {
-        let Some((words, mut request)) = self.held.take().map(|held| *held) else { return };
+        let Some((args, mut request)) = self.held.take().map(|held| *held) else { return };
         self.service.common.clients.end_of_pause(self.is_write(&request)).await;
         if self.lacks_library(&request)
-            && let Err(why) = self.service.common.libraries.latest(&self.service).await
+            && let Err(reason) = self.service.common.libraries.latest(&self.service).await
         {
-            self.transaction.spoil();
-            request = Request::Known(Value::error(why));
+            self.transaction.mark_aborted();
+            request = Request::Known(Value::error(reason));
         }
         self.track(keys).await;
         if !self.renew_user().await {
@@ -78,7 +78,7 @@ impl Resp {
                 "NOAUTH this user was deleted, lost a permission in use, or cannot be read",
             );
         }
-        self.held = Some(Box::new((words, request)));
+        self.held = Some(Box::new((args, request)));
     }
 
     pub(super) async fn run(
@@ -107,14 +107,14 @@ impl Resp {
     /// Executes a write, records it so that later reads get no older value from the cache or a follower, and
     /// copies the written keys to the upstream if that is configured.
     pub(super) async fn write_through(&self, command: Command) -> Outcome {
-        let (upstream, near) = (&self.service.upstream, self.service.near());
-        if upstream.is_none() && near.is_none() {
+        let (upstream, read_cache) = (&self.service.upstream, self.service.read_cache());
+        if upstream.is_none() && read_cache.is_none() {
             return self.service.router.execute(command).await;
         }
         let outcome = self.service.router.execute(command.clone()).await;
         self.service.note_write(&command);
         if let Some(upstream) = upstream {
-            upstream.tell_written(std::iter::once((&command, &outcome))).await;
+            upstream.copy_written(std::iter::once((&command, &outcome))).await;
         }
         outcome
     }

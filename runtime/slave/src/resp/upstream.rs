@@ -12,15 +12,15 @@ use crate::upstream::{Acknowledgement, Dialect, Lookup, Topology, UpstreamKey, U
 pub(crate) struct RedisDialect;
 
 /// The number of replies to one lookup: `SELECT`, `MULTI`, `PTTL`, `GET` or `DUMP`, and `EXEC`.
-const ASKED_ANSWERS: usize = 5;
+const LOOKUP_REPLIES: usize = 5;
 /// The number of replies to `SELECT` and one further command.
-const TOLD_ANSWERS: usize = 2;
+const WRITE_REPLIES: usize = 2;
 /// The errors of `SELECT` from a Redis with fewer databases, and from a Redis Cluster, which has only one.
 const NO_DATABASE: [&str; 2] = ["DB index is out of range", "not allowed in cluster mode"];
 
-fn put(words: &[&[u8]], out: &mut BytesMut) {
-    out.put_slice(format!("*{}\r\n", words.len()).as_bytes());
-    for word in words {
+fn put(args: &[&[u8]], out: &mut BytesMut) {
+    out.put_slice(format!("*{}\r\n", args.len()).as_bytes());
+    for word in args {
         out.put_slice(format!("${}\r\n", word.len()).as_bytes());
         out.put_slice(word);
         out.put_slice(b"\r\n");
@@ -35,7 +35,7 @@ fn select(database: u32, out: &mut BytesMut) {
 /// `EXEC` are ignored.
 fn check(all: &[ServerReply]) -> Result<(), String> {
     let error = all.iter().find_map(|answer| match answer {
-        ServerReply::Error(why) => Some(why.clone()),
+        ServerReply::Error(reason) => Some(reason.clone()),
         _ => None,
     });
     error.map_or(Ok(()), Err)
@@ -45,11 +45,11 @@ fn is_no_database(selected: &ServerReply) -> bool {
     matches!(selected, ServerReply::Error(why) if NO_DATABASE.iter().any(|no| why.contains(no)))
 }
 
-fn ask(key: &UpstreamKey, how: &[u8], out: &mut BytesMut) {
+fn put_lookup(key: &UpstreamKey, command: &[u8], out: &mut BytesMut) {
     select(key.database, out);
     put(&[b"MULTI"], out);
     put(&[b"PTTL", &key.bytes], out);
-    put(&[how, &key.bytes], out);
+    put(&[command, &key.bytes], out);
     put(&[b"EXEC"], out);
 }
 
@@ -60,7 +60,7 @@ impl Dialect for RedisDialect {
         out
     }
 
-    fn located(
+    fn parse_location(
         &self,
         input: &mut BytesMut,
         host: &HostAddress,
@@ -73,7 +73,7 @@ impl Dialect for RedisDialect {
         Ok(Some(Topology::of_replies(&all, host).ok_or_else(|| "it names no master".into())))
     }
 
-    fn ask_role(&self, out: &mut BytesMut) {
+    fn put_role_query(&self, out: &mut BytesMut) {
         put(&[b"ROLE"], out);
     }
 
@@ -85,34 +85,34 @@ impl Dialect for RedisDialect {
             .map(|role| role.items().first().is_none_or(|role| role.text() == Some("master"))))
     }
 
-    fn ask(&self, key: &UpstreamKey, out: &mut BytesMut) {
-        ask(key, b"GET", out);
+    fn put_lookup(&self, key: &UpstreamKey, out: &mut BytesMut) {
+        put_lookup(key, b"GET", out);
     }
 
-    fn ask_collection(&self, key: &UpstreamKey, out: &mut BytesMut) {
-        ask(key, b"DUMP", out);
+    fn put_collection_lookup(&self, key: &UpstreamKey, out: &mut BytesMut) {
+        put_lookup(key, b"DUMP", out);
     }
 
-    fn asked(&self, input: &mut BytesMut) -> Result<Option<Lookup>, String> {
-        let read = parse_many(input, 0, ASKED_ANSWERS)?;
+    fn parse_lookup(&self, input: &mut BytesMut) -> Result<Option<Lookup>, String> {
+        let read = parse_many(input, 0, LOOKUP_REPLIES)?;
         let Some(mut all) = taken(input, read) else { return Ok(None) };
         // `SELECT` failed, because the upstream has no such database, so the key counts as missing. The
         // remaining replies come from the previously selected database and must be ignored.
         if is_no_database(&all[0]) {
-            return Ok(Some(Lookup::Nothing));
+            return Ok(Some(Lookup::Missing));
         }
         check(&all)?;
         let Some(ServerReply::All(parts)) = all.pop() else {
             return Err("it did not execute a transaction".into());
         };
         let found = match &parts[..] {
-            [_, ServerReply::Text(None)] | [ServerReply::Integer(-2 | 0), _] => Lookup::Nothing,
+            [_, ServerReply::Text(None)] | [ServerReply::Integer(-2 | 0), _] => Lookup::Missing,
             [ServerReply::Integer(left_ms), ServerReply::Text(Some(text))] => Lookup::Found {
                 content: Content::String(text.clone()),
                 flags: 0,
                 left_ms: u64::try_from(*left_ms).ok(),
             },
-            [_, ServerReply::Error(why)] if why.starts_with("WRONGTYPE") => Lookup::Collection,
+            [_, ServerReply::Error(reason)] if reason.starts_with("WRONGTYPE") => Lookup::Collection,
             _ => return Err("its reply to a transaction is invalid".into()),
         };
         Ok(Some(found))
@@ -124,7 +124,7 @@ impl Dialect for RedisDialect {
     }
 
     fn chosen(&self, input: &mut BytesMut) -> Result<Option<bool>, String> {
-        let read = parse_many(input, 0, TOLD_ANSWERS)?;
+        let read = parse_many(input, 0, WRITE_REPLIES)?;
         let Some(all) = taken(input, read) else { return Ok(None) };
         if is_no_database(&all[0]) { Ok(Some(false)) } else { check(&all).map(|()| Some(true)) }
     }
@@ -133,7 +133,7 @@ impl Dialect for RedisDialect {
         rdb::decode_any(payload).map_err(|_| "its type is unknown to dkc".into())
     }
 
-    fn tell(&self, key: &UpstreamKey, held: Option<&UpstreamRecord>, now_ms: u64, out: &mut BytesMut) {
+    fn put_write(&self, key: &UpstreamKey, held: Option<&UpstreamRecord>, now_ms: u64, out: &mut BytesMut) {
         select(key.database, out);
         let left_ms =
             held.and_then(|held| held.expires_at_ms).map(|until_ms| until_ms.saturating_sub(now_ms));
@@ -155,8 +155,8 @@ impl Dialect for RedisDialect {
         put(&[b"FLUSHDB"], out);
     }
 
-    fn told(&self, input: &mut BytesMut) -> Result<Option<Acknowledgement>, String> {
-        let read = parse_many(input, 0, TOLD_ANSWERS)?;
+    fn parse_ack(&self, input: &mut BytesMut) -> Result<Option<Acknowledgement>, String> {
+        let read = parse_many(input, 0, WRITE_REPLIES)?;
         Ok(taken(input, read).map(|all| check(&all)))
     }
 }

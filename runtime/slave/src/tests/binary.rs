@@ -26,30 +26,33 @@ pub(super) fn packet(opcode: u8, opaque: u32, version: u64, parts: [&[u8]; 3]) -
 
 /// Returns a random request, and whether it is an increment or a decrement.
 fn request(random: &mut Random, sent: u32) -> (Vec<u8>, bool) {
-    let key = random.of(&["a", "b", "c", "n", "m"]).as_bytes();
-    let value = random.of(&["", "x", "0", "5", "99", "007", "abc", "12345"]).as_bytes();
+    let key = random.pick(&["a", "b", "c", "n", "m"]).as_bytes();
+    let value = random.pick(&["", "x", "0", "5", "99", "007", "abc", "12345"]).as_bytes();
     let seconds: u32 = [0, 0, 0, 1_000, 100_000][random.below(5) as usize];
     let version = if random.below(4) == 0 { 1 + random.below(u64::from(sent).max(4)) } else { 0 };
-    let of = |opcodes: &[u8], random: &mut Random| opcodes[random.below(opcodes.len() as u64) as usize];
+    let pick_opcode =
+        |opcodes: &[u8], random: &mut Random| opcodes[random.below(opcodes.len() as u64) as usize];
     match random.below(12) {
         0..=3 => {
-            let opcode = of(&[0x01, 0x01, 0x02, 0x03, 0x11, 0x12, 0x13], random);
+            let opcode = pick_opcode(&[0x01, 0x01, 0x02, 0x03, 0x11, 0x12, 0x13], random);
             let extras = [(random.below(9) as u32).to_be_bytes(), seconds.to_be_bytes()].concat();
             (packet(opcode, sent, version, [&extras, key, value]), false)
         }
-        4 => (packet(of(&[0x0e, 0x0f, 0x19, 0x1a], random), sent, version, [b"", key, value]), false),
-        5 | 6 => (packet(of(&[0x00, 0x09, 0x0c, 0x0d], random), sent, 0, [b"", key, b""]), false),
+        4 => {
+            (packet(pick_opcode(&[0x0e, 0x0f, 0x19, 0x1a], random), sent, version, [b"", key, value]), false)
+        }
+        5 | 6 => (packet(pick_opcode(&[0x00, 0x09, 0x0c, 0x0d], random), sent, 0, [b"", key, b""]), false),
         7 => {
-            let opcode = of(&[0x1c, 0x1d, 0x1e, 0x23, 0x24], random);
+            let opcode = pick_opcode(&[0x1c, 0x1d, 0x1e, 0x23, 0x24], random);
             (packet(opcode, sent, 0, [&seconds.to_be_bytes(), key, b""]), false)
         }
-        8 => (packet(of(&[0x04, 0x14], random), sent, version, [b"", key, b""]), false),
-        9 => (packet(of(&[0x55, NOOP, 0x20], random), sent, 0, [b"", b"", b""]), false),
+        8 => (packet(pick_opcode(&[0x04, 0x14], random), sent, version, [b"", key, b""]), false),
+        9 => (packet(pick_opcode(&[0x55, NOOP, 0x20], random), sent, 0, [b"", b"", b""]), false),
         _ => {
             let (by, initial) = (random.below(20), random.below(200));
             let seconds = if random.below(2) == 0 { u32::MAX } else { seconds };
             let extras = [&by.to_be_bytes()[..], &initial.to_be_bytes(), &seconds.to_be_bytes()].concat();
-            (packet(of(&[0x05, 0x06, 0x15, 0x16], random), sent, version, [&extras, key, b""]), true)
+            (packet(pick_opcode(&[0x05, 0x06, 0x15, 0x16], random), sent, version, [&extras, key, b""]), true)
         }
     }
 }
@@ -83,7 +86,7 @@ pub(super) async fn answers(
 async fn random_packets_are_answered_as_memcached_answers_them() {
     let store = Store::at_time_of_day();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
-    let slave = Running::start(Cluster::start(1, 1, script).await, 10_000).await;
+    let slave = TestSlave::start(Cluster::start(1, 1, script).await, 10_000).await;
     let memcached = Memcached::start();
     let (mut ours, mut theirs) = (slave.connect().await, memcached.connect().await);
     let (mut random, mut sent, mut next) = (Random(3), 0, None);
@@ -111,7 +114,7 @@ async fn random_packets_are_answered_as_memcached_answers_them() {
 async fn binary_and_text_protocols_are_detected_by_the_first_byte_and_share_values() {
     let store = Store::default();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
-    let slave = Running::start(Cluster::start(1, 1, script).await, 10_000).await;
+    let slave = TestSlave::start(Cluster::start(1, 1, script).await, 10_000).await;
     let mut text = slave.connect().await;
     exchange(&mut text, b"set a 5 0 3\r\nold\r\n", "STORED\r\n").await;
     let mut packets = slave.connect().await;
@@ -134,7 +137,7 @@ async fn a_client_logs_in_with_sasl_and_is_refused_before() {
         over_tcp.for_each(|pair| pair.password_sha256 = Some(PasswordHash::of(b"secret")));
     };
     let parameters = Parameters { connections_max: 8, ..Parameters::default() };
-    let slave = Running::start_pairs(Cluster::start(1, 1, script).await, parameters, protect).await;
+    let slave = TestSlave::start_pairs(Cluster::start(1, 1, script).await, parameters, protect).await;
     let mut refused = connect(&slave, &slave.listen).await;
     let read = packet(0x00, END, 0, [b"", b"a", b""]);
     assert!(answers(&mut refused, &read).await[0].ends_with("Auth failure."));

@@ -3,21 +3,21 @@
 use dkc_tablet::evaluation::Shortage;
 
 use super::extremes::slave_on;
-use super::redis::{Answers, Told, encode};
+use super::redis::{Answers, RespReply, encode};
 use super::*;
 
 const TOO_LARGE: &str = "the answer is too large";
-const TOO_MUCH: &str = "would load or change more than 256 MiB and has changed nothing";
+const OVER_BUDGET: &str = "would load or change more than 256 MiB and has changed nothing";
 
 pub(super) struct Client(Answers);
 
 impl Client {
-    pub async fn of(slave: &Running) -> Client {
+    pub async fn of(slave: &TestSlave) -> Client {
         Client(Answers::new(TcpStream::connect(&slave.redis).await.unwrap()))
     }
 
-    pub async fn send(&mut self, words: &[&str]) -> Told {
-        self.0.stream.write_all(&encode(words)).await.unwrap();
+    pub async fn send(&mut self, args: &[&str]) -> RespReply {
+        self.0.stream.write_all(&encode(args)).await.unwrap();
         self.0.next().await
     }
 
@@ -35,16 +35,16 @@ impl Client {
     }
 }
 
-fn flat(told: Told) -> String {
-    match told {
-        Told::Line(line) => line,
-        Told::Text(text) if text.len() > 100 => format!("<{}>", text.len()),
-        Told::Text(text) => String::from_utf8(text).unwrap(),
-        Told::All(_, all) => format!("[{}]", all.into_iter().map(flat).collect::<Vec<_>>().join(" ")),
+fn flat(reply: RespReply) -> String {
+    match reply {
+        RespReply::Line(line) => line,
+        RespReply::Text(text) if text.len() > 100 => format!("<{}>", text.len()),
+        RespReply::Text(text) => String::from_utf8(text).unwrap(),
+        RespReply::All(_, all) => format!("[{}]", all.into_iter().map(flat).collect::<Vec<_>>().join(" ")),
     }
 }
 
-async fn start() -> (Running, Arc<Store>, Client) {
+async fn start() -> (TestSlave, Arc<Store>, Client) {
     let (slave, store) = slave_on(Store::default(), VALUE_MAX_BYTES_DEFAULT).await;
     let client = Client::of(&slave).await;
     (slave, store, client)
@@ -113,7 +113,7 @@ async fn a_command_that_needs_too_much_memory_is_refused_and_cheap_ones_still_wo
         &format!("multi; {copies}exec"),
     ] {
         let answer = client.ask(line).await;
-        assert!(answer.contains(TOO_MUCH), "{line}: {answer}");
+        assert!(answer.contains(OVER_BUDGET), "{line}: {answer}");
         assert_eq!(store.data_changes(), before, "{line}");
     }
     assert!(client.ask(&format!("mget{sources}")).await.contains(TOO_LARGE));
@@ -179,7 +179,7 @@ async fn large_reads_queue_without_errors() {
         Act::Slow(Duration::from_millis(700), Answer::Reply(reply))
     };
     let parameters = Parameters { request_deadline_ms: 60_000, ..Parameters::default() };
-    let slave = Running::start_with(Cluster::start(1, 1, script).await, parameters).await;
+    let slave = TestSlave::start_with(Cluster::start(1, 1, script).await, parameters).await;
     let reads = (0..READERS).map(|_| async { Client::of(&slave).await.ask("lrange l 0 -1").await });
     assert_eq!(futures::future::join_all(reads).await, ["[element]"; READERS]);
 }

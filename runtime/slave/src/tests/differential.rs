@@ -16,7 +16,7 @@ pub(super) fn commands() -> usize {
 const PIPELINE_MAX: u64 = 60;
 /// The number of recent pipelines that are shown with a difference, because an earlier write may have caused
 /// it.
-const LATELY: usize = 12;
+const HISTORY_LENGTH: usize = 12;
 const SEEDS: [u64; 2] = [1, 2];
 
 pub(super) struct Memcached {
@@ -34,8 +34,8 @@ impl Memcached {
     pub fn start_with(options: &[&str]) -> Memcached {
         let address = free_address().to_string();
         let (host, port) = address.rsplit_once(':').unwrap();
-        let words = ["-u", "nobody", "-U", "0", "-l", host, "-p", port];
-        let process = Command::new("memcached").args(words).args(options).spawn();
+        let args = ["-u", "nobody", "-U", "0", "-l", host, "-p", port];
+        let process = Command::new("memcached").args(args).args(options).spawn();
         let process = process.expect("memcached is installed");
         Memcached { process, listen: address }
     }
@@ -68,21 +68,21 @@ impl Random {
         (self.0 >> 33) % bound
     }
 
-    pub fn of<'a>(&mut self, words: &[&'a str]) -> &'a str {
-        words[self.below(words.len() as u64) as usize]
+    pub fn pick<'a>(&mut self, args: &[&'a str]) -> &'a str {
+        args[self.below(args.len() as u64) as usize]
     }
 
     fn key(&mut self) -> &'static str {
-        self.of(&["a", "b", "c", "d", "n", "m"])
+        self.pick(&["a", "b", "c", "d", "n", "m"])
     }
 
     fn value(&mut self) -> &'static str {
         // From 2^63 on, memcached looks for a minus sign in the arbitrary memory after the value.
-        self.of(&["", "x", "0", "5", "10", "99", "-3", " 7", "12 ", "007", "abc", "12345"])
+        self.pick(&["", "x", "0", "5", "10", "99", "-3", " 7", "12 ", "007", "abc", "12345"])
     }
 
     fn number(&mut self) -> &'static str {
-        self.of(&["0", "1", "1", "2", "5", "10", "100", "10000000000000000", "-1", "x", "+2"])
+        self.pick(&["0", "1", "1", "2", "5", "10", "100", "10000000000000000", "-1", "x", "+2"])
     }
 
     fn version(&mut self, sent: usize) -> u64 {
@@ -91,16 +91,16 @@ impl Random {
 
     /// Returns an expiry time, which is usually never or far in the future.
     fn exptime(&mut self) -> &'static str {
-        self.of(&["0", "0", "0", "1000", "100000", "-1", "x"])
+        self.pick(&["0", "0", "0", "1000", "100000", "-1", "x"])
     }
 
     fn command(&mut self, sent: usize) -> String {
         let key = self.key();
-        let noreply = self.of(&["", "", "", " noreply"]);
+        let noreply = self.pick(&["", "", "", " noreply"]);
         match self.below(17) {
             16 => self.use_of("u"),
             0 | 1 => {
-                let verb = self.of(&["set", "set", "add", "replace", "append", "prepend"]);
+                let verb = self.pick(&["set", "set", "add", "replace", "append", "prepend"]);
                 let (value, exptime) = (self.value(), self.exptime().replace('x', "0"));
                 let flags = self.below(9);
                 format!("{verb} {key} {flags} {exptime} {}{noreply}\r\n{value}\r\n", value.len())
@@ -109,11 +109,11 @@ impl Random {
                 let (value, version) = (self.value(), self.version(sent));
                 format!("cas {key} 3 0 {} {version}{noreply}\r\n{value}\r\n", value.len())
             }
-            3 | 4 => format!("{} {key} {} {}\r\n", self.of(&["get", "gets"]), self.key(), self.key()),
-            5 => format!("{} {} {key} {}\r\n", self.of(&["gat", "gats"]), self.exptime(), self.key()),
-            6 | 7 => format!("{} {key} {}{noreply}\r\n", self.of(&["incr", "decr"]), self.number()),
+            3 | 4 => format!("{} {key} {} {}\r\n", self.pick(&["get", "gets"]), self.key(), self.key()),
+            5 => format!("{} {} {key} {}\r\n", self.pick(&["gat", "gats"]), self.exptime(), self.key()),
+            6 | 7 => format!("{} {key} {}{noreply}\r\n", self.pick(&["incr", "decr"]), self.number()),
             8 => format!("touch {key} {}{noreply}\r\n", self.exptime()),
-            9 => format!("delete {key}{}{noreply}\r\n", self.of(&["", "", " 0", " x"])),
+            9 => format!("delete {key}{}{noreply}\r\n", self.pick(&["", "", " 0", " x"])),
             10 | 11 => {
                 let all =
                     ["v", "f", "c", "s", "k", "q", "O12", "u", "T1000", "P1", "N9000", "R5000", "R5000"];
@@ -125,7 +125,7 @@ impl Random {
             }
             12 | 13 => {
                 let value = self.value();
-                let mode = self.of(&["", "", " ME", " MR", " MA", " MP", " MS", " MX", " M"]);
+                let mode = self.pick(&["", "", " ME", " MR", " MA", " MP", " MS", " MX", " M"]);
                 let compare = match self.below(4) {
                     0 => format!(" C{}", self.version(sent)),
                     _ => String::new(),
@@ -135,7 +135,7 @@ impl Random {
             }
             14 => format!("md {key}{}\r\n", self.flags(&["k", "q", "O3", "C1", "T2000", "I", "I", "x"])),
             _ => {
-                let mode = self.of(&["", " MI", " MD", " M+", " M-", " MQ"]);
+                let mode = self.pick(&["", " MI", " MD", " M+", " M-", " MQ"]);
                 // Omit `T`, because memcached loses it when the number gets longer.
                 let flags = self.flags(&["v", "c", "k", "q", "O5", "N0", "J13", "D3", "C2"]);
                 // memcached ignores the quiet flag when it creates the record.
@@ -149,9 +149,9 @@ impl Random {
     /// a record that memcached increments in place stays marked as accessed.
     fn use_of(&mut self, key: &str) -> String {
         match self.below(4) {
-            0 => format!("{} {key} 0 0 1\r\nx\r\n", self.of(&["set", "add", "replace", "append"])),
+            0 => format!("{} {key} 0 0 1\r\nx\r\n", self.pick(&["set", "add", "replace", "append"])),
             1 => {
-                let verb = self.of(&["get", "gets", "gat 0", "touch", "delete"]);
+                let verb = self.pick(&["get", "gets", "gat 0", "touch", "delete"]);
                 format!("{verb} {key}{}\r\n", if verb == "touch" { " 0" } else { "" })
             }
             _ => format!("mg {key} h{}\r\n", self.flags(&["v", "k", "q", "u", "t", "T0"])),
@@ -209,10 +209,10 @@ async fn random_commands_are_answered_as_memcached_answers_them() {
         let store = Store::at_time_of_day();
         let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
         // Use one tablet, so that it assigns versions in the same sequence as memcached.
-        let slave = Running::start(Cluster::start(1, 1, script).await, 10_000).await;
+        let slave = TestSlave::start(Cluster::start(1, 1, script).await, 10_000).await;
         let memcached = Memcached::start();
         let (mut ours, mut theirs) = (slave.connect().await, memcached.connect().await);
-        let mut lately = std::collections::VecDeque::new();
+        let mut recent = std::collections::VecDeque::new();
         let (mut random, mut sent, mut next) = (Random(seed), 0, String::new());
         while sent < commands() {
             let (mut pipeline, mut count) = (std::mem::take(&mut next), 1 + random.below(PIPELINE_MAX));
@@ -237,16 +237,16 @@ async fn random_commands_are_answered_as_memcached_answers_them() {
                 }
             }
             pipeline += "mn\r\n";
-            lately.push_back(pipeline.clone());
-            if lately.len() > LATELY {
-                lately.pop_front();
+            recent.push_back(pipeline.clone());
+            if recent.len() > HISTORY_LENGTH {
+                recent.pop_front();
             }
             let want = answers(&mut theirs, &pipeline).await;
             let got = answers(&mut ours, &pipeline).await;
             assert!(
                 got == want,
                 "seed {seed} after {sent}: answered {:?}, memcached {:?}, to {pipeline:?}\nours {got:?}\n\
-                 memcached {want:?}\nbefore: {lately:#?}",
+                 memcached {want:?}\nbefore: {recent:#?}",
                 first_difference(&got, &want),
                 first_difference(&want, &got),
             );
@@ -255,71 +255,71 @@ async fn random_commands_are_answered_as_memcached_answers_them() {
 }
 
 /// The source of the expected first line of a command's reply.
-enum As {
+enum ExpectedReply {
     /// The reply of a default installation of memcached.
     Installed,
     /// The reply of a memcached with this feature switched off. A default installation replies differently.
     SwitchedOff,
     /// A reply that is specific to dkc.
-    Ours(&'static str),
+    Dkc(&'static str),
 }
 
 /// Commands to run in an empty namespace. The cases other than `Installed` are also documented in
 /// `docs/src/applications/memcached.md`.
-const ADMINISTRATION: &[(&str, As)] = &[
-    ("stats detail", As::Installed),
-    ("stats detail dump", As::Installed),
-    ("stats detail on", As::Installed),
-    ("stats detail off", As::Installed),
-    ("stats cachedump", As::Installed),
-    ("stats cachedump 1 0", As::Installed),
-    ("stats cachedump 64 0", As::Installed),
-    ("stats items", As::Installed),
-    ("stats slabs", As::Installed),
-    ("stats sizes", As::Installed),
-    ("stats extstore", As::Installed),
-    ("stats reset", As::Installed),
-    ("stats conns", As::Ours("END")),
-    ("cache_memlimit", As::Installed),
-    ("cache_memlimit 1", As::Installed),
-    ("cache_memlimit 64", As::SwitchedOff),
+const ADMINISTRATION: &[(&str, ExpectedReply)] = &[
+    ("stats detail", ExpectedReply::Installed),
+    ("stats detail dump", ExpectedReply::Installed),
+    ("stats detail on", ExpectedReply::Installed),
+    ("stats detail off", ExpectedReply::Installed),
+    ("stats cachedump", ExpectedReply::Installed),
+    ("stats cachedump 1 0", ExpectedReply::Installed),
+    ("stats cachedump 64 0", ExpectedReply::Installed),
+    ("stats items", ExpectedReply::Installed),
+    ("stats slabs", ExpectedReply::Installed),
+    ("stats sizes", ExpectedReply::Installed),
+    ("stats extstore", ExpectedReply::Installed),
+    ("stats reset", ExpectedReply::Installed),
+    ("stats conns", ExpectedReply::Dkc("END")),
+    ("cache_memlimit", ExpectedReply::Installed),
+    ("cache_memlimit 1", ExpectedReply::Installed),
+    ("cache_memlimit 64", ExpectedReply::SwitchedOff),
     // This must run before the crawler is enabled below.
-    ("lru_crawler crawl all", As::SwitchedOff),
-    ("lru_crawler metadump all", As::Installed),
-    ("lru_crawler metadump hash", As::Installed),
-    ("lru_crawler metadump 1", As::Installed),
-    ("lru_crawler metadump 99", As::Installed),
-    ("lru_crawler metadump x", As::Installed),
-    ("lru_crawler enable", As::Installed),
-    ("lru_crawler crawl", As::Installed),
-    ("lru_crawler sleep 100", As::Ours("CLIENT_ERROR lru crawler disabled")),
-    ("lru_crawler tocrawl 100", As::Ours("CLIENT_ERROR lru crawler disabled")),
-    ("lru_crawler disable", As::Installed),
-    ("lru mode", As::Installed),
-    ("lru mode flat", As::SwitchedOff),
-    ("lru mode segmented", As::SwitchedOff),
-    ("lru temp_ttl 60", As::SwitchedOff),
-    ("lru tune 10 25 0.1 2.0", As::Ours("ERROR")),
-    ("slabs reassign", As::Installed),
-    ("slabs reassign 1 2", As::SwitchedOff),
-    ("slabs automove 0", As::Installed),
-    ("slabs automove 1", As::Installed),
-    ("slabs automove 3", As::Installed),
-    ("slabs automove x", As::Installed),
-    ("slabs automove ratio 0.8", As::Installed),
-    ("verbosity", As::Installed),
-    ("verbosity 1", As::Installed),
-    ("watch", As::SwitchedOff),
-    ("watch fetchers", As::SwitchedOff),
-    ("refresh_certs", As::Installed),
-    ("shutdown", As::Installed),
-    ("shutdown graceful", As::Installed),
+    ("lru_crawler crawl all", ExpectedReply::SwitchedOff),
+    ("lru_crawler metadump all", ExpectedReply::Installed),
+    ("lru_crawler metadump hash", ExpectedReply::Installed),
+    ("lru_crawler metadump 1", ExpectedReply::Installed),
+    ("lru_crawler metadump 99", ExpectedReply::Installed),
+    ("lru_crawler metadump x", ExpectedReply::Installed),
+    ("lru_crawler enable", ExpectedReply::Installed),
+    ("lru_crawler crawl", ExpectedReply::Installed),
+    ("lru_crawler sleep 100", ExpectedReply::Dkc("CLIENT_ERROR lru crawler disabled")),
+    ("lru_crawler tocrawl 100", ExpectedReply::Dkc("CLIENT_ERROR lru crawler disabled")),
+    ("lru_crawler disable", ExpectedReply::Installed),
+    ("lru mode", ExpectedReply::Installed),
+    ("lru mode flat", ExpectedReply::SwitchedOff),
+    ("lru mode segmented", ExpectedReply::SwitchedOff),
+    ("lru temp_ttl 60", ExpectedReply::SwitchedOff),
+    ("lru tune 10 25 0.1 2.0", ExpectedReply::Dkc("ERROR")),
+    ("slabs reassign", ExpectedReply::Installed),
+    ("slabs reassign 1 2", ExpectedReply::SwitchedOff),
+    ("slabs automove 0", ExpectedReply::Installed),
+    ("slabs automove 1", ExpectedReply::Installed),
+    ("slabs automove 3", ExpectedReply::Installed),
+    ("slabs automove x", ExpectedReply::Installed),
+    ("slabs automove ratio 0.8", ExpectedReply::Installed),
+    ("verbosity", ExpectedReply::Installed),
+    ("verbosity 1", ExpectedReply::Installed),
+    ("watch", ExpectedReply::SwitchedOff),
+    ("watch fetchers", ExpectedReply::SwitchedOff),
+    ("refresh_certs", ExpectedReply::Installed),
+    ("shutdown", ExpectedReply::Installed),
+    ("shutdown graceful", ExpectedReply::Installed),
 ];
 
 /// Returns the first line of memcached's reply. It retries while memcached is still crawling its keys for the
 /// previous command.
 async fn first_line(memcached: &Memcached, word: &str) -> String {
-    let asking = async {
+    let task = async {
         loop {
             let line = line(&mut memcached.connect().await, &format!("{word}\r\n")).await;
             if !line.starts_with("BUSY") {
@@ -328,24 +328,28 @@ async fn first_line(memcached: &Memcached, word: &str) -> String {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(LIMIT, asking).await.unwrap_or_else(|_| panic!("{word} is never taken"))
+    tokio::time::timeout(LIMIT, task).await.unwrap_or_else(|_| panic!("{word} is never taken"))
 }
 
 #[tokio::test]
 async fn admin_commands_are_answered_as_memcached_answers_them() {
-    let slave = Running::with_store().await;
+    let slave = TestSlave::with_store().await;
     let mut stream = slave.connect().await;
     let installed = Memcached::start_with(&[]);
     let switched_off = Memcached::start_with(&["-L", "-W", "-o", "no_modern"]);
-    for (word, whose) in ADMINISTRATION {
+    for (word, expected) in ADMINISTRATION {
         let ours = answers(&mut stream, &format!("{word}\r\nmn\r\n")).await;
         let ours = ours.lines().next().unwrap_or_default().to_owned();
         let theirs = first_line(&installed, word).await;
         let bare = first_line(&switched_off, word).await;
-        match whose {
-            As::Installed => assert_eq!(ours, theirs, "{word}"),
-            As::SwitchedOff => assert!(ours == bare && ours != theirs, "{word}: {ours}, {bare}, {theirs}"),
-            As::Ours(want) => assert!(ours == *want && ours != bare && ours != theirs, "{word}: {ours}"),
+        match expected {
+            ExpectedReply::Installed => assert_eq!(ours, theirs, "{word}"),
+            ExpectedReply::SwitchedOff => {
+                assert!(ours == bare && ours != theirs, "{word}: {ours}, {bare}, {theirs}")
+            }
+            ExpectedReply::Dkc(want) => {
+                assert!(ours == *want && ours != bare && ours != theirs, "{word}: {ours}")
+            }
         }
     }
 }
@@ -370,7 +374,7 @@ const TOO_LARGE: [&str; 13] = [
 
 #[tokio::test]
 async fn a_value_that_is_refused_as_too_large_removes_the_old_one_where_memcached_does() {
-    let (slave, memcached) = (Running::with_store().await, Memcached::start());
+    let (slave, memcached) = (TestSlave::with_store().await, Memcached::start());
     let (mut ours, mut theirs) = (slave.connect().await, memcached.connect().await);
     let value = "x".repeat(2 << 20);
     let mut removed = 0;

@@ -4,7 +4,7 @@
 use dkc_cluster::config::Emulation;
 use dkc_resp::testing::{EXAMPLES, words_of};
 
-use super::redis::{Answers, Told};
+use super::redis::{Answers, RespReply};
 use super::*;
 
 /// Returns the examples of a command or subcommand, such as `hget` or `xinfo|groups`. Their first key is
@@ -44,11 +44,11 @@ async fn the_slave_implements_every_command_that_the_table_leaves_to_it() {
         let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
         let change = |pairs: &mut Vec<Pair>| pairs[2].emulate = Some(emulation);
         let slave =
-            Running::start_pairs(Cluster::start(1, 1, script).await, Parameters::default(), change).await;
+            TestSlave::start_pairs(Cluster::start(1, 1, script).await, Parameters::default(), change).await;
         for words in &calls {
             let mut client = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
             let answer = client.ask(&Vec::from_iter(words.iter().map(|word| &word[..]))).await;
-            let has_no_arm = matches!(&answer, Told::Line(line) if line.contains("is not implemented"));
+            let has_no_arm = matches!(&answer, RespReply::Line(line) if line.contains("is not implemented"));
             assert!(!has_no_arm, "{answer:?}");
         }
     }

@@ -53,7 +53,7 @@ const LIMIT: Duration = Duration::from_secs(20);
 /// The current time for every command, so that nothing expires on its own in these tests.
 const NOW_MS: u64 = 1_700_000_000_000;
 
-struct Running {
+struct TestSlave {
     cluster: Cluster,
     directory: std::path::PathBuf,
     listen: String,
@@ -64,22 +64,22 @@ struct Running {
     running: JoinHandle<Result<(), SlaveError>>,
 }
 
-impl Running {
-    async fn start(cluster: Cluster, deadline_ms: u64) -> Running {
+impl TestSlave {
+    async fn start(cluster: Cluster, deadline_ms: u64) -> TestSlave {
         let parameters =
             Parameters { request_deadline_ms: deadline_ms, connections_max: 8, ..Parameters::default() };
-        Running::start_with(cluster, parameters).await
+        TestSlave::start_with(cluster, parameters).await
     }
 
-    async fn start_with(cluster: Cluster, parameters: Parameters) -> Running {
-        Running::start_pairs(cluster, parameters, |_| {}).await
+    async fn start_with(cluster: Cluster, parameters: Parameters) -> TestSlave {
+        TestSlave::start_pairs(cluster, parameters, |_| {}).await
     }
 
     async fn start_pairs(
         cluster: Cluster,
         parameters: Parameters,
         change: impl FnOnce(&mut Vec<Pair>),
-    ) -> Running {
+    ) -> TestSlave {
         let identity = cluster.authority.identity(NodeRole::Slave);
         let directory = cluster.authority.node(identity);
         let listen = free_address().to_string();
@@ -111,13 +111,13 @@ impl Running {
                 async move { run(&place, config, || started.send(()).expect("awaited"), stopped).await },
             );
         tokio::time::timeout(LIMIT, has_started).await.expect("starts in time").expect("starts");
-        Running { cluster, directory, listen, redis, socket, stop, running }
+        TestSlave { cluster, directory, listen, redis, socket, stop, running }
     }
 
-    async fn with_store() -> Running {
+    async fn with_store() -> TestSlave {
         let store = Store::default();
         let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
-        Running::start(Cluster::start(3, 4, script).await, 10_000).await
+        TestSlave::start(Cluster::start(3, 4, script).await, 10_000).await
     }
 
     async fn connect(&self) -> TcpStream {
@@ -160,7 +160,7 @@ async fn exchange(stream: &mut (impl AsyncReadExt + AsyncWriteExt + Unpin), sent
 
 #[tokio::test]
 async fn an_application_sets_and_gets_and_never_learns_of_the_servers() {
-    let slave = Running::with_store().await;
+    let slave = TestSlave::with_store().await;
     let check = async |sent: &str, want: &str| slave.check(sent, want).await;
     check("get nothing\r\n", "END\r\n").await;
     check("set a 7 0 5\r\nhello\r\n", "STORED\r\n").await;
@@ -194,7 +194,7 @@ async fn an_application_sets_and_gets_and_never_learns_of_the_servers() {
 
 #[tokio::test]
 async fn cas_stores_only_over_the_version_that_was_read() {
-    let slave = Running::with_store().await;
+    let slave = TestSlave::with_store().await;
     slave.check("set c 0 0 1\r\n1\r\n", "STORED\r\n").await;
     let mut stream = slave.connect().await;
     stream.write_all(b"gets c\r\n").await.unwrap();
@@ -211,7 +211,7 @@ async fn cas_stores_only_over_the_version_that_was_read() {
 
 #[tokio::test]
 async fn a_pipeline_is_answered_in_order_and_sees_its_own_writes() {
-    let slave = Running::with_store().await;
+    let slave = TestSlave::with_store().await;
     let (mut sent, mut want) = (String::new(), String::new());
     for n in 0..300 {
         let key = n % 70;
@@ -227,7 +227,7 @@ async fn a_pipeline_is_answered_in_order_and_sees_its_own_writes() {
 
 #[tokio::test]
 async fn a_get_of_a_thousand_keys_is_answered_in_the_order_of_the_keys() {
-    let slave = Running::with_store().await;
+    let slave = TestSlave::with_store().await;
     let (mut sets, mut get, mut want) = (String::new(), "get".to_owned(), String::new());
     for n in 0..1000 {
         get += &format!(" key{n}");
@@ -246,7 +246,7 @@ async fn a_get_of_a_thousand_keys_is_answered_in_the_order_of_the_keys() {
 
 #[tokio::test]
 async fn noreply_is_silent_and_flush_all_reaches_every_tablet() {
-    let slave = Running::with_store().await;
+    let slave = TestSlave::with_store().await;
     let sets: String = (0..50).map(|n| format!("set f{n} 0 0 1 noreply\r\nx\r\n")).collect();
     let gets: String = (0..50).map(|n| format!("get f{n}\r\n")).collect();
     slave.check(&sets, "").await;
@@ -258,7 +258,7 @@ async fn noreply_is_silent_and_flush_all_reaches_every_tablet() {
 
 #[tokio::test]
 async fn limits_match_memcached() {
-    let slave = Running::with_store().await;
+    let slave = TestSlave::with_store().await;
     let long = "k".repeat(250);
     slave.check(&format!("set {long} 0 0 1\r\nx\r\n"), "STORED\r\n").await;
     slave.check(&format!("get {long}k\r\n"), "CLIENT_ERROR bad command line format\r\n").await;
@@ -275,25 +275,25 @@ async fn limits_match_memcached() {
 
 #[tokio::test]
 async fn garbage_and_partial_requests_do_not_affect_other_clients() {
-    let slave = Running::with_store().await;
+    let slave = TestSlave::with_store().await;
     let mut other = slave.connect().await;
     for garbage in
         [&[0xff_u8; 100_000][..], b"\x16\x03\x01\x02\x00\x01", b"set a 0 0 100\r\nhalf", b"", b"get"]
     {
-        let mut stranger = slave.connect().await;
+        let mut bad_client = slave.connect().await;
         // The slave may close the connection before everything is sent.
-        let _ = stranger.write_all(garbage).await;
-        let _ = stranger.shutdown().await;
+        let _ = bad_client.write_all(garbage).await;
+        let _ = bad_client.shutdown().await;
         let mut rest = Vec::new();
-        let ended = tokio::time::timeout(LIMIT, stranger.read_to_end(&mut rest)).await;
+        let ended = tokio::time::timeout(LIMIT, bad_client.read_to_end(&mut rest)).await;
         assert!(ended.is_ok(), "the connection stays open");
         exchange(&mut other, b"get a\r\n", "END\r\n").await;
     }
     let mut quitter = slave.connect().await;
     quitter.write_all(b"version\r\nquit\r\nversion\r\n").await.unwrap();
-    let mut said = String::new();
-    quitter.read_to_string(&mut said).await.unwrap();
-    assert_eq!(said, format!("VERSION {}\r\n", memcache::VERSION));
+    let mut reply = String::new();
+    quitter.read_to_string(&mut reply).await.unwrap();
+    assert_eq!(reply, format!("VERSION {}\r\n", memcache::VERSION));
 }
 
 /// The slave has memory for two values at a time, and the client requests sixteen at once.
@@ -303,7 +303,7 @@ async fn values_that_do_not_fit_together_are_answered_one_by_one_and_in_order() 
     let store = Store::default();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
     let parameters = Parameters { slave_memory_bytes: 2 << 20, ..Parameters::default() };
-    let slave = Running::start_with(Cluster::start(1, 4, script).await, parameters).await;
+    let slave = TestSlave::start_with(Cluster::start(1, 4, script).await, parameters).await;
     let value = |n: usize| n.to_string().repeat(VALUE_BYTES / n.to_string().len());
     let mut stream = slave.connect().await;
     let (mut gets, mut want) = (String::new(), String::new());
@@ -331,7 +331,7 @@ async fn values_that_do_not_fit_together_are_answered_one_by_one_and_in_order() 
 }
 
 /// Many more connections than the in-flight limit allows request a large value and never read it.
-async fn who_asks_for_large_values_waits_its_turn(sent: &str, is_redis: bool) {
+async fn check_large_reads_queue(sent: &str, is_redis: bool) {
     const VALUE_BYTES: usize = 1 << 20;
     const PART_BYTES: usize = VALUE_BYTES / 16;
     /// The number of 1 MiB values that may be in flight at once. Each request is retried if it gets no reply.
@@ -339,8 +339,8 @@ async fn who_asks_for_large_values_waits_its_turn(sent: &str, is_redis: bool) {
     const ATTEMPTS_MAX: usize = 7;
     const CONNECTIONS: usize = 2 * AT_ONCE_MAX * ATTEMPTS_MAX;
     let store = Store::default();
-    let asked = Arc::new(AtomicUsize::new(0));
-    let counted = asked.clone();
+    let requests = Arc::new(AtomicUsize::new(0));
+    let counted = requests.clone();
     // The server never delivers large values, so every request for one stays in flight until the test ends.
     let script = move |_: NodeId, request: &Request, tablet: TabletId| {
         let act = store.carry_out(request, tablet);
@@ -353,7 +353,7 @@ async fn who_asks_for_large_values_waits_its_turn(sent: &str, is_redis: bool) {
         }
     };
     let parameters = Parameters { request_deadline_ms: 60_000, ..Parameters::default() };
-    let slave = Running::start_with(Cluster::start(1, 1, script).await, parameters).await;
+    let slave = TestSlave::start_with(Cluster::start(1, 1, script).await, parameters).await;
     let large = "x".repeat(VALUE_BYTES);
     for n in 0..4 {
         slave.check(&format!("set large{n} 0 0 {VALUE_BYTES}\r\n{large}\r\n"), "STORED\r\n").await;
@@ -361,9 +361,9 @@ async fn who_asks_for_large_values_waits_its_turn(sent: &str, is_redis: bool) {
     let mut filling = redis::Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
     for n in 0..16 {
         let part = "x".repeat(PART_BYTES);
-        for words in [["hset", "hash", &n.to_string(), &part].as_slice(), &["rpush", "list", &part]] {
-            filling.stream.write_all(&redis::encode(words)).await.unwrap();
-            assert!(matches!(filling.next().await, redis::Told::Line(_)));
+        for args in [["hset", "hash", &n.to_string(), &part].as_slice(), &["rpush", "list", &part]] {
+            filling.stream.write_all(&redis::encode(args)).await.unwrap();
+            assert!(matches!(filling.next().await, redis::RespReply::Line(_)));
         }
     }
     let line = |line: &str| {
@@ -382,7 +382,7 @@ async fn who_asks_for_large_values_waits_its_turn(sent: &str, is_redis: bool) {
         greedy.push(stream);
     }
     tokio::time::timeout(LIMIT, async {
-        while asked.load(Ordering::SeqCst) < AT_ONCE_MAX - 1 {
+        while requests.load(Ordering::SeqCst) < AT_ONCE_MAX - 1 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     })
@@ -392,31 +392,31 @@ async fn who_asks_for_large_values_waits_its_turn(sent: &str, is_redis: bool) {
         let set = format!("set own 0 0 3\r\n{round:03}\r\nget own\r\n");
         slave.check(&set, &format!("STORED\r\nVALUE own 0 3\r\n{round:03}\r\nEND\r\n")).await;
     }
-    let asked = asked.load(Ordering::SeqCst);
-    assert!(asked <= AT_ONCE_MAX * ATTEMPTS_MAX, "{asked} large values were asked for");
+    let requests = requests.load(Ordering::SeqCst);
+    assert!(requests <= AT_ONCE_MAX * ATTEMPTS_MAX, "{requests} large values were asked for");
 }
 
 /// All replies from a server arrive on one connection. Clients that request large values take turns, and
 /// other clients do not wait behind them.
 #[tokio::test]
 async fn reads_of_large_values_queue_while_other_clients_are_served() {
-    who_asks_for_large_values_waits_its_turn("get large0", false).await;
+    check_large_reads_queue("get large0", false).await;
 }
 
 #[tokio::test]
 async fn get_and_touch_of_large_values_queues_while_other_clients_are_served() {
-    who_asks_for_large_values_waits_its_turn("gat 0 large0 large1 large2 large3", false).await;
+    check_large_reads_queue("gat 0 large0 large1 large2 large3", false).await;
 }
 
 #[tokio::test]
 async fn reads_of_large_collections_queue_while_other_clients_are_served() {
-    who_asks_for_large_values_waits_its_turn("hgetall hash\nlrange list 0 -1", true).await;
+    check_large_reads_queue("hgetall hash\nlrange list 0 -1", true).await;
 }
 
 #[tokio::test]
 async fn transactions_and_scans_of_large_collections_queue_while_other_clients_are_served() {
     let sent = "hscan hash 0 count 100\nmulti\nhgetall hash\nexec";
-    who_asks_for_large_values_waits_its_turn(sent, true).await;
+    check_large_reads_queue(sent, true).await;
 }
 
 /// The slave returns a popped element even if it has no memory for it, because no client could request that
@@ -427,18 +427,18 @@ async fn a_popped_element_is_returned_even_without_free_memory() {
     let store = Store::default();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
     let parameters = Parameters { slave_memory_bytes: 1 << 20, ..Parameters::default() };
-    let slave = Running::start_with(Cluster::start(1, 1, script).await, parameters).await;
+    let slave = TestSlave::start_with(Cluster::start(1, 1, script).await, parameters).await;
     let mut answers = redis::Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
     let part = "x".repeat(80 * 1024);
     for _ in 0..COUNT {
         answers.stream.write_all(&redis::encode(&["rpush", "list", &part])).await.unwrap();
-        assert!(matches!(answers.next().await, redis::Told::Line(_)));
+        assert!(matches!(answers.next().await, redis::RespReply::Line(_)));
     }
     answers.stream.write_all(&redis::encode(&["lpop", "list", &COUNT.to_string()])).await.unwrap();
-    let all = vec![redis::Told::Text(part.into_bytes()); COUNT];
-    assert!(answers.next().await == redis::Told::All('*', all));
+    let all = vec![redis::RespReply::Text(part.into_bytes()); COUNT];
+    assert!(answers.next().await == redis::RespReply::All('*', all));
     answers.stream.write_all(&redis::encode(&["llen", "list"])).await.unwrap();
-    assert_eq!(answers.next().await, redis::Told::Line(":0".into()));
+    assert_eq!(answers.next().await, redis::RespReply::Line(":0".into()));
 }
 
 /// A slave whose memory holds only a few of the collections returns all of them, in order.
@@ -449,7 +449,7 @@ async fn collections_that_do_not_fit_together_are_answered_one_by_one_and_in_ord
     let store = Store::default();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
     let parameters = Parameters { slave_memory_bytes: 2 << 20, ..Parameters::default() };
-    let slave = Running::start_with(Cluster::start(1, 4, script).await, parameters).await;
+    let slave = TestSlave::start_with(Cluster::start(1, 4, script).await, parameters).await;
     let mut answers = redis::Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
     let part = |n: usize, i: usize| format!("{n}-{i}-").repeat(PART_BYTES / 3)[..PART_BYTES].to_owned();
     let mut ask = Vec::new();
@@ -461,14 +461,14 @@ async fn collections_that_do_not_fit_together_are_answered_one_by_one_and_in_ord
         }
         answers.stream.write_all(&redis::encode(&["set", &text, &part(n, 0).repeat(PARTS)])).await.unwrap();
         answers.next().await;
-        for words in [
+        for args in [
             ["lrange", list.as_str(), "0", "-1"].as_slice(),
             &["set", "small", "1"],
             &["multi"],
             &["lrange", &list, "0", "-1"],
             &["exec"],
         ] {
-            ask.extend_from_slice(&redis::encode(words));
+            ask.extend_from_slice(&redis::encode(args));
         }
     }
     let texts: Vec<String> = (0..12).map(|n| format!("{{t{n}}}text")).collect();
@@ -481,20 +481,20 @@ async fn collections_that_do_not_fit_together_are_answered_one_by_one_and_in_ord
         writer
     });
     let mut answers = redis::Answers::new(reader);
-    let line = |text: &str| redis::Told::Line(text.to_owned());
+    let line = |text: &str| redis::RespReply::Line(text.to_owned());
     for n in 0..12 {
-        let parts = (0..PARTS).map(|i| redis::Told::Text(part(n, i).into_bytes())).collect();
-        let list = redis::Told::All('*', parts);
+        let parts = (0..PARTS).map(|i| redis::RespReply::Text(part(n, i).into_bytes())).collect();
+        let list = redis::RespReply::All('*', parts);
         assert!(answers.next().await == list, "list {n}");
         assert_eq!(answers.next().await, line("+OK"));
         assert_eq!(answers.next().await, line("+OK"), "multi");
         assert_eq!(answers.next().await, line("+QUEUED"));
-        assert!(answers.next().await == redis::Told::All('*', vec![list]), "transaction {n}");
+        assert!(answers.next().await == redis::RespReply::All('*', vec![list]), "transaction {n}");
     }
-    let texts = (0..12).map(|n| redis::Told::Text(part(n, 0).repeat(PARTS).into_bytes())).collect();
-    assert!(answers.next().await == redis::Told::All('*', texts));
-    let small = redis::Told::Text(b"1".to_vec());
-    assert_eq!(answers.next().await, redis::Told::All('*', vec![line("$-1"), line("$-1"), small]));
+    let texts = (0..12).map(|n| redis::RespReply::Text(part(n, 0).repeat(PARTS).into_bytes())).collect();
+    assert!(answers.next().await == redis::RespReply::All('*', texts));
+    let small = redis::RespReply::Text(b"1".to_vec());
+    assert_eq!(answers.next().await, redis::RespReply::All('*', vec![line("$-1"), line("$-1"), small]));
     drop(sending.await.unwrap());
 }
 
@@ -506,7 +506,7 @@ async fn a_value_that_can_never_fit_gets_memcacheds_error_and_the_connection_sta
     let large = "x".repeat(1 << 20);
     let set = |flags: &str| format!("set large 0 0 {}{flags}\r\n{large}\r\n", large.len());
     let parameters = Parameters { slave_memory_bytes: 1 << 20, ..Parameters::default() };
-    let slave = Running::start_with(cluster, parameters).await;
+    let slave = TestSlave::start_with(cluster, parameters).await;
     slave.check("set large 0 0 1\r\nx\r\n", "STORED\r\n").await;
     slave.check(&set(""), "SERVER_ERROR out of memory storing object\r\n").await;
     slave.check("get large\r\nadd large 0 0 1\r\nx\r\n", "END\r\nSTORED\r\n").await;
@@ -531,7 +531,7 @@ async fn a_value_that_can_never_fit_gets_memcacheds_error_and_the_connection_sta
 /// An attacker can make a browser or a proxy send a request body.
 #[tokio::test]
 async fn a_client_of_another_protocol_is_disconnected_and_executes_nothing() {
-    let slave = Running::with_store().await;
+    let slave = TestSlave::with_store().await;
     slave.check("set a 0 0 1\r\n1\r\n", "STORED\r\n").await;
     for (sent, want) in [
         ("POST / HTTP/1.1\r\nHost: x\r\n\r\nflush_all\r\n", ""),
@@ -539,20 +539,21 @@ async fn a_client_of_another_protocol_is_disconnected_and_executes_nothing() {
         ("\u{16}", ""),
         ("mz foo 9\r\nflush_all\r\n", "ERROR\r\n"),
     ] {
-        let mut stranger = slave.connect().await;
+        let mut bad_client = slave.connect().await;
         let sent: Vec<u8> = sent.chars().map(|letter| letter as u8).collect();
-        stranger.write_all(&sent).await.unwrap();
-        let mut said = Vec::new();
+        bad_client.write_all(&sent).await.unwrap();
+        let mut reply = Vec::new();
         // The kernel reports a reset if the slave closes the connection before it has read everything.
-        let _ = tokio::time::timeout(LIMIT, stranger.read_to_end(&mut said)).await.expect("closes at once");
-        assert_eq!(String::from_utf8_lossy(&said), want);
+        let _ =
+            tokio::time::timeout(LIMIT, bad_client.read_to_end(&mut reply)).await.expect("closes at once");
+        assert_eq!(String::from_utf8_lossy(&reply), want);
     }
     slave.check("get a\r\n", "VALUE a 0 1\r\n1\r\nEND\r\n").await;
 }
 
 #[tokio::test]
 async fn flush_all_with_an_absolute_time_is_delayed_until_then() {
-    let slave = Running::with_store().await;
+    let slave = TestSlave::with_store().await;
     let now_s = dkc_platform::clock::now_ms() / 1000;
     slave.check("set a 0 0 1\r\n1\r\n", "STORED\r\n").await;
     slave.check(&format!("flush_all {}\r\n", now_s + 1000), "OK\r\n").await;
@@ -563,7 +564,7 @@ async fn flush_all_with_an_absolute_time_is_delayed_until_then() {
 
 #[tokio::test]
 async fn a_get_of_a_hundred_thousand_keys_is_answered() {
-    let slave = Running::with_store().await;
+    let slave = TestSlave::with_store().await;
     slave.check("set key99999 0 0 1\r\n1\r\n", "STORED\r\n").await;
     let keys: String = (0..100_000).map(|n| format!(" key{n}")).collect();
     slave.check(&format!("get{keys}\r\n"), "VALUE key99999 0 1\r\n1\r\nEND\r\n").await;
@@ -581,7 +582,7 @@ fn the_version_begins_with_the_emulated_memcached_version() {
 
 #[tokio::test]
 async fn a_unix_socket_is_a_namespace_of_its_own() {
-    let slave = Running::with_store().await;
+    let slave = TestSlave::with_store().await;
     slave.check("set a 0 0 1\r\n1\r\n", "STORED\r\n").await;
     let mut stream = UnixStream::connect(&slave.socket).await.unwrap();
     exchange(&mut stream, b"get a\r\nset a 0 0 1\r\n2\r\n", "END\r\nSTORED\r\n").await;
@@ -591,16 +592,16 @@ async fn a_unix_socket_is_a_namespace_of_its_own() {
 
 #[tokio::test]
 async fn a_connection_past_the_limit_is_refused_with_memcacheds_error() {
-    let slave = Running::with_store().await;
+    let slave = TestSlave::with_store().await;
     let mut all = Vec::new();
     for _ in 0..8 {
         let mut stream = slave.connect().await;
         exchange(&mut stream, b"", "").await;
         all.push(stream);
     }
-    let mut said = String::new();
-    slave.connect().await.read_to_string(&mut said).await.unwrap();
-    assert_eq!(said, "ERROR Too many open connections\r\n");
+    let mut reply = String::new();
+    slave.connect().await.read_to_string(&mut reply).await.unwrap();
+    assert_eq!(reply, "ERROR Too many open connections\r\n");
 }
 
 /// Asks for the version as another user of this host, and returns the answer.
@@ -616,7 +617,7 @@ async fn as_nobody(listen: &str) -> String {
 
 #[tokio::test]
 async fn one_user_with_all_connections_does_not_lock_out_another() {
-    let slave = Running::with_store().await;
+    let slave = TestSlave::with_store().await;
     let mut all = Vec::new();
     for _ in 0..8 {
         let mut stream = slave.connect().await;
@@ -624,52 +625,52 @@ async fn one_user_with_all_connections_does_not_lock_out_another() {
         all.push(stream);
     }
     for _ in 0..2 {
-        let mut said = String::new();
-        slave.connect().await.read_to_string(&mut said).await.unwrap();
-        assert_eq!(said, "ERROR Too many open connections\r\n");
+        let mut reply = String::new();
+        slave.connect().await.read_to_string(&mut reply).await.unwrap();
+        assert_eq!(reply, "ERROR Too many open connections\r\n");
         assert_eq!(as_nobody(&slave.listen).await, format!("VERSION {}\r\n", memcache::VERSION));
     }
 }
 
 #[tokio::test]
 async fn different_failures_get_different_errors() {
-    let silent = Running::start(Cluster::start(1, 1, |_, _, _| Act::Silence).await, 600).await;
+    let silent = TestSlave::start(Cluster::start(1, 1, |_, _, _| Act::Silence).await, 600).await;
     silent
         .check(
             "set a 0 0 1\r\nx\r\n",
             "SERVER_ERROR outcome unknown: the write may or may not have been carried out\r\n",
         )
         .await;
-    let busy = Running::start(Cluster::start(1, 1, |_, _, _| Act::Answer(Answer::Busy)).await, 600).await;
+    let busy = TestSlave::start(Cluster::start(1, 1, |_, _, _| Act::Answer(Answer::Busy)).await, 600).await;
     for command in ["set a 0 0 1\r\nx\r\n", "get a\r\n"] {
         let mut stream = busy.connect().await;
         stream.write_all(command.as_bytes()).await.unwrap();
-        let mut said = vec![0; 200];
-        let count = stream.read(&mut said).await.unwrap();
-        let said = String::from_utf8_lossy(&said[..count]);
+        let mut reply = vec![0; 200];
+        let count = stream.read(&mut reply).await.unwrap();
+        let reply = String::from_utf8_lossy(&reply[..count]);
         assert!(
-            said.starts_with("SERVER_ERROR no server executed it within") && said.ends_with("is busy\r\n"),
-            "{said}"
+            reply.starts_with("SERVER_ERROR no server executed it within") && reply.ends_with("is busy\r\n"),
+            "{reply}"
         );
     }
 }
 
 /// Sends a command, and returns the reply up to and including `END`.
-async fn told(stream: &mut TcpStream, sent: &str) -> String {
+async fn read_until_end(stream: &mut TcpStream, sent: &str) -> String {
     stream.write_all(sent.as_bytes()).await.unwrap();
-    let mut said = String::new();
+    let mut reply = String::new();
     let reading = async {
-        while !said.ends_with("END\r\n") {
-            said.push(stream.read_u8().await.unwrap() as char);
+        while !reply.ends_with("END\r\n") {
+            reply.push(stream.read_u8().await.unwrap() as char);
         }
     };
     tokio::time::timeout(LIMIT, reading).await.unwrap_or_else(|_| panic!("no end after {sent:?}"));
-    said
+    reply
 }
 
 #[tokio::test]
 async fn statistics_have_the_names_that_clients_expect() {
-    let slave = Running::with_store().await;
+    let slave = TestSlave::with_store().await;
     slave
         .check(
             "set a 0 0 1\r\nx\r\nadd a 0 0 1\r\ny\r\nget a\r\nget b\r\nmg a\r\n",
@@ -677,9 +678,9 @@ async fn statistics_have_the_names_that_clients_expect() {
         )
         .await;
     let mut stream = slave.connect().await;
-    let said = told(&mut stream, "stats\r\n").await;
+    let reply = read_until_end(&mut stream, "stats\r\n").await;
     let lines: HashMap<&str, &str> =
-        said.lines().filter_map(|line| line.strip_prefix("STAT ")?.split_once(' ')).collect();
+        reply.lines().filter_map(|line| line.strip_prefix("STAT ")?.split_once(' ')).collect();
     let pid = std::process::id().to_string();
     for (name, want) in [
         ("pid", pid.as_str()),
@@ -697,21 +698,21 @@ async fn statistics_have_the_names_that_clients_expect() {
         ("evictions", "0"),
         ("limit_maxbytes", "0"),
     ] {
-        assert_eq!(lines.get(name), Some(&want), "{name} in {said}");
+        assert_eq!(lines.get(name), Some(&want), "{name} in {reply}");
     }
     for name in ["rusage_user", "rusage_system"] {
         let microseconds = lines[name].split_once('.').map(|(_, microseconds)| microseconds.len());
-        assert_eq!(microseconds, Some(6), "{name} in {said}");
+        assert_eq!(microseconds, Some(6), "{name} in {reply}");
     }
-    let items = told(&mut stream, "stats items\r\n").await;
+    let items = read_until_end(&mut stream, "stats items\r\n").await;
     assert!(items.starts_with("STAT items:1:number 1\r\nSTAT items:1:mem_requested 2\r\n"), "{items}");
-    let settings = told(&mut stream, "stats settings\r\n").await;
+    let settings = read_until_end(&mut stream, "stats settings\r\n").await;
     assert!(settings.contains("STAT lru_crawler no\r\n"), "{settings}");
 }
 
 #[tokio::test]
 async fn key_prefixes_are_counted_while_stats_detail_is_on() {
-    let slave = Running::with_store().await;
+    let slave = TestSlave::with_store().await;
     slave.check("set user:1 0 0 1\r\nx\r\nstats detail on\r\n", "STORED\r\nOK\r\n").await;
     let used = "get user:1 user:2\r\nms user:3 1\r\nx\r\ndelete user:3\r\nget plain\r\nmg user:4\r\n";
     slave.check(used, "VALUE user:1 0 1\r\nx\r\nEND\r\nHD\r\nDELETED\r\nEND\r\nEN\r\n").await;
@@ -724,41 +725,41 @@ async fn key_prefixes_are_counted_while_stats_detail_is_on() {
 #[tokio::test]
 async fn all_keys_are_listed_and_the_pipeline_continues_afterwards() {
     const KEYS: usize = 2000;
-    let slave = Running::with_store().await;
+    let slave = TestSlave::with_store().await;
     let sets: String = (0..KEYS).map(|n| format!("set k:{n:04} 0 0 2 noreply\r\nxy\r\n")).collect();
     slave.check(&sets, "").await;
     let mut redis = redis::Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
     redis.stream.write_all(&redis::encode(&["rpush", "list", "x"])).await.unwrap();
-    assert_eq!(redis.next().await, redis::Told::Line(":1".into()));
+    assert_eq!(redis.next().await, redis::RespReply::Line(":1".into()));
     let mut stream = slave.connect().await;
-    let keys_of = |said: &str, head: &str, tail: &str| {
+    let keys_of = |reply: &str, head: &str, tail: &str| {
         let key = |line: &str| {
             let (key, about) = line.strip_prefix(head)?.split_once(' ')?;
             assert!(about.contains(tail), "{line}");
             Some(key.to_owned())
         };
-        let mut keys: Vec<String> = said.lines().filter_map(key).collect();
+        let mut keys: Vec<String> = reply.lines().filter_map(key).collect();
         keys.sort();
         keys
     };
     let all = |colon: &str| -> Vec<String> { (0..KEYS).map(|n| format!("k{colon}{n:04}")).collect() };
     for classes in ["all", "hash", "1,2"] {
-        let said = told(&mut stream, &format!("lru_crawler metadump {classes}\r\n")).await;
-        assert_eq!(keys_of(&said, "key=", "size=8"), all("%3A"));
+        let reply = read_until_end(&mut stream, &format!("lru_crawler metadump {classes}\r\n")).await;
+        assert_eq!(keys_of(&reply, "key=", "size=8"), all("%3A"));
     }
-    let said = told(&mut stream, "stats cachedump 1 0\r\n").await;
-    assert_eq!(keys_of(&said, "ITEM ", "[2 b; 0 s]"), all(":"));
-    let said = told(&mut stream, "stats cachedump 1 300\r\n").await;
-    assert_eq!(keys_of(&said, "ITEM ", "[2 b; 0 s]").len(), 300);
-    assert_eq!(told(&mut stream, "lru_crawler metadump 2\r\n").await, "END\r\n");
-    let said = told(&mut stream, "lru_crawler metadump all\r\nget k:0001\r\n").await;
-    assert_eq!(said.lines().count(), KEYS + 1);
+    let reply = read_until_end(&mut stream, "stats cachedump 1 0\r\n").await;
+    assert_eq!(keys_of(&reply, "ITEM ", "[2 b; 0 s]"), all(":"));
+    let reply = read_until_end(&mut stream, "stats cachedump 1 300\r\n").await;
+    assert_eq!(keys_of(&reply, "ITEM ", "[2 b; 0 s]").len(), 300);
+    assert_eq!(read_until_end(&mut stream, "lru_crawler metadump 2\r\n").await, "END\r\n");
+    let reply = read_until_end(&mut stream, "lru_crawler metadump all\r\nget k:0001\r\n").await;
+    assert_eq!(reply.lines().count(), KEYS + 1);
     exchange(&mut stream, b"", "VALUE k:0001 0 2\r\nxy\r\nEND\r\n").await;
 }
 
 #[tokio::test]
 async fn status_and_control_words_are_answered_on_the_control_socket() {
-    let slave = Running::with_store().await;
+    let slave = TestSlave::with_store().await;
     slave.check("set a 0 0 1\r\nx\r\n", "STORED\r\n").await;
     let socket = slave.directory.join(layout::CONTROL_SOCKET);
     let ask = async |line: &'static str| {
@@ -778,7 +779,7 @@ async fn status_and_control_words_are_answered_on_the_control_socket() {
 
 #[tokio::test]
 async fn the_saved_ring_outlives_the_configured_servers() {
-    let slave = Running::with_store().await;
+    let slave = TestSlave::with_store().await;
     slave.check("set a 0 0 1\r\nx\r\n", "STORED\r\n").await;
     let file = slave.directory.join("data/servers.yaml");
     let until = Instant::now() + LIMIT;
@@ -802,21 +803,21 @@ async fn stopping_waits_for_requests_in_flight() {
         _ => store.carry_out(request, tablet),
     })
     .await;
-    let slave = Running::start(cluster, 10_000).await;
+    let slave = TestSlave::start(cluster, 10_000).await;
     let mut stream = slave.connect().await;
     stream.write_all(b"set a 0 0 1\r\nx\r\n").await.unwrap();
     let socket = slave.directory.join(layout::CONTROL_SOCKET);
-    let has_begun = || {
+    let has_started = || {
         let socket = socket.clone();
         tokio::task::spawn_blocking(move || {
             control::ask(&socket, "SELFSTATUS", LIMIT).unwrap().contains(" 1 operations")
         })
     };
-    while !has_begun().await.unwrap() {}
+    while !has_started().await.unwrap() {}
     slave.stop.send_replace(true);
     gate.add_permits(1);
-    let mut said = [0; 8];
-    stream.read_exact(&mut said).await.unwrap();
-    assert_eq!(&said, b"STORED\r\n");
+    let mut reply = [0; 8];
+    stream.read_exact(&mut reply).await.unwrap();
+    assert_eq!(&reply, b"STORED\r\n");
     slave.stop().await;
 }

@@ -9,7 +9,7 @@ use super::redis::Answers;
 use super::*;
 
 /// A slave whose server delays every write to the key `data`, and the keys of the writes as they are applied.
-async fn start_with_slow_key() -> (Running, Arc<Mutex<Vec<Bytes>>>) {
+async fn start_with_slow_key() -> (TestSlave, Arc<Mutex<Vec<Bytes>>>) {
     let (store, applied) = (Store::default(), Arc::new(Mutex::new(Vec::new())));
     let (log, attempts) = (applied.clone(), AtomicUsize::new(0));
     let script = move |_: NodeId, request: &Request, tablet: TabletId| {
@@ -21,7 +21,7 @@ async fn start_with_slow_key() -> (Running, Arc<Mutex<Vec<Bytes>>>) {
         }
         store.carry_out(request, tablet)
     };
-    (Running::start(Cluster::start(1, 1, script).await, 10_000).await, applied)
+    (TestSlave::start(Cluster::start(1, 1, script).await, 10_000).await, applied)
 }
 
 #[tokio::test]
@@ -73,7 +73,7 @@ async fn deletes_of_different_keys_do_not_wait_for_each_other() {
 /// Each command is the first large reply of its connection, so the slave does not expect the size.
 #[tokio::test]
 async fn a_touch_that_expires_a_large_value_still_returns_it() {
-    let (slave, memcached) = (Running::with_store().await, Memcached::start());
+    let (slave, memcached) = (TestSlave::with_store().await, Memcached::start());
     let value = "x".repeat(REPLY_BOUNDED_MAX_BYTES + 1);
     let set = |key| format!("set {key} 5 0 {}\r\n{value}\r\n", value.len());
     let sets = format!("{}{}set small 0 0 1\r\ns\r\nmn\r\n", set("a"), set("b"));
@@ -99,7 +99,7 @@ async fn a_touch_that_expires_a_large_value_still_returns_it() {
 
 #[tokio::test]
 async fn redis_commands_that_remove_a_large_value_return_it() {
-    let slave = Running::with_store().await;
+    let slave = TestSlave::with_store().await;
     let value = "x".repeat(REPLY_BOUNDED_MAX_BYTES + 1);
     for command in ["getdel a", "getex a pxat 1", "getset a b", "set a b get"] {
         for key in ["a", "other"] {
@@ -109,7 +109,7 @@ async fn redis_commands_that_remove_a_large_value_return_it() {
         // The read before it is fetched again, which drops all replies that can be repeated.
         redis.stream.write_all(format!("get other\r\n{command}\r\n").as_bytes()).await.unwrap();
         for _ in 0..2 {
-            assert!(redis.next().await == redis::Told::Text(value.clone().into()), "{command}");
+            assert!(redis.next().await == redis::RespReply::Text(value.clone().into()), "{command}");
         }
     }
 }
@@ -119,7 +119,7 @@ async fn a_touch_without_memory_for_its_reply_changes_nothing() {
     let store = Store::default();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
     let parameters = Parameters { slave_memory_bytes: 1 << 20, ..Parameters::default() };
-    let slave = Running::start_with(Cluster::start(1, 1, script).await, parameters).await;
+    let slave = TestSlave::start_with(Cluster::start(1, 1, script).await, parameters).await;
     let part = "x".repeat(300_000);
     for verb in ["set", "append", "append"] {
         slave.check(&format!("{verb} a 0 0 300000\r\n{part}\r\n"), "STORED\r\n").await;

@@ -8,20 +8,20 @@ use super::*;
 
 const FOUND: &str = "VALUE a 0 1\r\nx\r\nEND\r\n";
 
-async fn start() -> Running {
+async fn start() -> TestSlave {
     let store = Store::default();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
-    Running::start_pairs(Cluster::start(1, 1, script).await, Parameters::default(), |_| {}).await
+    TestSlave::start_pairs(Cluster::start(1, 1, script).await, Parameters::default(), |_| {}).await
 }
 
-pub(super) async fn ask(slave: &Running, request: &ControlRequest) -> ControlReply {
+pub(super) async fn ask(slave: &TestSlave, request: &ControlRequest) -> ControlReply {
     let (socket, line) =
         (slave.directory.join(layout::CONTROL_SOCKET), serde_json::to_string(request).unwrap());
     let ask = move || control::ask(&socket, &line, LIMIT).unwrap();
     serde_json::from_str(&tokio::task::spawn_blocking(ask).await.unwrap()).unwrap()
 }
 
-async fn status(slave: &Running) -> (SlaveStatus, NodeConfig) {
+async fn status(slave: &TestSlave) -> (SlaveStatus, NodeConfig) {
     let reply = ask(slave, &ControlRequest::STATUS).await;
     let ControlReply::Status(status) = reply else { panic!("{reply:?}") };
     let RoleStatus::Slave(slave) = status.role else { panic!("not a slave") };
@@ -29,7 +29,7 @@ async fn status(slave: &Running) -> (SlaveStatus, NodeConfig) {
 }
 
 /// Changes the pairs in the configuration file, and returns the slave's reply to a reload.
-pub(super) async fn reload(slave: &Running, change: impl FnOnce(&mut Vec<Pair>)) -> ControlReply {
+pub(super) async fn reload(slave: &TestSlave, change: impl FnOnce(&mut Vec<Pair>)) -> ControlReply {
     let (_, mut config) = status(slave).await;
     // Tests run with a lower `connections_max` than a configuration file may contain.
     config.parameters.connections_max = config.parameters.connections_max.max(16);
@@ -39,12 +39,12 @@ pub(super) async fn reload(slave: &Running, change: impl FnOnce(&mut Vec<Pair>))
     ask(slave, &ControlRequest::Reload).await
 }
 
-async fn listeners(slave: &Running) -> Vec<String> {
+async fn listeners(slave: &TestSlave) -> Vec<String> {
     status(slave).await.0.listeners
 }
 
 /// Returns the counts of `get` commands for all pairs.
-async fn gets(slave: &Running) -> String {
+async fn get_count(slave: &TestSlave) -> String {
     let reply = ask(slave, &ControlRequest::Metrics).await;
     let ControlReply::Text(text) = reply else { panic!("{reply:?}") };
     let of_gets = |line: &&str| line.starts_with("dkc_slave_cmd_get_total ");
@@ -73,7 +73,7 @@ async fn pairs_are_opened_closed_and_replaced_and_one_that_stays_keeps_its_conne
     assert!(!Path::new(&slave.socket).exists());
     let all = [&slave.listen, &slave.redis, &new].map(|listen| format!("{listen} (memcache)"));
     assert_eq!(listeners(&slave).await, all);
-    assert_eq!(gets(&slave).await, "dkc_slave_cmd_get_total 1", "by a pair that is closed");
+    assert_eq!(get_count(&slave).await, "dkc_slave_cmd_get_total 1", "by a pair that is closed");
 
     exchange(&mut kept, b"get a\r\n", FOUND).await;
     exchange(&mut TcpStream::connect(&slave.redis).await.unwrap(), b"get a\r\n", "END\r\n").await;
@@ -127,8 +127,8 @@ async fn a_file_at_the_socket_path_is_reported_and_kept() {
 #[tokio::test]
 async fn a_client_resets_only_the_statistics_of_its_own_pair() {
     let slave = start().await;
-    let mut here = slave.connect().await;
-    exchange(&mut here, b"get a\r\n", "END\r\n").await;
+    let mut local = slave.connect().await;
+    exchange(&mut local, b"get a\r\n", "END\r\n").await;
     let metric = async |name: &str| {
         let ControlReply::Text(text) = ask(&slave, &ControlRequest::Metrics).await else { panic!("no text") };
         let line = text.lines().find(|line| line.starts_with(&format!("{name} "))).unwrap();
@@ -136,11 +136,11 @@ async fn a_client_resets_only_the_statistics_of_its_own_pair() {
     };
     let shown = async |client: &mut TcpStream, name: &str| {
         client.write_all(if name.ends_with(':') { b"INFO stats\r\n" } else { b"stats\r\n" }).await.unwrap();
-        let mut said = String::new();
-        while !said.contains("END\r\n") && !said.contains("evicted_keys") {
-            said.push(client.read_u8().await.unwrap() as char);
+        let mut reply = String::new();
+        while !reply.contains("END\r\n") && !reply.contains("evicted_keys") {
+            reply.push(client.read_u8().await.unwrap() as char);
         }
-        let (_, rest) = said.split_once(name).unwrap();
+        let (_, rest) = reply.split_once(name).unwrap();
         rest.split_whitespace().next().unwrap().parse::<u64>().unwrap()
     };
     let read = "dkc_slave_bytes_read_total";
@@ -148,11 +148,11 @@ async fn a_client_resets_only_the_statistics_of_its_own_pair() {
     let mut redis = TcpStream::connect(&slave.redis).await.unwrap();
     assert_eq!(line(&mut redis, "CONFIG RESETSTAT\r\n").await, "+OK\r\n");
     assert_eq!(shown(&mut redis, "total_connections_received:").await, 0);
-    assert!(metric(read).await > before && shown(&mut here, "bytes_read ").await >= before);
-    assert_eq!(shown(&mut here, "cmd_get ").await, 1);
-    exchange(&mut here, b"stats reset\r\n", "RESET\r\n").await;
-    assert_eq!(shown(&mut here, "cmd_get ").await, 0);
-    assert_eq!(gets(&slave).await, "dkc_slave_cmd_get_total 1");
+    assert!(metric(read).await > before && shown(&mut local, "bytes_read ").await >= before);
+    assert_eq!(shown(&mut local, "cmd_get ").await, 1);
+    exchange(&mut local, b"stats reset\r\n", "RESET\r\n").await;
+    assert_eq!(shown(&mut local, "cmd_get ").await, 0);
+    assert_eq!(get_count(&slave).await, "dkc_slave_cmd_get_total 1");
 }
 
 /// Closing a pair treats pending requests in the same way as stopping the slave does.
@@ -164,13 +164,13 @@ async fn a_closed_pair_still_answers_pending_requests() {
         0 => Act::Answer(Answer::Busy),
         _ => store.carry_out(request, tablet),
     });
-    let slave = Running::start_pairs(cluster.await, Parameters::default(), |_| {}).await;
-    let mut asked = slave.connect().await;
-    asked.write_all(b"set a 0 0 1\r\nx\r\n").await.unwrap();
+    let slave = TestSlave::start_pairs(cluster.await, Parameters::default(), |_| {}).await;
+    let mut pending = slave.connect().await;
+    pending.write_all(b"set a 0 0 1\r\nx\r\n").await.unwrap();
     while status(&slave).await.0.operations != 1 {}
     let answer = reload(&slave, |pairs| drop(pairs.remove(0))).await;
     assert!(matches!(answer, ControlReply::Reloaded { .. }), "{answer:?}");
     assert!(TcpStream::connect(&slave.listen).await.is_err());
     gate.add_permits(1);
-    assert_eq!(rest(asked).await, b"STORED\r\n");
+    assert_eq!(rest(pending).await, b"STORED\r\n");
 }

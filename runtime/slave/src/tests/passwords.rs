@@ -8,19 +8,19 @@ use tokio_rustls::client::TlsStream;
 
 use super::differential::{Memcached, answers, line};
 use super::pairs::reload;
-use super::redis::{Answers, Redis, Told, encode};
+use super::redis::{Answers, Redis, RespReply, encode};
 use super::*;
 
 const PASSWORD: &str = "secret";
 const LOGIN: &str = "set login 0 0 14\r\ndefault secret\r\n";
 const NOAUTH: &str = "-NOAUTH Authentication required.";
 
-async fn start() -> Running {
+async fn start() -> TestSlave {
     start_with(Parameters::default()).await
 }
 
 /// Starts a slave whose TCP pairs have a password.
-async fn start_with(parameters: Parameters) -> Running {
+async fn start_with(parameters: Parameters) -> TestSlave {
     let store = Store::default();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
     let parameters = Parameters { connections_max: 8, ..parameters };
@@ -28,10 +28,10 @@ async fn start_with(parameters: Parameters) -> Running {
         let over_tcp = pairs.iter_mut().filter(|pair| !pair.listen.starts_with('/'));
         over_tcp.for_each(|pair| pair.password_sha256 = Some(PasswordHash::of(PASSWORD.as_bytes())));
     };
-    Running::start_pairs(Cluster::start(1, 1, script).await, parameters, protect).await
+    TestSlave::start_pairs(Cluster::start(1, 1, script).await, parameters, protect).await
 }
 
-pub(super) async fn connect(slave: &Running, listen: &str) -> TlsStream<TcpStream> {
+pub(super) async fn connect(slave: &TestSlave, listen: &str) -> TlsStream<TcpStream> {
     let mut roots = RootCertStore::empty();
     for anchor in dkc_net::tls::certificates(slave.cluster.authority.ca_pem.as_bytes()).unwrap() {
         roots.add(anchor).unwrap();
@@ -44,17 +44,17 @@ pub(super) async fn connect(slave: &Running, listen: &str) -> TlsStream<TcpStrea
     TlsConnector::from(Arc::new(config)).connect(name, stream).await.unwrap()
 }
 
-async fn ask<S: AsyncReadExt + AsyncWriteExt + Unpin>(client: &mut Answers<S>, words: &[&str]) -> Told {
-    client.stream.write_all(&encode(words)).await.unwrap();
+async fn ask<S: AsyncReadExt + AsyncWriteExt + Unpin>(client: &mut Answers<S>, args: &[&str]) -> RespReply {
+    client.stream.write_all(&encode(args)).await.unwrap();
     client.next().await
 }
 
 /// Reads everything until the slave closes the connection.
 pub(super) async fn rest(mut stream: impl AsyncReadExt + Unpin) -> Vec<u8> {
-    let mut said = Vec::new();
+    let mut reply = Vec::new();
     // The kernel reports a reset if the slave closes the connection before it has read everything.
-    let _ = tokio::time::timeout(LIMIT, stream.read_to_end(&mut said)).await.expect("it is closed");
-    said
+    let _ = tokio::time::timeout(LIMIT, stream.read_to_end(&mut reply)).await.expect("it is closed");
+    reply
 }
 
 #[tokio::test]
@@ -71,8 +71,8 @@ async fn a_memcached_client_logs_in_over_tls_and_is_served() {
     {
         let mut plain = TcpStream::connect(listen).await.unwrap();
         plain.write_all(&sent).await.unwrap();
-        let said = rest(plain).await;
-        assert!(said.is_empty() || said[0] == 0x15, "{said:?}");
+        let reply = rest(plain).await;
+        assert!(reply.is_empty() || reply[0] == 0x15, "{reply:?}");
     }
     exchange(&mut stream, b"delete a\r\n", "DELETED\r\n").await;
 }
@@ -129,17 +129,17 @@ async fn before_the_login_a_redis_client_is_answered_as_by_redis() {
         "AUTH default secret",
         "get a",
     ] {
-        let words = encode(&sent.split(' ').collect::<Vec<_>>());
-        ours.stream.write_all(&words).await.unwrap();
-        theirs.stream.write_all(&words).await.unwrap();
+        let args = encode(&sent.split(' ').collect::<Vec<_>>());
+        ours.stream.write_all(&args).await.unwrap();
+        theirs.stream.write_all(&args).await.unwrap();
         assert_eq!(ours.next().await, theirs.next().await, "{sent}");
     }
     // The reply to `HELLO` already uses the requested protocol version.
     let mut other = Answers::new(connect(&slave, &slave.redis).await);
     let both = [encode(&["hello", "3", "auth", "default", PASSWORD]), encode(&["get", "none"])].concat();
     other.stream.write_all(&both).await.unwrap();
-    assert!(matches!(other.next().await, Told::All('%', _)));
-    assert_eq!(other.next().await, Told::Line("_".into()));
+    assert!(matches!(other.next().await, RespReply::All('%', _)));
+    assert_eq!(other.next().await, RespReply::Line("_".into()));
 }
 
 /// The slave keeps none of this input, and closes the connection.
@@ -153,8 +153,8 @@ async fn a_client_that_floods_or_guesses_passwords_is_disconnected() {
     {
         let mut stream = connect(&slave, &slave.listen).await;
         stream.write_all(sent.as_bytes()).await.unwrap();
-        let said = String::from_utf8(rest(stream).await).unwrap();
-        assert!(said.lines().count() <= 10 && said.lines().all(|line| line == answer), "{said}");
+        let reply = String::from_utf8(rest(stream).await).unwrap();
+        assert!(reply.lines().count() <= 10 && reply.lines().all(|line| line == answer), "{reply}");
     }
     let guesses = encode(&["auth", "wrong"]).repeat(100);
     let value = b"*2\r\n$4\r\nauth\r\n$1000000\r\n".to_vec();
@@ -163,8 +163,8 @@ async fn a_client_that_floods_or_guesses_passwords_is_disconnected() {
         let mut stream = connect(&slave, &slave.redis).await;
         // The slave may close the connection before everything is sent.
         let _ = stream.write_all(&sent).await;
-        let said = String::from_utf8(rest(stream).await).unwrap();
-        assert!(said.lines().count() <= 10 && said.lines().all(|line| line.starts_with('-')), "{said}");
+        let reply = String::from_utf8(rest(stream).await).unwrap();
+        assert!(reply.lines().count() <= 10 && reply.lines().all(|line| line.starts_with('-')), "{reply}");
     }
 }
 
@@ -173,26 +173,26 @@ async fn connections_without_the_password_do_not_keep_out_the_others() {
     let slave = start().await;
     let mut served = Answers::new(connect(&slave, &slave.redis).await);
     served.stream.write_all(&encode(&["auth", PASSWORD])).await.unwrap();
-    assert_eq!(served.next().await, Told::Line("+OK".into()));
+    assert_eq!(served.next().await, RespReply::Line("+OK".into()));
     // None of these clients logs in, and some have not even begun the TLS handshake.
     let mut silent = vec![TcpStream::connect(&slave.listen).await.unwrap()];
     let waiting = connect(&slave, &slave.redis).await;
     for _ in 0..8 {
         silent.push(TcpStream::connect(&slave.redis).await.unwrap());
     }
-    let mut here = UnixStream::connect(&slave.socket).await.unwrap();
-    exchange(&mut here, b"get a\r\n", "END\r\n").await;
-    assert_eq!(ask(&mut served, &["get", "a"]).await, Told::Line("$-1".into()));
+    let mut client = UnixStream::connect(&slave.socket).await.unwrap();
+    exchange(&mut client, b"get a\r\n", "END\r\n").await;
+    assert_eq!(ask(&mut served, &["get", "a"]).await, RespReply::Line("$-1".into()));
     let mut new = Answers::new(connect(&slave, &slave.redis).await);
-    assert_eq!(ask(&mut new, &["get", "a"]).await, Told::Line(NOAUTH.into()));
-    assert_eq!(ask(&mut new, &["auth", PASSWORD]).await, Told::Line("+OK".into()));
+    assert_eq!(ask(&mut new, &["get", "a"]).await, RespReply::Line(NOAUTH.into()));
+    assert_eq!(ask(&mut new, &["auth", PASSWORD]).await, RespReply::Line("+OK".into()));
     // The slave has closed the oldest connections.
     silent.pop();
     assert!(rest(waiting).await.is_empty());
     for one in silent {
         assert!(rest(one).await.is_empty());
     }
-    assert_eq!(ask(&mut new, &["get", "a"]).await, Told::Line("$-1".into()));
+    assert_eq!(ask(&mut new, &["get", "a"]).await, RespReply::Line("$-1".into()));
 }
 
 #[tokio::test]
@@ -224,13 +224,13 @@ async fn a_connection_without_memory_for_tls_is_counted_as_rejected() {
 #[tokio::test]
 async fn a_new_password_closes_the_connections_that_used_the_old_one() {
     let slave = start().await;
-    let (mut old, mut here) =
+    let (mut old, mut client) =
         (connect(&slave, &slave.listen).await, UnixStream::connect(&slave.socket).await.unwrap());
     exchange(&mut old, LOGIN.as_bytes(), "STORED\r\n").await;
-    exchange(&mut here, b"get a\r\n", "END\r\n").await;
+    exchange(&mut client, b"get a\r\n", "END\r\n").await;
     reload(&slave, |pairs| pairs[0].password_sha256 = Some(PasswordHash::of(b"geheim"))).await;
     assert!(rest(old).await.is_empty());
-    exchange(&mut here, b"get a\r\n", "END\r\n").await;
+    exchange(&mut client, b"get a\r\n", "END\r\n").await;
     let mut new = connect(&slave, &slave.listen).await;
     assert_eq!(line(&mut new, LOGIN).await, "CLIENT_ERROR authentication failure\r\n");
     exchange(&mut new, LOGIN.replace(PASSWORD, "geheim").as_bytes(), "STORED\r\n").await;
@@ -257,30 +257,37 @@ async fn a_database_is_opened_by_the_password_of_its_own_pair_and_closed_when_th
         ..Pair::new(&listen, Protocol::Redis, "default-1".parse().unwrap())
     };
     let add = |pairs: &mut Vec<Pair>| pairs.push(protected(PASSWORD));
-    let slave = Running::start_pairs(Cluster::start(1, 1, script).await, Parameters::default(), add).await;
+    let slave = TestSlave::start_pairs(Cluster::start(1, 1, script).await, Parameters::default(), add).await;
     let mut owner = Answers::new(connect(&slave, &listen).await);
-    let (okay, nothing) = (Told::Line("+OK".into()), Told::Line("$-1".into()));
+    let (okay, nil) = (RespReply::Line("+OK".into()), RespReply::Line("$-1".into()));
     assert_eq!(ask(&mut owner, &["AUTH", PASSWORD]).await, okay);
     assert_eq!(ask(&mut owner, &["SET", "k", "kept"]).await, okay);
 
     let mut open = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
     let refused = async |open: &mut Answers| {
-        let told = ask(open, &["SELECT", "1"]).await;
-        let Told::Line(why) = &told else { panic!("{told:?}") };
-        assert!(why.starts_with("-NOAUTH database 1 is the namespace default-1, whose pair has"), "{why}");
-        assert_eq!(ask(open, &["GET", "k"]).await, Told::Line("$-1".into()), "still the database before");
+        let reply = ask(open, &["SELECT", "1"]).await;
+        let RespReply::Line(reason) = &reply else { panic!("{reply:?}") };
+        assert!(
+            reason.starts_with("-NOAUTH database 1 is the namespace default-1, whose pair has"),
+            "{reason}"
+        );
+        assert_eq!(
+            ask(open, &["GET", "k"]).await,
+            RespReply::Line("$-1".into()),
+            "still the database before"
+        );
     };
     refused(&mut open).await;
     assert!(
-        matches!(ask(&mut open, &["AUTH", "wrong"]).await, Told::Line(why) if why.starts_with("-ERR AUTH "))
+        matches!(ask(&mut open, &["AUTH", "wrong"]).await, RespReply::Line(reason) if reason.starts_with("-ERR AUTH "))
     );
     assert_eq!(ask(&mut open, &["AUTH", "default", "wrong"]).await, okay, "as a Redis without a password");
     refused(&mut open).await;
     for login in [&["AUTH", "secret"][..], &["HELLO", "2", "AUTH", "default", "secret"]] {
         ask(&mut open, login).await;
         assert_eq!(ask(&mut open, &["SELECT", "1"]).await, okay);
-        assert_eq!(ask(&mut open, &["GET", "k"]).await, Told::Text(b"kept".to_vec()));
-        assert_eq!(ask(&mut open, &["RESET"]).await, Told::Line("+RESET".into()));
+        assert_eq!(ask(&mut open, &["GET", "k"]).await, RespReply::Text(b"kept".to_vec()));
+        assert_eq!(ask(&mut open, &["RESET"]).await, RespReply::Line("+RESET".into()));
         refused(&mut open).await;
     }
 
@@ -292,11 +299,11 @@ async fn a_database_is_opened_by_the_password_of_its_own_pair_and_closed_when_th
     let mut open = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
     ask(&mut open, &["AUTH", "secret"]).await;
     refused(&mut open).await;
-    assert_eq!(ask(&mut open, &["GET", "k"]).await, nothing);
+    assert_eq!(ask(&mut open, &["GET", "k"]).await, nil);
     // Adding a pair closes no connection.
     let new = free_address().to_string();
     reload(&slave, |pairs| pairs.push(Pair::new(&new, Protocol::Redis, "default-2".parse().unwrap()))).await;
-    assert_eq!(ask(&mut open, &["GET", "k"]).await, nothing);
+    assert_eq!(ask(&mut open, &["GET", "k"]).await, nil);
 }
 
 #[tokio::test]
@@ -304,7 +311,7 @@ async fn a_rotation_closes_only_the_connections_that_still_use_the_dropped_passw
     let slave = start().await;
     let log_in = async |password: &str| {
         let mut client = Answers::new(connect(&slave, &slave.redis).await);
-        let is_admitted = ask(&mut client, &["auth", password]).await == Told::Line("+OK".into());
+        let is_admitted = ask(&mut client, &["auth", password]).await == RespReply::Line("+OK".into());
         is_admitted.then_some(client)
     };
     let set_passwords = async |current: &str, old: Option<&str>| {
@@ -320,9 +327,9 @@ async fn a_rotation_closes_only_the_connections_that_still_use_the_dropped_passw
 
     set_passwords("new", Some(PASSWORD)).await;
     let (mut fresh, late) = (log_in("new").await.unwrap(), log_in(PASSWORD).await.unwrap());
-    let pong = Told::Line("+PONG".into());
+    let pong = RespReply::Line("+PONG".into());
     assert_eq!(ask(&mut stale, &["ping"]).await, pong);
-    assert_eq!(ask(&mut updated, &["auth", "new"]).await, Told::Line("+OK".into()));
+    assert_eq!(ask(&mut updated, &["auth", "new"]).await, RespReply::Line("+OK".into()));
     let metrics = super::pairs::ask(&slave, &dkc_cluster::control::ControlRequest::Metrics).await;
     assert!(format!("{metrics:?}").contains("\\ndkc_slave_old_password_connections 2\\n"), "{metrics:?}");
     assert!(format!("{metrics:?}").contains("\\ndkc_slave_old_password_logins_total 1\\n"), "{metrics:?}");

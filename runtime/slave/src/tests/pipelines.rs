@@ -5,7 +5,7 @@ use dkc_cluster::config::PasswordHash;
 
 use super::binary::packet;
 use super::passwords::{connect, rest};
-use super::redis::{Answers, Told, encode};
+use super::redis::{Answers, RespReply, encode};
 use super::*;
 
 const VALUE_BYTES: usize = 200;
@@ -13,14 +13,14 @@ const VALUE_BYTES: usize = 200;
 const SEND_LIMIT: Duration = Duration::from_secs(120);
 
 /// A slave whose Unix socket speaks this protocol, in the namespace of the other pairs.
-async fn start(protocol: Protocol, slave_memory_bytes: u64) -> Running {
+async fn start(protocol: Protocol, slave_memory_bytes: u64) -> TestSlave {
     let store = Store::default();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
     let parameters = Parameters { slave_memory_bytes, ..Parameters::default() };
     let change = |pairs: &mut Vec<Pair>| {
         pairs[1] = Pair::new(&pairs[1].listen, protocol, "default".parse().unwrap());
     };
-    let slave = Running::start_pairs(Cluster::start(1, 1, script).await, parameters, change).await;
+    let slave = TestSlave::start_pairs(Cluster::start(1, 1, script).await, parameters, change).await;
     slave.check(&format!("set v 0 0 {VALUE_BYTES}\r\n{}\r\n", value()), "STORED\r\n").await;
     slave
 }
@@ -30,7 +30,7 @@ fn value() -> String {
 }
 
 /// Sends everything before it reads anything, like `pipeline()` of redis-py.
-async fn send_all(slave: &Running, sent: &[u8]) -> UnixStream {
+async fn send_all(slave: &TestSlave, sent: &[u8]) -> UnixStream {
     let mut stream = UnixStream::connect(&slave.socket).await.unwrap();
     let sending = tokio::time::timeout(SEND_LIMIT, stream.write_all(sent));
     sending.await.expect("the slave keeps reading").unwrap();
@@ -43,10 +43,10 @@ async fn expect(stream: &mut (impl AsyncReadExt + Unpin), want: &[u8]) {
     assert_eq!(got.iter().zip(want).position(|(got, want)| got != want), None, "the first difference");
 }
 
-async fn key_count(slave: &Running) -> usize {
+async fn key_count(slave: &TestSlave) -> usize {
     let mut client = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
     client.stream.write_all(&encode(&["dbsize"])).await.unwrap();
-    let Told::Line(count) = client.next().await else { panic!("a number") };
+    let RespReply::Line(count) = client.next().await else { panic!("a number") };
     count[1..].parse().unwrap()
 }
 
@@ -92,7 +92,7 @@ async fn a_client_over_tls_may_read_only_at_the_end_of_a_long_pipeline() {
         pairs.drain(..2);
         pairs[0].password_sha256 = Some(PasswordHash::of(b"secret"));
     };
-    let slave = Running::start_pairs(cluster, Parameters::default(), protect).await;
+    let slave = TestSlave::start_pairs(cluster, Parameters::default(), protect).await;
     let (mut sent, mut want) = (encode(&["auth", "secret"]), "+OK\r\n".to_owned());
     for n in 0..8000 {
         let text = format!("{n:04}").repeat(1000);
@@ -113,8 +113,8 @@ async fn every_redis_command_past_the_limit_gets_an_error_and_has_no_effect() {
     let slave = start(Protocol::Redis, 2 << 20).await;
     let pair = |n| [encode(&["set", &format!("k{n}"), &value()]), encode(&["get", "v"])].concat();
     let stream = send_all(&slave, &(0..TOO_MANY).flat_map(pair).collect::<Vec<_>>()).await;
-    let said = String::from_utf8(rest(stream).await).unwrap();
-    let replies: Vec<&str> = said.lines().filter(|line| !line.starts_with('$')).collect();
+    let output = String::from_utf8(rest(stream).await).unwrap();
+    let replies: Vec<&str> = output.lines().filter(|line| !line.starts_with('$')).collect();
     assert_eq!(replies.len(), 2 * TOO_MANY);
     let executed = replies.iter().take_while(|reply| !reply.starts_with('-')).count();
     assert!((1000..2 * TOO_MANY).contains(&executed), "{executed}");
@@ -127,11 +127,11 @@ async fn the_first_text_command_past_the_limit_gets_an_error() {
     let slave = start(Protocol::Memcache, 2 << 20).await;
     let pair = |n| format!("set k{n} 0 0 {VALUE_BYTES}\r\n{}\r\nget v\r\n", value());
     let stream = send_all(&slave, (0..TOO_MANY).map(pair).collect::<String>().as_bytes()).await;
-    let said = String::from_utf8(rest(stream).await).unwrap();
-    let last = said.lines().last().unwrap();
+    let reply = String::from_utf8(rest(stream).await).unwrap();
+    let last = reply.lines().last().unwrap();
     assert!(last.starts_with("SERVER_ERROR out of memory: the pipeline is too long"), "{last}");
-    assert_eq!(said.matches("SERVER_ERROR").count(), 1);
-    assert_eq!(key_count(&slave).await, 1 + said.matches("STORED").count());
+    assert_eq!(reply.matches("SERVER_ERROR").count(), 1);
+    assert_eq!(key_count(&slave).await, 1 + reply.matches("STORED").count());
 }
 
 #[tokio::test]
@@ -142,8 +142,8 @@ async fn the_first_binary_command_past_the_limit_gets_an_error() {
         _ => packet(0x00, n, 0, [b"", b"v", b""]),
     };
     let stream = send_all(&slave, &(0..2 * TOO_MANY as u32).flat_map(request).collect::<Vec<_>>()).await;
-    let said = rest(stream).await;
-    let (mut left, mut executed) = (&said[..], 0_u32);
+    let reply = rest(stream).await;
+    let (mut left, mut executed) = (&reply[..], 0_u32);
     loop {
         assert_eq!(left[12..16], executed.to_be_bytes(), "the opaque");
         let end = 24 + u32::from_be_bytes(left[8..12].try_into().unwrap()) as usize;

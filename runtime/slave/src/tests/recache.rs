@@ -58,7 +58,7 @@ const SEQUENCE: &[&str] = &[
 async fn recache_flags_behave_as_in_memcached() {
     let store = Store::at_time_of_day();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
-    let slave = Running::start(Cluster::start(1, 1, script).await, 10_000).await;
+    let slave = TestSlave::start(Cluster::start(1, 1, script).await, 10_000).await;
     let memcached = Memcached::start();
     let (mut ours, mut theirs) = (slave.connect().await, memcached.connect().await);
     for (at, command) in SEQUENCE.iter().enumerate() {
@@ -70,7 +70,7 @@ async fn recache_flags_behave_as_in_memcached() {
 
 #[tokio::test]
 async fn only_one_of_many_readers_wins_the_recache() {
-    let slave = Running::with_store().await;
+    let slave = TestSlave::with_store().await;
     let mut readers = Vec::new();
     for _ in 0..6 {
         readers.push(slave.connect().await);
@@ -85,8 +85,8 @@ async fn only_one_of_many_readers_wins_the_recache() {
         ("mg large v", "VA 100000 X W", "VA 100000 Z X"),
     ] {
         let sent = format!("{command}\r\nmn\r\n");
-        let told = join_all(readers.iter_mut().map(|reader| answers(reader, &sent))).await;
-        let mut heads: Vec<&str> = told.iter().filter_map(|told| told.lines().next()).collect();
+        let replies = join_all(readers.iter_mut().map(|reader| answers(reader, &sent))).await;
+        let mut heads: Vec<&str> = replies.iter().filter_map(|replies| replies.lines().next()).collect();
         heads.sort_by_key(|head| *head != winner);
         assert!(heads[0] == winner && heads[1..].iter().all(|head| *head == other), "{command}: {heads:?}");
     }

@@ -10,7 +10,7 @@ use super::*;
 const SEEDS: [u64; 2] = [1, 2];
 const PIPELINE_MAX: u64 = 60;
 /// The number of preceding commands that are shown with a difference.
-const LATELY: usize = 12;
+const HISTORY_LENGTH: usize = 12;
 /// A run stops after this many differences.
 const DIFFERENCES_MAX: usize = 30;
 /// A sorted set whose scores are all the same.
@@ -21,7 +21,7 @@ const LONG_MEMBER_EVERY: u64 = 200;
 const BULK_EVERY: u64 = 500;
 const BULK_ELEMENTS: u64 = 700;
 /// The allowed difference between the TTLs on the two servers, in milliseconds.
-const LIFE_MAX_MS: i64 = 20_000;
+const TTL_TOLERANCE_MS: i64 = 20_000;
 
 pub(super) struct Redis {
     process: Child,
@@ -40,9 +40,9 @@ impl Redis {
     pub fn start_program(program: &str, options: &[&str]) -> Redis {
         let address = free_address().to_string();
         let (host, port) = address.rsplit_once(':').unwrap();
-        let words =
+        let args =
             ["--bind", host, "--port", port, "--save", "", "--appendonly", "no", "--loglevel", "warning"];
-        let process = Command::new(program).args(words).args(options).spawn().expect(program);
+        let process = Command::new(program).args(args).args(options).spawn().expect(program);
         Redis { process, listen: address }
     }
 
@@ -67,10 +67,10 @@ impl Drop for Redis {
 
 /// A parsed reply.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Told {
+pub(super) enum RespReply {
     Line(String),
     Text(Vec<u8>),
-    All(char, Vec<Told>),
+    All(char, Vec<RespReply>),
 }
 
 /// A connection that parses replies as they arrive.
@@ -106,7 +106,7 @@ impl<S: AsyncReadExt + Unpin> Answers<S> {
         line
     }
 
-    pub async fn next(&mut self) -> Told {
+    pub async fn next(&mut self) -> RespReply {
         if self.at == self.read.len() {
             self.read.clear();
             self.at = 0;
@@ -119,7 +119,7 @@ impl<S: AsyncReadExt + Unpin> Answers<S> {
                 self.fill(end + 2).await;
                 let text = self.read[self.at..end].to_vec();
                 self.at = end + 2;
-                Told::Text(text)
+                RespReply::Text(text)
             }
             mark @ ('*' | '~' | '%' | '>') if count >= 0 => {
                 let count = if mark == '%' { count * 2 } else { count };
@@ -127,40 +127,41 @@ impl<S: AsyncReadExt + Unpin> Answers<S> {
                 for _ in 0..count {
                     all.push(Box::pin(self.next()).await);
                 }
-                Told::All(mark, all)
+                RespReply::All(mark, all)
             }
-            _ => Told::Line(line),
+            _ => RespReply::Line(line),
         }
     }
 }
 
-pub(super) fn encode<S: AsRef<str>>(words: &[S]) -> Vec<u8> {
-    let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
-    for word in words.iter().map(AsRef::as_ref) {
+pub(super) fn encode<S: AsRef<str>>(args: &[S]) -> Vec<u8> {
+    let mut bytes = format!("*{}\r\n", args.len()).into_bytes();
+    for word in args.iter().map(AsRef::as_ref) {
         bytes.extend_from_slice(format!("${}\r\n{word}\r\n", word.len()).as_bytes());
     }
     bytes
 }
 
 /// Normalizes a reply by removing the parts that may legitimately differ.
-pub(super) fn comparable(command: &[String], told: Told) -> Told {
-    let in_pairs = |all: Vec<Told>| {
-        let mut pairs: Vec<Told> = all.chunks(2).map(|pair| Told::All('*', pair.to_vec())).collect();
+pub(super) fn comparable(command: &[String], reply: RespReply) -> RespReply {
+    let in_pairs = |all: Vec<RespReply>| {
+        let mut pairs: Vec<RespReply> =
+            all.chunks(2).map(|pair| RespReply::All('*', pair.to_vec())).collect();
         pairs.sort();
         pairs
     };
-    match (command[0].as_str(), told) {
+    match (command[0].as_str(), reply) {
         (
             "smembers" | "spop" | "sunion" | "sinter" | "sdiff" | "hkeys" | "hvals" | "keys",
-            Told::All(mark, mut all),
+            RespReply::All(mark, mut all),
         ) => {
             all.sort();
-            Told::All(mark, all)
+            RespReply::All(mark, all)
         }
-        ("hgetall", Told::All(mark, all)) => Told::All(mark, in_pairs(all)),
-        ("sscan" | "hscan" | "zscan", Told::All(mark, mut all)) => {
+        ("hgetall", RespReply::All(mark, all)) => RespReply::All(mark, in_pairs(all)),
+        ("sscan" | "hscan" | "zscan", RespReply::All(mark, mut all)) => {
             let found = all.pop();
-            if let Some(Told::All(_, found)) = found {
+            if let Some(RespReply::All(_, found)) = found {
                 let found = if command[0] == "sscan" {
                     let mut found = found;
                     found.sort();
@@ -168,28 +169,28 @@ pub(super) fn comparable(command: &[String], told: Told) -> Told {
                 } else {
                     in_pairs(found)
                 };
-                all.push(Told::All('*', found));
+                all.push(RespReply::All('*', found));
             }
-            Told::All(mark, all)
+            RespReply::All(mark, all)
         }
-        (_, told) => told,
+        (_, reply) => reply,
     }
 }
 
 /// Returns whether this is Redis's reply for a key that is missing or has another type.
-fn is_before_the_words(told: &Told) -> bool {
-    match told {
-        Told::Line(line) => ["$-1", "*-1", "_", ":0"].contains(&line.as_str()) || line.starts_with('-'),
-        Told::All(_, all) => {
-            all.iter().all(|part| *part == Told::Text(b"0".to_vec()) || is_before_the_words(part))
+fn is_missing_or_wrong_type(reply: &RespReply) -> bool {
+    match reply {
+        RespReply::Line(line) => ["$-1", "*-1", "_", ":0"].contains(&line.as_str()) || line.starts_with('-'),
+        RespReply::All(_, all) => {
+            all.iter().all(|part| *part == RespReply::Text(b"0".to_vec()) || is_missing_or_wrong_type(part))
         }
-        Told::Text(_) => false,
+        RespReply::Text(_) => false,
     }
 }
 
 /// Commands whose arguments dkc checks before their key. Redis checks the key first, and so may never notice
 /// a syntax error.
-const WORDS_FIRST: [&str; 11] = [
+const ARGUMENTS_CHECKED_FIRST: [&str; 11] = [
     "bitcount",
     "lcs",
     "getex",
@@ -210,18 +211,21 @@ fn is_float(command: &[String]) -> bool {
     matches!(command[0].as_str(), "incrbyfloat" | "hincrbyfloat")
 }
 
-fn is_nearly(ours: &Told, theirs: &Told) -> bool {
-    let number = |told: &Told| match told {
-        Told::Text(text) => String::from_utf8_lossy(text).parse::<f64>().ok(),
+fn is_nearly(ours: &RespReply, theirs: &RespReply) -> bool {
+    let number = |reply: &RespReply| match reply {
+        RespReply::Text(text) => String::from_utf8_lossy(text).parse::<f64>().ok(),
         _ => None,
     };
     let (Some(ours), Some(theirs)) = (number(ours), number(theirs)) else { return false };
     (ours - theirs).abs() <= theirs.abs() * 4.0 * f64::EPSILON
 }
 
-pub(super) fn is_same(command: &[String], ours: &Told, theirs: &Told) -> bool {
-    let is_mistake = |told: &Told| matches!(told, Told::Line(line) if line.starts_with("-ERR"));
-    if WORDS_FIRST.contains(&command[0].as_str()) && is_mistake(ours) && is_before_the_words(theirs) {
+pub(super) fn is_same(command: &[String], ours: &RespReply, theirs: &RespReply) -> bool {
+    let is_error = |reply: &RespReply| matches!(reply, RespReply::Line(line) if line.starts_with("-ERR"));
+    if ARGUMENTS_CHECKED_FIRST.contains(&command[0].as_str())
+        && is_error(ours)
+        && is_missing_or_wrong_type(theirs)
+    {
         return true;
     }
     if is_float(command) && is_nearly(ours, theirs) {
@@ -232,21 +236,21 @@ pub(super) fn is_same(command: &[String], ours: &Told, theirs: &Told) -> bool {
         "pttl" | "pexpiretime" => 1,
         _ => return comparable(command, ours.clone()) == comparable(command, theirs.clone()),
     };
-    let number = |told: &Told| match told {
-        Told::Line(line) => line[1..].parse::<i64>().ok(),
+    let number = |reply: &RespReply| match reply {
+        RespReply::Line(line) => line[1..].parse::<i64>().ok(),
         _ => None,
     };
     match (number(ours), number(theirs)) {
         (Some(ours), Some(theirs)) if ours > 0 && theirs > 0 => {
-            (ours - theirs).abs() * unit_ms <= LIFE_MAX_MS
+            (ours - theirs).abs() * unit_ms <= TTL_TOLERANCE_MS
         }
         (ours, theirs) => ours == theirs,
     }
 }
 
 impl Random {
-    fn word(&mut self, words: &[&str]) -> String {
-        self.of(words).to_owned()
+    fn word(&mut self, args: &[&str]) -> String {
+        self.pick(args).to_owned()
     }
 
     /// Returns one of several keys in the same slot, so that any command may use more than one of them.
@@ -292,8 +296,8 @@ impl Random {
         (0..count).map(|_| one(self)).collect()
     }
 
-    fn maybe(&mut self, words: &[&str]) -> Vec<String> {
-        let word = self.of(words);
+    fn maybe(&mut self, args: &[&str]) -> Vec<String> {
+        let word = self.pick(args);
         word.split_whitespace().map(str::to_owned).collect()
     }
 }
@@ -301,7 +305,7 @@ impl Random {
 /// Returns one random command. It may also make a collection large, or look up a name that is too long to be
 /// stored.
 fn bulk(random: &mut Random) -> (&'static str, Vec<String>) {
-    let name = random.of(&["rpush", "sadd", "hset", "zadd", "srem", "hdel", "zrem", "hget", "zscore"]);
+    let name = random.pick(&["rpush", "sadd", "hset", "zadd", "srem", "hdel", "zrem", "hget", "zscore"]);
     let mut rest = vec![random.tagged()];
     match name {
         "rpush" | "sadd" => rest.extend((0..BULK_ELEMENTS).map(|_| format!("e{}", random.below(2_000)))),
@@ -312,8 +316,8 @@ fn bulk(random: &mut Random) -> (&'static str, Vec<String>) {
 }
 
 /// Whether Redis has answered a scan with only a part of a collection. Cursors are not comparable.
-fn is_partial_scan(command: &[String], told: &Told) -> bool {
-    matches!(told, Told::All(_, all) if command[0].ends_with("scan") && all[0] != Told::Text(b"0".to_vec()))
+fn is_partial_scan(command: &[String], reply: &RespReply) -> bool {
+    matches!(reply, RespReply::All(_, all) if command[0].ends_with("scan") && all[0] != RespReply::Text(b"0".to_vec()))
 }
 
 fn command(random: &mut Random) -> Vec<String> {
@@ -333,7 +337,7 @@ fn command(random: &mut Random) -> Vec<String> {
 
 fn broken(random: &mut Random) -> (&'static str, Vec<String>) {
     let name =
-        random.of(&["get", "nonsense", "set", "hset", "zadd", "lpush", "echo", "ping", "object", "setex"]);
+        random.pick(&["get", "nonsense", "set", "hset", "zadd", "lpush", "echo", "ping", "object", "setex"]);
     let rest = match random.below(3) {
         0 => vec![],
         1 => vec![random.text()],
@@ -344,7 +348,7 @@ fn broken(random: &mut Random) -> (&'static str, Vec<String>) {
 }
 
 fn strings(random: &mut Random) -> (&'static str, Vec<String>) {
-    let name = random.of(&[
+    let name = random.pick(&[
         "get",
         "set",
         "set",
@@ -492,7 +496,7 @@ fn strings(random: &mut Random) -> (&'static str, Vec<String>) {
 }
 
 fn keys(random: &mut Random) -> (&'static str, Vec<String>) {
-    let name = random.of(&[
+    let name = random.pick(&[
         "exists",
         "touch",
         "del",
@@ -554,7 +558,7 @@ fn keys(random: &mut Random) -> (&'static str, Vec<String>) {
 }
 
 fn lists(random: &mut Random) -> (&'static str, Vec<String>) {
-    let name = random.of(&[
+    let name = random.pick(&[
         "lpush",
         "rpush",
         "rpush",
@@ -623,7 +627,7 @@ fn lists(random: &mut Random) -> (&'static str, Vec<String>) {
 }
 
 fn hashes(random: &mut Random) -> (&'static str, Vec<String>) {
-    let name = random.of(&[
+    let name = random.pick(&[
         "hset",
         "hset",
         "hset",
@@ -662,7 +666,7 @@ fn hashes(random: &mut Random) -> (&'static str, Vec<String>) {
 }
 
 fn sets(random: &mut Random) -> (&'static str, Vec<String>) {
-    let name = random.of(&[
+    let name = random.pick(&[
         "sadd",
         "sadd",
         "sadd",
@@ -706,7 +710,7 @@ fn sets(random: &mut Random) -> (&'static str, Vec<String>) {
 }
 
 fn sorted_sets(random: &mut Random) -> (&'static str, Vec<String>) {
-    let name = random.of(&[
+    let name = random.pick(&[
         "zadd",
         "zadd",
         "zadd",
@@ -831,10 +835,10 @@ fn sorted_sets(random: &mut Random) -> (&'static str, Vec<String>) {
 }
 
 /// A slave and the real server, with a connection to each. Both run until the value is dropped.
-pub(super) async fn both() -> (Running, Redis, Answers, Answers) {
+pub(super) async fn both() -> (TestSlave, Redis, Answers, Answers) {
     let store = Store::at_time_of_day();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
-    let slave = Running::start(Cluster::start(1, 1, script).await, 10_000).await;
+    let slave = TestSlave::start(Cluster::start(1, 1, script).await, 10_000).await;
     let redis = Redis::start();
     let ours = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
     let theirs = Answers::new(redis.connect().await);
@@ -848,7 +852,7 @@ async fn compare(seed: u64, commands: usize, hello: &str) {
         side.next().await;
     }
     let (mut random, mut sent) = (Random(seed), 0);
-    let mut lately = std::collections::VecDeque::new();
+    let mut recent = std::collections::VecDeque::new();
     let (mut differences, mut known, mut is_rounded) = (Vec::new(), 0, false);
     while sent < commands {
         let mut pipeline = Vec::new();
@@ -867,13 +871,13 @@ async fn compare(seed: u64, commands: usize, hello: &str) {
             is_rounded |= got != want && is_float(&command);
             let is_comparable = !is_partial_scan(&command, &want);
             if is_comparable && !is_same(&command, &got, &want) && differences.len() < DIFFERENCES_MAX {
-                let before: Vec<&String> = lately.iter().collect();
+                let before: Vec<&String> = recent.iter().collect();
                 differences
                     .push(format!("{sent}: {command:?}\nours  {got:?}\nredis {want:?}\nbefore {before:?}"));
             }
-            lately.push_back(command.join(" "));
-            if lately.len() > LATELY {
-                lately.pop_front();
+            recent.push_back(command.join(" "));
+            if recent.len() > HISTORY_LENGTH {
+                recent.pop_front();
             }
         }
         // Flush both servers, so that one difference does not cause others.

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::redis::{Answers, Redis, Told, both, encode};
+use super::redis::{Answers, Redis, RespReply, both, encode};
 use super::*;
 
 /// In these commands, `@` stands for a string that Redis regards as long, and a number stands for that many
@@ -125,7 +125,7 @@ const COMMANDS: &[&str] = &[
     "strlen new",
 ];
 
-fn words(line: &str) -> Vec<String> {
+fn split_args(line: &str) -> Vec<String> {
     let many = line
         .split(' ')
         .next_back()
@@ -166,44 +166,44 @@ async fn a_dump_from_dkc_or_redis_is_restored_by_both() {
     for line in VALUES {
         for side in [&mut ours, &mut theirs] {
             side.ask(&[b"FLUSHALL"]).await;
-            let words = words(line);
-            side.ask(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>()).await;
+            let args = split_args(line);
+            side.ask(&args.iter().map(|word| word.as_bytes()).collect::<Vec<_>>()).await;
         }
         for is_ours in [true, false] {
             let from = if is_ours { &mut ours } else { &mut theirs };
-            let Told::Text(payload) = from.ask(&[b"DUMP", b"k"]).await else { panic!("{line}") };
+            let RespReply::Text(payload) = from.ask(&[b"DUMP", b"k"]).await else { panic!("{line}") };
             let mut contents = Vec::new();
             for side in [&mut ours, &mut theirs] {
                 let restored = side.ask(&[b"RESTORE", b"copy", b"0", &payload, b"REPLACE"]).await;
-                assert_eq!(restored, Told::Line("+OK".into()), "{line} {is_ours}");
+                assert_eq!(restored, RespReply::Line("+OK".into()), "{line} {is_ours}");
                 let copy = side.content(b"copy").await;
                 contents.push(side.content(b"k").await);
                 contents.push(copy);
                 assert_eq!(
                     side.ask(&[b"RESTORE", b"k", b"0", &payload]).await,
-                    Told::Line("-BUSYKEY Target key name already exists.".into())
+                    RespReply::Line("-BUSYKEY Target key name already exists.".into())
                 );
             }
             assert!(contents.iter().all(|content| *content == contents[0]), "{line}: {contents:?}");
         }
     }
     for side in [&mut ours, &mut theirs] {
-        let Told::Text(payload) = side.ask(&[b"DUMP", b"k"]).await else { panic!("a dump") };
+        let RespReply::Text(payload) = side.ask(&[b"DUMP", b"k"]).await else { panic!("a dump") };
         let mut torn = payload.clone();
         torn[0] ^= 1;
-        let wrong = Told::Line("-ERR DUMP payload version or checksum are wrong".into());
+        let wrong = RespReply::Line("-ERR DUMP payload version or checksum are wrong".into());
         assert_eq!(side.ask(&[b"RESTORE", b"n", b"0", &torn]).await, wrong);
         assert_eq!(side.ask(&[b"RESTORE", b"n", b"0", b"x"]).await, wrong);
-        let time = Told::Line("-ERR Invalid TTL value, must be >= 0".into());
+        let time = RespReply::Line("-ERR Invalid TTL value, must be >= 0".into());
         assert_eq!(side.ask(&[b"RESTORE", b"n", b"-1", &payload]).await, time);
-        assert_eq!(side.ask(&[b"RESTORE", b"n", b"100000", &payload]).await, Told::Line("+OK".into()));
-        assert!(matches!(side.ask(&[b"TTL", b"n"]).await, Told::Line(line) if line == ":100"));
+        assert_eq!(side.ask(&[b"RESTORE", b"n", b"100000", &payload]).await, RespReply::Line("+OK".into()));
+        assert!(matches!(side.ask(&[b"TTL", b"n"]).await, RespReply::Line(line) if line == ":100"));
         assert_eq!(
             side.ask(&[b"RESTORE", b"n", b"1", &payload, b"REPLACE", b"ABSTTL"]).await,
-            Told::Line("+OK".into())
+            RespReply::Line("+OK".into())
         );
-        assert_eq!(side.ask(&[b"EXISTS", b"n"]).await, Told::Line(":0".into()));
-        assert_eq!(side.ask(&[b"DUMP", b"n"]).await, Told::Line("$-1".into()));
+        assert_eq!(side.ask(&[b"EXISTS", b"n"]).await, RespReply::Line(":0".into()));
+        assert_eq!(side.ask(&[b"DUMP", b"n"]).await, RespReply::Line("$-1".into()));
     }
 }
 
@@ -211,11 +211,11 @@ async fn a_dump_from_dkc_or_redis_is_restored_by_both() {
 /// returned as the reply to the pop.
 #[tokio::test]
 async fn a_blocking_pop_returns_an_element_pushed_right_after_its_first_attempt() {
-    let (store, looks) = (Store::at_time_of_day(), AtomicUsize::new(0));
+    let (store, reads) = (Store::at_time_of_day(), AtomicUsize::new(0));
     let script = move |_: NodeId, request: &Request, tablet: TabletId| {
-        let told = store.carry_out(request, tablet);
-        let is_look = matches!(&request.command, Command::Read(_));
-        if is_look && looks.fetch_add(1, Ordering::SeqCst) == 0 {
+        let reply = store.carry_out(request, tablet);
+        let is_read = matches!(&request.command, Command::Read(_));
+        if is_read && reads.fetch_add(1, Ordering::SeqCst) == 0 {
             let Ok(dkc_resp::Request::Operation(push)) =
                 dkc_resp::request(&["RPUSH", "q", "job"].map(|word| word.to_owned().into()), 0)
             else {
@@ -226,39 +226,43 @@ async fn a_blocking_pop_returns_an_element_pushed_right_after_its_first_attempt(
             pushing.command = Command::Write(Write::Operations(Box::new(push)));
             store.carry_out(&pushing, tablet);
         }
-        told
+        reply
     };
-    let slave = Running::start(Cluster::start(1, 1, script).await, 10_000).await;
+    let slave = TestSlave::start(Cluster::start(1, 1, script).await, 10_000).await;
     let mut ours = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
-    let told = ours.ask(&[b"BLPOP", b"q", b"10"]).await;
-    assert_eq!(told, Told::All('*', vec![Told::Text(b"q".to_vec()), Told::Text(b"job".to_vec())]));
+    let reply = ours.ask(&[b"BLPOP", b"q", b"10"]).await;
+    assert_eq!(
+        reply,
+        RespReply::All('*', vec![RespReply::Text(b"q".to_vec()), RespReply::Text(b"job".to_vec())])
+    );
 }
 
 impl Answers {
-    pub(super) async fn ask(&mut self, words: &[&[u8]]) -> Told {
-        self.stream.write_all(&dkc_resp::command(words)).await.unwrap();
+    pub(super) async fn ask(&mut self, args: &[&[u8]]) -> RespReply {
+        self.stream.write_all(&dkc_resp::command(args)).await.unwrap();
         self.next().await
     }
 
     /// Returns the whole content of a key, in an order that does not depend on the server.
-    async fn content(&mut self, key: &[u8]) -> Told {
-        let Told::Line(kind) = self.ask(&[b"TYPE", key]).await else { panic!("a type") };
-        let told = match kind.as_str() {
+    async fn content(&mut self, key: &[u8]) -> RespReply {
+        let RespReply::Line(kind) = self.ask(&[b"TYPE", key]).await else { panic!("a type") };
+        let reply = match kind.as_str() {
             "+string" => self.ask(&[b"GET", key]).await,
             "+list" => return self.ask(&[b"LRANGE", key, b"0", b"-1"]).await,
             "+hash" => self.ask(&[b"HGETALL", key]).await,
             "+set" => self.ask(&[b"SMEMBERS", key]).await,
             _ => return self.ask(&[b"ZRANGE", key, b"0", b"-1", b"WITHSCORES"]).await,
         };
-        match told {
-            Told::All(mark, all) if kind == "+hash" => {
-                let mut pairs: Vec<Told> = all.chunks(2).map(|pair| Told::All('*', pair.to_vec())).collect();
+        match reply {
+            RespReply::All(mark, all) if kind == "+hash" => {
+                let mut pairs: Vec<RespReply> =
+                    all.chunks(2).map(|pair| RespReply::All('*', pair.to_vec())).collect();
                 pairs.sort();
-                Told::All(mark, pairs)
+                RespReply::All(mark, pairs)
             }
-            Told::All(mark, mut all) => {
+            RespReply::All(mark, mut all) => {
                 all.sort();
-                Told::All(mark, all)
+                RespReply::All(mark, all)
             }
             text => text,
         }
@@ -270,14 +274,14 @@ async fn encodings_and_configuration_are_answered_as_redis_answers_them() {
     let (_slave, _redis, mut ours, mut theirs) = both().await;
     let mut differences = Vec::new();
     for line in COMMANDS {
-        let bytes = encode(&words(line));
-        let mut told = Vec::new();
+        let bytes = encode(&split_args(line));
+        let mut reply = Vec::new();
         for side in [&mut ours, &mut theirs] {
             side.stream.write_all(&bytes).await.unwrap();
-            told.push(side.next().await);
+            reply.push(side.next().await);
         }
-        if told[0] != told[1] {
-            differences.push(format!("{line}\nours  {:?}\nredis {:?}", told[0], told[1]));
+        if reply[0] != reply[1] {
+            differences.push(format!("{line}\nours  {:?}\nredis {:?}", reply[0], reply[1]));
         }
     }
     assert!(differences.is_empty(), "{}", differences.join("\n\n"));
@@ -292,51 +296,52 @@ const REPLIES: &str = "client reply skip|set a 1|get a|client reply off|get a|no
 #[tokio::test]
 async fn client_reply_off_suppresses_replies_but_executes_commands() {
     let (_slave, _redis, mut ours, mut theirs) = both().await;
-    let bytes: Vec<u8> = REPLIES.split('|').flat_map(|line| encode(&words(line))).collect();
-    let mut told = Vec::new();
+    let bytes: Vec<u8> = REPLIES.split('|').flat_map(|line| encode(&split_args(line))).collect();
+    let mut reply = Vec::new();
     for side in [&mut ours, &mut theirs] {
         side.stream.write_all(&bytes).await.unwrap();
         let mut all = Vec::new();
-        while all.last() != Some(&Told::Text(b"end".to_vec())) {
+        while all.last() != Some(&RespReply::Text(b"end".to_vec())) {
             all.push(side.next().await);
         }
-        told.push(all);
+        reply.push(all);
     }
-    assert_eq!(told[0], told[1]);
-    assert_eq!(told[0].len(), 12);
+    assert_eq!(reply[0], reply[1]);
+    assert_eq!(reply[0].len(), 12);
 }
 
 #[tokio::test]
 async fn help_and_the_key_count_use_the_wording_of_redis() {
     let (_slave, _redis, mut ours, mut theirs) = both().await;
     for name in ["CLIENT", "COMMAND", "CONFIG", "SLOWLOG"] {
-        let words = [name.as_bytes(), b"HELP"];
-        let (Told::All(_, ours), Told::All(_, theirs)) = (ours.ask(&words).await, theirs.ask(&words).await)
+        let args = [name.as_bytes(), b"HELP"];
+        let (RespReply::All(_, ours), RespReply::All(_, theirs)) =
+            (ours.ask(&args).await, theirs.ask(&args).await)
         else {
             panic!("lines")
         };
         assert!(ours.len() > 5, "{ours:?}");
         // dkc's lines omit the options that it does not support.
-        let is_known = |line: &Told| match line {
-            Told::Line(ours) => {
-                theirs.iter().any(|told| matches!(told, Told::Line(line) if line.starts_with(ours)))
+        let is_known = |line: &RespReply| match line {
+            RespReply::Line(ours) => {
+                theirs.iter().any(|reply| matches!(reply, RespReply::Line(line) if line.starts_with(ours)))
             }
             _ => false,
         };
-        let unknown: Vec<&Told> = ours.iter().filter(|line| !is_known(line)).collect();
+        let unknown: Vec<&RespReply> = ours.iter().filter(|line| !is_known(line)).collect();
         assert!(unknown.is_empty(), "{unknown:?}");
     }
-    let (mut told, mut fields) = (Vec::new(), Vec::new());
+    let (mut reply, mut fields) = (Vec::new(), Vec::new());
     for side in [&mut ours, &mut theirs] {
         side.ask(&[b"MSET", b"a", b"1", b"b", b"2"]).await;
-        let Told::Text(all) = side.ask(&[b"INFO"]).await else { panic!("a text") };
+        let RespReply::Text(all) = side.ask(&[b"INFO"]).await else { panic!("a text") };
         let all = String::from_utf8(all).unwrap();
         let names = all.lines().filter_map(|line| Some(line.split_once(':')?.0.to_owned()));
         fields.push(names.collect::<BTreeSet<String>>());
-        let Told::Text(text) = side.ask(&[b"INFO", b"keyspace"]).await else { panic!("a text") };
-        told.push(String::from_utf8(text).unwrap());
+        let RespReply::Text(text) = side.ask(&[b"INFO", b"keyspace"]).await else { panic!("a text") };
+        reply.push(String::from_utf8(text).unwrap());
     }
-    assert!(told[1].contains("db0:keys=2") && told[0].starts_with(&told[1]), "{told:?}");
+    assert!(reply[1].contains("db0:keys=2") && reply[0].starts_with(&reply[1]), "{reply:?}");
     let own: Vec<&str> = fields[0].difference(&fields[1]).map(String::as_str).collect();
     let only_of_a_slave = [
         "auth_cmds",
@@ -367,21 +372,21 @@ async fn a_database_that_the_certificate_is_not_for_is_refused_when_it_is_select
             }
             _ => store.carry_out(request, tablet),
         };
-    let slave = Running::start(Cluster::start(1, 1, script).await, 10_000).await;
+    let slave = TestSlave::start(Cluster::start(1, 1, script).await, 10_000).await;
     let mut ours = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
-    let okay = Told::Line("+OK".into());
+    let okay = RespReply::Line("+OK".into());
     assert_eq!(ours.ask(&[b"SELECT", b"1"]).await, okay);
     assert_eq!(ours.ask(&[b"SET", b"k", b"of 1"]).await, okay);
-    let Told::Line(why) = ours.ask(&[b"SELECT", b"2"]).await else { panic!("an error") };
+    let RespReply::Line(reason) = ours.ask(&[b"SELECT", b"2"]).await else { panic!("an error") };
     assert!(
-        why.starts_with("-ERR database 2 is the namespace default-2, which this slave may not use."),
-        "{why}"
+        reason.starts_with("-ERR database 2 is the namespace default-2, which this slave may not use."),
+        "{reason}"
     );
-    assert!(why.contains("register pair --id ID --namespace default-2 "), "{why}");
+    assert!(reason.contains("register pair --id ID --namespace default-2 "), "{reason}");
     // The connection still uses the previous database.
-    assert_eq!(ours.ask(&[b"GET", b"k"]).await, Told::Text(b"of 1".to_vec()));
+    assert_eq!(ours.ask(&[b"GET", b"k"]).await, RespReply::Text(b"of 1".to_vec()));
     assert_eq!(ours.ask(&[b"SELECT", b"0"]).await, okay);
-    assert_eq!(ours.ask(&[b"GET", b"k"]).await, Told::Line("$-1".into()));
+    assert_eq!(ours.ask(&[b"GET", b"k"]).await, RespReply::Line("$-1".into()));
     assert_eq!(refusals.load(Ordering::SeqCst), 1);
 }
 
@@ -474,29 +479,29 @@ async fn an_integer_command_returns_an_integer_even_for_a_missing_key() {
         let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
         let cluster = Cluster::start(1, 1, script).await;
         let change = |pairs: &mut Vec<Pair>| change(pairs, &upstream.listen);
-        let slave = Running::start_pairs(cluster, Parameters::default(), change).await;
+        let slave = TestSlave::start_pairs(cluster, Parameters::default(), change).await;
         let redis = Redis::start();
         let mut ours = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
         let mut theirs = Answers::new(redis.connect().await);
         for is_transaction in [false, true] {
             for line in COUNTS {
                 let line = line.replace("none", "{t}none");
-                let mut told = Vec::new();
+                let mut reply = Vec::new();
                 for side in [&mut ours, &mut theirs] {
-                    let words = words(&line);
+                    let args = split_args(&line);
                     let lines = if is_transaction {
-                        [encode(&["multi"]), encode(&words), encode(&["exec"])].concat()
+                        [encode(&["multi"]), encode(&args), encode(&["exec"])].concat()
                     } else {
-                        encode(&words)
+                        encode(&args)
                     };
                     side.stream.write_all(&lines).await.unwrap();
                     let mut all = Vec::new();
                     for _ in 0..if is_transaction { 3 } else { 1 } {
                         all.push(side.next().await);
                     }
-                    told.push(all);
+                    reply.push(all);
                 }
-                assert_eq!(told[0], told[1], "{line}, in a transaction: {is_transaction}");
+                assert_eq!(reply[0], reply[1], "{line}, in a transaction: {is_transaction}");
             }
         }
     }
@@ -507,7 +512,7 @@ async fn an_integer_command_returns_an_integer_even_for_a_missing_key() {
 /// did wait would hang.
 #[tokio::test]
 async fn connection_setup_commands_are_answered_quickly_without_a_leader() {
-    let slave = Running::start(Cluster::start(1, 4, |_, _, _| Act::Silence).await, 600_000).await;
+    let slave = TestSlave::start(Cluster::start(1, 4, |_, _, _| Act::Silence).await, 600_000).await;
     let mut ours = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
     let mut memcached = slave.connect().await;
     let mut waiting = slave.connect().await;
@@ -515,12 +520,12 @@ async fn connection_setup_commands_are_answered_quickly_without_a_leader() {
     for line in
         ["hello 3", "client setname x", "client setinfo lib-name x", "command", "select 1", "ping", "info"]
     {
-        let words = words(line);
-        let told = ours.ask(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>()).await;
-        assert!(!matches!(&told, Told::Line(line) if line.starts_with('-')), "{line}: {told:?}");
+        let args = split_args(line);
+        let output = ours.ask(&args.iter().map(|word| word.as_bytes()).collect::<Vec<_>>()).await;
+        assert!(!matches!(&output, RespReply::Line(line) if line.starts_with('-')), "{line}: {output:?}");
     }
     exchange(&mut memcached, b"version\r\n", &format!("VERSION {}\r\n", memcache::VERSION)).await;
-    assert!(told(&mut memcached, "stats\r\n").await.contains("STAT accepting_conns 1\r\n"));
+    assert!(read_until_end(&mut memcached, "stats\r\n").await.contains("STAT accepting_conns 1\r\n"));
     let reply = waiting.try_read(&mut [0; 1]).map_err(|error| error.kind());
     assert_eq!(reply, Err(std::io::ErrorKind::WouldBlock), "the earlier get still waits for the cluster");
 }
@@ -537,12 +542,12 @@ async fn a_worker_whose_host_dies_while_it_waits_does_not_take_the_next_job() {
     let store = Store::at_time_of_day();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
     let parameters = Parameters { client_stall_timeout_ms: 4000, ..Parameters::default() };
-    let slave = Running::start_with(Cluster::start(1, 1, script).await, parameters).await;
+    let slave = TestSlave::start_with(Cluster::start(1, 1, script).await, parameters).await;
     let mut worker = TcpStream::connect(&slave.redis).await.unwrap();
     worker.write_all(&encode(&["BLPOP", "jobs", "0"])).await.unwrap();
     let mut ours = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
     let mut blocked = async || {
-        let Told::Text(info) = ours.ask(&[b"INFO", b"clients"]).await else { panic!("a text") };
+        let RespReply::Text(info) = ours.ask(&[b"INFO", b"clients"]).await else { panic!("a text") };
         String::from_utf8(info).unwrap().contains("blocked_clients:1")
     };
     let until = Instant::now() + LIMIT;
@@ -555,7 +560,7 @@ async fn a_worker_whose_host_dies_while_it_waits_does_not_take_the_next_job() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     ours.ask(&[b"RPUSH", b"jobs", b"job"]).await;
-    assert_eq!(ours.ask(&[b"LLEN", b"jobs"]).await, Told::Line(":1".into()));
+    assert_eq!(ours.ask(&[b"LLEN", b"jobs"]).await, RespReply::Line(":1".into()));
 }
 
 /// Commands that Redis 7.0 does not have.
@@ -569,16 +574,17 @@ async fn the_rows_of_the_command_table_agree_with_redis() {
     for row in dkc_resp::COMMANDS.iter().filter(|row| NEWER_COMMANDS.split(' ').all(|name| name != row.name))
     {
         redis.stream.write_all(&encode(&["command", "info", row.name])).await.unwrap();
-        let Told::All(_, mut all) = redis.next().await else { panic!("{}", row.name) };
-        let Told::All(_, info) = all.remove(0) else { panic!("Redis lacks {}", row.name) };
-        let number = |number: i32| Told::Line(format!(":{number}"));
+        let RespReply::All(_, mut all) = redis.next().await else { panic!("{}", row.name) };
+        let RespReply::All(_, info) = all.remove(0) else { panic!("Redis lacks {}", row.name) };
+        let number = |number: i32| RespReply::Line(format!(":{number}"));
         // Redis 7.2 has added an option to these two.
         let arity = if matches!(row.name, "zrank" | "zrevrank") { -row.arity } else { row.arity };
         let mut is_same = info[1] == number(arity);
         // Redis describes the keys and categories of such a command in its subcommands.
         if row.subcommands.is_empty() {
-            let Told::All(_, mut theirs) = info[6].clone() else { panic!("{}", row.name) };
-            let mut ours: Vec<Told> = row.categories().map(|name| Told::Line(format!("+@{name}"))).collect();
+            let RespReply::All(_, mut theirs) = info[6].clone() else { panic!("{}", row.name) };
+            let mut ours: Vec<RespReply> =
+                row.categories().map(|name| RespReply::Line(format!("+@{name}"))).collect();
             ours.sort();
             theirs.sort();
             // Redis lists the positions of shard channels as if they were keys. They are not keys here.
@@ -597,10 +603,10 @@ async fn the_rows_of_the_command_table_agree_with_redis() {
 }
 
 /// Returns the key specifications in a reply to `COMMAND INFO`, without their notes and flags.
-fn key_searches(info: &[Told]) -> Vec<Vec<Told>> {
-    let Told::All(_, specs) = &info[8] else { panic!("{info:?}") };
-    let searches = |spec: &Told| match spec {
-        Told::All(_, fields) => fields[fields.len() - 4..].to_vec(),
+fn key_searches(info: &[RespReply]) -> Vec<Vec<RespReply>> {
+    let RespReply::All(_, specs) = &info[8] else { panic!("{info:?}") };
+    let searches = |spec: &RespReply| match spec {
+        RespReply::All(_, fields) => fields[fields.len() - 4..].to_vec(),
         other => panic!("{other:?}"),
     };
     specs.iter().map(searches).collect()
@@ -614,14 +620,15 @@ async fn command_describes_keys_and_flags_as_redis_does() {
     {
         let mut infos = Vec::new();
         for side in [&mut ours, &mut theirs] {
-            let Told::All(_, mut all) = side.ask(&[b"command", b"info", row.name.as_bytes()]).await else {
+            let RespReply::All(_, mut all) = side.ask(&[b"command", b"info", row.name.as_bytes()]).await
+            else {
                 panic!()
             };
-            let Told::All(_, info) = all.remove(0) else { panic!("{}", row.name) };
-            let Told::All(_, flags) = &info[2] else { panic!("{info:?}") };
+            let RespReply::All(_, info) = all.remove(0) else { panic!("{}", row.name) };
+            let RespReply::All(_, flags) = &info[2] else { panic!("{info:?}") };
             // These are the flags by which clients route a command.
             let has = ["+write", "+readonly", "+blocking", "+movablekeys"]
-                .map(|flag| flags.contains(&Told::Line(flag.into())));
+                .map(|flag| flags.contains(&RespReply::Line(flag.into())));
             infos.push((has, info[3..6].to_vec(), key_searches(&info)));
         }
         // Like Redis 6, dkc also gives key positions for a command with subcommands.
@@ -634,7 +641,8 @@ async fn command_describes_keys_and_flags_as_redis_does() {
         let mut lists = Vec::new();
         for side in [&mut ours, &mut theirs] {
             let line = format!("command list filterby {filter}");
-            let Told::All(_, mut all) = side.ask(&Vec::from_iter(line.split(' ').map(str::as_bytes))).await
+            let RespReply::All(_, mut all) =
+                side.ask(&Vec::from_iter(line.split(' ').map(str::as_bytes))).await
             else {
                 panic!()
             };
@@ -651,7 +659,7 @@ async fn a_worker_that_disconnects_behind_a_long_pipeline_does_not_take_the_next
     let mut wait_for_blocked = async |count: usize| {
         let (until, want) = (Instant::now() + LIMIT, format!("blocked_clients:{count}"));
         loop {
-            let Told::Text(info) = ours.ask(&[b"INFO", b"clients"]).await else { panic!("a text") };
+            let RespReply::Text(info) = ours.ask(&[b"INFO", b"clients"]).await else { panic!("a text") };
             if String::from_utf8(info).unwrap().contains(&want) {
                 return;
             }
@@ -666,7 +674,7 @@ async fn a_worker_that_disconnects_behind_a_long_pipeline_does_not_take_the_next
     drop(worker);
     wait_for_blocked(0).await;
     ours.ask(&[b"RPUSH", b"jobs", b"job"]).await;
-    assert_eq!(ours.ask(&[b"LLEN", b"jobs"]).await, Told::Line(":1".into()));
+    assert_eq!(ours.ask(&[b"LLEN", b"jobs"]).await, RespReply::Line(":1".into()));
 }
 
 #[tokio::test]
@@ -678,10 +686,10 @@ async fn key_events_that_only_some_tablets_have_stored_are_an_unknown_outcome() 
         }
         _ => store.carry_out(request, tablet),
     };
-    let slave = Running::start(Cluster::start(1, 4, script).await, 10_000).await;
+    let slave = TestSlave::start(Cluster::start(1, 4, script).await, 10_000).await;
     let mut client = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
     for want in ["-UNKNOWN ", "+OK"] {
-        let told = client.ask(&[b"CONFIG", b"SET", b"notify-keyspace-events", b"KEA"]).await;
-        assert!(matches!(&told, Told::Line(line) if line.starts_with(want)), "{told:?}");
+        let reply = client.ask(&[b"CONFIG", b"SET", b"notify-keyspace-events", b"KEA"]).await;
+        assert!(matches!(&reply, RespReply::Line(line) if line.starts_with(want)), "{reply:?}");
     }
 }

@@ -4,7 +4,7 @@
 //! compared by their code, such as `WRONGTYPE`.
 
 use super::differential::{Random, commands};
-use super::redis::{Answers, Redis, Told, both, comparable, encode};
+use super::redis::{Answers, Redis, RespReply, both, comparable, encode};
 use super::*;
 
 const SERVERS: [&str; 2] = [
@@ -54,13 +54,13 @@ fn choices(word: &str) -> Option<&'static [&'static str]> {
 }
 
 fn command(random: &mut Random) -> Vec<String> {
-    let words: Vec<&str> = random.of(FORMS).split(' ').collect();
-    let chosen = words.into_iter().map(|word| choices(word).map_or(word, |all| random.of(all)));
+    let args: Vec<&str> = random.pick(FORMS).split(' ').collect();
+    let chosen = args.into_iter().map(|word| choices(word).map_or(word, |all| random.pick(all)));
     chosen.flat_map(str::split_whitespace).map(str::to_owned).collect()
 }
 
 /// Runs a command, and then reads all that it may have changed.
-async fn outcome(side: &mut Answers, command: &[String]) -> Vec<Told> {
+async fn outcome(side: &mut Answers, command: &[String]) -> Vec<RespReply> {
     let reads = ["type #", "get #", "pexpiretime #", "hmget # f g h", "hpexpiretime # fields 3 f g h"];
     let reads = KEYS.iter().flat_map(|key| reads.map(|read| read.replace('#', key)));
     let reads: Vec<Vec<u8>> = reads.map(|read| encode(&Vec::from_iter(read.split(' ')))).collect();
@@ -68,9 +68,11 @@ async fn outcome(side: &mut Answers, command: &[String]) -> Vec<Told> {
     let mut all = Vec::new();
     for _ in 0..=reads.len() {
         all.push(match side.next().await {
-            Told::Line(line) if line.starts_with('-') => Told::Line(line.split(' ').take(1).collect()),
-            told if all.is_empty() => comparable(command, told),
-            told => told,
+            RespReply::Line(line) if line.starts_with('-') => {
+                RespReply::Line(line.split(' ').take(1).collect())
+            }
+            reply if all.is_empty() => comparable(command, reply),
+            reply => reply,
         });
     }
     all
@@ -87,24 +89,26 @@ async fn newer_commands_are_answered_as_by_redis_8_and_valkey_9() {
     let count = commands().min(3000);
     for number in 0..count {
         let command = command(&mut random);
-        let mut told = Vec::new();
+        let mut reply = Vec::new();
         for side in &mut sides {
             if number == count / 2 {
                 side.ask(&[b"HELLO", b"3"]).await;
             }
-            told.push(outcome(side, &command).await);
+            reply.push(outcome(side, &command).await);
         }
         // If the arguments are invalid and the key has the wrong type, dkc reports the invalid arguments.
-        if told[0][0] == Told::Line("-ERR".into()) && told[1][0] == Told::Line("-WRONGTYPE".into()) {
-            told[0][0] = told[1][0].clone();
+        if reply[0][0] == RespReply::Line("-ERR".into())
+            && reply[1][0] == RespReply::Line("-WRONGTYPE".into())
+        {
+            reply[0][0] = reply[1][0].clone();
         }
-        if told[0] != told[1] && told[0] != told[2] {
+        if reply[0] != reply[1] && reply[0] != reply[2] {
             differences.push(format!(
                 "{command:?}\nours   {:?}\nredis  {:?}\nvalkey {:?}",
-                told[0], told[1], told[2]
+                reply[0], reply[1], reply[2]
             ));
         }
-        if told.iter().all(|it| *it == told[0]) {
+        if reply.iter().all(|it| *it == reply[0]) {
             agreed += 1;
         } else {
             for side in &mut sides {

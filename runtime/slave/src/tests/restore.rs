@@ -6,13 +6,13 @@ use dkc_kv::operation::Content;
 use dkc_kv::{RESTORE_MAX_BYTES, rdb};
 
 use super::extremes::slave_on;
-use super::redis::{Answers, Told};
+use super::redis::{Answers, RespReply};
 use super::*;
 
 struct Client(Answers);
 
 impl Client {
-    async fn start() -> (Running, Client) {
+    async fn start() -> (TestSlave, Client) {
         let (slave, _) = slave_on(Store::default(), VALUE_MAX_BYTES_DEFAULT).await;
         let stream = TcpStream::connect(&slave.redis).await.unwrap();
         (slave, Client(Answers::new(stream)))
@@ -35,11 +35,11 @@ impl Client {
     }
 }
 
-fn text_of(told: Told) -> String {
-    match told {
-        Told::Line(line) => line,
-        Told::Text(text) => String::from_utf8(text).unwrap(),
-        Told::All(_, all) => all.into_iter().map(text_of).collect::<Vec<_>>().join(" "),
+fn text_of(reply: RespReply) -> String {
+    match reply {
+        RespReply::Line(line) => line,
+        RespReply::Text(text) => String::from_utf8(text).unwrap(),
+        RespReply::All(_, all) => all.into_iter().map(text_of).collect::<Vec<_>>().join(" "),
     }
 }
 

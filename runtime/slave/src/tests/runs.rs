@@ -4,13 +4,13 @@ use super::differential::{Memcached, answers};
 use super::*;
 
 /// A slave that is connected to its leader, and so plans runs.
-async fn start(script: impl Fn(NodeId, &Request, TabletId) -> Act + Send + Sync + 'static) -> Running {
-    let slave = Running::start(Cluster::start(1, 1, script).await, 60_000).await;
+async fn start(script: impl Fn(NodeId, &Request, TabletId) -> Act + Send + Sync + 'static) -> TestSlave {
+    let slave = TestSlave::start(Cluster::start(1, 1, script).await, 60_000).await;
     slave.check("set warm 0 0 1\r\n1\r\n", "STORED\r\n").await;
     slave
 }
 
-async fn start_with_store() -> Running {
+async fn start_with_store() -> TestSlave {
     let store = Store::at_time_of_day();
     start(move |_, request, tablet| store.carry_out(request, tablet)).await
 }
@@ -40,16 +40,16 @@ async fn a_read_whose_reply_was_lost_gets_its_own_value_or_an_error() {
     );
     redis.write_all(sent.as_bytes()).await.unwrap();
     redis.shutdown().await.unwrap();
-    let told = String::from_utf8(passwords::rest(redis).await).unwrap();
-    let told: Vec<&str> = told.lines().collect();
-    assert_eq!((&told[..4], &told[6..]), (&["+OK", "$1", "a", ":1101"][..], &[":1102", ":1"][..]));
-    assert!(told[4..6].iter().all(|line| lost(line, "-CLUSTERDOWN ")), "{told:?}");
+    let reply = String::from_utf8(passwords::rest(redis).await).unwrap();
+    let reply: Vec<&str> = reply.lines().collect();
+    assert_eq!((&reply[..4], &reply[6..]), (&["+OK", "$1", "a", ":1101"][..], &[":1102", ":1"][..]));
+    assert!(reply[4..6].iter().all(|line| lost(line, "-CLUSTERDOWN ")), "{reply:?}");
 
     let sent = format!("set k 0 0 1100\r\n{large}\r\nget k\r\nmg k v\r\ndelete k\r\nmn\r\n");
-    let told = answers(&mut slave.connect().await, &sent).await;
-    let told: Vec<&str> = told.lines().collect();
-    assert_eq!((told[0], &told[3..]), ("STORED", &["DELETED", "MN"][..]));
-    assert!(told[1..3].iter().all(|line| lost(line, "SERVER_ERROR ")), "{told:?}");
+    let reply = answers(&mut slave.connect().await, &sent).await;
+    let reply: Vec<&str> = reply.lines().collect();
+    assert_eq!((reply[0], &reply[3..]), ("STORED", &["DELETED", "MN"][..]));
+    assert!(reply[1..3].iter().all(|line| lost(line, "SERVER_ERROR ")), "{reply:?}");
 }
 
 #[tokio::test]
@@ -103,15 +103,15 @@ async fn pipelines_with_watch_and_messages_are_answered_as_by_redis() {
         "WATCH k;GET k;MULTI;PUBLISH c 1;EXEC;WATCH k;INCR k;MULTI;PUBLISH c 2;EXEC",
     ] {
         let sent = format!("{};QUIT;", pipeline).replace(';', "\r\n");
-        let mut told = Vec::new();
+        let mut reply = Vec::new();
         for mut stream in [TcpStream::connect(&slave.redis).await.unwrap(), real.connect().await] {
             stream.write_all(sent.as_bytes()).await.unwrap();
             let replies = String::from_utf8(passwords::rest(stream).await).unwrap();
             // Only the kind of an error has to be the same.
             let word = |line: &str| line.split(' ').next().unwrap_or_default().to_owned();
-            told.push(replies.lines().map(word).collect::<Vec<_>>());
+            reply.push(replies.lines().map(word).collect::<Vec<_>>());
         }
-        assert_eq!(told[0], told[1], "{pipeline}");
+        assert_eq!(reply[0], reply[1], "{pipeline}");
     }
 }
 
@@ -126,15 +126,15 @@ async fn writes_behind_reads_of_stale_and_large_records_are_answered_as_by_memca
         "ma f;gat 100 f l s;append l 0 0 1;y;mg l s;gat -1 l;add l 0 0 1;z;mg l v;md l",
         "ma f;md f I;mg f v;ms f 1;3;mg v N100 v;md v;mg v v",
     ] {
-        let (sent, mut told) = (format!("{pipeline};mn;").replace(';', "\r\n"), Vec::new());
+        let (sent, mut reply) = (format!("{pipeline};mn;").replace(';', "\r\n"), Vec::new());
         for (mut setup, mut stream) in [
             (slave.connect().await, slave.connect().await),
             (memcached.connect().await, memcached.connect().await),
         ] {
             answers(&mut setup, &before).await;
-            told.push(answers(&mut stream, &sent).await.replace(&large, "LARGE"));
+            reply.push(answers(&mut stream, &sent).await.replace(&large, "LARGE"));
         }
-        assert_eq!(told[0], told[1], "{pipeline}");
+        assert_eq!(reply[0], reply[1], "{pipeline}");
     }
 }
 

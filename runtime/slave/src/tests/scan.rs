@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use super::redis::{Answers, Told, encode};
+use super::redis::{Answers, RespReply, encode};
 use super::*;
 
 /// Starts two slaves for the same data, and returns them with a connection to each.
-async fn two() -> (Vec<Running>, Vec<Answers>) {
+async fn two() -> (Vec<TestSlave>, Vec<Answers>) {
     let store = Arc::new(Store::at_time_of_day());
     let (mut slaves, mut all) = (Vec::new(), Vec::new());
     for _ in 0..2 {
@@ -14,30 +14,30 @@ async fn two() -> (Vec<Running>, Vec<Answers>) {
         let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
         let one_slot = |pairs: &mut Vec<Pair>| pairs[2].namespace = "{app}".parse().unwrap();
         let cluster = Cluster::start(1, 4, script).await;
-        slaves.push(Running::start_pairs(cluster, Parameters::default(), one_slot).await);
+        slaves.push(TestSlave::start_pairs(cluster, Parameters::default(), one_slot).await);
         all.push(Answers::new(TcpStream::connect(&slaves[slaves.len() - 1].redis).await.unwrap()));
     }
     (slaves, all)
 }
 
-async fn ask<S: AsRef<str>>(answers: &mut Answers, words: &[S]) -> Told {
-    answers.stream.write_all(&encode(words)).await.unwrap();
+async fn ask<S: AsRef<str>>(answers: &mut Answers, args: &[S]) -> RespReply {
+    answers.stream.write_all(&encode(args)).await.unwrap();
     answers.next().await
 }
 
-fn text(told: &Told) -> String {
-    let Told::Text(text) = told else { panic!("{told:?}") };
+fn text(reply: &RespReply) -> String {
+    let RespReply::Text(text) = reply else { panic!("{reply:?}") };
     String::from_utf8(text.clone()).unwrap()
 }
 
 /// Runs one step of a scan, and returns the next cursor and the elements.
-async fn step(answers: &mut Answers, words: &[&str]) -> (String, Vec<String>) {
-    page(&ask(answers, words).await)
+async fn step(answers: &mut Answers, args: &[&str]) -> (String, Vec<String>) {
+    page(&ask(answers, args).await)
 }
 
-fn page(told: &Told) -> (String, Vec<String>) {
-    let Told::All(_, parts) = told else { panic!("{told:?}") };
-    let [cursor, Told::All(_, found)] = &parts[..] else { panic!("{told:?}") };
+fn page(reply: &RespReply) -> (String, Vec<String>) {
+    let RespReply::All(_, parts) = reply else { panic!("{reply:?}") };
+    let [cursor, RespReply::All(_, found)] = &parts[..] else { panic!("{reply:?}") };
     // Keep the cursor in a double, as node-redis 4 does.
     assert_eq!(text(cursor).parse::<f64>().unwrap().to_string(), text(cursor));
     (text(cursor), found.iter().map(text).collect())
@@ -51,8 +51,8 @@ async fn a_scan_of_a_slot_with_very_many_keys_ends_and_returns_each() {
     let name = |n: usize| format!("key:{n:06}");
     for first in (0..KEYS).step_by(5000) {
         let pairs = (first..first + 5000).flat_map(|n| [name(n), "x".to_owned()]);
-        let words: Vec<String> = std::iter::once("MSET".to_owned()).chain(pairs).collect();
-        assert_eq!(ask(&mut all[0], &words).await, Told::Line("+OK".into()));
+        let args: Vec<String> = std::iter::once("MSET".to_owned()).chain(pairs).collect();
+        assert_eq!(ask(&mut all[0], &args).await, RespReply::Line("+OK".into()));
     }
     let (mut cursor, mut found, mut steps, mut deleted) = ("0".to_owned(), BTreeSet::new(), 0, 0);
     loop {
@@ -63,9 +63,9 @@ async fn a_scan_of_a_slot_with_very_many_keys_ends_and_returns_each() {
         assert!(steps < 2 * KEYS / 1000, "it does not end");
         // The slave that issued the cursor knows its position, even if the key from which the cursor was
         // derived has been deleted.
-        let is_asked_again = slave == 0 && steps % 7 != 6;
-        if let (Some(last), true) = (keys.last(), is_asked_again) {
-            assert_eq!(ask(&mut all[0], &["DEL", last]).await, Told::Line(":1".into()));
+        let is_repeated = slave == 0 && steps % 7 != 6;
+        if let (Some(last), true) = (keys.last(), is_repeated) {
+            assert_eq!(ask(&mut all[0], &["DEL", last]).await, RespReply::Line(":1".into()));
             deleted += 1;
         }
         found.extend(keys);
@@ -75,9 +75,9 @@ async fn a_scan_of_a_slot_with_very_many_keys_ends_and_returns_each() {
         }
     }
     assert!(found.len() == KEYS && deleted > 40, "{} keys, {deleted} deleted", found.len());
-    let Told::All(_, few) = ask(&mut all[1], &["KEYS", "key:06999?"]).await else { panic!("keys") };
+    let RespReply::All(_, few) = ask(&mut all[1], &["KEYS", "key:06999?"]).await else { panic!("keys") };
     assert!((9..=10).contains(&few.len()), "{few:?}");
-    assert_eq!(ask(&mut all[1], &["KEYS", "none"]).await, Told::All('*', vec![]));
+    assert_eq!(ask(&mut all[1], &["KEYS", "none"]).await, RespReply::All('*', vec![]));
 }
 
 #[tokio::test]
@@ -85,8 +85,8 @@ async fn a_scan_of_a_large_hash_ends_and_returns_each_field() {
     let (_slaves, mut all) = two().await;
     for first in (0..KEYS).step_by(5000) {
         let pairs = (first..first + 5000).flat_map(|n| [n.to_string(), "x".to_owned()]);
-        let words: Vec<String> = ["HSET", "h"].map(str::to_owned).into_iter().chain(pairs).collect();
-        assert_eq!(ask(&mut all[0], &words).await, Told::Line(":5000".into()));
+        let args: Vec<String> = ["HSET", "h"].map(str::to_owned).into_iter().chain(pairs).collect();
+        assert_eq!(ask(&mut all[0], &args).await, RespReply::Line(":5000".into()));
     }
     let (mut cursor, mut found, mut steps) = ("0".to_owned(), 0, 0);
     while steps == 0 || cursor != "0" {
@@ -105,22 +105,22 @@ async fn collection_cursors_fit_a_double_in_commands_scripts_and_transactions() 
     let client = &mut all[0];
     for (add, scan, width) in [("HSET", "HSCAN", 2), ("SADD", "SSCAN", 1), ("ZADD", "ZSCAN", 2)] {
         let elements = (0..ELEMENTS).flat_map(|n| vec![n.to_string(); width]);
-        let words: Vec<String> = [add, add].map(str::to_owned).into_iter().chain(elements).collect();
-        assert_eq!(ask(client, &words).await, Told::Line(format!(":{ELEMENTS}")));
+        let args: Vec<String> = [add, add].map(str::to_owned).into_iter().chain(elements).collect();
+        assert_eq!(ask(client, &args).await, RespReply::Line(format!(":{ELEMENTS}")));
         let (mut cursor, mut found) = ("0".to_owned(), Vec::new());
-        for way in 0..5 {
-            let words = [scan, add, cursor.as_str()];
-            let (next, names) = match way % 3 {
-                0 => step(client, &words).await,
+        for round in 0..5 {
+            let args = [scan, add, cursor.as_str()];
+            let (next, names) = match round % 3 {
+                0 => step(client, &args).await,
                 1 => {
-                    step(client, &[&["EVAL", "return redis.call(unpack(ARGV))", "0"][..], &words].concat())
+                    step(client, &[&["EVAL", "return redis.call(unpack(ARGV))", "0"][..], &args].concat())
                         .await
                 }
                 _ => {
-                    for queued in [&["MULTI"][..], &words, &["INCR", "n"]] {
+                    for queued in [&["MULTI"][..], &args, &["INCR", "n"]] {
                         ask(client, queued).await;
                     }
-                    let Told::All(_, replies) = ask(client, &["EXEC"]).await else { panic!("{scan}") };
+                    let RespReply::All(_, replies) = ask(client, &["EXEC"]).await else { panic!("{scan}") };
                     page(&replies[0])
                 }
             };
@@ -140,7 +140,7 @@ async fn a_cursor_deep_inside_its_slot_is_found_in_several_steps() {
     let (_slaves, mut all) = two().await;
     let name = |n: usize| format!("{n:06}{}", "x".repeat(60_000));
     for n in 0..LONG_KEYS {
-        assert_eq!(ask(&mut all[0], &["SET", &name(n), ""]).await, Told::Line("+OK".into()));
+        assert_eq!(ask(&mut all[0], &["SET", &name(n), ""]).await, RespReply::Line("+OK".into()));
     }
     let (mut cursor, mut last) = ("0".to_owned(), String::new());
     while last < name(LONG_KEYS - 10) {
@@ -166,17 +166,17 @@ async fn the_keys_command_is_refused_only_past_both_of_its_limits() {
     let (_slaves, mut all) = two().await;
     for n in 0..LONG_KEYS {
         let name = format!("long:{n:06}{}", "x".repeat(60_000));
-        assert_eq!(ask(&mut all[0], &["SET", &name, ""]).await, Told::Line("+OK".into()));
+        assert_eq!(ask(&mut all[0], &["SET", &name, ""]).await, RespReply::Line("+OK".into()));
     }
     for first in (0..=100_000).step_by(5000) {
         let pairs = (first..first + 5000).flat_map(|n| [format!("short:{n}"), "x".to_owned()]);
-        let words: Vec<String> = std::iter::once("MSET".to_owned()).chain(pairs).collect();
-        assert_eq!(ask(&mut all[0], &words).await, Told::Line("+OK".into()));
+        let args: Vec<String> = std::iter::once("MSET".to_owned()).chain(pairs).collect();
+        assert_eq!(ask(&mut all[0], &args).await, RespReply::Line("+OK".into()));
     }
     for (pattern, want) in [("long:*", LONG_KEYS), ("short:*", 105_000)] {
-        let Told::All(_, keys) = ask(&mut all[0], &["KEYS", pattern]).await else { panic!("{pattern}") };
+        let RespReply::All(_, keys) = ask(&mut all[0], &["KEYS", pattern]).await else { panic!("{pattern}") };
         assert_eq!(keys.len(), want, "{pattern}");
     }
-    let Told::Line(refusal) = ask(&mut all[0], &["KEYS", "*"]).await else { panic!("it is answered") };
+    let RespReply::Line(refusal) = ask(&mut all[0], &["KEYS", "*"]).await else { panic!("it is answered") };
     assert!(refusal.ends_with("match; use SCAN"), "{refusal}");
 }

@@ -75,7 +75,7 @@ async fn a_full_namespace_answers_like_a_full_memcached() {
         }
         _ => store.carry_out(request, tablet),
     };
-    let slave = Running::start(Cluster::start(1, 1, script).await, 10_000).await;
+    let slave = TestSlave::start(Cluster::start(1, 1, script).await, 10_000).await;
     let options = ["-t", "1", "-M", "-m", "2", "-I", "512k", "-o", "no_modern,slab_chunk_max=16384"];
     let memcached = Memcached::start_with(&options);
     let (mut ours, mut theirs) = (slave.connect().await, memcached.connect().await);
@@ -112,7 +112,7 @@ async fn a_full_namespace_answers_like_a_full_memcached() {
 
 #[tokio::test]
 async fn an_append_past_the_size_limit_is_not_stored_as_in_memcached() {
-    let (slave, memcached) = (Running::with_store().await, Memcached::start());
+    let (slave, memcached) = (TestSlave::with_store().await, Memcached::start());
     let (mut ours, mut theirs) = (slave.connect().await, memcached.connect().await);
     let more = "y".repeat(1000);
     let mut sent = format!("set k 0 0 1048000\r\n{}\r\n", "x".repeat(1_048_000));

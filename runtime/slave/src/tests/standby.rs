@@ -19,7 +19,7 @@ async fn a_standby_answers_the_stream_reads_that_a_primary_logs() {
         }
         _ => store.carry_out(request, tablet),
     };
-    let slave = Running::start(Cluster::start(1, 1, script).await, 60_000).await;
+    let slave = TestSlave::start(Cluster::start(1, 1, script).await, 60_000).await;
     let mut client = Client::of(&slave).await;
     client.ask("xadd x 1-1 f v; xgroup create x g 0; xreadgroup group g c streams x >").await;
     let mut errors = Vec::new();
@@ -50,7 +50,7 @@ async fn a_standby_answers_the_stream_reads_that_a_primary_logs() {
     pipeline.stream.write_all(&b"XPENDING x g - + 9\r\n".repeat(3)).await.unwrap();
     for _ in 0..3 {
         let reply = pipeline.next().await;
-        assert!(matches!(&reply, redis::Told::All(_, entries) if entries.len() == 1), "{reply:?}");
+        assert!(matches!(&reply, redis::RespReply::All(_, entries) if entries.len() == 1), "{reply:?}");
     }
 }
 
@@ -64,7 +64,7 @@ async fn the_role_is_replica_on_a_standby_unless_the_pair_emulates_sentinel() {
         let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
         let change = |pairs: &mut Vec<Pair>| pairs[2].emulate = emulate;
         let slave =
-            Running::start_pairs(Cluster::start(1, 1, script).await, Parameters::default(), change).await;
+            TestSlave::start_pairs(Cluster::start(1, 1, script).await, Parameters::default(), change).await;
         let mut client = Client::of(&slave).await;
         for (role, want) in [(ClusterRole::Standby, on_standby), (ClusterRole::Primary, MASTER)] {
             slave.cluster.set_role(role);
@@ -76,7 +76,7 @@ async fn the_role_is_replica_on_a_standby_unless_the_pair_emulates_sentinel() {
             let (in_info, in_hello) =
                 if want == MASTER { ("master", "master") } else { ("slave", "replica") };
             assert!(client.ask("hello").await.contains(&format!("role {in_hello}")));
-            let redis::Told::Text(info) = client.send(&["info", "replication"]).await else {
+            let redis::RespReply::Text(info) = client.send(&["info", "replication"]).await else {
                 panic!("no text")
             };
             assert!(String::from_utf8(info).unwrap().contains(&format!("role:{in_info}\r\n")));

@@ -173,8 +173,8 @@ impl Store {
             (self.value_max_bytes, Layout::newest(|layout| tablet.needs(layout, &batch)));
         tablet.set_terms(EntryTerms { value_max_bytes, has_budget: true, starts });
         if needs_evaluation {
-            let mut rehearsed = Evaluation::new(tablet, &batch, 0).run(rows, &batch, self).unwrap();
-            (batch, large_answer) = (rehearsed.batch, rehearsed.large_answers.remove(0));
+            let mut evaluated = Evaluation::new(tablet, &batch, 0).run(rows, &batch, self).unwrap();
+            (batch, large_answer) = (evaluated.batch, evaluated.large_answers.remove(0));
         }
         let (mut outcomes, changes) = tablet.apply(rows, &batch).unwrap();
         (large_answer.map_or(outcomes.remove(0), |answer| Outcome::Reply(Reply::Value(answer))), changes)

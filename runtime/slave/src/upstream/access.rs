@@ -11,7 +11,9 @@ const PASSWORD_FILE_MAX_BYTES: usize = 4096;
 /// password. A refused password is then ignored, because a Sentinel often requires none.
 pub async fn open(address: &NodeAddress, access: &UpstreamAccess) -> Result<Box<dyn Stream>, String> {
     let tls = match &access.ca_file {
-        Some(path) => Some(ClientTls::trusting(&read(path).await?).map_err(|why| format!("{path}: {why}"))?),
+        Some(path) => {
+            Some(ClientTls::with_trusted(&read(path).await?).map_err(|reason| format!("{path}: {reason}"))?)
+        }
         None => None,
     };
     let mut stream = connect(address, tls).await?;

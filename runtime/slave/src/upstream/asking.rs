@@ -12,12 +12,16 @@ use crate::statistics::add;
 
 impl Upstream {
     /// Returns the upstream's record for each key, `None` if it lacks the key, or the reason for a failure.
-    pub(super) async fn ask(&self, wanted: &[UnsettledKey]) -> Vec<Result<Option<UpstreamRecord>, String>> {
+    pub(super) async fn fetch(&self, wanted: &[UnsettledKey]) -> Vec<Result<Option<UpstreamRecord>, String>> {
         add(&self.counters.upstream_asked, wanted.len() as u64);
         let keys: Vec<UpstreamKey> = wanted.iter().map(|wanted| self.key_of(&wanted.key)).collect();
         let answers = self
             .nodes
-            .exchange(&keys, |at, sent| self.dialect.ask(&keys[at], sent), |input| self.dialect.asked(input))
+            .exchange(
+                &keys,
+                |at, sent| self.dialect.put_lookup(&keys[at], sent),
+                |input| self.dialect.parse_lookup(input),
+            )
             .await;
         // If the upstream lacks the configured database, every key looks missing. Report an error instead, or
         // the slave could permanently stop fetching keys that exist in the intended database.
@@ -26,15 +30,15 @@ impl Upstream {
             Ok(answers) => match self.has_database(first).await {
                 Ok(true) => Ok(answers),
                 Ok(false) => Err(format!("it has no database {first}")),
-                Err(why) => Err(why),
+                Err(reason) => Err(reason),
             },
-            Err(why) => Err(why),
+            Err(reason) => Err(reason),
         };
         let answers = match answers {
             Ok(answers) => answers,
-            Err(why) => {
+            Err(reason) => {
                 add(&self.counters.upstream_failed, wanted.len() as u64);
-                return wanted.iter().map(|_| Err(self.not_asked(&why))).collect();
+                return wanted.iter().map(|_| Err(self.fetch_error(&reason))).collect();
             }
         };
         let now_ms = clock::now_ms();
@@ -44,9 +48,9 @@ impl Upstream {
                 flags,
                 expires_at_ms: left_ms.map(|left_ms| now_ms.saturating_add(left_ms)),
             }),
-            Lookup::Nothing | Lookup::Collection => None,
+            Lookup::Missing | Lookup::Collection => None,
         };
-        let answers = self.ask_collections(&keys, answers).await;
+        let answers = self.fetch_collections(&keys, answers).await;
         let held: Vec<_> = answers.into_iter().map(|answer| answer.map(held)).collect();
         let found = held.iter().filter(|held| matches!(held, Ok(Some(_)))).count();
         if found > 0 {
@@ -57,55 +61,58 @@ impl Upstream {
     }
 
     /// Fetches the keys that turned out not to be strings, such as hashes and lists, in a second round trip.
-    async fn ask_collections(
+    async fn fetch_collections(
         &self,
         keys: &[UpstreamKey],
         answers: Vec<Lookup>,
     ) -> Vec<Result<Lookup, String>> {
-        let places: Vec<usize> = (0..keys.len()).filter(|at| answers[*at] == Lookup::Collection).collect();
+        let positions: Vec<usize> = (0..keys.len()).filter(|at| answers[*at] == Lookup::Collection).collect();
         let mut answers: Vec<Result<Lookup, String>> = answers.into_iter().map(Ok).collect();
-        if places.is_empty() {
+        if positions.is_empty() {
             return answers;
         }
-        let keys: Vec<UpstreamKey> = places.iter().map(|at| keys[*at].clone()).collect();
+        let keys: Vec<UpstreamKey> = positions.iter().map(|at| keys[*at].clone()).collect();
         let dumps = self
             .nodes
             .exchange(
                 &keys,
-                |at, sent| self.dialect.ask_collection(&keys[at], sent),
-                |input| self.dialect.asked(input),
+                |at, sent| self.dialect.put_collection_lookup(&keys[at], sent),
+                |input| self.dialect.parse_lookup(input),
             )
             .await;
         let dumps = match dumps {
-            Ok(dumps) => dumps.into_iter().map(|dump| self.unpacked(dump)).collect(),
-            Err(why) => places.iter().map(|_| Err(self.not_asked(&why))).collect::<Vec<_>>(),
+            Ok(dumps) => dumps.into_iter().map(|dump| self.unpack_dump(dump)).collect(),
+            Err(reason) => positions.iter().map(|_| Err(self.fetch_error(&reason))).collect::<Vec<_>>(),
         };
         let failed = dumps.iter().filter(|dump| dump.is_err()).count();
         add(&self.counters.upstream_failed, failed as u64);
-        places.into_iter().zip(dumps).for_each(|(at, dump)| answers[at] = dump);
+        positions.into_iter().zip(dumps).for_each(|(at, dump)| answers[at] = dump);
         answers
     }
 
-    fn unpacked(&self, dump: Lookup) -> Result<Lookup, String> {
+    fn unpack_dump(&self, dump: Lookup) -> Result<Lookup, String> {
         let Lookup::Found { content: Content::String(payload), flags, left_ms } = dump else {
             // The key was deleted in the upstream between the first lookup and this second one.
-            return Ok(Lookup::Nothing);
+            return Ok(Lookup::Missing);
         };
         match self.dialect.unpack(&payload) {
             Ok(content) => Ok(Lookup::Found { content, flags, left_ms }),
-            Err(why) => Err(self.not_taken(&why)),
+            Err(reason) => Err(self.import_error(&reason)),
         }
     }
 
-    fn not_asked(&self, why: &str) -> String {
-        format!("only the upstream {} may have this key, and cannot be asked: {why}", self.configured.address)
+    fn fetch_error(&self, reason: &str) -> String {
+        format!(
+            "only the upstream {} may have this key, and cannot be asked: {reason}",
+            self.configured.address
+        )
     }
 
-    pub(super) fn not_taken(&self, why: &str) -> String {
+    pub(super) fn import_error(&self, reason: &str) -> String {
         let address = &self.configured.address;
-        tracing::warn!(upstream = %address, why, "value of the upstream not copied");
+        tracing::warn!(upstream = %address, why = reason, "value of the upstream not copied");
         format!(
-            "the upstream {address} has this key, and it cannot be copied: {why}; overwrite it, or delete it there"
+            "the upstream {address} has this key, and it cannot be copied: {reason}; overwrite it, or delete it there"
         )
     }
 }

@@ -13,19 +13,19 @@ pub(crate) use dkc_resp::topology::Topology;
 /// connection to the upstream.
 pub(crate) trait Dialect: Send + Sync {
     /// Appends a request for a key's value, flags and TTL.
-    fn ask(&self, key: &UpstreamKey, out: &mut BytesMut);
+    fn put_lookup(&self, key: &UpstreamKey, out: &mut BytesMut);
 
     /// Appends a second request for a key whose reply was [`Lookup::Collection`]. The string in the new reply
     /// must be passed to [`Self::unpack`].
-    fn ask_collection(&self, _key: &UpstreamKey, _out: &mut BytesMut) {}
+    fn put_collection_lookup(&self, _key: &UpstreamKey, _out: &mut BytesMut) {}
 
-    /// Decodes the payload of a reply to [`Self::ask_collection`].
+    /// Decodes the payload of a reply to [`Self::put_collection_lookup`].
     fn unpack(&self, _payload: &Bytes) -> Result<Content, String> {
         Err("it has no collections".into())
     }
 
-    /// Parses the reply to [`Self::ask`] or [`Self::ask_collection`].
-    fn asked(&self, input: &mut BytesMut) -> Result<Option<Lookup>, String>;
+    /// Parses the reply to [`Self::put_lookup`] or [`Self::put_collection_lookup`].
+    fn parse_lookup(&self, input: &mut BytesMut) -> Result<Option<Lookup>, String>;
 
     /// Appends a request that tests whether a database other than 0 exists.
     fn choose(&self, _database: u32, _out: &mut BytesMut) {}
@@ -43,7 +43,7 @@ pub(crate) trait Dialect: Send + Sync {
 
     /// Parses a host's reply to [`Self::locate`]. The inner error means that the host works but knows no
     /// primary.
-    fn located(
+    fn parse_location(
         &self,
         _input: &mut BytesMut,
         _host: &HostAddress,
@@ -53,21 +53,21 @@ pub(crate) trait Dialect: Send + Sync {
     }
 
     /// Appends a request that tests whether the server is a primary.
-    fn ask_role(&self, _out: &mut BytesMut) {}
+    fn put_role_query(&self, _out: &mut BytesMut) {}
 
-    /// Parses the reply to [`Self::ask_role`].
+    /// Parses the reply to [`Self::put_role_query`].
     fn is_primary(&self, _input: &mut BytesMut) -> Result<Option<bool>, String> {
         Ok(Some(true))
     }
 
     /// Appends a request that writes the record to the key, or deletes the key if `held` is `None`.
-    fn tell(&self, key: &UpstreamKey, held: Option<&UpstreamRecord>, now_ms: u64, out: &mut BytesMut);
+    fn put_write(&self, key: &UpstreamKey, held: Option<&UpstreamRecord>, now_ms: u64, out: &mut BytesMut);
 
     /// Appends a request that deletes all keys of a database.
     fn flush(&self, database: u32, out: &mut BytesMut);
 
-    /// Parses the reply to [`Self::tell`] or [`Self::flush`].
-    fn told(&self, input: &mut BytesMut) -> Result<Option<Acknowledgement>, String>;
+    /// Parses the reply to [`Self::put_write`] or [`Self::flush`].
+    fn parse_ack(&self, input: &mut BytesMut) -> Result<Option<Acknowledgement>, String>;
 }
 
 /// The result of one write to the upstream. After an error the connection remains usable for other keys.
@@ -94,7 +94,7 @@ pub(crate) struct UpstreamRecord {
 /// The result of looking up a key in the upstream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Lookup {
-    Nothing,
+    Missing,
     /// The key exists. `left_ms` is its remaining TTL, or `None` if it does not expire.
     Found {
         content: Content,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use dkc_base::ids::NodeAddress;
 use dkc_cluster::config::UpstreamAccess;
-use dkc_resp::topology::ASKED_MAX;
+use dkc_resp::topology::QUERIED_MAX;
 use futures::future::join_all;
 use tokio::time::Instant;
 
@@ -65,16 +65,16 @@ impl Discovery {
         discovery
     }
 
-    /// Asks the first [`ASKED_MAX`] known Sentinels or cluster nodes for the primaries, and updates the list
-    /// of known ones. Returns the answer with the highest configuration epoch, or the reason why there is
-    /// none.
+    /// Asks the first [`QUERIED_MAX`] known Sentinels or cluster nodes for the primaries, and updates the
+    /// list of known ones. Returns the answer with the highest configuration epoch, or the reason why there
+    /// is none.
     pub async fn newest_topology(&mut self) -> Result<Topology, String> {
-        let asked = &self.known[..self.known.len().min(ASKED_MAX)];
-        let answers = join_all(asked.iter().map(|link| self.ask(link))).await;
+        let queried = &self.known[..self.known.len().min(QUERIED_MAX)];
+        let answers = join_all(queried.iter().map(|link| self.query(link))).await;
         let recent = self.accepted.filter(|(_, at)| at.elapsed() < EPOCH_MEMORY).map(|(epoch, _)| epoch);
         let epoch = answers.iter().flatten().map(|view| view.epoch).chain(recent).max().unwrap_or(0);
         let (mut views, mut current, mut failed, mut error) = (Vec::new(), Vec::new(), Vec::new(), None);
-        for (link, answer) in asked.iter().zip(answers) {
+        for (link, answer) in queried.iter().zip(answers) {
             let address = link.address.clone();
             match answer {
                 Ok(view) if view.epoch == epoch => {
@@ -82,8 +82,8 @@ impl Discovery {
                     current.push(address);
                 }
                 other => {
-                    let why = other.err().unwrap_or_else(|| "it has missed a failover".into());
-                    error.get_or_insert(format!("{address}: {why}"));
+                    let reason = other.err().unwrap_or_else(|| "it has missed a failover".into());
+                    error.get_or_insert(format!("{address}: {reason}"));
                     failed.push(address);
                 }
             }
@@ -102,9 +102,9 @@ impl Discovery {
         Ok(view)
     }
 
-    async fn ask(&self, link: &Link) -> Result<Topology, String> {
+    async fn query(&self, link: &Link) -> Result<Topology, String> {
         let name = self.primary_name.as_deref();
-        let read = |input: &mut _| self.dialect.located(input, &link.address.host, name.is_some());
+        let read = |input: &mut _| self.dialect.parse_location(input, &link.address.host, name.is_some());
         link.exchange(&self.dialect.locate(name), 1, read).await?.remove(0)
     }
 

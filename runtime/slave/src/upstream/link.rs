@@ -38,7 +38,7 @@ pub(super) struct Link {
     /// the group if the server has become a replica.
     role_check: Option<&'static dyn Dialect>,
     last_connected: Mutex<Option<Instant>>,
-    turns: Semaphore,
+    permits: Semaphore,
     idle: Mutex<Vec<Box<dyn Stream>>>,
     breaker: Mutex<Breaker>,
 }
@@ -50,7 +50,7 @@ struct Breaker {
     /// The breaker is open until this time: requests fail at once, without contacting the server.
     until: Option<Instant>,
     pause: Duration,
-    why: Option<String>,
+    last_error: Option<String>,
 }
 
 impl Breaker {
@@ -66,8 +66,8 @@ impl Breaker {
         }
     }
 
-    fn failed(&mut self, now: Instant, why: String) {
-        self.why = Some(why);
+    fn record_failure(&mut self, now: Instant, reason: String) {
+        self.last_error = Some(reason);
         self.failures = self.failures.saturating_add(1);
         if self.failures >= FAILURES_MAX {
             self.pause = backoff(PAUSE_MIN, self.failures - FAILURES_MAX, PAUSE_MAX);
@@ -83,7 +83,7 @@ impl Link {
             address,
             role_check: None,
             last_connected: Mutex::default(),
-            turns: Semaphore::new(EXCHANGES_MAX),
+            permits: Semaphore::new(EXCHANGES_MAX),
             idle: Mutex::default(),
             breaker: Mutex::default(),
         }
@@ -101,8 +101,8 @@ impl Link {
     }
 
     /// Returns the error of the last exchange, or `None` if it succeeded.
-    pub fn trouble(&self) -> Option<String> {
-        self.breaker.lock().why.clone()
+    pub fn problem(&self) -> Option<String> {
+        self.breaker.lock().last_error.clone()
     }
 
     /// Sends pipelined requests and parses `count` replies with `read`.
@@ -115,13 +115,13 @@ impl Link {
         {
             let mut breaker = self.breaker.lock();
             if !breaker.lets_through(Instant::now()) {
-                return Err(breaker.why.clone().unwrap_or_default());
+                return Err(breaker.last_error.clone().unwrap_or_default());
             }
         }
         // A timeout here means that the slave's other requests occupy all connections to this server. The
         // circuit breaker does not count it as a failure of the upstream.
-        let turn = tokio::time::timeout(ANSWER_MAX, self.turns.acquire()).await;
-        let _turn = turn.map_err(|_| format!("{EXCHANGES_MAX} other requests are in flight"))?;
+        let permit = tokio::time::timeout(ANSWER_MAX, self.permits.acquire()).await;
+        let _turn = permit.map_err(|_| format!("{EXCHANGES_MAX} other requests are in flight"))?;
         // A new connection needs extra round trips for the TLS handshake and the login.
         let rounds = if self.idle.lock().is_empty() {
             1 + self.access.ca_file.iter().chain(&self.access.password_file).count() as u32
@@ -136,12 +136,12 @@ impl Link {
                 *breaker = Breaker::default();
                 Ok(answers)
             }
-            Err(why) => {
-                if breaker.why.as_ref() != Some(&why) {
-                    tracing::warn!(upstream = %self.address, why, "upstream failed");
+            Err(reason) => {
+                if breaker.last_error.as_ref() != Some(&reason) {
+                    tracing::warn!(upstream = %self.address, why = reason, "upstream failed");
                 }
-                breaker.failed(Instant::now(), why.clone());
-                Err(why)
+                breaker.record_failure(Instant::now(), reason.clone());
+                Err(reason)
             }
         }
     }
@@ -194,7 +194,7 @@ async fn exchange_on<T>(
     let writing = async {
         let mut role = BytesMut::new();
         if let Some(dialect) = role_check {
-            dialect.ask_role(&mut role);
+            dialect.put_role_query(&mut role);
         }
         send(&mut to, Buf::chain(sent, role)).await
     };
@@ -212,16 +212,16 @@ mod tests {
         let mut breaker = Breaker::default();
         for _ in 0..FAILURES_MAX {
             assert!(breaker.lets_through(start));
-            breaker.failed(start, "down".into());
+            breaker.record_failure(start, "down".into());
         }
         assert!(!breaker.lets_through(start));
         let after = start + PAUSE_MIN;
         assert!(breaker.lets_through(after));
         assert!(!breaker.lets_through(after), "one tries");
-        breaker.failed(after, "down".into());
+        breaker.record_failure(after, "down".into());
         assert!(!breaker.lets_through(after + PAUSE_MIN), "the pause is longer now");
         assert!(breaker.lets_through(after + PAUSE_MIN * 2));
-        (0..10).for_each(|_| breaker.failed(after, "down".into()));
+        (0..10).for_each(|_| breaker.record_failure(after, "down".into()));
         assert!(breaker.lets_through(after + PAUSE_MAX));
     }
 }

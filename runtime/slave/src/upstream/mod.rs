@@ -61,13 +61,13 @@ use crate::statistics::{add, counters};
 const STAGED: &str = "arriving";
 /// The TTL of a mark, the hidden key which records that a client wrote or deleted a key. Once the mark has
 /// expired, a deleted key could be fetched from the upstream again, so a migration must end within this time.
-const MARK_LIFE: Duration = Duration::from_secs(90 * 24 * 3600);
+const MARK_TTL: Duration = Duration::from_secs(90 * 24 * 3600);
 /// The most keys for which a pair remembers that they have a mark (a hidden record of a client's write). This
 /// cache saves reading or writing the mark for each command. When it is full, the pair empties it.
 const SETTLED_MAX: usize = 65_536;
 /// How long a pair trusts its cached knowledge that a key has a mark (a hidden record of a client's write).
 /// The time is limited, because another slave may flush the namespace, which deletes the marks too.
-const SETTLED_LIFE: Duration = Duration::from_secs(60);
+const SETTLED_TTL: Duration = Duration::from_secs(60);
 /// The most keys in one round trip to the upstream. More keys are split over several round trips. Each server
 /// has at most eight at once, so this bounds the number of values in transit.
 const EXCHANGE_KEYS_MAX: usize = 16;
@@ -77,10 +77,10 @@ const FETCHED_KEYS_MAX: usize = link::EXCHANGES_MAX * EXCHANGE_KEYS_MAX;
 /// A set with at least this TTL, or none, runs before the slave writes the key's mark, the hidden key that
 /// stops fetches from the upstream. Until then, only the existence of the new value keeps the old one from
 /// being copied in. The value must therefore not expire before the mark is written, even on a slow cluster.
-const STAYS_MIN: Duration = Duration::from_secs(3600);
+const LONG_TTL_MIN: Duration = Duration::from_secs(3600);
 /// The most attempts to copy a written key to the upstream. The slave repeats the copy if another client has
 /// changed the key meanwhile. After the last attempt, it counts the key in `upstream_unwritten`.
-const TELLS_MAX: usize = 3;
+const COPY_ATTEMPTS_MAX: usize = 3;
 /// The most attempts to copy a key from the upstream into the cluster. An attempt fails if another client
 /// writes or copies the key meanwhile. After the last one, the slave treats the key's fetch as failed.
 const ROUNDS_MAX: usize = 8;
@@ -123,7 +123,7 @@ pub(crate) struct Upstream {
 struct FetchReport {
     /// The keys that are worth reading from the cluster again: it has the key, or a mark which says that a
     /// client wrote or deleted the key.
-    there: HashSet<Key>,
+    to_reread: HashSet<Key>,
     /// The keys for which the copy from the upstream, or the write of the key's mark, has failed. A command
     /// that needs one of them is refused, unless it is a plain get.
     failed: HashMap<Key, RouteError>,
@@ -134,7 +134,7 @@ struct FetchReport {
 struct UnsettledKey {
     key: Key,
     mark: Bytes,
-    of: KeyAccess,
+    access: KeyAccess,
 }
 
 impl Upstream {
@@ -179,21 +179,21 @@ impl Upstream {
             written: count(&counters.upstream_written),
             unwritten: count(&counters.upstream_unwritten),
             nothing_found_s: self.started.elapsed().saturating_sub(last).as_secs(),
-            error: self.nodes.trouble().or_else(|| self.refusal.lock().clone()),
+            error: self.nodes.problem().or_else(|| self.refusal.lock().clone()),
         }
     }
 
     /// Returns whether the key is internal to the migration: a mark, which records a client's write of
     /// another key, or the temporary copy of a fetched item.
     pub fn is_own(key: &[u8]) -> bool {
-        [UPSTREAM_MARK, STAGED].iter().any(|what| {
-            let Some(rest) = key.strip_suffix(what.as_bytes()) else { return false };
-            let of = match (rest.strip_suffix(b"::"), rest.strip_suffix(b"}:")) {
-                (Some(of), _) => Some(of),
-                (None, Some(of)) => of.strip_prefix(b"{"),
+        [UPSTREAM_MARK, STAGED].iter().any(|suffix| {
+            let Some(rest) = key.strip_suffix(suffix.as_bytes()) else { return false };
+            let access = match (rest.strip_suffix(b"::"), rest.strip_suffix(b"}:")) {
+                (Some(access), _) => Some(access),
+                (None, Some(access)) => access.strip_prefix(b"{"),
                 (None, None) => None,
             };
-            of.and_then(|of| companion(of, what)).is_some_and(|name| name == key)
+            access.and_then(|access| companion(access, suffix)).is_some_and(|name| name == key)
         })
     }
 
@@ -203,12 +203,12 @@ impl Upstream {
     /// Returns one result per command. A command with an error must not be executed.
     pub async fn prepare(&self, commands: &[&Command]) -> Vec<Result<(), RouteError>> {
         let uses = all_uses_of(commands.iter().copied().filter(|command| overwritten(command).is_none()));
-        let failed = self.bring(uses).await.failed;
-        let why = |command: &Command| {
+        let failed = self.fetch_missing(uses).await.failed;
+        let reason = |command: &Command| {
             let needed = if failed.is_empty() || may_miss(command) { Vec::new() } else { uses_of(command) };
             needed.iter().find_map(|(key, _)| failed.get(key).cloned())
         };
-        commands.iter().map(|command| why(command).map_or(Ok(()), Err)).collect()
+        commands.iter().map(|command| reason(command).map_or(Ok(()), Err)).collect()
     }
 
     /// Call this after executing the commands. For each successful set that `prepare` has skipped, it writes
@@ -217,16 +217,18 @@ impl Upstream {
     pub async fn settle<'c>(&self, done: impl Iterator<Item = (&'c Command, &'c mut Outcome)>) {
         let (mut wanted, mut outcomes) = (Vec::new(), HashMap::<Key, Vec<&mut Outcome>>::new());
         for (command, outcome) in done.filter(|(_, outcome)| matches!(outcome, Ok(Reply::Stored { .. }))) {
-            let of = KeyAccess { reads: false, writes: true };
-            if let Some(unsettled) = overwritten(command).and_then(|key| self.unsettled(key.clone(), of)) {
+            let access = KeyAccess { reads: false, writes: true };
+            if let Some(unsettled) =
+                overwritten(command).and_then(|key| self.unsettled_key(key.clone(), access))
+            {
                 let of_key = outcomes.entry(unsettled.key.clone()).or_default();
                 wanted.extend(of_key.is_empty().then_some(unsettled));
                 of_key.push(outcome);
             }
         }
-        let mut brought = FetchReport::default();
-        self.mark(wanted, &mut brought).await;
-        for (key, error) in brought.failed {
+        let mut fetched = FetchReport::default();
+        self.mark(wanted, &mut fetched).await;
+        for (key, error) in fetched.failed {
             for outcome in outcomes.remove(&key).unwrap_or_default() {
                 *outcome = Err(RouteError::Unknown { after_ms: 0, why: error.to_string() });
             }
@@ -235,35 +237,36 @@ impl Upstream {
 
     /// Fetches keys from the upstream for gets, if the cluster lacks them. Returns the keys that may now be
     /// in the cluster, which are worth reading again.
-    pub async fn look_up(&self, keys: impl Iterator<Item = Key>) -> HashSet<Key> {
+    pub async fn fetch_for_gets(&self, keys: impl Iterator<Item = Key>) -> HashSet<Key> {
         let uses = keys.map(|key| (key, KeyAccess { reads: true, writes: false })).collect();
         // Errors are dropped, so the get reports its original miss.
-        self.bring(uses).await.there
+        self.fetch_missing(uses).await.to_reread
     }
 
     /// Returns whether the pair also copies its clients' writes to the upstream (`--upstream-writes both`).
-    pub fn gets_writes(&self) -> bool {
+    pub fn copies_writes(&self) -> bool {
         self.configured.writes == UpstreamWrites::Both
     }
 
     /// Copies the keys that these commands have written from the cluster to the upstream, if the pair is
     /// configured to. Commands that definitely failed are skipped, because the upstream may hold the only
     /// copy of their keys.
-    pub async fn tell_written<'c>(&self, done: impl Iterator<Item = (&'c Command, &'c Outcome)>) {
+    pub async fn copy_written<'c>(&self, done: impl Iterator<Item = (&'c Command, &'c Outcome)>) {
         let is_done = |outcome: &Outcome| !outcome.as_ref().is_err_and(RouteError::is_not_carried_out);
         let keys: HashSet<Key> = match self.configured.writes {
             UpstreamWrites::Cluster => return,
             UpstreamWrites::Both => {
                 let written = done.filter(|(_, outcome)| is_done(outcome));
-                let written = written.flat_map(|(command, _)| uses_of(command)).filter(|(_, of)| of.writes);
+                let written =
+                    written.flat_map(|(command, _)| uses_of(command)).filter(|(_, access)| access.writes);
                 written.map(|(key, _)| key).collect()
             }
         };
         let keys: Vec<Key> = keys.into_iter().collect();
         for keys in keys.chunks(EXCHANGE_KEYS_MAX) {
-            let is_told = self.tell(keys).await;
+            let is_copied = self.copy_keys(keys).await;
             let counter =
-                if is_told { &self.counters.upstream_written } else { &self.counters.upstream_unwritten };
+                if is_copied { &self.counters.upstream_written } else { &self.counters.upstream_unwritten };
             add(counter, keys.len() as u64);
         }
     }
@@ -279,10 +282,10 @@ impl Upstream {
                  set --upstream-writes both, or end the upstream first"
             )));
         }
-        let told = self.flush_database(self.database_of(namespace)).await;
+        let acks = self.flush_database(self.database_of(namespace)).await;
         self.settled.lock().clear();
-        told.map_err(|why| {
-            RouteError::Refused(format!("all keys would reappear from the upstream {address}: {why}"))
+        acks.map_err(|reason| {
+            RouteError::Refused(format!("all keys would reappear from the upstream {address}: {reason}"))
         })
     }
 
@@ -292,59 +295,63 @@ impl Upstream {
         }
         let mut sent = BytesMut::new();
         self.dialect.flush(database, &mut sent);
-        let told = self.nodes.exchange_with_all(&sent, |input| self.dialect.told(input)).await?;
-        told.into_iter().collect()
+        let acks = self.nodes.exchange_with_all(&sent, |input| self.dialect.parse_ack(input)).await?;
+        acks.into_iter().collect()
     }
 
     /// Fetches each key that a command will read from the upstream, unless the cluster has the key or its
     /// mark (the hidden record that a client wrote or deleted it). Then writes the mark of each key that a
     /// command will write.
-    async fn bring(&self, uses: HashMap<Key, KeyAccess>) -> FetchReport {
-        let mut brought = FetchReport::default();
-        let wanted = uses.into_iter().filter_map(|(key, of)| self.unsettled(key, of));
+    async fn fetch_missing(&self, uses: HashMap<Key, KeyAccess>) -> FetchReport {
+        let mut fetched = FetchReport::default();
+        let wanted = uses.into_iter().filter_map(|(key, access)| self.unsettled_key(key, access));
         let (mut unknown, mut to_mark): (Vec<UnsettledKey>, Vec<UnsettledKey>) =
-            wanted.partition(|wanted| wanted.of.reads);
+            wanted.partition(|wanted| wanted.access.reads);
         for _ in 0..ROUNDS_MAX {
             if unknown.is_empty() {
                 break;
             }
-            let mut absent = self.look_at(std::mem::take(&mut unknown), &mut to_mark, &mut brought).await;
+            let mut absent =
+                self.check_presence(std::mem::take(&mut unknown), &mut to_mark, &mut fetched).await;
             while !absent.is_empty() {
                 let group = absent.split_off(absent.len().saturating_sub(FETCHED_KEYS_MAX));
-                let found = self.ask_all(group, &mut to_mark, &mut brought).await;
-                unknown.extend(self.store(found, &mut to_mark, &mut brought).await);
+                let found = self.ask_all(group, &mut to_mark, &mut fetched).await;
+                unknown.extend(self.store(found, &mut to_mark, &mut fetched).await);
             }
         }
         for wanted in unknown {
-            let why = "others change the key at the same time, and it is not in the cluster yet; try again";
-            brought.failed.insert(wanted.key, RouteError::Refused(why.into()));
+            let reason =
+                "others change the key at the same time, and it is not in the cluster yet; try again";
+            fetched.failed.insert(wanted.key, RouteError::Refused(reason.into()));
         }
-        self.mark(to_mark, &mut brought).await;
-        brought
+        self.mark(to_mark, &mut fetched).await;
+        fetched
     }
 
     /// Checks whether the cluster has each key and its mark (the hidden record that a client wrote or deleted
     /// it). Returns the keys for which it has neither, which must be looked up in the upstream. A key that
     /// exists without a mark and is about to be written is added to `to_mark`.
-    async fn look_at(
+    async fn check_presence(
         &self,
         unknown: Vec<UnsettledKey>,
         to_mark: &mut Vec<UnsettledKey>,
-        brought: &mut FetchReport,
+        fetched: &mut FetchReport,
     ) -> Vec<UnsettledKey> {
-        let looks =
-            unknown.iter().map(|wanted| look(&wanted.key, [&wanted.key.bytes, &wanted.mark])).collect();
+        let checks = unknown
+            .iter()
+            .map(|wanted| versions_call(&wanted.key, [&wanted.key.bytes, &wanted.mark]))
+            .collect();
         let mut absent = Vec::new();
-        for (wanted, outcome) in unknown.into_iter().zip(self.router.execute_all(looks).await) {
+        for (wanted, outcome) in unknown.into_iter().zip(self.router.execute_all(checks).await) {
             match versions(outcome) {
-                Err(error) => drop(brought.failed.insert(wanted.key, error)),
+                Err(error) => drop(fetched.failed.insert(wanted.key, error)),
                 Ok([0, 0]) => absent.push(wanted),
-                Ok([_, 0]) => brought.has(wanted, to_mark),
+                Ok([_, 0]) => fetched.has(wanted, to_mark),
                 Ok(_) => {
                     // The mark exists, so a client has written or deleted the key. The slave must not fetch
                     // it from the upstream, even if the cluster lacks it.
                     self.remember(&wanted.key);
-                    brought.there.insert(wanted.key);
+                    fetched.to_reread.insert(wanted.key);
                 }
             }
         }
@@ -353,35 +360,35 @@ impl Upstream {
 
     /// Looks up these keys in the upstream, and returns the records that it has. If it lacks a key that is
     /// about to be written, the key is added to `to_mark`, the keys that the slave will stop fetching. Failed
-    /// lookups are recorded in `brought`.
+    /// lookups are recorded in `fetched`.
     async fn ask_all(
         &self,
         absent: Vec<UnsettledKey>,
         to_mark: &mut Vec<UnsettledKey>,
-        brought: &mut FetchReport,
+        fetched: &mut FetchReport,
     ) -> Vec<(UnsettledKey, UpstreamRecord)> {
-        let asked = join_all(absent.chunks(EXCHANGE_KEYS_MAX).map(|wanted| self.ask(wanted))).await;
+        let lookups = join_all(absent.chunks(EXCHANGE_KEYS_MAX).map(|wanted| self.fetch(wanted))).await;
         let mut found = Vec::new();
-        for (wanted, held) in absent.into_iter().zip(asked.into_iter().flatten()) {
+        for (wanted, held) in absent.into_iter().zip(lookups.into_iter().flatten()) {
             match held {
                 Ok(Some(held)) => found.push((wanted, held)),
-                Ok(None) if wanted.of.writes => to_mark.push(wanted),
+                Ok(None) if wanted.access.writes => to_mark.push(wanted),
                 Ok(None) => {}
-                Err(why) => drop(brought.failed.insert(wanted.key, RouteError::Refused(why))),
+                Err(reason) => drop(fetched.failed.insert(wanted.key, RouteError::Refused(reason))),
             }
         }
         found
     }
 
-    fn unsettled(&self, key: Key, of: KeyAccess) -> Option<UnsettledKey> {
-        let is_settled = self.settled.lock().get(&key).is_some_and(|since| since.elapsed() < SETTLED_LIFE);
+    fn unsettled_key(&self, key: Key, access: KeyAccess) -> Option<UnsettledKey> {
+        let is_settled = self.settled.lock().get(&key).is_some_and(|since| since.elapsed() < SETTLED_TTL);
         if is_settled {
             return None;
         }
         // The slave cannot name a mark (the hidden record of a client's write) for a key that is too long, or
         // has `}` but no hash tag. It therefore never fetches such a key from the upstream.
         let mark = companion(&key.bytes, UPSTREAM_MARK).filter(|mark| mark.len() <= dkc_kv::KEY_MAX_BYTES)?;
-        Some(UnsettledKey { key, mark, of })
+        Some(UnsettledKey { key, mark, access })
     }
 
     fn remember(&self, key: &Key) {
@@ -395,8 +402,8 @@ impl Upstream {
     }
 
     /// Writes each key's mark, the hidden key that stops all slaves from fetching the key from the upstream.
-    /// Records failures in `brought`.
-    async fn mark(&self, wanted: Vec<UnsettledKey>, brought: &mut FetchReport) {
+    /// Records failures in `fetched`.
+    async fn mark(&self, wanted: Vec<UnsettledKey>, fetched: &mut FetchReport) {
         let call = |wanted: &UnsettledKey| {
             let all = vec![mark_of(wanted)];
             write(Operations { key: wanted.key.clone(), watched: None, all })
@@ -405,7 +412,7 @@ impl Upstream {
         for (wanted, outcome) in wanted.into_iter().zip(outcomes) {
             match not_carried_out(outcome) {
                 Ok(_) => self.remember(&wanted.key),
-                Err(error) => drop(brought.failed.insert(wanted.key, error)),
+                Err(error) => drop(fetched.failed.insert(wanted.key, error)),
             }
         }
     }
@@ -413,32 +420,32 @@ impl Upstream {
     /// Copies the current state of these keys to the upstream, and repeats that for keys that changed
     /// meanwhile. Concurrent writers do the same, so the last one copies the final state. Returns false on an
     /// error, or if a key has changed again during the last attempt.
-    async fn tell(&self, keys: &[Key]) -> bool {
+    async fn copy_keys(&self, keys: &[Key]) -> bool {
         let mut keys = keys.to_vec();
         for key in &keys {
             if self.has_database(self.database_of(&key.namespace)).await != Ok(true) {
                 return false;
             }
         }
-        for _ in 0..TELLS_MAX {
+        for _ in 0..COPY_ATTEMPTS_MAX {
             let Some(held) = self.held(&keys).await else { return false };
-            let (theirs, now_ms) =
+            let (upstream_keys, now_ms) =
                 (keys.iter().map(|key| self.key_of(key)).collect::<Vec<_>>(), clock::now_ms());
             let put = |at: usize, sent: &mut BytesMut| {
-                self.dialect.tell(&theirs[at], held[at].1.as_ref(), now_ms, sent)
+                self.dialect.put_write(&upstream_keys[at], held[at].1.as_ref(), now_ms, sent)
             };
-            let told = self.nodes.exchange(&theirs, put, |input| self.dialect.told(input)).await;
-            let Ok(told) = told else { return false };
-            let refusal = told.into_iter().find_map(Result::err);
+            let acks = self.nodes.exchange(&upstream_keys, put, |input| self.dialect.parse_ack(input)).await;
+            let Ok(acks) = acks else { return false };
+            let refusal = acks.into_iter().find_map(Result::err);
             let is_refused = refusal.is_some();
             *self.refusal.lock() = refusal;
             if is_refused {
                 return false;
             }
-            let looks = keys.iter().map(|key| look(key, [&key.bytes])).collect();
-            let now = self.router.execute_all(looks).await.into_iter().map(versions);
+            let checks = keys.iter().map(|key| versions_call(key, [&key.bytes])).collect();
+            let now = self.router.execute_all(checks).await.into_iter().map(versions);
             let changed =
-                keys.into_iter().zip(held).zip(now).filter(|((_, (told, _)), now)| *now != Ok([*told]));
+                keys.into_iter().zip(held).zip(now).filter(|((_, (acks, _)), now)| *now != Ok([*acks]));
             keys = changed.map(|((key, _), _)| key).collect();
             if keys.is_empty() {
                 return true;
@@ -515,9 +522,9 @@ impl Upstream {
     /// Returns the upstream's database for a namespace. Database N of a pair is the namespace `NAMESPACE-N`,
     /// and maps to the upstream's configured database plus N.
     fn database_of(&self, namespace: &Namespace) -> u32 {
-        let behind = namespace.as_str().strip_prefix(self.namespace.as_str());
+        let suffix = namespace.as_str().strip_prefix(self.namespace.as_str());
         self.nodes.first_database()
-            + behind.and_then(|behind| behind.strip_prefix('-')?.parse().ok()).unwrap_or(0)
+            + suffix.and_then(|suffix| suffix.strip_prefix('-')?.parse().ok()).unwrap_or(0)
     }
 }
 
@@ -525,22 +532,24 @@ impl FetchReport {
     /// Records that the cluster has this key. If a command is about to write it, the key is added to
     /// `to_mark`, the keys that the slave will stop fetching from the upstream.
     fn has(&mut self, wanted: UnsettledKey, to_mark: &mut Vec<UnsettledKey>) {
-        self.there.insert(wanted.key.clone());
-        if wanted.of.writes {
+        self.to_reread.insert(wanted.key.clone());
+        if wanted.access.writes {
             to_mark.push(wanted);
         }
     }
 }
 
-/// Returns the key if the command is an unconditional set with no TTL, or one of at least [`STAYS_MIN`].
+/// Returns the key if the command is an unconditional set with no TTL, or one of at least [`LONG_TTL_MIN`].
 fn overwritten(command: &Command) -> Option<&Key> {
-    let stays = |expiry: &Expiry| match expiry {
+    let is_long_lived = |expiry: &Expiry| match expiry {
         Expiry::Never => true,
-        Expiry::After(ms) => u128::from(*ms) >= STAYS_MIN.as_millis(),
-        Expiry::At(at_ms) => u128::from(at_ms.saturating_sub(clock::now_ms())) >= STAYS_MIN.as_millis(),
+        Expiry::After(ms) => u128::from(*ms) >= LONG_TTL_MIN.as_millis(),
+        Expiry::At(at_ms) => u128::from(at_ms.saturating_sub(clock::now_ms())) >= LONG_TTL_MIN.as_millis(),
     };
     match command {
-        Command::Write(Write::Store { key, mode: StoreMode::Set, expiry, .. }) if stays(expiry) => Some(key),
+        Command::Write(Write::Store { key, mode: StoreMode::Set, expiry, .. }) if is_long_lived(expiry) => {
+            Some(key)
+        }
         _ => None,
     }
 }
@@ -549,7 +558,7 @@ fn mark_of(wanted: &UnsettledKey) -> Operation {
     let set = StringAct::Set {
         value: Bytes::new(),
         condition: None,
-        expiry: Some(Expiry::After(MARK_LIFE.as_millis() as u64)),
+        expiry: Some(Expiry::After(MARK_TTL.as_millis() as u64)),
         answer: SetAnswer::Okay,
     };
     Operation { key: wanted.mark.clone(), act: Act::String(set) }
@@ -560,22 +569,22 @@ fn write(operations: Operations) -> Call {
 }
 
 /// Returns a call that reads the versions of `names`, which must be in the slot of `key`.
-fn look<const N: usize>(key: &Key, names: [&Bytes; N]) -> Call {
+fn versions_call<const N: usize>(key: &Key, names: [&Bytes; N]) -> Call {
     let version = |name: &Bytes| Operation { key: name.clone(), act: Act::Key(KeyAct::Version) };
     let all = names.into_iter().map(version).collect();
     let operations = Operations { key: key.clone(), watched: Some(Vec::new()), all };
     Command::Read(Read::Operations(Box::new(operations))).into()
 }
 
-/// Parses the reply to [`look`]. The version of a missing key is 0.
+/// Parses the reply to [`versions_call`]. The version of a missing key is 0.
 fn versions<const N: usize>(outcome: Result<Reply, RouteError>) -> Result<[u64; N], RouteError> {
     let reply = not_carried_out(outcome)?;
-    let Reply::Value(Value::Array(parts)) = &reply else { return Err(unexpected(&reply)) };
+    let Reply::Value(Value::Array(parts)) = &reply else { return Err(unexpected_reply(&reply)) };
     let version = |part: &Value| if let Value::Integer(version) = part { *version as u64 } else { 0 };
-    parts.iter().map(version).collect::<Vec<u64>>().try_into().map_err(|_| unexpected(&reply))
+    parts.iter().map(version).collect::<Vec<u64>>().try_into().map_err(|_| unexpected_reply(&reply))
 }
 
-fn unexpected(reply: &Reply) -> RouteError {
+fn unexpected_reply(reply: &Reply) -> RouteError {
     RouteError::Refused(format!("unexpected reply to a key lookup: {reply:?}"))
 }
 

@@ -84,11 +84,12 @@ impl Nodes {
     }
 
     /// Returns the error of the last refresh, or of the last exchange with a primary, if it failed.
-    pub fn trouble(&self) -> Option<String> {
+    pub fn problem(&self) -> Option<String> {
         let state = self.state.lock();
         state.error.clone().or_else(|| {
-            let (link, why) = state.primaries.iter().find_map(|(_, link)| Some((link, link.trouble()?)))?;
-            Some(if self.discovery.is_some() { format!("{}: {why}", link.address) } else { why })
+            let (link, reason) =
+                state.primaries.iter().find_map(|(_, link)| Some((link, link.problem()?)))?;
+            Some(if self.discovery.is_some() { format!("{}: {reason}", link.address) } else { reason })
         })
     }
 
@@ -105,7 +106,8 @@ impl Nodes {
     /// Refreshes the primaries unless `is_recent` accepts the start and end times of the last refresh.
     async fn refresh_unless(&self, is_recent: impl Fn(Instant, Instant) -> bool) {
         let Some(discovery) = &self.discovery else { return };
-        let is_done = || self.state.lock().last_refresh.is_some_and(|(began, ended)| is_recent(began, ended));
+        let is_done =
+            || self.state.lock().last_refresh.is_some_and(|(started, ended)| is_recent(started, ended));
         if is_done() {
             return;
         }
@@ -113,10 +115,10 @@ impl Nodes {
         if is_done() {
             return;
         }
-        let began = Instant::now();
+        let started = Instant::now();
         let found = discovery.newest_topology().await;
         let mut state = self.state.lock();
-        state.last_refresh = Some((began, Instant::now()));
+        state.last_refresh = Some((started, Instant::now()));
         match found {
             Ok(Topology { is_failing_over: true, .. }) => {
                 state.primaries = Primaries::default();
@@ -124,9 +126,9 @@ impl Nodes {
             }
             Ok(topology) => {
                 state.primaries = self.links_to(topology.primaries, &state.primaries);
-                (state.confirmed_at, state.error) = (Some(began), None);
+                (state.confirmed_at, state.error) = (Some(started), None);
             }
-            Err(why) => state.error = Some(why),
+            Err(reason) => state.error = Some(reason),
         }
     }
 
@@ -161,7 +163,7 @@ impl Nodes {
         let Some(connected) = link.last_connected().filter(|_| self.access.sentinel.is_some()) else {
             return Ok(answers);
         };
-        self.refresh_unless(|began, _| began >= connected).await;
+        self.refresh_unless(|started, _| started >= connected).await;
         let state = self.state.lock();
         let is_named = state.primaries.iter().any(|(_, primary)| primary.address == link.address);
         if is_named && state.confirmed_at >= Some(connected) {
@@ -185,17 +187,18 @@ impl Nodes {
             let slot = cluster_slot(&key.bytes);
             let (_, link) =
                 &primaries[primaries.partition_point(|(last, _)| *last < slot).min(primaries.len() - 1)];
-            let (_, places, sent) = parts.entry(&link.address).or_insert((link, Vec::new(), BytesMut::new()));
-            places.push(place);
+            let (_, positions, sent) =
+                parts.entry(&link.address).or_insert((link, Vec::new(), BytesMut::new()));
+            positions.push(place);
             put(place, sent);
         }
         let exchanges: Vec<_> = parts
             .values()
-            .map(|(link, places, sent)| self.exchange_with(link, sent, places.len(), &read))
+            .map(|(link, positions, sent)| self.exchange_with(link, sent, positions.len(), &read))
             .collect();
         let answers = try_join_all(exchanges).await?.into_iter().flatten();
         let mut all: Vec<(&usize, T)> =
-            parts.values().flat_map(|(_, places, _)| places).zip(answers).collect();
+            parts.values().flat_map(|(_, positions, _)| positions).zip(answers).collect();
         all.sort_by_key(|(place, _)| **place);
         Ok(all.into_iter().map(|(_, answer)| answer).collect())
     }

@@ -13,7 +13,7 @@ use dkc_router::{Call, RouteError};
 use super::{FetchReport, STAGED, UnsettledKey, Upstream, UpstreamRecord, not_carried_out, write};
 use crate::statistics::add;
 
-const STAGED_LIFE: Duration = Duration::from_secs(60);
+const STAGED_TTL: Duration = Duration::from_secs(60);
 
 /// An item that is stored under a temporary name until a transaction renames it.
 struct StagedItem {
@@ -29,14 +29,14 @@ impl Upstream {
         &self,
         found: Vec<(UnsettledKey, UpstreamRecord)>,
         to_mark: &mut Vec<UnsettledKey>,
-        brought: &mut FetchReport,
+        fetched: &mut FetchReport,
     ) -> Vec<UnsettledKey> {
         let staged = self.stage(&found).await;
         let mut ready = Vec::new();
         for ((wanted, held), staged) in found.into_iter().zip(staged) {
             match staged {
                 Ok(staged) => ready.push((wanted, held, staged)),
-                Err(error) => drop(brought.failed.insert(wanted.key, error)),
+                Err(error) => drop(fetched.failed.insert(wanted.key, error)),
             }
         }
         let now_ms = clock::now_ms();
@@ -46,17 +46,17 @@ impl Upstream {
         let outcomes = self.router.execute_all(ready.iter().map(call).collect()).await;
         let mut unknown = Vec::new();
         for ((wanted, ..), outcome) in ready.into_iter().zip(outcomes) {
-            let not_taken = |why: &str| {
+            let not_taken = |reason: &str| {
                 add(&self.counters.upstream_failed, 1);
-                RouteError::Refused(self.not_taken(why))
+                RouteError::Refused(self.import_error(reason))
             };
             let error = match not_carried_out(outcome) {
                 Ok(Reply::Value(Value::Array(parts))) => match parts.first() {
                     Some(Value::Fault(fault)) => not_taken(&fault.to_string()),
-                    Some(Value::Error(why)) => not_taken(&String::from_utf8_lossy(why)),
+                    Some(Value::Error(reason)) => not_taken(&String::from_utf8_lossy(reason)),
                     _ => {
                         add(&self.counters.upstream_stored, 1);
-                        brought.has(wanted, to_mark);
+                        fetched.has(wanted, to_mark);
                         continue;
                     }
                 },
@@ -67,10 +67,10 @@ impl Upstream {
                 // The cluster refuses the value, for example because it is too large for one write. The slave
                 // adds an explanation, except to out-of-space errors, which clients recognise by the prefix
                 // `OOM`.
-                Err(RouteError::Refused(why)) if !why.starts_with(NO_SPACE) => not_taken(&why),
+                Err(RouteError::Refused(reason)) if !reason.starts_with(NO_SPACE) => not_taken(&reason),
                 Err(error) => error,
             };
-            brought.failed.insert(wanted.key, error);
+            fetched.failed.insert(wanted.key, error);
         }
         unknown
     }
@@ -83,7 +83,7 @@ impl Upstream {
         found: &[(UnsettledKey, UpstreamRecord)],
     ) -> Vec<Result<Option<StagedItem>, RouteError>> {
         let mut staged: Vec<_> = found.iter().map(|_| Ok(None)).collect();
-        let (mut places, mut calls) = (Vec::new(), Vec::new());
+        let (mut positions, mut calls) = (Vec::new(), Vec::new());
         for (at, (wanted, held)) in found.iter().enumerate() {
             let (UpstreamRecord { flags: flags @ 1.., content: Content::String(value), .. }, Some(name)) =
                 (held, companion(&wanted.key.bytes, STAGED))
@@ -91,15 +91,15 @@ impl Upstream {
                 continue;
             };
             let key = Key { namespace: wanted.key.namespace.clone(), bytes: name.clone() };
-            let expiry = Expiry::After(STAGED_LIFE.as_millis() as u64);
+            let expiry = Expiry::After(STAGED_TTL.as_millis() as u64);
             let (mode, flags, value) = (StoreMode::Set, *flags, value.clone());
-            places.push((at, name));
+            positions.push((at, name));
             calls.push(Call::from(Command::Write(Write::Store { key, mode, flags, expiry, value })));
         }
-        for ((at, name), outcome) in places.into_iter().zip(self.router.execute_all(calls).await) {
+        for ((at, name), outcome) in positions.into_iter().zip(self.router.execute_all(calls).await) {
             staged[at] = match not_carried_out(outcome) {
                 Ok(Reply::Stored { version }) => Ok(Some(StagedItem { name, version })),
-                Ok(_) => Err(RouteError::Refused(self.not_taken("it is too large"))),
+                Ok(_) => Err(RouteError::Refused(self.import_error("it is too large"))),
                 Err(error) => Err(error),
             };
         }

@@ -78,7 +78,7 @@ impl SnapshotRegistry {
     /// Makes compactions keep abandoned rows whenever an engine snapshot is open, so that dropping them
     /// cannot make a blob file partly dead. In stores that older releases created, the engine rewrites such
     /// files, and can panic if a snapshot is open meanwhile.
-    pub fn spare_files(&self) {
+    pub fn keep_files(&self) {
         self.spares_files.store(true, Ordering::Relaxed);
     }
 
@@ -92,7 +92,7 @@ impl SnapshotRegistry {
         self.is_large.load(Ordering::Relaxed)
     }
 
-    pub fn are_files_spared(&self) -> bool {
+    pub fn are_files_kept(&self) -> bool {
         self.spares_files.load(Ordering::Relaxed) && self.is_any_open()
     }
 
@@ -194,8 +194,8 @@ pub fn release(database: &Database, rows: &Keyspace, moments: &SnapshotRegistry)
         let Some(level) = INNER_LEVELS.clone().find(is_empty) else { break };
         // The version would keep its files.
         drop(version);
-        let nothing = Arc::new(PullDown(level, level));
-        rows.tree.compact(nothing, moments.earliest(database))?;
+        let no_op = Arc::new(PullDown(level, level));
+        rows.tree.compact(no_op, moments.earliest(database))?;
     }
     Ok(())
 }

@@ -44,7 +44,7 @@ const VALUE_FILE_BYTES: u64 = (8 << 20) / SMALLER;
 ///
 /// That rewriting skips files to which tables outside the compaction refer, which is nearly all files. It
 /// also panics if two such files have the same key and both versions are newer than an open snapshot. Stores
-/// that older releases created still have it turned on (see [`SnapshotRegistry::spare_files`]).
+/// that older releases created still have it turned on (see [`SnapshotRegistry::keep_files`]).
 const NEVER_STALE: f32 = 2.0;
 
 pub fn open_database(
@@ -150,7 +150,7 @@ impl Factory for CompactionRules {
         if self.moments.is_large() {
             step_back();
         }
-        let keeps_all = self.moments.are_files_spared();
+        let keeps_all = self.moments.are_files_kept();
         Box::new(Filter { incarnations: self.incarnations.clone(), keeps_all, last: None })
     }
 }

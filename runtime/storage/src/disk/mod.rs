@@ -91,7 +91,7 @@ pub fn open(
         durable_file::sync_directory_of(created).map_err(StorageError::io("sync the parent of", created))?;
     }
     if empties_files(&rows) {
-        moments.spare_files();
+        moments.keep_files();
     }
     Ok(Arc::new(Fjall { rows, database, directory: directory.into(), moments, changing: Arc::default() }))
 }
@@ -120,7 +120,7 @@ impl View for Fjall {
     }
 
     fn first_key(&self, from: &[u8], to: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        first_key(self.rows.range::<&[u8], _>(bounds(from, to))).map_err(self.failed("read a key"))
+        first_key(self.rows.range::<&[u8], _>(bounds(from, to))).map_err(self.fatal_error("read a key"))
     }
 }
 
@@ -209,7 +209,7 @@ impl Engine for Fjall {
     fn forget(&self, from: &[u8], to: &[u8]) -> Result<(), StorageError> {
         let _changing = self.changing.clone();
         let forgotten = self.rows.tree.drop_range::<&[u8], _>(from..to);
-        forgotten.map_err(|source| self.failed("forget rows")(source.into()))
+        forgotten.map_err(|source| self.fatal_error("forget rows")(source.into()))
     }
 
     fn write_catalog(&self, text: &str) -> Result<(), StorageError> {
@@ -238,7 +238,7 @@ impl Engine for Fjall {
     }
 
     fn merge(&self, is_awaited: bool) -> Result<(), StorageError> {
-        self.compact_apart(|| {
+        self.compact_on_thread(|| {
             if is_awaited {
                 keep_priority();
             }
@@ -251,7 +251,7 @@ impl Engine for Fjall {
         if !compaction::is_front_due(&self.rows) {
             return Ok(());
         }
-        self.compact_apart(|| compaction::compact_front(&self.database, &self.rows, &self.moments))
+        self.compact_on_thread(|| compaction::compact_front(&self.database, &self.rows, &self.moments))
     }
 
     fn may_block(&self) -> bool {
@@ -260,7 +260,7 @@ impl Engine for Fjall {
 
     fn release(&self) -> Result<(), StorageError> {
         let _changing = self.changing.clone();
-        compaction::release(&self.database, &self.rows, &self.moments).map_err(self.failed("compact"))
+        compaction::release(&self.database, &self.rows, &self.moments).map_err(self.fatal_error("compact"))
     }
 }
 
@@ -268,7 +268,7 @@ impl Fjall {
     /// Converts an error after which the process ends. Its cause may be a damaged table, on which the engine
     /// would fail again, so the next start is asked to check all tables. A failed background compaction only
     /// shows as a poisoned engine.
-    fn failed(&self, step: &'static str) -> impl FnOnce(fjall::Error) -> StorageError {
+    fn fatal_error(&self, step: &'static str) -> impl FnOnce(fjall::Error) -> StorageError {
         move |source| {
             let is_poisoned = matches!(source, fjall::Error::Poisoned);
             let error = StorageError::engine(step)(source);
@@ -281,12 +281,15 @@ impl Fjall {
 
     /// Runs a compaction on a new thread and waits for it. The compaction may lower its thread's priority,
     /// which must not affect a pooled thread.
-    fn compact_apart(&self, compact: impl FnOnce() -> fjall::Result<()> + Send) -> Result<(), StorageError> {
+    fn compact_on_thread(
+        &self,
+        compact: impl FnOnce() -> fjall::Result<()> + Send,
+    ) -> Result<(), StorageError> {
         let _changing = self.changing.clone();
         std::thread::scope(|scope| {
             let merging = std::thread::Builder::new().name("state-merge".into()).spawn_scoped(scope, compact);
             let merging = merging.map_err(StorageError::io("start a thread for", "the state store"))?;
-            merging.join().unwrap_or(Err(fjall::Error::Poisoned)).map_err(self.failed("compact"))
+            merging.join().unwrap_or(Err(fjall::Error::Poisoned)).map_err(self.fatal_error("compact"))
         })
     }
 
@@ -294,7 +297,7 @@ impl Fjall {
         let mut retry = Retry::within(COMPACTION_WAIT_MAX, COMPACTION_POLL_INTERVAL);
         loop {
             // The journal is empty, so this call only reports whether a background compaction has failed.
-            self.database.persist(PersistMode::Buffer).map_err(self.failed("compact"))?;
+            self.database.persist(PersistMode::Buffer).map_err(self.fatal_error("compact"))?;
             if self.rows.tree.l0_run_count() < WAITING_RUNS_MAX || !retry.pause_blocking() {
                 return Ok(());
             }
@@ -326,19 +329,19 @@ impl TableLoader {
         Ok(TableLoader { pieces: Some(pieces), loader: Some(loader) })
     }
 
-    fn tell(&mut self, piece: Piece) -> Result<(), StorageError> {
+    fn send(&mut self, piece: Piece) -> Result<(), StorageError> {
         let is_taken = self.pieces.as_ref().is_some_and(|pieces| pieces.send(piece).is_ok());
         // The loader thread only ends early after an error.
-        if is_taken { Ok(()) } else { self.join().and(Err(gave_up())) }
+        if is_taken { Ok(()) } else { self.join().and(Err(loader_ended())) }
     }
 
     fn join(&mut self) -> Result<(), StorageError> {
         self.pieces = None;
-        self.loader.take().map_or(Ok(()), |loader| loader.join().unwrap_or_else(|_| Err(gave_up())))
+        self.loader.take().map_or(Ok(()), |loader| loader.join().unwrap_or_else(|_| Err(loader_ended())))
     }
 }
 
-fn gave_up() -> StorageError {
+fn loader_ended() -> StorageError {
     StorageError::InstallFailed("the loader has ended".into())
 }
 
@@ -371,11 +374,11 @@ fn load(rows: &Keyspace, pieces: &Receiver<Piece>, changing: &Weak<()>) -> Resul
 
 impl Ingestion for TableLoader {
     fn write(&mut self, rows: Vec<IngestedRow>) -> Result<(), StorageError> {
-        self.tell(Piece::Rows(rows))
+        self.send(Piece::Rows(rows))
     }
 
     fn finish(mut self: Box<Self>) -> Result<(), StorageError> {
-        self.tell(Piece::End)?;
+        self.send(Piece::End)?;
         self.join()
     }
 }
@@ -441,7 +444,7 @@ mod tests {
     }
 
     /// Returns the number of rows of each incarnation.
-    fn counted(view: &dyn View) -> Vec<(u64, u32)> {
+    fn row_counts(view: &dyn View) -> Vec<(u64, u32)> {
         let mut counts = BTreeMap::new();
         view.scan(&prefix(0), &[0xFF], &mut |key, value| {
             let row = u32::from_be_bytes(*key[8..].first_chunk().unwrap());
@@ -462,8 +465,8 @@ mod tests {
         held.remove(1).forget();
         place.forget_ended();
         place.engine.rows.major_compact().unwrap();
-        assert_eq!(counted(&place.engine), [(1, ROWS), (3, ROWS)]);
-        assert_eq!(counted(&*before), [(1, ROWS), (2, ROWS), (3, ROWS)], "a view is of its moment");
+        assert_eq!(row_counts(&place.engine), [(1, ROWS), (3, ROWS)]);
+        assert_eq!(row_counts(&*before), [(1, ROWS), (2, ROWS), (3, ROWS)], "a view is of its moment");
     }
 
     #[test]
@@ -484,7 +487,7 @@ mod tests {
             place.engine.rows.major_compact().unwrap();
             for (count, view) in &views {
                 let want: Vec<(u64, u32)> = (1..=*count).map(|number| (number, ROWS)).collect();
-                assert_eq!(counted(&**view), want);
+                assert_eq!(row_counts(&**view), want);
             }
             views.remove(1);
         }
@@ -499,7 +502,7 @@ mod tests {
         second.forget();
         drop(second);
         place.forget_ended();
-        assert_eq!(counted(&place.engine), [(1, ROWS)]);
+        assert_eq!(row_counts(&place.engine), [(1, ROWS)]);
     }
 
     #[test]
@@ -509,8 +512,8 @@ mod tests {
         let mut ingestion = place.engine.begin().unwrap();
         ingestion.write(vec![(first.key(b"row"), Some(Bytes::from_static(b"value")))]).unwrap();
         drop(ingestion);
-        assert_eq!(counted(&place.engine), []);
+        assert_eq!(row_counts(&place.engine), []);
         place.ingest(&[first]);
-        assert_eq!(counted(&place.engine), [(1, ROWS)]);
+        assert_eq!(row_counts(&place.engine), [(1, ROWS)]);
     }
 }

@@ -30,7 +30,7 @@ pub struct Budget {
     /// True if an ingestion was requested although the generation is not full.
     is_urgent: AtomicBool,
     full: Notify,
-    room: Notify,
+    space_freed: Notify,
     waits: AtomicU64,
     waited_ms: AtomicU64,
 }
@@ -60,7 +60,7 @@ impl Budget {
             is_closing: AtomicBool::new(false),
             is_urgent: AtomicBool::new(false),
             full: Notify::new(),
-            room: Notify::new(),
+            space_freed: Notify::new(),
             waits: AtomicU64::new(0),
             waited_ms: AtomicU64::new(0),
         }
@@ -91,25 +91,25 @@ impl Budget {
         self.shrink(bytes);
         self.frozen_bytes.store(bytes, Ordering::Relaxed);
         self.replay_bytes.store(0, Ordering::Relaxed);
-        self.room.notify_waiters();
+        self.space_freed.notify_waiters();
     }
 
     /// Resets the counters after a freeze found no rows. Any remaining count belongs to dropped tablets.
-    pub fn nothing_grows(&self) {
+    pub fn reset_counts(&self) {
         self.growing_bytes.store(0, Ordering::Relaxed);
         self.replay_bytes.store(0, Ordering::Relaxed);
-        self.room.notify_waiters();
+        self.space_freed.notify_waiters();
     }
 
-    pub fn thawed(&self) {
+    pub fn release_frozen(&self) {
         self.frozen_bytes.store(0, Ordering::Relaxed);
-        self.room.notify_waiters();
+        self.space_freed.notify_waiters();
     }
 
     /// Wakes all waiters and turns backpressure off permanently.
     pub fn close(&self) {
         self.is_closing.store(true, Ordering::Relaxed);
-        self.room.notify_waiters();
+        self.space_freed.notify_waiters();
     }
 
     /// Returns how many full generations the growing rows amount to, by memory or by replay cost.
@@ -141,14 +141,14 @@ impl Budget {
         if self.has_room() {
             return;
         }
-        let began = Instant::now();
+        let started = Instant::now();
         while !self.has_room() {
             self.full.notify_one();
             // The timeout covers a notification that arrives between the check and the wait.
-            let _ = tokio::time::timeout(POLL_INTERVAL, self.room.notified()).await;
+            let _ = tokio::time::timeout(POLL_INTERVAL, self.space_freed.notified()).await;
         }
         self.waits.fetch_add(1, Ordering::Relaxed);
-        self.waited_ms.fetch_add(began.elapsed().as_millis() as u64, Ordering::Relaxed);
+        self.waited_ms.fetch_add(started.elapsed().as_millis() as u64, Ordering::Relaxed);
     }
 
     pub fn usage(&self) -> Usage {
@@ -169,7 +169,7 @@ mod tests {
         budget.grow(Growth { memory_bytes, replay_bytes });
     }
 
-    fn attended() -> Budget {
+    fn budget_with_waiter() -> Budget {
         let budget = Budget::new(100, 1000);
         assert!(futures::FutureExt::now_or_never(budget.wait_until_full()).is_none());
         budget
@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn one_generation_may_grow_while_another_is_ingested_and_no_more() {
-        let budget = attended();
+        let budget = budget_with_waiter();
         grown(&budget, 199, 199);
         assert!(budget.has_room(), "nothing is frozen: that is about to happen");
         grown(&budget, 1, 1);
@@ -195,7 +195,7 @@ mod tests {
         assert!(budget.has_room());
         grown(&budget, 100, 100);
         assert!(!budget.has_room());
-        budget.thawed();
+        budget.release_frozen();
         assert!(budget.has_room());
         assert_eq!(budget.usage(), Usage { growing_bytes: 100, ..Usage::default() });
     }
@@ -211,8 +211,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_waiting_writer_resumes_when_memory_is_freed_or_the_node_stops() {
-        for end in [Budget::thawed, Budget::close] {
-            let budget = attended();
+        for end in [Budget::release_frozen, Budget::close] {
+            let budget = budget_with_waiter();
             grown(&budget, 100, 100);
             budget.frozen(100);
             grown(&budget, 100, 100);

@@ -99,13 +99,13 @@ impl RowCache {
     }
 
     /// Returns the change counter. Read it before a lookup in the engine, and pass it to
-    /// [`RowCache::looked_up`].
+    /// [`RowCache::record_lookup`].
     pub fn changes(&self) -> u64 {
         self.changes
     }
 
     /// Caches the result of a lookup in the engine, unless the group has changed since `changes` was read.
-    pub fn looked_up(&mut self, changes: u64, row: &[u8], value: &Option<Bytes>) {
+    pub fn record_lookup(&mut self, changes: u64, row: &[u8], value: &Option<Bytes>) {
         if changes == self.changes && size_bytes(row, value.as_deref()) <= ROW_BYTES_MAX {
             self.node.rows.insert(Key(self.number, row.into()), value.clone());
         }
@@ -152,7 +152,7 @@ mod tests {
 
     fn look_up(cache: &mut RowCache, row: &str, found: Option<Bytes>) {
         let changes = cache.changes();
-        cache.looked_up(changes, row.as_bytes(), &found);
+        cache.record_lookup(changes, row.as_bytes(), &found);
     }
 
     fn check(cache: &mut RowCache, row: &str, want: Option<Option<Bytes>>) {
@@ -186,11 +186,11 @@ mod tests {
         let mut cache = RowCache::new(NodeCache::new(1 << 20));
         let before = cache.changes();
         commit(&mut cache, "a");
-        cache.looked_up(before, b"a", &value("old"));
+        cache.record_lookup(before, b"a", &value("old"));
         check(&mut cache, "a", None);
         let before = cache.changes();
         cache.clear();
-        cache.looked_up(before, b"a", &value("old"));
+        cache.record_lookup(before, b"a", &value("old"));
         check(&mut cache, "a", None);
     }
 

@@ -48,7 +48,7 @@ impl<'l> Iterator for LayerRows<'l> {
 
 impl Layer {
     pub fn get(&self, row: &[u8]) -> Option<&Option<Bytes>> {
-        self.rows.get(&LookupKey::new(row) as &dyn Ordered).map(|entry| &entry.value)
+        self.rows.get(&LookupKey::new(row) as &dyn RowOrder).map(|entry| &entry.value)
     }
 
     /// Writes a row, or removes it with `None`. If the layer does not have the row, it calls `is_new`, which
@@ -79,8 +79,8 @@ impl Layer {
 
     pub fn rows_from(&self, from: Bound<&[u8]>) -> LayerRows<'_> {
         let sought = from.map(LookupKey::new);
-        let from = sought.as_ref().map(|sought| sought as &dyn Ordered);
-        LayerRows(self.rows.range::<dyn Ordered, _>((from, Bound::Unbounded)))
+        let from = sought.as_ref().map(|sought| sought as &dyn RowOrder);
+        LayerRows(self.rows.range::<dyn RowOrder, _>((from, Bound::Unbounded)))
     }
 
     /// Returns the live rows that were written more than once in this layer.
@@ -148,12 +148,12 @@ fn head_of(row: &[u8]) -> u64 {
 }
 
 /// The ordering that [`Row`] and [`LookupKey`] share, so that a lookup does not have to copy its key.
-trait Ordered {
+trait RowOrder {
     fn head(&self) -> u64;
     fn bytes(&self) -> &[u8];
 }
 
-impl Ordered for Row {
+impl RowOrder for Row {
     fn head(&self) -> u64 {
         self.head
     }
@@ -163,7 +163,7 @@ impl Ordered for Row {
     }
 }
 
-impl Ordered for LookupKey<'_> {
+impl RowOrder for LookupKey<'_> {
     fn head(&self) -> u64 {
         self.head
     }
@@ -173,29 +173,29 @@ impl Ordered for LookupKey<'_> {
     }
 }
 
-fn order(left: &(impl Ordered + ?Sized), right: &(impl Ordered + ?Sized)) -> Ordering {
+fn order(left: &(impl RowOrder + ?Sized), right: &(impl RowOrder + ?Sized)) -> Ordering {
     left.head().cmp(&right.head()).then_with(|| left.bytes().cmp(right.bytes()))
 }
 
-impl Ord for dyn Ordered + '_ {
+impl Ord for dyn RowOrder + '_ {
     fn cmp(&self, other: &Self) -> Ordering {
         order(self, other)
     }
 }
 
-impl PartialOrd for dyn Ordered + '_ {
+impl PartialOrd for dyn RowOrder + '_ {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for dyn Ordered + '_ {
+impl PartialEq for dyn RowOrder + '_ {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other).is_eq()
     }
 }
 
-impl Eq for dyn Ordered + '_ {}
+impl Eq for dyn RowOrder + '_ {}
 
 impl Ord for Row {
     fn cmp(&self, other: &Row) -> Ordering {
@@ -217,8 +217,8 @@ impl PartialEq for Row {
 
 impl Eq for Row {}
 
-impl<'r> Borrow<dyn Ordered + 'r> for Row {
-    fn borrow(&self) -> &(dyn Ordered + 'r) {
+impl<'r> Borrow<dyn RowOrder + 'r> for Row {
+    fn borrow(&self) -> &(dyn RowOrder + 'r) {
         self
     }
 }

@@ -37,18 +37,18 @@ const SEALED_MAX: usize = 4;
 #[derive(Default)]
 pub struct PendingSplits {
     pub narrowed_to: Option<RangeInclusive<SlotId>>,
-    pub births: Vec<Arc<PendingTablet>>,
+    pub new_tablets: Vec<Arc<PendingTablet>>,
 }
 
 /// The immutable, frozen generation of one group.
 pub struct FrozenMemtable {
     pub group: GroupId,
-    pub home: RowLocation,
+    pub location: RowLocation,
     pub position: Position,
     /// The slots that the tablet keeps, if it was split in this generation.
     pub narrowed_to: Option<RangeInclusive<SlotId>>,
     /// The tablets that those splits create on this server.
-    pub births: Vec<Arc<PendingTablet>>,
+    pub new_tablets: Vec<Arc<PendingTablet>>,
     layers: Vec<Arc<Layer>>,
 }
 
@@ -127,7 +127,7 @@ impl Memtables {
     pub fn rows_from(&self, from: &[u8]) -> MergedRows<'_> {
         let older = self.sealed.iter().chain(self.frozen.iter().flat_map(|frozen| &frozen.layers));
         let layers = std::iter::once(&self.growing).chain(older.map(Arc::as_ref));
-        MergedRows::of(layers, Bound::Included(from))
+        MergedRows::from_layers(layers, Bound::Included(from))
     }
 
     /// Returns the current rows as immutable layers, the newest first.
@@ -151,7 +151,7 @@ impl Memtables {
     pub fn freeze(
         &mut self,
         group: GroupId,
-        home: RowLocation,
+        location: RowLocation,
         position: Position,
         split: PendingSplits,
     ) -> Arc<FrozenMemtable> {
@@ -163,8 +163,8 @@ impl Memtables {
             layers = vec![Arc::new(values.collect())];
         }
         self.growing_bytes = 0;
-        let PendingSplits { narrowed_to, births } = split;
-        let frozen = Arc::new(FrozenMemtable { group, home, position, narrowed_to, births, layers });
+        let PendingSplits { narrowed_to, new_tablets } = split;
+        let frozen = Arc::new(FrozenMemtable { group, location, position, narrowed_to, new_tablets, layers });
         if !mutant::is_active(Mutant::FrozenNotRead) {
             self.frozen = Some(frozen.clone());
         }
@@ -197,10 +197,10 @@ pub struct MergedRows<'l> {
 impl<'l> MergedRows<'l> {
     /// Merges `layers`, which must be ordered newest first.
     pub fn new(layers: &'l [Arc<Layer>], from: Bound<&[u8]>) -> MergedRows<'l> {
-        MergedRows::of(layers.iter().map(Arc::as_ref), from)
+        MergedRows::from_layers(layers.iter().map(Arc::as_ref), from)
     }
 
-    fn of(layers: impl Iterator<Item = &'l Layer>, from: Bound<&[u8]>) -> MergedRows<'l> {
+    fn from_layers(layers: impl Iterator<Item = &'l Layer>, from: Bound<&[u8]>) -> MergedRows<'l> {
         MergedRows { layers: layers.map(|layer| layer.rows_from(from).peekable()).collect() }
     }
 }

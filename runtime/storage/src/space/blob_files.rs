@@ -43,26 +43,26 @@ struct StepOutput {
 }
 
 impl Storage {
-    /// Moves the next batch of values to new blob files. `turn` is the ingestion lock, which is handed back
+    /// Moves the next batch of values to new blob files. `guard` is the ingestion lock, which is handed back
     /// unless the runtime is shutting down.
     pub(crate) async fn move_values(
         &self,
-        turn: Option<IngestionGuard>,
+        guard: Option<IngestionGuard>,
     ) -> Result<Option<IngestionGuard>, StorageError> {
-        let turn = turn.filter(|_| !mutant::is_active(Mutant::ValuesMovedOutOfTurn));
+        let guard = guard.filter(|_| !mutant::is_active(Mutant::ValuesMovedOutOfTurn));
         let shared = self.shared.clone();
         // The blocking task owns the lock, because the task keeps running if this future is dropped.
-        let writing = dkc_platform::task::spawn_blocking(move || (shared.write_again(), turn));
-        let Ok((written, turn)) = writing.await else { return Ok(None) };
+        let writing = dkc_platform::task::spawn_blocking(move || (shared.write_again(), guard));
+        let Ok((written, guard)) = writing.await else { return Ok(None) };
         let StepOutput { ingestion, bytes, last } = written?;
         let registering = dkc_platform::task::spawn_blocking(move || {
             let registered = ingestion.map_or(Ok(()), |ingestion| ingestion.finish());
-            (registered, turn)
+            (registered, guard)
         });
-        let Ok((registered, turn)) = registering.await else { return Ok(None) };
+        let Ok((registered, guard)) = registering.await else { return Ok(None) };
         registered?;
-        self.shared.reclaiming.lock().moved(bytes, last);
-        Ok(turn)
+        self.shared.reclaiming.lock().record_move(bytes, last);
+        Ok(guard)
     }
 }
 
@@ -71,16 +71,16 @@ impl Shared {
         // Appending a zero byte gives the next larger key.
         let after = |key: &[u8]| [key, &[0]].concat();
         let mut from = self.reclaiming.lock().after().map_or_else(Vec::new, after);
-        let (mut writer, mut bytes, mut looked_at, mut last) = (Writer::default(), 0, 0, Vec::new());
+        let (mut writer, mut bytes, mut visited, mut last) = (Writer::default(), 0, 0, Vec::new());
         let mut written = Ok(());
         let mut is_full = false;
         while !is_full {
             let scanned = self.engine.scan(&from, &END, &mut |key, value| {
-                is_full = bytes >= STEP_BYTES || looked_at >= STEP_ROWS;
+                is_full = bytes >= STEP_BYTES || visited >= STEP_ROWS;
                 if is_full {
                     return false;
                 }
-                looked_at += 1;
+                visited += 1;
                 last.clear();
                 last.extend_from_slice(key);
                 // Skip abandoned rows, which the next compaction removes.
@@ -92,8 +92,8 @@ impl Shared {
             });
             let Err(error) = scanned else { break };
             last = self.step_over_lost_value(&from.max(after(&last)), error)?;
-            (from, looked_at) = (after(&last), looked_at + 1);
-            is_full = looked_at >= STEP_ROWS;
+            (from, visited) = (after(&last), visited + 1);
+            is_full = visited >= STEP_ROWS;
         }
         written?;
         Ok(StepOutput { ingestion: writer.end(self)?, bytes, last: is_full.then_some(last) })
@@ -105,7 +105,9 @@ impl Shared {
         let key = if error.is_lost_data() { self.engine.first_key(from, &END)? } else { None };
         let Some(key) = key else { return Err(error) };
         let owners: Vec<_> = self.catalog.lock().owners_of(&key).collect();
-        owners.iter().for_each(|(_, number)| self.incarnations.mark_unreadable(*number, Loss::of(&error)));
+        owners
+            .iter()
+            .for_each(|(_, number)| self.incarnations.mark_unreadable(*number, Loss::from_error(&error)));
         Ok(key)
     }
 }
@@ -122,10 +124,10 @@ impl Writer {
     fn add(&mut self, shared: &Shared, key: &[u8], value: &[u8]) -> Result<(), StorageError> {
         self.rows.push((key.to_vec(), Some(Bytes::copy_from_slice(value))));
         self.bytes += value.len();
-        if self.bytes < PIECE_BYTES { Ok(()) } else { self.hand_over(shared) }
+        if self.bytes < PIECE_BYTES { Ok(()) } else { self.flush_rows(shared) }
     }
 
-    fn hand_over(&mut self, shared: &Shared) -> Result<(), StorageError> {
+    fn flush_rows(&mut self, shared: &Shared) -> Result<(), StorageError> {
         self.bytes = 0;
         let rows = std::mem::take(&mut self.rows);
         match &mut self.ingestion {
@@ -136,7 +138,7 @@ impl Writer {
 
     fn end(mut self, shared: &Shared) -> Result<Option<Box<dyn Ingestion>>, StorageError> {
         if !self.rows.is_empty() {
-            self.hand_over(shared)?;
+            self.flush_rows(shared)?;
         }
         Ok(self.ingestion)
     }

@@ -20,12 +20,12 @@ use crate::engine::Sizes;
 use crate::ingest::{IngestionGuard, MANIFEST_ROOM_BYTES};
 use crate::{Storage, StorageError};
 
-/// A reclaim run starts when the files exceed this percentage of the live data, plus `SPARED_BYTES`.
+/// A reclaim run starts when the files exceed this percentage of the live data, plus `NEGLIGIBLE_BYTES`.
 const BEGIN_PERCENT: u64 = 175;
 /// A reclaim run ends when the files have shrunk to this percentage of the live data.
 const END_PERCENT: u64 = 160;
 /// An amount of wasted space that is too small to be worth reclaiming.
-const SPARED_BYTES: u64 = if cfg!(feature = "simulation") { 1 << 10 } else { (16 << 20) / SMALLER };
+const NEGLIGIBLE_BYTES: u64 = if cfg!(feature = "simulation") { 1 << 10 } else { (16 << 20) / SMALLER };
 /// While the files exceed this percentage of the live data, reclaiming continues without pauses and at normal
 /// CPU priority.
 const URGENT_PERCENT: u64 = 200;
@@ -90,7 +90,7 @@ fn part_of(live_bytes: u64, percent: u64) -> u64 {
 impl ReclaimRun {
     fn is_due(&self, live_bytes: u64, sizes: Sizes) -> bool {
         let percent = BEGIN_PERCENT.max(self.needed_percent.unwrap_or(0) * 5 / 4);
-        self.is_on || sizes.files_bytes > part_of(live_bytes, percent) + SPARED_BYTES
+        self.is_on || sizes.files_bytes > part_of(live_bytes, percent) + NEGLIGIBLE_BYTES
     }
 
     /// Returns the next task, or `None` if the run is over.
@@ -105,7 +105,7 @@ impl ReclaimRun {
         if self.moved_bytes.is_some() {
             return Some(if self.is_merge_due() { Task::Merge } else { Task::Move });
         }
-        let is_enough = sizes.files_bytes <= part_of(live_bytes, END_PERCENT) + SPARED_BYTES / 2;
+        let is_enough = sizes.files_bytes <= part_of(live_bytes, END_PERCENT) + NEGLIGIBLE_BYTES / 2;
         let is_all = self.rounds >= ROUNDS_MAX || sizes.values_bytes < sizes.files_bytes / VALUES_PART;
         if is_all && !is_enough {
             self.needed_percent = Some(percent);
@@ -120,7 +120,7 @@ impl ReclaimRun {
     }
 
     /// Resets the count of passes, because newly ingested rows may have left more to reclaim.
-    pub fn ingested(&mut self) {
+    pub fn record_ingestion(&mut self) {
         self.rounds = 0;
     }
 
@@ -131,7 +131,7 @@ impl ReclaimRun {
 
     /// Records that a step has moved `bytes` of values up to the key `last`, or up to the end if that is
     /// `None`.
-    pub fn moved(&mut self, bytes: u64, last: Option<Vec<u8>>) {
+    pub fn record_move(&mut self, bytes: u64, last: Option<Vec<u8>>) {
         self.rounds += u8::from(last.is_none());
         self.after = last;
         self.moved_bytes = Some(self.moved_bytes.unwrap_or(0) + bytes);
@@ -151,9 +151,9 @@ impl Storage {
     /// tombstones. A small store may do both in one call. Before that, it compacts recent ingestions early if
     /// that saves writes. Calls must not overlap.
     pub async fn reclaim(&self, live_bytes: u64) -> Result<ReclaimOutcome, StorageError> {
-        let mut turn = None;
+        let mut guard = None;
         loop {
-            let (storage, has_turn) = (self.clone(), turn.is_some());
+            let (storage, has_turn) = (self.clone(), guard.is_some());
             let choosing = dkc_platform::task::spawn_blocking(move || {
                 if !has_turn {
                     storage.compact_early()?;
@@ -171,12 +171,12 @@ impl Storage {
             // Moving values always needs the ingestion lock. A short compaction takes it too, because
             // otherwise the writers of a small store would create garbage faster than it is reclaimed.
             let is_short = sizes.tables_bytes <= MERGED_AT_ONCE_BYTES;
-            if turn.is_none() && (is_short || task == Task::Move) {
-                turn = Some(self.shared.turn.clone().lock_owned().await);
+            if guard.is_none() && (is_short || task == Task::Move) {
+                guard = Some(self.shared.ingestion_lock.clone().lock_owned().await);
             }
             match task {
-                Task::Merge => self.merge(turn.take(), is_short || is_urgent).await?,
-                Task::Move => turn = self.move_values(turn.take()).await?,
+                Task::Merge => self.merge(guard.take(), is_short || is_urgent).await?,
+                Task::Move => guard = self.move_values(guard.take()).await?,
             }
             tracing::debug!(
                 live_bytes,
@@ -191,10 +191,10 @@ impl Storage {
         }
     }
 
-    async fn merge(&self, turn: Option<IngestionGuard>, is_awaited: bool) -> Result<(), StorageError> {
+    async fn merge(&self, guard: Option<IngestionGuard>, is_awaited: bool) -> Result<(), StorageError> {
         let shared = self.shared.clone();
         let merging = dkc_platform::task::spawn_blocking(move || {
-            let _turn = turn;
+            let _turn = guard;
             let before = shared.engine.entry_counts();
             shared.engine.merge(is_awaited)?;
             shared.dead_entries.note_merge(before, shared.engine.entry_counts());
@@ -245,7 +245,7 @@ impl Storage {
         if !run.is_due(live_bytes, sizes) || engine.is_pinned() {
             return Ok(None);
         }
-        let is_waste = sizes.files_bytes > sizes.tables_bytes + sizes.values_bytes + SPARED_BYTES / 2;
+        let is_waste = sizes.files_bytes > sizes.tables_bytes + sizes.values_bytes + NEGLIGIBLE_BYTES / 2;
         if is_waste && engine.free_bytes()? > MANIFEST_ROOM_BYTES {
             engine.release()?;
             sizes = self.sizes()?;
@@ -259,7 +259,7 @@ impl Storage {
             tracing::debug!(room_bytes, needed_bytes, "no room to reclaim space");
             return Ok(None);
         }
-        let is_urgent = sizes.files_bytes > part_of(live_bytes, URGENT_PERCENT) + SPARED_BYTES;
+        let is_urgent = sizes.files_bytes > part_of(live_bytes, URGENT_PERCENT) + NEGLIGIBLE_BYTES;
         Ok(run.next(live_bytes, sizes, room_bytes).map(|task| ReclaimDecision { task, sizes, is_urgent }))
     }
 }
@@ -288,9 +288,9 @@ mod tests {
             |run: &mut ReclaimRun, percent| run.next(LIVE_BYTES, sizes(percent, LIVE_BYTES), ROOM_BYTES);
         assert_eq!(next(&mut run, 180), Some(Task::Merge));
         assert_eq!(next(&mut run, 180), Some(Task::Move));
-        run.moved(LIVE_BYTES / 8, Some(vec![1]));
+        run.record_move(LIVE_BYTES / 8, Some(vec![1]));
         assert_eq!(next(&mut run, 190), Some(Task::Move));
-        run.moved(LIVE_BYTES / 8, Some(vec![2]));
+        run.record_move(LIVE_BYTES / 8, Some(vec![2]));
         assert_eq!(next(&mut run, 200), Some(Task::Merge));
         run.moved_bytes = None;
         assert_eq!(next(&mut run, END_PERCENT), None);
@@ -308,11 +308,11 @@ mod tests {
         let mut large = ReclaimRun::default();
         let next = |run: &mut ReclaimRun| run.next(LIVE_BYTES, sizes(300, 2 * LIVE_BYTES), ROOM_BYTES);
         assert_eq!(next(&mut large), Some(Task::Merge));
-        large.moved(1, None);
-        large.ingested();
-        large.moved(1, None);
+        large.record_move(1, None);
+        large.record_ingestion();
+        large.record_move(1, None);
         assert_eq!(next(&mut large), Some(Task::Move));
-        large.moved(1, None);
+        large.record_move(1, None);
         assert_eq!(next(&mut large), Some(Task::Merge));
         large.moved_bytes = None;
         assert_eq!(next(&mut large), None);

@@ -32,8 +32,8 @@ fn namespace() -> Namespace {
 }
 
 fn operations(line: &str) -> Box<Operations> {
-    let words: Vec<Bytes> = line.split(' ').map(|word| word.to_owned().into()).collect();
-    let request = dkc_resp::request(&words, 0).unwrap();
+    let args: Vec<Bytes> = line.split(' ').map(|word| word.to_owned().into()).collect();
+    let request = dkc_resp::request(&args, 0).unwrap();
     let operation = request.operation().cloned().or_else(|| request.on_namespace()).unwrap();
     Box::new(Operations::one(namespace(), operation))
 }

@@ -40,8 +40,8 @@ fn numbered(number: u64) -> Changes {
 /// Runs all steps of an ingestion.
 fn ingest(storage: &Storage) {
     storage.forget_ended().unwrap();
-    let turn = storage.shared.turn.clone().try_lock_owned().unwrap();
-    let Some(mut ingesting) = storage.begin_ingesting(turn).unwrap() else { return };
+    let permit = storage.shared.ingestion_lock.clone().try_lock_owned().unwrap();
+    let Some(mut ingesting) = storage.begin_ingesting(permit).unwrap() else { return };
     while ingesting.step().unwrap() {}
 }
 
@@ -416,9 +416,9 @@ fn kill_9_loses_nothing_persisted_and_splits_no_batch() {
     let last = persisted.take(5).last().unwrap();
     child.kill().unwrap();
     assert_eq!(child.wait().unwrap().signal(), Some(9));
-    let begun = std::time::Instant::now();
+    let started = std::time::Instant::now();
     let store = open(directory.path()).tablet(TABLET).unwrap();
-    println!("recovery after kill -9 took {:?}", begun.elapsed());
+    println!("recovery after kill -9 took {:?}", started.elapsed());
     let applied: u64 = String::from_utf8(store.applied().unwrap().to_vec()).unwrap().parse().unwrap();
     assert!(applied >= last, "{applied} < {last}");
     assert_eq!(dump(&store), want(applied));
@@ -454,9 +454,9 @@ fn recovery_time_of_a_full_node_is_printed() {
     }
     ingest(&storage);
     drop(storage);
-    let begun = std::time::Instant::now();
+    let started = std::time::Instant::now();
     assert_eq!(open(directory.path()).tablets().len(), usize::from(TABLETS));
-    println!("recovery of {TABLETS} tablets with 20000 rows took {:?}", begun.elapsed());
+    println!("recovery of {TABLETS} tablets with 20000 rows took {:?}", started.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

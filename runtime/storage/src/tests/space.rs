@@ -95,9 +95,9 @@ impl Load {
 
     async fn reclaim(&mut self) {
         while let ReclaimOutcome::Some { .. } = self.storage.reclaim(self.live_bytes()).await.unwrap() {
-            self.look();
+            self.sample_disk_usage();
         }
-        self.look();
+        self.sample_disk_usage();
     }
 
     fn live_bytes(&self) -> u64 {
@@ -108,7 +108,7 @@ impl Load {
         self.storage.shared.engine.sizes().unwrap().files_bytes
     }
 
-    fn look(&mut self) {
+    fn sample_disk_usage(&mut self) {
         let (live, disk) = (self.live_bytes(), self.disk_bytes());
         if live > REST_BYTES {
             self.worst_percent = self.worst_percent.max(disk * 100 / live);
@@ -233,7 +233,7 @@ async fn an_open_snapshot_stays_readable_and_pauses_space_reclamation() {
     let mut load = Load::new();
     let keys = 4_000;
     load.write((0..keys).map(|key| (key, Some(1_000)))).await;
-    let (snapshot, then) = (load.store.snapshot().unwrap(), load.live.clone());
+    let (snapshot, expected) = (load.store.snapshot().unwrap(), load.live.clone());
     for _ in 0..12 {
         load.write((0..keys).map(|key| (key, Some(700)))).await;
     }
@@ -244,7 +244,7 @@ async fn an_open_snapshot_stays_readable_and_pauses_space_reclamation() {
             true
         })
         .unwrap();
-    assert!(found == then, "{} rows of {}", found.len(), then.len());
+    assert!(found == expected, "{} rows of {}", found.len(), expected.len());
     assert!(load.disk_bytes() > load.live_bytes() * FILES_MAX_PERCENT / 100, "nothing to reclaim");
     drop(snapshot);
     load.reclaim().await;

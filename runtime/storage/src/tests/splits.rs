@@ -9,7 +9,7 @@ use crate::*;
 
 const PARENT: TabletId = TabletId(0);
 const CHILD: TabletId = TabletId(3);
-const CUT: u8 = 10;
+const SPLIT_SLOT: u8 = 10;
 const SLOTS_HERE: u8 = 20;
 
 fn open(directory: &Path) -> Storage {
@@ -37,13 +37,13 @@ fn rows_of(from: u8, to: u8, value: &str) -> Changes {
 fn split(store: &TabletStore) {
     let new = NewTablet {
         group: CHILD.group(),
-        slots: slots(CUT, SLOTS_HERE),
+        slots: slots(SPLIT_SLOT, SLOTS_HERE),
         rows: Changes::from([(b"\x01s".to_vec(), Some(text("born")))]),
         applied: text("first"),
         membership: text("voters"),
     };
     let changes = Changes::from([(b"\x01s".to_vec(), Some(text("split")))]);
-    store.commit_split(changes, text("at 2"), slots(0, CUT - 1), Some(new)).unwrap();
+    store.commit_split(changes, text("at 2"), slots(0, SPLIT_SLOT - 1), Some(new)).unwrap();
 }
 
 /// Formats the rows of a tablet with these slots as text: the slot and value of each record, and the system
@@ -76,8 +76,8 @@ fn want(system: &str, from: u8, to: u8, value: &str) -> String {
 /// Runs the given number of steps of an ingestion. Returns true if it has ended.
 fn steps(storage: &Storage, count: usize) -> bool {
     storage.forget_ended().unwrap();
-    let turn = storage.shared.turn.clone().try_lock_owned().unwrap();
-    let Some(mut ingesting) = storage.begin_ingesting(turn).unwrap() else { return true };
+    let permit = storage.shared.ingestion_lock.clone().try_lock_owned().unwrap();
+    let Some(mut ingesting) = storage.begin_ingesting(permit).unwrap() else { return true };
     (0..count).any(|_| !ingesting.step().unwrap())
 }
 
@@ -86,11 +86,11 @@ fn ingest(storage: &Storage) {
 }
 
 fn parent_seen(storage: &Storage) -> String {
-    seen(&storage.tablet(PARENT).unwrap(), slots(0, CUT - 1))
+    seen(&storage.tablet(PARENT).unwrap(), slots(0, SPLIT_SLOT - 1))
 }
 
 fn child_seen(storage: &Storage) -> String {
-    seen(&storage.tablet(CHILD).unwrap(), slots(CUT, SLOTS_HERE))
+    seen(&storage.tablet(CHILD).unwrap(), slots(SPLIT_SLOT, SLOTS_HERE))
 }
 
 #[test]
@@ -116,14 +116,14 @@ fn both_tablets_have_their_rows_in_memory_on_disk_and_after_reopening() {
     assert_eq!((parent_seen(&storage), child_seen(&storage)), (lower.into(), upper.into()));
     // Both tablets write into their shared incarnation, in one generation.
     let snapshot = child.snapshot().unwrap();
-    store.commit(rows_of(0, CUT, "d"), text("at 4"), None).unwrap();
-    child.commit(rows_of(CUT, SLOTS_HERE, "e"), text("second"), None).unwrap();
-    let (lower, later) = (want("d", 0, CUT, "d"), want("e", CUT, SLOTS_HERE, "e"));
+    store.commit(rows_of(0, SPLIT_SLOT, "d"), text("at 4"), None).unwrap();
+    child.commit(rows_of(SPLIT_SLOT, SLOTS_HERE, "e"), text("second"), None).unwrap();
+    let (lower, later) = (want("d", 0, SPLIT_SLOT, "d"), want("e", SPLIT_SLOT, SLOTS_HERE, "e"));
     assert_eq!((parent_seen(&storage), child_seen(&storage)), (lower.clone(), later.clone()));
     ingest(&storage);
     assert_eq!((parent_seen(&storage), child_seen(&storage)), (lower.clone(), later.clone()));
-    assert_eq!(seen(&snapshot, slots(CUT, SLOTS_HERE)), upper);
-    let chunk = child.snapshot().unwrap().chunk(None, 1 << 20, Some(slots(CUT, SLOTS_HERE))).unwrap();
+    assert_eq!(seen(&snapshot, slots(SPLIT_SLOT, SLOTS_HERE)), upper);
+    let chunk = child.snapshot().unwrap().chunk(None, 1 << 20, Some(slots(SPLIT_SLOT, SLOTS_HERE))).unwrap();
     assert_eq!((chunk.rows.len(), chunk.next), (21, None), "a snapshot carries no rows of the sibling");
     drop((snapshot, child, store, storage));
     let storage = open(directory.path());
@@ -156,12 +156,15 @@ fn a_crash_at_any_step_of_the_ingestion_finds_one_tablet_or_two() {
             ingest(&storage);
         }
         // A crash may have left the parent with a claim on the slots of the child.
-        store.keep_slots(slots(0, CUT - 1)).unwrap();
-        assert_eq!(parent_seen(&storage), want("split", 0, CUT, "a"));
-        assert_eq!(child_seen(&storage), want("born", CUT, SLOTS_HERE, "a"));
+        store.keep_slots(slots(0, SPLIT_SLOT - 1)).unwrap();
+        assert_eq!(parent_seen(&storage), want("split", 0, SPLIT_SLOT, "a"));
+        assert_eq!(child_seen(&storage), want("born", SPLIT_SLOT, SLOTS_HERE, "a"));
         let entries = storage.shared.catalog.lock().groups.clone();
         let shared = |tablet: TabletId| entries[&tablet.group()].rows.clone().map(|rows| rows.slots);
-        assert_eq!((shared(PARENT), shared(CHILD)), (Some(slots(0, CUT - 1)), Some(slots(CUT, SLOTS_HERE))));
+        assert_eq!(
+            (shared(PARENT), shared(CHILD)),
+            (Some(slots(0, SPLIT_SLOT - 1)), Some(slots(SPLIT_SLOT, SLOTS_HERE)))
+        );
     }
     assert_eq!(found.len(), 2, "some crashes came before it was durable, some after");
 }
@@ -171,7 +174,11 @@ fn a_split_neither_replaces_an_existing_child_replica_nor_revives_a_dropped_one(
     for has_left in [false, true] {
         let directory = tempfile::tempdir().unwrap();
         let storage = open(directory.path());
-        storage.tablet(CHILD).unwrap().commit(rows_of(CUT, SLOTS_HERE, "x"), text("later"), None).unwrap();
+        storage
+            .tablet(CHILD)
+            .unwrap()
+            .commit(rows_of(SPLIT_SLOT, SLOTS_HERE, "x"), text("later"), None)
+            .unwrap();
         if has_left {
             storage.drop_tablet(CHILD, text("floor")).unwrap();
         }
@@ -182,9 +189,9 @@ fn a_split_neither_replaces_an_existing_child_replica_nor_revives_a_dropped_one(
         ingest(&storage);
         assert_eq!(storage.tablets().contains(&CHILD), !has_left);
         if !has_left {
-            assert_eq!(child_seen(&storage), want("x", CUT, SLOTS_HERE, "x"));
+            assert_eq!(child_seen(&storage), want("x", SPLIT_SLOT, SLOTS_HERE, "x"));
         }
-        assert_eq!(parent_seen(&storage), want("split", 0, CUT, "a"));
+        assert_eq!(parent_seen(&storage), want("split", 0, SPLIT_SLOT, "a"));
     }
 }
 
@@ -215,8 +222,9 @@ fn rows_given_to_a_split_child_are_removed_when_it_is_dropped() {
     storage.drop_tablet(CHILD, text("floor")).unwrap();
     drop((store, storage));
     let storage = open(directory.path());
-    assert_eq!(parent_seen(&storage), want("split", 0, CUT, "a"));
+    assert_eq!(parent_seen(&storage), want("split", 0, SPLIT_SLOT, "a"));
     let key = |slot: u8| [&incarnation::prefix(1)[..], &[4, 0, slot]].concat();
-    let kept = [0, CUT - 1, CUT, SLOTS_HERE - 1].map(|slot| storage.shared.incarnations.is_kept(&key(slot)));
+    let kept = [0, SPLIT_SLOT - 1, SPLIT_SLOT, SLOTS_HERE - 1]
+        .map(|slot| storage.shared.incarnations.is_kept(&key(slot)));
     assert_eq!(kept, [true, true, false, false]);
 }

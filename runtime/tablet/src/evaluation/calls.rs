@@ -219,23 +219,23 @@ struct RunningScript<'r, 'c, 'a, R: Rows> {
 }
 
 impl<R: Rows> Host for RunningScript<'_, '_, '_, R> {
-    fn call(&mut self, words: &[Bytes]) -> Result<Value, ScriptAbort> {
+    fn call(&mut self, args: &[Bytes]) -> Result<Value, ScriptAbort> {
         self.seed = dkc_resp::next_seed(self.seed);
-        let request = match dkc_resp::request_of_script(words, self.seed) {
+        let request = match dkc_resp::request_of_script(args, self.seed) {
             Ok(request) => request,
-            Err(why) => return Ok(Value::error(why)),
+            Err(reason) => return Ok(Value::error(reason)),
         };
-        if let Err(denied) = self.check(words, &request) {
-            let what = match denied {
+        if let Err(denied) = self.check(args, &request) {
+            let denied_text = match denied {
                 MissingPermission::Command(_) => "run this command or subcommand",
                 MissingPermission::Key(_) => {
                     "access at least one of the keys mentioned in the command arguments"
                 }
                 MissingPermission::Channel(_) => "publish to the channel mentioned in the command",
             };
-            return Ok(Value::error(format!("ERR The user executing the script can't {what}")));
+            return Ok(Value::error(format!("ERR The user executing the script can't {denied_text}")));
         }
-        self.trace(words);
+        self.trace(args);
         let now_ms = self.calls.context.tablet.clock_ms();
         let answer = match request {
             Request::Operation(operation) => self.operation(operation)?,
@@ -268,9 +268,9 @@ impl<R: Rows> Host for RunningScript<'_, '_, '_, R> {
         })
     }
 
-    fn may_call(&self, words: &[Bytes]) -> Value {
-        match dkc_resp::request_of_script(words, 0) {
-            Ok(request) => Value::Boolean(self.check(words, &request).is_ok()),
+    fn may_call(&self, args: &[Bytes]) -> Value {
+        match dkc_resp::request_of_script(args, 0) {
+            Ok(request) => Value::Boolean(self.check(args, &request).is_ok()),
             Err(_) => Value::error("ERR Invalid command passed to redis.acl_check_cmd()"),
         }
     }
@@ -285,12 +285,12 @@ impl<R: Rows> Host for RunningScript<'_, '_, '_, R> {
 }
 
 impl<R: Rows> RunningScript<'_, '_, '_, R> {
-    fn trace(&mut self, words: &[Bytes]) {
+    fn trace(&mut self, args: &[Bytes]) {
         if !self.script.wants_trace() || self.trace_bytes >= TRACE_MAX_BYTES {
             return;
         }
         let mut call = Vec::new();
-        for word in words {
+        for word in args {
             let word = &word[..word.len().min(TRACED_WORD_MAX_BYTES)];
             self.trace_bytes += size_of::<Value>() + word.len();
             call.push(Bytes::copy_from_slice(word));
@@ -382,7 +382,7 @@ impl<R: Rows> RunningScript<'_, '_, '_, R> {
         Ok(answer)
     }
 
-    fn check(&self, words: &[Bytes], request: &Request) -> Result<(), MissingPermission> {
-        self.user.as_ref().map_or(Ok(()), |user| user.check(words, request))
+    fn check(&self, args: &[Bytes], request: &Request) -> Result<(), MissingPermission> {
+        self.user.as_ref().map_or(Ok(()), |user| user.check(args, request))
     }
 }

@@ -21,7 +21,7 @@ pub trait SimpleActs {
 
 type Answer = Result<Value, ScriptAbort>;
 
-fn on(key: &Bytes, act: impl Into<Act>) -> Operation {
+fn on_key(key: &Bytes, act: impl Into<Act>) -> Operation {
     Operation { key: key.clone(), act: act.into() }
 }
 
@@ -30,10 +30,10 @@ pub fn carry_out(acts: &mut impl SimpleActs, operation: &Operation, act: &Compou
     let key = &operation.key;
     match act {
         CompoundAct::SetIfEqual { value, expected, expiry, answer } => {
-            match acts.run(on(key, StringAct::Get))? {
+            match acts.run(on_key(key, StringAct::Get))? {
                 Value::Text(old) if old == *expected => {
                     let (value, expiry, answer) = (value.clone(), *expiry, *answer);
-                    acts.run(on(key, StringAct::Set { value, condition: None, expiry, answer }))
+                    acts.run(on_key(key, StringAct::Set { value, condition: None, expiry, answer }))
                 }
                 Value::Text(_) if *answer != SetAnswer::Old => Ok(Value::Nil),
                 old_or_error => Ok(old_or_error),
@@ -42,7 +42,7 @@ pub fn carry_out(acts: &mut impl SimpleActs, operation: &Operation, act: &Compou
         CompoundAct::SetMany { value, others, condition, expiry } => {
             if let Some(condition) = condition {
                 let names = others.iter().map(|(key, _)| key.clone()).collect();
-                let existing = acts.must_run(on(key, KeyAct::Exists { others: names }))?;
+                let existing = acts.must_run(on_key(key, KeyAct::Exists { others: names }))?;
                 let wanted = if *condition == Condition::Present { others.len() + 1 } else { 0 };
                 if existing != Value::count(wanted) {
                     return Ok(Value::Integer(0));
@@ -82,9 +82,9 @@ pub fn carry_out(acts: &mut impl SimpleActs, operation: &Operation, act: &Compou
 
 /// Returns the values of the fields, and applies `change` unless reading them has failed.
 fn get_then(acts: &mut impl SimpleActs, key: &Bytes, fields: &[Bytes], change: Act) -> Answer {
-    let values = acts.run(on(key, HashAct::GetMany { fields: fields.to_vec() }))?;
+    let values = acts.run(on_key(key, HashAct::GetMany { fields: fields.to_vec() }))?;
     if matches!(values, Value::Array(_)) {
-        acts.must_run(on(key, change))?;
+        acts.must_run(on_key(key, change))?;
     }
     Ok(values)
 }
@@ -100,7 +100,7 @@ fn set_fields(
     const NO_FIELD: Value = Value::Integer(-2);
     let fields: Vec<Bytes> = pairs.iter().map(|(field, _)| field.clone()).collect();
     let ask_times = FieldAct::Time { is_absolute: true, in_seconds: false };
-    let times = match acts.run(on(key, Act::Fields(fields.clone(), ask_times)))? {
+    let times = match acts.run(on_key(key, Act::Fields(fields.clone(), ask_times)))? {
         Value::Array(times) => times,
         error => return Ok(error),
     };
@@ -109,9 +109,9 @@ fn set_fields(
         return Ok(Value::Integer(0));
     }
     // `HSET` removes the expiry of the fields that it sets.
-    acts.must_run(on(key, HashAct::Set { pairs: pairs.to_vec(), says_okay: true }))?;
+    acts.must_run(on_key(key, HashAct::Set { pairs: pairs.to_vec(), says_okay: true }))?;
     let mut expire =
-        |fields, expiry| acts.must_run(on(key, Act::Fields(fields, FieldAct::Expire(expiry, None))));
+        |fields, expiry| acts.must_run(on_key(key, Act::Fields(fields, FieldAct::Expire(expiry, None))));
     match expiry {
         Some(Expiry::Never) => {}
         Some(expiry) => drop(expire(fields, expiry)?),

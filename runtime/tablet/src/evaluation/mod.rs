@@ -33,8 +33,8 @@ use unlogged::EvaluationFacts;
 pub use unlogged::is_final_for_all_attempts;
 
 use crate::apply::ApplyContext;
-use crate::erased_rows::{AnyRows, RowError, erased};
-use crate::operations::{abort_text, joined};
+use crate::erased_rows::{AnyRows, RowError, with_any_rows};
+use crate::operations::{abort_text, join_answers};
 use crate::sessions::{KEPT_VALUE_MAX_BYTES, Verdict};
 use crate::watches::is_token;
 use crate::{Batch, Item, Outcome, Rows, Tablet};
@@ -44,22 +44,22 @@ use crate::{Batch, Item, Outcome, Rows, Tablet};
 pub struct ScriptAbort(pub String);
 
 impl ScriptAbort {
-    /// Builds the error. `why` completes the sentence "the script …".
-    pub fn because(why: impl std::fmt::Display) -> ScriptAbort {
-        ScriptAbort(format!("ERR the script {why}; it was ended and has changed nothing"))
+    /// Builds the error. `reason` completes the sentence "the script …".
+    pub fn because(reason: impl std::fmt::Display) -> ScriptAbort {
+        ScriptAbort(format!("ERR the script {reason}; it was ended and has changed nothing"))
     }
 }
 
 /// The interface through which a running script uses its tablet.
 pub trait Host {
     /// Runs a command for `redis.call`. A failed command returns an error value. `Err` aborts the script.
-    fn call(&mut self, words: &[Bytes]) -> Result<Value, ScriptAbort>;
+    fn call(&mut self, args: &[Bytes]) -> Result<Value, ScriptAbort>;
     /// Makes all further writes fail, because the script has the flag `no-writes`.
     fn forbid_writes(&mut self);
     /// Lets the script add data although space has run out, because it has the flag `allow-oom`.
     fn allow_oom(&mut self) {}
     /// Implements `redis.acl_check_cmd`. Returns a boolean, or an error value for an invalid command.
-    fn may_call(&self, words: &[Bytes]) -> Value;
+    fn may_call(&self, args: &[Bytes]) -> Value;
 }
 
 /// The services that an evaluation needs from the leader.
@@ -204,7 +204,7 @@ impl Evaluation {
         batch: &Batch,
         leader: &dyn Leader,
     ) -> Result<EvaluatedBatch, R::Error> {
-        erased(rows, |rows| self.evaluate(rows, batch, leader))
+        with_any_rows(rows, |rows| self.evaluate(rows, batch, leader))
     }
 
     fn evaluate(
@@ -248,7 +248,7 @@ impl Evaluation {
                 continue;
             }
             context.tablet.sessions.keep(item, &Outcome::Unknown);
-            let (performed, usage) = rehearse(&mut context, operations, leader)?;
+            let (performed, usage) = evaluate_command(&mut context, operations, leader)?;
             match &performed {
                 Ok((written, answer)) if written.is_empty() => batch_usage.add(usage, item, answer),
                 _ => needs_entry = true,
@@ -261,8 +261,8 @@ impl Evaluation {
                 }
                 Ok((written, answer)) => items.push(effects(written, Some(answer))),
                 // Stop here, because the next item must not see the aborted script's changes to the copy.
-                Err(ScriptAbort(why)) => {
-                    items.push(effects(Vec::new(), Some(Value::error(why))));
+                Err(ScriptAbort(reason)) => {
+                    items.push(effects(Vec::new(), Some(Value::error(reason))));
                     break;
                 }
             }
@@ -279,7 +279,7 @@ impl Evaluation {
 type EvaluationOutcome = Result<(Vec<Operation>, Value), ScriptAbort>;
 
 /// Evaluates one command or transaction.
-fn rehearse<R: Rows>(
+fn evaluate_command<R: Rows>(
     context: &mut ApplyContext<'_, R>,
     operations: &Operations,
     leader: &dyn Leader,
@@ -332,5 +332,5 @@ fn rehearse<R: Rows>(
     let written = calls.written()?;
     // An aborted command needs no rollback, because it ends the evaluation and the copy is discarded.
     context.changes.commit();
-    Ok((answers.map(|answers| (written, joined(operations, answers))), usage))
+    Ok((answers.map(|answers| (written, join_answers(operations, answers))), usage))
 }

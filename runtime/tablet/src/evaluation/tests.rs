@@ -13,7 +13,7 @@ const INDEX: u64 = 7;
 
 pub(super) struct Lines;
 
-fn words(line: &str) -> Vec<Bytes> {
+fn split_args(line: &str) -> Vec<Bytes> {
     line.split_whitespace().map(|word| word.to_owned().into()).collect()
 }
 
@@ -24,7 +24,11 @@ impl Leader for Lines {
 
     fn run(&self, _: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, ScriptAbort> {
         let call = |_, line| {
-            if line == "forever" { Err(ScriptAbort::because("is endless")) } else { host.call(&words(line)) }
+            if line == "forever" {
+                Err(ScriptAbort::because("is endless"))
+            } else {
+                host.call(&split_args(line))
+            }
         };
         std::str::from_utf8(&script.source).unwrap().split("; ").try_fold(Value::Nil, call)
     }
@@ -44,7 +48,7 @@ fn item(sequence: u64, operation: Operation) -> Item {
 }
 
 pub(super) fn plain(sequence: u64, line: &str) -> Item {
-    let Ok(Request::Operation(operation)) = request(&words(line), 0) else { panic!("{line}") };
+    let Ok(Request::Operation(operation)) = request(&split_args(line), 0) else { panic!("{line}") };
     item(sequence, operation)
 }
 
@@ -62,8 +66,8 @@ pub(super) fn script(sequence: u64, lines: &str, has_upstream: bool) -> Item {
 fn answers(rows: &mut BTreeMap<Vec<u8>, Bytes>, items: Vec<Item>) -> Vec<Value> {
     let mut tablet = Tablet::open(rows, VALUE_MAX_BYTES_DEFAULT, ALL_SLOTS).unwrap();
     let batch = Batch { now_ms: 1000, epoch: 1, items };
-    let rehearsed = Evaluation::new(&tablet, &batch, INDEX).run(rows, &batch, &Lines).unwrap();
-    let logged = Batch::decode(&rehearsed.batch.encode()).unwrap();
+    let evaluated = Evaluation::new(&tablet, &batch, INDEX).run(rows, &batch, &Lines).unwrap();
+    let logged = Batch::decode(&evaluated.batch.encode()).unwrap();
     assert!(!logged.is_void_at(INDEX) && logged.is_void_at(INDEX + 1));
     let (outcomes, changes) = tablet.apply(rows, &logged).unwrap();
     write_changes(rows, changes);
@@ -73,7 +77,7 @@ fn answers(rows: &mut BTreeMap<Vec<u8>, Bytes>, items: Vec<Item>) -> Vec<Value> 
         }
         other => panic!("{other:?}"),
     };
-    outcomes.into_iter().zip(rehearsed.large_answers).map(answer).collect()
+    outcomes.into_iter().zip(evaluated.large_answers).map(answer).collect()
 }
 
 #[test]

@@ -26,13 +26,13 @@ impl Replica {
         replica
     }
 
-    fn rehearse(&self, items: Vec<Item>) -> EvaluatedBatch {
+    fn evaluate(&self, items: Vec<Item>) -> EvaluatedBatch {
         let batch = Batch { now_ms: self.now_ms, epoch: self.epoch, items };
         Evaluation::new(&self.tablet, &batch, 1).run(&self.rows, &batch, &Lines).unwrap()
     }
 
     fn needs_entry(&self, item: Item) -> bool {
-        self.rehearse(vec![item]).unlogged.is_none()
+        self.evaluate(vec![item]).unlogged.is_none()
     }
 
     fn apply(&mut self, batch: &Batch) -> Vec<Outcome> {
@@ -42,7 +42,7 @@ impl Replica {
     }
 
     fn write(&mut self, item: Item) -> Vec<Outcome> {
-        self.apply(&self.rehearse(vec![item]).batch)
+        self.apply(&self.evaluate(vec![item]).batch)
     }
 }
 
@@ -72,10 +72,10 @@ fn only_a_batch_that_changes_something_needs_an_entry() {
     for lines in ["incr n", "del a n", "publish c m", "expire n 5", "flushdb", "get n; forever"] {
         assert!(replica.needs_entry(call(lines)), "{lines}");
     }
-    assert_eq!(replica.rehearse(vec![call("get n"), plain(101, "incr n")]).unlogged, None);
+    assert_eq!(replica.evaluate(vec![call("get n"), plain(101, "incr n")]).unlogged, None);
 
-    let rehearsed = replica.rehearse(vec![call("get n"), script(101, "lpop absent", false)]);
-    assert_eq!(rehearsed.unlogged.unwrap().outcomes, replica.apply(&rehearsed.batch));
+    let evaluated = replica.evaluate(vec![call("get n"), script(101, "lpop absent", false)]);
+    assert_eq!(evaluated.unlogged.unwrap().outcomes, replica.apply(&evaluated.batch));
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn retries_and_large_answers_need_an_entry_unless_the_script_is_read_only() {
         assert!(!replica.needs_entry(read_only(item)));
     }
     let mixed = vec![call("lpop jobs"), read_only(script(101, "get large", false))];
-    assert_eq!(replica.rehearse(mixed).unlogged, None);
+    assert_eq!(replica.evaluate(mixed).unlogged, None);
 }
 
 #[test]
@@ -113,7 +113,8 @@ fn a_new_session_and_an_old_epoch_need_an_entry() {
 fn a_script_that_sees_an_expiry_needs_an_entry() {
     let mut replica = Replica::new();
     replica.write(plain(2, "set brief v px 50"));
-    let needs = |replica: &Replica| ["get brief", "keys *", "get n"].map(|it| replica.needs_entry(call(it)));
+    let needs =
+        |replica: &Replica| ["get brief", "keys *", "get n"].map(|item| replica.needs_entry(call(item)));
     assert_eq!(needs(&replica), [false, false, false]);
     replica.now_ms += 50;
     assert_eq!(needs(&replica), [true, true, false]);
@@ -124,12 +125,12 @@ fn effects_hold_only_the_keys_that_were_deleted() {
     let mut replica = Replica::new();
     replica.write(plain(2, "mset a 1 b 2 c 3"));
     let lines = "del x a y; lpop absent; del b b z; set b 4; del x c a n";
-    let rehearsed = replica.rehearse(vec![call(lines)]);
-    let Write::Effects(effects) = &rehearsed.batch.items[0].write else { panic!("{rehearsed:?}") };
+    let evaluated = replica.evaluate(vec![call(lines)]);
+    let Write::Effects(effects) = &evaluated.batch.items[0].write else { panic!("{evaluated:?}") };
     let keys = |operation: &Operation| operation.keys().flatten().copied().collect::<Vec<u8>>();
     assert_eq!(effects.operations.all.iter().map(keys).collect::<Vec<_>>(), [&b"ab"[..], b"b", b"cn"]);
     assert_eq!(Script::unpack(effects.answer.clone().unwrap()).0, Value::Integer(2));
-    replica.apply(&rehearsed.batch);
+    replica.apply(&evaluated.batch);
     let left = replica.write(plain(101, "exists a b c n"));
     assert_eq!(left, [Outcome::Reply(Reply::Value(Value::Integer(1)))]);
 }

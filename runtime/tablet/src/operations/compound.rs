@@ -4,7 +4,7 @@ use dkc_kv::operation::stream::StreamId;
 use dkc_kv::operation::{CompoundAct, HashAct, SortedSetAct, StreamAct, StreamStart};
 use dkc_kv::{Key, Value};
 
-use super::{ActResult, key_of, misrouted};
+use super::{ActResult, key_of, misrouted_error};
 use crate::Rows;
 use crate::view::View;
 
@@ -45,7 +45,7 @@ impl<R: Rows> View<'_, R> {
             | CompoundAct::SetMany { .. }
             | CompoundAct::TakeFields(..)
             | CompoundAct::GetFieldsAndExpire(..)
-            | CompoundAct::SetFields { .. } => misrouted(),
+            | CompoundAct::SetFields { .. } => misrouted_error(),
         }
     }
 }

@@ -43,12 +43,12 @@ impl<R: Rows> ApplyContext<'_, R> {
             }
             Ok(true)
         })?;
-        let mut room = BYTES_PER_STEP;
+        let mut bytes_left = BYTES_PER_STEP;
         for row in old_heads {
             let bad = |rule| BadBytes { what: "data row", at: 0, rule };
             let (namespace, key) = split_data_row(&row)?;
             let namespace = namespace.parse().map_err(|_| bad("not a namespace"))?;
-            match self.convert(&Key { namespace, bytes: Bytes::copy_from_slice(key) }, &mut room) {
+            match self.convert(&Key { namespace, bytes: Bytes::copy_from_slice(key) }, &mut bytes_left) {
                 Ok(true) => {}
                 Ok(false) => {
                     next = Some(row);
@@ -64,9 +64,9 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(())
     }
 
-    /// Moves as many of a collection's entries into its tree as the bytes left in `room` allow, and reduces
-    /// `room`. Returns whether the collection is done.
-    fn convert(&mut self, key: &Key, room: &mut usize) -> ActResult<bool, R> {
+    /// Moves as many of a collection's entries into its tree as the bytes left in `bytes_left` allow, and
+    /// reduces `bytes_left`. Returns whether the collection is done.
+    fn convert(&mut self, key: &Key, bytes_left: &mut usize) -> ActResult<bool, R> {
         let key_row = self.find_row(key)?;
         let (Some(head), Some(record)) = (key_row.head().cloned(), key_row.live()) else { return Ok(true) };
         let header = RecordHeader::of(record);
@@ -78,7 +78,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         } else {
             rows_from.map_or_else(|| vec![marks::ELEMENT], Vec::from)
         };
-        let (entries, next) = self.portion(&open, &from, room)?;
+        let (entries, next) = self.portion(&open, &from, bytes_left)?;
         let (is_done, first_index) = (next.is_none(), open.converted_length());
         open.head.contents.get_or_insert_with(Contents::default).rows_from = next;
         for (index, (key, value)) in (first_index..).zip(entries) {
@@ -95,15 +95,15 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(is_done)
     }
 
-    /// Loads the entry rows starting at `from`, until the byte allowance in `room` is used up.
-    fn portion(&self, open: &OpenCollection, from: &[u8], room: &mut usize) -> ActResult<Portion, R> {
+    /// Loads the entry rows starting at `from`, until the byte allowance in `bytes_left` is used up.
+    fn portion(&self, open: &OpenCollection, from: &[u8], bytes_left: &mut usize) -> ActResult<Portion, R> {
         let (mut entries, mut next) = (Vec::new(), None);
         self.view().scan(&open.prefix, from, &mut |key, value| {
-            if *room == 0 {
+            if *bytes_left == 0 {
                 next = Some(Bytes::copy_from_slice(key));
                 return false;
             }
-            *room = room.saturating_sub(ENTRY_COST_BYTES + key.len() + value.len());
+            *bytes_left = bytes_left.saturating_sub(ENTRY_COST_BYTES + key.len() + value.len());
             entries.push((key.to_vec(), value.to_vec()));
             true
         })?;

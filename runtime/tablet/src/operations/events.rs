@@ -50,7 +50,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
     }
 
-    pub fn glance(&self, key: &Key) -> Result<Option<KeySnapshot>, R::Error> {
+    pub fn key_snapshot(&self, key: &Key) -> Result<Option<KeySnapshot>, R::Error> {
         let found = self.find_row(key)?;
         let elements = found.head().map_or(0, |head| head.elements);
         Ok(found.live().map(|record| KeySnapshot {
@@ -61,7 +61,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Records the state of each key of an operation, in the order in which their events are published.
-    pub(super) fn glances(
+    pub(super) fn key_snapshots(
         &self,
         namespace: &Namespace,
         operation: &Operation,
@@ -73,7 +73,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
         keys.into_iter()
             .map(|key| key_of(namespace, key))
-            .map(|key| self.glance(&key).map(|glance| (key, glance)))
+            .map(|key| self.key_snapshot(&key).map(|glance| (key, glance)))
             .collect()
     }
 
@@ -85,12 +85,12 @@ impl<R: Rows> ApplyContext<'_, R> {
         before: Option<KeySnapshot>,
         act: Option<&Act>,
     ) -> Result<(), R::Error> {
-        let is_anew = before.is_none()
+        let is_new = before.is_none()
             || matches!(
                 act,
                 Some(Act::Key(KeyAct::Rename { .. } | KeyAct::Copy { .. } | KeyAct::Restore { .. }))
             );
-        if is_anew && self.glance(key)?.is_some_and(|after| Some(after) != before) {
+        if is_new && self.key_snapshot(key)?.is_some_and(|after| Some(after) != before) {
             self.notify(key, 'n', "new");
         }
         Ok(())
@@ -103,7 +103,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         before: Option<KeySnapshot>,
         events: &dyn Fn(Option<KeySnapshot>) -> Vec<Event>,
     ) -> Result<(), R::Error> {
-        let after = self.glance(key)?;
+        let after = self.key_snapshot(key)?;
         if after != before {
             for (class, event) in events(after) {
                 self.notify(key, class, event);
@@ -277,7 +277,7 @@ fn of_set(act: &SetAct, is_first: bool, exists: bool) -> Option<&'static str> {
         Move { .. } if is_first => Some("srem"),
         Add { .. } | Move { .. } => exists.then_some("sadd"),
         CombineInto { combination, .. } => {
-            exists.then_some(of(*combination, ["sunionstore", "sinterstore", "sdiffstore"]))
+            exists.then_some(event_name(*combination, ["sunionstore", "sinterstore", "sdiffstore"]))
         }
         Contains { .. }
         | ContainsMany { .. }
@@ -290,7 +290,10 @@ fn of_set(act: &SetAct, is_first: bool, exists: bool) -> Option<&'static str> {
     }
 }
 
-fn of(combination: Combination, [union, intersection, difference]: [&'static str; 3]) -> &'static str {
+fn event_name(
+    combination: Combination,
+    [union, intersection, difference]: [&'static str; 3],
+) -> &'static str {
     match combination {
         Combination::Union => union,
         Combination::Intersection => intersection,
@@ -335,7 +338,9 @@ fn of_sorted_set(act: &SortedSetAct, exists: bool) -> Option<&'static str> {
             }
         }
         RangeInto { .. } if exists => "zrangestore",
-        MergeInto { merge } if exists => of(merge.combination, ["zunionstore", "zinterstore", "zdiffstore"]),
+        MergeInto { merge } if exists => {
+            event_name(merge.combination, ["zunionstore", "zinterstore", "zdiffstore"])
+        }
         Score { .. }
         | Scores { .. }
         | Length

@@ -33,7 +33,7 @@ pub use transaction::{Step, abort_text};
 
 use crate::apply::ApplyContext;
 use crate::budget::{ANSWER_MAX_BYTES, ELEMENTS_MAX, Meter};
-use crate::erased_rows::{AnyRows, RowError, erased};
+use crate::erased_rows::{AnyRows, RowError, with_any_rows};
 use crate::overlay::Overlay;
 use crate::stop::{ActResult, EarlyExit};
 use crate::view::View;
@@ -43,13 +43,13 @@ fn fault<T, E>(fault: Fault) -> Result<T, EarlyExit<E>> {
     Err(EarlyExit::Fault(fault))
 }
 
-fn refuse<T, E>(words: impl Into<String>) -> Result<T, EarlyExit<E>> {
-    Err(EarlyExit::Refused(words.into()))
+fn refuse<T, E>(message: impl Into<String>) -> Result<T, EarlyExit<E>> {
+    Err(EarlyExit::Refused(message.into()))
 }
 
 /// Returns the internal error for an action whose `is_write` disagrees with the code that carries it out.
 /// The matches that call it name every action, so that a new action without an arm does not compile.
-fn misrouted<T, E>() -> Result<T, EarlyExit<E>> {
+fn misrouted_error<T, E>() -> Result<T, EarlyExit<E>> {
     refuse("ERR internal error: a read was taken for a write, or a write for a read; please report this")
 }
 
@@ -59,13 +59,14 @@ pub fn read<R: Rows>(tablet: &Tablet, rows: &R, operations: &Operations) -> Resu
     read_metered(tablet, rows, operations, &Meter::enforced(tablet.value_max_bytes), false)
 }
 
-/// With `gives_up`, the whole reply is [`Reply::TooLarge`] as soon as the operations exceed the meter.
+/// With `fails_when_exceeded`, the whole reply is [`Reply::TooLarge`] as soon as the operations exceed the
+/// meter.
 fn read_metered<R: Rows>(
     tablet: &Tablet,
     rows: &R,
     operations: &Operations,
     meter: &Meter,
-    gives_up: bool,
+    fails_when_exceeded: bool,
 ) -> Result<Reply, R::Error> {
     let changes = Overlay::default();
     let view = View { tablet, rows, changes: &changes, meter, cursors: Some(&tablet.cursors) };
@@ -79,7 +80,7 @@ fn read_metered<R: Rows>(
             0 => tablet.absent_watches.watch(&key, tablet.position()),
             version => version,
         };
-        return Ok(Reply::Value(joined(operations, vec![Value::Integer(version as i64)])));
+        return Ok(Reply::Value(join_answers(operations, vec![Value::Integer(version as i64)])));
     }
     let (mut answers, mut bytes) = (Vec::with_capacity(operations.all.len()), 0);
     for operation in &operations.all {
@@ -92,12 +93,12 @@ fn read_metered<R: Rows>(
                 answer = value;
             }
         }
-        if gives_up && (meter.is_exceeded() || answer == Value::Fault(Fault::AnswerTooLarge)) {
+        if fails_when_exceeded && (meter.is_exceeded() || answer == Value::Fault(Fault::AnswerTooLarge)) {
             return Ok(Reply::TooLarge);
         }
         answers.push(answer);
     }
-    Ok(Reply::Value(joined(operations, answers)))
+    Ok(Reply::Value(join_answers(operations, answers)))
 }
 
 impl Tablet {
@@ -115,7 +116,7 @@ impl Tablet {
         match read {
             Read::Operations(operations) if bytes_max <= ANSWER_MAX_BYTES && is_here(&operations.key) => {
                 let meter = Meter::limited_to(bytes_max);
-                erased(rows, |rows| self.answer_within(rows, operations, &meter)).map(Some)
+                with_any_rows(rows, |rows| self.answer_within(rows, operations, &meter)).map(Some)
             }
             _ => self.read(rows, read, epoch),
         }
@@ -128,7 +129,7 @@ impl Tablet {
 }
 
 /// Returns an array of the answers for a transaction, or the only answer for a single command.
-pub fn joined(operations: &Operations, mut answers: Vec<Value>) -> Value {
+pub fn join_answers(operations: &Operations, mut answers: Vec<Value>) -> Value {
     match operations.watched {
         Some(_) => Value::Array(answers),
         None => answers.pop().unwrap_or(Value::Nil),
@@ -156,7 +157,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             return self.meter.answer(self.view().operation(namespace, operation));
         }
         let glances = if self.tablet.events(namespace).is_on() {
-            self.glances(namespace, operation)?
+            self.key_snapshots(namespace, operation)?
         } else {
             Vec::new()
         };
@@ -236,7 +237,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             }
             Act::Geo(GeoAct::Positions(_) | GeoAct::Hashes(_) | GeoAct::Distance(..))
             | Act::HyperLogLog(HyperLogLogAct::Count(_))
-            | Act::Compound(_) => misrouted(),
+            | Act::Compound(_) => misrouted_error(),
         }
     }
 }
@@ -255,10 +256,10 @@ impl<R: Rows> View<'_, R> {
             Act::Stream(act) => self.stream(&key, act),
             Act::Geo(act) => self.geo(&key, act),
             Act::HyperLogLog(HyperLogLogAct::Count(others)) => {
-                Ok(Value::Integer(self.united(&key, others)?.count()))
+                Ok(Value::Integer(self.union_of(&key, others)?.count()))
             }
             Act::Sort(sort) => {
-                Ok(Value::Array(self.sorted(&key, sort)?.into_iter().map(Value::of).collect()))
+                Ok(Value::Array(self.sorted_elements(&key, sort)?.into_iter().map(Value::of).collect()))
             }
             Act::Fields(fields, FieldAct::Time { is_absolute, in_seconds }) => {
                 self.field_times(&key, fields, *is_absolute, *in_seconds)
@@ -268,7 +269,7 @@ impl<R: Rows> View<'_, R> {
             Act::Publish(_)
             | Act::Script(_)
             | Act::HyperLogLog(HyperLogLogAct::Add(_) | HyperLogLogAct::Merge(_))
-            | Act::Fields(_, FieldAct::Expire(..) | FieldAct::Persist) => misrouted(),
+            | Act::Fields(_, FieldAct::Expire(..) | FieldAct::Persist) => misrouted_error(),
         }
     }
 }

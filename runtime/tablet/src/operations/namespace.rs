@@ -7,7 +7,7 @@ use dkc_kv::operation::NamespaceAct;
 use dkc_kv::{KEY_MAX_BYTES, Value};
 
 use super::collection::check_count;
-use super::{ActResult, ELEMENTS_MAX, key_of, misrouted};
+use super::{ActResult, ELEMENTS_MAX, key_of, misrouted_error};
 use crate::Rows;
 use crate::rows::data_row;
 use crate::view::View;
@@ -31,7 +31,7 @@ impl<R: Rows> View<'_, R> {
             }
             NamespaceAct::Events => Value::Text(self.tablet.events(namespace).to_string().into()),
             NamespaceAct::RandomKey { seed } => Value::of(self.random_key(namespace, *seed)?),
-            NamespaceAct::Flush => return misrouted(),
+            NamespaceAct::Flush => return misrouted_error(),
         })
     }
 

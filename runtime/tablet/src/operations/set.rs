@@ -8,7 +8,7 @@ use dkc_kv::{Key, Value};
 
 use super::collection::check_count;
 use super::collection::layout::OpenCollection;
-use super::{ActResult, key_of, misrouted};
+use super::{ActResult, key_of, misrouted_error};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::CollectionKind;
@@ -65,7 +65,7 @@ impl<R: Rows> View<'_, R> {
             | SetAct::Move { .. }
             | SetAct::Combine { .. }
             | SetAct::CombineInto { .. }
-            | SetAct::IntersectionLength { .. } => return misrouted(),
+            | SetAct::IntersectionLength { .. } => return misrouted_error(),
         })
     }
 
@@ -80,10 +80,10 @@ impl<R: Rows> View<'_, R> {
 
     fn sets<'k>(
         &self,
-        beside: &Key,
+        base_key: &Key,
         keys: impl Iterator<Item = &'k Bytes>,
     ) -> ActResult<Vec<Option<OpenCollection>>, R> {
-        let sets = keys.map(|key| self.open(&key_of(&beside.namespace, key), CollectionKind::Set));
+        let sets = keys.map(|key| self.open(&key_of(&base_key.namespace, key), CollectionKind::Set));
         let sets: Vec<Option<OpenCollection>> = sets.collect::<Result<_, _>>()?;
         self.check_count_before_trees(total_elements(&sets))?;
         Ok(sets)
@@ -93,10 +93,10 @@ impl<R: Rows> View<'_, R> {
     fn combine<'k>(
         &self,
         combination: Combination,
-        beside: &Key,
+        base_key: &Key,
         keys: impl Iterator<Item = &'k Bytes>,
     ) -> ActResult<Vec<Bytes>, R> {
-        let sets = self.sets(beside, keys)?;
+        let sets = self.sets(base_key, keys)?;
         let members = match combination {
             Combination::Intersection => self.intersection(&sets)?,
             Combination::Difference => self.difference(&sets)?,
@@ -163,7 +163,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             SetAct::Move { to, member } => self.move_member(key, &key_of(&key.namespace, to), member),
             SetAct::CombineInto { combination, sources } => {
                 let members = self.view().combine(*combination, key, sources.iter())?;
-                let mut open = self.open_anew(key, CollectionKind::Set)?;
+                let mut open = self.open_replacing(key, CollectionKind::Set)?;
                 for member in &members {
                     self.put_element(&mut open, member, &[])?;
                 }
@@ -177,7 +177,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             | SetAct::Random { .. }
             | SetAct::Combine { .. }
             | SetAct::IntersectionLength { .. }
-            | SetAct::Scan { .. } => misrouted(),
+            | SetAct::Scan { .. } => misrouted_error(),
         }
     }
 

@@ -7,9 +7,9 @@ use dkc_base::ids::Namespace;
 use dkc_kv::expiry_counts::ExpiryCounts;
 use dkc_kv::{Fault, Operation, Operations, Reply, Value};
 
-use super::{is_in_one_slot, joined, key_of};
+use super::{is_in_one_slot, join_answers, key_of};
 use crate::apply::ApplyContext;
-use crate::budget::{Meter, WORK_MAX_BYTES, too_much_work};
+use crate::budget::{Meter, WORK_MAX_BYTES, work_limit_error};
 use crate::recount::Recount;
 use crate::rows::NamespaceState;
 use crate::sessions::KEPT_VALUE_MAX_BYTES;
@@ -40,7 +40,7 @@ struct Savepoint {
 }
 
 impl Savepoint {
-    fn of(tablet: &Tablet, namespace: &Namespace) -> Savepoint {
+    fn capture(tablet: &Tablet, namespace: &Namespace) -> Savepoint {
         Savepoint {
             namespace: tablet.namespaces.get(namespace).cloned(),
             version: tablet.state.version,
@@ -90,7 +90,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             return self.operations_without_budget(operations);
         }
         let namespace = &operations.key.namespace;
-        let savepoint = Savepoint::of(self.tablet, namespace);
+        let savepoint = Savepoint::capture(self.tablet, namespace);
         self.begin_command();
         let (mut answers, mut bytes) = (Vec::with_capacity(operations.all.len()), 0);
         for operation in &operations.all {
@@ -114,7 +114,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
         self.changes.commit();
         self.answer_bytes += bytes;
-        Ok(Some(Reply::Value(joined(operations, answers))))
+        Ok(Some(Reply::Value(join_answers(operations, answers))))
     }
 
     /// Applies operations without a memory budget or a rollback, so that the rows match those written by
@@ -134,7 +134,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 answers.push(answer);
             }
         }
-        Ok(answers.map(|answers| Reply::Value(joined(operations, answers))))
+        Ok(answers.map(|answers| Reply::Value(join_answers(operations, answers))))
     }
 
     /// Applies the writes that the leader recorded when it evaluated a script or message. The leader has
@@ -185,20 +185,20 @@ impl<R: Rows> ApplyContext<'_, R> {
             Step::Answer(answer)
         } else if matches!(answer, Value::Fault(_) | Value::Error(_)) {
             Step::Abort(answer)
-        } else if self.has_changed_too_much() {
-            Step::Abort(Value::error(too_much_work()))
+        } else if self.exceeds_change_limit() {
+            Step::Abort(Value::error(work_limit_error()))
         } else {
             Step::Answer(answer)
         })
     }
 
-    fn has_changed_too_much(&self) -> bool {
+    fn exceeds_change_limit(&self) -> bool {
         self.meter.is_enforced && self.changes.pending_bytes() > WORK_MAX_BYTES + self.expired_bytes
     }
 
     /// Fails if the command's changed rows exceed `WORK_MAX_BYTES`. Loops over elements call it, so that they
     /// stop early.
     pub(super) fn check_changes(&self) -> ActResult<(), R> {
-        if self.has_changed_too_much() { Err(EarlyExit::Refused(too_much_work())) } else { Ok(()) }
+        if self.exceeds_change_limit() { Err(EarlyExit::Refused(work_limit_error())) } else { Ok(()) }
     }
 }

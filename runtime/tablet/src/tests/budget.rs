@@ -26,8 +26,8 @@ fn namespace() -> Namespace {
 }
 
 fn operation(line: &str) -> Operation {
-    let words: Vec<Bytes> = line.split(' ').map(|word| word.to_owned().into()).collect();
-    request(&words, 0).unwrap().operation().unwrap().clone()
+    let args: Vec<Bytes> = line.split(' ').map(|word| word.to_owned().into()).collect();
+    request(&args, 0).unwrap().operation().unwrap().clone()
 }
 
 fn item(operations: Operations) -> Item {

@@ -333,17 +333,17 @@ fn a_delayed_flush_waits_for_the_clock_and_a_new_one_replaces_it() {
 #[test]
 fn a_flush_or_count_of_one_namespace_leaves_the_others_alone() {
     let other: Namespace = "other".parse().unwrap();
-    let there = Key { namespace: other.clone(), bytes: Bytes::from_static(b"k") };
+    let other_key = Key { namespace: other.clone(), bytes: Bytes::from_static(b"k") };
     let value = Bytes::from_static(b"theirs");
-    let set_there =
-        Write::Store { key: there.clone(), mode: StoreMode::Set, flags: 0, expiry: Expiry::Never, value };
+    let set_other =
+        Write::Store { key: other_key.clone(), mode: StoreMode::Set, flags: 0, expiry: Expiry::Never, value };
     let mut replica = Replica::new();
-    replica.at(1, &[set("k", "ours"), set_there]);
+    replica.at(1, &[set("k", "ours"), set_other]);
     replica.at(2, &[Write::Flush { namespace: Namespace::default(), after_ms: 0 }]);
     replica.remove_all_due();
     assert_eq!((replica.value("k"), replica.count()), (None, (0, 0)));
     let read = |read| replica.tablet.read(&replica.rows, &read, u32::MAX).unwrap().unwrap();
-    assert!(matches!(read(Read::Get { key: there }), Reply::Record(_)));
+    assert!(matches!(read(Read::Get { key: other_key }), Reply::Record(_)));
     assert_eq!(read(Read::Count { namespace: other }), Reply::Count { records: 1, bytes: 7 });
 }
 

@@ -390,8 +390,8 @@ fn check_changed(replica: &Replica, before: &BTreeMap<Key, Record>, model: &Mode
 fn check_counts(replica: &Replica, model: &Model) {
     for namespace in ["default", "other"] {
         let namespace: Namespace = namespace.parse().unwrap();
-        let of_it = model.records.iter().filter(|(key, _)| key.namespace == namespace);
-        let sizes = of_it.map(|(key, record)| (key.bytes.len() + record.value.len()) as u64);
+        let of_namespace = model.records.iter().filter(|(key, _)| key.namespace == namespace);
+        let sizes = of_namespace.map(|(key, record)| (key.bytes.len() + record.value.len()) as u64);
         let (records, bytes) = (sizes.clone().count() as u64, sizes.sum());
         let got = replica.tablet.read(&replica.rows, &Read::Count { namespace }, u32::MAX).unwrap().unwrap();
         assert_eq!(got, Reply::Count { records, bytes });

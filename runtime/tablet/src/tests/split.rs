@@ -31,7 +31,7 @@ fn is_of_tablet(row: &[u8]) -> bool {
 
 impl Halves {
     fn of(mut parent: Replica, first_slot: u16) -> Halves {
-        let (changes, birth) = parent.tablet.split(&split_at(first_slot)).expect("the slot is within");
+        let (changes, child_state) = parent.tablet.split(&split_at(first_slot)).expect("the slot is within");
         write_changes(&mut parent.rows, changes);
         let mut rows: Map = parent
             .rows
@@ -39,9 +39,9 @@ impl Halves {
             .filter(|(row, _)| !is_of_tablet(row))
             .map(|(r, v)| (r.clone(), v.clone()))
             .collect();
-        write_changes(&mut rows, birth.rows);
+        write_changes(&mut rows, child_state.rows);
         let tablet = Tablet::open(&rows, VALUE_MAX_BYTES, ALL_SLOTS).unwrap();
-        assert_eq!(*tablet.slots(), birth.slots);
+        assert_eq!(*tablet.slots(), child_state.slots);
         Halves { parent, child: Replica { rows, tablet, changed: None } }
     }
 
@@ -201,9 +201,9 @@ fn incr_of(key: &str) -> Write {
 
 #[test]
 fn a_malformed_split_is_refused() {
-    let good = split_at(7).encode();
-    for cut in 1..good.len() {
-        assert!(Split::decode(&good.slice(..cut)).unwrap().is_err(), "cut at {cut}");
+    let valid = split_at(7).encode();
+    for length in 1..valid.len() {
+        assert!(Split::decode(&valid.slice(..length)).unwrap().is_err(), "cut at {length}");
     }
     assert_eq!(Split::decode(&Bytes::from_static(&[2, 0])), None, "a batch");
     assert!(Split::decode(&Bytes::from_static(&[3, 0, 1, 0, 7, 0, 0, 0, 1, 0])).unwrap().is_err());

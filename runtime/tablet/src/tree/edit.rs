@@ -84,7 +84,7 @@ impl Tree {
             let (bytes, entries) = (page.bytes().len(), old.entries.saturating_add_signed(growth));
             let is_small = bytes < PAGE_MIN_BYTES && bytes < old.bytes;
             if bytes > PAGE_MAX_BYTES || is_small || page.length() == 0 {
-                let (range, pieces) = rebalanced(read, &parent, index, page)?;
+                let (range, pieces) = rebalance(read, &parent, index, page)?;
                 page = self.adopt(&parent, range, pieces, &mut edited);
                 continue;
             }
@@ -153,7 +153,7 @@ impl Tree {
 
 /// Splits, merges or drops the changed child at `index`. Returns the range of children to replace, and the
 /// pages that replace them.
-fn rebalanced<E: From<BadBytes>>(
+fn rebalance<E: From<BadBytes>>(
     read: ReadPage<'_, E>,
     parent: &Page,
     index: usize,

@@ -184,8 +184,8 @@ fn get_each_in<E: From<BadBytes>>(
     visit: &mut dyn FnMut(Option<Item<'_>>) -> bool,
 ) -> Result<bool, E> {
     if page.is_leaf() {
-        let mut places = targets.iter().map(|target| target.index_in(page, base));
-        return Ok(places.all(|(index, is_found)| visit(is_found.then(|| page.item(index)))));
+        let mut positions = targets.iter().map(|target| target.index_in(page, base));
+        return Ok(positions.all(|(index, is_found)| visit(is_found.then(|| page.item(index)))));
     }
     let mut rest = targets;
     while let Some(first) = rest.first() {

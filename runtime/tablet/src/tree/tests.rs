@@ -19,12 +19,12 @@ struct Stored {
 }
 
 impl Stored {
-    fn look<T>(&self, look: impl FnOnce(&Tree, Read<'_>) -> Result<T, BadBytes>) -> T {
+    fn inspect<T>(&self, inspect: impl FnOnce(&Tree, Read<'_>) -> Result<T, BadBytes>) -> T {
         let read = |number| {
             self.reads.set(self.reads.get() + 1);
             Ok(self.pages.get(&number).cloned())
         };
-        look(&self.tree, &read).unwrap()
+        inspect(&self.tree, &read).unwrap()
     }
 
     fn edit(
@@ -44,7 +44,7 @@ impl Stored {
 
     fn entries_from(&self, from: Target<'_>) -> Entries {
         let mut all = Vec::new();
-        self.look(|tree, read| {
+        self.inspect(|tree, read| {
             tree.scan(read, from, &mut |key, value| {
                 all.push((key.to_vec(), value.to_vec()));
                 true
@@ -56,7 +56,8 @@ impl Stored {
     /// Checks counts and sizes below a page, and returns the number of pages there.
     fn check_below(&self, page: &Page) -> usize {
         let below = |index| {
-            let (child, recorded) = (self.look(|_, read| read_child(read, page, index)), page.child(index));
+            let (child, recorded) =
+                (self.inspect(|_, read| read_child(read, page, index)), page.child(index));
             assert_eq!(
                 (child.entries_before(child.length()), child.bytes().len()),
                 (recorded.entries, recorded.bytes)
@@ -76,7 +77,7 @@ impl Stored {
         assert!(self.entries_from(Target::Rank(0)) == *want);
         let ranks: Vec<Target<'_>> = (0..=want.len() as u64).map(Target::Rank).collect();
         let mut want = want.iter().map(|(key, value)| (&key[..], &value[..]));
-        assert!(self.look(|tree, read| tree.get_each(read, &ranks, &mut |found| found == want.next())));
+        assert!(self.inspect(|tree, read| tree.get_each(read, &ranks, &mut |found| found == want.next())));
     }
 }
 
@@ -107,10 +108,10 @@ proptest! {
                     None => (stored.edit(|tree, read| tree.remove(read, Target::Key(&key))), model.remove(&key)),
                 };
                 prop_assert_eq!(old, want);
-                let found = stored.look(|tree, read| tree.get(read, Target::Key(&key)));
+                let found = stored.inspect(|tree, read| tree.get(read, Target::Key(&key)));
                 prop_assert_eq!(found.as_deref(), model.get(&key).map(Vec::as_slice));
                 let rank = model.range(..key.clone()).count();
-                prop_assert_eq!(stored.look(|tree, read| tree.rank(read, &key)), rank as u64);
+                prop_assert_eq!(stored.inspect(|tree, read| tree.rank(read, &key)), rank as u64);
                 if step % 64 == 0 {
                     let want: Entries = model.clone().into_iter().collect();
                     stored.check(&want);
@@ -155,7 +156,7 @@ fn a_lookup_reads_few_pages_and_a_tree_that_shrinks_becomes_one_row_again() {
         stored.edit(|tree, read| tree.put(read, Target::Key(&number.to_be_bytes()), b"value"));
         assert!(number as usize > SINGLE_ROW_MAX_BYTES / 18 || stored.pages.is_empty());
     }
-    assert_eq!(stored.look(|tree, read| tree.rank(read, &12_345_u32.to_be_bytes())), 12_345);
+    assert_eq!(stored.inspect(|tree, read| tree.rank(read, &12_345_u32.to_be_bytes())), 12_345);
     assert_eq!(stored.reads.get(), 2);
     for number in (0..count).filter(|number| number % 2000 != 0) {
         stored.edit(|tree, read| tree.remove(read, Target::Key(&number.to_be_bytes())));

@@ -18,7 +18,7 @@ use crate::ui::Ui;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
 /// The pause doubles up to this limit while backups succeed but are useless, because each one takes space.
-const USELESS_PAUSE_MAX: Duration = Duration::from_secs(3_600);
+const BACKOFF_MAX: Duration = Duration::from_secs(3_600);
 
 pub struct Base {
     /// The command for a full backup.
@@ -33,7 +33,7 @@ pub struct Base {
     child: Option<Child>,
     /// Whether the next backup must be a full one, because files of its parent may be lost.
     must_be_full: bool,
-    useless_pause: Duration,
+    backoff: Duration,
     /// The reason why there is no base, unless the first attempt since the start or a gap is still running.
     pub problem: Option<String>,
     /// When a check last found that the newest changes could no longer be restored.
@@ -61,7 +61,7 @@ impl Base {
             state: State::Confirmed,
             child: None,
             must_be_full: false,
-            useless_pause: RETRY_PAUSE,
+            backoff: RETRY_PAUSE,
             problem: None,
             lost_ms: None,
         }
@@ -78,16 +78,16 @@ impl Base {
     }
 
     /// Acts on a check of a segment of the current chain.
-    pub fn judge(&mut self, ui: &Ui, verdict: &Verdict) {
+    pub fn on_verdict(&mut self, ui: &Ui, verdict: &Verdict) {
         match (self.awaits_check(verdict.segment), verdict.is_restorable) {
             (true, true) => {
                 (self.state, self.problem) = (State::Confirmed, None);
-                (self.must_be_full, self.useless_pause) = (false, RETRY_PAUSE);
+                (self.must_be_full, self.backoff) = (false, RETRY_PAUSE);
                 ui.say("the base backup is complete; every moment since it can be restored");
             }
             (true, false) => {
-                let pause = self.useless_pause;
-                (self.must_be_full, self.useless_pause) = (true, USELESS_PAUSE_MAX.min(pause * 2));
+                let pause = self.backoff;
+                (self.must_be_full, self.backoff) = (true, BACKOFF_MAX.min(pause * 2));
                 self.retry(ui, "the stored changes do not continue it, or it lacks files", pause);
             }
             (false, false) if self.state == State::Confirmed => {
@@ -122,12 +122,12 @@ impl Base {
         match outcome {
             Ok(()) if self.state == State::Running => self.state = State::Written(open.end().time_ms),
             Ok(()) => {}
-            Err(why) => self.retry(ui, &why, RETRY_PAUSE),
+            Err(reason) => self.retry(ui, &reason, RETRY_PAUSE),
         }
     }
 
-    fn retry(&mut self, ui: &Ui, why: &str, pause: Duration) {
-        let problem = format!("the base backup failed ({why})");
+    fn retry(&mut self, ui: &Ui, reason: &str, pause: Duration) {
+        let problem = format!("the base backup failed ({reason})");
         ui.warn(&format!("{problem}; it is retried in {} s", pause.as_secs()));
         (self.state, self.problem) = (State::Wanted(Instant::now() + pause), Some(problem));
     }

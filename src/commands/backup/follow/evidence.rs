@@ -25,7 +25,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 /// A check that takes longer is reported as a problem.
 const CHECK_MAX: Duration = Duration::from_secs(1_800);
 /// The limit on the segments that are noted during one check. The next check finds the others.
-const NOTED_MAX: usize = 10_000;
+const RECORDED_MAX: usize = 10_000;
 
 /// The outcome of a check for the segment that was the newest when the check began.
 pub struct Verdict {
@@ -40,7 +40,7 @@ pub struct Evidence {
     checked_ms: u64,
     /// The reason why the last check or probe has failed.
     failure: Option<String>,
-    running: Option<Running>,
+    running: Option<RunningCheck>,
     check_at: Instant,
     probe_at: Instant,
 }
@@ -48,17 +48,17 @@ pub struct Evidence {
 /// The checker, the runs unless a probe was enough, and the time that the work took.
 type Outcome = (Checker, Result<Option<Vec<Run>>, ArchiveError>, Duration);
 
-struct Running {
+struct RunningCheck {
     /// A thread and not a blocking task, so that a slow check does not delay the end of the program.
     thread: JoinHandle<Outcome>,
-    began: Instant,
+    started: Instant,
     newest: Option<SegmentName>,
     stored_since: Vec<SegmentName>,
 }
 
-fn pause_after(took: Duration, segments: usize) -> Duration {
+fn pause_after(elapsed: Duration, segments: usize) -> Duration {
     let by_size = PAUSE_PER_SEGMENT.saturating_mul(segments.try_into().unwrap_or(u32::MAX));
-    by_size.max(took.saturating_mul(PAUSE_FACTOR)).clamp(PAUSE_MIN, PAUSE_MAX)
+    by_size.max(elapsed.saturating_mul(PAUSE_FACTOR)).clamp(PAUSE_MIN, PAUSE_MAX)
 }
 
 /// Adds a segment to the run that it continues, if there is one.
@@ -84,34 +84,34 @@ impl Evidence {
 
     pub fn note_stored(&mut self, name: SegmentName) {
         extend(&mut self.runs, name);
-        if let Some(running) = self.running.as_mut().filter(|it| it.stored_since.len() < NOTED_MAX) {
+        if let Some(running) = self.running.as_mut().filter(|item| item.stored_since.len() < RECORDED_MAX) {
             running.stored_since.push(name);
         }
     }
 
     /// Starts a check or a probe if one is due. `newest` is the last segment that was stored.
     pub fn start(&mut self, newest: Option<SegmentName>, is_urgent: bool) {
-        let began = Instant::now();
-        let is_due = began >= self.check_at || is_urgent && self.failure.is_none();
-        let is_probe_due = began >= self.probe_at && self.failure.is_none();
+        let started = Instant::now();
+        let is_due = started >= self.check_at || is_urgent && self.failure.is_none();
+        let is_probe_due = started >= self.probe_at && self.failure.is_none();
         if self.running.is_some() || !(is_due || is_probe_due) {
             return;
         }
         let mut checker = self.checker.clone();
         let thread = std::thread::spawn(move || {
-            let began = std::time::Instant::now();
+            let started = std::time::Instant::now();
             let is_unchanged = !is_due && matches!(checker.probe(), Ok(true));
             let runs = (!is_unchanged).then(|| checker.check(newest)).transpose();
-            (checker, runs, began.elapsed())
+            (checker, runs, started.elapsed())
         });
-        self.running = Some(Running { thread, began, newest, stored_since: Vec::new() });
+        self.running = Some(RunningCheck { thread, started, newest, stored_since: Vec::new() });
     }
 
     /// Takes the result of a check that has ended, without waiting.
     pub fn finish(&mut self) -> Option<Verdict> {
-        let Running { thread, newest, stored_since, .. } =
-            self.running.take_if(|it| it.thread.is_finished())?;
-        let (checker, runs, took) = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        let RunningCheck { thread, newest, stored_since, .. } =
+            self.running.take_if(|item| item.thread.is_finished())?;
+        let (checker, runs, elapsed) = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         let now = Instant::now();
         (self.checker, self.probe_at) = (checker, now + PROBE_INTERVAL);
         self.runs = match runs {
@@ -122,7 +122,7 @@ impl Evidence {
             }
         };
         (self.failure, self.checked_ms) = (None, now_ms());
-        self.check_at = now + pause_after(took, self.checker.listed);
+        self.check_at = now + pause_after(elapsed, self.checker.listed);
         let verdict =
             newest.map(|segment| Verdict { segment, is_restorable: can_restore(&self.runs, segment) });
         for name in stored_since {
@@ -138,12 +138,12 @@ impl Evidence {
 
     /// Returns the report for the servers. It has no window while the files cannot be checked.
     pub fn report(&self) -> BackupCheck {
-        let is_stuck = self.running.as_ref().is_some_and(|running| running.began.elapsed() > CHECK_MAX);
+        let is_stuck = self.running.as_ref().is_some_and(|running| running.started.elapsed() > CHECK_MAX);
         let failure = self.failure.as_deref().or(is_stuck.then_some("the location does not answer"));
         BackupCheck {
             checked_ms: self.checked_ms,
             window: restore_window(&self.runs).filter(|_| failure.is_none()),
-            problem: failure.map(|why| format!("its files cannot be checked: {why}")),
+            problem: failure.map(|reason| format!("its files cannot be checked: {reason}")),
             lost_ms: None,
         }
     }
@@ -158,7 +158,8 @@ mod tests {
 
     #[test]
     fn a_large_or_slow_location_is_checked_less_often() {
-        let pause_s = |took_ms, segments| pause_after(Duration::from_millis(took_ms), segments).as_secs();
+        let pause_s =
+            |elapsed_ms, segments| pause_after(Duration::from_millis(elapsed_ms), segments).as_secs();
         assert_eq!([pause_s(1, 10), pause_s(1, 120_000), pause_s(3_000, 10)], [5, 600, 150]);
         assert_eq!(pause_s(u64::MAX, usize::MAX), 3_600);
     }

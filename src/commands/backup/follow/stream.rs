@@ -19,7 +19,7 @@ use crate::archive::store::Store;
 use crate::archive::{ArchiveError, BackupLocation};
 use crate::commands::backup::create::{HowArgs, recipients};
 use crate::commands::backup::history::ChainHistory;
-use crate::commands::feed_client::{Checkpoint, FeedClient, Marked, Page, Pages};
+use crate::commands::feed_client::{Checkpoint, FeedClient, NewMarker, Page, Pages};
 use crate::error::{CommandError, codes};
 use crate::moment;
 use crate::session::Session;
@@ -38,7 +38,7 @@ pub struct Stream<'a> {
     pub session: &'a Session,
     pub cluster: &'a ClusterName,
     pub place: &'a BackupLocation,
-    pub how: &'a HowArgs,
+    pub options: &'a HowArgs,
     /// The name under which the servers report the lag.
     pub consumer: String,
 }
@@ -100,7 +100,7 @@ impl Progress {
     fn supervise(&mut self, ui: &Ui) {
         let chain = self.open.chain;
         if let Some(verdict) = self.evidence.finish().filter(|verdict| verdict.segment.chain == chain) {
-            self.base.judge(ui, &verdict);
+            self.base.on_verdict(ui, &verdict);
         }
         self.base.advance(ui, &self.open);
         let newest = self.uploads.newest().filter(|name| name.chain == chain);
@@ -111,7 +111,7 @@ impl Progress {
         let mut check = self.evidence.report();
         check.problem = self.upload_failure.clone().or(check.problem).or_else(|| self.base.problem.clone());
         check.lost_ms = self.base.lost_ms;
-        check.limited()
+        check.truncated()
     }
 }
 
@@ -145,7 +145,7 @@ impl Stream<'_> {
             Some(run) => (run.segments[0].chain, run.end.clone(), history_of(run, &*store)?),
             None => {
                 base.want();
-                let Marked { marker, history, .. } = feed.mark(self.report(None)).await?;
+                let NewMarker { marker, history, .. } = feed.mark(self.report(None)).await?;
                 if let Some(new_id) = feed.cluster_id().filter(|id| *id != cluster_id) {
                     (cluster_id, runs) = (new_id, Vec::new());
                     checker = Checker::new(self.place, self.cluster, new_id);
@@ -186,7 +186,7 @@ impl Stream<'_> {
 
     /// Reads up to the next marker, and then waits until another one is due.
     async fn step(&self, feed: &mut FeedClient<'_>, progress: &mut Progress) -> Result<(), CommandError> {
-        let began = Instant::now();
+        let started = Instant::now();
         progress.supervise(&self.session.ui);
         let mut interval = FULL_PAUSE;
         if progress.uploads.waiting_bytes() < WAITING_BYTES_MAX {
@@ -203,13 +203,13 @@ impl Stream<'_> {
             progress.uploads.newest().is_none() || progress.opened_at.elapsed() + interval > SEGMENT_SPAN;
         if progress.open_bytes >= SEGMENT_BYTES || is_due && progress.uploads.is_empty() {
             // The file of recipients may change at any time. While it is unreadable, the old keys apply.
-            if let Ok(recipients) = recipients(self.session, self.how) {
+            if let Ok(recipients) = recipients(self.session, self.options) {
                 progress.uploads.recipients = recipients.into();
             }
             progress.end_segment();
         }
         progress.uploads.start();
-        self.wait(began + interval, progress).await
+        self.wait(started + interval, progress).await
     }
 
     /// Sends the last check to the servers. A failure is ignored, because the report is repeated, and a
@@ -226,14 +226,14 @@ impl Stream<'_> {
             .is_none_or(|(last, at)| *last != check || at.elapsed() > REPORT_INTERVAL)
         {
             let request = FeedRequest::ReportCheck(self.consumer.clone(), check.clone()).to_control();
-            let _ = feed.ask_once(&request).await?;
+            let _ = feed.request_once(&request).await?;
             progress.reported = Some((check, Instant::now()));
         }
         Ok(())
     }
 
     /// Turns to the cluster that has taken over the name, for example after `recover`.
-    fn follow_successor(&self, new_id: ClusterId, marked: Marked, progress: &mut Progress) {
+    fn follow_successor(&self, new_id: ClusterId, marked: NewMarker, progress: &mut Progress) {
         self.session.ui.warn(&format!(
             "{} is now the cluster {new_id}; the moments of {} end at {}, and a new base backup follows",
             self.cluster,
@@ -248,7 +248,7 @@ impl Stream<'_> {
     async fn read_to(
         &self,
         feed: &mut FeedClient<'_>,
-        Marked { mut marker, history, .. }: Marked,
+        NewMarker { mut marker, history, .. }: NewMarker,
         progress: &mut Progress,
     ) -> Result<(), CommandError> {
         let reached = progress.open.end();

@@ -35,7 +35,8 @@ impl<'a> Scope<'a> {
         let registered = inventory.clusters.iter().filter(|(name, _)| only.is_none_or(|only| only == *name));
         let mut ids: BTreeSet<ClusterId> = registered.map(|(_, cluster)| cluster.id).collect();
         if ids.is_empty() {
-            let names: BTreeSet<&ClusterName> = owners.backups().iter().map(|(_, it)| &it.cluster).collect();
+            let names: BTreeSet<&ClusterName> =
+                owners.backups().iter().map(|(_, item)| &item.cluster).collect();
             let wanted = names.into_iter().filter(|name| only.is_none_or(|only| only == *name));
             ids.extend(wanted.map(|name| owners.ids_named(name)).filter(|ids| ids.len() == 1).flatten());
         }
@@ -43,14 +44,17 @@ impl<'a> Scope<'a> {
     }
 
     /// Chooses the one cluster among `stored` whose id begins with `digits`.
-    pub fn named(digits: &str, stored: impl Iterator<Item = ClusterId>) -> Result<Scope<'a>, CommandError> {
+    pub fn from_id_prefix(
+        digits: &str,
+        stored: impl Iterator<Item = ClusterId>,
+    ) -> Result<Scope<'a>, CommandError> {
         let ids: BTreeSet<ClusterId> = stored.filter(|id| id.to_string().starts_with(digits)).collect();
-        let what = match ids.first() {
+        let message = match ids.first() {
             Some(id) if ids.len() == 1 => return Ok(Scope::Named(*id)),
             Some(_) => format!("backup prune: the ids of several clusters begin with {digits}"),
             None => format!("backup prune: no backup in this place has the cluster id {digits}"),
         };
-        Err(CommandError::unchanged(&codes::UNKNOWN_NAME, what).next("backup list -o yaml"))
+        Err(CommandError::unchanged(&codes::UNKNOWN_NAME, message).next("backup list -o yaml"))
     }
 
     pub fn may_delete(&self, owner: Owner) -> bool {

@@ -75,8 +75,8 @@ impl Schedule<'_> {
             environment(inventory)
         );
         for command in *commands {
-            let words: Vec<String> = command.iter().map(|part| word(part, true)).collect();
-            let _ = writeln!(text, "{COMMAND}{}", words.join(" "));
+            let args: Vec<String> = command.iter().map(|part| word(part, true)).collect();
+            let _ = writeln!(text, "{COMMAND}{}", args.join(" "));
         }
         text.push_str(
             "# Like Ctrl-C, this stops the backup at the next safe point.\n\
@@ -95,7 +95,7 @@ pub fn follow_service(
     is_of_system: bool,
 ) -> String {
     let (user, target) = if is_of_system { ("User=root\n", "multi-user") } else { ("", "default") };
-    let words: Vec<String> = command.iter().map(|part| word(part, true)).collect();
+    let args: Vec<String> = command.iter().map(|part| word(part, true)).collect();
     format!(
         "# Written by dkc. To remove it: backup follow -n {cluster} --uninstall\n\
          [Unit]\n\
@@ -119,7 +119,7 @@ pub fn follow_service(
          [Install]\n\
          WantedBy={target}.target\n",
         environment(inventory),
-        words.join(" ")
+        args.join(" ")
     )
 }
 
@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn a_schedule_is_read_back_as_it_was_written() {
         let cluster: ClusterName = "c0".parse().unwrap();
-        let command = |words: &[&str]| words.iter().map(|&word| word.to_owned()).collect::<Vec<_>>();
+        let command = |args: &[&str]| args.iter().map(|&word| word.to_owned()).collect::<Vec<_>>();
         let commands = [
             command(&["/usr/bin/dkc", "backup", "create", "--to", "/mnt/my $backups 100%"]),
             command(&["/usr/bin/dkc", "backup", "prune", "--keep-last", "7"]),

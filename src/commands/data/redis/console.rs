@@ -57,8 +57,9 @@ impl Connection {
                     .map_err(|error| lost(session, error));
             }
             if session.console.is_in_transaction {
-                let what = format!("a transaction is open in {} of {}", kept.namespace, kept.slave.cluster());
-                return Err(CommandError::unchanged(&codes::USAGE, what).next("data discard"));
+                let message =
+                    format!("a transaction is open in {} of {}", kept.namespace, kept.slave.cluster());
+                return Err(CommandError::unchanged(&codes::USAGE, message).next("data discard"));
             }
             session.console = RedisConsole::default();
         }
@@ -74,7 +75,7 @@ impl Connection {
             // This command also shows whether the slave can serve, before anything with an effect is sent.
             let select = format!("SELECT {number}\r\n");
             let reply = connection.exchange(Some(&pair.namespace), select.as_bytes(), POLL_KEEP).await;
-            if reply.is_ok_and(|it| it == b"+OK\r\n") {
+            if reply.is_ok_and(|item| item == b"+OK\r\n") {
                 return Ok(Some(connection));
             }
         }
@@ -82,23 +83,23 @@ impl Connection {
     }
 
     /// Sends a command and returns its reply. `on_reply` gets the replies of an endless command.
-    pub async fn ask(
+    pub async fn request(
         mut self,
         session: &mut Session,
-        words: &[Bytes],
+        args: &[Bytes],
         replies: Replies,
         on_reply: &dyn Fn(&Session, &Reply),
     ) -> Result<Reply, CommandError> {
         // If the command is abandoned, the connection must not be used again.
         let before = std::mem::take(&mut session.console);
-        let name = dkc_resp::whole_name(words);
+        let name = dkc_resp::whole_name(args);
         let has_state = before.kept.is_some() || ["multi", "watch", "auth", "hello"].contains(&name);
         let keep = if has_state && replies == Replies::One { STATE_KEEP } else { POLL_KEEP };
         let interrupt = session.interrupt.clone();
         let reply = tokio::select! {
             biased;
             () = interrupt.pressed(1), if replies != Replies::One => None,
-            reply = self.read(session, words, replies, keep, on_reply) => Some(reply),
+            reply = self.read(session, args, replies, keep, on_reply) => Some(reply),
         };
         let is_done = matches!(&reply, Some(Ok(reply)) if !matches!(reply, Reply::Error(_)));
         self.kept.has_login =
@@ -134,12 +135,12 @@ impl Connection {
     async fn read(
         &mut self,
         session: &Session,
-        words: &[Bytes],
+        args: &[Bytes],
         replies: Replies,
         keep: Duration,
         on_reply: &dyn Fn(&Session, &Reply),
     ) -> Result<Reply, Failure> {
-        let command = dkc_resp::command(&Vec::from_iter(words.iter().map(|word| &word[..])));
+        let command = dkc_resp::command(&Vec::from_iter(args.iter().map(|word| &word[..])));
         let (mut parser, mut until) = (Parser::default(), Instant::now() + REPLY_LIMIT);
         let mut output = self.exchange(None, &command, keep).await?;
         loop {
@@ -158,10 +159,9 @@ impl Connection {
             } else if replies == Replies::One && Instant::now() > until {
                 return Err(Failure::Unanswered(format!("no reply within {} s", REPLY_LIMIT.as_secs())));
             }
-            output = self
-                .exchange(None, b"", keep)
-                .await
-                .map_err(|(Failure::NotSent(why) | Failure::Unanswered(why))| Failure::Unanswered(why))?;
+            output = self.exchange(None, b"", keep).await.map_err(
+                |(Failure::NotSent(reason) | Failure::Unanswered(reason))| Failure::Unanswered(reason),
+            )?;
         }
     }
 
@@ -189,8 +189,8 @@ impl Connection {
 
 /// Returns the number of the pair's Redis database that has the namespace.
 fn database(pair: &Pair, namespace: &Namespace) -> Option<u32> {
-    let is_it = |number: &u32| pair.namespace.database(*number).is_ok_and(|it| it == *namespace);
-    (0..DATABASES).find(is_it).filter(|_| pair.protocol == Protocol::Redis)
+    let is_match = |number: &u32| pair.namespace.database(*number).is_ok_and(|item| item == *namespace);
+    (0..DATABASES).find(is_match).filter(|_| pair.protocol == Protocol::Redis)
 }
 
 /// Returns whether a slave of the cluster has a Redis pair that serves the namespace.
@@ -240,9 +240,9 @@ pub fn no_pair(
         ),
         (_, None) => "help register slave".into(),
     };
-    let what = format!(
+    let message = format!(
         "{} needs a running slave with a Redis pair for {namespace}",
         name.replace('|', " ").to_uppercase()
     );
-    CommandError::unchanged(&codes::DATA_REFUSED, what).next(advice)
+    CommandError::unchanged(&codes::DATA_REFUSED, message).next(advice)
 }

@@ -140,7 +140,7 @@ mod tests {
 
     const NESTED: &[u8] = b"*3\r\n$1\r\n0\r\n*2\r\n$4\r\na\r\nb\r\n$-1\r\n:7\r\n+OK\r\n";
 
-    fn parsed(input: &[u8], piece: usize) -> Result<Vec<Reply>, String> {
+    fn parse_in_pieces(input: &[u8], piece: usize) -> Result<Vec<Reply>, String> {
         let (mut parser, mut replies) = (Parser::default(), Vec::new());
         for piece in input.chunks(piece) {
             parser.push(piece);
@@ -153,17 +153,17 @@ mod tests {
 
     #[test]
     fn a_nested_reply_is_printed_as_redis_cli_prints_it() {
-        let replies = parsed(NESTED, 1).unwrap();
+        let replies = parse_in_pieces(NESTED, 1).unwrap();
         assert_eq!(replies[0].text(), "1) \"0\"\n2) 1) \"a\\r\\nb\"\n   2) (nil)\n3) (integer) 7\n");
         assert_eq!(replies[0].raw(), b"0\na\r\nb\n\n7\n");
         assert_eq!(replies[1..], [Reply::Status("OK".into())]);
-        assert!(parsed(&b"*1\r\n".repeat(DEPTH_MAX + 1), 64).is_err());
+        assert!(parse_in_pieces(&b"*1\r\n".repeat(DEPTH_MAX + 1), 64).is_err());
     }
 
     proptest! {
         #[test]
         fn the_division_of_the_input_does_not_matter(input in "([*$:+%_-]-?[0-3]?\r\n|ab|\r\n){0,12}", piece in 1..9_usize) {
-            prop_assert_eq!(parsed(input.as_bytes(), piece), parsed(input.as_bytes(), 1000));
+            prop_assert_eq!(parse_in_pieces(input.as_bytes(), piece), parse_in_pieces(input.as_bytes(), 1000));
         }
     }
 }

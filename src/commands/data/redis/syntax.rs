@@ -23,7 +23,7 @@ pub fn syntax(words: &[String]) -> Option<&'static str> {
 pub fn remaining_syntax(words: &[String]) -> Option<String> {
     let Some((named, arguments)) = find(words) else {
         let subcommands = dkc_resp::find(&words.first()?.to_lowercase())?.subcommands.iter();
-        let names = subcommands.filter_map(|it| it.command.name.split_once('|')).map(|(_, name)| name);
+        let names = subcommands.filter_map(|item| item.command.name.split_once('|')).map(|(_, name)| name);
         return (words.len() == 1).then(|| names.collect::<Vec<_>>().join("|").to_uppercase());
     };
     let mut parts = parts(arguments);
@@ -33,7 +33,7 @@ pub fn remaining_syntax(words: &[String]) -> Option<String> {
         let optional = parts.iter().take_while(|part| part.starts_with('[')).count();
         let choice = |part: &&str| {
             let mut choices = part.trim_matches(['[', ']']).split('|');
-            choices.find(|it| it.split(' ').next() == Some(&word)).map(|it| it.split(' ').count() - 1)
+            choices.find(|item| item.split(' ').next() == Some(&word)).map(|item| item.split(' ').count() - 1)
         };
         if let Some((at, values)) =
             parts[..optional].iter().enumerate().find_map(|(at, part)| Some((at, choice(part)?)))
@@ -59,11 +59,11 @@ fn parts(arguments: &str) -> Vec<&str> {
 }
 
 /// Returns the error for a command that Redis's parser refuses.
-pub fn syntax_error(words: &[String], why: &str) -> CommandError {
-    let error = CommandError::usage(why.trim_start_matches("ERR "));
+pub fn syntax_error(words: &[String], reason: &str) -> CommandError {
+    let error = CommandError::usage(reason.trim_start_matches("ERR "));
     let name = words[0].to_uppercase();
     match find(words) {
-        Some((count, arguments)) if !why.contains("not supported") => {
+        Some((count, arguments)) if !reason.contains("not supported") => {
             let usage = format!("its form is {} {arguments}", words[..count].join(" ").to_uppercase());
             error.cause(usage.trim_end()).next(format!("help {name}"))
         }
@@ -76,7 +76,7 @@ pub fn syntax_error(words: &[String], why: &str) -> CommandError {
 mod tests {
     use super::*;
 
-    fn words(line: &str) -> Vec<String> {
+    fn split_line(line: &str) -> Vec<String> {
         line.split([' ', '|']).map(str::to_owned).collect()
     }
 
@@ -84,7 +84,7 @@ mod tests {
     fn every_command_has_a_syntax_with_at_least_its_required_arguments() {
         for row in dkc_resp::rows().filter(|row| row.subcommands.is_empty()) {
             let (named, arguments) =
-                find(&words(row.name)).unwrap_or_else(|| panic!("{} is missing", row.name));
+                find(&split_line(row.name)).unwrap_or_else(|| panic!("{} is missing", row.name));
             let count = named + arguments.split_whitespace().count();
             assert!(count >= row.arity.unsigned_abs() as usize, "{}: {arguments}", row.name);
         }
@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn the_hint_shrinks_as_arguments_are_typed() {
         let check =
-            |line: &str, want: &str| assert_eq!(remaining_syntax(&words(line)).unwrap(), want, "{line}");
+            |line: &str, want: &str| assert_eq!(remaining_syntax(&split_line(line)).unwrap(), want, "{line}");
         check("hset", "key field value [field value ...]");
         check("HSET user:1 name", "value [field value ...]");
         check("hset user:1 name Ann age", "[field value ...]");
@@ -101,6 +101,6 @@ mod tests {
         check("zadd k nx 1", "member [score member ...]");
         check("object encoding", "key");
         check("ttl k", "");
-        assert!(remaining_syntax(&words("object")).unwrap().contains("ENCODING|"));
+        assert!(remaining_syntax(&split_line("object")).unwrap().contains("ENCODING|"));
     }
 }

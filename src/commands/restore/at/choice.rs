@@ -13,18 +13,18 @@ use crate::error::{CommandError, codes};
 use crate::moment::{self, Moment};
 
 /// The cluster that the operator means by a name.
-pub struct Wanted<'a> {
+pub struct WantedCluster<'a> {
     pub name: &'a ClusterName,
     /// The id that `--of` names, or else the id that the inventory has for the name.
     pub id: Option<ClusterId>,
     /// The time of the oldest backup with that id in the location.
     pub first_backup_ms: Option<u64>,
     /// Whether a cluster with another id may stand in, such as the predecessor of a recovered cluster.
-    pub accepts_namesake: bool,
+    pub accepts_other_id: bool,
 }
 
-fn not_stored(what: String) -> CommandError {
-    CommandError::unchanged(&codes::NO_BACKUP, what)
+fn not_stored(message: String) -> CommandError {
+    CommandError::unchanged(&codes::NO_BACKUP, message)
 }
 
 /// Returns the id of the cluster whose runs are used, or `None` if no cluster has the moment. A namesake is
@@ -32,22 +32,22 @@ fn not_stored(what: String) -> CommandError {
 pub fn cluster_id(
     runs: &[Run],
     moment: Moment,
-    wanted: &Wanted<'_>,
+    wanted: &WantedCluster<'_>,
 ) -> Result<Option<ClusterId>, CommandError> {
-    let of = |id: ClusterId| runs.iter().filter(move |run| run.cluster_id == id);
-    let has_it = |run: &&Run| match (run.window(), moment) {
+    let runs_of = |id: ClusterId| runs.iter().filter(move |run| run.cluster_id == id);
+    let has_moment = |run: &&Run| match (run.window(), moment) {
         (Some((from_ms, to_ms)), Moment::At(at_ms)) => (from_ms..=to_ms).contains(&at_ms),
         (window, _) => window.is_some(),
     };
-    let candidates: BTreeSet<ClusterId> = runs.iter().filter(has_it).map(|run| run.cluster_id).collect();
-    let own = wanted.id.filter(|id| of(*id).next().is_some());
-    let own_starts = own.into_iter().flat_map(of).map(|run| run.segments[0].from_ms);
+    let candidates: BTreeSet<ClusterId> = runs.iter().filter(has_moment).map(|run| run.cluster_id).collect();
+    let own = wanted.id.filter(|id| runs_of(*id).next().is_some());
+    let own_starts = own.into_iter().flat_map(runs_of).map(|run| run.segments[0].from_ms);
     let own_from_ms = own_starts.chain(wanted.first_backup_ms).min();
-    let has_ended = |id| own_from_ms.is_none_or(|from_ms| of(id).all(|run| run.end.time_ms < from_ms));
+    let has_ended = |id| own_from_ms.is_none_or(|from_ms| runs_of(id).all(|run| run.end.time_ms < from_ms));
     match candidates.iter().copied().collect::<Vec<_>>()[..] {
         _ if own.is_some_and(|id| candidates.contains(&id)) => return Ok(own),
         [] => return Ok(own),
-        [only] if wanted.accepts_namesake && has_ended(only) => return Ok(Some(only)),
+        [only] if wanted.accepts_other_id && has_ended(only) => return Ok(Some(only)),
         _ => {}
     }
     let name = wanted.name;
@@ -55,7 +55,7 @@ pub fn cluster_id(
         Some(id) => format!("only other clusters named {name} have that moment, not {id}"),
         None => format!("several clusters named {name} have that moment"),
     });
-    let windows = candidates.iter().filter_map(|id| Some((id, restore_window(of(*id))?)));
+    let windows = candidates.iter().filter_map(|id| Some((id, restore_window(runs_of(*id))?)));
     let causes = windows.map(|(id, window)| format!("{id} has {}", windows::describe(&window)));
     Err(error.causes(causes).next("to restore one of them, name its id with --of ID"))
 }
@@ -77,8 +77,9 @@ pub fn run<'r>(
     if let Some((run, _)) = around.max_by_key(|(_, window)| has_moment(window, at_ms)) {
         return Ok((*run, at_ms));
     }
-    let what = format!("the continuous backup of {cluster} does not have {}", moment::text_with_local(at_ms));
-    let error = all.iter().fold(not_stored(what), |error, (_, window)| {
+    let message =
+        format!("the continuous backup of {cluster} does not have {}", moment::text_with_local(at_ms));
+    let error = all.iter().fold(not_stored(message), |error, (_, window)| {
         let (from, to) = (moment::text_with_local(window.from_ms), moment::text_with_local(window.to_ms));
         error.cause(format!("it has every moment from {from} to {to}{}", windows::exceptions(window)))
     });
@@ -94,14 +95,15 @@ pub fn check_age(run: &Run, at_ms: u64, state_ms: u64, cluster: &ClusterName) ->
     if early_ms <= MARKER_REACH_MS {
         return Ok(());
     }
-    let what = format!("the continuous backup of {cluster} does not have {}", moment::text_with_local(at_ms));
+    let message =
+        format!("the continuous backup of {cluster} does not have {}", moment::text_with_local(at_ms));
     let cause =
         format!("{}, so its last state before that is {} s older", HoleCause::NoMarkers, early_ms / 1000);
     let after = run.segments.iter().find(|name| name.to_ms > at_ms);
     let after = after.map(|name| format!("; a moment after it: --at {}", moment::text(name.to_ms)));
     let next =
         format!("the last moment before it: --at {}{}", moment::text(state_ms), after.unwrap_or_default());
-    Err(not_stored(what).cause(cause).next(next))
+    Err(not_stored(message).cause(cause).next(next))
 }
 
 /// Returns the last stored moment of the previous history, if the cluster was created again before this one.
@@ -140,8 +142,9 @@ mod tests {
     #[test]
     fn a_same_named_cluster_is_used_only_if_it_is_the_only_predecessor() {
         let name: ClusterName = "c0".parse().unwrap();
-        let chosen = |runs: &[Run], moment, own: Option<u128>, accepts_namesake| {
-            let wanted = Wanted { name: &name, id: own.map(id), first_backup_ms: None, accepts_namesake };
+        let chosen = |runs: &[Run], moment, own: Option<u128>, accepts_other_id| {
+            let wanted =
+                WantedCluster { name: &name, id: own.map(id), first_backup_ms: None, accepts_other_id };
             cluster_id(runs, moment, &wanted).ok().map(|chosen| chosen.map(|id| id.0.as_u128()))
         };
         let shared = [window(1, 20, 50), window(2, 10, 60)];
@@ -162,7 +165,8 @@ mod tests {
     fn a_same_named_cluster_that_ran_after_the_first_ordinary_backup_is_no_predecessor() {
         let name: ClusterName = "c0".parse().unwrap();
         let chosen = |first_backup_ms| {
-            let wanted = Wanted { name: &name, id: Some(id(2)), first_backup_ms, accepts_namesake: true };
+            let wanted =
+                WantedCluster { name: &name, id: Some(id(2)), first_backup_ms, accepts_other_id: true };
             cluster_id(&[window(1, 10, 20)], Moment::Latest, &wanted).ok().flatten()
         };
         assert_eq!([Some(5), Some(15), Some(25)].map(chosen), [None, None, Some(id(1))]);

@@ -15,7 +15,7 @@ use crate::plan::{HostAction, Refusal};
 pub const STOPPED: &str = "becomes unavailable; its data stays on disk";
 
 /// Returns whether this rule has written the impact line.
-pub fn is_about_availability(line: &str) -> bool {
+pub fn is_availability_line(line: &str) -> bool {
     let phrases = [
         STOPPED,
         " keeps serving; it tolerates ",
@@ -26,24 +26,24 @@ pub fn is_about_availability(line: &str) -> bool {
     phrases.iter().any(|phrase| line.contains(phrase))
 }
 
-pub(super) fn judge(case: &Case<'_>, verdict: &mut Verdict) {
-    let after = &case.course.after;
-    let outage = case.course.interruptions.iter().chain([after]).find(|moment| loses_quorum(case, moment));
+pub(super) fn check(case: &Case<'_>, verdict: &mut Verdict) {
+    let after = &case.timeline.after;
+    let outage = case.timeline.interruptions.iter().chain([after]).find(|moment| loses_quorum(case, moment));
     if let Some(moment) = outage.filter(|_| case.accepted.requires_service) {
         verdict.refusals.push(refuse_quorum(case, moment));
     } else if after.stopped > 0 {
-        judge_stop(case, after, verdict);
+        check_stop(case, after, verdict);
     } else if after.assessment.has_ring() {
-        judge_restarts(case, verdict);
+        check_restarts(case, verdict);
     }
 }
 
 fn loses_quorum(case: &Case<'_>, moment: &Moment) -> bool {
-    moment.assessment.groups_without_quorum > case.course.before.groups_without_quorum
+    moment.assessment.groups_without_quorum > case.timeline.before.groups_without_quorum
 }
 
-fn judge_stop(case: &Case<'_>, after: &Moment, verdict: &mut Verdict) {
-    let name = &case.course.cluster;
+fn check_stop(case: &Case<'_>, after: &Moment, verdict: &mut Verdict) {
+    let name = &case.timeline.cluster;
     if !loses_quorum(case, after) {
         verdict.impact.extend(after.assessment.tolerates.map(|count| {
             let count = failures(count as usize);
@@ -58,8 +58,8 @@ fn judge_stop(case: &Case<'_>, after: &Moment, verdict: &mut Verdict) {
     }
 }
 
-fn judge_restarts(case: &Case<'_>, verdict: &mut Verdict) {
-    let (name, moments) = (&case.course.cluster, &case.course.interruptions);
+fn check_restarts(case: &Case<'_>, verdict: &mut Verdict) {
+    let (name, moments) = (&case.timeline.cluster, &case.timeline.interruptions);
     let outages: Vec<&Moment> = moments.iter().filter(|moment| loses_quorum(case, moment)).collect();
     let is_avoidable =
         |moment: &&&Moment| moment.assessment.unable > moment.stopped && moment.assessment.running > 0;
@@ -77,14 +77,14 @@ fn judge_restarts(case: &Case<'_>, verdict: &mut Verdict) {
 }
 
 fn refuse_quorum(case: &Case<'_>, Moment { assessment, .. }: &Moment) -> Refusal {
-    let (name, before) = (&case.course.cluster, &case.course.before);
+    let (name, before) = (&case.timeline.cluster, &case.timeline.before);
     let (unable, members, tolerates) = (assessment.unable, assessment.members, assessment.tolerates_at_best);
-    let is_hindered = unable + assessment.running > members;
-    let state = if is_hindered { "down or refusing writes" } else { "down" };
-    let what = format!(
+    let has_unwritable = unable + assessment.running > members;
+    let state = if has_unwritable { "down or refusing writes" } else { "down" };
+    let message = format!(
         "{name} would lose its quorum: {unable} of {members} servers {state}, it tolerates {tolerates}"
     );
-    let refusal = Refusal::new(error_ids::QUORUM, what);
+    let refusal = Refusal::new(error_ids::QUORUM, message);
     if case.accepted.requires_service {
         return refusal.advise(maintenance_advice(case));
     }
@@ -92,7 +92,7 @@ fn refuse_quorum(case: &Case<'_>, Moment { assessment, .. }: &Moment) -> Refusal
         (before.running < before.members)
             .then(|| format!("start cluster -n {name}   (start the others first)")),
         (before.unable > 0).then(|| format!("status cluster -n {name}   (says what the others need)")),
-        (before.unable == 0 && tolerates > 0 && case.course.after.stopped > 1)
+        (before.unable == 0 && tolerates > 0 && case.timeline.after.stopped > 1)
             .then(|| "name fewer servers".into()),
         case.accepted.no_quorum.map(|_| "or add --allow-no-quorum".into()),
     ];
@@ -104,8 +104,8 @@ fn maintenance_advice(case: &Case<'_>) -> impl Iterator<Item = String> {
     let steps = case.plan.steps.iter();
     let stops = steps.filter(|step| matches!(step.action.on_host(), Some(HostAction::StopNode { .. })));
     let hosts: BTreeSet<_> = stops.map(|step| &step.host).collect();
-    let singly = hosts.first().filter(|_| hosts.len() > 1 && case.course.after.stopped > 0);
+    let singly = hosts.first().filter(|_| hosts.len() > 1 && case.timeline.after.stopped > 0);
     let singly = singly.map(|host| format!("maintenance enter {host}     (one host at a time)"));
     let exit = planned_absence::find(case).map(|(_, exit)| exit);
-    exit.or(singly).into_iter().chain([format!("status cluster -n {}", case.course.cluster)])
+    exit.or(singly).into_iter().chain([format!("status cluster -n {}", case.timeline.cluster)])
 }

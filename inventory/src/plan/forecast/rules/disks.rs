@@ -8,14 +8,14 @@ use dkc_base::ids::HostAddress;
 use super::{Case, Verdict};
 use crate::plan::Refusal;
 use crate::ring_facts::amount;
-use crate::situation::Room;
+use crate::situation::DiskSpace;
 
-pub(super) fn judge(case: &Case<'_>, verdict: &mut Verdict) {
-    let mut too_small: BTreeMap<HostAddress, Room> = BTreeMap::new();
-    for (node, room) in &case.course.after.assessment.short_of_room {
-        let before = case.course.before.short_of_room.get(node);
+pub(super) fn check(case: &Case<'_>, verdict: &mut Verdict) {
+    let mut too_small: BTreeMap<HostAddress, DiskSpace> = BTreeMap::new();
+    for (node, space) in &case.timeline.after.assessment.short_of_room {
+        let before = case.timeline.before.short_of_room.get(node);
         let Some(host) = case.inventory.host_of(node) else { continue };
-        if let Some(left_bytes) = room.filling().filter(|_| before.is_none()) {
+        if let Some(left_bytes) = space.left_if_low().filter(|_| before.is_none()) {
             verdict
                 .impact
                 .push(format!("the disk of {node} then has room for only {} more", amount(left_bytes)));
@@ -23,16 +23,16 @@ pub(super) fn judge(case: &Case<'_>, verdict: &mut Verdict) {
         // A server that already refuses writes may still get another program, but no more data.
         let is_no_worse = before.is_some_and(|before| {
             before.left_bytes().is_none()
-                && room.used_bytes <= room.free_bytes
-                && room.stored_bytes <= before.stored_bytes
+                && space.used_bytes <= space.free_bytes
+                && space.stored_bytes <= before.stored_bytes
         });
-        if room.left_bytes().is_none() && !is_no_worse {
-            let most = too_small.entry(host).or_insert(*room);
-            *most = std::cmp::max_by_key(*most, *room, Room::needed_bytes);
+        if space.left_bytes().is_none() && !is_no_worse {
+            let most = too_small.entry(host).or_insert(*space);
+            *most = std::cmp::max_by_key(*most, *space, DiskSpace::needed_bytes);
         }
     }
-    for (host, room) in too_small {
+    for (host, space) in too_small {
         let root = case.observed.facts(&host).map_or("", |facts| &facts.root);
-        verdict.refusals.push(Refusal::disk_space(&host, root, room.free_bytes, room.needed_bytes()));
+        verdict.refusals.push(Refusal::disk_space(&host, root, space.free_bytes, space.needed_bytes()));
     }
 }

@@ -4,10 +4,11 @@ use dkc_cluster::feed::ClusterRole;
 
 use super::{Case, Verdict};
 
-pub(super) fn judge(case: &Case<'_>, verdict: &mut Verdict) {
-    let (name, before, after) = (&case.course.cluster, &case.course.before, &case.course.after.assessment);
+pub(super) fn check(case: &Case<'_>, verdict: &mut Verdict) {
+    let (name, before, after) =
+        (&case.timeline.cluster, &case.timeline.before, &case.timeline.after.assessment);
     if let Some((role, partner)) =
-        case.course.pairing.as_ref().filter(|_| before.running > 0 && after.running == 0)
+        case.timeline.pairing.as_ref().filter(|_| before.running > 0 && after.running == 0)
     {
         let effect = match role {
             ClusterRole::Primary => {

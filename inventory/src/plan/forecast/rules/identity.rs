@@ -10,21 +10,21 @@ use crate::model::NodeName;
 use crate::plan::Action;
 use crate::plan::ownership::refuse_foreign_node;
 
-pub(super) fn judge(case: &Case<'_>, verdict: &mut Verdict) {
-    let Some(cluster) = case.inventory.clusters.get(&case.course.cluster) else { return };
+pub(super) fn check(case: &Case<'_>, verdict: &mut Verdict) {
+    let Some(cluster) = case.inventory.clusters.get(&case.timeline.cluster) else { return };
     // Each directory comes with whether the plan changes it, or only sends requests to its server.
     let mut used: BTreeSet<(&HostAddress, &str, bool)> = BTreeSet::new();
     for step in &case.plan.steps {
         match &step.action {
             Action::Host(action) => used.extend(action.node_dir().map(|dir| (&step.host, dir, true))),
             Action::Cluster { endpoints, .. } => {
-                used.extend(endpoints.iter().map(|it| (&it.host, &*it.dir, false)))
+                used.extend(endpoints.iter().map(|entry| (&entry.host, &*entry.dir, false)))
             }
         }
     }
     for (host, dir, is_changed) in used {
         let node = dir.rsplit('/').next().and_then(|name| name.parse::<NodeName>().ok());
-        let Some(node) = node.filter(|node| *node.cluster() == case.course.cluster) else { continue };
+        let Some(node) = node.filter(|node| *node.cluster() == case.timeline.cluster) else { continue };
         let Some(view) = case.observed.facts(host).and_then(|facts| facts.nodes.get(&node)) else { continue };
         let Some(marker) = view.marker.filter(|marker| Some(*marker) != case.inventory.uuid_of(&node)) else {
             continue;

@@ -14,11 +14,11 @@ mod programs;
 mod quotas;
 mod redundancy;
 
-pub(super) use availability::{STOPPED, is_about_availability};
+pub(super) use availability::{STOPPED, is_availability_line};
 pub(super) use planned_absence::is_maintenance;
 
-use super::Accepted;
-use super::timeline::Course;
+use super::AcceptedRisks;
+use super::timeline::Timeline;
 use crate::model::Inventory;
 use crate::observed::ObservedState;
 use crate::plan::{Plan, Refusal};
@@ -67,8 +67,8 @@ impl Rule {
 /// The inputs of a rule.
 pub(super) struct Case<'a> {
     pub plan: &'a Plan,
-    pub course: &'a Course,
-    pub accepted: Accepted,
+    pub timeline: &'a Timeline,
+    pub accepted: AcceptedRisks,
     pub inventory: &'a Inventory,
     pub observed: &'a ObservedState,
 }
@@ -92,26 +92,26 @@ impl Verdict {
     }
 }
 
-pub(super) fn judge(rules: &[Rule], case: &Case<'_>) -> Verdict {
+pub(super) fn check_all(rules: &[Rule], case: &Case<'_>) -> Verdict {
     let mut verdict = Verdict::default();
     for &rule in rules {
         #[cfg(feature = "testing")]
         if DISABLED.get() == Some(rule) {
             continue;
         }
-        let judge = match rule {
-            Rule::Identity => identity::judge,
-            Rule::Availability => availability::judge,
-            Rule::Redundancy => redundancy::judge,
-            Rule::Domains => redundancy::judge_domains,
-            Rule::Disks => disks::judge,
-            Rule::Programs => programs::judge,
-            Rule::Releases => programs::judge_releases,
-            Rule::Quotas => quotas::judge,
-            Rule::Data => data::judge,
-            Rule::Followers => followers::judge,
+        let check_rule = match rule {
+            Rule::Identity => identity::check,
+            Rule::Availability => availability::check,
+            Rule::Redundancy => redundancy::check,
+            Rule::Domains => redundancy::check_domains,
+            Rule::Disks => disks::check,
+            Rule::Programs => programs::check,
+            Rule::Releases => programs::check_releases,
+            Rule::Quotas => quotas::check,
+            Rule::Data => data::check,
+            Rule::Followers => followers::check,
         };
-        judge(case, &mut verdict);
+        check_rule(case, &mut verdict);
     }
     planned_absence::note_starts(case, &mut verdict);
     verdict

@@ -19,7 +19,7 @@ pub fn is_maintenance(plan: &Plan) -> bool {
 
 /// Returns the cluster's servers in maintenance and the command that brings them back, if there are any.
 pub(super) fn find(case: &Case<'_>) -> Option<(Vec<NodeName>, String)> {
-    let (inventory, name) = (case.inventory, &case.course.cluster);
+    let (inventory, name) = (case.inventory, &case.timeline.cluster);
     let ring = RingFacts::of(inventory, case.observed, name)?;
     let mut away: Vec<NodeName> = inventory.servers_of(name);
     away.retain(|node| ring.is_in_maintenance(inventory, node));
@@ -32,7 +32,7 @@ pub(super) fn find(case: &Case<'_>) -> Option<(Vec<NodeName>, String)> {
 /// servers that are not in maintenance.
 pub(super) fn advice(case: &Case<'_>, for_failures: impl IntoIterator<Item = String>) -> Vec<String> {
     let Some((away, exit)) = find(case) else { return Vec::from_iter(for_failures) };
-    let (name, down) = (&case.course.cluster, &case.course.before.down);
+    let (name, down) = (&case.timeline.cluster, &case.timeline.before.down);
     let has_failure = down.iter().any(|number| !away.contains(&NodeName::Server(name.clone(), *number)));
     let others = for_failures.into_iter().filter(|line| has_failure || line.starts_with("or add"));
     [exit].into_iter().chain(others).collect()

@@ -5,33 +5,36 @@ use crate::error_ids;
 use crate::plan::Refusal;
 
 /// Refuses a program that could not read its server's disk, or communicate with the other programs.
-pub(super) fn judge(case: &Case<'_>, verdict: &mut Verdict) {
-    let (name, before, after) = (&case.course.cluster, &case.course.before, &case.course.after.assessment);
-    for (node, why) in &after.unreadable {
+pub(super) fn check(case: &Case<'_>, verdict: &mut Verdict) {
+    let (name, before, after) =
+        (&case.timeline.cluster, &case.timeline.before, &case.timeline.after.assessment);
+    for (node, reason) in &after.unreadable {
         // A server that is already linked to such a program survives only as long as nothing restarts it.
-        let stays_up = before.unreadable.get(node) == Some(why) && !case.course.started.contains(node);
+        let stays_up = before.unreadable.get(node) == Some(reason) && !case.timeline.started.contains(node);
         if let Some(host) = case.inventory.host_of(node).filter(|_| !stays_up) {
-            verdict.refusals.push(Refusal::disk_format(&host, node, why));
+            verdict.refusals.push(Refusal::disk_format(&host, node, reason));
         }
     }
-    if let Some(why) = after.wire_conflict.as_ref().filter(|_| before.wire_conflict.is_none()) {
-        let what = format!("the programs of {name} would be unable to communicate: {why}");
+    if let Some(reason) = after.wire_conflict.as_ref().filter(|_| before.wire_conflict.is_none()) {
+        let message = format!("the programs of {name} would be unable to communicate: {reason}");
         let advice = "upgrade to an intermediate release first".into();
-        verdict.refusals.push(Refusal::new(error_ids::WIRE_VERSIONS, what).advise([advice]));
+        verdict.refusals.push(Refusal::new(error_ids::WIRE_VERSIONS, message).advise([advice]));
     }
 }
 
 /// Names releases that the plan mixes, and a return to an earlier release that it only prepares.
-pub(super) fn judge_releases(case: &Case<'_>, verdict: &mut Verdict) {
-    let (name, before, after) = (&case.course.cluster, &case.course.before, &case.course.after.assessment);
+pub(super) fn check_releases(case: &Case<'_>, verdict: &mut Verdict) {
+    let (name, before, after) =
+        (&case.timeline.cluster, &case.timeline.before, &case.timeline.after.assessment);
     if let Some(releases) = after.mixed_releases().filter(|_| after.releases != before.releases) {
         verdict.impact.push(format!("{name} then has mixed releases: {releases}"));
         verdict.impact.push(format!(
             "upgrade -n {name} ends the mixture; --rollback skips a server that has had no other program"
         ));
     }
-    let mut going_back = after.going_back.iter().filter(|(node, _)| !before.going_back.contains_key(*node));
-    if let Some((_, release)) = going_back.next() {
+    let mut rolling_back =
+        after.rolling_back.iter().filter(|(node, _)| !before.rolling_back.contains_key(*node));
+    if let Some((_, release)) = rolling_back.next() {
         verdict
             .impact
             .push(format!("nodes of {name} go back to the earlier release {release} at their next start"));

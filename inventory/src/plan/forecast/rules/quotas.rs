@@ -11,22 +11,22 @@ use super::{Case, Verdict};
 use crate::error_ids;
 use crate::plan::Refusal;
 use crate::ring_facts::amount;
-use crate::situation::{Cause, Excess, raised};
+use crate::situation::{Cause, Excess, raised_quotas};
 
 const TREES: &str = "if it holds sorted sets, which count about twice after their conversion to trees";
 
-pub(super) fn judge(case: &Case<'_>, verdict: &mut Verdict) {
-    let name = &case.course.cluster;
+pub(super) fn check(case: &Case<'_>, verdict: &mut Verdict) {
+    let name = &case.timeline.cluster;
     let is_worse = |(namespace, after): &(&Namespace, &Excess)| {
-        let before = case.course.before.over_quota.get(*namespace);
-        !case.course.undone.contains(*namespace)
+        let before = case.timeline.before.over_quota.get(*namespace);
+        !case.timeline.undone.contains(*namespace)
             && !before.is_some_and(|before| {
                 before.quota.policy == after.quota.policy
                     && before.quota.bytes_max <= after.quota.bytes_max
                     && before.needed_bytes >= after.needed_bytes
             })
     };
-    let worse: Vec<_> = case.course.after.assessment.over_quota.iter().filter(is_worse).collect();
+    let worse: Vec<_> = case.timeline.after.assessment.over_quota.iter().filter(is_worse).collect();
     let grown: Vec<_> = worse.iter().copied().filter(|(_, excess)| excess.cause != Cause::Present).collect();
     for (namespace, excess) in worse {
         let (line, is_refusing) = (describe(name, namespace, excess), excess.quota.policy == Policy::Refuse);
@@ -41,7 +41,7 @@ pub(super) fn judge(case: &Case<'_>, verdict: &mut Verdict) {
             Cause::Present | Cause::Standby => verdict.impact.push(line),
         }
     }
-    case.course.undone.iter().for_each(|namespace| judge_undo(case, namespace, verdict));
+    case.timeline.undone.iter().for_each(|namespace| check_undo(case, namespace, verdict));
     if grown.iter().any(|(_, excess)| excess.cause == Cause::Conversion) {
         let line = "expiring hash fields and pending stream entries grow too, and tiny ones by more; strings, \
                     lists and sets do not grow";
@@ -54,14 +54,14 @@ pub(super) fn judge(case: &Case<'_>, verdict: &mut Verdict) {
 
 /// An undo that does not fit would delete keys and then fail to store their earlier values. So any excess
 /// counts, even one that the undo reduces.
-fn judge_undo(case: &Case<'_>, namespace: &Namespace, verdict: &mut Verdict) {
+fn check_undo(case: &Case<'_>, namespace: &Namespace, verdict: &mut Verdict) {
     verdict.impact.push(format!(
         "if {namespace} is full, the undo first deletes the keys that have grown; they are missing until \
          their earlier values are stored"
     ));
-    let Some(excess) = case.course.after.assessment.over_quota.get(namespace) else { return };
+    let Some(excess) = case.timeline.after.assessment.over_quota.get(namespace) else { return };
     let (line, next) =
-        (describe(&case.course.cluster, namespace, excess), advice(case, &[(namespace, excess)]));
+        (describe(&case.timeline.cluster, namespace, excess), advice(case, &[(namespace, excess)]));
     if excess.is_certain() {
         verdict.refusals.push(Refusal::new(error_ids::QUOTA, line).advise([next]));
     } else {
@@ -86,17 +86,21 @@ fn describe(cluster: &ClusterName, namespace: &Namespace, excess: &Excess) -> St
         _ if excess.is_certain() => bytes,
         _ => format!("{bytes}, which may exceed the share of some tablets"),
     };
-    let when = if excess.cause == Cause::Standby { ", at the latest after a promotion" } else { "" };
-    format!("{cluster} has a quota of {quota} for {namespace}, which then has {size}: {outcome}{when}")
+    let timing = if excess.cause == Cause::Standby { ", at the latest after a promotion" } else { "" };
+    format!("{cluster} has a quota of {quota} for {namespace}, which then has {size}: {outcome}{timing}")
 }
 
 /// Returns the command that raises the quotas of these namespaces far enough.
 fn advice(case: &Case<'_>, grown: &[(&Namespace, &Excess)]) -> String {
-    let name = &case.course.cluster;
-    let parameters = case.inventory.clusters.get(name).and_then(|it| case.inventory.parameters_of(it).ok());
-    let configured = parameters.and_then(|it| it.quotas().ok()).unwrap_or_default();
-    let quotas = raised(configured, grown.iter().copied());
-    if case.course.is_bootstrapped {
+    let name = &case.timeline.cluster;
+    let parameters = case
+        .inventory
+        .clusters
+        .get(name)
+        .and_then(|cluster_entry| case.inventory.parameters_of(cluster_entry).ok());
+    let configured = parameters.and_then(|cluster_entry| cluster_entry.quotas().ok()).unwrap_or_default();
+    let quotas = raised_quotas(configured, grown.iter().copied());
+    if case.timeline.is_bootstrapped {
         format!("to raise the quota, create {name} with --config {quotas}")
     } else {
         format!("to raise the quota first: modify config -c {name} {quotas}, then apply config -c {name}")
@@ -105,7 +109,7 @@ fn advice(case: &Case<'_>, grown: &[(&Namespace, &Excess)]) -> String {
 
 /// Returns whether the cluster has pairs, and none through which an application could store a collection.
 fn serves_only_memcached(case: &Case<'_>) -> bool {
-    let slaves = case.inventory.slaves.values().filter(|slave| slave.cluster == case.course.cluster);
+    let slaves = case.inventory.slaves.values().filter(|slave| slave.cluster == case.timeline.cluster);
     let mut protocols = slaves.flat_map(|slave| &slave.pairs).map(|pair| pair.protocol).peekable();
     protocols.peek().is_some() && protocols.all(|protocol| protocol == Protocol::Memcache)
 }

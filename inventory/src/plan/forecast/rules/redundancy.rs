@@ -11,18 +11,19 @@ use crate::plan::forecast::timeline::Merge;
 use crate::replicas::listed;
 use crate::situation::{Assessment, Domain};
 
-pub(super) fn judge(case: &Case<'_>, verdict: &mut Verdict) {
-    let (name, before, after) = (&case.course.cluster, &case.course.before, &case.course.after.assessment);
+pub(super) fn check(case: &Case<'_>, verdict: &mut Verdict) {
+    let (name, before, after) =
+        (&case.timeline.cluster, &case.timeline.before, &case.timeline.after.assessment);
     let tolerates = failures(after.tolerates.unwrap_or(0) as usize);
     let servers = counted(after.in_service, "server");
-    if case.course.is_bootstrapped {
+    if case.timeline.is_bootstrapped {
         let (tablets, replicas) = (counted(after.tablets, "tablet"), counted(after.replicas, "replica"));
         verdict
             .headline
             .push(format!("creates {name}: {servers}, {tablets}, {replicas} each; tolerates {tolerates}"));
     }
-    let merges = &case.course.merges;
-    merges.iter().for_each(|merge| judge_merge(case, merge, verdict));
+    let merges = &case.timeline.merges;
+    merges.iter().for_each(|merge| check_merge(case, merge, verdict));
     let (replicas, wanted) = (after.replicas, after.replicas_wanted);
     if merges.iter().any(|merge| merge.steps.is_some()) {
         let mut line = format!("{name} then has {servers} and tolerates {tolerates}");
@@ -48,7 +49,7 @@ pub(super) fn judge(case: &Case<'_>, verdict: &mut Verdict) {
     }
 }
 
-fn judge_merge(
+fn check_merge(
     case: &Case<'_>,
     Merge { steps, was_running, absent, before, after }: &Merge,
     verdict: &mut Verdict,
@@ -64,20 +65,21 @@ fn judge_merge(
     if worst == 0 && !was_running && !after.down.is_empty() && case.accepted.no_tolerance != Some(true) {
         verdict.refusals.push(refuse_degraded(case, before, after));
     } else if !was_running && !absent.is_empty() {
-        let (name, absent) = (&case.course.cluster, listed(absent));
-        let what = format!(
+        let (name, absent) = (&case.timeline.cluster, listed(absent));
+        let message = format!(
             "the merge of {name} could not end, because it copies replicas to {absent}, which is down"
         );
         let advice = planned_absence::advice(case, revive_or_remove(case, before, after));
-        verdict.refusals.push(Refusal::new(error_ids::DEGRADED, what).advise(advice));
+        verdict.refusals.push(Refusal::new(error_ids::DEGRADED, message).advise(advice));
     }
     let further = counted(worst, "further failure");
     verdict.impact.push(format!("during steps {first}–{last}, the cluster tolerates {further}"));
 }
 
 /// Names each host and zone that the cluster needs after the plan, and did not need before.
-pub(super) fn judge_domains(case: &Case<'_>, verdict: &mut Verdict) {
-    let (name, before, after) = (&case.course.cluster, &case.course.before, &case.course.after.assessment);
+pub(super) fn check_domains(case: &Case<'_>, verdict: &mut Verdict) {
+    let (name, before, after) =
+        (&case.timeline.cluster, &case.timeline.before, &case.timeline.after.assessment);
     // A cluster that has always been on one host or in one zone evidently needs it.
     let is_new = |domain: &&Domain| match (before.only.contains(domain), after.only.contains(domain)) {
         (true, is_only) => !is_only,
@@ -92,32 +94,32 @@ pub(super) fn judge_domains(case: &Case<'_>, verdict: &mut Verdict) {
 }
 
 fn refuse_ring_quorum(case: &Case<'_>, after: &Assessment) -> Refusal {
-    let (name, tablets) = (&case.course.cluster, counted(after.tablets_without_quorum, "tablet"));
-    let what = format!("{name} would lose its quorum: {tablets} would have too few running replicas");
-    let is_hindered = after.unable + after.running > after.members;
+    let (name, tablets) = (&case.timeline.cluster, counted(after.tablets_without_quorum, "tablet"));
+    let message = format!("{name} would lose its quorum: {tablets} would have too few running replicas");
+    let has_unwritable = after.unable + after.running > after.members;
     let advice = [
         (!after.down.is_empty()).then(|| format!("start cluster -n {name}   (start the others first)")),
-        is_hindered.then(|| format!("status cluster -n {name}   (says why servers refuse writes)")),
+        has_unwritable.then(|| format!("status cluster -n {name}   (says why servers refuse writes)")),
     ];
-    Refusal::new(error_ids::RING_QUORUM, what)
+    Refusal::new(error_ids::RING_QUORUM, message)
         .advise(planned_absence::advice(case, advice.into_iter().flatten()))
 }
 
 fn refuse_degraded(case: &Case<'_>, before: &Assessment, after: &Assessment) -> Refusal {
-    let (name, down) = (&case.course.cluster, Vec::from_iter(after.down.iter().map(ToString::to_string)));
-    let what = format!(
+    let (name, down) = (&case.timeline.cluster, Vec::from_iter(after.down.iter().map(ToString::to_string)));
+    let message = format!(
         "No.{} of {name} is down; {name} would tolerate 0 failures while data moves",
         down.join(", ")
     );
     let flag = case.accepted.no_tolerance.map(|_| "or add --allow-no-tolerance".into());
-    Refusal::new(error_ids::DEGRADED, what)
+    Refusal::new(error_ids::DEGRADED, message)
         .advise(planned_absence::advice(case, revive_or_remove(case, before, after).into_iter().chain(flag)))
 }
 
 /// Advises what to do with the servers that are down. Several must leave together, because each would block
 /// the replacement of the others.
 fn revive_or_remove(case: &Case<'_>, before: &Assessment, after: &Assessment) -> [String; 2] {
-    let name = &case.course.cluster;
+    let name = &case.timeline.cluster;
     let flags =
         |numbers: &[MemberNo]| String::from_iter(numbers.iter().map(|number| format!(" --no {number}")));
     let remove = match before.down[..] {

@@ -29,7 +29,7 @@ impl ExportedRecord {
     ) -> Result<Vec<Write>, String> {
         let key = Key { namespace: namespace.clone(), bytes: bytes(&self.key)? };
         self.writes_to(&key, keeps_existing, value_max_bytes)
-            .map_err(|why| format!("key \"{}\": {why}", shown(&key.bytes)))
+            .map_err(|reason| format!("key \"{}\": {reason}", shown(&key.bytes)))
     }
 
     fn writes_to(
@@ -199,10 +199,10 @@ mod tests {
             (entry(StreamId(1, 0), vec![text(1)]), "pairs of names and values"),
             (ExportedContent::Stream(vec![group]), "group or consumer"),
         ] {
-            let why = writes(&record(1, content)).unwrap_err();
-            assert!(why.starts_with("key \"x\": ") && why.contains(cause), "{why}");
+            let reason = writes(&record(1, content)).unwrap_err();
+            assert!(reason.starts_with("key \"x\": ") && reason.contains(cause), "{reason}");
         }
-        let why = writes(&record(KEY_MAX_BYTES + 1, scored("1"))).unwrap_err();
-        assert!(why.contains("the key has 65025 bytes"), "{why}");
+        let reason = writes(&record(KEY_MAX_BYTES + 1, scored("1"))).unwrap_err();
+        assert!(reason.contains("the key has 65025 bytes"), "{reason}");
     }
 }

@@ -17,7 +17,7 @@ use crate::group::Group;
 use crate::types::{Entry, LogId, Types, Vote};
 
 /// The data that a node which is short of disk space accepts along with the first entry of a new leader.
-const UNDER_WAY_MAX_BYTES: usize = 1 << 20;
+const IN_FLIGHT_MAX_BYTES: usize = 1 << 20;
 
 /// The reason why a message gets no reply. The sender notices through its own timeout.
 #[derive(Debug, thiserror::Error)]
@@ -43,7 +43,7 @@ pub struct AcceptPolicy {
     pub leadership: bool,
 }
 
-fn stopped(error: impl std::fmt::Display) -> ReceiveError {
+fn stopped_error(error: impl std::fmt::Display) -> ReceiveError {
     ReceiveError::Stopped(error.to_string())
 }
 
@@ -63,7 +63,7 @@ pub async fn answer(
 ) -> Result<Bytes, ReceiveError> {
     let was_hibernating = group.hibernation.hibernating_under().is_some();
     if was_hibernating {
-        group.election.patience.hold(Duration::from_millis(group.raft.config().heartbeat_interval));
+        group.election.timer.delay_campaign(Duration::from_millis(group.raft.config().heartbeat_interval));
     }
     group.hibernation.wake();
     match kind {
@@ -84,7 +84,7 @@ async fn append(group: &Group, body: Bytes, accepts: AcceptPolicy) -> Result<Byt
     let term = request.vote.leader_id.term;
     request.leader_commit = request.leader_commit.filter(|commit| commit.leader_id.term <= term);
     if term >= group.progress().term {
-        group.election.patience.hear_leader(NodeId(request.vote.leader_id.voted_for));
+        group.election.timer.record_leader_contact(NodeId(request.vote.leader_id.voted_for));
     }
     if !accepts.data {
         // Entries up to `last_index` are still accepted. To find the end of this node's log, a new leader
@@ -92,15 +92,16 @@ async fn append(group: &Group, body: Bytes, accepts: AcceptPolicy) -> Result<Byt
         let last_index = group.progress().last_index;
         let is_blank = |entry: &Entry| matches!(entry.payload, EntryPayload::Blank);
         let data = request.entries.iter().filter(|entry| entry.log_id.index > last_index && !is_blank(entry));
-        let begins_term = request.entries.iter().any(|it| is_blank(it) && it.log_id.leader_id.term == term);
+        let begins_term =
+            request.entries.iter().any(|item| is_blank(item) && item.log_id.leader_id.term == term);
         let is_allowed =
-            begins_term && data.clone().map(codec::payload_bytes).sum::<usize>() <= UNDER_WAY_MAX_BYTES;
+            begins_term && data.clone().map(codec::payload_bytes).sum::<usize>() <= IN_FLIGHT_MAX_BYTES;
         if data.count() > 0 && !is_allowed {
             return Err(ReceiveError::ShortOfSpace);
         }
         request.leader_commit = None;
     }
-    let answer = group.raft.append_entries(request).await.map_err(stopped)?;
+    let answer = group.raft.append_entries(request).await.map_err(stopped_error)?;
     Ok(codec::encode_append_answer(&answer))
 }
 
@@ -128,7 +129,7 @@ async fn vote(group: &Group, body: Bytes, was_hibernating: bool) -> Result<Bytes
         group.is_free_to_vote_for(NodeId(request.vote.leader_id.voted_for)).await;
     }
     let answer = if is_pre_vote {
-        let is_withheld = !group.election.patience.has_run_out() || group.election.rivals.withhold(&request);
+        let is_withheld = !group.election.timer.has_expired() || group.election.tie_break.withhold(&request);
         group
             .raft
             .pre_vote(request)
@@ -139,11 +140,11 @@ async fn vote(group: &Group, body: Bytes, was_hibernating: bool) -> Result<Bytes
         let (term, is_transfer) = (request.vote.leader_id.term, request.leadership_transfer_from.is_some());
         let answer = group.raft.vote(request).await;
         if !is_transfer && answer.as_ref().is_ok_and(|answer| answer.vote_granted) {
-            group.election.patience.note_vote(term);
+            group.election.timer.note_vote(term);
         }
         answer
     };
-    Ok(codec::encode_vote_answer(&answer.map_err(stopped)?))
+    Ok(codec::encode_vote_answer(&answer.map_err(stopped_error)?))
 }
 
 /// Returns this node's vote if `term` directly follows its term. A leadership transfer starts the term
@@ -153,7 +154,7 @@ async fn vote(group: &Group, body: Bytes, was_hibernating: bool) -> Result<Bytes
 /// This asks the Raft task, because its metrics can lag and a valid transfer would then be refused. If the
 /// vote changes before the request is handled, openraft applies the new leader's lease.
 async fn vote_before(group: &Group, term: u64) -> Result<Option<Vote>, ReceiveError> {
-    let current = group.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped)?;
+    let current = group.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped_error)?;
     Ok(Some(current).filter(|current| term.checked_sub(1) == Some(current.leader_id.term)))
 }
 
@@ -165,7 +166,7 @@ async fn transfer(group: &Group, body: Bytes, accepts: AcceptPolicy) -> Result<B
         let expected: Option<LogId> = request.last_log_id().copied();
         Err(TransferLeaderError::<Types>::LogNotFlushed { expected, actual: None })
     } else {
-        group.raft.handle_transfer_leader(request).await.map_err(stopped)?
+        group.raft.handle_transfer_leader(request).await.map_err(stopped_error)?
     };
     Ok(codec::encode_transfer_answer(&answer))
 }

@@ -128,7 +128,7 @@ async fn a_full_disk_takes_the_writes_that_a_new_leader_must_commit_before_it_se
         answer(&follower.group, Kind::RaftAppend, codec::encode_append(&request), short).await.is_ok()
     };
     assert!(!accepts(1, 100).await);
-    assert!(!accepts(2, UNDER_WAY_MAX_BYTES + 1).await);
+    assert!(!accepts(2, IN_FLIGHT_MAX_BYTES + 1).await);
     assert!(accepts(2, 50_000).await);
 }
 

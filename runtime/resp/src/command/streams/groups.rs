@@ -3,25 +3,25 @@
 use dkc_kv::operation::stream::{Claim, GroupAct, IdRange, Progress};
 
 use super::{ids, option};
-use crate::command::args::Words;
-use crate::command::{Refused, SYNTAX, subcommands};
+use crate::command::args::Args;
+use crate::command::{ErrorMessage, SYNTAX, subcommands};
 
 /// The default `COUNT` of `XAUTOCLAIM`.
 const CLAIM_COUNT_DEFAULT: u64 = 100;
 
-pub fn set_id(words: &mut Words<'_>, is_new: bool) -> Result<GroupAct, Refused> {
-    let (id, mut entries_read, mut makes_stream) = (words.next()?, None, false);
-    while words.left() > 0 {
-        if is_new && words.takes("mkstream") {
+pub fn set_id(args: &mut Args<'_>, is_new: bool) -> Result<GroupAct, ErrorMessage> {
+    let (id, mut entries_read, mut makes_stream) = (args.next()?, None, false);
+    while args.left() > 0 {
+        if is_new && args.takes("mkstream") {
             makes_stream = true;
-        } else if option(words, "entriesread") {
-            let number = words.integer()?;
+        } else if option(args, "entriesread") {
+            let number = args.integer()?;
             if number < -1 {
                 return Err("ERR value for ENTRIESREAD must be positive or -1".into());
             }
             entries_read = u64::try_from(number).ok();
         } else {
-            return Err(subcommands::bad_syntax(words));
+            return Err(subcommands::bad_syntax(args));
         }
     }
     let id = match &id[..] {
@@ -34,42 +34,42 @@ pub fn set_id(words: &mut Words<'_>, is_new: bool) -> Result<GroupAct, Refused> 
 }
 
 /// Parses an integer argument. A negative number is treated as absent.
-fn argument(words: &mut Words<'_>, what: &str) -> Result<Option<u64>, Refused> {
-    let number = words
+fn argument(args: &mut Args<'_>, text: &str) -> Result<Option<u64>, ErrorMessage> {
+    let number = args
         .integer()
-        .map_err(|_| format!("ERR Invalid {what} argument for {}", words.name.to_ascii_uppercase()))?;
+        .map_err(|_| format!("ERR Invalid {text} argument for {}", args.name.to_ascii_uppercase()))?;
     Ok(u64::try_from(number).ok())
 }
 
-fn claimant(words: &mut Words<'_>) -> Result<Box<Claim>, Refused> {
+fn claimant(args: &mut Args<'_>) -> Result<Box<Claim>, ErrorMessage> {
     Ok(Box::new(Claim {
-        consumer: words.next()?,
-        idle_min_ms: argument(words, "min-idle-time")?.unwrap_or(0),
+        consumer: args.next()?,
+        idle_min_ms: argument(args, "min-idle-time")?.unwrap_or(0),
         ..Claim::default()
     }))
 }
 
-pub fn claim(words: &mut Words<'_>) -> Result<GroupAct, Refused> {
-    let mut claim = claimant(words)?;
-    let ids: Vec<_> = words.all[words.at..].iter().map_while(|word| ids::exact(word).ok()).collect();
-    words.at += ids.len();
-    while words.left() > 0 {
-        if words.takes("force") {
+pub fn claim(args: &mut Args<'_>) -> Result<GroupAct, ErrorMessage> {
+    let mut claim = claimant(args)?;
+    let ids: Vec<_> = args.all[args.at..].iter().map_while(|word| ids::exact(word).ok()).collect();
+    args.at += ids.len();
+    while args.left() > 0 {
+        if args.takes("force") {
             claim.is_forced = true;
-        } else if words.takes("justid") {
+        } else if args.takes("justid") {
             claim.only_ids = true;
-        } else if option(words, "idle") {
-            (claim.idle_ms, claim.delivered_ms) = (argument(words, "IDLE option")?, None);
-        } else if option(words, "time") {
-            (claim.idle_ms, claim.delivered_ms) = (None, argument(words, "TIME option")?);
-        } else if option(words, "retrycount") {
-            claim.deliveries = argument(words, "RETRYCOUNT option")?;
-        } else if option(words, "lastid") {
-            claim.last_id = ids::exact(&words.next()?)?;
+        } else if option(args, "idle") {
+            (claim.idle_ms, claim.delivered_ms) = (argument(args, "IDLE option")?, None);
+        } else if option(args, "time") {
+            (claim.idle_ms, claim.delivered_ms) = (None, argument(args, "TIME option")?);
+        } else if option(args, "retrycount") {
+            claim.deliveries = argument(args, "RETRYCOUNT option")?;
+        } else if option(args, "lastid") {
+            claim.last_id = ids::exact(&args.next()?)?;
         } else {
             return Err(format!(
                 "ERR Unrecognized XCLAIM option '{}'",
-                String::from_utf8_lossy(&words.next()?)
+                String::from_utf8_lossy(&args.next()?)
             )
             .into());
         }
@@ -77,12 +77,12 @@ pub fn claim(words: &mut Words<'_>) -> Result<GroupAct, Refused> {
     Ok(GroupAct::Claim { claim, ids })
 }
 
-pub fn claim_from(words: &mut Words<'_>) -> Result<GroupAct, Refused> {
-    let (mut claim, start, mut count) = (claimant(words)?, ids::start(&words.next()?)?, CLAIM_COUNT_DEFAULT);
-    while words.left() > 0 {
-        if option(words, "count") {
-            count = words.positive().ok().filter(|count| *count > 0).ok_or("ERR COUNT must be > 0")?;
-        } else if words.takes("justid") {
+pub fn claim_from(args: &mut Args<'_>) -> Result<GroupAct, ErrorMessage> {
+    let (mut claim, start, mut count) = (claimant(args)?, ids::start(&args.next()?)?, CLAIM_COUNT_DEFAULT);
+    while args.left() > 0 {
+        if option(args, "count") {
+            count = args.positive().ok().filter(|count| *count > 0).ok_or("ERR COUNT must be > 0")?;
+        } else if args.takes("justid") {
             claim.only_ids = true;
         } else {
             return Err(SYNTAX);
@@ -91,11 +91,11 @@ pub fn claim_from(words: &mut Words<'_>) -> Result<GroupAct, Refused> {
     Ok(GroupAct::AutoClaim { claim, start, count })
 }
 
-pub fn pending(words: &mut Words<'_>) -> Result<GroupAct, Refused> {
-    let idle_min_ms = if option(words, "idle") { words.integer()?.max(0) as u64 } else { 0 };
-    let (start, end, count) = (words.next()?, words.next()?, words.integer()?.max(0) as u64);
+pub fn pending(args: &mut Args<'_>) -> Result<GroupAct, ErrorMessage> {
+    let idle_min_ms = if option(args, "idle") { args.integer()?.max(0) as u64 } else { 0 };
+    let (start, end, count) = (args.next()?, args.next()?, args.integer()?.max(0) as u64);
     let range = Box::new(IdRange { start: ids::start(&start)?, end: ids::end(&end)?, count });
-    let consumer = words.next().ok();
-    words.end()?;
+    let consumer = args.next().ok();
+    args.end()?;
     Ok(GroupAct::Pending { range, idle_min_ms, consumer })
 }

@@ -13,10 +13,10 @@ pub fn check(record: &Record, _: &Report) -> Vec<String> {
 }
 
 fn check_call(call: &FlushEvent, calls: &[FlushEvent]) -> Vec<String> {
-    match &call.what {
+    match &call.call {
         FlushableCall::Found { number, value } => found(*number, *value, call, calls),
         FlushableCall::NotFound { number } => {
-            let there = surely_there(*number, call, calls);
+            let there = certain_value(*number, call, calls);
             there
                 .map(|value| format!("key {number} had {value} and is gone at {}", call.end))
                 .into_iter()
@@ -26,7 +26,7 @@ fn check_call(call: &FlushEvent, calls: &[FlushEvent]) -> Vec<String> {
             let stored: BTreeSet<u64> = stored(calls).map(|(number, ..)| number).collect();
             let missing = stored
                 .into_iter()
-                .filter(|number| !numbers.contains(number) && surely_there(*number, call, calls).is_some());
+                .filter(|number| !numbers.contains(number) && certain_value(*number, call, calls).is_some());
             missing.map(|number| format!("key {number} is not listed at {}", call.end)).collect()
         }
         _ => Vec::new(),
@@ -35,7 +35,7 @@ fn check_call(call: &FlushEvent, calls: &[FlushEvent]) -> Vec<String> {
 
 /// Returns the key number, value and call of each acknowledged write.
 fn stored(calls: &[FlushEvent]) -> impl Iterator<Item = (u64, u64, &FlushEvent)> {
-    calls.iter().filter_map(|call| match call.what {
+    calls.iter().filter_map(|call| match call.call {
         FlushableCall::Stored { number, value } => Some((number, value, call)),
         _ => None,
     })
@@ -43,9 +43,9 @@ fn stored(calls: &[FlushEvent]) -> impl Iterator<Item = (u64, u64, &FlushEvent)>
 
 /// Returns a value of the key that was stored before the call `at` began, if no flush can have removed it
 /// before that call ended.
-fn surely_there(number: u64, at: &FlushEvent, calls: &[FlushEvent]) -> Option<u64> {
+fn certain_value(number: u64, at: &FlushEvent, calls: &[FlushEvent]) -> Option<u64> {
     let may_remove = |store: &FlushEvent| {
-        calls.iter().any(|flush| match flush.what {
+        calls.iter().any(|flush| match flush.call {
             FlushableCall::Flushed { is_done } => {
                 flush.begin < at.end && (!is_done || flush.end > store.begin)
             }
@@ -57,7 +57,7 @@ fn surely_there(number: u64, at: &FlushEvent, calls: &[FlushEvent]) -> Option<u6
 }
 
 fn found(number: u64, value: u64, at: &FlushEvent, calls: &[FlushEvent]) -> Vec<String> {
-    let is_tried = calls.iter().any(|call| match call.what {
+    let is_tried = calls.iter().any(|call| match call.call {
         FlushableCall::Stored { number: key, value: tried }
         | FlushableCall::StoreUnknown { number: key, value: tried } => (key, tried) == (number, value),
         _ => false,
@@ -71,10 +71,10 @@ fn found(number: u64, value: u64, at: &FlushEvent, calls: &[FlushEvent]) -> Vec<
     };
     let is_between = |call: &&FlushEvent| store.end < call.begin && call.end < at.begin;
     let flush =
-        calls.iter().filter(is_between).find(|call| call.what == FlushableCall::Flushed { is_done: true });
+        calls.iter().filter(is_between).find(|call| call.call == FlushableCall::Flushed { is_done: true });
     let later = stored(calls).find(|(key, _, later)| *key == number && is_between(later));
     let flushed = flush.map(|flush| format!("flushed at {}", flush.end));
     let overwritten = later.map(|(_, later, call)| format!("overwritten with {later} at {}", call.end));
     let gone = flushed.into_iter().chain(overwritten);
-    gone.map(|why| format!("key {number} still has {value} at {}, {why}", at.begin)).collect()
+    gone.map(|reason| format!("key {number} still has {value} at {}, {reason}", at.begin)).collect()
 }

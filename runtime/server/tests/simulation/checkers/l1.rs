@@ -12,6 +12,6 @@ pub fn check(_: &Record, report: &Report) -> Vec<String> {
         |_| true,
     );
     // An undecided history counts as a violation, because it could hide a real one.
-    found.extend(report.undecided.iter().map(|(key, why)| format!("key {key} is undecided: {why}")));
+    found.extend(report.undecided.iter().map(|(key, reason)| format!("key {key} is undecided: {reason}")));
     found
 }

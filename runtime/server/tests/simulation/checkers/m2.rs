@@ -16,7 +16,7 @@ pub fn check(record: &Record, _: &Report) -> Vec<String> {
 
 fn was_granted_within(holder: &Lock, other: &Lock) -> bool {
     let (from, to) = holder.held;
-    holder.operator != other.operator && from < other.asked && other.held.0 < to
+    holder.operator != other.operator && from < other.requested_at && other.held.0 < to
 }
 
 fn describe(holder: &Lock, other: &Lock) -> String {

@@ -59,13 +59,13 @@ pub fn violations(record: &Record) -> Vec<String> {
     let mut found: Vec<String> =
         record.failure.borrow().iter().map(|failure| format!("server: {failure}")).collect();
     for (name, check) in CHECKS {
-        found.extend(check(record, &report).into_iter().map(|what| format!("{name}: {what}")));
+        found.extend(check(record, &report).into_iter().map(|text| format!("{name}: {text}")));
     }
     found
 }
 
-/// Returns the history checker's violations of the given kinds, for the keys that `is_meant` selects.
-fn of_kinds(report: &Report, kinds: &[Kind], is_meant: impl Fn(u32) -> bool) -> Vec<String> {
-    let meant = report.violations.iter().filter(|one| kinds.contains(&one.kind) && is_meant(one.key));
-    meant.map(ToString::to_string).collect()
+/// Returns the history checker's violations of the given kinds, for the keys that `is_selected` selects.
+fn of_kinds(report: &Report, kinds: &[Kind], is_selected: impl Fn(u32) -> bool) -> Vec<String> {
+    let selected = report.violations.iter().filter(|one| kinds.contains(&one.kind) && is_selected(one.key));
+    selected.map(ToString::to_string).collect()
 }

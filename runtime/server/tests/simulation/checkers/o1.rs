@@ -22,11 +22,12 @@ fn check_writes(steps: &[PipelineStep], last: &BTreeMap<u32, Vec<u64>>, found: &
     let (mut missing, mut latest) = (None, BTreeMap::new());
     for step in steps {
         let PipelineStep::Append { key, piece, is_applied } = step else { continue };
-        let places: Vec<usize> = (0..last[key].len()).filter(|place| last[key][*place] == *piece).collect();
-        if places.len() > 1 || is_applied.is_some_and(|is_applied| is_applied == places.is_empty()) {
-            found.push(format!("{step:?} took effect {} times", places.len()));
+        let positions: Vec<usize> =
+            (0..last[key].len()).filter(|place| last[key][*place] == *piece).collect();
+        if positions.len() > 1 || is_applied.is_some_and(|is_applied| is_applied == positions.is_empty()) {
+            found.push(format!("{step:?} took effect {} times", positions.len()));
         }
-        let Some(place) = places.first().copied() else {
+        let Some(place) = positions.first().copied() else {
             missing = Some(piece);
             continue;
         };

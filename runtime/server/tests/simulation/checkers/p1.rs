@@ -9,12 +9,13 @@ pub fn check(record: &Record, _: &Report) -> Vec<String> {
     let journal = record.journal.borrow();
     let Some(entries) = &journal.entries else { return Vec::new() };
     let published: Vec<u64> = entries.iter().map(|(number, _)| *number).collect();
-    let is_whole =
-        |heard: &[u64]| heard.is_empty() || published.windows(heard.len()).any(|part| part == heard);
+    let is_complete = |received: &[u64]| {
+        received.is_empty() || published.windows(received.len()).any(|part| part == received)
+    };
     journal
-        .heard
+        .received
         .iter()
-        .filter(|heard| !is_whole(heard))
-        .map(|heard| format!("heard {heard:?} of {published:?}"))
+        .filter(|received| !is_complete(received))
+        .map(|received| format!("heard {received:?} of {published:?}"))
         .collect()
 }

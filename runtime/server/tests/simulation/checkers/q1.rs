@@ -14,21 +14,21 @@ pub fn check(record: &Record, _: &Report) -> Vec<String> {
 }
 
 fn pushed(calls: &[QueueEvent]) -> impl Iterator<Item = (u64, &QueueEvent)> {
-    calls.iter().filter_map(|call| match call.what {
+    calls.iter().filter_map(|call| match call.call {
         QueueCall::Pushed(value) => Some((value, call)),
         _ => None,
     })
 }
 
 fn popped(calls: &[QueueEvent]) -> impl Iterator<Item = (u64, &QueueEvent)> {
-    calls.iter().filter_map(|call| match call.what {
+    calls.iter().filter_map(|call| match call.call {
         QueueCall::Popped(Some(value)) => Some((value, call)),
         _ => None,
     })
 }
 
 fn seen(calls: &[QueueEvent]) -> impl Iterator<Item = (&Vec<u64>, &QueueEvent)> {
-    calls.iter().filter_map(|call| match &call.what {
+    calls.iter().filter_map(|call| match &call.call {
         QueueCall::Seen(values) => Some((values, call)),
         _ => None,
     })
@@ -43,15 +43,16 @@ fn popped_twice(calls: &[QueueEvent]) -> Vec<String> {
 fn unknown_values(calls: &[QueueEvent]) -> Vec<String> {
     let tried: BTreeSet<u64> = calls
         .iter()
-        .filter_map(|call| match call.what {
+        .filter_map(|call| match call.call {
             QueueCall::Pushed(value) | QueueCall::PushUnknown(value) => Some(value),
             _ => None,
         })
         .collect();
-    let told = popped(calls).map(|(value, call)| (value, call.end));
-    let told =
-        told.chain(seen(calls).flat_map(|(values, call)| values.iter().map(|value| (*value, call.end))));
-    told.filter(|(value, _)| !tried.contains(value))
+    let returned = popped(calls).map(|(value, call)| (value, call.end));
+    let returned =
+        returned.chain(seen(calls).flat_map(|(values, call)| values.iter().map(|value| (*value, call.end))));
+    returned
+        .filter(|(value, _)| !tried.contains(value))
         .map(|(value, at)| format!("{value} at {at} was never pushed"))
         .collect()
 }
@@ -86,9 +87,9 @@ fn out_of_order(calls: &[QueueEvent]) -> Vec<String> {
 /// explains at most one missing value.
 fn lost(calls: &[QueueEvent]) -> Vec<String> {
     let check = |values: &Vec<u64>, at: &QueueEvent| {
-        let begun: Vec<&QueueEvent> = calls.iter().filter(|call| call.begin < at.end).collect();
-        let unknown = begun.iter().filter(|call| call.what == QueueCall::PopUnknown).count();
-        let is_gone = |value: u64| begun.iter().any(|call| call.what == QueueCall::Popped(Some(value)));
+        let started: Vec<&QueueEvent> = calls.iter().filter(|call| call.begin < at.end).collect();
+        let unknown = started.iter().filter(|call| call.call == QueueCall::PopUnknown).count();
+        let is_gone = |value: u64| started.iter().any(|call| call.call == QueueCall::Popped(Some(value)));
         let missing: Vec<u64> = pushed(calls)
             .filter(|(value, push)| push.end < at.begin && !values.contains(value) && !is_gone(*value))
             .map(|(value, _)| value)
@@ -98,14 +99,15 @@ fn lost(calls: &[QueueEvent]) -> Vec<String> {
     };
     let empty = Vec::new();
     // A pop that found nothing has seen an empty list.
-    let nothing = calls.iter().filter(|call| call.what == QueueCall::Popped(None)).map(|call| (&empty, call));
-    seen(calls).chain(nothing).filter_map(|(values, at)| check(values, at)).collect()
+    let empty_pops =
+        calls.iter().filter(|call| call.call == QueueCall::Popped(None)).map(|call| (&empty, call));
+    seen(calls).chain(empty_pops).filter_map(|(values, at)| check(values, at)).collect()
 }
 
 fn back_again(calls: &[QueueEvent]) -> Vec<String> {
-    let back = popped(calls).flat_map(|(value, pop)| {
+    let reappeared = popped(calls).flat_map(|(value, pop)| {
         let later = seen(calls).filter(move |(values, call)| pop.end < call.begin && values.contains(&value));
         later.map(move |(_, call)| format!("{value} was popped at {} and is back at {}", pop.end, call.begin))
     });
-    back.collect()
+    reappeared.collect()
 }

@@ -6,14 +6,14 @@ use crate::record::{ExpiringCall, ExpiryEvent, Record};
 
 pub fn check(record: &Record, _: &Report) -> Vec<String> {
     let calls = record.expiring.borrow();
-    calls.iter().filter_map(|stored| comeback(stored, &calls)).collect()
+    calls.iter().filter_map(|stored| find_reappearance(stored, &calls)).collect()
 }
 
-fn comeback(stored: &ExpiryEvent, calls: &[ExpiryEvent]) -> Option<String> {
-    let ExpiringCall::Stored(value) = stored.what else { return None };
+fn find_reappearance(stored: &ExpiryEvent, calls: &[ExpiryEvent]) -> Option<String> {
+    let ExpiringCall::Stored(value) = stored.call else { return None };
     let later = |than: u64| calls.iter().filter(move |call| call.key == stored.key && call.begin > than);
     let gone =
-        later(stored.end).filter(|call| call.what == ExpiringCall::NotFound).map(|call| call.end).min()?;
-    let back = later(gone).find(|call| call.what == ExpiringCall::Found(value))?;
-    Some(format!("value {value} of key {} was gone at {gone} and back at {}", stored.key, back.begin))
+        later(stored.end).filter(|call| call.call == ExpiringCall::NotFound).map(|call| call.end).min()?;
+    let reappeared = later(gone).find(|call| call.call == ExpiringCall::Found(value))?;
+    Some(format!("value {value} of key {} was gone at {gone} and back at {}", stored.key, reappeared.begin))
 }

@@ -15,13 +15,13 @@ use dkc_platform::clock;
 use dkc_resp::{COMMANDS, ConnectionCommand, Version, time};
 use dkc_router::RouteError;
 
-use super::answer::{unimplemented, words_of};
+use super::answer::{error_message, unimplemented};
 use super::introspection::discovery;
 use super::introspection::role::ROLE;
 use super::{CommandResult, REDIS_VERSION, Resp, as_command, text};
 use crate::admission::USER;
 use crate::databases::{DATABASES, namespace_of};
-use crate::keys::soon;
+use crate::keys::with_stats_timeout;
 use crate::memory::MemoryShare;
 
 const HELLO_NOAUTH: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> <pass> \
@@ -33,14 +33,14 @@ impl Resp {
         command: ConnectionCommand,
         share: &Arc<MemoryShare>,
     ) -> CommandResult {
-        let words = &command.words;
+        let args = &command.words;
         match command.name {
-            "hello" => self.hello(words).await,
-            "auth" => self.auth(words).await.map(|()| Value::OKAY),
-            "select" => self.select(&words[0]).await,
+            "hello" => self.hello(args).await,
+            "auth" => self.auth(args).await.map(|()| Value::OKAY),
+            "select" => self.select(&args[0]).await,
             ROLE => Ok(self.role().await),
             "monitor" => self.monitor(),
-            "wait" | "waitaof" => self.wait(words).await,
+            "wait" | "waitaof" => self.wait(args).await,
             "lastsave" => Ok(Value::Integer((clock::now_ms() / 1000) as i64)),
             name if name.starts_with("acl|") => self.acl(&command).await,
             name if name.starts_with("function|") => self.function(&command, share).await,
@@ -51,30 +51,30 @@ impl Resp {
                 Ok(Value::of(Some(self.client.shown.lock().name.clone()).filter(|name| !name.is_empty())))
             }
             "client|setname" => {
-                self.set_name(client_name(&words[0])?);
+                self.set_name(client_name(&args[0])?);
                 Ok(Value::OKAY)
             }
             "client|info" => Ok(text(self.client_line(&self.client))),
-            "client|list" => self.list_clients(words),
-            "client|kill" => self.kill_clients(words),
-            "client|unblock" => self.service.common.clients.unblock(words),
-            "client|pause" => self.service.common.clients.pause(words),
+            "client|list" => self.list_clients(args),
+            "client|kill" => self.kill_clients(args),
+            "client|unblock" => self.service.common.clients.unblock(args),
+            "client|pause" => self.service.common.clients.pause(args),
             "client|unpause" => Ok(self.service.common.clients.unpause()),
-            "client|tracking" => self.set_tracking(words).await,
-            "client|caching" => self.opt(&words[0]),
+            "client|tracking" => self.set_tracking(args).await,
+            "client|caching" => self.opt(&args[0]),
             "client|getredir" => Ok(self.redirect()),
             "client|trackinginfo" => Ok(self.tracking_info()),
             "client|setinfo" => Ok(Value::OKAY),
             "command|count" => Ok(Value::count(COMMANDS.len())),
-            "command" | "command|info" => Ok(dkc_resp::command_info(words)?),
-            "command|list" => Ok(dkc_resp::command_list(words)?),
-            "command|docs" => Ok(dkc_resp::command_docs(words)?),
+            "command" | "command|info" => Ok(dkc_resp::command_info(args)?),
+            "command|list" => Ok(dkc_resp::command_list(args)?),
+            "command|docs" => Ok(dkc_resp::command_docs(args)?),
             name if name.starts_with("cluster|") || matches!(name, "asking" | "readonly" | "readwrite") => {
                 discovery::cluster(&self.service.emulation, &command)
             }
             name if name.starts_with("sentinel|") => discovery::sentinel(&self.service.emulation, &command),
-            "config|get" => self.config_get(words).await,
-            "config|set" => self.config_set(words).await,
+            "config|get" => self.config_get(args).await,
+            "config|set" => self.config_set(args).await,
             "config|resetstat" => {
                 self.service.reset_shown_counts();
                 *self.service.activity.command_times() = Default::default();
@@ -82,7 +82,7 @@ impl Resp {
             }
             "time" => Ok(time(clock::now_ms())),
             "script|load" | "script|exists" | "script|flush" => self.service.common.scripts.answer(&command),
-            "info" => Ok(text(self.info(words).await)),
+            "info" => Ok(text(self.info(args).await)),
             name => Err(unimplemented(name)),
         }
     }
@@ -92,9 +92,9 @@ impl Resp {
         self.client.shown.lock().name = name;
     }
 
-    async fn hello(&mut self, words: &[Bytes]) -> Result<Value, String> {
+    async fn hello(&mut self, args: &[Bytes]) -> Result<Value, String> {
         let mut version = self.version;
-        if let Some(number) = words.first() {
+        if let Some(number) = args.first() {
             version = match &number[..] {
                 b"2" => Version::Two,
                 b"3" => Version::Three,
@@ -105,19 +105,19 @@ impl Resp {
             };
         }
         let (mut at, mut name) = (1, None);
-        while at < words.len() {
-            let option = words[at].to_ascii_lowercase();
-            match (&option[..], words.len() - at) {
+        while at < args.len() {
+            let option = args[at].to_ascii_lowercase();
+            match (&option[..], args.len() - at) {
                 (b"auth", 3..) => {
-                    self.auth(&words[at + 1..at + 3]).await?;
+                    self.auth(&args[at + 1..at + 3]).await?;
                     at += 3;
                 }
                 (b"setname", 2..) => {
-                    name = Some(client_name(&words[at + 1])?);
+                    name = Some(client_name(&args[at + 1])?);
                     at += 2;
                 }
                 _ => {
-                    let option = String::from_utf8_lossy(&words[at]).into_owned();
+                    let option = String::from_utf8_lossy(&args[at]).into_owned();
                     return Err(format!("ERR Syntax error in HELLO option '{option}'"));
                 }
             }
@@ -149,8 +149,8 @@ impl Resp {
         ]))
     }
 
-    async fn auth(&mut self, words: &[Bytes]) -> Result<(), String> {
-        let (user, password) = match words {
+    async fn auth(&mut self, args: &[Bytes]) -> Result<(), String> {
+        let (user, password) = match args {
             [password] => (USER, password),
             [user, password] => (&user[..], password),
             _ => return Err("ERR syntax error".into()),
@@ -158,7 +158,7 @@ impl Resp {
         if self.admission.unlock(user, password) {
             return Ok(());
         }
-        if words.len() == 1 && !self.admission.has_password() {
+        if args.len() == 1 && !self.admission.has_password() {
             return Err("ERR AUTH <password> called without any password configured for the default user. \
                 Are you sure your configuration is correct?"
                 .into());
@@ -199,7 +199,7 @@ impl Resp {
     /// Checks that the slave's certificate allows the namespace. If no server answers, the check passes, and
     /// the next command reports the outage.
     async fn check_allowed(&mut self, namespace: &Namespace, number: u32) -> Result<(), String> {
-        match soon(self.service.router.execute(permission_probe(namespace))).await {
+        match with_stats_timeout(self.service.router.execute(permission_probe(namespace))).await {
             Some(Ok(_)) => self.databases_allowed |= 1 << number,
             Some(Err(RouteError::Refused(_))) => {
                 return Err(format!(
@@ -231,13 +231,13 @@ impl Resp {
 
     /// Implements `WAIT` and `WAITAOF` without waiting, because every acknowledged write is already durable
     /// on a majority of replicas.
-    async fn wait(&self, words: &[Bytes]) -> CommandResult {
-        if !words.iter().all(|word| parse_exact(word).is_some_and(|number| number >= 0)) {
+    async fn wait(&self, args: &[Bytes]) -> CommandResult {
+        if !args.iter().all(|word| parse_exact(word).is_some_and(|number| number >= 0)) {
             return Err("ERR value is not an integer or out of range".into());
         }
-        self.service.router.tablets().await.map_err(|error| words_of(&error))?;
+        self.service.router.tablets().await.map_err(|error| error_message(&error))?;
         let followers = Value::count(self.durable_followers());
-        Ok(if words.len() == 2 { followers } else { Value::Array(vec![Value::Integer(1), followers]) })
+        Ok(if args.len() == 2 { followers } else { Value::Array(vec![Value::Integer(1), followers]) })
     }
 }
 

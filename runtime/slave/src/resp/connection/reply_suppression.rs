@@ -46,14 +46,14 @@ impl ReplySuppression {
 
 impl Resp {
     /// Removes the reply from a parsed request if `CLIENT REPLY` suppresses it.
-    pub(crate) fn heard(&mut self, mut parsed: ParseOutcome<Resp>) -> ParseOutcome<Resp> {
+    pub(crate) fn apply_suppression(&mut self, mut parsed: ParseOutcome<Resp>) -> ParseOutcome<Resp> {
         if matches!(parsed, ParseOutcome::Request(_) | ParseOutcome::Alone(_)) && self.held.is_none() {
-            self.is_unheard = self.unanswered.take();
+            self.is_reply_suppressed = self.unanswered.take();
         }
         if let ParseOutcome::Request(request) = &mut parsed
-            && self.is_unheard
+            && self.is_reply_suppressed
         {
-            request.answer = Answer::Unheard;
+            request.answer = Answer::Suppressed;
         }
         parsed
     }

@@ -41,7 +41,7 @@ pub struct Denials(Mutex<VecDeque<Denial>>);
 
 struct Denial {
     /// Reason, context, object and user.
-    what: [String; 4],
+    fields: [String; 4],
     count: usize,
     at: Instant,
     client: String,
@@ -56,16 +56,16 @@ impl Denials {
         let count = word
             .map_or(Some(10), |word| parse_exact(word))
             .ok_or("ERR value is not an integer or out of range")?;
-        let told = |denial: &Denial| {
-            let what =
-                ["reason", "context", "object", "username"].into_iter().zip(denial.what.iter().map(text));
+        let describe = |denial: &Denial| {
+            let fields =
+                ["reason", "context", "object", "username"].into_iter().zip(denial.fields.iter().map(text));
             let rest = [
                 ("age-seconds", Value::Double(Score(denial.at.elapsed().as_secs_f64()))),
                 ("client-info", text(denial.client.trim_end())),
             ];
-            Value::fields([("count", Value::count(denial.count))].into_iter().chain(what).chain(rest))
+            Value::fields([("count", Value::count(denial.count))].into_iter().chain(fields).chain(rest))
         };
-        Ok(Value::Array(self.0.lock().iter().take(count.max(0) as usize).map(told).collect()))
+        Ok(Value::Array(self.0.lock().iter().take(count.max(0) as usize).map(describe).collect()))
     }
 }
 
@@ -106,12 +106,12 @@ impl Resp {
             Some(all) => all,
             None => common.users.latest(&self.service).await.unwrap_or_default(),
         };
-        let may_go_on = |user: &&Arc<User>| {
+        let may_continue = |user: &&Arc<User>| {
             self.subscriber.iter().flat_map(|subscriber| &subscriber.topics).all(|topic| user.may_hear(topic))
                 && (!common.clients.is_monitor(self.client.id)
                     || user.check(&["monitor".into()], &Request::Unwatch).is_ok())
         };
-        let Some(user) = all.get(name).filter(may_go_on) else {
+        let Some(user) = all.get(name).filter(may_continue) else {
             self.is_closing = true;
             return false;
         };
@@ -122,14 +122,14 @@ impl Resp {
             .replace((name.clone(), user.clone()))
             .is_some_and(|(_, before)| before.rights() != user.rights())
         {
-            self.transaction.spoil();
+            self.transaction.mark_aborted();
         }
         true
     }
 
-    pub(crate) fn check_rights(&self, words: &[Bytes], request: &Request) -> Result<(), String> {
+    pub(crate) fn check_rights(&self, args: &[Bytes], request: &Request) -> Result<(), String> {
         let Some((name, user)) = &self.user else { return Ok(()) };
-        user.check(words, request).map_err(|denied| {
+        user.check(args, request).map_err(|denied| {
             let (reason, object) = denied.what();
             self.log_denial(reason, &object, name);
             denied.words()
@@ -138,11 +138,12 @@ impl Resp {
 
     fn log_denial(&self, reason: &str, object: &str, user: &str) {
         let context = if self.transaction.is_open() { "multi" } else { "toplevel" };
-        let what = [reason, context, object, user].map(|name| name.chars().take(LOGGED_MAX_CHARS).collect());
+        let fields =
+            [reason, context, object, user].map(|name| name.chars().take(LOGGED_MAX_CHARS).collect());
         let (client, mut log) = (self.client_line(&self.client), self.service.common.denials.0.lock());
-        let same = log.iter().position(|denial| denial.what == what).and_then(|place| log.remove(place));
+        let same = log.iter().position(|denial| denial.fields == fields).and_then(|place| log.remove(place));
         log.push_front(Denial {
-            what,
+            fields,
             count: same.map_or(0, |same| same.count) + 1,
             at: Instant::now(),
             client,
@@ -157,7 +158,7 @@ impl Resp {
     }
 
     pub(crate) async fn acl(&self, ConnectionCommand { name, words }: &ConnectionCommand) -> CommandResult {
-        let (users, refused) = (&self.service.common.users, |why| format!("ERR {why}"));
+        let (users, refused) = (&self.service.common.users, |reason| format!("ERR {reason}"));
         let first = words.first().map(|word| String::from_utf8_lossy(word)).unwrap_or_default();
         Ok(match *name {
             "acl|whoami" => text(self.user.as_ref().map_or(DEFAULT, |(name, _)| name)),
@@ -199,7 +200,7 @@ impl Resp {
                         Ok(Value::count(names.iter().filter_map(|name| all.remove(*name)).count()))
                     })
                     .await
-                    .inspect(|_| self.service.common.clients.end_those_of(&names, self.client.id))?
+                    .inspect(|_| self.service.common.clients.close_for_users(&names, self.client.id))?
             }
             "acl|setuser" => {
                 let name = user_name(&words[0]).map_err(refused)?;
@@ -229,5 +230,5 @@ fn new_password(bits: Option<&Bytes>) -> CommandResult {
     )? as usize;
     let secrets: Result<String, _> =
         (0..bits.div_ceil(256)).map(|_| new_secret().map(|secret| hex::encode(secret.0))).collect();
-    Ok(text(&secrets.map_err(|why| format!("ERR {why}"))?[..bits.div_ceil(4)]))
+    Ok(text(&secrets.map_err(|reason| format!("ERR {reason}"))?[..bits.div_ceil(4)]))
 }

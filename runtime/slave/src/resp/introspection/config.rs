@@ -19,7 +19,7 @@ use dkc_router::RouteError;
 use crate::activity::SLOW_LOG_MAX;
 use crate::databases::DATABASES;
 use crate::protocol::partly_done;
-use crate::resp::answer::words_of;
+use crate::resp::answer::error_message;
 use crate::resp::{CommandResult, Resp, SYNTAX, as_command, text};
 
 const EVENTS: &str = "notify-keyspace-events";
@@ -34,10 +34,13 @@ fn number_in(word: &[u8], range: RangeInclusive<i64>) -> Result<i64, String> {
 }
 
 impl Resp {
-    /// Returns the names and values of the settings that `is_asked` selects.
-    async fn settings(&self, is_asked: impl Fn(&str) -> bool) -> Result<Vec<(&'static str, String)>, String> {
-        let quota = if is_asked("maxmemory") || is_asked("maxmemory-policy") {
-            self.service.quota_soon(&self.namespace).await
+    /// Returns the names and values of the settings that `is_requested` selects.
+    async fn settings(
+        &self,
+        is_requested: impl Fn(&str) -> bool,
+    ) -> Result<Vec<(&'static str, String)>, String> {
+        let quota = if is_requested("maxmemory") || is_requested("maxmemory-policy") {
+            self.service.quota_for_stats(&self.namespace).await
         } else {
             None
         };
@@ -56,13 +59,13 @@ impl Resp {
                 "maxmemory-policy",
                 quota.map_or(Policy::Refuse, |(quota, _)| quota.policy).in_redis().to_owned(),
             ),
-            (EVENTS, if is_asked(EVENTS) { self.events().await? } else { String::new() }),
+            (EVENTS, if is_requested(EVENTS) { self.events().await? } else { String::new() }),
             ("proto-max-bulk-len", self.service.value_max_bytes.to_string()),
             ("save", String::new()),
             (SLOW_THRESHOLD, slow_us.to_string()),
             (SLOW_LENGTH, slow_length.to_string()),
         ];
-        Ok(all.into_iter().filter(|(name, _)| is_asked(name)).collect())
+        Ok(all.into_iter().filter(|(name, _)| is_requested(name)).collect())
     }
 
     async fn events(&self) -> Result<String, String> {
@@ -72,7 +75,7 @@ impl Resp {
             // A server that does not support this query cannot send keyspace notifications either, so report
             // them as turned off.
             Ok(_) | Err(RouteError::Refused(_)) => Ok(String::new()),
-            Err(error) => Err(words_of(&error)),
+            Err(error) => Err(error_message(&error)),
         }
     }
 
@@ -85,13 +88,14 @@ impl Resp {
         Ok(Value::fields(found.into_iter().map(|(name, value)| (name, text(value)))))
     }
 
-    pub(crate) async fn config_set(&self, words: &[Bytes]) -> CommandResult {
-        let (pairs, []) = words.as_chunks() else { return Err(SYNTAX.into()) };
+    pub(crate) async fn config_set(&self, args: &[Bytes]) -> CommandResult {
+        let (pairs, []) = args.as_chunks() else { return Err(SYNTAX.into()) };
         let (mut events, mut numbers) = (None, Vec::new());
         for [name, wanted] in pairs {
             let name = String::from_utf8_lossy(name);
-            let failed =
-                |why: &str| format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}");
+            let failed = |reason: &str| {
+                format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}")
+            };
             match self.settings(|known| name.eq_ignore_ascii_case(known)).await?.pop() {
                 None => {
                     return Err(format!(
@@ -110,7 +114,7 @@ impl Resp {
                         SLOW_LENGTH => 0..=SLOW_LOG_MAX as i64,
                         _ => 0..=i64::MAX,
                     };
-                    numbers.push((known, number_in(wanted, range).map_err(|why| failed(&why))?));
+                    numbers.push((known, number_in(wanted, range).map_err(|reason| failed(&reason))?));
                 }
                 Some(("databases", _)) => return Err(failed("can't set immutable config")),
                 Some((_, value)) if value == *wanted => {}
@@ -126,13 +130,13 @@ impl Resp {
                     events,
                 }))
                 .await;
-            let outcomes = outcomes.map_err(|error| words_of(&error))?;
+            let outcomes = outcomes.map_err(|error| error_message(&error))?;
             // Each tablet stores the setting separately, so an error is definite only if none has stored it.
             let may_be_stored = outcomes
                 .iter()
                 .any(|outcome| outcome.as_ref().err().is_none_or(RouteError::is_outcome_unknown));
             if let Some(error) = outcomes.into_iter().find_map(Result::err) {
-                return Err(words_of(&if may_be_stored { partly_done(error) } else { error }));
+                return Err(error_message(&if may_be_stored { partly_done(error) } else { error }));
             }
         }
         let mut log = self.service.activity.slow_log();

@@ -94,7 +94,7 @@ pub(crate) fn sentinel(emulation: &PairEmulation, command: &ConnectionCommand) -
     let (Some(Emulation::Sentinel(name)), [own, siblings @ ..]) = (&emulation.kind, &nodes[..]) else {
         return Err(NO_SENTINEL.into());
     };
-    let is_known = command.words.first().is_none_or(|asked| asked == name);
+    let is_known = command.words.first().is_none_or(|requested| requested == name);
     let master = || {
         let count = siblings.len().to_string();
         let more =

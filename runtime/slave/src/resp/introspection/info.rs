@@ -47,7 +47,7 @@ fn bytes(name: &str, count: u64) -> String {
 /// The figures of the selected database. Each is `None` if no requested section needs it or the cluster did
 /// not answer in time. `quota` is also `None` if the database has no quota.
 #[derive(Clone, Copy)]
-struct DatabaseFigures {
+struct DatabaseStats {
     /// The quota and the number of evicted keys.
     quota: Option<(Quota, u64)>,
     /// The number of keys and their size.
@@ -56,19 +56,19 @@ struct DatabaseFigures {
 }
 
 impl Resp {
-    pub(crate) async fn info(&self, words: &[Bytes]) -> String {
-        let is_named = |name: &str| words.iter().any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
+    pub(crate) async fn info(&self, args: &[Bytes]) -> String {
+        let is_named = |name: &str| args.iter().any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
         let is_wanted = |section: &str| {
             [section, "all", "everything"].into_iter().any(is_named)
-                || (section != COMMANDS && (words.is_empty() || is_named("default")))
+                || (section != COMMANDS && (args.is_empty() || is_named("default")))
         };
         let (service, namespace) = (&self.service, &self.namespace);
         let (memory, stats, keys) = (is_wanted("memory"), is_wanted("stats"), is_wanted("keyspace"));
         let is_role_wanted = is_wanted("replication");
         let (quota, counted, expiry, ()) = futures::join!(
-            async { (memory || stats).then(|| service.quota_soon(namespace))?.await },
-            async { (memory || keys).then(|| service.count_soon(namespace))?.await },
-            async { (stats || keys).then(|| service.expiry_counts_soon(namespace))?.await },
+            async { (memory || stats).then(|| service.quota_for_stats(namespace))?.await },
+            async { (memory || keys).then(|| service.count_for_stats(namespace))?.await },
+            async { (stats || keys).then(|| service.expiry_counts_for_stats(namespace))?.await },
             async {
                 if is_role_wanted {
                     self.refresh_role().await;
@@ -76,7 +76,7 @@ impl Resp {
             },
         );
         let section = |name| {
-            self.section(name, DatabaseFigures { quota, counted, expiry })
+            self.section(name, DatabaseStats { quota, counted, expiry })
                 .split_whitespace()
                 .fold(format!("# {name}\r\n"), |all, field| all + field + "\r\n")
         };
@@ -84,17 +84,17 @@ impl Resp {
     }
 
     /// Returns the fields of a section, separated by spaces.
-    fn section(&self, name: &str, figures: DatabaseFigures) -> String {
+    fn section(&self, name: &str, stats: DatabaseStats) -> String {
         let (service, now_ms) = (&self.service, clock::now_ms());
-        match (name, figures.counted) {
+        match (name, stats.counted) {
             ("Server", _) => self.server_fields(now_ms),
             ("Clients", _) => format!(
                 "connected_clients:{} maxclients:{} blocked_clients:{}",
                 service.traffic.connections(),
                 service.connections_max.load(Ordering::Relaxed),
-                service.traffic.blocked()
+                service.traffic.blocked_count()
             ),
-            ("Memory", _) => memory_fields(figures),
+            ("Memory", _) => memory_fields(stats),
             // Report that nothing is waiting to be saved, because every acknowledged write is already
             // durable.
             ("Persistence", _) => format!(
@@ -103,7 +103,7 @@ impl Resp {
                  aof_rewrite_scheduled:0 aof_last_bgrewrite_status:ok aof_last_write_status:ok",
                 now_ms / 1000
             ),
-            ("Stats", _) => self.stats_fields(figures),
+            ("Stats", _) => self.stats_fields(stats),
             (COMMANDS, _) => self.command_fields(),
             ("Replication", _) => self.replication_fields(),
             ("CPU", _) => getrusage(UsageWho::RUSAGE_SELF)
@@ -116,7 +116,7 @@ impl Resp {
             ("Cluster", _) => format!("cluster_enabled:{}", u8::from(service.emulation.is_cluster())),
             // Monitoring tools require exactly three numbers in this line, so the size is a separate field.
             ("Keyspace", Some((records @ 1.., bytes))) => {
-                let expiry = figures.expiry.unwrap_or_default();
+                let expiry = stats.expiry.unwrap_or_default();
                 // Cap the number of expiring keys at the number of keys. After a flush, the servers still
                 // count the flushed keys as expiring until they have removed them in the background.
                 let (expiring, ttl_ms) = (expiry.expiring.min(records), expiry.average_ttl_ms(now_ms));
@@ -146,7 +146,7 @@ impl Resp {
         )
     }
 
-    fn stats_fields(&self, DatabaseFigures { quota, expiry, .. }: DatabaseFigures) -> String {
+    fn stats_fields(&self, DatabaseStats { quota, expiry, .. }: DatabaseStats) -> String {
         let service = &self.service;
         let more = [
             ("evicted_keys", quota.map_or(0, |(_, evicted)| evicted)),
@@ -166,7 +166,7 @@ impl Resp {
 /// Returns the fields of `INFO memory`. If the database has a quota, `used_memory` is the size of its data
 /// and `maxmemory` is the quota, because alerts divide one by the other. Without a quota, `used_memory` is
 /// the slave's resident memory.
-fn memory_fields(DatabaseFigures { quota, counted, .. }: DatabaseFigures) -> String {
+fn memory_fields(DatabaseStats { quota, counted, .. }: DatabaseStats) -> String {
     let resident = resident_bytes();
     let peak = getrusage(UsageWho::RUSAGE_SELF).map_or(0, |usage| usage.max_rss() as u64 * 1024);
     let (most, policy) = quota.map_or((0, Policy::Refuse), |(quota, _)| (quota.bytes_max, quota.policy));

@@ -24,7 +24,7 @@ fn slow_entry(entry: &SlowEntry) -> Value {
     Value::Array(vec![
         integer(entry.id),
         integer(entry.at_ms / 1000),
-        integer(entry.took_us),
+        integer(entry.duration_us),
         Value::Array(name.chain(entry.key.clone().map(Value::Text)).chain(others).collect()),
         text(entry.client.address()),
         Value::Text(entry.client.name.clone()),
@@ -47,7 +47,9 @@ impl Resp {
         let is_visible = |entry: &SlowEntry| self.admission.may_open(&entry.namespace);
         let mut log = self.service.activity.slow_log();
         let count = match (command.name, &command.words[..]) {
-            ("slowlog|len", _) => return Ok(Value::count(log.entries().filter(|it| is_visible(it)).count())),
+            ("slowlog|len", _) => {
+                return Ok(Value::count(log.entries().filter(|item| is_visible(item)).count()));
+            }
             ("slowlog|reset", _) => {
                 log.remove_entries(is_visible);
                 return Ok(Value::OKAY);
@@ -65,44 +67,45 @@ impl Resp {
             }
             (name, _) => return Err(unimplemented(name)),
         };
-        Ok(Value::Array(log.entries().filter(|it| is_visible(it)).take(count).map(slow_entry).collect()))
+        Ok(Value::Array(log.entries().filter(|item| is_visible(item)).take(count).map(slow_entry).collect()))
     }
 
     pub(crate) fn latency(&self, command: &ConnectionCommand) -> Value {
-        let words = &command.words;
+        let args = &command.words;
         let is_named =
-            |name: &str| words.iter().any(|word: &Bytes| word.eq_ignore_ascii_case(name.as_bytes()));
+            |name: &str| args.iter().any(|word: &Bytes| word.eq_ignore_ascii_case(name.as_bytes()));
         if command.name == "latency|histogram" {
             let is_wanted = |time: &&CommandTime| {
-                words.is_empty()
+                args.is_empty()
                     || is_named(time.name)
-                    || time.name.split_once('|').is_some_and(|(it, _)| is_named(it))
+                    || time.name.split_once('|').is_some_and(|(item, _)| is_named(item))
             };
             let times = self.service.activity.command_times().sorted();
             return Value::Map(times.iter().filter(is_wanted).flat_map(histogram).collect());
         }
         let mut log = self.service.activity.slow_log();
         match (command.name, log.spikes.back().copied()) {
-            ("latency|latest", Some((at_s, took_ms))) => Value::Array(vec![Value::Array(vec![
+            ("latency|latest", Some((at_s, duration_ms))) => Value::Array(vec![Value::Array(vec![
                 text(EVENT),
                 integer(at_s),
-                integer(took_ms),
+                integer(duration_ms),
                 integer(log.worst_ms),
             ])]),
             ("latency|history", _) if is_named(EVENT) => {
-                let spike =
-                    |(at_s, took_ms): &(u64, u64)| Value::Array(vec![integer(*at_s), integer(*took_ms)]);
+                let spike = |(at_s, duration_ms): &(u64, u64)| {
+                    Value::Array(vec![integer(*at_s), integer(*duration_ms)])
+                };
                 Value::Array(log.spikes.iter().map(spike).collect())
             }
-            ("latency|reset", Some(_)) if words.is_empty() || is_named(EVENT) => {
+            ("latency|reset", Some(_)) if args.is_empty() || is_named(EVENT) => {
                 log.spikes.clear();
                 log.worst_ms = 0;
                 Value::Integer(1)
             }
             ("latency|reset", _) => Value::Integer(0),
             ("latency|doctor", None) => text("No latency spike was recorded.\n"),
-            ("latency|doctor", Some((_, took_ms))) => text(format!(
-                "Latency spikes: {}. The latest took {took_ms} ms, and the worst {} ms.\n\
+            ("latency|doctor", Some((_, duration_ms))) => text(format!(
+                "Latency spikes: {}. The latest took {duration_ms} ms, and the worst {} ms.\n\
                  SLOWLOG GET names the commands. `dkc top` also shows hot keys, big keys and busy clients, and \
                  `dkc status` shows slow disks and links.\n",
                 log.spikes.len(),

@@ -6,7 +6,7 @@
 
 use dkc_kv::Value;
 
-use crate::keys::{SOON, soon};
+use crate::keys::{STATS_TIMEOUT, with_stats_timeout};
 use crate::resp::{Resp, text};
 
 pub(crate) const ROLE: &str = "role";
@@ -23,13 +23,13 @@ impl Resp {
     /// Asks a server for the role, so that a client sees a promotion at once.
     pub(crate) async fn refresh_role(&self) {
         let router = &self.service.router;
-        let asking = async {
+        let query = async {
             // A slave that has just started may have no connection until its first ring map arrives.
             if self.service.emulation.kind.is_none() && router.tablets().await.is_ok() {
-                router.refresh_role(SOON).await;
+                router.refresh_role(STATS_TIMEOUT).await;
             }
         };
-        soon(asking).await;
+        with_stats_timeout(query).await;
     }
 
     pub(crate) async fn role(&self) -> Value {

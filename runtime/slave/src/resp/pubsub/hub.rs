@@ -46,7 +46,7 @@ pub struct Change {
 pub struct Hubs(Mutex<HashMap<Namespace, mpsc::WeakUnboundedSender<Change>>>);
 
 impl Hubs {
-    pub fn of(&self, namespace: &Namespace, router: &Router) -> Changes {
+    pub fn for_namespace(&self, namespace: &Namespace, router: &Router) -> Changes {
         let mut hubs = self.0.lock();
         hubs.get(namespace).and_then(|hub| hub.upgrade()).unwrap_or_else(|| {
             let (sender, changes) = mpsc::unbounded_channel();
@@ -104,9 +104,9 @@ async fn run(router: Router, namespace: Namespace, mut changes: mpsc::UnboundedR
             Ok(Delivery::Messages { now, reached, messages }) => hub.deliver(now, reached, messages),
             Ok(Delivery::UnknownBase) => hub.known = 0,
             Ok(Delivery::Gap) => {
-                hub.give_up(&namespace, RouteError::Refused("messages are no longer kept".into()))
+                hub.disconnect_all(&namespace, RouteError::Refused("messages are no longer kept".into()))
             }
-            Err(error) => hub.give_up(&namespace, error),
+            Err(error) => hub.disconnect_all(&namespace, error),
         }
     }
 }
@@ -135,7 +135,7 @@ struct Hub {
     /// The requests that wait for the reply to the next poll. That poll tells the leader of the subscribes,
     /// and the reply confirms them. The unsubscribes are not sent yet. They only wait to learn the leader's
     /// current message position from the reply, and then move to `draining`.
-    asked: Vec<Change>,
+    pending: Vec<Change>,
     /// The unsubscribes that are not applied yet, each with the leader's message position just after the
     /// client asked. The subscriber stays subscribed until the hub has delivered all messages up to that
     /// position.
@@ -162,7 +162,7 @@ impl Change {
 
 impl Hub {
     fn has_news(&self) -> bool {
-        !self.asked.is_empty() || !self.ended.is_empty()
+        !self.pending.is_empty() || !self.ended.is_empty()
     }
 
     fn take(&mut self, change: Change) {
@@ -186,7 +186,7 @@ impl Hub {
                 self.changed.insert(topic.clone());
             }
         }
-        self.asked.push(change);
+        self.pending.push(change);
     }
 
     fn question(&mut self) -> Listen {
@@ -211,7 +211,7 @@ impl Hub {
         self.known = self.generation;
         self.changed.clear();
         self.ended.drain(..).for_each(|change| change.answer(Ok(())));
-        for change in self.asked.drain(..) {
+        for change in self.pending.drain(..) {
             if change.is_ending {
                 self.draining.push_back((now, change));
                 continue;
@@ -225,7 +225,7 @@ impl Hub {
             }
             change.answer(Ok(()));
         }
-        messages.into_iter().for_each(|(position, message)| self.hand_out(position, Arc::new(message)));
+        messages.into_iter().for_each(|(position, message)| self.broadcast(position, Arc::new(message)));
         while let Some((_, change)) =
             self.draining.pop_front_if(|(until, _)| *until <= reached || self.topics.is_empty())
         {
@@ -234,7 +234,7 @@ impl Hub {
         self.reached = (!self.topics.is_empty()).then_some(reached);
     }
 
-    fn hand_out(&self, position: u64, message: Arc<Message>) {
+    fn broadcast(&self, position: u64, message: Arc<Message>) {
         for (topic, members) in topics_of(&self.topics, &message) {
             let counted_bytes = size_of::<PushItem>() + message.size_bytes() / members.len();
             for member in members.values().filter(|member| member.since < position) {
@@ -260,14 +260,15 @@ impl Hub {
 
     /// Disconnects all subscribers of the hub, so that the clients learn that messages may have been lost.
     /// Pending requests fail with `error`.
-    fn give_up(&mut self, namespace: &Namespace, error: RouteError) {
+    fn disconnect_all(&mut self, namespace: &Namespace, error: RouteError) {
         tracing::warn!(%namespace, %error, "subscribers closed");
         let lost = std::mem::replace(
             self,
             Hub { listener: self.listener, generation: self.generation, ..Hub::default() },
         );
         lost.topics.values().flat_map(HashMap::values).for_each(|member| member.inbox.close());
-        let waiting = lost.draining.into_iter().map(|(_, change)| change).chain(lost.asked).chain(lost.ended);
+        let waiting =
+            lost.draining.into_iter().map(|(_, change)| change).chain(lost.pending).chain(lost.ended);
         waiting.for_each(|change| change.answer(Err(error.clone())));
     }
 }

@@ -25,7 +25,11 @@ pub(crate) struct Subscriber {
 }
 
 impl Subscriber {
-    fn ask(&self, topics: Vec<Topic>, is_ending: bool) -> oneshot::Receiver<Result<(), RouteError>> {
+    fn request_change(
+        &self,
+        topics: Vec<Topic>,
+        is_ending: bool,
+    ) -> oneshot::Receiver<Result<(), RouteError>> {
         let (done, outcome) = oneshot::channel();
         // The send can fail only while the slave stops, because the hub's task runs as long as a sender
         // exists.
@@ -52,7 +56,7 @@ impl Drop for Subscriber {
         self.inbox.close();
         let topics = std::mem::take(&mut self.topics);
         if !topics.is_empty() {
-            drop(self.ask(topics.into_iter().collect(), true));
+            drop(self.request_change(topics.into_iter().collect(), true));
         }
     }
 }
@@ -61,9 +65,9 @@ fn text(text: &'static str) -> Value {
     Value::Text(text.into())
 }
 
-async fn filled(inbox: &Option<Arc<Inbox>>) {
+async fn until_ready(inbox: &Option<Arc<Inbox>>) {
     match inbox {
-        Some(inbox) => inbox.filled().await,
+        Some(inbox) => inbox.until_ready().await,
         None => std::future::pending().await,
     }
 }
@@ -72,15 +76,15 @@ impl Resp {
     /// Returns the special reply that a subscribed RESP2 client gets, or `None` if the command runs normally.
     /// A RESP2 client cannot distinguish replies from messages, so while it is subscribed, most commands get
     /// an error and `PING` gets a reply in the form of a message.
-    pub(crate) fn answer_to_subscriber(&self, words: &[Bytes], request: &Request) -> Option<Value> {
+    pub(crate) fn answer_to_subscriber(&self, args: &[Bytes], request: &Request) -> Option<Value> {
         if self.subscriber.is_none()
             || self.version == Version::Three
             || matches!(request, Request::Subscription(_) | Request::Quit | Request::Reset)
         {
             return None;
         }
-        Some(match String::from_utf8_lossy(&words[0]).to_ascii_lowercase().as_str() {
-            "ping" => Value::texts(["pong".into(), words.get(1).cloned().unwrap_or_default()]),
+        Some(match String::from_utf8_lossy(&args[0]).to_ascii_lowercase().as_str() {
+            "ping" => Value::texts(["pong".into(), args.get(1).cloned().unwrap_or_default()]),
             name => Value::error(format!(
                 "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
             )),
@@ -90,7 +94,7 @@ impl Resp {
     fn new_subscriber(&self) -> Option<Subscriber> {
         let inbox = Arc::new(Inbox::new(self.service.memory.connection()?));
         Some(Subscriber {
-            hub: self.service.common.hubs.of(&self.namespace, &self.service.router),
+            hub: self.service.common.hubs.for_namespace(&self.namespace, &self.service.router),
             inbox,
             topics: BTreeSet::new(),
             shards: 0,
@@ -125,7 +129,7 @@ impl Resp {
             confirmations.push([text(verb), Value::Nil, subscriber.count(kind)]);
         }
         if !topics.is_empty()
-            && let Ok(Err(error)) = subscriber.ask(topics, is_ending).await
+            && let Ok(Err(error)) = subscriber.request_change(topics, is_ending).await
         {
             self.is_closing = true;
             return self.fail(&error, output);
@@ -134,7 +138,7 @@ impl Resp {
             loop {
                 match subscriber.inbox.take() {
                     Some(none) if none.is_empty() => break,
-                    Some(letters) => self.write_letters(letters, output),
+                    Some(letters) => self.write_pushes(letters, output),
                     None => return self.is_closing = true,
                 }
             }
@@ -149,18 +153,18 @@ impl Resp {
             self.client.inbox.get().cloned(),
         ];
         tokio::select! {
-            () = filled(&inboxes[0]) => {}
-            () = filled(&inboxes[1]) => {}
-            () = self.client.has_inbox.notified() => return Flow::GoOn,
+            () = until_ready(&inboxes[0]) => {}
+            () = until_ready(&inboxes[1]) => {}
+            () = self.client.has_inbox.notified() => return Flow::Continue,
         }
         if !self.renew_user().await {
             return Flow::Stop;
         }
         for inbox in inboxes.into_iter().flatten() {
             let Some(letters) = inbox.take() else { return Flow::Stop };
-            self.write_letters(letters, output);
+            self.write_pushes(letters, output);
         }
-        Flow::GoOn
+        Flow::Continue
     }
 
     fn write_invalidation(&self, key: Option<Bytes>, output: &mut Output) {
@@ -176,7 +180,7 @@ impl Resp {
         }
     }
 
-    fn write_letters(&self, letters: Vec<PushItem>, output: &mut Output) {
+    fn write_pushes(&self, letters: Vec<PushItem>, output: &mut Output) {
         for letter in letters {
             match letter {
                 PushItem::Message { pattern, message, .. } => self.write_message(pattern, &message, output),

@@ -73,10 +73,10 @@ impl Resp {
                 found.push(Bytes::copy_from_slice(&key));
             }
             if bytes > ANSWER_MAX_BYTES && found.len() > KEYS_OF_ANY_LENGTH {
-                let why = format!(
+                let reason = format!(
                     "more than {KEYS_OF_ANY_LENGTH} keys of more than {ANSWER_MAX_BYTES} bytes match; use SCAN"
                 );
-                return Err(RouteError::Refused(why));
+                return Err(RouteError::Refused(reason));
             }
             after = next;
         }
@@ -103,13 +103,13 @@ impl Resp {
 
     /// Returns the keys after a cursor, and the next cursor.
     async fn step(&self, from: Cursor, count: u32) -> Result<(Vec<Bytes>, Option<Cursor>), RouteError> {
-        let (mut found, mut looks) = (Vec::new(), 0);
+        let (mut found, mut scans) = (Vec::new(), 0);
         if from.slot >= SLOTS {
             return Ok((found, None));
         }
-        let Some(mut after) = self.place_of(from, &mut looks).await? else { return Ok((found, Some(from))) };
-        while looks < REPLIES_MAX && (found.len() as u32) < count {
-            looks += 1;
+        let Some(mut after) = self.place_of(from, &mut scans).await? else { return Ok((found, Some(from))) };
+        while scans < REPLIES_MAX && (found.len() as u32) < count {
+            scans += 1;
             let left = count - found.len() as u32;
             let (keys, next) = self.service.keys_behind(&self.namespace, after, left).await?;
             found.extend(keys);
@@ -132,12 +132,13 @@ impl Resp {
         // The cursor holds a hash of the last returned key, by which another slave finds the position. If
         // this call returned no key, the hash matches none, and the other slave scans the slot from its
         // start.
-        let cursor = last.map_or_else(|| self.behind(slot, &after), |key| self.behind(self.slot(key), key));
-        self.service.common.places.note(&self.namespace, cursor, ScanPosition::Behind(after));
+        let cursor = last
+            .map_or_else(|| self.cursor_after(slot, &after), |key| self.cursor_after(self.slot(key), key));
+        self.service.common.scan_positions.note(&self.namespace, cursor, ScanPosition::After(after));
         cursor
     }
 
-    fn behind(&self, slot: SlotId, key: &[u8]) -> Cursor {
+    fn cursor_after(&self, slot: SlotId, key: &[u8]) -> Cursor {
         if self.namespace.tag().is_some() {
             Cursor::behind_in_one_slot(key)
         } else {
@@ -152,20 +153,20 @@ impl Resp {
     }
 
     /// Returns the row after which a cursor continues. If this slave does not remember it, it searches the
-    /// cursor's slot and counts the tablet reads in `looks`. `None` means that the search is unfinished, and
+    /// cursor's slot and counts the tablet reads in `scans`. `None` means that the search is unfinished, and
     /// the next `SCAN` with the same cursor resumes it.
-    async fn place_of(&self, cursor: Cursor, looks: &mut usize) -> Result<Option<Bytes>, RouteError> {
-        let (places, start) = (&self.service.common.places, self.slot_start(cursor));
-        let mut after = match places.of(&self.namespace, cursor) {
+    async fn place_of(&self, cursor: Cursor, scans: &mut usize) -> Result<Option<Bytes>, RouteError> {
+        let (positions, start) = (&self.service.common.scan_positions, self.slot_start(cursor));
+        let mut after = match positions.get(&self.namespace, cursor) {
             _ if cursor.hash == 0 => return Ok(Some(cursor.row())),
-            Some(ScanPosition::Behind(row)) => return Ok(Some(row)),
+            Some(ScanPosition::After(row)) => return Ok(Some(row)),
             Some(ScanPosition::Sought(row)) => row,
             None => start.row(),
         };
-        while *looks < REPLIES_MAX {
-            *looks += 1;
+        while *scans < REPLIES_MAX {
+            *scans += 1;
             let (keys, next) = self.service.keys_behind(&self.namespace, after, COUNT_MAX).await?;
-            if let Some(key) = keys.into_iter().find(|key| self.behind(self.slot(key), key) == cursor) {
+            if let Some(key) = keys.into_iter().find(|key| self.cursor_after(self.slot(key), key) == cursor) {
                 let key = Key { namespace: self.namespace.clone(), bytes: key };
                 return Ok(Some(data_row(&key).split_off(1).into()));
             }
@@ -175,7 +176,7 @@ impl Resp {
                 None => return Ok(Some(start.row())),
             }
         }
-        places.note(&self.namespace, cursor, ScanPosition::Sought(after));
+        positions.note(&self.namespace, cursor, ScanPosition::Sought(after));
         Ok(None)
     }
 

@@ -18,7 +18,7 @@ const BYTES_MAX: usize = 1024 * 1024;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ScanPosition {
     /// The scan continues after this row.
-    Behind(Bytes),
+    After(Bytes),
     /// The exact position is not known yet. The slave is searching the cursor's slot for the key whose hash
     /// is in the cursor, and the next `SCAN` resumes that search after this row.
     Sought(Bytes),
@@ -26,7 +26,7 @@ pub enum ScanPosition {
 
 impl ScanPosition {
     fn bytes(&self) -> usize {
-        let (ScanPosition::Behind(row) | ScanPosition::Sought(row)) = self;
+        let (ScanPosition::After(row) | ScanPosition::Sought(row)) = self;
         row.len()
     }
 }
@@ -39,27 +39,27 @@ type Name = (Namespace, u64);
 
 #[derive(Default)]
 struct CursorTable {
-    places: HashMap<Name, ScanPosition>,
+    positions: HashMap<Name, ScanPosition>,
     from_oldest: VecDeque<Name>,
     bytes: usize,
 }
 
 impl ScanPositions {
-    pub fn of(&self, namespace: &Namespace, cursor: Cursor) -> Option<ScanPosition> {
-        self.0.lock().places.get(&(namespace.clone(), cursor.number())).cloned()
+    pub fn get(&self, namespace: &Namespace, cursor: Cursor) -> Option<ScanPosition> {
+        self.0.lock().positions.get(&(namespace.clone(), cursor.number())).cloned()
     }
 
     pub fn note(&self, namespace: &Namespace, cursor: Cursor, place: ScanPosition) {
         let name = (namespace.clone(), cursor.number());
         let known = &mut *self.0.lock();
         known.bytes += place.bytes();
-        match known.places.insert(name.clone(), place) {
+        match known.positions.insert(name.clone(), place) {
             Some(before) => known.bytes -= before.bytes(),
             None => known.from_oldest.push_back(name),
         }
         while known.from_oldest.len() > CURSORS_MAX || known.bytes > BYTES_MAX {
             let Some(oldest) = known.from_oldest.pop_front() else { break };
-            known.bytes -= known.places.remove(&oldest).map_or(0, |place| place.bytes());
+            known.bytes -= known.positions.remove(&oldest).map_or(0, |place| place.bytes());
         }
     }
 }
@@ -70,20 +70,20 @@ mod tests {
 
     #[test]
     fn the_latest_cursors_are_remembered_within_a_bound() {
-        let (places, namespace) = (ScanPositions::default(), Namespace::default());
+        let (positions, namespace) = (ScanPositions::default(), Namespace::default());
         let cursor = |hash| Cursor { slot: 7, hash };
-        let row = |bytes: usize| ScanPosition::Behind(vec![b'x'; bytes].into());
+        let row = |bytes: usize| ScanPosition::After(vec![b'x'; bytes].into());
         for hash in 1..=CURSORS_MAX as u64 + 5 {
-            places.note(&namespace, cursor(hash), row(10));
-            places.note(&namespace, cursor(hash), row(20));
+            positions.note(&namespace, cursor(hash), row(10));
+            positions.note(&namespace, cursor(hash), row(20));
         }
-        assert_eq!(places.of(&namespace, cursor(5)), None);
-        assert_eq!(places.of(&namespace, cursor(6)), Some(row(20)));
-        assert_eq!(places.of(&"other".parse().unwrap(), cursor(6)), None);
-        assert_eq!(places.0.lock().bytes, CURSORS_MAX * 20);
-        places.note(&namespace, cursor(6), row(BYTES_MAX - 20));
-        places.note(&namespace, cursor(1), row(20));
-        let known = places.0.lock();
-        assert!(known.bytes <= BYTES_MAX && known.places.len() == known.from_oldest.len());
+        assert_eq!(positions.get(&namespace, cursor(5)), None);
+        assert_eq!(positions.get(&namespace, cursor(6)), Some(row(20)));
+        assert_eq!(positions.get(&"other".parse().unwrap(), cursor(6)), None);
+        assert_eq!(positions.0.lock().bytes, CURSORS_MAX * 20);
+        positions.note(&namespace, cursor(6), row(BYTES_MAX - 20));
+        positions.note(&namespace, cursor(1), row(20));
+        let known = positions.0.lock();
+        assert!(known.bytes <= BYTES_MAX && known.positions.len() == known.from_oldest.len());
     }
 }

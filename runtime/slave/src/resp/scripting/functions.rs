@@ -13,7 +13,7 @@ use dkc_resp::{ConnectionCommand, settings};
 use tokio::sync::Semaphore;
 
 use crate::memory::MemoryShare;
-use crate::resp::answer::{unimplemented, words_of};
+use crate::resp::answer::{error_message, unimplemented};
 use crate::resp::settings::{Setting, SettingsByName};
 use crate::resp::{CommandResult, Resp, text};
 
@@ -34,15 +34,15 @@ impl Setting for Library {
 
 pub fn find<'l>(all: &'l SettingsByName<Library>, name: &str) -> Option<(&'l Library, &'l Function)> {
     all.values().find_map(|library| {
-        Some((&**library, library.functions.iter().find(|it| it.name.eq_ignore_ascii_case(name))?))
+        Some((&**library, library.functions.iter().find(|item| item.name.eq_ignore_ascii_case(name))?))
     })
 }
 
-async fn compiled(source: Bytes) -> Result<(String, Library), String> {
+async fn compile_library(source: Bytes) -> Result<(String, Library), String> {
     let compiling = async {
-        let turn = LOADING.acquire().await;
+        let permit = LOADING.acquire().await;
         dkc_platform::task::spawn_blocking(move || {
-            let _turn = turn;
+            let _turn = permit;
             dkc_script::library(&source)
         })
         .await
@@ -51,7 +51,7 @@ async fn compiled(source: Bytes) -> Result<(String, Library), String> {
     tokio::time::timeout(LOAD_MAX, compiling).await.ok().flatten().ok_or("ERR FUNCTION LOAD timeout")?
 }
 
-fn described(name: &str, library: &Library, with_code: bool) -> Value {
+fn describe_library(name: &str, library: &Library, with_code: bool) -> Value {
     let function = |function: &Function| {
         Value::fields([
             ("name", text(&function.name)),
@@ -70,20 +70,20 @@ fn described(name: &str, library: &Library, with_code: bool) -> Value {
     Value::fields(fields.into_iter().chain(with_code.then(|| ("library_code", text(&library.source)))))
 }
 
-fn listed(all: &SettingsByName<Library>, words: &[Bytes]) -> CommandResult {
-    let (mut words, mut with_code, mut pattern) = (words.iter(), false, None);
-    while let Some(word) = words.next() {
+fn list_libraries(all: &SettingsByName<Library>, args: &[Bytes]) -> CommandResult {
+    let (mut args, mut with_code, mut pattern) = (args.iter(), false, None);
+    while let Some(word) = args.next() {
         match &word.to_ascii_lowercase()[..] {
             b"withcode" if !with_code => with_code = true,
             b"libraryname" if pattern.is_none() => {
-                pattern = Some(words.next().ok_or("ERR library name argument was not given")?)
+                pattern = Some(args.next().ok_or("ERR library name argument was not given")?)
             }
             _ => return Err(format!("ERR Unknown argument {}", word.escape_ascii())),
         }
     }
     let wanted =
         all.iter().filter(|(name, _)| pattern.is_none_or(|pattern| matches(pattern, name.as_bytes())));
-    Ok(Value::Array(wanted.map(|(name, library)| described(name, library, with_code)).collect()))
+    Ok(Value::Array(wanted.map(|(name, library)| describe_library(name, library, with_code)).collect()))
 }
 
 impl Resp {
@@ -108,19 +108,19 @@ impl Resp {
         let (service, libraries) = (&*self.service, &self.service.common.libraries);
         match (*name, &words[..]) {
             ("function|load", [source]) => self.load(vec![source.clone()], b"append", share).await,
-            ("function|load", [how, source]) if how.eq_ignore_ascii_case(b"replace") => {
+            ("function|load", [policy, source]) if policy.eq_ignore_ascii_case(b"replace") => {
                 self.load(vec![source.clone()], b"replace", share).await
             }
             ("function|load", _) => Err(format!("ERR Unknown option given: {}", words[0].escape_ascii())),
-            ("function|restore", [payload, how @ ..]) => {
-                let how = how.concat().to_ascii_lowercase();
-                if !matches!(&how[..], b"" | b"append" | b"replace" | b"flush") {
+            ("function|restore", [payload, policy @ ..]) => {
+                let policy = policy.concat().to_ascii_lowercase();
+                if !matches!(&policy[..], b"" | b"append" | b"replace" | b"flush") {
                     return Err(
                         "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE."
                             .into(),
                     );
                 }
-                self.load(rdb::decode_libraries(payload).map_err(|bad| bad.to_string())?, &how, share)
+                self.load(rdb::decode_libraries(payload).map_err(|bad| bad.to_string())?, &policy, share)
                     .await
                     .map(|_| Value::OKAY)
             }
@@ -144,7 +144,7 @@ impl Resp {
             ("function|dump", _) => Ok(Value::Text(rdb::encode_libraries(
                 libraries.latest(service).await?.values().map(|library| &*library.source),
             ))),
-            ("function|list", _) => listed(&*libraries.latest(service).await?, words),
+            ("function|list", _) => list_libraries(&*libraries.latest(service).await?, words),
             ("function|stats", _) => {
                 let all = libraries.latest(service).await?;
                 let functions = all.values().map(|library| library.functions.len()).sum();
@@ -161,28 +161,28 @@ impl Resp {
         }
     }
 
-    /// Compiles libraries and stores them in the cluster. If `how` is `flush`, all existing libraries are
+    /// Compiles libraries and stores them in the cluster. If `policy` is `flush`, all existing libraries are
     /// deleted first. If it is `replace`, a library may overwrite another of the same name. Otherwise a
     /// duplicate name is an error. Returns the name of the first library.
-    async fn load(&self, sources: Vec<Bytes>, how: &[u8], share: &Arc<MemoryShare>) -> CommandResult {
+    async fn load(&self, sources: Vec<Bytes>, policy: &[u8], share: &Arc<MemoryShare>) -> CommandResult {
         // Send an empty script to a server, to test whether the cluster allows scripts. If not, the load
         // fails here, because compiling a library would run its Lua code in the slave.
-        let nothing =
+        let empty_script =
             self.script_operation(Box::new(Script { is_read_only: true, ..Script::default() }), false)?;
-        self.run_script(nothing, share).await.map_err(|error| words_of(&error))?;
+        self.run_script(empty_script, share).await.map_err(|error| error_message(&error))?;
         let mut loaded = Vec::new();
         for source in sources {
-            loaded.push(compiled(source).await?);
+            loaded.push(compile_library(source).await?);
         }
         self.service
             .common
             .libraries
             .change(&self.service, |all| {
-                if how == b"flush" {
+                if policy == b"flush" {
                     all.clear();
                 }
                 for (name, library) in &loaded {
-                    if all.insert(name.clone(), Arc::new(library.clone())).is_some() && how != b"replace" {
+                    if all.insert(name.clone(), Arc::new(library.clone())).is_some() && policy != b"replace" {
                         return Err(format!("ERR Library '{name}' already exists"));
                     }
                 }

@@ -143,10 +143,10 @@ impl Resp {
     /// Returns the script's result, after publishing the pub/sub messages that the script left to the slave
     /// because the channels are in another slot. Returns an error instead if one of them fails.
     pub(crate) async fn end_script(&self, answer: Value, share: &Arc<MemoryShare>) -> Value {
-        self.tell_monitors_of_script(&answer);
+        self.feed_monitors_script(&answer);
         let (returned, unpublished) = Script::unpack(answer);
         for message in unpublished {
-            if let failed @ Value::Error(_) = self.publish_afterwards(message, share).await {
+            if let failed @ Value::Error(_) = self.publish_deferred(message, share).await {
                 return failed;
             }
         }
@@ -154,8 +154,8 @@ impl Resp {
     }
 
     /// Publishes a message of a script or transaction that ran in a different slot from the channels.
-    pub(crate) async fn publish_afterwards(&self, message: Message, share: &Arc<MemoryShare>) -> Value {
+    pub(crate) async fn publish_deferred(&self, message: Message, share: &Arc<MemoryShare>) -> Value {
         let published = self.run(Operation { key: channels::KEY, act: Act::Publish(message) }, share).await;
-        published.unwrap_or_else(|error| crate::resp::barriers::unpublished(&error))
+        published.unwrap_or_else(|error| crate::resp::barriers::publish_failed_reply(&error))
     }
 }

@@ -14,7 +14,7 @@ use dkc_kv::{Command, KEY_MAX_BYTES, Key, Read, Value};
 use dkc_resp::Request;
 use dkc_router::{Call, RouteError};
 
-use super::answer::words_of;
+use super::answer::error_message;
 use super::inbox::{Inbox, PushItem};
 use super::{CommandResult, Resp, SYNTAX};
 use crate::batch::BATCH_MAX;
@@ -23,7 +23,7 @@ use crate::tracked::InvalidationSink;
 use broadcast::Broadcast;
 
 pub struct Tracking {
-    keeper: Arc<dyn InvalidationSink>,
+    sink: Arc<dyn InvalidationSink>,
     /// True for `OPTIN`, false for `OPTOUT`, and `None` if all reads are tracked.
     opts_in: Option<bool>,
     /// True if the client has sent `CLIENT CACHING`, which turns tracking on (`OPTIN`) or off (`OPTOUT`) for
@@ -54,19 +54,19 @@ async fn add_source(
     sources: &mut Sources,
     namespace: Namespace,
     prefixes: &[Bytes],
-    keeper: &Arc<dyn InvalidationSink>,
+    sink: &Arc<dyn InvalidationSink>,
 ) -> Result<(), String> {
     if let Entry::Vacant(entry) = sources.entry(namespace) {
-        let joined = service.common.broadcasts.join(&service.router, entry.key(), prefixes.to_vec(), keeper);
-        let broadcast = joined.await.map_err(|error| words_of(&error))?;
+        let joined = service.common.broadcasts.join(&service.router, entry.key(), prefixes.to_vec(), sink);
+        let broadcast = joined.await.map_err(|error| error_message(&error))?;
         entry.insert(broadcast);
     }
     Ok(())
 }
 
 impl Resp {
-    pub(super) async fn set_tracking(&mut self, words: &[Bytes]) -> CommandResult {
-        let (mut options, mut opts_in, mut redirect) = (words[1..].iter(), None, None);
+    pub(super) async fn set_tracking(&mut self, args: &[Bytes]) -> CommandResult {
+        let (mut options, mut opts_in, mut redirect) = (args[1..].iter(), None, None);
         let (mut is_broadcast, mut prefixes) = (false, Vec::new());
         while let Some(option) = options.next() {
             match &option.to_ascii_lowercase()[..] {
@@ -90,9 +90,9 @@ impl Resp {
                 _ => return Err(SYNTAX.into()),
             }
         }
-        self.tracking = match &words[0].to_ascii_lowercase()[..] {
+        self.tracking = match &args[0].to_ascii_lowercase()[..] {
             b"off" => None,
-            b"on" if self.service.near.may_be_stale() => {
+            b"on" if self.service.read_cache.may_be_stale() => {
                 return Err("ERR tracking needs a pair that reads from the leaders, without a cache".into());
             }
             b"on" if !is_broadcast && !prefixes.is_empty() => {
@@ -102,17 +102,17 @@ impl Resp {
                 return Err("ERR OPTIN and OPTOUT are not compatible with BCAST".into());
             }
             b"on" => {
-                let keeper: Arc<dyn InvalidationSink> =
+                let sink: Arc<dyn InvalidationSink> =
                     Arc::new(Receiver(self.inbox_of(redirect.as_ref().unwrap_or(&self.client))?));
                 let broadcast =
-                    if is_broadcast { Some(self.join_broadcast(prefixes, &keeper).await?) } else { None };
+                    if is_broadcast { Some(self.join_broadcast(prefixes, &sink).await?) } else { None };
                 // Replacing the tracking state stops the invalidations for keys that were read earlier, so
                 // tell the client now to drop its whole cache. That is not needed from `BCAST` to `BCAST`,
                 // which keeps the earlier prefixes.
                 if self.tracking.as_ref().is_some_and(|before| before.broadcast.is_none() || !is_broadcast) {
-                    keeper.invalidate(None);
+                    sink.invalidate(None);
                 }
-                Some(Tracking { keeper, opts_in, has_opted: false, broadcast })
+                Some(Tracking { sink, opts_in, has_opted: false, broadcast })
             }
             _ => return Err(SYNTAX.into()),
         };
@@ -132,7 +132,7 @@ impl Resp {
     async fn join_broadcast(
         &self,
         mut prefixes: Vec<Bytes>,
-        keeper: &Arc<dyn InvalidationSink>,
+        sink: &Arc<dyn InvalidationSink>,
     ) -> Result<(Vec<Bytes>, Sources), String> {
         if prefixes.is_empty() {
             prefixes.push(Bytes::new());
@@ -151,17 +151,17 @@ impl Resp {
         namespaces.push(self.namespace.clone());
         let mut sources = Sources::new();
         for namespace in namespaces {
-            add_source(&self.service, &mut sources, namespace, &prefixes, keeper).await?;
+            add_source(&self.service, &mut sources, namespace, &prefixes, sink).await?;
         }
         Ok((prefixes, sources))
     }
 
     /// Extends `BCAST` to a database that the client is about to select.
     pub(super) async fn track_database(&mut self, namespace: &Namespace) -> Result<(), String> {
-        let Some(Tracking { keeper, broadcast: Some((prefixes, sources)), .. }) = &mut self.tracking else {
+        let Some(Tracking { sink, broadcast: Some((prefixes, sources)), .. }) = &mut self.tracking else {
             return Ok(());
         };
-        add_source(&self.service, sources, namespace.clone(), prefixes, keeper).await
+        add_source(&self.service, sources, namespace.clone(), prefixes, sink).await
     }
 
     pub(super) fn opt(&mut self, word: &[u8]) -> CommandResult {
@@ -236,14 +236,14 @@ impl Resp {
     /// `is_tracked` for each key, which makes the server track a key of any type. If a registration fails,
     /// the slave tells the client to drop its whole cache.
     pub(super) async fn track(&self, keys: Vec<Bytes>) {
-        let (Some(Tracking { keeper, .. }), tracked) = (&self.tracking, &self.service.near.own.tracked)
+        let (Some(Tracking { sink, .. }), tracked) = (&self.tracking, &self.service.read_cache.own.tracked)
         else {
             return;
         };
         for keys in keys.chunks(BATCH_MAX) {
             let get = |bytes: &Bytes| {
                 let key = Key { namespace: self.namespace.clone(), bytes: bytes.clone() };
-                tracked.note(&key, keeper);
+                tracked.note(&key, sink);
                 Call {
                     is_tracked: true,
                     reply_is_bounded: true,
@@ -252,7 +252,7 @@ impl Resp {
             };
             let outcomes = self.service.router.execute_all(keys.iter().map(get).collect()).await;
             if !outcomes.iter().all(|outcome| matches!(outcome, Ok(_) | Err(RouteError::NoRoom { .. }))) {
-                keeper.invalidate(None);
+                sink.invalidate(None);
             }
         }
     }

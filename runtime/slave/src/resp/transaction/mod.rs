@@ -25,7 +25,7 @@ use dkc_kv::{
 };
 use dkc_tablet::ANSWER_MAX_BYTES;
 
-use super::answer::words_of;
+use super::answer::error_message;
 use super::barriers::Form;
 use super::flush::FLUSH_ALL;
 use super::{Alone, Resp, as_command, known};
@@ -93,7 +93,7 @@ impl Transaction {
         self.is_open = true;
     }
 
-    pub fn spoil(&mut self) {
+    pub fn mark_aborted(&mut self) {
         self.is_spoiled |= self.is_open;
     }
 
@@ -187,10 +187,10 @@ impl Resp {
             request.on_namespace().filter(|_| is_in_one_slot).map_or(request, dkc_resp::Request::Operation);
         let queued = match request {
             dkc_resp::Request::Multi => {
-                return self.refused_but_not_spoiled("ERR MULTI calls can not be nested");
+                return self.refuse_without_abort("ERR MULTI calls can not be nested");
             }
             dkc_resp::Request::Watch { .. } => {
-                return self.refused_but_not_spoiled("ERR WATCH inside MULTI is not allowed");
+                return self.refuse_without_abort("ERR WATCH inside MULTI is not allowed");
             }
             dkc_resp::Request::Exec => return ParseOutcome::Alone(Alone::Exec),
             dkc_resp::Request::Discard => {
@@ -207,7 +207,7 @@ impl Resp {
             }
             dkc_resp::Request::Script { script, is_by_digest } => self
                 .script_operation(script, is_by_digest)
-                .map_or_else(|why| QueuedCommand::Known(Value::error(why)), QueuedCommand::Operation),
+                .map_or_else(|reason| QueuedCommand::Known(Value::error(reason)), QueuedCommand::Operation),
 
             // Load the script at once, because later calls in the same transaction may need it.
             dkc_resp::Request::Connection(command) if command.name == "script|load" => QueuedCommand::Known(
@@ -232,7 +232,7 @@ impl Resp {
             | dkc_resp::Request::Connection(dkc_resp::ConnectionCommand {
                 name: "monitor" | "hello" | "auth",
                 ..
-            }) => return self.refused("ERR this command is not supported inside a transaction"),
+            }) => return self.refuse("ERR this command is not supported inside a transaction"),
             other => {
                 let transaction = &mut self.transaction;
                 let is_on_keys =
@@ -250,19 +250,19 @@ impl Resp {
         self.queue(queued)
     }
 
-    fn refused_but_not_spoiled(&mut self, why: &'static str) -> ParseOutcome<Resp> {
-        super::error(why)
+    fn refuse_without_abort(&mut self, reason: &'static str) -> ParseOutcome<Resp> {
+        super::error(reason)
     }
 
     fn queue(&mut self, mut queued: QueuedCommand) -> ParseOutcome<Resp> {
         if self.transaction.queue.len() >= OPERATIONS_MAX {
-            return self.refused(format!("ERR a transaction queues at most {OPERATIONS_MAX} commands"));
+            return self.refuse(format!("ERR a transaction queues at most {OPERATIONS_MAX} commands"));
         }
         // The whole transaction is sent as one write, so the size limit of a write applies.
         let bytes_max = self.service.value_max_bytes.max(VALUE_MAX_BYTES_DEFAULT);
         if self.transaction.queued_bytes >= bytes_max {
-            let why = format!("ERR a transaction queues at most {bytes_max} bytes (value_max_bytes)");
-            return self.refused(why);
+            let reason = format!("ERR a transaction queues at most {bytes_max} bytes (value_max_bytes)");
+            return self.refuse(reason);
         }
         match &mut queued {
             QueuedCommand::Message(message) => self.transaction.queued_bytes += message.size_bytes(),
@@ -275,7 +275,7 @@ impl Resp {
         }
         if let Some(operation) = queued.operation() {
             if self.transaction.is_sealed {
-                return self.refused(
+                return self.refuse(
                     "ERR in a transaction, SELECT and commands that cover several slots, such as KEYS, \
                      must come before or after all commands on keys",
                 );
@@ -285,7 +285,7 @@ impl Resp {
             let watched = self.transaction.watched.first().map(|(key, _)| key);
             if !self.is_in_one_slot(watched.into_iter().chain(before).chain(operation.keys())) {
                 self.transaction.has_crossed_slots = true;
-                return self.refused(self.cross_slot());
+                return self.refuse(self.cross_slot());
             }
             let bytes = Operations::one(self.namespace.clone(), operation.clone()).payload_bytes();
             let (transaction, restored_bytes) = (&mut self.transaction, operation.restored_bytes());
@@ -293,8 +293,9 @@ impl Resp {
             transaction.restored_bytes += restored_bytes;
             let all_bytes = transaction.queued_bytes + transaction.restored_bytes;
             if transaction.restored_bytes > 0 && all_bytes > RESTORE_MAX_BYTES + OPERATIONS_ROOM_BYTES {
-                let why = format!("ERR a transaction with RESTORE queues at most {RESTORE_MAX_BYTES} bytes");
-                return self.refused(why);
+                let reason =
+                    format!("ERR a transaction with RESTORE queues at most {RESTORE_MAX_BYTES} bytes");
+                return self.refuse(reason);
             }
         }
         self.transaction.queue.push(queued);
@@ -304,11 +305,11 @@ impl Resp {
     pub(super) async fn exec(&mut self, share: &Arc<MemoryShare>, output: &mut Output) {
         let mut transaction = std::mem::take(&mut self.transaction);
         if transaction.is_spoiled {
-            let why = "EXECABORT Transaction discarded because of previous errors.";
+            let reason = "EXECABORT Transaction discarded because of previous errors.";
             if transaction.has_crossed_slots {
-                return dkc_resp::write_error(output.buffer(), &format!("{why} {}", dkc_resp::CROSS_SLOT));
+                return dkc_resp::write_error(output.buffer(), &format!("{reason} {}", dkc_resp::CROSS_SLOT));
             }
-            return dkc_resp::write_error(output.buffer(), why);
+            return dkc_resp::write_error(output.buffer(), reason);
         }
         let operations: Vec<Operation> = transaction.operations().cloned().collect();
         let before = transaction
@@ -365,7 +366,7 @@ impl Resp {
                     let answer = self
                         .serve(request, share)
                         .await
-                        .unwrap_or_else(|error| Value::error(words_of(&error)));
+                        .unwrap_or_else(|error| Value::error(error_message(&error)));
                     answers_bytes += answer.size_bytes();
                     answer
                 }
@@ -375,9 +376,9 @@ impl Resp {
                         Some(answer) if answer == Value::OKAY => Box::pin(self.flush_other_databases()).await,
                         Some(error) => Ok(error),
                     };
-                    flushed.unwrap_or_else(|error| Value::error(words_of(&error)))
+                    flushed.unwrap_or_else(|error| Value::error(error_message(&error)))
                 }
-                QueuedCommand::Message(message) => self.publish_afterwards(message, share).await,
+                QueuedCommand::Message(message) => self.publish_deferred(message, share).await,
                 QueuedCommand::Matching { pattern, in_pairs, .. } => {
                     dkc_resp::matching(received(), &pattern, in_pairs)
                 }

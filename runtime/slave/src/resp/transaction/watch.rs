@@ -36,7 +36,9 @@ impl Resp {
     /// `MULTI` or queued command after one, whose reply is written later.
     pub(crate) fn defer_watch(&mut self, parsed: ParseOutcome<Resp>) -> Option<ParseOutcome<Resp>> {
         match parsed {
-            ParseOutcome::Alone(Alone::Watch { keys }) if !self.is_unheard && self.can_watch(&keys) => {
+            ParseOutcome::Alone(Alone::Watch { keys })
+                if !self.is_reply_suppressed && self.can_watch(&keys) =>
+            {
                 self.transaction.defer_watches(keys);
                 self.preamble.watches += 1;
                 None

@@ -52,9 +52,9 @@ impl Case {
     fn parse(line: &'static str) -> Case {
         let mut marks = Vec::from_iter(line.split(": "));
         let commands = Vec::from_iter(marks.pop().unwrap().split("; "));
-        let words = Vec::from_iter(commands[commands.len() - 1].split(' ').map(bytes::Bytes::from));
+        let args = Vec::from_iter(commands[commands.len() - 1].split(' ').map(bytes::Bytes::from));
         let row =
-            dkc_resp::find_whole(dkc_resp::whole_name(&words)).unwrap_or_else(|| panic!("unknown: {line}"));
+            dkc_resp::find_whole(dkc_resp::whole_name(&args)).unwrap_or_else(|| panic!("unknown: {line}"));
         for mark in &marks {
             let is_allowed = match *mark {
                 "linear" => row.complexity == Complexity::Distance,
@@ -91,7 +91,7 @@ impl Case {
     }
 
     async fn run_once(&self, database: &mut Database, size: usize) -> Result<Cost, String> {
-        let (mut answer, mut cost) = (Told::Text(Vec::new()), Cost::default());
+        let (mut answer, mut cost) = (RespReply::Text(Vec::new()), Cost::default());
         for command in &self.commands {
             let mut command = with_positions(command, size);
             if command.contains("LAST") {
@@ -103,10 +103,10 @@ impl Case {
         let has_effect = match self.row.access {
             Access::Writes | Access::Grows if cost.data_rows_written > 0 => true,
             // These write only with the option `STORE`, or when they deliver new entries.
-            Access::Writes | Access::Grows => matches!(&answer, Told::All(_, all) if !all.is_empty()),
+            Access::Writes | Access::Grows => matches!(&answer, RespReply::All(_, all) if !all.is_empty()),
             _ => {
-                !matches!(&answer, Told::Line(line) if line.ends_with("-1"))
-                    && !matches!(&answer, Told::All(_, all) if all.is_empty())
+                !matches!(&answer, RespReply::Line(line) if line.ends_with("-1"))
+                    && !matches!(&answer, RespReply::All(_, all) if all.is_empty())
             }
         };
         let is_expected = is_error(&answer) == self.has("refused")
@@ -139,13 +139,13 @@ fn with_positions(command: &str, size: usize) -> String {
     text
 }
 
-fn quoted_first_string(answer: &Told) -> String {
+fn quoted_first_string(answer: &RespReply) -> String {
     match answer {
-        Told::Text(text) => {
+        RespReply::Text(text) => {
             format!("\"{}\"", String::from_iter(text.iter().map(|byte| format!("\\x{byte:02x}"))))
         }
-        Told::All(_, all) => quoted_first_string(&all[0]),
-        Told::Line(line) => panic!("no string in {line}"),
+        RespReply::All(_, all) => quoted_first_string(&all[0]),
+        RespReply::Line(line) => panic!("no string in {line}"),
     }
 }
 
@@ -232,9 +232,9 @@ async fn no_command_grows_faster_than_in_redis() {
                 println!("{}: {base} -> {cost}", case.line);
                 excess(base, cost, factor)
             }
-            (Err(why), _) | (_, Err(why)) => Some(why),
+            (Err(reason), _) | (_, Err(reason)) => Some(reason),
         };
-        failures.extend(failure.map(|why| format!("{} ({:?}): {why}", case.line, case.row.complexity)));
+        failures.extend(failure.map(|reason| format!("{} ({:?}): {reason}", case.line, case.row.complexity)));
     }
     assert!(failures.is_empty(), "{} cases failed:\n{}", failures.len(), failures.join("\n"));
 }

@@ -7,7 +7,7 @@ mod strings;
 
 use super::counting_store::Cost;
 use super::extremes::slave_on;
-use super::redis::{Answers, Told};
+use super::redis::{Answers, RespReply};
 use super::*;
 
 /// Fewer bytes than one block of a disk cost as much as the block.
@@ -17,7 +17,7 @@ const LOAD_STEP: usize = 1000;
 
 /// A slave with a store of its own, and a connection to it.
 struct Database {
-    _slave: Running,
+    _slave: TestSlave,
     store: Arc<Store>,
     answers: Answers,
 }
@@ -34,14 +34,14 @@ impl Database {
     }
 
     /// Sends an inline command, and returns its answer and its cost.
-    async fn measure(&mut self, command: &str) -> (Told, Cost) {
+    async fn measure(&mut self, command: &str) -> (RespReply, Cost) {
         self.store.take_cost();
         self.answers.stream.write_all(format!("{command}\r\n").as_bytes()).await.unwrap();
         (self.answers.next().await, self.store.take_cost())
     }
 
     /// Sends an inline command that must succeed.
-    async fn run(&mut self, command: &str) -> Told {
+    async fn run(&mut self, command: &str) -> RespReply {
         let (answer, _) = self.measure(command).await;
         assert!(!is_error(&answer), "{command:.100}: {answer:?}");
         answer
@@ -59,11 +59,11 @@ impl Database {
     }
 }
 
-fn is_error(answer: &Told) -> bool {
+fn is_error(answer: &RespReply) -> bool {
     match answer {
-        Told::Line(line) => line.starts_with('-'),
-        Told::Text(_) => false,
-        Told::All(_, all) => all.iter().any(is_error),
+        RespReply::Line(line) => line.starts_with('-'),
+        RespReply::Text(_) => false,
+        RespReply::All(_, all) => all.iter().any(is_error),
     }
 }
 

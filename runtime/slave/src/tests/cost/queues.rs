@@ -119,7 +119,8 @@ async fn compare(keeps_one: bool) {
                 (new.measure(&command).await, used.measure(&command).await);
             assert!(!is_error(&expected) && !is_error(&answer), "{command}: {expected:?}, {answer:?}");
             println!("{command}, {place}: {base} -> {cost}");
-            failures.extend(excess(base, cost, GROWTH_MAX).map(|why| format!("{command}, {place}: {why}")));
+            failures
+                .extend(excess(base, cost, GROWTH_MAX).map(|reason| format!("{command}, {place}: {reason}")));
         }
         new.store.ingest().await;
         used.store.ingest().await;

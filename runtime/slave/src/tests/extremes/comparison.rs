@@ -3,7 +3,7 @@
 
 use dkc_resp::Access;
 
-use super::super::redis::{Answers, Redis, Told, is_same};
+use super::super::redis::{Answers, Redis, RespReply, is_same};
 use super::redis::{examples, fixture, needs_own_connection};
 use super::*;
 
@@ -27,10 +27,14 @@ const INCOMPARABLE: [&str; 14] = [
 
 /// Returns our reply and Redis's reply. If Redis refuses the call, which is then newer than Redis 7.0, the
 /// slave does not get it.
-async fn replies(ours: &mut Answers, theirs: &mut Answers, words: &[String]) -> Option<(Told, Told)> {
+async fn replies(
+    ours: &mut Answers,
+    theirs: &mut Answers,
+    words: &[String],
+) -> Option<(RespReply, RespReply)> {
     let words = Vec::from_iter(words.iter().map(String::as_bytes));
     match theirs.ask(&words).await {
-        Told::Line(line) if line.starts_with("-ERR") => None,
+        RespReply::Line(line) if line.starts_with("-ERR") => None,
         want => Some((ours.ask(&words).await, want)),
     }
 }

@@ -1,7 +1,7 @@
 //! Fuzzes a slave on the real storage engine. The data accumulates, so that extreme values meet each other.
 
 use super::super::differential::Random;
-use super::redis::{Client, Way, examples, fixture, needs_own_connection};
+use super::redis::{Client, Mode, examples, fixture, needs_own_connection};
 use super::*;
 
 const COMMANDS: usize = 8_000;
@@ -13,20 +13,20 @@ async fn random_commands_with_several_extreme_arguments_are_safe() {
     let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().expect("a number"));
     let (mut client, mut random) = (Client::with_fixture().await, Random(number("SEED", 1) as u64));
     let (mut examples, extremes) = (examples(), extreme_arguments());
-    let is_about_scripts = |words: &[String]| ["function", "script"].contains(&words[0].as_str());
-    examples.retain(|words| !needs_own_connection(words) && !is_about_scripts(words));
+    let is_about_scripts = |args: &[String]| ["function", "script"].contains(&args[0].as_str());
+    examples.retain(|args| !needs_own_connection(args) && !is_about_scripts(args));
     for sent in 1..=number("FUZZ_COMMANDS", COMMANDS) {
-        let mut words = examples[random.below(examples.len() as u64) as usize].clone();
-        for _ in 0..random.below(3).min(words.len() as u64 - 1) {
-            let at = 1 + random.below(words.len() as u64 - 1) as usize;
-            words[at].clone_from(&extremes[random.below(extremes.len() as u64) as usize]);
+        let mut args = examples[random.below(examples.len() as u64) as usize].clone();
+        for _ in 0..random.below(3).min(args.len() as u64 - 1) {
+            let at = 1 + random.below(args.len() as u64 - 1) as usize;
+            args[at].clone_from(&extremes[random.below(extremes.len() as u64) as usize]);
         }
         // A blocking command does not wait in a transaction or a script.
-        client.fails(&words, [Way::Transaction, Way::Script][random.below(2) as usize]).await;
+        client.fails(&args, [Mode::Transaction, Mode::Script][random.below(2) as usize]).await;
         if sent % ROUND == 0 {
-            client.fails(&["flushall".to_owned()], Way::Direct).await;
-            for words in fixture().iter().filter(|words| !is_about_scripts(words)) {
-                assert!(!client.fails(words, Way::Direct).await, "{}", shown(words));
+            client.fails(&["flushall".to_owned()], Mode::Direct).await;
+            for args in fixture().iter().filter(|args| !is_about_scripts(args)) {
+                assert!(!client.fails(args, Mode::Direct).await, "{}", shown(args));
             }
         }
     }

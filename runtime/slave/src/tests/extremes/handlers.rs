@@ -4,7 +4,7 @@
 
 use super::super::binary::{END, NOOP, packet};
 use super::super::passwords::rest;
-use super::super::redis::{Answers, Told, encode};
+use super::super::redis::{Answers, RespReply, encode};
 use super::*;
 
 const NUMBERS: [&str; 14] = [
@@ -26,13 +26,13 @@ const NUMBERS: [&str; 14] = [
 
 /// The words of a command, with one argument after the other replaced by each extreme value.
 fn variants(command: &str, long_bytes: usize) -> Vec<Vec<String>> {
-    let words: Vec<String> = command.split(' ').map(str::to_owned).collect();
+    let args: Vec<String> = command.split(' ').map(str::to_owned).collect();
     let mut all = Vec::new();
-    for at in 1..words.len() {
+    for at in 1..args.len() {
         // A meta flag keeps its letter.
-        let letter: String = words[at].chars().take(1).filter(char::is_ascii_uppercase).collect();
+        let letter: String = args[at].chars().take(1).filter(char::is_ascii_uppercase).collect();
         for extreme in NUMBERS.into_iter().chain([&*"9".repeat(long_bytes)]) {
-            let mut variant = words.clone();
+            let mut variant = args.clone();
             variant[at] = format!("{letter}{extreme}");
             all.push(variant);
         }
@@ -40,14 +40,14 @@ fn variants(command: &str, long_bytes: usize) -> Vec<Vec<String>> {
     all
 }
 
-async fn start() -> Running {
+async fn start() -> TestSlave {
     let store = Store::at_time_of_day();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
-    Running::start_with(Cluster::start(1, 1, script).await, Parameters::default()).await
+    TestSlave::start_with(Cluster::start(1, 1, script).await, Parameters::default()).await
 }
 
 /// Sends the bytes on a new connection, closes the sending side and returns all replies.
-async fn replies(slave: &Running, sent: &[u8]) -> Vec<u8> {
+async fn replies(slave: &TestSlave, sent: &[u8]) -> Vec<u8> {
     let mut stream = UnixStream::connect(&slave.socket).await.unwrap();
     stream.write_all(sent).await.unwrap();
     stream.shutdown().await.unwrap();
@@ -79,14 +79,14 @@ async fn text_and_meta_commands_survive_extreme_arguments() {
         "cache_memlimit 1",
         "slabs automove ratio 1",
     ] {
-        for words in variants(command, 251) {
-            let line = words.join(" ");
+        for args in variants(command, 251) {
+            let line = args.join(" ");
             let sent = format!("set k 0 0 1 noreply\r\n5\r\n{line}\r\n5\r\nmg k t\r\nme k\r\nmn\r\n");
-            let said = String::from_utf8_lossy(&replies(&slave, sent.as_bytes()).await).into_owned();
+            let reply = String::from_utf8_lossy(&replies(&slave, sent.as_bytes()).await).into_owned();
             // After an invalid length, the slave reads the remaining input as the value or closes the
             // connection.
-            let has_length = ["set", "cas", "append", "ms"].contains(&&*words[0]);
-            assert!(said.ends_with("MN\r\n") || has_length && said.contains("ERROR"), "{line}: {said}");
+            let has_length = ["set", "cas", "append", "ms"].contains(&&*args[0]);
+            assert!(reply.ends_with("MN\r\n") || has_length && reply.contains("ERROR"), "{line}: {reply}");
         }
     }
 }
@@ -109,12 +109,12 @@ async fn binary_commands_survive_extreme_lengths_and_numbers() {
             for (byte, version) in [(0xff, u64::MAX), (0xfe, 0)] {
                 let parts = [vec![byte; extras_bytes], vec![b'k'; key_bytes], vec![b'5'; value_bytes]];
                 let request = packet(opcode, 1, version, [&parts[0], &parts[1], &parts[2]]);
-                let said = replies(&slave, &[request, packet(NOOP, END, 0, [b"", b"", b""])].concat()).await;
-                let is_served = said.ends_with(&[&END.to_be_bytes()[..], &[0; 8]].concat());
+                let reply = replies(&slave, &[request, packet(NOOP, END, 0, [b"", b"", b""])].concat()).await;
+                let is_served = reply.ends_with(&[&END.to_be_bytes()[..], &[0; 8]].concat());
                 assert!(
-                    is_served || said.ends_with(b"Invalid arguments"),
+                    is_served || reply.ends_with(b"Invalid arguments"),
                     "{opcode}: {}",
-                    said.escape_ascii()
+                    reply.escape_ascii()
                 );
             }
         }
@@ -169,17 +169,16 @@ async fn redis_commands_of_the_slave_survive_extreme_arguments() {
         "memory usage k samples 1",
     ] {
         // A command that blocks for an element would never return.
-        for words in
-            variants(command, 66_000).into_iter().filter(|words| words[0] != "blpop" || words[1] == "k")
+        for args in variants(command, 66_000).into_iter().filter(|args| args[0] != "blpop" || args[1] == "k")
         {
             let mut client = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
-            let request = encode(&words);
+            let request = encode(&args);
             let sent = [&request[..], b"multi\r\n", &request, b"exec\r\nclient unpause\r\nping\r\n"].concat();
             client.stream.write_all(&sent).await.unwrap();
             for _ in 0..5 {
                 client.next().await;
             }
-            assert_eq!(client.next().await, Told::Line("+PONG".into()), "{command}");
+            assert_eq!(client.next().await, RespReply::Line("+PONG".into()), "{command}");
         }
     }
 }
@@ -188,19 +187,19 @@ async fn redis_commands_of_the_slave_survive_extreme_arguments() {
 async fn a_short_request_cannot_make_the_slave_build_an_unbounded_reply() {
     let slave = start().await;
     let mut client = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
-    let mut ask = async |words: &[&str]| {
-        client.stream.write_all(&encode(words)).await.unwrap();
-        let Told::Line(line) = client.next().await else { panic!("{} has a long reply", words[0]) };
+    let mut send = async |args: &[&str]| {
+        client.stream.write_all(&encode(args)).await.unwrap();
+        let RespReply::Line(line) = client.next().await else { panic!("{} has a long reply", args[0]) };
         line
     };
     let large = "x".repeat(VALUE_MAX_BYTES_DEFAULT);
-    let id = ask(&["client", "id"]).await;
-    assert_eq!(ask(&["client", "setname", &large]).await, "+OK");
+    let id = send(&["client", "id"]).await;
+    assert_eq!(send(&["client", "setname", &large]).await, "+OK");
     let list = [vec!["client", "list", "id"], vec![&id[1..]; 40]].concat();
-    assert!(ask(&list).await.contains("too large"));
-    assert_eq!(ask(&["multi"]).await, "+OK");
-    assert_eq!(ask(&["echo", &large]).await, "+QUEUED");
-    assert!(ask(&["echo", &large]).await.contains("a transaction queues at most"));
+    assert!(send(&list).await.contains("too large"));
+    assert_eq!(send(&["multi"]).await, "+OK");
+    assert_eq!(send(&["echo", &large]).await, "+QUEUED");
+    assert!(send(&["echo", &large]).await.contains("a transaction queues at most"));
 }
 
 #[tokio::test]
@@ -209,5 +208,5 @@ async fn the_latest_memcached_expiry_is_a_positive_time_for_redis_clients() {
     slave.check("set k 0 9223372036854775807 1\r\n5\r\n", "STORED\r\n").await;
     let mut client = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
     client.stream.write_all(&encode(&["pexpiretime", "k"])).await.unwrap();
-    assert_eq!(client.next().await, Told::Line(format!(":{}", i64::MAX)));
+    assert_eq!(client.next().await, RespReply::Line(format!(":{}", i64::MAX)));
 }

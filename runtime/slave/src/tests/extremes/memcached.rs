@@ -30,17 +30,17 @@ async fn extreme_arguments_of_text_and_meta_commands_are_safe() {
             extremes.extend(flags.clone());
         }
         let large = [0, VALUE_MAX_BYTES, VALUE_MAX_BYTES + 1].map(|bytes| (example.clone(), bytes));
-        for (words, bytes) in variants(&example, &extremes).map(|words| (words, 1)).chain(large) {
+        for (args, bytes) in variants(&example, &extremes).map(|args| (args, 1)).chain(large) {
             let value =
                 if example.contains(&"@".to_owned()) { "7".repeat(bytes) + "\r\n" } else { String::new() };
-            let sent = format!("{}\r\n{value}", words.join(" ").replace('@', &bytes.to_string()));
+            let sent = format!("{}\r\n{value}", args.join(" ").replace('@', &bytes.to_string()));
             let observer = Observer::before(&store);
             let answers = converse(&slave.listen, sent.as_bytes()).await;
             let is_error =
                 ["ERROR", "CLIENT_ERROR", "SERVER_ERROR"].iter().any(|it| answers.starts_with(it.as_bytes()));
             errors += usize::from(is_error);
             observer.check(is_error && !keeps_an_effect(&answers), || {
-                format!("{} with {bytes} bytes", shown(&words))
+                format!("{} with {bytes} bytes", shown(&args))
             });
         }
     }

@@ -49,25 +49,25 @@ fn extreme_arguments() -> Vec<String> {
 }
 
 /// Returns the variants of a command in which each argument is replaced by each extreme value.
-fn variants(words: &[String], extremes: &[String]) -> impl Iterator<Item = Vec<String>> {
-    (1..words.len()).flat_map(move |at| {
+fn variants(args: &[String], extremes: &[String]) -> impl Iterator<Item = Vec<String>> {
+    (1..args.len()).flat_map(move |at| {
         extremes.iter().map(move |extreme| {
-            let mut words = words.to_vec();
-            words[at].clone_from(extreme);
-            words
+            let mut args = args.to_vec();
+            args[at].clone_from(extreme);
+            args
         })
     })
 }
 
 /// Formats a command for a failure message, showing the lengths of long arguments.
-fn shown(words: &[String]) -> String {
+fn shown(args: &[String]) -> String {
     let short =
         |word: &String| if word.len() > 50 { format!("<{} bytes>", word.len()) } else { format!("{word:?}") };
-    words.iter().map(short).collect::<Vec<_>>().join(" ")
+    args.iter().map(short).collect::<Vec<_>>().join(" ")
 }
 
 /// A slave whose Redis pair has all keys in one slot, and the store behind it.
-pub(super) async fn slave_on(store: Store, value_max_bytes: usize) -> (Running, Arc<Store>) {
+pub(super) async fn slave_on(store: Store, value_max_bytes: usize) -> (TestSlave, Arc<Store>) {
     let store = Arc::new(store);
     let served = store.clone();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| served.carry_out(request, tablet);
@@ -77,10 +77,10 @@ pub(super) async fn slave_on(store: Store, value_max_bytes: usize) -> (Running, 
         ..Parameters::default()
     };
     let one_slot = |pairs: &mut Vec<Pair>| pairs[2].namespace = "{app}".parse().unwrap();
-    (Running::start_pairs(Cluster::start(1, 1, script).await, parameters, one_slot).await, store)
+    (TestSlave::start_pairs(Cluster::start(1, 1, script).await, parameters, one_slot).await, store)
 }
 
-async fn small_slave() -> (Running, Arc<Store>) {
+async fn small_slave() -> (TestSlave, Arc<Store>) {
     slave_on(Store::with_limit(VALUE_MAX_BYTES), VALUE_MAX_BYTES).await
 }
 

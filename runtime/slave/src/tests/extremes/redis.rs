@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dkc_resp::COMMANDS;
 
 use super::super::examples::examples_with_keys;
-use super::super::redis::{Answers, Told, encode};
+use super::super::redis::{Answers, RespReply, encode};
 use super::*;
 
 /// The commands that create the data, an empty line, and calls that succeed on that data.
@@ -35,34 +35,34 @@ pub(super) fn fixture() -> Vec<Vec<String>> {
 /// Returns the calls in `redis.txt`, and the table's examples for each command that has no call there.
 pub(super) fn examples() -> Vec<Vec<String>> {
     let listed = lines(EXAMPLES.split_once("\n\n").unwrap().1);
-    let others = COMMANDS.iter().filter(|row| listed.iter().all(|words| words[0] != row.name));
+    let others = COMMANDS.iter().filter(|row| listed.iter().all(|args| args[0] != row.name));
     let derived = Vec::from_iter(others.flat_map(|row| examples_with_keys(row.name, "k")));
     [listed, lines(&derived.join("\n"))].concat()
 }
 
 /// Whether the command may change the mode of its connection, or close it.
-pub(super) fn needs_own_connection(words: &[String]) -> bool {
-    let command = dkc_resp::find(&words[0]).unwrap_or_else(|| panic!("{} is not in the table", words[0]));
+pub(super) fn needs_own_connection(args: &[String]) -> bool {
+    let command = dkc_resp::find(&args[0]).unwrap_or_else(|| panic!("{} is not in the table", args[0]));
     ["connection", "pubsub", "server", "transactions"].contains(&command.group)
 }
 
-fn has_error(told: &Told) -> bool {
-    match told {
-        Told::Line(line) => line.starts_with('-'),
-        Told::Text(_) => false,
-        Told::All(_, all) => all.iter().any(has_error),
+fn has_error(reply: &RespReply) -> bool {
+    match reply {
+        RespReply::Line(line) => line.starts_with('-'),
+        RespReply::Text(_) => false,
+        RespReply::All(_, all) => all.iter().any(has_error),
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) enum Way {
+pub(super) enum Mode {
     Direct,
     Transaction,
     Script,
 }
 
 pub(super) struct Client {
-    slave: Running,
+    slave: TestSlave,
     pub store: Arc<Store>,
     answers: Answers,
 }
@@ -72,32 +72,32 @@ impl Client {
         let (slave, store) = small_slave().await;
         let answers = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
         let mut client = Client { slave, store, answers };
-        for words in fixture() {
-            assert!(!client.fails(&words, Way::Direct).await, "{}", shown(&words));
+        for args in fixture() {
+            assert!(!client.fails(&args, Mode::Direct).await, "{}", shown(&args));
         }
         client
     }
 
     /// Sends a command, checks it with an `Observer`, and says whether it answered an error.
-    pub async fn fails(&mut self, words: &[String], way: Way) -> bool {
-        let (sent, count) = match way {
-            Way::Direct => (encode(words), 1),
-            Way::Transaction => ([encode(&["multi"]), encode(words), encode(&["exec"])].concat(), 3),
-            Way::Script => (encode(&[&["eval", CALL, "0"].map(str::to_owned), words].concat()), 1),
+    pub async fn fails(&mut self, args: &[String], mode: Mode) -> bool {
+        let (sent, count) = match mode {
+            Mode::Direct => (encode(args), 1),
+            Mode::Transaction => ([encode(&["multi"]), encode(args), encode(&["exec"])].concat(), 3),
+            Mode::Script => (encode(&[&["eval", CALL, "0"].map(str::to_owned), args].concat()), 1),
         };
         let observer = Observer::before(&self.store);
         let mut is_error = false;
-        if way != Way::Script && needs_own_connection(words) {
+        if mode != Mode::Script && needs_own_connection(args) {
             let answers = converse(&self.slave.redis, &sent).await;
             is_error = answers.split(|byte| *byte == b'\n').any(|line| line.starts_with(b"-ERR"));
         } else {
             self.answers.stream.write_all(&sent).await.unwrap();
             for _ in 0..count {
                 let answer = tokio::time::timeout(LIMIT / 2, self.answers.next()).await;
-                is_error |= has_error(&answer.unwrap_or_else(|_| panic!("no answer to {}", shown(words))));
+                is_error |= has_error(&answer.unwrap_or_else(|_| panic!("no answer to {}", shown(args))));
             }
         }
-        observer.check(is_error, || format!("{} ({way:?})", shown(words)));
+        observer.check(is_error, || format!("{} ({mode:?})", shown(args)));
         is_error
     }
 }
@@ -115,15 +115,15 @@ async fn every_command_of_the_table_has_an_example_that_succeeds() {
     client.store.freeze().await;
     let (mut missing, mut failing): (BTreeSet<_>, Vec<_>) =
         (COMMANDS.iter().map(|it| it.name).collect(), vec![]);
-    for words in examples() {
-        missing.remove(words[0].as_str());
+    for args in examples() {
+        missing.remove(args[0].as_str());
         let may_fail = ALWAYS_REFUSED
             .iter()
             .chain(&NEED_EMULATION)
             .chain(&NEED_SUBSCRIBERS)
-            .any(|name| *name == words[0]);
-        if client.fails(&words, Way::Direct).await && !may_fail {
-            failing.push(shown(&words));
+            .any(|name| *name == args[0]);
+        if client.fails(&args, Mode::Direct).await && !may_fail {
+            failing.push(shown(&args));
         }
     }
     assert!(
@@ -132,30 +132,30 @@ async fn every_command_of_the_table_has_an_example_that_succeeds() {
     );
 }
 
-async fn try_extremes(way: Way) {
+async fn try_extremes(mode: Mode) {
     let mut client = Client::with_fixture().await;
     client.store.freeze().await;
     let (extremes, mut answered) = (extreme_arguments(), [0, 0]);
     for example in examples() {
-        for words in variants(&example, &extremes) {
-            answered[usize::from(client.fails(&words, way).await)] += 1;
+        for args in variants(&example, &extremes) {
+            answered[usize::from(client.fails(&args, mode).await)] += 1;
         }
     }
-    println!("{way:?}: {} commands succeeded, {} failed", answered[0], answered[1]);
+    println!("{mode:?}: {} commands succeeded, {} failed", answered[0], answered[1]);
     assert!(answered.iter().all(|count| *count > 3_000), "too few reached the tablet: {answered:?}");
 }
 
 #[tokio::test]
 async fn extreme_arguments_cause_no_panic_and_errors_change_nothing() {
-    try_extremes(Way::Direct).await;
+    try_extremes(Mode::Direct).await;
 }
 
 #[tokio::test]
 async fn extreme_arguments_are_safe_in_a_transaction() {
-    try_extremes(Way::Transaction).await;
+    try_extremes(Mode::Transaction).await;
 }
 
 #[tokio::test]
 async fn extreme_arguments_are_safe_in_a_script() {
-    try_extremes(Way::Script).await;
+    try_extremes(Mode::Script).await;
 }

@@ -47,7 +47,7 @@ impl Server {
     }
 
     async fn sentinel_at(address: SocketAddr, primary: SocketAddr, config: &str) -> Server {
-        let monitor = format!("sentinel monitor main {} 1", words(primary));
+        let monitor = format!("sentinel monitor main {} 1", host_and_port(primary));
         Server::start_at(address, &format!("{monitor}\nsentinel announce-ip {}\n{config}", address.ip()))
             .await
     }
@@ -74,7 +74,7 @@ impl Server {
     }
 }
 
-fn words(address: SocketAddr) -> String {
+fn host_and_port(address: SocketAddr) -> String {
     format!("{} {}", address.ip(), address.port())
 }
 
@@ -103,7 +103,7 @@ async fn incremented(client: &mut Answers, key: &str) -> String {
     }
 }
 
-pub(super) async fn slave_of(address: SocketAddr, access: UpstreamAccess) -> (Running, Answers) {
+pub(super) async fn slave_of(address: SocketAddr, access: UpstreamAccess) -> (TestSlave, Answers) {
     let store = Store::at_time_of_day();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
     let change = |pairs: &mut Vec<Pair>| {
@@ -112,7 +112,8 @@ pub(super) async fn slave_of(address: SocketAddr, access: UpstreamAccess) -> (Ru
         pair.upstream = Some(Upstream { address, writes: UpstreamWrites::Cluster });
         pair.upstream_access = access.if_any();
     };
-    let slave = Running::start_pairs(Cluster::start(3, 4, script).await, Parameters::default(), change).await;
+    let slave =
+        TestSlave::start_pairs(Cluster::start(3, 4, script).await, Parameters::default(), change).await;
     let client = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
     (slave, client)
 }
@@ -124,7 +125,7 @@ fn through_sentinel() -> UpstreamAccess {
 #[tokio::test]
 async fn a_sentinel_failover_is_followed_when_the_configured_host_dies_and_returns_empty() {
     let mut primary = Server::redis("").await;
-    let mut replica = Server::redis(&format!("replicaof {}", words(primary.address))).await;
+    let mut replica = Server::redis(&format!("replicaof {}", host_and_port(primary.address))).await;
     primary.ask("MSET before 1000 after 1000 returned 1000").await;
     replica.wait_for("GET returned", "1000").await;
     primary.wait_for("INFO replication", "state=online").await;
@@ -138,7 +139,7 @@ async fn a_sentinel_failover_is_followed_when_the_configured_host_dies_and_retur
     let (old_primary, old_sentinel) = (primary.address, first.address);
     drop((primary, first));
     second.wait_for("SENTINEL failover main", "+OK").await;
-    second.wait_for("SENTINEL get-master-addr-by-name main", &words(replica.address)).await;
+    second.wait_for("SENTINEL get-master-addr-by-name main", &host_and_port(replica.address)).await;
     assert_eq!(incremented(&mut client, "after").await, ":1001");
 
     // The host returns. Its Redis is empty and calls itself a primary, and its Sentinel agrees.
@@ -174,7 +175,7 @@ async fn a_restarted_primary_is_not_trusted_until_a_sentinel_names_it_again() {
 
 #[tokio::test]
 async fn a_replica_is_not_taken_for_the_primary() {
-    let mut server = Server::redis(&format!("replicaof {}", words(free_address()))).await;
+    let mut server = Server::redis(&format!("replicaof {}", host_and_port(free_address()))).await;
     let sentinel = Server::sentinel_at(free_address(), server.address, "").await;
     let (_slave, mut client) = slave_of(sentinel.address, through_sentinel()).await;
     wait_for(&mut client, "INCR n", "it is a replica, not the primary").await;
@@ -213,7 +214,7 @@ async fn a_seed_with_its_own_password_is_asked_when_the_first_sentinel_is_down()
 async fn a_cluster_failover_is_followed_when_the_configured_node_dies() {
     let ((mut primary, bus), (mut replica, _)) = (Server::cluster_node().await, Server::cluster_node().await);
     primary.ask("CLUSTER ADDSLOTSRANGE 0 16383").await;
-    replica.ask(&format!("CLUSTER MEET {} {bus}", words(primary.address))).await;
+    replica.ask(&format!("CLUSTER MEET {} {bus}", host_and_port(primary.address))).await;
     let id = primary.ask("CLUSTER MYID").await;
     replica.wait_for(&format!("CLUSTER REPLICATE {id}"), "+OK").await;
     primary.wait_for("MSET {k}before 1000 {k}after 1000", "+OK").await;

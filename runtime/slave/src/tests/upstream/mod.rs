@@ -11,10 +11,10 @@ use futures::future::join_all;
 use tokio::net::TcpListener;
 
 use super::differential::Memcached;
-use super::redis::{Answers, Redis, Told, encode};
+use super::redis::{Answers, Redis, RespReply, encode};
 use super::*;
 
-async fn start(protocol: Protocol, address: &str, writes: UpstreamWrites) -> Running {
+async fn start(protocol: Protocol, address: &str, writes: UpstreamWrites) -> TestSlave {
     let store = Store::at_time_of_day();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
     start_on(script, protocol, address, writes).await
@@ -26,16 +26,16 @@ async fn start_on(
     protocol: Protocol,
     address: &str,
     writes: UpstreamWrites,
-) -> Running {
+) -> TestSlave {
     let upstream = Upstream { address: address.parse().unwrap(), writes };
     let change = |pairs: &mut Vec<Pair>| {
-        let of_it = pairs.iter_mut().filter(|pair| pair.protocol == protocol);
-        of_it.for_each(|pair| pair.upstream = Some(upstream.clone()));
+        let of_protocol = pairs.iter_mut().filter(|pair| pair.protocol == protocol);
+        of_protocol.for_each(|pair| pair.upstream = Some(upstream.clone()));
     };
-    Running::start_pairs(Cluster::start(3, 4, script).await, Parameters::default(), change).await
+    TestSlave::start_pairs(Cluster::start(3, 4, script).await, Parameters::default(), change).await
 }
 
-async fn status(slave: &Running) -> UpstreamStatus {
+async fn status(slave: &TestSlave) -> UpstreamStatus {
     let socket = slave.directory.join(layout::CONTROL_SOCKET);
     let ask = move || control::ask(&socket, r#"{"do":"status"}"#, LIMIT).unwrap();
     let reply: ControlReply = serde_json::from_str(&tokio::task::spawn_blocking(ask).await.unwrap()).unwrap();
@@ -55,9 +55,9 @@ async fn old(stream: &mut TcpStream, sent: &str, want: &str) {
 #[tokio::test]
 async fn memcached_items_migrate_with_flags_and_ttl_and_do_not_reappear() {
     let memcached = Memcached::start();
-    let mut there = memcached.connect().await;
+    let mut upstream = memcached.connect().await;
     for (key, flags, exptime) in [("a", 7, 0), ("b", 0, 950), ("c", 9, 950), ("d", 0, 0), ("e", 3, 0)] {
-        old(&mut there, &format!("set {key} {flags} {exptime} 2\r\n10\r\n"), "STORED\r\n").await;
+        old(&mut upstream, &format!("set {key} {flags} {exptime} 2\r\n10\r\n"), "STORED\r\n").await;
     }
     let slave = start(Protocol::Memcache, &memcached.listen, UpstreamWrites::Cluster).await;
     let check = async |sent: &str, want: &str| slave.check(sent, want).await;
@@ -72,7 +72,7 @@ async fn memcached_items_migrate_with_flags_and_ttl_and_do_not_reappear() {
     // The upstream still has the keys, with their original values.
     check("delete a\r\nget a\r\n", "DELETED\r\nEND\r\n").await;
     check("set b 0 -1 1\r\nx\r\nget b\r\n", "STORED\r\nEND\r\n").await;
-    old(&mut there, "get a d\r\n", "VALUE a 7 2\r\n10\r\nVALUE d 0 2\r\n10\r\nEND\r\n").await;
+    old(&mut upstream, "get a d\r\n", "VALUE a 7 2\r\n10\r\nVALUE d 0 2\r\n10\r\nEND\r\n").await;
     let refused = format!(
         "SERVER_ERROR all keys would reappear from the upstream {}, which is not written to; \
          set --upstream-writes both, or end the upstream first\r\n",
@@ -84,15 +84,15 @@ async fn memcached_items_migrate_with_flags_and_ttl_and_do_not_reappear() {
 #[tokio::test]
 async fn writes_also_reach_the_upstream_if_configured() {
     let memcached = Memcached::start();
-    let mut there = memcached.connect().await;
-    old(&mut there, "set n 5 0 2\r\n10\r\nset gone 0 0 1\r\nx\r\n", "STORED\r\nSTORED\r\n").await;
+    let mut upstream = memcached.connect().await;
+    old(&mut upstream, "set n 5 0 2\r\n10\r\nset gone 0 0 1\r\nx\r\n", "STORED\r\nSTORED\r\n").await;
     let slave = start(Protocol::Memcache, &memcached.listen, UpstreamWrites::Both).await;
     slave.check("incr n 1\r\ndelete gone\r\nset new 3 100 1\r\nx\r\n", "11\r\nDELETED\r\nSTORED\r\n").await;
-    old(&mut there, "get n gone new\r\n", "VALUE n 5 2\r\n11\r\nVALUE new 3 1\r\nx\r\nEND\r\n").await;
-    let told = status(&slave).await;
-    assert_eq!((told.found, told.stored, told.written, told.unwritten, told.error), (2, 2, 3, 0, None));
+    old(&mut upstream, "get n gone new\r\n", "VALUE n 5 2\r\n11\r\nVALUE new 3 1\r\nx\r\nEND\r\n").await;
+    let reply = status(&slave).await;
+    assert_eq!((reply.found, reply.stored, reply.written, reply.unwritten, reply.error), (2, 2, 3, 0, None));
     slave.check("flush_all\r\nget n new\r\n", "OK\r\nEND\r\n").await;
-    old(&mut there, "get n new\r\n", "END\r\n").await;
+    old(&mut upstream, "get n new\r\n", "END\r\n").await;
 }
 
 /// Starts a proxy to `store` that delays each reply by `delay_ms`.
@@ -101,9 +101,10 @@ async fn slow(store: &str, delay_ms: Arc<AtomicU64>) -> String {
     let address = listener.local_addr().unwrap().to_string();
     let store = store.to_owned();
     tokio::spawn(async move {
-        while let Ok((near, _)) = listener.accept().await {
-            let far = TcpStream::connect(&store).await.unwrap();
-            let ((mut from, mut back), (mut answers, mut to)) = (near.into_split(), far.into_split());
+        while let Ok((client_side, _)) = listener.accept().await {
+            let server_side = TcpStream::connect(&store).await.unwrap();
+            let ((mut from, mut back), (mut answers, mut to)) =
+                (client_side.into_split(), server_side.into_split());
             tokio::spawn(async move { tokio::io::copy(&mut from, &mut to).await });
             let delay_ms = delay_ms.clone();
             tokio::spawn(async move {
@@ -150,21 +151,21 @@ async fn a_slow_redis_loses_nothing() {
     ];
     for delay in DELAYS_MS {
         let server = Redis::start();
-        let mut there = Answers::new(server.connect().await);
+        let mut upstream = Answers::new(server.connect().await);
         for line in SETS {
-            assert!(!redis(&mut there, line).await.starts_with('-'), "{line}");
+            assert!(!redis(&mut upstream, line).await.starts_with('-'), "{line}");
         }
         let delay_ms = Arc::new(AtomicU64::new(delay));
         let address = slow(&server.listen, delay_ms.clone()).await;
         let slave = start(Protocol::Redis, &address, UpstreamWrites::Both).await;
-        let mut here = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+        let mut client = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
         let refused =
-            |told: &str| told.starts_with(&format!("-ERR only the upstream {address} may have this key"));
+            |reply: &str| reply.starts_with(&format!("-ERR only the upstream {address} may have this key"));
         for line in REFUSED {
-            let told = redis(&mut here, line).await;
+            let reply = redis(&mut client, line).await;
             assert!(
-                refused(&told) || line.starts_with("RENAME") && told.starts_with("-CROSSSLOT"),
-                "{line}: {told}"
+                refused(&reply) || line.starts_with("RENAME") && reply.starts_with("-CROSSSLOT"),
+                "{line}: {reply}"
             );
         }
         // The same holds in transactions and pipelines. Commands that need no old value still succeed.
@@ -182,20 +183,27 @@ async fn a_slow_redis_loses_nothing() {
             ("MGET s n", "[$-1 $-1]"),
             ("GET s", "$-1"),
         ] {
-            let told = redis(&mut here, line).await;
-            assert!(told == want || want.is_empty() && refused(&told), "{line}: {told}, not {want}");
+            let reply = redis(&mut client, line).await;
+            assert!(reply == want || want.is_empty() && refused(&reply), "{line}: {reply}, not {want}");
         }
         let lines = [&["SET", "p", "1"][..], &["INCR", "n"], &["INCR", "p"], &["MSET", "p", "7", "q", "8"]];
-        let lines: Vec<u8> = lines.iter().flat_map(|words| encode(words)).collect();
-        here.stream.write_all(&lines).await.unwrap();
-        assert_eq!(spoken(here.next().await), "+OK");
-        assert!(refused(&spoken(here.next().await)));
-        assert_eq!((spoken(here.next().await), spoken(here.next().await)), (":2".into(), "+OK".into()));
-        assert_eq!(redis(&mut there, "EXISTS s n l h set z").await, ":6", "they are still at the upstream");
+        let lines: Vec<u8> = lines.iter().flat_map(|args| encode(args)).collect();
+        client.stream.write_all(&lines).await.unwrap();
+        assert_eq!(reply_text(client.next().await), "+OK");
+        assert!(refused(&reply_text(client.next().await)));
+        assert_eq!(
+            (reply_text(client.next().await), reply_text(client.next().await)),
+            (":2".into(), "+OK".into())
+        );
+        assert_eq!(
+            redis(&mut upstream, "EXISTS s n l h set z").await,
+            ":6",
+            "they are still at the upstream"
+        );
         // The upstream answers without a delay again.
         delay_ms.store(0, Ordering::Relaxed);
         let until = Instant::now() + LIMIT;
-        while redis(&mut here, "GET s").await != "old" {
+        while redis(&mut client, "GET s").await != "old" {
             assert!(Instant::now() < until, "the key does not come back");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
@@ -208,7 +216,7 @@ async fn a_slow_redis_loses_nothing() {
             ("ZSCORE z m", "1"),
             ("MGET p q", "[7 8]"),
         ] {
-            assert_eq!(redis(&mut here, line).await, want, "{line}");
+            assert_eq!(redis(&mut client, line).await, want, "{line}");
         }
     }
 }
@@ -233,28 +241,28 @@ async fn a_slow_memcached_loses_nothing() {
     ];
     for delay in DELAYS_MS {
         let memcached = Memcached::start();
-        let mut there = memcached.connect().await;
-        old(&mut there, "set n 7 0 1\r\n5\r\n", "STORED\r\n").await;
+        let mut upstream = memcached.connect().await;
+        old(&mut upstream, "set n 7 0 1\r\n5\r\n", "STORED\r\n").await;
         let delay_ms = Arc::new(AtomicU64::new(delay));
         let address = slow(&memcached.listen, delay_ms.clone()).await;
         let slave = start(Protocol::Memcache, &address, UpstreamWrites::Both).await;
-        let mut here = slave.connect().await;
+        let mut client = slave.connect().await;
         for line in REFUSED {
-            let told = super::differential::answers(
-                &mut here,
+            let reply = super::differential::answers(
+                &mut client,
                 &format!("{line}\r\nset new 0 0 1\r\n1\r\nget n\r\nmn\r\n"),
             )
             .await;
             let refused = format!("SERVER_ERROR only the upstream {address} may have this key");
             assert!(
-                told.starts_with(&refused) && told.ends_with("\r\nSTORED\r\nEND\r\nMN\r\n"),
-                "{line}: {told}"
+                reply.starts_with(&refused) && reply.ends_with("\r\nSTORED\r\nEND\r\nMN\r\n"),
+                "{line}: {reply}"
             );
         }
-        old(&mut there, "get n\r\n", "VALUE n 7 1\r\n5\r\nEND\r\n").await;
+        old(&mut upstream, "get n\r\n", "VALUE n 7 1\r\n5\r\nEND\r\n").await;
         delay_ms.store(0, Ordering::Relaxed);
         let until = Instant::now() + LIMIT;
-        while super::differential::line(&mut here, "incr n 1\r\n").await != "6\r\n" {
+        while super::differential::line(&mut client, "incr n 1\r\n").await != "6\r\n" {
             assert!(Instant::now() < until, "the key does not come back");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
@@ -266,68 +274,68 @@ async fn a_slow_memcached_loses_nothing() {
 #[tokio::test]
 async fn keys_that_cannot_be_migrated_stay_in_the_upstream() {
     let server = Redis::start();
-    let mut there = Answers::new(server.connect().await);
+    let mut upstream = Answers::new(server.connect().await);
     let large = "x".repeat(VALUE_MAX_BYTES_DEFAULT + 1);
-    redis(&mut there, &format!("XADD stream * f {large} g {large}")).await;
-    redis(&mut there, &format!("SET large {large}")).await;
+    redis(&mut upstream, &format!("XADD stream * f {large} g {large}")).await;
+    redis(&mut upstream, &format!("SET large {large}")).await;
     let slave = start(Protocol::Redis, &server.listen, UpstreamWrites::Both).await;
-    let mut here = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+    let mut client = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
     for line in ["EXPIRE stream 100", "APPEND large x", "DEL stream", "DEL large"] {
-        let told = redis(&mut here, line).await;
+        let reply = redis(&mut client, line).await;
         let refused = format!("-ERR the upstream {} has this key, and it cannot be copied: ", server.listen);
-        assert!(told.starts_with(&refused), "{line}: {told}");
+        assert!(reply.starts_with(&refused), "{line}: {reply}");
     }
-    assert_eq!(redis(&mut there, "EXISTS stream large").await, ":2");
+    assert_eq!(redis(&mut upstream, "EXISTS stream large").await, ":2");
     for (line, want) in [("GET large", "$-1"), ("SET large new", "+OK"), ("APPEND large er", ":5")] {
-        assert_eq!(redis(&mut here, line).await, want, "{line}");
+        assert_eq!(redis(&mut client, line).await, want, "{line}");
     }
-    assert_eq!(redis(&mut there, "GET large").await, "newer");
+    assert_eq!(redis(&mut upstream, "GET large").await, "newer");
 }
 
 #[tokio::test]
 async fn a_database_that_the_upstream_lacks_is_empty_and_stays_separate() {
     let server = Redis::start_with(&["--databases", "1"]);
-    let mut there = Answers::new(server.connect().await);
-    redis(&mut there, "SET k 5").await;
+    let mut upstream = Answers::new(server.connect().await);
+    redis(&mut upstream, "SET k 5").await;
     let slave = start(Protocol::Redis, &server.listen, UpstreamWrites::Both).await;
-    let mut here = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
-    assert_eq!(redis(&mut here, "SELECT 1").await, "+OK");
+    let mut client = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+    assert_eq!(redis(&mut client, "SELECT 1").await, "+OK");
     for _ in 0..5 {
-        assert_eq!(redis(&mut here, "GET k").await, "$-1");
+        assert_eq!(redis(&mut client, "GET k").await, "$-1");
     }
     for (line, want) in [("INCR k", ":1"), ("SET k 7", "+OK"), ("FLUSHDB", "+OK"), ("SELECT 0", "+OK")] {
-        assert_eq!(redis(&mut here, line).await, want, "{line}");
+        assert_eq!(redis(&mut client, line).await, want, "{line}");
     }
-    assert_eq!(redis(&mut there, "GET k").await, "5");
-    assert_eq!(redis(&mut here, "INCR k").await, ":6");
-    assert_eq!(redis(&mut there, "GET k").await, "6");
+    assert_eq!(redis(&mut upstream, "GET k").await, "5");
+    assert_eq!(redis(&mut client, "INCR k").await, ":6");
+    assert_eq!(redis(&mut upstream, "GET k").await, "6");
 }
 
 #[tokio::test]
 async fn a_blocking_read_of_new_entries_skips_the_entries_of_the_upstream() {
     let server = Redis::start();
-    let mut there = Answers::new(server.connect().await);
-    assert_eq!(redis(&mut there, "XADD s 1-1 f old").await, "1-1");
+    let mut upstream = Answers::new(server.connect().await);
+    assert_eq!(redis(&mut upstream, "XADD s 1-1 f old").await, "1-1");
     let slave = start(Protocol::Redis, &server.listen, UpstreamWrites::Cluster).await;
-    let mut here = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
-    assert_eq!(redis(&mut here, "XREAD BLOCK 1 STREAMS s $").await, "*-1");
-    assert_eq!(redis(&mut here, "XREAD BLOCK 1 STREAMS s 0").await, "[[s [[1-1 [f old]]]]]");
+    let mut client = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+    assert_eq!(redis(&mut client, "XREAD BLOCK 1 STREAMS s $").await, "*-1");
+    assert_eq!(redis(&mut client, "XREAD BLOCK 1 STREAMS s 0").await, "[[s [[1-1 [f old]]]]]");
 }
 
 #[tokio::test]
 async fn a_failed_check_of_the_database_is_reported_with_its_own_reason() {
     let server = Redis::start();
-    let mut there = Answers::new(server.connect().await);
+    let mut upstream = Answers::new(server.connect().await);
     // The slave sends `PING` when it checks a database, but not when it looks up a key.
     for line in ["SELECT 1", "SET n 5", "ACL SETUSER default -ping"] {
-        assert_eq!(redis(&mut there, line).await, "+OK", "{line}");
+        assert_eq!(redis(&mut upstream, line).await, "+OK", "{line}");
     }
     let access = UpstreamAccess { database: Some(1), ..UpstreamAccess::default() };
-    let (_slave, mut here) = failover::slave_of(server.listen.parse().unwrap(), access).await;
-    let told = redis(&mut here, "INCR n").await;
-    assert!(told.contains("cannot be asked: NOPERM"), "{told}");
-    assert_eq!(redis(&mut there, "ACL SETUSER default +ping").await, "+OK");
-    assert_eq!(redis(&mut here, "INCR n").await, ":6");
+    let (_slave, mut client) = failover::slave_of(server.listen.parse().unwrap(), access).await;
+    let reply = redis(&mut client, "INCR n").await;
+    assert!(reply.contains("cannot be asked: NOPERM"), "{reply}");
+    assert_eq!(redis(&mut upstream, "ACL SETUSER default +ping").await, "+OK");
+    assert_eq!(redis(&mut client, "INCR n").await, ":6");
 }
 
 #[tokio::test]
@@ -335,9 +343,9 @@ async fn a_command_with_many_keys_stores_fetched_values_before_it_fetches_more()
     const KEYS: u64 = 150;
     const AT_ONCE_MAX: u64 = 128;
     let server = Redis::start();
-    let mut there = Answers::new(server.connect().await);
+    let mut upstream = Answers::new(server.connect().await);
     let keys: Vec<String> = (0..KEYS).map(|n| format!("{{t}}k{n}")).collect();
-    assert_eq!(redis(&mut there, &format!("MSET {} v", keys.join(" v "))).await, "+OK");
+    assert_eq!(redis(&mut upstream, &format!("MSET {} v", keys.join(" v "))).await, "+OK");
     let store = Store::at_time_of_day();
     let (attempted, mut has_attempted) = watch::channel(false);
     let (allow, is_allowed) = watch::channel(false);
@@ -350,7 +358,7 @@ async fn a_command_with_many_keys_stores_fetched_values_before_it_fetches_more()
         store.carry_out(request, tablet)
     };
     let slave = start_on(script, Protocol::Redis, &server.listen, UpstreamWrites::Cluster).await;
-    let mut here = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+    let mut client = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
     let counting = async {
         tokio::time::timeout(LIMIT, has_attempted.changed()).await.expect("stores in time").unwrap();
         let asked = status(&slave).await.asked;
@@ -358,16 +366,16 @@ async fn a_command_with_many_keys_stores_fetched_values_before_it_fetches_more()
         asked
     };
     let sent = format!("EXISTS {}", keys.join(" "));
-    let (told, asked) = tokio::join!(redis(&mut here, &sent), counting);
-    assert_eq!(told, format!(":{KEYS}"));
+    let (reply, asked) = tokio::join!(redis(&mut client, &sent), counting);
+    assert_eq!(reply, format!(":{KEYS}"));
     assert!(asked <= AT_ONCE_MAX, "{asked} values were held at once");
 }
 
 #[tokio::test]
 async fn a_write_that_is_refused_leaves_the_old_value() {
     let server = Redis::start();
-    let mut there = Answers::new(server.connect().await);
-    redis(&mut there, "SET k old").await;
+    let mut upstream = Answers::new(server.connect().await);
+    redis(&mut upstream, "SET k old").await;
     let store = Store::at_time_of_day();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| match &request.command {
         Command::Write(Write::Store { value, .. }) if value == "refused" => {
@@ -376,27 +384,27 @@ async fn a_write_that_is_refused_leaves_the_old_value() {
         _ => store.carry_out(request, tablet),
     };
     let slave = start_on(script, Protocol::Redis, &server.listen, UpstreamWrites::Both).await;
-    let mut here = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+    let mut client = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
     for (line, want) in
         [("SET k refused", "-ERR not now"), ("GET k", "old"), ("SET k new", "+OK"), ("DEL k", ":1")]
     {
-        assert_eq!(redis(&mut here, line).await, want, "{line}");
+        assert_eq!(redis(&mut client, line).await, want, "{line}");
     }
-    assert_eq!(redis(&mut here, "GET k").await, "$-1");
-    assert_eq!(redis(&mut there, "EXISTS k").await, ":0");
+    assert_eq!(redis(&mut client, "GET k").await, "$-1");
+    assert_eq!(redis(&mut upstream, "EXISTS k").await, ":0");
 }
 
 #[tokio::test]
 async fn an_item_with_flags_that_many_clients_fetch_at_once_is_migrated_once() {
     let memcached = Memcached::start();
-    let mut there = memcached.connect().await;
+    let mut upstream = memcached.connect().await;
     let slave = start(Protocol::Memcache, &memcached.listen, UpstreamWrites::Cluster).await;
     let mut all = Vec::new();
     for _ in 0..12 {
         all.push(slave.connect().await);
     }
     for n in 0..20 {
-        old(&mut there, &format!("set n{n} 7 0 2\r\n10\r\n"), "STORED\r\n").await;
+        old(&mut upstream, &format!("set n{n} 7 0 2\r\n10\r\n"), "STORED\r\n").await;
         let sent = format!("incr n{n} 1\r\n");
         join_all(all.iter_mut().map(|stream| super::differential::line(stream, &sent))).await;
         slave.check(&format!("get n{n}\r\n"), &format!("VALUE n{n} 7 2\r\n22\r\nEND\r\n")).await;
@@ -409,8 +417,8 @@ async fn without_the_upstream_reads_miss_and_commands_that_need_the_value_are_re
     let slave = start(Protocol::Memcache, &address, UpstreamWrites::Both).await;
     for _ in 0..20 {
         slave.check("get k\r\n", "END\r\n").await;
-        let told = super::differential::line(&mut slave.connect().await, "incr k 1\r\n").await;
-        assert!(told.contains("only the upstream") && told.contains("cannot connect"), "{told}");
+        let reply = super::differential::line(&mut slave.connect().await, "incr k 1\r\n").await;
+        assert!(reply.contains("only the upstream") && reply.contains("cannot connect"), "{reply}");
     }
     slave
         .check(
@@ -418,9 +426,9 @@ async fn without_the_upstream_reads_miss_and_commands_that_need_the_value_are_re
             "STORED\r\nVALUE k 0 1\r\n1\r\nEND\r\nDELETED\r\n",
         )
         .await;
-    let told = status(&slave).await;
-    assert!(told.failed > 0 && told.unwritten > 0 && told.written == 0, "{told:?}");
-    assert!(told.error.as_ref().is_some_and(|why| why.starts_with("cannot connect")), "{told:?}");
+    let reply = status(&slave).await;
+    assert!(reply.failed > 0 && reply.unwritten > 0 && reply.written == 0, "{reply:?}");
+    assert!(reply.error.as_ref().is_some_and(|why| why.starts_with("cannot connect")), "{reply:?}");
 }
 
 /// The upstream answers the lookup of a key only after another client has deleted the key through the same
@@ -450,30 +458,32 @@ async fn a_key_deleted_during_its_migration_stays_deleted() {
 }
 
 async fn redis(answers: &mut Answers, sent: &str) -> String {
-    let words: Vec<&str> = sent.split(' ').collect();
-    answers.stream.write_all(&encode(&words)).await.unwrap();
-    spoken(answers.next().await)
+    let args: Vec<&str> = sent.split(' ').collect();
+    answers.stream.write_all(&encode(&args)).await.unwrap();
+    reply_text(answers.next().await)
 }
 
-fn spoken(told: Told) -> String {
-    match told {
-        Told::Line(line) => line,
-        Told::Text(text) => String::from_utf8_lossy(&text).into_owned(),
-        Told::All(_, all) => format!("[{}]", all.into_iter().map(spoken).collect::<Vec<_>>().join(" ")),
+fn reply_text(reply: RespReply) -> String {
+    match reply {
+        RespReply::Line(line) => line,
+        RespReply::Text(text) => String::from_utf8_lossy(&text).into_owned(),
+        RespReply::All(_, all) => {
+            format!("[{}]", all.into_iter().map(reply_text).collect::<Vec<_>>().join(" "))
+        }
     }
 }
 
 /// The first command makes sure that the slave is connected to the leader, and so plans runs.
-async fn pipeline(slave: &Running, commands: &str) -> String {
-    let mut here = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
-    redis(&mut here, "SET {t}warm 1").await;
-    here.stream.write_all(format!("{commands};").replace(';', "\r\n").as_bytes()).await.unwrap();
-    let mut told = Vec::new();
+async fn pipeline(slave: &TestSlave, commands: &str) -> String {
+    let mut client = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+    redis(&mut client, "SET {t}warm 1").await;
+    client.stream.write_all(format!("{commands};").replace(';', "\r\n").as_bytes()).await.unwrap();
+    let mut output = Vec::new();
     for _ in commands.split(';') {
-        let reply = spoken(here.next().await);
-        told.push(if reply.starts_with('-') { "error".to_owned() } else { reply });
+        let reply = reply_text(client.next().await);
+        output.push(if reply.starts_with('-') { "error".to_owned() } else { reply });
     }
-    told.join(" ")
+    output.join(" ")
 }
 
 #[tokio::test]
@@ -482,14 +492,14 @@ async fn a_pipeline_of_dependent_commands_finds_the_keys_of_the_upstream() {
         [(UpstreamWrites::Cluster, "[1 2 3 4 5 6]"), (UpstreamWrites::Both, "[2 x $-1 5 $-1 5]")]
     {
         let server = Redis::start();
-        let mut there = Answers::new(server.connect().await);
-        redis(&mut there, "MSET {t}a 1 {t}b 2 {t}c 3 {t}d 4 {t}e 5 {t}f 6 {t}g 7").await;
+        let mut upstream = Answers::new(server.connect().await);
+        redis(&mut upstream, "MSET {t}a 1 {t}b 2 {t}c 3 {t}d 4 {t}e 5 {t}f 6 {t}g 7").await;
         let slave = start(Protocol::Redis, &server.listen, writes).await;
         let sent = "INCR {t}a;GET {t}b;SETEX {t}b 100 x;GET {t}b;SET {t}c y;DEL {t}c;GET {t}c;\
                     WATCH {t}d;MULTI;INCR {t}d;EXEC;RENAME {t}e {t}f;GET {t}e;GET {t}f;GET {t}g";
         let want = ":2 2 +OK x +OK :1 $-1 +OK +OK +QUEUED [:5] +OK $-1 5 7";
         assert_eq!(pipeline(&slave, sent).await, want);
-        assert_eq!(redis(&mut there, "MGET {t}a {t}b {t}c {t}d {t}e {t}f").await, left);
+        assert_eq!(redis(&mut upstream, "MGET {t}a {t}b {t}c {t}d {t}e {t}f").await, left);
     }
 }
 
@@ -504,7 +514,7 @@ async fn the_upstream_gets_the_data_of_a_job_before_its_push() {
     redis(&mut Answers::new(server.connect().await), "ECHO finished").await;
     let mut seen = String::new();
     while !seen.contains("finished") {
-        seen += &spoken(monitor.next().await);
+        seen += &reply_text(monitor.next().await);
     }
     for n in 10..22 {
         // The last command on a key is its write.
@@ -523,7 +533,7 @@ async fn without_the_upstream_a_pipeline_may_use_the_keys_that_it_has_overwritte
 #[tokio::test]
 async fn every_redis_type_migrates_and_commands_find_it() {
     let server = Redis::start();
-    let mut there = Answers::new(server.connect().await);
+    let mut upstream = Answers::new(server.connect().await);
     for line in [
         "SET s text PX 500000",
         "SET n 41",
@@ -535,10 +545,10 @@ async fn every_redis_type_migrates_and_commands_find_it() {
         "SET {t}a 1",
         "SET {t}b 2",
     ] {
-        assert!(!redis(&mut there, line).await.starts_with('-'), "{line}");
+        assert!(!redis(&mut upstream, line).await.starts_with('-'), "{line}");
     }
     let slave = start(Protocol::Redis, &server.listen, UpstreamWrites::Both).await;
-    let mut here = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+    let mut client = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
     for (line, want) in [
         ("GET s", "text"),
         ("INCR n", ":42"),
@@ -558,7 +568,7 @@ async fn every_redis_type_migrates_and_commands_find_it() {
         ("GET s", "$-1"),
         ("KEYS {t}*", "[{t}b {t}a]"),
     ] {
-        let got = redis(&mut here, line).await;
+        let got = redis(&mut client, line).await;
         let is_same = got == want || line.starts_with("KEYS") && got == "[{t}a {t}b]";
         assert!(is_same, "{line}: {got}, not {want}");
     }
@@ -569,7 +579,7 @@ async fn every_redis_type_migrates_and_commands_find_it() {
         ("GET {t}b", "3"),
         ("HGET h f", "v"),
     ] {
-        assert_eq!(redis(&mut there, line).await, want, "{line} at the upstream");
+        assert_eq!(redis(&mut upstream, line).await, want, "{line} at the upstream");
     }
     assert_eq!(status(&slave).await.unwritten, 0);
 }

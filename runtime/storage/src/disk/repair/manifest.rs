@@ -54,7 +54,7 @@ fn path_of(tree: &Path, number: u64) -> PathBuf {
 impl Manifest {
     /// Reads the current manifest. Unlike the engine, this verifies its checksum.
     pub fn read(tree: &Path) -> Result<Manifest, StorageError> {
-        let damaged = |why: &str| StorageError::Damaged { path: tree.into(), why: why.into() };
+        let damaged = |reason: &str| StorageError::Damaged { path: tree.into(), why: reason.into() };
         let read = |path: PathBuf| match fs::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Err(damaged("the manifest is missing")),
             read => read.map_err(StorageError::io("read", path)),

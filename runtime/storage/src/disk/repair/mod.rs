@@ -157,17 +157,17 @@ impl<'d> TreeCheck<'d> {
 
     fn run(&self, catalog: &mut Catalog, reads_all: bool) -> Result<(), StorageError> {
         let listed: Vec<_> = self.tables.all.iter().map(tables::listed_links).collect::<Result<_, _>>()?;
-        let doubted = self.doubted_files(&sum(listed.iter().flatten()));
+        let suspect = self.suspect_files(&sum(listed.iter().flatten()));
         let (mut links, mut damaged, mut losers) = (Vec::new(), Vec::new(), BTreeSet::new());
         for (table, listed) in self.tables.all.iter().zip(listed) {
-            let is_whole = !reads_all || tables::has_right_checksum(table)?;
+            let is_intact = !reads_all || tables::has_right_checksum(table)?;
             match listed {
-                Some(listed) if is_whole && !listed.keys().any(|id| doubted.contains(id)) => {
+                Some(listed) if is_intact && !listed.keys().any(|id| suspect.contains(id)) => {
                     links.push(listed)
                 }
                 listed => {
-                    let found = self.inspect(table, &doubted, catalog, &mut losers)?;
-                    if !is_whole || found.gap.is_some() || listed.as_ref() != Some(&found.links) {
+                    let found = self.inspect(table, &suspect, catalog, &mut losers)?;
+                    if !is_intact || found.gap.is_some() || listed.as_ref() != Some(&found.links) {
                         damaged.push(table);
                     }
                     links.push(found.links);
@@ -184,12 +184,12 @@ impl<'d> TreeCheck<'d> {
         }
         for table in damaged {
             tracing::warn!(table = table.id(), "replacing a damaged table with its intact entries");
-            repaired.replace_table(table.id(), self.tables.copy_intact(table, (&doubted, &self.present))?);
+            repaired.replace_table(table.id(), self.tables.copy_intact(table, (&suspect, &self.present))?);
         }
         if repaired == self.manifest {
             return Ok(());
         }
-        tracing::info!(blob_files = doubted.len(), "correcting the manifest of the state store");
+        tracing::info!(blob_files = suspect.len(), "correcting the manifest of the state store");
         repaired.write(self.tree)
     }
 
@@ -199,7 +199,7 @@ impl<'d> TreeCheck<'d> {
 
     /// Returns the blob files that are missing although a table refers to them, or whose counts do not add
     /// up. Every pointer into them must be verified.
-    fn doubted_files(&self, live: &Links) -> BTreeSet<u64> {
+    fn suspect_files(&self, live: &Links) -> BTreeSet<u64> {
         let adds_up = |id: &u64| {
             let live = live.get(id).copied().unwrap_or_default();
             self.present.get(id).is_some_and(|total| total.is_sum_of(self.dead_values(*id), live))
@@ -211,11 +211,11 @@ impl<'d> TreeCheck<'d> {
     fn inspect(
         &self,
         table: &Table,
-        doubted: &BTreeSet<u64>,
+        suspect: &BTreeSet<u64>,
         catalog: &Catalog,
         losers: &mut BTreeSet<GroupId>,
     ) -> Result<tables::Pass, StorageError> {
-        let found = self.tables.pass(table, (doubted, &self.present), |entry, is_intact| {
+        let found = self.tables.pass(table, (suspect, &self.present), |entry, is_intact| {
             let (key, seqno) = (&entry.key.user_key, entry.key.seqno);
             if !is_intact && !self.tables.has_newer(key, seqno) {
                 self.check_positions(&KeyRange::new((key.clone(), key.clone())), seqno, catalog)?;
@@ -257,8 +257,9 @@ impl<'d> TreeCheck<'d> {
         for (id, total) in &self.present {
             let live = live.get(id).copied().unwrap_or_default();
             if !total.is_sum_of(self.dead_values(*id), live) {
-                let why = || self.refusal(format!("the tables refer to more values than blob file {id} has"));
-                manifest.dead_values.insert(*id, total.without(live).ok_or_else(why)?);
+                let reason =
+                    || self.refusal(format!("the tables refer to more values than blob file {id} has"));
+                manifest.dead_values.insert(*id, total.without(live).ok_or_else(reason)?);
             }
         }
         Ok(manifest)

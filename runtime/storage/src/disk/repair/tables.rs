@@ -109,12 +109,12 @@ impl Tables {
     }
 
     /// Visits the readable entries of a table in order, each with whether it is intact. An entry is not
-    /// intact if it points into one of the `doubted` blob files and its value is not there. `present` has the
+    /// intact if it points into one of the `suspect` blob files and its value is not there. `present` has the
     /// blob files that the engine can open.
     pub fn pass(
         &self,
         table: &Table,
-        (doubted, present): (&BTreeSet<u64>, &BTreeMap<u64, ValueCounts>),
+        (suspect, present): (&BTreeSet<u64>, &BTreeMap<u64, ValueCounts>),
         mut visit: impl FnMut(InternalValue, bool) -> Result<(), StorageError>,
     ) -> Result<Pass, StorageError> {
         let mut links = Links::new();
@@ -123,12 +123,12 @@ impl Tables {
                 return visit(entry, true);
             }
             let Some(pointer) =
-                ValuePointer::decode(&entry.value).filter(|it| present.contains_key(&it.file))
+                ValuePointer::decode(&entry.value).filter(|item| present.contains_key(&item.file))
             else {
                 return visit(entry, false);
             };
             let is_intact =
-                !doubted.contains(&pointer.file) || pointer.leads_to(&entry.key.user_key, &self.tree)?;
+                !suspect.contains(&pointer.file) || pointer.leads_to(&entry.key.user_key, &self.tree)?;
             if is_intact {
                 *links.entry(pointer.file).or_default() += pointer.counts;
             }

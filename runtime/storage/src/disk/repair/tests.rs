@@ -278,8 +278,8 @@ async fn moving_values_steps_over_a_damaged_one_and_reports_it() {
     store.install(0, 1, LARGE);
     store.install(1, 2, LARGE);
     flip(&store.blob_file(0), 5 * LARGE as u64 + 1_000);
-    let turn = store.storage().shared.turn.clone().lock_owned().await;
-    store.storage().move_values(Some(turn)).await.unwrap();
+    let permit = store.storage().shared.ingestion_lock.clone().lock_owned().await;
+    store.storage().move_values(Some(permit)).await.unwrap();
     store.check_unreadable(0);
     store.check(1, 2, LARGE);
 }

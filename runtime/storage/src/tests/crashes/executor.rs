@@ -15,8 +15,8 @@ use dkc_tablet::{Changes, Rows};
 
 use super::log_model::GROUPS;
 use super::requests::{
-    Content, LogChange, LoggedGroup, Reading, Reply, Request, Row, SLOTS, StoreRequest, fingerprint, receive,
-    send,
+    Content, LogChange, LoggedGroup, ReadBack, Reply, Request, Row, SLOTS, StoreRequest, fingerprint,
+    receive, send,
 };
 use super::{disk_image, tracer};
 use crate::ingest::IngestionJob;
@@ -93,7 +93,7 @@ fn fetch(rows: &impl Rows<Error = StorageError>) -> Result<Content, StorageError
     Row::all(0..=SLOTS - 1).filter_map(found).collect()
 }
 
-fn read_tablet(store: &TabletStore) -> Result<Reading, StorageError> {
+fn read_tablet(store: &TabletStore) -> Result<ReadBack, StorageError> {
     let mut scanned = Content::new();
     store.scan(b"", &mut |key, value| {
         assert!(scanned.last_key_value().is_none_or(|(last, _)| *last < Row::of(key)), "rows must ascend");
@@ -101,10 +101,10 @@ fn read_tablet(store: &TabletStore) -> Result<Reading, StorageError> {
         true
     })?;
     let (applied, membership) = (number(store.applied()), number(store.membership()));
-    Ok(Reading { applied, membership, scanned, fetched: fetch(store)? })
+    Ok(ReadBack { applied, membership, scanned, fetched: fetch(store)? })
 }
 
-fn read_snapshot(snapshot: &TabletSnapshot, slots: RangeInclusive<u16>) -> Result<Reading, StorageError> {
+fn read_snapshot(snapshot: &TabletSnapshot, slots: RangeInclusive<u16>) -> Result<ReadBack, StorageError> {
     let (mut scanned, mut after) = (Content::new(), None);
     loop {
         let chunk = snapshot.chunk(after.as_deref(), CHUNK_BYTES, Some(slot_ids(slots.clone())))?;
@@ -112,7 +112,7 @@ fn read_snapshot(snapshot: &TabletSnapshot, slots: RangeInclusive<u16>) -> Resul
         after = chunk.next;
         if after.is_none() {
             let (applied, membership) = (number(snapshot.applied()), number(snapshot.membership()));
-            return Ok(Reading { applied, membership, scanned, fetched: fetch(snapshot)? });
+            return Ok(ReadBack { applied, membership, scanned, fetched: fetch(snapshot)? });
         }
     }
 }
@@ -133,7 +133,7 @@ impl Executor {
         self.storage.tablet(TabletId(tablet)).unwrap()
     }
 
-    fn store_request(&mut self, request: StoreRequest) -> Result<Reading, StorageError> {
+    fn store_request(&mut self, request: StoreRequest) -> Result<ReadBack, StorageError> {
         match request {
             StoreRequest::Create { tablet } => drop(self.storage.tablet(TabletId(tablet))?),
             StoreRequest::Drop { tablet } => self.storage.drop_tablet(TabletId(tablet), position(1))?,
@@ -161,8 +161,8 @@ impl Executor {
             StoreRequest::Ingest { steps } => {
                 if self.ingestion.is_none() {
                     self.storage.forget_ended()?;
-                    let turn = self.storage.shared.turn.clone().try_lock_owned().unwrap();
-                    self.ingestion = self.storage.begin_ingesting(turn)?;
+                    let permit = self.storage.shared.ingestion_lock.clone().try_lock_owned().unwrap();
+                    self.ingestion = self.storage.begin_ingesting(permit)?;
                 }
                 self.continue_ingestion(steps)?;
             }
@@ -188,7 +188,7 @@ impl Executor {
             StoreRequest::Release => self.storage.shared.engine.release()?,
             StoreRequest::Read { tablet } => return read_tablet(&self.tablet(tablet)),
         }
-        Ok(Reading::default())
+        Ok(ReadBack::default())
     }
 
     fn continue_ingestion(&mut self, steps: u32) -> Result<(), StorageError> {

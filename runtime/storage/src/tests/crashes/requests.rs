@@ -62,23 +62,23 @@ impl Value {
 /// Draws the values of one seed. Most of them have one size, so that different files get equal totals.
 #[derive(Debug, Clone, Copy)]
 pub struct Values {
-    usual_bytes: usize,
-    usual_percent: u8,
+    typical_bytes: usize,
+    typical_percent: u8,
     is_compressible: bool,
 }
 
 impl Values {
     pub fn new(random: &mut Rng) -> Values {
         Values {
-            usual_bytes: random.choice([100, 511, 512, 513, 1000, 4000, 4096, 9000]).unwrap(),
-            usual_percent: random.choice([50, 90, 100, 100]).unwrap(),
+            typical_bytes: random.choice([100, 511, 512, 513, 1000, 4000, 4096, 9000]).unwrap(),
+            typical_percent: random.choice([50, 90, 100, 100]).unwrap(),
             is_compressible: random.u8(..4) == 0,
         }
     }
 
     pub fn draw(self, random: &mut Rng) -> Value {
-        let length = match (random.u8(..100) < self.usual_percent, random.u16(..1000)) {
-            (true, _) => self.usual_bytes,
+        let length = match (random.u8(..100) < self.typical_percent, random.u16(..1000)) {
+            (true, _) => self.typical_bytes,
             (_, 0..2) => THRESHOLDS[random.usize(2..4)] + random.usize(..3) - 1,
             (_, 2..400) => THRESHOLDS[random.usize(..2)] + random.usize(..3) - 1,
             (_, 400..450) => 0,
@@ -209,7 +209,7 @@ pub enum Request {
 
 /// The state of a tablet or of a snapshot, as the child has read it.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Reading {
+pub struct ReadBack {
     pub applied: u64,
     pub membership: u64,
     pub scanned: Content,
@@ -229,7 +229,7 @@ pub struct LoggedGroup {
 pub struct Reply {
     /// The durable applied position of every open tablet.
     pub durable: BTreeMap<u16, u64>,
-    pub reading: Reading,
+    pub reading: ReadBack,
     /// Each group of the log with its commit position.
     pub log: Vec<(LoggedGroup, Option<Fingerprint>)>,
 }

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 
 use fastrand::Rng;
 
-use super::requests::{Content, ROWS_PER_SLOT, Reading, Request, Row, SLOTS, StoreRequest, Value, Values};
+use super::requests::{Content, ROWS_PER_SLOT, ReadBack, Request, Row, SLOTS, StoreRequest, Value, Values};
 use super::tracer::{Child, Crashed};
 
 const TABLETS_MAX: usize = 5;
@@ -31,14 +31,14 @@ impl State {
     }
 
     /// A tablet may still store rows of the slots that it has given away, so those are ignored.
-    fn compare(&self, what: &str, reading: &Reading) {
-        assert_eq!((reading.applied, reading.membership), (self.applied, self.membership), "{what}");
-        for (how, found) in [("scan", &reading.scanned), ("lookup", &reading.fetched)] {
+    fn compare(&self, text: &str, reading: &ReadBack) {
+        assert_eq!((reading.applied, reading.membership), (self.applied, self.membership), "{text}");
+        for (method, found) in [("scan", &reading.scanned), ("lookup", &reading.fetched)] {
             for row in Row::all(self.slots.clone()) {
                 assert_eq!(
                     found.get(&row),
                     self.rows.get(&row),
-                    "{how} of {row:?} in {what} at {}",
+                    "{method} of {row:?} in {text} at {}",
                     self.applied
                 );
             }
@@ -113,7 +113,7 @@ impl StoreModel {
     }
 
     /// Sends a request, and forgets the states that the store says it can no longer fall back to.
-    fn ask(&mut self, child: &mut Child, request: StoreRequest) -> Result<Reading, Crashed> {
+    fn ask(&mut self, child: &mut Child, request: StoreRequest) -> Result<ReadBack, Crashed> {
         let reply = child.ask(&Request::Store(request))?;
         for tablet in self.open_tablets() {
             assert!(reply.durable.contains_key(&tablet), "tablet {tablet} is gone");
@@ -246,8 +246,9 @@ impl StoreModel {
         let rows = parent.rows.split_off(&Row(Some(middle + 1), 0));
         parent.slots = keeps.clone();
         parent.children.push(child);
-        let born = State { applied, membership: applied, slots: gives.clone(), rows, children: Vec::new() };
-        self.tablets.insert(child, Tablet { states: vec![born], is_open: false });
+        let child_state =
+            State { applied, membership: applied, slots: gives.clone(), rows, children: Vec::new() };
+        self.tablets.insert(child, Tablet { states: vec![child_state], is_open: false });
         StoreRequest::Split { tablet, keeps, child, gives, applied }
     }
 

@@ -51,7 +51,7 @@ impl OpenCollection {
     }
 
     /// Returns the collection's tree, or `None` if some entries still have rows of their own.
-    pub fn whole_tree(&self) -> Option<&Tree> {
+    pub fn complete_tree(&self) -> Option<&Tree> {
         self.head
             .contents
             .as_ref()
@@ -86,7 +86,7 @@ impl<R: Rows> View<'_, R> {
         names: &[&[u8]],
     ) -> Result<Vec<Option<Bytes>>, R::Error> {
         let keys: Vec<Vec<u8>> = names.iter().map(|name| entry_key(marks::ELEMENT, name)).collect();
-        let Some(tree) = open.whole_tree() else {
+        let Some(tree) = open.complete_tree() else {
             return keys.iter().map(|key| self.entry_value(open, key)).collect();
         };
         let targets: Vec<Target<'_>> = keys.iter().map(|key| Target::Key(key)).collect();
@@ -105,7 +105,7 @@ impl<R: Rows> View<'_, R> {
         ranks: &[u64],
         visit: &mut dyn FnMut(&[u8], &[u8]),
     ) -> ActResult<(), R> {
-        let Some(tree) = open.whole_tree() else {
+        let Some(tree) = open.complete_tree() else {
             let (mut wanted, mut rank) = (ranks.iter().peekable(), 0);
             return self.each(open, &[marks::ELEMENT], &[], &mut |name, value| {
                 if wanted.next_if_eq(&&rank).is_some() {
@@ -135,9 +135,9 @@ impl<R: Rows> View<'_, R> {
         let start = [prefix, from].concat();
         let mut first_row = &start[..];
         if let Some(tree) = open.tree_for(&start) {
-            let goes_on = self.scan_tree(open, tree, Target::Key(&start), prefix, visit)?;
+            let continues = self.scan_tree(open, tree, Target::Key(&start), prefix, visit)?;
             let rows_from = open.head.contents.as_ref().and_then(|contents| contents.rows_from.as_ref());
-            match rows_from.filter(|rows_from| goes_on && rows_from.starts_with(prefix)) {
+            match rows_from.filter(|rows_from| continues && rows_from.starts_with(prefix)) {
                 Some(rows_from) => first_row = rows_from,
                 None => return Ok(()),
             }
@@ -154,7 +154,7 @@ impl<R: Rows> View<'_, R> {
         mut skipped: u64,
         visit: Visit<'_>,
     ) -> ActResult<(), R> {
-        let Some(tree) = open.whole_tree().filter(|_| skipped > 0) else {
+        let Some(tree) = open.complete_tree().filter(|_| skipped > 0) else {
             return self.each(open, prefix, from, &mut |name, value| {
                 let is_skipped = skipped > 0;
                 skipped -= u64::from(is_skipped);
@@ -173,7 +173,7 @@ impl<R: Rows> View<'_, R> {
         from: &[u8],
         to: &[u8],
     ) -> ActResult<u64, R> {
-        if let Some(tree) = open.whole_tree() {
+        if let Some(tree) = open.complete_tree() {
             let rank = |name| self.rank_in(open, tree, &[prefix, name].concat());
             return Ok(rank(to)?.saturating_sub(rank(from)?));
         }
@@ -204,10 +204,10 @@ impl<R: Rows> View<'_, R> {
         prefix: &[u8],
         visit: Visit<'_>,
     ) -> ActResult<bool, R> {
-        let goes_on = tree.scan(&self.pages(&open.prefix), from, &mut |key, value| {
+        let continues = tree.scan(&self.pages(&open.prefix), from, &mut |key, value| {
             key.strip_prefix(prefix).is_some_and(|name| visit(name, value)) && !self.meter.is_exceeded()
         })?;
-        self.meter.check().map(|()| goes_on)
+        self.meter.check().map(|()| continues)
     }
 }
 

@@ -190,7 +190,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Removes the key's current value of any type, and creates an empty collection.
-    pub fn open_anew(&mut self, key: &Key, kind: CollectionKind) -> ActResult<OpenCollection, R> {
+    pub fn open_replacing(&mut self, key: &Key, kind: CollectionKind) -> ActResult<OpenCollection, R> {
         let key_row = self.find_row(key)?;
         self.remove(key_row);
         self.open_or_new(key, kind)

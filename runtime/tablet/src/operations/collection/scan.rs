@@ -75,7 +75,7 @@ impl<R: Rows> View<'_, R> {
 
     fn cursor_after(&self, open: &OpenCollection, name: &Bytes) -> ActResult<u64, R> {
         let mut cursor = hash(name);
-        if open.whole_tree().is_some() {
+        if open.complete_tree().is_some() {
             let part = self.count_between(open, &[ELEMENT], &[], name)? * PARTS / open.head.elements;
             cursor = (cursor - cursor % (2 * PARTS) + 2 * part).max(2);
         }
@@ -90,8 +90,8 @@ impl<R: Rows> View<'_, R> {
         let mut found =
             self.cursors.filter(|_| cursor != 0).and_then(|cursors| cursors.element(identity(cursor)));
         let part = if cursor % 2 == 1 { 0 } else { cursor / 2 % PARTS };
-        let near = (part * open.head.elements / PARTS).saturating_sub(SEARCH_MARGIN);
-        for (first, mut left) in [(near, open.head.elements - near), (0, near)] {
+        let approximate = (part * open.head.elements / PARTS).saturating_sub(SEARCH_MARGIN);
+        for (first, mut left) in [(approximate, open.head.elements - approximate), (0, approximate)] {
             if found.is_some() || cursor == 0 || left == 0 {
                 break;
             }

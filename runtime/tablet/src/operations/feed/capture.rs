@@ -16,9 +16,9 @@ use super::hash_order::{has_order, sorted_changes};
 use super::row_parts::{key_of, page_prefix, string_parts};
 use super::shortcuts::{Shortcuts, is_large};
 use super::tree_difference::TreeVersions;
-use super::{attributes_of, feed_kind, unbudgeted};
+use super::{attributes_of, feed_kind, from_unbudgeted};
 use crate::budget::Meter;
-use crate::erased_rows::{AnyRows, RowError, erased};
+use crate::erased_rows::{AnyRows, RowError, with_any_rows};
 use crate::head::{Head, marks, slot_of_row};
 use crate::operations::collection::layout::OpenCollection;
 use crate::overlay::Overlay;
@@ -38,7 +38,7 @@ const COMPACT_MAX_BYTES: u64 = 32 * 1024 * 1024;
 pub struct Capture {
     changes: CapturedWriter,
     /// The large keys that must be read whole because they are new, each with its size.
-    whole: Vec<(Key, u64)>,
+    full_copies: Vec<(Key, u64)>,
     shortcuts: Shortcuts,
     /// Whether the changes may be numbered otherwise than in release 0.2.0, so that no page must end among
     /// them.
@@ -87,7 +87,7 @@ impl Captured {
         let tablet = Tablet::open(&rows, 0, slot_of_row(row)..=slot_of_row(row))?;
         let view = View { tablet: &tablet, rows: &rows, changes: &changes, meter: &meter, cursors: None };
         let open = OpenCollection::new(KeyRow { key: key.clone(), row: row.to_vec(), present: None }, head);
-        Ok(Change::Key(key, unbudgeted(view.copy_collection(&open, record.expires_at_ms, None))?.0))
+        Ok(Change::Key(key, from_unbudgeted(view.copy_collection(&open, record.expires_at_ms, None))?.0))
     }
 }
 
@@ -95,7 +95,7 @@ impl Tablet {
     /// Derives the changes of the batch that this tablet has just applied. `before` must not have the batch's
     /// rows yet.
     pub fn capture<R: Rows>(&self, before: &R, changes: &Changes) -> Result<Capture, R::Error> {
-        erased(before, |before| self.derive_changes(before, changes))
+        with_any_rows(before, |before| self.derive_changes(before, changes))
     }
 
     fn derive_changes(&self, before: &AnyRows<'_>, changes: &Changes) -> Result<Capture, RowError> {
@@ -120,7 +120,7 @@ impl Tablet {
             }
             let head = value.as_ref().map(Head::of_row).transpose()?.flatten();
             let large_row =
-                value.as_ref().filter(|value| is_large(value, head.as_ref())).map(|it| (&row[..], it));
+                value.as_ref().filter(|value| is_large(value, head.as_ref())).map(|item| (&row[..], item));
             let Some((value, head)) = value.as_ref().zip(head.filter(|head| !is_in_one_edit(head))) else {
                 capture.changes.push_row(row, value.as_deref());
                 large.extend(large_row);
@@ -136,7 +136,7 @@ impl Tablet {
                     .into_iter()
                     .for_each(|edit| capture.changes.push_change(&Change::Key(key.clone(), edit))),
                 None => {
-                    capture.whole.push((key, head.bytes));
+                    capture.full_copies.push((key, head.bytes));
                     large.extend(large_row);
                 }
             }
@@ -156,7 +156,7 @@ impl Tablet {
         capture: Capture,
         bytes_max: u64,
     ) -> Result<Option<CapturedChanges>, R::Error> {
-        erased(after, |after| self.record_forms(after, capture, bytes_max).map(Some))
+        with_any_rows(after, |after| self.record_forms(after, capture, bytes_max).map(Some))
     }
 
     /// Chooses the forms of the entry (see `captured`). Most entries need only the full one.
@@ -166,33 +166,33 @@ impl Tablet {
         capture: Capture,
         bytes_max: u64,
     ) -> Result<CapturedChanges, RowError> {
-        let Capture { changes, whole, shortcuts, is_indivisible, skips_copies } = capture;
+        let Capture { changes, full_copies, shortcuts, is_indivisible, skips_copies } = capture;
         let listed = changes.finish();
-        let (listed_bytes, whole_bytes) =
-            (listed.size_bytes() as u64, whole.iter().map(|(_, bytes)| bytes).sum::<u64>());
+        let (listed_bytes, full_copy_bytes) =
+            (listed.size_bytes() as u64, full_copies.iter().map(|(_, bytes)| bytes).sum::<u64>());
         // `bytes_max` is half of the buffer. Changes that need no further reading may take all of it.
-        let full_fits = whole_bytes <= bytes_max && listed_bytes / 2 < bytes_max;
+        let full_fits = full_copy_bytes <= bytes_max && listed_bytes / 2 < bytes_max;
         let mut writer = CapturedWriter::default();
         if !full_fits || is_indivisible || !shortcuts.edits.is_empty() {
             // An indivisible entry has only this form, so it must have the copies that a consumer wants.
             let has_copies = is_indivisible
                 && !skips_copies
-                && listed_bytes + whole_bytes <= bytes_max.min(COMPACT_MAX_BYTES);
+                && listed_bytes + full_copy_bytes <= bytes_max.min(COMPACT_MAX_BYTES);
             let shortcuts = if has_copies { Shortcuts::default() } else { shortcuts };
-            let compact = self.compact_form(after, &listed, &whole, shortcuts, bytes_max)?;
+            let compact = self.compact_form(after, &listed, &full_copies, shortcuts, bytes_max)?;
             if !full_fits || !compact.iter().any(|change| matches!(change, Change::Key(_, Edit::TooLarge(_))))
             {
                 writer.push_compact(&compact);
-                if skips_copies || is_indivisible || listed_bytes + whole_bytes > bytes_max {
+                if skips_copies || is_indivisible || listed_bytes + full_copy_bytes > bytes_max {
                     return Ok(writer.finish());
                 }
             }
-        } else if whole.is_empty() {
+        } else if full_copies.is_empty() {
             return Ok(listed);
         }
         writer.append(&listed);
-        for (key, _) in &whole {
-            self.read_whole(after, key, &mut |change| writer.push_change(&change))?;
+        for (key, _) in &full_copies {
+            self.read_full_copy(after, key, &mut |change| writer.push_change(&change))?;
         }
         Ok(writer.finish())
     }
@@ -203,7 +203,7 @@ impl Tablet {
         &self,
         after: &AnyRows<'_>,
         listed: &CapturedChanges,
-        whole: &[(Key, u64)],
+        full_copies: &[(Key, u64)],
         Shortcuts { swaps: mut compact, mut edits }: Shortcuts,
         bytes_max: u64,
     ) -> Result<Vec<Change>, RowError> {
@@ -216,7 +216,7 @@ impl Tablet {
             }
         }
         edits.append(&mut others);
-        let unread = whole.iter().filter(|(key, _)| !edits.contains_key(key));
+        let unread = full_copies.iter().filter(|(key, _)| !edits.contains_key(key));
         let mut keys: Vec<_> = unread.map(|(key, bytes)| (*bytes, key.clone(), None)).collect();
         keys.extend(edits.into_iter().map(|(key, edits)| (packed_bytes(&edits) as u64, key, Some(edits))));
         keys.sort_by_key(|(bytes, ..)| *bytes);
@@ -228,14 +228,14 @@ impl Tablet {
                     compact.push(Change::Key(key, Edit::TooLarge(bytes)));
                 }
                 Some(edits) => compact.extend(edits.into_iter().map(|edit| Change::Key(key.clone(), edit))),
-                None => self.read_whole(after, &key, &mut |change| compact.push(change))?,
+                None => self.read_full_copy(after, &key, &mut |change| compact.push(change))?,
             }
         }
         Ok(compact)
     }
 
     /// Passes on the changes that create a key.
-    fn read_whole(
+    fn read_full_copy(
         &self,
         after: &AnyRows<'_>,
         key: &Key,
@@ -246,7 +246,7 @@ impl Tablet {
         let mut from: Option<Bytes> = None;
         loop {
             let edit;
-            (edit, from) = unbudgeted(view.copy_key(key, from.as_deref()))?;
+            (edit, from) = from_unbudgeted(view.copy_key(key, from.as_deref()))?;
             take(Change::Key(key.clone(), edit));
             if from.is_none() {
                 return Ok(());
@@ -317,7 +317,7 @@ impl Tablet {
             let view = View { tablet: self, rows: before, changes: &changes, meter: &meter, cursors: None };
             let entries = versions.changed_entries().into_iter();
             let elements = entries.filter_map(|(key, value)| view.feed_element(kind, key, value).transpose());
-            unbudgeted(elements.collect())?
+            from_unbudgeted(elements.collect())?
         };
         let elements = match keeps_order.then(|| versions.changed_values(&[marks::FIELD_ORDER])).flatten() {
             Some([old, new]) => sorted_changes(elements, old, new),

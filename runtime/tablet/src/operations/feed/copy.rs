@@ -6,9 +6,9 @@ use dkc_kv::change::{Change, EDIT_BYTES, Edit, Element, Kind, packed_bytes};
 use dkc_kv::{Key, fingerprint};
 
 use super::hash_order::{has_order, listed_fields};
-use super::{attributes_of, feed_kind, unbudgeted};
+use super::{attributes_of, feed_kind, from_unbudgeted};
 use crate::budget::Meter;
-use crate::erased_rows::{AnyRows, RowError, erased};
+use crate::erased_rows::{AnyRows, RowError, with_any_rows};
 use crate::head::marks::{BY_SCORE, BY_TIME, ELEMENT, REVERSED};
 use crate::operations::collection::layout::OpenCollection;
 use crate::overlay::Overlay;
@@ -37,7 +37,7 @@ impl Tablet {
         scope: &CopyScope,
         from: Option<&CopyCursor>,
     ) -> Result<CopyPage, R::Error> {
-        erased(rows, |rows| self.copy_page(rows, scope, from))
+        with_any_rows(rows, |rows| self.copy_page(rows, scope, from))
     }
 
     fn copy_page(
@@ -82,7 +82,7 @@ impl Tablet {
                 let edit;
                 (edit, within) = match &value {
                     None => (Edit::Delete, None),
-                    Some(value) if is_head(value) => unbudgeted(view.copy_key(&key, within.as_deref()))?,
+                    Some(value) if is_head(value) => from_unbudgeted(view.copy_key(&key, within.as_deref()))?,
                     Some(value) => {
                         let record = decode_record(value)?;
                         (Edit::String(attributes_of(&record), record.value), None)

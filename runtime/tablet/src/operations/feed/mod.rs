@@ -58,7 +58,7 @@ fn attributes_of(record: &dkc_kv::Record) -> Attributes {
 }
 
 /// Converts the result of a read without a budget. Only the storage or damaged rows can make it fail.
-fn unbudgeted<T, E: From<BadBytes>>(result: Result<T, EarlyExit<E>>) -> Result<T, E> {
+fn from_unbudgeted<T, E: From<BadBytes>>(result: Result<T, EarlyExit<E>>) -> Result<T, E> {
     result.map_err(|exit| match exit {
         EarlyExit::Rows(error) => error,
         _ => BadBytes { what: "collection", at: 0, rule: "it matches its head" }.into(),

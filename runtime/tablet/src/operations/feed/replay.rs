@@ -13,7 +13,7 @@ use dkc_kv::codec::pack;
 use dkc_kv::standby::{Mode, Progress, Settings, StandbyAction, StandbyState, StandbyWrite, staging};
 use dkc_kv::{Feature, Key, Reply, VALUE_MAX_BYTES_LIMIT, Value};
 
-use super::{attributes_of, stored_kind, unbudgeted};
+use super::{attributes_of, from_unbudgeted, stored_kind};
 use crate::apply::ApplyContext;
 use crate::budget::Meter;
 use crate::head::marks::ELEMENT;
@@ -54,7 +54,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         let mut state = self.tablet.standby.take().unwrap_or_default();
         let limit = std::mem::replace(&mut self.tablet.value_max_bytes, VALUE_MAX_BYTES_LIMIT);
         self.meter = Meter::unenforced();
-        let reply = unbudgeted(self.drive(&mut state, write));
+        let reply = from_unbudgeted(self.drive(&mut state, write));
         self.tablet.value_max_bytes = limit;
         self.changes.insert(STANDBY_ROW.to_vec(), Some(pack(&state)));
         self.tablet.standby = Some(state);
@@ -110,7 +110,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             let first = (settings.generation.min(GENERATIONS_MAX) + 1) << GENERATION_SHIFT;
             self.tablet.state.version = self.tablet.state.version.max(first);
             // A delayed flush from the time as a primary would otherwise strike after the next promotion.
-            for namespace in self.tablet.namespaces.values_mut().filter(|it| it.flush_at_ms != 0) {
+            for namespace in self.tablet.namespaces.values_mut().filter(|item| item.flush_at_ms != 0) {
                 (namespace.flush_at_ms, namespace.is_changed) = (0, true);
             }
         }
@@ -286,7 +286,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         is_new: bool,
     ) -> ActResult<Option<OpenCollection>, R> {
         if is_new {
-            return self.open_anew(key, stored_kind(kind)).map(Some);
+            return self.open_replacing(key, stored_kind(kind)).map(Some);
         }
         let key_row = self.find_row(key)?;
         let head = key_row.head().filter(|head| head.kind == stored_kind(kind) && !head.has_entry_rows());

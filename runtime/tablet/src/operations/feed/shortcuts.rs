@@ -47,13 +47,13 @@ impl Sources {
     /// Removes and returns the source of a key's new value.
     fn take(&mut self, key: &Key, record: &Record, head: Option<&Head>) -> Option<(Key, Bytes)> {
         let slot = |key: &Key| slot_of(&key.namespace, &key.bytes);
-        let is_beside =
+        let is_same_slot =
             |from: &Key| from != key && from.namespace == key.namespace && slot(from) == slot(key);
         if let Some(head) = head {
-            return self.by_incarnation.remove(&head.incarnation).filter(|(from, _)| is_beside(from));
+            return self.by_incarnation.remove(&head.incarnation).filter(|(from, _)| is_same_slot(from));
         }
         let is_equal = |old: &Bytes| decode_record(old).is_ok_and(|old| old.value == record.value);
-        let place = self.strings.iter().position(|(from, old)| is_beside(from) && is_equal(old))?;
+        let place = self.strings.iter().position(|(from, old)| is_same_slot(from) && is_equal(old))?;
         Some(self.strings.swap_remove(place))
     }
 }

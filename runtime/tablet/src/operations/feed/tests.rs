@@ -128,8 +128,8 @@ impl Model {
 }
 
 fn write(line: &str) -> Write {
-    let words: Vec<Bytes> = line.split(' ').map(|word| word.to_owned().into()).collect();
-    let Ok(Request::Operation(operation)) = request(&words, 0) else { panic!("{line}") };
+    let args: Vec<Bytes> = line.split(' ').map(|word| word.to_owned().into()).collect();
+    let Ok(Request::Operation(operation)) = request(&args, 0) else { panic!("{line}") };
     Write::Operations(Box::new(Operations::one(Namespace::default(), operation)))
 }
 

@@ -22,7 +22,7 @@ pub struct TreeVersions {
 
 /// A stretch of a list: the elements of changed leaves, followed by a subtree that has not changed.
 #[derive(Default)]
-struct Stretch {
+struct Span {
     elements: Vec<Bytes>,
     /// The subtree's page number and its number of elements.
     unchanged: Option<(u64, u64)>,
@@ -70,11 +70,11 @@ impl TreeVersions {
     pub fn list_changes<E: From<BadBytes>>(&self, read: ReadPage<'_, E>) -> Result<Vec<Element>, E> {
         // Replacing an element with one of the same size changes no page above its leaf. Only then does the
         // walk have to read the unchanged inner pages to find that leaf.
-        let (before, after) = match (self.stretches::<E>(BEFORE, None)?, self.stretches::<E>(AFTER, None)?) {
+        let (before, after) = match (self.spans::<E>(BEFORE, None)?, self.spans::<E>(AFTER, None)?) {
             (Some(before), Some(after)) => (Some(before), Some(after)),
-            _ => (self.stretches(BEFORE, Some(read))?, self.stretches(AFTER, Some(read))?),
+            _ => (self.spans(BEFORE, Some(read))?, self.spans(AFTER, Some(read))?),
         };
-        let anchors = |all: &[Stretch]| all.iter().map(|stretch| stretch.unchanged).collect::<Vec<_>>();
+        let anchors = |all: &[Span]| all.iter().map(|span| span.unchanged).collect::<Vec<_>>();
         let matching = before.zip(after).filter(|(before, after)| anchors(before) == anchors(after));
         let (before, after) = matching.ok_or(bad("its versions have the same unchanged pages"))?;
         let (mut index, mut changes) = (0, Vec::new());
@@ -82,12 +82,12 @@ impl TreeVersions {
             let (old, elements) = (&old.elements, &new.elements);
             let front = old.iter().zip(elements).take_while(|(old, new)| old == new).count();
             let ends = old[front..].iter().rev().zip(elements[front..].iter().rev());
-            let back = ends.take_while(|(old, new)| old == new).count();
-            let inserted = (index + front as u64..).zip(&elements[front..elements.len() - back]);
+            let common_suffix = ends.take_while(|(old, new)| old == new).count();
+            let inserted = (index + front as u64..).zip(&elements[front..elements.len() - common_suffix]);
             changes.extend(inserted.map(|(index, value)| Element::Insert(index, value.clone())));
             index += elements.len() as u64;
-            if let removed @ 1.. = old.len() - front - back {
-                changes.push(Element::RemoveRange(index - back as u64, removed as u64));
+            if let removed @ 1.. = old.len() - front - common_suffix {
+                changes.push(Element::RemoveRange(index - common_suffix as u64, removed as u64));
             }
             index += new.unchanged.map_or(0, |(_, entries)| entries);
         }
@@ -95,12 +95,12 @@ impl TreeVersions {
     }
 
     /// Divides one version of a list into stretches. Returns `None` if the walk missed a changed page.
-    fn stretches<E: From<BadBytes>>(
+    fn spans<E: From<BadBytes>>(
         &self,
         side: usize,
         read: Option<ReadPage<'_, E>>,
-    ) -> Result<Option<Vec<Stretch>>, E> {
-        let (mut done, mut current) = (Vec::new(), Stretch::default());
+    ) -> Result<Option<Vec<Span>>, E> {
+        let (mut done, mut current) = (Vec::new(), Span::default());
         let mut unseen = self.pages.values().filter(|versions| versions[side].is_some()).count();
         let mut path = vec![(self.roots[side].clone(), 0)];
         while let Some((page, next)) = path.pop() {

@@ -18,7 +18,7 @@ use crate::apply::ApplyContext;
 use crate::head::marks::{BY_TIME, FIELD_TIME};
 use crate::head::{CollectionKind, NO_FIELD_EXPIRES};
 use crate::operations::collection::layout::{OpenCollection, entry_key};
-use crate::operations::{ActResult, misrouted};
+use crate::operations::{ActResult, misrouted_error};
 use crate::rows::RecordHeader;
 use crate::view::View;
 
@@ -43,10 +43,10 @@ impl<R: Rows> View<'_, R> {
 
     /// Returns a field's value unless it has expired. This is for hashes whose expired fields `settle` has
     /// not removed, such as a hash named by a `SORT` pattern.
-    pub(crate) fn living_field(&self, key: &Key, field: &[u8]) -> ActResult<Option<Bytes>, R> {
+    pub(crate) fn unexpired_field(&self, key: &Key, field: &[u8]) -> ActResult<Option<Bytes>, R> {
         let Some(open) = self.open(key, CollectionKind::Hash)? else { return Ok(None) };
-        let lives = self.field_expiry(&open, field)?.is_none_or(|at_ms| at_ms > self.tablet.clock_ms());
-        Ok(self.element(&open, field)?.filter(|_| lives))
+        let is_live = self.field_expiry(&open, field)?.is_none_or(|at_ms| at_ms > self.tablet.clock_ms());
+        Ok(self.element(&open, field)?.filter(|_| is_live))
     }
 
     /// Returns the fields that have expired at `now_ms`, and the expiry time of the next field.
@@ -124,7 +124,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         let (new_ms, condition) = match act {
             FieldAct::Expire(expiry, condition) => (self.resolve(expiry), condition),
             FieldAct::Persist => (None, None),
-            FieldAct::Time { .. } => return misrouted(),
+            FieldAct::Time { .. } => return misrouted_error(),
         };
         let mut answers = Vec::with_capacity(fields.len());
         for field in fields {

@@ -10,7 +10,7 @@ use dkc_kv::operation::HashAct;
 use dkc_kv::{Fault, Key, Value, decimal, number};
 
 use super::collection::layout::OpenCollection;
-use super::{ActResult, fault, misrouted};
+use super::{ActResult, fault, misrouted_error};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::CollectionKind;
@@ -65,7 +65,7 @@ impl<R: Rows> View<'_, R> {
             | HashAct::SetIfAbsent { .. }
             | HashAct::Delete { .. }
             | HashAct::Increment { .. }
-            | HashAct::IncrementFloat { .. } => return misrouted(),
+            | HashAct::IncrementFloat { .. } => return misrouted_error(),
         })
     }
 
@@ -153,7 +153,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             | HashAct::Exists { .. }
             | HashAct::ValueLength { .. }
             | HashAct::Scan { .. }
-            | HashAct::Random { .. } => misrouted(),
+            | HashAct::Random { .. } => misrouted_error(),
         }
     }
 

@@ -27,7 +27,7 @@ impl<R: Rows> View<'_, R> {
                 match head.kind {
                     CollectionKind::PagedString => return fault(Fault::WrongType),
                     CollectionKind::List => Content::List(elements.map(|(_, element)| element).collect()),
-                    CollectionKind::Stream => Content::Stream(self.whole_stream(key)?),
+                    CollectionKind::Stream => Content::Stream(self.all_stream_parts(key)?),
                     CollectionKind::Hash if self.fields_due(&open, 0)?.1.is_some() => return refuse(NO_DUMP),
                     CollectionKind::Hash => Content::Hash(self.in_order(&open, elements.collect())?),
                     CollectionKind::Set => Content::Set(elements.map(|(member, _)| member).collect()),

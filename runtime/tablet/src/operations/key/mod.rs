@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dkc_kv::operation::{ExpireCondition, KeyAct};
 use dkc_kv::{Expiry, Fault, Key, Value};
 
-use super::{ActResult, fault, key_of, misrouted};
+use super::{ActResult, fault, key_of, misrouted_error};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::rows::{ROW_OVERHEAD_BYTES, RecordHeader, encode_record};
@@ -68,7 +68,7 @@ impl<R: Rows> View<'_, R> {
                 Value::Integer((ROW_OVERHEAD_BYTES + key.bytes.len() as u64 + present.value_bytes()) as i64)
             }),
             KeyAct::BadRestore(_) if self.version(key)? != 0 => return fault(Fault::BusyKey),
-            KeyAct::BadRestore(why) => Value::error(why),
+            KeyAct::BadRestore(reason) => Value::error(reason),
             KeyAct::Version => Value::Integer(self.version(key)? as i64),
             KeyAct::Delete { .. }
             | KeyAct::Expire { .. }
@@ -76,7 +76,7 @@ impl<R: Rows> View<'_, R> {
             | KeyAct::Rename { .. }
             | KeyAct::Copy { .. }
             | KeyAct::Restore { .. }
-            | KeyAct::Evict { .. } => return misrouted(),
+            | KeyAct::Evict { .. } => return misrouted_error(),
         })
     }
 
@@ -136,7 +136,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             | KeyAct::Frequency
             | KeyAct::Dump
             | KeyAct::Size
-            | KeyAct::BadRestore(..) => misrouted(),
+            | KeyAct::BadRestore(..) => misrouted_error(),
         }
     }
 

@@ -14,8 +14,8 @@ use crate::operations::{ANSWER_MAX_BYTES, ActResult, fault, key_of, refuse};
 use crate::view::View;
 
 impl<R: Rows> View<'_, R> {
-    pub(crate) fn sorted(&self, key: &Key, sort: &Sort) -> ActResult<Vec<Option<Bytes>>, R> {
-        let mut elements = self.unsorted(key)?;
+    pub(crate) fn sorted_elements(&self, key: &Key, sort: &Sort) -> ActResult<Vec<Option<Bytes>>, R> {
+        let mut elements = self.unsorted_elements(key)?;
         let mut bytes = 0;
         let mut look_up = |pattern: &[u8], element: &Bytes, is_weight: bool| {
             let found = self.look_up(key, pattern, element)?;
@@ -30,7 +30,7 @@ impl<R: Rows> View<'_, R> {
             }
             if bytes > ANSWER_MAX_BYTES { fault(Fault::AnswerTooLarge) } else { Ok(found) }
         };
-        if sort.by.as_ref().is_none_or(|by| by.contains(&b'*')) {
+        if sort.by.as_ref().is_none_or(|by_pattern| by_pattern.contains(&b'*')) {
             let mut weighed = Vec::with_capacity(elements.len());
             for element in elements {
                 let weight = look_up(sort.by.as_deref().unwrap_or(b"#"), &element, true)?;
@@ -66,7 +66,7 @@ impl<R: Rows> View<'_, R> {
         Ok(all)
     }
 
-    fn unsorted(&self, key: &Key) -> ActResult<Vec<Bytes>, R> {
+    fn unsorted_elements(&self, key: &Key) -> ActResult<Vec<Bytes>, R> {
         let kind = self.find_row(key)?.head().map_or(CollectionKind::List, |head| head.kind);
         let Some(open) = self.open(key, kind)? else { return Ok(Vec::new()) };
         match kind {
@@ -83,7 +83,7 @@ impl<R: Rows> View<'_, R> {
         }
     }
 
-    fn look_up(&self, beside: &Key, pattern: &[u8], element: &Bytes) -> ActResult<Option<Bytes>, R> {
+    fn look_up(&self, base_key: &Key, pattern: &[u8], element: &Bytes) -> ActResult<Option<Bytes>, R> {
         let Some(star) = memchr::memchr(b'*', pattern) else {
             return Ok((pattern == b"#").then(|| element.clone()));
         };
@@ -95,14 +95,14 @@ impl<R: Rows> View<'_, R> {
         if pattern.len() + element.len() > KEY_MAX_BYTES {
             return fault(Fault::ElementTooLong);
         }
-        let key = key_of(&beside.namespace, &[&pattern[..star], element, rest].concat().into());
-        if slot_of(&key.namespace, &key.bytes) != slot_of(&key.namespace, &beside.bytes) {
+        let key = key_of(&base_key.namespace, &[&pattern[..star], element, rest].concat().into());
+        if slot_of(&key.namespace, &key.bytes) != slot_of(&key.namespace, &base_key.bytes) {
             return fault(Fault::CrossSlot);
         }
         let found = if field.is_some() { self.find_row(&key)? } else { self.find_with_value(&key)? };
         match (field, found.head().map(|head| head.kind)) {
             (None, None) => Ok(found.live().map(|record| record.value.clone())),
-            (Some(field), Some(CollectionKind::Hash)) => self.living_field(&key, field),
+            (Some(field), Some(CollectionKind::Hash)) => self.unexpired_field(&key, field),
             _ => Ok(None),
         }
     }
@@ -111,7 +111,7 @@ impl<R: Rows> View<'_, R> {
 impl<R: Rows> ApplyContext<'_, R> {
     pub(crate) fn sort_into(&mut self, key: &Key, sort: &Sort) -> ActResult<Value, R> {
         let elements: Vec<Bytes> =
-            self.view().sorted(key, sort)?.into_iter().map(Option::unwrap_or_default).collect();
+            self.view().sorted_elements(key, sort)?.into_iter().map(Option::unwrap_or_default).collect();
         elements.iter().try_for_each(|element| self.check_element(&[], element))?;
         let into = key_of(&key.namespace, sort.into.as_ref().unwrap_or(&key.bytes));
         self.remove(self.find_row(&into)?);

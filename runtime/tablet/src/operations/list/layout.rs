@@ -33,7 +33,7 @@ impl OpenCollection {
 
     /// The number of elements that are in the tree.
     pub(crate) fn converted_length(&self) -> u64 {
-        self.whole_tree().map_or_else(|| self.list_tree().map_or(0, Tree::length), |_| self.head.elements)
+        self.complete_tree().map_or_else(|| self.list_tree().map_or(0, Tree::length), |_| self.head.elements)
     }
 
     /// Returns the name of the row of the element at this index, for the part of a list that is not in a
@@ -87,7 +87,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         element: &[u8],
     ) -> ActResult<(), R> {
         let index = if end == End::Left { 0 } else { open.head.elements };
-        let is_in_tree = open.whole_tree().is_some() || open.list_tree().is_some() && end == End::Left;
+        let is_in_tree = open.complete_tree().is_some() || open.list_tree().is_some() && end == End::Left;
         if end == End::Left {
             open.head.first = open.head.first.wrapping_sub(1);
         }
@@ -112,7 +112,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         index: u64,
         change: Change<'_>,
     ) -> ActResult<Option<Bytes>, R> {
-        let is_in_tree = open.whole_tree().is_some() || index < open.converted_length();
+        let is_in_tree = open.complete_tree().is_some() || index < open.converted_length();
         self.change_in(open, is_in_tree, index, change)
     }
 

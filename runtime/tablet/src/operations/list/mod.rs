@@ -8,7 +8,7 @@ use dkc_kv::{Fault, Key, Value};
 
 use super::collection::check_count;
 use super::collection::layout::OpenCollection;
-use super::{ActResult, ELEMENTS_MAX, fault, key_of, misrouted};
+use super::{ActResult, ELEMENTS_MAX, fault, key_of, misrouted_error};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::CollectionKind;
@@ -24,7 +24,7 @@ struct Search<'e> {
     element: &'e [u8],
     from: End,
     /// The number of elements to compare at most.
-    looks: u64,
+    compare_max: u64,
     /// The number of matches to skip.
     skipped: u64,
     /// The number of matches to return at most.
@@ -34,7 +34,7 @@ struct Search<'e> {
 impl<'e> Search<'e> {
     fn new(element: &'e [u8], is_from_tail: bool, wanted: u64) -> Search<'e> {
         let from = if is_from_tail { End::Right } else { End::Left };
-        Search { element, from, looks: u64::MAX, skipped: 0, wanted: no_limit_if_zero(wanted) }
+        Search { element, from, compare_max: u64::MAX, skipped: 0, wanted: no_limit_if_zero(wanted) }
     }
 }
 
@@ -71,7 +71,7 @@ impl<R: Rows> View<'_, R> {
             },
             ListAct::Position { element, rank, count, look_at_max } => {
                 let search = Search {
-                    looks: no_limit_if_zero(*look_at_max),
+                    compare_max: no_limit_if_zero(*look_at_max),
                     skipped: rank.unsigned_abs().saturating_sub(1),
                     ..Search::new(element, *rank < 0, count.unwrap_or(1))
                 };
@@ -91,7 +91,7 @@ impl<R: Rows> View<'_, R> {
             | ListAct::Insert { .. }
             | ListAct::Move { .. }
             | ListAct::PopFirst { .. }
-            | ListAct::PopOne { .. } => return misrouted(),
+            | ListAct::PopOne { .. } => return misrouted_error(),
         })
     }
 
@@ -122,7 +122,8 @@ impl<R: Rows> View<'_, R> {
     fn indexes_of(&self, open: &OpenCollection, search: &Search<'_>) -> ActResult<Vec<u64>, R> {
         let length = open.head.elements;
         self.check_count_before_trees(length)?;
-        let (looks, wanted) = (search.looks.min(length), search.wanted.min(ELEMENTS_MAX as u64 + 1));
+        let (compare_max, wanted) =
+            (search.compare_max.min(length), search.wanted.min(ELEMENTS_MAX as u64 + 1));
         let (mut found, mut skipped) = (Vec::new(), search.skipped);
         let mut takes_more = |index: u64| {
             if skipped > 0 {
@@ -133,16 +134,16 @@ impl<R: Rows> View<'_, R> {
             (found.len() as u64) < wanted
         };
         if search.from == End::Left {
-            self.each_match(open, 0..looks, search.element, &mut takes_more)?;
+            self.each_match(open, 0..compare_max, search.element, &mut takes_more)?;
         } else {
-            let (mut end, mut size, mut goes_on) = (length, FIRST_WINDOW, true);
-            while goes_on && end > length - looks {
-                let (start, mut matches) = (end.saturating_sub(size).max(length - looks), Vec::new());
+            let (mut end, mut size, mut continues) = (length, FIRST_WINDOW, true);
+            while continues && end > length - compare_max {
+                let (start, mut matches) = (end.saturating_sub(size).max(length - compare_max), Vec::new());
                 self.each_match(open, start..end, search.element, &mut |index| {
                     matches.push(index);
                     true
                 })?;
-                goes_on = matches.into_iter().rev().all(&mut takes_more);
+                continues = matches.into_iter().rev().all(&mut takes_more);
                 (end, size) = (start, WINDOW_MAX.min(size * 2));
             }
         }
@@ -200,7 +201,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 Ok(Value::Array(vec![Value::Text(key), Value::of(elements.pop())]))
             }
             ListAct::Length | ListAct::Range { .. } | ListAct::Index { .. } | ListAct::Position { .. } => {
-                misrouted()
+                misrouted_error()
             }
         }
     }
@@ -285,9 +286,9 @@ impl<R: Rows> ApplyContext<'_, R> {
             self.remove(open.key_row);
             return Ok(Value::OKAY);
         };
-        let behind = open.head.elements - range.end;
-        check_count::<R::Error>(range.start + behind)?;
-        for (end, count) in [(End::Left, range.start), (End::Right, behind)] {
+        let after = open.head.elements - range.end;
+        check_count::<R::Error>(range.start + after)?;
+        for (end, count) in [(End::Left, range.start), (End::Right, after)] {
             (0..count).try_for_each(|_| self.remove_end(&mut open, end).map(drop))?;
         }
         self.close(open);
@@ -302,7 +303,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             self.view().indexes_of(&open, &Search::new(element, count < 0, count.unsigned_abs()))?;
         removed.sort_unstable();
         let Some(&start) = removed.first() else { return Ok(Value::Integer(0)) };
-        if open.whole_tree().is_some() {
+        if open.complete_tree().is_some() {
             for index in removed.iter().rev() {
                 self.change_at(&mut open, *index, Change::Remove)?;
             }
@@ -325,7 +326,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             return Ok(Value::Integer(-1));
         };
         let (start, length) = (at + u64::from(!is_before), open.head.elements + 1);
-        if open.whole_tree().is_some() {
+        if open.complete_tree().is_some() {
             self.change_at(&mut open, start, Change::Insert(element))?;
         } else {
             let tail = self.view().list_tail(&open, start)?;

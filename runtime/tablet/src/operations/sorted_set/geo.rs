@@ -6,12 +6,12 @@ use dkc_kv::geo::Point;
 use dkc_kv::operation::geo::{Centre, GeoAct, Search, SearchOptions, Shape};
 use dkc_kv::{Key, Score, Value};
 
-use super::range::unordered;
+use super::range::decode_score;
 use super::score_of;
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::BY_SCORE;
-use crate::head::{CollectionKind, ordered};
+use crate::head::{CollectionKind, encode_score};
 use crate::operations::collection::check_count;
 use crate::operations::collection::layout::OpenCollection;
 use crate::operations::{ActResult, ELEMENTS_MAX, key_of, refuse};
@@ -45,7 +45,7 @@ fn is_inside(shape: Shape, centre: Point, place: Point) -> bool {
     }
 }
 
-fn told(found: GeoMatch, options: &SearchOptions) -> Value {
+fn match_reply(found: GeoMatch, options: &SearchOptions) -> Value {
     let mut parts = vec![Value::Text(found.member)];
     parts.extend(options.with_distance.then(|| distance(found.distance)));
     parts.extend(options.with_score.then_some(Value::Integer(found.score as i64)));
@@ -56,10 +56,10 @@ fn told(found: GeoMatch, options: &SearchOptions) -> Value {
 impl<R: Rows> View<'_, R> {
     pub(crate) fn geo(&self, key: &Key, act: &GeoAct) -> ActResult<Value, R> {
         let open = self.open(key, CollectionKind::SortedSet)?;
-        let each = |members: &[Bytes], none: Value, tell: fn(Point) -> Value| {
+        let each = |members: &[Bytes], none: Value, to_reply: fn(Point) -> Value| {
             let all = members
                 .iter()
-                .map(|member| Ok(self.place(open.as_ref(), member)?.map_or(none.clone(), tell)));
+                .map(|member| Ok(self.place(open.as_ref(), member)?.map_or(none.clone(), to_reply)));
             all.collect::<ActResult<_, R>>().map(Value::Array)
         };
         match act {
@@ -70,7 +70,10 @@ impl<R: Rows> View<'_, R> {
                 Ok(both.map_or(Value::Nil, |(one, other)| distance(one.distance_m(other) / unit_m.0)))
             }
             GeoAct::Search(search) => Ok(Value::Array(
-                self.search(key, search)?.into_iter().map(|found| told(found, &search.options)).collect(),
+                self.search(key, search)?
+                    .into_iter()
+                    .map(|found| match_reply(found, &search.options))
+                    .collect(),
             )),
         }
     }
@@ -106,9 +109,9 @@ impl<R: Rows> View<'_, R> {
         let mut seek_to = cells.peek().map(|scores| scores.start);
         while let Some(start) = seek_to.take() {
             let mut skipped = 0;
-            self.each(&open, &[BY_SCORE], &ordered(start), &mut |name, _| {
+            self.each(&open, &[BY_SCORE], &encode_score(start), &mut |name, _| {
                 let Some((score, member)) = name.split_first_chunk() else { return true };
-                let score = unordered(*score);
+                let score = decode_score(*score);
                 while cells.next_if(|scores| score >= scores.end).is_some() {}
                 let is_enough = options.takes_any && all.len() == count;
                 let Some(scores) = cells.peek().filter(|_| !is_enough) else { return false };
@@ -147,6 +150,6 @@ impl<R: Rows> ApplyContext<'_, R> {
             (found.member, if search.options.stores_distance { found.distance } else { found.score })
         };
         let elements = self.view().search(key, search)?.into_iter().map(element).collect();
-        self.write_anew(&key_of(&key.namespace, search.into.as_ref().unwrap_or(&key.bytes)), elements)
+        self.replace_sorted_set(&key_of(&key.namespace, search.into.as_ref().unwrap_or(&key.bytes)), elements)
     }
 }

@@ -25,10 +25,10 @@ fn score_in(value: &[u8]) -> f64 {
 
 impl<R: Rows> View<'_, R> {
     /// Returns the combined elements, sorted by score and then by member.
-    pub(crate) fn merged(&self, beside: &Key, merge: &Merge) -> ActResult<Elements, R> {
-        let sources = self.sources(beside, merge.sources.iter())?;
+    pub(crate) fn merged_elements(&self, base_key: &Key, merge: &Merge) -> ActResult<Elements, R> {
+        let sources = self.sources(base_key, merge.sources.iter())?;
         let score = |source: usize, value: &[u8]| {
-            weighted(score_in(value), merge.weights.get(source).map_or(1.0, |weight| weight.0))
+            apply_weight(score_in(value), merge.weights.get(source).map_or(1.0, |weight| weight.0))
         };
         let mut elements: Elements = match merge.combination {
             Combination::Union => self.union_scores(&sources, merge.aggregate, &score)?,
@@ -50,11 +50,11 @@ impl<R: Rows> View<'_, R> {
 
     fn sources<'k>(
         &self,
-        beside: &Key,
+        base_key: &Key,
         keys: impl Iterator<Item = &'k Bytes>,
     ) -> ActResult<Vec<Option<OpenCollection>>, R> {
         let source = |key: &Bytes| {
-            let key = key_of(&beside.namespace, key);
+            let key = key_of(&base_key.namespace, key);
             let open = match self.open(&key, CollectionKind::SortedSet) {
                 Err(EarlyExit::Fault(_)) => self.open(&key, CollectionKind::Set)?,
                 open => open?,
@@ -77,7 +77,7 @@ impl<R: Rows> View<'_, R> {
             check_count(open.head.elements)?;
             self.each(open, &[ELEMENT], &[], &mut |member, value| {
                 let score = score(source, value);
-                let merge = |known: &mut f64| *known = aggregated(aggregate, *known, score);
+                let merge = |known: &mut f64| *known = aggregate_scores(aggregate, *known, score);
                 scores.entry(self.meter.load(member)).and_modify(merge).or_insert(score);
                 true
             })?;
@@ -98,19 +98,19 @@ impl<R: Rows> View<'_, R> {
         for (source, open) in sources.iter().flatten().enumerate() {
             for (known, value) in scores.iter_mut().zip(self.elements_named(open, &names)?) {
                 let score = score(source, &value.unwrap_or_default());
-                *known = if source == 0 { score } else { aggregated(aggregate, *known, score) };
+                *known = if source == 0 { score } else { aggregate_scores(aggregate, *known, score) };
             }
         }
         Ok(members.into_iter().map(|(member, _)| member).zip(scores).collect())
     }
 }
 
-fn weighted(score: f64, weight: f64) -> f64 {
+fn apply_weight(score: f64, weight: f64) -> f64 {
     let product = score * weight;
     if product.is_nan() { 0.0 } else { product }
 }
 
-fn aggregated(aggregate: Aggregate, one: f64, other: f64) -> f64 {
+fn aggregate_scores(aggregate: Aggregate, one: f64, other: f64) -> f64 {
     match aggregate {
         Aggregate::Sum if (one + other).is_nan() => 0.0,
         Aggregate::Sum => one + other,

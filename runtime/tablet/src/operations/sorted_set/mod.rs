@@ -10,16 +10,16 @@ use dkc_kv::operation::{AddHow, Condition, SortedSetAct, SortedSetRange};
 use dkc_kv::{Fault, Key, Score, Value};
 
 use super::collection::layout::{OpenCollection, entry_key};
-use super::{ActResult, fault, misrouted};
+use super::{ActResult, fault, misrouted_error};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::BY_SCORE;
-use crate::head::{CollectionKind, ordered};
+use crate::head::{CollectionKind, encode_score};
 use crate::view::View;
 
 /// Builds the name of a member's entry in the index by score.
 pub fn by_score(score: f64, member: &[u8]) -> Vec<u8> {
-    [&ordered(score), member].concat()
+    [&encode_score(score), member].concat()
 }
 
 pub fn score_of(value: &[u8]) -> f64 {
@@ -41,7 +41,7 @@ impl<R: Rows> View<'_, R> {
         #[expect(clippy::wildcard_enum_match_arm, reason = "the next match names every action")]
         match act {
             SortedSetAct::Merged { merge, with_scores } => {
-                return Ok(answer(self.merged(key, merge)?, *with_scores));
+                return Ok(answer(self.merged_elements(key, merge)?, *with_scores));
             }
             SortedSetAct::IntersectionLength { others, limit } => {
                 return self.common_members(key, others, *limit);
@@ -101,7 +101,7 @@ impl<R: Rows> View<'_, R> {
             | SortedSetAct::PopFirst { .. }
             | SortedSetAct::Merged { .. }
             | SortedSetAct::MergeInto { .. }
-            | SortedSetAct::IntersectionLength { .. } => return misrouted(),
+            | SortedSetAct::IntersectionLength { .. } => return misrouted_error(),
         })
     }
 
@@ -153,11 +153,11 @@ impl<R: Rows> ApplyContext<'_, R> {
                     }
                     None => Vec::new(),
                 };
-                self.write_anew(key, elements)
+                self.replace_sorted_set(key, elements)
             }
             SortedSetAct::MergeInto { merge } => {
-                let elements = self.view().merged(key, merge)?;
-                self.write_anew(key, elements)
+                let elements = self.view().merged_elements(key, merge)?;
+                self.replace_sorted_set(key, elements)
             }
             SortedSetAct::Score { .. }
             | SortedSetAct::Scores { .. }
@@ -168,13 +168,17 @@ impl<R: Rows> ApplyContext<'_, R> {
             | SortedSetAct::Merged { .. }
             | SortedSetAct::IntersectionLength { .. }
             | SortedSetAct::Random { .. }
-            | SortedSetAct::Scan { .. } => misrouted(),
+            | SortedSetAct::Scan { .. } => misrouted_error(),
         }
     }
 
     /// Replaces the key's value with a sorted set of these elements, and returns their number.
-    pub(super) fn write_anew(&mut self, key: &Key, elements: Vec<(Bytes, f64)>) -> ActResult<Value, R> {
-        let mut open = self.open_anew(key, CollectionKind::SortedSet)?;
+    pub(super) fn replace_sorted_set(
+        &mut self,
+        key: &Key,
+        elements: Vec<(Bytes, f64)>,
+    ) -> ActResult<Value, R> {
+        let mut open = self.open_replacing(key, CollectionKind::SortedSet)?;
         for (member, score) in &elements {
             self.put_member(&mut open, member, *score)?;
         }
@@ -182,20 +186,20 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(Value::count(elements.len()))
     }
 
-    fn add(&mut self, key: &Key, how: AddHow, elements: &[(Score, Bytes)]) -> ActResult<Value, R> {
+    fn add(&mut self, key: &Key, options: AddHow, elements: &[(Score, Bytes)]) -> ActResult<Value, R> {
         let present = self.view().open(key, CollectionKind::SortedSet)?;
-        if how.condition == Some(Condition::Present) && present.is_none() {
-            return Ok(if how.increments { Value::Nil } else { Value::Integer(0) });
+        if options.condition == Some(Condition::Present) && present.is_none() {
+            return Ok(if options.increments { Value::Nil } else { Value::Integer(0) });
         }
         for (_, member) in elements {
             self.check_element(member, &[])?;
         }
         // Only an increment can produce NaN, and an increment has only one element.
-        if how.increments
-            && let (Some(open), Some((by, member))) = (&present, elements.first())
+        if options.increments
+            && let (Some(open), Some((delta, member))) = (&present, elements.first())
         {
             let old = self.view().element(open, member)?.map(|score| score_of(&score));
-            if old.is_some_and(|old| (old + by.0).is_nan()) {
+            if old.is_some_and(|old| (old + delta.0).is_nan()) {
                 return fault(Fault::ScoreNotANumber);
             }
         }
@@ -203,8 +207,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         let (mut added, mut changed, mut last) = (0, 0, None);
         for (score, member) in elements {
             let old = self.view().element(&open, member)?.map(|score| score_of(&score));
-            let wanted = if how.increments { old.unwrap_or(0.0) + score.0 } else { score.0 };
-            if !how.allows(old, wanted) {
+            let wanted = if options.increments { old.unwrap_or(0.0) + score.0 } else { score.0 };
+            if !options.allows(old, wanted) {
                 last = None;
                 continue;
             }
@@ -218,7 +222,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         if added + changed > 0 {
             self.close(open);
         }
-        Ok(match how {
+        Ok(match options {
             AddHow { increments: true, .. } => last.map_or(Value::Nil, |score| Value::Double(Score(score))),
             AddHow { counts_changed: true, .. } => Value::count(added + changed),
             _ => Value::count(added),
@@ -241,11 +245,11 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Implements `ZREMRANGEBYRANK`, `ZREMRANGEBYSCORE` and `ZREMRANGEBYLEX`.
-    fn remove_range(&mut self, key: &Key, which: &SortedSetRange) -> ActResult<Value, R> {
+    fn remove_range(&mut self, key: &Key, selection: &SortedSetRange) -> ActResult<Value, R> {
         let Some(mut open) = self.view().open(key, CollectionKind::SortedSet)? else {
             return Ok(Value::Integer(0));
         };
-        let gone = self.view().which(&open, which)?;
+        let gone = self.view().load_range(&open, selection)?;
         for (member, _) in &gone {
             self.remove_member(&mut open, member)?;
         }

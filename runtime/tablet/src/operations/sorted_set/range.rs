@@ -5,8 +5,8 @@ use dkc_kv::operation::{LexBound, Part, ScoreBound, SortedSetRange, Span};
 
 use super::score_of;
 use crate::Rows;
+use crate::head::encode_score;
 use crate::head::marks::BY_SCORE;
-use crate::head::ordered;
 use crate::operations::collection::check_count;
 use crate::operations::collection::layout::OpenCollection;
 use crate::operations::{ActResult, ELEMENTS_MAX};
@@ -33,22 +33,22 @@ impl<R: Rows> View<'_, R> {
     pub(crate) fn range(
         &self,
         open: &OpenCollection,
-        which: &SortedSetRange,
+        selection: &SortedSetRange,
         is_reverse: bool,
         part: Part,
     ) -> ActResult<Elements, R> {
-        let which = match which {
+        let selection = match selection {
             SortedSetRange::Ranks(span) if is_reverse => {
                 SortedSetRange::Ranks(from_the_end(*span, open.head.elements))
             }
-            which => which.clone(),
+            selection => selection.clone(),
         };
-        let (stretch, count) = (self.stretch(open, &which)?, part.count.unwrap_or(u64::MAX));
+        let (index_range, count) = (self.index_range(open, &selection)?, part.count.unwrap_or(u64::MAX));
         if !is_reverse {
-            return self.window(open, &stretch, part.offset, count);
+            return self.window(open, &index_range, part.offset, count);
         }
-        let end = self.length_of(open, &stretch)?.saturating_sub(part.offset);
-        let mut elements = self.window(open, &stretch, end.saturating_sub(count), count.min(end))?;
+        let end = self.length_of(open, &index_range)?.saturating_sub(part.offset);
+        let mut elements = self.window(open, &index_range, end.saturating_sub(count), count.min(end))?;
         elements.reverse();
         Ok(elements)
     }
@@ -64,17 +64,29 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Loads a whole range in ascending order.
-    pub(crate) fn which(&self, open: &OpenCollection, which: &SortedSetRange) -> ActResult<Elements, R> {
-        self.window(open, &self.stretch(open, which)?, 0, u64::MAX)
+    pub(crate) fn load_range(
+        &self,
+        open: &OpenCollection,
+        selection: &SortedSetRange,
+    ) -> ActResult<Elements, R> {
+        self.window(open, &self.index_range(open, selection)?, 0, u64::MAX)
     }
 
     /// Counts the elements of a range without loading them.
-    pub(crate) fn count_in_range(&self, open: &OpenCollection, which: &SortedSetRange) -> ActResult<u64, R> {
-        self.length_of(open, &self.stretch(open, which)?)
+    pub(crate) fn count_in_range(
+        &self,
+        open: &OpenCollection,
+        selection: &SortedSetRange,
+    ) -> ActResult<u64, R> {
+        self.length_of(open, &self.index_range(open, selection)?)
     }
 
-    fn stretch<'w>(&self, open: &OpenCollection, which: &'w SortedSetRange) -> ActResult<IndexRange<'w>, R> {
-        Ok(match which {
+    fn index_range<'w>(
+        &self,
+        open: &OpenCollection,
+        selection: &'w SortedSetRange,
+    ) -> ActResult<IndexRange<'w>, R> {
+        Ok(match selection {
             SortedSetRange::Ranks(span) => {
                 IndexRange::Ranks(span.of_elements(open.head.elements).unwrap_or_default())
             }
@@ -93,7 +105,7 @@ impl<R: Rows> View<'_, R> {
 
     /// Returns the score that all members share. Returns `None` if they differ or are not all in the tree.
     fn only_score(&self, open: &OpenCollection) -> ActResult<Option<[u8; 8]>, R> {
-        if open.whole_tree().is_none() {
+        if open.complete_tree().is_none() {
             return Ok(None);
         }
         let mut scores = [None; 2];
@@ -106,13 +118,13 @@ impl<R: Rows> View<'_, R> {
         Ok(scores[0].filter(|_| scores[0] == scores[1]))
     }
 
-    fn length_of(&self, open: &OpenCollection, stretch: &IndexRange<'_>) -> ActResult<u64, R> {
-        match stretch {
+    fn length_of(&self, open: &OpenCollection, index_range: &IndexRange<'_>) -> ActResult<u64, R> {
+        match index_range {
             IndexRange::Ranks(ranks) => Ok(ranks.end - ranks.start),
             IndexRange::Names(from, to) => self.count_between(open, &[BY_SCORE], from, to),
             IndexRange::Members(..) => {
                 let mut count = 0;
-                self.walk(open, stretch, 0, &mut |_| {
+                self.walk(open, index_range, 0, &mut |_| {
                     count += 1;
                     true
                 })?;
@@ -125,19 +137,19 @@ impl<R: Rows> View<'_, R> {
     fn window(
         &self,
         open: &OpenCollection,
-        stretch: &IndexRange<'_>,
+        index_range: &IndexRange<'_>,
         offset: u64,
         mut count: u64,
     ) -> ActResult<Elements, R> {
-        if let IndexRange::Ranks(ranks) = stretch {
+        if let IndexRange::Ranks(ranks) = index_range {
             count = count.min((ranks.end - ranks.start).saturating_sub(offset));
             check_count(count)?;
         }
         let (mut elements, most) = (Vec::new(), count.min(ELEMENTS_MAX as u64 + 1) as usize);
         if most > 0 {
-            self.walk(open, stretch, offset, &mut |name| {
+            self.walk(open, index_range, offset, &mut |name| {
                 let Some((score, member)) = name.split_first_chunk() else { return true };
-                elements.push((self.meter.load(member), unordered(*score)));
+                elements.push((self.meter.load(member), decode_score(*score)));
                 elements.len() < most
             })?;
         }
@@ -158,11 +170,11 @@ impl<R: Rows> View<'_, R> {
     fn walk(
         &self,
         open: &OpenCollection,
-        stretch: &IndexRange<'_>,
+        index_range: &IndexRange<'_>,
         mut skipped: u64,
         visit: &mut dyn FnMut(&[u8]) -> bool,
     ) -> ActResult<(), R> {
-        match stretch {
+        match index_range {
             IndexRange::Ranks(ranks) => {
                 self.each_after(open, &[BY_SCORE], &[], ranks.start + skipped, &mut |name, _| visit(name))
             }
@@ -185,7 +197,7 @@ impl<R: Rows> View<'_, R> {
 }
 
 /// Decodes a score that `ordered` has encoded.
-pub fn unordered(bytes: [u8; 8]) -> f64 {
+pub fn decode_score(bytes: [u8; 8]) -> f64 {
     let bits = u64::from_be_bytes(bytes);
     f64::from_bits(if bits >> 63 == 1 { bits & !(1 << 63) } else { !bits })
 }
@@ -198,7 +210,7 @@ fn from_the_end(span: Span, length: u64) -> Span {
 
 /// Returns the position in the index before all members with this score, or after them.
 fn score_position(bound: &ScoreBound, is_after: bool) -> Vec<u8> {
-    u64::from_be_bytes(ordered(bound.score.0)).saturating_add(u64::from(is_after)).to_be_bytes().to_vec()
+    u64::from_be_bytes(encode_score(bound.score.0)).saturating_add(u64::from(is_after)).to_be_bytes().to_vec()
 }
 
 /// Returns the position in the index at which a range with this bound begins or ends.

@@ -8,13 +8,13 @@ use dkc_kv::{Fault, Key, Value};
 use super::info::no_such_group;
 use super::rows::{
     Group, PendingEntry, Stream, answer_bytes, check_name, entry_value, entry_values, id_value, key_in,
-    keyed, name_of,
+    keyed_answer, name_of,
 };
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::{BY_CONSUMER, CONSUMER, GROUP, PENDING};
 use crate::operations::collection::layout::entry_key;
-use crate::operations::{ANSWER_MAX_BYTES, ActResult, fault, misrouted, refuse};
+use crate::operations::{ANSWER_MAX_BYTES, ActResult, fault, misrouted_error, refuse};
 
 const NO_KEY: &str = "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM \
                       option to create an empty stream automatically.";
@@ -42,7 +42,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         };
         let answer = match act {
             GroupAct::Create { .. } => return refuse("BUSYGROUP Consumer Group name already exists"),
-            GroupAct::Pending { .. } | GroupAct::Consumers => return misrouted(),
+            GroupAct::Pending { .. } | GroupAct::Consumers => return misrouted_error(),
             GroupAct::SetId(progress) => {
                 let group = group_at(&stream, *progress);
                 self.put_group(&mut stream, name, group)?;
@@ -50,7 +50,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             }
             GroupAct::Destroy => {
                 for mark in [CONSUMER, BY_CONSUMER, PENDING] {
-                    for (rest, ()) in self.view().named(&stream.open, &key_in(mark, name, &[]))? {
+                    for (rest, ()) in self.view().load_named(&stream.open, &key_in(mark, name, &[]))? {
                         self.check_changes()?;
                         self.set_entry(&mut stream.open, &key_in(mark, name, &rest), None)?;
                     }
@@ -63,12 +63,13 @@ impl<R: Rows> ApplyContext<'_, R> {
                 if self.view().entry_value(&stream.open, &key_in(CONSUMER, name, consumer))?.is_some() {
                     return Ok(Value::Integer(0));
                 }
-                self.see(&mut stream, name, consumer)?;
+                self.touch_consumer(&mut stream, name, consumer)?;
                 Value::Integer(1)
             }
             GroupAct::DeleteConsumer(consumer) => {
                 check_name(consumer)?;
-                let own = self.view().pending(&stream, name, Some(consumer), IdRange::ALL, &|_| true)?;
+                let own =
+                    self.view().pending_entries(&stream, name, Some(consumer), IdRange::ALL, &|_| true)?;
                 for (id, _) in &own {
                     self.set_pending(&mut stream, name, *id, None)?;
                 }
@@ -124,7 +125,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Records that a consumer was active now, and creates it if necessary.
-    fn see(&mut self, stream: &mut Stream, group: &[u8], consumer: &[u8]) -> ActResult<(), R> {
+    fn touch_consumer(&mut self, stream: &mut Stream, group: &[u8], consumer: &[u8]) -> ActResult<(), R> {
         let now_ms = self.tablet.clock_ms();
         self.change_consumer(stream, group, consumer, &|consumer| consumer.seen_ms = now_ms)
     }
@@ -166,11 +167,11 @@ impl<R: Rows> ApplyContext<'_, R> {
             };
             if let Some(entries) = entries {
                 found.extend([Value::Text(key.bytes.clone()), entries]);
-                self.see(&mut stream, name, consumer)?;
+                self.touch_consumer(&mut stream, name, consumer)?;
                 self.close_stream(stream)?;
             }
         }
-        Ok(keyed(found))
+        Ok(keyed_answer(found))
     }
 
     fn deliver(
@@ -205,7 +206,9 @@ impl<R: Rows> ApplyContext<'_, R> {
         delivery: &PendingEntry,
     ) -> ActResult<Value, R> {
         let mut entries = Vec::new();
-        for (id, before) in self.view().pending(stream, name, Some(&delivery.consumer), range, &|_| true)? {
+        for (id, before) in
+            self.view().pending_entries(stream, name, Some(&delivery.consumer), range, &|_| true)?
+        {
             let Some(entry) = self.view().entry(stream, id)? else {
                 entries.push(Value::Array(vec![id_value(id), Value::NilArray]));
                 continue;
@@ -235,21 +238,23 @@ impl<R: Rows> ApplyContext<'_, R> {
             return Ok(ClaimOutcome::Deleted);
         };
         let now_ms = self.tablet.clock_ms();
-        let before =
-            match self.view().typed::<PendingEntry>(&stream.open, &key_in(PENDING, group, &name_of(id)))? {
-                Some(pending) if now_ms.saturating_sub(pending.delivered_ms) >= claim.idle_min_ms => {
-                    pending.deliveries
-                }
-                None if claim.is_forced => 1,
-                _ => return Ok(ClaimOutcome::Left),
-            };
-        let said_ms = claim.delivered_ms.or_else(|| now_ms.checked_sub(claim.idle_ms?));
+        let before = match self
+            .view()
+            .load_typed::<PendingEntry>(&stream.open, &key_in(PENDING, group, &name_of(id)))?
+        {
+            Some(pending) if now_ms.saturating_sub(pending.delivered_ms) >= claim.idle_min_ms => {
+                pending.deliveries
+            }
+            None if claim.is_forced => 1,
+            _ => return Ok(ClaimOutcome::Left),
+        };
+        let requested_ms = claim.delivered_ms.or_else(|| now_ms.checked_sub(claim.idle_ms?));
         let pending = PendingEntry {
             consumer: claim.consumer.clone(),
-            delivered_ms: said_ms.unwrap_or(now_ms).min(now_ms),
+            delivered_ms: requested_ms.unwrap_or(now_ms).min(now_ms),
             deliveries: claim.deliveries.unwrap_or(before.saturating_add(u64::from(!claim.only_ids))),
         };
-        self.see(stream, group, &claim.consumer)?;
+        self.touch_consumer(stream, group, &claim.consumer)?;
         self.set_pending(stream, group, id, Some(pending))?;
         Ok(ClaimOutcome::Taken(if claim.only_ids { id_value(id) } else { entry_value(entry) }))
     }
@@ -263,12 +268,12 @@ impl<R: Rows> ApplyContext<'_, R> {
         count: u64,
     ) -> ActResult<Value, R> {
         check_name(&claim.consumer)?;
-        let looks = count.saturating_mul(ATTEMPTS_PER_CLAIM);
-        let range = IdRange { start, ..IdRange::first(looks.saturating_add(1)) };
+        let attempts = count.saturating_mul(ATTEMPTS_PER_CLAIM);
+        let range = IdRange { start, ..IdRange::first(attempts.saturating_add(1)) };
         let mut ids =
-            self.view().pending(stream, group, None, range, &|_| true)?.into_iter().map(|(id, _)| id);
+            self.view().pending_entries(stream, group, None, range, &|_| true)?.into_iter().map(|(id, _)| id);
         let (mut taken, mut deleted, mut bytes) = (Vec::new(), Vec::new(), 0);
-        for id in ids.by_ref().take(looks as usize) {
+        for id in ids.by_ref().take(attempts as usize) {
             match self.claim(stream, group, id, claim)? {
                 ClaimOutcome::Taken(entry) => {
                     bytes += entry.size_bytes();

@@ -7,7 +7,7 @@ use dkc_kv::{Key, Value};
 use super::rows::{Consumer, Group, PendingEntry, Stream, entry_value, entry_values, id_value, key_in};
 use crate::Rows;
 use crate::head::marks::{GROUP, PENDING};
-use crate::operations::{ActResult, misrouted, refuse};
+use crate::operations::{ActResult, misrouted_error, refuse};
 use crate::view::View;
 
 fn number(number: u64) -> Value {
@@ -40,7 +40,7 @@ pub(super) fn no_such_group(key: &Key, group: &[u8]) -> String {
 
 impl<R: Rows> View<'_, R> {
     fn groups(&self, stream: &Stream) -> ActResult<Vec<(Bytes, Group)>, R> {
-        self.named(&stream.open, &[GROUP])
+        self.load_named(&stream.open, &[GROUP])
     }
 
     /// Answers `XPENDING` with a range and `XINFO CONSUMERS`, with the idle times at `now_ms`.
@@ -71,7 +71,7 @@ impl<R: Rows> View<'_, R> {
             | GroupAct::DeleteConsumer(..)
             | GroupAct::Acknowledge(..)
             | GroupAct::Claim { .. }
-            | GroupAct::AutoClaim { .. } => misrouted(),
+            | GroupAct::AutoClaim { .. } => misrouted_error(),
         }
     }
 
@@ -91,7 +91,7 @@ impl<R: Rows> View<'_, R> {
         let mut entries = self.entries(&stream, range)?;
         if full.is_some() {
             let groups =
-                groups.into_iter().map(|(name, group)| self.whole_group(&stream, name, group, range));
+                groups.into_iter().map(|(name, group)| self.full_group_info(&stream, name, group, range));
             fields.extend([
                 ("entries", entry_values(entries)),
                 ("groups", Value::Array(groups.collect::<ActResult<_, R>>()?)),
@@ -106,9 +106,15 @@ impl<R: Rows> View<'_, R> {
         Ok(Value::fields(fields))
     }
 
-    fn whole_group(&self, stream: &Stream, name: Bytes, group: Group, range: IdRange) -> ActResult<Value, R> {
+    fn full_group_info(
+        &self,
+        stream: &Stream,
+        name: Bytes,
+        group: Group,
+        range: IdRange,
+    ) -> ActResult<Value, R> {
         let pending = |of: Option<&Bytes>| -> ActResult<Value, R> {
-            let all = self.pending(stream, &name, of.map(|of| &of[..]), range, &|_| true)?;
+            let all = self.pending_entries(stream, &name, of.map(|of| &of[..]), range, &|_| true)?;
             Ok(array(all, |(id, PendingEntry { consumer, delivered_ms, deliveries })| {
                 let owner = of.is_none().then_some(Value::Text(consumer));
                 Value::Array(
@@ -184,14 +190,22 @@ impl<R: Rows> View<'_, R> {
         group: &[u8],
         range: IdRange,
         idle_min_ms: u64,
-        of: Option<&Bytes>,
+        owner: Option<&Bytes>,
         now_ms: u64,
     ) -> ActResult<Value, R> {
         let idle_ms = |pending: &PendingEntry| now_ms.saturating_sub(pending.delivered_ms);
         let is_idle = |pending: &PendingEntry| idle_ms(pending) >= idle_min_ms;
-        Ok(array(self.pending(stream, group, of.map(|of| &of[..]), range, &is_idle)?, |(id, pending)| {
-            let idle = number(idle_ms(&pending));
-            Value::Array(vec![id_value(id), Value::Text(pending.consumer), idle, number(pending.deliveries)])
-        }))
+        Ok(array(
+            self.pending_entries(stream, group, owner.map(|owner| &owner[..]), range, &is_idle)?,
+            |(id, pending)| {
+                let idle = number(idle_ms(&pending));
+                Value::Array(vec![
+                    id_value(id),
+                    Value::Text(pending.consumer),
+                    idle,
+                    number(pending.deliveries),
+                ])
+            },
+        ))
     }
 }

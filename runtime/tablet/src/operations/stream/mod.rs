@@ -13,10 +13,10 @@ use dkc_kv::codec::pack;
 use dkc_kv::operation::StreamAct;
 use dkc_kv::operation::stream::{IdRange, StreamId};
 use dkc_kv::{Key, Value};
-use rows::{Group, entry_values, keyed};
+use rows::{Group, entry_values, keyed_answer};
 pub use transfer::stream_part_id;
 
-use super::{ActResult, key_of, misrouted};
+use super::{ActResult, key_of, misrouted_error};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::view::View;
@@ -53,7 +53,7 @@ impl<R: Rows> View<'_, R> {
                         found.extend([Value::Text(key.bytes), entry_values(entries)]);
                     }
                 }
-                keyed(found)
+                keyed_answer(found)
             }
             StreamAct::LastIds { others } => {
                 let last = |key| Ok(self.open_stream(key)?.map_or(StreamId::MIN, |stream| stream.state.last));
@@ -80,7 +80,7 @@ impl<R: Rows> View<'_, R> {
             | StreamAct::SetId { .. }
             | StreamAct::ReadGroup { .. }
             | StreamAct::Group { .. }
-            | StreamAct::Import(..) => return misrouted(),
+            | StreamAct::Import(..) => return misrouted_error(),
         })
     }
 }
@@ -111,7 +111,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             | StreamAct::Groups
             | StreamAct::LastIds { .. }
             | StreamAct::HasUndelivered { .. }
-            | StreamAct::Export { .. } => misrouted(),
+            | StreamAct::Export { .. } => misrouted_error(),
         }
     }
 }

@@ -118,7 +118,7 @@ pub fn id_of(name: &[u8]) -> StreamId {
     StreamId::of_number(name.first_chunk().map_or(0, |name| u128::from_be_bytes(*name)))
 }
 
-fn turned(id: StreamId) -> StreamId {
+fn invert_id(id: StreamId) -> StreamId {
     StreamId::of_number(!id.number())
 }
 
@@ -135,7 +135,7 @@ pub fn entry_values(entries: Vec<Entry>) -> Value {
 }
 
 /// Builds the answer of `XREAD` or `XREADGROUP` from alternating keys and entry lists.
-pub fn keyed(found: Vec<Value>) -> Value {
+pub fn keyed_answer(found: Vec<Value>) -> Value {
     if found.is_empty() { Value::NilArray } else { Value::Keyed(found) }
 }
 
@@ -149,16 +149,16 @@ pub fn check_name<E>(name: &[u8]) -> Result<(), EarlyExit<E>> {
 }
 
 impl<R: Rows> View<'_, R> {
-    pub(super) fn decoded<T: DeserializeOwned>(&self, value: &[u8]) -> ActResult<T, R> {
+    pub(super) fn decode_value<T: DeserializeOwned>(&self, value: &[u8]) -> ActResult<T, R> {
         unpack(value, "row of a stream").map_err(|bad| EarlyExit::Rows(bad.into()))
     }
 
-    pub(super) fn typed<T: DeserializeOwned>(
+    pub(super) fn load_typed<T: DeserializeOwned>(
         &self,
         open: &OpenCollection,
         key: &[u8],
     ) -> ActResult<Option<T>, R> {
-        self.entry_value(open, key)?.map(|value| self.decoded(&value)).transpose()
+        self.entry_value(open, key)?.map(|value| self.decode_value(&value)).transpose()
     }
 
     /// Like `each_after`, but decodes the values.
@@ -171,7 +171,7 @@ impl<R: Rows> View<'_, R> {
         visit: &mut dyn FnMut(&[u8], T) -> bool,
     ) -> ActResult<(), R> {
         let mut result = Ok(());
-        self.each_after(open, prefix, from, skipped, &mut |name, value| match self.decoded(value) {
+        self.each_after(open, prefix, from, skipped, &mut |name, value| match self.decode_value(value) {
             Ok(value) => visit(name, value),
             Err(stop) => {
                 result = Err(stop);
@@ -182,7 +182,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Loads the names and values of all entries with a prefix.
-    pub(super) fn named<T: DeserializeOwned>(
+    pub(super) fn load_named<T: DeserializeOwned>(
         &self,
         open: &OpenCollection,
         prefix: &[u8],
@@ -223,7 +223,7 @@ impl<R: Rows> View<'_, R> {
 
     pub(super) fn open_stream(&self, key: &Key) -> ActResult<Option<Stream>, R> {
         let Some(open) = self.open(key, CollectionKind::Stream)? else { return Ok(None) };
-        let state = self.typed(&open, &[STATE])?.unwrap_or_default();
+        let state = self.load_typed(&open, &[STATE])?.unwrap_or_default();
         Ok(Some(Stream { open, state }))
     }
 
@@ -234,7 +234,7 @@ impl<R: Rows> View<'_, R> {
     pub(super) fn open_group(&self, key: &Key, name: &[u8]) -> ActResult<Option<(Stream, Group)>, R> {
         check_name(name)?;
         let Some(stream) = self.open_stream(key)? else { return Ok(None) };
-        Ok(self.typed(&stream.open, &entry_key(GROUP, name))?.map(|group| (stream, group)))
+        Ok(self.load_typed(&stream.open, &entry_key(GROUP, name))?.map(|group| (stream, group)))
     }
 
     /// Opens a group, or fails with `NOGROUP`. `rest` is appended to the error's text.
@@ -246,7 +246,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     pub(super) fn entry(&self, stream: &Stream, id: StreamId) -> ActResult<Option<Entry>, R> {
-        Ok(self.typed(&stream.open, &entry_key(ELEMENT, &name_of(id)))?.map(|fields| (id, fields)))
+        Ok(self.load_typed(&stream.open, &entry_key(ELEMENT, &name_of(id)))?.map(|fields| (id, fields)))
     }
 
     pub(super) fn entries(&self, stream: &Stream, range: IdRange) -> ActResult<Vec<Entry>, R> {
@@ -278,22 +278,22 @@ impl<R: Rows> View<'_, R> {
     pub(super) fn entries_reversed(&self, stream: &Stream, range: IdRange) -> ActResult<Vec<Entry>, R> {
         let range = within(stream, range);
         let mut entries = if stream.open.head.contents.is_some() {
-            let behind = [&name_of(range.end)[..], &[0]].concat();
-            let length = self.count_between(&stream.open, &[ELEMENT], &name_of(range.start), &behind)?;
+            let after_end = [&name_of(range.end)[..], &[0]].concat();
+            let length = self.count_between(&stream.open, &[ELEMENT], &name_of(range.start), &after_end)?;
             self.entries_after(stream, range, length.saturating_sub(range.count))?
         } else {
-            let turned_range = IdRange { start: turned(range.end), end: turned(range.start), ..range };
+            let turned_range = IdRange { start: invert_id(range.end), end: invert_id(range.start), ..range };
             let Some(oldest) = self.ids(stream, &[REVERSED], turned_range, 0)?.pop() else {
                 return Ok(Vec::new());
             };
-            self.entries(stream, IdRange { start: turned(oldest), ..range })?
+            self.entries(stream, IdRange { start: invert_id(oldest), ..range })?
         };
         entries.reverse();
         Ok(entries)
     }
 
     /// Loads the pending entries that pass `is_wanted`, for a whole group or one of its consumers.
-    pub(super) fn pending(
+    pub(super) fn pending_entries(
         &self,
         stream: &Stream,
         group: &[u8],
@@ -309,7 +309,7 @@ impl<R: Rows> View<'_, R> {
             }
             is_wanted
         };
-        let Some(consumer) = consumer.filter(|_| stream.open.whole_tree().is_some()) else {
+        let Some(consumer) = consumer.filter(|_| stream.open.complete_tree().is_some()) else {
             let prefix = key_in(PENDING, group, &[]);
             return self.by_id(&stream.open, &prefix, range, 0, &is_loaded, |_| size_of::<StreamId>());
         };
@@ -320,7 +320,7 @@ impl<R: Rows> View<'_, R> {
             let ids = self.ids(stream, &prefix, IdRange { start, count, ..range }, 0)?;
             rest = ids.last().filter(|_| ids.len() as u64 == count).and_then(|last| last.next());
             for id in ids {
-                let pending = self.typed(&stream.open, &key_in(PENDING, group, &name_of(id)))?;
+                let pending = self.load_typed(&stream.open, &key_in(PENDING, group, &name_of(id)))?;
                 found.extend(pending.filter(is_loaded).map(|pending| (id, pending)));
             }
         }
@@ -328,7 +328,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     pub(super) fn consumers(&self, stream: &Stream, group: &[u8]) -> ActResult<Vec<(Bytes, Consumer)>, R> {
-        self.named(&stream.open, &key_in(CONSUMER, group, &[]))
+        self.load_named(&stream.open, &key_in(CONSUMER, group, &[]))
     }
 }
 
@@ -367,7 +367,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         match key.split_first() {
             Some((&REVERSED, _)) => return Ok(()),
             Some((&PENDING, name)) => {
-                let ((group, id), pending) = (split_group(name), self.view().decoded::<PendingEntry>(value)?);
+                let ((group, id), pending) =
+                    (split_group(name), self.view().decode_value::<PendingEntry>(value)?);
                 self.set_entry(open, &by_consumer(group, &pending.consumer, id), Some(&[]))?;
             }
             _ => {}
@@ -379,7 +380,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         if stream.open.head.contents.is_some() {
             return Ok(());
         }
-        self.set_entry(&mut stream.open, &entry_key(REVERSED, &name_of(turned(id))), value)
+        self.set_entry(&mut stream.open, &entry_key(REVERSED, &name_of(invert_id(id))), value)
     }
 
     pub(super) fn put_entry(
@@ -428,7 +429,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         change: &dyn Fn(&mut Consumer),
     ) -> ActResult<(), R> {
         let key = key_in(CONSUMER, group, name);
-        let mut consumer = self.view().typed(&stream.open, &key)?.unwrap_or_else(|| {
+        let mut consumer = self.view().load_typed(&stream.open, &key)?.unwrap_or_else(|| {
             self.notify(&stream.open.key_row.key, 't', "xgroup-createconsumer");
             Consumer::default()
         });
@@ -449,7 +450,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         let (id, packed) = (name_of(id), new.as_ref().map(pack));
         let key = key_in(PENDING, group, &id);
         let old = self.swap_entry(&mut stream.open, &key, packed.as_deref())?;
-        let old: Option<PendingEntry> = old.map(|old| self.view().decoded(&old)).transpose()?;
+        let old: Option<PendingEntry> = old.map(|old| self.view().decode_value(&old)).transpose()?;
         let [from, to] = [&old, &new].map(|pending| pending.as_ref().map(|pending| &pending.consumer));
         for (consumer, change) in [(from, -1), (to, 1)].into_iter().filter(|_| from != to) {
             let Some(consumer) = consumer else { continue };

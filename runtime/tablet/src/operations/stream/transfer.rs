@@ -36,7 +36,7 @@ impl<R: Rows> View<'_, R> {
         Ok(Value::Text(pack(&self.stream_page(&stream, from, PAGE_BYTES)?)))
     }
 
-    pub fn whole_stream(&self, key: &Key) -> ActResult<Vec<StreamPart<Bytes>>, R> {
+    pub fn all_stream_parts(&self, key: &Key) -> ActResult<Vec<StreamPart<Bytes>>, R> {
         match self.stream_page(&self.existing_stream(key)?, &[], ANSWER_MAX_BYTES)? {
             (parts, None) => Ok(parts),
             _ => fault(Fault::AnswerTooLarge),
@@ -70,18 +70,18 @@ impl<R: Rows> View<'_, R> {
         value: &[u8],
     ) -> ActResult<StreamPart<Bytes>, R> {
         Ok(match mark {
-            ELEMENT => StreamPart::Entry { id: id_of(name), fields: self.decoded(value)? },
+            ELEMENT => StreamPart::Entry { id: id_of(name), fields: self.decode_value(value)? },
             STATE => {
-                let State { last, added, deleted_max, .. } = self.decoded(value)?;
+                let State { last, added, deleted_max, .. } = self.decode_value(value)?;
                 StreamPart::State { last, added, deleted_max }
             }
             GROUP => {
-                let Group { last, entries_read } = self.decoded(value)?;
+                let Group { last, entries_read } = self.decode_value(value)?;
                 StreamPart::Group { group: Bytes::copy_from_slice(name), last, entries_read }
             }
             CONSUMER => {
                 let (group, consumer) = split_group(name);
-                let Consumer { seen_ms, .. } = self.decoded(value)?;
+                let Consumer { seen_ms, .. } = self.decode_value(value)?;
                 StreamPart::Consumer {
                     group: Bytes::copy_from_slice(group),
                     consumer: Bytes::copy_from_slice(consumer),
@@ -90,7 +90,7 @@ impl<R: Rows> View<'_, R> {
             }
             _ => {
                 let (group, id) = split_group(name);
-                let PendingEntry { consumer, delivered_ms, deliveries } = self.decoded(value)?;
+                let PendingEntry { consumer, delivered_ms, deliveries } = self.decode_value(value)?;
                 StreamPart::Pending {
                     group: Bytes::copy_from_slice(group),
                     consumer,
@@ -171,7 +171,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         open: OpenCollection,
         elements: &[Element],
     ) -> ActResult<OpenCollection, R> {
-        let state = self.view().typed(&open, &[STATE])?.unwrap_or_default();
+        let state = self.view().load_typed(&open, &[STATE])?.unwrap_or_default();
         let mut stream = Stream { open, state };
         for element in elements {
             match element {

@@ -34,13 +34,13 @@ pub fn carry_out(text: &mut [u8], act: &BitFieldAct) -> Value {
             let old = get(text, field);
             // An unsigned field interprets a negative number as a very large one.
             let wanted = if field.is_signed { i128::from(number) } else { i128::from(number as u64) };
-            let Some(number) = fitted(field, wanted, overflow) else { return Value::Nil };
+            let Some(number) = apply_overflow(field, wanted, overflow) else { return Value::Nil };
             put(text, field, number);
             Value::Integer(old)
         }
-        BitFieldAct::Increment(field, by, overflow) => {
-            let wanted = i128::from(get(text, field)) + i128::from(by);
-            let Some(number) = fitted(field, wanted, overflow) else { return Value::Nil };
+        BitFieldAct::Increment(field, delta, overflow) => {
+            let wanted = i128::from(get(text, field)) + i128::from(delta);
+            let Some(number) = apply_overflow(field, wanted, overflow) else { return Value::Nil };
             put(text, field, number);
             Value::Integer(number)
         }
@@ -50,16 +50,16 @@ pub fn carry_out(text: &mut [u8], act: &BitFieldAct) -> Value {
 fn get(text: &[u8], field: BitField) -> i64 {
     let bits = field.offset..field.offset + u64::from(field.bits);
     let number = bits.fold(0_u64, |number, at| number << 1 | u64::from(bits::get(text, at)));
-    extended(field, number)
+    sign_extend(field, number)
 }
 
 /// Truncates a number to the field's width, and sign-extends it if the field is signed.
-fn extended(field: BitField, number: u64) -> i64 {
+fn sign_extend(field: BitField, number: u64) -> i64 {
     let unused = 64 - u32::from(field.bits);
     if field.is_signed { (number << unused) as i64 >> unused } else { (number << unused >> unused) as i64 }
 }
 
-fn fitted(field: BitField, wanted: i128, overflow: Overflow) -> Option<i64> {
+fn apply_overflow(field: BitField, wanted: i128, overflow: Overflow) -> Option<i64> {
     let (min, max) = if field.is_signed {
         (-(1_i128 << (field.bits - 1)), (1_i128 << (field.bits - 1)) - 1)
     } else {
@@ -67,7 +67,7 @@ fn fitted(field: BitField, wanted: i128, overflow: Overflow) -> Option<i64> {
     };
     match overflow {
         _ if (min..=max).contains(&wanted) => Some(wanted as i64),
-        Overflow::Wrap => Some(extended(field, wanted as u64)),
+        Overflow::Wrap => Some(sign_extend(field, wanted as u64)),
         Overflow::Saturate => Some(wanted.clamp(min, max) as i64),
         Overflow::Fail => None,
     }
@@ -92,11 +92,11 @@ mod tests {
             {
                 let mut text = vec![0xff_u8; 9];
                 carry_out(&mut text, &BitFieldAct::Set(field, 100, Overflow::Wrap));
-                let told = carry_out(&mut text, &act(field, overflow));
-                let told = if let Value::Integer(number) = told { Some(number) } else { None };
-                assert_eq!(told, want, "{field:?} {overflow:?}");
-                let (before, behind) = (text[0] >> 5, bits::get(&text, 3 + u64::from(bits)));
-                assert!(before == 7 && behind, "only the field changes");
+                let answer = carry_out(&mut text, &act(field, overflow));
+                let answer = if let Value::Integer(number) = answer { Some(number) } else { None };
+                assert_eq!(answer, want, "{field:?} {overflow:?}");
+                let (before, after) = (text[0] >> 5, bits::get(&text, 3 + u64::from(bits)));
+                assert!(before == 7 && after, "only the field changes");
             }
         };
         let more = |field, overflow| BitFieldAct::Increment(field, 100, overflow);

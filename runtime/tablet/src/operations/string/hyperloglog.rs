@@ -14,7 +14,7 @@ impl<R: Rows> View<'_, R> {
         self.text(key)?.map(|text| HyperLogLog::decode(&text).or_else(refuse)).transpose()
     }
 
-    pub(crate) fn united(&self, key: &Key, others: &[Bytes]) -> ActResult<HyperLogLog, R> {
+    pub(crate) fn union_of(&self, key: &Key, others: &[Bytes]) -> ActResult<HyperLogLog, R> {
         let mut all = self.hyperloglog(key)?.unwrap_or_default();
         for other in others {
             if let Some(other) = self.hyperloglog(&key_of(&key.namespace, other))? {
@@ -37,7 +37,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     pub(crate) fn unite(&mut self, key: &Key, sources: &[Bytes]) -> ActResult<Value, R> {
-        let all = self.view().united(key, sources)?;
+        let all = self.view().union_of(key, sources)?;
         self.change_string(key, all.encode().into())?;
         Ok(Value::OKAY)
     }

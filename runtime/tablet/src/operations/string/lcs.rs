@@ -21,7 +21,7 @@ struct Lengths {
 }
 
 impl Lengths {
-    fn of(one: &[u8], other: &[u8]) -> Lengths {
+    fn compute(one: &[u8], other: &[u8]) -> Lengths {
         let width = other.len() + 1;
         let mut all = vec![0_u32; (one.len() + 1) * width];
         for (i, a) in one.iter().enumerate() {
@@ -56,27 +56,27 @@ impl Lengths {
 
 pub fn longest(one: &[u8], other: &[u8]) -> Vec<u8> {
     let mut common = Vec::new();
-    Lengths::of(one, other).walk(one, other, |i, _| common.push(one[i]));
+    Lengths::compute(one, other).walk(one, other, |i, _| common.push(one[i]));
     common.reverse();
     common
 }
 
 /// Builds the answer of `LCS IDX`: the matches from last to first, and the total length.
 pub fn ranges(one: &[u8], other: &[u8], length_min: u64, with_length: bool) -> Value {
-    let lengths = Lengths::of(one, other);
+    let lengths = Lengths::compute(one, other);
     let mut all: Vec<Match> = Vec::new();
     lengths.walk(one, other, |i, j| match all.last_mut() {
         Some(last) if last.one.0 == i + 1 && last.other.0 == j + 1 => (last.one.0, last.other.0) = (i, j),
         _ => all.push(Match { one: (i, i), other: (j, j) }),
     });
     let pair = |(from, to): (usize, usize)| Value::Array(vec![Value::count(from), Value::count(to)]);
-    let told = all.iter().filter(|found| found.length() as u64 >= length_min).map(|found| {
+    let matches = all.iter().filter(|found| found.length() as u64 >= length_min).map(|found| {
         let length = with_length.then(|| Value::count(found.length()));
         Value::Array([pair(found.one), pair(found.other)].into_iter().chain(length).collect())
     });
     Value::Map(vec![
         Value::Text("matches".into()),
-        Value::Array(told.collect()),
+        Value::Array(matches.collect()),
         Value::Text("len".into()),
         Value::Integer(i64::from(lengths.at(one.len(), other.len()))),
     ])

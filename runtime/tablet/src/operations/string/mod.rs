@@ -11,7 +11,7 @@ use dkc_kv::number::{CounterError, Delta};
 use dkc_kv::operation::{BitFieldAct, BitOperator, Condition, SetAnswer, StringAct};
 use dkc_kv::{Expiry, Fault, Key, Recache, Record, Value, decimal, number};
 
-use super::{ActResult, EarlyExit, fault, misrouted};
+use super::{ActResult, EarlyExit, fault, misrouted_error};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::paged_string::{Edit, Text};
@@ -78,7 +78,7 @@ impl<R: Rows> View<'_, R> {
             | StringAct::Increment { .. }
             | StringAct::IncrementFloat { .. }
             | StringAct::SetBit { .. }
-            | StringAct::BitOperation { .. } => return misrouted(),
+            | StringAct::BitOperation { .. } => return misrouted_error(),
         })
     }
 
@@ -91,7 +91,7 @@ impl<R: Rows> View<'_, R> {
     fn locate(&self, key: &Key) -> ActResult<Option<Text>, R> {
         let key_row = self.find_row(key)?;
         check_type(&key_row)?;
-        Ok(Text::of(&key_row))
+        Ok(Text::from_row(&key_row))
     }
 
     /// Loads two strings for `LCS`, and fails if they are too long to compare.
@@ -199,7 +199,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             | StringAct::BitCount { .. }
             | StringAct::BitPosition { .. }
             | StringAct::LongestCommon { .. }
-            | StringAct::CommonRanges { .. } => misrouted(),
+            | StringAct::CommonRanges { .. } => misrouted_error(),
         }
     }
 

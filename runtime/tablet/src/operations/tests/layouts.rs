@@ -32,7 +32,7 @@ const COMMANDS: &str = "\
     xgroup delconsumer {t}x g c%|xinfo stream {t}x full count 2|xinfo stream {t}x|\
     copy @ {t}other replace|object encoding @|type @";
 
-fn filling() -> Vec<String> {
+fn fill_commands() -> Vec<String> {
     let all = |each: fn(u64) -> String| (1..=ELEMENTS).map(each).collect::<Vec<_>>().join(" ");
     let mut lines = vec![
         format!("rpush {{t}}l {}", all(|n| format!("m{}", n % 900))),
@@ -82,10 +82,10 @@ impl Replica {
 fn rows_trees_and_conversions_give_the_same_answers() {
     let mut replicas = [Replica::new(), Replica::with_trees(), Replica::new()];
     let check = |replicas: &mut [Replica; 3], now_ms: u64, line: &str| {
-        let [rows, trees, converted] = replicas.each_mut().map(|replica| replica.says(now_ms, line));
+        let [rows, trees, converted] = replicas.each_mut().map(|replica| replica.execute(now_ms, line));
         assert_eq!((&trees, &converted), (&rows, &rows), "{line}");
     };
-    filling().iter().for_each(|line| check(&mut replicas, 1, line));
+    fill_commands().iter().for_each(|line| check(&mut replicas, 1, line));
     replicas[2].start_trees();
     let (mut now_ms, mut seed, mut half_converted) = (1, 0, BTreeSet::new());
     let mut draw = |bound| {
@@ -132,11 +132,11 @@ fn rows_trees_and_conversions_give_the_same_answers() {
 fn a_small_collection_is_one_row_and_leaves_no_garbage() {
     let mut replica = Replica::with_trees();
     for line in ["hset h a 1 b 2", "sadd s a b", "zadd z 1 a 2 b", "rpush l a b", "xadd x * f v"] {
-        replica.says(1, line);
+        replica.execute(1, line);
     }
     assert_eq!([KIND_DATA, KIND_ELEMENT].map(|kind| replica.of_kind(kind).count()), [5, 0]);
     for key in ["h", "s", "z", "l", "x"] {
-        replica.says(1, &format!("del {key}"));
+        replica.execute(1, &format!("del {key}"));
     }
     assert_eq!([KIND_DATA, KIND_GARBAGE].map(|kind| replica.of_kind(kind).count()), [0, 0]);
 }
@@ -145,7 +145,7 @@ fn a_small_collection_is_one_row_and_leaves_no_garbage() {
 fn quotas_count_indexes_times_consumers_and_pending_entries() {
     let mut replica = Replica::with_trees();
     for line in ["hset h field 1", "xadd x 1-1 f v", "xgroup create x g 0", "zadd z 1 a"] {
-        replica.says(1, line);
+        replica.execute(1, line);
     }
     for (growing, shrinking, least_bytes) in [
         ("hpexpire h 1000 fields 1 field", "hpersist h fields 1 field", 2 * (5 + 8)),
@@ -154,9 +154,9 @@ fn quotas_count_indexes_times_consumers_and_pending_entries() {
         ("zadd z 2 member", "zrem z member", 2 * (6 + 8)),
     ] {
         let (_, before) = replica.tablet.counted();
-        replica.says(1, growing);
+        replica.execute(1, growing);
         let (_, grown) = replica.tablet.counted();
-        replica.says(1, shrinking);
+        replica.execute(1, shrinking);
         assert!(grown >= before + least_bytes, "{growing}");
         assert!(replica.tablet.counted().1 + least_bytes <= grown, "{shrinking}");
     }
@@ -196,12 +196,12 @@ impl crate::Rows for Counted<'_> {
 fn a_scan_with_an_uncached_cursor_reads_one_step_and_misses_nothing() {
     let mut replica = Replica::with_trees();
     let members: Vec<String> = (0..12_000).map(|number| format!("m{number:05}")).collect();
-    replica.says(1, &format!("sadd s {}", members.join(" ")));
+    replica.execute(1, &format!("sadd s {}", members.join(" ")));
     let (mut after, mut seen, mut reads) = (0, Vec::new(), Vec::new());
     while after != 0 || seen.is_empty() {
         if reads.len() == 10 {
             // The cursor's element moves far from its recorded position.
-            replica.says(1, &format!("srem s {}", members[..5000].join(" ")));
+            replica.execute(1, &format!("srem s {}", members[..5000].join(" ")));
         }
         replica.reopen();
         let step = Operation { key: "s".into(), act: Act::Set(SetAct::Scan { after, count: 10 }) };

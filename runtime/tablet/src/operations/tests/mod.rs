@@ -237,8 +237,8 @@ macro_rules! holds {
 }
 
 impl Model {
-    fn carry_out(&mut self, what: &Do) -> Value {
-        let value = self.change(what);
+    fn carry_out(&mut self, action: &Do) -> Value {
+        let value = self.change(action);
         self.0.retain(|_, holds| match holds {
             Holds::Text(_) => true,
             Holds::List(inner) => !inner.is_empty(),
@@ -249,8 +249,8 @@ impl Model {
         value
     }
 
-    fn change(&mut self, what: &Do) -> Value {
-        match what.clone() {
+    fn change(&mut self, action: &Do) -> Value {
+        match action.clone() {
             Do::Push(n, end, elements) => {
                 let list = holds!(self, n, List);
                 for element in elements {
@@ -434,9 +434,9 @@ proptest! {
 }
 
 impl Replica {
-    fn says(&mut self, now_ms: u64, line: &str) -> Value {
-        let words: Vec<Bytes> = line.split(' ').map(|word| word.to_owned().into()).collect();
-        let Ok(Request::Operation(operation)) = request(&words, 0) else { panic!("{line}") };
+    fn execute(&mut self, now_ms: u64, line: &str) -> Value {
+        let args: Vec<Bytes> = line.split(' ').map(|word| word.to_owned().into()).collect();
+        let Ok(Request::Operation(operation)) = request(&args, 0) else { panic!("{line}") };
         let write = Write::Operations(Box::new(Operations::one(Namespace::default(), operation)));
         self.reopen();
         match self.apply(now_ms, &[write]).remove(0) {
@@ -464,7 +464,7 @@ fn fields_expire_one_by_one_and_the_key_expires_with_the_last() {
     ] {
         let all = want.iter().copied().map(Value::Integer).collect();
         assert_eq!(
-            replica.says(now_ms, line),
+            replica.execute(now_ms, line),
             if let [one] = want { Value::Integer(*one) } else { Value::Array(all) },
             "{line}"
         );
@@ -477,8 +477,8 @@ fn fields_expire_one_by_one_and_the_key_expires_with_the_last() {
 fn one_batch_removes_the_rows_of_many_small_collections() {
     let mut replica = Replica::new();
     for number in 0..100 {
-        replica.says(1, &format!("sadd s{number} a b"));
-        replica.says(1, &format!("pexpireat s{number} 5"));
+        replica.execute(1, &format!("sadd s{number} a b"));
+        replica.execute(1, &format!("pexpireat s{number} 5"));
     }
     (5..7).for_each(|now_ms| drop(replica.apply(now_ms, &[])));
     assert_eq!(replica.of_kind(KIND_ELEMENT).count(), 0);

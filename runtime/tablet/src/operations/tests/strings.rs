@@ -21,8 +21,8 @@ fn key(name: &str) -> Key {
 
 /// A Redis command. `value` is its last argument.
 fn command(line: &str, value: Option<&[u8]>) -> Write {
-    let words = line.split(' ').map(str::as_bytes).chain(value).map(Bytes::copy_from_slice);
-    let Ok(Request::Operation(operation)) = request(&Vec::from_iter(words), 0) else { panic!("{line}") };
+    let args = line.split(' ').map(str::as_bytes).chain(value).map(Bytes::copy_from_slice);
+    let Ok(Request::Operation(operation)) = request(&Vec::from_iter(args), 0) else { panic!("{line}") };
     Write::Operations(Box::new(Operations::one(Namespace::default(), operation)))
 }
 
@@ -151,19 +151,19 @@ fn command_on_part(dice: &mut Dice, name: &str, model: &mut Vec<u8>) -> (Write, 
         }
         7 => (format!("getbit {name} {at}"), Value::flag(bit(model, at))),
         8 => {
-            let (words, range) = dice.range(length, 8);
-            (format!("getrange {name} {words}"), Value::Text(model[range].to_vec().into()))
+            let (args, range) = dice.range(length, 8);
+            (format!("getrange {name} {args}"), Value::Text(model[range].to_vec().into()))
         }
         9 => {
-            let (words, range) = dice.range(length, unit);
+            let (args, range) = dice.range(length, unit);
             let ones = (range.start * unit..range.end * unit).filter(|at| bit(model, *at)).count();
-            (format!("bitcount {name} {words} {unit_word}"), Value::count(ones))
+            (format!("bitcount {name} {args} {unit_word}"), Value::count(ones))
         }
         10 | 11 if length > 0 => {
-            let (words, range) = dice.range(length, unit);
+            let (args, range) = dice.range(length, unit);
             let found = (range.start * unit..range.end * unit).find(|at| bit(model, *at) == (wanted == 1));
             let answer = found.map_or(Value::Integer(-1), Value::count);
-            (format!("bitpos {name} {wanted} {words} {unit_word}"), answer)
+            (format!("bitpos {name} {wanted} {args} {unit_word}"), answer)
         }
         _ => (format!("strlen {name}"), Value::count(length)),
     };
@@ -316,11 +316,11 @@ fn both_halves_of_a_split_keep_and_count_their_paged_strings() {
     names.sort_by_key(|name| slot(name));
     let mut parent = Replica::with_pages(&["setrange a 40000 x", "setrange b 40000 x"]);
     let split = Split { child: TabletId(2), first_slot: slot(names[1]), epoch: 0, voters: vec![NodeId(1)] };
-    let (changes, birth) = parent.tablet.split(&split).unwrap();
+    let (changes, child_state) = parent.tablet.split(&split).unwrap();
     let mut child = Replica::new();
     child.rows.extend(parent.rows.clone().split_off(&vec![KIND_DATA]));
     write_changes(&mut parent.rows, changes);
-    write_changes(&mut child.rows, birth.rows);
+    write_changes(&mut child.rows, child_state.rows);
     child.reopen();
     assert!(*child.tablet.slots().start() > SlotId(0));
     for (mut replica, name) in [parent, child].into_iter().zip(names) {
@@ -362,8 +362,8 @@ fn a_read_between_the_writes_of_a_pipeline_gets_the_whole_string() {
     let write = Write::Operations(Box::new(Operations { key: key("k"), watched: None, all: Vec::new() }));
     let item = Item { session: 0, sequence: 0, answered_below: 0, is_retry: false, write };
     let batch = Batch { now_ms: 1, epoch: 1, items: vec![item] };
-    let rehearsed = Evaluation::new(&replica.tablet, &batch, 1).run(&replica.rows, &batch, &NoScripts);
-    assert!(rehearsed.unwrap().large_answers == [Some(logged_read::pack(replica.get("k")))]);
+    let evaluated = Evaluation::new(&replica.tablet, &batch, 1).run(&replica.rows, &batch, &NoScripts);
+    assert!(evaluated.unwrap().large_answers == [Some(logged_read::pack(replica.get("k")))]);
 }
 
 /// Counts the bytes that are read.
