@@ -1,5 +1,7 @@
 //! The admin shell `dkc`, which deploys and operates clusters of the dkc key-value store over SSH.
 //!
+//! This crate is not meant for other programs. Only the items that release 0.2.0 made public are stable.
+//!
 //! The shell runs one command, a batch or an interactive prompt. It also links the daemon: invoked as `dkcd`
 //! or `dkc daemon`, the same executable runs a node, so the shell can deploy itself. The executable only
 //! calls [`main()`], so that tests can use this library. A release build does not optimise it. The loops that
@@ -51,6 +53,8 @@
 //! 6. [`store`] manages the inventory directory, and [`archive`] defines exports and backups.
 //!
 //! To add a verb or a subcommand, follow "Adding a shell command" in `CONTRIBUTING.md`.
+
+#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 
 mod arguments;
 mod authority;

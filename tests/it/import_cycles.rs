@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Returns the `lib.rs` of every crate of the product.
-fn roots(workspace: &Path) -> Vec<PathBuf> {
+pub fn roots(workspace: &Path) -> Vec<PathBuf> {
     let parts = fs::read_dir(workspace.join("runtime")).unwrap().map(|entry| entry.unwrap().path());
     let crates = parts.chain([".", "inventory", "runtime"].map(|folder| workspace.join(folder)));
     crates.map(|folder| folder.join("src/lib.rs")).filter(|root| root.exists()).collect()

@@ -67,6 +67,7 @@ mod procedures;
 mod prometheus;
 mod prompt;
 mod prompt_colours;
+mod public_items;
 mod push_pull;
 mod quotas;
 mod recover;

@@ -1,6 +1,8 @@
 //! Reads and writes the files in which data leaves and enters a cluster: exports, backups and the files of
 //! Redis.
 //!
+//! This crate is not meant for other programs. Only the items that release 0.2.0 made public are stable.
+//!
 //! An export is a file of JSON lines. A backup is a manifest and a set of compressed, optionally encrypted
 //! exports, called chunks. Only the shell uses this crate, which it re-exports as `dkc::archive`. The crate
 //! never contacts a node: the shell fetches and sends the records. Every record passes through this code, so
@@ -32,6 +34,8 @@
 //! 4. [`import::Files`] is the entry point of an import.
 //! 5. [`migrate`] explains how a live Redis is copied and followed.
 //! 6. [`continuous`] stores the change feed, and computes the state at a past moment from it.
+
+#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 
 mod batches;
 mod blocks;

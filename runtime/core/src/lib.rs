@@ -1,8 +1,8 @@
 //! The paths under which releases up to 0.2.0 offered the pure logic of dkc.
 //!
-//! This crate only re-exports, so that programs written against those releases keep compiling. New code
-//! should use the crates that own the items: [`dkc_base`], [`dkc_kv`], [`dkc_cluster`], [`dkc_resp`],
-//! [`dkc_memcache`] and [`dkc_tablet`].
+//! This crate is not meant for new programs. It only re-exports, so that programs written against those
+//! releases keep compiling. dkc's own code uses the crates that own the items: [`dkc_base`], [`dkc_kv`],
+//! [`dkc_cluster`], [`dkc_resp`], [`dkc_memcache`] and [`dkc_tablet`].
 //!
 //! *Invariant:* every path here keeps compiling. If you move or rename an item, change the right-hand side of
 //! its line, for example to `pub use dkc_kv::NewName as OldName`. Do not add new items.

@@ -1,5 +1,7 @@
 //! Defines the key-value commands and replies of dkc, and their binary encodings.
 //!
+//! This crate is not meant for other programs. Only the items that release 0.2.0 made public are stable.
+//!
 //! Every client protocol is translated into this one vocabulary. `dkc-memcache` and `dkc-resp` create
 //! commands, `dkc-router` sends them to a server, the Raft log stores the writes, and `dkc-tablet` executes
 //! them. This crate executes nothing itself and knows nothing about slots, tablets or sockets. [`Read`] and
@@ -42,6 +44,7 @@
 //! 5. [`channels`] describes the long-polling protocol for publish/subscribe and blocked clients.
 //! 6. [`change`] defines the content of the change feed, and [`standby`] the writes of a standby cluster.
 
+#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![warn(missing_docs)]
 
 pub mod change;

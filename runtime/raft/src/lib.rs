@@ -1,5 +1,7 @@
 //! Runs one Raft group by connecting openraft to the shared log, the state store and the network.
 //!
+//! This crate is not meant for other programs. Only the items that release 0.2.0 made public are stable.
+//!
 //! A server opens one [`Group`] for each replica of a tablet that it holds, and one for the meta group.
 //! openraft elects leaders and replicates the log. This crate adds write batching, lease reads, streamed
 //! snapshots, hibernation and the repair of replicas. `dkc-server` decides which groups to open, and when to
@@ -63,6 +65,7 @@
 //! 5. [`inbound::messages`] has the checks that run before openraft sees a message.
 //! 6. [`repair`] handles replicas that have stopped or that differ from the others.
 
+#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![cfg_attr(feature = "simulation", allow(dead_code, reason = "a simulation has no files"))]
 
 pub mod codec;

@@ -1,6 +1,8 @@
 //! Sends each key-value command to the leader of its tablet, and retries it until it has a reply or reaches
 //! its deadline.
 //!
+//! This crate is not meant for other programs. Only the items that release 0.2.0 made public are stable.
+//!
 //! The [`Router`] hides leader changes, server failures and ring changes from its caller. Slaves use it for
 //! the commands of applications, and servers use it for their control socket. It does not parse client
 //! protocols, and it leaves connections to [`dkc_net`]. The tablets detect duplicate writes, using the
@@ -44,6 +46,8 @@
 //! 5. `in_flight/run.rs` extends the retry logic to ordered commands.
 //! 6. `watch.rs` keeps a slave's ring map up to date.
 //! 7. `partner.rs` sends the commands to another cluster after a standby was promoted.
+
+#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 
 mod batch;
 mod cached_reads;

@@ -1,5 +1,7 @@
 //! The slave role of dkc: a proxy that speaks the Redis and memcached protocols to applications.
 //!
+//! This crate is not meant for other programs. Only the items that release 0.2.0 made public are stable.
+//!
 //! A slave runs next to the applications and holds no data. It listens on one address for each *pair* (an
 //! address with a protocol and a namespace), turns requests into `dkc_kv` commands, and writes the replies in
 //! request order. It also owns all per-connection state, such as logins, transactions and subscriptions. The
@@ -103,6 +105,8 @@
 //! 6. `upstream/mod.rs` explains how keys migrate from an existing store.
 //! 7. `activity/mod.rs` finds the slow commands, hot keys and busy clients that `dkc top` shows.
 //! 8. `partner/mod.rs` makes the slave follow when a standby cluster is promoted.
+
+#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 
 mod activity;
 mod admission;

@@ -1,5 +1,7 @@
 //! The replicated state machine of one tablet: it turns committed log entries into row changes and replies.
 //!
+//! This crate is not meant for other programs. Only the items that release 0.2.0 made public are stable.
+//!
 //! The crate implements the memcached and Redis commands, expiry, flushes, sessions and splits on top of an
 //! ordered key-value store, which it sees through the [`Rows`] trait. `dkc-raft` keeps one [`Tablet`] for
 //! each replica and calls it for every committed entry and every read. The crate does no I/O, reads no clock
@@ -52,6 +54,7 @@
 //! 6. [`evaluation`] explains how scripts run on the leader alone.
 //! 7. `operations/feed/mod.rs` translates between rows and the change feed.
 
+#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![warn(missing_docs)]
 
 mod apply;
