@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use serde::Deserialize;
-use serde::de::value::{BytesDeserializer, Error};
+use serde::de::value::{Error, StrDeserializer};
 
 use super::FieldExpiries;
 use crate::change::Kind;
@@ -32,7 +32,7 @@ pub struct PartReader {
 impl PartReader {
     /// Takes the reply to `TYPE`. Returns `None` if the key is not a collection.
     pub fn new(type_name: &[u8], count: u32) -> Option<PartReader> {
-        let kind = Kind::deserialize(BytesDeserializer::<Error>::new(type_name)).ok()?;
+        let kind = Kind::deserialize(StrDeserializer::<Error>::new(str::from_utf8(type_name).ok()?)).ok()?;
         Some(PartReader { kind, count })
     }
 
@@ -112,4 +112,17 @@ pub fn field_expiries(pairs: &[(Bytes, Bytes)], times: &[Value]) -> FieldExpirie
         _ => None,
     };
     pairs.iter().zip(times).filter_map(expiry).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reply_to_type_selects_the_kind_of_collection() {
+        let kind = |name: &str| PartReader::new(name.as_bytes(), 1).map(|reader| reader.kind);
+        let kinds = [Kind::List, Kind::Hash, Kind::Set, Kind::SortedSet, Kind::Stream];
+        assert_eq!(["list", "hash", "set", "zset", "stream"].map(kind), kinds.map(Some));
+        assert_eq!(["string", "none"].map(kind), [None, None]);
+    }
 }
