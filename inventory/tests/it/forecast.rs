@@ -118,15 +118,16 @@ fn a_refused_resume_of_maintenance_does_not_advise_stopping_the_cluster() {
 
 #[test]
 fn a_refused_maintenance_of_two_hosts_advises_one_host_at_a_time() {
-    let mut stage = Stage::three();
-    let program = RunningProgram { digest: None, versions: ProgramVersions::own("0.3.0"), disk: None };
-    view(&mut stage, 0).status.as_mut().unwrap().program = Some(program);
-    let request = MaintenanceRequest {
-        operation: operation("maintenance"),
-        hosts: ["10.77.0.12".parse().unwrap(), "10.77.0.13".parse().unwrap()].into(),
-        action: MaintenanceAction::Enter { allow_silent: false },
-    };
-    let refused = plan::maintenance(&stage.inventory, &stage.observed, &request).unwrap_err();
-    let advice = ["maintenance enter 10.77.0.12     (one host at a time)", "status cluster -n c0"];
-    assert_eq!(refused.reasons[0].advice(), advice);
+    for mut stage in [Stage::three(), Stage::three().with_server_down(1)] {
+        let program = RunningProgram { digest: None, versions: ProgramVersions::own("0.3.0"), disk: None };
+        view(&mut stage, 0).status.as_mut().unwrap().program = Some(program);
+        let request = MaintenanceRequest {
+            operation: operation("maintenance"),
+            hosts: ["10.77.0.12".parse().unwrap(), "10.77.0.13".parse().unwrap()].into(),
+            action: MaintenanceAction::Enter { allow_silent: false },
+        };
+        let refused = plan::maintenance(&stage.inventory, &stage.observed, &request).unwrap_err();
+        let advice = ["maintenance enter 10.77.0.12     (one host at a time)", "status cluster -n c0"];
+        assert_eq!(refused.reasons[0].advice(), advice);
+    }
 }

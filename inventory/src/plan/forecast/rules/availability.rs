@@ -3,13 +3,11 @@
 //! Stopping all servers is a deliberate outage, and so is a restart that the cluster could not survive even
 //! in full health. Any other loss of the quorum is refused, unless `--allow-no-quorum` accepts it.
 
-use std::collections::BTreeSet;
-
 use super::{Case, Verdict, planned_absence};
 use crate::error_ids;
+use crate::plan::Refusal;
 use crate::plan::cluster_state::failures;
 use crate::plan::forecast::timeline::Moment;
-use crate::plan::{HostAction, Refusal};
 
 /// The end of the impact line of a plan that stops a whole cluster.
 pub const STOPPED: &str = "becomes unavailable; its data stays on disk";
@@ -101,9 +99,7 @@ fn refuse_quorum(case: &Case<'_>, Moment { assessment, .. }: &Moment) -> Refusal
 
 /// Returns what to do if the cluster needs the hosts of a maintenance. Stopping it is never the advice.
 fn maintenance_advice(case: &Case<'_>) -> impl Iterator<Item = String> {
-    let steps = case.plan.steps.iter();
-    let stops = steps.filter(|step| matches!(step.action.on_host(), Some(HostAction::StopNode { .. })));
-    let hosts: BTreeSet<_> = stops.map(|step| &step.host).collect();
+    let hosts = planned_absence::hosts_entering(case);
     let singly = hosts.first().filter(|_| hosts.len() > 1 && case.timeline.after.stopped > 0);
     let singly = singly.map(|host| format!("maintenance enter {host}     (one host at a time)"));
     let exit = planned_absence::find(case).map(|(_, exit)| exit);

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use dkc_base::ids::{HostAddress, NodeUuid};
 use dkc_cluster::meta::MemberChange;
 
 use super::{Case, Verdict};
@@ -15,6 +16,21 @@ pub fn is_maintenance(plan: &Plan) -> bool {
     plan.steps.iter().filter_map(|step| step.action.on_cluster()).any(|action| {
         matches!(action, ClusterAction::ChangeMembers { change: MemberChange::SetMaintenance { .. }, .. })
     })
+}
+
+/// Returns the hosts whose maintenance the plan begins, including those whose nodes are already down.
+pub(super) fn hosts_entering(case: &Case<'_>) -> BTreeSet<HostAddress> {
+    let mut entering = BTreeSet::<NodeUuid>::new();
+    for action in case.plan.steps.iter().filter_map(|step| step.action.on_cluster()) {
+        if let ClusterAction::ChangeMembers { change, .. } = action
+            && let MemberChange::SetMaintenance { nodes, is_on: true } = change
+        {
+            entering.extend(nodes);
+        }
+    }
+    let mut nodes = case.inventory.node_names();
+    nodes.retain(|node| case.inventory.uuid_of(node).is_some_and(|uuid| entering.contains(&uuid)));
+    nodes.iter().filter_map(|node| case.inventory.host_of(node)).collect()
 }
 
 /// Returns the cluster's servers in maintenance and the command that brings them back, if there are any.
