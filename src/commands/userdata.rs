@@ -199,9 +199,10 @@ impl Script<'_> {
         ];
         let lines =
             variables.iter().map(|(name, value)| format!("{name}='{}'\n", value.replace('\'', r"'\''")));
+        let (_, script) = SCRIPT.split_once('\n').expect("the first line is only for shellcheck");
         format!(
             "#!/bin/sh\n# Makes this machine a slave of the dkc cluster {cluster}. Written by: dkc userdata\n\
-             # It contains a token, which is a secret until it is used or expires.\n{}{SCRIPT}",
+             # It contains a token, which is a secret until it is used or expires.\n{}{script}",
             lines.collect::<String>()
         )
     }
