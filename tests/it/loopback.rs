@@ -50,8 +50,8 @@ impl Loopback {
         loopback
     }
 
-    /// The cluster of `support::cluster::founded` on loopback: three servers with three replicas, and a
-    /// slave. Also returns the port of the slave's memcached pair.
+    /// The cluster of `support::cluster::bootstrapped` on loopback: three servers with three replicas, and
+    /// a slave. Also returns the port of the slave's memcached pair.
     #[track_caller]
     pub fn bootstrapped() -> (Loopback, u16) {
         let loopback = Loopback::bare(4);

@@ -102,7 +102,7 @@ pub(super) fn apply_to(
     Ok(plan)
 }
 
-/// Builds the steps of a rolling configuration change. `turn` numbers the next free phase.
+/// Builds the steps of a rolling configuration change. `next_turn` numbers the next free phase.
 struct RollingApply<'a> {
     inventory: &'a Inventory,
     observed: &'a ObservedState,

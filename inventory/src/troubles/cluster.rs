@@ -91,7 +91,7 @@ fn quorum(context: &DiagnosisContext<'_>) -> Option<HealthProblem> {
 
 fn awaits_bootstrap(context: &DiagnosisContext<'_>, node: &NodeName) -> bool {
     let status = context.observed.node(node).and_then(|view| view.status.as_ref());
-    status.is_some_and(|status| matches!(&status.role, RoleStatus::Server(said) if !said.is_founded))
+    status.is_some_and(|status| matches!(&status.role, RoleStatus::Server(server) if !server.is_founded))
 }
 
 /// Reports a cluster with fewer than three servers that is configured for more replicas than it has servers,

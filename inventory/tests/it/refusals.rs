@@ -365,7 +365,7 @@ fn a_slave_without_a_pair_is_not_started() {
 }
 
 #[test]
-fn the_address_selects_one_of_several_pairs() {
+fn unregister_pair_needs_the_listen_address_if_a_slave_has_several_pairs() {
     use dkc_inventory::edit::{RegisterPair, UnregisterPair, register_pair, unregister_pair};
     let (inventory, _) = deployed();
     let second =

@@ -75,9 +75,9 @@ impl HostStore {
         let mut ssh = self.begin(script, file, more)?;
         // If the write fails, the script's error message explains why, so it is reported first.
         let written = ssh.0.stdin.take().map_or(Ok(()), |mut stdin| stdin.write_all(input));
-        let mut stderr_text = String::new();
-        let read = ssh.0.stdout.take().map_or(Ok(0), |mut stdout| stdout.read_to_string(&mut stderr_text));
-        ssh.wait_for_exit().and(written).and(read).map(|_| stderr_text)
+        let mut output = String::new();
+        let read = ssh.0.stdout.take().map_or(Ok(0), |mut stdout| stdout.read_to_string(&mut output));
+        ssh.wait_for_exit().and(written).and(read).map(|_| output)
     }
 }
 

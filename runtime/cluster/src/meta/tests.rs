@@ -666,7 +666,7 @@ proptest::proptest! {
             proptest::prop_assert_eq!(change(&mut state, node_in(*n)), "done");
         }
         let refused: Vec<String> =
-            leave.iter().map(|n| change(&mut state, node_out(*n))).filter(|said| said != "done").collect();
+            leave.iter().map(|n| change(&mut state, node_out(*n))).filter(|reply| reply != "done").collect();
         // The last server cannot be taken out of service. In that case there is nothing to compare.
         proptest::prop_assume!(refused.is_empty());
         proptest::prop_assert_eq!(after.len(), members as usize + come.len() - leave.len());
