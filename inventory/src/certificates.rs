@@ -62,9 +62,9 @@ pub fn rows(
     authority: Option<&CertificateView>,
     now_s: i64,
 ) -> Vec<CertificateRow> {
-    let mut own = empty("authority".into(), "authority");
+    let mut own = empty_row("authority".into(), "authority");
     match authority {
-        Some(found) => fill(&mut own, found, now_s),
+        Some(found) => fill_row(&mut own, found, now_s),
         None => own.notice = Some("not on this machine: certificates cannot be issued here".into()),
     }
     let nodes = inventory.nodes_of(cluster);
@@ -88,7 +88,7 @@ pub fn rows(
 }
 
 fn unknown_row(slave: UnknownSlave, now_s: i64) -> CertificateRow {
-    let mut row = empty(slave.node_uuid.to_string(), "slave");
+    let mut row = empty_row(slave.node_uuid.to_string(), "slave");
     row.notice = Some(slave.notice());
     row.until_s = slave.certificate_until_s;
     row.days_left = slave.certificate_until_s.map(|until_s| days_left(until_s, now_s));
@@ -99,7 +99,7 @@ fn unknown_row(slave: UnknownSlave, now_s: i64) -> CertificateRow {
 /// Builds the row of a slave that joined with a token. The shell cannot log in to that slave's host, so the
 /// data comes from the servers.
 fn joined_row(slave: JoinedSlave, cluster: &ClusterName, now_s: i64) -> CertificateRow {
-    let mut row = empty(NodeName::Slave(cluster.clone(), slave.id).to_string(), "slave");
+    let mut row = empty_row(NodeName::Slave(cluster.clone(), slave.id).to_string(), "slave");
     row.until_s = slave.certificate_until_s;
     row.days_left = slave.certificate_until_s.map(|until_s| days_left(until_s, now_s));
     row.namespaces = slave.namespaces.iter().map(|namespace| namespace.to_string()).collect();
@@ -112,7 +112,7 @@ fn joined_row(slave: JoinedSlave, cluster: &ClusterName, now_s: i64) -> Certific
 }
 
 fn row(inventory: &Inventory, observed: &ObservedState, node: &NodeName, now_s: i64) -> CertificateRow {
-    let mut row = empty(node.to_string(), if node.is_server() { "server" } else { "slave" });
+    let mut row = empty_row(node.to_string(), if node.is_server() { "server" } else { "slave" });
     let host = inventory.host_of(node);
     row.host = host.as_ref().map(|host| host.to_string());
     if let Some(HostView::Silent { message, .. }) = host.and_then(|host| observed.hosts.get(&host)) {
@@ -126,9 +126,9 @@ fn row(inventory: &Inventory, observed: &ObservedState, node: &NodeName, now_s: 
     row.issuer_days_left = view.issuer_days;
     match &view.certificate {
         Some(found) => {
-            fill(&mut row, found, now_s);
+            fill_row(&mut row, found, now_s);
             row.issuer = Some(issuer_name(inventory, node.cluster(), found.issuer));
-            row.notice = notice(view, found);
+            row.notice = renewal_notice(view, found);
         }
         None => row.notice = Some("no readable certificate".into()),
     }
@@ -137,7 +137,7 @@ fn row(inventory: &Inventory, observed: &ObservedState, node: &NodeName, now_s: 
 
 /// Returns a notice if the running node failed to renew its certificate, or uses a different certificate than
 /// the one in `file`.
-fn notice(view: &NodeView, file: &CertificateView) -> Option<String> {
+fn renewal_notice(view: &NodeView, file: &CertificateView) -> Option<String> {
     let in_use = view.status.as_ref()?.certificate.as_ref()?;
     match &in_use.trouble {
         Some(problem) => Some(format!("not renewed: {problem}")),
@@ -155,7 +155,7 @@ fn issuer_name(inventory: &Inventory, cluster: &ClusterName, issuer: Option<Node
     server.map_or_else(|| issuer.to_string(), |node| node.to_string())
 }
 
-fn fill(row: &mut CertificateRow, found: &CertificateView, now_s: i64) {
+fn fill_row(row: &mut CertificateRow, found: &CertificateView, now_s: i64) {
     (row.from_s, row.until_s) = (Some(found.from_s), Some(found.until_s));
     row.days_left = Some(days_left(found.until_s, now_s));
     row.fingerprint = Some(found.fingerprint.clone());
@@ -164,6 +164,6 @@ fn fill(row: &mut CertificateRow, found: &CertificateView, now_s: i64) {
     row.addresses = found.addresses.iter().map(|address| address.to_string()).collect();
 }
 
-fn empty(holder: String, role: &'static str) -> CertificateRow {
+fn empty_row(holder: String, role: &'static str) -> CertificateRow {
     CertificateRow { holder, role, ..CertificateRow::default() }
 }

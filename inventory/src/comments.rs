@@ -38,7 +38,7 @@ pub fn copy_comments(old: &str, new: &str, head: &str) -> String {
     let mut comments: BTreeMap<String, LineComments> = BTreeMap::new();
     let (mut place, mut pending) = (YamlPath::default(), Vec::new());
     for line in old.lines().filter(|line| !line.trim().is_empty() && line.trim() != head.trim()) {
-        let (text, comment) = split(line);
+        let (text, comment) = split_off_comment(line);
         if text.trim().is_empty() {
             pending.extend(comment.map(str::to_owned));
             continue;
@@ -56,7 +56,11 @@ pub fn copy_comments(old: &str, new: &str, head: &str) -> String {
     }
     let (mut place, mut out) = (YamlPath::default(), String::with_capacity(new.len()));
     for line in new.lines() {
-        let found = if split(line).0.trim().is_empty() { None } else { comments.remove(&place.enter(line)) };
+        let found = if split_off_comment(line).0.trim().is_empty() {
+            None
+        } else {
+            comments.remove(&place.enter(line))
+        };
         let indent = &line[..line.len() - line.trim_start().len()];
         let LineComments { above, inline } = found.unwrap_or_default();
         above.iter().for_each(|comment| out.push_str(&format!("{indent}{comment}\n")));
@@ -69,7 +73,7 @@ pub fn copy_comments(old: &str, new: &str, head: &str) -> String {
 }
 
 /// Splits a line into its content and its comment, if any.
-fn split(line: &str) -> (&str, Option<&str>) {
+fn split_off_comment(line: &str) -> (&str, Option<&str>) {
     let (mut quote, mut before) = (None, ' ');
     for (at, c) in line.char_indices() {
         match (quote, c) {
@@ -114,9 +118,9 @@ mod tests {
     #[test]
     fn a_hash_sign_in_a_value_does_not_start_a_comment() {
         for line in ["key: 'a # b'", "key: \"a # b\"", "key: a#b", "it's: 'x'"] {
-            assert_eq!(split(line), (line, None));
+            assert_eq!(split_off_comment(line), (line, None));
         }
-        assert_eq!(split("key: a # b"), ("key: a", Some("# b")));
-        assert_eq!(split("  # b"), ("", Some("# b")));
+        assert_eq!(split_off_comment("key: a # b"), ("key: a", Some("# b")));
+        assert_eq!(split_off_comment("  # b"), ("", Some("# b")));
     }
 }

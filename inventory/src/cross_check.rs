@@ -42,21 +42,21 @@ pub fn sides(inventory: &Inventory, observed: &ObservedState, name: &ClusterName
         .iter()
         .filter_map(|server| {
             let node = NodeName::Server(name.clone(), server.number);
-            answer(server.number.0, observed.node(&node)?.status.as_deref()?)
+            answer_from_status(server.number.0, observed.node(&node)?.status.as_deref()?)
         })
         .collect();
     let Some(newest) = answers.iter().map(|answer| answer.ring_version).max() else { return Vec::new() };
     let ring = RingFacts::of(inventory, observed, name);
     let members = servers.iter().filter(|server| !has_left(observed, name, ring.as_ref(), server));
-    members.map(|server| side(server, &answers, newest)).collect()
+    members.map(|server| cross_check_server(server, &answers, newest)).collect()
 }
 
-fn answer(number: u32, status: &NodeStatus) -> Option<Answer<'_>> {
+fn answer_from_status(number: u32, status: &NodeStatus) -> Option<Answer<'_>> {
     let server = status.server().filter(|server| server.is_founded)?;
     Some(Answer { number, ring_version: status.ring_version, server })
 }
 
-fn side(server: &Server, answers: &[Answer<'_>], newest: RingVersion) -> ServerCrossCheck {
+fn cross_check_server(server: &Server, answers: &[Answer<'_>], newest: RingVersion) -> ServerCrossCheck {
     let mut problems = Vec::new();
     match answers.iter().find(|answer| answer.number == server.number.0) {
         None => problems.push("it does not answer or does not know the ring".to_owned()),

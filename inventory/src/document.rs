@@ -76,16 +76,16 @@ impl From<serde_yaml::Value> for Document {
         match value {
             Value::Null => Document::Nothing,
             Value::Bool(b) => Document::Bool(b),
-            Value::Number(n) => number(&n),
+            Value::Number(n) => from_yaml_number(&n),
             Value::String(s) => Document::Text(s),
             Value::Sequence(items) => Document::List(items.into_iter().map(Document::from).collect()),
-            Value::Mapping(fields) => mapping(fields),
+            Value::Mapping(fields) => from_yaml_mapping(fields),
             Value::Tagged(tagged) => Document::from(tagged.value),
         }
     }
 }
 
-fn number(n: &serde_yaml::Number) -> Document {
+fn from_yaml_number(n: &serde_yaml::Number) -> Document {
     let exact = n.as_u64().map(serde_json::Number::from).or_else(|| n.as_i64().map(serde_json::Number::from));
     match exact.or_else(|| n.as_f64().and_then(serde_json::Number::from_f64)) {
         Some(number) => Document::Number(number),
@@ -93,7 +93,7 @@ fn number(n: &serde_yaml::Number) -> Document {
     }
 }
 
-fn mapping(fields: serde_yaml::Mapping) -> Document {
+fn from_yaml_mapping(fields: serde_yaml::Mapping) -> Document {
     if !fields.is_empty() && fields.keys().all(serde_yaml::Value::is_u64) {
         let by_id = fields.into_iter().filter_map(|(k, v)| Some((k.as_u64()?, Document::from(v))));
         return Document::ById(by_id.collect());
@@ -175,7 +175,7 @@ fn write_block(out: &mut String, document: &Document, depth: usize, dash: Dash) 
         Document::Map(fields) => {
             for (name, value) in fields {
                 out.push_str(&" ".repeat(depth));
-                write_field(out, &key(name), value, depth, dash);
+                write_field(out, &format_field_name(name), value, depth, dash);
             }
         }
         Document::ById(fields) => {
@@ -219,7 +219,7 @@ fn write_item(out: &mut String, item: &Document, depth: usize, dash: Dash) {
                     _ => " ".repeat(inside),
                 };
                 out.push_str(&lead);
-                write_field(out, &key(name), value, inside, dash);
+                write_field(out, &format_field_name(name), value, inside, dash);
             }
         }
         item => {
@@ -230,7 +230,7 @@ fn write_item(out: &mut String, item: &Document, depth: usize, dash: Dash) {
 
 /// Formats a field name. A name with a space, such as `name space`, needs no quotes if none of its words
 /// does.
-fn key(name: &str) -> String {
+fn format_field_name(name: &str) -> String {
     if name.split(' ').all(|word| scalar(word) == word) { name.to_owned() } else { quoted(name) }
 }
 

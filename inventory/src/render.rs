@@ -247,9 +247,12 @@ pub fn unit_text(
     };
     let own = if manager == ServiceManager::SystemdSystem { SYSTEM_ONLY } else { USER_ONLY };
     let hardening = if is_in_sandbox {
-        format!("{SANDBOX}{own}{}{PROCESS}", writable_paths(dir, pairs, parameters.awaited_pid_file()))
+        format!(
+            "{SANDBOX}{own}{}{UNPRIVILEGED_OPTIONS}",
+            writable_paths(dir, pairs, parameters.awaited_pid_file())
+        )
     } else {
-        PROCESS.to_owned()
+        UNPRIVILEGED_OPTIONS.to_owned()
     };
     let start = if has_selinux && manager == ServiceManager::SystemdSystem {
         START_WITH_SELINUX
@@ -359,7 +362,7 @@ AmbientCapabilities=
 ///
 /// Filtered system calls fail with `ENOSYS`, because an old systemd's filter blocks `clone3`, and glibc falls
 /// back to `clone` only after that error.
-const PROCESS: &str = "\
+const UNPRIVILEGED_OPTIONS: &str = "\
 NoNewPrivileges=yes
 RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6
 RestrictNamespaces=yes

@@ -60,8 +60,8 @@ impl Scaler {
     /// Decides what to do about a sample, given the number of spare hosts. Sample times must not decrease.
     pub fn decide(&mut self, rules: &Rules, sample: &UsageSample, spares: usize) -> Decision {
         let high = sample.high(rules);
-        remember(&mut self.high_since_ms, high.is_some(), sample.at_ms);
-        remember(&mut self.low_since_ms, high.is_none() && sample.is_low(rules), sample.at_ms);
+        track_condition_start(&mut self.high_since_ms, high.is_some(), sample.at_ms);
+        track_condition_start(&mut self.low_since_ms, high.is_none() && sample.is_low(rules), sample.at_ms);
         let decision = self.choose_action(rules, sample, spares, high);
         if !matches!(decision, Decision::Wait(_)) {
             *self = Scaler { changed_ms: Some(sample.at_ms), ..Scaler::default() };
@@ -92,8 +92,8 @@ impl Scaler {
         }
         let count = sample.servers.len();
         if count < rules.min {
-            let reason = format!("{}, but --min is {}", servers(count), rules.min);
-            return grow(reason, spares);
+            let reason = format!("{}, but --min is {}", server_count_text(count), rules.min);
+            return grow_decision(reason, spares);
         }
         if let Some(reason) = high {
             return self.decide_on_high_load(rules, sample, spares, reason);
@@ -133,9 +133,9 @@ impl Scaler {
             return Decision::Wait(format!("{reason}; growing if this lasts another {} s", rest_ms / 1000));
         }
         if sample.servers.len() >= rules.max {
-            Decision::Wait(format!("{reason}, but --max is {}", servers(rules.max)))
+            Decision::Wait(format!("{reason}, but --max is {}", server_count_text(rules.max)))
         } else {
-            grow(reason, spares)
+            grow_decision(reason, spares)
         }
     }
 
@@ -145,19 +145,22 @@ impl Scaler {
             return Decision::Wait("no change needed".into());
         }
         if count <= rules.min {
-            return Decision::Wait(format!("usage is low, but --min is {}", servers(rules.min)));
+            return Decision::Wait(format!("usage is low, but --min is {}", server_count_text(rules.min)));
         }
         if let Some(rest_ms) = remaining_ms(self.low_since_ms, sample.at_ms, rules.for_ms) {
             return Decision::Wait(format!(
                 "{} would be enough; shrinking if this lasts another {} s",
-                servers(count - 1),
+                server_count_text(count - 1),
                 rest_ms / 1000
             ));
         }
         let Some(last) = sample.servers.iter().max_by_key(|server| server.number) else {
             return Decision::Wait("no server".into());
         };
-        Decision::Shrink { number: last.number, why: format!("{} would be enough", servers(count - 1)) }
+        Decision::Shrink {
+            number: last.number,
+            why: format!("{} would be enough", server_count_text(count - 1)),
+        }
     }
 
     fn cooldown_left_ms(&self, rules: &Rules, now_ms: u64) -> Option<u64> {
@@ -166,18 +169,18 @@ impl Scaler {
 }
 
 /// Formats a count, such as `1 server` or `2 servers`.
-fn servers(count: usize) -> String {
+fn server_count_text(count: usize) -> String {
     counted(count, "server")
 }
 
-fn grow(why: String, spares: usize) -> Decision {
+fn grow_decision(why: String, spares: usize) -> Decision {
     match spares {
         0 => Decision::Wait(format!("{why}, and there is no spare")),
         _ => Decision::Grow { why },
     }
 }
 
-fn remember(since: &mut Option<u64>, is_so: bool, now_ms: u64) {
+fn track_condition_start(since: &mut Option<u64>, is_so: bool, now_ms: u64) {
     *since = if is_so { since.or(Some(now_ms)) } else { None };
 }
 

@@ -103,14 +103,14 @@ pub fn look(
     let cluster = inventory.clusters.get(name)?;
     let (observed, at_ms) = now;
     let facts = RingFacts::of(inventory, observed, name)?;
-    let counted = before.map(|(observed, at_ms)| (operations(inventory, observed, name), at_ms));
+    let counted = before.map(|(observed, at_ms)| (operations_by_server(inventory, observed, name), at_ms));
     let server = |server: &crate::model::Server| {
         let node = NodeName::Server(name.clone(), server.number);
         let status = observed.node(&node).and_then(|view| view.status.as_deref());
         let own = status.and_then(NodeStatus::server);
         let rate = counted.as_ref().and_then(|(counted, before_ms)| {
             let passed_ms = at_ms.checked_sub(*before_ms).filter(|passed| *passed > 0)?;
-            let done = count(own?).checked_sub(*counted.get(&server.number)?)?;
+            let done = operation_count(own?).checked_sub(*counted.get(&server.number)?)?;
             Some(done.saturating_mul(1000) / passed_ms)
         });
         ServerUsage {
@@ -125,10 +125,10 @@ pub fn look(
     // Skip servers that never entered the ring because their `grow` was rolled back. They must not count as
     // dead.
     let members = cluster.servers.iter().filter(|server| facts.node(server.number).is_some());
-    Some(UsageSample { at_ms, servers: members.map(server).collect(), busy: busy(&facts) })
+    Some(UsageSample { at_ms, servers: members.map(server).collect(), busy: busy_reason(&facts) })
 }
 
-fn busy(facts: &RingFacts<'_>) -> Option<String> {
+fn busy_reason(facts: &RingFacts<'_>) -> Option<String> {
     let view = facts.view;
     if let Some(operation) = &view.operation {
         let (holder, text) = (&operation.holder, &operation.what);
@@ -146,11 +146,11 @@ fn busy(facts: &RingFacts<'_>) -> Option<String> {
     facts.lacks_leader().then(|| "tablets have no leader".into())
 }
 
-fn count(server: &ServerStatus) -> u64 {
+fn operation_count(server: &ServerStatus) -> u64 {
     server.served.reads.saturating_add(server.served.writes)
 }
 
-fn operations(
+fn operations_by_server(
     inventory: &Inventory,
     observed: &ObservedState,
     name: &ClusterName,
@@ -158,7 +158,7 @@ fn operations(
     let nodes = inventory.servers_of(name).into_iter();
     let counted = nodes.filter_map(|node| {
         let NodeName::Server(_, number) = &node else { return None };
-        Some((*number, count(observed.node(&node)?.server_status()?)))
+        Some((*number, operation_count(observed.node(&node)?.server_status()?)))
     });
     counted.collect()
 }

@@ -13,7 +13,7 @@ use crate::status::{JoinedSlave, joined_slaves};
 use crate::troubles::renew_command;
 
 /// Grades a certificate by its remaining days. `None` means that no certificate could be read.
-fn grade(days_left: Option<i64>) -> Grade {
+fn expiry_grade(days_left: Option<i64>) -> Grade {
     match days_left {
         Some(CERTIFICATE_RENEW_DAYS..) => Grade::Ok,
         Some(0..) => Grade::Warn,
@@ -27,10 +27,10 @@ pub(super) fn certificates(inventory: &Inventory, address: &HostAddress, facts: 
     let installed: Vec<NodeName> =
         inventory.nodes_on(address).into_iter().filter(|node| facts.node(node).exists).collect();
     let renewals: Vec<Finding> =
-        installed.iter().filter_map(|node| renewal(address, node, &facts.node(node))).collect();
+        installed.iter().filter_map(|node| renewal_warning(address, node, &facts.node(node))).collect();
     let found = |node: NodeName| {
         let days = facts.node(&node).certificate_days;
-        let (grade, text) = (grade(days), describe_certificate(days));
+        let (grade, text) = (expiry_grade(days), describe_certificate(days));
         let finding = finding(address, grade, "certificate", format!("{node}: {text}"));
         match grade {
             Grade::Ok => finding,
@@ -52,7 +52,7 @@ pub fn joined(
         let address = slave.address.as_deref()?.parse().ok()?;
         let days = Some(days_left(slave.certificate_until_s?, now_s));
         let node = NodeName::Slave(cluster.clone(), slave.id);
-        let (grade, text) = (grade(days), describe_certificate(days));
+        let (grade, text) = (expiry_grade(days), describe_certificate(days));
         let found = finding(&address, grade, "certificate", format!("{node}, not adopted: {text}"));
         Some(match grade {
             Grade::Ok => found,
@@ -63,7 +63,7 @@ pub fn joined(
 }
 
 /// Returns a warning if the node's certificate would not be renewed automatically.
-fn renewal(address: &HostAddress, node: &NodeName, view: &NodeView) -> Option<Finding> {
+fn renewal_warning(address: &HostAddress, node: &NodeName, view: &NodeView) -> Option<Finding> {
     let problem = view.status.as_ref().and_then(|status| status.certificate.as_ref()?.trouble.clone());
     let reason = match (problem, node.is_server(), view.issuer_days) {
         (Some(problem), ..) => format!("its certificate was not renewed: {problem}"),

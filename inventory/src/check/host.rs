@@ -7,7 +7,7 @@ use dkc_base::ids::HostAddress;
 use super::{Finding, Grade, finding};
 use crate::model::{Host, Inventory, NodeName, node_dir};
 use crate::observed::{CronProblem, HostFacts, ObservedState, Obstacle, ServiceManager};
-use crate::plan::{CLOCK_OFFSET_MAX_MS, Program, Refusal, exposures, missing_tools, restart_command};
+use crate::plan::{CLOCK_OFFSET_MAX_MS, Program, Refusal, exposure_refusals, missing_tools, restart_command};
 use crate::render;
 use crate::system_user::runs_as;
 
@@ -71,7 +71,7 @@ pub(super) fn directory(inventory: &Inventory, address: &HostAddress, facts: &Ho
     if !facts.root_is_writable {
         return vec![failure(Refusal::root_not_writable(address, root, &facts.user))];
     }
-    let mut findings: Vec<Finding> = exposures(address, facts).into_iter().map(failure).collect();
+    let mut findings: Vec<Finding> = exposure_refusals(address, facts).into_iter().map(failure).collect();
     if findings.is_empty() {
         findings.push(finding(address, Grade::Ok, "directory", root));
     }

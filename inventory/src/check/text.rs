@@ -16,9 +16,9 @@ pub fn text(findings: &[Finding]) -> String {
             out.push_str(&format!("{}\n", found.host));
             host = Some(&found.host);
         }
-        out.push_str(&lines(found));
+        out.push_str(&finding_lines(found));
     }
-    out + &totals(findings)
+    out + &totals_line(findings)
 }
 
 /// Formats findings for a terminal. With more than [`LISTED_MAX`] hosts, it omits `ok` findings and prints a
@@ -30,7 +30,7 @@ pub fn brief_text(findings: &[Finding]) -> String {
     }
     let mut groups: BTreeMap<_, Vec<&str>> = BTreeMap::new();
     for found in findings.iter().filter(|found| found.grade != Grade::Ok) {
-        let message = lines(found).replace(&format!(" {} ", found.host), " <host> ");
+        let message = finding_lines(found).replace(&format!(" {} ", found.host), " <host> ");
         groups.entry((Reverse(found.grade), message)).or_default().push(found.host.as_str());
     }
     let mut out = String::new();
@@ -43,10 +43,10 @@ pub fn brief_text(findings: &[Finding]) -> String {
             _ => out.push_str(&format!("{}\n{message}", hosts.join(", "))),
         }
     }
-    format!("{out}{hosts} hosts (--long lists all): {}", totals(findings))
+    format!("{out}{hosts} hosts (--long lists all): {}", totals_line(findings))
 }
 
-fn lines(found: &Finding) -> String {
+fn finding_lines(found: &Finding) -> String {
     let grade = match found.grade {
         Grade::Ok => "ok  ",
         Grade::Warn => "warn",
@@ -56,7 +56,7 @@ fn lines(found: &Finding) -> String {
     format!("  {grade} {:<12} {}\n{}", found.topic, found.what, advice.unwrap_or_default())
 }
 
-fn totals(findings: &[Finding]) -> String {
+fn totals_line(findings: &[Finding]) -> String {
     let count = |grade| findings.iter().filter(|finding| finding.grade == grade).count();
     format!("{} ok, {} warn, {} fail\n", count(Grade::Ok), count(Grade::Warn), count(Grade::Fail))
 }

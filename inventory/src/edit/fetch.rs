@@ -95,7 +95,7 @@ fn usable_nodes<'a>(observed: &'a ObservedState, lines: &mut Vec<String>) -> Vec
     for (host, view) in &observed.hosts {
         let HostView::Facts(facts) = view else { continue };
         for (name, view) in facts.nodes.iter().filter(|(_, view)| view.exists) {
-            match read(name, view) {
+            match read_node_config(name, view) {
                 Ok(config) => found.push(FetchedNode { host, config, view }),
                 Err(reason) => lines.push(format!("{host}: {name} is left out: {reason}")),
             }
@@ -104,7 +104,7 @@ fn usable_nodes<'a>(observed: &'a ObservedState, lines: &mut Vec<String>) -> Vec
     found
 }
 
-fn read(name: &NodeName, view: &NodeView) -> Result<NodeConfig, String> {
+fn read_node_config(name: &NodeName, view: &NodeView) -> Result<NodeConfig, String> {
     if view.is_closed {
         return Err("the login user cannot read its directory".into());
     }
@@ -206,7 +206,7 @@ fn fetched_cluster(nodes: &[&FetchedNode<'_>]) -> Option<Cluster> {
         servers: by_number(present),
         removed: by_number(all_removed.into_values().collect()),
         config: None,
-        parameters: overrides(&parameters.config.parameters),
+        parameters: non_default_parameters(&parameters.config.parameters),
         founded: nodes.iter().any(|node| has_served(node)),
     })
 }
@@ -282,7 +282,7 @@ fn removed_servers(
 }
 
 /// Returns the parameters that differ from this release's defaults.
-fn overrides(parameters: &Parameters) -> Overrides {
+fn non_default_parameters(parameters: &Parameters) -> Overrides {
     let set = PARAMETERS.iter().filter(|row| row.value_in(parameters) != row.default_value());
     set.map(|row| (row.name.to_owned(), row.value_in(parameters))).collect()
 }
@@ -304,13 +304,18 @@ fn merge_cluster(
             ));
             after.clusters.insert(name.clone(), fetched);
         }
-        Some(present) => complete(present, name, fetched, lines),
+        Some(present) => fill_missing_servers(present, name, fetched, lines),
     }
 }
 
 /// Adds the servers, and fills in the entries, that an earlier `fetch` could not see. Other entries are
 /// unchanged.
-fn complete(present: &mut Cluster, name: &ClusterName, fetched: Cluster, lines: &mut Vec<String>) {
+fn fill_missing_servers(
+    present: &mut Cluster,
+    name: &ClusterName,
+    fetched: Cluster,
+    lines: &mut Vec<String>,
+) {
     let removed: Vec<NodeUuid> = present.removed.iter().map(|server| server.node_uuid).collect();
     // An entry that never joined is replaced by the member that another operator has added with its number.
     present.servers.retain(|own| {

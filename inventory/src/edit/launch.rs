@@ -54,7 +54,7 @@ pub fn launch_cluster(
                 modify: format!("grow -n {} HOST:PORT", request.name),
             });
         }
-        None => choose(inventory, request)?,
+        None => choose_server_hosts(inventory, request)?,
     };
     let cluster = RegisterCluster {
         name: request.name.clone(),
@@ -73,7 +73,10 @@ pub fn launch_cluster(
 }
 
 /// Chooses free hosts for the servers, round-robin across zones.
-fn choose(inventory: &Inventory, request: &LaunchCluster) -> Result<Vec<NodeAddress>, EditError> {
+fn choose_server_hosts(
+    inventory: &Inventory,
+    request: &LaunchCluster,
+) -> Result<Vec<NodeAddress>, EditError> {
     let is_free = |host: &&HostAddress| inventory.nodes_on(host).is_empty();
     let (free, taken): (Vec<&HostAddress>, Vec<&HostAddress>) = request.from.iter().partition(is_free);
     if request.servers == 0 {

@@ -90,7 +90,7 @@ pub fn register_pair_with(
     let protocol = request.protocol.unwrap_or(Protocol::Memcache);
     let listen = request.listen.clone().unwrap_or_else(|| protocol.default_listen().into());
     let mut pair = Pair::new(listen, protocol, request.namespace.clone().unwrap_or_default());
-    pair.upstream = upstream(request.upstream.clone(), request.upstream_writes)?;
+    pair.upstream = upstream_setting(request.upstream.clone(), request.upstream_writes)?;
     pair.upstream_access = request.upstream_access.clone().if_any();
     pair.staleness_max_ms = request.staleness_max_ms;
     pair.cache = request.cache.clone();
@@ -133,7 +133,7 @@ fn database_notes(inventory: &Inventory, own: &Slave, pair: &Pair) -> Vec<String
 }
 
 /// Builds a pair's upstream setting. A write mode without an upstream address is refused.
-fn upstream(
+fn upstream_setting(
     address: Option<NodeAddress>,
     writes: Option<UpstreamWrites>,
 ) -> Result<Option<Upstream>, EditError> {
@@ -262,7 +262,7 @@ pub fn modify_pair_with(
     emulate: &Change<Emulation>,
 ) -> Result<EditOutcome, EditError> {
     let present = known_slave(inventory, request.id)?;
-    let index = find(present, request.id, request.listen.as_deref())?;
+    let index = find_pair_index(present, request.id, request.listen.as_deref())?;
     let mut after = inventory.clone();
     let mut pair = present.pairs[index].clone();
     pair.listen = request.new_listen.clone().unwrap_or(pair.listen);
@@ -281,7 +281,7 @@ pub fn modify_pair_with(
         .over(*pair.upstream_access.filter(|_| is_same).unwrap_or_default())
         .if_any();
     let before = pair.upstream.filter(|_| address.is_some()).map(|upstream| upstream.writes);
-    pair.upstream = upstream(address, request.upstream_writes.or(before))?;
+    pair.upstream = upstream_setting(address, request.upstream_writes.or(before))?;
     request.staleness_max_ms.apply_optional(&mut pair.staleness_max_ms);
     request.cache.apply_optional(&mut pair.cache);
     emulate.apply_optional(&mut pair.emulate);
@@ -329,13 +329,13 @@ fn sibling_notes(
 /// Removes a pair. The slave keeps listening on it until the next deploy.
 pub fn unregister_pair(inventory: &Inventory, request: &UnregisterPair) -> Result<EditOutcome, EditError> {
     let present = known_slave(inventory, request.id)?;
-    let index = find(present, request.id, request.listen.as_deref())?;
+    let index = find_pair_index(present, request.id, request.listen.as_deref())?;
     let mut after = inventory.clone();
     after.slaves.get_mut(&request.id).expect("looked up above").pairs.remove(index);
     Ok(EditOutcome::from(inventory, after, deploy_note(present, request.id)))
 }
 
-fn find(slave: &Slave, id: SlaveId, listen: Option<&str>) -> Result<usize, EditError> {
+fn find_pair_index(slave: &Slave, id: SlaveId, listen: Option<&str>) -> Result<usize, EditError> {
     let found = match listen {
         Some(listen) => slave.pairs.iter().position(|p| is_same_listener(&p.listen, listen)),
         None if slave.pairs.len() == 1 => Some(0),
@@ -357,7 +357,7 @@ pub(crate) fn is_same_listener(a: &str, b: &str) -> bool {
 
 /// Returns whether two listen addresses conflict. `0.0.0.0` covers all IPv4 addresses, and `[::]` covers both
 /// IPv4 and IPv6.
-fn overlap(a: &str, b: &str) -> bool {
+fn addresses_conflict(a: &str, b: &str) -> bool {
     let (Ok(first), Ok(second)) = (a.parse::<SocketAddr>(), b.parse::<SocketAddr>()) else { return a == b };
     let covers = |one: &SocketAddr, other: &SocketAddr| {
         one.ip().is_unspecified() && (one.is_ipv6() || other.is_ipv4())
@@ -369,7 +369,7 @@ fn overlap(a: &str, b: &str) -> bool {
 /// Checks that no other slave on the same host listens on an address that overlaps `listen`.
 pub(crate) fn check_free(inventory: &Inventory, id: SlaveId, listen: &str) -> Result<(), EditError> {
     let host = inventory.slaves.get(&id).map(|s| &s.host);
-    let listens = |slave: &Slave| slave.pairs.iter().any(|pair| overlap(&pair.listen, listen));
+    let listens = |slave: &Slave| slave.pairs.iter().any(|pair| addresses_conflict(&pair.listen, listen));
     let mut others = inventory.slaves.iter().filter(|(other, s)| **other != id && Some(&s.host) == host);
     match others.find(|(_, slave)| listens(slave)) {
         Some((owner, _)) => Err(EditError::ListenTaken { listen: listen.into(), by: *owner }),
@@ -384,7 +384,7 @@ pub(crate) fn check_own(slave: &Slave, id: SlaveId) -> Result<(), EditError> {
         if let Some((what, rule)) = pair.fault() {
             return Err(EditError::BadValue { what, rule });
         }
-        if slave.pairs[..index].iter().any(|earlier| overlap(&earlier.listen, &pair.listen)) {
+        if slave.pairs[..index].iter().any(|earlier| addresses_conflict(&earlier.listen, &pair.listen)) {
             return Err(EditError::ListenTaken { listen: pair.listen.clone(), by: id });
         }
         let Some(upstream) = pair.upstream.as_ref().map(|upstream| upstream.address.to_string()) else {
@@ -392,7 +392,7 @@ pub(crate) fn check_own(slave: &Slave, id: SlaveId) -> Result<(), EditError> {
         };
         let is_on_loopback = upstream.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback());
         let is_own = |own: &str| {
-            if is_on_loopback { overlap(own, &upstream) } else { is_same_listener(own, &upstream) }
+            if is_on_loopback { addresses_conflict(own, &upstream) } else { is_same_listener(own, &upstream) }
         };
         if slave.pairs.iter().any(|own| is_own(&own.listen)) {
             return Err(EditError::BadValue {

@@ -8,16 +8,16 @@ use crate::model::{Cluster, Inventory, Overrides};
 
 /// Validates the parameters' names, their values and their combination.
 pub(crate) fn check_parameters(parameters: &Overrides) -> Result<(), EditError> {
-    Parameters::with_overrides(parameters).map(|_| ()).map_err(bad)
+    Parameters::with_overrides(parameters).map(|_| ()).map_err(parameter_error)
 }
 
 /// Validates values that are being set now. The rules are stricter than for stored values, which an earlier
 /// release may have accepted.
 pub(super) fn check_new(set: &Overrides) -> Result<(), EditError> {
-    Parameters::check_new(set).map_err(bad)
+    Parameters::check_new(set).map_err(parameter_error)
 }
 
-fn bad(rule: String) -> EditError {
+fn parameter_error(rule: String) -> EditError {
     EditError::BadValue { what: "parameter".into(), rule }
 }
 

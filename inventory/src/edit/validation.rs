@@ -11,14 +11,14 @@ use crate::render::SOCKET_PATH_MAX_BYTES;
 /// The maximum length of a login user, host group or zone name.
 const WORD_MAX_BYTES: usize = 64;
 
-fn bad(subject: &str, word: &str, rule: &str) -> EditError {
+fn invalid_value_error(subject: &str, word: &str, rule: &str) -> EditError {
     let word: String = word.chars().take(80).collect();
     EditError::BadValue { what: format!("{subject} '{word}'"), rule: rule.into() }
 }
 
 /// Refuses `word` unless it is valid. `rule` describes the valid values.
 fn require(is_valid: bool, subject: &str, word: &str, rule: &str) -> Result<(), EditError> {
-    if is_valid { Ok(()) } else { Err(bad(subject, word, rule)) }
+    if is_valid { Ok(()) } else { Err(invalid_value_error(subject, word, rule)) }
 }
 
 pub fn check_user(user: &str) -> Result<(), EditError> {
@@ -68,7 +68,11 @@ pub fn check_listen(pair: &Pair) -> Result<(), EditError> {
         return require(listen.len() <= SOCKET_PATH_MAX_BYTES, "socket", listen, rule);
     }
     let address: SocketAddr = listen.parse().map_err(|_| {
-        bad("listener", listen, "an IP address and port such as 127.0.0.1:11211, or an absolute path")
+        invalid_value_error(
+            "listener",
+            listen,
+            "an IP address and port such as 127.0.0.1:11211, or an absolute path",
+        )
     })?;
     require(address.port() != 0, "listener", listen, "the port is a number from 1 to 65535")?;
     if address.ip().is_loopback() || pair.password_sha256.is_some() {

@@ -149,7 +149,7 @@ impl Dashboard {
             ring_version: now.cluster.ring_version,
             rates: total_rates(&servers),
             slaves: slaves.collect(),
-            tablets: tablets(elapsed, before, now),
+            tablets: tablet_lines(elapsed, before, now),
             merge: ring.and_then(|ring| ring.merge.clone()),
             splits: ring.map(|ring| ring.splits.clone()).unwrap_or_default(),
             servers,
@@ -229,7 +229,7 @@ impl SlaveLine {
     }
 }
 
-fn tablets(
+fn tablet_lines(
     elapsed: Option<SampleInterval>,
     before: Option<&ClusterSample>,
     now: &ClusterSample,
@@ -241,7 +241,7 @@ fn tablets(
         |nodes: &[dkc_base::ids::NodeId]| nodes.iter().filter_map(|node| now.number_of(*node)).collect();
     placements
         .map(|place| {
-            let held: Vec<&TabletStatus> = replicas(now, place.tablet).map(|(_, held)| held).collect();
+            let held: Vec<&TabletStatus> = tablet_replicas(now, place.tablet).map(|(_, held)| held).collect();
             let ends = held.iter().map(|tablet| tablet.last_index).max().unwrap_or(0);
             let applied = held.iter().map(|tablet| tablet.applied_index).min().unwrap_or(ends);
             let first = u32::from(place.first_slot.0);
@@ -262,7 +262,7 @@ fn tablets(
         .collect()
 }
 
-fn replicas(
+fn tablet_replicas(
     sample: &ClusterSample,
     tablet: TabletId,
 ) -> impl Iterator<Item = (&ServerReport, &TabletStatus)> {
@@ -280,10 +280,10 @@ fn operations_per_s(
     now: &ClusterSample,
     tablet: TabletId,
 ) -> u64 {
-    replicas(now, tablet)
+    tablet_replicas(now, tablet)
         .filter_map(|(server, held)| {
             let (earlier, previous) =
-                replicas(before, tablet).find(|(other, _)| other.number == server.number)?;
+                tablet_replicas(before, tablet).find(|(other, _)| other.number == server.number)?;
             let is_same = is_same_process(earlier.long.as_deref(), server.long.as_deref());
             is_same.then(|| elapsed.per_s(previous.operations, held.operations))
         })

@@ -50,17 +50,17 @@ fn is_bad(state: State) -> bool {
 
 pub(super) fn between(before: &ClusterSample, now: &ClusterSample) -> Vec<Event> {
     let mut events = Events { at_ms: now.at_ms, all: Vec::new() };
-    cluster(&mut events, before, now);
-    servers(&mut events, before, now);
-    leaders(&mut events, before, now);
-    slaves(&mut events, before, now);
+    add_cluster_events(&mut events, before, now);
+    add_server_events(&mut events, before, now);
+    add_leader_events(&mut events, before, now);
+    add_slave_events(&mut events, before, now);
     if let (Some(before), Some(now)) = (&before.cluster.ring, &now.cluster.ring) {
         ring_events(&mut events, before, now);
     }
     events.all
 }
 
-fn cluster(events: &mut Events, before: &ClusterSample, now: &ClusterSample) {
+fn add_cluster_events(events: &mut Events, before: &ClusterSample, now: &ClusterSample) {
     let (previous, cluster) = (&before.cluster, &now.cluster);
     events.state(
         format_args!("cluster {}", cluster.name),
@@ -75,7 +75,7 @@ fn cluster(events: &mut Events, before: &ClusterSample, now: &ClusterSample) {
     }
 }
 
-fn servers(events: &mut Events, before: &ClusterSample, now: &ClusterSample) {
+fn add_server_events(events: &mut Events, before: &ClusterSample, now: &ClusterSample) {
     let known: BTreeMap<MemberNo, &ServerReport> =
         before.cluster.server.iter().map(|server| (server.number, server)).collect();
     for server in &now.cluster.server {
@@ -94,7 +94,7 @@ fn servers(events: &mut Events, before: &ClusterSample, now: &ClusterSample) {
     }
 }
 
-fn leaders(events: &mut Events, before: &ClusterSample, now: &ClusterSample) {
+fn add_leader_events(events: &mut Events, before: &ClusterSample, now: &ClusterSample) {
     let (previous, leaders) = (before.leaders(), now.leaders());
     for (tablet, leader) in &leaders {
         match previous.get(tablet) {
@@ -109,7 +109,7 @@ fn leaders(events: &mut Events, before: &ClusterSample, now: &ClusterSample) {
     }
 }
 
-fn slaves(events: &mut Events, before: &ClusterSample, now: &ClusterSample) {
+fn add_slave_events(events: &mut Events, before: &ClusterSample, now: &ClusterSample) {
     let known: BTreeMap<SlaveId, &SlaveReport> =
         before.slaves.iter().map(|slave| (slave.id, slave)).collect();
     for slave in &now.slaves {

@@ -50,20 +50,20 @@ impl ClusterMonitor {
     pub fn take(&mut self, sample: ClusterSample) {
         let dashboard = Dashboard::from_samples(self.last.as_ref(), &sample);
         if let Some(rates) = &dashboard.rates {
-            keep(&mut self.operations, rates.reads_per_s + rates.writes_per_s, HISTORY_MAX);
+            push_bounded(&mut self.operations, rates.reads_per_s + rates.writes_per_s, HISTORY_MAX);
             let p99_us = rates.write_latency.per_mille_us(990).unwrap_or(0);
-            keep(&mut self.write_p99_us, p99_us, HISTORY_MAX);
+            push_bounded(&mut self.write_p99_us, p99_us, HISTORY_MAX);
         }
         if let Some(last) = &self.last {
             for event in events::between(last, &sample) {
-                keep(&mut self.events, event, EVENTS_MAX);
+                push_bounded(&mut self.events, event, EVENTS_MAX);
             }
         }
         (self.last, self.picture) = (Some(sample), Some(dashboard));
     }
 }
 
-fn keep<T>(kept: &mut VecDeque<T>, one: T, most: usize) {
+fn push_bounded<T>(kept: &mut VecDeque<T>, one: T, most: usize) {
     if kept.len() >= most {
         kept.pop_front();
     }

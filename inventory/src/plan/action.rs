@@ -12,7 +12,7 @@ use dkc_cluster::token::TokenId;
 use serde::{Deserialize, Serialize};
 
 use super::LiveRestoration;
-use super::cluster_state::failures;
+use super::cluster_state::failure_count_text;
 use super::restoration::Restoration;
 use crate::edit::counted;
 use crate::observed::ServiceManager;
@@ -589,7 +589,7 @@ impl HostAction {
             | RemoveLeftover { root, .. }
             | RotateAuthority { root, .. }
             | MakeAuthority { root, .. } => Directory::Root(root),
-            WriteFile { path, .. } => Directory::Node(parent(path)),
+            WriteFile { path, .. } => Directory::Node(parent_directory(path)),
             MakeNode { dir, .. }
             | IssueCertificate { dir, .. }
             | BringCertificate { dir, .. }
@@ -617,7 +617,7 @@ impl HostAction {
     pub fn root(&self) -> &str {
         match self.directory() {
             Directory::Root(root) => root,
-            Directory::Node(dir) => parent(dir),
+            Directory::Node(dir) => parent_directory(dir),
         }
     }
 
@@ -665,7 +665,7 @@ impl HostAction {
             }
             TrustAuthorities { dir } => format!("write the trust anchors into {dir}/tls"),
             ReloadCertificates { dir } => {
-                format!("use the certificates of {} for new connections", last(dir))
+                format!("use the certificates of {} for new connections", last_component(dir))
             }
             IssueCertificate { dir, is_server, .. } => {
                 format!("issue a {} certificate into {dir}/tls", if *is_server { "server" } else { "slave" })
@@ -674,24 +674,24 @@ impl HostAction {
             LinkProgram { dir, digest } => format!("link {dir}/dkcd to {digest}"),
             ReturnProgram { dir, digest } => format!("link {dir}/dkcd to {digest} again"),
             CheckProgram { dir, digest } => {
-                format!("check that {digest} can read the configuration and data of {}", last(dir))
+                format!("check that {digest} can read the configuration and data of {}", last_component(dir))
             }
             PrunePrograms { root, keep } => {
                 format!("remove unused programs from {root}/bin (keeps the newest {keep})")
             }
             InitialiseData { dir, .. } => format!("initialise {dir}/data"),
             CheckConfiguration { dir } => format!("check the configuration in {dir}"),
-            ReloadNode { dir } => format!("reload the configuration of {}", last(dir)),
+            ReloadNode { dir } => format!("reload the configuration of {}", last_component(dir)),
             InstallService { unit, manager, .. } => format!("install {unit} ({})", manager.words()),
-            StartNode { dir, manager } => format!("start {} ({})", last(dir), manager.words()),
-            WaitReady { dir } => format!("wait until {} is ready", last(dir)),
-            FoundCluster { dir } => format!("create the ring through {}", last(dir)),
-            PrepareStop { dir } => format!("transfer leaderships away from {}", last(dir)),
-            StopNode { dir, manager } => format!("stop {} ({})", last(dir), manager.words()),
+            StartNode { dir, manager } => format!("start {} ({})", last_component(dir), manager.words()),
+            WaitReady { dir } => format!("wait until {} is ready", last_component(dir)),
+            FoundCluster { dir } => format!("create the ring through {}", last_component(dir)),
+            PrepareStop { dir } => format!("transfer leaderships away from {}", last_component(dir)),
+            StopNode { dir, manager } => format!("stop {} ({})", last_component(dir), manager.words()),
             RemoveNode { dir, .. } => format!("remove the service and {dir} with all its data"),
             RemoveLeftover { path, .. } => format!("remove {path}"),
             RemoveRoot { root } => format!("remove {root} with its programs"),
-            WaitJoined { dir, .. } => format!("wait until {} has joined the ring", last(dir)),
+            WaitJoined { dir, .. } => format!("wait until {} has joined the ring", last_component(dir)),
             RunProgram { program, .. } => format!("run {}", program.join(" ")),
             CheckReboot { .. } => "check that the login may reboot the host".into(),
             Reboot { .. } => "reboot the host, and wait until it is back".into(),
@@ -712,7 +712,7 @@ impl ClusterAction {
     }
 
     fn describe(&self, endpoints: &[Endpoint]) -> String {
-        let first = endpoints.first().map_or("no server", |endpoint| last(&endpoint.dir));
+        let first = endpoints.first().map_or("no server", |endpoint| last_component(&endpoint.dir));
         match self {
             ClusterAction::BeginOperation { .. } => format!("acquire the ring's lock through {first}"),
             ClusterAction::TakeOver { holder, .. } => {
@@ -758,7 +758,7 @@ impl ClusterAction {
             }
             ClusterAction::Salvage { cluster, directory, sources, .. } => {
                 let dirs: std::collections::BTreeSet<&str> =
-                    sources.iter().map(|source| last(&source.endpoint.dir)).collect();
+                    sources.iter().map(|source| last_component(&source.endpoint.dir)).collect();
                 let dirs: Vec<&str> = dirs.into_iter().collect();
                 format!(
                     "read what is left of {cluster} in {}, and back it up to {directory}",
@@ -805,14 +805,14 @@ impl ClusterAction {
 
 /// Formats a count as `1 failure is` or `2 failures are`.
 fn failures_with_verb(count: u32) -> String {
-    format!("{} {}", failures(count as usize), if count == 1 { "is" } else { "are" })
+    format!("{} {}", failure_count_text(count as usize), if count == 1 { "is" } else { "are" })
 }
 
 /// Returns the last component of a path. For a node's directory, this is the node's name.
-fn last(dir: &str) -> &str {
+fn last_component(dir: &str) -> &str {
     dir.rsplit('/').next().unwrap_or(dir)
 }
 
-fn parent(path: &str) -> &str {
+fn parent_directory(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(parent, _)| parent)
 }

@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 use dkc_base::ids::ClusterName;
 
 use super::authority::{Authorities, AuthorityView, issue_certificate, lacks_access, replaced_authorities};
-use super::deploy::{config_step, parameter_refusals, reload_access_step, service_step, unreadable};
+use super::deploy::{
+    config_step, parameter_refusals, reload_access_step, service_step, unsupported_config_refusal,
+};
 use super::forecast::Draft;
 use super::gate::Gate;
 use super::grants;
@@ -79,7 +81,7 @@ pub(super) fn apply_to(
     let mut by_cluster: BTreeMap<&ClusterName, Vec<(ObservedNode<'_>, ConfigAction)>> = BTreeMap::new();
     for place in observed_nodes {
         let action = ConfigAction::of(inventory, &place.node, &place.view());
-        refusals.extend(unreadable(inventory, &place));
+        refusals.extend(unsupported_config_refusal(inventory, &place));
         if !request.authorities.contains_key(place.node.cluster()) && lacks_access(inventory, &place) {
             refusals.push(Refusal::authority_lost(place.node.cluster()));
         }
@@ -161,7 +163,7 @@ impl RollingApply<'_> {
         let Some(config) = render::installed_config(self.inventory, &place.node, &view) else { return };
         // A new pair of another slave can take a database away from this one.
         let loses_access = || {
-            grants::present(place)
+            grants::installed_namespaces(place)
                 .is_some_and(|granted| !granted.is_subset(&grants::namespaces(self.inventory, place)))
         };
         let phase = match action {

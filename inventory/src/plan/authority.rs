@@ -77,7 +77,7 @@ impl<'a> Authorities<'a> {
                 authority.is_delegating && view.issuer_days.is_none_or(|days| days < ISSUER_RENEW_DAYS)
             } else {
                 let namespaces = Some(namespaces(self.inventory, place));
-                let addresses = addresses(self.inventory, &place.node);
+                let addresses = slave_certificate_addresses(self.inventory, &place.node);
                 let differs =
                     |found: &CertificateView| found.namespaces != namespaces || found.addresses != addresses;
                 view.certificate.as_ref().is_none_or(differs)
@@ -146,13 +146,13 @@ pub(super) fn lacks_access(inventory: &Inventory, place: &ObservedNode<'_>) -> b
     let Some(certificate) = place.view().certificate else { return false };
     certificate.namespaces.is_some_and(|granted| {
         pairs(inventory, &place.node).iter().any(|pair| !granted.contains(&pair.namespace))
-            || !addresses(inventory, &place.node).is_subset(&certificate.addresses)
+            || !slave_certificate_addresses(inventory, &place.node).is_subset(&certificate.addresses)
     })
 }
 
 /// Returns the addresses under which applications reach a slave over TLS. These are the listen addresses of
 /// its password-protected pairs and the registered address of its host.
-fn addresses(inventory: &Inventory, node: &NodeName) -> BTreeSet<HostAddress> {
+fn slave_certificate_addresses(inventory: &Inventory, node: &NodeName) -> BTreeSet<HostAddress> {
     let protected = || pairs(inventory, node).iter().filter(|pair| pair.password_sha256.is_some());
     let listens = protected().filter_map(|pair| pair.listen.parse::<SocketAddr>().ok()).map(|at| at.ip());
     let listens = listens.filter(|ip| !ip.is_unspecified()).filter_map(|ip| ip.to_string().parse().ok());
@@ -172,7 +172,7 @@ pub(super) fn issue_certificate(
         uuid,
         is_server: place.node.is_server(),
         namespaces: namespaces(inventory, place).into_iter().collect(),
-        addresses: addresses(inventory, &place.node).into_iter().collect(),
+        addresses: slave_certificate_addresses(inventory, &place.node).into_iter().collect(),
     }
 }
 

@@ -88,7 +88,7 @@ pub(super) fn serving_ring<'a>(
 }
 
 /// Like [`serving_ring`], but also refuses a standby and a fenced cluster.
-pub(super) fn writable<'a>(
+pub(super) fn writable_ring<'a>(
     inventory: &Inventory,
     observed: &'a ObservedState,
     cluster: &ClusterName,

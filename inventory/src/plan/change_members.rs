@@ -104,7 +104,7 @@ pub(super) fn draft_members(
     plan.steps = steps.into_numbered();
     let removed = planning.leaving.iter().filter(|_| !request.is_detached);
     plan.leaves = removed.map(|server| planning.node_name(server.number)).collect();
-    let is_recorded = !plan.leaves.is_empty() || plan.steps.iter().any(records);
+    let is_recorded = !plan.leaves.is_empty() || plan.steps.iter().any(records_deployment);
     plan.target = inventory.generation.next_if(is_recorded);
     plan.accepted.no_tolerance = Some(request.allow_no_tolerance);
     planning.impact(&mut plan);
@@ -112,7 +112,7 @@ pub(super) fn draft_members(
     Ok((plan, planning.reshape))
 }
 
-fn records(step: &super::Step) -> bool {
+fn records_deployment(step: &super::Step) -> bool {
     step.records() == Some(super::RecordedFact::Deployed)
 }
 

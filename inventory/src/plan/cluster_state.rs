@@ -78,6 +78,6 @@ pub(crate) fn tolerated_failures(replicas: u32) -> usize {
 }
 
 /// Formats a count as `1 failure` or `2 failures`.
-pub(crate) fn failures(count: usize) -> String {
+pub(crate) fn failure_count_text(count: usize) -> String {
     counted(count, "failure")
 }

@@ -118,7 +118,7 @@ pub fn deploy(
     plan.target = record_deployed(inventory, &nodes).inventory.generation;
     plan.steps = steps.into_numbered();
     plan.impact = impact(inventory, &plan, &observed_nodes);
-    plan.undo = undo(inventory, &observed_nodes);
+    plan.undo = undo_advice(inventory, &observed_nodes);
     plan.check(inventory, observed)
 }
 
@@ -166,12 +166,12 @@ fn root_refusal(host: &HostAddress, facts: &HostFacts) -> Option<Refusal> {
     match (facts.root_is_foreign, facts.root_is_writable) {
         (true, _) => Some(Refusal::foreign_root(host, &facts.root)),
         (false, false) => Some(Refusal::root_not_writable(host, &facts.root, &facts.user)),
-        (false, true) => exposures(host, facts).into_iter().next(),
+        (false, true) => exposure_refusals(host, facts).into_iter().next(),
     }
 }
 
 /// Returns a refusal for each of dkc's directories in which another user could replace files.
-pub(crate) fn exposures(host: &HostAddress, facts: &HostFacts) -> Vec<Refusal> {
+pub(crate) fn exposure_refusals(host: &HostAddress, facts: &HostFacts) -> Vec<Refusal> {
     let exposed = |(dir, reason): (String, String)| {
         Refusal::new(error_ids::EXPOSED, format!("{host}: {dir} is not safe: {reason}"))
             .because("anyone who can write there could replace the program")
@@ -202,7 +202,7 @@ pub(super) fn node_refusal(
         let has_moved = inventory.clusters[node.cluster()].servers.iter().any(|server| server.has_moved);
         let must_read = request.config_only || (has_moved && view.is_running());
         let lost = has_lost_data(inventory, node, &view).then(|| Refusal::lost_data(host, node));
-        unreadable(inventory, place).filter(|_| must_read).or(lost)
+        unsupported_config_refusal(inventory, place).filter(|_| must_read).or(lost)
     })
 }
 
@@ -285,7 +285,8 @@ pub(super) fn node_steps(
 }
 
 /// Returns the action that writes the configuration in the given vocabulary. Returns `None` if the file is up
-/// to date, or if the vocabulary cannot express the configuration. [`unreadable`] reports the second case.
+/// to date, or if the vocabulary cannot express the configuration. [`unsupported_config_refusal`]
+/// reports the second case.
 pub(super) fn config_step(
     dir: &str,
     config: &NodeConfig,
@@ -304,7 +305,7 @@ pub(super) fn config_step(
 }
 
 /// Refuses a configuration with settings that the node's program does not support.
-pub(super) fn unreadable(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<Refusal> {
+pub(super) fn unsupported_config_refusal(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<Refusal> {
     let (view, config) = (place.view(), render::node_config(inventory, &place.node)?);
     let text = render::config_text_for(&config, view.vocabulary(), view.config_text.as_deref()).err()?;
     Some(Refusal::program_too_old(&place.host, &place.node, &text))
@@ -332,7 +333,8 @@ pub(super) fn reload_access_step(
     place: &ObservedNode<'_>,
 ) {
     if steps.issues_certificate(&place.node)
-        && grants::present(place).is_some_and(|present| present != grants::namespaces(inventory, place))
+        && grants::installed_namespaces(place)
+            .is_some_and(|present| present != grants::namespaces(inventory, place))
         && change_of(inventory, place)
             .is_some_and(|change| !change.reloads_pairs() && change.restart_needed.is_empty())
     {
@@ -375,7 +377,7 @@ pub(crate) fn restart_command(node: &NodeName) -> String {
 /// Returns impact lines that say which nodes reload, which are started, and which keep their old version
 /// until the operator restarts them.
 pub(super) fn impact(inventory: &Inventory, plan: &Plan, observed_nodes: &[ObservedNode<'_>]) -> Vec<String> {
-    let mut lines = reloads(inventory, plan, observed_nodes);
+    let mut lines = reload_impact(inventory, plan, observed_nodes);
     let started = observed_nodes.iter().filter(|place| is_started(plan, &place.node));
     let (moved, repaired): (Vec<_>, Vec<_>) =
         started.partition(|place| listens_elsewhere(inventory, place, &place.view()));
@@ -403,7 +405,7 @@ pub(super) fn impact(inventory: &Inventory, plan: &Plan, observed_nodes: &[Obser
     lines
 }
 
-fn reloads(inventory: &Inventory, plan: &Plan, observed_nodes: &[ObservedNode<'_>]) -> Vec<String> {
+fn reload_impact(inventory: &Inventory, plan: &Plan, observed_nodes: &[ObservedNode<'_>]) -> Vec<String> {
     let mut by_parameters: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let (mut writes_replicas, mut writes_zones) = (false, false);
     let reloaded = || observed_nodes.iter().filter(|place| is_reloaded(plan, &place.node));
@@ -461,7 +463,7 @@ fn needs_restart(inventory: &Inventory, plan: &Plan, place: &ObservedNode<'_>) -
     })
 }
 
-fn undo(inventory: &Inventory, nodes: &[ObservedNode<'_>]) -> String {
+fn undo_advice(inventory: &Inventory, nodes: &[ObservedNode<'_>]) -> String {
     let is_new = |place: &&ObservedNode<'_>| !place.view().exists;
     let new: BTreeSet<&NodeName> = nodes.iter().filter(is_new).map(|place| &place.node).collect();
     // `destroy` cannot remove a single server, only its whole cluster.

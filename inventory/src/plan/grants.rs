@@ -24,18 +24,18 @@ pub(super) fn pairs<'a>(inventory: &'a Inventory, node: &NodeName) -> &'a [Pair]
 /// Returns the namespaces that the slave's certificate should have.
 pub(super) fn namespaces(inventory: &Inventory, place: &ObservedNode<'_>) -> BTreeSet<Namespace> {
     let own = pairs(inventory, &place.node);
-    let databases = own.iter().flat_map(|pair| databases(inventory, place, pair));
+    let databases = own.iter().flat_map(|pair| database_namespaces(inventory, place, pair));
     databases.chain(own.iter().map(|pair| pair.namespace.clone())).collect()
 }
 
 /// Returns the namespaces in the slave's installed certificate. Returns `None` if there is no certificate, or
 /// if it does not restrict namespaces.
-pub(super) fn present(place: &ObservedNode<'_>) -> Option<BTreeSet<Namespace>> {
+pub(super) fn installed_namespaces(place: &ObservedNode<'_>) -> Option<BTreeSet<Namespace>> {
     place.facts.node(&place.node).certificate?.namespaces
 }
 
 /// Returns the pair's databases 1 to 15, without the ones that belong to another pair or to a token.
-fn databases(inventory: &Inventory, place: &ObservedNode<'_>, own: &Pair) -> BTreeSet<Namespace> {
+fn database_namespaces(inventory: &Inventory, place: &ObservedNode<'_>, own: &Pair) -> BTreeSet<Namespace> {
     let (cluster, mut databases) = (place.node.cluster(), BTreeSet::from_iter(own.other_databases()));
     if databases.is_empty() {
         return databases;
@@ -54,9 +54,10 @@ fn databases(inventory: &Inventory, place: &ObservedNode<'_>, own: &Pair) -> BTr
     }
     let mut reports = views(inventory, place.observed, cluster).peekable();
     // If no server can list the tokens, an existing pair gains nothing.
-    if let (None, Some(present)) =
-        (reports.peek(), present(place).filter(|namespaces_held| namespaces_held.contains(&own.namespace)))
-    {
+    if let (None, Some(present)) = (
+        reports.peek(),
+        installed_namespaces(place).filter(|namespaces_held| namespaces_held.contains(&own.namespace)),
+    ) {
         databases.retain(|database| present.contains(database));
     }
     for report in reports {

@@ -129,7 +129,7 @@ pub fn operation_words(facts: &RingFacts<'_>, cluster: &ClusterName) -> Option<S
 
 /// Describes an abandoned operation: the change, who started it and the time since the last heartbeat.
 pub(super) fn describe_abandoned(text: &str, holder: &str, silent_ms: u64) -> String {
-    format!("{text}, started by {holder}, silent for {}", age(silent_ms))
+    format!("{text}, started by {holder}, silent for {}", format_age(silent_ms))
 }
 
 /// Returns two lines of advice: how to continue an abandoned operation, and how to abort it.
@@ -138,7 +138,7 @@ pub(super) fn resume_or_abort_advice(text: &str, cluster: &ClusterName) -> [Stri
     [format!("{command} continues it"), format!("ring abortmerge -n {cluster} undoes it")]
 }
 
-fn age(ms: u64) -> String {
+fn format_age(ms: u64) -> String {
     match ms / 1000 {
         seconds @ 0..120 => format!("{seconds} s"),
         seconds @ 120..7_200 => format!("{} min", seconds / 60),
@@ -169,7 +169,7 @@ mod tests {
 
     #[test]
     fn an_age_is_formatted_in_a_single_unit() {
-        let ages: Vec<String> = [0, 119_999, 120_000, 7_199_000, 7_200_000].map(age).to_vec();
+        let ages: Vec<String> = [0, 119_999, 120_000, 7_199_000, 7_200_000].map(format_age).to_vec();
         assert_eq!(ages, ["0 s", "119 s", "2 min", "119 min", "2 h"]);
     }
 }

@@ -101,7 +101,7 @@ pub use change_members::{Lock, MembersRequest, change_members};
 pub use check::{RepairRequest, mend};
 pub use converge::{ConvergeRequest, converge};
 pub use deploy::{CLOCK_OFFSET_MAX_MS, DeployRequest, deploy};
-pub(crate) use deploy::{exposures, restart_command};
+pub(crate) use deploy::{exposure_refusals, restart_command};
 pub use destroy::{DestroyRequest, DestroyTarget, destroy};
 pub use diff::unified;
 use dkc_base::ids::{HostAddress, RingVersion};

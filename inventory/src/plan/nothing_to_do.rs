@@ -44,7 +44,7 @@ impl Plan {
             if evidence == Evidence::Seen {
                 continue;
             }
-            if let Some(refusal) = loss(inventory, &place) {
+            if let Some(refusal) = lost_data_refusal(inventory, &place) {
                 refused.push(refusal);
             } else if place.view().identity.is_none() {
                 left_out.push(Refusal::not_installed(&place.host, &place.node));
@@ -72,7 +72,7 @@ impl Plan {
     }
 }
 
-fn loss(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<Refusal> {
+fn lost_data_refusal(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<Refusal> {
     let view = place.view();
     let is_lost = has_lost_data(inventory, &place.node, &view);
     ownership_refusal(&place.host, &place.dir(), &view, inventory.uuid_of(&place.node)?)

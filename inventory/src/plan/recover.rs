@@ -343,7 +343,7 @@ fn plural_tablets(count: usize) -> &'static str {
 fn describe_losses(request: &RecoverRequest, salvage: &SalvagePlan) -> Vec<String> {
     let mut lines = Vec::new();
     if !salvage.lost.is_empty() {
-        let count: u32 = salvage.lost.iter().map(slots).sum();
+        let count: u32 = salvage.lost.iter().map(slot_count).sum();
         let share = f64::from(count) * 100.0 / f64::from(SLOTS);
         let ranges: Vec<String> = salvage.lost.iter().map(SlotRange::to_string).collect();
         lines.push(format!(
@@ -388,7 +388,7 @@ fn describe_losses(request: &RecoverRequest, salvage: &SalvagePlan) -> Vec<Strin
     lines
 }
 
-fn slots(range: &SlotRange) -> u32 {
+fn slot_count(range: &SlotRange) -> u32 {
     u32::from(range.last.0 - range.first.0) + 1
 }
 

@@ -116,7 +116,7 @@ impl PlanRefusals {
         if reasons.is_empty() {
             Ok(())
         } else {
-            Err(PlanRefusals { reasons: once(reasons), instead: Vec::new() })
+            Err(PlanRefusals { reasons: without_duplicates(reasons), instead: Vec::new() })
         }
     }
 
@@ -160,15 +160,15 @@ impl PlanRefusals {
             code: self.main_reason().code(),
             kind: self.kind(),
             what,
-            cause: once(cause),
-            advice: once(advice),
+            cause: without_duplicates(cause),
+            advice: without_duplicates(advice),
         }
     }
 }
 
 /// Removes repeated items and keeps the order. An unreachable host is thus reported once even if it has
 /// several nodes, and so is a problem that many hosts share.
-fn once<T: PartialEq>(items: Vec<T>) -> Vec<T> {
+fn without_duplicates<T: PartialEq>(items: Vec<T>) -> Vec<T> {
     let mut kept = Vec::new();
     for item in items {
         if !kept.contains(&item) {

@@ -79,7 +79,7 @@ pub fn rescue(
         return Ok(Rescue { address: resumed, why: "it has left the ring".into(), kept, free_bytes });
     }
     let view = place.view();
-    let why = damage(inventory, &place.node, &view)
+    let why = describe_damage(inventory, &place.node, &view)
         .or_else(|| request.allow_undamaged.then(|| "it reports no damage".to_owned()));
     let Some(why) = why else {
         return Err(refuse_not_damaged(cluster, *number, view.is_running()).into());
@@ -98,7 +98,7 @@ pub fn rescue(
 
 /// Describes the server's damage, or returns `None` if there is none. A server that is marked as removed
 /// counts as damaged, because an unfinished rescue stopped it.
-fn damage(inventory: &Inventory, node: &NodeName, view: &NodeView) -> Option<String> {
+fn describe_damage(inventory: &Inventory, node: &NodeName, view: &NodeView) -> Option<String> {
     let gone = has_lost_data(inventory, node, view).then(|| "its data is gone".to_owned());
     let removed = view.is_removed.then(|| "it was removed".to_owned());
     view.damaged.clone().or_else(|| view.put_back.clone()).or(gone).or(removed)

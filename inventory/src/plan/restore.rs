@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, Namespace};
 
-use super::backup::{one_step, writable};
+use super::backup::{one_step, writable_ring};
 use super::forecast::{Draft, Growth};
 use super::header::endpoints;
 use super::steps::{Phase, Steps};
@@ -65,7 +65,7 @@ pub fn restore_sized(
     mut growth: Growth,
 ) -> Result<Plan, PlanRefusals> {
     let RestoreRequest { operation, cluster, records, past } = request;
-    let facts = writable(inventory, observed, cluster)?;
+    let facts = writable_ring(inventory, observed, cluster)?;
     let earlier = EarlierRestore::from_history(past, records, &endpoints(inventory, observed, cluster));
     let present = present_records(&facts);
     if present > 0 && earlier != EarlierRestore::Started {
@@ -137,7 +137,7 @@ pub fn restore_live_sized(
     growth: Growth,
 ) -> Result<Plan, PlanRefusals> {
     let LiveRestoreRequest { operation, cluster, records, counts, undo_name, encrypt_to, past, .. } = request;
-    writable(inventory, observed, cluster)?;
+    writable_ring(inventory, observed, cluster)?;
     let mut plan = Draft::new(inventory, operation, Danger::Disruptive);
     for (namespace, KeyCounts { added, replaced, deleted }) in counts {
         let deletes = if *deleted > 0 { format!(", deletes {deleted}") } else { String::new() };

@@ -39,7 +39,9 @@ pub(super) fn revive_steps(
             if !place.node.is_server() {
                 steps.node(phase, place, HostAction::WaitReady { dir: place.dir() });
             }
-        } else if listens_elsewhere(inventory, place, &view) && !serves(inventory, observed, place) {
+        } else if listens_elsewhere(inventory, place, &view)
+            && !serves_at_old_address(inventory, observed, place)
+        {
             let NodeName::Server(name, number) = &place.node else { continue };
             if inventory.server(name, *number).is_some_and(|server| !server.has_moved) {
                 restart_steps(steps, Phase::Sequential(0), place);
@@ -64,7 +66,8 @@ pub(super) fn move_steps(
     plan: &mut Plan,
 ) {
     let moves = |place: &&ObservedNode<'_>| {
-        listens_elsewhere(inventory, place, &place.view()) && serves(inventory, observed, place)
+        listens_elsewhere(inventory, place, &place.view())
+            && serves_at_old_address(inventory, observed, place)
     };
     for (index, place) in nodes.iter().filter(moves).enumerate() {
         let (name, phase) = (place.node.cluster(), Phase::Sequential(index + 2));
@@ -84,11 +87,11 @@ pub(super) fn move_steps(
 pub fn has_moving_servers(inventory: &Inventory, observed: &ObservedState, nodes: &[NodeName]) -> bool {
     nodes_with_facts(inventory, observed, nodes, &mut Vec::new())
         .iter()
-        .any(|place| serves(inventory, observed, place))
+        .any(|place| serves_at_old_address(inventory, observed, place))
 }
 
 /// Returns whether the server has a new address in the inventory but still serves at the old one in the ring.
-fn serves(inventory: &Inventory, observed: &ObservedState, place: &ObservedNode<'_>) -> bool {
+fn serves_at_old_address(inventory: &Inventory, observed: &ObservedState, place: &ObservedNode<'_>) -> bool {
     let NodeName::Server(name, number) = &place.node else { return false };
     let known = inventory.server(name, *number).zip(RingFacts::of(inventory, observed, name));
     known.is_some_and(|(server, ring)| {

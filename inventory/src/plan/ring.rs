@@ -108,7 +108,7 @@ pub fn ring(
             plan.leaves = gone_servers(inventory, observed, &facts, name);
             // Skip the abort if another machine has already done it and only this inventory is out of date.
             if running.is_some() || plan.leaves.is_empty() {
-                abort(&facts, &mut changes);
+                add_abort_changes(&facts, &mut changes);
             }
             if let Some(running) = running {
                 let undone = AbortedJoins::new(inventory, observed, &facts, name, running);
@@ -119,7 +119,7 @@ pub fn ring(
             changes.end();
         }
         RingSubcommand::Split(tablet) => split_one(&facts, tablet, &mut changes),
-        word => simple(word, &numbers, &mut changes),
+        word => add_service_changes(word, &numbers, &mut changes),
     }
     if let Some(running) = running.filter(|_| is_abort) {
         plan.impact.push(format!("aborts the operation of {}: {}", running.holder, running.what));
@@ -127,11 +127,11 @@ pub fn ring(
     plan.target = inventory.generation.next_if(!plan.leaves.is_empty());
     plan.steps = steps.into_numbered();
     check_legal(&plan, &facts, name)?;
-    plan.impact.extend(impact(request.word, &facts));
+    plan.impact.extend(subcommand_impact(request.word, &facts));
     plan.undo = match running.filter(|_| is_abort) {
         // Aborting an operation also withdraws its pending members, so a merge would have nothing to do.
         Some(running) => command_for(&running.what, name),
-        None => undo(request),
+        None => undo_advice(request),
     };
     plan.check(inventory, observed)
 }
@@ -163,7 +163,7 @@ fn not_in_ring(cluster: &ClusterName, number: MemberNo) -> PlanRefusals {
     Refusal::not_serving(cluster, &reason).into()
 }
 
-fn simple(word: RingSubcommand, nodes: &[&Node], changes: &mut RingChangeBuilder<'_>) {
+fn add_service_changes(word: RingSubcommand, nodes: &[&Node], changes: &mut RingChangeBuilder<'_>) {
     for node in nodes {
         let change = match word {
             RingSubcommand::ServiceIn => MemberChange::ServiceIn { node: node.node_id },
@@ -200,7 +200,7 @@ fn split_one(facts: &RingFacts<'_>, tablet: Option<TabletId>, changes: &mut Ring
 
 /// Adds the changes that abort the merge. Joining members stay out of service, and leaving members stay in
 /// service.
-fn abort(facts: &RingFacts<'_>, changes: &mut RingChangeBuilder<'_>) {
+fn add_abort_changes(facts: &RingFacts<'_>, changes: &mut RingChangeBuilder<'_>) {
     let view = facts.view;
     let (joining, leave): (Vec<&Node>, Vec<&Node>) = view
         .ring
@@ -225,7 +225,7 @@ fn abort(facts: &RingFacts<'_>, changes: &mut RingChangeBuilder<'_>) {
     }
 }
 
-fn impact(word: RingSubcommand, facts: &RingFacts<'_>) -> Vec<String> {
+fn subcommand_impact(word: RingSubcommand, facts: &RingFacts<'_>) -> Vec<String> {
     let view = facts.view;
     let is_automatic = view.is_automerge && !view.is_merge_suspended;
     let one = |text: &str| vec![text.to_owned()];
@@ -247,7 +247,7 @@ fn impact(word: RingSubcommand, facts: &RingFacts<'_>) -> Vec<String> {
     }
 }
 
-fn undo(request: &RingRequest) -> String {
+fn undo_advice(request: &RingRequest) -> String {
     let name = &request.cluster;
     let next = match request.word {
         RingSubcommand::ServiceIn => "serviceout",

@@ -61,9 +61,9 @@ impl Selection {
         let all_groups: BTreeSet<&String> = inventory.hosts.values().flat_map(|host| &host.group).collect();
         let groups = self.groups.iter().filter(|name| !all_groups.contains(name));
         let refusals = clusters
-            .map(|name| unknown("cluster", name, inventory.clusters.keys()))
-            .chain(hosts.map(|name| unknown("host", name, inventory.hosts.keys())))
-            .chain(groups.map(|name| unknown("group", name, all_groups.iter())));
+            .map(|name| unknown_name_refusal("cluster", name, inventory.clusters.keys()))
+            .chain(hosts.map(|name| unknown_name_refusal("host", name, inventory.hosts.keys())))
+            .chain(groups.map(|name| unknown_name_refusal("group", name, all_groups.iter())));
         PlanRefusals::unless_empty(refusals.collect())
     }
 
@@ -77,14 +77,14 @@ impl Target {
     /// Returns the targeted nodes, in order and without duplicates. Refuses if a name is unknown.
     pub fn nodes(&self, inventory: &Inventory) -> Result<Vec<NodeName>, PlanRefusals> {
         match self {
-            Target::Servers { cluster, numbers } => servers(inventory, cluster, numbers),
+            Target::Servers { cluster, numbers } => numbered_servers(inventory, cluster, numbers),
             Target::Slaves { ids } if ids.is_empty() => {
                 Ok(inventory.slaves.keys().filter_map(|id| inventory.slave_node(*id)).collect())
             }
             Target::Slaves { ids } => {
                 let ids: BTreeSet<&SlaveId> = ids.iter().collect();
                 let missing = ids.iter().filter(|id| !inventory.slaves.contains_key(id));
-                let refusals = missing.map(|id| unknown("slave", id, inventory.slaves.keys()));
+                let refusals = missing.map(|id| unknown_name_refusal("slave", id, inventory.slaves.keys()));
                 PlanRefusals::unless_empty(refusals.collect())?;
                 Ok(ids.into_iter().filter_map(|id| inventory.slave_node(*id)).collect())
             }
@@ -102,13 +102,13 @@ impl Target {
     }
 }
 
-fn servers(
+fn numbered_servers(
     inventory: &Inventory,
     cluster: &ClusterName,
     numbers: &[MemberNo],
 ) -> Result<Vec<NodeName>, PlanRefusals> {
     if !inventory.clusters.contains_key(cluster) {
-        return Err(unknown("cluster", cluster, inventory.clusters.keys()).into());
+        return Err(unknown_name_refusal("cluster", cluster, inventory.clusters.keys()).into());
     }
     let all = inventory.servers_of(cluster);
     if numbers.is_empty() {
@@ -116,7 +116,8 @@ fn servers(
     }
     let numbers: BTreeSet<&MemberNo> = numbers.iter().collect();
     let missing = numbers.iter().filter(|number| inventory.server(cluster, ***number).is_none());
-    let refusals = missing.map(|number| unknown("server No.", number, all.iter().map(number_word)));
+    let refusals =
+        missing.map(|number| unknown_name_refusal("server No.", number, all.iter().map(number_word)));
     PlanRefusals::unless_empty(refusals.collect())?;
     Ok(numbers.into_iter().map(|n| NodeName::Server(cluster.clone(), *n)).collect())
 }
@@ -132,7 +133,11 @@ pub(super) fn hosts_of(inventory: &Inventory, nodes: &[NodeName]) -> BTreeSet<Ho
     nodes.iter().filter_map(|node| inventory.host_of(node)).collect()
 }
 
-fn unknown(kind: &'static str, name: &impl ToString, known: impl Iterator<Item: ToString>) -> Refusal {
+fn unknown_name_refusal(
+    kind: &'static str,
+    name: &impl ToString,
+    known: impl Iterator<Item: ToString>,
+) -> Refusal {
     Refusal::unknown_name(kind, &name.to_string(), &Vec::from_iter(known.map(|it| it.to_string())))
 }
 

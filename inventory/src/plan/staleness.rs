@@ -39,11 +39,11 @@ pub fn check_unchanged(read: &Inventory, now: &Inventory) -> Result<(), PlanRefu
     if InventoryDigest::of(read) == InventoryDigest::of(now) {
         Ok(())
     } else {
-        Err(stale(read.generation, now.generation))
+        Err(stale_inventory_refusal(read.generation, now.generation))
     }
 }
 
-fn stale(planned: Generation, now: Generation) -> PlanRefusals {
+fn stale_inventory_refusal(planned: Generation, now: Generation) -> PlanRefusals {
     if planned == now {
         refuse_stale_content(now).into()
     } else {
@@ -59,7 +59,7 @@ impl Plan {
         ring_version: Option<RingVersion>,
     ) -> Result<(), PlanRefusals> {
         if now != self.base {
-            return Err(stale(self.base, now));
+            return Err(stale_inventory_refusal(self.base, now));
         }
         match (self.ring_version, ring_version) {
             (Some(RingVersion(planned)), Some(RingVersion(now))) if planned != now => {
@@ -75,7 +75,7 @@ impl Plan {
         if self.content.as_ref().is_none_or(|content| *content == InventoryDigest::of(now)) {
             Ok(())
         } else {
-            Err(stale(self.running, now.generation))
+            Err(stale_inventory_refusal(self.running, now.generation))
         }
     }
 }

@@ -63,7 +63,7 @@ fn with_pair_advice(
 }
 
 /// Adds a step in a phase of its own.
-fn append(plan: &mut Plan, endpoints: &[Endpoint], action: ClusterAction) {
+fn append_phase(plan: &mut Plan, endpoints: &[Endpoint], action: ClusterAction) {
     let Some(host) = endpoints.first().map(|endpoint| endpoint.host.clone()) else { return };
     let (number, phase) = plan.steps.last().map_or((1, 1), |last| (last.number + 1, last.phase + 1));
     let action = Action::Cluster { endpoints: endpoints.to_vec(), action };
@@ -129,7 +129,7 @@ fn plan_pairing(
             plan.impact.push(format!(
                 "{standby} may have writes that {primary} never got; they are saved in a backup first"
             ));
-            append(&mut plan, &servers, request.backup.clone());
+            append_phase(&mut plan, &servers, request.backup.clone());
         }
     }
     let bytes = source.view.ring.tablets.iter().map(|place| source.tablet_bytes(place.tablet)).sum();
@@ -148,8 +148,8 @@ fn plan_pairing(
         primary_endpoints: endpoints(inventory, observed, primary),
         by: holder.clone(),
     };
-    append(&mut plan, &servers, follow);
-    append(&mut plan, &servers, ClusterAction::WaitStandby);
+    append_phase(&mut plan, &servers, follow);
+    append_phase(&mut plan, &servers, ClusterAction::WaitStandby);
     plan.check(inventory, observed)
 }
 
@@ -362,7 +362,7 @@ pub fn remove_standby(
             _ => format!("{name} keeps its present data and accepts writes; every slave stays with the cluster that it uses now"),
         });
         let unpair = ClusterAction::Unpair { cluster: name.clone() };
-        append(&mut plan, &endpoints(inventory, observed, name), unpair);
+        append_phase(&mut plan, &endpoints(inventory, observed, name), unpair);
     }
     plan.impact.push("the link tokens stay valid; token list shows them, and token revoke ends them".into());
     plan.undo = "standby create, with a new or an empty cluster".into();

@@ -163,7 +163,9 @@ pub(super) fn start_refusals(
         return vec![refusal];
     }
     let mut refusals = port_refusals(inventory, place);
-    if node.is_server() && differs(inventory, place) && !is_bootstrapped(inventory, observed, node.cluster())
+    if node.is_server()
+        && config_differs(inventory, place)
+        && !is_bootstrapped(inventory, observed, node.cluster())
     {
         let message = format!("{host}: the configuration of {} differs from the inventory", node.spoken());
         let reason = "the first start creates the ring with the parameters in this file";
@@ -179,7 +181,7 @@ fn is_installed(view: &NodeView) -> bool {
         && view.files.contains_key(layout::CONFIG)
 }
 
-fn differs(inventory: &Inventory, place: &ObservedNode<'_>) -> bool {
+fn config_differs(inventory: &Inventory, place: &ObservedNode<'_>) -> bool {
     let view = place.view();
     !render::installed_config(inventory, &place.node, &view)
         .is_some_and(|config| render::is_written(&config, &view))
@@ -233,7 +235,8 @@ fn initial_members_refusal(
 
 fn drift_warning(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<String> {
     let node = &place.node;
-    differs(inventory, place).then(|| format!("{node} starts with an outdated configuration; run deploy"))
+    config_differs(inventory, place)
+        .then(|| format!("{node} starts with an outdated configuration; run deploy"))
 }
 
 fn slave_warning(inventory: &Inventory, nodes: &[ObservedNode<'_>]) -> Option<String> {

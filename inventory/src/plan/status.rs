@@ -99,12 +99,12 @@ pub fn drift(inventory: &Inventory, observed: &ObservedState, request: &DriftReq
     let authorities = Authorities::new(inventory, &request.authorities, &nodes);
     let checker = DriftChecker { inventory, request, authorities: &authorities };
     let of_places = nodes.iter().flat_map(|place| checker.node(place));
-    let mut found: Vec<FileDrift> = silent.iter().filter_map(unknown).chain(of_places).collect();
+    let mut found: Vec<FileDrift> = silent.iter().filter_map(unknown_drift).chain(of_places).collect();
     found.extend(request.hosts.iter().flat_map(|host| unregistered_nodes(observed, host)));
     found
 }
 
-fn unknown(silence: &Refusal) -> Option<FileDrift> {
+fn unknown_drift(silence: &Refusal) -> Option<FileDrift> {
     let (host, message) = silence.silence.as_deref()?;
     Some(FileDrift {
         node: String::new(),

@@ -126,7 +126,7 @@ pub fn rotate(
     let mut plan = Draft::new(inventory, &request.operation, danger);
     plan.ring_version = ring_version(observed, &nodes);
     plan.steps = builder.steps.into_numbered();
-    plan.impact = impact(request, &nodes, &installed);
+    plan.impact = rotation_impact(request, &nodes, &installed);
     if request.ca {
         plan.impact.extend(left_out(inventory, observed, name));
     }
@@ -151,7 +151,11 @@ fn cannot_read_key(place: &ObservedNode<'_>) -> Option<Refusal> {
     (!place.facts.node(&node).takes_certificates()).then_some(Refusal::program_too_old(&host, &node, &text))
 }
 
-fn impact(request: &RotateRequest, nodes: &[NodeName], installed: &[ObservedNode<'_>]) -> Vec<String> {
+fn rotation_impact(
+    request: &RotateRequest,
+    nodes: &[NodeName],
+    installed: &[ObservedNode<'_>],
+) -> Vec<String> {
     let mut lines: Vec<String> = if request.ca {
         vec![
             "every node trusts both authorities until all have new certificates".into(),

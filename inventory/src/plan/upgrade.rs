@@ -103,7 +103,7 @@ pub fn upgrade(
         return plan.check(inventory, observed);
     }
     refusals.extend(refusals::all_refusals(inventory, observed, request, &upgrades));
-    order(inventory, observed, name, &mut upgrades);
+    sort_for_upgrade(inventory, observed, name, &mut upgrades);
     for upgrade in upgrades.iter().filter(|upgrade| upgrade.is_started && !is_up(&upgrade.place.view())) {
         refusals.extend(start_refusals(inventory, observed, &upgrade.place));
     }
@@ -111,10 +111,10 @@ pub fn upgrade(
     refusals.extend(timeouts_refusal(name, restarted.filter_map(|upgrade| timeouts(&upgrade.place)), true));
     PlanRefusals::unless_empty(refusals).map_err(|refused| refused.or_without_silent(&request.operation))?;
 
-    let gate = gate(inventory, observed, name, &upgrades);
+    let gate = health_gate(inventory, observed, name, &upgrades);
     plan.ring_version = ring_version(observed, &nodes);
-    plan.impact.extend(impact(name, &upgrades));
-    plan.undo = undo(name, request, &upgrades);
+    plan.impact.extend(impact_lines(name, &upgrades));
+    plan.undo = undo_advice(name, request, &upgrades);
     let goals = upgrades
         .iter()
         .filter_map(|upgrade| Some((upgrade.target.digest.clone(), upgrade.target.versions.clone()?)));
@@ -166,7 +166,7 @@ impl<'a> NodeUpgrade<'a> {
 
 /// Returns the health check for the upgrade. Servers that are down start first, so the check then requires
 /// the full failure tolerance.
-fn gate(
+fn health_gate(
     inventory: &Inventory,
     observed: &ObservedState,
     name: &ClusterName,
@@ -181,7 +181,7 @@ fn gate(
 /// Sorts the nodes: first the servers that are down, because the others need them, then those between two
 /// crashes, then the running servers, then the slaves. The meta group's leader is the last server, so that
 /// its leadership changes only once.
-fn order(
+fn sort_for_upgrade(
     inventory: &Inventory,
     observed: &ObservedState,
     name: &ClusterName,
@@ -283,7 +283,7 @@ fn turn_steps(steps: &mut Steps, phase: Phase, request: &UpgradeRequest, upgrade
 }
 
 /// Returns impact lines with each node's old and new program, and the effects on applications.
-fn impact(name: &ClusterName, upgrades: &[NodeUpgrade<'_>]) -> Vec<String> {
+fn impact_lines(name: &ClusterName, upgrades: &[NodeUpgrade<'_>]) -> Vec<String> {
     let mut lines: Vec<String> = upgrades.iter().map(from_to).collect();
     let down_count = upgrades.iter().filter(|upgrade| upgrade.is_started && upgrade.is_server_down()).count();
     if down_count > 1 {
@@ -312,7 +312,7 @@ fn from_to(upgrade: &NodeUpgrade<'_>) -> String {
     format!("{}: {from} -> {}{timing}", upgrade.place.node, upgrade.target)
 }
 
-fn undo(name: &ClusterName, request: &UpgradeRequest, upgrades: &[NodeUpgrade<'_>]) -> String {
+fn undo_advice(name: &ClusterName, request: &UpgradeRequest, upgrades: &[NodeUpgrade<'_>]) -> String {
     match (&request.to, upgrades.iter().find_map(|upgrade| upgrade.place.view().program)) {
         (UpgradeTarget::Before, Some(digest)) => format!("upgrade -n {name} --to {digest}"),
         _ => {

@@ -2,7 +2,7 @@
 
 use dkc_base::ids::HostAddress;
 
-use super::{ShowOutput, field, flow};
+use super::{ShowOutput, field, flow_list};
 use crate::document::Document;
 use crate::edit::{EditError, check_hosts_known};
 use crate::model::{DEFAULT_SSH_PORT, Host, Inventory};
@@ -58,7 +58,7 @@ fn fields(address: &HostAddress, host: &Host) -> Vec<(String, Document)> {
         fields.push(field("port", host.port));
     }
     if !host.group.is_empty() {
-        fields.push(field("group", flow(&host.group)));
+        fields.push(field("group", flow_list(&host.group)));
     }
     if let Some(zone) = &host.zone {
         fields.push(field("zone", zone.as_str()));
@@ -70,7 +70,7 @@ fn fields(address: &HostAddress, host: &Host) -> Vec<(String, Document)> {
         fields.push(field("local", true));
     }
     if !host.host_key.is_empty() {
-        fields.push(field("host_key", flow(&host.host_key)));
+        fields.push(field("host_key", flow_list(&host.host_key)));
     }
     if host.sudo_password {
         fields.push(field("sudo_password", true));

@@ -47,7 +47,7 @@ fn field(name: &str, value: impl Into<Document>) -> (String, Document) {
     (name.to_owned(), value.into())
 }
 
-fn flow(items: &[String]) -> Document {
+fn flow_list(items: &[String]) -> Document {
     Document::Flow(items.iter().map(|word| Document::Text(word.clone())).collect())
 }
 

@@ -71,7 +71,7 @@ pub fn show_pairs(inventory: &Inventory, filter: &PairFilter) -> Result<ShowOutp
     let pairs = select_pairs(inventory, filter)?;
     let mut header = vec!["SLAVE", "LISTEN", "PROTOCOL", "NAMESPACE"];
     // Few pairs have options, so add that column only if it is needed.
-    let has_options = pairs.iter().any(|(_, pair)| !options(pair).is_empty());
+    let has_options = pairs.iter().any(|(_, pair)| !describe_pair_options(pair).is_empty());
     header.extend(has_options.then_some("OPTIONS"));
     let mut shown = ShowOutput::new(&header);
     for (id, pair) in pairs {
@@ -107,7 +107,7 @@ pub fn show_pairs(inventory: &Inventory, filter: &PairFilter) -> Result<ShowOutp
             pair.protocol.name().into(),
             pair.namespace.to_string(),
         ];
-        row.extend(has_options.then(|| options(pair).join("; ")));
+        row.extend(has_options.then(|| describe_pair_options(pair).join("; ")));
         shown.push(fields, row);
     }
     Ok(shown)
@@ -157,7 +157,7 @@ fn fields(id: SlaveId, slave: &Slave) -> Vec<(String, Document)> {
     let space = match spaces.as_slice() {
         [] => Document::Text(Namespace::default().to_string()),
         [one] => Document::Text(one.clone()),
-        several => super::flow(several),
+        several => super::flow_list(several),
     };
     let mut fields = vec![field("id", id.0), field("cluster", slave.cluster.to_string())];
     if let Some(host) = &slave.host {
@@ -185,12 +185,12 @@ fn pair_document(pair: &Pair) -> Document {
 
 fn pair_word(pair: &Pair) -> String {
     let mut word = format!("{} {} {}", pair.listen, pair.protocol.name(), pair.namespace);
-    options(pair).iter().for_each(|option| word += &format!("; {option}"));
+    describe_pair_options(pair).iter().for_each(|option| word += &format!("; {option}"));
     word
 }
 
 /// Describes a pair's optional settings: password, upstream, stale reads and cache.
-fn options(pair: &Pair) -> Vec<String> {
+fn describe_pair_options(pair: &Pair) -> Vec<String> {
     let protected = pair.password_sha256.map(|_| PROTECTED.to_owned());
     let upstream = pair.upstream.iter().map(|upstream| format!("upstream {}", upstream_word(upstream)));
     let rotating = pair.old_password_sha256.map(|_| ROTATING.to_owned());

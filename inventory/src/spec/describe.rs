@@ -26,12 +26,12 @@ pub fn describe(inventory: &Inventory, name: &ClusterName) -> Result<Document, E
     let of_servers = cluster.servers.iter().map(|server| &server.address.host);
     let used: BTreeSet<&HostAddress> = of_servers.chain(slaves.iter().map(|(host, _)| host)).collect();
     let hosts = used.into_iter().filter_map(|address| {
-        let settings = host(inventory.hosts.get(address)?);
+        let settings = host_fields(inventory.hosts.get(address)?);
         (!settings.is_empty()).then(|| (address.to_string(), Document::Map(settings)))
     });
     let servers = cluster.servers.iter().map(|server| server.address.to_string().into());
     let slave = |(host, pairs): &(HostAddress, &[Pair])| {
-        let pairs = Document::List(pairs.iter().map(pair).collect());
+        let pairs = Document::List(pairs.iter().map(pair_document).collect());
         Document::Map(vec![("host".into(), host.to_string().into()), ("pairs".into(), pairs)])
     };
     let sections = [
@@ -39,8 +39,8 @@ pub fn describe(inventory: &Inventory, name: &ClusterName) -> Result<Document, E
         ("replicas", cluster.replicas.into()),
         ("hosts", Document::Map(hosts.collect())),
         ("servers", Document::List(servers.collect())),
-        ("parameters", Document::Map(parameters(inventory, cluster))),
-        (QUOTAS, Document::Map(quotas(inventory, cluster))),
+        ("parameters", Document::Map(parameter_fields(inventory, cluster))),
+        (QUOTAS, Document::Map(quota_fields(inventory, cluster))),
         ("slaves", Document::List(slaves.iter().map(slave).collect())),
     ];
     let is_empty =
@@ -49,7 +49,7 @@ pub fn describe(inventory: &Inventory, name: &ClusterName) -> Result<Document, E
     Ok(Document::Map(sections.map(|(name, section)| (name.to_owned(), section)).collect()))
 }
 
-fn fields(value: &impl Serialize) -> Fields {
+fn serialized_fields(value: &impl Serialize) -> Fields {
     match serde_yaml::to_value(value).unwrap_or_default().into() {
         Document::Map(fields) => fields,
         _ => Vec::new(),
@@ -57,24 +57,24 @@ fn fields(value: &impl Serialize) -> Fields {
 }
 
 /// Returns the settings that differ from the defaults. Host groups are only names in one inventory.
-fn host(host: &Host) -> Fields {
-    let (mut settings, defaults) = (fields(host), fields(&Host::with_defaults()));
+fn host_fields(host: &Host) -> Fields {
+    let (mut settings, defaults) = (serialized_fields(host), serialized_fields(&Host::with_defaults()));
     settings.retain(|field| field.0 != "group" && !defaults.contains(field));
     settings
 }
 
-fn pair(pair: &Pair) -> Document {
+fn pair_document(pair: &Pair) -> Document {
     let shown = |(name, value): (String, Document)| match name.as_str() {
         "password_sha256" => ("password".to_owned(), true.into()),
         _ => (name, value),
     };
     // An old password is temporary, so it does not belong in a description.
     let pair = Pair { old_password_sha256: None, ..pair.clone() };
-    Document::Map(fields(&pair).into_iter().map(shown).collect())
+    Document::Map(serialized_fields(&pair).into_iter().map(shown).collect())
 }
 
 /// Returns the parameters that the cluster or its group sets, with units.
-fn parameters(inventory: &Inventory, cluster: &Cluster) -> Fields {
+fn parameter_fields(inventory: &Inventory, cluster: &Cluster) -> Fields {
     let spelled = |(name, value): (String, Setting)| {
         let value = match (Parameter::named(&name), value) {
             (Some(row), number @ Setting::Number(_)) => row.spell(&number).parse().unwrap_or(number),
@@ -85,7 +85,7 @@ fn parameters(inventory: &Inventory, cluster: &Cluster) -> Fields {
     inventory.overrides_of(cluster).into_iter().filter(|(name, _)| name != QUOTAS).map(spelled).collect()
 }
 
-fn quotas(inventory: &Inventory, cluster: &Cluster) -> Fields {
+fn quota_fields(inventory: &Inventory, cluster: &Cluster) -> Fields {
     let all = inventory.parameters_of(cluster).and_then(|parameters| parameters.quotas()).unwrap_or_default();
     let entries = all.into_iter().map(|(namespace, quota)| {
         let size = ("size".to_owned(), Unit::Bytes.spell(quota.bytes_max).into());

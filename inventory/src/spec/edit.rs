@@ -189,7 +189,8 @@ fn match_slaves(
         for (host, _, pairs, id) in wanted.iter_mut().filter(|(.., id)| id.is_none()) {
             let is_selected = |slave: &Slave| {
                 slave.host.clone().unwrap_or_else(this_machine) == **host
-                    && (!needs_listener || pairs.iter().any(|pair| listener(&slave.pairs, pair).is_some()))
+                    && (!needs_listener
+                        || pairs.iter().any(|pair| pair_with_same_listener(&slave.pairs, pair).is_some()))
             };
             *id = left.iter().copied().find(|id| is_selected(&inventory.slaves[id]));
             left.retain(|other| Some(*other) != *id);
@@ -202,7 +203,7 @@ fn match_slaves(
             .unwrap_or_default();
         let before = inventory.slaves.get(&id).map_or(&[][..], |slave| &slave.pairs);
         for (pair, _) in pairs.iter_mut().zip(specs).filter(|(_, spec)| spec.password) {
-            let present = listener(before, pair);
+            let present = pair_with_same_listener(before, pair);
             pair.old_password_sha256 = present.and_then(|present| present.old_password_sha256);
             if let Some(password) = present.and_then(|present| present.password_sha256) {
                 pair.password_sha256 = Some(password);
@@ -237,6 +238,6 @@ fn match_slaves(
     Ok(left.into_iter().collect())
 }
 
-fn listener<'a>(among: &'a [Pair], pair: &Pair) -> Option<&'a Pair> {
+fn pair_with_same_listener<'a>(among: &'a [Pair], pair: &Pair) -> Option<&'a Pair> {
     among.iter().find(|other| is_same_listener(&other.listen, &pair.listen))
 }

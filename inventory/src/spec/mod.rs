@@ -136,7 +136,7 @@ fn parse_source(at: &Source<'_>) -> Result<ClusterSpec, YamlError> {
     {
         return refuse(&["slaves", &index.to_string()], "a slave needs a host and at least one pair".into());
     }
-    spec.parameters.iter_mut().for_each(|(name, value)| respell(name, value));
+    spec.parameters.iter_mut().for_each(|(name, value)| convert_setting_kind(name, value));
     if let Some(all) = joined_quotas(&tree, &spec)?
         && spec.parameters.insert(QUOTAS.into(), Setting::Text(all)).is_some()
     {
@@ -177,7 +177,7 @@ fn quota_missed_by_one_slot(spec: &ClusterSpec) -> Option<MisnamedQuota> {
 
 /// Converts a value to the kind that its parameter has. A parameter has no Rust type that could decide this
 /// while the file is read.
-fn respell(name: &str, value: &mut Setting) {
+fn convert_setting_kind(name: &str, value: &mut Setting) {
     let Some(parameter) = Parameter::named(name) else { return };
     *value = match (parameter.range, &*value) {
         (Range::Number { .. }, Setting::Text(text)) => text.parse().map_or(value.clone(), Setting::Number),

@@ -87,11 +87,11 @@ pub struct ServerReport {
 impl ClusterReport {
     /// Builds a cluster's report. Returns `None` if the cluster is not registered.
     pub fn of(inventory: &Inventory, observed: &ObservedState, name: &ClusterName) -> Option<ClusterReport> {
-        let mut server = members(inventory, observed, name)?;
+        let mut server = member_reports(inventory, observed, name)?;
         let bootstrapped: Vec<(u64, &ServerStatus)> =
             server.iter().filter_map(ServerReport::bootstrapped_status).collect();
         let all: Vec<&ServerStatus> = bootstrapped.iter().map(|(_, reported)| *reported).collect();
-        let quotas = quotas(&all);
+        let quotas = sum_quota_usage(&all);
         let liveness = ClusterLiveness::of(&all);
         let rank = |(ring, reported): &(u64, &ServerStatus)| {
             (*ring, liveness.is_in_touch(reported.node_id), !reported.is_brief)
@@ -102,7 +102,7 @@ impl ClusterReport {
         let mut problems = troubles_of(inventory, observed, name);
         // Problems of slaves belong in the slaves' own reports.
         problems.retain(|problem| problem.node(name).is_none_or(|node| node.is_server()));
-        let (status, why) = assess(&server, newest_status.map(|(_, status)| status), &problems);
+        let (status, why) = assess_state(&server, newest_status.map(|(_, status)| status), &problems);
         let is_merging = ring.as_ref().is_some_and(|ring| ring.merge.is_some());
         let status = match status {
             // Show the merge that the operator is waiting for. Members that are down are listed separately.
@@ -179,7 +179,11 @@ impl ClusterReport {
 }
 
 /// Returns a report for each member. The ring decides who is a member, even if the inventory disagrees.
-fn members(inventory: &Inventory, observed: &ObservedState, name: &ClusterName) -> Option<Vec<ServerReport>> {
+fn member_reports(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    name: &ClusterName,
+) -> Option<Vec<ServerReport>> {
     let ring = RingFacts::of(inventory, observed, name);
     let listed = inventory.clusters.get(name)?.servers.iter();
     let listed = listed.filter(|server| !has_left(observed, name, ring.as_ref(), server));
@@ -198,7 +202,7 @@ fn members(inventory: &Inventory, observed: &ObservedState, name: &ClusterName) 
 }
 
 /// Sums quota usage by namespace. Each server reports only the tablets that it leads.
-fn quotas(servers: &[&ServerStatus]) -> Vec<QuotaStatus> {
+fn sum_quota_usage(servers: &[&ServerStatus]) -> Vec<QuotaStatus> {
     let mut sums: Vec<QuotaStatus> = Vec::new();
     for part in servers.iter().flat_map(|status| &status.quotas) {
         match sums.iter_mut().find(|sum| sum.namespace == part.namespace) {
@@ -288,7 +292,7 @@ impl ServerReport {
 
 /// Derives the cluster's state and its reason. `newest_status` is the status of the server with the newest
 /// ring.
-fn assess(
+fn assess_state(
     servers: &[ServerReport],
     newest_status: Option<&ServerStatus>,
     problems: &[HealthProblem],
@@ -393,7 +397,7 @@ mod tests {
         use State::*;
         let check = |servers: &[State], newest_status: Option<ServerStatus>, want: State| {
             let reports: Vec<_> = servers.iter().map(|state| server(*state)).collect();
-            assert_eq!(assess(&reports, newest_status.as_ref(), &[]).0, want, "{servers:?}");
+            assert_eq!(assess_state(&reports, newest_status.as_ref(), &[]).0, want, "{servers:?}");
         };
         check(&[Running, Running, Running], Some(status_with(Some(1), 0)), Running);
         check(&[Running, Stopped, Running], Some(status_with(Some(1), 0)), Degraded);

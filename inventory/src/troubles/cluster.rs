@@ -44,7 +44,11 @@ pub(super) fn stopped_cluster(context: &DiagnosisContext<'_>) -> Option<HealthPr
 
 /// Reports a lost quorum, too few members for the replicas, and an abandoned operation.
 pub(super) fn cluster(context: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
-    quorum(context).into_iter().chain(replicas(context)).chain(abandoned_operation(context)).collect()
+    quorum_problem(context)
+        .into_iter()
+        .chain(replica_count_problem(context))
+        .chain(abandoned_operation(context))
+        .collect()
 }
 
 /// Reports a membership operation whose shell has gone. It blocks all other changes of the members.
@@ -59,7 +63,7 @@ fn abandoned_operation(context: &DiagnosisContext<'_>) -> Option<HealthProblem> 
 
 /// Reports a missing ring or a lost quorum. The latter has no advice, because the servers' own problems
 /// explain the cause and the fix.
-fn quorum(context: &DiagnosisContext<'_>) -> Option<HealthProblem> {
+fn quorum_problem(context: &DiagnosisContext<'_>) -> Option<HealthProblem> {
     let cluster = context.inventory.clusters.get(context.cluster)?;
     let Some(ring) = &context.ring else {
         let is_queried = |node: &NodeName| context.observed.hosts.contains_key(&context.host_of(node));
@@ -96,7 +100,7 @@ fn awaits_bootstrap(context: &DiagnosisContext<'_>, node: &NodeName) -> bool {
 
 /// Reports a cluster with fewer than three servers that is configured for more replicas than it has servers,
 /// for example after `recover`.
-fn replicas(context: &DiagnosisContext<'_>) -> Option<HealthProblem> {
+fn replica_count_problem(context: &DiagnosisContext<'_>) -> Option<HealthProblem> {
     let cluster = context.inventory.clusters.get(context.cluster).filter(|cluster| cluster.founded)?;
     let (servers, replicas) = match &context.ring {
         Some(ring) => (ring.view.ring.nodes.len(), ring.view.ring.replicas as usize),

@@ -17,7 +17,7 @@ pub(super) fn feed_problems(context: &DiagnosisContext<'_>) -> Vec<HealthProblem
         .into_iter()
         .filter(|_| is_primary)
         .filter_map(|consumer| lagging_consumer(context, consumer));
-    role.and_then(|status| of_role(context, status)).into_iter().chain(consumers).collect()
+    role.and_then(|status| role_problem(context, status)).into_iter().chain(consumers).collect()
 }
 
 fn lagging_consumer(context: &DiagnosisContext<'_>, consumer: &ConsumerStatus) -> Option<HealthProblem> {
@@ -40,7 +40,7 @@ fn lagging_consumer(context: &DiagnosisContext<'_>, consumer: &ConsumerStatus) -
     Some(HealthProblem::new(Severity::Notice, "", message).since(since_s).advise(advice))
 }
 
-fn of_role(context: &DiagnosisContext<'_>, status: &StandbyStatus) -> Option<HealthProblem> {
+fn role_problem(context: &DiagnosisContext<'_>, status: &StandbyStatus) -> Option<HealthProblem> {
     let (cluster, partner) = (context.cluster, &status.partner);
     let reason = status.trouble.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
     let order = status.order.filter(|order| order.stage != OrderStage::ChangingRole);

@@ -49,21 +49,21 @@ pub(super) fn has_settled(observed: &ObservedState, node: &NodeName) -> bool {
         .is_some_and(|status| status.uptime_s >= CONNECTED_WITHIN_S)
 }
 
-pub(super) fn start(node: &NodeName) -> String {
+pub(super) fn start_command(node: &NodeName) -> String {
     match node {
         NodeName::Server(cluster, number) => format!("start cluster -n {cluster} --no {number}"),
         NodeName::Slave(_, id) => format!("start slave --id {id}"),
     }
 }
 
-pub(super) fn restart(node: &NodeName) -> String {
+pub(super) fn restart_command(node: &NodeName) -> String {
     match node {
         NodeName::Server(cluster, number) => format!("restart cluster -n {cluster} --no {number}"),
         NodeName::Slave(_, id) => format!("restart slave --id {id}"),
     }
 }
 
-pub(super) fn logs(node: &NodeName) -> String {
+pub(super) fn logs_command(node: &NodeName) -> String {
     match node {
         NodeName::Server(cluster, number) => format!("logs -n {cluster} --no {number}"),
         NodeName::Slave(_, id) => format!("logs --id {id}"),
@@ -86,7 +86,7 @@ pub(crate) fn renew_command(node: &NodeName, view: &NodeView) -> String {
 
 /// Returns the command for a node that has lost its data. `rescue` rebuilds a server from the others if a
 /// majority of them runs or can be started. Otherwise `recover` salvages the remaining data.
-fn rescue(context: &DiagnosisContext<'_>, node: &NodeName) -> String {
+fn lost_data_command(context: &DiagnosisContext<'_>, node: &NodeName) -> String {
     match node {
         NodeName::Server(cluster, number) if context.ring.is_some() && !context.has_lost_majority() => {
             format!("rescue -n {cluster} --no {number}")
@@ -107,7 +107,7 @@ fn lacks_configuration(view: &NodeView) -> bool {
 }
 
 /// Returns a message if the node's certificate is missing or has expired.
-fn certificate(view: &NodeView) -> Option<String> {
+fn certificate_message(view: &NodeView) -> Option<String> {
     match view.certificate_days {
         _ if view.is_closed => None,
         None => Some("it has no readable certificate".into()),
@@ -148,18 +148,18 @@ pub(super) fn not_serving(
 ) -> Option<NodeProblem> {
     let view = facts.node(node);
     if let Some(parts) = &view.put_back {
-        return Some(NodeProblem::new(parts, rescue(context, node)));
+        return Some(NodeProblem::new(parts, lost_data_command(context, node)));
     }
     if view.status.is_some() {
         return None;
     }
     if let Some(parts) = &view.damaged {
-        return Some(NodeProblem::new(parts, rescue(context, node)));
+        return Some(NodeProblem::new(parts, lost_data_command(context, node)));
     }
     if !view.exists || (view.identity.is_none() && !view.is_closed) {
         let deploy = format!("deploy -n {}", node.cluster());
         return Some(if node.is_server() && context.inventory.deployed_of(node).is_some() {
-            NodeProblem::new("has lost its data", rescue(context, node))
+            NodeProblem::new("has lost its data", lost_data_command(context, node))
         } else {
             NodeProblem::new("is not installed", deploy)
         });
@@ -167,11 +167,13 @@ pub(super) fn not_serving(
     let problem = match &view.run {
         RunState::Running { pid } | RunState::Orphaned { pid } => match &view.waits_for {
             Some(text) => NodeProblem { message: format!("waits for {text}"), since_s: None, advice: None },
-            None => NodeProblem::new(format!("process {pid} runs and does not answer"), restart(node)),
+            None => {
+                NodeProblem::new(format!("process {pid} runs and does not answer"), restart_command(node))
+            }
         },
         RunState::Stopped => {
             let text = if view.is_wanted { "is down unexpectedly" } else { "is stopped" };
-            unusable_files(node, &view).unwrap_or_else(|| NodeProblem::new(text, start(node)))
+            unusable_files(node, &view).unwrap_or_else(|| NodeProblem::new(text, start_command(node)))
         }
         RunState::Failing { message } => crash_problem(context, node, &view, message),
     };
@@ -184,7 +186,7 @@ fn unusable_files(node: &NodeName, view: &NodeView) -> Option<NodeProblem> {
         let text = format!("does not run: its {} is gone", layout::CONFIG);
         return Some(NodeProblem::new(text, write_files(node)));
     }
-    Some(NodeProblem::new(format!("does not run: {}", certificate(view)?), renew_command(node, view)))
+    Some(NodeProblem::new(format!("does not run: {}", certificate_message(view)?), renew_command(node, view)))
 }
 
 /// Diagnoses a daemon that has exited unexpectedly or keeps crashing.
@@ -194,24 +196,24 @@ fn crash_problem(
     view: &NodeView,
     message: &str,
 ) -> NodeProblem {
-    let is_written = is_written(context, node, view) && certificate(view).is_none();
+    let is_written = is_written(context, node, view) && certificate_message(view).is_none();
     if is_written && view.is_changed_since {
-        return NodeProblem::new("is repaired, but not started yet", start(node));
+        return NodeProblem::new("is repaired, but not started yet", start_command(node));
     }
     if let Some(problem) = unusable_files(node, view) {
         return problem;
     }
-    let text = format!("does not run: {}", cause(message, node));
+    let text = format!("does not run: {}", exit_cause(message, node));
     match (is_written, message.starts_with(KEEPS_CRASHING)) {
         (false, _) => NodeProblem::new(text, write_files(node)),
-        (true, true) => NodeProblem::new(text, logs(node)),
-        (true, false) => NodeProblem::new(text, start(node)),
+        (true, true) => NodeProblem::new(text, logs_command(node)),
+        (true, false) => NodeProblem::new(text, start_command(node)),
     }
 }
 
 /// Extracts the daemon's own exit message from the supervisor's `message`, and shortens paths in the node's
 /// directory. If the daemon printed no exit message, it returns the supervisor's text.
-fn cause(message: &str, node: &NodeName) -> String {
+fn exit_cause(message: &str, node: &NodeName) -> String {
     let daemon_error = message.split_once(DAEMON_ERROR_PREFIX).map(|(_, daemon_error)| daemon_error);
     let daemon_error =
         daemon_error.or_else(|| message.split_once("exit-code: ").map(|(_, daemon_error)| daemon_error));
@@ -252,7 +254,7 @@ pub(super) fn running_problems(
     }
     let changed = changed_configuration(context, node, view);
     found.extend(changed.map(|text| (Notice, NodeProblem::new(text, write_files(node)))));
-    match (certificate(view), view.certificate_days) {
+    match (certificate_message(view), view.certificate_days) {
         (Some(parts), _) => found.push((Weak, NodeProblem::new(parts, renew_command(node, view)))),
         (None, Some(days)) if days < CERTIFICATE_RENEW_DAYS => {
             found.push((
@@ -264,11 +266,11 @@ pub(super) fn running_problems(
     }
     if matches!(view.run, RunState::Orphaned { .. }) {
         let text = "its supervisor has exited, so it would not restart after a crash";
-        found.push((Notice, NodeProblem::new(text, start(node))));
+        found.push((Notice, NodeProblem::new(text, start_command(node))));
     }
     let up_s = view.status.as_ref().map_or(u64::MAX, |status| status.uptime_s);
     if view.restarts > 0 && up_s < RESTARTED_LATELY_S {
-        found.push((Notice, NodeProblem::new(describe_restarts(view, up_s), logs(node))));
+        found.push((Notice, NodeProblem::new(describe_restarts(view, up_s), logs_command(node))));
     }
     found
 }
@@ -298,7 +300,7 @@ mod tests {
     #[test]
     fn the_failure_cause_is_the_daemons_error_message_and_never_its_last_log_line() {
         let node: NodeName = "c0-slave0".parse().unwrap();
-        let check = |message: &str, want: &str| assert_eq!(cause(message, &node), want);
+        let check = |message: &str, want: &str| assert_eq!(exit_cause(message, &node), want);
         check(
             "supervisor not restarting the daemon: exit status: 78: dkcd: /var/lib/dkc/c0-slave0/node.yaml:2:10: version: invalid",
             "node.yaml:2:10: version: invalid",

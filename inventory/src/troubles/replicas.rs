@@ -9,10 +9,13 @@ use crate::replicas::{TabletReplicas, listed};
 
 pub(super) fn replicas(context: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
     let tablets = context.ring.iter().flat_map(TabletReplicas::with_problems);
-    tablets.flat_map(|replicas| of_tablet(context, &replicas)).chain(elections(context)).collect()
+    tablets
+        .flat_map(|replicas| tablet_problems(context, &replicas))
+        .chain(elections_problem(context))
+        .collect()
 }
 
-fn elections(context: &DiagnosisContext<'_>) -> Option<HealthProblem> {
+fn elections_problem(context: &DiagnosisContext<'_>) -> Option<HealthProblem> {
     let statuses = context.ring.as_ref()?.statuses.iter();
     let count = statuses.filter_map(|status| status.replica_problems.frequent_elections).max()?;
     let message = format!(
@@ -24,7 +27,7 @@ fn elections(context: &DiagnosisContext<'_>) -> Option<HealthProblem> {
     Some(HealthProblem::new(Severity::Slow, "", message).advise(advice))
 }
 
-fn of_tablet(context: &DiagnosisContext<'_>, replicas: &TabletReplicas) -> Vec<HealthProblem> {
+fn tablet_problems(context: &DiagnosisContext<'_>, replicas: &TabletReplicas) -> Vec<HealthProblem> {
     let (cluster, tablet) = (context.cluster, replicas.tablet);
     if let Some((index, failure)) = replicas.blocking_entry() {
         let message =

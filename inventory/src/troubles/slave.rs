@@ -49,7 +49,7 @@ pub(super) fn slave(context: &DiagnosisContext<'_>, id: SlaveId) -> Vec<HealthPr
         found.push(super::feed::switched_slave(context, subject(), link));
         return super::each_remedy_once(found);
     }
-    found.extend(links(context, &node, reported));
+    found.extend(connectivity_problem(context, &node, reported));
     found.extend(closed_pair(context, &node, reported));
     // An invalid certificate prevents all connections, so merge the two problems into one.
     let has_none = !reported.servers.is_empty() && reported.servers.iter().all(|link| !link.is_connected);
@@ -92,14 +92,18 @@ fn closed_pair(
         "create {} on {}, then: {}",
         listen.rsplit_once('/')?.0,
         context.host_of(node),
-        node::restart(node)
+        node::restart_command(node)
     );
     let message = format!("does not listen on {listen}: its directory was missing");
     Some(HealthProblem::new(Severity::Outage, format!("slave {}", status.id), message).advise(advice))
 }
 
 /// Reports a running slave that has no listener or lacks connections to servers.
-fn links(context: &DiagnosisContext<'_>, node: &NodeName, status: &SlaveStatus) -> Option<HealthProblem> {
+fn connectivity_problem(
+    context: &DiagnosisContext<'_>,
+    node: &NodeName,
+    status: &SlaveStatus,
+) -> Option<HealthProblem> {
     let subject = format!("slave {}", status.id);
     if status.listeners.is_empty() {
         let advice = format!("register pair --id {} --listen 127.0.0.1:11211", status.id);
@@ -112,7 +116,7 @@ fn links(context: &DiagnosisContext<'_>, node: &NodeName, status: &SlaveStatus) 
     let cut_off: Vec<&ServerLink> = lost
         .iter()
         .copied()
-        .filter(|link| node::has_settled(context.observed, node) && runs(context, link))
+        .filter(|link| node::has_settled(context.observed, node) && linked_server_runs(context, link))
         .collect();
     let host = context.host_of(node);
     let firewall_advice = |links: &[&ServerLink]| {
@@ -132,7 +136,7 @@ fn links(context: &DiagnosisContext<'_>, node: &NodeName, status: &SlaveStatus) 
     })
 }
 
-fn runs(context: &DiagnosisContext<'_>, link: &ServerLink) -> bool {
+fn linked_server_runs(context: &DiagnosisContext<'_>, link: &ServerLink) -> bool {
     let server = NodeName::Server(context.cluster.clone(), link.number);
     let state = NodeCondition::for_node(context.inventory, context.observed, &server).state;
     // If no other server hears this server either, the cause is not the slave's network path.
@@ -184,14 +188,15 @@ pub(crate) fn link_problem(
     };
     let (cut_off, down): (Vec<&ServerLink>, Vec<&ServerLink>) = lost.into_iter().partition(runs);
     let parts = [
-        (!cut_off.is_empty()).then(|| format!("cut off from server {}, which runs", numbers(&cut_off))),
-        (!down.is_empty()).then(|| format!("not connected to server {}", numbers(&down))),
+        (!cut_off.is_empty())
+            .then(|| format!("cut off from server {}, which runs", server_numbers(&cut_off))),
+        (!down.is_empty()).then(|| format!("not connected to server {}", server_numbers(&down))),
         is_relayed.then(|| "another server forwards its requests".to_owned()),
     ];
     Some(parts.into_iter().flatten().collect::<Vec<String>>().join("; "))
 }
 
-fn numbers(links: &[&ServerLink]) -> String {
+fn server_numbers(links: &[&ServerLink]) -> String {
     let numbers: Vec<String> = links.iter().map(|link| link.number.to_string()).collect();
     numbers.join(", ")
 }

@@ -93,18 +93,24 @@ pub(super) fn slow(context: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
     });
     let mut seen: Vec<ServerMeasurements> = seen.collect();
     seen.sort_by_key(|server| server.number);
-    assess(cluster, &seen)
+    assess_measurements(cluster, &seen)
 }
 
-fn assess(cluster: &ClusterName, servers: &[ServerMeasurements]) -> Vec<HealthProblem> {
+fn assess_measurements(cluster: &ClusterName, servers: &[ServerMeasurements]) -> Vec<HealthProblem> {
     let own = servers.iter().flat_map(|server| {
-        [hang(cluster, servers, server), disk(cluster, servers, server), clock(server)].into_iter().flatten()
+        [
+            hung_server_problem(cluster, servers, server),
+            disk_problem(cluster, servers, server),
+            clock_problem(server),
+        ]
+        .into_iter()
+        .flatten()
     });
-    own.chain(links(servers)).collect()
+    own.chain(all_link_problems(servers)).collect()
 }
 
 /// Reports a hung server: its host accepts connections, but the process answers none of its peers.
-fn hang(
+fn hung_server_problem(
     cluster: &ClusterName,
     servers: &[ServerMeasurements],
     server: &ServerMeasurements,
@@ -129,7 +135,7 @@ fn hang(
     is_hanging.then(|| server.problem(Severity::Weak, message).since(Some(silent_s)).advise(advice))
 }
 
-fn disk(
+fn disk_problem(
     cluster: &ClusterName,
     servers: &[ServerMeasurements],
     server: &ServerMeasurements,
@@ -161,7 +167,7 @@ fn median(mut values: Vec<u64>) -> Option<u64> {
     values.get(values.len().saturating_sub(1) / 2).copied()
 }
 
-fn clock(server: &ServerMeasurements) -> Option<HealthProblem> {
+fn clock_problem(server: &ServerMeasurements) -> Option<HealthProblem> {
     let ahead_ms = server.health.as_ref()?.clock_ahead_ms;
     let direction = if ahead_ms < 0 { "behind" } else { "ahead" };
     let message = format!("clock {} s {direction}", (ahead_ms.abs() + 500) / 1000);
@@ -171,7 +177,7 @@ fn clock(server: &ServerMeasurements) -> Option<HealthProblem> {
 }
 
 /// Returns the problems of the links between servers that answered the shell.
-fn links(servers: &[ServerMeasurements]) -> Vec<HealthProblem> {
+fn all_link_problems(servers: &[ServerMeasurements]) -> Vec<HealthProblem> {
     let alive: Vec<&ServerMeasurements> = servers.iter().filter(|server| server.health.is_some()).collect();
     let is_isolated = |server: &&ServerMeasurements| {
         let mut others = alive.iter().filter(|other| server.peer(other).is_some());
@@ -192,7 +198,7 @@ fn links(servers: &[ServerMeasurements]) -> Vec<HealthProblem> {
         // Peer sets are symmetric except while they change, so checking one direction is enough.
         for other in alive[at + 1..].iter().filter(|other| peers.contains(&other.node)) {
             if !isolated.iter().any(|server| [one.node, other.node].contains(&server.node)) {
-                found.extend(link(one, other));
+                found.extend(link_problems(one, other));
             }
         }
     }
@@ -203,7 +209,7 @@ fn is_partitioned(one: &ServerMeasurements, other: &ServerMeasurements) -> bool 
     one.silence_ms(other).is_some() && other.silence_ms(one).is_some()
 }
 
-fn link(one: &ServerMeasurements, other: &ServerMeasurements) -> Vec<HealthProblem> {
+fn link_problems(one: &ServerMeasurements, other: &ServerMeasurements) -> Vec<HealthProblem> {
     let problem = |severity, message: String, since_ms: Option<u64>, advice: String| {
         let subject = format!("{} and {}", one.name(), other.name());
         HealthProblem::new(severity, subject, message).since(since_ms.map(|ms| ms / 1000)).advise(advice)
@@ -297,7 +303,7 @@ mod tests {
     fn check(change: impl FnOnce(&mut Vec<ServerMeasurements>), want: &[&str]) {
         let mut servers = healthy_servers();
         change(&mut servers);
-        let messages: Vec<String> = assess(&"c0".parse().unwrap(), &servers)
+        let messages: Vec<String> = assess_measurements(&"c0".parse().unwrap(), &servers)
             .iter()
             .map(|problem| format!("{}: {}", problem.subject, problem.what))
             .collect();

@@ -55,13 +55,13 @@ pub(super) enum Effect<'a> {
 impl<'a> Effect<'a> {
     pub fn from_action(action: &'a Action) -> Effect<'a> {
         match action {
-            Action::Host(action) => on_host(action),
-            Action::Cluster { action, .. } => on_cluster(action),
+            Action::Host(action) => host_action_effect(action),
+            Action::Cluster { action, .. } => cluster_action_effect(action),
         }
     }
 }
 
-fn on_host(action: &HostAction) -> Effect<'_> {
+fn host_action_effect(action: &HostAction) -> Effect<'_> {
     use HostAction::*;
     match action {
         UploadProgram { bytes, .. } => Effect::Occupies(*bytes),
@@ -94,7 +94,7 @@ fn on_host(action: &HostAction) -> Effect<'_> {
     }
 }
 
-fn on_cluster(action: &ClusterAction) -> Effect<'_> {
+fn cluster_action_effect(action: &ClusterAction) -> Effect<'_> {
     use ClusterAction::*;
     match action {
         BeginOperation { id, holder, what, .. } => Effect::Submits(MetaCommand::BeginOperation {

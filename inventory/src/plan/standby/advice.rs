@@ -38,12 +38,12 @@ impl ObservedState {
     pub fn pair_advice(&self, inventory: &Inventory, cluster: &ClusterName) -> Option<String> {
         let id = inventory.clusters.get(cluster)?.id;
         // A silent cluster cannot name its partner, but the partner names it.
-        let mut sides = inventory.clusters.keys().filter_map(|name| side(inventory, self, name));
-        let own =
-            side(inventory, self, cluster).or_else(|| sides.find(|item| item.status.partner_id == id))?;
+        let mut sides = inventory.clusters.keys().filter_map(|name| observed_side(inventory, self, name));
+        let own = observed_side(inventory, self, cluster)
+            .or_else(|| sides.find(|item| item.status.partner_id == id))?;
         let name = inventory.name_of_cluster(own.status.partner_id).unwrap_or(&own.status.partner);
         let is_healthy_side = is_healthy(own.status);
-        match partner(inventory, self, own) {
+        match find_partner(inventory, self, own) {
             Partner::Paired(other) => connected_advice(own, other),
             Partner::Estranged => Some(separated_advice(own)),
             Partner::Down => Some(format!("start cluster -n {name}; {}", without_partner(own, name))),
@@ -56,18 +56,22 @@ impl ObservedState {
     }
 }
 
-fn side<'a>(inventory: &Inventory, observed: &'a ObservedState, name: &'a ClusterName) -> Option<Side<'a>> {
+fn observed_side<'a>(
+    inventory: &Inventory,
+    observed: &'a ObservedState,
+    name: &'a ClusterName,
+) -> Option<Side<'a>> {
     Some(Side { name, status: RingFacts::of(inventory, observed, name)?.standby()? })
 }
 
-fn partner<'a>(inventory: &'a Inventory, observed: &'a ObservedState, own: Side<'_>) -> Partner<'a> {
+fn find_partner<'a>(inventory: &'a Inventory, observed: &'a ObservedState, own: Side<'_>) -> Partner<'a> {
     let Some(name) = inventory.name_of_cluster(own.status.partner_id) else {
         // `recover` gives a cluster a new id. A standby that still follows has a partner elsewhere.
         let follows = own.status.role == ClusterRole::Standby && own.status.trouble.is_none();
         let is_replaced = inventory.clusters.contains_key(&own.status.partner) && !follows;
         return if is_replaced { Partner::Estranged } else { Partner::Unregistered };
     };
-    if let Some(other) = side(inventory, observed, name) {
+    if let Some(other) = observed_side(inventory, observed, name) {
         let is_mutual = inventory.name_of_cluster(other.status.partner_id) == Some(own.name);
         return if is_mutual { Partner::Paired(other) } else { Partner::Estranged };
     }
@@ -104,11 +108,11 @@ fn has_data(status: &StandbyStatus) -> bool {
     status.role != ClusterRole::Standby || status.moment_ms.is_some()
 }
 
-fn force(name: &ClusterName) -> String {
+fn force_promote_command(name: &ClusterName) -> String {
     format!("standby promote -n {name} --force")
 }
 
-fn connect(from: Side<'_>, to: Side<'_>) -> String {
+fn allow_connections_advice(from: Side<'_>, to: Side<'_>) -> String {
     format!("allow connections from the servers of {} to those of {}", from.name, to.name)
 }
 
@@ -117,7 +121,7 @@ fn without_partner(own: Side<'_>, partner: &ClusterName) -> String {
     let command = match own.status.role {
         ClusterRole::Primary => format!("standby remove -n {}", own.name),
         ClusterRole::Standby if !has_data(own.status) => format!("recover -n {partner} --dry-run"),
-        ClusterRole::Standby | ClusterRole::Fenced => force(own.name),
+        ClusterRole::Standby | ClusterRole::Fenced => force_promote_command(own.name),
     };
     format!("if {partner} is lost: {command}")
 }
@@ -155,21 +159,24 @@ fn connected_advice(one: Side<'_>, other: Side<'_>) -> Option<String> {
         (Primary, Primary)
             if first.status.must_fence && first.status.generation > second.status.generation =>
         {
-            connect(first, second)
+            allow_connections_advice(first, second)
         }
         // Neither cluster will fence the other, and each may have writes that the other lacks.
         (Primary, Primary) => format!("standby remove -n {}", first.name),
         (Primary, Fenced) => follow,
-        (Primary, Standby) if first.status.must_fence => connect(first, second),
+        (Primary, Standby) if first.status.must_fence => allow_connections_advice(first, second),
         (Primary, Standby) if second.status.trouble.is_some() => {
-            format!("{}; if they are allowed, renew the link: {follow}", connect(second, first))
+            format!(
+                "{}; if they are allowed, renew the link: {follow}",
+                allow_connections_advice(second, first)
+            )
         }
         (Primary, Standby) if is_following && is_behind(second.status) => {
             format!("reduce the writes to {}; or: grow -n {} HOST:PORT", first.name, second.name)
         }
         (Primary, Standby) => return None,
         (Fenced, Standby) if is_following => format!("standby promote -n {}", second.name),
-        (Fenced | Standby, _) if has_data(first.status) => force(first.name),
+        (Fenced | Standby, _) if has_data(first.status) => force_promote_command(first.name),
         (Fenced | Standby, _) => format!("destroy cluster -n {}", first.name),
     })
 }
@@ -183,7 +190,11 @@ fn open_order(own: Side<'_>, other: Side<'_>) -> Option<String> {
         }
         // The standby cannot give up here, because the fence may already be permanent.
         OrderStage::TakingOver if own.status.role == ClusterRole::Standby && own.status.trouble.is_some() => {
-            format!("{}; if you cannot wait: {}", connect(own, other), force(name))
+            format!(
+                "{}; if you cannot wait: {}",
+                allow_connections_advice(own, other),
+                force_promote_command(name)
+            )
         }
         _ => format!("wait until {name} has finished; if it does not: status cluster -n {name}"),
     })

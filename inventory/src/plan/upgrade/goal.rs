@@ -43,9 +43,11 @@ pub(super) fn target_programs(
             };
             Ok(nodes.iter().map(target).collect())
         }
-        UpgradeTarget::Kept { digest } => collect(nodes.iter().map(|place| kept_program(place, digest))),
+        UpgradeTarget::Kept { digest } => {
+            collect_targets(nodes.iter().map(|place| kept_program(place, digest)))
+        }
         UpgradeTarget::Before => {
-            collect(previous_digests(cluster, nodes)?.iter().zip(nodes).map(|(digest, place)| {
+            collect_targets(previous_digests(cluster, nodes)?.iter().zip(nodes).map(|(digest, place)| {
                 match digest {
                     Some(digest) => kept_program(place, digest),
                     // The node keeps its current program. A node without one is refused later as not
@@ -60,7 +62,7 @@ pub(super) fn target_programs(
     }
 }
 
-fn collect(
+fn collect_targets(
     goals: impl Iterator<Item = Result<TargetProgram, Refusal>>,
 ) -> Result<Vec<TargetProgram>, PlanRefusals> {
     let (mut found, mut refusals) = (Vec::new(), Vec::new());

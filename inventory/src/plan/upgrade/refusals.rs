@@ -25,7 +25,7 @@ pub(super) fn all_refusals(
         switch_refusal(inventory, observed, &request.cluster, upgrade.target.versions.as_ref())
     };
     refusals.extend(server.and_then(switch));
-    refusals.extend(unhealthy(inventory, observed, request, upgrades));
+    refusals.extend(unhealthy_refusal(inventory, observed, request, upgrades));
     refusals
 }
 
@@ -48,7 +48,7 @@ fn refuse_unknown_versions(upgrade: &NodeUpgrade<'_>) -> Option<Refusal> {
 
 /// Refuses an upgrade while a merge is running or some data is not served. A rollback is exempt, because it
 /// is usually a response to such a problem.
-fn unhealthy(
+fn unhealthy_refusal(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &UpgradeRequest,

@@ -6,7 +6,7 @@
 use super::{Case, Verdict, planned_absence};
 use crate::error_ids;
 use crate::plan::Refusal;
-use crate::plan::cluster_state::failures;
+use crate::plan::cluster_state::failure_count_text;
 use crate::plan::forecast::timeline::Moment;
 
 /// The end of the impact line of a plan that stops a whole cluster.
@@ -44,7 +44,7 @@ fn check_stop(case: &Case<'_>, after: &Moment, verdict: &mut Verdict) {
     let name = &case.timeline.cluster;
     if !loses_quorum(case, after) {
         verdict.impact.extend(after.assessment.tolerates.map(|count| {
-            let count = failures(count as usize);
+            let count = failure_count_text(count as usize);
             format!("{name} keeps serving; it tolerates {count} until the servers are started again")
         }));
     } else if after.assessment.running == 0 || case.accepted.partial_stop {
@@ -69,7 +69,7 @@ fn check_restarts(case: &Case<'_>, verdict: &mut Verdict) {
     } else if !outages.is_empty() {
         verdict.impact.push(format!("{name}: keys on a server are unavailable while it restarts"));
     } else if let Some(count) = moments.iter().map(|moment| moment.assessment.tolerates).min().flatten() {
-        let count = failures(count as usize);
+        let count = failure_count_text(count as usize);
         verdict.impact.push(format!("{name} keeps serving; it tolerates {count} while a server restarts"));
     }
 }

@@ -29,10 +29,13 @@ pub(super) fn check(case: &Case<'_>, verdict: &mut Verdict) {
     let worse: Vec<_> = case.timeline.after.assessment.over_quota.iter().filter(is_worse).collect();
     let grown: Vec<_> = worse.iter().copied().filter(|(_, excess)| excess.cause != Cause::Present).collect();
     for (namespace, excess) in worse {
-        let (line, is_refusing) = (describe(name, namespace, excess), excess.quota.policy == Policy::Refuse);
+        let (line, is_refusing) =
+            (describe_excess(name, namespace, excess), excess.quota.policy == Policy::Refuse);
         match excess.cause {
             Cause::Restore | Cause::LiveRestore if is_refusing && excess.is_certain() => {
-                verdict.refusals.push(Refusal::new(error_ids::QUOTA, line).advise([advice(case, &grown)]));
+                verdict
+                    .refusals
+                    .push(Refusal::new(error_ids::QUOTA, line).advise([raise_quotas_command(case, &grown)]));
             }
             // The backup keeps the only keys that can be evicted.
             Cause::Restore if !is_refusing => verdict.impact.push(line),
@@ -48,7 +51,7 @@ pub(super) fn check(case: &Case<'_>, verdict: &mut Verdict) {
         verdict.impact.push(line.into());
     }
     if !grown.is_empty() {
-        verdict.impact.push(advice(case, &grown));
+        verdict.impact.push(raise_quotas_command(case, &grown));
     }
 }
 
@@ -60,8 +63,10 @@ fn check_undo(case: &Case<'_>, namespace: &Namespace, verdict: &mut Verdict) {
          their earlier values are stored"
     ));
     let Some(excess) = case.timeline.after.assessment.over_quota.get(namespace) else { return };
-    let (line, next) =
-        (describe(&case.timeline.cluster, namespace, excess), advice(case, &[(namespace, excess)]));
+    let (line, next) = (
+        describe_excess(&case.timeline.cluster, namespace, excess),
+        raise_quotas_command(case, &[(namespace, excess)]),
+    );
     if excess.is_certain() {
         verdict.refusals.push(Refusal::new(error_ids::QUOTA, line).advise([next]));
     } else {
@@ -70,7 +75,7 @@ fn check_undo(case: &Case<'_>, namespace: &Namespace, verdict: &mut Verdict) {
     }
 }
 
-fn describe(cluster: &ClusterName, namespace: &Namespace, excess: &Excess) -> String {
+fn describe_excess(cluster: &ClusterName, namespace: &Namespace, excess: &Excess) -> String {
     let outcome = match (excess.quota.policy, excess.is_certain()) {
         (Policy::Lru, true) => format!("keys of {} are evicted", amount(excess.over_bytes())),
         (Policy::Lru, false) => "keys may be evicted".into(),
@@ -91,7 +96,7 @@ fn describe(cluster: &ClusterName, namespace: &Namespace, excess: &Excess) -> St
 }
 
 /// Returns the command that raises the quotas of these namespaces far enough.
-fn advice(case: &Case<'_>, grown: &[(&Namespace, &Excess)]) -> String {
+fn raise_quotas_command(case: &Case<'_>, grown: &[(&Namespace, &Excess)]) -> String {
     let name = &case.timeline.cluster;
     let parameters = case
         .inventory

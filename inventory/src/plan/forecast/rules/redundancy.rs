@@ -6,7 +6,7 @@ use super::{Case, Verdict, planned_absence};
 use crate::edit::counted;
 use crate::error_ids;
 use crate::plan::Refusal;
-use crate::plan::cluster_state::failures;
+use crate::plan::cluster_state::failure_count_text;
 use crate::plan::forecast::timeline::Merge;
 use crate::replicas::listed;
 use crate::situation::{Assessment, Domain};
@@ -14,7 +14,7 @@ use crate::situation::{Assessment, Domain};
 pub(super) fn check(case: &Case<'_>, verdict: &mut Verdict) {
     let (name, before, after) =
         (&case.timeline.cluster, &case.timeline.before, &case.timeline.after.assessment);
-    let tolerates = failures(after.tolerates.unwrap_or(0) as usize);
+    let tolerates = failure_count_text(after.tolerates.unwrap_or(0) as usize);
     let servers = counted(after.in_service, "server");
     if case.timeline.is_bootstrapped {
         let (tablets, replicas) = (counted(after.tablets, "tablet"), counted(after.replicas, "replica"));
