@@ -308,7 +308,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn completed_steps_are_known_after_a_kill_at_any_moment() {
+    fn completed_steps_survive_a_torn_last_line() {
         let dir = tempfile::tempdir().unwrap();
         let journal = Journal::create(dir.path(), &plan("op-00000001")).unwrap();
         journal.step(1, None).unwrap();
