@@ -165,11 +165,11 @@ pub fn statements(bytes: &[u8], has_semicolons: bool) -> Vec<Statement> {
         } else if is_quote_open(&pending) {
             pending.push('\n');
         } else {
-            add(&mut found, first_line, &std::mem::take(&mut pending), has_semicolons);
+            add_statements(&mut found, first_line, &std::mem::take(&mut pending), has_semicolons);
         }
     }
     if !pending.trim().is_empty() {
-        add(&mut found, first_line, &pending, has_semicolons);
+        add_statements(&mut found, first_line, &pending, has_semicolons);
     }
     found
 }
@@ -202,7 +202,7 @@ pub fn line_text(line: &[u8], before: usize) -> Result<&str, CommandError> {
     })
 }
 
-fn add(found: &mut Vec<Statement>, line: usize, text: &str, has_semicolons: bool) {
+fn add_statements(found: &mut Vec<Statement>, line: usize, text: &str, has_semicolons: bool) {
     let parts = if has_semicolons { split_at_semicolons(text) } else { vec![text.to_owned()] };
     for part in parts {
         match split(&part) {

@@ -207,7 +207,9 @@ pub fn with_stored_names(command: clap::Command) -> clap::Command {
         .map(|item| item.as_str())
     {
         Some("NS") => argument.add(from_inventory(list_namespaces)),
-        Some("BACKUP") if !(is_new_backup && argument.get_long() == Some("name")) => argument.add(backups()),
+        Some("BACKUP") if !(is_new_backup && argument.get_long() == Some("name")) => {
+            argument.add(backup_candidates())
+        }
         _ => argument,
     };
     command.mut_args(add).mut_subcommands(with_stored_names)
@@ -223,7 +225,7 @@ fn list_namespaces(inventory: &Inventory) -> Vec<(String, String)> {
 }
 
 /// Completes the backups in the default directory.
-fn backups() -> ArgValueCandidates {
+fn backup_candidates() -> ArgValueCandidates {
     ArgValueCandidates::new(|| {
         let entries = store().and_then(|store| std::fs::read_dir(store.dir().join(BACKUPS_DIRECTORY)).ok());
         let directories = entries.into_iter().flatten().flatten().filter(|entry| entry.path().is_dir());

@@ -59,7 +59,7 @@ fn parse_at<Zone: TimeZone>(
         return Ok(Moment::Latest);
     }
     let ms = if let Some(span) = text.strip_suffix("ago").or_else(|| text.strip_prefix('-')) {
-        let span = duration(span).ok_or(FORMS)?;
+        let span = read_duration(span).ok_or(FORMS)?;
         now.timestamp_millis().saturating_sub(i64::try_from(span.as_millis()).unwrap_or(i64::MAX))
     } else if let Some(ms) = unix_time_ms(&text) {
         ms
@@ -70,7 +70,7 @@ fn parse_at<Zone: TimeZone>(
 }
 
 /// Reads a duration in lower case, such as `an hour` or `1 h and 5 min`. It must have a unit.
-fn duration(text: &str) -> Option<Duration> {
+fn read_duration(text: &str) -> Option<Duration> {
     let article = text.strip_prefix("an ").or_else(|| text.strip_prefix("a "));
     let text = article.map_or(text.into(), |unit| format!("1{unit}")).replace(" and ", " ").replace(',', " ");
     let parsed = dkc_base::units::parse_unambiguous_time(&text, Duration::from_secs(1));

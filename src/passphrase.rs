@@ -63,9 +63,9 @@ fn prompt(session: &Session, is_new: bool) -> Result<Secret, CommandError> {
 /// Returns the first line of a file as an editor would show it, without a byte-order mark.
 fn from_file(file: &Path) -> Result<Secret, CommandError> {
     let read = dkc_platform::secrets::read_file(file, PASSPHRASE_MAX_BYTES);
-    let plain = Zeroizing::new(read.map_err(|error| cannot(file, error.to_string()))?);
+    let plain = Zeroizing::new(read.map_err(|error| file_error(file, error.to_string()))?);
     let reason = format!("its first line must be text of 1 to {PASSPHRASE_MAX_BYTES} bytes");
-    first_line(&plain).ok_or_else(|| cannot(file, reason))
+    first_line(&plain).ok_or_else(|| file_error(file, reason))
 }
 
 /// Returns the passphrase in a file, and also the raw first line if that differs. Earlier releases treated a
@@ -76,13 +76,13 @@ fn from_file_to_open(file: &Path) -> Result<Vec<Secret>, CommandError> {
     Ok(secrets)
 }
 
-fn cannot(file: &Path, cause: String) -> CommandError {
+fn file_error(file: &Path, cause: String) -> CommandError {
     let message = format!("cannot read a passphrase from {}", dkc_platform::secrets::file_name(file));
     CommandError::new(&codes::FILE_UNREADABLE, message).cause(cause).now("nothing changed")
 }
 
 fn read(file: &Path) -> Result<Zeroizing<Vec<u8>>, CommandError> {
-    std::fs::read(file).map(Zeroizing::new).map_err(|error| cannot(file, error.to_string()))
+    std::fs::read(file).map(Zeroizing::new).map_err(|error| file_error(file, error.to_string()))
 }
 
 fn first_line(text: &[u8]) -> Option<Secret> {

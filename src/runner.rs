@@ -80,12 +80,12 @@ async fn run_and_report(session: &mut Session, command: Command, line: String) -
     session.ui.set_paging(session.is_interactive && command.is_paged());
     let kind = command.kind();
     let is_recorded = kind != Effect::Read && !session.settings.dry_run;
-    let before = if is_recorded { generation(session) } else { Generation::NONE };
+    let before = if is_recorded { inventory_generation(session) } else { Generation::NONE };
     session.ui.take_change();
     let result = if session.settings.dry_run && !command.has_dry_run() {
         Err(no_dry_run())
     } else {
-        interruptible(session, kind, command).await
+        run_interruptible(session, kind, command).await
     };
     session.ui.set_paging(false);
     if session.interrupt.is_requested() {
@@ -99,7 +99,7 @@ async fn run_and_report(session: &mut Session, command: Command, line: String) -
         ));
     }
     if is_recorded {
-        record(session, &line, &result, before);
+        append_audit_entry(session, &line, &result, before);
     }
     let exit = result.map_or_else(|error| error.exit, |()| Exit::Done);
     if matches!(kind, Effect::Local | Effect::Remote) && matches!(exit, Exit::Done | Exit::Pending) {
@@ -128,7 +128,11 @@ fn no_dry_run() -> CommandError {
 
 /// Runs the command until it finishes or Ctrl-C ends it. A read-only command ends at the first press. Any
 /// other command ends shortly after the second.
-async fn interruptible(session: &mut Session, kind: Effect, command: Command) -> Result<(), CommandError> {
+async fn run_interruptible(
+    session: &mut Session,
+    kind: Effect,
+    command: Command,
+) -> Result<(), CommandError> {
     // A nested command handles Ctrl-C itself.
     if kind == Effect::Nested {
         return command.run(session).await;
@@ -169,16 +173,16 @@ fn interrupted_error(kind: Effect) -> CommandError {
     }
 }
 
-fn generation(session: &Session) -> Generation {
+fn inventory_generation(session: &Session) -> Generation {
     session.inventory().map(|inventory| inventory.generation).unwrap_or_default()
 }
 
-fn record(session: &Session, line: &str, result: &Result<(), CommandError>, before: Generation) {
+fn append_audit_entry(session: &Session, line: &str, result: &Result<(), CommandError>, before: Generation) {
     // There was no inventory before and none was created, so there is nothing to audit.
     if !session.store.dir().is_dir() {
         return;
     }
-    session.record(line, result, (before, generation(session)));
+    session.record(line, result, (before, inventory_generation(session)));
 }
 
 /// Prints a result of the parser: help and version on standard output, anything else as a usage error.

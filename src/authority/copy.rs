@@ -19,7 +19,9 @@ use x509_parser::pem::Pem;
 use zeroize::Zeroizing;
 
 use super::rotation::{self, Rotation};
-use super::{Authority, AuthorityError, CERTIFICATE, KEY, NAME, make_directory, read, write};
+use super::{
+    Authority, AuthorityError, CERTIFICATE, COMMON_NAME_PREFIX, KEY, make_directory, read, write_atomically,
+};
 use crate::archive::seal::{EncryptingWriter, Identities};
 
 const CLUSTER: &str = "cluster: ";
@@ -104,18 +106,18 @@ impl AuthorityCopy {
 
     /// Returns whether the file is encrypted with a passphrase instead of public keys.
     pub fn wants_passphrase(file: &[u8]) -> Result<bool, CopyError> {
-        Ok(Decryptor::new_buffered(file).map_err(|error| unreadable(&error))?.is_scrypt())
+        Ok(Decryptor::new_buffered(file).map_err(|error| decryption_error(&error))?.is_scrypt())
     }
 
     pub fn open(file: &[u8], opener: &Opener) -> Result<AuthorityCopy, CopyError> {
         let mut text = Zeroizing::new(String::new());
         let read = match opener {
             Opener::Identities(identities) => {
-                let reader = identities.open(file).map_err(|error| unreadable(&error))?;
+                let reader = identities.open(file).map_err(|error| decryption_error(&error))?;
                 reader.ok_or(CopyError::OtherKeys)?.read_to_string(&mut text)
             }
             Opener::Passphrase(passphrase) => {
-                let decryptor = Decryptor::new_buffered(file).map_err(|error| unreadable(&error))?;
+                let decryptor = Decryptor::new_buffered(file).map_err(|error| decryption_error(&error))?;
                 let mut identity = scrypt::Identity::new(passphrase.clone());
                 identity.set_max_work_factor(WORK_FACTOR_MAX);
                 let opened = decryptor.decrypt(std::iter::once(&identity as &dyn age::Identity));
@@ -123,7 +125,7 @@ impl AuthorityCopy {
                     DecryptError::DecryptionFailed | DecryptError::NoMatchingKeys => {
                         CopyError::WrongPassphrase
                     }
-                    error => unreadable(&error),
+                    error => decryption_error(&error),
                 })?;
                 reader.read_to_string(&mut text)
             }
@@ -143,7 +145,7 @@ impl AuthorityCopy {
         let path = Path::new(CERTIFICATE);
         let found =
             super::read::authority(path, certificate_pem).map_err(|error| damaged(error.to_string()))?;
-        let id = found.name.strip_prefix(NAME).and_then(|id| id.trim().parse().ok());
+        let id = found.name.strip_prefix(COMMON_NAME_PREFIX).and_then(|id| id.trim().parse().ok());
         let key = KeyPair::from_pem(key_pem).map_err(|error| damaged(error.to_string()))?;
         if super::read::public_key(certificate_pem) != Some(key.subject_public_key_info()) {
             return Err(damaged("the key does not match the certificate".into()));
@@ -159,9 +161,10 @@ impl AuthorityCopy {
     /// Returns the other authorities in a node's trust anchors (`tls/ca.pem`), or `None` if the anchors do
     /// not include this authority.
     pub fn others_trusted(&self, anchors_pem: &str) -> Option<Vec<String>> {
-        let own = certificates(&self.certificate_pem);
-        let (same, others): (Vec<_>, Vec<_>) =
-            certificates(anchors_pem).into_iter().partition(|(_, der)| own.iter().any(|(_, own)| own == der));
+        let own = split_certificates(&self.certificate_pem);
+        let (same, others): (Vec<_>, Vec<_>) = split_certificates(anchors_pem)
+            .into_iter()
+            .partition(|(_, der)| own.iter().any(|(_, own)| own == der));
         (!same.is_empty()).then(|| others.into_iter().map(|(pem, _)| pem).collect())
     }
 
@@ -187,16 +190,16 @@ impl AuthorityCopy {
         }
         let dir = root.join(self.cluster.as_str());
         make_directory(&dir)?;
-        write(&dir.join(CERTIFICATE), &self.certificate_pem, 0o644)?;
+        write_atomically(&dir.join(CERTIFICATE), &self.certificate_pem, 0o644)?;
         if let Some(other) = other {
             rotation::keep_trusting(&dir, other)?;
         }
         // Write the key last, so that the authority still counts as missing after an interruption.
-        write(&dir.join(KEY), &self.key_pem, 0o600)
+        write_atomically(&dir.join(KEY), &self.key_pem, 0o600)
     }
 }
 
-fn unreadable(error: &DecryptError) -> CopyError {
+fn decryption_error(error: &DecryptError) -> CopyError {
     match error {
         DecryptError::InvalidHeader | DecryptError::UnknownFormat => {
             CopyError::NoCopy("it is not a valid age file")
@@ -206,7 +209,7 @@ fn unreadable(error: &DecryptError) -> CopyError {
 }
 
 /// Splits a PEM text into its certificates, each as PEM and as DER.
-fn certificates(pem: &str) -> Vec<(String, Vec<u8>)> {
+fn split_certificates(pem: &str) -> Vec<(String, Vec<u8>)> {
     let texts = pem.split_inclusive(CERTIFICATE_ENDS).map(|text| text.trim_start().to_owned() + "\n");
     let contents = Pem::iter_from_buffer(pem.as_bytes()).filter_map(|one| Some(one.ok()?.contents));
     texts.zip(contents).collect()

@@ -39,7 +39,7 @@ use crate::error::{CommandError, codes};
 const CERTIFICATE: &str = "ca.pem";
 const KEY: &str = "ca.key";
 /// Prefix of an authority's common name. The cluster's id follows it.
-const NAME: &str = "dkc authority ";
+const COMMON_NAME_PREFIX: &str = "dkc authority ";
 const AUTHORITY_DAYS: i64 = 3650;
 /// The X.509 path length constraint. It lets the authority sign issuers, which sign leaves. Earlier releases
 /// used 0, which allows only leaves.
@@ -194,7 +194,7 @@ fn is_exposed(key: &Path) -> bool {
 /// Returns the id of an earlier cluster with the same name, if its authority is still in the directory.
 pub fn predecessor(root: &Path, cluster: &ClusterName, id: ClusterId) -> Option<ClusterId> {
     match Authority::open(root, cluster, id) {
-        Err(AuthorityError::Foreign { found, .. }) => found.strip_prefix(NAME)?.parse().ok(),
+        Err(AuthorityError::Foreign { found, .. }) => found.strip_prefix(COMMON_NAME_PREFIX)?.parse().ok(),
         _ => None,
     }
 }
@@ -227,8 +227,8 @@ fn make_in(dir: &Path, id: ClusterId, certificate: &str, key: &str) -> Result<()
     params.distinguished_name.push(DnType::CommonName, authority_name(id));
     let pem = params.self_signed(&pair).map_err(certificate_error)?.pem();
     make_directory(dir)?;
-    write(&dir.join(certificate), &pem, 0o644)?;
-    write(&dir.join(key), &pair.serialize_pem(), 0o600)
+    write_atomically(&dir.join(certificate), &pem, 0o644)?;
+    write_atomically(&dir.join(key), &pair.serialize_pem(), 0o600)
 }
 
 fn make_directory(dir: &Path) -> Result<(), AuthorityError> {
@@ -236,7 +236,7 @@ fn make_directory(dir: &Path) -> Result<(), AuthorityError> {
     created.map_err(|source| AuthorityError::File { what: "make", path: dir.to_owned(), source })?;
     // The inventory may be in a Git repository, and keys must never be committed.
     match dir.parent().map(|root| root.join(".gitignore")).filter(|ignored| !ignored.exists()) {
-        Some(ignored) => write(&ignored, "*\n", 0o600),
+        Some(ignored) => write_atomically(&ignored, "*\n", 0o600),
         None => Ok(()),
     }
 }
@@ -281,7 +281,7 @@ pub fn present(
 }
 
 fn authority_name(id: ClusterId) -> String {
-    format!("{NAME}{id}")
+    format!("{COMMON_NAME_PREFIX}{id}")
 }
 
 fn read(path: &Path) -> Result<String, AuthorityError> {
@@ -291,7 +291,7 @@ fn read(path: &Path) -> Result<String, AuthorityError> {
 
 /// Writes a file atomically and durably. The file is created with its final mode, so other users can never
 /// read a key.
-fn write(path: &Path, text: &str, mode: u32) -> Result<(), AuthorityError> {
+fn write_atomically(path: &Path, text: &str, mode: u32) -> Result<(), AuthorityError> {
     let failed = |source| AuthorityError::File { what: "write", path: path.to_owned(), source };
     durable_file::replace(path, text.as_bytes(), mode).map_err(failed)
 }

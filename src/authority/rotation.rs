@@ -9,7 +9,9 @@ use std::path::Path;
 
 use dkc_base::ids::{ClusterId, ClusterName};
 
-use super::{Authority, AuthorityError, CERTIFICATE, KEY, make_in, read, sync_directory_of, write};
+use super::{
+    Authority, AuthorityError, CERTIFICATE, KEY, make_in, read, sync_directory_of, write_atomically,
+};
 
 const NEXT_CERTIFICATE: &str = "next.pem";
 const NEXT_KEY: &str = "next.key";
@@ -51,7 +53,7 @@ pub fn switch(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result<(), A
         return Ok(());
     }
     let dir = root.join(cluster.as_str());
-    write(&dir.join(PREVIOUS_CERTIFICATE), &read(&dir.join(CERTIFICATE))?, 0o644)?;
+    write_atomically(&dir.join(PREVIOUS_CERTIFICATE), &read(&dir.join(CERTIFICATE))?, 0o644)?;
     rename(&dir, NEXT_KEY, KEY)?;
     complete_switch(&dir)
 }
@@ -75,7 +77,7 @@ pub(super) fn keep_trusting(dir: &Path, certificate_pem: &str) -> Result<(), Aut
     if path.exists() || dir.join(NEXT_CERTIFICATE).exists() {
         Ok(())
     } else {
-        write(&path, certificate_pem, 0o644)
+        write_atomically(&path, certificate_pem, 0o644)
     }
 }
 

@@ -48,11 +48,11 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     hosts.insert(place.clone());
     let node = NodeName::Slave(cluster.clone(), id);
     // Only nodes of an inventory can be observed, so add the slave to a temporary copy of the inventory.
-    let temporary = provisional(&inventory, &node, host.clone());
+    let temporary = with_placeholder_slave(&inventory, &node, host.clone());
     let scope = Scope::of(hosts, session.timeout());
     let mut observed = observe::observe(&session.world, &temporary, &scope).await;
     operation::pin_learned(session)?;
-    let node_uuid = identity(&temporary, &observed, &node)?;
+    let node_uuid = enrolled_uuid(&temporary, &observed, &node)?;
     if let Some(facts) = observed.facts(&place).filter(|facts| !facts.node(&node).exists) {
         let connection =
             observe::open(&session.world, &temporary, &place).await.map_err(operation::world_error)?;
@@ -84,7 +84,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 }
 
 /// Returns a copy of the inventory that has a placeholder for the slave, unless the id is already in use.
-fn provisional(inventory: &Inventory, node: &NodeName, host: Option<HostAddress>) -> Inventory {
+fn with_placeholder_slave(inventory: &Inventory, node: &NodeName, host: Option<HostAddress>) -> Inventory {
     let mut temporary = inventory.clone();
     if let NodeName::Slave(cluster, id) = node {
         temporary.slaves.entry(*id).or_insert_with(|| Slave {
@@ -103,7 +103,7 @@ fn refusal(message: String) -> CommandError {
 }
 
 /// Returns the UUID that the cluster enrolled under the slave's id.
-fn identity(
+fn enrolled_uuid(
     inventory: &Inventory,
     observed: &ObservedState,
     node: &NodeName,

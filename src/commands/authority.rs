@@ -88,11 +88,12 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 fn export(session: &Session, args: &ExportArgs) -> Result<(), CommandError> {
     let name = session.cluster_name(args.of.name.as_ref())?;
     let inventory = session.inventory()?;
-    let cluster = inventory.clusters.get(&name).ok_or_else(|| unknown(&format!("cluster {name}")))?;
+    let cluster =
+        inventory.clusters.get(&name).ok_or_else(|| unregistered_error(&format!("cluster {name}")))?;
     let copy = AuthorityCopy::load(&session.store.authority_dir(), &name, cluster.id)?;
     let (file, shown) = (&args.to, args.to.display());
     if file.symlink_metadata().is_ok() {
-        return Err(cannot(file, "write", "it exists").next("name another file, or remove this one"));
+        return Err(file_error(file, "write", "it exists").next("name another file, or remove this one"));
     }
     let recipients = EncryptTo::all(&args.encrypt_to)?;
     let protection = match recipients.len() {
@@ -116,7 +117,7 @@ fn export(session: &Session, args: &ExportArgs) -> Result<(), CommandError> {
     let written = copy
         .encrypt(&readers)
         .and_then(|sealed| dkc_platform::durable_file::replace(file, &sealed, FILE_MODE));
-    written.map_err(|error| cannot(file, "write", &error.to_string()))?;
+    written.map_err(|error| file_error(file, "write", &error.to_string()))?;
     session.ui.say(&format!("{shown}: the certificate authority of {name}, encrypted {protection}"));
     session.ui.say("keep this file on another machine, and store its passphrase or key separately");
     Ok(())
@@ -150,13 +151,13 @@ fn read_copy(session: &Session, args: &ImportArgs) -> Result<AuthorityCopy, Comm
     let file = args.from.as_path();
     let mut sealed = Vec::new();
     let read = fs::File::open(file).and_then(|from| from.take(COPY_MAX_BYTES + 1).read_to_end(&mut sealed));
-    read.map_err(|error| cannot(file, "read", &error.to_string()))?;
+    read.map_err(|error| file_error(file, "read", &error.to_string()))?;
     if sealed.len() as u64 > COPY_MAX_BYTES {
-        return Err(cannot(file, "use", "it is too large for an authority"));
+        return Err(file_error(file, "use", "it is too large for an authority"));
     }
     let refused = |error: CopyError| match error {
         CopyError::OtherKeys | CopyError::WrongPassphrase => locked_error(file, &error.to_string()),
-        error => cannot(file, "use", &error.to_string()),
+        error => file_error(file, "use", &error.to_string()),
     };
     let opener = match (AuthorityCopy::wants_passphrase(&sealed).map_err(refused)?, &args.identity) {
         (true, None) => {
@@ -199,7 +200,7 @@ fn check_cluster(inventory: &Inventory, copy: &AuthorityCopy) -> Result<(), Comm
         Some(cluster) => Err(foreign_error(format!("the file has the authority of another cluster {name}"))
             .cause(format!("its id is {}, and {} in the inventory", copy.id, cluster.id))
             .next("use the file of this cluster, or another --inventory")),
-        None => Err(unknown(&format!("cluster {name}, whose authority the file has,"))
+        None => Err(unregistered_error(&format!("cluster {name}, whose authority the file has,"))
             .next("fetch HOST, with a host of that cluster; then run the command again")),
     }
 }
@@ -232,7 +233,8 @@ async fn query_trust(
     let servers = inventory.servers_of(name);
     operation::connect(session, inventory, &servers).await;
     let (replies, silent) =
-        operation::ask_each(session, &servers, |node| anchors(&session.world, inventory, node)).await?;
+        operation::ask_each(session, &servers, |node| read_trust_anchors(&session.world, inventory, node))
+            .await?;
     let installed: Vec<_> = replies.iter().filter(|(_, anchors)| !anchors.is_empty()).collect();
     let is_bootstrapped = inventory.clusters.get(name).is_some_and(|cluster| cluster.founded);
     if installed.is_empty() && (is_bootstrapped || !silent.is_empty()) {
@@ -260,7 +262,7 @@ async fn query_trust(
 }
 
 /// Reads the certificates of the authorities that a node trusts. The text is empty if it is not installed.
-pub(super) async fn anchors(
+pub(super) async fn read_trust_anchors(
     world: &World,
     inventory: &Inventory,
     node: &NodeName,
@@ -269,11 +271,11 @@ pub(super) async fn anchors(
     Ok(host.must(Script::new("the trust anchors", ANCHORS, &[&dir], STEP_LIMIT)).await?.text())
 }
 
-fn unknown(message: &str) -> CommandError {
+fn unregistered_error(message: &str) -> CommandError {
     CommandError::unchanged(&codes::UNKNOWN_CLUSTER, format!("{message} is not registered"))
 }
 
-fn cannot(file: &Path, message: &str, reason: &str) -> CommandError {
+fn file_error(file: &Path, message: &str, reason: &str) -> CommandError {
     let message = format!("cannot {message} {}", file.display());
     CommandError::unchanged(&codes::AUTHORITY_FILE, message).cause(reason)
 }

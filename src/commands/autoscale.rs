@@ -27,7 +27,7 @@ use crate::ui::{Format, Listing};
 
 /// Suffix of each step's command in the audit log and in journals. `autoscale` resumes only operations that
 /// have this suffix.
-const MARK: &str = " (autoscale)";
+const COMMAND_SUFFIX: &str = " (autoscale)";
 /// Number of consecutive failed steps after which `autoscale` exits, so that an operator investigates.
 const FAILURES_MAX: usize = 5;
 
@@ -105,7 +105,7 @@ struct DecisionOutput {
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     session.ui.note_change(false);
-    let rules = rules(&args)?;
+    let rules = rules_from_args(&args)?;
     let name = session.cluster_name(args.of.name.as_ref())?;
     let inventory = session.inventory()?;
     operation::cluster_servers("autoscale", &inventory, &name)?;
@@ -130,7 +130,7 @@ fn own_unfinished(session: &Session, name: &ClusterName, inventory: &Inventory) 
     let dir = session.store.journal_dir();
     let newest =
         JournalContent::newest_if_open(&dir, inventory.generation, |plan| changes_members(plan, name))?;
-    newest.command.ends_with(MARK).then_some(newest.operation)
+    newest.command.ends_with(COMMAND_SUFFIX).then_some(newest.operation)
 }
 
 /// Returns whether the plan has a membership step for the cluster `name`.
@@ -153,7 +153,7 @@ fn changes_members(plan: &Plan, name: &ClusterName) -> bool {
     })
 }
 
-fn rules(args: &Args) -> Result<Rules, CommandError> {
+fn rules_from_args(args: &Args) -> Result<Rules, CommandError> {
     let ms = |time: Duration| time.as_millis() as u64;
     let rules = Rules {
         min: args.min,
@@ -310,7 +310,7 @@ impl AutoscaleLoop {
         decision: &Decision,
         last_printed: &mut String,
     ) {
-        let (word, why) = describe(decision);
+        let (word, why) = describe_decision(decision);
         let servers = sample.map_or(0, |sample| sample.servers.len());
         let kind: String =
             format!("{word} {servers} {why}").chars().filter(|c| !c.is_ascii_digit()).collect();
@@ -348,17 +348,19 @@ impl AutoscaleLoop {
         let (line, done) = match self.unfinished.take() {
             Some(operation) => (format!("resume {operation}"), operation::resume(session, &operation).await),
             None => {
-                let Some((verb, line, wanted)) = change(&self.name, decision, spare) else { return Ok(()) };
-                let mark = if session.settings.dry_run { "" } else { MARK };
+                let Some((verb, line, wanted)) = change_for_decision(&self.name, decision, spare) else {
+                    return Ok(());
+                };
+                let mark = if session.settings.dry_run { "" } else { COMMAND_SUFFIX };
                 let own_line = std::mem::replace(&mut session.line, format!("{line}{mark}"));
-                let done = step(session, verb, wanted).await;
+                let done = run_member_change(session, verb, wanted).await;
                 session.line = own_line;
                 (line, done)
             }
         };
         if !session.settings.dry_run {
             let after = session.inventory().map_or(before, |inventory| inventory.generation);
-            session.record(&format!("{line}{MARK}"), &done, (before, after));
+            session.record(&format!("{line}{COMMAND_SUFFIX}"), &done, (before, after));
             self.unfinished = JournalContent::cut_off(&session.store.journal_dir(), after, &done);
         }
         done
@@ -371,7 +373,7 @@ fn needs_spare(decision: &Decision) -> bool {
 
 /// Returns the verb, the command line that an operator would type, and the membership change. Returns `None`
 /// if there is nothing to do.
-fn change(
+fn change_for_decision(
     cluster: &ClusterName,
     decision: &Decision,
     spare: Option<&NodeAddress>,
@@ -400,13 +402,17 @@ fn change(
     Some((verb, line, wanted))
 }
 
-async fn step(session: &mut Session, verb: &str, wanted: MemberChanges) -> Result<(), CommandError> {
+async fn run_member_change(
+    session: &mut Session,
+    verb: &str,
+    wanted: MemberChanges,
+) -> Result<(), CommandError> {
     let cluster = wanted.cluster.clone();
     let prepared = change_members::prepare(session, verb, &wanted).await?;
     change_members::carry_out(session, &cluster, prepared).await
 }
 
-fn describe(decision: &Decision) -> (&'static str, String) {
+fn describe_decision(decision: &Decision) -> (&'static str, String) {
     match decision {
         Decision::Wait(why) => ("wait", why.clone()),
         Decision::Grow { why } => ("grow", why.clone()),
@@ -429,7 +435,7 @@ mod tests {
                      want: &str,
                      joining: Option<&NodeAddress>,
                      leave: Option<MemberNo>| {
-            let (verb, line, wanted) = change(&name, &decision, Some(&spare)).expect("a change");
+            let (verb, line, wanted) = change_for_decision(&name, &decision, Some(&spare)).expect("a change");
             assert_eq!((line.as_str(), line.split(' ').next()), (want, Some(verb)));
             assert_eq!((wanted.joining.first(), wanted.leave.first().copied()), (joining, leave), "{want}");
         };
@@ -439,9 +445,9 @@ mod tests {
         let line = "replace -n c0 --no 1 --address 10.0.0.9:8020";
         check(Decision::Replace { number, why: reason.clone() }, line, Some(&spare), Some(number));
         assert!(
-            change(&name, &Decision::Replace { number, why: reason.clone() }, None).is_none(),
+            change_for_decision(&name, &Decision::Replace { number, why: reason.clone() }, None).is_none(),
             "no shrink"
         );
-        assert!(change(&name, &Decision::Wait(reason), Some(&spare)).is_none());
+        assert!(change_for_decision(&name, &Decision::Wait(reason), Some(&spare)).is_none());
     }
 }

@@ -67,7 +67,7 @@ impl Args {
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let hosts = hosts(&session.inventory()?, &args)?;
+    let hosts = hosts_to_check(&session.inventory()?, &args)?;
     if hosts.is_empty() {
         return Err(session.nothing_to_check("check", args.noun.map_or("host", Noun::word)));
     }
@@ -90,7 +90,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         let last = findings.iter().rposition(|other| other.host == finding.host);
         findings.insert(last.map_or(findings.len(), |last| last + 1), finding);
     }
-    let clusters = clusters(&inventory, &hosts, &args);
+    let clusters = clusters_to_check(&inventory, &hosts, &args);
     let now_s = time::OffsetDateTime::now_utc().unix_timestamp();
     findings.extend(clusters.iter().flat_map(|name| check::joined(&inventory, &observed, name, now_s)));
     let sides: Vec<(ClusterName, Vec<ServerCrossCheck>)> = clusters
@@ -143,7 +143,7 @@ async fn compare_data(
     args: &Args,
 ) -> Result<bool, CommandError> {
     let inventory = session.inventory()?;
-    let mut names = clusters(&inventory, hosts, args);
+    let mut names = clusters_to_check(&inventory, hosts, args);
     // Other clusters may run on the same hosts, and comparing them would read all of their data.
     let is_named = |name: &ClusterName| {
         args.of.name.as_ref() == Some(name) || args.selectors.iter().any(|word| word == name.as_str())
@@ -194,7 +194,7 @@ async fn fix(session: &mut Session, hosts: &BTreeSet<HostAddress>) -> Result<(),
 
 /// Returns the hosts to check. Without a selector, these are all hosts, or the hosts of all servers or all
 /// slaves if the noun says so.
-fn hosts(inventory: &Inventory, args: &Args) -> Result<BTreeSet<HostAddress>, CommandError> {
+fn hosts_to_check(inventory: &Inventory, args: &Args) -> Result<BTreeSet<HostAddress>, CommandError> {
     let mut selectors = args.selectors.clone();
     selectors.extend(args.group.iter().map(|group| format!("@{group}")));
     selectors.extend(args.of.name.iter().map(|name| name.to_string()));
@@ -220,7 +220,7 @@ fn hosts(inventory: &Inventory, args: &Args) -> Result<BTreeSet<HostAddress>, Co
 }
 
 /// Returns the clusters whose servers are all on `hosts`. Returns none if the noun is `host` or `slave`.
-fn clusters(inventory: &Inventory, hosts: &BTreeSet<HostAddress>, args: &Args) -> Vec<ClusterName> {
+fn clusters_to_check(inventory: &Inventory, hosts: &BTreeSet<HostAddress>, args: &Args) -> Vec<ClusterName> {
     let is_requested = |name: &&ClusterName| {
         let nodes = inventory.servers_of(name);
         nodes.iter().all(|node| inventory.host_of(node).is_some_and(|host| hosts.contains(&host)))

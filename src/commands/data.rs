@@ -349,19 +349,19 @@ async fn run_command(
             };
             let (expiry, value) = (expiry(expires), value.into());
             let store = Write::Store { key: server.key(&key), mode, flags, expiry, value };
-            write(session, server, &key, store).await
+            write_and_print(session, server, &key, store).await
         }
         DataCommand::Incr { key, by } => {
             let increment = Write::Increment { key: server.key(&key), by, is_decrement: false };
-            write(session, server, &key, increment).await
+            write_and_print(session, server, &key, increment).await
         }
         DataCommand::Decr { key, by } => {
             let decrement = Write::Increment { key: server.key(&key), by, is_decrement: true };
-            write(session, server, &key, decrement).await
+            write_and_print(session, server, &key, decrement).await
         }
         DataCommand::Touch { key, expires } => {
             let touch = Write::Touch { key: server.key(&key), expiry: expiry(expires) };
-            write(session, server, &key, touch).await
+            write_and_print(session, server, &key, touch).await
         }
         DataCommand::Run(_) | DataCommand::Locate { .. } => Err(CommandError::bug("handled before")),
     }
@@ -373,7 +373,7 @@ fn resp_args(all: &[&str]) -> Vec<Bytes> {
 }
 
 /// Extracts the integer from a reply. Any other type is reported as a bug.
-fn answer(key: &str, value: Value) -> Result<i64, CommandError> {
+fn reply_integer(key: &str, value: Value) -> Result<i64, CommandError> {
     match value {
         Value::Integer(number) => Ok(number),
         other => Err(CommandError::bug(format!("unexpected answer for {key}: {other:?}"))),
@@ -381,12 +381,12 @@ fn answer(key: &str, value: Value) -> Result<i64, CommandError> {
 }
 
 /// Flattens a reply into its strings and scores. Nil and other types yield none.
-fn texts(value: Value) -> Vec<Vec<u8>> {
+fn reply_strings(value: Value) -> Vec<Vec<u8>> {
     match value {
         Value::Text(text) => vec![text.to_vec()],
         Value::Double(score) => vec![dkc_kv::decimal::score_text(score.0).into_bytes()],
         Value::Array(all) | Value::Set(all) | Value::Map(all) | Value::Pairs(all) => {
-            all.into_iter().flat_map(texts).collect()
+            all.into_iter().flat_map(reply_strings).collect()
         }
         _ => Vec::new(),
     }
@@ -401,6 +401,11 @@ fn expiry(time: Option<Duration>) -> Expiry {
 }
 
 /// Sends one write for `key` and prints its outcome.
-async fn write(session: &Session, server: &mut Server, key: &str, write: Write) -> Result<(), CommandError> {
+async fn write_and_print(
+    session: &Session,
+    server: &mut Server,
+    key: &str,
+    write: Write,
+) -> Result<(), CommandError> {
     print_outcome(session, key, server.request(DataRequest::Command(Command::Write(write))).await?)
 }

@@ -11,7 +11,7 @@ use crate::target::SelectorMatches;
 use crate::ui::{Format, Listing};
 
 /// The number of time steps to ask for. A node keeps a limited number of events in each step.
-const STEPS: u64 = 24 * 60;
+const TIME_STEPS: u64 = 24 * 60;
 
 /// List recent events: starts, elections, failures, merges and operators' commands
 ///
@@ -51,7 +51,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
             continue;
         }
         operation::connect(session, &inventory, &nodes).await;
-        let past = operation::recall(session, &inventory, (name, &nodes), args.since, STEPS).await;
+        let past = operation::recall(session, &inventory, (name, &nodes), args.since, TIME_STEPS).await;
         past.missing.iter().for_each(|cause| session.ui.warn(&format!("no events from {cause}")));
         events.extend(past.events.into_iter().map(|event| (event, name)));
     }

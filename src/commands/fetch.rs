@@ -62,7 +62,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let inventory = with_hosts(&session.inventory()?, &args, &named)?;
     let also = if named.is_empty() { registered_hosts(&inventory, &args)? } else { BTreeSet::new() };
     let follow = (args.follow || named.is_empty())
-        .then(|| login(&args, default_login(&inventory, named.iter().chain(&also))));
+        .then(|| with_login_options(&args, default_login(&inventory, named.iter().chain(&also))));
     let search = Search { inventory, named: named.clone(), also, cluster: args.of.name.as_ref(), follow };
     let found = discover(session, search).await?.fetch;
     check_answers(session, &found.observed, &named)?;
@@ -86,7 +86,7 @@ fn registered_hosts(inventory: &Inventory, args: &Args) -> Result<BTreeSet<HostA
 }
 
 /// Applies the login options to the login for discovered hosts.
-fn login(args: &Args, default_login: Host) -> Host {
+fn with_login_options(args: &Args, default_login: Host) -> Host {
     Host {
         user: args.user.clone().unwrap_or(default_login.user),
         port: args.port.unwrap_or(default_login.port),

@@ -69,7 +69,7 @@ fn first_sections(man: &clap_mangen::Man) -> std::io::Result<Vec<u8>> {
 
 /// Renders the page of `dkc` itself, with its options and commands.
 fn program_page(program: &clap::Command) -> std::io::Result<String> {
-    let page = first_sections(&man(program.clone(), "dkc"))?;
+    let page = first_sections(&man_page(program.clone(), "dkc"))?;
     let mut text = String::from_utf8(page).map_err(std::io::Error::other)?;
     text.push_str(&preformatted("COMMANDS", &super::help::overview(program)));
     text.push_str(&closing_sections(program));
@@ -83,7 +83,7 @@ fn program_page(program: &clap::Command) -> std::io::Result<String> {
 /// Renders the page of a verb, with a section for each of its nouns.
 fn verb_page(verb: &clap::Command) -> std::io::Result<String> {
     let full_name = format!("dkc {}", verb.get_name());
-    let man = man(verb.clone().bin_name(full_name.clone()), &format!("dkc-{}", verb.get_name()));
+    let man = man_page(verb.clone().bin_name(full_name.clone()), &format!("dkc-{}", verb.get_name()));
     let mut page = first_sections(&man)?;
     for noun in verb.get_subcommands().filter(|noun| !noun.is_hide_set()) {
         page.extend(noun_section(noun, &full_name)?);
@@ -97,8 +97,9 @@ fn verb_page(verb: &clap::Command) -> std::io::Result<String> {
 fn noun_section(noun: &clap::Command, verb_name: &str) -> std::io::Result<Vec<u8>> {
     let full_name = format!("{verb_name} {}", noun.get_name());
     let text = noun.get_about().map(|text| text.to_string()).unwrap_or_default();
-    let mut section = format!(".SH \"{}\"\n{}\n.PP\n", full_name.to_uppercase(), escape(&text)).into_bytes();
-    let man = man(noun.clone().bin_name(full_name), "");
+    let mut section =
+        format!(".SH \"{}\"\n{}\n.PP\n", full_name.to_uppercase(), escape_roff(&text)).into_bytes();
+    let man = man_page(noun.clone().bin_name(full_name), "");
     let mut parts = Vec::new();
     man.render_synopsis_section(&mut parts)?;
     man.render_options_section(&mut parts)?;
@@ -114,7 +115,7 @@ fn is_preamble(line: &str) -> bool {
     line.starts_with(".ie ") || line.starts_with(".el ")
 }
 
-fn man(command: clap::Command, name: &str) -> clap_mangen::Man {
+fn man_page(command: clap::Command, name: &str) -> clap_mangen::Man {
     let command = command.disable_help_flag(true).disable_help_subcommand(true);
     let command = if name.is_empty() { command } else { command.display_name(name.to_owned()) };
     clap_mangen::Man::new(command).title(name.to_uppercase()).source("dkc").date("").manual("dkc")
@@ -128,12 +129,12 @@ fn closing_sections(command: &clap::Command) -> String {
 }
 
 fn preformatted(heading: &str, body: &str) -> String {
-    let lines = body.lines().map(|line| format!("{}\n", escape(line)));
+    let lines = body.lines().map(|line| format!("{}\n", escape_roff(line)));
     format!(".SH \"{heading}\"\n.nf\n{}.fi\n", lines.collect::<String>())
 }
 
 /// Escapes text for roff.
-fn escape(text: &str) -> String {
+fn escape_roff(text: &str) -> String {
     let text = text.replace('\\', "\\e").replace('-', "\\-");
     if text.starts_with(['.', '\'']) { format!("\\&{text}") } else { text }
 }

@@ -75,10 +75,10 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let wanted =
         WantedPair { listen: args.pair.listen, protocol: args.pair.protocol, namespace: args.pair.namespace };
     let staged = session.store.dir().join(JOINING_DIR).join(token.id.to_string());
-    let config = match present(&staged)? {
+    let config = match earlier_enrolment_config(&staged)? {
         Some(config) => config,
         None => {
-            let provisional = provisional(&token, &wanted);
+            let provisional = placeholder_config(&token, &wanted);
             let checked = plan(session, &provisional, &staged).await?;
             if session.settings.dry_run {
                 return operation::carry_out(session, checked, InventoryChanges::default()).await;
@@ -139,7 +139,7 @@ async fn plan(session: &Session, config: &NodeConfig, staged: &Path) -> Result<P
 }
 
 /// Returns a placeholder configuration, so that the local checks can run before enrolment.
-fn provisional(token: &JoinToken, wanted: &WantedPair) -> NodeConfig {
+fn placeholder_config(token: &JoinToken, wanted: &WantedPair) -> NodeConfig {
     let server = |(index, address): (usize, &dkc_base::ids::NodeAddress)| ServerEntry {
         number: MemberNo(index as u32),
         node_id: NodeId(index as u64 + 1),
@@ -168,7 +168,7 @@ fn file_error(action: &'static str, path: &Path, source: std::io::Error) -> Comm
 }
 
 /// Returns the configuration from an earlier enrolment with this token, if there is one.
-fn present(staged: &Path) -> Result<Option<NodeConfig>, CommandError> {
+fn earlier_enrolment_config(staged: &Path) -> Result<Option<NodeConfig>, CommandError> {
     let path = staged.join(layout::CONFIG);
     match fs::read_to_string(&path) {
         Ok(text) => match NodeConfig::parse(&text, &path.display().to_string()) {

@@ -25,7 +25,7 @@ pub struct Process {
     pub dir: String,
 }
 
-async fn run(
+async fn run_script(
     host: &Host,
     message: &'static str,
     text: &str,
@@ -41,7 +41,7 @@ pub async fn process(
     node: &NodeName,
     identity: NodeUuid,
 ) -> Result<Option<Process>, CommandError> {
-    let found = run(host, "find slave", FIND, &[&identity.to_string(), &node.to_string()]).await?;
+    let found = run_script(host, "find slave", FIND, &[&identity.to_string(), &node.to_string()]).await?;
     let [pid, manager_word, dir] = found.splitn(3, ' ').collect::<Vec<_>>()[..] else { return Ok(None) };
     let manager = match manager_word {
         "system" => Some(ServiceManager::SystemdSystem),
@@ -61,7 +61,9 @@ pub async fn move_to_root(
     from: &str,
     root: &str,
 ) -> Result<(), CommandError> {
-    run(host, "move slave", MOVE, &[from, &identity.to_string(), root, &node_dir(root, node)]).await.map(drop)
+    run_script(host, "move slave", MOVE, &[from, &identity.to_string(), root, &node_dir(root, node)])
+        .await
+        .map(drop)
 }
 
 /// Looks up a slave that joined with a token and is not in the inventory. Each cluster numbers such slaves
@@ -119,6 +121,6 @@ pub async fn stop(session: &Session, node: &NodeName, slave: &JoinedSlave) -> Re
     session.confirm("Apply?")?;
     match manager {
         Some(manager) => operation::stop_service(&host, manager, &dir).await.map_err(world_error),
-        None => run(&host, "stop", END, &[&pid]).await.map(drop),
+        None => run_script(&host, "stop", END, &[&pid]).await.map(drop),
     }
 }

@@ -76,7 +76,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 
 /// Returns the cluster named on the command line or chosen with `use`. Otherwise prefers the only cluster
 /// with a staged change.
-fn cluster(session: &Session, target: &TargetArgs) -> Result<ClusterName, CommandError> {
+fn choose_cluster(session: &Session, target: &TargetArgs) -> Result<ClusterName, CommandError> {
     if target.of.name.is_none() && session.current_cluster.is_none() {
         let mut all = all_staged(session)?;
         if let (Some((only, _)), None) = (all.pop(), all.pop()) {
@@ -97,7 +97,7 @@ fn all_staged(session: &Session) -> Result<Vec<(ClusterName, StagedChange)>, Com
 }
 
 fn load_staged(session: &Session, target: &TargetArgs) -> Result<(ClusterName, StagedChange), CommandError> {
-    let cluster = cluster(session, target)?;
+    let cluster = choose_cluster(session, target)?;
     let staged = session.store.staged(&cluster)?.filter(|staged| !staged.is_empty());
     let staged = staged.ok_or_else(|| {
         CommandError::unchanged(&codes::NOTHING_STAGED, format!("nothing is staged for {cluster}"))
@@ -122,7 +122,7 @@ async fn show(session: &mut Session, target: &TargetArgs) -> Result<(), CommandE
     // Show the cost even when applying it would be refused because the cluster is degraded.
     let prepared =
         change_members::prepare(session, "plan show", &member_changes(&cluster, &staged, true)).await?;
-    if let Some(listing) = rings(&prepared, &cluster, &staged) {
+    if let Some(listing) = ring_comparison(&prepared, &cluster, &staged) {
         session.show(Format::Table, &listing);
     }
     session.ui.say(session.plan_text(&prepared.plan).trim_end());
@@ -155,7 +155,7 @@ async fn apply(
 }
 
 fn discard(session: &mut Session, target: &TargetArgs) -> Result<(), CommandError> {
-    let cluster = cluster(session, target)?;
+    let cluster = choose_cluster(session, target)?;
     if session.settings.dry_run {
         return Ok(());
     }
@@ -194,7 +194,11 @@ struct Share {
 }
 
 /// Lists each member's replicas and leaderships before and after the change.
-fn rings(prepared: &PreparedChange, cluster: &ClusterName, staged: &StagedChange) -> Option<Listing> {
+fn ring_comparison(
+    prepared: &PreparedChange,
+    cluster: &ClusterName,
+    staged: &StagedChange,
+) -> Option<Listing> {
     let facts = RingFacts::of(&prepared.inventory, &prepared.observed, cluster)?;
     let servers = &prepared.inventory.clusters.get(cluster)?.servers;
     let after = &prepared.reshape.target;

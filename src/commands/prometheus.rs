@@ -10,7 +10,7 @@ use dkc_inventory::model::Inventory;
 use dkc_inventory::scrape_config::{authority_file, scrape_config, token_file};
 use dkc_platform::durable_file;
 
-use super::authority::anchors;
+use super::authority::read_trust_anchors;
 use super::register::NewPassword;
 use crate::arguments::OfCluster;
 use crate::error::{CommandError, Exit, codes};
@@ -20,8 +20,8 @@ use crate::session::Session;
 const SERVER_PORT: u16 = 9620;
 const SLAVE_PORT: u16 = 9621;
 const ALERTS: &str = include_str!("../../packaging/monitoring/alerts.yml");
-const PUBLIC: u32 = 0o644;
-const SECRET: u32 = 0o600;
+const PUBLIC_MODE: u32 = 0o644;
+const SECRET_MODE: u32 = 0o600;
 
 /// Let a central Prometheus scrape a cluster, and write its configuration
 ///
@@ -67,15 +67,19 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let config = scrape_config(&after, &name, &wanted);
 
     let mut files: Vec<File> = vec![
-        (format!("dkc-{name}.yml"), config.text, PUBLIC),
-        ("dkc-alerts.yml".into(), ALERTS.into(), PUBLIC),
+        (format!("dkc-{name}.yml"), config.text, PUBLIC_MODE),
+        ("dkc-alerts.yml".into(), ALERTS.into(), PUBLIC_MODE),
     ];
     let mut notes = config.left_out;
     if let Some(digest) = wanted.metrics_access().ok().and_then(|access| access.token) {
-        files.push((authority_file(&name), trusted_authorities(session, &inventory, &name).await?, PUBLIC));
+        files.push((
+            authority_file(&name),
+            trusted_authorities(session, &inventory, &name).await?,
+            PUBLIC_MODE,
+        ));
         let saved = std::fs::read_to_string(args.to.join(token_file(&name))).unwrap_or_default();
         match token {
-            Some(NewPassword(token)) => files.push((token_file(&name), token + "\n", SECRET)),
+            Some(NewPassword(token)) => files.push((token_file(&name), token + "\n", SECRET_MODE)),
             None if digest.is_of(saved.trim().as_bytes()) => {}
             None => notes.push(format!(
                 "the token of {name} is not in {}: keep the {} that Prometheus has, or add --new-token",
@@ -85,7 +89,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         }
     }
     // The files come first, so that the inventory never has the digest of a token that was lost.
-    let has_written = write(session, &args.to, &files)?;
+    let has_written = write_changed_files(session, &args.to, &files)?;
     notes.iter().for_each(|note| session.ui.say(note));
     if wanted != now {
         return session.edit(|inventory| edit::modify_cluster(inventory, &request));
@@ -138,7 +142,7 @@ async fn trusted_authorities(
             .exit(Exit::Unreachable);
     for node in inventory.servers_of(name) {
         operation::connect(session, inventory, std::slice::from_ref(&node)).await;
-        let answer = anchors(&session.world, inventory, &node).await;
+        let answer = read_trust_anchors(&session.world, inventory, &node).await;
         operation::pin_learned(session)?;
         match answer {
             Ok(pem) if !pem.is_empty() => return Ok(pem),
@@ -150,7 +154,7 @@ async fn trusted_authorities(
 }
 
 /// Writes the files whose content differs, and returns whether there were any.
-fn write(session: &Session, directory: &Path, files: &[File]) -> Result<bool, CommandError> {
+fn write_changed_files(session: &Session, directory: &Path, files: &[File]) -> Result<bool, CommandError> {
     let mut has_written = false;
     for (name, text, mode) in files {
         let path = directory.join(name);

@@ -90,7 +90,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let mut survivors = left(&observed)?;
     let stopped = survivors.running.clone();
     if !stopped.is_empty() {
-        stop(session, &args, &inventory, &observed, &survivors).await?;
+        stop_running_survivors(session, &args, &inventory, &observed, &survivors).await?;
         if session.settings.dry_run {
             return Ok(());
         }
@@ -135,7 +135,7 @@ fn declared_lost(
 
 /// Stops the surviving servers that still run. Without a terminal, the recovery's confirmation word is
 /// required before anything is stopped.
-async fn stop(
+async fn stop_running_survivors(
     session: &mut Session,
     args: &Args,
     inventory: &Inventory,
@@ -167,9 +167,9 @@ async fn begin(
     let name = &args.of.name;
     let old =
         inventory.clusters.get(name).cloned().ok_or_else(|| CommandError::bug("the cluster has gone"))?;
-    let found = read(session, inventory, &old, survivors.stopped).await;
+    let found = inspect_survivors(session, inventory, &old, survivors.stopped).await;
     plan::check_found(name, &found).map_err(&refused)?;
-    let request = request(session, args, inventory, old, found)?;
+    let request = build_request(session, args, inventory, old, found)?;
     if args.only_backup {
         let mut plan = plan::salvage(inventory, &request).map_err(&refused)?;
         plan.encrypt_salvage(recipients);
@@ -229,7 +229,7 @@ fn new_servers(args: &Args, request: &RecoverRequest) -> Vec<NodeAddress> {
     servers.map(|server| server.address.clone()).collect()
 }
 
-fn request(
+fn build_request(
     session: &Session,
     args: &Args,
     inventory: &Inventory,
@@ -257,7 +257,7 @@ fn request(
 
 /// Asks each stopped server which replicas it has. A server counts as damaged if that fails, or if its data
 /// belongs to another cluster or server.
-async fn read(
+async fn inspect_survivors(
     session: &Session,
     inventory: &Inventory,
     old: &Cluster,

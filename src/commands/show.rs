@@ -169,7 +169,7 @@ pub fn with_unit(parameter: &str, value: &str) -> String {
 pub async fn listing(session: &mut Session, show_args: &Args) -> Result<Listing, CommandError> {
     let inventory = &session.inventory()?;
     Ok(match show_args {
-        Args::Instance(args) => instances(session, args).await?,
+        Args::Instance(args) => instance_listing(session, args).await?,
         Args::Namespace(cluster_args) => {
             namespaces::listing(session, &session.cluster_name(cluster_args.name.as_ref())?).await?
         }
@@ -177,7 +177,7 @@ pub async fn listing(session: &mut Session, show_args: &Args) -> Result<Listing,
         Args::Cluster(args) => show::show_clusters(inventory, &args.filter())?.into(),
         Args::Slave(args) => show::show_slaves(inventory, &args.filter())?.into(),
         Args::Pair(args) => show::show_pairs(inventory, &args.filter())?.into(),
-        Args::Config(args) => parameters(inventory, &session.config_target(&args.of)?)?,
+        Args::Config(args) => parameter_listing(inventory, &session.config_target(&args.of)?)?,
     })
 }
 
@@ -228,7 +228,7 @@ pub fn nodes(inventory: &Inventory, args: &InstanceWords) -> Result<Vec<NodeName
     Ok(inventory.node_names().into_iter().filter(is_selected).collect())
 }
 
-async fn instances(session: &mut Session, args: &InstanceWords) -> Result<Listing, CommandError> {
+async fn instance_listing(session: &mut Session, args: &InstanceWords) -> Result<Listing, CommandError> {
     let inventory = session.inventory()?;
     let nodes = nodes(&inventory, args)?;
     let hosts: BTreeSet<HostAddress> = nodes.iter().filter_map(|node| inventory.host_of(node)).collect();
@@ -242,7 +242,7 @@ async fn instances(session: &mut Session, args: &InstanceWords) -> Result<Listin
 }
 
 /// Lists every parameter with its value and where that value was set.
-fn parameters(inventory: &Inventory, target: &ConfigTarget) -> Result<Listing, CommandError> {
+fn parameter_listing(inventory: &Inventory, target: &ConfigTarget) -> Result<Listing, CommandError> {
     let resolved = match target {
         ConfigTarget::Config(name) => {
             show::check_config(inventory, name)?;

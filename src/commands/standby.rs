@@ -111,7 +111,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let plan = match args {
         Args::Create(args) => return create(session, args).await,
         Args::Status { of } => return status(session, of.name.as_ref()).await,
-        Args::Promote { of, cancel: true, .. } => return cancel(session, &of.name).await,
+        Args::Promote { of, cancel: true, .. } => return cancel_promotion(session, &of.name).await,
         Args::Promote { of, force, cancel: false } => {
             // A lost primary would only delay the plan.
             let (inventory, observed) = if force {
@@ -136,7 +136,7 @@ fn role_of(inventory: &Inventory, observed: &ObservedState, cluster: &ClusterNam
 
 /// Cancels an open planned promotion. This has no plan, because the command that is being cancelled has
 /// claimed the promotion.
-async fn cancel(session: &mut Session, cluster: &ClusterName) -> Result<(), CommandError> {
+async fn cancel_promotion(session: &mut Session, cluster: &ClusterName) -> Result<(), CommandError> {
     let (inventory, observed) = operation::observe_cluster(session, "standby", cluster).await?;
     let order = role_of(&inventory, &observed, cluster).and_then(|status| status.order);
     let is_open = order.is_some_and(|order| order.stage == OrderStage::CatchingUp);
@@ -285,8 +285,14 @@ async fn status(session: &mut Session, only: Option<&ClusterName>) -> Result<(),
         let lag = status.lag_ms.map(|ms| format!("{:.1} s", ms as f64 / 1000.0)).unwrap_or_default();
         let moment =
             status.moment_ms.filter(|_| status.role == ClusterRole::Standby).map(time_of).unwrap_or_default();
-        let row =
-            vec![cluster.to_string(), role.into(), status.partner.to_string(), lag, moment, state(&status)];
+        let row = vec![
+            cluster.to_string(),
+            role.into(),
+            status.partner.to_string(),
+            lag,
+            moment,
+            describe_state(&status),
+        ];
         listing.push(row, RoleRow { cluster, status: &status });
         advice.extend(observed.pair_advice(&inventory, cluster));
     }
@@ -298,7 +304,7 @@ async fn status(session: &mut Session, only: Option<&ClusterName>) -> Result<(),
     Ok(())
 }
 
-fn state(status: &StandbyStatus) -> String {
+fn describe_state(status: &StandbyStatus) -> String {
     if let Some(order) = status.order {
         return status
             .trouble

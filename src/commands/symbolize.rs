@@ -94,14 +94,14 @@ fn symbolize(
 
 fn program_line(line: &str) -> Option<(&str, u64)> {
     let (program, address) = line.split_once(PROGRAM_LINE)?.1.split_once(LOADED_AT)?;
-    Some((program, hexadecimal(address)?))
+    Some((program, parse_hex(address)?))
 }
 
 fn frame_address(line: &str) -> Option<u64> {
-    hexadecimal(line.strip_suffix(UNKNOWN_FRAME)?.split_once(": ")?.1)
+    parse_hex(line.strip_suffix(UNKNOWN_FRAME)?.split_once(": ")?.1)
 }
 
-fn hexadecimal(text: &str) -> Option<u64> {
+fn parse_hex(text: &str) -> Option<u64> {
     u64::from_str_radix(text.trim().strip_prefix("0x")?, 16).ok()
 }
 

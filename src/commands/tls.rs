@@ -75,7 +75,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         Args::Rotate { of, ca } => rotate(session, &of, ca).await,
         Args::Revoke { of, slave, with_token } => {
             let cluster = session.cluster_name(of.name.as_ref())?;
-            let (plan, _) = revocation(session, cluster, slave, with_token).await?;
+            let (plan, _) = plan_revocation(session, cluster, slave, with_token).await?;
             operation::carry_out(session, plan, InventoryChanges::default()).await
         }
     }
@@ -127,7 +127,7 @@ async fn rotate(session: &mut Session, cluster_args: &OfCluster, ca: bool) -> Re
 }
 
 /// Plans a revocation. Also returns whether a registered slave is running or connected.
-async fn revocation(
+async fn plan_revocation(
     session: &mut Session,
     cluster: ClusterName,
     slave: NamedSlave,
@@ -171,7 +171,7 @@ pub async fn revoke_before_removal(session: &mut Session, slave: SlaveId) -> Res
         session.ui.say(&format!("would revoke slave {slave} in {cluster} permanently"));
         return Ok(());
     }
-    let revoked = match revocation(session, cluster.clone(), NamedSlave::Id(slave), false).await {
+    let revoked = match plan_revocation(session, cluster.clone(), NamedSlave::Id(slave), false).await {
         Ok((plan, _)) if plan.is_empty() => Ok(()),
         Ok((plan, is_serving)) => {
             let given = session.settings.yes;

@@ -55,16 +55,16 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     operation::cluster_servers("top", &session.inventory()?, &place.name)?;
     let mut live = ClusterMonitor::default();
     // Observe once before taking over the screen, because this may prompt for a password or a host key.
-    take(&mut live, place.sample(session).await?);
+    record_sample(&mut live, place.sample(session).await?);
     let count = args.count.unwrap_or(u64::MAX);
     let is_screen = session.ui.is_full_screen() && session.settings.output.is_none();
     let interrupt = session.interrupt.clone();
     let view = View::new(args.interval);
     let watching = async {
         if is_screen {
-            watch(session, &place, live, view, count).await
+            run_full_screen(session, &place, live, view, count).await
         } else {
-            list(session, &place, live, view.interval, count).await
+            print_refresh_lines(session, &place, live, view.interval, count).await
         }
     };
     interrupt.until_pressed(watching).await?
@@ -86,13 +86,13 @@ impl WatchedCluster {
     }
 }
 
-fn take(live: &mut ClusterMonitor, (sample, activity): (ClusterSample, Activity)) {
+fn record_sample(live: &mut ClusterMonitor, (sample, activity): (ClusterSample, Activity)) {
     live.take(sample);
     live.activity = activity;
 }
 
 /// Runs the full-screen view until the operator quits or `count` refreshes are done.
-async fn watch(
+async fn run_full_screen(
     session: &mut Session,
     place: &WatchedCluster,
     mut live: ClusterMonitor,
@@ -125,7 +125,7 @@ async fn watch(
         };
         drop(sampling);
         match sampled {
-            Some(sampled) => take(&mut live, sampled),
+            Some(sampled) => record_sample(&mut live, sampled),
             None => {
                 let inventory = session.inventory()?;
                 let nodes = inventory.nodes_of(&place.name);
@@ -148,7 +148,7 @@ async fn watch(
 }
 
 /// Prints one line for each refresh and each event, for use without a terminal.
-async fn list(
+async fn print_refresh_lines(
     session: &mut Session,
     place: &WatchedCluster,
     mut live: ClusterMonitor,
@@ -158,7 +158,7 @@ async fn list(
     for refresh in 0..count {
         if refresh > 0 {
             tokio::time::sleep(interval).await;
-            take(&mut live, place.sample(session).await?);
+            record_sample(&mut live, place.sample(session).await?);
         }
         if let Some(dashboard) = &live.picture {
             show(session, dashboard, &live.activity);

@@ -53,30 +53,30 @@ impl Args {
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     match args {
         Args::Show { hosts } => show(session, &hosts),
-        Args::Update { host, host_key } => update(session, host, host_key).await,
+        Args::Update { host, host_key } => update_pinned_key(session, host, host_key).await,
     }
 }
 
 fn show(session: &Session, names: &[String]) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
     for name in names {
-        entry(&inventory, name)?;
+        find_pinned_host(&inventory, name)?;
     }
     let is_requested = |name: &str| names.is_empty() || names.iter().any(|requested| requested == name);
     let mut listing = Listing::new(&["host", "pinned host key"]);
     for (address, host) in inventory.hosts.iter().filter(|(_, host)| !host.local) {
         if is_requested(address.as_str()) {
-            push(&mut listing, address.as_str(), false, &host.host_key);
+            push_pins_row(&mut listing, address.as_str(), false, &host.host_key);
         }
     }
     for (name, keys) in inventory.jump_hosts.iter().filter(|(name, _)| is_requested(name)) {
-        push(&mut listing, name, true, keys);
+        push_pins_row(&mut listing, name, true, keys);
     }
     session.show(Format::Table, &listing);
     Ok(())
 }
 
-fn push(listing: &mut Listing, name: &str, is_jump_host: bool, host_key: &[String]) {
+fn push_pins_row(listing: &mut Listing, name: &str, is_jump_host: bool, host_key: &[String]) {
     let keys = if host_key.is_empty() { "none yet".to_owned() } else { host_key.join("\n") };
     let display_name = if is_jump_host { format!("{name} (jump host)") } else { name.to_owned() };
     listing.push(vec![display_name, keys], Pins { hostname: name, is_jump_host, host_key });
@@ -89,7 +89,7 @@ struct PinnedHost {
     is_jump_host: bool,
 }
 
-fn entry(inventory: &Inventory, name: &str) -> Result<PinnedHost, CommandError> {
+fn find_pinned_host(inventory: &Inventory, name: &str) -> Result<PinnedHost, CommandError> {
     let address: Option<HostAddress> = name.parse().ok();
     if let Some((address, host)) =
         address.and_then(|address| Some((address.clone(), inventory.hosts.get(&address)?.clone())))
@@ -111,8 +111,12 @@ fn entry(inventory: &Inventory, name: &str) -> Result<PinnedHost, CommandError> 
 
 /// Shows the pinned key and the presented key. Pins the presented key only if it matches `wanted` or the
 /// operator confirms.
-async fn update(session: &mut Session, name: String, wanted: Option<String>) -> Result<(), CommandError> {
-    let PinnedHost { address, host, is_jump_host } = entry(&session.inventory()?, &name)?;
+async fn update_pinned_key(
+    session: &mut Session,
+    name: String,
+    wanted: Option<String>,
+) -> Result<(), CommandError> {
+    let PinnedHost { address, host, is_jump_host } = find_pinned_host(&session.inventory()?, &name)?;
     let shown = match session.world.shown_key(&address, &host).await {
         Ok(KeyVerdict::Trusted) => {
             return session.nothing_to_do(&format!("{address}: the pinned key is current; nothing changed"));

@@ -48,7 +48,7 @@ pub struct Args {
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let cluster = args.of.name;
     operation::cluster_servers("upgrade", &session.inventory()?, &cluster)?;
-    let to = if args.rollback { UpgradeTarget::Before } else { program(args.to.as_deref())? };
+    let to = if args.rollback { UpgradeTarget::Before } else { resolve_target(args.to.as_deref())? };
     let hosts = apply::hosts(&session.inventory()?, std::slice::from_ref(&cluster));
     let scope = Scope { wants_programs: true, ..Scope::of(hosts, session.timeout()) };
     let (inventory, observed) = operation::observe_scope(session, scope).await?;
@@ -69,7 +69,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 
 /// Resolves `--to`, which defaults to this executable. An existing file takes precedence over a digest with
 /// the same name.
-fn program(to: Option<&str>) -> Result<UpgradeTarget, CommandError> {
+fn resolve_target(to: Option<&str>) -> Result<UpgradeTarget, CommandError> {
     let Some(word) = to else {
         let own = Program::own().map_err(operation::world_error)?;
         let versions = read_versions(&own.bytes, "this program")?;
@@ -79,10 +79,10 @@ fn program(to: Option<&str>) -> Result<UpgradeTarget, CommandError> {
     if is_digest && !Path::new(word).exists() {
         return Ok(UpgradeTarget::Kept { digest: word.to_ascii_lowercase() });
     }
-    of_file(Path::new(word))
+    target_from_file(Path::new(word))
 }
 
-fn of_file(path: &Path) -> Result<UpgradeTarget, CommandError> {
+fn target_from_file(path: &Path) -> Result<UpgradeTarget, CommandError> {
     let shown = path.display();
     let unreadable = |error: std::io::Error| no_program(format!("cannot read {shown}: {error}"));
     // A resumed operation may run in another directory.

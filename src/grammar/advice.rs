@@ -8,7 +8,7 @@
 use dkc_inventory::names::nearest;
 
 use super::guess::{DANGEROUS, as_dry_run, spare_host};
-use super::{Context, Words, join_words, split, tree, trial};
+use super::{Context, Words, join_words, read_suggested_line, split, tree};
 use crate::cli::parse_line;
 use crate::error::{CommandError, codes};
 use crate::spellings::has;
@@ -34,7 +34,7 @@ pub fn complete_advice(mut error: CommandError, line: &[String], context: &Conte
     if !lines.iter().any(|text| is_command(text, context)) {
         match lines.iter().enumerate().find_map(|(at, text)| Some((at, apply_advice(text, line, context)?))) {
             Some((at, command)) => lines.insert(at + 1, command),
-            None => lines.push(fallback(&error, line, context)),
+            None => lines.push(fallback_command(&error, line, context)),
         }
     }
     error.next(lines.join("\n"))
@@ -55,7 +55,7 @@ pub fn is_command(text: &str, context: &Context) -> bool {
     let is_own = verb.is_some_and(|verb| tree::is_any_verb(verb) && !has("add remove run", verb));
     is_own
         && !words.iter().any(|word| is_placeholder(word) || is_prose(word))
-        && trial(&words, context).is_some()
+        && read_suggested_line(&words, context).is_some()
 }
 
 /// Applies "did you mean A, B?" to the line, by replacing the word that the error names.
@@ -75,7 +75,8 @@ fn corrections(text: &str, message: &str, line: &[String], context: &Context) ->
         let at = line.iter().rposition(|word| is_ambiguous(word) || is_blamed(word) && is_near(word))?;
         let mut line = line.to_vec();
         line[at] = line[at].replacen(&key(&line[at]), name, 1);
-        let is_dangerous = trial(&line, context)?.concat().iter().any(|word| has(DANGEROUS, word));
+        let is_dangerous =
+            read_suggested_line(&line, context)?.concat().iter().any(|word| has(DANGEROUS, word));
         if is_dangerous { as_dry_run(line, context) } else { Some(join_words(&line)) }
     };
     names.split(", ").filter_map(correct).collect()
@@ -111,7 +112,7 @@ fn apply_advice(text: &str, line: &[String], context: &Context) -> Option<String
 }
 
 /// Returns a command that helps with any error of this kind.
-fn fallback(error: &CommandError, line: &[String], context: &Context) -> String {
+fn fallback_command(error: &CommandError, line: &[String], context: &Context) -> String {
     let command = super::Outline::parse(line, context).ok().map(|outline| outline.name());
     match (command, context.inventory.clusters.keys().next()) {
         (Some(_), Some(cluster)) if error.code == &codes::NO_CLUSTER_NAMED => {

@@ -95,7 +95,7 @@ fn complete_arguments(outline: Outline, last: &str, context: &Context) -> Vec<Su
             !item.word.starts_with('-') && (outline.bare.is_empty() || outline.verb() == "backup")
         });
     }
-    found.extend(targets(&outline, last, context));
+    found.extend(target_suggestions(&outline, last, context));
     if let Some(filled) =
         fill_outline(&outline, context).filter(|_| !has_subcommands || !outline.bare.is_empty())
     {
@@ -123,7 +123,7 @@ fn fill_outline(outline: &Outline, context: &Context) -> Option<Outline> {
 
 /// Returns the names that the line can take next. Each candidate is tried in the line, so completion accepts
 /// what the parser accepts. Other forms of a name are offered only once their start is typed.
-fn targets(outline: &Outline, last: &str, context: &Context) -> Vec<Suggestion> {
+fn target_suggestions(outline: &Outline, last: &str, context: &Context) -> Vec<Suggestion> {
     let (inventory, resolver) = (&context.inventory, context.resolver());
     if matches!(outline.slots().positional, Positional::Text(_))
         && outline.verb() != "modify"
@@ -146,7 +146,7 @@ fn targets(outline: &Outline, last: &str, context: &Context) -> Vec<Suggestion> 
             {
                 continue;
             }
-            let (mut forms, text) = forms(&entity, context);
+            let (mut forms, text) = name_forms(&entity, context);
             forms.retain(|form| form.starts_with(last) && !outline.bare.contains(form));
             let is_number = |form: &&String| noun == Some(kind) && form.parse::<u32>().is_ok();
             let Some(form) = forms.iter().find(is_number).or(forms.first()) else { continue };
@@ -160,7 +160,7 @@ fn targets(outline: &Outline, last: &str, context: &Context) -> Vec<Suggestion> 
             let is_free = profile.is_empty();
             let is_accepted = *verdicts
                 .entry(profile)
-                .or_insert_with(|| accepts(&line, outline, &entity, is_free, context));
+                .or_insert_with(|| line_accepts_entity(&line, outline, &entity, is_free, context));
             if is_accepted && noun.is_none_or(|noun| noun == kind || !last.is_empty()) {
                 found.push(Suggestion::new(form, &text));
             }
@@ -170,7 +170,13 @@ fn targets(outline: &Outline, last: &str, context: &Context) -> Vec<Suggestion> 
 }
 
 /// Returns whether the thing has a place of its own in the line.
-fn accepts(line: &[String], before: &Outline, entity: &Entity, is_free: bool, context: &Context) -> bool {
+fn line_accepts_entity(
+    line: &[String],
+    before: &Outline,
+    entity: &Entity,
+    is_free: bool,
+    context: &Context,
+) -> bool {
     let line = [line, &[entity.to_string()]].concat();
     let Some(after) = Outline::parse(&line, context).ok().and_then(|outline| fill_outline(&outline, context))
     else {
@@ -205,7 +211,7 @@ fn accepts(line: &[String], before: &Outline, entity: &Entity, is_free: bool, co
 }
 
 /// Returns the forms of a name with the usual one first, and its description.
-fn forms(entity: &Entity, context: &Context) -> (Words, String) {
+fn name_forms(entity: &Entity, context: &Context) -> (Words, String) {
     let inventory = &context.inventory;
     let listed = |names: Words| if names.is_empty() { "free".to_owned() } else { names.join(", ") };
     match entity {

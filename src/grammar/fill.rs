@@ -168,7 +168,7 @@ impl Filler<'_> {
             {
                 words.remove(0);
             }
-            return words.into_iter().try_for_each(|word| self.take_remaining(plain(word)));
+            return words.into_iter().try_for_each(|word| self.take_remaining(plain_mention(word)));
         }
         if !is_text {
             words.retain(|word| !has(FILLERS, word) || resolver.is_name(word));
@@ -179,7 +179,9 @@ impl Filler<'_> {
         let is_own_resolver = self.slots.positional == Positional::Selectors && self.slots.keyword.is_none();
         if self.outline.creates_cluster() || self.outline.name() == "register host" {
             let words = words.iter().flat_map(|word| word.split(|c| c == ',' && !word.contains('=')));
-            return words.map(|word| plain(word.into())).try_for_each(|word| self.take_remaining(word));
+            return words
+                .map(|word| plain_mention(word.into()))
+                .try_for_each(|word| self.take_remaining(word));
         } else if is_own_resolver {
             self.outline.bare = words;
             return Ok(());
@@ -445,6 +447,6 @@ impl Filler<'_> {
     }
 }
 
-fn plain(word: String) -> Mention {
+fn plain_mention(word: String) -> Mention {
     Mention { word, kind: None, meanings: Vec::new() }
 }

@@ -2,7 +2,7 @@
 //!
 //! *Invariant:* a line with guessed targets is offered only in a form that changes nothing.
 
-use super::{Context, Words, join_words, tree, trial};
+use super::{Context, Words, join_words, read_suggested_line, tree};
 use crate::cli::parse_line;
 use crate::spellings::has;
 
@@ -40,7 +40,7 @@ pub fn with_own_names(mut line: Words, context: &Context) -> Option<Words> {
 
 /// Returns a guessed line in a form that changes nothing, or `None` if it is invalid or has no such form.
 pub fn as_dry_run(mut line: Words, context: &Context) -> Option<String> {
-    let full = trial(&line, context)?;
+    let full = read_suggested_line(&line, context)?;
     if !full.iter().all(|words| tree::only_reads(words)) && !line.iter().any(|word| word == "--dry-run") {
         full.iter()
             .all(|words| parse_line(words).is_ok_and(|item| item.command.has_dry_run()))

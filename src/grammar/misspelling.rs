@@ -8,7 +8,7 @@ use dkc_inventory::names::nearest;
 
 use super::guess::{self, is_harmless};
 use super::tree::{self, message};
-use super::{Context, Words, join_words, split, trial};
+use super::{Context, Words, join_words, read_suggested_line, split};
 use crate::cli::parse_line;
 use crate::error::{CommandError, codes};
 use crate::spellings::{IMPOSSIBLE, VERBS, VERBS_WITH_NOUN, has};
@@ -26,7 +26,7 @@ fn corrections(line: &[String], at: usize, candidates: &[String], above: &str, c
     let correct = |candidate: &String| {
         let mut line = line.to_vec();
         line[at].clone_from(candidate);
-        let is_valid = trial(&line, context).is_some();
+        let is_valid = read_suggested_line(&line, context).is_some();
         if is_valid { join_words(&line) } else { format!("help {above} {candidate}").replace("  ", " ") }
     };
     candidates.iter().map(correct).collect()

@@ -8,7 +8,7 @@ use super::guess::{self, is_harmless};
 use super::misspelling::similar;
 use super::outline::Outline;
 use super::tree::{self, Positional, message};
-use super::{Context, Words, join_words, split, trial};
+use super::{Context, Words, join_words, read_suggested_line, split};
 use crate::error::{CommandError, codes};
 use crate::legacy_commands;
 use crate::spellings::{OPTION_REDIRECTS, has};
@@ -39,7 +39,7 @@ pub fn unknown_option(
     }
     let Some(at) = line.iter().position(|word| word.split('=').next() == Some(option)) else { return error };
     let help = format!("help {}     (lists its options)", outline.name());
-    let valid = |line: Words| trial(&line, context).is_some().then_some(line);
+    let valid = |line: Words| read_suggested_line(&line, context).is_some().then_some(line);
     let respelt = similar_words.iter().filter_map(|name| {
         let mut line = line.to_vec();
         line[at] = line[at].replacen(option, name, 1);
@@ -95,7 +95,7 @@ pub fn unexpected_word(outline: &Outline, mention: &Mention, context: &Context) 
     let error = CommandError::new(&codes::USAGE, format!("{} does not take '{word}'", outline.name()));
     let is_data = outline.verb() == "data" && !outline.bare.is_empty();
     let error = if is_data { error.cause("put a value that contains spaces in quotes") } else { error };
-    error.next(examples(outline, context))
+    error.next(examples_advice(outline, context))
 }
 
 /// Returns the error for a target that the command cannot act on.
@@ -123,8 +123,8 @@ pub fn wrong_target(outline: &Outline, mention: &Mention, context: &Context) -> 
         (_, Kind::Host | Kind::Group) => Some(format!("show instance {entity}")),
         _ => None,
     };
-    let alternative =
-        alternative.and_then(|line| guess::as_dry_run(trial(&split(&line), context)?.remove(0), context));
+    let alternative = alternative
+        .and_then(|line| guess::as_dry_run(read_suggested_line(&split(&line), context)?.remove(0), context));
     let lines: Words = alternative.into_iter().chain([format!("help {name}")]).collect();
     CommandError::new(&codes::UNKNOWN_NAME, message).now("nothing changed").next(lines.join("\n"))
 }
@@ -150,14 +150,14 @@ pub fn of_parser(error: &clap::Error, outline: &Outline, context: &Context) -> C
                 [] => format!("{name}: an argument is missing"),
                 names => format!("{name} needs one of: {}", names.join(", ")),
             };
-            CommandError::new(&codes::USAGE, text).next(examples(outline, context))
+            CommandError::new(&codes::USAGE, text).next(examples_advice(outline, context))
         }
         ErrorKind::MissingRequiredArgument => missing_arguments(error, outline, context),
         _ => {
             let answer = CommandError::new(&codes::USAGE, message(error));
             match error.get(ContextKind::SuggestedValue) {
                 Some(ContextValue::String(value)) => answer.next(format!("did you mean {value}?")),
-                _ => answer.next(examples(outline, context)),
+                _ => answer.next(examples_advice(outline, context)),
             }
         }
     }
@@ -176,7 +176,7 @@ fn missing_arguments(error: &clap::Error, outline: &Outline, context: &Context) 
     let mut concerns_names = false;
     for arg in args {
         concerns_names |= Some(arg) == slots.cluster && outline.defaults_to_only_cluster();
-        let Some(value) = plausible(arg, &guess, context) else { continue };
+        let Some(value) = plausible_value(arg, &guess, context) else { continue };
         if arg.is_last_set() {
             guess.program = split(&value);
         } else if arg.is_positional() {
@@ -196,7 +196,7 @@ fn missing_arguments(error: &clap::Error, outline: &Outline, context: &Context) 
         }
     }
     lines.push(if lines.is_empty() {
-        examples(outline, context)
+        examples_advice(outline, context)
     } else {
         format!("help {}", outline.name())
     });
@@ -206,7 +206,7 @@ fn missing_arguments(error: &clap::Error, outline: &Outline, context: &Context) 
 }
 
 /// Returns a value for a required argument, from the inventory or else from the command's examples.
-fn plausible(arg: &Arg, outline: &Outline, context: &Context) -> Option<String> {
+fn plausible_value(arg: &Arg, outline: &Outline, context: &Context) -> Option<String> {
     let (inventory, slots) = (&context.inventory, outline.slots());
     let named = slots.cluster.and_then(|arg| outline.value(arg)?.parse().ok());
     let cluster = named.or_else(|| context.likely_cluster().cloned());
@@ -249,7 +249,7 @@ fn example_lines(outline: &Outline) -> Words {
 }
 
 /// Returns advice that consists of the command's first examples, with the operator's cluster, and its help.
-fn examples(outline: &Outline, context: &Context) -> String {
+fn examples_advice(outline: &Outline, context: &Context) -> String {
     let lines = example_lines(outline).into_iter().filter_map(|line| shlex::split(&line));
     let lines = lines.filter_map(|line| guess::as_dry_run(guess::with_own_names(line, context)?, context));
     let mut found: Words = Vec::new();

@@ -156,7 +156,7 @@ pub fn is_full(words: &[String]) -> bool {
 
 /// Reads a line that an error wants to offer. The errors of such a line offer nothing in turn, because that
 /// search would not end.
-fn trial(words: &[String], context: &Context) -> Option<Vec<Words>> {
+fn read_suggested_line(words: &[String], context: &Context) -> Option<Vec<Words>> {
     thread_local!(static IS_IN_TRIAL: Cell<bool> = const { Cell::new(false) });
     if IS_IN_TRIAL.replace(true) {
         return None;

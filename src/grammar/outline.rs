@@ -13,7 +13,7 @@ use crate::ui::Format;
 /// default.
 const SAFE_WITH_ONLY_CLUSTER: &str = "upgrade, shrink, detach, standby create, backup schedule remove";
 /// The commands whose cluster does not exist yet.
-const CREATING: &str = "launch cluster, register cluster";
+const CLUSTER_CREATING_COMMANDS: &str = "launch cluster, register cluster";
 
 /// A line whose options have dkc's own names.
 #[derive(Clone)]
@@ -164,7 +164,7 @@ impl Outline {
     }
 
     pub fn creates_cluster(&self) -> bool {
-        self.is_among(CREATING)
+        self.is_among(CLUSTER_CREATING_COMMANDS)
     }
 
     pub fn defaults_to_only_cluster(&self) -> bool {

@@ -21,7 +21,7 @@ pub async fn offset_and_uncertainty_ms(host: &Host) -> Result<(i64, i64), WorldE
 /// Like [`offset_and_uncertainty_ms`], for the output of a script that included `clock.sh` and has just
 /// ended.
 pub fn reading_in(output: &str, sent_ns: i128) -> Option<(i64, i64)> {
-    compare(output.lines().find_map(|line| line.strip_prefix("clock\t"))?, sent_ns, now_ns())
+    offset_and_error(output.lines().find_map(|line| line.strip_prefix("clock\t"))?, sent_ns, now_ns())
 }
 
 /// Returns whether a rough reading proves that the clock is good enough for every plan.
@@ -31,7 +31,7 @@ pub fn is_surely_acceptable((offset_ms, uncertainty_ms): (i64, i64)) -> bool {
 
 /// Computes the offset and its error. The host read its clock at an unknown moment between `sent_ns` and
 /// `answered_ns`.
-fn compare(output: &str, sent_ns: i128, answered_ns: i128) -> Option<(i64, i64)> {
+fn offset_and_error(output: &str, sent_ns: i128, answered_ns: i128) -> Option<(i64, i64)> {
     let (remote_time, step) = output.trim().split_once(' ')?;
     let (remote_time, step) =
         (i128::from(remote_time.parse::<u64>().ok()?), i128::from(step.parse::<u32>().ok()?));
@@ -58,7 +58,7 @@ mod tests {
             let at = |ms: i128| second + ms * MS;
             let whole_seconds = at(read_ms / 1_000 * 1_000);
             for output in [format!("{} 0\n", at(read_ms)), format!("{whole_seconds} 1000000000\n")] {
-                let (offset, uncertainty) = compare(&output, at(sent_ms), at(answered_ms)).unwrap();
+                let (offset, uncertainty) = offset_and_error(&output, at(sent_ms), at(answered_ms)).unwrap();
                 assert!(offset.abs() <= uncertainty, "{output}: {offset} ± {uncertainty}");
             }
         }
@@ -73,8 +73,8 @@ mod tests {
 
     #[test]
     fn a_wrong_clock_is_reported_and_malformed_output_is_refused() {
-        assert_eq!(compare("9010000000 0\n", 5_000 * MS, 5_020 * MS), Some((4_000, 10)));
-        assert_eq!(compare("2000000000 1000000000\n", 5_000 * MS, 5_020 * MS), Some((-2_510, 510)));
-        assert_eq!(compare("date: not found", 0, 0), None);
+        assert_eq!(offset_and_error("9010000000 0\n", 5_000 * MS, 5_020 * MS), Some((4_000, 10)));
+        assert_eq!(offset_and_error("2000000000 1000000000\n", 5_000 * MS, 5_020 * MS), Some((-2_510, 510)));
+        assert_eq!(offset_and_error("date: not found", 0, 0), None);
     }
 }

@@ -53,7 +53,7 @@ impl Reader {
             "marker" => facts.root_has_marker = true,
             "foreign" => facts.root_is_foreign = true,
             "exposed" => facts.root_exposure = Some(value.into()),
-            "runtime_exposed" => facts.runtime_exposure = exposure(value),
+            "runtime_exposed" => facts.runtime_exposure = parse_exposure(value),
             "writable" => facts.root_is_writable = true,
             "free_kb" => facts.disk_free_bytes = value.parse::<u64>().unwrap_or(0).saturating_mul(1024),
             "first_port" => facts.first_unprivileged_port = value.parse().ok(),
@@ -62,7 +62,7 @@ impl Reader {
             "noexec" => facts.root_is_noexec = true,
             "leftover" => facts.leftovers.push(value.into()),
             "no_linger" => facts.lacks_linger = true,
-            "service" => facts.service = service(value),
+            "service" => facts.service = parse_service_manager(value),
             "user_sandbox" => facts.user_sandbox = Some(value == "yes"),
             "login_user_only" => facts.login_user_only = Some(value.into()),
             "program" => facts.programs.extend(program_with_bytes(value)),
@@ -147,7 +147,7 @@ impl NodeLines {
             "pid" => self.pid = value.parse().ok(),
             "daemon" => self.daemon = value.parse().ok(),
             "waiting" => self.view.waits_for = Some(value.into()),
-            "restarts" => self.restarts = restarts(value),
+            "restarts" => self.restarts = parse_restarts(value),
             "has_run" => self.view.has_run = true,
             "removed" => self.view.is_removed = true,
             "put_back" => self.view.put_back = Some(value.into()),
@@ -279,7 +279,7 @@ pub fn empty_facts() -> HostFacts {
     }
 }
 
-fn service(word: &str) -> ServiceManager {
+fn parse_service_manager(word: &str) -> ServiceManager {
     match word {
         "system" => ServiceManager::SystemdSystem,
         "user" => ServiceManager::SystemdUser,
@@ -313,7 +313,7 @@ fn program_with_bytes(value: &str) -> Option<(String, u64)> {
 }
 
 /// Parses a restart count and the last exit reason, such as `3 signal: 9 (SIGKILL): …`.
-fn restarts(line: &str) -> Option<(u64, String)> {
+fn parse_restarts(line: &str) -> Option<(u64, String)> {
     let (count, reason) = line.split_once(' ')?;
     Some((count.parse().ok()?, reason.trim_end_matches([':', ' ']).to_owned()))
 }
@@ -342,7 +342,7 @@ fn parse_listen_address(word: &str) -> Option<String> {
 }
 
 /// Parses `DIR REASON`. These directories have no spaces in their names.
-fn exposure(value: &str) -> Option<Exposure> {
+fn parse_exposure(value: &str) -> Option<Exposure> {
     let (dir, reason) = value.split_once(' ')?;
     Some(Exposure { dir: dir.into(), why: reason.into() })
 }

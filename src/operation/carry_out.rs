@@ -60,7 +60,7 @@ pub async fn carry_out(
         return Err(outdated_error(&plan.command, &plan));
     }
     let inventory = {
-        let locked = if needs_lock { Some(lock(session, &held).await?) } else { None };
+        let locked = if needs_lock { Some(lock_inventory(session, &held).await?) } else { None };
         let now = session.store.load()?;
         plan.check_fresh(now.generation, ring_version).map_err(super::refused(&plan.command))?;
         match &locked {
@@ -82,7 +82,7 @@ pub async fn carry_out(
         }
         to_result(&plan, &report, is_resumable(session, &plan))?;
     }
-    finish(session, &record, &inventory, &held).await
+    record_result(session, &record, &inventory, &held).await
 }
 
 /// Resumes an operation from its journal, with the steps as originally planned. Completed steps are skipped,
@@ -118,7 +118,7 @@ pub async fn resume(session: &mut Session, operation: &str) -> Result<(), Comman
     let mut held = session.store.claim(claims, &session.line)?;
     check_roles(session, &plan, &done).await?;
     let inventory = {
-        let _locked = if needs_lock { Some(lock(session, &held).await?) } else { None };
+        let _locked = if needs_lock { Some(lock_inventory(session, &held).await?) } else { None };
         session.store.load()?
     };
     plan.check_resumable(inventory.generation)
@@ -126,7 +126,7 @@ pub async fn resume(session: &mut Session, operation: &str) -> Result<(), Comman
         .map_err(super::refused(&refused))?;
     let report = execute(session, &inventory, &plan, journal, done, &mut held).await;
     to_result(&plan, &report, is_resumable(session, &plan))?;
-    finish(session, &InventoryChanges::of_plan(&plan), &inventory, &held).await
+    record_result(session, &InventoryChanges::of_plan(&plan), &inventory, &held).await
 }
 
 /// Refuses to resume a plan that would now lose a quorum, because other servers have failed since it was
@@ -183,7 +183,7 @@ async fn check_roles(session: &Session, plan: &Plan, done: &BTreeSet<u32>) -> Re
 }
 
 /// Takes the inventory's lock for the operation that holds these claims.
-async fn lock(session: &Session, held: &HeldClaims) -> Result<InventoryGuard, CommandError> {
+async fn lock_inventory(session: &Session, held: &HeldClaims) -> Result<InventoryGuard, CommandError> {
     let mut retry = Retry::within(LOCK_WAIT_MAX, LOCK_POLL_INTERVAL);
     loop {
         match session.lock() {
@@ -194,7 +194,7 @@ async fn lock(session: &Session, held: &HeldClaims) -> Result<InventoryGuard, Co
 }
 
 /// Records the plan's result. It takes the lock only if there is something to record.
-async fn finish(
+async fn record_result(
     session: &Session,
     record: &InventoryChanges,
     planned: &Inventory,
@@ -203,7 +203,7 @@ async fn finish(
     if record.apply(planned).generation == planned.generation {
         return Ok(());
     }
-    record.end(&lock(session, held).await?, planned)
+    record.end(&lock_inventory(session, held).await?, planned)
 }
 
 async fn execute(

@@ -15,20 +15,20 @@ use crate::store::Claim;
 /// Returns the claims of the steps that are not in `done`.
 pub fn claims_of(plan: &Plan, inventory: &Inventory, done: &BTreeSet<u32>) -> BTreeSet<Claim> {
     let left = plan.steps.iter().filter(|step| !done.contains(&step.number));
-    let claims = left.flat_map(|step| of_step(step, inventory));
+    let claims = left.flat_map(|step| step_claims(step, inventory));
     claims.chain([Claim::Journal(plan.operation.clone())]).collect()
 }
 
 /// Returns the steps after which the plan needs no claim on a cluster. Returns `None` if it needs them until
 /// its end.
 pub fn steps_before_release(plan: &Plan, inventory: &Inventory) -> Option<BTreeSet<u32>> {
-    let is_claiming = |step: &&Step| of_step(step, inventory).iter().any(Claim::is_on_cluster);
+    let is_claiming = |step: &&Step| step_claims(step, inventory).iter().any(Claim::is_on_cluster);
     let last_phase = plan.steps.iter().filter(is_claiming).map(|step| step.phase).max()?;
     let steps = plan.steps.iter().filter(|step| step.phase <= last_phase).map(|step| step.number);
     Some(steps.collect::<BTreeSet<_>>()).filter(|steps| steps.len() < plan.steps.len())
 }
 
-fn of_step(step: &Step, inventory: &Inventory) -> Vec<Claim> {
+fn step_claims(step: &Step, inventory: &Inventory) -> Vec<Claim> {
     match &step.action {
         Action::Host(action) => of_host_action(action, step, inventory),
         Action::Cluster { endpoints, action } => of_cluster_action(action, endpoints),
@@ -141,7 +141,7 @@ mod tests {
     fn claims(action: &Action) -> Vec<Claim> {
         let mut step = plan_of("op-00000001", vec![action.clone()]).steps.remove(0);
         step.node = action.on_host().and_then(|action| action.node_dir()?.strip_prefix("/r/")?.parse().ok());
-        of_step(&step, &Inventory::empty())
+        step_claims(&step, &Inventory::empty())
     }
 
     fn become_standby() -> Action {

@@ -135,7 +135,7 @@ pub async fn observe_provisional(
         }
     }
     // New keys of registered hosts are saved now, in a separate generation before the plan's.
-    let pinned = pin(session, registered)?;
+    let pinned = pin_host_keys(session, registered)?;
     for (address, host) in &pinned.hosts {
         let entry = planned.hosts.entry(address.clone()).or_insert_with(|| host.clone());
         if !host.host_key.is_empty() {
@@ -177,10 +177,13 @@ fn with_supervised_flag(session: &Session, scope: Scope) -> Scope {
 
 /// Writes newly accepted host keys into the inventory and returns it.
 pub fn pin_learned(session: &Session) -> Result<Inventory, CommandError> {
-    pin(session, session.world.take_learned_keys())
+    pin_host_keys(session, session.world.take_learned_keys())
 }
 
-fn pin(session: &Session, learned: BTreeMap<HostAddress, String>) -> Result<Inventory, CommandError> {
+fn pin_host_keys(
+    session: &Session,
+    learned: BTreeMap<HostAddress, String>,
+) -> Result<Inventory, CommandError> {
     let learned_of_jump_hosts = session.world.take_learned_jump_keys();
     if learned.is_empty() && learned_of_jump_hosts.is_empty() {
         return session.inventory();

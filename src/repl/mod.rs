@@ -69,7 +69,7 @@ pub async fn interact(session: &mut Session) -> Exit {
         match typed {
             PromptInput::Line(text) => {
                 bad_lines = 0;
-                if let (Some(history), Some(line)) = (&mut history, kept(session, &text)) {
+                if let (Some(history), Some(line)) = (&mut history, text_for_history(session, &text)) {
                     history.keep(&line);
                 }
                 if run_text(session, &text).await.is_break() {
@@ -222,7 +222,7 @@ async fn run_text(session: &mut Session, text: &str) -> std::ops::ControlFlow<()
         }
         if expanded.is_changed || !is_alone {
             // An earlier command may have changed the inventory.
-            let line = shown(session, &Context::from_session(session), &expanded.words);
+            let line = line_for_display(session, &Context::from_session(session), &expanded.words);
             session.ui.say(&format!("{}{line}", prompt(session)));
         }
         let words = complete_line(session, expanded.words);
@@ -264,11 +264,11 @@ fn expand_and_check(
 
 /// Returns the form of a typed text to store in the history file. Returns `None` if a command cannot be read,
 /// because its secrets cannot be identified.
-fn kept(session: &Session, text: &str) -> Option<String> {
+fn text_for_history(session: &Session, text: &str) -> Option<String> {
     let (context, found) = (Context::from_session(session), statements(text.as_bytes(), true));
     let mut commands = Vec::new();
     for (expand::ExpandedLine { words, .. }, _) in expand_and_check(session, &context, found).ok()? {
-        let shown = shown(session, &context, &words);
+        let shown = line_for_display(session, &context, &words);
         let full = grammar::read(&complete_line(session, words), &context).ok()?;
         commands.push((full.into_iter().next()?, shown));
     }
@@ -276,7 +276,7 @@ fn kept(session: &Session, text: &str) -> Option<String> {
 }
 
 /// Returns a line for display, with secrets redacted and without the data prompt's implicit words.
-fn shown(session: &Session, context: &Context, words: &[String]) -> String {
+fn line_for_display(session: &Session, context: &Context, words: &[String]) -> String {
     let (before, mut words) = (implicit_words(session), words.to_vec());
     operations::drop_prefix(&mut words, &before);
     let full_line: Vec<String> = before.iter().cloned().chain(words).collect();
@@ -293,7 +293,7 @@ fn agreed_to(session: &Session, context: &Context, found: &[Statement]) -> bool 
     session.ui.say(&format!("{}:", numbers::count(found.len(), "command")));
     for statement in found {
         let line = match &statement.words {
-            Ok(words) => shown(session, context, words),
+            Ok(words) => line_for_display(session, context, words),
             Err(error) => error.what.clone(),
         };
         session.ui.say(&format!("  {line}"));

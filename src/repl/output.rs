@@ -54,8 +54,8 @@ impl Output {
             {
                 Err(io::Error::other("this command opens a prompt"))
             }
-            Output::File { path, appends } => write(session, words, path, *appends).await,
-            Output::Program(program) => pipe(session, words, program).await,
+            Output::File { path, appends } => run_into_file(session, words, path, *appends).await,
+            Output::Program(program) => run_into_pipe(session, words, program).await,
         };
         result.unwrap_or_else(|cause| {
             let message = match self {
@@ -69,7 +69,7 @@ impl Output {
     }
 }
 
-async fn write(
+async fn run_into_file(
     session: &mut Session,
     words: Vec<String>,
     path: &Path,
@@ -81,7 +81,7 @@ async fn write(
 }
 
 /// As in a shell without `pipefail`, a program that stops reading is no error.
-async fn pipe(session: &mut Session, words: Vec<String>, program: &str) -> io::Result<Option<Exit>> {
+async fn run_into_pipe(session: &mut Session, words: Vec<String>, program: &str) -> io::Result<Option<Exit>> {
     // The program must get the terminal, so it starts before standard output is redirected.
     let mut child = Command::new("sh").args(["-c", program]).stdin(Stdio::piped()).spawn()?;
     let redirection = session.ui.redirect_to(child.stdin.take().expect("a pipe").into());

@@ -29,15 +29,15 @@ pub fn read(path: &Path) -> Result<Option<String>, CommandError> {
         .read_to_end(&mut bytes)
         .map_err(|e| cannot(&codes::INVENTORY_UNREADABLE, "read", path, &e))?;
     if bytes.len() as u64 > FILE_MAX_BYTES {
-        return Err(broken(path, format!("larger than {FILE_MAX_BYTES} bytes")));
+        return Err(broken_file_error(path, format!("larger than {FILE_MAX_BYTES} bytes")));
     }
     String::from_utf8(saved_text::plain(bytes)).map(Some).map_err(|e| {
         let line = 1 + e.as_bytes()[..e.utf8_error().valid_up_to()].iter().filter(|b| **b == b'\n').count();
-        broken(path, format!("line {line}: not UTF-8 text"))
+        broken_file_error(path, format!("line {line}: not UTF-8 text"))
     })
 }
 
-fn broken(path: &Path, cause: String) -> CommandError {
+fn broken_file_error(path: &Path, cause: String) -> CommandError {
     CommandError::new(&codes::INVENTORY_BROKEN, format!("{}: not a valid inventory", path.display()))
         .cause(cause)
 }

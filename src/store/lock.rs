@@ -41,7 +41,7 @@ impl InventoryGuard {
             .map_err(|e| files::cannot(&codes::INVENTORY_UNWRITABLE, "open", &path, &e))?;
         let mut file = match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
             Ok(file) => file,
-            Err((_, Errno::EWOULDBLOCK)) => return Err(held(&store)),
+            Err((_, Errno::EWOULDBLOCK)) => return Err(lock_held_error(&store)),
             Err((_, errno)) => {
                 return Err(files::cannot(&codes::INVENTORY_UNWRITABLE, "lock", &path, &errno.into()));
             }
@@ -57,7 +57,7 @@ impl InventoryGuard {
     /// Allows writes that concern the clusters of these claims. Fails if `lock break` has taken them away.
     pub(crate) fn with_claims(mut self, held: &HeldClaims) -> Result<InventoryGuard, CommandError> {
         if held.is_broken() {
-            return Err(lost());
+            return Err(lock_lost_error());
         }
         self.claims = Some(held.path().to_owned());
         Ok(self)
@@ -117,7 +117,7 @@ impl InventoryGuard {
         let same = |a: &std::fs::Metadata, b: &std::fs::Metadata| (a.dev(), a.ino()) == (b.dev(), b.ino());
         match (std::fs::metadata(&path), self.file.metadata()) {
             (Ok(in_dir), Ok(held_file)) if same(&in_dir, &held_file) => Ok(()),
-            _ => Err(lost()),
+            _ => Err(lock_lost_error()),
         }
     }
 }
@@ -164,13 +164,13 @@ fn lock_path(store: &Store) -> PathBuf {
     store.dir().join(LOCK_FILE)
 }
 
-fn lost() -> CommandError {
+fn lock_lost_error() -> CommandError {
     CommandError::new(&codes::LOCK_LOST, "another operator broke this operation's lock")
         .now("the inventory was not written")
         .next("check the inventory with show, then run the command again")
 }
 
-fn held(store: &Store) -> CommandError {
+fn lock_held_error(store: &Store) -> CommandError {
     let error = CommandError::new(&codes::LOCK_HELD, "another process is changing the inventory")
         .now("nothing changed")
         .next("wait until it finishes, then run the command again     (details: lock show)");

@@ -11,7 +11,7 @@ fn key_in(key: &str, namespace: &Namespace) -> String {
 }
 
 /// Returns the title and the rows of each list. The figure comes first, so that a long key cannot hide it.
-fn lists(activity: &Activity) -> [(&'static str, Vec<String>); 4] {
+fn titled_lists(activity: &Activity) -> [(&'static str, Vec<String>); 4] {
     let row =
         |value: String, subject: String| format!("{value:>9}  {}", for_terminal(&subject).replace('\n', " "));
     let slow = |SlowCommand { slave, took_us, command, key, namespace, client, .. }: &SlowCommand| {
@@ -45,7 +45,7 @@ pub fn lines(activity: &Activity, rows: usize) -> Vec<String> {
     let of_list = |(title, list): (&'static str, Vec<String>)| {
         list.into_iter().take(rows).map(move |row| format!("{title:<12} {row}"))
     };
-    lists(activity).into_iter().flat_map(of_list).collect()
+    titled_lists(activity).into_iter().flat_map(of_list).collect()
 }
 
 #[cfg(test)]

@@ -23,28 +23,28 @@ const SHADES: [char; 5] = [' ', '░', '▒', '▓', '█'];
 type Graph = (&'static str, fn(&Sample) -> u64, fn(u64) -> String);
 
 const GRAPHS: [Graph; 9] = [
-    ("operations/s", |item| item.per_s(item.operations), count),
+    ("operations/s", |item| item.per_s(item.operations), format_count),
     ("latency, 50 %", |item| item.p50_us, |us| latency(Some(us))),
     ("latency, 99 %", |item| item.p99_us, |us| latency(Some(us))),
     ("latency, 99.9 %", |item| item.p99_9_us, |us| latency(Some(us))),
-    ("refusals", |item| item.refusals.values().sum(), count),
-    ("leaders moved", |item| item.leaders_moved, count),
+    ("refusals", |item| item.refusals.values().sum(), format_count),
+    ("leaders moved", |item| item.leaders_moved, format_count),
     ("bytes/s", |item| item.per_s(item.bytes), bytes),
     ("memory", |item| item.memory_bytes, bytes),
     ("disk", |item| item.disk_bytes, bytes),
 ];
 
-fn count(count: u64) -> String {
+fn format_count(count: u64) -> String {
     rate(Some(count))
 }
 
-fn clock(at_s: u64) -> String {
+fn format_clock_time(at_s: u64) -> String {
     let at = OffsetDateTime::from_unix_timestamp(at_s.cast_signed()).ok();
     at.and_then(|at| at.format(format_description!("[month]-[day] [hour]:[minute]:[second]")).ok())
         .unwrap_or_default()
 }
 
-fn sign(signs: &[char], value: u64, most: u64) -> char {
+fn level_symbol(signs: &[char], value: u64, most: u64) -> char {
     signs[value.saturating_mul(signs.len() as u64 - 1).div_ceil(most.max(1)) as usize]
 }
 
@@ -56,28 +56,29 @@ pub fn lines(past: &ClusterHistory) -> Vec<String> {
     let mut lines = vec![format!(
         "{} since {} UTC, {} a column; on the right the highest",
         past.cluster,
-        clock(past.from_s),
+        format_clock_time(past.from_s),
         duration(past.step_s)
     )];
     lines.extend(past.missing.iter().map(|cause| format!("missing: {cause}")));
-    lines.extend(GRAPHS.iter().flat_map(|graph| curves(past, graph)));
+    lines.extend(GRAPHS.iter().flat_map(|graph| graph_lines(past, graph)));
     lines.extend(
-        reasons(past)
+        refusals_by_reason(past)
             .into_iter()
             .map(|(reason, times)| format!("refused {}: {reason}", numbers::count(times, "time"))),
     );
-    lines.extend(heat(past));
-    lines.extend(events(past));
+    lines.extend(heat_map_lines(past));
+    lines.extend(event_lines(past));
     lines.iter().map(|line| in_one_line(line.as_bytes()).to_string()).collect()
 }
 
 /// Draws one metric for all nodes on the same scale. Returns no lines if the metric was always 0.
-fn curves(past: &ClusterHistory, (title, value, unit): &Graph) -> Vec<String> {
+fn graph_lines(past: &ClusterHistory, (title, value, unit): &Graph) -> Vec<String> {
     let highest = |samples: &[Option<Sample>]| samples.iter().flatten().map(value).max().unwrap_or(0);
     let Some(most @ 1..) = past.nodes.iter().map(|node| highest(&node.samples)).max() else {
         return Vec::new();
     };
-    let bar = |sample: &Option<Sample>| sample.as_ref().map_or(' ', |item| sign(&BARS, value(item), most));
+    let bar =
+        |sample: &Option<Sample>| sample.as_ref().map_or(' ', |item| level_symbol(&BARS, value(item), most));
     let rows = past
         .nodes
         .iter()
@@ -85,7 +86,7 @@ fn curves(past: &ClusterHistory, (title, value, unit): &Graph) -> Vec<String> {
     std::iter::once(title.to_string()).chain(rows).collect()
 }
 
-fn reasons(past: &ClusterHistory) -> BTreeMap<&str, u64> {
+fn refusals_by_reason(past: &ClusterHistory) -> BTreeMap<&str, u64> {
     let mut sums = BTreeMap::new();
     for (reason, times) in
         past.nodes.iter().flat_map(|node| node.samples.iter().flatten()).flat_map(|item| &item.refusals)
@@ -95,13 +96,13 @@ fn reasons(past: &ClusterHistory) -> BTreeMap<&str, u64> {
     sums
 }
 
-fn heat(past: &ClusterHistory) -> Vec<String> {
+fn heat_map_lines(past: &ClusterHistory) -> Vec<String> {
     let Some(hottest) = past.hottest else { return Vec::new() };
     let most = past.heat.iter().flatten().copied().max().unwrap_or(0);
     let (ranges, slots) = (HEAT_RANGES / HEAT_ROWS, SLOTS as usize / HEAT_ROWS);
     let rows = (0..HEAT_ROWS).map(|at| {
         let shade = |step: &Vec<u64>| {
-            sign(&SHADES, step[at * ranges..][..ranges].iter().copied().max().unwrap_or(0), most)
+            level_symbol(&SHADES, step[at * ranges..][..ranges].iter().copied().max().unwrap_or(0), most)
         };
         row(&format!("{}-{}", at * slots, (at + 1) * slots - 1), past.heat.iter().map(shade), "")
     });
@@ -110,14 +111,16 @@ fn heat(past: &ClusterHistory) -> Vec<String> {
     std::iter::once(title).chain(rows).collect()
 }
 
-fn events(past: &ClusterHistory) -> Vec<String> {
+fn event_lines(past: &ClusterHistory) -> Vec<String> {
     let mut marks = vec![' '; past.heat.len()];
     past.events.iter().filter_map(|event| past.step_of(event.at_s)).for_each(|step| marks[step] = '^');
     let mut lines = vec!["events".to_owned(), row("", marks.into_iter(), "")];
     let earlier = past.events.len().saturating_sub(EVENTS_SHOWN);
     lines.extend((earlier > 0).then(|| format!("  {earlier} earlier ones: status --since TIME -o json")));
     lines.extend(
-        past.events[earlier..].iter().map(|event| format!("  {}  {}", clock(event.at_s), event.what)),
+        past.events[earlier..]
+            .iter()
+            .map(|event| format!("  {}  {}", format_clock_time(event.at_s), event.what)),
     );
     lines
 }

@@ -19,7 +19,7 @@ pub struct Access {
 }
 
 /// Returns a string with 122 random bits from the operating system.
-fn random() -> String {
+fn random_secret() -> String {
     uuid::Uuid::new_v4().simple().to_string()
 }
 
@@ -32,9 +32,9 @@ impl Access {
     pub fn new(port: u16) -> Access {
         Access {
             port,
-            root: format!("/{}/", &random()[16..]),
-            secret: random().into(),
-            cookie: format!("dkc={}", random()),
+            root: format!("/{}/", &random_secret()[16..]),
+            secret: random_secret().into(),
+            cookie: format!("dkc={}", random_secret()),
         }
     }
 
@@ -70,19 +70,22 @@ impl Access {
     pub fn enter(&self, given: &str) -> Result<Response, Response> {
         let mut secret = self.secret.lock();
         if !is_same(given, &secret) {
-            return Err(unknown());
+            return Err(unauthorized_response());
         }
-        *secret = random();
+        *secret = random_secret();
         let cookie = format!("{}; Path={}; HttpOnly; SameSite=Strict", self.cookie, self.root);
         Ok(Response { cookie: Some(cookie), ..Response::json(()) })
     }
 
     pub fn check_cookie(&self, request: &Request) -> Result<(), Response> {
         let mut cookies = request.header("cookie").unwrap_or_default().split(';');
-        cookies.any(|cookie| is_same(cookie.trim(), &self.cookie)).then_some(()).ok_or_else(unknown)
+        cookies
+            .any(|cookie| is_same(cookie.trim(), &self.cookie))
+            .then_some(())
+            .ok_or_else(unauthorized_response)
     }
 }
 
-fn unknown() -> Response {
+fn unauthorized_response() -> Response {
     Response::text(401, "An address works once. Open the last one that dkc web printed.")
 }

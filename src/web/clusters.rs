@@ -22,7 +22,7 @@ use crate::operation;
 use crate::session::Session;
 
 /// How long a result is reused before the hosts are queried again.
-const FRESH: Duration = Duration::from_millis(300);
+const CACHE_TTL: Duration = Duration::from_millis(300);
 /// How long to wait before retrying a host whose login or host key was refused. Each attempt prompts the
 /// operator and counts as a failed login on the host.
 const REFUSED_PAUSE: Duration = Duration::from_secs(300);
@@ -74,7 +74,7 @@ impl Clusters {
     ) -> Option<Value> {
         let watch = self.0.lock().entry(name.clone()).or_default().clone();
         let mut watch = watch.lock().await;
-        if watch.last.as_ref().is_none_or(|(at, _)| at.elapsed() > FRESH) {
+        if watch.last.as_ref().is_none_or(|(at, _)| at.elapsed() > CACHE_TTL) {
             let shown = watch.sample(session, inventory, name).await?;
             watch.last = Some((Instant::now(), shown));
         }
@@ -110,14 +110,15 @@ impl Watch {
         let of_server = |line: &ServerLine| {
             problems.iter().find(|item| item.node(name) == Some(NodeName::Server(name.clone(), line.number)))
         };
-        let servers: Value = dashboard.servers.iter().map(|line| server(line, of_server(line))).collect();
+        let servers: Value =
+            dashboard.servers.iter().map(|line| server_json(line, of_server(line))).collect();
         let slaves: Value = dashboard
             .slaves
             .iter()
-            .map(slave)
+            .map(slave_json)
             .chain(joined_slaves(inventory, &observed, name).iter().map(joined_slave))
             .collect();
-        let tablets: Value = dashboard.tablets.iter().map(tablet).collect();
+        let tablets: Value = dashboard.tablets.iter().map(tablet_json).collect();
         let activity = operation::activity(&session.world, inventory, &observed, name).await;
         Some(json!({
             "activity": activity, "name": name, "state": dashboard.state, "verdict": summary, "tolerates": tolerates,
@@ -127,7 +128,7 @@ impl Watch {
     }
 }
 
-fn server(line: &ServerLine, problem: Option<&HealthProblem>) -> Value {
+fn server_json(line: &ServerLine, problem: Option<&HealthProblem>) -> Value {
     let status = line.said.as_ref().and_then(|status| status.server());
     let peers = status.and_then(|status| status.health.as_ref()).into_iter().flat_map(|health| &health.peers);
     let round_trips: BTreeMap<_, _> = peers.map(|peer| (peer.node.0, peer.round_trip_us)).collect();
@@ -145,7 +146,7 @@ fn server(line: &ServerLine, problem: Option<&HealthProblem>) -> Value {
     })
 }
 
-fn slave(line: &SlaveLine) -> Value {
+fn slave_json(line: &SlaveLine) -> Value {
     let pairs =
         line.said.as_ref().and_then(|status| status.slave()).map_or(&[][..], |status| &status.listeners);
     json!({
@@ -159,7 +160,7 @@ fn joined_slave(slave: &JoinedSlave) -> Value {
     json!({ "id": slave.id, "address": slave.address, "state": slave.status })
 }
 
-fn tablet(line: &TabletLine) -> Value {
+fn tablet_json(line: &TabletLine) -> Value {
     json!({
         "id": line.tablet, "slots": line.slots, "leader": line.leader, "voters": line.voters,
         "learners": line.learners, "bytes": line.bytes, "operations_per_s": line.operations_per_s,

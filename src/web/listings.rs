@@ -28,11 +28,11 @@ pub async fn list(
     let output = Job::output_of(session, words, TIMEOUT).await;
     output
         .map(|json| Response::ok("application/json", json))
-        .map_err(|text| Response::text(409, cause(&text)))
+        .map_err(|text| Response::text(409, error_cause(&text)))
 }
 
 /// Returns the cause from a command's JSON error, or the whole text if it contains no such error.
-fn cause(text: &str) -> String {
+fn error_cause(text: &str) -> String {
     let error: Value =
         text.lines().last().and_then(|line| serde_json::from_str(line).ok()).unwrap_or_default();
     error["what"].as_str().unwrap_or(text).to_owned()

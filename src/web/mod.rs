@@ -40,7 +40,7 @@ const CONNECTIONS_MAX: usize = 128;
 /// Timeout for receiving a request, and for sending its response.
 const TRANSFER_MAX: Duration = Duration::from_secs(30);
 /// Number of time steps in a chart.
-const STEPS: u64 = 180;
+const CHART_STEPS: u64 = 180;
 
 const SCRIPT: &str = "text/javascript";
 const FILES: [(&str, &str, &str); 15] = [
@@ -137,7 +137,7 @@ impl<'s> Site<'s> {
             ("GET", ["cluster", name, rest @ ..]) => self.cluster(name, rest).await,
             ("POST", ["list"]) => listings::list(self.session, request.json()?).await,
             ("POST", ["job"]) => self.begin(request.json()?),
-            (_, ["job", id, rest @ ..]) => of_job(
+            (_, ["job", id, rest @ ..]) => answer_job_request(
                 &*id.parse().ok().and_then(|id| self.jobs.get(id)).ok_or_else(not_found)?,
                 request,
                 rest,
@@ -174,8 +174,14 @@ impl<'s> Site<'s> {
         };
         let since = Duration::from_secs(seconds.parse().map_err(|_| not_found())?);
         Ok(Response::json(
-            operation::recall(self.session, &inventory, (name, &inventory.nodes_of(name)), since, STEPS)
-                .await,
+            operation::recall(
+                self.session,
+                &inventory,
+                (name, &inventory.nodes_of(name)),
+                since,
+                CHART_STEPS,
+            )
+            .await,
         ))
     }
 
@@ -188,7 +194,7 @@ impl<'s> Site<'s> {
     }
 }
 
-fn of_job(job: &Job, request: &Request, rest: &[&str]) -> Result<Response, Response> {
+fn answer_job_request(job: &Job, request: &Request, rest: &[&str]) -> Result<Response, Response> {
     match (request.method.as_str(), rest) {
         ("GET", []) => Ok(Response::json((job.summary(), &*job.remote.transcript()))),
         ("POST", ["answer"]) => {

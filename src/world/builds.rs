@@ -13,7 +13,8 @@ use super::program::{ARCHITECTURES, Program, RUNNING};
 /// Describes the shell's own executable, and the builds for other architectures that accompany it.
 pub fn own() -> Result<plan::Program, WorldError> {
     let path = std::env::current_exe().ok();
-    let has_others = |path: &PathBuf| ARCHITECTURES.iter().any(|(_, name)| files(path, name).count() > 0);
+    let has_others =
+        |path: &PathBuf| ARCHITECTURES.iter().any(|(_, name)| candidate_files(path, name).count() > 0);
     if let Some(path) = path.filter(has_others) {
         let own = Program::own()?;
         return Ok(plan::Program { others: beside(&path, own), ..planned(own, None) });
@@ -71,7 +72,7 @@ pub fn beside(path: &Path, program: &Program) -> Vec<plan::Program> {
     let architectures =
         ARCHITECTURES.iter().map(|(_, name)| *name).filter(|name| program.architecture() != Some(name));
     let build = |architecture: &str| {
-        files(path, architecture).find_map(|file| {
+        candidate_files(path, architecture).find_map(|file| {
             let other =
                 Program::read(&file).ok().filter(|other| other.architecture() == Some(architecture))?;
             (ProgramVersions::told_by(&other.bytes) == ProgramVersions::told_by(&program.bytes))
@@ -82,7 +83,7 @@ pub fn beside(path: &Path, program: &Program) -> Vec<plan::Program> {
 }
 
 /// Returns the existing files that may hold a build for `architecture` of the program at `path`.
-fn files(path: &Path, architecture: &str) -> impl Iterator<Item = PathBuf> {
+fn candidate_files(path: &Path, architecture: &str) -> impl Iterator<Item = PathBuf> {
     ["", "../lib/dkc/"].into_iter().filter_map(move |place| {
         path.with_file_name(format!("{place}dkc-{architecture}")).canonicalize().ok()
     })

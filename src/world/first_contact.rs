@@ -13,7 +13,7 @@ use super::World;
 use super::login::KeyVerdict;
 
 /// Number of hosts whose keys are fetched concurrently.
-const WIDTH: usize = 16;
+const CONCURRENT_HOSTS_MAX: usize = 16;
 /// Minimum number of new keys for a combined question. A single key is confirmed when its host is opened.
 const KEYS_TOGETHER_MIN: usize = 2;
 
@@ -36,7 +36,8 @@ impl World {
                 _ => None,
             }
         });
-        let shown = futures::stream::iter(probes).buffer_unordered(WIDTH).collect::<Vec<_>>().await;
+        let shown =
+            futures::stream::iter(probes).buffer_unordered(CONCURRENT_HOSTS_MAX).collect::<Vec<_>>().await;
         let shown: BTreeMap<HostAddress, String> = shown.into_iter().flatten().collect();
         if shown.len() >= KEYS_TOGETHER_MIN {
             self.prompts.ask_about_keys(&shown).await;

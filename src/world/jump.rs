@@ -50,7 +50,7 @@ impl SshConfig {
     /// Reads the configuration for `host`, which may be an alias.
     pub async fn of(host: &str, user: Option<&str>, port: Option<u16>) -> SshConfig {
         let mut command = tokio::process::Command::new("ssh");
-        command.arg("-G").args(destination(user, port)).arg("--").arg(host);
+        command.arg("-G").args(destination_options(user, port)).arg("--").arg(host);
         command.stdin(std::process::Stdio::null()).kill_on_drop(true);
         let Ok(Ok(output)) = tokio::time::timeout(MASTER_LIMIT, command.output()).await else {
             return SshConfig::default();
@@ -122,7 +122,7 @@ impl SshConfig {
     }
 }
 
-fn destination(user: Option<&str>, port: Option<u16>) -> Vec<String> {
+fn destination_options(user: Option<&str>, port: Option<u16>) -> Vec<String> {
     let user = user.into_iter().flat_map(|user| ["-l".to_owned(), user.to_owned()]);
     user.chain(port.into_iter().flat_map(|port| ["-p".to_owned(), port.to_string()])).collect()
 }
@@ -149,7 +149,7 @@ pub async fn route_to(own: &SshConfig) -> Vec<Hop> {
 impl Hop {
     /// Parses `[USER@]HOST[:PORT]`, optionally prefixed with `ssh://`, and reads that host's configuration.
     async fn parse(word: &str) -> Hop {
-        let (user, host, port) = parts(word);
+        let (user, host, port) = split_destination(word);
         let own = SshConfig::of(&host, user.as_deref(), port).await;
         Hop { user, host, port, own }
     }
@@ -179,7 +179,7 @@ impl Hop {
         is_interactive: bool,
     ) -> Vec<String> {
         let mut all = vec!["-W".to_owned(), format!("[{}]:{}", next.0, next.1)];
-        all.extend(destination(self.user.as_deref(), self.port));
+        all.extend(destination_options(self.user.as_deref(), self.port));
         let mut options = hop_options(is_interactive);
         if self.own.knows_gssapi_key_exchange {
             options.push("GSSAPIKeyExchange=no".into());
@@ -192,7 +192,7 @@ impl Hop {
     }
 }
 
-fn parts(word: &str) -> (Option<String>, String, Option<u16>) {
+fn split_destination(word: &str) -> (Option<String>, String, Option<u16>) {
     let word = word.strip_prefix("ssh://").unwrap_or(word).trim_end_matches('/');
     let (user, rest) = match word.rsplit_once('@') {
         Some((user, rest)) => (Some(user.to_owned()), rest),
@@ -228,7 +228,7 @@ mod tests {
     #[test]
     fn jump_hosts_are_read_as_ssh_reads_them() {
         let check = |word: &str, user: Option<&str>, host: &str, port: Option<u16>| {
-            assert_eq!(parts(word), (user.map(str::to_owned), host.to_owned(), port), "{word}");
+            assert_eq!(split_destination(word), (user.map(str::to_owned), host.to_owned(), port), "{word}");
         };
         check("gate", None, "gate", None);
         check("gate:2222", None, "gate", Some(2222));

@@ -31,7 +31,7 @@ const LOGIN_LIMIT: Duration = Duration::from_secs(20);
 const MASTER_IDLE_S: u32 = 600;
 /// Limits concurrent logins through jump hosts. By default, sshd drops connections at random once ten are
 /// unauthenticated.
-static JUMPING: Semaphore = Semaphore::const_new(8);
+static JUMP_LOGIN_PERMITS: Semaphore = Semaphore::const_new(8);
 /// Number of password attempts, the same as ssh's default.
 const PASSWORDS_MAX: u32 = 3;
 /// Backoff before each retry after sshd has dropped the connection.
@@ -75,12 +75,12 @@ pub(super) async fn log_in(place: &ConnectionFiles, login: &Arc<Login>, port: u1
     let name = login.alias.as_ref().unwrap_or(&login.address);
     let own = SshConfig::of(name.as_str(), Some(&login.user), other_port(port)).await;
     login.set_way(jump::route_to(&own).await, own.revoked.clone());
-    let _turn = if own.has_jump_host() { JUMPING.acquire().await.ok() } else { None };
+    let _turn = if own.has_jump_host() { JUMP_LOGIN_PERMITS.acquire().await.ok() } else { None };
     let mut passwords = 1..PASSWORDS_MAX;
     let mut pauses_ms = DROPPED_PAUSES_MS.into_iter();
     loop {
         let started = Instant::now();
-        let Err(error) = attempt(place, login, port, &own).await else { return Ok(()) };
+        let Err(error) = attempt_login(place, login, port, &own).await else { return Ok(()) };
         let is_dropped = started.elapsed() < DROPPED_WITHIN
             && ["closed", "reset"].iter().any(|word| error.to_string().contains(word));
         match login.end_attempt() {
@@ -100,7 +100,7 @@ pub(super) async fn log_in(place: &ConnectionFiles, login: &Arc<Login>, port: u1
     }
 }
 
-async fn attempt(
+async fn attempt_login(
     place: &ConnectionFiles,
     login: &Arc<Login>,
     port: u16,
@@ -307,7 +307,7 @@ fn login_error(login: &Login, stderr: &str, has_jump_host: bool) -> WorldError {
         }
         _ => {}
     }
-    let (kind, message) = classify(stderr, login.gave_password() || login.password_was_refused());
+    let (kind, message) = classify_failure(stderr, login.gave_password() || login.password_was_refused());
     // ssh does not pass on messages of a jump host's ssh once it has started a master.
     let message = if has_jump_host && kind == Silence::Unreachable {
         format!("{message}; connected via jump host, try: ssh {}@{}", login.user, login.address)
@@ -317,7 +317,7 @@ fn login_error(login: &Login, stderr: &str, has_jump_host: bool) -> WorldError {
     silent(login, kind, message)
 }
 
-fn classify(stderr: &str, sent_password: bool) -> (Silence, String) {
+fn classify_failure(stderr: &str, sent_password: bool) -> (Silence, String) {
     let mut lines = stderr.lines().map(str::trim).filter(|line| !line.is_empty());
     // This line is only a consequence of the closed connection. The line before it gives the cause.
     let is_consequence = |line: &&str| line.contains("closed by UNKNOWN port");
@@ -356,7 +356,7 @@ mod tests {
     #[test]
     fn causes_of_ssh_failures_are_distinguished() {
         let check = |stderr: &str, sent_password: bool, want: Silence| {
-            assert_eq!(classify(stderr, sent_password).0, want)
+            assert_eq!(classify_failure(stderr, sent_password).0, want)
         };
         check("ssh: connect to host 10.0.0.1 port 22: Connection timed out", false, Silence::Timeout);
         check("ssh: connect to host 10.0.0.1 port 22: Connection refused", false, Silence::Unreachable);

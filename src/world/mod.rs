@@ -73,7 +73,7 @@ pub enum WorldError {
     Silent { host: HostAddress, kind: Silence, message: String },
     #[error("{what} on {host} did not finish within {limit_s} s")]
     TooSlow { host: HostAddress, what: &'static str, limit_s: u64 },
-    #[error("{what} on {host} failed (status {status}){}", tail(stderr))]
+    #[error("{what} on {host} failed (status {status}){}", output_tail(stderr))]
     Failed { host: HostAddress, what: &'static str, status: i32, stderr: String },
     /// A file changed since the plan was made.
     #[error("{path} on {host} has changed since the plan was made")]
@@ -88,7 +88,7 @@ pub enum WorldError {
 
 /// Returns a colon and the last three lines of a failed step's output, or an empty string if it printed
 /// nothing.
-fn tail(stderr: &str) -> String {
+fn output_tail(stderr: &str) -> String {
     let lines: Vec<&str> = stderr.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
     match lines.len() {
         0 => String::new(),

@@ -111,7 +111,7 @@ impl SshHost {
             silent(
                 &self.login,
                 Silence::Other,
-                format!("the login cannot run commands{}", super::tail(&output_text)),
+                format!("the login cannot run commands{}", super::output_tail(&output_text)),
             )
         })
     }
@@ -194,9 +194,10 @@ impl SshHost {
             let script = Script::new("sudo", TRY_PASSWORD, &[], super::STEP_LIMIT);
             match self.run_with(script, Some(password)).await {
                 Ok(Output { status: 0, .. }) => None,
-                Ok(output) => {
-                    Some(format!("sudo refuses{}", super::tail(&String::from_utf8_lossy(&output.stderr))))
-                }
+                Ok(output) => Some(format!(
+                    "sudo refuses{}",
+                    super::output_tail(&String::from_utf8_lossy(&output.stderr))
+                )),
                 Err(error) => Some(error.to_string()),
             }
         };
@@ -261,8 +262,11 @@ impl SshHost {
         let remote_socket = PathBuf::from(dir).join(dkc_cluster::config::layout::CONTROL_SOCKET);
         let name = format!("f{}", self.next_forward.fetch_add(1, Ordering::Relaxed));
         let local_socket = self.master.with_extension(name);
-        let forward =
-            self.session.request_port_forward(ForwardType::Local, unix(&local_socket), unix(&remote_socket));
+        let forward = self.session.request_port_forward(
+            ForwardType::Local,
+            unix_socket(&local_socket),
+            unix_socket(&remote_socket),
+        );
         if !matches!(tokio::time::timeout(MASTER_LIMIT, forward).await, Ok(Ok(()))) {
             return Err(no_daemon(&self.address, dir, "the SSH master refused to forward its socket"));
         }
@@ -270,7 +274,7 @@ impl SshHost {
         // The open connection no longer needs the listener.
         let _ = self
             .session
-            .close_port_forward(ForwardType::Local, unix(&local_socket), unix(&remote_socket))
+            .close_port_forward(ForwardType::Local, unix_socket(&local_socket), unix_socket(&remote_socket))
             .await;
         let _ = std::fs::remove_file(&local_socket);
         stream.map_err(|error| no_daemon(&self.address, dir, &error.to_string()))
@@ -285,7 +289,7 @@ impl SshHost {
     }
 }
 
-fn unix(path: &Path) -> openssh::Socket<'_> {
+fn unix_socket(path: &Path) -> openssh::Socket<'_> {
     openssh::Socket::UnixSocket { path: path.into() }
 }
 

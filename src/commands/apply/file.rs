@@ -41,7 +41,7 @@ struct PairPassword {
 }
 
 pub async fn run(session: &mut Session, path: &Path, options: Options) -> Result<(), CommandError> {
-    let (spec, text) = read(path)?;
+    let (spec, text) = read_spec(path)?;
     let located = |inventory: &Inventory, error: EditError| {
         let place = spec::locate(&text, &spec, inventory, &error);
         let place = place.map(|(line, column)| format!("see {}:{line}:{column}", path.display()));
@@ -77,7 +77,7 @@ pub async fn run(session: &mut Session, path: &Path, options: Options) -> Result
 }
 
 /// Returns the description and its text.
-fn read(path: &Path) -> Result<(ClusterSpec, String), CommandError> {
+fn read_spec(path: &Path) -> Result<(ClusterSpec, String), CommandError> {
     let name = path.display().to_string();
     let invalid = |cause: String| {
         CommandError::new(&codes::SPEC_INVALID, format!("{name}: invalid description")).cause(cause)

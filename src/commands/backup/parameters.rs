@@ -8,7 +8,7 @@ use dkc_cluster::config::{Parameter, Parameters, Setting};
 use dkc_inventory::model::Overrides;
 
 /// This parameter cannot change once a cluster has started.
-const FIXED: &str = "value_max_bytes";
+const IMMUTABLE_PARAMETER: &str = "value_max_bytes";
 
 /// Lists the recorded parameters that have another value in the target cluster, and says how to set them.
 pub fn differences(recorded: Option<&Overrides>, target: &Parameters, cluster: &ClusterName) -> Vec<String> {
@@ -25,7 +25,7 @@ pub fn differences(recorded: Option<&Overrides>, target: &Parameters, cluster: &
         };
         match value {
             _ if present == *value => {}
-            _ if name == FIXED => lines.push(format!(
+            _ if name == IMMUTABLE_PARAMETER => lines.push(format!(
                 "the backed-up cluster had {name}={value}, and {cluster} has {present}; it is fixed once a \
                  cluster has started, so give a new cluster --config {name}={value}"
             )),
@@ -58,7 +58,8 @@ mod tests {
         let target = Parameters::with_overrides(&overrides(&[("log_level", "debug")])).unwrap();
         let lines = |args| differences(Some(&overrides(args)), &target, &cluster).join("\n");
         assert_eq!(lines(&[("log_level", "debug"), ("of_a_later_release", "1")]), "");
-        let output = lines(&[("quotas", "{a}:1GB:lru"), ("script_timeout_ms", "0"), (FIXED, "2048")]);
+        let output =
+            lines(&[("quotas", "{a}:1GB:lru"), ("script_timeout_ms", "0"), (IMMUTABLE_PARAMETER, "2048")]);
         assert!(output.contains("-c c1 quotas='{a}:1GB:lru' script_timeout_ms=0, then"), "{output}");
         assert!(output.contains("--config value_max_bytes=2048"), "{output}");
         assert!(differences(None, &target, &cluster)[0].contains("does not record parameters"));

@@ -96,25 +96,27 @@ pub fn run(session: &Session, args: ScheduleArgs) -> Result<(), CommandError> {
     match &args.command {
         Some(Command::List { units }) => list(session, &Units::from_arg(units)?),
         Some(Command::Remove { of, units }) => remove(session, &Units::from_arg(units)?, &of.name),
-        None => write(session, &args),
+        None => install_schedule(session, &args),
     }
 }
 
 /// Reads the cluster's unit files. Returns `None` if the cluster has no schedule.
-fn read(units: &Units, cluster: &ClusterName) -> Result<Option<UnitFiles>, CommandError> {
+fn read_unit_files(units: &Units, cluster: &ClusterName) -> Result<Option<UnitFiles>, CommandError> {
     let (timer, service) =
         (units.read(&units::timer_name(cluster))?, units.read(&units::service_name(cluster))?);
     Ok(timer.map(|timer| units::read(&timer, &service.unwrap_or_default())))
 }
 
-fn write(session: &Session, args: &ScheduleArgs) -> Result<(), CommandError> {
+fn install_schedule(session: &Session, args: &ScheduleArgs) -> Result<(), CommandError> {
     let cluster = session.cluster_name(args.of.name.as_ref())?;
     cluster_id(session, "schedule", &cluster)?;
     let every = args.every.clone().unwrap_or_default();
     check_time(&every)?;
     let units = Units::from_arg(&args.units)?;
     let inventory = absolute_text(session.store.dir())?;
-    if let Some(other) = read(&units, &cluster)?.filter(|written| !units::is_of(written, &inventory)) {
+    if let Some(other) =
+        read_unit_files(&units, &cluster)?.filter(|written| !units::is_of(written, &inventory))
+    {
         let message = format!(
             "there is a schedule for a cluster {cluster} of another inventory: {}",
             other.environment
@@ -125,7 +127,7 @@ fn write(session: &Session, args: &ScheduleArgs) -> Result<(), CommandError> {
         );
         return Err(CommandError::unchanged(&codes::SCHEDULE, message).next(next));
     }
-    let commands = commands(session, args, &cluster)?;
+    let commands = timer_commands(session, args, &cluster)?;
     let schedule = Schedule {
         cluster: &cluster,
         every: &every,
@@ -155,7 +157,7 @@ fn write(session: &Session, args: &ScheduleArgs) -> Result<(), CommandError> {
 
 /// Returns the commands that the timer runs: `backup create`, then `backup prune` if there is a `--keep`
 /// option.
-fn commands(
+fn timer_commands(
     session: &Session,
     args: &ScheduleArgs,
     cluster: &ClusterName,
@@ -228,7 +230,9 @@ fn list(session: &Session, units: &Units) -> Result<(), CommandError> {
     clusters.sort();
     let mut listing = Listing::new(&["cluster", "every", "commands"]);
     for cluster in clusters {
-        let Some(UnitFiles { every, environment, commands }) = read(units, &cluster)? else { continue };
+        let Some(UnitFiles { every, environment, commands }) = read_unit_files(units, &cluster)? else {
+            continue;
+        };
         let row = vec![cluster.to_string(), every.clone(), commands.join("; ")];
         let unit = units.path(&units::timer_name(&cluster)).display().to_string();
         listing.push(row, ScheduleRow { cluster: cluster.to_string(), every, commands, environment, unit });
@@ -238,7 +242,7 @@ fn list(session: &Session, units: &Units) -> Result<(), CommandError> {
 }
 
 fn remove(session: &Session, units: &Units, cluster: &ClusterName) -> Result<(), CommandError> {
-    let Some(written) = read(units, cluster)? else {
+    let Some(written) = read_unit_files(units, cluster)? else {
         let message = format!("there is no schedule for {cluster}");
         return Err(CommandError::unchanged(&codes::UNKNOWN_NAME, message).next("backup schedule list"));
     };

@@ -42,7 +42,7 @@ pub(super) async fn start(
     let authority = Authority::open(&session.store.authority_dir(), name, cluster).map_err(|error| {
         base_error().cause(error.to_string()).next("run it where the cluster was registered")
     })?;
-    let starting = futures::stream::iter(0..count).map(|_| follow(&authority, cluster, &servers));
+    let starting = futures::stream::iter(0..count).map(|_| start_idle_slave(&authority, cluster, &servers));
     let started: Vec<Router> =
         starting.buffer_unordered(CONNECTING_MAX).try_collect().await.map_err(|reason| {
             base_error()
@@ -62,13 +62,13 @@ fn allow_open_files(wanted: u64) -> Result<(), String> {
 }
 
 /// Starts one simulated slave, and returns when it has received the ring map.
-async fn follow(
+async fn start_idle_slave(
     authority: &Authority,
     cluster: ClusterId,
     servers: &[ServerEntry],
 ) -> Result<Router, String> {
     let router = Router::new(RouterOptions {
-        tls: certify(authority, cluster)?,
+        tls: issue_slave_certificate(authority, cluster)?,
         alpn: Alpn::Slave,
         node_id: NodeId(0),
         servers: servers.to_vec(),
@@ -87,7 +87,7 @@ async fn follow(
 }
 
 /// Issues and loads a certificate for a new slave. The key is deleted from disk as soon as it is loaded.
-fn certify(authority: &Authority, cluster: ClusterId) -> Result<Arc<Tls>, String> {
+fn issue_slave_certificate(authority: &Authority, cluster: ClusterId) -> Result<Arc<Tls>, String> {
     let node = NodeUuid(uuid::Uuid::new_v4());
     let issued = authority.issue(&subject(cluster, node)).map_err(|error| error.to_string())?;
     let files = [(layout::TLS_CA, issued.anchors_pem), (layout::TLS_CERT, issued.node_pem)];

@@ -74,7 +74,8 @@ impl OwnSlave {
             (layout::TLS_CERT, issued.node_pem),
         ];
         let dir = make_directory(&files).map_err(|error| base_error().cause(error.to_string()))?;
-        let process = run(&dir.0, uuid).await.map_err(|error| base_error().cause(error.to_string()))?;
+        let process =
+            spawn_daemon(&dir.0, uuid).await.map_err(|error| base_error().cause(error.to_string()))?;
         let mut slave = OwnSlave { listen, dir, process };
         if let Err(reason) = slave.wait_until_ready().await {
             slave.end().await;
@@ -190,7 +191,7 @@ pub(super) fn make_directory(files: &[(&str, String)]) -> io::Result<Directory> 
 
 /// Initialises `dir` and starts this executable as the daemon. The child is killed when its handle is
 /// dropped.
-async fn run(dir: &Path, uuid: NodeUuid) -> io::Result<Child> {
+async fn spawn_daemon(dir: &Path, uuid: NodeUuid) -> io::Result<Child> {
     let dkcd = |args: &[&str]| -> io::Result<Command> {
         let mut command = Command::new(std::env::current_exe()?);
         command.arg0("dkcd").args(args).arg("--dir").arg(dir);

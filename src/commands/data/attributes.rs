@@ -12,7 +12,7 @@ use dkc_kv::{Fault, Record, Value};
 use super::sealed::{DecryptArgs, cipher_of};
 use super::server::{Server, fault, refused};
 use super::values::{Style, document, shown};
-use super::{answer, companion, quoted, resp_args, texts};
+use super::{companion, quoted, reply_integer, reply_strings, resp_args};
 use crate::error::{CommandError, Exit};
 use crate::session::Session;
 use crate::ui::{Format, Listing, in_one_line};
@@ -63,7 +63,7 @@ pub async fn print(session: &Session, server: &mut Server, key: &str) -> Result<
     let (mut record, mut elements) = (None, None);
     match length {
         None => record = server.record(key).await?,
-        Some(verb) => elements = Some(answer(key, server.run(resp_args(&[verb, key])).await?)?),
+        Some(verb) => elements = Some(reply_integer(key, server.run(resp_args(&[verb, key])).await?)?),
     }
     let attributes = Attributes {
         key,
@@ -76,8 +76,8 @@ pub async fn print(session: &Session, server: &mut Server, key: &str) -> Result<
         modified_at: record.as_ref().map(|record| time_of(record.modified_at_ms)),
         expires_at: u64::try_from(*expires_at_ms).map_or_else(|_| "never".into(), time_of),
         encrypted: record.as_ref().and_then(|record| cipher_of(&record.value)),
-        sub_keys: count(server, "SCARD", companion::sub_keys(key).ok()).await?,
-        earlier_values: count(server, "LLEN", companion::history(key).ok()).await? / 2,
+        sub_keys: count_elements(server, "SCARD", companion::sub_keys(key).ok()).await?,
+        earlier_values: count_elements(server, "LLEN", companion::history(key).ok()).await? / 2,
     };
     let mut listing = Listing::new(&["key", "type", "expires at"]);
     let row = vec![key.to_owned(), attributes.r#type.clone(), attributes.expires_at.clone()];
@@ -86,7 +86,7 @@ pub async fn print(session: &Session, server: &mut Server, key: &str) -> Result<
     Ok(())
 }
 
-async fn count(server: &mut Server, verb: &str, name: Option<Bytes>) -> Result<i64, CommandError> {
+async fn count_elements(server: &mut Server, verb: &str, name: Option<Bytes>) -> Result<i64, CommandError> {
     let Some(name) = name else { return Ok(0) };
     match server.run(vec![Bytes::from(verb.to_owned()), name]).await? {
         Value::Integer(count) => Ok(count),
@@ -149,7 +149,8 @@ pub async fn print_history(
 ) -> Result<(), CommandError> {
     let mut opener = decrypt.opener(session)?;
     let name = companion::history(key)?;
-    let all = texts(server.run(vec![Bytes::from_static(b"LRANGE"), name, "0".into(), "-1".into()]).await?);
+    let all =
+        reply_strings(server.run(vec![Bytes::from_static(b"LRANGE"), name, "0".into(), "-1".into()]).await?);
     let mut listing = Listing::new(&["written at", "value"]);
     for pair in all.chunks_exact(2) {
         let written_at_ms = std::str::from_utf8(&pair[0]).ok().and_then(|ms| ms.parse().ok()).unwrap_or(0);

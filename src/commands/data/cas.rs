@@ -121,7 +121,7 @@ impl CasCommand {
 pub async fn run(session: &Session, server: &mut Server, args: Args) -> Result<(), CommandError> {
     let width = args.width;
     let (key, outcome) = match args.command {
-        CasCommand::Get { key } => return print(session, server, &key, width).await,
+        CasCommand::Get { key } => return read_and_print(session, server, &key, width).await,
         CasCommand::Init { key, number, expires } => {
             let mut line = resp_args(&["SET", &key, &width.check_range(number)?.to_string()]);
             if let Some(time) = expires {
@@ -148,7 +148,7 @@ pub async fn run(session: &Session, server: &mut Server, args: Args) -> Result<(
                     .now("nothing changed"))
                 }
             };
-            let outcome = replace(server, &key, width, change).await;
+            let outcome = update_number(server, &key, width, change).await;
             (key, outcome)
         }
         CasCommand::Incr { key, by } => {
@@ -161,14 +161,14 @@ pub async fn run(session: &Session, server: &mut Server, args: Args) -> Result<(
                     ))
                 })
             };
-            let outcome = replace(server, &key, width, change).await;
+            let outcome = update_number(server, &key, width, change).await;
             (key, outcome)
         }
         CasCommand::Decr { key, by } => {
             let change = |number: u64| {
                 number.checked_sub(by).ok_or_else(|| refused(format!("{number} - {by} is below 0")))
             };
-            let outcome = replace(server, &key, width, change).await;
+            let outcome = update_number(server, &key, width, change).await;
             (key, outcome)
         }
     };
@@ -177,7 +177,11 @@ pub async fn run(session: &Session, server: &mut Server, args: Args) -> Result<(
 }
 
 /// Returns the number and the version of its record, or `None` if the key does not exist.
-async fn read(server: &mut Server, key: &str, width: Width) -> Result<Option<(u64, u64)>, CommandError> {
+async fn read_number(
+    server: &mut Server,
+    key: &str,
+    width: Width,
+) -> Result<Option<(u64, u64)>, CommandError> {
     let Some(record) = server.record(key).await? else { return Ok(None) };
     let number = std::str::from_utf8(&record.value).ok().and_then(|text| text.parse::<u64>().ok());
     match number.filter(|number| *number <= width.max()) {
@@ -192,14 +196,14 @@ async fn read(server: &mut Server, key: &str, width: Width) -> Result<Option<(u6
 
 /// Replaces the number with the result of `change` and returns it. Retries if another client writes the key
 /// in between.
-async fn replace(
+async fn update_number(
     server: &mut Server,
     key: &str,
     width: Width,
     change: impl Fn(u64) -> Result<u64, CommandError>,
 ) -> Result<u64, CommandError> {
     for _ in 0..ATTEMPTS_MAX {
-        let Some((number, version)) = read(server, key, width).await? else {
+        let Some((number, version)) = read_number(server, key, width).await? else {
             return Err(fault(key, dkc_kv::Fault::NoSuchKey));
         };
         let new = change(number)?;
@@ -214,8 +218,13 @@ async fn replace(
     Err(refused(format!("{} was changed by others {ATTEMPTS_MAX} times meanwhile", quoted(key.as_bytes()))))
 }
 
-async fn print(session: &Session, server: &mut Server, key: &str, width: Width) -> Result<(), CommandError> {
-    let Some((number, version)) = read(server, key, width).await? else {
+async fn read_and_print(
+    session: &Session,
+    server: &mut Server,
+    key: &str,
+    width: Width,
+) -> Result<(), CommandError> {
+    let Some((number, version)) = read_number(server, key, width).await? else {
         if session.settings.output.is_none() {
             session.ui.data_line(&format!("{} => value is not found", quoted(key.as_bytes())));
         }

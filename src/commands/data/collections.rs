@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::server::{Server, fault};
 use super::values::{Style, document, shown};
-use super::{answer, quoted, resp_args, texts};
+use super::{quoted, reply_integer, reply_strings, resp_args};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::ui::{Format, Listing, in_one_line, numbers};
@@ -51,8 +51,8 @@ pub async fn print(
         let message = format!("{} is a {kind}, and --raw prints only strings", quoted(key.as_bytes()));
         return Err(CommandError::new(&codes::DATA_REFUSED, message).next("omit --raw, or add -o json"));
     }
-    let length = answer(key, server.run(resp_args(&[counting, key])).await?)?;
-    let elements = read(server, key, &kind, limit).await?;
+    let length = reply_integer(key, server.run(resp_args(&[counting, key])).await?)?;
+    let elements = read_elements(server, key, &kind, limit).await?;
     if session.settings.output.is_some() {
         let value: Vec<_> = elements.iter().map(|element| element_document(&kind, element)).collect();
         let mut listing = Listing::new(&["key", "name", "value"]);
@@ -83,7 +83,12 @@ pub async fn print(
     Ok(())
 }
 
-async fn read(server: &mut Server, key: &str, kind: &str, limit: u32) -> Result<Vec<Element>, CommandError> {
+async fn read_elements(
+    server: &mut Server,
+    key: &str,
+    kind: &str,
+    limit: u32,
+) -> Result<Vec<Element>, CommandError> {
     let (count, last) = (limit.to_string(), limit.saturating_sub(1).to_string());
     // Hashes and sets have no order. These commands return all elements if there are few enough.
     let command: &[&str] = match kind {
@@ -97,11 +102,11 @@ async fn read(server: &mut Server, key: &str, kind: &str, limit: u32) -> Result<
     let named = |mut parts: Vec<Vec<u8>>| Element { name: Some(parts.remove(0)), parts };
     let mut elements: Vec<Element> = match (kind, reply) {
         ("stream", Value::Array(entries)) => {
-            entries.into_iter().map(texts).filter(|parts| !parts.is_empty()).map(named).collect()
+            entries.into_iter().map(reply_strings).filter(|parts| !parts.is_empty()).map(named).collect()
         }
-        ("hash" | "zset", reply) => texts(reply).chunks(2).map(|pair| named(pair.to_vec())).collect(),
+        ("hash" | "zset", reply) => reply_strings(reply).chunks(2).map(|pair| named(pair.to_vec())).collect(),
         (_, reply) => {
-            texts(reply).into_iter().map(|value| Element { name: None, parts: vec![value] }).collect()
+            reply_strings(reply).into_iter().map(|value| Element { name: None, parts: vec![value] }).collect()
         }
     };
     if matches!(kind, "hash" | "set") {

@@ -8,7 +8,7 @@ use dkc_cluster::control::DataRequest;
 use dkc_kv::{Command, Reply, Write};
 
 use super::server::Server;
-use super::{answer, resp_args};
+use super::{reply_integer, resp_args};
 use crate::error::{CommandError, codes};
 
 /// Returns the name of the set that holds the names of the key's sub-keys.
@@ -38,7 +38,7 @@ pub async fn remove_key(server: &mut Server, key: &str) -> Result<bool, CommandE
             let delete = Command::Write(Write::Delete { key: server.key(key), version: None });
             Ok(server.request(DataRequest::Command(delete)).await? == Reply::Deleted)
         }
-        answered => Ok(answer(key, answered?)? > 0),
+        answered => Ok(reply_integer(key, answered?)? > 0),
     }
 }
 

@@ -40,7 +40,7 @@ impl Sink<'_> {
         part.push(".part");
         let part = PathBuf::from(part);
         let file = OpenOptions::new().write(true).create_new(true).mode(FILE_MODE).open(&part);
-        let file = BufWriter::new(file.map_err(|error| cannot("create", &part, &error))?);
+        let file = BufWriter::new(file.map_err(|error| file_error("create", &part, &error))?);
         Ok(Sink::File { file, part: Part(part), path: path.into() })
     }
 
@@ -51,7 +51,7 @@ impl Sink<'_> {
                 Ok(())
             }
             Sink::File { file, part, .. } => {
-                file.write_all(bytes).map_err(|error| cannot("write", &part.0, &error))
+                file.write_all(bytes).map_err(|error| file_error("write", &part.0, &error))
             }
         }
     }
@@ -59,11 +59,11 @@ impl Sink<'_> {
     pub fn finish(self) -> Result<(), CommandError> {
         let Sink::File { mut file, part, path } = self else { return Ok(()) };
         let synced = file.flush().and_then(|()| file.get_ref().sync_all());
-        synced.map_err(|error| cannot("write", &part.0, &error))?;
+        synced.map_err(|error| file_error("write", &part.0, &error))?;
         // Unlike a rename, a hard link fails if another process has created the file meanwhile.
         fs::hard_link(&part.0, &path)
             .and_then(|()| durable_file::sync_directory_of(&path))
-            .map_err(|error| cannot("create", &path, &error))
+            .map_err(|error| file_error("create", &path, &error))
     }
 }
 
@@ -77,7 +77,7 @@ impl Drop for Part {
     }
 }
 
-fn cannot(message: &str, path: &Path, error: &std::io::Error) -> CommandError {
+fn file_error(message: &str, path: &Path, error: &std::io::Error) -> CommandError {
     CommandError::unchanged(&codes::EXPORT_FILE, format!("cannot {message} {}", path.display()))
         .cause(error.to_string())
 }

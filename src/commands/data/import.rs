@@ -78,7 +78,7 @@ pub async fn run(
     let is_default = origin.as_ref() == Some(&server.namespace) && server.namespace == Namespace::default();
     let place = if is_default { String::new() } else { format!(" in {target}") };
     let before = if may_evict { evicted_count(session, cluster, &server.namespace).await } else { None };
-    let stored = store(session, server, &args, &mut source, total, &place).await;
+    let stored = import_records(session, server, &args, &mut source, total, &place).await;
     if may_evict {
         report_evictions(session, cluster, &server.namespace, before).await;
     }
@@ -185,7 +185,7 @@ fn show_dry(
     session.exit_if_pending(total > 0)
 }
 
-async fn store(
+async fn import_records(
     session: &Session,
     server: &mut Server,
     args: &Args,

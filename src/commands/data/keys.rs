@@ -10,7 +10,7 @@ use dkc_kv::{Fault, Reply, Value};
 use super::outcome::print_done;
 use super::server::{Server, fault, refused};
 use super::values::document;
-use super::{KEYS_PAGE, answer, companion, quoted, resp_args, sub};
+use super::{KEYS_PAGE, companion, quoted, reply_integer, resp_args, sub};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::ui::{Format, Listing, in_one_line};
@@ -58,7 +58,7 @@ pub async fn rename(
         Err(_) => Vec::new(),
     };
     let taken = [resp_args(&["EXISTS"]), companion::with_companions(new)].concat();
-    if keeps_existing && answer(new, server.run(taken).await?)? > 0 {
+    if keeps_existing && reply_integer(new, server.run(taken).await?)? > 0 {
         let message = format!("{} exists", quoted(new.as_bytes()));
         return Err(refused(message));
     }

@@ -185,13 +185,13 @@ pub async fn run(
     check_accepts_writes(server, cluster).await?;
     let job = Job { options, client_certificate, starts_over };
     if session.settings.dry_run {
-        let preview = serve(session, server, cluster, job, migrate::dry_run).await?;
+        let preview = run_migration_thread(session, server, cluster, job, migrate::dry_run).await?;
         return show_dry(session, cluster, preview);
     }
     let directory = session.store.dir().join(DIRECTORY);
-    std::fs::create_dir_all(&directory).map_err(|error| cannot("create", &directory, &error))?;
+    std::fs::create_dir_all(&directory).map_err(|error| file_error("create", &directory, &error))?;
     session.store.keep_out_of_git(DIRECTORY)?;
-    let report = serve(session, server, cluster, job, migrate::run_with).await?;
+    let report = run_migration_thread(session, server, cluster, job, migrate::run_with).await?;
     finish(session, &server.namespace, report, keeps_existing)
 }
 
@@ -203,7 +203,7 @@ struct Job {
 }
 
 /// Runs the migration or its dry run on a thread, and serves its calls until it ends.
-async fn serve<T: Send + 'static>(
+async fn run_migration_thread<T: Send + 'static>(
     session: &Session,
     server: &mut Server,
     cluster: &ClusterName,
@@ -454,7 +454,7 @@ fn options(
     if let Some(path) = &args.password_file {
         // With a password file, a single word before the `@` can only be the user.
         url.user = url.user.or(url.password.filter(|_| !args.from.contains("//:")));
-        url.password = Some(password(path)?);
+        url.password = Some(read_password_file(path)?);
     }
     for (option, file) in [("--ca-file", &args.ca_file), ("--cert-file", &args.cert_file)] {
         if file.is_some() && !url.has_tls {
@@ -464,7 +464,7 @@ fn options(
     Ok(Options {
         url,
         sentinel: args.sentinel,
-        sentinel_password: args.sentinel_password_file.as_deref().map(password).transpose()?,
+        sentinel_password: args.sentinel_password_file.as_deref().map(read_password_file).transpose()?,
         ca_file: args.ca_file,
         namespace: server.namespace.clone(),
         value_max_bytes: server.value_max_bytes,
@@ -480,16 +480,16 @@ fn options(
 }
 
 /// Reads the first line of a file.
-fn password(path: &Path) -> Result<String, CommandError> {
+fn read_password_file(path: &Path) -> Result<String, CommandError> {
     let bytes = secrets::read_file(path, PASSWORD_FILE_MAX_BYTES)
-        .map_err(|error| cannot("read", Path::new(&secrets::file_name(path)), &error))?;
+        .map_err(|error| file_error("read", Path::new(&secrets::file_name(path)), &error))?;
     let text = String::from_utf8_lossy(&bytes);
     let line = text.lines().next().filter(|line| !line.is_empty());
     let empty = || CommandError::usage(format!("the first line of {} is empty", path.display()));
     line.map(str::to_owned).ok_or_else(empty)
 }
 
-fn cannot(message: &str, path: &Path, error: &std::io::Error) -> CommandError {
+fn file_error(message: &str, path: &Path, error: &std::io::Error) -> CommandError {
     CommandError::unchanged(&codes::MIGRATION, format!("cannot {message} {}", path.display()))
         .cause(error.to_string())
 }

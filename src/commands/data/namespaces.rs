@@ -41,7 +41,7 @@ pub fn quotas(inventory: &Inventory, cluster: &ClusterName) -> BTreeMap<Namespac
 }
 
 /// Returns the registered pairs of each namespace.
-fn pairs(inventory: &Inventory, cluster: &ClusterName) -> BTreeMap<Namespace, Vec<PairRow>> {
+fn pairs_by_namespace(inventory: &Inventory, cluster: &ClusterName) -> BTreeMap<Namespace, Vec<PairRow>> {
     let mut all: BTreeMap<Namespace, Vec<PairRow>> = BTreeMap::new();
     for (id, slave) in inventory.slaves.iter().filter(|(_, slave)| slave.cluster == *cluster) {
         for pair in &slave.pairs {
@@ -58,7 +58,7 @@ pub async fn listing(session: &Session, cluster: &ClusterName) -> Result<Listing
     let mut server = Server::find(session, cluster.clone(), Namespace::default()).await?;
     let inventory = session.inventory()?;
     let quotas = quotas(&inventory, cluster);
-    let mut pairs = pairs(&inventory, cluster);
+    let mut pairs = pairs_by_namespace(&inventory, cluster);
     let mut names = stored_namespaces(session, &inventory, cluster).await?;
     names.extend(quotas.keys().chain(pairs.keys()).cloned());
     let mut listing = Listing::new(&["namespace", "keys", "size", "quota", "pairs"]);
@@ -162,7 +162,8 @@ pub async fn warn_of_empty_export(
 
 /// Says which namespace a command searched in vain, and which other namespaces have pairs.
 pub fn note_miss(session: &Session, cluster: &ClusterName, searched: &Namespace) {
-    let served = session.inventory().map(|inventory| pairs(&inventory, cluster)).unwrap_or_default();
+    let served =
+        session.inventory().map(|inventory| pairs_by_namespace(&inventory, cluster)).unwrap_or_default();
     let similar = served.keys().find(|other| other.as_str() == format!("{{{searched}}}"));
     let others: Vec<&str> = served.keys().filter(|other| *other != searched).map(Namespace::as_str).collect();
     let more = match similar {

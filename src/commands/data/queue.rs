@@ -9,7 +9,7 @@ use dkc_kv::Value;
 use super::sealed::{DecryptArgs, EncryptArgs};
 use super::server::{Server, fault, refused};
 use super::values::{Style, of_word, print_elements};
-use super::{answer, quoted, resp_args, texts};
+use super::{quoted, reply_integer, reply_strings, resp_args};
 use crate::arguments::Secret;
 use crate::behaviour::{Behaviour, DryRun, NoDryRun, Read, Remote};
 use crate::error::{CommandError, Exit};
@@ -17,7 +17,7 @@ use crate::session::Session;
 use crate::ui::numbers;
 
 /// Number of elements that `dump` fetches per request.
-const PAGE: u64 = 500;
+const DUMP_PAGE_ELEMENTS: u64 = 500;
 /// Maximum number of elements in one `pop`.
 const POP_MAX: u64 = 10_000;
 
@@ -196,7 +196,7 @@ async fn push(
     width: Width,
 ) -> Result<(), CommandError> {
     let line = resp_args(&["RPUSH", name]).into_iter().chain(values.into_iter().map(Bytes::from)).collect();
-    let length = answer(name, server.run(line).await?)?;
+    let length = reply_integer(name, server.run(line).await?)?;
     session.ui.say(&format!(
         "{}: {}",
         quoted(name.as_bytes()),
@@ -210,7 +210,7 @@ async fn pop(session: &Session, server: &mut Server, args: Pop, width: Width) ->
     elements_of(server, &args.queue, width).await?;
     let verb = if args.lifo { "RPOP" } else { "LPOP" };
     let count = (args.count * width as u64).to_string();
-    let mut taken = texts(server.run(resp_args(&[verb, &args.queue, &count])).await?);
+    let mut taken = reply_strings(server.run(resp_args(&[verb, &args.queue, &count])).await?);
     if width == Width::KeyAndValue && args.lifo {
         // `RPOP` returns the newest element first, so each value precedes its key.
         taken.chunks_mut(2).for_each(<[Vec<u8>]>::reverse);
@@ -237,7 +237,7 @@ fn in_elements(taken: Vec<Vec<u8>>, width: Width) -> Vec<(Option<Vec<u8>>, Vec<u
 
 /// Returns the number of queue elements. Fails for a key-queue whose list has an odd length.
 async fn elements_of(server: &mut Server, name: &str, width: Width) -> Result<u64, CommandError> {
-    let length = answer(name, server.run(resp_args(&["LLEN", name])).await?)? as u64;
+    let length = reply_integer(name, server.run(resp_args(&["LLEN", name])).await?)? as u64;
     if !length.is_multiple_of(width as u64) {
         let message = format!(
             "{} is not a key-queue: its list has {}",
@@ -301,10 +301,10 @@ async fn dump(session: &Session, server: &mut Server, args: Dump, width: Width) 
     let mut all = Vec::new();
     while (all.len() as u64) < args.limit {
         let at = all.len() as u64;
-        let count = PAGE.min(args.limit - at);
+        let count = DUMP_PAGE_ELEMENTS.min(args.limit - at);
         let (first, last) = (at * width_elements, (at + count) * width_elements - 1);
         let range = resp_args(&["LRANGE", &args.queue, &first.to_string(), &last.to_string()]);
-        let page = in_elements(texts(server.run(range).await?), width);
+        let page = in_elements(reply_strings(server.run(range).await?), width);
         let is_end = (page.len() as u64) < count;
         all.extend(page);
         if is_end {

@@ -25,7 +25,7 @@ use crate::session::Session;
 use crate::ui::{Format, Listing};
 
 /// The commands that delete or exchange all keys of a database. They need the confirmation word.
-const WHOLESALE: [&str; 3] = ["flushall", "flushdb", "swapdb"];
+const WHOLE_DATABASE_COMMANDS: [&str; 3] = ["flushall", "flushdb", "swapdb"];
 /// The commands that disturb other clients. They need a yes.
 const DISRUPTIVE: [&str; 7] = [
     "acl|deluser",
@@ -65,7 +65,7 @@ impl Args {
     pub fn is_changing(&self) -> bool {
         let name = self.name();
         dkc_resp::find_whole(name).is_some_and(|row| row.is_write)
-            || [&WHOLESALE[..], &DISRUPTIVE, &ADMINISTRATIVE].concat().contains(&name)
+            || [&WHOLE_DATABASE_COMMANDS[..], &DISRUPTIVE, &ADMINISTRATIVE].concat().contains(&name)
     }
 }
 
@@ -89,7 +89,7 @@ pub async fn run(
     let (arguments, name) = (args.bytes(), args.name());
     let request = dkc_resp::request(&arguments, 0).map_err(|reason| syntax_error(&args.words, &reason))?;
     if name == "select" && !session.console.is_in_transaction {
-        return select(session, cluster, &namespace, &args.words[1]);
+        return select_database(session, cluster, &namespace, &args.words[1]);
     }
     // DISCARD ends the open transaction, even if the session has moved to another namespace.
     let open = session.console.kept.clone().filter(|_| name == "discard");
@@ -127,7 +127,7 @@ pub async fn run(
 }
 
 /// Makes the namespace of a Redis database the session's own.
-fn select(
+fn select_database(
     session: &mut Session,
     cluster: &ClusterName,
     now: &Namespace,
@@ -154,7 +154,7 @@ fn confirm(
     name: &str,
 ) -> Result<(), CommandError> {
     let shown = name.replace('|', " ").to_uppercase();
-    if WHOLESALE.contains(&name) {
+    if WHOLE_DATABASE_COMMANDS.contains(&name) {
         let effect = match name {
             "flushall" => "deletes all keys of every database",
             "flushdb" => "deletes all keys",

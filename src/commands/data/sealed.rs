@@ -104,14 +104,14 @@ struct Sealer {
 
 impl Sealer {
     fn new(passphrase: &Secret, iterations: u32) -> Result<Sealer, CommandError> {
-        let salt: [u8; SALT_BYTES] = random()?;
+        let salt: [u8; SALT_BYTES] = random_bytes()?;
         let iterations = NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN);
         let head = [&MAGIC[..], &iterations.get().to_be_bytes(), &salt].concat();
         Ok(Sealer { head, key: key_of(passphrase, iterations, &salt) })
     }
 
     fn seal(&self, value: &[u8]) -> Result<Vec<u8>, CommandError> {
-        let nonce: [u8; NONCE_LEN] = random()?;
+        let nonce: [u8; NONCE_LEN] = random_bytes()?;
         let mut text = value.to_vec();
         self.key
             .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(&self.head), &mut text)
@@ -120,7 +120,7 @@ impl Sealer {
     }
 }
 
-fn random<const N: usize>() -> Result<[u8; N], CommandError> {
+fn random_bytes<const N: usize>() -> Result<[u8; N], CommandError> {
     let mut bytes = [0; N];
     let filled = SystemRandom::new().fill(&mut bytes);
     filled.map_err(|_| CommandError::bug("the system's random source failed"))?;

@@ -123,7 +123,7 @@ impl Server {
     /// Returns the version of a key of any type, or 0 if it does not exist. [`Server::run_together`] can
     /// watch this version.
     pub async fn version(&mut self, key: &str) -> Result<u64, CommandError> {
-        Ok(super::answer(key, self.run(super::resp_args(&[VERSION_WORD, key])).await?)? as u64)
+        Ok(super::reply_integer(key, self.run(super::resp_args(&[VERSION_WORD, key])).await?)? as u64)
     }
 
     /// Runs one RESP command. A fault in the reply becomes an error.

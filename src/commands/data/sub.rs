@@ -15,7 +15,7 @@ use super::companion::{remove_key, sub_keys};
 use super::sealed::{EncryptArgs, Opener};
 use super::server::{Server, fault, refused};
 use super::values::{Style, ValueArgs, document, shown};
-use super::{answer, quoted, resp_args, texts};
+use super::{quoted, reply_integer, reply_strings, resp_args};
 use crate::behaviour::{Behaviour, DryRun, NoDryRun, Read, Remote};
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
@@ -95,7 +95,7 @@ pub async fn run(session: &Session, server: &mut Server, command: SubCommand) ->
         SubCommand::Add { parent, keys } => {
             let names = keys.iter().map(|key| Bytes::from(key.clone()));
             let add = [Bytes::from_static(b"SADD"), sub_keys(&parent)?].into_iter().chain(names).collect();
-            let added = answer(&parent, server.run(add).await?)?;
+            let added = reply_integer(&parent, server.run(add).await?)?;
             session.ui.say(&format!(
                 "{}: {} added",
                 quoted(parent.as_bytes()),
@@ -118,7 +118,7 @@ pub async fn run(session: &Session, server: &mut Server, command: SubCommand) ->
             }
             let take_off =
                 [Bytes::from_static(b"SREM"), sub_keys(&parent)?].into_iter().chain(names).collect();
-            let removed = answer(&parent, server.run(take_off).await?)?;
+            let removed = reply_integer(&parent, server.run(take_off).await?)?;
             let shown = quoted(parent.as_bytes());
             if removed == 0 {
                 let message = format!("{shown} had no such sub-keys");
@@ -164,7 +164,7 @@ async fn set(server: &mut Server, parent: &str, key: &str, value: Vec<u8>) -> Re
 
 /// Returns the names of the parent's sub-keys, in byte order.
 async fn list(server: &mut Server, parent: &str) -> Result<Vec<Vec<u8>>, CommandError> {
-    Ok(texts(server.run(vec![Bytes::from_static(b"SMEMBERS"), sub_keys(parent)?]).await?))
+    Ok(reply_strings(server.run(vec![Bytes::from_static(b"SMEMBERS"), sub_keys(parent)?]).await?))
 }
 
 /// Replaces `old` with `new` in the parent's set of sub-keys. Fails if `old` is not in the set.
@@ -178,7 +178,7 @@ pub async fn rename_below(
     let line = |verb: &'static str, key: &str| {
         vec![Bytes::from_static(verb.as_bytes()), names.clone(), Bytes::from(key.to_owned())]
     };
-    if answer(parent, server.run(line("SISMEMBER", old)).await?)? == 0 {
+    if reply_integer(parent, server.run(line("SISMEMBER", old)).await?)? == 0 {
         let message = format!("{} is not a sub-key of {}", quoted(old.as_bytes()), quoted(parent.as_bytes()));
         return Err(CommandError::new(&codes::NO_KEY, message)
             .now("the key is renamed, the list of sub-keys is as it was"));
@@ -221,7 +221,7 @@ impl Tree {
             let mut answers =
                 server.run_together(commands, Vec::new()).await?.unwrap_or_default().into_iter();
             let value = answers.next().unwrap_or(Value::Nil);
-            let names = texts(answers.next().unwrap_or(Value::Nil));
+            let names = reply_strings(answers.next().unwrap_or(Value::Nil));
             let names = names.into_iter().filter_map(|name| String::from_utf8(name).ok());
             let below: Vec<_> = names.map(|name| (name, depth + 1)).collect();
             waiting.extend(below.into_iter().rev());
@@ -258,7 +258,7 @@ pub async fn print_tree(
             (None, _) => "value is not found".to_owned(),
         };
         match session.settings.output {
-            None => line(session, &branch.key, branch.depth, &label),
+            None => print_tree_line(session, &branch.key, branch.depth, &label),
             Some(_) => {
                 let row = vec![branch.depth.to_string(), branch.key.clone(), label];
                 let blob = value.as_deref().map(document);
@@ -275,7 +275,7 @@ pub async fn print_tree(
     if is_missing { Err(CommandError::silent(Exit::Failed)) } else { Ok(()) }
 }
 
-fn line(session: &Session, key: &str, depth: usize, label: &str) {
+fn print_tree_line(session: &Session, key: &str, depth: usize, label: &str) {
     let plus = if depth > 0 { "+" } else { "" };
     session.ui.data_line(&format!("{}{plus}{} => {label}", "  ".repeat(depth), quoted(key.as_bytes())));
 }

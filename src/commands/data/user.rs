@@ -8,7 +8,7 @@ use dkc_resp::settings::USERS;
 use serde::Serialize;
 
 use super::server::{Server, refused};
-use super::{answer, resp_args, texts};
+use super::{reply_integer, reply_strings, resp_args};
 use crate::arguments::Secret;
 use crate::commands::register::{NewPassword, print_password};
 use crate::error::CommandError;
@@ -58,7 +58,7 @@ pub async fn run(session: &Session, server: &mut Server, command: UserCommand) -
         UserCommand::List => list(session, server).await,
         UserCommand::Rm { user } => {
             user_name(user.as_bytes()).map_err(refused)?;
-            if answer(&user, server.run(resp_args(&["HDEL", USERS, &user])).await?)? == 0 {
+            if reply_integer(&user, server.run(resp_args(&["HDEL", USERS, &user])).await?)? == 0 {
                 return Err(refused(format!("there is no user {user}")).next("data user list"));
             }
             session.ui.say(&format!("user {user} removed"));
@@ -76,7 +76,7 @@ async fn set(
 ) -> Result<(), CommandError> {
     user_name(name.as_bytes()).map_err(refused)?;
     let version = server.version(USERS).await?;
-    let before = texts(server.run(resp_args(&["HGET", USERS, name])).await?).concat();
+    let before = reply_strings(server.run(resp_args(&["HGET", USERS, name])).await?).concat();
     let password = NewPassword::generate_if(wants_password)?;
     let added = password.as_ref().map(|password| format!(">{}", password.0));
     let rules = rules.iter().chain(&added).flat_map(|rules| rules.split_whitespace());
@@ -97,7 +97,7 @@ async fn set(
 
 async fn list(session: &Session, server: &mut Server) -> Result<(), CommandError> {
     let mut listing = Listing::new(&["user", "flags", "rights"]);
-    for [name, rules] in texts(server.run(resp_args(&["HGETALL", USERS])).await?).as_chunks().0 {
+    for [name, rules] in reply_strings(server.run(resp_args(&["HGETALL", USERS])).await?).as_chunks().0 {
         let (name, user) =
             (String::from_utf8_lossy(name).into_owned(), User::of_text(&String::from_utf8_lossy(rules)));
         listing.push(

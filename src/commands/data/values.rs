@@ -33,7 +33,8 @@ impl ValueArgs {
         match (&self.value, &self.file) {
             (Some(value), _) => of_word(session, value),
             (None, Some(file)) => {
-                let opened = std::fs::File::open(file).map_err(|error| cannot(error.to_string()))?;
+                let opened =
+                    std::fs::File::open(file).map_err(|error| unreadable_value_error(error.to_string()))?;
                 read_all(opened)
             }
             (None, None) => Err(CommandError::bug("the parser requires a value")),
@@ -60,15 +61,17 @@ fn interrupted_error() -> CommandError {
 
 fn read_all(from: impl std::io::Read) -> Result<Vec<u8>, CommandError> {
     let mut bytes = Vec::new();
-    from.take(VALUE_MAX_BYTES + 1).read_to_end(&mut bytes).map_err(|error| cannot(error.to_string()))?;
+    from.take(VALUE_MAX_BYTES + 1)
+        .read_to_end(&mut bytes)
+        .map_err(|error| unreadable_value_error(error.to_string()))?;
     if bytes.len() as u64 > VALUE_MAX_BYTES {
-        Err(cannot(format!("larger than {VALUE_MAX_BYTES} bytes")))
+        Err(unreadable_value_error(format!("larger than {VALUE_MAX_BYTES} bytes")))
     } else {
         Ok(bytes)
     }
 }
 
-fn cannot(cause: String) -> CommandError {
+fn unreadable_value_error(cause: String) -> CommandError {
     CommandError::unchanged(&codes::FILE_UNREADABLE, "cannot read the value").cause(cause)
 }
 

@@ -74,7 +74,7 @@ async fn watch(
                     let changes: Vec<Change> = changes.collect();
                     if let Some(cause) = changes.iter().find_map(|change| change.gap_cause(ChangeForm::Full))
                     {
-                        return Err(gap(cluster, &cause));
+                        return Err(gap_error(cluster, &cause));
                     }
                     session.ui.data(
                         &changes
@@ -84,7 +84,7 @@ async fn watch(
                     );
                 }
                 Page::End => break,
-                Page::Gap => return Err(gap(cluster, GAP_CAUSES)),
+                Page::Gap => return Err(gap_error(cluster, GAP_CAUSES)),
             }
         }
         if std::mem::take(&mut is_first) || reached.as_ref().is_none_or(|item| item.position != next.position)
@@ -105,7 +105,7 @@ async fn watch(
 const GAP_CAUSES: &str = "the reader was too slow or away for too long, servers crashed, or the position is from \
                           another cluster or from before this one was created again";
 
-fn gap(cluster: &ClusterName, cause: &str) -> CommandError {
+fn gap_error(cluster: &ClusterName, cause: &str) -> CommandError {
     CommandError::new(
         &codes::DATA_REFUSED,
         format!("{cluster} no longer has all changes after the last marker"),

@@ -18,27 +18,27 @@ use crate::commands::{data, help};
 use crate::error::{Exit, Language, codes};
 
 /// The first line of every page. It warns editors that the file is generated.
-const ORIGIN: &str = "<!-- Generated: UPDATE=1 cargo test -p dkc generate -->\n\n";
+const GENERATED_NOTICE: &str = "<!-- Generated: UPDATE=1 cargo test -p dkc generate -->\n\n";
 
 /// Returns the path (relative to the repository) and the text of every page.
 pub fn pages(program: &Command) -> Vec<(String, String)> {
     let english = [
-        ("commands", commands(program)),
+        ("commands", commands_page(program)),
         ("redis-commands", redis_commands()),
-        ("parameters", parameters()),
+        ("parameters", parameters_page()),
         ("exit-statuses", exit_statuses()),
-        ("states", states()),
-        ("limits", limits()),
-        ("metrics", metrics()),
-        ("errors", errors("Error ids", "Exit status", Language::English)),
+        ("states", states_page()),
+        ("limits", limits_page()),
+        ("metrics", metrics_page()),
+        ("errors", errors_page("Error ids", "Exit status", Language::English)),
     ];
-    let japanese = errors("エラー ID", "終了ステータス", Language::Japanese);
+    let japanese = errors_page("エラー ID", "終了ステータス", Language::Japanese);
     let paths = english.into_iter().map(|(name, text)| (format!("docs/src/reference/{name}.md"), text));
     let pages = paths.chain([("docs/ja/src/reference/errors.md".to_owned(), japanese)]);
-    pages.map(|(path, text)| (path, format!("{ORIGIN}{text}"))).collect()
+    pages.map(|(path, text)| (path, format!("{GENERATED_NOTICE}{text}"))).collect()
 }
 
-fn commands(program: &Command) -> String {
+fn commands_page(program: &Command) -> String {
     let mut page = String::from(
         "# Commands\n\nThe same words work as arguments of `dkc`, at its prompt, in files and on standard input. \
          At the prompt you can abbreviate a word to any unambiguous prefix. A TIME is written \
@@ -48,12 +48,12 @@ fn commands(program: &Command) -> String {
     let mut program = without_own_help(program.clone());
     program.build();
     let of_all = program.get_arguments().filter(|arg| arg.get_help_heading() == Some(EVERYWHERE));
-    of_all.for_each(|arg| option(&mut page, arg));
+    of_all.for_each(|arg| append_option(&mut page, arg));
     for (task, verbs) in help::TASKS {
         let _ = write!(page, "\n## {task}\n");
         for (verb, _) in *verbs {
             let verb = program.find_subcommand(verb).expect("the overview has verbs only");
-            command(&mut page, verb, "###", "");
+            append_command(&mut page, verb, "###", "");
         }
     }
     page
@@ -66,10 +66,10 @@ fn without_own_help(command: Command) -> Command {
 
 /// Appends the section of one command, followed by the sections of its subcommands. `mark` is the Markdown
 /// heading prefix, and `before` holds the names of the parent commands.
-fn command(page: &mut String, clap_command: &Command, mark: &str, before: &str) {
+fn append_command(page: &mut String, clap_command: &Command, mark: &str, before: &str) {
     let name = format!("{before}{}", clap_command.get_name());
     let text = clap_command.get_about().map(|text| text.to_string()).unwrap_or_default();
-    let _ = write!(page, "\n{mark} {name}\n\n{}.\n", escape(&text));
+    let _ = write!(page, "\n{mark} {name}\n\n{}.\n", escape_markdown(&text));
     let nouns: Vec<&Command> = clap_command.get_subcommands().filter(|noun| !noun.is_hide_set()).collect();
     let own: Vec<&Arg> =
         clap_command.get_arguments().filter(|arg| !arg.is_hide_set() && !arg.is_global_set()).collect();
@@ -77,15 +77,15 @@ fn command(page: &mut String, clap_command: &Command, mark: &str, before: &str) 
         let usage = clap_command.clone().render_usage().to_string();
         let _ = write!(page, "\n```text\n{}\n```\n", usage.trim_start_matches("Usage: "));
         page.push_str(if own.is_empty() { "" } else { "\n" });
-        own.into_iter().for_each(|arg| option(page, arg));
+        own.into_iter().for_each(|arg| append_option(page, arg));
     }
     if nouns.is_empty() {
-        examples(page, clap_command);
+        append_examples(page, clap_command);
     }
-    nouns.into_iter().for_each(|noun| command(page, noun, "####", &format!("{name} ")));
+    nouns.into_iter().for_each(|noun| append_command(page, noun, "####", &format!("{name} ")));
 }
 
-fn examples(page: &mut String, clap_command: &Command) {
+fn append_examples(page: &mut String, clap_command: &Command) {
     let ending = clap_command.get_after_help().map(|text| text.to_string()).unwrap_or_default();
     if let Some(lines) = ending.split("\n\n").find_map(|section| section.strip_prefix("EXAMPLES\n")) {
         let _ = write!(page, "\n```text\n{}\n```\n", unindent(lines));
@@ -98,10 +98,10 @@ fn unindent(text: &str) -> String {
 }
 
 /// Appends one argument as a list item.
-fn option(page: &mut String, arg: &Arg) {
+fn append_option(page: &mut String, arg: &Arg) {
     let short = arg.get_short().map(|short| format!("`-{short}`, ")).unwrap_or_default();
     let help = arg.get_help().map(|help| help.to_string()).unwrap_or_default();
-    let _ = write!(page, "- {short}`{arg}`: {}", escape(&help));
+    let _ = write!(page, "- {short}`{arg}`: {}", escape_markdown(&help));
     let values: Vec<String> = arg
         .get_possible_values()
         .iter()
@@ -121,7 +121,7 @@ fn option(page: &mut String, arg: &Arg) {
 }
 
 /// Escapes the characters that Markdown would interpret.
-fn escape(text: &str) -> String {
+fn escape_markdown(text: &str) -> String {
     let text = text.replace('|', "\\|").replace('<', "&lt;");
     text.replace('*', "\\*")
 }
@@ -147,7 +147,7 @@ fn redis_commands() -> String {
     page
 }
 
-fn parameters() -> String {
+fn parameters_page() -> String {
     let mut page = String::from(
         "# Parameters\n\nSet them for a configuration group (`modify config -n prod KEY=VALUE`) or for one cluster \
          (`modify cluster -n c0 --config KEY=VALUE`); `show config` lists the values in use and where each was set. Then run \
@@ -171,7 +171,7 @@ fn parameters() -> String {
             }
             _ => parameter.allowed(),
         };
-        let explanation = escape(parameter.explanation);
+        let explanation = escape_markdown(parameter.explanation);
         let _ = writeln!(page, "| `{name}` | `{default}` | {unit} | {range} | {change} | {explanation} |");
     }
     page
@@ -196,7 +196,7 @@ fn exit_statuses() -> String {
          (`man dkc-start`, `help start`) lists the statuses that it can return.\n\n| status | meaning |\n|---|---|\n",
     );
     for exit in Exit::ALL {
-        let _ = writeln!(page, "| {} | {} |", exit.number(), escape(exit.meaning()));
+        let _ = writeln!(page, "| {} | {} |", exit.number(), escape_markdown(exit.meaning()));
     }
     page.push_str(
         "\n## The daemon\n\nThe daemon of a node, `dkcd`, has its own statuses. You see them in `status`, in `logs` and \
@@ -208,7 +208,7 @@ fn exit_statuses() -> String {
     page
 }
 
-fn states() -> String {
+fn states_page() -> String {
     let mut page = String::from(
         "# States\n\n`status` shows these states for clusters, servers and slaves. They are listed from best to \
          worst, and a summary shows the worst. dkc never guesses a state: a host that does not answer is `unknown`, never `stopped`.\n\n\
@@ -220,7 +220,7 @@ fn states() -> String {
     page
 }
 
-fn limits() -> String {
+fn limits_page() -> String {
     let mut page = String::from(
         "# Limits\n\nThese are the limits that operators and applications can reach. Unless the table says otherwise, \
          a request that exceeds a limit fails with an error and changes nothing.\n\n\
@@ -233,7 +233,7 @@ fn limits() -> String {
     page
 }
 
-fn metrics() -> String {
+fn metrics_page() -> String {
     let mut page = String::from(
         "# Metrics\n\nThe `metrics` command reads these from a node's control socket, in Prometheus' text format. With `metrics_port` \
          (servers) or `slave_metrics_port` (slaves) the node also serves them at `http://127.0.0.1:PORT/metrics`. \
@@ -254,7 +254,7 @@ fn metrics() -> String {
 }
 
 /// Renders the page of error ids in one language, with the texts that `explain` prints.
-fn errors(heading: &str, exit_word: &str, language: Language) -> String {
+fn errors_page(heading: &str, exit_word: &str, language: Language) -> String {
     let mut all = codes::ALL.to_vec();
     all.sort_by_key(|code| code.number);
     let mut page = format!("# {heading}\n");
@@ -265,7 +265,7 @@ fn errors(heading: &str, exit_word: &str, language: Language) -> String {
             "\n## {code}\n\n{exit_word} {}: {}\n\n{}\n",
             exit.number(),
             exit.meaning_in(language),
-            escape(code.words(language))
+            escape_markdown(code.words(language))
         );
     }
     page

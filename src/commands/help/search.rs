@@ -18,7 +18,7 @@ struct Entry {
     details: String,
 }
 
-fn entries(command: &Command, above: &str, all: &mut Vec<Entry>) {
+fn collect_entries(command: &Command, above: &str, all: &mut Vec<Entry>) {
     for page in command.get_subcommands().filter(|page| !page.is_hide_set()) {
         let name = format!("{above}{}", page.get_name());
         let text =
@@ -44,7 +44,7 @@ fn entries(command: &Command, above: &str, all: &mut Vec<Entry>) {
                 ),
             }
         }
-        entries(page, &format!("{name} "), all);
+        collect_entries(page, &format!("{name} "), all);
     }
 }
 
@@ -58,7 +58,7 @@ fn commands_for_spelling(word: &str) -> Vec<&'static str> {
 /// Returns the entries that have all the words, best first: in the name, in the summary, and in the details.
 fn find(root: &Command, words: &[String]) -> Vec<Entry> {
     let mut all = Vec::new();
-    entries(root, "", &mut all);
+    collect_entries(root, "", &mut all);
     all.extend(PARAMETERS.iter().map(|parameter| Entry {
         name: parameter.name.into(),
         summary: format!("parameter: {}", parameter.explanation),

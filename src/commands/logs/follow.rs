@@ -36,7 +36,7 @@ pub async fn run(
     lines: u32,
     since: Option<SystemTime>,
 ) -> Result<(), CommandError> {
-    check(session, nodes)?;
+    check_followable(session, nodes)?;
     let inventory = session.inventory()?;
     operation::connect(session, &inventory, nodes).await;
     let hosts = by_host(&inventory, nodes);
@@ -59,7 +59,7 @@ pub async fn run(
     Err(CommandError::new(&codes::UNREACHABLE, "logs: no host is followed any more").causes(failures))
 }
 
-fn check(session: &Session, nodes: &[NodeName]) -> Result<(), CommandError> {
+fn check_followable(session: &Session, nodes: &[NodeName]) -> Result<(), CommandError> {
     if nodes.len() > FOLLOWED_MAX {
         let message = format!("logs: {} nodes, and at most {FOLLOWED_MAX} are followed at once", nodes.len());
         return Err(CommandError::usage(message).next("name some of them with --no or --id"));

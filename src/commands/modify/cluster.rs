@@ -34,7 +34,7 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
         name: session.cluster_name(args.of.name.as_ref())?,
         replicas: args.replicas,
         tablets: args.tablets,
-        config: super::change(config, !detach.is_empty()),
+        config: super::field_change(config, !detach.is_empty()),
         set,
         unset,
     };

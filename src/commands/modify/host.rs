@@ -3,7 +3,7 @@
 use dkc_base::ids::HostAddress;
 use dkc_inventory::edit::{self, ModifyHost};
 
-use super::change;
+use super::field_change;
 use crate::error::CommandError;
 use crate::session::Session;
 
@@ -61,15 +61,15 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let is_reset = |field| args.reset.contains(&field);
     let list = |values: Vec<String>| (!values.is_empty()).then_some(values);
     let request = ModifyHost {
-        user: change(args.user, is_reset(Field::User)),
-        port: change(args.port, is_reset(Field::Port)),
-        group: change(list(args.group), is_reset(Field::Group)),
-        host_key: change(list(args.host_key), is_reset(Field::HostKey)),
-        accept_new: change(args.accept_new, false),
-        sudo_password: change(args.sudo_password, false),
-        data_dir: change(args.data_dir, is_reset(Field::DataDir)),
-        zone: change(args.zone, is_reset(Field::Zone)),
-        local: change(args.local, false),
+        user: field_change(args.user, is_reset(Field::User)),
+        port: field_change(args.port, is_reset(Field::Port)),
+        group: field_change(list(args.group), is_reset(Field::Group)),
+        host_key: field_change(list(args.host_key), is_reset(Field::HostKey)),
+        accept_new: field_change(args.accept_new, false),
+        sudo_password: field_change(args.sudo_password, false),
+        data_dir: field_change(args.data_dir, is_reset(Field::DataDir)),
+        zone: field_change(args.zone, is_reset(Field::Zone)),
+        local: field_change(args.local, false),
         hosts: args.hosts,
     };
     session.edit(|inventory| {

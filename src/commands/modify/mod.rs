@@ -47,7 +47,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 }
 
 /// Combines a flag and `--reset` for one field.
-fn change<T>(given: Option<T>, is_reset: bool) -> Change<T> {
+fn field_change<T>(given: Option<T>, is_reset: bool) -> Change<T> {
     match given {
         Some(value) => Change::Set(value),
         None if is_reset => Change::Reset,

@@ -4,7 +4,7 @@ use dkc_base::ids::{Namespace, NodeAddress, SlaveId};
 use dkc_cluster::config::{Emulation, Protocol, UpstreamWrites};
 use dkc_inventory::edit::{self, ModifyPair, OldPassword};
 
-use super::change;
+use super::field_change;
 use crate::commands::register::{
     NewPassword, ReadPolicyArgs, UpstreamAccessArgs, edit_pair, protocol, upstream, upstream_writes,
 };
@@ -77,18 +77,21 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
         new_listen: args.new_listen,
         protocol: args.protocol,
         namespace: args.namespace,
-        upstream: change(args.upstream, args.reset.contains(&Field::Upstream)),
+        upstream: field_change(args.upstream, args.reset.contains(&Field::Upstream)),
         upstream_writes: args.upstream_writes,
         upstream_access: args.access.into(),
         staleness_max_ms: args.near.staleness_max_ms(),
         cache: args.near.cache(),
-        password: change(password.as_ref().map(NewPassword::hash), args.reset.contains(&Field::Password)),
+        password: field_change(
+            password.as_ref().map(NewPassword::hash),
+            args.reset.contains(&Field::Password),
+        ),
     };
     let old = match (args.keep_old_password, args.reset.contains(&Field::OldPassword)) {
         (true, _) => OldPassword::Keep,
         (false, true) => OldPassword::Drop,
         (false, false) => OldPassword::Unchanged,
     };
-    let emulate = change(args.emulate, args.reset.contains(&Field::Emulate));
+    let emulate = field_change(args.emulate, args.reset.contains(&Field::Emulate));
     edit_pair(session, password, |inventory| edit::modify_pair_with(inventory, &request, old, &emulate))
 }

@@ -3,7 +3,7 @@
 use dkc_base::ids::{HostAddress, SlaveId};
 use dkc_inventory::edit::{self, ModifySlave};
 
-use super::change;
+use super::field_change;
 use crate::arguments::{CLUSTER, OfCluster};
 use crate::error::CommandError;
 use crate::session::Session;
@@ -25,6 +25,7 @@ pub struct Args {
 }
 
 pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let request = ModifySlave { id: args.id, cluster: args.of.name, host: change(args.host, args.here) };
+    let request =
+        ModifySlave { id: args.id, cluster: args.of.name, host: field_change(args.host, args.here) };
     session.edit(|inventory| edit::modify_slave(inventory, &request))
 }

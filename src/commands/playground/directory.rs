@@ -60,7 +60,7 @@ impl PlaygroundDir {
 
     /// Returns all playgrounds of this user.
     pub fn all() -> Result<Vec<Self>, PlaygroundDirError> {
-        let parent = parent();
+        let parent = parent_directory();
         if !parent.exists() {
             return Ok(Vec::new());
         }
@@ -76,7 +76,7 @@ impl PlaygroundDir {
     /// Locks the parent directory, so that only one playground at a time chooses its ports.
     pub fn lock_all(&self) -> Result<Flock<File>, PlaygroundDirError> {
         let lock = |file| Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, errno)| errno.into());
-        File::open(parent()).and_then(lock).map_err(file_error("lock", &parent()))
+        File::open(parent_directory()).and_then(lock).map_err(file_error("lock", &parent_directory()))
     }
 
     pub fn dir(&self) -> &Path {
@@ -155,7 +155,7 @@ fn stop(dir: &Path) -> Result<(), PlaygroundDirError> {
     }
 }
 
-fn parent() -> PathBuf {
+fn parent_directory() -> PathBuf {
     std::env::temp_dir().join(format!("dkc-play-{}", nix::unistd::geteuid()))
 }
 
@@ -178,7 +178,7 @@ fn make_unique() -> Result<PathBuf, PlaygroundDirError> {
 }
 
 fn make_parent() -> Result<PathBuf, PlaygroundDirError> {
-    let dir = parent();
+    let dir = parent_directory();
     match DirBuilder::new().mode(0o700).create(&dir) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(file_error("make", &dir)(error)),
         _ => check_parent(&dir).map(|()| dir),

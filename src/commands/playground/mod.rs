@@ -83,19 +83,19 @@ impl Args {
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     match args.action {
         Some(PlaygroundAction::List) => list(session),
-        Some(PlaygroundAction::Down) => down(session),
-        None | Some(PlaygroundAction::Up) => up(session, &args).await,
+        Some(PlaygroundAction::Down) => remove_unused_playgrounds(session),
+        None | Some(PlaygroundAction::Up) => run_playground(session, &args).await,
     }
 }
 
 /// Creates a playground, runs its prompt and removes it. On an early return, dropping the [`PlaygroundDir`]
 /// removes it.
-async fn up(session: &mut Session, args: &Args) -> Result<(), CommandError> {
+async fn run_playground(session: &mut Session, args: &Args) -> Result<(), CommandError> {
     if session.is_playground {
         return Err(CommandError::unchanged(&codes::REFUSED, "already inside a playground"));
     }
     let (mut inner, mut place) = start(session, args).await?;
-    let exit = play(session, &mut inner, &place, args).await;
+    let exit = run_command_loop(session, &mut inner, &place, args).await;
     inner.close().await;
     if !args.keep {
         session.ui.say("playground: stopping and removing it");
@@ -114,7 +114,9 @@ async fn start(session: &Session, args: &Args) -> Result<(Session, PlaygroundDir
             place.keep();
         }
         let mut inner = inner_session(session, &place);
-        let Err(error) = make(&mut inner, &place, args, port_offset).await else { return Ok((inner, place)) };
+        let Err(error) = deploy_and_start(&mut inner, &place, args, port_offset).await else {
+            return Ok((inner, place));
+        };
         inner.close().await;
         // A playground that failed to start is not worth keeping.
         place.remove_now().map_err(playground_error)?;
@@ -153,7 +155,7 @@ fn is_port_conflict(error: &CommandError) -> bool {
 }
 
 /// Registers, deploys and starts, as an operator would.
-async fn make(
+async fn deploy_and_start(
     inner: &mut Session,
     place: &PlaygroundDir,
     args: &Args,
@@ -165,7 +167,7 @@ async fn make(
     })?;
     let (servers, slaves) = ports.split_at(usize::from(args.servers));
     let locked = inner.lock()?;
-    let mut inventory = inventory(&locked.load()?, &place.data_dir(), servers, slaves)?;
+    let mut inventory = build_inventory(&locked.load()?, &place.data_dir(), servers, slaves)?;
     if !slaves.is_empty() && !args.no_redis {
         inventory = with_redis_pair(&inventory, place, port_offset)?;
     }
@@ -191,7 +193,7 @@ fn cluster_name() -> ClusterName {
 
 /// Builds the inventory of a playground: one local host, one cluster, and its slaves with a memcached pair
 /// each.
-fn inventory(
+fn build_inventory(
     empty: &Inventory,
     data_dir: &Path,
     servers: &[u16],
@@ -270,8 +272,8 @@ fn free_ports(count: u16, offset: u16) -> Option<Vec<u16>> {
 }
 
 /// Runs the playground's command loop, which prompts on a terminal and otherwise reads standard input.
-async fn play(outer: &Session, inner: &mut Session, place: &PlaygroundDir, args: &Args) -> Exit {
-    introduce(inner, place, args);
+async fn run_command_loop(outer: &Session, inner: &mut Session, place: &PlaygroundDir, args: &Args) -> Exit {
+    print_introduction(inner, place, args);
     inner.defaults = outer.defaults.clone();
     inner.settings = outer.defaults.clone();
     inner.shows_plans = true;
@@ -282,7 +284,7 @@ async fn play(outer: &Session, inner: &mut Session, place: &PlaygroundDir, args:
     (inner.command_loop)(inner).await
 }
 
-fn introduce(inner: &Session, place: &PlaygroundDir, args: &Args) {
+fn print_introduction(inner: &Session, place: &PlaygroundDir, args: &Args) {
     let inventory = inner.inventory().unwrap_or_default();
     let addresses = |protocol: Protocol| -> Vec<&str> {
         let pairs = inventory.slaves.values().flat_map(|slave| &slave.pairs);
@@ -324,7 +326,7 @@ fn list(session: &Session) -> Result<(), CommandError> {
 }
 
 /// Removes kept and abandoned playgrounds, but none that a shell is using.
-fn down(session: &Session) -> Result<(), CommandError> {
+fn remove_unused_playgrounds(session: &Session) -> Result<(), CommandError> {
     let dirs = PlaygroundDir::all().map_err(playground_error)?;
     let (in_use, kept): (Vec<PlaygroundDir>, Vec<PlaygroundDir>) =
         dirs.into_iter().partition(PlaygroundDir::is_in_use);

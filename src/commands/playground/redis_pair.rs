@@ -104,7 +104,7 @@ mod tests {
     /// The inventory of a playground with two slaves, without and with the built-in pair.
     fn playground() -> (RedisPair, Inventory, Inventory) {
         let (empty, data) = (Inventory::default(), Path::new("/data"));
-        let plain = super::super::inventory(&empty, data, &[18020], &[18023, 18024]).unwrap();
+        let plain = super::super::build_inventory(&empty, data, &[18020], &[18023, 18024]).unwrap();
         let pair = RedisPair::new(REDIS.into());
         let with_pair = pair.add_to(&plain).unwrap();
         (pair, plain, with_pair)

@@ -80,7 +80,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         return session.exit_if_pending(true);
     }
     session.confirm_word("This operation discards the writes of the entry.", &word)?;
-    save(&path, &entry).map_err(|error| {
+    save_failed_entry(&path, &entry).map_err(|error| {
         CommandError::new(
             &codes::ENTRY_FILE,
             format!("repair skip: cannot write {}: {error}", path.display()),
@@ -95,7 +95,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 
 /// Writes the entry to `path`. An existing file is replaced only if it holds the same entry, so that the
 /// command can be repeated.
-fn save(path: &Path, entry: &FailedEntry) -> std::io::Result<()> {
+fn save_failed_entry(path: &Path, entry: &FailedEntry) -> std::io::Result<()> {
     let is_same = |text: Vec<u8>| {
         serde_json::from_slice(&text).is_ok_and(|item: FailedEntry| item.entry == entry.entry)
     };

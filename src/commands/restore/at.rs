@@ -84,13 +84,13 @@ pub fn compute(session: &Session, args: &Args, moment: Moment) -> Result<Tempora
     manifest.recovered.iter().for_each(|missing| session.ui.warn(missing));
     if manifest.records() == 0 {
         computed.discard(session, false);
-        return Err(empty(args, &cluster, &runs, at_ms));
+        return Err(no_records_error(args, &cluster, &runs, at_ms));
     }
     Ok(computed)
 }
 
 /// Returns the error for a moment without records.
-fn empty(args: &Args, cluster: &ClusterName, runs: &[Run], at_ms: u64) -> CommandError {
+fn no_records_error(args: &Args, cluster: &ClusterName, runs: &[Run], at_ms: u64) -> CommandError {
     let is_selective = args.live.into_live || args.namespace.is_some() || !args.prefix.is_empty();
     let keys = if is_selective { "none of the selected keys" } else { "no keys" };
     let next = match runs.iter().filter_map(Run::window).map(|(_, to_ms)| to_ms).rfind(|to_ms| *to_ms < at_ms)
@@ -192,7 +192,7 @@ impl Replay<'_> {
                 !session.interrupt.is_requested()
             },
         };
-        let written = write(session, &fold, &unfinished, &computed.name);
+        let written = write_folded_backup(session, &fold, &unfinished, &computed.name);
         progress.end(&task, "the base and its changes", written.is_ok());
         if written.is_err() {
             let _ = archive::remove_unfinished(&computed.place);
@@ -201,7 +201,7 @@ impl Replay<'_> {
     }
 }
 
-fn write(
+fn write_folded_backup(
     session: &Session,
     fold: &Fold<'_>,
     unfinished: &UnfinishedBackup,

@@ -53,7 +53,7 @@ pub async fn run(session: &mut Session, args: &Args) -> Result<(), CommandError>
     let (progress, task) = (session.ui.progress(session.settings.output), format!("lookup in {cluster}"));
     progress.begin(&task, records.from.records);
     let on_progress = |done| progress.advance(&task, done, "records");
-    let counts = count(session, cluster, source.backup(), &mut records, on_progress).await;
+    let counts = count_selected_keys(session, cluster, source.backup(), &mut records, on_progress).await;
     progress.end(&task, &numbers::count(records.from.records, "record"), counts.is_ok());
     let (counts, growth) = counts?;
     let (inventory, observed) = operation::observe_cluster(session, "restore", cluster).await?;
@@ -89,7 +89,7 @@ pub async fn run(session: &mut Session, args: &Args) -> Result<(), CommandError>
 }
 
 /// Looks up every selected key in the cluster, and corrects the number of records in `wanted`.
-async fn count(
+async fn count_selected_keys(
     session: &Session,
     cluster: &ClusterName,
     backup: &Backup,

@@ -23,16 +23,16 @@ pub const COLUMNS: [&str; 9] =
 /// Minimum terminal width for all table columns. A narrower terminal omits some, so that each node fits on
 /// one line.
 const ALL_COLUMNS_MIN: u16 = 120;
-const STATUS: usize = 1;
-const RING: usize = 3;
-const DETAILS: usize = 8;
+const STATUS_COLUMN: usize = 1;
+const RING_COLUMN: usize = 3;
+const DETAILS_COLUMN: usize = 8;
 /// Words in a member's ring state that are normal, or that the `status` column already conveys.
 const NORMAL_STATES: [&str; 6] = ["SERVICE IN", "UP", "DOWN", "n/a", "Nothing", "NoSuspend"];
 
 /// Trims the table for a terminal that is `columns` wide. Drops the [`NORMAL_STATES`] words, and on a narrow
 /// terminal some columns.
 pub fn spare(listing: &mut Listing, columns: u16) {
-    for state in listing.rows.iter_mut().filter_map(|row| row.get_mut(RING)) {
+    for state in listing.rows.iter_mut().filter_map(|row| row.get_mut(RING_COLUMN)) {
         *state = unusual_of(state);
     }
     if columns < ALL_COLUMNS_MIN {
@@ -49,7 +49,9 @@ fn unusual_of(state: &str) -> String {
 
 /// Returns whether the row of a server or a registered slave shows a running node with nothing to report.
 pub fn is_normal(row: &[String]) -> bool {
-    row[STATUS] == State::Running.to_string() && unusual_of(&row[RING]).is_empty() && row[DETAILS].is_empty()
+    row[STATUS_COLUMN] == State::Running.to_string()
+        && unusual_of(&row[RING_COLUMN]).is_empty()
+        && row[DETAILS_COLUMN].is_empty()
 }
 
 /// Shortens a long list of rows. Unusual rows are kept, and the rest are counted by status, as in `997
@@ -64,7 +66,7 @@ pub fn collapse_rows(
     }
     let (normal, mut shown): (Vec<_>, Vec<_>) = rows.into_iter().partition(|row| is_normal(row));
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    normal.iter().for_each(|row| *counts.entry(&row[STATUS]).or_default() += 1);
+    normal.iter().for_each(|row| *counts.entry(&row[STATUS_COLUMN]).or_default() += 1);
     for (status, count) in counts {
         let mut row = vec![format!("{count} {noun}"), status.to_owned(), "(-o table lists them)".to_owned()];
         row.resize(COLUMNS.len(), String::new());
@@ -129,9 +131,9 @@ pub fn server_row(server: &ServerReport) -> Vec<String> {
         server.state.clone().unwrap_or_default(),
         load.unwrap_or_default(),
         records.map(|count| count.to_string()).unwrap_or_default(),
-        memory(server.long.as_deref()),
-        uptime(server.long.as_deref()),
-        details(
+        memory_cell(server.long.as_deref()),
+        uptime_cell(server.long.as_deref()),
+        details_cell(
             &server.why,
             &last_seen(server.silent_s).or(server.notice.clone()),
             recent_restarts(server.restarts, server.long.as_deref()),
@@ -148,9 +150,9 @@ pub fn slave_row(slave: &SlaveReport) -> Vec<String> {
     let mut row = vec![format!("slave {}", slave.id), slave.status.to_string()];
     row.push(slave.address.clone().unwrap_or_default());
     row.resize(COLUMNS.len() - 3, String::new());
-    row.push(memory(slave.long.as_deref()));
-    row.push(uptime(slave.long.as_deref()));
-    row.push(details(&slave.why, &slave.notice, recent_restarts(slave.restarts, slave.long.as_deref())));
+    row.push(memory_cell(slave.long.as_deref()));
+    row.push(uptime_cell(slave.long.as_deref()));
+    row.push(details_cell(&slave.why, &slave.notice, recent_restarts(slave.restarts, slave.long.as_deref())));
     row
 }
 
@@ -180,7 +182,7 @@ fn recent_restarts(restarts: u64, status: Option<&NodeStatus>) -> u64 {
 
 /// Builds the `what` column from the reason for the current state, any notice, and the restart count.
 /// Restarts are shown because a healthy node may have crashed often before.
-fn details(reason: &Option<String>, notice: &Option<String>, restarts: u64) -> String {
+fn details_cell(reason: &Option<String>, notice: &Option<String>, restarts: u64) -> String {
     let times = match restarts {
         0 => None,
         1 => Some("restarted once".to_owned()),
@@ -189,11 +191,11 @@ fn details(reason: &Option<String>, notice: &Option<String>, restarts: u64) -> S
     reason.iter().chain(notice).chain(&times).cloned().collect::<Vec<_>>().join("; ")
 }
 
-fn memory(status: Option<&NodeStatus>) -> String {
+fn memory_cell(status: Option<&NodeStatus>) -> String {
     status.map(numbers::memory).unwrap_or_default()
 }
 
-fn uptime(status: Option<&NodeStatus>) -> String {
+fn uptime_cell(status: Option<&NodeStatus>) -> String {
     status.map(|status| duration(status.uptime_s)).unwrap_or_default()
 }
 
@@ -309,7 +311,7 @@ mod tests {
         };
         let names = |count: usize| {
             let rows = collapse_rows((0..count).map(row).collect(), "servers", is_normal);
-            Vec::from_iter(rows.iter().map(|row| format!("{} {}", row[0], row[STATUS])))
+            Vec::from_iter(rows.iter().map(|row| format!("{} {}", row[0], row[STATUS_COLUMN])))
         };
         assert_eq!(names(1000), ["3 stopped", "5 running", "7 running", "997 servers running"]);
         assert_eq!(names(LISTED_MAX).len(), LISTED_MAX);

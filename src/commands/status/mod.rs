@@ -144,7 +144,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     if let Some(since) = args.since {
         return since::run(session, &args, since).await;
     }
-    let Some(interval) = args.watch else { return once(session, &args).await };
+    let Some(interval) = args.watch else { return report_once(session, &args).await };
     if let Some(name) = in_full_screen(session, &args)? {
         return top::run(session, top::Args { of: OfCluster { name: Some(name) }, interval, count: None })
             .await;
@@ -152,7 +152,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let interrupt = session.interrupt.clone();
     let watching = async {
         loop {
-            match once(session, &args).await {
+            match report_once(session, &args).await {
                 Err(error) if !error.is_silent => return Err(error),
                 _ => session.ui.data_line(""),
             }
@@ -181,7 +181,8 @@ pub async fn summary_line(session: &mut Session, name: &ClusterName) -> Result<S
     // After a change, leaderships may still be moving to the new members, so wait for them.
     let until = Instant::now() + LEADERS_SPREAD_MAX;
     let (inventory, observed) = loop {
-        let (inventory, observed) = operation::observe_scope(session, scope(session, hosts.clone())).await?;
+        let (inventory, observed) =
+            operation::observe_scope(session, observation_scope(session, hosts.clone())).await?;
         let lacks_leader = RingFacts::of(&inventory, &observed, name).is_some_and(|ring| ring.lacks_leader());
         if !lacks_leader || Instant::now() >= until {
             break (inventory, observed);
@@ -195,12 +196,12 @@ pub async fn summary_line(session: &mut Session, name: &ClusterName) -> Result<S
 /// Returns the scope of an observation for `status`. It gives up early on hosts that are DOWN in the ring,
 /// unless the operator set a timeout. It does not ask which service manager could run a node, so that a
 /// refresh does not try sudo.
-fn scope(session: &Session, hosts: BTreeSet<HostAddress>) -> Scope {
+fn observation_scope(session: &Session, hosts: BTreeSet<HostAddress>) -> Scope {
     let down_limit = Some(session.settings.timeout.unwrap_or(DOWN_TIMEOUT));
     Scope { down_limit, may_call_roll: true, ..Scope::of(hosts, session.timeout()) }
 }
 
-async fn once(session: &mut Session, args: &Args) -> Result<(), CommandError> {
+async fn report_once(session: &mut Session, args: &Args) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
     let wanted = requested_scope(&inventory, args)?;
     let requested = hosts_of(&inventory, &wanted);
@@ -216,7 +217,7 @@ async fn once(session: &mut Session, args: &Args) -> Result<(), CommandError> {
         wants_all_members: args.long,
         may_call_roll,
         wants_exact_clock,
-        ..scope(session, requested)
+        ..observation_scope(session, requested)
     };
     let (inventory, observed) = operation::observe_scope(session, scope).await?;
     drop(waiting);

@@ -105,7 +105,7 @@ enum CopyOutcome {
 
 impl Servers<'_> {
     pub async fn back_up(&self, backup: BackupStep<'_>) -> Result<(), StepError> {
-        let destination = place(backup.directory)?;
+        let destination = parse_location(backup.directory)?;
         let id = self.inventory.clusters.get(backup.cluster).map(|cluster| cluster.id);
         let Some(unfinished) = UnfinishedBackup::open_for(&destination, backup.operation, id)? else {
             return Ok(());
@@ -387,7 +387,7 @@ impl Servers<'_> {
 
 /// Opens and unlocks the backup that a plan names.
 pub(super) fn planned_backup(from: &Restoration) -> Result<Backup, StepError> {
-    let mut backup = Backup::open(&place(&from.directory)?)?;
+    let mut backup = Backup::open(&parse_location(&from.directory)?)?;
     if backup.manifest.digest() != from.digest {
         return Err(StepError::Illegal(
             "the backup in this place has changed since the plan was made".into(),
@@ -476,7 +476,7 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
 }
 
 /// Parses a backup's location from the text in a plan.
-pub(super) fn place(text: &str) -> Result<BackupLocation, StepError> {
+pub(super) fn parse_location(text: &str) -> Result<BackupLocation, StepError> {
     BackupLocation::parse(text).map_err(StepError::Illegal)
 }
 

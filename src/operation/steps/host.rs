@@ -367,14 +367,14 @@ impl HostStep<'_> {
                     service::NodeState::Running => stopped_seen = 0,
                 },
             }
-            (self.on_progress)(&format!("waiting for {}: {waits_for}", last(dir)));
+            (self.on_progress)(&format!("waiting for {}: {waits_for}", last_component(dir)));
             if self.interrupt.count() > 1 {
                 return Err(StepError::Interrupted);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         let (log_tail, log_place) = service::log_anywhere(self.host, dir, service::LAST_LINES).await;
-        let reason = format!("{} did not become ready: {waits_for}", last(dir));
+        let reason = format!("{} did not become ready: {waits_for}", last_component(dir));
         Err(StepError::NotReady { reason, log_tail, log_place })
     }
 
@@ -465,7 +465,7 @@ fn not_joined(status: &NodeStatus, node_id: NodeId) -> Option<String> {
     }
 }
 
-fn last(dir: &str) -> &str {
+fn last_component(dir: &str) -> &str {
     dir.rsplit('/').next().unwrap_or(dir)
 }
 

@@ -11,7 +11,7 @@ use dkc_inventory::plan::LiveRestoration;
 use dkc_kv::quota::{DISKS_FULL, NO_SPACE};
 
 use super::StepError;
-use super::backup::{BatchImporter, PAGE_LIMIT, place, planned_backup, unexpected_reply};
+use super::backup::{BatchImporter, PAGE_LIMIT, parse_location, planned_backup, unexpected_reply};
 use super::servers::Servers;
 use crate::archive::live::{Batches, delete_request, quota_bytes, size_in, size_request, tombstone};
 use crate::archive::{Backup, Manifest, TabletWriter, UnfinishedBackup};
@@ -69,7 +69,7 @@ impl Servers<'_> {
         (name, directory): (&str, &str),
         encrypt_to: &[String],
     ) -> Result<(), StepError> {
-        let Some(unfinished) = UnfinishedBackup::open(&place(directory)?, self.operation)? else {
+        let Some(unfinished) = UnfinishedBackup::open(&parse_location(directory)?, self.operation)? else {
             return Ok(());
         };
         let backup = planned_backup(&wanted.from)?;

@@ -48,7 +48,7 @@ use crate::ui::Progress;
 use crate::world::World;
 
 /// The most hosts that run steps concurrently.
-const WIDTH: usize = 16;
+const CONCURRENT_HOSTS_MAX: usize = 16;
 
 /// The context for carrying out a plan.
 pub struct Execution<'a> {
@@ -124,7 +124,7 @@ impl Execution<'_> {
             by_host.entry(&step.host).or_default().push(step);
         }
         let hosts = by_host.into_values().map(|steps| self.run_host(steps, state));
-        futures::stream::iter(hosts).buffer_unordered(WIDTH).collect::<Vec<()>>().await;
+        futures::stream::iter(hosts).buffer_unordered(CONCURRENT_HOSTS_MAX).collect::<Vec<()>>().await;
     }
 
     async fn run_host(&self, steps: Vec<&Step>, state: &State) {

@@ -14,7 +14,7 @@ use dkc_cluster::salvage::SalvagePart;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{ClusterAction, Endpoint, SalvageSource};
 
-use super::backup::{PAGE_LIMIT, place, unexpected_reply};
+use super::backup::{PAGE_LIMIT, parse_location, unexpected_reply};
 use super::servers::Servers;
 use super::{Execution, StepError};
 use crate::archive::seal::{self, Identities};
@@ -53,7 +53,9 @@ impl Servers<'_> {
         let ClusterAction::Salvage { directory, operation, sources, .. } = action else {
             unreachable!("the caller has matched a salvage action");
         };
-        let Some(unfinished) = UnfinishedBackup::open(&place(directory)?, operation)? else { return Ok(()) };
+        let Some(unfinished) = UnfinishedBackup::open(&parse_location(directory)?, operation)? else {
+            return Ok(());
+        };
         let mut progress = match unfinished.progress()? {
             Some(started) => started,
             None => {
@@ -65,7 +67,7 @@ impl Servers<'_> {
                     }
                     recipients.extend(Identities::read(&file)?.recipients());
                 }
-                let progress = begin(action, recipients, self.endpoints.len(), self.inventory);
+                let progress = initial_progress(action, recipients, self.endpoints.len(), self.inventory);
                 unfinished.save(&progress)?;
                 progress
             }
@@ -152,7 +154,7 @@ impl Servers<'_> {
 
     /// Restores the salvaged backup. Refuses a backup that another operation wrote.
     pub async fn restore_salvaged(&self, directory: &str, operation: &str) -> Result<(), StepError> {
-        let mut backup = Backup::open(&place(directory)?)?;
+        let mut backup = Backup::open(&parse_location(directory)?)?;
         if backup.manifest.operation != operation {
             return Err(StepError::Illegal("another backup has replaced the backup of this recovery".into()));
         }
@@ -165,7 +167,7 @@ impl Servers<'_> {
 
 /// Returns the initial progress of a salvage. The tablets were last written at different times, and the
 /// manifest records the latest.
-fn begin(
+fn initial_progress(
     action: &ClusterAction,
     recipients: Vec<String>,
     servers: usize,

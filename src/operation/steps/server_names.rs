@@ -9,7 +9,7 @@ use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::plan::{HostAction, Plan, Step};
 use futures::StreamExt;
 
-use super::WIDTH;
+use super::CONCURRENT_HOSTS_MAX;
 use crate::error::{CommandError, codes};
 use crate::observe;
 use crate::session::Session;
@@ -45,7 +45,7 @@ pub async fn check_server_names(
             });
         }
     }
-    let answers: Vec<_> = futures::stream::iter(lookups).buffered(WIDTH).collect().await;
+    let answers: Vec<_> = futures::stream::iter(lookups).buffered(CONCURRENT_HOSTS_MAX).collect().await;
     let mut unknown: BTreeMap<HostAddress, Vec<String>> = BTreeMap::new();
     for (address, found) in answers.into_iter().flatten() {
         found.into_iter().for_each(|name| unknown.entry(name).or_default().push(address.to_string()));

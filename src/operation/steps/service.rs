@@ -44,7 +44,7 @@ const STATE: &str =
     concat!(include_str!("../../world/scripts/alive.sh"), include_str!("scripts/node_state.sh"));
 const LOG: &str = crate::with_root!(include_str!("scripts/node_log.sh"));
 
-fn word(manager: ServiceManager) -> &'static str {
+fn manager_name(manager: ServiceManager) -> &'static str {
     match manager {
         ServiceManager::SystemdSystem => "system",
         ServiceManager::SystemdUser => "user",
@@ -65,24 +65,28 @@ pub async fn install(
     text: &str,
     operation: &str,
 ) -> Result<(), WorldError> {
-    let arguments = [word(manager), unit, operation, &digest_of(text.as_bytes())];
+    let arguments = [manager_name(manager), unit, operation, &digest_of(text.as_bytes())];
     let input = Input::Bytes(text.as_bytes());
     let script = Script { input, ..Script::new("install service", INSTALL, &arguments, STEP_LIMIT) };
     host.must(script).await.map(drop)
 }
 
 pub async fn start(host: &Host, manager: ServiceManager, dir: &str) -> Result<(), WorldError> {
-    host.must(Script::new("start", START, &[word(manager), dir, &unit_of(dir)], STEP_LIMIT)).await.map(drop)
+    host.must(Script::new("start", START, &[manager_name(manager), dir, &unit_of(dir)], STEP_LIMIT))
+        .await
+        .map(drop)
 }
 
 pub async fn stop(host: &Host, manager: ServiceManager, dir: &str) -> Result<(), WorldError> {
-    host.must(Script::new("stop", STOP, &[word(manager), dir, &unit_of(dir)], STOP_LIMIT)).await.map(drop)
+    host.must(Script::new("stop", STOP, &[manager_name(manager), dir, &unit_of(dir)], STOP_LIMIT))
+        .await
+        .map(drop)
 }
 
 /// Stops the node and removes its service. Its directory stays.
 pub async fn remove(host: &Host, manager: ServiceManager, dir: &str) -> Result<(), WorldError> {
     stop(host, manager, dir).await?;
-    host.must(Script::new("remove service", REMOVE, &[word(manager), dir, &unit_of(dir)], STEP_LIMIT))
+    host.must(Script::new("remove service", REMOVE, &[manager_name(manager), dir, &unit_of(dir)], STEP_LIMIT))
         .await
         .map(drop)
 }

@@ -55,16 +55,16 @@ fn server_fields(fields: &mut Fields, server: &ServerLine, dashboard: &Dashboard
         fields.add("write latency", quantiles(&rates.write_latency));
     }
     if let Some(status) = &server.said {
-        process(fields, status);
+        add_process_fields(fields, status);
         fields.add("connections", status.connections.to_string());
         if let Some(status) = status.server() {
-            held(fields, status, dashboard);
+            add_storage_fields(fields, status, dashboard);
         }
     }
     format!("server {}", server.number)
 }
 
-fn process(fields: &mut Fields, status: &NodeStatus) {
+fn add_process_fields(fields: &mut Fields, status: &NodeStatus) {
     fields.add("release", &status.release);
     fields.add("uptime", duration(status.uptime_s));
     let most = match status.memory_max_bytes {
@@ -79,7 +79,7 @@ fn quantiles(of: &Latency) -> String {
     format!("p50 {p50}  p90 {p90}  p99 {p99}  p99.9 {p999}")
 }
 
-fn held(fields: &mut Fields, status: &ServerStatus, dashboard: &Dashboard) {
+fn add_storage_fields(fields: &mut Fields, status: &ServerStatus, dashboard: &Dashboard) {
     fields.add("disk free", bytes(status.disk_free_bytes));
     let sent = |transfer: &dkc_cluster::control::Transfer| {
         let share = transfer.bytes_sent * 100 / transfer.bytes_total.max(1);
@@ -144,16 +144,16 @@ fn slave_fields(fields: &mut Fields, slave: &SlaveLine) -> String {
         fields.add("latency", quantiles(of_slave));
     }
     if let Some(status) = &slave.said {
-        process(fields, status);
+        add_process_fields(fields, status);
         fields.add("clients", slave.connections.to_string());
         if let Some(status) = status.slave() {
-            links(fields, status);
+            add_link_fields(fields, status);
         }
     }
     format!("slave {}", slave.id)
 }
 
-fn links(fields: &mut Fields, status: &SlaveStatus) {
+fn add_link_fields(fields: &mut Fields, status: &SlaveStatus) {
     fields.add("listens on", status.listeners.join(", "));
     for upstream in &status.upstreams {
         let counts = format!(

@@ -62,7 +62,7 @@ fn pause_after(elapsed: Duration, segments: usize) -> Duration {
 }
 
 /// Adds a segment to the run that it continues, if there is one.
-fn extend(runs: &mut [Run], name: SegmentName) {
+fn extend_matching_run(runs: &mut [Run], name: SegmentName) {
     for run in runs {
         let Some(last) = run.segments.last().copied() else { continue };
         let is_replacement = last.is_idle && last.from_ms == name.from_ms && last.to_ms < name.to_ms;
@@ -83,7 +83,7 @@ impl Evidence {
     }
 
     pub fn note_stored(&mut self, name: SegmentName) {
-        extend(&mut self.runs, name);
+        extend_matching_run(&mut self.runs, name);
         if let Some(running) = self.running.as_mut().filter(|item| item.stored_since.len() < RECORDED_MAX) {
             running.stored_since.push(name);
         }
@@ -126,7 +126,7 @@ impl Evidence {
         let verdict =
             newest.map(|segment| Verdict { segment, is_restorable: can_restore(&self.runs, segment) });
         for name in stored_since {
-            extend(&mut self.runs, name);
+            extend_matching_run(&mut self.runs, name);
         }
         verdict
     }
@@ -175,7 +175,7 @@ mod tests {
         }];
         let (outdated, longer, next) = (name(1, 1, 2, true), name(1, 1, 4, true), name(1, 4, 5, false));
         for stored in [outdated, longer, next, next, name(2, 5, 6, false), name(1, 6, 7, false)] {
-            extend(&mut runs, stored);
+            extend_matching_run(&mut runs, stored);
         }
         assert_eq!((&runs[0].segments[..], runs[0].end.time_ms), (&[longer, next][..], 5));
     }

@@ -72,10 +72,10 @@ impl Schedule<'_> {
              # Variables of an S3 server, if backups go there.\n\
              EnvironmentFile=-%E/dkc/backup-{cluster}.env\n",
             timer_name(cluster),
-            environment(inventory)
+            inventory_variable(inventory)
         );
         for command in *commands {
-            let args: Vec<String> = command.iter().map(|part| word(part, true)).collect();
+            let args: Vec<String> = command.iter().map(|part| quote_word(part, true)).collect();
             let _ = writeln!(text, "{COMMAND}{}", args.join(" "));
         }
         text.push_str(
@@ -95,7 +95,7 @@ pub fn follow_service(
     is_of_system: bool,
 ) -> String {
     let (user, target) = if is_of_system { ("User=root\n", "multi-user") } else { ("", "default") };
-    let args: Vec<String> = command.iter().map(|part| word(part, true)).collect();
+    let args: Vec<String> = command.iter().map(|part| quote_word(part, true)).collect();
     format!(
         "# Written by dkc. To remove it: backup follow -n {cluster} --uninstall\n\
          [Unit]\n\
@@ -118,17 +118,17 @@ pub fn follow_service(
          \n\
          [Install]\n\
          WantedBy={target}.target\n",
-        environment(inventory),
+        inventory_variable(inventory),
         args.join(" ")
     )
 }
 
-fn environment(inventory: &str) -> String {
-    word(&format!("DKC_INVENTORY={inventory}"), false)
+fn inventory_variable(inventory: &str) -> String {
+    quote_word(&format!("DKC_INVENTORY={inventory}"), false)
 }
 
 /// Quotes a word for a unit file. `$` is escaped only in commands, where systemd would expand it.
-fn word(text: &str, is_of_command: bool) -> String {
+fn quote_word(text: &str, is_of_command: bool) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:@,+=".contains(&byte);
     if !text.is_empty() && text.bytes().all(is_plain) {
         return text.to_owned();
@@ -170,7 +170,7 @@ pub fn read(timer: &str, service: &str) -> UnitFiles {
 
 /// Returns whether the service uses the inventory in the directory `inventory`.
 pub fn is_of(written: &UnitFiles, inventory: &str) -> bool {
-    written.environment == environment(inventory)
+    written.environment == inventory_variable(inventory)
 }
 
 #[cfg(test)]
@@ -205,9 +205,9 @@ mod tests {
         );
         assert!(!schedule.service().contains("User="));
         assert!(Schedule { is_of_system: true, ..schedule }.service().contains("User=root\n"));
-        assert_eq!(word("a\nb\\", true), "\"a\\x0ab\\\\\"");
+        assert_eq!(quote_word("a\nb\\", true), "\"a\\x0ab\\\\\"");
         assert!(!schedule.service().contains("Restart"), "systemd 239 refuses it with Type=oneshot");
-        assert_eq!(word("", true), "\"\"");
+        assert_eq!(quote_word("", true), "\"\"");
     }
 
     #[test]

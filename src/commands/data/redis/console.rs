@@ -54,7 +54,7 @@ impl Connection {
                 let client = server::open(session, &inventory, &kept.slave).await;
                 return client
                     .map(|client| Some(Connection { client, kept }))
-                    .map_err(|error| lost(session, error));
+                    .map_err(|error| drop_lost_connection(session, error));
             }
             if session.console.is_in_transaction {
                 let message =
@@ -64,7 +64,8 @@ impl Connection {
             session.console = RedisConsole::default();
         }
         for (id, slave) in inventory.slaves.iter().filter(|(_, slave)| slave.cluster == *cluster) {
-            let routes = slave.pairs.iter().filter_map(|pair| Some((database(pair, namespace)?, pair)));
+            let routes =
+                slave.pairs.iter().filter_map(|pair| Some((database_number(pair, namespace)?, pair)));
             let Some((number, pair)) = routes.min_by_key(|(number, _)| *number) else { continue };
             let slave = NodeName::Slave(cluster.clone(), *id);
             let Ok(client) = server::open(session, &inventory, &slave).await else { continue };
@@ -118,7 +119,7 @@ impl Connection {
                 let _ = self.exchange(None, b"", Duration::ZERO).await;
                 Ok(reply)
             }
-            Some(Err(Failure::NotSent(cause))) => Err(lost(session, cause)),
+            Some(Err(Failure::NotSent(cause))) => Err(drop_lost_connection(session, cause)),
             Some(Err(Failure::Unanswered(cause))) => Err(CommandError::new(&codes::OUTCOME_UNKNOWN, cause)
                 .now("unknown: the command may have been applied")
                 .next(format!("status -n {}", self.kept.slave.cluster()))),
@@ -188,7 +189,7 @@ impl Connection {
 }
 
 /// Returns the number of the pair's Redis database that has the namespace.
-fn database(pair: &Pair, namespace: &Namespace) -> Option<u32> {
+fn database_number(pair: &Pair, namespace: &Namespace) -> Option<u32> {
     let is_match = |number: &u32| pair.namespace.database(*number).is_ok_and(|item| item == *namespace);
     (0..DATABASES).find(is_match).filter(|_| pair.protocol == Protocol::Redis)
 }
@@ -196,7 +197,7 @@ fn database(pair: &Pair, namespace: &Namespace) -> Option<u32> {
 /// Returns whether a slave of the cluster has a Redis pair that serves the namespace.
 pub fn has_pair(inventory: &Inventory, cluster: &ClusterName, namespace: &Namespace) -> bool {
     let slaves = inventory.slaves.values().filter(|slave| slave.cluster == *cluster);
-    slaves.flat_map(|slave| &slave.pairs).any(|pair| database(pair, namespace).is_some())
+    slaves.flat_map(|slave| &slave.pairs).any(|pair| database_number(pair, namespace).is_some())
 }
 
 enum Failure {
@@ -205,7 +206,7 @@ enum Failure {
 }
 
 /// Forgets the connection with state, and returns the error that says so.
-fn lost(session: &mut Session, cause: impl ToString) -> CommandError {
+fn drop_lost_connection(session: &mut Session, cause: impl ToString) -> CommandError {
     session.console = RedisConsole::default();
     CommandError::new(
         &codes::DATA_REFUSED,

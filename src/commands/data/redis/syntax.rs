@@ -26,7 +26,7 @@ pub fn remaining_syntax(words: &[String]) -> Option<String> {
         let names = subcommands.filter_map(|item| item.command.name.split_once('|')).map(|(_, name)| name);
         return (words.len() == 1).then(|| names.collect::<Vec<_>>().join("|").to_uppercase());
     };
-    let mut parts = parts(arguments);
+    let mut parts = split_arguments(arguments);
     let mut typed = words[named..].iter();
     while let Some(word) = typed.next() {
         let word = word.to_uppercase();
@@ -49,7 +49,7 @@ pub fn remaining_syntax(words: &[String]) -> Option<String> {
 }
 
 /// Splits arguments at the spaces outside brackets.
-fn parts(arguments: &str) -> Vec<&str> {
+fn split_arguments(arguments: &str) -> Vec<&str> {
     let mut depth = 0;
     let is_boundary = |c: char| {
         depth += i32::from(c == '[') - i32::from(c == ']');
