@@ -149,7 +149,7 @@ impl Blocks {
             bytes.extend_from_slice(digest);
             bytes.push(*records);
         }
-        let sum = sum(&bytes, chunk);
+        let sum = blocks_checksum(&bytes, chunk);
         bytes.extend_from_slice(&sum);
         bytes
     }
@@ -157,7 +157,7 @@ impl Blocks {
     /// Decodes a digest file. Returns `None` if it is damaged or belongs to another chunk.
     pub fn parse(bytes: &[u8], chunk: &str) -> Option<Blocks> {
         let (entries, end) = bytes.split_at_checked(bytes.len().checked_sub(SUM_BYTES)?)?;
-        if sum(entries, chunk) != end || entries.len() % ENTRY_BYTES != 0 {
+        if blocks_checksum(entries, chunk) != end || entries.len() % ENTRY_BYTES != 0 {
             return None;
         }
         let entry = |entry: &[u8]| Some((entry[..DIGEST_BYTES].try_into().ok()?, entry[DIGEST_BYTES]));
@@ -165,7 +165,7 @@ impl Blocks {
     }
 }
 
-fn sum(entries: &[u8], chunk: &str) -> [u8; SUM_BYTES] {
+fn blocks_checksum(entries: &[u8], chunk: &str) -> [u8; SUM_BYTES] {
     Sha256::new().chain_update(chunk).chain_update(entries).finalize().into()
 }
 

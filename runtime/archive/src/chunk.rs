@@ -23,7 +23,7 @@ use super::seal::{self, EncryptingWriter, Identities, PlaintextReader};
 use super::store::{NewFile, Store};
 
 /// The default zstd level. It is faster than a disk and shrinks the data to about a third.
-const LEVEL: i32 = 3;
+const COMPRESSION_LEVEL: i32 = 3;
 const SUFFIX: &str = ".jsonl.zst";
 const SEALED_SUFFIX: &str = ".jsonl.zst.age";
 /// Suffix of the file with a chunk's block digests. `KEPT_SUFFIX` marks a file that lists the reused records
@@ -165,7 +165,7 @@ impl ChunkWriter {
         let failed = || ArchiveError::file("create", &path);
         let sum = HashingStream::new(store.create(&name)?);
         let sealed = EncryptingWriter::to(recipients, sum).map_err(failed())?;
-        let out = zstd::Encoder::new(sealed, LEVEL).map_err(failed())?;
+        let out = zstd::Encoder::new(sealed, COMPRESSION_LEVEL).map_err(failed())?;
         let (namespace, file) = (namespace.clone(), name);
         let chunk = Chunk {
             file,
@@ -217,13 +217,16 @@ impl ChunkWriter {
 /// Checks the file's size and digest against the manifest. It needs no key, because it does not decode the
 /// records.
 pub fn check_sum(store: &dyn Store, chunk: &Chunk) -> Result<(), ArchiveError> {
-    let (path, file) = file_of(store, chunk)?;
+    let (path, file) = open_chunk_file(store, chunk)?;
     let mut sum = HashingStream::new(file);
     io::copy(&mut sum, &mut io::sink()).map_err(ArchiveError::file("read", &path))?;
     check_size_and_digest(chunk, &sum.total.lock()).map_err(|why| ArchiveError::Damaged { path, why })
 }
 
-fn file_of(store: &dyn Store, chunk: &Chunk) -> Result<(PathBuf, Box<dyn Read + Send>), ArchiveError> {
+fn open_chunk_file(
+    store: &dyn Store,
+    chunk: &Chunk,
+) -> Result<(PathBuf, Box<dyn Read + Send>), ArchiveError> {
     let path = store.path(&chunk.file);
     match store.read(&chunk.file)? {
         Some(file) => Ok((path, file)),
@@ -264,7 +267,7 @@ impl<'c> ChunkReader<'c> {
         identities: Option<&Identities>,
         (kept, pieces): (Option<Runs>, Option<Pieces>),
     ) -> Result<Self, ArchiveError> {
-        let (path, mut file) = file_of(store, chunk)?;
+        let (path, mut file) = open_chunk_file(store, chunk)?;
         if let Some(pieces) = pieces {
             file = Box::new(VerifyingReader::new(file, pieces));
         }

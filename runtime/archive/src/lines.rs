@@ -38,18 +38,18 @@ struct End {
 
 pub fn header_line(cluster: &ClusterName, namespace: &Namespace) -> String {
     let header = Header { format: FORMAT, cluster: cluster.clone(), namespace: namespace.clone() };
-    line(&HeaderLine { dkc_export: header })
+    json_line(&HeaderLine { dkc_export: header })
 }
 
 pub fn record_line(record: &ExportedRecord) -> String {
-    line(record)
+    json_line(record)
 }
 
 pub fn end_line(records: u64) -> String {
-    line(&EndLine { end: End { records } })
+    json_line(&EndLine { end: End { records } })
 }
 
-fn line(value: &impl Serialize) -> String {
+fn json_line(value: &impl Serialize) -> String {
     // Serialising these types cannot fail.
     serde_json::to_string(value).unwrap_or_default() + "\n"
 }

@@ -29,28 +29,34 @@ pub fn quota_bytes(record: &ExportedRecord, now_ms: u64) -> u64 {
         return 0;
     }
     let content = match &record.content {
-        ExportedContent::String(value) => length(value),
+        ExportedContent::String(value) => blob_length(value),
         // Each element has a position.
-        ExportedContent::List(all) => all.iter().map(|element| 8 + length(element)).sum(),
-        ExportedContent::Set(all) => all.iter().map(length).sum(),
-        ExportedContent::Hash(all) => all.iter().map(|(field, value)| length(field) + length(value)).sum(),
+        ExportedContent::List(all) => all.iter().map(|element| 8 + blob_length(element)).sum(),
+        ExportedContent::Set(all) => all.iter().map(blob_length).sum(),
+        ExportedContent::Hash(all) => {
+            all.iter().map(|(field, value)| blob_length(field) + blob_length(value)).sum()
+        }
         // An expiry time is stored twice, each time with a mark and the field's name.
         ExportedContent::ExpiringHash(all) => {
             let fields = all.iter().filter(|(.., at_ms)| !has_expired(*at_ms));
-            let expiry = |field, at_ms: &Option<u64>| at_ms.map_or(0, |_| 2 * (9 + length(field)));
-            fields.map(|(field, value, at_ms)| length(field) + length(value) + expiry(field, at_ms)).sum()
+            let expiry = |field, at_ms: &Option<u64>| at_ms.map_or(0, |_| 2 * (9 + blob_length(field)));
+            fields
+                .map(|(field, value, at_ms)| blob_length(field) + blob_length(value) + expiry(field, at_ms))
+                .sum()
         }
         // The index repeats the member and its score after a mark.
-        ExportedContent::SortedSet(all) => all.iter().map(|(member, _)| 2 * (8 + length(member)) + 1).sum(),
+        ExportedContent::SortedSet(all) => {
+            all.iter().map(|(member, _)| 2 * (8 + blob_length(member)) + 1).sum()
+        }
         ExportedContent::Stream(all) => all.iter().map(stream_part_bytes).sum(),
     };
-    content + if record.continues { 0 } else { ROW_OVERHEAD_BYTES + length(&record.key) }
+    content + if record.continues { 0 } else { ROW_OVERHEAD_BYTES + blob_length(&record.key) }
 }
 
 /// Returns an upper bound on the size of the entries that `dkc-tablet` stores for a part of a stream.
 fn stream_part_bytes(part: &StreamPart<Blob>) -> u64 {
     let packed = |bytes: u64| bytes + u64::from(bytes.max(1).ilog2() / 7) + 1;
-    let texts: u64 = part.texts().into_iter().map(|text| packed(length(text))).sum();
+    let texts: u64 = part.texts().into_iter().map(|text| packed(blob_length(text))).sum();
     match part {
         StreamPart::State { .. } => 0,
         StreamPart::Entry { .. } => 19 + texts,
@@ -59,7 +65,7 @@ fn stream_part_bytes(part: &StreamPart<Blob>) -> u64 {
     }
 }
 
-fn length(blob: &Blob) -> u64 {
+fn blob_length(blob: &Blob) -> u64 {
     blob.decoded_len() as u64
 }
 

@@ -63,7 +63,7 @@ impl<'a> Owners<'a> {
         for &(name, manifest) in backups.iter().filter(|(_, manifest)| !manifest.is_recovery()) {
             if latest
                 .insert(manifest.cluster_id, manifest)
-                .is_some_and(|earlier| starts_over(earlier, manifest))
+                .is_some_and(|earlier| was_cluster_recreated(earlier, manifest))
             {
                 restarts.entry(manifest.cluster_id).or_default().push((name, manifest));
             }
@@ -196,7 +196,7 @@ impl<'a> Listings<'a> {
 /// Returns whether the cluster was created again between two of its backups. The later one may record a
 /// bootstrap between them. Besides, positions and ring versions never go back within one history. Backups of
 /// releases before 0.2.0 have no position.
-fn starts_over(earlier: &Manifest, later: &Manifest) -> bool {
+fn was_cluster_recreated(earlier: &Manifest, later: &Manifest) -> bool {
     if let Some(bootstrap) = &later.bootstrap
         && bootstrap.at_ms > earlier.taken_at_ms
         && earlier.bootstrap.as_ref().is_none_or(|known| known.operation != bootstrap.operation)
@@ -272,10 +272,13 @@ mod tests {
         };
         let (first, second) = (after("op-1", 500, 1_000), after("op-2", 1_500, 2_000));
         let unrecorded = Manifest { bootstrap: None, ..first.clone() };
-        assert!(starts_over(&first, &second) && starts_over(&unrecorded, &second));
-        assert!(!starts_over(&unrecorded, &after("op-1", 500, 2_000)));
-        assert!(!starts_over(&second, &after("op-1", 500, 3_000)), "a shell that knows only the first");
-        assert!(!starts_over(&first, &after("op-1", 1_500, 2_000)), "the journal was copied");
+        assert!(was_cluster_recreated(&first, &second) && was_cluster_recreated(&unrecorded, &second));
+        assert!(!was_cluster_recreated(&unrecorded, &after("op-1", 500, 2_000)));
+        assert!(
+            !was_cluster_recreated(&second, &after("op-1", 500, 3_000)),
+            "a shell that knows only the first"
+        );
+        assert!(!was_cluster_recreated(&first, &after("op-1", 1_500, 2_000)), "the journal was copied");
     }
 
     #[test]

@@ -68,7 +68,7 @@ pub fn pins_of<'a>(held: &'a BTreeSet<String>, first_bases: &'a BTreeSet<String>
 /// Like [`decide`], and also keeps the pinned backups.
 #[doc(hidden)]
 pub fn decide_with_pins(rules: &Rules, backups: &[Candidate], pins: &[Pin<'_>]) -> Vec<Reasons> {
-    let mut reasons = by_rules(rules, backups);
+    let mut reasons = reasons_to_keep(rules, backups);
     for (backup, cause) in backups.iter().zip(&mut reasons) {
         cause.extend(
             pins.iter().filter(|(name, _)| *name == backup.name).map(|&(_, reason)| reason.to_owned()),
@@ -89,7 +89,7 @@ pub fn decide_with_pins(rules: &Rules, backups: &[Candidate], pins: &[Pin<'_>]) 
     }
 }
 
-fn by_rules(rules: &Rules, backups: &[Candidate]) -> Vec<Reasons> {
+fn reasons_to_keep(rules: &Rules, backups: &[Candidate]) -> Vec<Reasons> {
     let mut reasons = vec![Reasons::new(); backups.len()];
     let mut clusters: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (index, backup) in backups.iter().enumerate() {

@@ -42,7 +42,7 @@ pub fn parse_recipient(word: &str) -> Result<String, String> {
 pub fn read_recipients(path: &Path) -> Result<Vec<String>, ArchiveError> {
     let text = read_key_file(path, path)?;
     let bad = |why: String| ArchiveError::BadKeys { path: path.into(), why };
-    let lines = meaningful(&text);
+    let lines = content_lines(&text);
     let recipients: Vec<String> = lines
         .map(|(number, line)| parse_recipient(line).map_err(|why| bad(format!("line {number}: {why}"))))
         .collect::<Result<_, _>>()?;
@@ -69,7 +69,7 @@ fn read_key_file(path: &Path, shown: &Path) -> Result<Zeroizing<String>, Archive
 }
 
 /// Returns the lines that are neither empty nor comments, with their line numbers.
-fn meaningful(text: &str) -> impl Iterator<Item = (usize, &str)> {
+fn content_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let lines = text.lines().enumerate().map(|(index, line)| (index + 1, line.trim()));
     lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
 }
@@ -84,7 +84,7 @@ impl Identities {
     pub fn read(path: &Path) -> Result<Identities, ArchiveError> {
         let text = read_key_file(path, Path::new(&secrets::file_name(path)))?;
         let bad = |why: String| ArchiveError::BadKeys { path: path.into(), why };
-        let parsed = meaningful(&text).map(|(number, line)| {
+        let parsed = content_lines(&text).map(|(number, line)| {
             // Never show the line, because it may be a secret key with a typo.
             line.parse::<Identity>()
                 .map_err(|why| bad(format!("line {number} is not an age identity: {why}")))

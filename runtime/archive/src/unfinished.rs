@@ -89,7 +89,7 @@ pub fn list_unfinished(place: &BackupLocation) -> Result<Vec<(String, Manifest)>
 
 /// Removes an unfinished backup. Files that do not belong to a backup are kept.
 pub fn remove_unfinished(destination: &BackupLocation) -> Result<(), ArchiveError> {
-    let part = part_of(destination);
+    let part = unfinished_location(destination);
     let store = part.open()?;
     store.names()?.iter().filter(|name| is_backup_file(name)).try_for_each(|name| store.remove(name))?;
     match &part {
@@ -98,7 +98,7 @@ pub fn remove_unfinished(destination: &BackupLocation) -> Result<(), ArchiveErro
     }
 }
 
-fn part_of(destination: &BackupLocation) -> BackupLocation {
+fn unfinished_location(destination: &BackupLocation) -> BackupLocation {
     match destination {
         BackupLocation::Directory(path) => {
             let mut part = path.as_os_str().to_owned();
@@ -140,7 +140,7 @@ impl UnfinishedBackup {
                 _ => Err(ArchiveError::Exists { path: destination.shown() }),
             };
         }
-        let part = part_of(destination);
+        let part = unfinished_location(destination);
         let unfinished =
             UnfinishedBackup { destination: destination.clone(), store: part.open()?, part, cluster_id };
         if unfinished.progress()?.is_none_or(|progress| progress.manifest.operation != operation) {

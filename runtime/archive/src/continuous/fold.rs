@@ -65,7 +65,7 @@ struct Flushes(BTreeMap<Namespace, BTreeMap<Slots, u64>>);
 
 impl Flushes {
     /// Returns whether the change with this number was flushed later. The base has the number 0.
-    fn removes(&self, key: &Key, number: u64) -> bool {
+    fn is_flushed_later(&self, key: &Key, number: u64) -> bool {
         self.0.get(&key.namespace).is_some_and(|ranges| {
             let slot = slot_of(&key.namespace, &key.bytes).0;
             ranges.iter().any(|(slots, last)| *last > number && slots.contains(slot))
@@ -186,7 +186,7 @@ impl FoldedValues {
 }
 
 /// The changes after the base, up to the moment.
-struct Later {
+struct ChangesAfterBase {
     spool: Spool,
     /// The fingerprints of the changed keys.
     keys: HashSet<u64>,
@@ -207,7 +207,7 @@ impl Fold<'_> {
                 || ArchiveError::file("read", &self.store.path(""))(io::ErrorKind::Interrupted.into());
             (self.on_progress)(done, total).then_some(()).ok_or_else(stopped)
         };
-        let mut later = Later {
+        let mut later = ChangesAfterBase {
             spool: Spool::new(scratch)?,
             keys: HashSet::new(),
             swaps: Swaps::default(),
@@ -222,7 +222,7 @@ impl Fold<'_> {
             let mut values: BTreeMap<(Namespace, Bytes), Option<KeyValue>> = BTreeMap::new();
             let mut apply = |number, origin: Key, edit: Edit| {
                 let key = later.swaps.holder(&origin).clone();
-                if !self.selection.has_key(&key.bytes) || later.flushes.removes(&key, number) {
+                if !self.selection.has_key(&key.bytes) || later.flushes.is_flushed_later(&key, number) {
                     return;
                 }
                 let value =
@@ -264,7 +264,7 @@ impl Fold<'_> {
     fn spool_changes(
         &self,
         segments: &[SegmentName],
-        later: &mut Later,
+        later: &mut ChangesAfterBase,
         advance: &mut dyn FnMut() -> Result<(), ArchiveError>,
     ) -> Result<u64, ArchiveError> {
         let (position, mut moment_ms) = (self.position(), self.base.manifest.taken_at_ms);
@@ -298,7 +298,7 @@ impl Fold<'_> {
         Ok(moment_ms)
     }
 
-    fn spool(&self, change: Change, later: &mut Later) -> Result<(), ArchiveError> {
+    fn spool(&self, change: Change, later: &mut ChangesAfterBase) -> Result<(), ArchiveError> {
         later.count += 1;
         match change {
             Change::Flush(namespace, slots) => {
@@ -324,7 +324,7 @@ impl Fold<'_> {
     fn copy_base(
         &self,
         scratch: &Path,
-        later: &Later,
+        later: &ChangesAfterBase,
         to: &mut TabletWriter<'_>,
         advance: &mut dyn FnMut() -> Result<(), ArchiveError>,
     ) -> Result<Spool, ArchiveError> {
@@ -347,7 +347,8 @@ impl Fold<'_> {
             while let Some((record, _)) = reader.next_record()? {
                 let bytes = record.key.to_bytes().map_err(|_| malformed())?.into();
                 let key = Key { namespace: chunk.namespace.clone(), bytes };
-                if !self.selection.has_key(&later.swaps.holder(&key).bytes) || later.flushes.removes(&key, 0)
+                if !self.selection.has_key(&later.swaps.holder(&key).bytes)
+                    || later.flushes.is_flushed_later(&key, 0)
                 {
                     continue;
                 }

@@ -24,7 +24,7 @@ use crate::store::Store;
 const FORMAT: u32 = 1;
 /// The format of a segment that contains a swap, which release 0.2.0 cannot decode.
 const FORMAT_WITH_SWAPS: u32 = 2;
-const LEVEL: i32 = 3;
+const COMPRESSION_LEVEL: i32 = 3;
 const HEADER_MAX_BYTES: u64 = 4 * 1024 * 1024;
 const CHANGES_SUFFIX: &str = "changes";
 const IDLE_SUFFIX: &str = "idle";
@@ -158,7 +158,7 @@ impl Segment {
             .any(Change::is_swap);
         let encode = || -> io::Result<Vec<u8>> {
             let mut body = EncryptingWriter::to(recipients, Vec::new())?;
-            zstd::stream::copy_encode(&pack(&self.steps)[..], &mut body, LEVEL)?;
+            zstd::stream::copy_encode(&pack(&self.steps)[..], &mut body, COMPRESSION_LEVEL)?;
             let body = body.finish()?;
             let mut header = Header {
                 format: if has_swaps { FORMAT_WITH_SWAPS } else { FORMAT },

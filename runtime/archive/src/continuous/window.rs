@@ -17,8 +17,8 @@ const LISTINGS_MAX: u32 = 2;
 const CLOCK_MARGIN_MS: u64 = 60_000;
 /// The most segments that [`readable_runs`] compares with their checksums, and the most of which it reads the
 /// first line. A directory may have hundreds of thousands.
-const SUMMED_MAX: usize = 64;
-const OPENED_MAX: usize = 256;
+const CHECKSUMMED_SEGMENTS_MAX: usize = 64;
+const OPENED_SEGMENTS_MAX: usize = 256;
 
 /// The segments that cannot be read, each with its error.
 type Damage = BTreeMap<SegmentName, ArchiveError>;
@@ -87,7 +87,7 @@ pub fn readable_runs(
     backups: &[BackupEntry],
 ) -> Result<(Vec<Run>, Vec<ArchiveError>), ArchiveError> {
     let mut damage = Damage::new();
-    let mut runs = runs_without(store, list_segments(store)?, backups, &mut damage)?;
+    let mut runs = undamaged_runs(store, list_segments(store)?, backups, &mut damage)?;
     let newest_first =
         runs.iter().rev().flat_map(|run| run.segments.iter().rev().map(move |item| (run, *item)));
     let with_changes = newest_first.filter(|(_, name)| !name.is_idle);
@@ -95,9 +95,14 @@ pub fn readable_runs(
         let times = name.from_ms..=name.to_ms + CLOCK_MARGIN_MS;
         run.bases.iter().any(|(_, base)| times.contains(&base.taken_at_ms))
     };
-    let summed: BTreeSet<SegmentName> =
-        with_changes.clone().filter(precedes_base).take(SUMMED_MAX).map(|(_, name)| name).collect();
-    let opened = with_changes.take(OPENED_MAX).map(|(_, name)| name).filter(|name| !summed.contains(name));
+    let summed: BTreeSet<SegmentName> = with_changes
+        .clone()
+        .filter(precedes_base)
+        .take(CHECKSUMMED_SEGMENTS_MAX)
+        .map(|(_, name)| name)
+        .collect();
+    let opened =
+        with_changes.take(OPENED_SEGMENTS_MAX).map(|(_, name)| name).filter(|name| !summed.contains(name));
     let checked: Vec<SegmentName> = opened.chain(summed.iter().copied()).collect();
     let check = |name: SegmentName| {
         if summed.contains(&name) { name.check_sum(store) } else { name.open(store).map(drop) }
@@ -110,7 +115,7 @@ pub fn readable_runs(
         }
     }
     if damage.len() > known {
-        runs = runs_without(store, list_segments(store)?, backups, &mut damage)?;
+        runs = undamaged_runs(store, list_segments(store)?, backups, &mut damage)?;
     }
     // An idle segment may only have been replaced.
     damage.retain(|name, _| !name.is_idle);
@@ -124,11 +129,11 @@ pub fn runs_of_listing(
     names: Vec<SegmentName>,
     backups: &[BackupEntry],
 ) -> Result<Vec<Run>, ArchiveError> {
-    runs_without(store, names, backups, &mut Damage::new())
+    undamaged_runs(store, names, backups, &mut Damage::new())
 }
 
 /// Returns the runs without the segments in `damage`, and adds the damage that it finds at their ends.
-fn runs_without(
+fn undamaged_runs(
     store: &dyn Store,
     mut names: Vec<SegmentName>,
     backups: &[BackupEntry],
@@ -137,7 +142,7 @@ fn runs_without(
     let mut listings = 1;
     loop {
         names.retain(|name| !damage.contains_key(name));
-        let described = join(names.clone()).into_iter().map(|segments| describe(store, segments, backups));
+        let described = join(names.clone()).into_iter().map(|segments| read_run(store, segments, backups));
         match described.collect::<Result<Vec<_>, _>>().map(separate_histories) {
             Err(ArchiveError::Damaged { .. }) if listings < LISTINGS_MAX => {
                 (names, listings) = (list_segments(store)?, listings + 1)
@@ -203,7 +208,7 @@ fn separate_histories(all: Vec<(Run, FeedPosition)>) -> Vec<Run> {
 }
 
 /// Returns the run of these segments, and the position at its start.
-fn describe(
+fn read_run(
     store: &dyn Store,
     segments: Vec<SegmentName>,
     backups: &[BackupEntry],

@@ -63,7 +63,7 @@ impl Input {
     }
 
     pub fn new(name: String, from: Box<dyn Read>, file: Option<(File, u64)>) -> Result<Input, ImportError> {
-        let (head, from) = decompress(from).and_then(with_head).map_err(|error| read_error(&name, &error))?;
+        let (head, from) = decompress(from).and_then(peek_head).map_err(|error| read_error(&name, &error))?;
         let format = format_of(&head).map_err(|reason| invalid(&name, reason))?;
         Ok(Input { name, format, file, unread: Some(Box::new(BufReader::new(from))) })
     }
@@ -92,14 +92,14 @@ fn rewound(file: &File, length: u64) -> io::Result<Box<dyn Read>> {
 }
 
 /// Returns the first bytes, and a reader that still starts with them.
-fn with_head(mut from: Box<dyn Read>) -> io::Result<(Vec<u8>, Box<dyn Read>)> {
+fn peek_head(mut from: Box<dyn Read>) -> io::Result<(Vec<u8>, Box<dyn Read>)> {
     let mut head = Vec::new();
     from.by_ref().take(HEAD_BYTES).read_to_end(&mut head)?;
     Ok((head.clone(), Box::new(Cursor::new(head).chain(from))))
 }
 
 fn decompress(from: Box<dyn Read>) -> io::Result<Box<dyn Read>> {
-    let (head, from) = with_head(from)?;
+    let (head, from) = peek_head(from)?;
     Ok(match head[..] {
         [0x1f, 0x8b, ..] => Box::new(flate2::read::MultiGzDecoder::new(from)),
         // pzstd begins with a skippable frame.

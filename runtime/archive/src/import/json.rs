@@ -149,7 +149,8 @@ impl<'r> JsonRecords<'r> {
 
     /// Reads the bytes up to the brace that closes the object. For an invalid object, it may stop earlier.
     fn object_text(&mut self) -> Result<Vec<u8>, String> {
-        let (line, mut text, mut strings, mut depth) = (self.line, Vec::new(), Strings::default(), 0_u64);
+        let (line, mut text, mut strings, mut depth) =
+            (self.line, Vec::new(), StringTracker::default(), 0_u64);
         loop {
             let buffer = self.from.fill_buf().map_err(|error| read_failure(&error))?;
             let end = buffer.iter().position(|&byte| {
@@ -187,12 +188,12 @@ fn header_of(mut header: Value) -> Result<Header, String> {
 
 /// Tracks, byte by byte, whether a position in a JSON text is inside a string.
 #[derive(Default)]
-struct Strings {
+struct StringTracker {
     is_open: bool,
     is_escaped: bool,
 }
 
-impl Strings {
+impl StringTracker {
     /// Consumes the next byte, and returns whether it belongs to a string, including the quotes.
     fn contains(&mut self, byte: u8) -> bool {
         let was_open = self.is_open;
@@ -205,7 +206,8 @@ impl Strings {
 /// Turns each number of a valid JSON text into a string. This keeps its digits, which the JSON library would
 /// round, and makes `12` and `"12"` the same.
 fn with_quoted_numbers(text: &[u8]) -> Vec<u8> {
-    let (mut out, mut strings, mut was_number) = (Vec::with_capacity(text.len()), Strings::default(), false);
+    let (mut out, mut strings, mut was_number) =
+        (Vec::with_capacity(text.len()), StringTracker::default(), false);
     for &byte in text {
         let is_number = !strings.contains(byte)
             && (matches!(byte, b'0'..=b'9' | b'-')

@@ -20,11 +20,12 @@ pub type Fields = BTreeMap<String, Value>;
 pub fn take_record(fields: &mut Fields) -> Result<Option<ExportedRecord>, String> {
     let mut required =
         |name: &str| fields.remove(name).ok_or_else(|| format!("the field \"{name}\" is missing"));
-    let key = blob(&required("key")?, "key")?;
+    let key = parse_blob(&required("key")?, "key")?;
     let (kind, value) = (required("type")?, required("value")?);
-    let content = content(&kind, &value)?;
+    let content = parse_content(&kind, &value)?;
     let mut optional = |name: &str| fields.remove(name).filter(|value| !value.is_null());
-    let expires_at_ms = optional("expires_at_ms").map(|time| expiry(&time, "expires_at_ms")).transpose()?;
+    let expires_at_ms =
+        optional("expires_at_ms").map(|time| parse_expiry(&time, "expires_at_ms")).transpose()?;
     let continues = match optional("continues") {
         None => false,
         Some(Value::Bool(continues)) => continues,
@@ -84,7 +85,7 @@ pub fn integer(value: &Value, field: &str) -> Result<u64, String> {
     number.ok_or_else(|| type_error(field, "a whole number of at least 0", value))
 }
 
-fn expiry(value: &Value, field: &str) -> Result<u64, String> {
+fn parse_expiry(value: &Value, field: &str) -> Result<u64, String> {
     // Drop the fraction, which often results from multiplying a time in seconds by 1000.
     let integer_part = value
         .as_str()
@@ -103,7 +104,7 @@ fn expiry(value: &Value, field: &str) -> Result<u64, String> {
 }
 
 /// Reads `{"text":"…"}`, `{"base64":"…"}` or a plain string.
-fn blob(value: &Value, field: &str) -> Result<Blob, String> {
+fn parse_blob(value: &Value, field: &str) -> Result<Blob, String> {
     match (value, only_field(value)) {
         (Value::String(text), _) | (_, Some(("text", Value::String(text)))) => Ok(Blob::Text(text.clone())),
         (_, Some(("base64", Value::String(text)))) => {
@@ -119,52 +120,66 @@ fn only_field(value: &Value) -> Option<(&str, &Value)> {
     object.iter().next().map(|(name, value)| (name.as_str(), value))
 }
 
-fn each<T>(value: &Value, field: &str, read: impl Fn(&Value) -> Result<T, String>) -> Result<Vec<T>, String> {
+fn parse_array<T>(
+    value: &Value,
+    field: &str,
+    read: impl Fn(&Value) -> Result<T, String>,
+) -> Result<Vec<T>, String> {
     value.as_array().ok_or_else(|| type_error(field, "an array", value))?.iter().map(read).collect()
 }
 
-fn tuple<'v, const N: usize>(value: &'v Value, field: &str, shape: &str) -> Result<&'v [Value; N], String> {
+fn parse_tuple<'v, const N: usize>(
+    value: &'v Value,
+    field: &str,
+    shape: &str,
+) -> Result<&'v [Value; N], String> {
     value.as_array().and_then(|all| all[..].try_into().ok()).ok_or_else(|| type_error(field, shape, value))
 }
 
-fn content(kind: &Value, value: &Value) -> Result<ExportedContent, String> {
-    let text = |value: &Value| blob(value, "value");
+fn parse_content(kind: &Value, value: &Value) -> Result<ExportedContent, String> {
+    let text = |value: &Value| parse_blob(value, "value");
     Ok(match kind.as_str().unwrap_or_default() {
         "string" => ExportedContent::String(text(value)?),
-        "list" => ExportedContent::List(each(value, "value", text)?),
-        "set" => ExportedContent::Set(each(value, "value", text)?),
-        "hash" => ExportedContent::Hash(each(value, "value", |pair| {
-            let [field, value] = tuple(pair, "value", "an array of [field, value]")?;
+        "list" => ExportedContent::List(parse_array(value, "value", text)?),
+        "set" => ExportedContent::Set(parse_array(value, "value", text)?),
+        "hash" => ExportedContent::Hash(parse_array(value, "value", |pair| {
+            let [field, value] = parse_tuple(pair, "value", "an array of [field, value]")?;
             Ok((text(field)?, text(value)?))
         })?),
-        "expiring_hash" => ExportedContent::ExpiringHash(each(value, "value", |triple| {
-            let [field, value, time] = tuple(triple, "value", "an array of [field, value, expiry time]")?;
-            Ok((text(field)?, text(value)?, (!time.is_null()).then(|| expiry(time, "value")).transpose()?))
+        "expiring_hash" => ExportedContent::ExpiringHash(parse_array(value, "value", |triple| {
+            let [field, value, time] =
+                parse_tuple(triple, "value", "an array of [field, value, expiry time]")?;
+            Ok((
+                text(field)?,
+                text(value)?,
+                (!time.is_null()).then(|| parse_expiry(time, "value")).transpose()?,
+            ))
         })?),
-        "sorted_set" | "zset" => ExportedContent::SortedSet(each(value, "value", |pair| {
-            let [member, score] = tuple(pair, "value", "an array of [member, score]")?;
+        "sorted_set" | "zset" => ExportedContent::SortedSet(parse_array(value, "value", |pair| {
+            let [member, score] = parse_tuple(pair, "value", "an array of [member, score]")?;
             let number = score
                 .as_str()
                 .map(str::trim)
                 .filter(|text| text.parse().is_ok_and(|score: f64| !score.is_nan()));
             Ok((text(member)?, number.ok_or_else(|| type_error("score", "a number", score))?.to_owned()))
         })?),
-        "stream" => ExportedContent::Stream(each(value, "value", stream_part)?),
+        "stream" => ExportedContent::Stream(parse_array(value, "value", stream_part)?),
         _ => return Err(type_error("type", TYPES, kind)),
     })
 }
 
 fn stream_part(value: &Value) -> Result<StreamPart<Blob>, String> {
     let (kind, part) = only_field(value).unwrap_or(("", value));
-    let (number, text) = (|name: &str| integer(&part[name], name), |name: &str| blob(&part[name], name));
+    let (number, text) =
+        (|name: &str| integer(&part[name], name), |name: &str| parse_blob(&part[name], name));
     let id = |name: &str| {
-        let [ms, sequence] = tuple(&part[name], name, "[milliseconds, sequence number]")?;
+        let [ms, sequence] = parse_tuple(&part[name], name, "[milliseconds, sequence number]")?;
         Ok::<_, String>(StreamId(integer(ms, name)?, integer(sequence, name)?))
     };
     Ok(match kind {
         "entry" => StreamPart::Entry {
             id: id("id")?,
-            fields: each(&part["fields"], "fields", |field| blob(field, "fields"))?,
+            fields: parse_array(&part["fields"], "fields", |field| parse_blob(field, "fields"))?,
         },
         "state" => {
             StreamPart::State { last: id("last")?, added: number("added")?, deleted_max: id("deleted_max")? }

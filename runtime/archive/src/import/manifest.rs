@@ -64,7 +64,7 @@ pub fn find(path: &Path) -> Result<Option<PathBuf>, ImportError> {
     }
     // An upgrade to Redis 7 makes the old appendonly.aof the base file and keeps its name.
     let name = plain_name(path);
-    let lists_file = |manifest: &PathBuf| names(manifest).is_ok_and(|names| names.contains(&name));
+    let lists_file = |manifest: &PathBuf| read_file_names(manifest).is_ok_and(|names| names.contains(&name));
     Ok(manifests_in(directory_of(path)).into_iter().find(lists_file))
 }
 
@@ -79,10 +79,10 @@ pub fn open(manifest: &Path) -> Result<Vec<Input>, ImportError> {
             }
         }
     };
-    names(manifest)?.iter().map(open).collect()
+    read_file_names(manifest)?.iter().map(open).collect()
 }
 
-fn names(manifest: &Path) -> Result<Vec<String>, ImportError> {
+fn read_file_names(manifest: &Path) -> Result<Vec<String>, ImportError> {
     let mut input = Input::open(manifest)?;
     let mut text = String::new();
     let read = input.read()?.take(MANIFEST_MAX_BYTES + 1).read_to_string(&mut text);

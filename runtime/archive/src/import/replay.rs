@@ -87,7 +87,7 @@ impl Replay {
         let mut held = HeldKeys::All;
         if inputs.iter().all(Input::is_file) && matches!(inputs[0].format, Format::Snapshot(_)) {
             held = HeldKeys::Named(RandomState::new(), HashSet::new());
-            read(inputs, &mut |event| {
+            read_all_files(inputs, &mut |event| {
                 if let Event::Command(command) = event {
                     step::steps(&command)?.iter().for_each(|step| held.add(step));
                 }
@@ -104,7 +104,7 @@ impl Replay {
             libraries: 0,
             truncation: None,
         };
-        replay.truncation = read(inputs, &mut |event| replay.take(event))?;
+        replay.truncation = read_all_files(inputs, &mut |event| replay.take(event))?;
         let origins =
             replay.keyspaces.iter().filter_map(|(number, keyspace)| Some((keyspace.origin?, *number)));
         replay.destinations = origins.collect();
@@ -316,7 +316,7 @@ pub fn targets(operation: &Operation) -> Vec<Bytes> {
 
 /// Reads all files once. As in Redis, only the last file may be truncated. Returns a description of that
 /// truncation, if any.
-fn read(
+fn read_all_files(
     inputs: &mut [Input],
     visit: &mut dyn FnMut(Event) -> Result<(), String>,
 ) -> Result<Option<String>, ImportError> {

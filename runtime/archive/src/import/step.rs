@@ -95,7 +95,7 @@ pub fn steps(command: &[Bytes]) -> Result<Vec<Step>, String> {
             Some(vec![Step::Transfer { key, to, database, replaces: false, removes: true }])
         }
         ("COPY", [key, to, options @ ..]) if options.iter().any(|option| is_any(option, &["db"])) => {
-            copy(key, to, options)
+            translate_copy(key, to, options)
         }
         // Key by key, so that a key that cannot be stored does not affect the others.
         ("DEL" | "UNLINK", keys) => Some(keys.iter().map(|key| Step::Run(delete(key))).collect()),
@@ -109,17 +109,20 @@ pub fn steps(command: &[Bytes]) -> Result<Vec<Step>, String> {
                 Some(at) => [&options[..at], options.get(at + 2..).unwrap_or_default()].concat(),
                 None => options.to_vec(),
             };
-            run("SET", &[&[key.clone(), value.clone()], &options]).map(|step| vec![step])
+            parse_as_operation("SET", &[&[key.clone(), value.clone()], &options]).map(|step| vec![step])
         }
         ("HSETEX", [key, rest @ ..]) => set_fields(key, rest),
-        ("HGETDEL", [_, _, _, fields @ ..]) => run("HDEL", &[&arguments[..1], fields]).map(|step| vec![step]),
+        ("HGETDEL", [_, _, _, fields @ ..]) => {
+            parse_as_operation("HDEL", &[&arguments[..1], fields]).map(|step| vec![step])
+        }
         ("XADD" | "XTRIM", [_, rest @ ..]) => {
-            run(&name, &[&arguments[..1], &without_new_stream_options(rest)]).map(|step| vec![step])
+            parse_as_operation(&name, &[&arguments[..1], &without_new_stream_options(rest)])
+                .map(|step| vec![step])
         }
         ("RESTORE" | "RESTORE-ASKING", [key, time, payload, options @ ..]) => {
-            restore(key, time, payload, options)
+            translate_restore(key, time, payload, options)
         }
-        _ => run(&name, &[arguments]).map(|step| vec![step]),
+        _ => parse_as_operation(&name, &[arguments]).map(|step| vec![step]),
     };
     Ok(steps.unwrap_or_else(|| {
         let key_at = usize::from(matches!(name.as_str(), "BITOP" | "XGROUP" | "PFDEBUG" | "MSETEX"));
@@ -140,7 +143,7 @@ fn number(word: &Bytes) -> Option<u64> {
 }
 
 /// Parses a command as a slave does.
-fn run(name: &str, arguments: &[&[Bytes]]) -> Option<Step> {
+fn parse_as_operation(name: &str, arguments: &[&[Bytes]]) -> Option<Step> {
     let mut args = vec![Bytes::copy_from_slice(name.as_bytes())];
     args.extend(arguments.iter().copied().flatten().cloned());
     dkc_resp::request(&args, 0).ok()?.operation().cloned().map(Step::Run)
@@ -152,16 +155,16 @@ fn counted_pairs<'w>(count: &Bytes, args: &'w [Bytes]) -> Option<(&'w [Bytes], &
 }
 
 fn set_each(pairs: &[Bytes], options: &[Bytes]) -> Option<Vec<Step>> {
-    pairs.chunks(2).map(|pair| run("SET", &[pair, options])).collect()
+    pairs.chunks(2).map(|pair| parse_as_operation("SET", &[pair, options])).collect()
 }
 
-fn copy(key: &Bytes, to: &Bytes, options: &[Bytes]) -> Option<Vec<Step>> {
+fn translate_copy(key: &Bytes, to: &Bytes, options: &[Bytes]) -> Option<Vec<Step>> {
     let database = number(options.get(options.iter().rposition(|option| is_any(option, &["db"]))? + 1)?)?;
     let replaces = options.iter().any(|option| is_any(option, &["replace"]));
     Some(vec![Step::Transfer { key: key.clone(), to: to.clone(), database, replaces, removes: false }])
 }
 
-fn restore(key: &Bytes, time: &Bytes, payload: &Bytes, options: &[Bytes]) -> Option<Vec<Step>> {
+fn translate_restore(key: &Bytes, time: &Bytes, payload: &Bytes, options: &[Bytes]) -> Option<Vec<Step>> {
     let expiry = match number(time)? {
         0 => Expiry::Never,
         ms if options.iter().any(|option| is_any(option, &["absttl"])) => Expiry::At(ms),
@@ -189,11 +192,11 @@ fn set_fields(key: &Bytes, mut rest: &[Bytes]) -> Option<Vec<Step>> {
         let pairs = pairs.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect();
         return Some(vec![Step::SetFieldsKeepingExpiry { key: key.clone(), pairs }]);
     }
-    let mut steps = vec![run("HSET", &[std::slice::from_ref(key), pairs])?];
+    let mut steps = vec![parse_as_operation("HSET", &[std::slice::from_ref(key), pairs])?];
     if let Some((name, time)) = expiry {
         let fields: Vec<Bytes> = pairs.iter().step_by(2).cloned().collect();
         let head = [key.clone(), time.clone(), "FIELDS".into(), fields.len().to_string().into()];
-        steps.push(run(name, &[&head, &fields])?);
+        steps.push(parse_as_operation(name, &[&head, &fields])?);
     }
     Some(steps)
 }

@@ -72,7 +72,9 @@ impl Feed {
         std::thread::spawn({
             let (spool, is_accepted) = (spool.clone(), is_accepted.clone());
             move || {
-                spool.end(receive(link, &spool, &is_accepted).err().unwrap_or("the server is silent".into()))
+                spool.end(
+                    spool_stream(link, &spool, &is_accepted).err().unwrap_or("the server is silent".into()),
+                )
             }
         });
         let commands = Commands::new(BufReader::with_capacity(READ_BYTES, SpoolReader(spool.clone())), 0);
@@ -199,7 +201,7 @@ impl Drop for Feed {
 ///
 /// Each acknowledgement names offset 0. That keeps the connection open, but the source's `WAIT` and
 /// `FAILOVER` never take dkc for a replica that has a write.
-fn receive(mut link: Link, spool: &Spool, is_accepted: &AtomicBool) -> Result<(), String> {
+fn spool_stream(mut link: Link, spool: &Spool, is_accepted: &AtomicBool) -> Result<(), String> {
     let (mut last_contact, mut acknowledged) = (Instant::now(), Instant::now());
     while spool.end_reason().is_none() && last_contact.elapsed() < SILENCE_MAX {
         let bytes = link.receive(POLL_INTERVAL)?;

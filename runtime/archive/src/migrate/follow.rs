@@ -39,7 +39,7 @@ const CHANGED_MAX: usize = 1_000_000;
 const COPY_PAUSE_FACTOR: u32 = 3;
 const COPY_PAUSE_MAX: Duration = Duration::from_secs(20);
 /// A key that is deleted this long before its expiry was deleted by an application.
-const EARLY_MS: u64 = 5000;
+const EXPIRY_MARGIN_MS: u64 = 5000;
 
 /// A command that waits for the end of its batch.
 struct Replay {
@@ -340,7 +340,7 @@ impl Follower {
             queues.retain(|_, queue| !queue.is_empty());
             let command = |replays: &Vec<Replay>| {
                 let all = replays.iter().flat_map(|replay| {
-                    guard(&replay.operation).into_iter().chain([replay.operation.clone()])
+                    preceding_read(&replay.operation).into_iter().chain([replay.operation.clone()])
                 });
                 transaction(migration.target.namespace(replays[0].database), Vec::new(), all.collect())
             };
@@ -356,12 +356,13 @@ impl Follower {
     fn check_answers(&mut self, replays: &[Replay], answers: Vec<Value>) {
         let mut answers = answers.into_iter();
         for Replay { database, operation, .. } in replays {
-            let (expiry, answer) = (guard(operation).and_then(|_| answers.next()), answers.next());
+            let (expiry, answer) = (preceding_read(operation).and_then(|_| answers.next()), answers.next());
             let is_deletion = matches!(operation.act, Act::Key(KeyAct::Delete { .. }));
-            let had_expiry =
-                is_deletion || guard(operation).is_none() || matches!(expiry, Some(Value::Integer(0..)));
+            let had_expiry = is_deletion
+                || preceding_read(operation).is_none()
+                || matches!(expiry, Some(Value::Integer(0..)));
             let was_due = is_deletion
-                && matches!(expiry, Some(Value::Integer(at_ms @ 0..)) if (at_ms as u64) < now_ms() + EARLY_MS);
+                && matches!(expiry, Some(Value::Integer(at_ms @ 0..)) if (at_ms as u64) < now_ms() + EXPIRY_MARGIN_MS);
             if !was_due && matches!(answer, Some(Value::Integer(1..))) {
                 self.last_write = Instant::now();
             }
@@ -395,7 +396,7 @@ impl Follower {
 }
 
 /// Returns the read that must precede a deletion or a change of a key's expiry. It tells the previous expiry.
-fn guard(operation: &Operation) -> Option<Operation> {
+fn preceding_read(operation: &Operation) -> Option<Operation> {
     let act = KeyAct::ExpiresAt { in_seconds: false }.into();
     matches!(operation.act, Act::Key(KeyAct::Expire { .. } | KeyAct::Persist | KeyAct::Delete { .. }))
         .then(|| Operation { key: operation.key.clone(), act })

@@ -34,7 +34,7 @@ static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
 });
 
 /// Runs a future on this thread. Returns `None` if it takes longer than `time`.
-fn within<T>(time: Duration, work: impl Future<Output = T>) -> Option<T> {
+fn block_with_timeout<T>(time: Duration, work: impl Future<Output = T>) -> Option<T> {
     RUNTIME.block_on(async { tokio::time::timeout(time, work).await.ok() })
 }
 
@@ -65,7 +65,8 @@ pub fn refusal(address: &NodeAddress, reason: &str) -> MigrateError {
 impl Link {
     /// Connects without logging in.
     pub fn connect(address: &NodeAddress, options: &Settings<'_>) -> Result<Link, MigrateError> {
-        let tls = options.url.has_tls.then(|| tls(options)).transpose().map_err(MigrateError::Refused)?;
+        let tls =
+            options.url.has_tls.then(|| client_tls(options)).transpose().map_err(MigrateError::Refused)?;
         let (silence, hint) = match (&tls, &options.client_certificate) {
             (None, _) => ("no answer", "; if the port uses TLS, use rediss://"),
             (Some(_), certificate) => (
@@ -77,7 +78,7 @@ impl Link {
                 },
             ),
         };
-        let stream = within(CONNECT_MAX, redis_client::connect(address, tls))
+        let stream = block_with_timeout(CONNECT_MAX, redis_client::connect(address, tls))
             .unwrap_or_else(|| Err(silence.into()))
             .map_err(|reason| {
                 let reason = reason.trim_start_matches("cannot connect: ");
@@ -97,7 +98,10 @@ impl Link {
     }
 
     pub fn log_in(&mut self, user: Option<&str>, password: &str) -> Result<(), MigrateError> {
-        let outcome = within(self.timeout, redis_client::log_in(&mut self.stream, user, password.as_bytes()));
+        let outcome = block_with_timeout(
+            self.timeout,
+            redis_client::log_in(&mut self.stream, user, password.as_bytes()),
+        );
         match self.check_outcome(outcome)? {
             Some(word) => {
                 Err(MigrateError::Refused(format!("{} refuses the password ({word})", self.address)))
@@ -117,7 +121,7 @@ impl Link {
     }
 
     pub fn send(&mut self, bytes: &[u8]) -> Result<(), MigrateError> {
-        let outcome = within(self.timeout, redis_client::send(&mut self.stream, bytes));
+        let outcome = block_with_timeout(self.timeout, redis_client::send(&mut self.stream, bytes));
         self.check_outcome(outcome)
     }
 
@@ -125,7 +129,7 @@ impl Link {
     pub fn receive(&mut self, time: Duration) -> Result<BytesMut, String> {
         let all = |input: &mut BytesMut| Ok((!input.is_empty()).then(|| input.split()));
         self.input.reserve(READ_BYTES);
-        within(time, redis_client::next_reply(&mut self.stream, &mut self.input, &all))
+        block_with_timeout(time, redis_client::next_reply(&mut self.stream, &mut self.input, &all))
             .unwrap_or_else(|| Ok(BytesMut::new()))
     }
 
@@ -135,7 +139,7 @@ impl Link {
         let parsed = loop {
             let before = self.input.len();
             let reading = redis_client::next_reply(&mut self.stream, &mut self.input, &take);
-            let outcome = within(self.timeout, reading);
+            let outcome = block_with_timeout(self.timeout, reading);
             // A large value may take longer, as long as its bytes keep arriving.
             if outcome.is_some() || self.input.len() == before {
                 break self.check_outcome(outcome)?;
@@ -168,7 +172,7 @@ impl Link {
     }
 }
 
-fn tls(options: &Settings<'_>) -> Result<ClientTls, String> {
+fn client_tls(options: &Settings<'_>) -> Result<ClientTls, String> {
     let read = |path: &Path| {
         std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", secrets::file_name(path)))
     };

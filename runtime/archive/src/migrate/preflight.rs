@@ -62,11 +62,11 @@ pub fn replication_refusal(migration: &mut Migration<'_>) -> Result<Option<Strin
         Err(MigrateError::Refused(reason)) => return Ok(Some(reason)),
         other => drop(other?),
     }
-    refusal_of(migration, &[b"REPLCONF", b"capa", b"eof"], &["NOPERM"])
+    probe_for_refusal(migration, &[b"REPLCONF", b"capa", b"eof"], &["NOPERM"])
 }
 
 /// Sends a command to each shard, and returns the first error that starts with one of these texts.
-fn refusal_of(
+fn probe_for_refusal(
     migration: &Migration<'_>,
     command: &[&[u8]],
     beginnings: &[&str],
@@ -139,7 +139,7 @@ fn warn_of_scan(migration: &mut Migration<'_>) -> Result<(), MigrateError> {
     // Without arguments, the command shows only whether the server knows it.
     let probe: &[&[u8]] = if checks_offset { &[b"PSYNC", b"?", b"dry-run"] } else { &[b"PSYNC"] };
     let refusal = match replication_refusal(migration)? {
-        None => refusal_of(migration, probe, &["NOPERM", "ERR unknown command"])?,
+        None => probe_for_refusal(migration, probe, &["NOPERM", "ERR unknown command"])?,
         refusal => refusal,
     };
     if let Some(reason) = refusal {

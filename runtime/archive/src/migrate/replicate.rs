@@ -32,7 +32,7 @@ const STILL_DIFFERS: &str = "keys keep differing although the source is idle; ch
 pub fn run(migration: &mut Migration<'_>) -> Result<Equal, MigrateError> {
     let keys = migration.claim_all()?;
     let follower = if migration.options.scans { None } else { synchronise(migration, keys)? };
-    let Some(follower) = follower else { return scan(migration) };
+    let Some(follower) = follower else { return scan_until_equal(migration) };
     migration.written_offsets = follower.feeds.iter().map(Feed::offset).collect();
     let outcome = Replication { follower, checked: Instant::now() }.follow(migration);
     if matches!(outcome, Err(MigrateError::Temporary(_))) {
@@ -250,7 +250,7 @@ impl Replication {
 
 /// Scans both sides repeatedly and copies each key that differs. Returns once the scans have found no
 /// difference for the duration of `--idle`.
-fn scan(migration: &mut Migration<'_>) -> Result<Equal, MigrateError> {
+fn scan_until_equal(migration: &mut Migration<'_>) -> Result<Equal, MigrateError> {
     let (shell, mut last_difference) = (migration.shell, Instant::now());
     migration.state.change(|state| state.positions.clear())?;
     shell.warn(SCAN_LIMITS);

@@ -56,7 +56,7 @@ pub struct FetchedKey {
 }
 
 /// Asks a server for the primaries. A server that is neither a Sentinel nor in a cluster names itself.
-fn topology(address: &NodeAddress, options: &Settings<'_>) -> Result<Topology, MigrateError> {
+fn query_topology(address: &NodeAddress, options: &Settings<'_>) -> Result<Topology, MigrateError> {
     let mut link = Link::connect(address, options)?;
     link.timeout = CONNECT_MAX;
     match (&options.sentinel, &options.sentinel_password, &options.url.password) {
@@ -110,7 +110,7 @@ fn newest_topology(options: &Settings<'_>, peers: &[NodeAddress]) -> Result<Topo
         let answers: Vec<_> = std::thread::scope(|scope| {
             let threads: Vec<_> = queried[first..]
                 .iter()
-                .map(|address| scope.spawn(move || topology(address, options)))
+                .map(|address| scope.spawn(move || query_topology(address, options)))
                 .collect();
             threads.into_iter().map(|thread| thread.join().expect("a query does not panic")).collect()
         });
@@ -208,7 +208,8 @@ impl Source {
     /// Returns the current end of each shard's replication stream.
     pub fn offsets(&mut self) -> Result<Vec<u64>, MigrateError> {
         let offset = |Shard { link, .. }: &mut Shard| {
-            offset_in(&link.require(&[b"ROLE"])?).ok_or_else(|| refusal(&link.address, "no offset in ROLE"))
+            replication_offset(&link.require(&[b"ROLE"])?)
+                .ok_or_else(|| refusal(&link.address, "no offset in ROLE"))
         };
         self.shards.iter_mut().map(offset).collect()
     }
@@ -267,9 +268,9 @@ impl Source {
                         self.fetch_keys = self.fetch_keys.min(1 + FETCH_BYTES / (1 + payload.len()));
                     }
                     let key = (database, name.clone());
-                    let value = value_in(&replies, &key, epoch_ms)
+                    let value = decode_dumped_key(&replies, &key, epoch_ms)
                         .map_err(|reason| refusal(&link.address, &reason))?;
-                    let offset = replies.items().get(2).and_then(offset_in).unwrap_or(0);
+                    let offset = replies.items().get(2).and_then(replication_offset).unwrap_or(0);
                     visit(FetchedKey { key, value, moment: Moment { shard, offset } })?;
                 }
             }
@@ -289,7 +290,7 @@ impl Shard {
 }
 
 /// Reads the replication offset from the reply to `ROLE` of a primary or a replica.
-fn offset_in(role: &ServerReply) -> Option<u64> {
+fn replication_offset(role: &ServerReply) -> Option<u64> {
     match role.items() {
         [_, ServerReply::Integer(offset), _] | [_, _, _, _, ServerReply::Integer(offset)] => {
             (*offset).try_into().ok()
@@ -299,7 +300,7 @@ fn offset_in(role: &ServerReply) -> Option<u64> {
 }
 
 /// Decodes the replies to `DUMP` and to the question for the expiry, which counts from `epoch_ms`.
-fn value_in(
+fn decode_dumped_key(
     replies: &ServerReply,
     (database, key): &SourceKey,
     epoch_ms: u64,

@@ -84,7 +84,7 @@ impl<'m> Target<'m> {
                 bytes = 0;
                 match self.shell.ask(ControlRequest::Execute { commands: std::mem::take(&mut batch) })? {
                     ControlReply::Executed(replies) => {
-                        all.extend(replies.into_iter().map(|reply| answers(&reply?)))
+                        all.extend(replies.into_iter().map(|reply| decode_answers(&reply?)))
                     }
                     other => return Err(unexpected_reply(&other)),
                 }
@@ -178,7 +178,7 @@ impl<'m> Target<'m> {
 }
 
 /// Decodes a reply. A transaction that was not run because of a watched key has no answers.
-fn answers(encoded: &Blob) -> Answers {
+fn decode_answers(encoded: &Blob) -> Answers {
     let encoded = encoded.to_bytes().map_err(|error| error.to_string())?;
     match decode_reply(&encoded.into()).map_err(|error| error.to_string())? {
         Reply::Value(Value::Array(answers)) => Ok(answers),

@@ -30,17 +30,17 @@ const OPTIONS: [&str; 8] = [
 /// Maximum number of bytes to read from ssh's standard error.
 const REASON_MAX_BYTES: u64 = 4096;
 
-const CREATE: &str = with_digest!(include_str!("scripts/create.sh"));
-const SYNC: &str = with_digest!(include_str!("scripts/sync.sh"));
-const NAMES: &str = include_str!("scripts/names.sh");
-const SIZES: &str = include_str!("scripts/sizes.sh");
+const CREATE_SCRIPT: &str = with_digest!(include_str!("scripts/create.sh"));
+const SYNC_SCRIPT: &str = with_digest!(include_str!("scripts/sync.sh"));
+const NAMES_SCRIPT: &str = include_str!("scripts/names.sh");
+const SIZES_SCRIPT: &str = include_str!("scripts/sizes.sh");
 
 // The next two scripts are one line without a comment, which also passes through a login shell such as csh.
 /// A script that prints `yes` and the content of file $1, or `no` if it does not exist.
-const READ: &str = include_str!("scripts/read.sh").trim_ascii_end();
+const READ_SCRIPT: &str = include_str!("scripts/read.sh").trim_ascii_end();
 /// A script that removes file $1, and its directory if that is then empty. This matches a bucket, which has
 /// no empty directories.
-const REMOVE: &str = include_str!("scripts/remove.sh").trim_ascii_end();
+const REMOVE_SCRIPT: &str = include_str!("scripts/remove.sh").trim_ascii_end();
 
 pub struct HostStore {
     /// `[USER@]HOST[:PORT]`
@@ -55,7 +55,7 @@ impl HostStore {
     }
 
     /// Starts a script on the host, with pipes for its input and output.
-    fn begin(&self, script: &str, file: &str, more: &[&str]) -> io::Result<Ssh> {
+    fn start_script(&self, script: &str, file: &str, more: &[&str]) -> io::Result<Ssh> {
         let path = join_path(&self.dir, file).to_string_lossy().into_owned();
         let args = ["sh", "-c", script, "sh", &path].into_iter().chain(more.iter().copied());
         let line = shlex::try_join(args).map_err(io::Error::other)?;
@@ -72,7 +72,7 @@ impl HostStore {
 
     /// Runs a script to completion and returns its standard output.
     fn run(&self, script: &str, file: &str, more: &[&str], input: &[u8]) -> io::Result<String> {
-        let mut ssh = self.begin(script, file, more)?;
+        let mut ssh = self.start_script(script, file, more)?;
         // If the write fails, the script's error message explains why, so it is reported first.
         let written = ssh.0.stdin.take().map_or(Ok(()), |mut stdin| stdin.write_all(input));
         let mut output = String::new();
@@ -156,7 +156,7 @@ impl Store for HostStore {
 
     fn read(&self, file: &str) -> Result<Option<Box<dyn Read + Send>>, ArchiveError> {
         let open = || -> io::Result<Option<Box<dyn Read + Send>>> {
-            let mut ssh = self.begin(READ, file, &[])?;
+            let mut ssh = self.start_script(READ_SCRIPT, file, &[])?;
             drop(ssh.0.stdin.take());
             let stdout = ssh.0.stdout.take().ok_or_else(|| io::Error::other("ssh has no output"))?;
             let (mut from, mut exists_line) = (BufReader::new(stdout), String::new());
@@ -174,8 +174,9 @@ impl Store for HostStore {
     }
 
     fn create(&self, file: &str) -> Result<Box<dyn NewFile>, ArchiveError> {
-        let mut ssh =
-            self.begin(CREATE, file, &[]).map_err(ArchiveError::file("create", &self.path(file)))?;
+        let mut ssh = self
+            .start_script(CREATE_SCRIPT, file, &[])
+            .map_err(ArchiveError::file("create", &self.path(file)))?;
         let to = ssh.0.stdin.take();
         Ok(Box::new(NewRemoteFile { ssh, to }))
     }
@@ -188,22 +189,22 @@ impl Store for HostStore {
     }
 
     fn sizes(&self) -> Result<Vec<(String, Option<u64>)>, ArchiveError> {
-        let lines = self.run(SIZES, "", &[], b"").map_err(ArchiveError::file("list", &self.shown))?;
+        let lines = self.run(SIZES_SCRIPT, "", &[], b"").map_err(ArchiveError::file("list", &self.shown))?;
         let files = lines.lines().filter_map(|line| line.trim_start().split_once(' '));
         Ok(files.map(|(bytes, name)| (name.to_owned(), bytes.parse().ok())).collect())
     }
 
     fn names(&self) -> Result<Vec<String>, ArchiveError> {
-        let names = self.run(NAMES, "", &[], b"").map_err(ArchiveError::file("list", &self.shown))?;
+        let names = self.run(NAMES_SCRIPT, "", &[], b"").map_err(ArchiveError::file("list", &self.shown))?;
         Ok(names.lines().map(str::to_owned).collect())
     }
 
     fn remove(&self, file: &str) -> Result<(), ArchiveError> {
-        let removed = self.run(REMOVE, file, &[], b"");
+        let removed = self.run(REMOVE_SCRIPT, file, &[], b"");
         removed.map(drop).map_err(ArchiveError::file("remove", &self.path(file)))
     }
 
     fn sync(&self) -> Result<(), ArchiveError> {
-        self.run(SYNC, "", &[], b"").map(drop).map_err(ArchiveError::file("sync", &self.shown))
+        self.run(SYNC_SCRIPT, "", &[], b"").map(drop).map_err(ArchiveError::file("sync", &self.shown))
     }
 }

@@ -55,7 +55,7 @@ pub struct Upload {
 
 impl S3Client {
     pub fn new(access: &Access, bucket: &str) -> Result<S3Client, String> {
-        let (bucket, agent) = (access.bucket(bucket)?, agent(access)?);
+        let (bucket, agent) = (access.bucket(bucket)?, http_agent(access)?);
         // Fetch the keys now, so that a failing `credential_process` is reported as an access error.
         access.keys.current()?;
         let has_responded = AtomicBool::new(false);
@@ -71,7 +71,7 @@ impl S3Client {
             if let Some(token) = token {
                 list.with_continuation_token(token);
             }
-            document(self.successful(self.agent.get(signed_url(&list)).call())?, "ListBucketResult")
+            xml_body(self.check_response(self.agent.get(signed_url(&list)).call())?, "ListBucketResult")
         })
     }
 
@@ -82,7 +82,7 @@ impl S3Client {
             let request = self.agent.get(signed_url(&self.bucket.get_object(Some(keys), key)));
             let request =
                 if from_byte > 0 { request.header("range", format!("bytes={from_byte}-")) } else { request };
-            self.successful(request.call())
+            self.check_response(request.call())
         })
     }
 
@@ -95,7 +95,7 @@ impl S3Client {
     pub fn delete(&self, key: &str) -> Result<(), Failure> {
         self.with_retries(self.retry, |keys| {
             let delete = self.bucket.delete_object(Some(keys), key);
-            self.successful(self.agent.delete(signed_url(&delete)).call()).map(drop)
+            self.check_response(self.agent.delete(signed_url(&delete)).call()).map(drop)
         })
     }
 
@@ -105,9 +105,10 @@ impl S3Client {
             let mut create = self.bucket.create_multipart_upload(Some(keys), key);
             create.headers_mut().insert(MARKER_HEADER, marker.as_str());
             let sent = self.agent.post(signed_url(&create)).header(MARKER_HEADER, &marker).send(&[][..]);
-            document(self.successful(sent)?, "UploadId")
+            xml_body(self.check_response(sent)?, "UploadId")
         })?;
-        let id = element(&text, "UploadId").ok_or_else(|| unexpected_response("an upload without an id"))?;
+        let id =
+            xml_element(&text, "UploadId").ok_or_else(|| unexpected_response("an upload without an id"))?;
         Ok(Upload { id: id.into(), marker, etags: Vec::new() })
     }
 
@@ -126,7 +127,7 @@ impl S3Client {
             let etags = upload.etags.iter().map(String::as_str);
             let complete = self.bucket.complete_multipart_upload(Some(keys), key, &upload.id, etags);
             let sent = self.agent.post(signed_url(&complete)).send(complete.body().as_bytes());
-            document(self.successful(sent)?, "ETag").map(drop)
+            xml_body(self.check_response(sent)?, "ETag").map(drop)
         });
         match completed {
             // An earlier attempt may have succeeded although its response was lost.
@@ -137,7 +138,7 @@ impl S3Client {
 
     fn is_stored(&self, key: &str, upload: &Upload) -> bool {
         let head = self.with_retries(self.retry, |keys| {
-            self.successful(self.agent.head(signed_url(&self.bucket.head_object(Some(keys), key))).call())
+            self.check_response(self.agent.head(signed_url(&self.bucket.head_object(Some(keys), key))).call())
         });
         head.is_ok_and(|response| header(&response, MARKER_HEADER) == Some(&upload.marker))
     }
@@ -145,7 +146,7 @@ impl S3Client {
     pub fn abort_upload(&self, key: &str, upload: &Upload) -> Result<(), Failure> {
         self.with_retries(self.retry.at_most(ABORT_ATTEMPTS), |keys| {
             let abort = self.bucket.abort_multipart_upload(Some(keys), key, &upload.id);
-            self.successful(self.agent.delete(signed_url(&abort)).call()).map(drop)
+            self.check_response(self.agent.delete(signed_url(&abort)).call()).map(drop)
         })
     }
 
@@ -153,7 +154,7 @@ impl S3Client {
     fn send<'a>(&self, mut action: impl S3Action<'a>, bytes: &[u8]) -> Result<Response<Body>, Failure> {
         let digest = BASE64_STANDARD.encode(Md5::digest(bytes));
         action.headers_mut().insert("content-md5", digest.clone());
-        self.successful(self.agent.put(signed_url(&action)).header("content-md5", &digest).send(bytes))
+        self.check_response(self.agent.put(signed_url(&action)).header("content-md5", &digest).send(bytes))
     }
 
     fn with_retries<T>(
@@ -175,7 +176,7 @@ impl S3Client {
     }
 
     /// Turns a network error, or a response with an error status, into a failure.
-    fn successful(&self, sent: Result<Response<Body>, ureq::Error>) -> Result<Response<Body>, Failure> {
+    fn check_response(&self, sent: Result<Response<Body>, ureq::Error>) -> Result<Response<Body>, Failure> {
         use ureq::Error::{ConnectProxyFailed, ConnectionFailed, HostNotFound, Io, Protocol, Timeout};
         let mut response = sent.map_err(|error| match error {
             ConnectProxyFailed(_) | ConnectionFailed | HostNotFound | Io(_) | Protocol(_) | Timeout(_) => {
@@ -196,7 +197,7 @@ fn signed_url<'a>(action: &impl S3Action<'a>) -> String {
     action.sign(SIGNATURE_LIMIT).into()
 }
 
-fn agent(access: &Access) -> Result<Agent, String> {
+fn http_agent(access: &Access) -> Result<Agent, String> {
     let config = Agent::config_builder()
         .http_status_as_error(false)
         // A redirect means that the bucket is in another region, where this signature would be invalid.
@@ -248,7 +249,7 @@ fn body_text(response: &mut Response<Body>) -> Result<String, Failure> {
 
 /// Returns the XML body of a successful response. S3 may send the status before it has done the work, so the
 /// body can still be an error, or end before the `expected` element.
-fn document(mut response: Response<Body>, expected: &str) -> Result<String, Failure> {
+fn xml_body(mut response: Response<Body>, expected: &str) -> Result<String, Failure> {
     let text = body_text(&mut response)?;
     if text.contains("</Error>") {
         Err(error_response(&response, &text))
@@ -260,8 +261,8 @@ fn document(mut response: Response<Body>, expected: &str) -> Result<String, Fail
 }
 
 fn error_response(response: &Response<Body>, text: &str) -> Failure {
-    let (status, code) = (response.status(), element(text, "Code").unwrap_or_default());
-    let message = match (code, element(text, "Message")) {
+    let (status, code) = (response.status(), xml_element(text, "Code").unwrap_or_default());
+    let message = match (code, xml_element(text, "Message")) {
         ("", _) => format!("the server says {status}"),
         (code, None) => format!("the server says {code} (status {status})"),
         (code, Some(message)) => format!("the server says {code}: {message} (status {status})"),
@@ -277,7 +278,7 @@ fn error_response(response: &Response<Body>, text: &str) -> Failure {
 
 /// Returns the text of an XML element that has no attributes. A strict parser would fail on servers that omit
 /// the namespace.
-fn element<'t>(text: &'t str, name: &str) -> Option<&'t str> {
+fn xml_element<'t>(text: &'t str, name: &str) -> Option<&'t str> {
     let (_, rest) = text.split_once(&format!("<{name}>"))?;
     rest.split_once(&format!("</{name}>")).map(|(inner, _)| inner)
 }
