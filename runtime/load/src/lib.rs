@@ -138,7 +138,7 @@ async fn run_clients(load: &Load) -> std::io::Result<LoadResult> {
     let clients: Vec<_> = (0..load.clients)
         .map(|n| {
             let keys = Keys::new(load, n, written.clone(), values.clone());
-            tokio::spawn(client(load.clone(), keys, started, silence.clone()))
+            tokio::spawn(run_client(load.clone(), keys, started, silence.clone()))
         })
         .collect();
     let mut sum = Tally::default();
@@ -172,11 +172,11 @@ async fn run_clients(load: &Load) -> std::io::Result<LoadResult> {
     Ok(LoadResult { figures, first_error: sum.first_error })
 }
 
-async fn client(load: Load, mut keys: Keys, started: Instant, silence: Arc<ReplyGaps>) -> Tally {
+async fn run_client(load: Load, mut keys: Keys, started: Instant, silence: Arc<ReplyGaps>) -> Tally {
     let mut tally = Tally::default();
 
     while keys.are_left(started) {
-        if let Err(error) = connection(&load, started, &mut keys, &mut tally, &silence).await {
+        if let Err(error) = run_connection(&load, started, &mut keys, &mut tally, &silence).await {
             tally.errors += 1;
             tally.first_error.get_or_insert_with(|| error.to_string());
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -185,7 +185,7 @@ async fn client(load: Load, mut keys: Keys, started: Instant, silence: Arc<Reply
     tally
 }
 
-async fn connection(
+async fn run_connection(
     load: &Load,
     started: Instant,
     keys: &mut Keys,

@@ -36,7 +36,7 @@ pub fn write_get(protocol: Protocol, out: &mut Vec<u8>, keys: &[String]) {
     match protocol {
         Protocol::Memcache => {
             out.extend_from_slice(b"get");
-            keys.iter().for_each(|key| push(out, &[" ", key]));
+            keys.iter().for_each(|key| append_all(out, &[" ", key]));
             out.extend_from_slice(b"\r\n");
         }
         Protocol::Redis | Protocol::RedisDurable => {
@@ -71,23 +71,23 @@ pub fn write_set(protocol: Protocol, out: &mut Vec<u8>, key: &str, value: &[u8])
     }
 }
 
-fn push(out: &mut Vec<u8>, parts: &[&str]) {
+fn append_all(out: &mut Vec<u8>, parts: &[&str]) {
     parts.iter().for_each(|part| out.extend_from_slice(part.as_bytes()));
 }
 
 /// Parses the first reply in `bytes`. Returns `None` if it is incomplete.
 pub fn next_answer(protocol: Protocol, bytes: &[u8]) -> Option<ReplyKind> {
     match protocol {
-        Protocol::Memcache => next_of_memcache(bytes),
-        Protocol::Redis => next_of_redis(bytes),
-        Protocol::RedisDurable => next_of_durable(bytes),
+        Protocol::Memcache => next_memcache_reply(bytes),
+        Protocol::Redis => next_redis_reply(bytes),
+        Protocol::RedisDurable => next_durable_reply(bytes),
     }
 }
 
-fn next_of_memcache(bytes: &[u8]) -> Option<ReplyKind> {
+fn next_memcache_reply(bytes: &[u8]) -> Option<ReplyKind> {
     let (mut at, mut values) = (0, 0);
     loop {
-        let length = at + line(bytes.get(at..)?)?;
+        let length = at + line_length(bytes.get(at..)?)?;
         let first = &bytes[at..length - 2];
         if first.starts_with(b"VALUE ") {
             let value_bytes: usize = number(first.rsplit(|b| *b == b' ').next()?)?;
@@ -104,19 +104,19 @@ fn next_of_memcache(bytes: &[u8]) -> Option<ReplyKind> {
     }
 }
 
-fn next_of_redis(bytes: &[u8]) -> Option<ReplyKind> {
-    let length = line(bytes)?;
+fn next_redis_reply(bytes: &[u8]) -> Option<ReplyKind> {
+    let length = line_length(bytes)?;
     let first = &bytes[..length - 2];
     match first.first()? {
         b'+' => Some(ReplyKind { length, seen: ReplyStatus::Answered, is_read: false, values: 0 }),
         b'$' => {
-            let (length, values) = bulk(bytes)?;
+            let (length, values) = parse_bulk(bytes)?;
             Some(ReplyKind { length, seen: ReplyStatus::Answered, is_read: true, values })
         }
         b'*' => {
             let (mut length, mut values) = (length, 0);
             for _ in 0..number(&first[1..])? {
-                let (bytes, value) = bulk(bytes.get(length..)?)?;
+                let (bytes, value) = parse_bulk(bytes.get(length..)?)?;
                 length += bytes;
                 values += value;
             }
@@ -126,22 +126,22 @@ fn next_of_redis(bytes: &[u8]) -> Option<ReplyKind> {
     }
 }
 
-fn next_of_durable(bytes: &[u8]) -> Option<ReplyKind> {
-    let mut reply = next_of_redis(bytes)?;
+fn next_durable_reply(bytes: &[u8]) -> Option<ReplyKind> {
+    let mut reply = next_redis_reply(bytes)?;
     if reply.is_read {
         return Some(reply);
     }
     // The reply to `WAITAOF` is an array of two numbers, or an error.
     let is_synced = *bytes.get(reply.length)? == b'*';
     for _ in 0..if is_synced { 3 } else { 1 } {
-        reply.length += line(&bytes[reply.length..])?;
+        reply.length += line_length(&bytes[reply.length..])?;
     }
     Some(ReplyKind { seen: if is_synced { reply.seen } else { ReplyStatus::Error }, ..reply })
 }
 
 /// Parses a RESP bulk string. Returns its length including framing, and 1 for a value or 0 for nil.
-fn bulk(bytes: &[u8]) -> Option<(usize, u64)> {
-    let line_end = line(bytes)?;
+fn parse_bulk(bytes: &[u8]) -> Option<(usize, u64)> {
+    let line_end = line_length(bytes)?;
     match bytes.get(1..line_end - 2)? {
         b"-1" => Some((line_end, 0)),
         length => {
@@ -156,7 +156,7 @@ fn number(digits: &[u8]) -> Option<usize> {
 }
 
 /// Returns the length of the first line, including its line end.
-fn line(bytes: &[u8]) -> Option<usize> {
+fn line_length(bytes: &[u8]) -> Option<usize> {
     let at = bytes.iter().position(|b| *b == b'\n')?;
     (at >= 1).then_some(at + 1)
 }
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn a_durable_write_is_answered_with_its_second_reply() {
-        let seen = |bytes: &[u8]| next_of_durable(bytes).map(|reply| (reply.length, reply.seen));
+        let seen = |bytes: &[u8]| next_durable_reply(bytes).map(|reply| (reply.length, reply.seen));
         assert_eq!(seen(b"+OK\r\n*2\r\n:1\r\n"), None);
         assert_eq!(seen(b"+OK\r\n*2\r\n:1\r\n:2\r\n+"), Some((17, ReplyStatus::Answered)));
         assert_eq!(seen(b"+OK\r\n-ERR\r\n"), Some((11, ReplyStatus::Error)));

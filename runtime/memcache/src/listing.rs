@@ -35,7 +35,7 @@ pub fn write_listed(out: &mut BytesMut, listing: Listing, listed: &ListedKey<'_>
         // class (`cls`).
         Listing::Metadump => {
             out.put_slice(b"key=");
-            key.iter().for_each(|byte| put_in_url(out, *byte));
+            key.iter().for_each(|byte| put_url_encoded(out, *byte));
             let expires_at_s = expires_at_s.map_or("-1".to_owned(), |time_s| time_s.to_string());
             let size = key.len() as u64 + value_bytes;
             out.put_slice(format!(" exp={expires_at_s} cas={version} size={size}\n").as_bytes());
@@ -53,7 +53,7 @@ pub fn write_listed(out: &mut BytesMut, listing: Listing, listed: &ListedKey<'_>
     true
 }
 
-fn put_in_url(out: &mut BytesMut, byte: u8) {
+fn put_url_encoded(out: &mut BytesMut, byte: u8) {
     match byte {
         b'-' | b'.' | b'_' | b'~' => out.put_u8(byte),
         byte if byte.is_ascii_alphanumeric() => out.put_u8(byte),

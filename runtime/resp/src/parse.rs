@@ -81,7 +81,7 @@ enum State {
 }
 
 /// The reason why the end of a line was not found.
-enum Line {
+enum LineError {
     Missing,
     TooLong,
 }
@@ -144,29 +144,31 @@ impl Parser {
             return Some(if input.len() < LINE_MAX_BYTES {
                 RespParseOutcome::NeedMore { bytes_min: 1 }
             } else {
-                broken("too big inline request")
+                protocol_error("too big inline request")
             });
         };
         let line = input.split_to(end + 1).freeze();
         let line = line[..end].strip_suffix(b"\r").unwrap_or(&line[..end]);
-        let Some(args) = inline::words(line) else { return Some(broken("unbalanced quotes in request")) };
+        let Some(args) = inline::words(line) else {
+            return Some(protocol_error("unbalanced quotes in request"));
+        };
         let first = args.first()?;
         // Redis only checks for `POST` and `Host:`. That misses other methods in HTTP/1.0, which needs no
         // `Host` header, so the first line is also checked for a request line.
-        let is_http = !std::mem::replace(&mut self.has_started, true) && is_request_line(&args)
+        let is_http = !std::mem::replace(&mut self.has_started, true) && is_http_request_line(&args)
             || first.eq_ignore_ascii_case(b"post")
             || first.eq_ignore_ascii_case(b"host:");
         Some(if is_http { RespParseOutcome::Foreign } else { RespParseOutcome::Command(args) })
     }
 
     fn array(&mut self, input: &mut BytesMut) -> Option<RespParseOutcome> {
-        let (count, end) = match number(input, 1) {
-            Err(Line::Missing) => return Some(RespParseOutcome::NeedMore { bytes_min: 1 }),
-            Err(Line::TooLong) => return Some(broken("too big mbulk count string")),
+        let (count, end) = match parse_number_line(input, 1) {
+            Err(LineError::Missing) => return Some(RespParseOutcome::NeedMore { bytes_min: 1 }),
+            Err(LineError::TooLong) => return Some(protocol_error("too big mbulk count string")),
             Ok(found) => found,
         };
         let Some(count) = count.filter(|count| *count <= ARGUMENTS_MAX as i64) else {
-            return Some(broken("invalid multibulk length"));
+            return Some(protocol_error("invalid multibulk length"));
         };
         input.advance(end);
         self.has_started = true;
@@ -257,12 +259,12 @@ fn exceeded_limit(
 }
 
 /// Returns whether the words form an HTTP request line, such as `PUT /path HTTP/1.0`.
-fn is_request_line(args: &[Bytes]) -> bool {
+fn is_http_request_line(args: &[Bytes]) -> bool {
     let version = args.get(2..).and_then(<[Bytes]>::last).and_then(|last| last.strip_prefix(b"HTTP/1."));
     version.is_some_and(|minor| minor.len() == 1 && minor[0].is_ascii_digit())
 }
 
-fn broken(reason: &str) -> RespParseOutcome {
+fn protocol_error(reason: &str) -> RespParseOutcome {
     RespParseOutcome::Broken(format!("ERR Protocol error: {reason}"))
 }
 
@@ -272,13 +274,13 @@ fn string_head(input: &BytesMut, at: usize) -> Result<(usize, usize), RespParseO
     match input.get(at) {
         None => return Err(RespParseOutcome::NeedMore { bytes_min: 1 }),
         Some(b'$') => {}
-        Some(other) => return Err(broken(&format!("expected '$', got '{}'", other.escape_ascii()))),
+        Some(other) => return Err(protocol_error(&format!("expected '$', got '{}'", other.escape_ascii()))),
     }
-    match number(input, at + 1) {
-        Err(Line::Missing) => Err(RespParseOutcome::NeedMore { bytes_min: 1 }),
-        Err(Line::TooLong) => Err(broken("too big bulk count string")),
+    match parse_number_line(input, at + 1) {
+        Err(LineError::Missing) => Err(RespParseOutcome::NeedMore { bytes_min: 1 }),
+        Err(LineError::TooLong) => Err(protocol_error("too big bulk count string")),
         Ok((Some(length), end)) if (0..=BULK_MAX_BYTES).contains(&length) => Ok((length as usize, end)),
-        Ok(_) => Err(broken("invalid bulk length")),
+        Ok(_) => Err(protocol_error("invalid bulk length")),
     }
 }
 
@@ -286,13 +288,13 @@ fn string_head(input: &BytesMut, at: usize) -> Result<(usize, usize), RespParseO
 const BULK_MAX_BYTES: i64 = 512 * 1024 * 1024;
 
 /// Parses the line that starts at `at`. Returns its number, if it is valid, and the offset of the next line.
-fn number(input: &BytesMut, at: usize) -> Result<(Option<i64>, usize), Line> {
+fn parse_number_line(input: &BytesMut, at: usize) -> Result<(Option<i64>, usize), LineError> {
     let rest = &input[at..];
     let Some(end) = memchr::memchr(b'\r', &rest[..rest.len().min(LINE_MAX_BYTES)]) else {
-        return Err(if rest.len() < LINE_MAX_BYTES { Line::Missing } else { Line::TooLong });
+        return Err(if rest.len() < LINE_MAX_BYTES { LineError::Missing } else { LineError::TooLong });
     };
     if rest.len() < end + 2 {
-        return Err(Line::Missing);
+        return Err(LineError::Missing);
     }
     Ok((dkc_kv::number::parse_exact(&rest[..end]), at + end + 2))
 }

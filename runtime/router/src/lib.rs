@@ -288,12 +288,12 @@ impl Router {
 
     /// Executes one command that has a key.
     pub async fn execute(&self, command: Command) -> Result<Reply, RouteError> {
-        only(self.execute_all(vec![command.into()]).await)
+        single_outcome(self.execute_all(vec![command.into()]).await)
     }
 
     /// Executes one command on the given tablet.
     pub async fn execute_on(&self, tablet: TabletId, command: Command) -> Result<Reply, RouteError> {
-        only(self.execute_all(vec![Call::for_tablet(tablet, command)]).await)
+        single_outcome(self.execute_all(vec![Call::for_tablet(tablet, command)]).await)
     }
 
     /// Executes commands concurrently, and returns the results in the order of the calls.
@@ -481,7 +481,7 @@ impl Router {
     }
 }
 
-fn only(mut results: Vec<Result<Reply, RouteError>>) -> Result<Reply, RouteError> {
+fn single_outcome(mut results: Vec<Result<Reply, RouteError>>) -> Result<Reply, RouteError> {
     results.pop().expect("one call, one result")
 }
 

@@ -44,7 +44,7 @@ pub(super) fn is_wanted(link: &Link) -> bool {
 
 /// Returns a responsive server that can forward requests to `leader`. It prefers the tablet's voters, because
 /// they are the first to learn of a new leader.
-pub(super) fn through(view: &View, leader: NodeId, voters: &[NodeId]) -> Option<Client> {
+pub(super) fn choose_server(view: &View, leader: NodeId, voters: &[NodeId]) -> Option<Client> {
     let others = view.ring.nodes.iter().map(|node| node.node_id);
     voters.iter().copied().chain(others).filter(|node| *node != leader).find_map(|node| {
         let link = view.link(node)?;

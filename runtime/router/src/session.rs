@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_voter_is_tried_after_a_failure() {
+    fn the_next_voter_becomes_the_presumed_leader_only_if_the_current_one_failed() {
         let voters = [NodeId(7), NodeId(8), NodeId(9)];
         let check = |leader: u64, failed: u64, want: u64| {
             let state = TabletState::new(TabletId(0), NodeId(leader));

@@ -379,7 +379,7 @@ async fn tracked_by_the_leader(newest: u8) -> Vec<bool> {
     for is_down in [false, true] {
         cluster.set_down(NodeId(1), is_down);
         let call = Call { is_tracked: true, ..Call::from(get("k")) };
-        only(router.execute_all(vec![call]).await).unwrap();
+        single_outcome(router.execute_all(vec![call]).await).unwrap();
     }
     let tracked: Vec<bool> = seen.lock().iter().map(|(_, request)| request.is_tracked).collect();
     let untracked = tracked.iter().filter(|is_tracked| !**is_tracked).count() as u64;

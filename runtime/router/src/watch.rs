@@ -23,7 +23,7 @@ const NEWER_RING_MAX: Duration = Duration::from_millis(300);
 /// How long to wait for a connection before skipping the server. The attempt continues in the background.
 /// Connecting to a dead host takes seconds to fail, so two dead hosts would otherwise leave requests with an
 /// old ring map beyond their deadline.
-const CONNECTED_MAX: Duration = Duration::from_millis(300);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// How many servers that were skipped for connecting too slowly are remembered. This many can be skipped
 /// before the first one's connection attempt times out.
@@ -62,7 +62,7 @@ pub(super) async fn follow(shared: Arc<Shared>) {
             continue;
         }
         // Prefer a skipped server that has connected in the meantime. For a distant slave, every connection
-        // attempt exceeds `CONNECTED_MAX`, so it would otherwise skip all servers of a large ring before it
+        // attempt exceeds `CONNECT_TIMEOUT`, so it would otherwise skip all servers of a large ring before it
         // uses one.
         let is_connected =
             |target: &Target| targets.contains(target) && shared.peers.link(target).answering().is_some();
@@ -70,7 +70,7 @@ pub(super) async fn follow(shared: Arc<Shared>) {
         let target = connected.unwrap_or_else(|| targets[attempt % targets.len()].clone());
         let link = shared.peers.link(&target);
         link.note_use();
-        let Ok(client) = tokio::time::timeout(CONNECTED_MAX, link.client()).await else {
+        let Ok(client) = tokio::time::timeout(CONNECT_TIMEOUT, link.client()).await else {
             let last = link.state().error;
             set_ring_error(&shared, &last.unwrap_or_else(|| format!("connecting to {}", target.address)));
             passed_over.truncate(PASSED_OVER_MAX - 1);

@@ -31,7 +31,7 @@ pub(super) const USER: &[u8] = b"default";
 const FAILED_LOGINS_MAX: u32 = 10;
 /// Unauthenticated connections are limited to `connections_max` divided by this, so that they cannot crowd
 /// out authenticated ones.
-const PART: u32 = 4;
+const UNAUTHENTICATED_DIVISOR: u32 = 4;
 
 /// The authentication state of one connection.
 pub(crate) struct Admission {
@@ -111,7 +111,7 @@ impl Admission {
             return;
         }
         let source = self.peer.map_or(IpAddr::V6(Ipv6Addr::UNSPECIFIED), |peer| peer.ip());
-        let capacity = (connections_max / PART).max(1) as usize;
+        let capacity = (connections_max / UNAUTHENTICATED_DIVISOR).max(1) as usize;
         let (place, eviction) = self.traffic.logins.begin_stranger(source, capacity);
         self.place = Some(place);
         *self.evictions.latest.lock() = Some(eviction);
@@ -258,7 +258,7 @@ mod tests {
 
     #[test]
     fn a_logout_returns_a_connection_to_the_limit_on_unauthenticated_ones() {
-        const CONNECTIONS_MAX: u32 = 2 * PART;
+        const CONNECTIONS_MAX: u32 = 2 * UNAUTHENTICATED_DIVISOR;
         let (traffic, credentials) = (Arc::<Traffic>::default(), credentials(Some(b"secret")));
         let new = || {
             let (admission, signal) = Admission::new(&credentials, &traffic, None, CONNECTIONS_MAX);

@@ -16,7 +16,7 @@ const PROBES: u32 = 3;
 
 /// Makes the kernel close the connection after `silence_max` without a packet from the peer. Errors are
 /// ignored, because an unsupported socket option is no reason to refuse a client.
-pub(super) fn keep(stream: &TcpStream, silence_max: Duration) {
+pub(super) fn enable(stream: &TcpStream, silence_max: Duration) {
     let pause_s = (silence_max / (PROBES + 1)).as_secs().clamp(1, i16::MAX as u64) as u32;
     let _ = setsockopt(stream, sockopt::TcpKeepIdle, &pause_s);
     let _ = setsockopt(stream, sockopt::TcpKeepInterval, &pause_s);
@@ -44,7 +44,7 @@ mod tests {
         let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (stream, _) = listener.accept().await.unwrap();
         for (silence_max_s, pause_s) in [(60, 15), (1, 1), (3600, 900)] {
-            keep(&stream, Duration::from_secs(silence_max_s));
+            enable(&stream, Duration::from_secs(silence_max_s));
             assert!(getsockopt(&stream, sockopt::KeepAlive).unwrap());
             assert_eq!(getsockopt(&stream, sockopt::TcpKeepIdle), Ok(pause_s));
             assert_eq!(getsockopt(&stream, sockopt::TcpKeepInterval), Ok(pause_s));

@@ -326,7 +326,7 @@ async fn start(directory: &Path, config: NodeConfig) -> Result<RunningSlave, Sla
     let Role::Slave(role) = config.role.clone() else { return Err(SlaveError::NotASlave) };
     let own = Arc::new(RecentWrites::new());
     let slave = Arc::new(Slave::new(directory, config, role.id, own.clone())?);
-    let possible = pairs::possible(&role.pairs);
+    let possible = pairs::openable(&role.pairs);
     let sockets = slave.pairs.bind(&possible).await?;
     let control = control::open(&directory.join(layout::CONTROL_SOCKET))?;
     // Load the saved choice between this cluster and its partner before opening the pairs, so that no command
@@ -341,7 +341,7 @@ async fn start(directory: &Path, config: NodeConfig) -> Result<RunningSlave, Sla
         metrics_port::serve_with(slave.in_use.subscribe(), |all| all.slave_metrics_port, slave.clone(), tls);
     let workers = &slave.workers;
     workers.spawn(&mut tasks, "certificates", slave.certificates.clone().keep(signer(slave.clone())));
-    workers.spawn(&mut tasks, "saved-ring", saved_ring::keep(slave.clone()));
+    workers.spawn(&mut tasks, "saved-ring", saved_ring::keep_saving(slave.clone()));
     workers.spawn(&mut tasks, "metrics-port", metrics);
     workers.spawn(&mut tasks, "client-timeouts", slave.shared.timeouts.clone().run());
     workers.spawn(&mut tasks, "partner", partner.run());

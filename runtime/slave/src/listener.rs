@@ -108,7 +108,7 @@ impl<P: Protocol> Listener<P> {
                 let admission = Admission::of_operator(&service.credentials, &service.traffic);
                 let place = service.memory.connection().map(|share| (share, admission));
                 if let Err(error) =
-                    enter(stream, &service, place, Arc::new(WaitState::new(Arc::default()))).await
+                    serve_or_refuse(stream, &service, place, Arc::new(WaitState::new(Arc::default()))).await
                 {
                     tracing::debug!(%error, "console connection ended");
                 }
@@ -127,13 +127,13 @@ impl<P: Protocol> Listener<P> {
         let (sources, tls) = (self.sources.clone(), self.tls.clone());
         async move {
             if let AcceptedStream::Tcp(stream) = &accepted {
-                keepalive::keep(stream, service.timeouts.stall());
+                keepalive::enable(stream, service.timeouts.stall());
             }
             let source = accepted.source();
             let _counted = sources.count(source);
             let permit = sources.permit(source, &service.traffic, connections_max).await;
             let (place, eviction) =
-                permit.as_ref().and_then(|_| place_for(&service, source, connections_max)).unzip();
+                permit.as_ref().and_then(|_| allocate_resources(&service, source, connections_max)).unzip();
             let _permit = permit.filter(|_| place.is_some());
             let reject = || add(&service.traffic.counters.rejected_connections, 1);
             if place.is_none() {
@@ -141,16 +141,16 @@ impl<P: Protocol> Listener<P> {
             }
             let ended = match (accepted, tls) {
                 (AcceptedStream::Unix(stream), _) => {
-                    enter(Box::new(stream), &service, place, wait_state).await
+                    serve_or_refuse(Box::new(stream), &service, place, wait_state).await
                 }
                 (AcceptedStream::Tcp(stream), None) => match stream.set_nodelay(true) {
-                    Ok(()) => enter(Box::new(stream), &service, place, wait_state).await,
+                    Ok(()) => serve_or_refuse(Box::new(stream), &service, place, wait_state).await,
                     Err(error) => Err(error),
                 },
                 // Boxed, so that the TLS state does not enlarge the futures of plain connections.
                 (AcceptedStream::Tcp(stream), Some(tls)) => {
                     Box::pin(async {
-                        let entered = enter_over_tls(stream, &tls, &service, place, wait_state);
+                        let entered = serve_over_tls(stream, &tls, &service, place, wait_state);
                         let Some(eviction) = eviction else { return entered.await };
                         tokio::select! {
                             biased;
@@ -180,7 +180,7 @@ async fn until_stopped(stop: &mut watch::Receiver<bool>) {
 type ConnectionResources = (Arc<MemoryShare>, Admission);
 
 /// Allocates the resources of a new connection. Returns `None` if there is no memory for it.
-fn place_for<P: Protocol>(
+fn allocate_resources<P: Protocol>(
     service: &Service<P>,
     source: Source,
     connections_max: u32,
@@ -194,7 +194,7 @@ fn place_for<P: Protocol>(
     Some(((share, admission), eviction))
 }
 
-async fn enter<P: Protocol>(
+async fn serve_or_refuse<P: Protocol>(
     mut stream: ClientStream,
     service: &Arc<Service<P>>,
     place: Option<ConnectionResources>,
@@ -209,7 +209,7 @@ async fn enter<P: Protocol>(
 
 /// Performs the TLS handshake and serves the connection. A refused connection (`place` is `None`) is closed
 /// without an error message, because sending one would cost a handshake.
-async fn enter_over_tls<P: Protocol>(
+async fn serve_over_tls<P: Protocol>(
     stream: TcpStream,
     tls: &Tls,
     service: &Arc<Service<P>>,
@@ -226,7 +226,7 @@ async fn enter_over_tls<P: Protocol>(
     stream.set_nodelay(true)?;
     let limited = |tls: &mut rustls::ServerConnection| tls.set_buffer_limit(Some(TLS_OUTPUT_MAX_BYTES));
     let stream = tls.acceptor().accept_with(stream, limited).await?;
-    enter(Box::new(stream), service, Some(place), wait_state).await
+    serve_or_refuse(Box::new(stream), service, Some(place), wait_state).await
 }
 
 impl Socket {

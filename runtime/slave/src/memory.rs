@@ -103,14 +103,14 @@ impl Pool {
 }
 
 /// Splits a budget into the units of the common pool and the units of the reserve.
-fn parts(bytes: usize) -> (usize, usize) {
+fn split_budget(bytes: usize) -> (usize, usize) {
     let units = (bytes / UNIT_BYTES).min(Semaphore::MAX_PERMITS);
     (units - units / 4, units / 4)
 }
 
 impl Memory {
     pub fn new(bytes: usize) -> Arc<Memory> {
-        let (common, reserve) = parts(bytes);
+        let (common, reserve) = split_budget(bytes);
         Arc::new(Memory {
             common: Pool::new(common),
             reserve: Pool::new(reserve),
@@ -121,7 +121,7 @@ impl Memory {
 
     /// Changes the budget. Connections keep their current reservations even if those exceed the new budget.
     pub fn set_bytes(&self, bytes: usize) {
-        let (common, reserve) = parts(bytes);
+        let (common, reserve) = split_budget(bytes);
         self.common.resize(common);
         self.reserve.resize(reserve);
     }

@@ -218,7 +218,7 @@ impl Pairs {
 /// Returns the pairs that can be opened. It skips Unix sockets whose directory is missing, as happens below
 /// `/run` after a reboot. If no pair would remain, it returns all of them, so that the start fails and is
 /// retried.
-pub(super) fn possible(wanted: &[Pair]) -> Vec<Pair> {
+pub(super) fn openable(wanted: &[Pair]) -> Vec<Pair> {
     let (missing, possible): (Vec<Pair>, Vec<Pair>) = wanted.iter().cloned().partition(lacks_directory);
     if possible.is_empty() {
         return missing;

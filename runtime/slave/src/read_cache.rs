@@ -189,8 +189,8 @@ impl RecentWrites {
 
     fn drop_one(&self, written: &WriteTimes, fingerprint: u64) {
         written.note(fingerprint, self.now_ms());
-        // Record the time before evicting. A concurrent `keep` checks the time again after its insert, so
-        // either that check or this eviction removes its outdated value.
+        // Record the time before evicting. A concurrent `cache_record` checks the time again after its
+        // insert, so either that check or this eviction removes its outdated value.
         self.cache.get().into_iter().for_each(|cache| drop(cache.remove(&fingerprint)));
     }
 
@@ -201,7 +201,7 @@ impl RecentWrites {
 
     /// Caches a record, unless it is too large or its key may have changed since the read was sent at
     /// `sent_at`.
-    fn keep(&self, key: &Key, record: &Record, sent_at: Instant, sent_ms: u64) {
+    fn cache_record(&self, key: &Key, record: &Record, sent_at: Instant, sent_ms: u64) {
         let Some(cache) = self.cache.get() else { return };
         let fingerprint = key.fingerprint();
         let has_changed =
@@ -245,7 +245,7 @@ pub(crate) struct ReadCache {
 }
 
 /// The commands in flight and their start time, which [`ReadCache::learn`] needs when the replies arrive.
-pub(crate) struct PendingCalls {
+pub(crate) struct SentCommands {
     commands: Vec<Command>,
     at: Instant,
     at_ms: u64,
@@ -285,8 +285,8 @@ impl ReadCache {
     /// Allows follower reads for these calls, except for keys that this slave wrote within
     /// `staleness_max_ms`. If the pair has a cache, it also asks the servers to send invalidations for the
     /// keys of plain gets.
-    pub fn prepare(&self, calls: &mut [Call]) -> PendingCalls {
-        let sent = PendingCalls {
+    pub fn prepare(&self, calls: &mut [Call]) -> SentCommands {
+        let sent = SentCommands {
             commands: calls.iter().map(|call| call.command.clone()).collect(),
             at: Instant::now(),
             at_ms: self.own.now_ms(),
@@ -309,12 +309,12 @@ impl ReadCache {
     }
 
     /// Records the finished writes, and caches the records that were read.
-    pub fn learn(&self, sent: &PendingCalls, outcomes: &[Result<Reply, RouteError>]) {
+    pub fn learn(&self, sent: &SentCommands, outcomes: &[Result<Reply, RouteError>]) {
         for (command, outcome) in sent.commands.iter().zip(outcomes) {
             match (command, outcome) {
                 (Command::Write(_), _) => self.own.note(command),
                 (Command::Read(Read::Get { key }), Ok(Reply::Record(record))) if self.cache_ttl.is_some() => {
-                    self.own.keep(key, record, sent.at, sent.at_ms);
+                    self.own.cache_record(key, record, sent.at, sent.at_ms);
                 }
                 _ => {}
             }

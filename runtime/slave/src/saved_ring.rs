@@ -69,7 +69,7 @@ fn read<T>(path: &Path, parse: impl FnOnce(&[u8]) -> Result<T, String>) -> Optio
 }
 
 /// Saves every new ring map, for as long as it is polled.
-pub(super) async fn keep(slave: Arc<Slave>) {
+pub(super) async fn keep_saving(slave: Arc<Slave>) {
     let mut ring = slave.router.own_ring();
     // The map loaded at the start is not written again.
     let mut written = ring.borrow_and_update().as_ref().map(|ring| ring.version);

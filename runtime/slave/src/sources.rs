@@ -109,7 +109,7 @@ impl Sources {
         if last.as_ref().is_none_or(|census| census.started < accepted) {
             let listeners = self.listeners.lock().clone();
             let started = Instant::now();
-            let read = tokio::task::spawn_blocking(move || owners(&listeners)).await;
+            let read = tokio::task::spawn_blocking(move || connection_owners(&listeners)).await;
             let users = read.unwrap_or_default();
             let mut counts = HashMap::new();
             users.values().for_each(|user| *counts.entry(*user).or_default() += 1);
@@ -134,11 +134,11 @@ impl Sources {
 }
 
 /// Returns the client address and the user id of each local connection to these listeners.
-fn owners(listeners: &[SocketAddr]) -> HashMap<SocketAddr, u32> {
+fn connection_owners(listeners: &[SocketAddr]) -> HashMap<SocketAddr, u32> {
     let mut owners = HashMap::new();
     for table in TABLES {
         let text = std::fs::read_to_string(table).unwrap_or_default();
-        let clients = text.lines().skip(1).filter_map(|line| client_of(line, listeners));
+        let clients = text.lines().skip(1).filter_map(|line| parse_socket_line(line, listeners));
         owners.extend(clients);
     }
     owners
@@ -146,7 +146,7 @@ fn owners(listeners: &[SocketAddr]) -> HashMap<SocketAddr, u32> {
 
 /// Parses a line of the kernel's table, `sl local_address rem_address st tx:rx tr:when retrnsmt uid …`.
 /// Returns the address and user id if the socket is a client, that is, if its remote address is a listener.
-fn client_of(line: &str, listeners: &[SocketAddr]) -> Option<(SocketAddr, u32)> {
+fn parse_socket_line(line: &str, listeners: &[SocketAddr]) -> Option<(SocketAddr, u32)> {
     let mut columns = line.split_ascii_whitespace().skip(1);
     let (local, remote, state) = (columns.next()?, columns.next()?, columns.next()?);
     let remote = address(remote)?;
@@ -179,7 +179,7 @@ mod tests {
     #[test]
     fn the_kernels_socket_table_gives_the_user_of_a_connection() {
         let listener: SocketAddr = "127.0.0.1:11211".parse().unwrap();
-        let parse_line = |line: &str| client_of(line, &[listener]);
+        let parse_line = |line: &str| parse_socket_line(line, &[listener]);
         let client = "   3: 0100007F:CF3A 0100007F:2BCB 01 00000000:00000000 00:00000000 00000000  1000        0 5 1 0";
         assert_eq!(parse_line(client), Some(("127.0.0.1:53050".parse().unwrap(), 1000)));
         assert_eq!(parse_line(&client.replace(" 01 ", " 06 ")), None, "it is closed");
@@ -188,7 +188,7 @@ mod tests {
         let mapped = client.replace("0100007F", "0000000000000000FFFF00000100007F");
         assert_eq!(parse_line(&mapped), Some(("127.0.0.1:53050".parse().unwrap(), 1000)));
         assert_eq!(parse_line("nonsense"), None);
-        let anywhere = client_of(client, &["0.0.0.0:11211".parse().unwrap()]);
+        let anywhere = parse_socket_line(client, &["0.0.0.0:11211".parse().unwrap()]);
         assert_eq!(anywhere, Some(("127.0.0.1:53050".parse().unwrap(), 1000)));
     }
 }

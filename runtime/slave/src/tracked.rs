@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 /// The interval at which the slave tells the tracking clients to drop all cached keys. This bounds how long
 /// they keep an outdated value, because a leader that is cut off from the other servers sends no
 /// invalidations.
-const TRUSTED_MAX: Duration = Duration::from_secs(60);
+const INVALIDATE_ALL_INTERVAL: Duration = Duration::from_secs(60);
 /// The memory for the tracked keys of all clients. Beyond it, the slave invalidates arbitrary keys to make
 /// room.
 const TRACKED_MAX_BYTES: usize = 16 * 1024 * 1024;
@@ -80,10 +80,10 @@ impl TrackedKeys {
         sinks.values().filter_map(Weak::upgrade).for_each(|sink| sink.invalidate(None));
     }
 
-    /// Invalidates all keys every [`TRUSTED_MAX`]. Never returns.
+    /// Invalidates all keys every [`INVALIDATE_ALL_INTERVAL`]. Never returns.
     pub async fn invalidate_periodically(&self) {
         loop {
-            worker::sleep(TRUSTED_MAX).await;
+            worker::sleep(INVALIDATE_ALL_INTERVAL).await;
             self.invalidate_all();
         }
     }

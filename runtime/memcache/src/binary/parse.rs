@@ -246,7 +246,7 @@ impl BinaryParser {
             Opcode::Noop => return BinaryRequest::Answer(Status::Success),
             Opcode::Version => return BinaryRequest::Version,
             Opcode::Mechanisms => return BinaryRequest::Mechanisms,
-            Opcode::Login | Opcode::LoginStep => return login(&key.bytes, &value),
+            Opcode::Login | Opcode::LoginStep => return parse_sasl_plain(&key.bytes, &value),
             Opcode::Quit => {
                 self.is_over = true;
                 return BinaryRequest::Answer(Status::Success);
@@ -258,7 +258,7 @@ impl BinaryParser {
 
 /// Parses a SASL PLAIN message. It consists of the authorisation identity, the user and the password,
 /// separated by NUL bytes.
-fn login(mechanism: &[u8], value: &Bytes) -> BinaryRequest {
+fn parse_sasl_plain(mechanism: &[u8], value: &Bytes) -> BinaryRequest {
     let mut zeros = memchr::memchr_iter(0, value);
     match (zeros.next(), zeros.next()) {
         (Some(first), Some(second)) if mechanism == MECHANISM => {

@@ -74,7 +74,7 @@ impl MetaLine {
                 Command::Write(Write::Invalidate { key, version: flags.version, expiry: flags.expiry })
             }
             Verb::Delete => Command::Write(Write::Delete { key, version: flags.version }),
-            Verb::Arithmetic => Command::Write(adjust(key, &flags)?),
+            Verb::Arithmetic => Command::Write(arithmetic_write(key, &flags)?),
             Verb::Debug | Verb::Set => Command::Read(Read::Get { key }),
         };
         Ok((command, self.meta(&flags)))
@@ -134,7 +134,7 @@ impl Flags {
             }
             seen |= bit;
             let read = match letter {
-                b'b' => decode(key),
+                b'b' => decode_base64_key(key),
                 _ => flags.flag(letter, token),
             };
             match read {
@@ -180,7 +180,7 @@ impl Flags {
     }
 }
 
-fn decode(key: &mut Key) -> Result<(), &'static [u8]> {
+fn decode_base64_key(key: &mut Key) -> Result<(), &'static [u8]> {
     let text = std::str::from_utf8(&key.bytes).map_err(|_| BAD_KEY)?;
     key.bytes = Blob::Base64(text.to_owned()).to_bytes().map_err(|_| BAD_KEY)?.into();
     Ok(())
@@ -201,7 +201,7 @@ fn set_mode(flags: &Flags) -> Result<StoreMode, &'static [u8]> {
     })
 }
 
-fn adjust(key: Key, flags: &Flags) -> Result<Write, &'static [u8]> {
+fn arithmetic_write(key: Key, flags: &Flags) -> Result<Write, &'static [u8]> {
     let is_decrement = match flags.mode.unwrap_or(b'I') {
         b'I' | b'+' => false,
         b'D' | b'-' => true,

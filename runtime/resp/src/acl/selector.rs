@@ -64,7 +64,7 @@ pub struct Selector {
     channels: Vec<String>,
 }
 
-fn after_all(kind: &str, target: &str) -> String {
+fn pattern_after_all_error(kind: &str, target: &str) -> String {
     format!(
         "Adding a pattern after the * pattern (or the 'all{kind}' flag) is not valid and does not have any \
          effect. Try 'reset{kind}' to start with an empty list of {target}"
@@ -85,7 +85,7 @@ impl Selector {
             "nocommands" => self.apply_to_commands("-@all")?,
             lower if rule.starts_with(['+', '-']) => self.apply_to_commands(lower)?,
             _ if rule.starts_with('&') && self.channels == ["*"] => {
-                return Err(after_all("channels", "channels"));
+                return Err(pattern_after_all_error("channels", "channels"));
             }
             _ if rule.starts_with('&') => {
                 if !self.channels.iter().any(|known| *known == rule[1..]) {
@@ -100,7 +100,7 @@ impl Selector {
     fn add_keys(&mut self, rule: &str) -> Result<(), String> {
         let (access, glob) = rule.split_once('~').ok_or(SYNTAX)?;
         if self.keys_text() == "~*" {
-            return Err(after_all("keys", "patterns"));
+            return Err(pattern_after_all_error("keys", "patterns"));
         }
         let (reads, writes) = match access.to_ascii_lowercase().as_str() {
             "" | "%rw" | "%wr" => (true, true),
@@ -142,7 +142,9 @@ impl Selector {
                     .extend(named(command).first().map(|command| (*command, argument.to_owned())))
             }
             // Rules that were copied from Redis may name commands that dkc does not have.
-            _ if ABSENT.split(' ').any(|absent| absent == name || absent == command_of(name)) => {}
+            _ if UNSUPPORTED_COMMANDS
+                .split(' ')
+                .any(|absent| absent == name || absent == command_of(name)) => {}
             _ => return Err(UNKNOWN.into()),
         }
         self.command_rules.retain(|earlier| name != "@all" && earlier[1..] != *name);
@@ -230,6 +232,6 @@ impl Selector {
 }
 
 /// Redis commands that dkc does not have. Rules that name them are accepted and have no effect.
-const ABSENT: &str = "acl|load asking bgrewriteaof bgsave cluster config|rewrite debug failover lolwut \
+const UNSUPPORTED_COMMANDS: &str = "acl|load asking bgrewriteaof bgsave cluster config|rewrite debug failover lolwut \
     memory|doctor memory|purge memory|stats migrate module pfdebug pfselftest psync readonly readwrite \
     replconf replicaof save script|debug shutdown slaveof sync";

@@ -6,7 +6,7 @@ use dkc_kv::decimal::parse_float;
 use dkc_kv::number::parse_exact;
 use dkc_kv::operation::Span;
 
-use super::{ErrorMessage, NOT_AN_INTEGER, NOT_POSITIVE, SYNTAX, wrong_number};
+use super::{ErrorMessage, NOT_AN_INTEGER, NOT_POSITIVE, SYNTAX, arity_error};
 
 /// Units of time, in milliseconds.
 pub const SECONDS: i64 = 1000;
@@ -49,7 +49,7 @@ impl Args<'_> {
     pub fn pairs(&mut self) -> Result<Vec<(Bytes, Bytes)>, ErrorMessage> {
         let rest = self.rest();
         if !rest.len().is_multiple_of(2) {
-            return Err(wrong_number(self.name));
+            return Err(arity_error(self.name));
         }
         Ok(rest.chunks(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect())
     }

@@ -104,7 +104,7 @@ fn bit(word: &Bytes, error_message: &'static str) -> Result<bool, ErrorMessage> 
 }
 
 /// Parses an optional final `BYTE` or `BIT`. Returns true for `BIT`.
-fn unit(args: &mut Args<'_>) -> Result<bool, ErrorMessage> {
+fn parse_is_bit_unit(args: &mut Args<'_>) -> Result<bool, ErrorMessage> {
     let in_bits = args.takes("bit");
     if !in_bits {
         args.takes("byte");
@@ -118,7 +118,7 @@ fn bit_count(args: &mut Args<'_>) -> Result<StringAct, ErrorMessage> {
         0 => Ok(StringAct::BitCount { span: None, in_bits: false }),
         2 | 3 => {
             let span = args.span()?;
-            Ok(StringAct::BitCount { span: Some(span), in_bits: unit(args)? })
+            Ok(StringAct::BitCount { span: Some(span), in_bits: parse_is_bit_unit(args)? })
         }
         _ => Err(SYNTAX),
     }
@@ -131,7 +131,7 @@ fn bit_position(args: &mut Args<'_>) -> Result<StringAct, ErrorMessage> {
     }
     let start = if args.left() > 0 { Some(args.integer()?) } else { None };
     let end = if args.left() > 0 { Some(args.integer()?) } else { None };
-    Ok(StringAct::BitPosition { bit: wanted == 1, start, end, in_bits: unit(args)? })
+    Ok(StringAct::BitPosition { bit: wanted == 1, start, end, in_bits: parse_is_bit_unit(args)? })
 }
 
 fn bit_operation(args: &mut Args<'_>) -> Parse {

@@ -34,7 +34,7 @@ pub const ROWS: &[CommandInfo] = &group("pubsub", [
 const QUESTIONS: &[Subcommand] = &[
     subcommand(
         row("pubsub|channels", -2, NoData, ServerState, Scripts, NO_KEYS, PUBSUB | SLOW,
-            |args| names(args, Channel)),
+            |args| list_channels(args, Channel)),
         &["CHANNELS [<pattern>]", "    List the channels that have subscribers."],
     ),
     subcommand(
@@ -44,17 +44,17 @@ const QUESTIONS: &[Subcommand] = &[
     ),
     subcommand(
         row("pubsub|numsub", -2, NoData, PerItem, Scripts, NO_KEYS, PUBSUB | SLOW,
-            |args| subscribers(args, Channel)),
+            |args| count_subscribers(args, Channel)),
         &["NUMSUB [<channel> ...]", "    Count the subscribers of channels."],
     ),
     subcommand(
         row("pubsub|shardchannels", -2, NoData, ServerState, Scripts, NO_KEYS, PUBSUB | SLOW,
-            |args| names(args, Shard)),
+            |args| list_channels(args, Shard)),
         &["SHARDCHANNELS [<pattern>]", "    List the shard channels that have subscribers."],
     ),
     subcommand(
         row("pubsub|shardnumsub", -2, NoData, PerItem, Scripts, NO_KEYS, PUBSUB | SLOW,
-            |args| subscribers(args, Shard)),
+            |args| count_subscribers(args, Shard)),
         &["SHARDNUMSUB [<channel> ...]", "    Count the subscribers of shard channels."],
     ),
     help("pubsub|help", SLOW),
@@ -81,13 +81,13 @@ fn publish(args: &mut Args<'_>, is_sharded: bool) -> Parse {
     on_key(channels::KEY, Act::Publish(Message { channel: args.next()?, payload: args.next()?, is_sharded }))
 }
 
-fn names(args: &mut Args<'_>, kind: TopicKind) -> Parse {
+fn list_channels(args: &mut Args<'_>, kind: TopicKind) -> Parse {
     if args.left() > 1 {
         return Err(bad_syntax(args));
     }
     Ok(Request::Channels(LeaderQueryKind::Names(kind, args.next().ok())))
 }
 
-fn subscribers(args: &mut Args<'_>, kind: TopicKind) -> Parse {
+fn count_subscribers(args: &mut Args<'_>, kind: TopicKind) -> Parse {
     Ok(Request::Channels(LeaderQueryKind::Subscribers(kind, args.rest())))
 }

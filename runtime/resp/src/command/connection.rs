@@ -6,7 +6,7 @@ use dkc_kv::Value;
 use super::args::Args;
 use super::row::*;
 use super::subcommands::help;
-use super::{Parse, Request, SYNTAX, wrong_number};
+use super::{Parse, Request, SYNTAX, arity_error};
 
 #[rustfmt::skip]
 pub const ROWS: &[CommandInfo] = &group("connection", [
@@ -50,7 +50,7 @@ const CLIENT: &[Subcommand] = &[
         &["LIST [options ...]", "    Return information about client connections."],
     ),
     subcommand(
-        row("client|reply", 3, NoData, Constant, Basic, NO_KEYS, CONNECTION | SLOW, replies),
+        row("client|reply", 3, NoData, Constant, Basic, NO_KEYS, CONNECTION | SLOW, client_reply),
         &["REPLY (ON|OFF|SKIP)", "    Control the replies sent to the current connection."],
     ),
     subcommand(
@@ -134,11 +134,11 @@ fn ping(args: &mut Args<'_>) -> Parse {
     match args.left() {
         0 => Ok(Request::Known(Value::Word(Bytes::from_static(b"PONG")))),
         1 => Ok(Request::Known(Value::Text(args.next()?))),
-        _ => Err(wrong_number(args.name)),
+        _ => Err(arity_error(args.name)),
     }
 }
 
-fn replies(args: &mut Args<'_>) -> Parse {
+fn client_reply(args: &mut Args<'_>) -> Parse {
     let all = [("on", Replies::On), ("off", Replies::Off), ("skip", Replies::Skip)];
     let found = all.into_iter().find(|(word, _)| args.takes(word));
     found.map(|(_, replies)| Request::Replies(replies)).ok_or(SYNTAX)

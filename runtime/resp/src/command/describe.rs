@@ -77,7 +77,7 @@ fn key_specs(command: &CommandInfo) -> Vec<KeySpec> {
         "set" | "bitfield" => vec![("RW access update variable_flags", Index(1), ONE)],
         _ if !command.subcommands.is_empty() => Vec::new(),
         name => {
-            let (at, last, step) = positions(command);
+            let (at, last, step) = key_positions(command);
             let (first, others) = if is_sharded(name) { ("not_key", "not_key") } else { (first, others) };
             let from =
                 |at: i32| Find::Range { last: if last < 0 { last } else { last - at }, step, limit: 0 };
@@ -96,7 +96,7 @@ fn is_sharded(name: &str) -> bool {
 
 /// Returns the positions of the first and the last key, and the step. Cluster clients route a sharded
 /// channel like a key.
-fn positions(command: &CommandInfo) -> (i32, i32, i32) {
+fn key_positions(command: &CommandInfo) -> (i32, i32, i32) {
     match command.name {
         "spublish" => (1, 1, 1),
         name if is_sharded(name) => (1, -1, 1),
@@ -155,7 +155,7 @@ fn flags(command: &CommandInfo, specs: &[KeySpec]) -> Value {
 }
 
 fn describe(command: &CommandInfo) -> Value {
-    let (specs, (first, last, step)) = (key_specs(command), positions(command));
+    let (specs, (first, last, step)) = (key_specs(command), key_positions(command));
     Value::Array(vec![
         text(command.name),
         Value::Integer(command.arity.into()),

@@ -9,7 +9,7 @@ use dkc_kv::operation::{Act, CompoundAct, Condition, ExpireCondition, FieldAct};
 use super::args::Args;
 use super::row::*;
 use super::strings::expiry_option;
-use super::{ErrorMessage, Parse, SYNTAX, on_key, scans, wrong_number};
+use super::{ErrorMessage, Parse, SYNTAX, arity_error, on_key, scans};
 
 #[rustfmt::skip]
 pub const ROWS: &[CommandInfo] = &group("hash", [
@@ -101,7 +101,7 @@ fn field_arguments(args: &mut Args<'_>, sets: bool) -> Result<FieldArguments, Er
             let count =
                 args.positive().ok().filter(|count| *count > 0).ok_or("ERR invalid number of fields")?;
             if count > args.left() as u64 / width {
-                return Err(wrong_number(args.name));
+                return Err(arity_error(args.name));
             }
             found.fields = (0..count * width).map(|_| args.next()).collect::<Result<_, _>>()?;
             continue;

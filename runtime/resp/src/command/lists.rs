@@ -9,7 +9,7 @@ use dkc_kv::operation::{End, ListAct, Operation};
 use super::args::Args;
 use super::row::*;
 use super::{
-    ErrorMessage, NOT_AN_INTEGER, Parse, Request, SYNTAX, blocking_request, on_key, operation, wrong_number,
+    ErrorMessage, NOT_AN_INTEGER, Parse, Request, SYNTAX, arity_error, blocking_request, on_key, operation,
 };
 
 #[rustfmt::skip]
@@ -59,7 +59,7 @@ fn push(args: &mut Args<'_>, end: End, only_if_present: bool) -> Parse {
 fn pop(args: &mut Args<'_>, end: End) -> Parse {
     let key = args.next()?;
     if args.left() > 1 {
-        return Err(wrong_number(args.name));
+        return Err(arity_error(args.name));
     }
     let count = if args.left() > 0 { Some(args.positive()?) } else { None };
     on_key(key, ListAct::Pop { end, count })

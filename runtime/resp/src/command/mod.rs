@@ -193,12 +193,12 @@ pub struct Scan {
 pub fn request(args: &[Bytes], seed: u64) -> Result<Request, ErrorMessage> {
     let Some(name) = args.first() else { return Err("ERR unknown command".into()) };
     let Some(command) = named(name) else {
-        return Err(unknown(args));
+        return Err(unknown_command_error(args));
     };
     if !has_arity(command.arity, args) {
-        return Err(wrong_number(command.name));
+        return Err(arity_error(command.name));
     }
-    understand(command, args, seed)
+    run_parser(command, args, seed)
 }
 
 /// Derives the seed for the next command, without a system call.
@@ -213,7 +213,7 @@ pub fn request_of_script(args: &[Bytes], seed: u64) -> Result<Request, ErrorMess
     if !has_arity(command.arity, args) {
         return Err("ERR Wrong number of args calling Redis command from script".into());
     }
-    understand(command, args, seed)
+    run_parser(command, args, seed)
 }
 
 /// Looks up a command by its name, ignoring case.
@@ -240,18 +240,18 @@ fn has_arity(arity: i32, args: &[Bytes]) -> bool {
 }
 
 /// Runs the parser of a command whose arity was checked, or the parser of its subcommand.
-fn understand(command: &CommandInfo, all: &[Bytes], seed: u64) -> Parse {
+fn run_parser(command: &CommandInfo, all: &[Bytes], seed: u64) -> Parse {
     let Some(word) = all.get(1).filter(|_| !command.subcommands.is_empty()) else {
         return (command.parser)(&mut Args { name: command.name, all, at: 1, seed });
     };
     let subcommand = command.subcommand(word).ok_or_else(|| subcommands::unknown(command.name, word))?;
     if !has_arity(subcommand.arity, all) {
-        return Err(wrong_number(subcommand.name));
+        return Err(arity_error(subcommand.name));
     }
     (subcommand.parser)(&mut Args { name: subcommand.name, all, at: 2, seed })
 }
 
-fn unknown(args: &[Bytes]) -> ErrorMessage {
+fn unknown_command_error(args: &[Bytes]) -> ErrorMessage {
     let truncate =
         |text: &[u8], max: usize| String::from_utf8_lossy(&text[..text.len().min(max)]).into_owned();
     let mut quoted = String::new();
@@ -268,7 +268,7 @@ fn unknown(args: &[Bytes]) -> ErrorMessage {
     .into()
 }
 
-fn wrong_number(name: &str) -> ErrorMessage {
+fn arity_error(name: &str) -> ErrorMessage {
     format!("ERR wrong number of arguments for '{name}' command").into()
 }
 

@@ -147,7 +147,7 @@ pub const fn container(name: &'static str, keys: Keys, subcommands: &'static [Su
         writers += subcommands[at].command.is_write as usize;
         at += 1;
     }
-    let bare = row(name, -2, NoData, Constant, Basic, keys, SLOW, |args| Err(super::wrong_number(args.name)));
+    let bare = row(name, -2, NoData, Constant, Basic, keys, SLOW, |args| Err(super::arity_error(args.name)));
     CommandInfo { is_write: writers + 1 == subcommands.len(), subcommands, ..bare }
 }
 

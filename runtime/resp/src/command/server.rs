@@ -108,12 +108,12 @@ const COMMAND: &[Subcommand] = &[
     ),
     subcommand(
         row("command|getkeys", -4, NoData, PerItem, Basic, NO_KEYS, CONNECTION | SLOW,
-            |args| keys(args, false)),
+            |args| command_getkeys(args, false)),
         &["GETKEYS <full-command>", "    Return the keys from a full Redis command."],
     ),
     subcommand(
         row("command|getkeysandflags", -4, NoData, PerItem, Basic, NO_KEYS, CONNECTION | SLOW,
-            |args| keys(args, true)),
+            |args| command_getkeys(args, true)),
         &["GETKEYSANDFLAGS <full-command>", "    Return the keys and the access flags"],
     ),
     help("command|help", CONNECTION | SLOW),
@@ -240,7 +240,7 @@ fn memory_usage(args: &mut Args<'_>) -> Parse {
 }
 
 /// Answers `COMMAND GETKEYS` and `GETKEYSANDFLAGS`. It finds the keys by fully parsing the given command.
-fn keys(args: &mut Args<'_>, with_flags: bool) -> Parse {
+fn command_getkeys(args: &mut Args<'_>, with_flags: bool) -> Parse {
     const NONE: ErrorMessage = ErrorMessage::Borrowed("ERR The command has no key arguments");
     let args = &args.rest();
     let command = named(&args[0]).ok_or("ERR Invalid command specified")?;

@@ -210,6 +210,6 @@ fn rank(args: &mut Args<'_>, is_reverse: bool) -> Parse {
         0 => on_key(key, Rank { member, is_reverse }),
         1 if args.takes("withscore") => on_key(key, CompoundAct::RankWithScore { member, is_reverse }),
         1 => Err(SYNTAX),
-        _ => Err(super::wrong_number(args.name)),
+        _ => Err(super::arity_error(args.name)),
     }
 }

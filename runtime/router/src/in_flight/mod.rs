@@ -213,7 +213,7 @@ impl InFlightCommand {
         let Some(view) = self.shared.view() else {
             self.shared.ask_for_first_ring();
             self.last_error = LastError::NoRing;
-            return self.later();
+            return self.retry_after_backoff();
         };
         let route = match self.find_route(&view) {
             Ok(route) => route,
@@ -268,10 +268,10 @@ impl InFlightCommand {
         let Some(link) = view.use_link(leader) else {
             self.last_error = LastError::NotAMember(leader);
             route.state.leader_failed(leader, voters);
-            return self.later();
+            return self.retry_after_backoff();
         };
         let group = route.place.tablet.group();
-        if let Some(client) = self.detour(view, link, voters) {
+        if let Some(client) = self.find_relay(view, link, voters) {
             self.relay = Some(client.peer().node);
             self.track_by(None);
             return client.submit_held(Kind::Relay, group, until, self, |held, out| {
@@ -294,7 +294,7 @@ impl InFlightCommand {
                 if !link.is_connecting() || self.failures >= CONNECTING_FAILURES_MAX {
                     route.state.leader_failed(leader, voters);
                 }
-                self.later();
+                self.retry_after_backoff();
             }
         }
     }
@@ -309,10 +309,10 @@ impl InFlightCommand {
 
     /// Returns a connection to a server that can relay the attempt, if `self.node` is not reachable directly.
     /// Returns `None` once after a relayed attempt that did not help.
-    fn detour(&mut self, view: &View, link: &Arc<Link>, voters: &[NodeId]) -> Option<Client> {
+    fn find_relay(&mut self, view: &View, link: &Arc<Link>, voters: &[NodeId]) -> Option<Client> {
         let skips_relay = std::mem::take(&mut self.skips_relay);
         let is_wanted = !skips_relay && relay::is_wanted(link);
-        is_wanted.then(|| relay::through(view, self.node, voters)).flatten()
+        is_wanted.then(|| relay::choose_server(view, self.node, voters)).flatten()
     }
 
     /// Returns when this attempt times out. Also sets the time after which the server must not start it.
@@ -533,7 +533,7 @@ impl InFlightCommand {
 
     /// Schedules the next attempt after a backoff. Gives up if the deadline comes first, if this node's
     /// identity was revoked, or if a retry could apply the write twice.
-    fn later(mut self: Box<Self>) {
+    fn retry_after_backoff(mut self: Box<Self>) {
         let is_cut_off =
             matches!(self.last_error, LastError::NoRing | LastError::Net(..) | LastError::Relay(..));
         if is_cut_off && let Some(reason) = self.shared.revocation_reason() {
@@ -571,7 +571,7 @@ impl InFlightCommand {
         self.finish(Err(error));
     }
 
-    fn await_late_reply(&mut self) -> LateReply {
+    fn late_reply_slot(&mut self) -> LateReply {
         self.late_reply.get_or_insert_with(|| LateReply::to(&self.request.command)).clone()
     }
 
@@ -579,7 +579,7 @@ impl InFlightCommand {
         match next {
             NextStep::Done(outcome) => self.finish(outcome),
             NextStep::AtOnce => self.send(),
-            NextStep::Later => self.later(),
+            NextStep::Later => self.retry_after_backoff(),
         }
     }
 
@@ -669,6 +669,6 @@ impl Receive for InFlightCommand {
         if self.followers.sent > 0 {
             return Some((self.late_replies(), self.deadline));
         }
-        Some((Box::new(self.await_late_reply()), self.deadline))
+        Some((Box::new(self.late_reply_slot()), self.deadline))
     }
 }

@@ -236,9 +236,9 @@ impl InFlightCommand {
 
     /// Returns the receiver for a late reply to the current attempt, which has timed out.
     pub(super) fn late_replies(&mut self) -> Box<dyn Receive> {
-        let head = self.await_late_reply();
+        let head = self.late_reply_slot();
         let sent = self.followers.all.iter_mut().take(self.followers.sent);
-        let followers = sent.map(|follower| follower.await_late_reply());
+        let followers = sent.map(|follower| follower.late_reply_slot());
         Box::new(LateReplies(std::iter::once(head).chain(followers).collect()))
     }
 }

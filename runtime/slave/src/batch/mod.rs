@@ -20,7 +20,7 @@ use dkc_router::{Call, Placement, Router};
 pub(super) use order::SMALL_MAX_BYTES;
 use order::{Forecast, Role};
 
-use crate::command_target::substitute;
+use crate::command_target::weaker_write;
 use crate::protocol::{CommandTarget, Commands, Fetch, Outcome, Part, Protocol, Request};
 
 /// The most commands in a batch. A longer pipeline is executed in several batches.
@@ -355,7 +355,7 @@ fn target_of(command: &Command) -> CommandTarget {
         _ => None,
     };
     let (is_write, substitute) = match command {
-        Command::Write(write) => (true, substitute(write).map(Box::new)),
+        Command::Write(write) => (true, weaker_write(write).map(Box::new)),
         Command::Read(_) => (false, None),
     };
     CommandTarget { key: command.key().cloned(), is_write, fetch, substitute }

@@ -115,18 +115,18 @@ pub(crate) async fn read_bounded<P: Protocol>(
 ) -> Outcome {
     let call = Call { reply_is_bounded: true, ..Call::from(command) };
     let admit: Arc<dyn AdmitValue> = share.clone();
-    let mut outcome = one(service, call.clone(), admit).await;
+    let mut outcome = execute_one(service, call.clone(), admit).await;
     for _ in 0..READS_MAX {
         let Err(RouteError::NoRoom { bytes }) = outcome else { break };
         share.settle(0);
         let Some(_turn) = share.take_with_permit(bytes, TURN_TIMEOUT).await else { break };
         let call = Call { reply_is_bounded: false, ..call.clone() };
-        outcome = one(service, call, ValueReservation::new(share.clone(), bytes)).await;
+        outcome = execute_one(service, call, ValueReservation::new(share.clone(), bytes)).await;
     }
     outcome
 }
 
-async fn one<P: Protocol>(service: &Service<P>, call: Call, admit: Arc<dyn AdmitValue>) -> Outcome {
+async fn execute_one<P: Protocol>(service: &Service<P>, call: Call, admit: Arc<dyn AdmitValue>) -> Outcome {
     let mut outcomes = service.router.execute_admitted(vec![call], Some(admit)).await;
     outcomes.pop().expect("one for each call")
 }
@@ -139,7 +139,7 @@ async fn read_again<P: Protocol>(
     place: usize,
 ) {
     for _ in 0..READS_MAX {
-        let read = read_from(connection, batch, outcomes, place).await;
+        let read = read_missing_group(connection, batch, outcomes, place).await;
         if read.is_break() || !is_missing(&outcomes[place]) {
             return;
         }
@@ -150,13 +150,13 @@ async fn read_again<P: Protocol>(
 
 /// Reads one group of missing values, starting at `place`. Returns `Break` if the value at `place` cannot be
 /// fetched, or if a wait for memory or for an `InFlightPermit` has failed.
-async fn read_from<P: Protocol>(
+async fn read_missing_group<P: Protocol>(
     connection: &Connection<'_, P>,
     batch: &PipelineBatch<P>,
     outcomes: &mut [Outcome],
     place: usize,
 ) -> ControlFlow<()> {
-    let (positions, bytes) = group(batch, outcomes, place);
+    let (positions, bytes) = next_missing_group(batch, outcomes, place);
     let share = &connection.share;
     if positions.is_empty() {
         return ControlFlow::Break(());
@@ -186,7 +186,11 @@ async fn read_from<P: Protocol>(
 /// Returns the positions and total size of the next missing values that together fit within
 /// `IN_FLIGHT_MAX_BYTES`. The first value may exceed that limit. The group ends before a value that cannot be
 /// fetched again, such as a reply from a run, so it may be empty.
-fn group<P: Protocol>(batch: &PipelineBatch<P>, outcomes: &[Outcome], place: usize) -> (Vec<usize>, usize) {
+fn next_missing_group<P: Protocol>(
+    batch: &PipelineBatch<P>,
+    outcomes: &[Outcome],
+    place: usize,
+) -> (Vec<usize>, usize) {
     let (mut positions, mut sum_bytes) = (Vec::new(), 0);
     for at in (place..outcomes.len()).filter(|at| is_missing(&outcomes[*at])) {
         let bytes = value_bytes(&outcomes[at]);

@@ -26,7 +26,7 @@ fn key_of(call: &Call) -> Option<&Key> {
     }
 }
 
-fn read_length(key: &Key) -> Call {
+fn length_call(key: &Key) -> Call {
     let operation = Operation { key: key.bytes.clone(), act: Act::String(StringAct::Length) };
     Command::Read(Read::Operations(Box::new(Operations::one(key.namespace.clone(), operation)))).into()
 }
@@ -36,7 +36,7 @@ pub(super) async fn execute_calls<P: Protocol>(
     connection: &Connection<'_, P>,
     calls: Vec<Call>,
 ) -> Vec<Outcome> {
-    let reads = calls.iter().filter_map(key_of).map(read_length).collect();
+    let reads = calls.iter().filter_map(key_of).map(length_call).collect();
     let mut lengths = connection.service.router.execute_all(reads).await.into_iter();
     let mut left_bytes = REPLY_BOUNDED_MAX_BYTES;
     let mut reserve = |length: Outcome| {

@@ -39,12 +39,12 @@ impl ListingProgress {
 }
 
 /// Writes the next page. Returns the listing if it has further pages.
-pub(super) async fn step(
+pub(super) async fn advance(
     service: &Service<Memcache>,
     mut walk: ListingProgress,
     output: &mut Output,
 ) -> Option<ListingProgress> {
-    match page(service, &mut walk, output).await {
+    match write_page(service, &mut walk, output).await {
         Ok(true) => return Some(walk),
         Ok(false) => write_end(output.buffer()),
         Err(error) => answer_error(&error, &service.traffic, output),
@@ -53,7 +53,7 @@ pub(super) async fn step(
 }
 
 /// Writes one page, and returns whether more pages follow.
-async fn page(
+async fn write_page(
     service: &Service<Memcache>,
     walk: &mut ListingProgress,
     output: &mut Output,

@@ -116,11 +116,11 @@ impl Iterator for GetCommands {
     type Item = Command;
 
     fn next(&mut self) -> Option<Command> {
-        Some(get(self.keys.next()?, self.touch))
+        Some(get_command(self.keys.next()?, self.touch))
     }
 }
 
-fn get(key: Key, touch: Option<Expiry>) -> Command {
+fn get_command(key: Key, touch: Option<Expiry>) -> Command {
     match touch {
         None => Command::Read(Read::Get { key }),
         Some(expiry) => Command::Write(Write::GetAndTouch { key, expiry }),
@@ -129,7 +129,7 @@ fn get(key: Key, touch: Option<Expiry>) -> Command {
 
 fn get_commands(keys: Keys, touch: Option<Expiry>) -> Commands<GetCommands> {
     match keys.single() {
-        Ok(key) => Commands::One(get(key, touch)),
+        Ok(key) => Commands::One(get_command(key, touch)),
         Err(keys) => Commands::Many(GetCommands { keys, touch }),
     }
 }

@@ -69,14 +69,14 @@ const SETTINGS: [(&str, &str); 16] = [
 
 pub(super) async fn stats(service: &Service<Memcache>, word: &[u8], output: &mut Output) {
     match word {
-        b"" => general(service, output.buffer()).await,
+        b"" => write_general(service, output.buffer()).await,
         b"reset" => {
             service.statistics.prefixes.clear();
             service.reset_shown_counts();
             return output.put(b"RESET\r\n");
         }
-        b"settings" => settings(service, output.buffer()).await,
-        b"items" => items(service, output.buffer()).await,
+        b"settings" => write_settings(service, output.buffer()).await,
+        b"items" => write_items(service, output.buffer()).await,
         // A slave has no slabs, because the data is on the servers.
         b"slabs" => {
             ["active_slabs", "total_malloced"].iter().for_each(|name| write_stat(output.buffer(), name, &0))
@@ -88,7 +88,7 @@ pub(super) async fn stats(service: &Service<Memcache>, word: &[u8], output: &mut
     write_end(output.buffer());
 }
 
-async fn general(service: &Service<Memcache>, out: &mut BytesMut) {
+async fn write_general(service: &Service<Memcache>, out: &mut BytesMut) {
     let (counted, quota) = futures::join!(
         service.count_for_stats(&service.namespace),
         service.quota_for_stats(&service.namespace)
@@ -101,7 +101,7 @@ async fn general(service: &Service<Memcache>, out: &mut BytesMut) {
         ("time", &(clock::now_ms() / 1000)),
         ("version", &VERSION),
         ("pointer_size", &usize::BITS),
-        ("threads", &threads()),
+        ("threads", &thread_count()),
         ("max_connections", &service.connections_max.load(Ordering::Relaxed)),
         ("curr_connections", &connections),
         ("connection_structures", &connections),
@@ -111,8 +111,8 @@ async fn general(service: &Service<Memcache>, out: &mut BytesMut) {
         write_stat(out, name, value);
     }
     if let Some(usage) = usage {
-        write_stat(out, "rusage_user", &seconds(usage.user_time()));
-        write_stat(out, "rusage_system", &seconds(usage.system_time()));
+        write_stat(out, "rusage_user", &format_seconds(usage.user_time()));
+        write_stat(out, "rusage_system", &format_seconds(usage.system_time()));
     }
     for (name, count) in service.shown_counts() {
         write_stat(out, name, &count);
@@ -126,21 +126,21 @@ async fn general(service: &Service<Memcache>, out: &mut BytesMut) {
     ZEROS.iter().for_each(|name| write_stat(out, name, &0));
 }
 
-fn threads() -> usize {
+fn thread_count() -> usize {
     tokio::runtime::Handle::current().metrics().num_workers()
 }
 
 /// Formats a time with all six decimals, because monitoring tools parse the seconds and microseconds as two
 /// integers.
-fn seconds(time: TimeVal) -> String {
+fn format_seconds(time: TimeVal) -> String {
     format!("{}.{:06}", time.tv_sec(), time.tv_usec())
 }
 
-async fn settings(service: &Service<Memcache>, out: &mut BytesMut) {
+async fn write_settings(service: &Service<Memcache>, out: &mut BytesMut) {
     let is_detailed = if service.statistics.prefixes.is_on() { "yes" } else { "no" };
     write_stat(out, "item_size_max", &service.value_max_bytes);
     write_stat(out, "maxconns", &service.connections_max.load(Ordering::Relaxed));
-    write_stat(out, "num_threads", &threads());
+    write_stat(out, "num_threads", &thread_count());
     write_stat(out, "detail_enabled", &is_detailed);
     let has_password = if service.credentials.has_password() { "yes" } else { "no" };
     ["auth_enabled_ascii", "ssl_enabled"].iter().for_each(|name| write_stat(out, name, &has_password));
@@ -155,7 +155,7 @@ async fn settings(service: &Service<Memcache>, out: &mut BytesMut) {
 }
 
 /// Writes `stats items`. All keys are reported as slab class 1, which is omitted while it is empty.
-async fn items(service: &Service<Memcache>, out: &mut BytesMut) {
+async fn write_items(service: &Service<Memcache>, out: &mut BytesMut) {
     let Some((records @ 1.., bytes)) = service.count_for_stats(&service.namespace).await else { return };
     write_stat(out, "items:1:number", &records);
     write_stat(out, "items:1:mem_requested", &bytes);

@@ -28,7 +28,7 @@ pub(super) async fn carry_out(
         }
         Alone::Stats { word } => stats(service, &word, output).await,
         Alone::Detail(detail) => carry_out_detail(service, detail, output),
-        Alone::List(walk) => return listing::step(service, walk, output).await,
+        Alone::List(walk) => return listing::advance(service, walk, output).await,
         Alone::Packet(head, packet) => binary::carry_out(service, head, packet, output).await,
     }
     None

@@ -106,7 +106,7 @@ impl Follower {
         let renewing = certificates.keep(Signer::Servers(Box::new(signers)));
         self.slave.workers.spawn(&mut tasks, "partner-certificates", renewing);
         let partner = Partner { saved, router, reached_at: Instant::now(), _tasks: tasks };
-        partner.direct(&self.slave.router);
+        partner.set_forwarding(&self.slave.router);
         self.partner = Some(partner);
         Ok(())
     }
@@ -159,7 +159,7 @@ impl Follower {
             *self.slave.partner.lock() = Some(PartnerLink { cluster, is_reached: other.is_some(), is_used });
             if partner.saved != before {
                 let (saved, directory) = (partner.saved.clone(), self.directory.clone());
-                on_disk(move || saved.write(&directory)).await?;
+                run_blocking_io(move || saved.write(&directory)).await?;
             }
         }
         let Some(own_cluster) = own_cluster else { return Ok(()) };
@@ -183,17 +183,19 @@ impl Follower {
             None if known.is_some() => {
                 (self.partner, *self.slave.partner.lock()) = (None, None);
                 let directory = self.directory.clone();
-                on_disk(move || saved::remove(&directory)).await
+                run_blocking_io(move || saved::remove(&directory)).await
             }
-            Some(_) if is_same && !known.is_some_and(is_usable) => self.obtain(own_cluster).await,
-            Some(_) if !is_same && own_cluster.role != ClusterRole::Standby => self.obtain(own_cluster).await,
+            Some(_) if is_same && !known.is_some_and(is_usable) => self.obtain_certificate(own_cluster).await,
+            Some(_) if !is_same && own_cluster.role != ClusterRole::Standby => {
+                self.obtain_certificate(own_cluster).await
+            }
             _ => Ok(()),
         }
     }
 
     /// Asks the slave's own cluster for a certificate that the partner accepts, saves it, and connects to the
     /// partner with it.
-    async fn obtain(&mut self, own_cluster: RoleView) -> Result<(), String> {
+    async fn obtain_certificate(&mut self, own_cluster: RoleView) -> Result<(), String> {
         let known =
             self.partner.as_mut().filter(|partner| Some(partner.saved.cluster) == own_cluster.partner);
         // A fenced cluster reports the generation of the primary that has replaced it. Subtract one, so that
@@ -219,7 +221,7 @@ impl Follower {
         let saved =
             SavedPartner { cluster, node, link: own_cluster.link, namespaces, servers, generation, is_used };
         let (written, directory) = (saved.clone(), self.directory.clone());
-        on_disk(move || {
+        run_blocking_io(move || {
             saved::write_certificates(&directory, &certificate.anchors, &key.with_chain(&certificate.chain))?;
             written.write(&directory)
         })
@@ -229,7 +231,7 @@ impl Follower {
     }
 }
 
-async fn on_disk(work: impl FnOnce() -> std::io::Result<()> + Send + 'static) -> Result<(), String> {
+async fn run_blocking_io(work: impl FnOnce() -> std::io::Result<()> + Send + 'static) -> Result<(), String> {
     let done = tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?;
     done.map_err(|error| format!("cannot update {}: {error}", layout::PARTNER_DIR))
 }
@@ -237,7 +239,7 @@ async fn on_disk(work: impl FnOnce() -> std::io::Result<()> + Send + 'static) ->
 impl Partner {
     /// Makes the router of the unused cluster forward its commands to the other router. `saved.is_used` says
     /// whether the partner is the cluster in use.
-    fn direct(&self, own_cluster: &Router) {
+    fn set_forwarding(&self, own_cluster: &Router) {
         let (from, to) =
             if self.saved.is_used { (own_cluster, &self.router) } else { (&self.router, own_cluster) };
         to.forward_to(None);
@@ -262,7 +264,7 @@ impl Partner {
         }
         if self.saved.is_used != was_used {
             tracing::info!(to_partner = self.saved.is_used, "commands go to the new primary");
-            self.direct(&slave.router);
+            self.set_forwarding(&slave.router);
         }
     }
 }

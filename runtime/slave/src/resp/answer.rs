@@ -22,7 +22,7 @@ impl Resp {
             Answer::Error(reason) => write_error(output.buffer(), reason),
             Answer::Barrier { form, wants_reply: true, preamble, .. } => {
                 self.write_preamble(*preamble, output);
-                match value_of(take(&mut part.outcomes[0])) {
+                match value_of(take_outcome(&mut part.outcomes[0])) {
                     Ok(answer) => {
                         form.each_script(&answer, &|answer| self.feed_monitors_script(answer));
                         self.write(&form.reply(answer), output);
@@ -35,7 +35,7 @@ impl Resp {
                 failures.for_each(|error| self.count_failure(error));
             }
             Answer::One { is_read, is_count } => {
-                let outcome = match take(&mut part.outcomes[0]) {
+                let outcome = match take_outcome(&mut part.outcomes[0]) {
                     Ok(Reply::NotFound) if *is_count => Ok(Reply::Value(Value::Integer(0))),
                     Ok(Reply::Value(Value::Fault(Fault::NoFrequency))) => {
                         Ok(Reply::Value(self.frequency(&part.touched[0])))
@@ -51,12 +51,14 @@ impl Resp {
             }
             Answer::Page { pattern, in_pairs } => {
                 self.service.statistics.count_read(true);
-                match value_of(take(&mut part.outcomes[0])) {
+                match value_of(take_outcome(&mut part.outcomes[0])) {
                     Ok(page) => self.write(&matching(page, pattern, *in_pairs), output),
                     Err(error) => self.fail(&error, output),
                 }
             }
-            Answer::Gathered(ReplyAggregation::Array, count) => return self.each(*count, part, output),
+            Answer::Gathered(ReplyAggregation::Array, count) => {
+                return self.write_mget_elements(*count, part, output);
+            }
             Answer::Gathered(gather, count) => return self.gather(*gather, *count, part, output),
         }
         Flow::Continue
@@ -65,8 +67,8 @@ impl Resp {
     /// Writes the reply to an `MGET` across slots element by element, as the outcomes arrive. If the first
     /// key fails, the whole reply is that error. A later failure appears as an error in place of its element,
     /// because the array's header has already been written.
-    fn each(&mut self, count: usize, part: Part<'_>, output: &mut Output) -> Flow {
-        for outcome in part.outcomes.iter_mut().map(take) {
+    fn write_mget_elements(&mut self, count: usize, part: Part<'_>, output: &mut Output) -> Flow {
+        for outcome in part.outcomes.iter_mut().map(take_outcome) {
             if self.elements_left == 0 {
                 if let Err(error) = &outcome {
                     self.fail(error, output);
@@ -99,7 +101,7 @@ impl Resp {
         let has_started = part.outcomes.len() < count || !part.outcomes.iter().all(is_not_done);
         let is_partly_done = has_started && part.touched.iter().any(|touched| touched.is_write);
         for outcome in part.outcomes.iter_mut() {
-            match value_of(take(outcome)) {
+            match value_of(take_outcome(outcome)) {
                 Ok(value) => self.gathered.push(value),
                 Err(error) => {
                     self.gathered.clear();
@@ -144,7 +146,7 @@ impl Resp {
 }
 
 /// Moves the outcome out and leaves a placeholder.
-fn take(outcome: &mut Outcome) -> Outcome {
+fn take_outcome(outcome: &mut Outcome) -> Outcome {
     std::mem::replace(outcome, Ok(Reply::NotFound))
 }
 

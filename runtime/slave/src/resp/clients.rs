@@ -127,8 +127,8 @@ impl Clients {
             .ok_or("ERR timeout is not an integer or out of range")?;
         let until =
             Instant::now() + Duration::from_millis(ms.try_into().map_err(|_| "ERR timeout is negative")?);
-        let is_of_all =
-            !is_second_of(args, ["all", "write"]).ok_or("ERR CLIENT PAUSE mode must be WRITE or ALL")?;
+        let is_of_all = !parse_either_option(args, ["all", "write"])
+            .ok_or("ERR CLIENT PAUSE mode must be WRITE or ALL")?;
         let mut pause = self.pause.lock();
         let before = pause.filter(|(before, _)| Instant::now() < *before).unwrap_or((until, is_of_all));
         *pause = Some((until.max(before.0), is_of_all || before.1));
@@ -143,7 +143,7 @@ impl Clients {
     }
 
     pub fn unblock(&self, args: &[Bytes]) -> CommandResult {
-        let is_error = is_second_of(args, ["timeout", "error"])
+        let is_error = parse_either_option(args, ["timeout", "error"])
             .ok_or("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")?;
         let unblock = self.get(&args[0])?.and_then(|client| client.shown.lock().unblock.take());
         Ok(Value::flag(unblock.is_some_and(|unblock| unblock.send(is_error).is_ok())))
@@ -152,7 +152,7 @@ impl Clients {
 
 /// Parses an optional second argument. Returns true for the second option, false for the first option or no
 /// argument, and `None` for anything else.
-fn is_second_of(args: &[Bytes], options: [&str; 2]) -> Option<bool> {
+fn parse_either_option(args: &[Bytes], options: [&str; 2]) -> Option<bool> {
     match args {
         [_] => Some(false),
         [_, word] => options
@@ -205,7 +205,11 @@ impl Resp {
     }
 
     /// Returns the clients that match all filters of `CLIENT KILL` or `CLIENT LIST`.
-    fn chosen(&self, conditions: &[Bytes], mut skips_self: bool) -> Result<Vec<Arc<Client>>, String> {
+    fn matching_clients(
+        &self,
+        conditions: &[Bytes],
+        mut skips_self: bool,
+    ) -> Result<Vec<Arc<Client>>, String> {
         let mut all: Vec<_> = self.service.common.clients.all.lock().values().cloned().collect();
         for pair in conditions.chunks(2) {
             let [name, value] = pair else { return Err(SYNTAX.into()) };
@@ -246,7 +250,7 @@ impl Resp {
                 .iter()
                 .filter_map(|id| self.service.common.clients.get(id).transpose())
                 .collect::<Result<_, _>>()?,
-            _ => self.chosen(args, false)?,
+            _ => self.matching_clients(args, false)?,
         };
         let mut lines = String::new();
         for client in &all {
@@ -262,8 +266,8 @@ impl Resp {
 
     pub(super) fn kill_clients(&mut self, args: &[Bytes]) -> CommandResult {
         let all = match args {
-            [address] => self.chosen(&["addr".into(), address.clone()], false)?,
-            _ => self.chosen(args, true)?,
+            [address] => self.matching_clients(&["addr".into(), address.clone()], false)?,
+            _ => self.matching_clients(args, true)?,
         };
         for client in &all {
             self.service.common.clients.remove(client.id);

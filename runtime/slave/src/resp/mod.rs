@@ -400,14 +400,14 @@ fn text(text: impl Into<String>) -> Value {
 }
 
 fn error(reason: impl Into<Arc<str>>) -> ParseOutcome<Resp> {
-    known_as(Answer::Error(reason.into()))
+    local_answer(Answer::Error(reason.into()))
 }
 
-fn known(value: Value) -> ParseOutcome<Resp> {
-    known_as(Answer::Known(value))
+fn fixed_reply(value: Value) -> ParseOutcome<Resp> {
+    local_answer(Answer::Known(value))
 }
 
-fn known_as(answer: Answer) -> ParseOutcome<Resp> {
+fn local_answer(answer: Answer) -> ParseOutcome<Resp> {
     ParseOutcome::Request(Request { commands: Commands::None, answer })
 }
 
@@ -525,7 +525,7 @@ impl Resp {
 
     fn route(&mut self, args: &[Bytes], request: dkc_resp::Request) -> ParseOutcome<Resp> {
         if let Some(answer) = self.answer_to_subscriber(args, &request) {
-            return known(answer);
+            return fixed_reply(answer);
         }
         // The parser's constant reply to `ROLE` serves scripts, which run only on a primary.
         let request = match self.command {
@@ -544,7 +544,7 @@ impl Resp {
                 let commands = Commands::One(command(&self.namespace, operation));
                 ParseOutcome::Request(Request { commands, answer: Answer::Page { pattern, in_pairs } })
             }
-            dkc_resp::Request::Known(value) => known(value),
+            dkc_resp::Request::Known(value) => fixed_reply(value),
             dkc_resp::Request::Script { script, is_by_digest } => {
                 match self.script_operation(script, is_by_digest) {
                     Ok(operation) if self.is_in_one_slot(operation.keys()) => {
@@ -565,26 +565,26 @@ impl Resp {
             | dkc_resp::Request::Connection(_) => ParseOutcome::Alone(Alone::Server(request)),
             dkc_resp::Request::Multi => {
                 self.transaction.open();
-                known(Value::OKAY)
+                fixed_reply(Value::OKAY)
             }
             dkc_resp::Request::Exec => error("ERR EXEC without MULTI"),
             dkc_resp::Request::Discard => error("ERR DISCARD without MULTI"),
             dkc_resp::Request::Watch { keys } => ParseOutcome::Alone(Alone::Watch { keys }),
             dkc_resp::Request::Unwatch => {
                 self.transaction = Transaction::default();
-                known(Value::OKAY)
+                fixed_reply(Value::OKAY)
             }
             dkc_resp::Request::Quit => {
                 self.is_closing = true;
-                known(Value::OKAY)
+                fixed_reply(Value::OKAY)
             }
             dkc_resp::Request::Reset => {
                 self.reset();
-                known(Value::Word(Bytes::from_static(b"RESET")))
+                fixed_reply(Value::Word(Bytes::from_static(b"RESET")))
             }
             dkc_resp::Request::Replies(replies) => {
                 self.unanswered.choose(replies);
-                known(Value::OKAY)
+                fixed_reply(Value::OKAY)
             }
         }
     }

@@ -18,7 +18,7 @@ const WRITE_REPLIES: usize = 2;
 /// The errors of `SELECT` from a Redis with fewer databases, and from a Redis Cluster, which has only one.
 const NO_DATABASE: [&str; 2] = ["DB index is out of range", "not allowed in cluster mode"];
 
-fn put(args: &[&[u8]], out: &mut BytesMut) {
+fn put_command(args: &[&[u8]], out: &mut BytesMut) {
     out.put_slice(format!("*{}\r\n", args.len()).as_bytes());
     for word in args {
         out.put_slice(format!("${}\r\n", word.len()).as_bytes());
@@ -27,13 +27,13 @@ fn put(args: &[&[u8]], out: &mut BytesMut) {
     }
 }
 
-fn select(database: u32, out: &mut BytesMut) {
-    put(&[b"SELECT", database.to_string().as_bytes()], out);
+fn put_select(database: u32, out: &mut BytesMut) {
+    put_command(&[b"SELECT", database.to_string().as_bytes()], out);
 }
 
 /// Returns the first top-level error, such as a missing password or database. Errors inside the reply to
 /// `EXEC` are ignored.
-fn check(all: &[ServerReply]) -> Result<(), String> {
+fn check_no_error(all: &[ServerReply]) -> Result<(), String> {
     let error = all.iter().find_map(|answer| match answer {
         ServerReply::Error(reason) => Some(reason.clone()),
         _ => None,
@@ -46,17 +46,17 @@ fn is_no_database(selected: &ServerReply) -> bool {
 }
 
 fn put_lookup(key: &UpstreamKey, command: &[u8], out: &mut BytesMut) {
-    select(key.database, out);
-    put(&[b"MULTI"], out);
-    put(&[b"PTTL", &key.bytes], out);
-    put(&[command, &key.bytes], out);
-    put(&[b"EXEC"], out);
+    put_select(key.database, out);
+    put_command(&[b"MULTI"], out);
+    put_command(&[b"PTTL", &key.bytes], out);
+    put_command(&[command, &key.bytes], out);
+    put_command(&[b"EXEC"], out);
 }
 
 impl Dialect for RedisDialect {
     fn locate(&self, primary: Option<&str>) -> BytesMut {
         let mut out = BytesMut::new();
-        Topology::queries(primary).iter().for_each(|query| put(query, &mut out));
+        Topology::queries(primary).iter().for_each(|query| put_command(query, &mut out));
         out
     }
 
@@ -69,12 +69,12 @@ impl Dialect for RedisDialect {
         let count = Topology::queries(is_sentinel.then_some("")).len();
         let read = parse_many(input, 0, count)?;
         let Some(all) = taken(input, read) else { return Ok(None) };
-        check(&all[count - 1..])?;
+        check_no_error(&all[count - 1..])?;
         Ok(Some(Topology::of_replies(&all, host).ok_or_else(|| "it names no master".into())))
     }
 
     fn put_role_query(&self, out: &mut BytesMut) {
-        put(&[b"ROLE"], out);
+        put_command(&[b"ROLE"], out);
     }
 
     /// If the server answers `ROLE` with an error, the slave assumes that it is a primary. `ROLE` is in the
@@ -101,7 +101,7 @@ impl Dialect for RedisDialect {
         if is_no_database(&all[0]) {
             return Ok(Some(Lookup::Missing));
         }
-        check(&all)?;
+        check_no_error(&all)?;
         let Some(ServerReply::All(parts)) = all.pop() else {
             return Err("it did not execute a transaction".into());
         };
@@ -119,14 +119,14 @@ impl Dialect for RedisDialect {
     }
 
     fn choose(&self, database: u32, out: &mut BytesMut) {
-        select(database, out);
-        put(&[b"PING"], out);
+        put_select(database, out);
+        put_command(&[b"PING"], out);
     }
 
     fn chosen(&self, input: &mut BytesMut) -> Result<Option<bool>, String> {
         let read = parse_many(input, 0, WRITE_REPLIES)?;
         let Some(all) = taken(input, read) else { return Ok(None) };
-        if is_no_database(&all[0]) { Ok(Some(false)) } else { check(&all).map(|()| Some(true)) }
+        if is_no_database(&all[0]) { Ok(Some(false)) } else { check_no_error(&all).map(|()| Some(true)) }
     }
 
     fn unpack(&self, payload: &Bytes) -> Result<Content, String> {
@@ -134,29 +134,32 @@ impl Dialect for RedisDialect {
     }
 
     fn put_write(&self, key: &UpstreamKey, held: Option<&UpstreamRecord>, now_ms: u64, out: &mut BytesMut) {
-        select(key.database, out);
+        put_select(key.database, out);
         let left_ms =
             held.and_then(|held| held.expires_at_ms).map(|until_ms| until_ms.saturating_sub(now_ms));
         let left = left_ms.unwrap_or(0).to_string();
         match held.filter(|_| left_ms != Some(0)).map(|held| &held.content) {
-            None => put(&[b"DEL", &key.bytes], out),
+            None => put_command(&[b"DEL", &key.bytes], out),
             Some(Content::String(value)) if left_ms.is_some() => {
-                put(&[b"SET", &key.bytes, value, b"PX", left.as_bytes()], out);
+                put_command(&[b"SET", &key.bytes, value, b"PX", left.as_bytes()], out);
             }
-            Some(Content::String(value)) => put(&[b"SET", &key.bytes, value], out),
+            Some(Content::String(value)) => put_command(&[b"SET", &key.bytes, value], out),
             Some(content) => {
-                put(&[b"RESTORE", &key.bytes, left.as_bytes(), &rdb::encode_any(content), b"REPLACE"], out);
+                put_command(
+                    &[b"RESTORE", &key.bytes, left.as_bytes(), &rdb::encode_any(content), b"REPLACE"],
+                    out,
+                );
             }
         }
     }
 
     fn flush(&self, database: u32, out: &mut BytesMut) {
-        select(database, out);
-        put(&[b"FLUSHDB"], out);
+        put_select(database, out);
+        put_command(&[b"FLUSHDB"], out);
     }
 
     fn parse_ack(&self, input: &mut BytesMut) -> Result<Option<Acknowledgement>, String> {
         let read = parse_many(input, 0, WRITE_REPLIES)?;
-        Ok(taken(input, read).map(|all| check(&all)))
+        Ok(taken(input, read).map(|all| check_no_error(&all)))
     }
 }

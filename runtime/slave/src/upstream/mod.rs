@@ -80,10 +80,10 @@ const FETCHED_KEYS_MAX: usize = link::EXCHANGES_MAX * EXCHANGE_KEYS_MAX;
 const LONG_TTL_MIN: Duration = Duration::from_secs(3600);
 /// The most attempts to copy a written key to the upstream. The slave repeats the copy if another client has
 /// changed the key meanwhile. After the last attempt, it counts the key in `upstream_unwritten`.
-const COPY_ATTEMPTS_MAX: usize = 3;
+const WRITE_THROUGH_ATTEMPTS_MAX: usize = 3;
 /// The most attempts to copy a key from the upstream into the cluster. An attempt fails if another client
 /// writes or copies the key meanwhile. After the last one, the slave treats the key's fetch as failed.
-const ROUNDS_MAX: usize = 8;
+const FETCH_ATTEMPTS_MAX: usize = 8;
 
 counters!(
     /// The counters of one upstream, in keys. The first four count the keys that were looked up, found,
@@ -202,7 +202,7 @@ impl Upstream {
     /// fetches. It skips unconditional sets with a long TTL or none, whose marks `settle` writes afterwards.
     /// Returns one result per command. A command with an error must not be executed.
     pub async fn prepare(&self, commands: &[&Command]) -> Vec<Result<(), RouteError>> {
-        let uses = all_uses_of(commands.iter().copied().filter(|command| overwritten(command).is_none()));
+        let uses = all_uses_of(commands.iter().copied().filter(|command| overwritten_key(command).is_none()));
         let failed = self.fetch_missing(uses).await.failed;
         let reason = |command: &Command| {
             let needed = if failed.is_empty() || may_miss(command) { Vec::new() } else { uses_of(command) };
@@ -219,7 +219,7 @@ impl Upstream {
         for (command, outcome) in done.filter(|(_, outcome)| matches!(outcome, Ok(Reply::Stored { .. }))) {
             let access = KeyAccess { reads: false, writes: true };
             if let Some(unsettled) =
-                overwritten(command).and_then(|key| self.unsettled_key(key.clone(), access))
+                overwritten_key(command).and_then(|key| self.unsettled_key(key.clone(), access))
             {
                 let of_key = outcomes.entry(unsettled.key.clone()).or_default();
                 wanted.extend(of_key.is_empty().then_some(unsettled));
@@ -307,7 +307,7 @@ impl Upstream {
         let wanted = uses.into_iter().filter_map(|(key, access)| self.unsettled_key(key, access));
         let (mut unknown, mut to_mark): (Vec<UnsettledKey>, Vec<UnsettledKey>) =
             wanted.partition(|wanted| wanted.access.reads);
-        for _ in 0..ROUNDS_MAX {
+        for _ in 0..FETCH_ATTEMPTS_MAX {
             if unknown.is_empty() {
                 break;
             }
@@ -343,10 +343,10 @@ impl Upstream {
             .collect();
         let mut absent = Vec::new();
         for (wanted, outcome) in unknown.into_iter().zip(self.router.execute_all(checks).await) {
-            match versions(outcome) {
+            match parse_versions(outcome) {
                 Err(error) => drop(fetched.failed.insert(wanted.key, error)),
                 Ok([0, 0]) => absent.push(wanted),
-                Ok([_, 0]) => fetched.has(wanted, to_mark),
+                Ok([_, 0]) => fetched.record_present(wanted, to_mark),
                 Ok(_) => {
                     // The mark exists, so a client has written or deleted the key. The slave must not fetch
                     // it from the upstream, even if the cluster lacks it.
@@ -406,11 +406,11 @@ impl Upstream {
     async fn mark(&self, wanted: Vec<UnsettledKey>, fetched: &mut FetchReport) {
         let call = |wanted: &UnsettledKey| {
             let all = vec![mark_of(wanted)];
-            write(Operations { key: wanted.key.clone(), watched: None, all })
+            write_call(Operations { key: wanted.key.clone(), watched: None, all })
         };
         let outcomes = self.router.execute_all(wanted.iter().map(call).collect()).await;
         for (wanted, outcome) in wanted.into_iter().zip(outcomes) {
-            match not_carried_out(outcome) {
+            match with_definite_error(outcome) {
                 Ok(_) => self.remember(&wanted.key),
                 Err(error) => drop(fetched.failed.insert(wanted.key, error)),
             }
@@ -427,8 +427,8 @@ impl Upstream {
                 return false;
             }
         }
-        for _ in 0..COPY_ATTEMPTS_MAX {
-            let Some(held) = self.held(&keys).await else { return false };
+        for _ in 0..WRITE_THROUGH_ATTEMPTS_MAX {
+            let Some(held) = self.read_from_cluster(&keys).await else { return false };
             let (upstream_keys, now_ms) =
                 (keys.iter().map(|key| self.key_of(key)).collect::<Vec<_>>(), clock::now_ms());
             let put = |at: usize, sent: &mut BytesMut| {
@@ -443,7 +443,7 @@ impl Upstream {
                 return false;
             }
             let checks = keys.iter().map(|key| versions_call(key, [&key.bytes])).collect();
-            let now = self.router.execute_all(checks).await.into_iter().map(versions);
+            let now = self.router.execute_all(checks).await.into_iter().map(parse_versions);
             let changed =
                 keys.into_iter().zip(held).zip(now).filter(|((_, (acks, _)), now)| *now != Ok([*acks]));
             keys = changed.map(|((key, _), _)| key).collect();
@@ -470,7 +470,7 @@ impl Upstream {
     }
 
     /// Reads the version and record of each key from the cluster. Returns `None` if any read fails.
-    async fn held(&self, keys: &[Key]) -> Option<Vec<(u64, Option<UpstreamRecord>)>> {
+    async fn read_from_cluster(&self, keys: &[Key]) -> Option<Vec<(u64, Option<UpstreamRecord>)>> {
         let gets = keys.iter().map(|key| Command::Read(Read::Get { key: key.clone() }).into());
         let mut all = Vec::new();
         for (key, outcome) in keys.iter().zip(self.router.execute_all(gets.collect()).await) {
@@ -531,7 +531,7 @@ impl Upstream {
 impl FetchReport {
     /// Records that the cluster has this key. If a command is about to write it, the key is added to
     /// `to_mark`, the keys that the slave will stop fetching from the upstream.
-    fn has(&mut self, wanted: UnsettledKey, to_mark: &mut Vec<UnsettledKey>) {
+    fn record_present(&mut self, wanted: UnsettledKey, to_mark: &mut Vec<UnsettledKey>) {
         self.to_reread.insert(wanted.key.clone());
         if wanted.access.writes {
             to_mark.push(wanted);
@@ -540,7 +540,7 @@ impl FetchReport {
 }
 
 /// Returns the key if the command is an unconditional set with no TTL, or one of at least [`LONG_TTL_MIN`].
-fn overwritten(command: &Command) -> Option<&Key> {
+fn overwritten_key(command: &Command) -> Option<&Key> {
     let is_long_lived = |expiry: &Expiry| match expiry {
         Expiry::Never => true,
         Expiry::After(ms) => u128::from(*ms) >= LONG_TTL_MIN.as_millis(),
@@ -564,7 +564,7 @@ fn mark_of(wanted: &UnsettledKey) -> Operation {
     Operation { key: wanted.mark.clone(), act: Act::String(set) }
 }
 
-fn write(operations: Operations) -> Call {
+fn write_call(operations: Operations) -> Call {
     Command::Write(Write::Operations(Box::new(operations))).into()
 }
 
@@ -577,8 +577,8 @@ fn versions_call<const N: usize>(key: &Key, names: [&Bytes; N]) -> Call {
 }
 
 /// Parses the reply to [`versions_call`]. The version of a missing key is 0.
-fn versions<const N: usize>(outcome: Result<Reply, RouteError>) -> Result<[u64; N], RouteError> {
-    let reply = not_carried_out(outcome)?;
+fn parse_versions<const N: usize>(outcome: Result<Reply, RouteError>) -> Result<[u64; N], RouteError> {
+    let reply = with_definite_error(outcome)?;
     let Reply::Value(Value::Array(parts)) = &reply else { return Err(unexpected_reply(&reply)) };
     let version = |part: &Value| if let Value::Integer(version) = part { *version as u64 } else { 0 };
     parts.iter().map(version).collect::<Vec<u64>>().try_into().map_err(|_| unexpected_reply(&reply))
@@ -590,7 +590,7 @@ fn unexpected_reply(reply: &Reply) -> RouteError {
 
 /// Turns the unknown outcome of one of the slave's own migration commands into a definite error. That is
 /// correct for the application, because the slave has not sent the application's command yet.
-fn not_carried_out(outcome: Result<Reply, RouteError>) -> Result<Reply, RouteError> {
+fn with_definite_error(outcome: Result<Reply, RouteError>) -> Result<Reply, RouteError> {
     outcome.map_err(|error| match error {
         RouteError::Unknown { after_ms, why } => RouteError::Unreachable { after_ms, why },
         other => other,

@@ -10,7 +10,7 @@ use dkc_kv::{Command, Expiry, Key, Operation, Operations, Reply, StoreMode, Valu
 use dkc_platform::clock;
 use dkc_router::{Call, RouteError};
 
-use super::{FetchReport, STAGED, UnsettledKey, Upstream, UpstreamRecord, not_carried_out, write};
+use super::{FetchReport, STAGED, UnsettledKey, Upstream, UpstreamRecord, with_definite_error, write_call};
 use crate::statistics::add;
 
 const STAGED_TTL: Duration = Duration::from_secs(60);
@@ -50,13 +50,13 @@ impl Upstream {
                 add(&self.counters.upstream_failed, 1);
                 RouteError::Refused(self.import_error(reason))
             };
-            let error = match not_carried_out(outcome) {
+            let error = match with_definite_error(outcome) {
                 Ok(Reply::Value(Value::Array(parts))) => match parts.first() {
                     Some(Value::Fault(fault)) => not_taken(&fault.to_string()),
                     Some(Value::Error(reason)) => not_taken(&String::from_utf8_lossy(reason)),
                     _ => {
                         add(&self.counters.upstream_stored, 1);
-                        fetched.has(wanted, to_mark);
+                        fetched.record_present(wanted, to_mark);
                         continue;
                     }
                 },
@@ -97,7 +97,7 @@ impl Upstream {
             calls.push(Call::from(Command::Write(Write::Store { key, mode, flags, expiry, value })));
         }
         for ((at, name), outcome) in positions.into_iter().zip(self.router.execute_all(calls).await) {
-            staged[at] = match not_carried_out(outcome) {
+            staged[at] = match with_definite_error(outcome) {
                 Ok(Reply::Stored { version }) => Ok(Some(StagedItem { name, version })),
                 Ok(_) => Err(RouteError::Refused(self.import_error("it is too large"))),
                 Err(error) => Err(error),
@@ -139,5 +139,5 @@ fn store_if_absent(
             vec![on_key(KeyAct::Restore { content: held.content.clone(), expiry, replaces: false })]
         }
     };
-    write(Operations { key: wanted.key.clone(), watched: Some(watched), all })
+    write_call(Operations { key: wanted.key.clone(), watched: Some(watched), all })
 }

@@ -2,7 +2,7 @@
 
 use dkc_kv::operation::stream::{Claim, GroupAct, IdRange, Progress};
 
-use super::{ids, option};
+use super::{ids, take_option};
 use crate::command::args::Args;
 use crate::command::{ErrorMessage, SYNTAX, subcommands};
 
@@ -14,7 +14,7 @@ pub fn set_id(args: &mut Args<'_>, is_new: bool) -> Result<GroupAct, ErrorMessag
     while args.left() > 0 {
         if is_new && args.takes("mkstream") {
             makes_stream = true;
-        } else if option(args, "entriesread") {
+        } else if take_option(args, "entriesread") {
             let number = args.integer()?;
             if number < -1 {
                 return Err("ERR value for ENTRIESREAD must be positive or -1".into());
@@ -34,23 +34,23 @@ pub fn set_id(args: &mut Args<'_>, is_new: bool) -> Result<GroupAct, ErrorMessag
 }
 
 /// Parses an integer argument. A negative number is treated as absent.
-fn argument(args: &mut Args<'_>, text: &str) -> Result<Option<u64>, ErrorMessage> {
+fn parse_non_negative(args: &mut Args<'_>, text: &str) -> Result<Option<u64>, ErrorMessage> {
     let number = args
         .integer()
         .map_err(|_| format!("ERR Invalid {text} argument for {}", args.name.to_ascii_uppercase()))?;
     Ok(u64::try_from(number).ok())
 }
 
-fn claimant(args: &mut Args<'_>) -> Result<Box<Claim>, ErrorMessage> {
+fn parse_claim_head(args: &mut Args<'_>) -> Result<Box<Claim>, ErrorMessage> {
     Ok(Box::new(Claim {
         consumer: args.next()?,
-        idle_min_ms: argument(args, "min-idle-time")?.unwrap_or(0),
+        idle_min_ms: parse_non_negative(args, "min-idle-time")?.unwrap_or(0),
         ..Claim::default()
     }))
 }
 
 pub fn claim(args: &mut Args<'_>) -> Result<GroupAct, ErrorMessage> {
-    let mut claim = claimant(args)?;
+    let mut claim = parse_claim_head(args)?;
     let ids: Vec<_> = args.all[args.at..].iter().map_while(|word| ids::exact(word).ok()).collect();
     args.at += ids.len();
     while args.left() > 0 {
@@ -58,13 +58,13 @@ pub fn claim(args: &mut Args<'_>) -> Result<GroupAct, ErrorMessage> {
             claim.is_forced = true;
         } else if args.takes("justid") {
             claim.only_ids = true;
-        } else if option(args, "idle") {
-            (claim.idle_ms, claim.delivered_ms) = (argument(args, "IDLE option")?, None);
-        } else if option(args, "time") {
-            (claim.idle_ms, claim.delivered_ms) = (None, argument(args, "TIME option")?);
-        } else if option(args, "retrycount") {
-            claim.deliveries = argument(args, "RETRYCOUNT option")?;
-        } else if option(args, "lastid") {
+        } else if take_option(args, "idle") {
+            (claim.idle_ms, claim.delivered_ms) = (parse_non_negative(args, "IDLE option")?, None);
+        } else if take_option(args, "time") {
+            (claim.idle_ms, claim.delivered_ms) = (None, parse_non_negative(args, "TIME option")?);
+        } else if take_option(args, "retrycount") {
+            claim.deliveries = parse_non_negative(args, "RETRYCOUNT option")?;
+        } else if take_option(args, "lastid") {
             claim.last_id = ids::exact(&args.next()?)?;
         } else {
             return Err(format!(
@@ -78,9 +78,10 @@ pub fn claim(args: &mut Args<'_>) -> Result<GroupAct, ErrorMessage> {
 }
 
 pub fn claim_from(args: &mut Args<'_>) -> Result<GroupAct, ErrorMessage> {
-    let (mut claim, start, mut count) = (claimant(args)?, ids::start(&args.next()?)?, CLAIM_COUNT_DEFAULT);
+    let (mut claim, start, mut count) =
+        (parse_claim_head(args)?, ids::start(&args.next()?)?, CLAIM_COUNT_DEFAULT);
     while args.left() > 0 {
-        if option(args, "count") {
+        if take_option(args, "count") {
             count = args.positive().ok().filter(|count| *count > 0).ok_or("ERR COUNT must be > 0")?;
         } else if args.takes("justid") {
             claim.only_ids = true;
@@ -92,7 +93,7 @@ pub fn claim_from(args: &mut Args<'_>) -> Result<GroupAct, ErrorMessage> {
 }
 
 pub fn pending(args: &mut Args<'_>) -> Result<GroupAct, ErrorMessage> {
-    let idle_min_ms = if option(args, "idle") { args.integer()?.max(0) as u64 } else { 0 };
+    let idle_min_ms = if take_option(args, "idle") { args.integer()?.max(0) as u64 } else { 0 };
     let (start, end, count) = (args.next()?, args.next()?, args.integer()?.max(0) as u64);
     let range = Box::new(IdRange { start: ids::start(&start)?, end: ids::end(&end)?, count });
     let consumer = args.next().ok();

@@ -10,7 +10,7 @@ use dkc_kv::operation::{Act, CompoundAct, StreamStart};
 use super::args::Args;
 use super::row::*;
 use super::subcommands::{bad_syntax, help};
-use super::{ErrorMessage, Parse, SYNTAX, blocking_request, on_key, operation, wrong_number};
+use super::{ErrorMessage, Parse, SYNTAX, arity_error, blocking_request, on_key, operation};
 
 #[rustfmt::skip]
 pub const ROWS: &[CommandInfo] = &group("stream", [
@@ -40,7 +40,7 @@ pub const ROWS: &[CommandInfo] = &group("stream", [
     row("xsetid", -3, Writes, Constant, Scripts, one(UPDATE), STREAM | FAST,
         |args| on_key(args.next()?, set_id(args)?)),
     row("xtrim", -4, Writes, PerItem, Scripts, one(DELETE), STREAM | SLOW,
-        |args| on_key(args.next()?, StreamAct::Trim(options(args, false)?.0.ok_or(SYNTAX)?))),
+        |args| on_key(args.next()?, StreamAct::Trim(parse_trim_options(args, false)?.0.ok_or(SYNTAX)?))),
 ]);
 
 #[rustfmt::skip]
@@ -111,7 +111,7 @@ fn pending(args: &mut Args<'_>) -> Parse {
 }
 
 /// Consumes the next word if it is `name` and a value follows it.
-fn option(args: &mut Args<'_>, name: &str) -> bool {
+fn take_option(args: &mut Args<'_>, name: &str) -> bool {
     args.left() > 1 && args.takes(name)
 }
 
@@ -128,23 +128,23 @@ fn all_ids(args: &mut Args<'_>) -> Result<Vec<StreamId>, ErrorMessage> {
 }
 
 /// Parses the options of `XADD` and `XTRIM`. Returns the trimming options and whether `NOMKSTREAM` was given.
-fn options(args: &mut Args<'_>, is_add: bool) -> Result<(Option<Trim>, bool), ErrorMessage> {
+fn parse_trim_options(args: &mut Args<'_>, is_add: bool) -> Result<(Option<Trim>, bool), ErrorMessage> {
     let (mut keep, mut is_rough, mut limit, mut only_if_present) = (None, false, None, false);
     loop {
-        let is_length = option(args, "maxlen");
-        if is_length || option(args, "minid") {
+        let is_length = take_option(args, "maxlen");
+        if is_length || take_option(args, "minid") {
             if keep.is_some() {
                 return Err(
                     "ERR syntax error, MAXLEN and MINID options at the same time are not compatible".into()
                 );
             }
-            is_rough = !option(args, "=") && option(args, "~");
+            is_rough = !take_option(args, "=") && take_option(args, "~");
             keep = Some(if is_length {
                 TrimStrategy::Newest(parse_unsigned(args, "ERR The MAXLEN argument must be >= 0.")?)
             } else {
                 TrimStrategy::From(ids::exact(&args.next()?)?)
             });
-        } else if option(args, "limit") {
+        } else if take_option(args, "limit") {
             limit = Some(zero_is_all(parse_unsigned(args, "ERR The LIMIT argument must be >= 0.")?));
         } else if is_add && args.takes("nomkstream") {
             only_if_present = true;
@@ -164,11 +164,11 @@ fn options(args: &mut Args<'_>, is_add: bool) -> Result<(Option<Trim>, bool), Er
 }
 
 fn add(args: &mut Args<'_>) -> Result<StreamAct, ErrorMessage> {
-    let (trim, only_if_present) = options(args, true)?;
-    let id = ids::new(&args.next().map_err(|_| wrong_number("xadd"))?)?;
+    let (trim, only_if_present) = parse_trim_options(args, true)?;
+    let id = ids::new(&args.next().map_err(|_| arity_error("xadd"))?)?;
     let fields = args.rest();
     if fields.is_empty() || fields.len() % 2 == 1 {
-        return Err(wrong_number("xadd"));
+        return Err(arity_error("xadd"));
     }
     if id == NewId::Exact(StreamId::MIN) {
         return Err("ERR The ID specified in XADD must be greater than 0-0".into());
@@ -180,7 +180,7 @@ fn range(args: &mut Args<'_>, is_reversed: bool) -> Result<StreamAct, ErrorMessa
     let (one, other) = (args.next()?, args.next()?);
     let (start, end) = if is_reversed { (other, one) } else { (one, other) };
     let mut range = IdRange { start: ids::start(&start)?, end: ids::end(&end)?, count: u64::MAX };
-    while option(args, "count") {
+    while take_option(args, "count") {
         range.count = args.integer()?.max(0) as u64;
     }
     args.end()?;
@@ -190,9 +190,9 @@ fn range(args: &mut Args<'_>, is_reversed: bool) -> Result<StreamAct, ErrorMessa
 fn set_id(args: &mut Args<'_>) -> Result<StreamAct, ErrorMessage> {
     let (last, mut added, mut deleted_max) = (ids::exact(&args.next()?)?, None, StreamId::MIN);
     while args.left() > 0 {
-        if option(args, "entriesadded") {
+        if take_option(args, "entriesadded") {
             added = Some(parse_unsigned(args, "ERR entries_added must be positive")?);
-        } else if option(args, "maxdeletedid") {
+        } else if take_option(args, "maxdeletedid") {
             deleted_max = ids::exact(&args.next()?)?;
         } else {
             return Err(SYNTAX);
@@ -206,7 +206,7 @@ fn set_id(args: &mut Args<'_>) -> Result<StreamAct, ErrorMessage> {
 
 fn info(args: &mut Args<'_>) -> Result<StreamAct, ErrorMessage> {
     let mut full = args.takes("full").then_some(FULL_COUNT_DEFAULT);
-    if full.is_some() && option(args, "count") {
+    if full.is_some() && take_option(args, "count") {
         full = u64::try_from(args.integer()?).ok().map(zero_is_all).or(full);
     }
     args.end().map_err(|_| bad_syntax(args))?;
@@ -215,13 +215,13 @@ fn info(args: &mut Args<'_>) -> Result<StreamAct, ErrorMessage> {
 
 fn read(args: &mut Args<'_>, in_group: bool) -> Parse {
     let (mut count, mut block_ms, mut reader, mut needs_ack) = (u64::MAX, None, None, true);
-    while !option(args, "streams") {
-        if option(args, "count") {
+    while !take_option(args, "streams") {
+        if take_option(args, "count") {
             count = zero_is_all(args.integer()?.max(0) as u64);
-        } else if option(args, "block") {
+        } else if take_option(args, "block") {
             let ms = args.integer().map_err(|_| "ERR timeout is not an integer or out of range")?;
             block_ms = Some(u64::try_from(ms).map_err(|_| "ERR timeout is negative")?);
-        } else if in_group && option(args, "group") {
+        } else if in_group && take_option(args, "group") {
             reader = Some(Box::new((args.next()?, args.next()?)));
         } else if in_group && args.takes("noack") {
             needs_ack = false;

@@ -99,10 +99,12 @@ pub(crate) fn sentinel(emulation: &PairEmulation, command: &ConnectionCommand) -
         let count = siblings.len().to_string();
         let more =
             [("config-epoch", "1"), ("num-slaves", &count), ("num-other-sentinels", &count), ("quorum", "1")];
-        instance(name, own, "master", &more)
+        describe_instance(name, own, "master", &more)
     };
     let each = |flags, more: &[(&'static str, &str)]| {
-        Value::Array(siblings.iter().map(|node| instance(&node.to_string(), node, flags, more)).collect())
+        Value::Array(
+            siblings.iter().map(|node| describe_instance(&node.to_string(), node, flags, more)).collect(),
+        )
     };
     let port = own.port.to_string();
     Ok(match command.name {
@@ -123,7 +125,7 @@ pub(crate) fn sentinel(emulation: &PairEmulation, command: &ConnectionCommand) -
 }
 
 /// Describes a master, replica or Sentinel. Sentinel reports numbers as strings.
-fn instance(name: &str, node: &NodeAddress, flags: &str, more: &[(&'static str, &str)]) -> Value {
+fn describe_instance(name: &str, node: &NodeAddress, flags: &str, more: &[(&'static str, &str)]) -> Value {
     let (port, id) = (node.port.to_string(), id_of(node));
     let common =
         [("name", name), ("ip", node.host.as_str()), ("port", &port), ("runid", &id), ("flags", flags)];

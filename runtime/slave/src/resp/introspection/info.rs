@@ -32,7 +32,7 @@ const SECTIONS: [&str; 11] = [
 ];
 
 /// Formats a byte count as two fields, `NAME` and `NAME_human`.
-fn bytes(name: &str, count: u64) -> String {
+fn size_fields(name: &str, count: u64) -> String {
     let human = match count.max(1).ilog(1024).min(4) {
         0 => format!("{count}B"),
         power => format!(
@@ -178,7 +178,7 @@ fn memory_fields(DatabaseStats { quota, counted, .. }: DatabaseStats) -> String 
         ("used_memory_peak", peak.max(used)),
         ("maxmemory", most),
     ];
-    all.map(|(name, count)| bytes(name, count)).concat()
+    all.map(|(name, count)| size_fields(name, count)).concat()
         + "mem_fragmentation_ratio:1.00 maxmemory_policy:"
         + policy.in_redis()
 }

@@ -145,7 +145,7 @@ struct Hub {
     ended: Vec<Change>,
 }
 
-fn address(inbox: &Arc<Inbox>) -> usize {
+fn inbox_id(inbox: &Arc<Inbox>) -> usize {
     Arc::as_ptr(inbox).addr()
 }
 
@@ -178,7 +178,7 @@ impl Hub {
                     .topics
                     .entry(topic.clone())
                     .or_default()
-                    .insert(address(&change.inbox), member)
+                    .insert(inbox_id(&change.inbox), member)
                     .is_none()
                 {
                     self.topics_bytes += size_bytes(topic);
@@ -218,7 +218,7 @@ impl Hub {
             }
             for topic in &change.topics {
                 if let Some(member) =
-                    self.topics.get_mut(topic).and_then(|members| members.get_mut(&address(&change.inbox)))
+                    self.topics.get_mut(topic).and_then(|members| members.get_mut(&inbox_id(&change.inbox)))
                 {
                     member.since = member.since.min(now);
                 }
@@ -247,7 +247,7 @@ impl Hub {
     fn end(&mut self, change: Change) {
         for topic in &change.topics {
             let Some(members) = self.topics.get_mut(topic) else { continue };
-            if members.remove(&address(&change.inbox)).is_some() {
+            if members.remove(&inbox_id(&change.inbox)).is_some() {
                 self.topics_bytes -= size_bytes(topic);
             }
             if members.is_empty() {

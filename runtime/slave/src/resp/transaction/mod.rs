@@ -28,7 +28,7 @@ use dkc_tablet::ANSWER_MAX_BYTES;
 use super::answer::error_message;
 use super::barriers::Form;
 use super::flush::FLUSH_ALL;
-use super::{Alone, Resp, as_command, known};
+use super::{Alone, Resp, as_command, fixed_reply};
 use crate::memory::MemoryShare;
 use crate::output::Output;
 use crate::protocol::{ParseOutcome, partly_done};
@@ -195,7 +195,7 @@ impl Resp {
             dkc_resp::Request::Exec => return ParseOutcome::Alone(Alone::Exec),
             dkc_resp::Request::Discard => {
                 self.transaction = Transaction::default();
-                return known(Value::OKAY);
+                return fixed_reply(Value::OKAY);
             }
             dkc_resp::Request::Operation(Operation { act: Act::Publish(message), .. })
                 if self.namespace.tag().is_none() =>
@@ -299,7 +299,7 @@ impl Resp {
             }
         }
         self.transaction.queue.push(queued);
-        known(QUEUED)
+        fixed_reply(QUEUED)
     }
 
     pub(super) async fn exec(&mut self, share: &Arc<MemoryShare>, output: &mut Output) {

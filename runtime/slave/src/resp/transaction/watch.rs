@@ -45,7 +45,7 @@ impl Resp {
             }
             parsed if self.preamble.watches == 0 => Some(parsed),
             ParseOutcome::Request(Request { answer: Answer::Known(value), .. })
-                if self.transaction.is_open() && value == other_reply(self.preamble.others) =>
+                if self.transaction.is_open() && value == multi_or_queued_reply(self.preamble.others) =>
             {
                 self.preamble.others += 1;
                 None
@@ -75,7 +75,7 @@ impl Resp {
 
     pub(crate) fn write_preamble(&self, preamble: Preamble, output: &mut Output) {
         (0..preamble.watches).for_each(|_| self.write(&Value::OKAY, output));
-        (0..preamble.others).for_each(|place| self.write(&other_reply(place), output));
+        (0..preamble.others).for_each(|place| self.write(&multi_or_queued_reply(place), output));
     }
 
     /// Runs a `WATCH` that was not deferred.
@@ -127,6 +127,6 @@ impl Resp {
 }
 
 /// Returns the reply to `MULTI` at position 0, and the reply to a queued command after that.
-fn other_reply(place: usize) -> Value {
+fn multi_or_queued_reply(place: usize) -> Value {
     if place == 0 { Value::OKAY } else { QUEUED }
 }
