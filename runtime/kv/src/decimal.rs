@@ -40,16 +40,16 @@ pub fn sum(one: &[u8], other: &[u8]) -> Result<String, SumError> {
     if !float_sum.is_finite() {
         return Err(SumError::Infinite);
     }
-    match (parse(one), parse(other)) {
+    match (parse_fixed_point(one), parse_fixed_point(other)) {
         (Some(one), Some(other)) => {
-            one.checked_add(other).map_or(Err(SumError::Infinite), |sum| Ok(print(sum)))
+            one.checked_add(other).map_or(Err(SumError::Infinite), |sum| Ok(format_fixed_point(sum)))
         }
         _ => Ok(trim_zeros(format!("{float_sum:.17}"))),
     }
 }
 
 /// Converts a number to fixed point, or returns `None` if that cannot be done exactly.
-fn parse(text: &[u8]) -> Option<i128> {
+fn parse_fixed_point(text: &[u8]) -> Option<i128> {
     let text = std::str::from_utf8(text).ok()?.to_ascii_lowercase();
     let (mantissa, exponent) = match text.split_once('e') {
         Some((mantissa, exponent)) => (mantissa, exponent.parse::<i32>().ok()?),
@@ -68,7 +68,7 @@ fn parse(text: &[u8]) -> Option<i128> {
     Some(if mantissa.starts_with('-') { -scaled } else { scaled })
 }
 
-fn print(number: i128) -> String {
+fn format_fixed_point(number: i128) -> String {
     let sign = if number < 0 { "-" } else { "" };
     let (integer, fraction) = (number.unsigned_abs() / ONE as u128, number.unsigned_abs() % ONE as u128);
     trim_zeros(format!("{sign}{integer}.{fraction:017}"))

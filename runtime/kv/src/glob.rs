@@ -24,7 +24,7 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
             p += 1;
             continue;
         }
-        let next = text.get(t).and_then(|byte| one(&pattern[p..], *byte));
+        let next = text.get(t).and_then(|byte| match_element(&pattern[p..], *byte));
         match (next, star) {
             (Some(length), _) => {
                 p += length;
@@ -54,19 +54,19 @@ pub fn topics_of<'t, T>(
 }
 
 /// Matches the first element of the pattern against one byte. Returns the element's length if it matches.
-fn one(pattern: &[u8], byte: u8) -> Option<usize> {
+fn match_element(pattern: &[u8], byte: u8) -> Option<usize> {
     match pattern {
         [] => None,
         [b'?', ..] => Some(1),
         [b'\\', escaped, ..] => (*escaped == byte).then_some(2),
-        [b'[', rest @ ..] => class(rest, byte).map(|length| length + 1),
+        [b'[', rest @ ..] => match_class(rest, byte).map(|length| length + 1),
         [plain, ..] => (*plain == byte).then_some(1),
     }
 }
 
 /// Matches a byte against a character class, and returns the length of the class if it matches. `pattern`
 /// starts after the opening bracket. An unclosed class extends to the end of the pattern.
-fn class(pattern: &[u8], byte: u8) -> Option<usize> {
+fn match_class(pattern: &[u8], byte: u8) -> Option<usize> {
     let is_not = pattern.first() == Some(&b'^');
     let (mut at, mut is_in) = (usize::from(is_not), false);
     loop {

@@ -9,13 +9,19 @@ impl ValuePart {
     pub fn into_edit(self, attributes: Attributes, is_new: bool) -> Edit {
         let (kind, mut elements): (Kind, Vec<Element>) = match self.content {
             Content::String(value) => return Edit::String(attributes, value),
-            Content::List(all) => (Kind::List, each(all, |value| Element::Insert(LIST_END, value))),
-            Content::Hash(all) => (Kind::Hash, each(all, |(field, value)| Element::Field(field, value))),
-            Content::Set(all) => (Kind::Set, each(all, Element::Member)),
-            Content::SortedSet(all) => (Kind::SortedSet, each(all, |(score, it)| Element::Scored(it, score))),
-            Content::Stream(all) => (Kind::Stream, each(all, Element::StreamPart)),
+            Content::List(all) => (Kind::List, to_elements(all, |value| Element::Insert(LIST_END, value))),
+            Content::Hash(all) => {
+                (Kind::Hash, to_elements(all, |(field, value)| Element::Field(field, value)))
+            }
+            Content::Set(all) => (Kind::Set, to_elements(all, Element::Member)),
+            Content::SortedSet(all) => {
+                (Kind::SortedSet, to_elements(all, |(score, it)| Element::Scored(it, score)))
+            }
+            Content::Stream(all) => (Kind::Stream, to_elements(all, Element::StreamPart)),
         };
-        elements.extend(each(self.field_expiries, |(field, at_ms)| Element::FieldExpiry(field, Some(at_ms))));
+        elements.extend(to_elements(self.field_expiries, |(field, at_ms)| {
+            Element::FieldExpiry(field, Some(at_ms))
+        }));
         Edit::Collection { kind, is_new, expires_at_ms: attributes.expires_at_ms, elements }
     }
 
@@ -46,6 +52,6 @@ impl ValuePart {
     }
 }
 
-fn each<T>(all: Vec<T>, element: impl Fn(T) -> Element) -> Vec<Element> {
+fn to_elements<T>(all: Vec<T>, element: impl Fn(T) -> Element) -> Vec<Element> {
     all.into_iter().map(element).collect()
 }

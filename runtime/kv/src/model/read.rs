@@ -68,9 +68,11 @@ impl PartReader {
                 let content = Content::List(all.iter().map(text).collect::<Option<_>>()?);
                 Some((content, (all.len() == self.count as usize).then_some(next)))
             }
-            Kind::Hash => scanned(reply, Content::Hash, |[field, value]| text(field).zip(text(value))),
-            Kind::Set => scanned(reply, Content::Set, |[member]| text(member)),
-            Kind::SortedSet => scanned(reply, Content::SortedSet, |[member, score]| {
+            Kind::Hash => {
+                decode_scan_reply(reply, Content::Hash, |[field, value]| text(field).zip(text(value)))
+            }
+            Kind::Set => decode_scan_reply(reply, Content::Set, |[member]| text(member)),
+            Kind::SortedSet => decode_scan_reply(reply, Content::SortedSet, |[member, score]| {
                 Some((Score(parse_float(&text(score)?)?), text(member)?))
             }),
             Kind::Stream => {
@@ -82,7 +84,7 @@ impl PartReader {
 }
 
 /// Decodes the reply to a scan, in which each element takes `N` values.
-fn scanned<T, const N: usize>(
+fn decode_scan_reply<T, const N: usize>(
     reply: &Value,
     content: fn(Vec<T>) -> Content,
     element: impl Fn(&[Value; N]) -> Option<T>,

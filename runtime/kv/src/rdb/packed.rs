@@ -6,7 +6,7 @@ use bytes::Bytes;
 use super::budget::DecodeBudget;
 use super::{BadDump, Read};
 
-fn number(bytes: &Bytes, at: usize, width: usize) -> Read<i64> {
+fn read_signed(bytes: &Bytes, at: usize, width: usize) -> Read<i64> {
     let bytes = at.checked_add(width).and_then(|end| bytes.get(at..end)).ok_or(BadDump::Content)?;
     let unsigned = bytes.iter().rev().fold(0_u64, |number, byte| number << 8 | u64::from(*byte));
     let unused = 64 - 8 * width as u32;
@@ -14,11 +14,11 @@ fn number(bytes: &Bytes, at: usize, width: usize) -> Read<i64> {
 }
 
 fn read_unsigned(bytes: &Bytes, at: usize, width: usize) -> Read<usize> {
-    let signed = number(bytes, at, width)? as u64;
+    let signed = read_signed(bytes, at, width)? as u64;
     Ok((signed << (64 - 8 * width as u32) >> (64 - 8 * width as u32)) as usize)
 }
 
-fn text(bytes: &Bytes, at: usize, length: usize) -> Read<Bytes> {
+fn read_text(bytes: &Bytes, at: usize, length: usize) -> Read<Bytes> {
     let end = at.checked_add(length).filter(|end| *end <= bytes.len()).ok_or(BadDump::Content)?;
     Ok(bytes.slice(at..end))
 }
@@ -31,7 +31,7 @@ pub fn intset(bytes: &Bytes, allowance: &mut DecodeBudget) -> Read<Vec<Bytes>> {
         return Err(BadDump::Content);
     }
     allowance.count_items(count)?;
-    (0..count).map(|n| Ok(number(bytes, 8 + n * width, width)?.to_string().into())).collect()
+    (0..count).map(|n| Ok(read_signed(bytes, 8 + n * width, width)?.to_string().into())).collect()
 }
 
 /// Decodes a listpack: u32 total bytes, u16 count, entries, 0xff. Each entry is followed by its length, for
@@ -48,7 +48,7 @@ pub fn listpack(bytes: &Bytes, allowance: &mut DecodeBudget) -> Read<Vec<Bytes>>
         }
         let (entry, length) = match first {
             0..=0x7f => (first.to_string().into(), 1),
-            0x80..=0xbf => (text(bytes, at + 1, first & 0x3f)?, 1 + (first & 0x3f)),
+            0x80..=0xbf => (read_text(bytes, at + 1, first & 0x3f)?, 1 + (first & 0x3f)),
             0xc0..=0xdf => {
                 let number = ((first & 0x1f) << 8 | read_unsigned(bytes, at + 1, 1)?) as i64;
                 let number = if number >= 1 << 12 { number - (1 << 13) } else { number };
@@ -56,15 +56,15 @@ pub fn listpack(bytes: &Bytes, allowance: &mut DecodeBudget) -> Read<Vec<Bytes>>
             }
             0xe0..=0xef => {
                 let length = (first & 0x0f) << 8 | read_unsigned(bytes, at + 1, 1)?;
-                (text(bytes, at + 2, length)?, 2 + length)
+                (read_text(bytes, at + 2, length)?, 2 + length)
             }
             0xf0 => {
                 let length = read_unsigned(bytes, at + 1, 4)?;
-                (text(bytes, at + 5, length)?, 5 + length)
+                (read_text(bytes, at + 5, length)?, 5 + length)
             }
             0xf1..=0xf4 => {
                 let width = [2, 3, 4, 8][first - 0xf1];
-                (number(bytes, at + 1, width)?.to_string().into(), 1 + width)
+                (read_signed(bytes, at + 1, width)?.to_string().into(), 1 + width)
             }
             _ => return Err(BadDump::Content),
         };
@@ -127,14 +127,14 @@ pub fn ziplist(bytes: &Bytes, allowance: &mut DecodeBudget) -> Read<Vec<Bytes>> 
             (0..width).try_fold(0, |sum, n| Ok(sum << 8 | read_unsigned(bytes, from + n, 1)?))
         };
         let (entry, length) = match first {
-            0..=0x3f => (text(bytes, at + 1, first)?, 1 + first),
+            0..=0x3f => (read_text(bytes, at + 1, first)?, 1 + first),
             0x40..=0x7f => {
                 let length = big_endian(at, 2)? & 0x3fff;
-                (text(bytes, at + 2, length)?, 2 + length)
+                (read_text(bytes, at + 2, length)?, 2 + length)
             }
             0x80 => {
                 let length = big_endian(at + 1, 4)?;
-                (text(bytes, at + 5, length)?, 5 + length)
+                (read_text(bytes, at + 5, length)?, 5 + length)
             }
             0xc0 | 0xd0 | 0xe0 | 0xf0 | 0xfe => {
                 let width = match first {
@@ -144,7 +144,7 @@ pub fn ziplist(bytes: &Bytes, allowance: &mut DecodeBudget) -> Read<Vec<Bytes>> 
                     0xf0 => 3,
                     _ => 1,
                 };
-                (number(bytes, at + 1, width)?.to_string().into(), 1 + width)
+                (read_signed(bytes, at + 1, width)?.to_string().into(), 1 + width)
             }
             0xf1..=0xfd => ((first - 0xf1).to_string().into(), 1),
             _ => return Err(BadDump::Content),
@@ -167,10 +167,10 @@ pub fn zipmap(bytes: &Bytes, allowance: &mut DecodeBudget) -> Read<Vec<(Bytes, B
     let (mut at, mut all) = (1, Vec::new());
     while read_unsigned(bytes, at, 1)? != 0xff {
         let (field_bytes, field_at) = length(at)?;
-        let field = text(bytes, field_at, field_bytes)?;
+        let field = read_text(bytes, field_at, field_bytes)?;
         let (value_bytes, unused_at) = length(field_at + field_bytes)?;
         allowance.count_items(2)?;
-        all.push((field, text(bytes, unused_at + 1, value_bytes)?));
+        all.push((field, read_text(bytes, unused_at + 1, value_bytes)?));
         at = unused_at + 1 + value_bytes + read_unsigned(bytes, unused_at, 1)?;
     }
     if at + 1 == bytes.len() { Ok(all) } else { Err(BadDump::Content) }

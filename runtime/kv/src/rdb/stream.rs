@@ -21,7 +21,7 @@ const SAME_NAMES: u64 = 2;
 
 type Parts = Vec<StreamPart<Bytes>>;
 
-fn id(from: &mut Source<'_>) -> Read<StreamId> {
+fn read_id(from: &mut Source<'_>) -> Read<StreamId> {
     Ok(StreamId(from.number()?, from.number()?))
 }
 
@@ -33,17 +33,17 @@ pub fn read(kind: u8, from: &mut Source<'_>) -> Read<Parts> {
     let mut parts = Parts::new();
     for _ in 0..from.length()? {
         let first = raw_id(from.text()?[..].try_into().map_err(|_| BadDump::Content)?);
-        node(first, &from.read_packed(listpack)?, &mut parts).ok_or(BadDump::Content)?;
+        parse_node(first, &from.read_packed(listpack)?, &mut parts).ok_or(BadDump::Content)?;
     }
-    let (mut added, last, mut deleted_max) = (from.number()?, id(from)?, StreamId::MIN);
+    let (mut added, last, mut deleted_max) = (from.number()?, read_id(from)?, StreamId::MIN);
     if kind >= kind::STREAM_2 {
-        (_, deleted_max, added) = (id(from)?, id(from)?, from.number()?);
+        (_, deleted_max, added) = (read_id(from)?, read_id(from)?, from.number()?);
     }
     parts.push(StreamPart::State { last, added, deleted_max });
     let mut groups = BTreeMap::new();
     for _ in 0..from.length()? {
         let name = from.text()?;
-        groups.insert(name.clone(), group(kind, name, from)?);
+        groups.insert(name.clone(), read_group(kind, name, from)?);
     }
     parts.extend(groups.into_values().flatten());
     if kind >= kind::STREAM_4 {
@@ -52,7 +52,7 @@ pub fn read(kind: u8, from: &mut Source<'_>) -> Read<Parts> {
     Ok(parts)
 }
 
-fn node(first: StreamId, mut rest: &[Bytes], parts: &mut Parts) -> Option<()> {
+fn parse_node(first: StreamId, mut rest: &[Bytes], parts: &mut Parts) -> Option<()> {
     let number = |text: &Bytes| parse_exact(text).map(|number| number as u64);
     let count = number(&rest.split_off(..3)?[2])?;
     let names = rest.split_off(..count as usize)?;
@@ -79,8 +79,8 @@ fn node(first: StreamId, mut rest: &[Bytes], parts: &mut Parts) -> Option<()> {
     Some(())
 }
 
-fn group(kind: u8, group: Bytes, from: &mut Source<'_>) -> Read<Parts> {
-    let last = id(from)?;
+fn read_group(kind: u8, group: Bytes, from: &mut Source<'_>) -> Read<Parts> {
+    let last = read_id(from)?;
     let entries_read =
         (kind >= kind::STREAM_2).then(|| from.number()).transpose()?.filter(|read| *read != u64::MAX);
     let (mut pending, mut consumers) = (BTreeMap::new(), BTreeMap::new());

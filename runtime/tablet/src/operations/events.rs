@@ -135,7 +135,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                     vec![SET, EXPIRE]
                 }
                 (Act::List(ListAct::Move { to, to_end, .. }), Some(pop)) if *to == operation.key => {
-                    vec![push(*to_end), pop]
+                    vec![push_event(*to_end), pop]
                 }
                 (Act::Stream(StreamAct::Add { .. }), Some(add)) if count(after) <= count(before) => {
                     vec![add, ('t', "xtrim")]
@@ -174,13 +174,13 @@ impl<R: Rows> ApplyContext<'_, R> {
 /// the result is empty.
 fn event_of(act: &Act, is_first: bool, exists: bool) -> Option<Event> {
     match act {
-        Act::Key(act) => of_key(act, is_first, exists),
-        Act::String(act) => of_string(act).filter(|_| exists),
-        Act::List(act) => of_list(act, is_first),
-        Act::Hash(act) => Some(('h', of_hash(act)?)),
-        Act::Set(act) => Some(('s', of_set(act, is_first, exists)?)),
-        Act::SortedSet(act) => Some(('z', of_sorted_set(act, exists)?)),
-        Act::Stream(act) => Some(('t', of_stream(act)?)),
+        Act::Key(act) => key_event(act, is_first, exists),
+        Act::String(act) => string_event(act).filter(|_| exists),
+        Act::List(act) => list_event(act, is_first),
+        Act::Hash(act) => Some(('h', hash_event(act)?)),
+        Act::Set(act) => Some(('s', set_event(act, is_first, exists)?)),
+        Act::SortedSet(act) => Some(('z', sorted_set_event(act, exists)?)),
+        Act::Stream(act) => Some(('t', stream_event(act)?)),
         Act::Fields(_, FieldAct::Persist) => Some(('h', "hpersist")),
         Act::Fields(_, FieldAct::Expire(..)) => Some(('h', "hexpire")),
         Act::HyperLogLog(HyperLogLogAct::Add(_) | HyperLogLogAct::Merge(_)) => {
@@ -200,7 +200,7 @@ fn event_of(act: &Act, is_first: bool, exists: bool) -> Option<Event> {
     }
 }
 
-fn of_key(act: &KeyAct, is_first: bool, exists: bool) -> Option<Event> {
+fn key_event(act: &KeyAct, is_first: bool, exists: bool) -> Option<Event> {
     use KeyAct::*;
     match act {
         Rename { .. } => Some(('g', if is_first { "rename_from" } else { "rename_to" })),
@@ -225,7 +225,7 @@ fn of_key(act: &KeyAct, is_first: bool, exists: bool) -> Option<Event> {
     }
 }
 
-fn of_string(act: &StringAct) -> Option<Event> {
+fn string_event(act: &StringAct) -> Option<Event> {
     use StringAct::*;
     Some(match act {
         Set { .. } | SetMany { .. } | BitOperation { .. } => SET,
@@ -249,7 +249,7 @@ fn of_string(act: &StringAct) -> Option<Event> {
     })
 }
 
-fn of_hash(act: &HashAct) -> Option<&'static str> {
+fn hash_event(act: &HashAct) -> Option<&'static str> {
     use HashAct::*;
     Some(match act {
         Set { .. } | SetIfAbsent { .. } => "hset",
@@ -269,7 +269,7 @@ fn of_hash(act: &HashAct) -> Option<&'static str> {
     })
 }
 
-fn of_set(act: &SetAct, is_first: bool, exists: bool) -> Option<&'static str> {
+fn set_event(act: &SetAct, is_first: bool, exists: bool) -> Option<&'static str> {
     use SetAct::*;
     match act {
         Pop { .. } => Some("spop"),
@@ -301,15 +301,15 @@ fn event_name(
     }
 }
 
-fn push(end: End) -> Event {
+fn push_event(end: End) -> Event {
     ('l', if end == End::Left { "lpush" } else { "rpush" })
 }
 
-fn of_list(act: &ListAct, is_first: bool) -> Option<Event> {
+fn list_event(act: &ListAct, is_first: bool) -> Option<Event> {
     use ListAct::*;
     Some(match act {
-        Push { end, .. } => push(*end),
-        Move { to_end, .. } if !is_first => push(*to_end),
+        Push { end, .. } => push_event(*end),
+        Move { to_end, .. } if !is_first => push_event(*to_end),
         Pop { end, .. } | PopOne { end, .. } | PopFirst { end, .. } | Move { from_end: end, .. } => {
             ('l', if *end == End::Left { "lpop" } else { "rpop" })
         }
@@ -321,7 +321,7 @@ fn of_list(act: &ListAct, is_first: bool) -> Option<Event> {
     })
 }
 
-fn of_sorted_set(act: &SortedSetAct, exists: bool) -> Option<&'static str> {
+fn sorted_set_event(act: &SortedSetAct, exists: bool) -> Option<&'static str> {
     use SortedSetAct::*;
     Some(match act {
         Add { how, .. } if !how.increments => "zadd",
@@ -356,14 +356,14 @@ fn of_sorted_set(act: &SortedSetAct, exists: bool) -> Option<&'static str> {
     })
 }
 
-fn of_stream(act: &StreamAct) -> Option<&'static str> {
+fn stream_event(act: &StreamAct) -> Option<&'static str> {
     use StreamAct::*;
     match act {
         Add { .. } => Some("xadd"),
         Trim(_) => Some("xtrim"),
         Delete(_) => Some("xdel"),
         SetId { .. } => Some("xsetid"),
-        Group { act, .. } => of_group(act),
+        Group { act, .. } => group_event(act),
         Length
         | Range { .. }
         | Read { .. }
@@ -378,7 +378,7 @@ fn of_stream(act: &StreamAct) -> Option<&'static str> {
     }
 }
 
-fn of_group(act: &GroupAct) -> Option<&'static str> {
+fn group_event(act: &GroupAct) -> Option<&'static str> {
     use GroupAct::*;
     Some(match act {
         Create { .. } => "xgroup-create",

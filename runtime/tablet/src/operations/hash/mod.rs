@@ -28,7 +28,7 @@ impl<R: Rows> View<'_, R> {
             }
             HashAct::All => {
                 self.meter.reserve_answer(open.as_ref().map_or(0, |open| open.head.bytes as usize))?;
-                Value::Map(pairs(self.all_fields(open)?))
+                Value::Map(flatten_pairs(self.all_fields(open)?))
             }
             HashAct::Fields => {
                 let Some(open) = open else { return Ok(Value::Array(Vec::new())) };
@@ -49,7 +49,7 @@ impl<R: Rows> View<'_, R> {
                     }
                     None => (Vec::new(), Bytes::from_static(b"0")),
                 };
-                Value::Array(vec![Value::Text(next), Value::Array(pairs(found))])
+                Value::Array(vec![Value::Text(next), Value::Array(flatten_pairs(found))])
             }
             HashAct::Random { count, with_values, seed } => {
                 let mut some = self.drawn(open.as_ref(), *seed, count.unwrap_or(1))?;
@@ -57,7 +57,7 @@ impl<R: Rows> View<'_, R> {
                     return Ok(Value::of(some.pop().map(|(field, _)| field)));
                 }
                 match with_values {
-                    true => Value::Pairs(pairs(some)),
+                    true => Value::Pairs(flatten_pairs(some)),
                     false => Value::texts(some.into_iter().map(|(field, _)| field)),
                 }
             }
@@ -79,7 +79,7 @@ impl<R: Rows> View<'_, R> {
 }
 
 /// Flattens pairs into alternating names and values.
-fn pairs(all: Vec<(Bytes, Bytes)>) -> Vec<Value> {
+fn flatten_pairs(all: Vec<(Bytes, Bytes)>) -> Vec<Value> {
     all.into_iter().flat_map(|(name, value)| [Value::Text(name), Value::Text(value)]).collect()
 }
 

@@ -27,11 +27,11 @@ struct GeoMatch {
     distance: f64,
 }
 
-fn position(point: Point) -> Value {
+fn position_reply(point: Point) -> Value {
     Value::Array([point.longitude, point.latitude].map(|degrees| Value::Double(Score(degrees))).into())
 }
 
-fn distance(distance: f64) -> Value {
+fn distance_reply(distance: f64) -> Value {
     Value::Text(format!("{distance:.4}").into())
 }
 
@@ -47,9 +47,9 @@ fn is_inside(shape: Shape, centre: Point, place: Point) -> bool {
 
 fn match_reply(found: GeoMatch, options: &SearchOptions) -> Value {
     let mut parts = vec![Value::Text(found.member)];
-    parts.extend(options.with_distance.then(|| distance(found.distance)));
+    parts.extend(options.with_distance.then(|| distance_reply(found.distance)));
     parts.extend(options.with_score.then_some(Value::Integer(found.score as i64)));
-    parts.extend(options.with_position.then(|| position(Point::of_score(found.score))));
+    parts.extend(options.with_position.then(|| position_reply(Point::of_score(found.score))));
     if parts.len() == 1 { parts.remove(0) } else { Value::Array(parts) }
 }
 
@@ -63,11 +63,11 @@ impl<R: Rows> View<'_, R> {
             all.collect::<ActResult<_, R>>().map(Value::Array)
         };
         match act {
-            GeoAct::Positions(members) => each(members, Value::NilArray, position),
+            GeoAct::Positions(members) => each(members, Value::NilArray, position_reply),
             GeoAct::Hashes(members) => each(members, Value::Nil, |place| Value::Text(place.hash().into())),
             GeoAct::Distance(one, other, unit_m) => {
                 let both = self.place(open.as_ref(), one)?.zip(self.place(open.as_ref(), other)?);
-                Ok(both.map_or(Value::Nil, |(one, other)| distance(one.distance_m(other) / unit_m.0)))
+                Ok(both.map_or(Value::Nil, |(one, other)| distance_reply(one.distance_m(other) / unit_m.0)))
             }
             GeoAct::Search(search) => Ok(Value::Array(
                 self.search(key, search)?

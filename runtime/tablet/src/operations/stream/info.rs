@@ -22,7 +22,7 @@ fn pending_count(consumers: &[(Bytes, Consumer)]) -> Value {
     number(consumers.iter().map(|(_, consumer)| consumer.pending).sum())
 }
 
-fn progress(stream: &Stream, group: Group) -> [(&'static str, Value); 3] {
+fn progress_fields(stream: &Stream, group: Group) -> [(&'static str, Value); 3] {
     let added = stream.state.added;
     let counted = group.entries_read.filter(|_| added > 0 && !stream.has_holes_from(group.last));
     let read = counted.or_else(|| stream.added_until(group.last));
@@ -141,7 +141,7 @@ impl<R: Rows> View<'_, R> {
             ("consumers", Value::Array(each.collect::<ActResult<_, R>>()?)),
         ];
         Ok(Value::fields(
-            [("name", Value::Text(name))].into_iter().chain(progress(stream, group)).chain(rest),
+            [("name", Value::Text(name))].into_iter().chain(progress_fields(stream, group)).chain(rest),
         ))
     }
 
@@ -154,7 +154,7 @@ impl<R: Rows> View<'_, R> {
                 ("consumers", Value::count(consumers.len())),
                 ("pending", pending_count(&consumers)),
             ];
-            Ok(Value::fields(first.into_iter().chain(progress(&stream, group))))
+            Ok(Value::fields(first.into_iter().chain(progress_fields(&stream, group))))
         });
         each.collect::<ActResult<_, R>>().map(Value::Array)
     }

@@ -106,7 +106,7 @@ pub fn split_group(name: &[u8]) -> (&[u8], &[u8]) {
 }
 
 /// Builds the key of a pending entry in the index by consumer.
-fn by_consumer(group: &[u8], consumer: &[u8], id: &[u8]) -> Vec<u8> {
+fn consumer_index_key(group: &[u8], consumer: &[u8], id: &[u8]) -> Vec<u8> {
     key_in(BY_CONSUMER, group, &[&(consumer.len() as u16).to_be_bytes(), consumer, id].concat())
 }
 
@@ -250,7 +250,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     pub(super) fn entries(&self, stream: &Stream, range: IdRange) -> ActResult<Vec<Entry>, R> {
-        self.entries_after(stream, within(stream, range), 0)
+        self.entries_after(stream, clamp_to_stream(stream, range), 0)
     }
 
     fn entries_after(&self, stream: &Stream, range: IdRange, skipped: u64) -> ActResult<Vec<Entry>, R> {
@@ -260,7 +260,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     pub(super) fn entry_ids(&self, stream: &Stream, range: IdRange) -> ActResult<Vec<StreamId>, R> {
-        self.ids(stream, &[ELEMENT], within(stream, range), 0)
+        self.ids(stream, &[ELEMENT], clamp_to_stream(stream, range), 0)
     }
 
     pub(super) fn ids(
@@ -276,7 +276,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     pub(super) fn entries_reversed(&self, stream: &Stream, range: IdRange) -> ActResult<Vec<Entry>, R> {
-        let range = within(stream, range);
+        let range = clamp_to_stream(stream, range);
         let mut entries = if stream.open.head.contents.is_some() {
             let after_end = [&name_of(range.end)[..], &[0]].concat();
             let length = self.count_between(&stream.open, &[ELEMENT], &name_of(range.start), &after_end)?;
@@ -314,7 +314,7 @@ impl<R: Rows> View<'_, R> {
             return self.by_id(&stream.open, &prefix, range, 0, &is_loaded, |_| size_of::<StreamId>());
         };
         let (prefix, mut found, mut rest) =
-            (by_consumer(group, consumer, &[]), Vec::new(), Some(range.start));
+            (consumer_index_key(group, consumer, &[]), Vec::new(), Some(range.start));
         while let Some(start) = rest {
             let count = (range.count - found.len() as u64).min(PENDING_PORTION);
             let ids = self.ids(stream, &prefix, IdRange { start, count, ..range }, 0)?;
@@ -332,7 +332,7 @@ impl<R: Rows> View<'_, R> {
     }
 }
 
-fn within(stream: &Stream, range: IdRange) -> IdRange {
+fn clamp_to_stream(stream: &Stream, range: IdRange) -> IdRange {
     IdRange {
         start: range.start.max(stream.state.first),
         end: range.end.min(stream.state.last),
@@ -369,7 +369,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             Some((&PENDING, name)) => {
                 let ((group, id), pending) =
                     (split_group(name), self.view().decode_value::<PendingEntry>(value)?);
-                self.set_entry(open, &by_consumer(group, &pending.consumer, id), Some(&[]))?;
+                self.set_entry(open, &consumer_index_key(group, &pending.consumer, id), Some(&[]))?;
             }
             _ => {}
         }
@@ -460,7 +460,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             if stream.open.tree_for(&key).is_some() {
                 self.set_entry(
                     &mut stream.open,
-                    &by_consumer(group, consumer, &id),
+                    &consumer_index_key(group, consumer, &id),
                     (change > 0).then_some(&[]),
                 )?;
             }
