@@ -24,9 +24,9 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{interval, sleep, timeout};
 
 /// The longest wait for another service's process. The node then exits and is restarted.
-const PROCESS_MAX: Duration = Duration::from_secs(300);
+const PROCESS_WAIT_MAX: Duration = Duration::from_secs(300);
 /// How long the command may run.
-const COMMAND_MAX: Duration = Duration::from_secs(300);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The interval at which the start timeout of systemd is extended, each time by three intervals.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
@@ -35,7 +35,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Debug, thiserror::Error)]
 pub enum BeforeStartError {
     /// The other service's process did not appear in time.
-    #[error("no process of {path} after {limit} s", limit = PROCESS_MAX.as_secs())]
+    #[error("no process of {path} after {limit} s", limit = PROCESS_WAIT_MAX.as_secs())]
     NoProcess {
         /// The value of `before_start_pid_file`.
         path: PathBuf,
@@ -44,7 +44,7 @@ pub enum BeforeStartError {
     #[error("before_start_command ended with {0}")]
     CommandFailed(ExitStatus),
     /// The command ran into its timeout.
-    #[error("before_start_command did not end within {} s and was killed", COMMAND_MAX.as_secs())]
+    #[error("before_start_command did not end within {} s and was killed", COMMAND_TIMEOUT.as_secs())]
     CommandTooLong,
     /// A system call failed.
     #[error("{step}: {source}")]
@@ -65,24 +65,24 @@ pub enum Verdict {
     Stopped,
 }
 
-fn step(step: &'static str) -> impl FnOnce(io::Error) -> BeforeStartError {
+fn step_error(step: &'static str) -> impl FnOnce(io::Error) -> BeforeStartError {
     move |source| BeforeStartError::Step { step, source }
 }
 
 /// Runs the configured steps and blocks until they end. With the default parameters there are no steps.
 pub fn carry_out(directory: &Path, parameters: &Parameters) -> Result<Verdict, BeforeStartError> {
     if has_no_steps(parameters) {
-        clear(directory);
+        clear_wait_report(directory);
         return Ok(Verdict::Start);
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(step("cannot wait before the start"))?;
-    let ended = runtime.block_on(until_stopped(directory, parameters));
-    clear(directory);
+    let runtime = runtime.map_err(step_error("cannot wait before the start"))?;
+    let ended = runtime.block_on(run_until_stopped(directory, parameters));
+    clear_wait_report(directory);
     ended
 }
 
-fn clear(directory: &Path) {
+fn clear_wait_report(directory: &Path) {
     // The file usually does not exist. It is only informational, so a leftover is harmless.
     let _ = fs::remove_file(directory.join(layout::WAITING));
 }
@@ -93,21 +93,21 @@ fn has_no_steps(parameters: &Parameters) -> bool {
         && parameters.command_before_start().is_none()
 }
 
-async fn until_stopped(directory: &Path, parameters: &Parameters) -> Result<Verdict, BeforeStartError> {
-    let cannot_watch = || step("cannot watch for signals");
+async fn run_until_stopped(directory: &Path, parameters: &Parameters) -> Result<Verdict, BeforeStartError> {
+    let cannot_watch = || step_error("cannot watch for signals");
     let mut terminate = signal(SignalKind::terminate()).map_err(cannot_watch())?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(cannot_watch())?;
     tokio::select! {
         biased;
         _ = terminate.recv() => Ok(Verdict::Stopped),
         _ = interrupt.recv() => Ok(Verdict::Stopped),
-        () = keep_reporting() => Ok(Verdict::Stopped),
-        ended = all(directory, parameters) => ended.map(|()| Verdict::Start),
+        () = keep_extending_timeout() => Ok(Verdict::Stopped),
+        ended = run_steps(directory, parameters) => ended.map(|()| Verdict::Start),
     }
 }
 
 /// Keeps extending the start timeout of systemd. Never returns.
-async fn keep_reporting() {
+async fn keep_extending_timeout() {
     let mut ticks = interval(REPORT_INTERVAL);
     loop {
         ticks.tick().await;
@@ -115,18 +115,18 @@ async fn keep_reporting() {
     }
 }
 
-async fn all(directory: &Path, parameters: &Parameters) -> Result<(), BeforeStartError> {
+async fn run_steps(directory: &Path, parameters: &Parameters) -> Result<(), BeforeStartError> {
     pause(directory, "the pause before its start", parameters.before_start_pause_s).await;
     if let Some(path) = parameters.awaited_pid_file() {
         report_wait(directory, &format!("a process of {path}"));
         let path = Path::new(path);
-        let waiting = timeout(PROCESS_MAX, process_of(path));
+        let waiting = timeout(PROCESS_WAIT_MAX, wait_for_process(path));
         waiting.await.map_err(|_| BeforeStartError::NoProcess { path: path.to_owned() })?;
         let message = format!("the pause after the process of {}", path.display());
         pause(directory, &message, parameters.before_start_pid_file_pause_s).await;
     }
     match parameters.command_before_start() {
-        Some(command) => run(directory, command).await,
+        Some(command) => run_command(directory, command).await,
         None => Ok(()),
     }
 }
@@ -150,7 +150,7 @@ fn report_wait(directory: &Path, message: &str) {
 }
 
 /// Waits until the PID file names a running process.
-async fn process_of(path: &Path) {
+async fn wait_for_process(path: &Path) {
     while !fs::read_to_string(path).is_ok_and(|text| is_running(&text)) {
         sleep(POLL_INTERVAL).await;
     }
@@ -171,7 +171,7 @@ impl Drop for ProcessGroupGuard {
     }
 }
 
-async fn run(directory: &Path, command: &str) -> Result<(), BeforeStartError> {
+async fn run_command(directory: &Path, command: &str) -> Result<(), BeforeStartError> {
     report_wait(directory, "before_start_command");
     let mut child = Command::new("/bin/sh")
         .args(["-c", command])
@@ -181,10 +181,10 @@ async fn run(directory: &Path, command: &str) -> Result<(), BeforeStartError> {
         .stdin(Stdio::null())
         .process_group(0)
         .spawn()
-        .map_err(step("cannot run before_start_command"))?;
+        .map_err(step_error("cannot run before_start_command"))?;
     let _group = child.id().map(|pid| ProcessGroupGuard(Pid::from_raw(pid as i32)));
-    let ended = timeout(COMMAND_MAX, child.wait()).await.map_err(|_| BeforeStartError::CommandTooLong)?;
-    let status = ended.map_err(step("cannot wait for before_start_command"))?;
+    let ended = timeout(COMMAND_TIMEOUT, child.wait()).await.map_err(|_| BeforeStartError::CommandTooLong)?;
+    let status = ended.map_err(step_error("cannot wait for before_start_command"))?;
     if status.success() { Ok(()) } else { Err(BeforeStartError::CommandFailed(status)) }
 }
 

@@ -226,7 +226,7 @@ fn carry_out(command: Command) -> Result<ExitCode, Failure> {
             dkc_server::check_formats(&directory.path).map_err(StartError::from)?;
             println!("ok");
         }
-        Command::Ctl { directory, words } => return ctl(&directory.path, &line_of(&words)?),
+        Command::Ctl { directory, words } => return ctl(&directory.path, &request_line(&words)?),
         Command::Version { json: true } => {
             let json = serde_json::to_string(&versions::own());
             let bug =
@@ -327,7 +327,7 @@ fn worker_threads(cores: usize, role: &Role) -> usize {
 }
 
 /// `-` reads the line from standard input, which keeps the request out of the process list.
-fn line_of(args: &[String]) -> Result<String, Failure> {
+fn request_line(args: &[String]) -> Result<String, Failure> {
     if args != ["-"] {
         return Ok(args.join(" "));
     }

@@ -38,7 +38,7 @@ pub fn initialise(directory: &Path, uuid: NodeUuid) -> Result<bool, StartError> 
 
 /// Returns whether a power cut left the identity file empty before any data was written. Such a file counts
 /// as missing, so [`initialise`] can replace it.
-fn is_torn(directory: &Path, identity: &str) -> bool {
+fn is_identity_torn(directory: &Path, identity: &str) -> bool {
     let has_data = [layout::RAFT_LOG_DIR, layout::STATE_DIR].iter().any(|name| directory.join(name).exists());
     identity.trim_matches(['\0', '\n', ' ']).is_empty() && !has_data
 }
@@ -47,7 +47,7 @@ fn check_identity(directory: &Path, wanted: NodeUuid) -> Result<(), StartError> 
     let path = directory.join(layout::IDENTITY);
     match std::fs::read_to_string(&path) {
         Ok(text) if text.trim() == wanted.to_string() => Ok(()),
-        Ok(text) if is_torn(directory, &text) => Err(StartError::NoIdentity { path }),
+        Ok(text) if is_identity_torn(directory, &text) => Err(StartError::NoIdentity { path }),
         Ok(text) => {
             let found = text.trim().chars().take(80).collect();
             Err(StartError::OtherIdentity { path, found, wanted })

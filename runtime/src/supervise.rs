@@ -61,7 +61,7 @@ pub enum SuperviseError {
     DidNotEnd { pid: u32 },
 }
 
-fn step(step: &'static str) -> impl FnOnce(io::Error) -> SuperviseError {
+fn step_error(step: &'static str) -> impl FnOnce(io::Error) -> SuperviseError {
     move |source| SuperviseError::Step { step, source }
 }
 
@@ -80,18 +80,18 @@ pub fn run(directory: &Path) -> Result<(), SuperviseError> {
     let _lock = DirectoryLock::take(&directory.join(layout::PID_FILE))?;
     end_orphan(directory)?;
     let gave_up = directory.join(layout::GAVE_UP);
-    remove_if_exists(&gave_up).map_err(step("cannot remove the old reason for giving up"))?;
+    remove_if_exists(&gave_up).map_err(step_error("cannot remove the old reason for giving up"))?;
     remove_if_exists(&directory.join(layout::RESTARTS))
-        .map_err(step("cannot remove the old count of restarts"))?;
-    let log = Log::open(&directory.join(layout::LOG_FILE)).map_err(step("cannot open the log file"))?;
+        .map_err(step_error("cannot remove the old count of restarts"))?;
+    let log = Log::open(&directory.join(layout::LOG_FILE)).map_err(step_error("cannot open the log file"))?;
     let stop_requested = Arc::new(AtomicBool::new(false));
     let (wake, woken) = channel();
-    watch_signals(stop_requested.clone(), wake.clone()).map_err(step("cannot watch for signals"))?;
+    watch_signals(stop_requested.clone(), wake.clone()).map_err(step_error("cannot watch for signals"))?;
     detached.has_begun()?;
     let mut supervisor = Supervisor { directory, stop_requested: &stop_requested, wake, woken, restarts: 0 };
     let result = supervisor.keep_running(log);
     if let Err(error) = &result {
-        fs::write(&gave_up, format!("{error}\n")).map_err(step("cannot write why it gave up"))?;
+        fs::write(&gave_up, format!("{error}\n")).map_err(step_error("cannot write why it gave up"))?;
     }
     result
 }
@@ -128,7 +128,7 @@ fn watch_signals(stop_requested: Arc<AtomicBool>, wake: Sender<()>) -> io::Resul
 /// Stops a daemon that an earlier supervisor left behind. That daemon would not be restarted after a failure,
 /// and its log has no reader.
 fn end_orphan(directory: &Path) -> Result<(), SuperviseError> {
-    end_holder(&directory.join(layout::DAEMON_LOCK), Instant::now() + STOP_WAIT_MAX)
+    stop_lock_holder(&directory.join(layout::DAEMON_LOCK), Instant::now() + STOP_WAIT_MAX)
 }
 
 struct Supervisor<'a> {
@@ -152,7 +152,7 @@ impl Supervisor<'_> {
                 let _ = wake.send(());
                 (log, last_line)
             });
-            let status = self.wait_for(&mut child).map_err(step("cannot wait for the daemon"))?;
+            let status = self.wait_for(&mut child).map_err(step_error("cannot wait for the daemon"))?;
             let (returned, last_line) = writer.join().unwrap_or_else(|_| std::process::abort());
             log = returned;
             if self.is_stop_requested() || status.success() {
@@ -160,7 +160,7 @@ impl Supervisor<'_> {
             }
             let why = format!("{status}: {last_line}");
             log.line(&format!("supervisor: the daemon ended with {why}"));
-            if is_final(status) {
+            if is_restart_useless(status) {
                 return Err(SuperviseError::GaveUp { why });
             }
             self.note_restart(&why);
@@ -219,7 +219,7 @@ impl Supervisor<'_> {
 }
 
 /// Returns whether a restart is useless, because the configuration is invalid or the node was removed.
-fn is_final(status: ExitStatus) -> bool {
+fn is_restart_useless(status: ExitStatus) -> bool {
     status.code() == Some(fatal::EXIT_CONFIG)
 }
 
@@ -237,7 +237,7 @@ fn start_daemon(directory: &Path) -> Result<Child, SuperviseError> {
     let mut command = own_program()?;
     command.args(["run", "--dir"]).arg(directory).env_remove("DKC_DETACH");
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
-    command.spawn().map_err(step("cannot start the daemon"))
+    command.spawn().map_err(step_error("cannot start the daemon"))
 }
 
 /// Stops the supervisor, or a daemon without one, and waits until no process holds the directory.
@@ -248,14 +248,14 @@ pub fn stop(directory: &Path) -> Result<(), SuperviseError> {
     for pid in locks.iter().filter_map(|lock| DirectoryLock::holder(lock).ok().flatten()) {
         let _ = kill(Pid::from_raw(pid as i32), Signal::SIGCONT);
     }
-    locks.iter().try_for_each(|lock| end_holder(lock, until))
+    locks.iter().try_for_each(|lock| stop_lock_holder(lock, until))
 }
 
 /// Sends SIGTERM to the holder of this lock and waits until the lock is free. Checking the lock is more
 /// reliable than the process table, which also lists zombies.
-fn end_holder(lock: &Path, until: Instant) -> Result<(), SuperviseError> {
+fn stop_lock_holder(lock: &Path, until: Instant) -> Result<(), SuperviseError> {
     let holder =
-        || DirectoryLock::holder(lock).map_err(step("cannot check which process holds the directory"));
+        || DirectoryLock::holder(lock).map_err(step_error("cannot check which process holds the directory"));
     let Some(pid) = holder()? else { return Ok(()) };
     // The process may have ended by itself at this moment.
     let _ = kill(Pid::from_raw(pid as i32), Signal::SIGTERM);
@@ -332,9 +332,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_refused_configuration_or_a_removal_prevents_a_restart() {
-        let check =
-            |status: i32, want: bool| assert_eq!(is_final(ExitStatus::from_raw(status)), want, "{status}");
+    fn the_daemon_is_restarted_after_any_failure_except_the_configuration_exit_code() {
+        let check = |status: i32, want: bool| {
+            assert_eq!(is_restart_useless(ExitStatus::from_raw(status)), want, "{status}")
+        };
         check(fatal::EXIT_CONFIG << 8, true);
         for code in [1, 101, fatal::EXIT_BUG, fatal::EXIT_DISK] {
             check(code << 8, false);

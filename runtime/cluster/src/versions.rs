@@ -103,12 +103,12 @@ pub struct ProgramVersions {
     /// The formats of the meta group's state.
     pub meta: VersionRange,
     /// The configuration fields that the program can read.
-    #[serde(default = "second")]
+    #[serde(default = "second_vocabulary")]
     pub vocabulary: Vocabulary,
 }
 
 /// Returns the vocabulary of the release that reported its versions but no vocabulary.
-fn second() -> Vocabulary {
+fn second_vocabulary() -> Vocabulary {
     Vocabulary::SECOND
 }
 

@@ -73,7 +73,7 @@ impl SharedLog {
             work: Notify::new(),
             syncs: SyncTimes::default(),
         });
-        task::spawn(write(open.clone()));
+        task::spawn(run_writer(open.clone()));
         Ok(SharedLog { open })
     }
 
@@ -119,7 +119,7 @@ impl SharedLog {
 }
 
 /// Runs in rounds: everything queued is written, synced together and acknowledged in order.
-async fn write(open: Arc<OpenSimulatedLog>) {
+async fn run_writer(open: Arc<OpenSimulatedLog>) {
     loop {
         let (requests, committed) = {
             let mut state = open.state.lock();

@@ -46,7 +46,7 @@ const SILENT_TICKS: u32 = 3;
 /// The number of silent ticks after which the peer counts as dead (1.75 s).
 const SILENCE_TICKS_MAX: u32 = 7;
 /// The longest time that a replaced or unused connection stays open for its requests in flight.
-const REPLACED_MAX: Duration = Duration::from_secs(10);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of ticks between two readings of the kernel's packet counters.
 const PACKETS_TICKS: u32 = 4;
 
@@ -151,7 +151,7 @@ impl OutstandingRequests {
     /// Removes the requests that have timed out and are not extended, and collects the groups that need a
     /// progress query. A timed-out request may leave a receiver for its late reply behind. `may_query` is
     /// true if the server supports [`Kind::ProgressQuery`].
-    fn review(&mut self, now: Instant, may_query: bool) -> TickOutcome {
+    fn check_deadlines(&mut self, now: Instant, may_query: bool) -> TickOutcome {
         let mut review = TickOutcome::default();
         self.confirmations.remove_expired(now);
         for (slot, (_, entry)) in self.slots.iter_mut().enumerate() {
@@ -326,9 +326,9 @@ impl Client {
         self.shared.sender.clone()
     }
 
-    /// Keeps the connection open until no request is in flight, but for at most `REPLACED_MAX`.
+    /// Keeps the connection open until no request is in flight, but for at most `DRAIN_TIMEOUT`.
     pub(super) async fn finish(self) {
-        Retry::within(REPLACED_MAX, TICK).until(|| !self.is_busy()).await;
+        Retry::within(DRAIN_TIMEOUT, TICK).until(|| !self.is_busy()).await;
     }
 
     /// Returns true if a request is in flight.
@@ -529,7 +529,7 @@ fn dispatch(shared: &Shared, batch: Vec<Frame>) {
 fn expire_overdue(shared: &Shared) {
     let now = Instant::now();
     let may_query = shared.sender.wire_version() >= WIRE_VERSION_PROGRESS;
-    let TickOutcome { timed_out, to_query } = shared.pending.lock().review(now, may_query);
+    let TickOutcome { timed_out, to_query } = shared.pending.lock().check_deadlines(now, may_query);
     for group in to_query {
         // A failed send is noticed at the next read.
         let _ = shared.sender.send(Kind::ProgressQuery, 0, group, &[]);

@@ -127,7 +127,7 @@ impl Sender {
             return Err(NetError::not_sent("send queue is full: the peer does not read"));
         }
         let was_empty = queue.buffer.is_empty();
-        append(self.shared.wire, &mut queue.buffer, kind, id, group, body)?;
+        append_frame(self.shared.wire, &mut queue.buffer, kind, id, group, body)?;
         drop(queue);
         if was_empty {
             self.shared.work.notify_one();
@@ -222,7 +222,7 @@ pub struct BulkPermit {
 }
 
 /// Appends one frame to `out`. If the frame exceeds the size limit, returns an error and appends nothing.
-fn append(
+fn append_frame(
     wire: u8,
     out: &mut BytesMut,
     kind: Kind,

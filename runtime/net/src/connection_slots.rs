@@ -24,7 +24,7 @@ use crate::tls::Alpn;
 pub(super) const CONNECTIONS_PER_IDENTITY_MAX: usize = 8;
 /// The maximum number of slots reserved for servers. The reserve is a quarter of `connections_max`, up to
 /// this number.
-pub(super) const CONNECTIONS_RESERVED_MAX: u32 = 256;
+pub(super) const RESERVED_FOR_SERVERS_MAX: u32 = 256;
 
 /// All admitted connections of a listener.
 #[derive(Clone)]
@@ -108,7 +108,7 @@ impl ConnectionSlots {
 
     /// Returns how many connections the slaves may have together if `connections_max` is `all`.
     fn slaves_max(all: u32) -> u32 {
-        all - (all / 4).min(CONNECTIONS_RESERVED_MAX)
+        all - (all / 4).min(RESERVED_FOR_SERVERS_MAX)
     }
 
     /// Takes a slot for a new connection, or returns the refusal to send to the peer. If the peer already has

@@ -4,7 +4,7 @@
 //! file, under a path that cannot be guessed.
 //!
 //! *Invariant:* until its path has been read, the peer occupies a handshake slot like any unauthenticated
-//! peer. After that it counts towards `DOWNLOADS_MAX` and is disconnected after at most `DOWNLOAD_MAX`.
+//! peer. After that it counts towards `DOWNLOADS_MAX` and is disconnected after at most `DOWNLOAD_TIMEOUT`.
 //!
 //! *Invariant:* only the path of the request reaches a caller, and a response reveals nothing but the file.
 
@@ -21,7 +21,7 @@ use crate::tls::TlsError;
 /// The maximum number of concurrent downloads. Further peers get status 503 and should retry.
 const DOWNLOADS_MAX: usize = 4;
 /// The timeout of one download.
-const DOWNLOAD_MAX: Duration = Duration::from_secs(300);
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(300);
 /// The maximum size of a request head. `curl` sends fewer than 200 bytes.
 const HEAD_MAX_BYTES: usize = 2048;
 /// The `Retry-After` value of a 503 response, in seconds.
@@ -62,7 +62,7 @@ impl Downloads {
             }
         };
         let late = |_| Err(std::io::Error::new(std::io::ErrorKind::TimedOut, "the peer reads too slowly"));
-        tokio::time::timeout(DOWNLOAD_MAX, sending).await.unwrap_or_else(late)
+        tokio::time::timeout(DOWNLOAD_TIMEOUT, sending).await.unwrap_or_else(late)
     }
 }
 

@@ -85,7 +85,7 @@ async fn enrol_at(
     let stream = connecting.await.map_err(|error| broken(explain(&error)))?;
     let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
     let (mut frames, sender) = connection::open(stream.into(), WIRE_VERSION_OLDEST);
-    let anchors = next(&mut frames, Kind::AnchorsAre).await.map_err(broken)?.body;
+    let anchors = expect_frame(&mut frames, Kind::AnchorsAre).await.map_err(broken)?.body;
     check_server(token, address, &anchors, &chain)?;
     let enrol_request = EnrolRequest {
         cluster: token.cluster,
@@ -96,7 +96,7 @@ async fn enrol_at(
     let sent = sender.send(Kind::Enrol, 1, GroupId::META, &enrol_request.encode());
     sent.map_err(|error| broken(error.to_string()))?;
     frames.allow_large_frames();
-    let answer = next(&mut frames, Kind::EnrolAnswer).await.map_err(broken)?;
+    let answer = expect_frame(&mut frames, Kind::EnrolAnswer).await.map_err(broken)?;
     sender.close("enrolment has ended");
     match EnrolAnswer::decode(&answer.body).map_err(|error| broken(error.to_string()))? {
         EnrolAnswer::Enrolled(enrolment) => {
@@ -107,7 +107,7 @@ async fn enrol_at(
     }
 }
 
-async fn next(frames: &mut FrameReader, wanted: Kind) -> Result<Frame, String> {
+async fn expect_frame(frames: &mut FrameReader, wanted: Kind) -> Result<Frame, String> {
     let frame = frames.next_frame().await.map_err(|error| error.to_string())?;
     if frame.kind == wanted { Ok(frame) } else { Err(format!("unexpected reply: {:?}", frame.kind)) }
 }

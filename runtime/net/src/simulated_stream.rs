@@ -98,7 +98,7 @@ fn pair(one: &Arc<Process>, other: &Arc<Process>) -> (Stream, Stream) {
     (local_end, Stream { incoming: outbound, outgoing: inbound, until_due: None })
 }
 
-fn reset() -> std::io::Error {
+fn reset_error() -> std::io::Error {
     std::io::Error::new(std::io::ErrorKind::ConnectionReset, "connection reset by the peer")
 }
 
@@ -121,7 +121,7 @@ impl AsyncRead for Stream {
                         return Poll::Pending;
                     }
                     Some(due) if due <= Instant::now() => {
-                        take(&mut state, buffer);
+                        read_first_chunk(&mut state, buffer);
                         return Poll::Ready(Ok(()));
                     }
                     Some(due) => due,
@@ -140,7 +140,7 @@ impl AsyncRead for Stream {
 
 /// Moves as much of the first chunk into `buffer` as fits. The empty chunk that ends the stream stays queued,
 /// so every later read sees the end too.
-fn take(state: &mut PipeState, buffer: &mut ReadBuf<'_>) {
+fn read_first_chunk(state: &mut PipeState, buffer: &mut ReadBuf<'_>) {
     let Some((_, chunk)) = state.chunks.front_mut() else { return };
     let count = chunk.len().min(buffer.remaining());
     if count == 0 {
@@ -164,7 +164,7 @@ impl AsyncWrite for Stream {
         bytes: &[u8],
     ) -> Poll<std::io::Result<usize>> {
         if self.outgoing.is_reset() {
-            return Poll::Ready(Err(reset()));
+            return Poll::Ready(Err(reset_error()));
         }
         {
             let mut state = self.outgoing.state.lock();
@@ -214,7 +214,7 @@ pub(crate) struct IncomingStream {
     answer: oneshot::Sender<Identity>,
 }
 
-fn current() -> Arc<Process> {
+fn current_process() -> Arc<Process> {
     Process::current().expect("only processes of a world speak to each other")
 }
 
@@ -230,7 +230,7 @@ pub(super) async fn open(
     target: &Target,
     is_taken: &AtomicBool,
 ) -> Result<(Stream, u8, Identity, SocketAddr), String> {
-    let (process, host) = (current(), target.address.host.as_str());
+    let (process, host) = (current_process(), target.address.host.as_str());
     let world = world();
     let network = world.network();
     tokio::time::sleep(network.delay(&process.host, host)).await;
@@ -283,7 +283,7 @@ pub(super) struct Socket {
 impl Socket {
     pub async fn bind(address: &NodeAddress) -> std::io::Result<Socket> {
         let (acceptor, incoming) = mpsc::unbounded_channel::<IncomingStream>();
-        world().network().listen(address.host.as_str(), current(), Arc::new(acceptor));
+        world().network().listen(address.host.as_str(), current_process(), Arc::new(acceptor));
         Ok(Socket { incoming: tokio::sync::Mutex::new(incoming), address: address_of(address) })
     }
 
@@ -293,7 +293,7 @@ impl Socket {
 
     pub async fn accept(&self) -> std::io::Result<(IncomingStream, SocketAddr)> {
         let incoming = self.incoming.lock().await.recv().await;
-        incoming.map(|incoming| (incoming, self.address)).ok_or_else(reset)
+        incoming.map(|incoming| (incoming, self.address)).ok_or_else(reset_error)
     }
 }
 

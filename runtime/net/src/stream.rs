@@ -95,7 +95,7 @@ pub(super) async fn handshake(
     let stream = BufReader::with_capacity(READ_BYTES, stream);
     let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await.map_err(failed)?;
     let names: Vec<&[u8]> = hello.client_hello().alpn().map(Iterator::collect).unwrap_or_default();
-    let opener = opener(&names);
+    let opener = classify_client(&names);
     // Without a common wire version, continue the handshake so that the peer gets a TLS alert. Then return
     // the error of `check_names`, which names the versions of both sides.
     let names = if opener == Opener::Node { tls.check_names(&names) } else { Ok(()) };
@@ -113,7 +113,7 @@ pub(super) async fn handshake(
 
 /// Classifies a client by its ALPN names. It needs no certificate only if it offers exactly one name, and
 /// that name is for enrolment or download.
-fn opener(names: &[&[u8]]) -> Opener {
+fn classify_client(names: &[&[u8]]) -> Opener {
     match names {
         [name] if *name == ENROL_ALPN.as_bytes() => Opener::Enrolling,
         [name] if *name == DOWNLOAD_ALPN.as_bytes() => Opener::Downloader,

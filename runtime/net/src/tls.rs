@@ -236,7 +236,7 @@ impl Tls {
     #[cfg(test)]
     pub(super) fn load_unchecked(directory: &Path, identity: Identity) -> Result<Arc<Tls>, TlsError> {
         let files = read_files(directory)?;
-        let loaded = make(WIRE, directory, Peer::unproved(identity), files)?;
+        let loaded = build_configs(WIRE, directory, Peer::unproved(identity), files)?;
         Ok(Tls::new(directory, identity, WIRE, Some(loaded)))
     }
 
@@ -431,7 +431,7 @@ fn load(
         return Err(TlsError::NotOurs { path, found: own.identity, wanted: identity });
     }
     let validity = own.validity;
-    let loaded = make(wire, directory, own, files)?;
+    let loaded = build_configs(wire, directory, own, files)?;
     // Verify the chain as of the start of its validity period, so that a node can start with an expired
     // certificate. A server then renews it with its own issuer.
     let leads = verify(&loaded.roots, &chain, validity.from_s.max(0));
@@ -476,9 +476,14 @@ pub(super) fn is_validity_error(error: &rustls::Error) -> bool {
     )
 }
 
-fn make(wire: VersionRange, directory: &Path, own: Peer, files: Files) -> Result<LoadedTls, TlsError> {
+fn build_configs(
+    wire: VersionRange,
+    directory: &Path,
+    own: Peer,
+    files: Files,
+) -> Result<LoadedTls, TlsError> {
     let content = |name: &str, why: String| TlsError::Content { path: directory.join(name), why };
-    let roots = Arc::new(roots(&files.anchors).map_err(|why| content(layout::TLS_CA, why))?);
+    let roots = Arc::new(parse_roots(&files.anchors).map_err(|why| content(layout::TLS_CA, why))?);
     let chain = certificates(&files.node).map_err(|why| content(layout::TLS_CERT, why))?;
     let (key_file, key) = match &files.key {
         None => (layout::TLS_CERT, &files.node),
@@ -504,7 +509,7 @@ fn make(wire: VersionRange, directory: &Path, own: Peer, files: Files) -> Result
     Ok(LoadedTls { files, roots, trust, own, server, enrolment, downloaders, applications, clients })
 }
 
-fn roots(pem: &[u8]) -> Result<RootCertStore, String> {
+fn parse_roots(pem: &[u8]) -> Result<RootCertStore, String> {
     let anchors = certificates(pem)?;
     if anchors.len() > TRUST_ANCHORS_MAX {
         return Err(format!("{} certificates, at most {TRUST_ANCHORS_MAX} are allowed", anchors.len()));

@@ -12,7 +12,7 @@ use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
 /// A callback that replaces the filter of the process-wide logger. It is unset until logging has started.
-static EXCHANGE: OnceLock<Box<dyn Fn(EnvFilter) + Send + Sync>> = OnceLock::new();
+static REPLACE_FILTER: OnceLock<Box<dyn Fn(EnvFilter) + Send + Sync>> = OnceLock::new();
 
 /// Whether the parameter `log_format` selects JSON.
 static IS_JSON: AtomicBool = AtomicBool::new(false);
@@ -55,7 +55,7 @@ fn with_current_targets(directive: &str) -> Vec<String> {
 /// Replaces the filter of the running logger. An invalid level changes nothing.
 fn replace_filter(level: &str, openraft_level: &str) -> Result<(), ParseError> {
     let filter = filter(level, openraft_level)?;
-    if let Some(exchange) = EXCHANGE.get() {
+    if let Some(exchange) = REPLACE_FILTER.get() {
         exchange(filter);
     }
     Ok(())
@@ -76,7 +76,7 @@ pub fn begin(parameters: &Parameters) {
         .event_format(TextOrJson::default())
         .with_filter_reloading();
     let handle = builder.reload_handle();
-    let _ = EXCHANGE.set(Box::new(move |filter| drop(handle.reload(filter))));
+    let _ = REPLACE_FILTER.set(Box::new(move |filter| drop(handle.reload(filter))));
     // This fails only in tests that run several daemons in one process.
     let _begun = builder.try_init();
 }

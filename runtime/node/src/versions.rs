@@ -14,7 +14,7 @@ use dkc_cluster::wire::{WIRE_VERSION, WIRE_VERSION_OLDEST};
 /// The embedded versions. `ProgramVersions::told_by` finds this text in the executable without running it, so
 /// that also works for another architecture.
 #[used]
-static EMBEDDED: [u8; EMBEDDED_MAX_BYTES] = with_numbers(
+static EMBEDDED: [u8; EMBEDDED_MAX_BYTES] = fill_template(
     concat!(
         "dkc-program-versions: ",
         r#"{"release":""#,
@@ -39,7 +39,7 @@ const DIGEST_DIGITS: usize = 16;
 
 /// Replaces each `%` with the next number, and pads the text with zero bytes. Unlike `format!`, it runs at
 /// compile time.
-const fn with_numbers(template: &str, numbers: &[u32]) -> [u8; EMBEDDED_MAX_BYTES] {
+const fn fill_template(template: &str, numbers: &[u32]) -> [u8; EMBEDDED_MAX_BYTES] {
     let (mut text, mut length, mut used) = ([0; EMBEDDED_MAX_BYTES], 0, 0);
     let mut rest = template.as_bytes();
     while let [byte, later @ ..] = rest {

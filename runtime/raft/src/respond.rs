@@ -76,7 +76,7 @@ impl Answers {
                 encode_answers(answers.iter().map(|_| &Answer::Busy), out)
             }
         });
-        report(sent);
+        log_send_error(sent);
     }
 
     fn send_run(&self, mut answers: Vec<Answer>, has_room: bool) {
@@ -89,7 +89,9 @@ impl Answers {
         }
         let (sender, id, group) = (self.sender.clone(), self.id, self.group);
         let send = move |sender: &Sender| {
-            report(sender.send_with(Kind::Answer, id, group, |out| encode_answers(answers.iter(), out)));
+            log_send_error(
+                sender.send_with(Kind::Answer, id, group, |out| encode_answers(answers.iter(), out)),
+            );
         };
         if has_room {
             return send(&sender);
@@ -106,7 +108,7 @@ fn value_bytes(answer: &Answer) -> usize {
     if let Answer::Reply(reply) = answer { reply.value_bytes() } else { 0 }
 }
 
-fn report(sent: Result<(), NetError>) {
+fn log_send_error(sent: Result<(), NetError>) {
     if let Err(error) = sent {
         tracing::debug!(%error, "reply not sent");
     }
@@ -194,7 +196,7 @@ impl ReplySender {
             Some(Destination::Connection { sender, id, group }) => {
                 let is_large = value_bytes(&answer) > REPLY_BOUNDED_MAX_BYTES;
                 let answer = if is_large && !sender.has_room_for_large() { Answer::Unknown } else { answer };
-                report(sender.send_with(Kind::Answer, id, group, |out| answer.encode(out)));
+                log_send_error(sender.send_with(Kind::Answer, id, group, |out| answer.encode(out)));
             }
             Some(Destination::Part { all, index }) => all.set(index, answer),
             Some(Destination::Task(sender)) => {

@@ -54,7 +54,7 @@ impl NodeHome {
     /// inspect the host, because the previous process failed, nothing would restart this one, or the file is
     /// unreadable.
     pub fn config_digest(&self) -> Option<String> {
-        if self.has_failed_before || !is_kept(&self.directory) {
+        if self.has_failed_before || !is_supervised(&self.directory) {
             return None;
         }
         Some(hex::encode(Sha256::digest(std::fs::read(self.directory.join(layout::CONFIG)).ok()?)))
@@ -63,7 +63,7 @@ impl NodeHome {
 
 /// Returns whether this process would be restarted after a failure. If there is a valid pid file, the
 /// supervisor that it names must be the parent of this process. Otherwise the process must run under systemd.
-fn is_kept(directory: &Path) -> bool {
+fn is_supervised(directory: &Path) -> bool {
     match read_pid(&directory.join(layout::PID_FILE)) {
         Ok(supervisor) => supervisor == std::os::unix::process::parent_id(),
         Err(_) => dkc_platform::notify::is_under_systemd(),

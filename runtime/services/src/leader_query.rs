@@ -96,7 +96,7 @@ async fn wait_for_element(
         for (id, query) in ids.iter().zip(&wait.looks) {
             match lines.ahead(*id, ticket) {
                 Some(taken_until) => next = next.min(taken_until),
-                None if has_something(host, namespace, query) => {
+                None if should_try_pop(host, namespace, query) => {
                     lines.tell(&ids, ticket, *id);
                     return WaitReply { ticket, has_come: true };
                 }
@@ -111,7 +111,7 @@ async fn wait_for_element(
 /// Returns whether the client should try its pop. This is only a hint, so it needs no lease. `query` is the
 /// read that tests the key for an element. If the key or that read is invalid, the result is true, and the
 /// pop then reports the error.
-fn has_something(host: &dyn ServiceHost, namespace: &Namespace, query: &Operation) -> bool {
+fn should_try_pop(host: &dyn ServiceHost, namespace: &Namespace, query: &Operation) -> bool {
     let query = Operations::one(namespace.clone(), query.clone());
     if query.is_write() || query.check_limits().is_err() {
         return true;

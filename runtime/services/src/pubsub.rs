@@ -163,7 +163,7 @@ impl Channels {
 
     /// Calls `visit` with each listening slave's subscriber counts by topic. Slaves that have stopped polling
     /// are forgotten first.
-    fn each(&self, namespace: &Namespace, mut visit: impl FnMut(&BTreeMap<Topic, u32>)) {
+    fn for_each_listener(&self, namespace: &Namespace, mut visit: impl FnMut(&BTreeMap<Topic, u32>)) {
         if let Some(listeners) = self.listeners.lock().get_mut(namespace) {
             listeners.retain(|_, listener| listener.last_contact.elapsed() < SILENCE_MAX);
             listeners.values().for_each(|listener| visit(&listener.subscribers));
@@ -173,7 +173,7 @@ impl Channels {
     /// Returns how many subscriptions match the message, across all slaves.
     pub fn receivers(&self, namespace: &Namespace, message: &Message) -> u64 {
         let mut sum = 0;
-        self.each(namespace, |topics| {
+        self.for_each_listener(namespace, |topics| {
             sum += topics_of(topics, message).map(|(_, count)| u64::from(*count)).sum::<u64>()
         });
         sum
@@ -181,14 +181,16 @@ impl Channels {
 
     pub fn subscribers(&self, namespace: &Namespace, topic: &Topic) -> usize {
         let mut sum = 0;
-        self.each(namespace, |topics| sum += topics.get(topic).map_or(0, |count| *count as usize));
+        self.for_each_listener(namespace, |topics| {
+            sum += topics.get(topic).map_or(0, |count| *count as usize)
+        });
         sum
     }
 
     /// Returns the names of the topics of this kind that have subscribers.
     pub fn names(&self, namespace: &Namespace, kind: TopicKind) -> BTreeSet<Bytes> {
         let mut names = BTreeSet::new();
-        self.each(namespace, |topics| {
+        self.for_each_listener(namespace, |topics| {
             names.extend(topics.keys().filter(|topic| topic.kind == kind).map(|topic| topic.name.clone()))
         });
         names

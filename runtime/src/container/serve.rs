@@ -69,7 +69,7 @@ pub fn serve(arguments: ServeArguments) -> ExitCode {
     node::main(&arguments.common, SLAVE_DIR, || run(&arguments))
 }
 
-fn parameters(given: &[String]) -> Result<Parameters, Failure> {
+fn parse_parameters(given: &[String]) -> Result<Parameters, Failure> {
     let given = given.iter().map(|text| {
         text.split_once('=').ok_or_else(|| invalid(format!("--parameter {text}: expected NAME=VALUE")))
     });
@@ -98,7 +98,7 @@ fn pairs(arguments: &ServeArguments) -> Result<Vec<Pair>, Failure> {
 fn run(arguments: &ServeArguments) -> Result<(), Failure> {
     let signals = Signals::listen()?;
     let (root, pairs, parameters) =
-        (&arguments.common.dir, pairs(arguments)?, parameters(&arguments.parameter)?);
+        (&arguments.common.dir, pairs(arguments)?, parse_parameters(&arguments.parameter)?);
     let (server_dir, slave_dir) = (root.join(SERVER_DIR), root.join(SLAVE_DIR));
     std::fs::create_dir_all(root.join(layout::RUN_DIR)).map_err(unwritable(root))?;
     let _lock = DirectoryLock::take(&root.join(layout::DAEMON_LOCK)).map_err(StartError::from)?;
@@ -123,7 +123,7 @@ async fn run_nodes(
     let found = move || node::send_request(&server.0, &ControlRequest::Found, BOOTSTRAP_TIMEOUT);
     let bootstrapped = async {
         tokio::select! {
-            reply = poll(found) => Some(reply),
+            reply = retry_until_some(found) => Some(reply),
             () = &mut signal => None,
         }
     };
@@ -137,7 +137,7 @@ async fn run_nodes(
     let (mut slave_node, directory) = (RunningNode::start(&slave.0, slave.1), slave.0);
     let serving = async {
         tokio::select! {
-            () = poll(move || node::check(&directory).ok()) => {}
+            () = retry_until_some(move || node::check(&directory).ok()) => {}
             () = &mut signal => return,
         }
         eprintln!("ready: {}, data in {}", listeners.join(", "), root.display());
@@ -151,7 +151,7 @@ async fn run_nodes(
 }
 
 /// Repeats a blocking attempt until it has a result.
-async fn poll<T: Send + 'static>(attempt: impl Fn() -> Option<T> + Clone + Send + 'static) -> T {
+async fn retry_until_some<T: Send + 'static>(attempt: impl Fn() -> Option<T> + Clone + Send + 'static) -> T {
     loop {
         if let Ok(Some(result)) = tokio::task::spawn_blocking(attempt.clone()).await {
             return result;

@@ -11,14 +11,14 @@ use dkc_platform::retry::Retry;
 use super::{JoinError, StagedKey};
 
 /// The time limit for retries.
-const TRY_MAX: Duration = Duration::from_secs(60);
+const RETRY_TIME_MAX: Duration = Duration::from_secs(60);
 /// Pause after all servers were asked.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Asks the servers in turn. A refusal counts only after all servers were asked, because a lagging server may
 /// not know the token yet.
 pub async fn enrol_somewhere(token: &JoinToken, key: &StagedKey) -> Result<EnrolmentGrant, JoinError> {
-    enrol_within(token, key, TRY_MAX).await
+    enrol_within(token, key, RETRY_TIME_MAX).await
 }
 
 async fn enrol_within(

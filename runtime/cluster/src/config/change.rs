@@ -148,15 +148,15 @@ fn is_same_at_runtime(now: &Role, wanted: &Role) -> bool {
 fn can_open(wanted: &[Pair], open: &[Pair]) -> bool {
     let is_open = |pair: &&Pair| open.iter().any(|other| other.listen == pair.listen);
     let mut new = wanted.iter().filter(|pair| !is_open(pair));
-    new.all(|pair| match directory(pair) {
+    new.all(|pair| match socket_directory(pair) {
         // The systemd unit lets the process write only to the directories of its existing sockets.
-        Some(wanted) => open.iter().any(|other| directory(other) == Some(wanted)),
+        Some(wanted) => open.iter().any(|other| socket_directory(other) == Some(wanted)),
         None => !open.iter().any(|other| addresses_conflict(&other.listen, &pair.listen)),
     })
 }
 
 /// Returns the directory of the pair's Unix socket, or `None` if the pair uses TCP.
-fn directory(pair: &Pair) -> Option<&str> {
+fn socket_directory(pair: &Pair) -> Option<&str> {
     pair.listen.rsplit_once('/').map(|(directory, _)| directory)
 }
 

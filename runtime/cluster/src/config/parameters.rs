@@ -445,7 +445,7 @@ impl Parameters {
     pub fn with_overrides(overrides: &BTreeMap<String, Setting>) -> Result<Parameters, String> {
         let mut parameters = Parameters::default();
         for (name, value) in overrides {
-            Parameter::named(name).ok_or_else(|| unknown(name))?.set(&mut parameters, value)?;
+            Parameter::named(name).ok_or_else(|| unknown_name_message(name))?.set(&mut parameters, value)?;
         }
         parameters.check().map_err(|(_, reason)| reason)?;
         Ok(parameters)
@@ -621,7 +621,7 @@ impl Parameters {
             return Err(("before_start_pid_file", reason));
         }
         let units = self.units_before_start().unwrap_or_default();
-        if let Some(unit) = units.split(' ').find(|unit| !unit.is_empty() && !is_unit(unit)) {
+        if let Some(unit) = units.split(' ').find(|unit| !unit.is_empty() && !is_systemd_unit(unit)) {
             let reason =
                 format!("before_start_units is {NONE} or names of units such as app.service, not {unit}");
             return Err(("before_start_units", reason));
@@ -664,13 +664,13 @@ fn check_log_level(text: &str) -> Result<(), String> {
 
 /// Returns whether `name` is a valid unit name according to `systemd.unit(5)`. The check is strict because
 /// the name is written into a unit file.
-fn is_unit(name: &str) -> bool {
+fn is_systemd_unit(name: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b":-_.\\@".contains(&byte);
     let kinds = [".service", ".target", ".socket", ".mount", ".path", ".timer", ".device"];
     name.bytes().all(is_allowed) && kinds.iter().any(|kind| name.len() > kind.len() && name.ends_with(kind))
 }
 
-fn unknown(name: &str) -> String {
+fn unknown_name_message(name: &str) -> String {
     if let Some(retired) = RetiredParameter::named(name) {
         return format!("'{name}' is not a parameter any more; {} replaces it", retired.instead);
     }

@@ -42,16 +42,16 @@ pub fn version(status: &NodeStatus) -> String {
 pub fn self_status(status: &NodeStatus) -> String {
     let mut block = Block::new(SELF_WIDTH);
     match &status.role {
-        RoleStatus::Server(server) => server_self(&mut block, status, server),
-        RoleStatus::Slave(slave) => slave_self(&mut block, status, slave),
+        RoleStatus::Server(server) => write_server_status(&mut block, status, server),
+        RoleStatus::Slave(slave) => write_slave_status(&mut block, status, slave),
     }
     block.text
 }
 
-fn server_self(block: &mut Block, status: &NodeStatus, server: &ServerStatus) {
+fn write_server_status(block: &mut Block, status: &NodeStatus, server: &ServerStatus) {
     let own_member = server.members.iter().find(|member| member.node.node_id == server.node_id);
     block.line("Server Name", &server.address.host);
-    common(block, status, "Server");
+    write_common_lines(block, status, "Server");
     block.group("Status", |block| {
         block.line("Server Status", &own_state(server, own_member));
         if let Some(problem) = &server.trouble {
@@ -74,7 +74,7 @@ fn server_self(block: &mut Block, status: &NodeStatus, server: &ServerStatus) {
     block.line("Connection Count", &status.connections);
     block.group("Stats", |block| {
         block.line("Records", &records);
-        block.line("Memory", &memory(status));
+        block.line("Memory", &memory_text(status));
         let StateSize { live_bytes, disk_bytes, .. } = server.state;
         block.line("State", &format!("{live_bytes} bytes in files of {disk_bytes} bytes"));
         block.line("Disk free", &format!("{} bytes", server.disk_free_bytes));
@@ -91,9 +91,9 @@ fn own_state(server: &ServerStatus, own_member: Option<&MemberView>) -> String {
     state.with_code()
 }
 
-fn slave_self(block: &mut Block, status: &NodeStatus, slave: &SlaveStatus) {
+fn write_slave_status(block: &mut Block, status: &NodeStatus, slave: &SlaveStatus) {
     block.line("Slave ID", &slave.id);
-    common(block, status, "Slave");
+    write_common_lines(block, status, "Slave");
     block.line("Ring Version", &status.ring_version);
     block.group("Connection", |block| {
         for listener in &slave.listeners {
@@ -113,19 +113,19 @@ fn slave_self(block: &mut Block, status: &NodeStatus, slave: &SlaveStatus) {
     block.line("Connection Count", &slave.client_connections);
     block.group("Stats", |block| {
         block.line("Operations", &slave.operations);
-        block.line("Memory", &memory(status));
+        block.line("Memory", &memory_text(status));
         block.line("Process", &format!("{} ({} s up)", status.pid, status.uptime_s));
     });
 }
 
-fn memory(status: &NodeStatus) -> String {
+fn memory_text(status: &NodeStatus) -> String {
     match status.memory_max_bytes {
         0 => format!("{} bytes", status.memory_bytes),
         most => format!("{} of {most} bytes", status.memory_bytes),
     }
 }
 
-fn common(block: &mut Block, status: &NodeStatus, mode: &str) {
+fn write_common_lines(block: &mut Block, status: &NodeStatus, mode: &str) {
     block.line("Internal ID", &status.node_uuid);
     block.line("RING Name", &status.cluster);
     block.line("Mode", &mode);

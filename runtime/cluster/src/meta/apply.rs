@@ -13,9 +13,9 @@ pub(super) type Outcome = Result<MetaReply, MetaRefusal>;
 impl MetaState {
     /// Applies one command from the meta group's log and returns its reply.
     pub fn apply(&mut self, command: &MetaCommand) -> MetaReply {
-        let before = self.marks();
+        let before = self.monotonic_values();
         let reply = self.try_apply(command).unwrap_or_else(MetaReply::Refused);
-        let after = self.marks();
+        let after = self.monotonic_values();
         debug_assert!(
             before.0 <= after.0 && before.1 <= after.1 && before.2 <= after.2,
             "{command:?} took ring version, next id and removed nodes from {before:?} to {after:?}"
@@ -36,7 +36,7 @@ impl MetaState {
 
     /// Returns the values that must never decrease: the ring version, the next node id and the number of
     /// removed members.
-    fn marks(&self) -> (u64, u64, usize) {
+    fn monotonic_values(&self) -> (u64, u64, usize) {
         (self.ring().map_or(0, |ring| ring.version.0), self.next_node_id.0, self.removed.len())
     }
 
@@ -128,7 +128,7 @@ impl MetaState {
     fn begin_operation(&mut self, id: OperationId, holder: &str, text: &str) -> Outcome {
         self.bootstrapped_ring()?;
         match &self.operation {
-            Some(running) if running.id != id => Err(held_by(running)),
+            Some(running) if running.id != id => Err(lock_held_refusal(running)),
             Some(_) => Ok(MetaReply::Done),
             None => {
                 self.operation =
@@ -151,7 +151,7 @@ impl MetaState {
         match (&self.operation, requested) {
             (None, None) => Ok(()),
             (Some(running), Some(id)) if running.id == id => Ok(()),
-            (Some(running), _) => Err(held_by(running)),
+            (Some(running), _) => Err(lock_held_refusal(running)),
             (None, Some(id)) => Err(MetaRefusal::NoSuchOperation(id)),
         }
     }
@@ -165,7 +165,7 @@ impl MetaState {
     }
 }
 
-fn held_by(running: &MembershipOperation) -> MetaRefusal {
+fn lock_held_refusal(running: &MembershipOperation) -> MetaRefusal {
     MetaRefusal::Held { id: running.id, holder: running.holder.clone(), what: running.what.clone() }
 }
 

@@ -128,7 +128,7 @@ impl MetaState {
         if node.in_ring != ServiceState::ServiceOut
             || self.bootstrapped_ring()?.tablets.iter().any(holds_data)
         {
-            return illegal("removing a node", notation(&node), next_towards_out(&node));
+            return illegal("removing a node", notation(&node), serviceout_advice(&node));
         }
         let gone = RemovedNode { node_id, number: node.number, address: node.address };
         self.removed.insert(node.uuid, gone);
@@ -180,7 +180,7 @@ pub(super) fn notation(node: &Node) -> String {
     format!("No.{} is {} {} {}", node.number, node.in_ring, node.action, node.operate)
 }
 
-fn next_towards_out(node: &Node) -> &'static str {
+fn serviceout_advice(node: &Node) -> &'static str {
     match (node.action, node.operate) {
         (MemberAction::None, _) => "SERVICEOUT, then MERGE and COMPMERGE",
         (MemberAction::Add, ActionProgress::Pending) => "SERVICEOUT",

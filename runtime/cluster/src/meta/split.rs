@@ -125,7 +125,7 @@ impl MetaState {
         parent.epoch += 1;
         let mut place = TabletPlace { tablet: child, first_slot, learners: Vec::new(), ..parent.clone() };
         parent.last_slot = SlotId(first_slot.0 - 1);
-        place.preferred_leader = leads_least(ring, &place.voters).unwrap_or(place.preferred_leader);
+        place.preferred_leader = voter_leading_fewest(ring, &place.voters).unwrap_or(place.preferred_leader);
         ring.tablets.insert(at + 1, place);
         ring.version.0 += 1;
         Arc::make_mut(&mut self.founded_tablets).insert(child);
@@ -145,7 +145,7 @@ impl MetaState {
 }
 
 /// Returns the voter that is the preferred leader of the fewest tablets.
-fn leads_least(ring: &RingMap, voters: &[NodeId]) -> Option<NodeId> {
+fn voter_leading_fewest(ring: &RingMap, voters: &[NodeId]) -> Option<NodeId> {
     let led = |node: &NodeId| ring.tablets.iter().filter(|place| place.preferred_leader == *node).count();
     voters.iter().copied().min_by_key(|node| (led(node), *node))
 }

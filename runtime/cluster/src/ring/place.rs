@@ -129,13 +129,13 @@ impl Placement {
         };
         let zone_of = number_names(sorted.values().map(zone_name));
         let replicas = replicas.clamp(1, sorted.len());
-        let replicas_on_host_max = smallest_limit(&sizes(&host_of), replicas);
+        let replicas_on_host_max = smallest_limit(&count_occurrences(&host_of), replicas);
         let in_host = |size: usize| size.min(replicas_on_host_max);
         let zone_sizes: Vec<usize> = (0..zone_of.len())
             .map(|zone| {
                 let hosts: Vec<usize> =
                     (0..sorted.len()).filter(|n| zone_of[*n] == zone).map(|n| host_of[n]).collect();
-                sizes(&hosts).into_iter().map(in_host).sum()
+                count_occurrences(&hosts).into_iter().map(in_host).sum()
             })
             .collect();
         let replicas_in_zone_max = smallest_limit(&zone_sizes, replicas);
@@ -360,7 +360,7 @@ impl Placement {
                 let Some(tablet) = self.cheapest_move(from, to, free.is_some(), &tablets) else { continue };
                 came_by[to] = Some((tablet, from));
                 if self.load(to) + 2 <= self.load(start) {
-                    return Some(chain(&came_by, start, to));
+                    return Some(trace_moves(&came_by, start, to));
                 }
                 waiting.push_back(to);
             }
@@ -471,7 +471,7 @@ fn improving_leader_chain(
                     }
                     came_by[to] = Some((tablet, from));
                     if load[to] + 2 <= load[start] {
-                        return Some(chain(&came_by, start, to));
+                        return Some(trace_moves(&came_by, start, to));
                     }
                     waiting.push_back(to);
                 }
@@ -483,7 +483,7 @@ fn improving_leader_chain(
 
 /// Reconstructs the moves `(tablet, from, to)` that lead from `start` to `end`, last move first. For each
 /// node, `came_by` holds the tablet and the node through which the search reached it.
-fn chain(came_by: &[Option<(usize, usize)>], start: usize, end: usize) -> Vec<(usize, usize, usize)> {
+fn trace_moves(came_by: &[Option<(usize, usize)>], start: usize, end: usize) -> Vec<(usize, usize, usize)> {
     let mut moves = Vec::new();
     let mut to = end;
     while to != start {
@@ -495,7 +495,7 @@ fn chain(came_by: &[Option<(usize, usize)>], start: usize, end: usize) -> Vec<(u
 }
 
 fn chain_tablets(came_by: &[Option<(usize, usize)>], start: usize, end: usize) -> Vec<usize> {
-    chain(came_by, start, end).into_iter().map(|(tablet, _, _)| tablet).collect()
+    trace_moves(came_by, start, end).into_iter().map(|(tablet, _, _)| tablet).collect()
 }
 
 /// Replaces each name with a number. Distinct names are numbered in the order of their first appearance.
@@ -510,7 +510,7 @@ fn number_names(names: impl Iterator<Item = String>) -> Vec<usize> {
 }
 
 /// Counts how often each number occurs.
-fn sizes(numbers: &[usize]) -> Vec<usize> {
+fn count_occurrences(numbers: &[usize]) -> Vec<usize> {
     let mut sizes = vec![0; numbers.iter().max().map_or(0, |max| max + 1)];
     for number in numbers {
         sizes[*number] += 1;

@@ -164,7 +164,7 @@ pub fn choose(servers: &[SalvagedServer]) -> SalvagePlan {
     // Visit higher tablet ids first, so that the child of a split claims its slots before its parent can. The
     // child has the higher id, and newer data for those slots.
     for (node, best) in best.values().rev() {
-        let slots = take(&mut is_free, best.slots);
+        let slots = claim_free_slots(&mut is_free, best.slots);
         if !slots.is_empty() {
             let trusted = trusted(Some(best.tablet));
             parts.push(SalvagePart {
@@ -179,7 +179,8 @@ pub fn choose(servers: &[SalvagedServer]) -> SalvagePlan {
         }
     }
     parts.reverse();
-    let lost = runs(SlotRange { first: SlotId(0), last: SlotId((SLOTS - 1) as u16) }, |slot| is_free[slot]);
+    let lost =
+        wanted_ranges(SlotRange { first: SlotId(0), last: SlotId((SLOTS - 1) as u16) }, |slot| is_free[slot]);
     let meta = servers.iter().filter_map(|server| server.meta.as_ref()).max_by_key(|replica| replica.end);
     let groups = best.values().map(|(_, best)| &best.replica).chain(meta);
     // A damaged replica still votes, and is rebuilt from an intact one.
@@ -210,8 +211,8 @@ fn best_replicas(servers: &[SalvagedServer]) -> BTreeMap<TabletId, (NodeId, &Sal
 }
 
 /// Claims the slots in `slots` that are still free, and returns them.
-fn take(is_free: &mut [bool], slots: SlotRange) -> Vec<SlotRange> {
-    let taken = runs(slots, |slot| is_free[slot]);
+fn claim_free_slots(is_free: &mut [bool], slots: SlotRange) -> Vec<SlotRange> {
+    let taken = wanted_ranges(slots, |slot| is_free[slot]);
     for range in &taken {
         is_free[usize::from(range.first.0)..=usize::from(range.last.0)].fill(false);
     }
@@ -219,7 +220,7 @@ fn take(is_free: &mut [bool], slots: SlotRange) -> Vec<SlotRange> {
 }
 
 /// Returns the maximal ranges of wanted slots inside `within`.
-fn runs(within: SlotRange, is_wanted: impl Fn(usize) -> bool) -> Vec<SlotRange> {
+fn wanted_ranges(within: SlotRange, is_wanted: impl Fn(usize) -> bool) -> Vec<SlotRange> {
     let mut ranges: Vec<SlotRange> = Vec::new();
     for slot in within.first.0..=within.last.0.min((SLOTS - 1) as u16) {
         if !is_wanted(usize::from(slot)) {
@@ -233,16 +234,16 @@ fn runs(within: SlotRange, is_wanted: impl Fn(usize) -> bool) -> Vec<SlotRange> 
     ranges
 }
 
-fn present(voters: &BTreeSet<NodeId>, trusted: &BTreeSet<NodeId>) -> usize {
+fn count_present(voters: &BTreeSet<NodeId>, trusted: &BTreeSet<NodeId>) -> usize {
     voters.intersection(trusted).count()
 }
 
 fn is_majority(voters: &BTreeSet<NodeId>, trusted: &BTreeSet<NodeId>) -> bool {
-    present(voters, trusted) > voters.len() / 2
+    count_present(voters, trusted) > voters.len() / 2
 }
 
 /// Returns whether every majority of `voters` includes one of the `trusted` servers.
 fn meets_every_majority(voters: &BTreeSet<NodeId>, trusted: &BTreeSet<NodeId>) -> bool {
-    let absent = voters.len() - present(voters, trusted);
+    let absent = voters.len() - count_present(voters, trusted);
     absent <= voters.len() / 2
 }

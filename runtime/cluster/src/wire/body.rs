@@ -77,7 +77,7 @@ fn require_bytes(body: &Bytes, bytes: usize, what: &'static str) -> Result<(), B
     if body.len() < bytes { Err(BadBody::Layout { what, rule: "ends too early" }) } else { Ok(()) }
 }
 
-fn end(body: &Bytes, what: &'static str) -> Result<(), BadBody> {
+fn require_end(body: &Bytes, what: &'static str) -> Result<(), BadBody> {
     if body.is_empty() { Ok(()) } else { Err(BadBody::Layout { what, rule: "nothing may follow" }) }
 }
 
@@ -305,7 +305,7 @@ pub fn encode_invalidate(keys: &[u64], out: &mut BytesMut) {
 /// Decodes the fingerprints of the changed keys. An empty list invalidates all tracked keys.
 pub fn decode_invalidate(mut body: Bytes) -> Result<Vec<u64>, BadBody> {
     let keys = (0..body.len() / 8).map(|_| body.get_u64()).collect();
-    end(&body, "invalidate")?;
+    require_end(&body, "invalidate")?;
     Ok(keys)
 }
 
@@ -371,7 +371,7 @@ impl Answer {
             }
             _ => return Err(BadBody::Layout { what, rule: "the tag is unknown" }),
         };
-        end(&body, what)?;
+        require_end(&body, what)?;
         Ok(answer)
     }
 }
@@ -411,7 +411,7 @@ pub fn encode_ring_watch(newer_than: RingVersion) -> Bytes {
 pub fn decode_ring_watch(mut body: Bytes) -> Result<RingVersion, BadBody> {
     require_bytes(&body, 8, "ring watch")?;
     let newer_than = RingVersion(body.get_u64());
-    end(&body, "ring watch")?;
+    require_end(&body, "ring watch")?;
     Ok(newer_than)
 }
 

@@ -102,7 +102,7 @@ enum Submission {
 }
 
 /// Packs a position in the log into one ordered number. Offsets fit into 32 bits (see [`PAYLOAD_MAX_BYTES`]).
-fn end_of(generation: u64, offset: u32) -> u64 {
+fn pack_position(generation: u64, offset: u32) -> u64 {
     generation << 32 | u64::from(offset)
 }
 

@@ -16,7 +16,7 @@ use super::format::{HEADER_BYTES, LogRecord, RecordKind, SegmentEnd, SegmentHead
 use super::group::{RecordIndex, RecordPosition, Tail};
 use super::segment::{SegmentFile, SegmentPool, corrupt};
 use super::writer::{Writer, new_salt};
-use super::{LiveSegment, Locations, Queue, Shared, end_of, format};
+use super::{LiveSegment, Locations, Queue, Shared, format, pack_position};
 use crate::{LogError, LogOptions, SyncTimes};
 
 /// The file whose lock protects the directory. Its content is irrelevant, so `SharedLog::measure` writes to
@@ -97,7 +97,7 @@ pub(super) fn open(directory: &Path, options: LogOptions) -> Result<(Arc<Shared>
         has_room: tokio::sync::Notify::new(),
         tails: Mutex::new(tails),
         locations: Mutex::new(locations),
-        synced_end: AtomicU64::new(end_of(file.header.generation, at)),
+        synced_end: AtomicU64::new(pack_position(file.header.generation, at)),
         rounds: AtomicU64::new(0),
         entries: AtomicU64::new(0),
         syncs: SyncTimes::default(),

@@ -21,7 +21,7 @@ use dkc_platform::durable_file::is_disk_full;
 use super::format::{HEADER_BYTES, LogRecord, RecordKind, SEAL_BYTES, SegmentHeader, record_bytes};
 use super::group::RecordPosition;
 use super::segment::SegmentFile;
-use super::{LiveSegment, Request, Shared, Submission, closed_error, end_of, format};
+use super::{LiveSegment, Request, Shared, Submission, closed_error, format, pack_position};
 use crate::Done;
 
 /// The newest unwritten commit position of each group.
@@ -105,7 +105,7 @@ impl Writer {
                 Work::Round(requests, _) => {
                     requests.into_iter().for_each(|request| (request.done)(Err(closed_error())));
                 }
-                Work::Quiet if is_open => is_open = self.mark().is_ok(),
+                Work::Quiet if is_open => is_open = self.write_durability_mark().is_ok(),
                 Work::Quiet => self.is_marked = true,
                 Work::End => break,
             }
@@ -345,13 +345,13 @@ impl Writer {
             stop_process("fdatasync", &self.file.path, &error);
         }
         self.round = self.at;
-        self.shared.synced_end.store(end_of(self.file.header.generation, self.at), Ordering::Release);
+        self.shared.synced_end.store(pack_position(self.file.header.generation, self.at), Ordering::Release);
     }
 
     /// Writes an empty record which proves that the last round is durable, unless the segment has no room for
     /// it. Without it, recovery could not distinguish damage to that round from a torn write. The record is
     /// not synced here, and counts as the first record of the next round.
-    fn mark(&mut self) -> Result<(), LogClosedError> {
+    fn write_durability_mark(&mut self) -> Result<(), LogClosedError> {
         self.is_marked = true;
         if u64::from(self.at) + 2 * SEAL_BYTES as u64 <= self.file.header.segment_bytes {
             self.put_in_segment(RecordKind::Mark, GroupId::META, 0, &[]);

@@ -17,7 +17,7 @@ use crate::tls::certificates;
 use crate::{Alpn, Client, Peer, Target, TlsError};
 
 /// The timeout of a signing request. The server only has to read one file and sign once.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const SIGNING_TIMEOUT: Duration = Duration::from_secs(5);
 const PRIVATE_MODE: u32 = 0o600;
 const PUBLIC_MODE: u32 = 0o644;
 
@@ -67,7 +67,7 @@ impl Certificates {
             Signer::Own => self.sign_own(&key)?,
             Signer::Servers(servers) => self.ask_servers(&servers(), &key).await?,
         };
-        self.take(&key, &chain)
+        self.install_key_and_chain(&key, &chain)
     }
 
     fn sign_own(&self, key: &NewKey) -> Result<String, CertificateError> {
@@ -93,7 +93,7 @@ impl Certificates {
     async fn request_certificate(&self, server: &Target, request: &[u8]) -> Result<String, CertificateError> {
         let hello = self.tls.identity().hello(NodeId(0), RingVersion(0));
         let client = Client::connect(&self.tls, Alpn::Slave, server, &hello).await?;
-        let answer = client.request(Kind::Certify, GroupId::META, request, ANSWER_MAX).await?;
+        let answer = client.request(Kind::Certify, GroupId::META, request, SIGNING_TIMEOUT).await?;
         match CertifyOutcome::decode(&answer.body) {
             Ok(CertifyOutcome::Chain(chain)) => Ok(chain),
             Ok(CertifyOutcome::Refused(reason)) => {
@@ -105,7 +105,7 @@ impl Certificates {
 
     /// Installs the key and the chain, unless peers would refuse them or they expire before the current
     /// certificate. An earlier expiry is accepted if the current certificate is not valid yet.
-    fn take(&self, key: &NewKey, chain: &str) -> Result<(), CertificateError> {
+    fn install_key_and_chain(&self, key: &NewKey, chain: &str) -> Result<(), CertificateError> {
         let path = self.directory.join(layout::TLS_CERT);
         let bad = |why: String| TlsError::Content { path: path.clone(), why };
         let renewed = self.tls.check_own(&certificates(chain.as_bytes()).map_err(bad)?)?;
@@ -119,7 +119,7 @@ impl Certificates {
         durable_file::replace(&path, text.as_bytes(), PRIVATE_MODE)
             .map_err(|source| CertificateError::File { path, source })?;
         self.tls.reload_if_changed()?;
-        self.show(chain);
+        self.write_public_chain(chain);
         tracing::info!(serial = renewed.serial, until_s = renewed.validity.until_s, "certificate renewed");
         // Remove the separate key file of an earlier release, if there is one.
         let _ = std::fs::remove_file(self.directory.join(layout::TLS_KEY));
@@ -128,7 +128,7 @@ impl Certificates {
 
     /// Writes a world-readable copy of the chain without the key, for users who may not read keys. Nothing
     /// depends on the copy, so a failure is only logged.
-    fn show(&self, chain: &str) {
+    fn write_public_chain(&self, chain: &str) {
         let path = self.directory.join(layout::TLS_CERT_SHOWN);
         // Set the mode explicitly, because the process's umask removes the permissions of other users.
         let shown = durable_file::replace(&path, shown(chain).as_bytes(), PUBLIC_MODE)

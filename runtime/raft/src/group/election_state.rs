@@ -31,7 +31,7 @@ use crate::types::{LogId, Vote};
 /// The limits on one replica's votes and campaigns.
 pub struct ElectionState {
     /// Whether this replica may campaign. It starts as false if `takes_part`, `promise` or `floor` forbids
-    /// that, and [`elect_later`] sets it once none of them does.
+    /// that, and [`enable_elections_later`] sets it once none of them does.
     pub(super) may_elect: Arc<AtomicBool>,
     /// See [`GroupContext::takes_part`].
     pub(super) takes_part: watch::Receiver<bool>,
@@ -110,7 +110,7 @@ impl Group {
         let spread = Duration::from_millis(election_ms.end) - Duration::from_millis(election_ms.start);
         let at = election.promise.map(|promise| promise.campaign_at(spread));
         let waits_for = (election.takes_part.clone(), at, election.floor);
-        let electing = elect_later(
+        let electing = enable_elections_later(
             waits_for,
             self.hibernation.clone(),
             self.metrics.clone(),
@@ -157,7 +157,7 @@ async fn restore_vote(log: &GroupLog, promised: Vote) -> Result<(), std::io::Err
 
 /// Enables campaigning once this node may participate in Raft, its promise has expired, and the replica has
 /// reached its vote floor.
-async fn elect_later(
+async fn enable_elections_later(
     (mut takes_part, at, floor): (watch::Receiver<bool>, Option<Instant>, Option<LogId>),
     hibernation: Arc<Hibernation>,
     mut metrics: MetricsReceiver,

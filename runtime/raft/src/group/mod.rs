@@ -202,7 +202,7 @@ impl RoleChanges {
     }
 }
 
-fn settings(
+fn openraft_config(
     group: GroupId,
     parameters: &Parameters,
     may_elect: bool,
@@ -412,7 +412,7 @@ async fn start_raft(
     election: &ElectionState,
 ) -> Result<(Raft, Arc<Applier>), GroupError> {
     let group = log.group();
-    let settings = Arc::new(settings(group, &context.parameters, election.may_elect())?);
+    let settings = Arc::new(openraft_config(group, &context.parameters, election.may_elect())?);
     let ends = Arc::<LogEnds>::default();
     let network = NetworkOfGroup {
         ends: ends.clone(),

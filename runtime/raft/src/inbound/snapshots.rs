@@ -37,7 +37,7 @@ pub async fn receive(mut connection: Connection, group_of: impl Fn(GroupId) -> O
     while let Ok(batch) = connection.frames.next_batch().await {
         for frame in batch {
             let (id, group) = (frame.id, frame.group);
-            let body = match take_step(&mut unfinished, frame, &group_of).await {
+            let body = match handle_frame(&mut unfinished, frame, &group_of).await {
                 Ok(None) => vec![answer::CONTINUE],
                 Ok(Some(vote)) => [&[answer::VOTE], &codec::encode_vote(&vote)[..]].concat(),
                 Err(reason) => {
@@ -53,7 +53,7 @@ pub async fn receive(mut connection: Connection, group_of: impl Fn(GroupId) -> O
     }
 }
 
-async fn take_step(
+async fn handle_frame(
     unfinished: &mut IncomingSnapshots,
     frame: Frame,
     group_of: &impl Fn(GroupId) -> Option<Arc<Group>>,

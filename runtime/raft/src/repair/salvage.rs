@@ -54,7 +54,7 @@ pub fn replay_tablet(
     let mut found = Vec::new();
     replay(machine, log, |entry| {
         if let Some(split) = split_of(entry).filter(|split| !has_state(split.child)) {
-            found.extend(child(machine, tablet, &split)?);
+            found.extend(recover_split_child(machine, tablet, &split)?);
         }
         Ok(())
     })?;
@@ -109,7 +109,7 @@ fn split_of(entry: &Entry) -> Option<Split> {
 
 /// Recovers the child of a split from the parent's state just before the split, of which the child gets the
 /// upper slots. Returns `None` if the parent no longer has the child's first slot.
-fn child(
+fn recover_split_child(
     machine: &Machine,
     parent: TabletId,
     split: &Split,

@@ -26,7 +26,7 @@ fn damaged_error(error: CodecError) -> io::Error {
 }
 
 /// Submits a request with a callback to the log, and waits for the callback.
-async fn durable(submit: impl FnOnce(dkc_log::Done)) -> io::Result<()> {
+async fn submit_and_wait(submit: impl FnOnce(dkc_log::Done)) -> io::Result<()> {
     let (sender, receiver) = oneshot::channel();
     submit(Box::new(move |result| drop(sender.send(result))));
     receiver.await.unwrap_or_else(|_| Err(io::Error::other("the log was closed before it was durable")))
@@ -94,7 +94,7 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        durable(|done| self.0.save_vote(codec::encode_vote(vote), done)).await
+        submit_and_wait(|done| self.0.save_vote(codec::encode_vote(vote), done)).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
@@ -130,10 +130,10 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let from = last.map_or(0, |id| id.index + 1);
-        durable(|done| self.0.truncate_from(from, done)).await
+        submit_and_wait(|done| self.0.truncate_from(from, done)).await
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        durable(|done| self.0.purge_to(upto.index, codec::encode_log_id(Some(&upto)), done)).await
+        submit_and_wait(|done| self.0.purge_to(upto.index, codec::encode_log_id(Some(&upto)), done)).await
     }
 }

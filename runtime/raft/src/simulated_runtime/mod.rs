@@ -10,7 +10,7 @@ use dkc_platform::simulation::task;
 use instant::HostInstant;
 use openraft::{AsyncRuntime, Instant, OptionalSend};
 
-fn left(deadline: HostInstant) -> Duration {
+fn time_until(deadline: HostInstant) -> Duration {
     deadline.saturating_duration_since(HostInstant::now())
 }
 
@@ -43,7 +43,7 @@ impl AsyncRuntime for SimulatedRuntime {
     }
 
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        SeededRuntime::sleep(left(deadline))
+        SeededRuntime::sleep(time_until(deadline))
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(
@@ -57,7 +57,7 @@ impl AsyncRuntime for SimulatedRuntime {
         deadline: Self::Instant,
         future: F,
     ) -> Self::Timeout<R, F> {
-        SeededRuntime::timeout(left(deadline), future)
+        SeededRuntime::timeout(time_until(deadline), future)
     }
 
     fn is_panic(join_error: &Self::JoinError) -> bool {

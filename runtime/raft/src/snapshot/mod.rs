@@ -42,9 +42,9 @@ const CHUNK_BYTES: usize = if cfg!(feature = "simulation") { 1024 } else { 1024 
 const CHUNKS_IN_FLIGHT: usize = 4;
 /// How long the sender waits for the reply to the head or to a chunk before the transfer fails. The receiver
 /// replies only after it has written the chunk to disk.
-const CHUNK_MAX: Duration = Duration::from_secs(30);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout of the final request, whose reply waits until the whole tablet is written and synced.
-const INSTALL_MAX: Duration = Duration::from_secs(600);
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The first byte of each request.
 pub(super) mod step {
@@ -154,20 +154,20 @@ pub async fn send(
     let in_progress = sending.begin(group, to, upto, bytes);
     let mut head = vec![step::HEAD];
     head.extend_from_slice(&codec::encode_snapshot_head(&vote, &snapshot.meta));
-    if let Some(vote) = send_request(client, group, head.into(), CHUNK_MAX).await? {
+    if let Some(vote) = send_request(client, group, head.into(), CHUNK_TIMEOUT).await? {
         return Ok(SnapshotResponse::new(vote));
     }
     let chunks = send_chunks(client, group, (state, slots), &in_progress).await?;
     let mut end = vec![step::END];
     end.extend_from_slice(&chunks.to_be_bytes());
-    match send_request(client, group, end.into(), INSTALL_MAX).await? {
-        Some(answered) => Ok(finish(&in_progress, vote, answered)),
-        None => Err(broken("the receiver did not confirm the snapshot")),
+    match send_request(client, group, end.into(), INSTALL_TIMEOUT).await? {
+        Some(answered) => Ok(handle_final_reply(&in_progress, vote, answered)),
+        None => Err(streaming_error("the receiver did not confirm the snapshot")),
     }
 }
 
 /// Handles the receiver's final reply. A vote other than the sender's own means that it refused the snapshot.
-fn finish(in_progress: &SnapshotSend, own: Vote, answered: Vote) -> SnapshotResponse<Types> {
+fn handle_final_reply(in_progress: &SnapshotSend, own: Vote, answered: Vote) -> SnapshotResponse<Types> {
     if answered == own {
         in_progress.taken();
     }
@@ -186,19 +186,19 @@ async fn send_chunks(
     loop {
         let (from, state, slots) = (after.take(), state.clone(), slots.clone());
         let reading = dkc_platform::task::spawn_blocking(move || chunk_after(&state, from.as_deref(), slots));
-        let chunk = reading.await.map_err(|error| broken(&error.to_string()))?;
+        let chunk = reading.await.map_err(|error| streaming_error(&error.to_string()))?;
         let Some((body, next)) = chunk.map_err(|error| read_failed(group, &error))? else { break };
         in_progress.chunk(body.len()).await;
         client.ready().await;
         let client = client.clone();
         in_flight.push_back(dkc_platform::task::spawn(async move {
-            send_request(&client, group, body, CHUNK_MAX).await
+            send_request(&client, group, body, CHUNK_TIMEOUT).await
         }));
         chunks += 1;
         if in_flight.len() >= CHUNKS_IN_FLIGHT
             && let Some(oldest) = in_flight.pop_front()
         {
-            oldest.await.map_err(|error| broken(&error.to_string()))??;
+            oldest.await.map_err(|error| streaming_error(&error.to_string()))??;
         }
         after = next;
         if after.is_none() {
@@ -206,7 +206,7 @@ async fn send_chunks(
         }
     }
     for waiting in in_flight {
-        waiting.await.map_err(|error| broken(&error.to_string()))??;
+        waiting.await.map_err(|error| streaming_error(&error.to_string()))??;
     }
     Ok(chunks)
 }
@@ -224,20 +224,22 @@ async fn send_request(
         answered.map_err(|error: NetError| StreamingError::Network(NetworkError::new(&error)))?.body;
     match body.try_get_u8() {
         Ok(answer::CONTINUE) => Ok(None),
-        Ok(answer::VOTE) => codec::decode_vote(body).map(Some).map_err(|error| broken(&error.to_string())),
-        Ok(answer::FAILED) => Err(broken(&String::from_utf8_lossy(&body))),
-        _ => Err(broken("invalid reply from the receiver")),
+        Ok(answer::VOTE) => {
+            codec::decode_vote(body).map(Some).map_err(|error| streaming_error(&error.to_string()))
+        }
+        Ok(answer::FAILED) => Err(streaming_error(&String::from_utf8_lossy(&body))),
+        _ => Err(streaming_error("invalid reply from the receiver")),
     }
 }
 
-fn broken(reason: &str) -> StreamingError<Types> {
+fn streaming_error(reason: &str) -> StreamingError<Types> {
     StreamingError::Network(NetworkError::from_string(reason))
 }
 /// A storage error ends the process. A tablet's leader that cannot be read only fails this transfer, and then
 /// hands its leadership to another replica.
 fn read_failed(group: GroupId, error: &StorageError) -> StreamingError<Types> {
     if matches!(error, StorageError::Unreadable(_)) && group != GroupId::META {
-        return broken(&error.to_string());
+        return streaming_error(&error.to_string());
     }
     let source = openraft::impls::BoxedErrorSource::from_string(error);
     StreamingError::StorageError(openraft::StorageError::read_snapshot(None, source))
@@ -258,9 +260,9 @@ mod tests {
     fn a_refused_snapshot_does_not_count_as_installed() {
         let (sending, group, to) = (SnapshotSends::new(1), GroupId(1), NodeId(2));
         let (own, higher) = (Vote::new_committed(1, 1), Vote::new_committed(2, 3));
-        assert_eq!(finish(&sending.begin(group, to, 7, 0), own, higher).vote, higher);
+        assert_eq!(handle_final_reply(&sending.begin(group, to, 7, 0), own, higher).vote, higher);
         assert_eq!(sending.covered(group, to), None);
-        assert_eq!(finish(&sending.begin(group, to, 9, 0), own, own).vote, own);
+        assert_eq!(handle_final_reply(&sending.begin(group, to, 9, 0), own, own).vote, own);
         assert_eq!(sending.covered(group, to), Some(9));
     }
 

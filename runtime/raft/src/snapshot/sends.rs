@@ -69,7 +69,7 @@ impl SnapshotSends {
     }
 
     /// Reserves bandwidth for a chunk after all earlier chunks, and returns when it may be sent.
-    fn allow(&self, bytes: usize, now: Instant) -> Instant {
+    fn reserve_bandwidth(&self, bytes: usize, now: Instant) -> Instant {
         let bytes_per_s = self.0.bytes_per_s.load(Ordering::Relaxed);
         let mut free_at = self.0.free_at.lock();
         let from = (*free_at).max(now);
@@ -111,7 +111,7 @@ impl SnapshotSend {
 
     /// Waits until the rate limit allows a chunk of this size, and adds it to the bytes sent.
     pub async fn chunk(&self, bytes: usize) {
-        tokio::time::sleep_until(self.sending.allow(bytes, Instant::now())).await;
+        tokio::time::sleep_until(self.sending.reserve_bandwidth(bytes, Instant::now())).await;
         if let Some(progress) = self.sending.0.in_progress.lock().get_mut(&self.key) {
             progress.bytes_sent += bytes as u64;
         }
@@ -132,7 +132,7 @@ mod tests {
     fn concurrent_sends_share_one_rate_limit() {
         let sending = SnapshotSends::new(1000);
         let now = Instant::now();
-        let at_ms = |bytes, at: Instant| sending.allow(bytes, at).duration_since(now).as_millis();
+        let at_ms = |bytes, at: Instant| sending.reserve_bandwidth(bytes, at).duration_since(now).as_millis();
         assert_eq!([at_ms(500, now), at_ms(500, now), at_ms(2000, now), at_ms(1, now)], [0, 500, 1000, 3000]);
         // Idle time does not accumulate.
         let later = now + Duration::from_secs(60);

@@ -36,7 +36,7 @@ impl ServerControl {
         keeps_existing: bool,
     ) -> ControlReply {
         let mut kept = Vec::new();
-        for mut run in runs(records) {
+        for mut run in batches_of_distinct_keys(records) {
             // If a collection's first part was not written because its key already existed, skip its later
             // parts too.
             let rest: Vec<Blob> = run
@@ -96,7 +96,7 @@ impl ServerControl {
 
 /// Splits the records into batches in which no key repeats. The records of one batch can be written
 /// concurrently.
-fn runs(records: Vec<ExportedRecord>) -> Vec<Vec<ExportedRecord>> {
+fn batches_of_distinct_keys(records: Vec<ExportedRecord>) -> Vec<Vec<ExportedRecord>> {
     let mut runs: Vec<Vec<ExportedRecord>> = Vec::new();
     let mut keys = HashSet::new();
     for record in records {
@@ -128,9 +128,11 @@ mod tests {
     #[test]
     fn records_of_one_key_are_never_imported_concurrently() {
         let records = [("a", false), ("b", false), ("a", true), ("a", true), ("c", false)];
-        let runs = runs(records.iter().map(|(key, continues)| record(key, *continues)).collect());
+        let runs = batches_of_distinct_keys(
+            records.iter().map(|(key, continues)| record(key, *continues)).collect(),
+        );
         let lengths: Vec<usize> = runs.iter().map(Vec::len).collect();
         assert_eq!(lengths, [2, 1, 2]);
-        assert!(super::runs(Vec::new()).is_empty());
+        assert!(super::batches_of_distinct_keys(Vec::new()).is_empty());
     }
 }

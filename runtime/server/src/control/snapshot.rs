@@ -40,7 +40,7 @@ impl ServerControl {
     pub async fn snapshot_page(&self, id: u64, tablet: TabletId, cursor: Option<&str>) -> ControlReply {
         match self.server.cuts().open(id, tablet) {
             Ok(open) => page_reply(page_of((&open, false), tablet, cursor).await),
-            Err(error) => not_opened(error),
+            Err(error) => open_error_reply(error),
         }
     }
 
@@ -53,18 +53,18 @@ impl ServerControl {
     ) -> ControlReply {
         let open = match self.server.cuts().open(id, tablet) {
             Ok(open) => open,
-            Err(error) => return not_opened(error),
+            Err(error) => return open_error_reply(error),
         };
         let read = async {
-            let place = cursor.map_or(Ok(begin(tablet)), ExportPosition::parse)?;
-            let (records, next) = page(&ExportSource::Frozen(&open), &namespace, tablet, place).await?;
+            let place = cursor.map_or(Ok(start_position(tablet)), ExportPosition::parse)?;
+            let (records, next) = read_page(&ExportSource::Frozen(&open), &namespace, tablet, place).await?;
             Ok(SnapshotPage { namespace, records, next: next.map(|place| place.text()) })
         };
         page_reply(read.await)
     }
 }
 
-fn not_opened(error: ConsistentSnapshotError) -> ControlReply {
+fn open_error_reply(error: ConsistentSnapshotError) -> ControlReply {
     match error {
         ConsistentSnapshotError::Gone => ControlReply::CutPage(None),
         error => error_reply(error.into()),
@@ -106,26 +106,28 @@ async fn page_of(
     let (index, place) = parse_cursor(cursor, tablet)?;
     let Some(namespace) = namespaces.get(index) else { return Ok(SnapshotPage::default()) };
     let source = if is_damaged { ExportSource::Remains(open) } else { ExportSource::Frozen(open) };
-    let (records, next) = page(&source, namespace, tablet, place).await?;
+    let (records, next) = read_page(&source, namespace, tablet, place).await?;
     let next = match next {
         Some(place) => Some(format!("{index}/{}", place.text())),
-        None => (index + 1 < namespaces.len()).then(|| format!("{}/{}", index + 1, begin(tablet).text())),
+        None => {
+            (index + 1 < namespaces.len()).then(|| format!("{}/{}", index + 1, start_position(tablet).text()))
+        }
     };
     Ok(SnapshotPage { namespace: namespace.clone(), records, next })
 }
 
 /// Parses a cursor into the index of a namespace and the position within it.
 fn parse_cursor(cursor: Option<&str>, tablet: TabletId) -> Result<(usize, ExportPosition), DataRequestError> {
-    let Some(cursor) = cursor else { return Ok((0, begin(tablet))) };
+    let Some(cursor) = cursor else { return Ok((0, start_position(tablet))) };
     let (index, place) = cursor.split_once('/').ok_or_else(|| not_given_out(cursor))?;
     Ok((index.parse().map_err(|_| not_given_out(cursor))?, ExportPosition::parse(place)?))
 }
 
-fn begin(tablet: TabletId) -> ExportPosition {
+fn start_position(tablet: TabletId) -> ExportPosition {
     ExportPosition { at: Cursor { tablet, after: Vec::new() }, within: None }
 }
 
-async fn page(
+async fn read_page(
     keys: &ExportSource<'_>,
     namespace: &Namespace,
     tablet: TabletId,

@@ -114,7 +114,7 @@ impl Idleness {
 }
 
 /// Returns the members that receive beats. In the meta group, these are only the voters.
-fn kept_awake(group: &Group) -> BTreeSet<NodeId> {
+fn beat_receivers(group: &Group) -> BTreeSet<NodeId> {
     if group.id == GroupId::META { group.voters() } else { group.membership().nodes }
 }
 
@@ -179,7 +179,7 @@ impl Hibernator {
             group.hibernation.hibernating_under().is_some_and(|k| k.leader == self.local.id())
         };
         let kept = self.replicas.all().into_iter().filter(is_kept_here);
-        let followers: BTreeSet<NodeId> = kept.flat_map(|group| kept_awake(&group)).collect();
+        let followers: BTreeSet<NodeId> = kept.flat_map(|group| beat_receivers(&group)).collect();
         let body: Bytes = encode_beat(BEAT, self.own_process()).into();
         for node in followers.into_iter().filter(|node| *node != self.local.id()) {
             let Some(timeout) = answer_within else {
@@ -203,7 +203,7 @@ impl Hibernator {
                 group.hibernation.hibernating_under().filter(|process| process.leader != self.local.id());
             let is_abandoned =
                 process.is_some_and(|process| self.beats.is_missed(process, self.now(), timeout));
-            if is_abandoned && kept_awake(&group).contains(&self.local.id()) {
+            if is_abandoned && beat_receivers(&group).contains(&self.local.id()) {
                 tracing::info!(group = %group.id, "group woken: heartbeat missed");
                 group.hibernation.wake();
             }
@@ -278,7 +278,7 @@ impl Hibernator {
         is_quiet
             && self.leadership.is_willing()
             && self.leadership.better_leader(group).is_none()
-            && kept_awake(group).iter().all(is_available)
+            && beat_receivers(group).iter().all(is_available)
             && group.settled(absent).is_some()
     }
 
@@ -293,7 +293,7 @@ impl Hibernator {
         let Some(end) = end.filter(|_| group.hibernation.hibernate(self.own_process())) else { return };
         tokio::time::sleep(heartbeat).await;
         if group.settled(absent) == Some(end)
-            && self.all_agree(group, end, kept_awake(group), heartbeat).await
+            && self.all_agree(group, end, beat_receivers(group), heartbeat).await
         {
             tracing::debug!(group = %group.id, "group hibernates")
         } else {

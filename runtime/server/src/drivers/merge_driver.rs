@@ -199,7 +199,7 @@ impl MergeDriver {
     ) -> Result<(), MergeStepError> {
         let Some(group) = self.led_group(tablet) else { return Ok(()) };
         self.keep_following(&group, merge, tablet, learners).await?;
-        if let Some(laggards) = lagging(&group, learners).first() {
+        if let Some(laggards) = lagging_servers(&group, learners).first() {
             return Err(MergeStepError::Lagging(*laggards));
         }
         tracing::info!(%tablet, ?learners, "learners caught up");
@@ -248,13 +248,15 @@ impl MergeDriver {
             // A change that has already begun (a joint configuration) skips this check.
             let is_away = |node: &&NodeId| !self.liveness.is_up(**node);
             let mut silent: Vec<NodeId> = voters.iter().filter(is_away).copied().collect();
-            silent.extend(lagging(&group, voters).into_iter().filter(|node| self.liveness.is_up(*node)));
+            silent.extend(
+                lagging_servers(&group, voters).into_iter().filter(|node| self.liveness.is_up(*node)),
+            );
             if let Some(node) =
                 silent.first().filter(|_| !members.is_joint && silent.len() * 2 >= voters.len())
             {
                 return Err(MergeStepError::Lagging(*node));
             }
-            let laggards = lagging(&group, &new_voters);
+            let laggards = lagging_servers(&group, &new_voters);
             let is_late = since.elapsed() >= STRAGGLER_GRACE;
             if let Some(node) = laggards.first().filter(|_| !is_late || laggards.len() * 2 >= voters.len()) {
                 return Err(MergeStepError::Lagging(*node));
@@ -310,7 +312,7 @@ impl MergeDriver {
 
 /// Returns the servers in `nodes` whose log lags this leader's by more than `LAG_MAX_ENTRIES` entries, or
 /// that have acknowledged nothing yet.
-fn lagging(group: &Group, nodes: &[NodeId]) -> Vec<NodeId> {
+fn lagging_servers(group: &Group, nodes: &[NodeId]) -> Vec<NodeId> {
     if mutant::is_active(Mutant::RemoveBeforeCatchUp) {
         return Vec::new();
     }

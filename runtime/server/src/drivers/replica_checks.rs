@@ -144,14 +144,18 @@ impl ReplicaChecks {
         let led = || -> Vec<Arc<Group>> {
             self.replicas.tablets().into_iter().filter(|group| group.is_leader()).collect()
         };
-        let (mut compared, mut pause) = (BTreeSet::new(), FIRST_PAUSE_MAX.min(round()));
+        let (mut compared, mut pause) = (BTreeSet::new(), FIRST_PAUSE_MAX.min(round_duration()));
         loop {
             // Sleep for a random 50 to 100 % of the pause, so that servers that started together do not all
             // compare at the same time.
             let share = 0.5 + (dkc_platform::random::unique_u64() % 1_000) as f64 / 2_000.0;
             worker::sleep(pause.mul_f64(share)).await;
             let mut due = led();
-            pause = if due.is_empty() { FIRST_PAUSE_MAX.min(round()) } else { round() / due.len() as u32 };
+            pause = if due.is_empty() {
+                FIRST_PAUSE_MAX.min(round_duration())
+            } else {
+                round_duration() / due.len() as u32
+            };
             if due.iter().all(|group| compared.contains(&group.id)) {
                 compared.clear();
             }
@@ -171,7 +175,7 @@ impl ReplicaChecks {
     }
 }
 
-fn round() -> Duration {
+fn round_duration() -> Duration {
     #[cfg(debug_assertions)]
     if let Some(ms) = dkc_raft::injected::word("compare-every-ms").and_then(|ms| ms.parse().ok()) {
         return Duration::from_millis(ms);

@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_check_is_hidden_when_its_follower_stops_repeating_it_and_a_loss_outlives_the_follower() {
+    fn a_running_backups_stale_check_is_hidden_and_a_data_loss_stays_in_later_checks_for_a_time() {
         let consumers = Consumers::load(PathBuf::new());
         let report = ConsumerReport { name: "b".into(), kind: ConsumerKind::Backup, stored_ms: Some(0) };
         let shown = |now_ms| consumers.statuses(now_ms).remove(0).check;

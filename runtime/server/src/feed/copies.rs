@@ -27,13 +27,13 @@ impl Feed {
         };
         match self.cuts.snapshots().take_slot(&ring, SlotId(slot)).await {
             Some(id) => {
-                self.use_copy(CopyId { node: id.node, number: id.number }, CopyRequest::Describe).await
+                self.ask_copy_holder(CopyId { node: id.node, number: id.number }, CopyRequest::Describe).await
             }
             None => FeedReply::Unavailable(format!("the tablet with slot {slot} has no leader")),
         }
     }
 
-    pub(super) async fn use_copy(&self, id: CopyId, request: CopyRequest) -> FeedReply {
+    pub(super) async fn ask_copy_holder(&self, id: CopyId, request: CopyRequest) -> FeedReply {
         match self.request(id.node, &PeerRequest::Copy(id.number, request), STEP_MAX).await {
             Ok(PeerReply::Feed(reply)) => reply,
             Ok(_) => FeedReply::Refused("unexpected reply of a server".into()),

@@ -93,7 +93,7 @@ impl Feed {
             }
             FeedRequest::SnapshotPosition(id) => FeedReply::Positions(self.cuts.positions(id)),
             FeedRequest::OpenCopy(slot) => self.open_copy(slot).await,
-            FeedRequest::Copy(id, request) => self.use_copy(id, request).await,
+            FeedRequest::Copy(id, request) => self.ask_copy_holder(id, request).await,
             _ => FeedReply::Refused("this is not a request for changes".into()),
         }
     }

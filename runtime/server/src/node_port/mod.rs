@@ -60,7 +60,7 @@ const WORK_MAX: usize = 8192;
 /// changed.
 const RING_WATCH_MAX: Duration = Duration::from_secs(25);
 /// The longest time that a Raft append or vote request waits for this server to open its group. See
-/// `not_open` for the reply.
+/// `handle_unopened_group` for the reply.
 const OPENING_MAX: Duration = Duration::from_millis(500);
 const OPENING_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -92,7 +92,7 @@ pub struct NodePort {
 pub async fn serve(port: Arc<NodePort>, connection: Connection) {
     let sender = connection.sender.clone();
     let server = (connection.alpn == Alpn::Peer).then_some(connection.peer.identity.node);
-    take_frames(port.clone(), connection).await;
+    serve_connection(port.clone(), connection).await;
     if let Some(node) = server.and_then(|server| port.ring.member(server)) {
         for group in port.replicas.all().into_iter().filter(|group| group.leader() == Some(node)) {
             dkc_platform::task::spawn(async move { group.campaign_after_disconnect(node).await });
@@ -101,7 +101,7 @@ pub async fn serve(port: Arc<NodePort>, connection: Connection) {
     port.replicas.tablets().iter().for_each(|group| group.machine.tracking.end(&sender));
 }
 
-async fn take_frames(port: Arc<NodePort>, mut connection: Connection) {
+async fn serve_connection(port: Arc<NodePort>, mut connection: Connection) {
     let mut takes_part = port.rollback_check.subscribe();
     if connection.alpn == Alpn::Snapshot {
         // An error means that this server is shutting down.
@@ -122,7 +122,7 @@ async fn take_frames(port: Arc<NodePort>, mut connection: Connection) {
         tokio::select! {
             Ok(()) = takes_part.changed(), if !held.is_empty() => {
                 let batch = held.pass(Vec::new(), *takes_part.borrow_and_update());
-                take_batch(&port, &connection, batch, &mut work);
+                dispatch_frames(&port, &connection, batch, &mut work);
             }
             // Check on every ring change whether the peer has lost its access, because a removed node may
             // keep an idle connection open. If so, close the connection. The peer learns the reason when its
@@ -139,7 +139,7 @@ async fn take_frames(port: Arc<NodePort>, mut connection: Connection) {
                 if held.is_full() {
                     return connection.sender.close("too many messages before this server may take part");
                 }
-                take_batch(&port, &connection, batch, &mut work);
+                dispatch_frames(&port, &connection, batch, &mut work);
             }
             Some(()) = work.next(), if !work.is_empty() => {}
         }
@@ -163,7 +163,7 @@ async fn on_reconnect(port: Arc<NodePort>, node: NodeId) {
     }
 }
 
-fn take_batch(
+fn dispatch_frames(
     port: &Arc<NodePort>,
     connection: &Connection,
     batch: Vec<Frame>,
@@ -180,13 +180,13 @@ fn take_batch(
                 port.requests.take_run(frame, connection);
             }
             Kind::Relay if connection.sender.wire_version() >= wire::WIRE_VERSION_RELAY => {
-                begin(work, port.relays.clone().take(frame, connection));
+                poll_or_queue(work, port.relays.clone().take(frame, connection));
             }
             Kind::ReadAny if connection.sender.wire_version() >= wire::WIRE_VERSION_READ_ANY => {
                 if let Some((group, read, staleness_max)) = port.requests.take_any(frame, connection) {
                     match group.answer_while_stopped() {
                         Some(answer) => read.respond.send(answer),
-                        None => begin(work, async move { group.read_any(read, staleness_max).await }),
+                        None => poll_or_queue(work, async move { group.read_any(read, staleness_max).await }),
                     }
                 }
             }
@@ -194,23 +194,35 @@ fn take_batch(
                 port.requests.report_progress(frame.group, connection);
             }
             Kind::Feed if connection.sender.wire_version() >= wire::WIRE_VERSION_FEED => {
-                begin(work, feed(port.clone(), connection.peer.clone(), frame, connection.sender.clone()));
+                poll_or_queue(
+                    work,
+                    handle_feed(port.clone(), connection.peer.clone(), frame, connection.sender.clone()),
+                );
             }
-            Kind::Certify => certify(port, frame, connection),
-            Kind::RingWatch => begin(work, ring_watch(port.clone(), frame, connection.sender.clone())),
+            Kind::Certify => handle_certify(port, frame, connection),
+            Kind::RingWatch => {
+                poll_or_queue(work, handle_ring_watch(port.clone(), frame, connection.sender.clone()))
+            }
             _ if connection.alpn != Alpn::Peer => {
                 tracing::warn!(peer = %connection.peer, kind = ?frame.kind, "frame refused: peer is not a server");
                 connection.sender.close("only servers may send this kind of frame");
                 return;
             }
             kind if messages::is_raft_message(kind) => {
-                begin(work, raft(port.clone(), frame, connection.sender.clone()));
+                poll_or_queue(work, handle_raft(port.clone(), frame, connection.sender.clone()));
             }
-            Kind::ReadIndex => begin(work, read_index(port.clone(), frame, connection.sender.clone())),
-            Kind::MetaPropose => begin(work, meta_propose(port.clone(), frame, connection.sender.clone())),
+            Kind::ReadIndex => {
+                poll_or_queue(work, handle_read_index(port.clone(), frame, connection.sender.clone()))
+            }
+            Kind::MetaPropose => {
+                poll_or_queue(work, handle_meta_propose(port.clone(), frame, connection.sender.clone()))
+            }
             Kind::PeerControl => {
                 let from = connection.peer.identity.node;
-                begin(work, peer_control(port.clone(), from, frame, connection.sender.clone()));
+                poll_or_queue(
+                    work,
+                    handle_peer_control(port.clone(), from, frame, connection.sender.clone()),
+                );
             }
             kind => tracing::debug!(?kind, "unexpected frame ignored"),
         }
@@ -226,9 +238,9 @@ fn take_batch(
         for read in reads.extract_if(.., |read| matches!(read.read, Read::Channels(_))) {
             let group = group.clone();
             let answering = dkc_platform::task::spawn(async move { group.answer_inquiry(read).await });
-            begin(work, async move { drop(answering.await) });
+            poll_or_queue(work, async move { drop(answering.await) });
         }
-        begin(work, async move { group.read(reads).await });
+        poll_or_queue(work, async move { group.read(reads).await });
     }
 }
 
@@ -237,7 +249,7 @@ fn take_batch(
 ///
 /// The poll ignores Tokio's cooperative budget. With an exhausted budget, even a queue with room returns
 /// `Pending`, and a later frame could overtake an earlier one.
-fn begin(work: &mut FuturesUnordered<Work>, future: impl Future<Output = ()> + Send + 'static) {
+fn poll_or_queue(work: &mut FuturesUnordered<Work>, future: impl Future<Output = ()> + Send + 'static) {
     let mut future: Work = Box::pin(future);
     let mut context = std::task::Context::from_waker(std::task::Waker::noop());
     let first = pin!(tokio::task::unconstrained(future.as_mut())).poll(&mut context);
@@ -253,7 +265,7 @@ fn send(sender: &Sender, kind: Kind, frame_id: u64, group: GroupId, body: &[u8])
     }
 }
 
-fn certify(port: &NodePort, frame: Frame, connection: &Connection) {
+fn handle_certify(port: &NodePort, frame: Frame, connection: &Connection) {
     let meta = port.meta.state();
     let certified = if meta.node(port.meta.node()).is_some_and(|node| node.stays()) {
         port.certificates.certify_connected(connection, &frame.body)
@@ -268,10 +280,10 @@ fn certify(port: &NodePort, frame: Frame, connection: &Connection) {
     send(&connection.sender, Kind::CertifyAnswer, frame.id, frame.group, &certified.encode());
 }
 
-async fn raft(port: Arc<NodePort>, frame: Frame, sender: Sender) {
+async fn handle_raft(port: Arc<NodePort>, frame: Frame, sender: Sender) {
     let group = match port.replicas.get(frame.group) {
         Some(group) => Some(group),
-        None => not_open(&port, &frame, &sender).await,
+        None => handle_unopened_group(&port, &frame, &sender).await,
     };
     let Some(group) = group else { return };
     let accepts =
@@ -300,7 +312,7 @@ async fn raft(port: Arc<NodePort>, frame: Frame, sender: Sender) {
 /// - The first replica of a split's child may request votes before the other replicas exist. If the group
 ///   opens during the wait, this function returns it, and the caller answers the request.
 /// - Other messages get no reply, as if this server were down.
-async fn not_open(port: &NodePort, frame: &Frame, sender: &Sender) -> Option<Arc<Group>> {
+async fn handle_unopened_group(port: &NodePort, frame: &Frame, sender: &Sender) -> Option<Arc<Group>> {
     if !matches!(frame.kind, Kind::RaftAppend | Kind::RaftVote) {
         return None;
     }
@@ -314,7 +326,7 @@ async fn not_open(port: &NodePort, frame: &Frame, sender: &Sender) -> Option<Arc
     None
 }
 
-async fn ring_watch(port: Arc<NodePort>, frame: Frame, sender: Sender) {
+async fn handle_ring_watch(port: Arc<NodePort>, frame: Frame, sender: Sender) {
     let newer_than = match wire::decode_ring_watch(frame.body) {
         Ok(version) => version,
         Err(error) => return sender.close(&error.to_string()),
@@ -331,7 +343,7 @@ async fn ring_watch(port: Arc<NodePort>, frame: Frame, sender: Sender) {
     }
 }
 
-async fn feed(port: Arc<NodePort>, peer: Peer, frame: Frame, sender: Sender) {
+async fn handle_feed(port: Arc<NodePort>, peer: Peer, frame: Frame, sender: Sender) {
     let reply = match unpack(&frame.body, "request for the change feed") {
         Ok(request) => port.standby.serve_peer(&peer, request).await,
         Err(bad) => FeedReply::Refused(bad.to_string()),
@@ -339,7 +351,7 @@ async fn feed(port: Arc<NodePort>, peer: Peer, frame: Frame, sender: Sender) {
     send(&sender, Kind::PeerAnswer, frame.id, frame.group, &pack(&reply));
 }
 
-async fn read_index(port: Arc<NodePort>, frame: Frame, sender: Sender) {
+async fn handle_read_index(port: Arc<NodePort>, frame: Frame, sender: Sender) {
     let index = match port.replicas.get(frame.group) {
         Some(group) => group.read_index().await,
         None => None,
@@ -347,12 +359,12 @@ async fn read_index(port: Arc<NodePort>, frame: Frame, sender: Sender) {
     send(&sender, Kind::PeerAnswer, frame.id, frame.group, &wire::encode_read_index(index));
 }
 
-async fn meta_propose(port: Arc<NodePort>, frame: Frame, sender: Sender) {
+async fn handle_meta_propose(port: Arc<NodePort>, frame: Frame, sender: Sender) {
     let answer = port.meta.answer_forwarded(&frame.body).await;
     send(&sender, Kind::PeerAnswer, frame.id, frame.group, &answer);
 }
 
-async fn peer_control(port: Arc<NodePort>, from: NodeUuid, frame: Frame, sender: Sender) {
+async fn handle_peer_control(port: Arc<NodePort>, from: NodeUuid, frame: Frame, sender: Sender) {
     let answer = (port.peer_control)(from, frame.body).await;
     // Id 0 marks a notification (`Client::notify`), which gets no reply.
     if frame.id == 0 {
@@ -372,7 +384,7 @@ mod tests {
         let mut work = FuturesUnordered::new();
         for message in 0..MESSAGES {
             let sender = sender.clone();
-            begin(&mut work, async move { sender.send(message).await.expect("the queue is open") });
+            poll_or_queue(&mut work, async move { sender.send(message).await.expect("the queue is open") });
         }
         let queued: Vec<usize> = std::iter::from_fn(|| queue.try_recv().ok()).collect();
         assert!(queued.is_sorted() && queued.len() == MESSAGES, "{} are queued: {queued:?}", queued.len());

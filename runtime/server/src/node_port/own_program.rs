@@ -61,14 +61,18 @@ impl OwnProgram {
         }
         let view =
             self.view().await.inspect_err(|error| tracing::warn!(%error, "cannot read own file")).ok()?;
-        let file = if view.digest == digest { File::open(OWN_PROGRAM).ok()? } else { self.earlier(digest)? };
+        let file = if view.digest == digest {
+            File::open(OWN_PROGRAM).ok()?
+        } else {
+            self.open_earlier_program(digest)?
+        };
         tracing::info!(%token, "program fetched");
         Some(Download { bytes: file.metadata().ok()?.len(), file })
     }
 
     /// Opens an earlier executable that the host keeps. Only the start of `digest`, which names the
     /// directory, is compared here. The downloading script verifies the whole digest.
-    fn earlier(&self, digest: &str) -> Option<File> {
+    fn open_earlier_program(&self, digest: &str) -> Option<File> {
         let is_digest =
             digest.len() == 2 * Sha256::output_size() && digest.bytes().all(|item| item.is_ascii_hexdigit());
         let name = digest.get(..DIRECTORY_DIGITS).filter(|_| is_digest)?;

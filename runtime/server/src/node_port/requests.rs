@@ -89,7 +89,7 @@ fn check_namespace(peer: &Peer, replicas: &Replicas, command: &Command) -> Resul
 
 /// Registers the key of each `Get` in `commands` with the tablet, which then tells the slave on this
 /// connection to drop the key from its cache when it changes.
-fn track(group: &Group, connection: &Connection, commands: &[Command]) {
+fn track_read_keys(group: &Group, connection: &Connection, commands: &[Command]) {
     let keys = commands.iter().filter_map(|command| match command {
         Command::Read(Read::Get { key }) => Some(key.fingerprint()),
         _ => None,
@@ -98,7 +98,7 @@ fn track(group: &Group, connection: &Connection, commands: &[Command]) {
 }
 
 /// Returns the deadline of a request, which is the sender's `timeout_ms` from now, but at most `TIMEOUT_MAX`.
-fn end_after(timeout_ms: u32) -> Instant {
+fn request_deadline(timeout_ms: u32) -> Instant {
     Instant::now() + Duration::from_millis(u64::from(timeout_ms)).min(TIMEOUT_MAX)
 }
 
@@ -162,10 +162,10 @@ impl Requests {
             Err(answer) => return ReplySender::connection(sender, frame.id, id).send(answer),
         };
         if are_tracked {
-            track(&group, connection, &commands);
+            track_read_keys(&group, connection, &commands);
         }
         self.reads.fetch_add(commands.len() as u64, Ordering::Relaxed);
-        let until = end_after(timeout_ms);
+        let until = request_deadline(timeout_ms);
         let responds = ReplySender::together(sender, frame.id, id, commands.len());
         let taken = commands.into_iter().zip(responds).filter_map(|(command, respond)| match command {
             Command::Read(read) => Some(QueuedRead { read, epoch, reply_is_bounded: true, until, respond }),
@@ -206,7 +206,7 @@ impl Requests {
             }
         }
         self.writes.fetch_add(items.len() as u64, Ordering::Relaxed);
-        let (until, responds) = (end_after(timeout_ms), responds(items.len()));
+        let (until, responds) = (request_deadline(timeout_ms), responds(items.len()));
         let queued = |(item, respond)| QueuedWrite { item, epoch, until, reply_is_bounded: false, respond };
         if let Some(group) = group {
             group.write_run(items.into_iter().zip(responds).map(queued));
@@ -252,9 +252,9 @@ impl Requests {
             }
         };
         if request.is_tracked {
-            track(&group, connection, std::slice::from_ref(&request.command));
+            track_read_keys(&group, connection, std::slice::from_ref(&request.command));
         }
-        let until = end_after(request.timeout_ms);
+        let until = request_deadline(request.timeout_ms);
         let Command::Read(read) = request.command else {
             respond.send(Answer::Refused("only reads may go to any replica".into()));
             return None;
@@ -287,9 +287,9 @@ impl Requests {
             Err(answer) => return respond.send(answer),
         };
         if request.is_tracked {
-            track(&group, connection, std::slice::from_ref(&request.command));
+            track_read_keys(&group, connection, std::slice::from_ref(&request.command));
         }
-        let until = end_after(request.timeout_ms);
+        let until = request_deadline(request.timeout_ms);
         match request.command {
             Command::Read(read) => {
                 self.reads.fetch_add(1, Ordering::Relaxed);

@@ -256,7 +256,7 @@ impl Standby {
                 Order::Promote => self.store_promotion(router, number).await?,
                 order => Tablets::order(router.clone(), pack(&(number, order))).await?,
             }
-            outcome_of(router, number).await
+            wait_for_outcome(router, number).await
         };
         match tokio::time::timeout(OUTCOME_MAX, outcome).await {
             Ok(Ok(outcome)) => outcome.map_or_else(FeedReply::Refused, |()| FeedReply::Done),
@@ -282,7 +282,7 @@ fn stored_number(state: &StandbyState) -> Option<u64> {
 }
 
 /// Waits until the driver has recorded the outcome of an order. The caller limits the time.
-async fn outcome_of(router: &Router, number: u64) -> Result<Result<(), String>, String> {
+async fn wait_for_outcome(router: &Router, number: u64) -> Result<Result<(), String>, String> {
     loop {
         let state = Tablets::state(router.clone()).await?;
         match Note::from_state(&state)?.outcome {
@@ -304,7 +304,7 @@ async fn cancel_promotion(router: &Router) -> Result<Result<(), String>, String>
         Some((_, Order::ForcePromote)) => true,
         Some((number, Order::Promote)) => {
             Tablets::order(router.clone(), Terms::CANCELLED.order(number)).await?;
-            outcome_of(router, number).await?.is_ok()
+            wait_for_outcome(router, number).await?.is_ok()
         }
         _ => false,
     };

@@ -24,7 +24,7 @@ const SEGMENT_BYTES: usize = if cfg!(feature = "simulation") { 2 * 1024 } else {
 const SEGMENTS_AT_ONCE: usize = 8;
 /// A longer string is staged and applied in parts of this size, so that no write holds all of it.
 const STRING_PART_BYTES: usize = 1024 * 1024;
-/// A batch with more [`work`] is long. Applying this much takes some tens of milliseconds.
+/// A batch with more work ([`estimate_work`]) is long. Applying this much takes some tens of milliseconds.
 const SHORT_WORK_MAX: u64 = 2_000;
 /// This many bytes count as much work as one key or element.
 const WORK_BYTES: usize = 1024;
@@ -35,7 +35,7 @@ pub struct Queue {
     pub id: u64,
     pub segments: u32,
     pub regions: Regions,
-    /// The sum of the [`work`] of the changes.
+    /// The sum of [`estimate_work`] over the changes.
     work: u64,
 }
 
@@ -75,7 +75,7 @@ pub fn segments(changes: Vec<Change>) -> Vec<Vec<Change>> {
 }
 
 /// Estimates the work of applying a change, as a number of keys or elements.
-fn work(change: &Change) -> u64 {
+fn estimate_work(change: &Change) -> u64 {
     let of_element =
         |element: &Element| if let Element::RemoveRange(_, count) = element { *count } else { 1 };
     let count = match change {
@@ -134,7 +134,7 @@ impl Queue {
 
     pub async fn push(&mut self, tablets: &Tablets, changes: Vec<Change>) -> Result<(), String> {
         changes.iter().for_each(|change| self.regions.add(slots_of(change)));
-        self.work += changes.iter().map(work).sum::<u64>();
+        self.work += changes.iter().map(estimate_work).sum::<u64>();
         let mut staging = Vec::new();
         for segment in segments(flushes_first(changes)) {
             let key = segment_key(self.id, self.segments);

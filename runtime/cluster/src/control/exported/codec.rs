@@ -38,26 +38,26 @@ impl ExportedContent {
         let mut field_expiries = Vec::new();
         let content = match self {
             ExportedContent::String(value) => Content::String(bytes(value)?),
-            ExportedContent::List(all) => Content::List(each(all, bytes)?),
+            ExportedContent::List(all) => Content::List(try_map(all, bytes)?),
             ExportedContent::Hash(all) => {
-                Content::Hash(each(all, |(field, value)| Ok((bytes(field)?, bytes(value)?)))?)
+                Content::Hash(try_map(all, |(field, value)| Ok((bytes(field)?, bytes(value)?)))?)
             }
-            ExportedContent::ExpiringHash(all) => Content::Hash(each(all, |(field, value, at_ms)| {
+            ExportedContent::ExpiringHash(all) => Content::Hash(try_map(all, |(field, value, at_ms)| {
                 let field = bytes(field)?;
                 field_expiries.extend(at_ms.map(|at_ms| (field.clone(), at_ms)));
                 Ok((field, bytes(value)?))
             })?),
-            ExportedContent::Set(all) => Content::Set(each(all, bytes)?),
+            ExportedContent::Set(all) => Content::Set(try_map(all, bytes)?),
             ExportedContent::SortedSet(all) => {
-                Content::SortedSet(each(all, |(member, text)| Ok((score(text)?, bytes(member)?)))?)
+                Content::SortedSet(try_map(all, |(member, text)| Ok((score(text)?, bytes(member)?)))?)
             }
-            ExportedContent::Stream(all) => Content::Stream(each(all, |part| part.spelled(bytes))?),
+            ExportedContent::Stream(all) => Content::Stream(try_map(all, |part| part.spelled(bytes))?),
         };
         Ok(ValuePart { content, field_expiries })
     }
 }
 
-fn each<T, U>(all: &[T], decode: impl FnMut(&T) -> Result<U, String>) -> Result<Vec<U>, String> {
+fn try_map<T, U>(all: &[T], decode: impl FnMut(&T) -> Result<U, String>) -> Result<Vec<U>, String> {
     all.iter().map(decode).collect()
 }
 

@@ -140,7 +140,7 @@ fn part_bytes(part: &StreamPart<Blob>) -> usize {
     4 * ELEMENT_REST_BYTES + part.texts().into_iter().map(blob_bytes).sum::<usize>()
 }
 
-fn pieces<T>(
+fn split_by_size<T>(
     all: Vec<T>,
     bytes_max: usize,
     bytes_of: impl Fn(&T) -> usize,
@@ -184,19 +184,21 @@ impl ExportedRecord {
     pub fn in_pieces(self, bytes_max: usize) -> Vec<ExportedRecord> {
         let contents = match self.content {
             ExportedContent::String(_) => return vec![self],
-            ExportedContent::List(all) => pieces(all, bytes_max, blob_bytes, ExportedContent::List),
-            ExportedContent::Set(all) => pieces(all, bytes_max, blob_bytes, ExportedContent::Set),
-            ExportedContent::ExpiringHash(all) => pieces(
+            ExportedContent::List(all) => split_by_size(all, bytes_max, blob_bytes, ExportedContent::List),
+            ExportedContent::Set(all) => split_by_size(all, bytes_max, blob_bytes, ExportedContent::Set),
+            ExportedContent::ExpiringHash(all) => split_by_size(
                 all,
                 bytes_max,
                 |field| expiring_bytes(&self.key, field),
                 ExportedContent::ExpiringHash,
             ),
-            ExportedContent::Hash(all) => pieces(all, bytes_max, pair_bytes, ExportedContent::Hash),
+            ExportedContent::Hash(all) => split_by_size(all, bytes_max, pair_bytes, ExportedContent::Hash),
             ExportedContent::SortedSet(all) => {
-                pieces(all, bytes_max, scored_bytes, ExportedContent::SortedSet)
+                split_by_size(all, bytes_max, scored_bytes, ExportedContent::SortedSet)
             }
-            ExportedContent::Stream(all) => pieces(all, bytes_max, part_bytes, ExportedContent::Stream),
+            ExportedContent::Stream(all) => {
+                split_by_size(all, bytes_max, part_bytes, ExportedContent::Stream)
+            }
         };
         let ExportedRecord { key, flags, expires_at_ms, continues, recache, .. } = self;
         let record = |(place, content)| ExportedRecord {

@@ -67,9 +67,9 @@ pub async fn answer(
     }
     group.hibernation.wake();
     match kind {
-        Kind::RaftAppend => append(group, body, accepts).await,
-        Kind::RaftVote => vote(group, body, was_hibernating).await,
-        Kind::RaftTransfer => transfer(group, body, accepts).await,
+        Kind::RaftAppend => handle_append(group, body, accepts).await,
+        Kind::RaftVote => handle_vote(group, body, was_hibernating).await,
+        Kind::RaftTransfer => handle_transfer(group, body, accepts).await,
         other => Err(ReceiveError::Stopped(format!("not a message for a group: {other:?}"))),
     }
 }
@@ -77,7 +77,7 @@ pub async fn answer(
 /// Handles an append request. A node that is short of disk space accepts no data and applies nothing. It
 /// still acknowledges heartbeats, and the blank first entry of a new leader together with a few writes that
 /// were under way. A cluster whose disks are all full can therefore be read after an election too.
-async fn append(group: &Group, body: Bytes, accepts: AcceptPolicy) -> Result<Bytes, ReceiveError> {
+async fn handle_append(group: &Group, body: Bytes, accepts: AcceptPolicy) -> Result<Bytes, ReceiveError> {
     let mut request = codec::decode_append(body)?;
     // A deposed leader of release 0.2.0 or earlier can send a later term's commit, and this node would apply
     // entries that were overwritten. Such a commit is ignored.
@@ -110,7 +110,7 @@ async fn append(group: &Group, body: Bytes, accepts: AcceptPolicy) -> Result<Byt
 /// A replica that was hibernating does not answer the pre-vote that woke it, because it cannot know yet
 /// whether the leader is alive. The candidate has either just started or lost the leader. The leader receives
 /// the request too, and sends a heartbeat if it is up. Otherwise this node's own election timer soon fires.
-async fn vote(group: &Group, body: Bytes, was_hibernating: bool) -> Result<Bytes, ReceiveError> {
+async fn handle_vote(group: &Group, body: Bytes, was_hibernating: bool) -> Result<Bytes, ReceiveError> {
     let (mut request, is_pre_vote) = codec::decode_vote_request(body)?;
     if is_pre_vote && was_hibernating {
         return Err(ReceiveError::Hibernated);
@@ -160,7 +160,7 @@ async fn vote_before(group: &Group, term: u64) -> Result<Option<Vote>, ReceiveEr
 
 /// Handles a leadership transfer. A node that is about to stop or is short of disk space refuses, because it
 /// would have to transfer the leadership again.
-async fn transfer(group: &Group, body: Bytes, accepts: AcceptPolicy) -> Result<Bytes, ReceiveError> {
+async fn handle_transfer(group: &Group, body: Bytes, accepts: AcceptPolicy) -> Result<Bytes, ReceiveError> {
     let request = codec::decode_transfer(body)?;
     let answer = if !accepts.leadership {
         let expected: Option<LogId> = request.last_log_id().copied();
