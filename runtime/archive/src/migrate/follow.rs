@@ -362,7 +362,8 @@ impl Follower {
                 || preceding_read(operation).is_none()
                 || matches!(expiry, Some(Value::Integer(0..)));
             let was_due = is_deletion
-                && matches!(expiry, Some(Value::Integer(at_ms @ 0..)) if (at_ms as u64) < now_ms() + EXPIRY_MARGIN_MS);
+                && matches!(expiry, Some(Value::Integer(at_ms @ 0..))
+                    if (at_ms as u64) < now_ms() + EXPIRY_MARGIN_MS);
             if !was_due && matches!(answer, Some(Value::Integer(1..))) {
                 self.last_write = Instant::now();
             }

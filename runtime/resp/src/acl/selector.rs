@@ -232,6 +232,7 @@ impl Selector {
 }
 
 /// Redis commands that dkc does not have. Rules that name them are accepted and have no effect.
-const UNSUPPORTED_COMMANDS: &str = "acl|load asking bgrewriteaof bgsave cluster config|rewrite debug failover lolwut \
+const UNSUPPORTED_COMMANDS: &str = "acl|load asking bgrewriteaof bgsave cluster config|rewrite debug \
+    failover lolwut \
     memory|doctor memory|purge memory|stats migrate module pfdebug pfselftest psync readonly readwrite \
     replconf replicaof save script|debug shutdown slaveof sync";
