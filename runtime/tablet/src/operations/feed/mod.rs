@@ -36,21 +36,26 @@ use crate::head::marks::{BY_CONSUMER, ELEMENT, FIELD_TIME, REVERSED};
 use crate::stop::{ActResult, EarlyExit};
 use crate::view::View;
 
-const KINDS: [(Kind, CollectionKind); 5] = [
-    (Kind::List, CollectionKind::List),
-    (Kind::Hash, CollectionKind::Hash),
-    (Kind::Set, CollectionKind::Set),
-    (Kind::SortedSet, CollectionKind::SortedSet),
-    (Kind::Stream, CollectionKind::Stream),
-];
-
 /// Returns `None` for a paged string.
 fn feed_kind(kind: CollectionKind) -> Option<Kind> {
-    KINDS.into_iter().find_map(|(feed, stored)| (stored == kind).then_some(feed))
+    match kind {
+        CollectionKind::List => Some(Kind::List),
+        CollectionKind::Hash => Some(Kind::Hash),
+        CollectionKind::Set => Some(Kind::Set),
+        CollectionKind::SortedSet => Some(Kind::SortedSet),
+        CollectionKind::Stream => Some(Kind::Stream),
+        CollectionKind::PagedString => None,
+    }
 }
 
 fn stored_kind(kind: Kind) -> CollectionKind {
-    KINDS[kind as usize].1
+    match kind {
+        Kind::List => CollectionKind::List,
+        Kind::Hash => CollectionKind::Hash,
+        Kind::Set => CollectionKind::Set,
+        Kind::SortedSet => CollectionKind::SortedSet,
+        Kind::Stream => CollectionKind::Stream,
+    }
 }
 
 fn attributes_of(record: &dkc_kv::Record) -> Attributes {
@@ -85,7 +90,7 @@ impl<R: Rows> View<'_, R> {
             (Kind::SortedSet, ELEMENT, Some(score)) => {
                 Some(Element::Scored(copy(name), Score(score_of(score))))
             }
-            _ => None,
+            (Kind::List | Kind::Hash | Kind::Set | Kind::SortedSet, _, _) => None,
         })
     }
 }

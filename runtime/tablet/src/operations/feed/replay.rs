@@ -325,7 +325,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             (Kind::Set, Element::Remove(member)) => drop(self.remove_element(open, member)?),
             (Kind::SortedSet, Element::Scored(member, score)) => self.put_member(open, member, score.0)?,
             (Kind::SortedSet, Element::Remove(member)) => drop(self.remove_member(open, member)?),
-            _ => return Ok(false),
+            (Kind::List | Kind::Hash | Kind::Set | Kind::SortedSet | Kind::Stream, _) => return Ok(false),
         }
         Ok(true)
     }
