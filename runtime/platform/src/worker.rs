@@ -37,27 +37,23 @@ struct Progress {
 
 /// The workers of one node.
 #[derive(Default)]
-pub struct Workers(Mutex<BTreeMap<&'static str, Arc<Mutex<Progress>>>>);
+pub struct Workers(Mutex<BTreeMap<String, Arc<Mutex<Progress>>>>);
 
 impl Workers {
     /// Starts a worker in `tasks`. It replaces the status of an earlier worker with this name.
     pub fn spawn(
         &self,
         tasks: &mut JoinSet<()>,
-        name: &'static str,
+        name: &str,
         work: impl Future<Output = ()> + Send + 'static,
     ) {
         tasks.spawn(of_this_node(self.register(name, work)));
     }
 
     /// Returns a worker that the caller must poll, for workers that share a task.
-    pub fn register<F: Future>(
-        &self,
-        name: &'static str,
-        work: F,
-    ) -> impl Future<Output = F::Output> + use<F> {
+    pub fn register<F: Future>(&self, name: &str, work: F) -> impl Future<Output = F::Output> + use<F> {
         let progress = Arc::<Mutex<Progress>>::default();
-        self.0.lock().insert(name, progress.clone());
+        self.0.lock().insert(name.to_owned(), progress.clone());
         CURRENT.scope(progress, work)
     }
 

@@ -93,6 +93,8 @@ use dkc_cluster::control::ServerLink;
 use dkc_cluster::ring::RingMap;
 use dkc_kv::{Command, Reply};
 use dkc_net::{Alpn, Peers, PushReceiver, Target, Tls};
+use dkc_platform::task;
+use dkc_platform::worker::Workers;
 use in_flight::InFlightCommand;
 use parking_lot::{Mutex, RwLock};
 pub use placement::Placement;
@@ -248,6 +250,12 @@ impl Router {
 
     /// Creates a router and starts its background tasks. It must be called inside a Tokio runtime.
     pub fn new(options: RouterOptions) -> Router {
+        Router::with_workers(options, &Workers::default())
+    }
+
+    /// Like [`Router::new`], but lists the background tasks in `workers`.
+    #[doc(hidden)]
+    pub fn with_workers(options: RouterOptions, workers: &Workers) -> Router {
         let ring_version = Arc::new(AtomicU64::new(0));
         let identity = options.tls.identity();
         let (node_id, version) = (options.node_id, ring_version.clone());
@@ -278,10 +286,10 @@ impl Router {
         if let Some(ring) = options.ring {
             shared.set_ring(ring);
         }
-        let mut tasks = vec![dkc_platform::task::spawn(retry::run(shared.clone()))];
+        let mut tasks = vec![task::spawn(workers.register("request-retries", retry::run(shared.clone())))];
         if options.is_following {
-            tasks.push(dkc_platform::task::spawn(watch::follow(shared.clone())));
-            tasks.push(dkc_platform::task::spawn(watch::keep_connected(shared.clone())));
+            tasks.push(task::spawn(workers.register("ring-watch", watch::follow(shared.clone()))));
+            tasks.push(task::spawn(workers.register("server-links", watch::keep_connected(shared.clone()))));
         }
         Router { shared, _tasks: Arc::new(Tasks(tasks)) }
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dkc_platform::worker;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -55,9 +56,9 @@ pub(super) async fn run(shared: Arc<Shared>) {
     loop {
         let retries = &shared.retries;
         match retries.next_due() {
-            None => retries.work.notified().await,
+            None => worker::idle(retries.work.notified()).await,
             Some(due) => tokio::select! {
-                () = tokio::time::sleep_until(due) => {}
+                () = worker::idle(tokio::time::sleep_until(due)) => {}
                 () = retries.work.notified() => {}
             },
         }

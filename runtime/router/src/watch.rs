@@ -10,6 +10,7 @@ use std::time::Duration;
 use dkc_base::ids::{GroupId, RingVersion};
 use dkc_cluster::wire::{Kind, decode_ring, decode_ring_difference, encode_ring_watch};
 use dkc_net::{Client, Link, NetError, Target};
+use dkc_platform::worker;
 use tokio::time::Instant;
 
 use crate::Shared;
@@ -44,7 +45,7 @@ pub(super) async fn keep_connected(shared: Arc<Shared>) {
             }
             view.connect();
         }
-        tokio::time::sleep(CONNECT_INTERVAL).await;
+        worker::sleep(CONNECT_INTERVAL).await;
     }
 }
 
@@ -58,7 +59,7 @@ pub(super) async fn follow(shared: Arc<Shared>) {
         let targets = shared.ring_sources();
         if targets.is_empty() {
             set_ring_error(&shared, "no server is configured");
-            tokio::time::sleep(PAUSE).await;
+            worker::sleep(PAUSE).await;
             continue;
         }
         // Prefer a skipped server that has connected in the meantime. For a distant slave, every connection
@@ -79,12 +80,13 @@ pub(super) async fn follow(shared: Arc<Shared>) {
         };
         if let Err(error) = async { follow_one(&shared, &link, client?).await }.await {
             set_ring_error(&shared, &error.to_string());
-            tokio::time::sleep(PAUSE).await;
+            worker::sleep(PAUSE).await;
         }
     }
 }
 
 fn set_ring_error(shared: &Shared, reason: &str) {
+    worker::record_error(reason);
     *shared.ring_error.lock() = reason.to_owned();
 }
 
@@ -99,7 +101,7 @@ async fn follow_one(shared: &Shared, link: &Link, client: Client) -> Result<(), 
             shared.view().map(|view| view.ring.clone()).filter(|_| !std::mem::take(&mut wants_full_map));
         let body = encode_ring_watch(known.as_ref().map_or(RingVersion(0), |known| known.version));
         let sent_at = Instant::now();
-        let pending = client.request(Kind::RingWatch, GroupId::META, &body, WATCH_MAX);
+        let pending = worker::idle(client.request(Kind::RingWatch, GroupId::META, &body, WATCH_MAX));
         tokio::pin!(pending);
         let answer = tokio::select! {
             answer = &mut pending => answer,
@@ -130,7 +132,7 @@ async fn follow_one(shared: &Shared, link: &Link, client: Client) -> Result<(), 
             Err(error) => return Err(error),
         };
         if !is_newer && sent_at.elapsed() < PAUSE {
-            tokio::time::sleep(PAUSE).await;
+            worker::sleep(PAUSE).await;
         }
         if !shared.ring_sources().contains(target) {
             return Ok(());

@@ -7,6 +7,7 @@ use std::time::Instant;
 use dkc_cluster::config;
 use dkc_cluster::config::Pair;
 use dkc_net::Tls;
+use dkc_platform::worker::Workers;
 use dkc_router::Router;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
@@ -39,6 +40,7 @@ pub(super) struct SharedResources {
     pub sources: Arc<Sources>,
     pub own: Arc<RecentWrites>,
     pub started: Instant,
+    pub workers: Workers,
 }
 
 /// An open pair.

@@ -43,7 +43,7 @@ impl Handler for Slave {
                 ControlRequest::History { .. } => {
                     ControlReply::refusal("only the control socket has the history")
                 }
-                ControlRequest::Workers => ControlReply::Workers(self.workers.statuses()),
+                ControlRequest::Workers => ControlReply::Workers(self.shared.workers.statuses()),
                 ControlRequest::Metrics => ControlReply::Text(self.metrics()),
                 ControlRequest::Activity => ControlReply::Activity(self.pairs.activity(self.id)),
                 ControlRequest::Console { namespace, id, may_open, input, keep_ms } => {

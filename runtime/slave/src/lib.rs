@@ -192,7 +192,6 @@ pub(crate) struct Slave {
     /// The state of the connection to the partner cluster, for `status`. `None` until the slave has a
     /// certificate for a partner.
     pub partner: parking_lot::Mutex<Option<PartnerLink>>,
-    pub workers: Workers,
 }
 
 impl Slave {
@@ -205,7 +204,8 @@ impl Slave {
     ) -> Result<Slave, SlaveError> {
         let identity = Identity { cluster: config.cluster_id, role: NodeRole::Slave, node: config.node_uuid };
         let tls = Tls::load(directory, identity)?;
-        let router = start_router(directory, &config, tls.clone(), own.clone());
+        let workers = Workers::default();
+        let router = start_router(directory, &config, tls.clone(), own.clone(), &workers);
         let traffic = Arc::new(Traffic::default());
         let memory = Memory::new(config.parameters.slave_memory_bytes as usize);
         let limits = Limits::from_parameters(&config.parameters);
@@ -221,6 +221,7 @@ impl Slave {
             sources: Arc::default(),
             own,
             started: Instant::now(),
+            workers,
         });
         let directory = directory.to_owned();
         let certificates = Certificates::new(tls, directory.clone());
@@ -231,7 +232,6 @@ impl Slave {
             id,
             pairs: Pairs::new(shared.clone()),
             consoles: console::Consoles::default(),
-            workers: Workers::default(),
             router,
             granted: granted_namespaces(&certificates).into(),
             certificates,
@@ -339,7 +339,7 @@ async fn start(directory: &Path, config: NodeConfig) -> Result<RunningSlave, Sla
     let (mut tasks, tls) = (JoinSet::new(), Some(slave.certificates.tls().clone()));
     let metrics =
         metrics_port::serve_with(slave.in_use.subscribe(), |all| all.slave_metrics_port, slave.clone(), tls);
-    let workers = &slave.workers;
+    let workers = &slave.shared.workers;
     workers.spawn(&mut tasks, "certificates", slave.certificates.clone().keep(signer(slave.clone())));
     workers.spawn(&mut tasks, "saved-ring", saved_ring::keep_saving(slave.clone()));
     workers.spawn(&mut tasks, "metrics-port", metrics);
@@ -353,9 +353,15 @@ async fn start(directory: &Path, config: NodeConfig) -> Result<RunningSlave, Sla
 }
 
 /// Creates the router, which starts from the saved ring map and servers.
-fn start_router(directory: &Path, config: &NodeConfig, tls: Arc<Tls>, own: Arc<RecentWrites>) -> Router {
+fn start_router(
+    directory: &Path,
+    config: &NodeConfig,
+    tls: Arc<Tls>,
+    own: Arc<RecentWrites>,
+    workers: &Workers,
+) -> Router {
     let saved = SavedRing::load(directory, config);
-    let router = Router::new(RouterOptions {
+    let options = RouterOptions {
         tls,
         alpn: Alpn::Slave,
         node_id: NodeId(0),
@@ -364,7 +370,8 @@ fn start_router(directory: &Path, config: &NodeConfig, tls: Arc<Tls>, own: Arc<R
         deadline: Duration::from_millis(config.parameters.request_deadline_ms),
         is_following: true,
         cache: Some(own),
-    });
+    };
+    let router = Router::with_workers(options, workers);
     router.set_moved(&config.moved);
     router
 }

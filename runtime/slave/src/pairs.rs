@@ -133,6 +133,7 @@ impl Pairs {
                 None => {
                     let (endpoint, run) =
                         endpoints::open(pair, Databases::for_pair(pair, wanted), socket, &self.shared);
+                    let run = self.shared.workers.register(&format!("listener {}", pair.listen), run);
                     let ready = ready.clone();
                     state.tasks.spawn(async move {
                         ready.await;

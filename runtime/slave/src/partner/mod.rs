@@ -104,7 +104,7 @@ impl Follower {
         let mut tasks = JoinSet::new();
         let certificates = Certificates::new(tls, self.directory.clone());
         let renewing = certificates.keep(Signer::Servers(Box::new(signers)));
-        self.slave.workers.spawn(&mut tasks, "partner-certificates", renewing);
+        self.slave.shared.workers.spawn(&mut tasks, "partner-certificates", renewing);
         let partner = Partner { saved, router, reached_at: Instant::now(), _tasks: tasks };
         partner.set_forwarding(&self.slave.router);
         self.partner = Some(partner);
