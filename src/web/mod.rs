@@ -84,8 +84,9 @@ impl<'s> Site<'s> {
     /// Serves requests until Ctrl-C, then waits for the jobs to stop.
     pub async fn serve(&self, listener: TcpListener) {
         let mut connections = FuturesUnordered::new();
+        let mut acceptor = accept::Acceptor::new("web port", accept::PAUSE);
         loop {
-            let accepting = accept::next("web port", accept::PAUSE, || listener.accept());
+            let accepting = acceptor.next(|| listener.accept());
             tokio::select! {
                 () = self.session.interrupt.pressed(1) => break,
                 Some(_) = connections.next() => {}

@@ -132,8 +132,9 @@ fn ask(socket: &Path, question: &Question) -> Option<String> {
 
 /// Runs in the main process and answers the helpers of one login, until the future is dropped.
 pub async fn serve(listener: tokio::net::UnixListener, login: Arc<Login>) {
+    let mut acceptor = accept::Acceptor::new("askpass socket", accept::PAUSE);
     loop {
-        let (stream, _) = accept::next("askpass socket", accept::PAUSE, || listener.accept()).await;
+        let (stream, _) = acceptor.next(|| listener.accept()).await;
         tokio::spawn(serve_one(stream, login.clone()));
     }
 }

@@ -107,8 +107,9 @@ impl Listener {
         F: Future<Output = ()> + Send + 'static,
     {
         let (handshakes, downloads) = (Handshakes::default(), Downloads::default());
+        let mut acceptor = accept::Acceptor::new("node port", accept::PAUSE);
         loop {
-            let (stream, address) = accept::next("node port", accept::PAUSE, || self.socket.accept()).await;
+            let (stream, address) = acceptor.next(|| self.socket.accept()).await;
             let (place, eviction) = handshakes.begin(address.ip(), self.members.contains(address.ip()));
             let (tls, slots, members) = (self.tls.clone(), self.slots.clone(), self.members.clone());
             let handshake = Handshake { tls, slots, members };

@@ -63,9 +63,10 @@ pub fn open(path: &Path) -> Result<UnixListener, ControlError> {
 /// Accepts connections and answers their requests until the task is dropped.
 pub async fn serve(listener: UnixListener, handler: Arc<dyn Handler>) {
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let mut acceptor = accept::Acceptor::new("control socket", accept::PAUSE);
     loop {
         let Ok(permit) = permits.clone().acquire_owned().await else { return };
-        let (stream, _) = accept::next("control socket", accept::PAUSE, || listener.accept()).await;
+        let (stream, _) = acceptor.next(|| listener.accept()).await;
         let handler = handler.clone();
         tokio::spawn(async move {
             if let Err(error) = serve_connection(stream, &*handler).await {

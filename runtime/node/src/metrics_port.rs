@@ -94,8 +94,9 @@ async fn serve_at(settings: Option<Settings>, responder: &Arc<Responder>) {
     let listener = bind(address).await;
     tracing::info!(%address, is_protected = token.is_some(), "serving metrics");
     let (waiting, mut connections) = (Handshakes::default(), JoinSet::new());
+    let mut acceptor = accept::Acceptor::new("metrics port", PAUSE);
     loop {
-        let (stream, peer) = accept::next("metrics port", PAUSE, || listener.accept()).await;
+        let (stream, peer) = acceptor.next(|| listener.accept()).await;
         while connections.try_join_next().is_some() {}
         let (place, eviction) = waiting.begin_stranger(peer.ip(), WAITING_MAX);
         let responder = responder.clone();

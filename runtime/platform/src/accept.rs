@@ -3,23 +3,41 @@
 use std::io;
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use crate::worker;
 
 /// The usual pause after a failed `accept`, so that the loop does not spin when file descriptors run out.
 pub const PAUSE: Duration = Duration::from_millis(100);
 
-/// Calls `accept` until it returns a connection. After a failure, it logs `listener` and waits for `pause`.
-/// Dropping the future loses no connection.
-pub async fn next<T, F>(listener: &str, pause: Duration, mut accept: impl FnMut() -> F) -> T
-where
-    F: Future<Output = io::Result<T>>,
-{
-    loop {
-        match worker::idle(accept()).await {
-            Ok(connection) => return connection,
-            Err(error) => worker::failed!(warn, %error, "{listener} accept failed"),
+/// Retries the failed `accept` calls of one listener.
+pub struct Acceptor {
+    listener: &'static str,
+    pause: Duration,
+    paused_until: Option<Instant>,
+}
+
+impl Acceptor {
+    /// After each failure, the acceptor logs the name `listener` and waits for `pause`.
+    pub fn new(listener: &'static str, pause: Duration) -> Acceptor {
+        Acceptor { listener, pause, paused_until: None }
+    }
+
+    /// Calls `accept` until it returns a connection. Dropping the future loses no connection, and the next
+    /// call continues an unfinished pause.
+    pub async fn next<T, F: Future<Output = io::Result<T>>>(&mut self, mut accept: impl FnMut() -> F) -> T {
+        let listener = self.listener;
+        loop {
+            if let Some(until) = self.paused_until {
+                tokio::time::sleep_until(until).await;
+                self.paused_until = None;
+            }
+            match worker::idle(accept()).await {
+                Ok(connection) => return connection,
+                Err(error) => worker::failed!(warn, %error, "{listener} accept failed"),
+            }
+            self.paused_until = Some(Instant::now() + self.pause);
         }
-        tokio::time::sleep(pause).await;
     }
 }
 
@@ -32,9 +50,19 @@ mod tests {
     async fn failed_accept_is_recorded_and_retried() {
         let workers = Workers::default();
         let mut outcomes = [Err(io::Error::other("no descriptors")), Ok(7)].into_iter();
-        let accepting = next("test port", PAUSE, || std::future::ready(outcomes.next().unwrap()));
+        let mut acceptor = Acceptor::new("test port", PAUSE);
+        let accepting = acceptor.next(|| std::future::ready(outcomes.next().unwrap()));
         assert_eq!(workers.register("port", accepting).await, 7);
         let error = workers.statuses().remove(0).last_error;
         assert_eq!(error.as_deref(), Some("test port accept failed: no descriptors"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn pause_continues_after_a_cancelled_call() {
+        let (mut acceptor, started) = (Acceptor::new("test port", PAUSE), Instant::now());
+        let failing = acceptor.next(|| std::future::ready(Err::<(), _>(io::Error::other("no descriptors"))));
+        assert!(tokio::time::timeout(PAUSE / 2, failing).await.is_err());
+        acceptor.next(|| std::future::ready(Ok(()))).await;
+        assert!(started.elapsed() >= PAUSE);
     }
 }

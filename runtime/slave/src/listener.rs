@@ -70,12 +70,13 @@ impl<P: Protocol> Listener<P> {
     /// that the address is released. It closes idle connections, and gives busy ones `STOP_MAX` to finish.
     pub async fn run(self, mut stop: watch::Receiver<bool>) {
         let (mut connections, is_ending) = (JoinSet::new(), Arc::new(AtomicBool::new(false)));
+        let mut acceptor = accept::Acceptor::new("client", accept::PAUSE);
         loop {
             tokio::select! {
                 biased;
                 () = until_stopped(&mut stop) => break,
                 Some(_) = connections.join_next() => {}
-                accepted = accept::next("client", accept::PAUSE, || self.socket.accept()) => {
+                accepted = acceptor.next(|| self.socket.accept()) => {
                     let noted = Arc::new(WaitState::new(is_ending.clone()));
                     let task = connections.spawn(self.connection(accepted, noted.clone()));
                     self.service.timeouts.watch(noted, task);
