@@ -43,10 +43,7 @@ impl ImportLimits {
 
     /// Returns why a server would refuse the record, as a phrase that can follow the word "keys".
     pub fn refusal(&self, record: &ExportedRecord) -> Option<String> {
-        self.describe_refusal(
-            record,
-            record.content.decode().ok().and_then(|part| part.content.check().err()),
-        )
+        self.describe_refusal(record, record.content.broken_rule())
     }
 
     fn describe_refusal(&self, record: &ExportedRecord, invalid: Option<InvalidContent>) -> Option<String> {
@@ -126,5 +123,23 @@ impl Converter {
             )
         };
         self.left_out.iter().map(line).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overlong_member_is_refused_beside_a_bad_score_or_bad_base64() {
+        let limits = ImportLimits { database: None, value_max_bytes: usize::MAX, now_ms: 0 };
+        let long = || Blob::Text("m".repeat(KEY_MAX_BYTES + 1));
+        for content in [
+            ExportedContent::SortedSet(vec![(long(), "bad".into())]),
+            ExportedContent::Set(vec![Blob::Base64("!".into()), long()]),
+        ] {
+            let record = ExportedRecord::new(Blob::from_bytes(b"key"), content, Attributes::default(), false);
+            assert!(limits.refusal(&record).unwrap().contains("field or member"));
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dkc_kv::Score;
-use dkc_kv::model::ValuePart;
+use dkc_kv::model::{InvalidContent, ValuePart};
 use dkc_kv::operation::Content;
 
 use super::{Blob, ExportedContent};
@@ -35,6 +35,20 @@ impl ExportedContent {
 
     /// Decodes a value. It fails for invalid base64 and for an invalid score.
     pub fn decode(&self) -> Result<ValuePart, String> {
+        self.decode_with(bytes, score)
+    }
+
+    /// Returns the rule of [`Content::check`] that the value breaks, even if other parts cannot be decoded.
+    pub fn broken_rule(&self) -> Option<InvalidContent> {
+        let part = self.decode_with(|blob| Ok(bytes(blob).unwrap_or_default()), |_| Ok(Score(0.0)));
+        part.ok()?.content.check().err()
+    }
+
+    fn decode_with(
+        &self,
+        bytes: fn(&Blob) -> Result<Bytes, String>,
+        score: fn(&str) -> Result<Score, String>,
+    ) -> Result<ValuePart, String> {
         let mut field_expiries = Vec::new();
         let content = match self {
             ExportedContent::String(value) => Content::String(bytes(value)?),
