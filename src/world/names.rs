@@ -5,11 +5,12 @@
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dkc_base::ids::HostAddress;
 use dkc_inventory::edit::{self, Change, EditOutcome, ModifyHost};
 use dkc_inventory::model::{DEFAULT_USER, Inventory};
+use dkc_platform::retry::Retry;
 
 use super::ssh_options::MASTER_LIMIT;
 use super::{Host, Script};
@@ -105,13 +106,12 @@ fn effective_settings(config: &str, name: &HostAddress) -> Option<String> {
     let mut ssh = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().ok()?;
     // Both texts are far smaller than a pipe's buffer, so neither process waits for the other.
     let _ = ssh.stdin.take().map(|mut input| input.write_all(config.as_bytes()));
-    let until = Instant::now() + MASTER_LIMIT;
+    let mut retry = Retry::within(MASTER_LIMIT, POLL_INTERVAL);
     while matches!(ssh.try_wait(), Ok(None)) {
-        if Instant::now() >= until {
+        if !retry.pause_blocking() {
             let _ = (ssh.kill(), ssh.wait());
             return None;
         }
-        std::thread::sleep(POLL_INTERVAL);
     }
     Some(String::from_utf8_lossy(&ssh.wait_with_output().ok()?.stdout).into_owned())
 }

@@ -15,6 +15,7 @@ use dkc_inventory::observed::ServiceManager;
 use dkc_inventory::plan::{HostAction, Plan, Step};
 use dkc_inventory::render;
 use dkc_inventory::ring_facts::leaderless;
+use dkc_platform::retry::Retry;
 
 use super::super::journal::JournalError;
 use super::feed_wait::wait_for_consumers;
@@ -391,7 +392,7 @@ impl HostStep<'_> {
     /// read at its next start. It fails if a running daemon does not answer, because that daemon keeps its
     /// old settings.
     pub(super) async fn read_again(&self, dir: &str, request: &ControlRequest) -> Result<(), StepError> {
-        let until = tokio::time::Instant::now() + ANSWER_LIMIT;
+        let mut retry = Retry::within(ANSWER_LIMIT, POLL_INTERVAL);
         loop {
             let answer = match self.host.control(dir).await {
                 Ok(mut control) => control.ask(request, ANSWER_LIMIT).await,
@@ -406,10 +407,9 @@ impl HostStep<'_> {
                 return Ok(());
             }
             // Retry for a while, because the daemon may have only just started.
-            if tokio::time::Instant::now() >= until {
+            if !retry.pause().await {
                 return Err(error.into());
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use dkc_base::ids::NodeId;
 use dkc_cluster::meta::{InitialMember, MetaCommand, MetaReply, first_nodes};
 use dkc_cluster::ring::{RingMap, voters_of_meta};
+use dkc_platform::retry::Retry;
 use dkc_raft::Transport;
 use tokio::time::Instant;
 
@@ -51,11 +52,12 @@ impl Bootstrapper {
     /// Bootstraps the cluster if it has no ring map yet, then waits until the tablets have leaders.
     pub async fn found(&self) -> Result<(), BootstrapError> {
         let until = Instant::now() + BOOTSTRAP_MAX;
+        let mut retry = Retry::within(BOOTSTRAP_MAX, POLL_INTERVAL);
         if self.meta.state().ring().is_none() {
-            self.begin_meta(&self.first_voters()?, until).await?;
+            self.begin_meta(&self.first_voters()?, &mut retry).await?;
             self.make_ring(&self.bootstrap_command(), until).await?;
         }
-        self.wait_for_tablets(until).await
+        self.wait_for_tablets(&mut retry).await
     }
 
     fn initial_members(&self) -> Vec<InitialMember> {
@@ -84,15 +86,17 @@ impl Bootstrapper {
 
     /// Initialises the meta group here if this server is one of `voters`, and otherwise asks the first voter
     /// that answers to do so. Repeats this until the group has a leader, and fails if it still has none at
-    /// `until`.
-    async fn begin_meta(&self, voters: &[NodeId], until: Instant) -> Result<(), BootstrapError> {
+    /// the limit of `retry`.
+    async fn begin_meta(&self, voters: &[NodeId], retry: &mut Retry) -> Result<(), BootstrapError> {
         while self.meta.group().leader().is_none() {
             if voters.contains(&self.local.id()) {
                 self.begin_meta_here(voters).await?;
             } else {
                 self.ask_voter_to_begin(voters).await;
             }
-            self.pause(until, || "the meta group has no leader".into()).await?;
+            if !retry.pause().await {
+                return Err(BootstrapError::Slow { missing: "the meta group has no leader".into() });
+            }
         }
         Ok(())
     }
@@ -128,7 +132,7 @@ impl Bootstrapper {
         }
     }
 
-    async fn wait_for_tablets(&self, until: Instant) -> Result<(), BootstrapError> {
+    async fn wait_for_tablets(&self, retry: &mut Retry) -> Result<(), BootstrapError> {
         loop {
             let state = self.meta.state();
             let missing = match state.ring() {
@@ -142,7 +146,9 @@ impl Bootstrapper {
                     tablets => format!("tablets without a leader: {tablets:?}"),
                 },
             };
-            self.pause(until, || missing.clone()).await?;
+            if !retry.pause().await {
+                return Err(BootstrapError::Slow { missing });
+            }
         }
     }
 
@@ -151,13 +157,5 @@ impl Bootstrapper {
             self.replicas.get(tablet.group()).is_some_and(|group| group.leader().is_none())
         };
         ring.tablets.iter().map(|place| place.tablet).filter(is_leaderless).map(|tablet| tablet.0).collect()
-    }
-
-    async fn pause(&self, until: Instant, missing: impl Fn() -> String) -> Result<(), BootstrapError> {
-        if Instant::now() >= until {
-            return Err(BootstrapError::Slow { missing: missing() });
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-        Ok(())
     }
 }
