@@ -52,7 +52,7 @@ pub enum Silence {
 }
 
 /// The facts that a host reports about itself and the nodes on it.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct HostFacts {
     /// The output of `uname -m`.
     pub architecture: String,
@@ -191,7 +191,7 @@ pub struct Exposure {
 }
 
 /// The service manager of a host's nodes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServiceManager {
     /// The system's systemd. Units are installed in `/etc/systemd/system`, through `sudo -n` or as root.
     SystemdSystem,
@@ -200,6 +200,7 @@ pub enum ServiceManager {
     /// No usable systemd: `dkcd supervise`, which the user's crontab restarts after a reboot.
     Cron,
     /// Neither systemd nor cron is usable. `dkcd supervise` runs the node until the next reboot.
+    #[default]
     Supervise,
 }
 

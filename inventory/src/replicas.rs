@@ -9,7 +9,7 @@ use dkc_cluster::control::{Comparison, ServerStatus, StoppedReplica};
 use crate::ring_facts::RingFacts;
 
 /// The health of one tablet's replicas, which are identified by their servers' member numbers.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TabletReplicas {
     /// The tablet's id.
     pub tablet: TabletId,
@@ -40,14 +40,7 @@ impl TabletReplicas {
     /// Collects the servers' reports on a tablet. Returns `None` if the ring has no such tablet.
     pub fn of(ring: &RingFacts<'_>, tablet: TabletId) -> Option<TabletReplicas> {
         let place = ring.view.ring.place_of(tablet)?;
-        let mut found = TabletReplicas {
-            tablet,
-            leader: None,
-            running: Vec::new(),
-            stopped: Vec::new(),
-            silent: Vec::new(),
-            difference: None,
-        };
+        let mut found = TabletReplicas { tablet, ..TabletReplicas::default() };
         let (mut term, mut latest) = (0, None::<&Comparison>);
         for node in place.replicas() {
             let Some(number) = number_of(ring, node) else { continue };

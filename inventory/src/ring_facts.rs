@@ -71,7 +71,7 @@ pub struct RebalanceEstimate {
 }
 
 /// The progress of a merge, which moves replicas between servers after a membership change.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct MergeProgress {
     /// The number of tablets whose new replicas have caught up. Once the merge is completing, it counts only
     /// tablets whose voters have changed.
@@ -338,14 +338,10 @@ impl<'a> RingFacts<'a> {
         let merge = self.view.merge.as_ref()?;
         let transfers: Vec<_> = self.statuses.iter().flat_map(|status| &status.transfers).collect();
         let mut progress = MergeProgress {
-            tablets_done: 0,
             tablets: merge.moves.len(),
-            bytes_done: 0,
-            bytes: 0,
             bytes_per_s: transfers.iter().map(|transfer| transfer.bytes_per_s).sum(),
-            seconds_left: None,
             is_completing: merge.is_completing(),
-            moving: Vec::new(),
+            ..MergeProgress::default()
         };
         let reached = if merge.is_completing() { MoveState::Done } else { MoveState::CaughtUp };
         for one in &merge.moves {

@@ -16,7 +16,7 @@ const SAFE_WITH_ONLY_CLUSTER: &str = "upgrade, shrink, detach, standby create, b
 const CLUSTER_CREATING_COMMANDS: &str = "launch cluster, register cluster";
 
 /// A line whose options have dkc's own names.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Outline {
     /// The commands from the verb down.
     pub commands: Vec<&'static Command>,
@@ -48,18 +48,8 @@ impl Outline {
 
     /// Reads the words as the arguments of the last of `commands`.
     pub fn below(commands: Vec<&'static Command>, rest: Words, context: &Context) -> Outline {
-        let mut outline = Outline {
-            named: commands.len(),
-            commands,
-            kind: None,
-            is_plural: false,
-            options: Vec::new(),
-            unknown: Vec::new(),
-            bare: Vec::new(),
-            program: Vec::new(),
-            awaited: None,
-            rest: rest.clone(),
-        };
+        let mut outline =
+            Outline { named: commands.len(), commands, rest: rest.clone(), ..Outline::default() };
         let takes_program = outline.command().get_positionals().any(Arg::is_last_set);
         let is_target = |word: &String| {
             !context

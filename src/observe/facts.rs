@@ -245,38 +245,7 @@ impl NodeLines {
 }
 
 pub fn empty_facts() -> HostFacts {
-    HostFacts {
-        architecture: String::new(),
-        kernel: String::new(),
-        libc: "unknown".into(),
-        machine_id: None,
-        user: String::new(),
-        root: String::new(),
-        root_has_marker: false,
-        root_is_foreign: false,
-        root_is_writable: false,
-        root_exposure: None,
-        runtime_exposure: None,
-        disk_free_bytes: 0,
-        clock_offset_ms: 0,
-        clock_doubt_ms: 0,
-        service: ServiceManager::Supervise,
-        user_sandbox: None,
-        login_user_only: None,
-        inodes_free: None,
-        first_unprivileged_port: None,
-        lacks_linger: false,
-        has_selinux: false,
-        root_is_noexec: false,
-        obstacles: Default::default(),
-        leftovers: Vec::new(),
-        programs: Default::default(),
-        program_versions: Default::default(),
-        listening: Default::default(),
-        other_nodes: Default::default(),
-        nodes: BTreeMap::new(),
-        reaches: BTreeMap::new(),
-    }
+    HostFacts { libc: "unknown".into(), ..HostFacts::default() }
 }
 
 fn parse_service_manager(word: &str) -> ServiceManager {

@@ -4,7 +4,7 @@ use dkc_cluster::control::{HEAT_RANGES, HotSlot, PastEvent, SAMPLE_S, Sample};
 use serde::Serialize;
 
 /// A cluster's history in equal time steps, as shown by `status --since`, `top` and the web page.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct ClusterHistory {
     /// The cluster's name.
     pub cluster: String,
@@ -41,16 +41,7 @@ impl ClusterHistory {
         let step_s = since_s.div_ceil(steps).max(1).next_multiple_of(SAMPLE_S);
         let first = (now_s - since_s) / step_s;
         let heat = (first..=now_s / step_s).map(|_| vec![0; HEAT_RANGES]).collect();
-        ClusterHistory {
-            cluster,
-            from_s: first * step_s,
-            step_s,
-            nodes: Vec::new(),
-            heat,
-            hottest: None,
-            events: Vec::new(),
-            missing: Vec::new(),
-        }
+        ClusterHistory { cluster, from_s: first * step_s, step_s, heat, ..ClusterHistory::default() }
     }
 
     /// Returns the index of the step that contains `at_s`, or `None` if that time is outside the history.

@@ -32,7 +32,7 @@ const BLOCKS_SUFFIX: &str = ".blocks";
 const KEPT_SUFFIX: &str = ".kept";
 
 /// A chunk's entry in the manifest.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Chunk {
     pub file: String,
     pub tablet: TabletId,
@@ -167,17 +167,7 @@ impl ChunkWriter {
         let sealed = EncryptingWriter::to(recipients, sum).map_err(failed())?;
         let out = zstd::Encoder::new(sealed, COMPRESSION_LEVEL).map_err(failed())?;
         let (namespace, file) = (namespace.clone(), name);
-        let chunk = Chunk {
-            file,
-            tablet,
-            namespace,
-            records: 0,
-            keys: 0,
-            expiring: 0,
-            bytes: 0,
-            sha256: String::new(),
-            kept: None,
-        };
+        let chunk = Chunk { file, tablet, namespace, ..Chunk::default() };
         let mut writer = ChunkWriter { path, out, chunk, blocks: Blocks::default(), text_bytes: 0 };
         writer.lines(&lines::header_line(cluster, &writer.chunk.namespace))?;
         Ok(writer)

@@ -136,13 +136,16 @@ pub struct LinkState {
     pub is_removed: bool,
 }
 
+#[derive(Default)]
 enum State {
+    #[default]
     Idle,
     /// A connection attempt is running. The receiver wakes when the attempt has ended.
     Connecting(watch::Receiver<()>),
     Connected(Client, Instant),
 }
 
+#[derive(Default)]
 struct Inner {
     state: State,
     error: Option<NetError>,
@@ -165,14 +168,7 @@ pub struct Link {
 
 impl Link {
     fn new(shared: Arc<Shared>, target: Target) -> Link {
-        let inner = Inner {
-            state: State::Idle,
-            error: None,
-            failures: 0,
-            not_before: None,
-            is_closed: false,
-            wire_version: None,
-        };
+        let inner = Inner::default();
         Link {
             shared,
             target,

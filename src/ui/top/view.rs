@@ -31,8 +31,9 @@ pub enum Key {
 }
 
 /// The list that is shown in the middle of the screen.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Pane {
+    #[default]
     Servers,
     Tablets,
     Slaves,
@@ -49,7 +50,7 @@ pub enum Subject<'a> {
 }
 
 /// The navigation state of `top`.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct View {
     pub pane: Pane,
     pub row: usize,
@@ -65,16 +66,7 @@ pub struct View {
 
 impl View {
     pub fn new(interval: Duration) -> View {
-        View {
-            pane: Pane::Servers,
-            row: 0,
-            is_open: false,
-            is_help: false,
-            is_past: false,
-            is_activity: false,
-            is_paused: false,
-            interval: interval.clamp(INTERVAL_MIN, INTERVAL_MAX),
-        }
+        View { interval: interval.clamp(INTERVAL_MIN, INTERVAL_MAX), ..View::default() }
     }
 
     pub fn is_open(&self) -> bool {

@@ -27,6 +27,7 @@ pub struct RedisCommands {
 }
 
 /// The stream that is being exported.
+#[derive(Default)]
 struct Stream {
     key: Vec<u8>,
     /// The records that are not written yet.
@@ -52,13 +53,7 @@ impl RedisCommands {
             return Ok(out);
         };
         let key = record.key.to_bytes()?;
-        let stream = self.stream.get_or_insert_with(|| Stream {
-            key,
-            held: Vec::new(),
-            bytes: 0,
-            entries: Vec::new(),
-            missing: BTreeSet::new(),
-        });
+        let stream = self.stream.get_or_insert_with(|| Stream { key, ..Stream::default() });
         for part in parts {
             match part {
                 StreamPart::Entry { id, .. } => stream.entries.push(*id),
