@@ -406,6 +406,35 @@ pub fn node_dir(root: &str, node: &NodeName) -> String {
     format!("{}/{node}", root.trim_end_matches('/'))
 }
 
+impl Server {
+    /// Returns an initial member of a cluster that has not been deployed yet.
+    pub(crate) fn new(
+        number: MemberNo,
+        node_id: NodeId,
+        node_uuid: NodeUuid,
+        address: NodeAddress,
+    ) -> Server {
+        Server {
+            number,
+            node_id,
+            node_uuid,
+            address,
+            has_moved: false,
+            is_founder: true,
+            joins: Vec::new(),
+            deployed: None,
+        }
+    }
+}
+
+impl Slave {
+    /// Returns a slave without pairs that has not been deployed yet.
+    #[doc(hidden)]
+    pub fn new(cluster: ClusterName, host: Option<HostAddress>, node_uuid: NodeUuid) -> Slave {
+        Slave { cluster, host, node_uuid, pairs: Vec::new(), deployed: None }
+    }
+}
+
 impl Cluster {
     /// Returns the number for the next member. Removed members' numbers are skipped, because their
     /// directories may still exist.

@@ -87,13 +87,10 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 fn with_placeholder_slave(inventory: &Inventory, node: &NodeName, host: Option<HostAddress>) -> Inventory {
     let mut temporary = inventory.clone();
     if let NodeName::Slave(cluster, id) = node {
-        temporary.slaves.entry(*id).or_insert_with(|| Slave {
-            cluster: cluster.clone(),
-            host,
-            node_uuid: NodeUuid(uuid::Uuid::nil()),
-            pairs: Vec::new(),
-            deployed: None,
-        });
+        temporary
+            .slaves
+            .entry(*id)
+            .or_insert_with(|| Slave::new(cluster.clone(), host, NodeUuid(uuid::Uuid::nil())));
     }
     temporary
 }

@@ -68,13 +68,7 @@ async fn leave_other_cluster(
     if !RingFacts::of(&inventory, &observed, name).is_some_and(|ring| ring.holds_nothing(number)) {
         return Ok(false);
     }
-    let wanted = MemberChanges {
-        cluster: name.clone(),
-        joining: Vec::new(),
-        leave: vec![number],
-        is_detached: false,
-        allow_no_tolerance: false,
-    };
+    let wanted = MemberChanges::new(name.clone(), Vec::new(), vec![number], false);
     change_members::run(session, "attach", wanted, &HowArgs { stage: false, allow_no_tolerance: false })
         .await?;
     Ok(true)

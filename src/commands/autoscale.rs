@@ -392,13 +392,12 @@ fn change_for_decision(
         // The scaler decides to grow or replace only if a spare exists.
         (Decision::Wait(_) | Decision::Grow { .. } | Decision::Replace { .. }, _) => return None,
     };
-    let wanted = MemberChanges {
-        cluster: cluster.clone(),
-        joining: joining.cloned().into_iter().collect(),
-        leave: leave.into_iter().collect(),
-        is_detached: false,
-        allow_no_tolerance: false,
-    };
+    let wanted = MemberChanges::new(
+        cluster.clone(),
+        joining.cloned().into_iter().collect(),
+        leave.into_iter().collect(),
+        false,
+    );
     Some((verb, line, wanted))
 }
 

@@ -30,6 +30,17 @@ pub struct MemberChanges {
     pub allow_no_tolerance: bool,
 }
 
+impl MemberChanges {
+    pub fn new(
+        cluster: ClusterName,
+        joining: Vec<NodeAddress>,
+        leave: Vec<MemberNo>,
+        allow_no_tolerance: bool,
+    ) -> Self {
+        MemberChanges { cluster, joining, leave, is_detached: false, allow_no_tolerance }
+    }
+}
+
 /// A plan and its inputs.
 pub struct PreparedChange {
     pub plan: Plan,

@@ -27,11 +27,8 @@ pub struct Args {
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let wanted = MemberChanges {
-        cluster: args.of.name,
-        joining: Vec::new(),
-        leave: args.no,
         is_detached: true,
-        allow_no_tolerance: args.allow_no_tolerance,
+        ..MemberChanges::new(args.of.name, Vec::new(), args.no, args.allow_no_tolerance)
     };
     let options = HowArgs { stage: false, allow_no_tolerance: args.allow_no_tolerance };
     change_members::run(session, "detach", wanted, &options).await

@@ -38,12 +38,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     if joining.is_empty() {
         return Err(CommandError::usage("grow: no server is given").next("grow HOST:PORT"));
     }
-    let wanted = MemberChanges {
-        cluster: session.cluster_name(args.of.name.as_ref())?,
-        joining,
-        leave: Vec::new(),
-        is_detached: false,
-        allow_no_tolerance: args.how.allow_no_tolerance,
-    };
+    let cluster = session.cluster_name(args.of.name.as_ref())?;
+    let wanted = MemberChanges::new(cluster, joining, Vec::new(), args.how.allow_no_tolerance);
     change_members::run(session, "grow", wanted, &args.how).await
 }

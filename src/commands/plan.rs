@@ -107,13 +107,7 @@ fn load_staged(session: &Session, target: &TargetArgs) -> Result<(ClusterName, S
 }
 
 fn member_changes(cluster: &ClusterName, staged: &StagedChange, allow_no_tolerance: bool) -> MemberChanges {
-    MemberChanges {
-        cluster: cluster.clone(),
-        joining: staged.come.clone(),
-        leave: staged.leave.clone(),
-        is_detached: false,
-        allow_no_tolerance,
-    }
+    MemberChanges::new(cluster.clone(), staged.come.clone(), staged.leave.clone(), allow_no_tolerance)
 }
 
 async fn show(session: &mut Session, target: &TargetArgs) -> Result<(), CommandError> {

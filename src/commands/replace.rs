@@ -34,12 +34,6 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let cluster = session.cluster_name(args.of.name.as_ref())?;
     plan::check_replacement(&session.inventory()?, &cluster, args.no, &args.address)
         .map_err(operation::refused("replace"))?;
-    let wanted = MemberChanges {
-        cluster,
-        joining: vec![args.address],
-        leave: vec![args.no],
-        is_detached: false,
-        allow_no_tolerance: args.how.allow_no_tolerance,
-    };
+    let wanted = MemberChanges::new(cluster, vec![args.address], vec![args.no], args.how.allow_no_tolerance);
     change_members::run(session, "replace", wanted, &args.how).await
 }

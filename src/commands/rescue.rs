@@ -57,13 +57,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         holder: holder(),
     };
     let rescue = plan::rescue(&inventory, &observed, &request).map_err(operation::refused("rescue"))?;
-    let wanted = MemberChanges {
-        cluster: cluster.clone(),
-        joining: rescue.address.iter().cloned().collect(),
-        leave: vec![args.no],
-        is_detached: false,
-        allow_no_tolerance: args.allow_no_tolerance,
-    };
+    let joining = rescue.address.iter().cloned().collect();
+    let wanted = MemberChanges::new(cluster.clone(), joining, vec![args.no], args.allow_no_tolerance);
     let mut prepared = change_members::prepare(session, "rescue", &wanted).await?;
     if !prepared.plan.is_empty() {
         let impact = &mut prepared.plan.impact;

@@ -27,12 +27,6 @@ pub struct Args {
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let wanted = MemberChanges {
-        cluster: args.of.name,
-        joining: Vec::new(),
-        leave: args.no,
-        is_detached: false,
-        allow_no_tolerance: args.how.allow_no_tolerance,
-    };
+    let wanted = MemberChanges::new(args.of.name, Vec::new(), args.no, args.how.allow_no_tolerance);
     change_members::run(session, "shrink", wanted, &args.how).await
 }

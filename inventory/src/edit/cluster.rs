@@ -117,15 +117,8 @@ pub fn register_cluster(
 }
 
 fn initial_members(addresses: &[NodeAddress], fresh: UuidSource<'_>) -> Vec<Server> {
-    let initial_member = |(index, address): (usize, &NodeAddress)| Server {
-        number: MemberNo(index as u32),
-        node_id: NodeId(index as u64 + 1),
-        node_uuid: NodeUuid(fresh()),
-        address: address.clone(),
-        has_moved: false,
-        is_founder: true,
-        joins: Vec::new(),
-        deployed: None,
+    let initial_member = |(index, address): (usize, &NodeAddress)| {
+        Server::new(MemberNo(index as u32), NodeId(index as u64 + 1), NodeUuid(fresh()), address.clone())
     };
     addresses.iter().enumerate().map(initial_member).collect()
 }

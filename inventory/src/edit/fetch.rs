@@ -230,14 +230,9 @@ fn has_served(node: &FetchedNode<'_>) -> bool {
 /// Builds the entry of a member that is known only from other nodes, because its own host was not queried.
 fn server_from_entry(entry: &ServerEntry, initial_members: &BTreeSet<NodeId>) -> Server {
     Server {
-        number: entry.number,
-        node_id: entry.node_id,
-        node_uuid: entry.node_uuid,
-        address: entry.address.clone(),
-        has_moved: false,
         is_founder: initial_members.contains(&entry.node_id),
-        joins: Vec::new(),
         deployed: Some(DEPLOYED_UNSEEN.into()),
+        ..Server::new(entry.number, entry.node_id, entry.node_uuid, entry.address.clone())
     }
 }
 

@@ -43,16 +43,12 @@ pub fn recover_cluster(
     cluster.id = ClusterId(fresh());
     cluster.founded = false;
     for (address, index) in addresses.into_iter().zip(0..) {
-        cluster.servers.push(Server {
-            number: dkc_base::ids::MemberNo(first.0 + index),
-            node_id: NodeId(cluster.next_node_id.0 + u64::from(index)),
-            node_uuid: NodeUuid(fresh()),
+        cluster.servers.push(Server::new(
+            dkc_base::ids::MemberNo(first.0 + index),
+            NodeId(cluster.next_node_id.0 + u64::from(index)),
+            NodeUuid(fresh()),
             address,
-            has_moved: false,
-            is_founder: true,
-            joins: Vec::new(),
-            deployed: None,
-        });
+        ));
     }
     cluster.next_node_id = NodeId(cluster.next_node_id.0 + cluster.servers.len() as u64);
     Ok(EditOutcome::from(inventory, after, lines))

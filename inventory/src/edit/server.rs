@@ -43,14 +43,9 @@ pub fn add_members(
 
 fn new_server(cluster: &Cluster, address: &NodeAddress, joins: Vec<NodeId>, fresh: UuidSource<'_>) -> Server {
     Server {
-        number: cluster.next_number(),
-        node_id: cluster.next_node_id,
-        node_uuid: NodeUuid(fresh()),
-        address: address.clone(),
-        has_moved: false,
         is_founder: false,
         joins,
-        deployed: None,
+        ..Server::new(cluster.next_number(), cluster.next_node_id, NodeUuid(fresh()), address.clone())
     }
 }
 

@@ -51,13 +51,7 @@ pub fn register_slave(
         return Ok(EditOutcome::from(inventory, inventory.clone(), lines));
     }
     let mut after = inventory.clone();
-    let slave = Slave {
-        cluster: request.cluster.clone(),
-        host: request.host.clone(),
-        node_uuid: NodeUuid(fresh()),
-        pairs: Vec::new(),
-        deployed: None,
-    };
+    let slave = Slave::new(request.cluster.clone(), request.host.clone(), NodeUuid(fresh()));
     after.slaves.insert(id, slave);
     let place = request.host.as_ref().map_or("this machine".into(), |host| format!("host {host}"));
     Ok(EditOutcome::from(inventory, after, vec![format!("slave {id}: registered on {place}")]))

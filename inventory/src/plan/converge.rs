@@ -34,7 +34,7 @@ use super::start::{is_kept, port_refusals, start_action};
 use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, nodes_with_facts};
 use super::{
     ClusterAction, Danger, DeployRequest, HostAction, Lock, MembersRequest, MembershipChange, Operation,
-    Plan, PlanRefusals, Program, RecordedFact, Refusal, Selection,
+    Plan, PlanRefusals, Program, RecordedFact, Refusal,
 };
 use crate::generation::Generation;
 use crate::model::{Inventory, NodeName, Server};
@@ -187,14 +187,8 @@ impl Stages<'_> {
     }
 
     fn add_slaves(&mut self, inventory: &Inventory, nodes: &[NodeName]) -> Result<(), PlanRefusals> {
-        let deploy = DeployRequest {
-            operation: self.request.operation.clone(),
-            selection: Selection::default(),
-            program: self.request.program.clone(),
-            authorities: self.request.authorities.clone(),
-            config_only: false,
-            past: Vec::new(),
-        };
+        let request = &self.request;
+        let deploy = DeployRequest::to_install(&request.operation, &request.program, &request.authorities);
         let mut refusals = Vec::new();
         let observed_nodes = nodes_with_facts(inventory, &self.observed, nodes, &mut refusals);
         let authorities = Authorities::new(inventory, &deploy.authorities, &observed_nodes);

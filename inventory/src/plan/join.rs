@@ -35,15 +35,8 @@ pub struct JoinRequest {
 /// `None` for a server's configuration.
 pub fn inventory_of(config: &NodeConfig) -> Option<(Inventory, NodeName)> {
     let Role::Slave(role) = &config.role else { return None };
-    let server = |entry: &dkc_cluster::config::ServerEntry| Server {
-        number: entry.number,
-        node_id: entry.node_id,
-        node_uuid: entry.node_uuid,
-        address: entry.address.clone(),
-        has_moved: false,
-        is_founder: true,
-        joins: Vec::new(),
-        deployed: None,
+    let server = |entry: &dkc_cluster::config::ServerEntry| {
+        Server::new(entry.number, entry.node_id, entry.node_uuid, entry.address.clone())
     };
     let cluster = Cluster {
         id: config.cluster_id,
@@ -56,13 +49,8 @@ pub fn inventory_of(config: &NodeConfig) -> Option<(Inventory, NodeName)> {
         parameters: Default::default(),
         founded: true,
     };
-    let slave = Slave {
-        cluster: config.cluster.clone(),
-        host: None,
-        node_uuid: config.node_uuid,
-        pairs: role.pairs.clone(),
-        deployed: None,
-    };
+    let slave =
+        Slave { pairs: role.pairs.clone(), ..Slave::new(config.cluster.clone(), None, config.node_uuid) };
     let inventory = Inventory {
         clusters: [(config.cluster.clone(), cluster)].into(),
         slaves: [(role.id, slave)].into(),

@@ -203,13 +203,9 @@ impl Plan {
 
 fn deploy_request(request: &RecoverRequest) -> DeployRequest {
     DeployRequest {
-        operation: request.operation.clone(),
         selection: Selection { clusters: vec![request.cluster.clone()], ..Selection::default() },
-        program: request.program.clone(),
         // The old authority must not sign any further certificate.
-        authorities: BTreeMap::new(),
-        config_only: false,
-        past: Vec::new(),
+        ..DeployRequest::to_install(&request.operation, &request.program, &BTreeMap::new())
     }
 }
 

@@ -215,13 +215,10 @@ fn match_slaves(
                 pair.password_sha256 = Some(new_password(id, &pair.listen));
             }
         }
-        let slave = inventory.slaves.entry(id).or_insert_with(|| Slave {
-            cluster: spec.cluster.clone(),
-            host: Some(host.clone()),
-            node_uuid: NodeUuid(fresh()),
-            pairs: Vec::new(),
-            deployed: None,
-        });
+        let slave = inventory
+            .slaves
+            .entry(id)
+            .or_insert_with(|| Slave::new(spec.cluster.clone(), Some(host.clone()), NodeUuid(fresh())));
         // The order of pairs has no meaning, so another order is no change.
         if pairs.len() != slave.pairs.len() || !slave.pairs.iter().all(|pair| pairs.contains(pair)) {
             slave.pairs = pairs;

@@ -196,6 +196,15 @@ pub struct RouterOptions {
     pub cache: Option<Arc<dyn CachedReads>>,
 }
 
+impl RouterOptions {
+    /// Returns the options of a slave that has no saved ring map and no cache.
+    #[doc(hidden)]
+    pub fn for_slave(tls: Arc<Tls>, servers: Vec<ServerEntry>, deadline: Duration) -> RouterOptions {
+        let (alpn, node_id) = (Alpn::Slave, NodeId(0));
+        RouterOptions { tls, alpn, node_id, servers, ring: None, deadline, is_following: true, cache: None }
+    }
+}
+
 /// The state that the router's tasks and all commands in flight share.
 pub(crate) struct Shared {
     peers: Peers,

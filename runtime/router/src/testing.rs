@@ -17,7 +17,7 @@ use dkc_cluster::wire::{
     encode_answers, encode_invalidate,
 };
 use dkc_net::testing::{AdmitAll, Authority, free_address};
-use dkc_net::{Alpn, Connection, Listener, NodeRole, Sender, Tls};
+use dkc_net::{Connection, Listener, NodeRole, Sender, Tls};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -184,16 +184,7 @@ impl Cluster {
         deadline: Duration,
         cache: Option<Arc<dyn CachedReads>>,
     ) -> Router {
-        Router::new(RouterOptions {
-            tls,
-            alpn: Alpn::Slave,
-            node_id: NodeId(0),
-            servers: self.servers.clone(),
-            ring: None,
-            deadline,
-            is_following: true,
-            cache,
-        })
+        Router::new(RouterOptions { cache, ..RouterOptions::for_slave(tls, self.servers.clone(), deadline) })
     }
 }
 
@@ -329,16 +320,11 @@ fn batch_answers(
     let tablet = frame.group.tablet().unwrap();
     let answer = |command| {
         let request = Request {
-            ring_version: RingVersion(0),
             epoch,
-            session: 0,
-            sequence: 0,
-            answered_below: 0,
-            is_retry: false,
             reply_is_bounded: true,
             is_tracked: are_tracked,
             timeout_ms,
-            command,
+            ..Request::new(command)
         };
         match script(&request, tablet) {
             Act::Answer(answer) => Ok(answer),
@@ -360,16 +346,13 @@ fn in_order(
     let mut answers = Vec::new();
     for (sequence, write) in writes {
         let request = Request {
-            ring_version: RingVersion(0),
             epoch,
             session,
             sequence,
             answered_below,
             is_retry,
-            reply_is_bounded: false,
-            is_tracked: false,
             timeout_ms,
-            command: dkc_kv::Command::Write(write),
+            ..Request::new(dkc_kv::Command::Write(write))
         };
         match script(&request, frame.group.tablet().unwrap()) {
             Act::Answer(answer @ (Answer::Reply(_) | Answer::Unknown)) => answers.push(answer),

@@ -146,13 +146,13 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 use std::time::{Duration, Instant};
 
-use dkc_base::ids::{Namespace, NodeId, SlaveId};
+use dkc_base::ids::{Namespace, SlaveId};
 use dkc_cluster::config::{NodeConfig, Role, layout};
 use dkc_cluster::control::ServerLink;
 use dkc_cluster::feed::PartnerLink;
 use dkc_cluster::metrics;
 use dkc_net::certificates::{Certificates, Signer};
-use dkc_net::{Alpn, Identity, NodeRole, Target, Tls};
+use dkc_net::{Identity, NodeRole, Target, Tls};
 use dkc_node::config::ActiveConfig;
 use dkc_node::history::History;
 use dkc_node::prometheus::Text;
@@ -361,15 +361,11 @@ fn start_router(
     workers: &Workers,
 ) -> Router {
     let saved = SavedRing::load(directory, config);
+    let deadline = Duration::from_millis(config.parameters.request_deadline_ms);
     let options = RouterOptions {
-        tls,
-        alpn: Alpn::Slave,
-        node_id: NodeId(0),
-        servers: saved.servers,
         ring: saved.ring,
-        deadline: Duration::from_millis(config.parameters.request_deadline_ms),
-        is_following: true,
         cache: Some(own),
+        ..RouterOptions::for_slave(tls, saved.servers, deadline)
     };
     let router = Router::with_workers(options, workers);
     router.set_moved(&config.moved);

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_base::ids::{ClusterId, ClusterName, NodeId, NodeUuid};
+use dkc_base::ids::{ClusterId, ClusterName, NodeUuid};
 use dkc_cluster::config::{ServerEntry, layout};
-use dkc_net::{Alpn, Identity, NodeRole, Tls};
+use dkc_net::{Identity, NodeRole, Tls};
 use dkc_router::{Router, RouterOptions};
 use futures::{StreamExt, TryStreamExt};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -67,16 +67,8 @@ async fn start_idle_slave(
     cluster: ClusterId,
     servers: &[ServerEntry],
 ) -> Result<Router, String> {
-    let router = Router::new(RouterOptions {
-        tls: issue_slave_certificate(authority, cluster)?,
-        alpn: Alpn::Slave,
-        node_id: NodeId(0),
-        servers: servers.to_vec(),
-        ring: None,
-        deadline: READY_MAX,
-        is_following: true,
-        cache: None,
-    });
+    let tls = issue_slave_certificate(authority, cluster)?;
+    let router = Router::new(RouterOptions::for_slave(tls, servers.to_vec(), READY_MAX));
     let mut ring = router.ring();
     if tokio::time::timeout(READY_MAX, ring.wait_for(Option::is_some)).await.is_ok() {
         return Ok(router);

@@ -82,6 +82,23 @@ fn require_end(body: &Bytes, what: &'static str) -> Result<(), BadBody> {
 }
 
 impl Request {
+    /// Returns a request without a route, a session or a timeout.
+    #[doc(hidden)]
+    pub fn new(command: dkc_kv::Command) -> Request {
+        Request {
+            ring_version: RingVersion(0),
+            epoch: 0,
+            session: 0,
+            sequence: 0,
+            answered_below: 0,
+            is_retry: false,
+            reply_is_bounded: false,
+            is_tracked: false,
+            timeout_ms: 0,
+            command,
+        }
+    }
+
     /// Appends the encoded request to `out`.
     pub fn encode(&self, out: &mut BytesMut) {
         out.reserve(REQUEST_HEAD_BYTES);

@@ -153,18 +153,7 @@ impl InFlightCommand {
         index: usize,
     ) -> Box<InFlightCommand> {
         let deadline = started + shared.deadline();
-        let request = Request {
-            ring_version: RingVersion(0),
-            epoch: 0,
-            session: 0,
-            sequence: 0,
-            answered_below: 0,
-            is_retry: false,
-            reply_is_bounded: call.reply_is_bounded,
-            is_tracked: false,
-            timeout_ms: 0,
-            command: call.command,
-        };
+        let request = Request { reply_is_bounded: call.reply_is_bounded, ..Request::new(call.command) };
         Box::new(InFlightCommand {
             shared: shared.clone(),
             request,

@@ -17,11 +17,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_base::ids::NodeId;
 use dkc_cluster::config::{ServerEntry, layout};
 use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest, PartnerLink, RoleView};
 use dkc_net::certificates::{Certificates, NewKey, Signer};
-use dkc_net::{Alpn, Identity, NodeRole, Target, Tls};
+use dkc_net::{Identity, NodeRole, Target, Tls};
 use dkc_platform::worker;
 use dkc_router::{CachedReads, Router, RouterOptions};
 use saved::SavedPartner;
@@ -87,14 +86,8 @@ impl Follower {
         let identity = Identity { cluster: saved.cluster, role: NodeRole::Slave, node: saved.node };
         let tls = Tls::load(&self.directory, identity).map_err(|error| error.to_string())?;
         let router = Router::new(RouterOptions {
-            tls: tls.clone(),
-            alpn: Alpn::Slave,
-            node_id: NodeId(0),
-            servers: saved.servers.clone(),
-            ring: None,
-            deadline: self.deadline(),
-            is_following: true,
             cache: Some(self.cache.clone()),
+            ..RouterOptions::for_slave(tls.clone(), saved.servers.clone(), self.deadline())
         });
         let ring = router.own_ring();
         let signers = move || {
