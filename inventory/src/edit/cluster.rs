@@ -275,15 +275,8 @@ fn check_same(
             differences.push(format!("{name} differs"));
         }
     }
-    if differences.is_empty() {
-        Ok(())
-    } else {
-        Err(EditError::Different {
-            what: format!("cluster {}", request.name),
-            differences,
-            modify: format!("modify cluster -n {} …     (except its servers)", request.name),
-        })
-    }
+    let advice = format!("modify cluster -n {} …     (except its servers)", request.name);
+    EditError::if_different(format!("cluster {}", request.name), differences, advice)
 }
 
 /// Changes a cluster's parameters or configuration group. After bootstrap, the tablets cannot change, and

@@ -56,15 +56,8 @@ pub fn register_config(inventory: &Inventory, request: &RegisterConfig) -> Resul
 fn check_same(name: &ConfigName, present: &Overrides, set: &Overrides) -> Result<(), EditError> {
     let differs = set.iter().filter(|(key, value)| present.get(*key) != Some(value));
     let differences: Vec<String> = differs.map(|(key, _)| format!("{key} differs")).collect();
-    if differences.is_empty() {
-        Ok(())
-    } else {
-        Err(EditError::Different {
-            what: format!("configuration group {name}"),
-            differences,
-            modify: format!("modify config -n {name} KEY=VALUE"),
-        })
-    }
+    let advice = format!("modify config -n {name} KEY=VALUE");
+    EditError::if_different(format!("configuration group {name}"), differences, advice)
 }
 
 /// Changes a group's parameters, and validates the result for every attached cluster.

@@ -159,6 +159,11 @@ pub enum EditError {
 }
 
 impl EditError {
+    /// Fails with [`EditError::Different`] if there are any differences.
+    pub(super) fn if_different(what: String, differences: Vec<String>, modify: String) -> Result<(), Self> {
+        if differences.is_empty() { Ok(()) } else { Err(EditError::Different { what, differences, modify }) }
+    }
+
     /// Returns the kind of error, which determines the shell's exit status.
     pub fn kind(&self) -> ProblemKind {
         use EditError::*;

@@ -139,15 +139,8 @@ fn check_one_id(
         .filter(differs)
         .map(|node| format!("its id is {id}, but {} on {}", node.config.cluster_id, node.host))
         .collect();
-    if differences.is_empty() {
-        Ok(())
-    } else {
-        Err(EditError::Different {
-            what: format!("cluster {name}"),
-            differences,
-            modify: "fetch only hosts of one of them, or use another --inventory".into(),
-        })
-    }
+    let advice = "fetch only hosts of one of them, or use another --inventory".into();
+    EditError::if_different(format!("cluster {name}"), differences, advice)
 }
 
 /// Returns the newest view of the ring that any of the servers reported.

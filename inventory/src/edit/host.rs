@@ -147,15 +147,8 @@ fn check_same(address: &HostAddress, present: &Host, request: &RegisterHosts) ->
     if request.local && !present.local {
         differences.push("it uses SSH, not --local".into());
     }
-    if differences.is_empty() {
-        Ok(())
-    } else {
-        Err(EditError::Different {
-            what: format!("host {address}"),
-            differences,
-            modify: format!("modify host … {address}"),
-        })
-    }
+    let advice = format!("modify host … {address}");
+    EditError::if_different(format!("host {address}"), differences, advice)
 }
 
 /// Changes the given hosts. If any change is invalid, no host is changed.

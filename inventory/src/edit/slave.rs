@@ -83,15 +83,8 @@ pub(super) fn check_same(id: SlaveId, present: &Slave, request: &RegisterSlave) 
             |host: &Option<HostAddress>| host.as_ref().map_or("this machine".into(), |h| h.to_string());
         differences.push(format!("its host is {}, not {}", name(&present.host), name(&request.host)));
     }
-    if differences.is_empty() {
-        Ok(())
-    } else {
-        Err(EditError::Different {
-            what: format!("slave {id}"),
-            differences,
-            modify: format!("modify slave --id {id} …"),
-        })
-    }
+    let advice = format!("modify slave --id {id} …");
+    EditError::if_different(format!("slave {id}"), differences, advice)
 }
 
 /// Moves a slave that is not installed to another cluster or host.
