@@ -209,7 +209,7 @@ impl<'a> Membership<'a> {
         if let Some(merge) = view.merge.as_ref().filter(|_| !self.is_continued) {
             return vec![Refusal::merging(&cluster(), &merge.describe())];
         }
-        if self.in_service_after() == 0 {
+        if self.reshape.servers_after == 0 {
             return vec![refuse_last_server(&cluster())];
         }
         // New members and the slaves get their files from this inventory. Members that it lacks do no harm,
@@ -225,10 +225,6 @@ impl<'a> Membership<'a> {
             refusals.push(Refusal::not_serving(&cluster(), &reason));
         }
         refusals
-    }
-
-    pub(super) fn in_service_after(&self) -> usize {
-        self.reshape.servers_after
     }
 
     /// Returns whether any member still has to enter or leave service.

@@ -90,7 +90,8 @@ impl SalvageFindings {
 }
 
 pub(super) fn not_recoverable(cluster: &ClusterName, reason: String, next: String) -> Refusal {
-    refuse_not_recoverable(cluster, &reason, &next)
+    Refusal::new(error_ids::NOT_RECOVERABLE, format!("{cluster} does not need `recover`: {reason}"))
+        .advise([next])
 }
 
 /// Returns the parts to salvage. Refuses if no data is readable, or if the readable servers form a majority
@@ -429,9 +430,4 @@ fn describe_leftovers(
     }
     lines.push("slaves that joined with a token and are not registered here need a new token".into());
     lines
-}
-
-fn refuse_not_recoverable(cluster: &ClusterName, reason: &str, next: &str) -> Refusal {
-    Refusal::new(error_ids::NOT_RECOVERABLE, format!("{cluster} does not need `recover`: {reason}"))
-        .advise([next.to_owned()])
 }

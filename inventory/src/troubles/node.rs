@@ -49,17 +49,10 @@ pub(super) fn has_settled(observed: &ObservedState, node: &NodeName) -> bool {
         .is_some_and(|status| status.uptime_s >= CONNECTED_WITHIN_S)
 }
 
-pub(super) fn start_command(node: &NodeName) -> String {
+pub(super) fn node_command(verb: &str, node: &NodeName) -> String {
     match node {
-        NodeName::Server(cluster, number) => format!("start cluster -n {cluster} --no {number}"),
-        NodeName::Slave(_, id) => format!("start slave --id {id}"),
-    }
-}
-
-pub(super) fn restart_command(node: &NodeName) -> String {
-    match node {
-        NodeName::Server(cluster, number) => format!("restart cluster -n {cluster} --no {number}"),
-        NodeName::Slave(_, id) => format!("restart slave --id {id}"),
+        NodeName::Server(cluster, number) => format!("{verb} cluster -n {cluster} --no {number}"),
+        NodeName::Slave(_, id) => format!("{verb} slave --id {id}"),
     }
 }
 
@@ -167,13 +160,14 @@ pub(super) fn not_serving(
     let problem = match &view.run {
         RunState::Running { pid } | RunState::Orphaned { pid } => match &view.waits_for {
             Some(text) => NodeProblem { message: format!("waits for {text}"), since_s: None, advice: None },
-            None => {
-                NodeProblem::new(format!("process {pid} runs and does not answer"), restart_command(node))
-            }
+            None => NodeProblem::new(
+                format!("process {pid} runs and does not answer"),
+                node_command("restart", node),
+            ),
         },
         RunState::Stopped => {
             let text = if view.is_wanted { "is down unexpectedly" } else { "is stopped" };
-            unusable_files(node, &view).unwrap_or_else(|| NodeProblem::new(text, start_command(node)))
+            unusable_files(node, &view).unwrap_or_else(|| NodeProblem::new(text, node_command("start", node)))
         }
         RunState::Failing { message } => crash_problem(context, node, &view, message),
     };
@@ -198,7 +192,7 @@ fn crash_problem(
 ) -> NodeProblem {
     let is_written = is_written(context, node, view) && certificate_message(view).is_none();
     if is_written && view.is_changed_since {
-        return NodeProblem::new("is repaired, but not started yet", start_command(node));
+        return NodeProblem::new("is repaired, but not started yet", node_command("start", node));
     }
     if let Some(problem) = unusable_files(node, view) {
         return problem;
@@ -207,7 +201,7 @@ fn crash_problem(
     match (is_written, message.starts_with(KEEPS_CRASHING)) {
         (false, _) => NodeProblem::new(text, write_files(node)),
         (true, true) => NodeProblem::new(text, logs_command(node)),
-        (true, false) => NodeProblem::new(text, start_command(node)),
+        (true, false) => NodeProblem::new(text, node_command("start", node)),
     }
 }
 
@@ -266,7 +260,7 @@ pub(super) fn running_problems(
     }
     if matches!(view.run, RunState::Orphaned { .. }) {
         let text = "its supervisor has exited, so it would not restart after a crash";
-        found.push((Notice, NodeProblem::new(text, start_command(node))));
+        found.push((Notice, NodeProblem::new(text, node_command("start", node))));
     }
     let up_s = view.status.as_ref().map_or(u64::MAX, |status| status.uptime_s);
     if view.restarts > 0 && up_s < RESTARTED_LATELY_S {

@@ -92,7 +92,7 @@ fn closed_pair(
         "create {} on {}, then: {}",
         listen.rsplit_once('/')?.0,
         context.host_of(node),
-        node::restart_command(node)
+        node::node_command("restart", node)
     );
     let message = format!("does not listen on {listen}: its directory was missing");
     Some(HealthProblem::new(Severity::Outage, format!("slave {}", status.id), message).advise(advice))
