@@ -343,6 +343,16 @@ impl Read {
 }
 
 impl Command {
+    /// Returns a write if any of the operations writes, and a read otherwise.
+    #[doc(hidden)]
+    pub fn of_operations(operations: Operations) -> Command {
+        if operations.is_write() {
+            Command::Write(Write::Operations(Box::new(operations)))
+        } else {
+            Command::Read(Read::Operations(Box::new(operations)))
+        }
+    }
+
     /// Returns the namespace that the command reads or writes.
     pub fn namespace(&self) -> &Namespace {
         match self {

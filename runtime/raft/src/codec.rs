@@ -97,9 +97,10 @@ impl Reader {
         let count = self.u16()? as usize;
         if count > max { Err(CodecError::Count { what: self.subject, count, max }) } else { Ok(count) }
     }
-    fn end(self) -> DecodeResult<()> {
+    /// Returns the decoded value, or fails if bytes are left over.
+    fn end<T>(self, decoded: T) -> DecodeResult<T> {
         match self.bytes.remaining() {
-            0 => Ok(()),
+            0 => Ok(decoded),
             left => Err(CodecError::Left { what: self.subject, left }),
         }
     }
@@ -179,8 +180,7 @@ pub fn encode_vote(vote: &Vote) -> Bytes {
 pub fn decode_vote(bytes: Bytes) -> DecodeResult<Vote> {
     let mut reader = Reader::with_version("vote", bytes)?;
     let vote = reader.vote()?;
-    reader.end()?;
-    Ok(vote)
+    reader.end(vote)
 }
 
 pub fn encode_log_id(id: Option<&LogId>) -> Bytes {
@@ -191,8 +191,7 @@ pub fn encode_log_id(id: Option<&LogId>) -> Bytes {
 pub fn decode_log_id(bytes: Bytes) -> DecodeResult<Option<LogId>> {
     let mut reader = Reader::with_version("log id", bytes)?;
     let id = reader.log_id()?;
-    reader.end()?;
-    Ok(id)
+    reader.end(id)
 }
 
 pub fn encode_stored_membership(stored: &StoredMembership) -> Bytes {
@@ -203,8 +202,7 @@ pub fn encode_stored_membership(stored: &StoredMembership) -> Bytes {
 pub fn decode_stored_membership(bytes: Bytes) -> DecodeResult<StoredMembership> {
     let mut reader = Reader::with_version("membership", bytes)?;
     let stored = reader.stored_membership()?;
-    reader.end()?;
-    Ok(stored)
+    reader.end(stored)
 }
 
 /// Encodes an entry for the log or the network. The bytes do not include the entry's index, which the caller
@@ -240,8 +238,7 @@ pub fn decode_entry(index: u64, bytes: Bytes) -> DecodeResult<Entry> {
         2 => Payload::Membership(reader.membership()?),
         found => return Err(CodecError::Kind { what: "log entry", found }),
     };
-    reader.end()?;
-    Ok(Entry { log_id: log_id(term, index), payload })
+    reader.end(Entry { log_id: log_id(term, index), payload })
 }
 
 /// Returns the size of an entry's payload. It is exact for a proposal and an estimate otherwise.
@@ -284,8 +281,7 @@ pub fn decode_append(bytes: Bytes) -> DecodeResult<AppendEntriesRequest<Types>> 
         let (index, length) = (reader.u64()?, reader.u32()? as usize);
         entries.push(decode_entry(index, reader.slice(length)?)?);
     }
-    reader.end()?;
-    Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
+    reader.end(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
 }
 
 /// Encodes a follower's reply. It omits the log ids, which the leader knows from its request.
@@ -334,8 +330,7 @@ pub fn decode_append_result(bytes: Bytes, range: AppendedRange) -> DecodeResult<
         (3, _) => Err(AppendError::HigherVote(reader.vote()?)),
         (found, _) => return Err(CodecError::Kind { what: "append answer", found }),
     };
-    reader.end()?;
-    Ok(answer)
+    reader.end(answer)
 }
 
 /// Encodes a request for a vote or a pre-vote. A pre-vote only asks whether the receiver would grant its
@@ -356,8 +351,7 @@ pub fn decode_vote_request(bytes: Bytes) -> DecodeResult<(VoteRequest<Types>, bo
     let vote = reader.vote()?;
     let mut request = VoteRequest::new(vote, reader.log_id()?);
     request.leadership_transfer_from = leadership_transfer.then_some(vote);
-    reader.end()?;
-    Ok((request, is_pre_vote))
+    reader.end((request, is_pre_vote))
 }
 
 pub fn encode_vote_answer(answer: &VoteResponse<Types>) -> Bytes {
@@ -372,8 +366,7 @@ pub fn decode_vote_answer(bytes: Bytes) -> DecodeResult<VoteResponse<Types>> {
     let vote = reader.vote()?;
     let is_granted = reader.bool()?;
     let answer = VoteResponse::new(vote, reader.log_id()?, is_granted);
-    reader.end()?;
-    Ok(answer)
+    reader.end(answer)
 }
 
 pub fn encode_transfer(request: &TransferLeaderRequest<Types>) -> Bytes {
@@ -387,8 +380,7 @@ pub fn decode_transfer(bytes: Bytes) -> DecodeResult<TransferLeaderRequest<Types
     let mut reader = Reader::with_version("transfer request", bytes)?;
     let (from, to) = (reader.vote()?, reader.u64()?);
     let request = TransferLeaderRequest::new(from, to, reader.log_id()?);
-    reader.end()?;
-    Ok(request)
+    reader.end(request)
 }
 
 pub fn encode_transfer_answer(answer: &Result<(), TransferLeaderError<Types>>) -> Bytes {
@@ -416,8 +408,7 @@ pub fn decode_transfer_answer(bytes: Bytes) -> DecodeResult<Result<(), TransferL
         2 => Err(TransferLeaderError::LogNotFlushed { expected: reader.log_id()?, actual: reader.log_id()? }),
         found => return Err(CodecError::Kind { what: "transfer answer", found }),
     };
-    reader.end()?;
-    Ok(answer)
+    reader.end(answer)
 }
 
 /// Encodes the head of a snapshot stream, which holds the sender's vote and the snapshot's last log id and
@@ -433,8 +424,7 @@ pub fn decode_snapshot_head(bytes: Bytes) -> DecodeResult<(Vote, SnapshotMeta)> 
     let mut reader = Reader::with_version("snapshot head", bytes)?;
     let vote = reader.vote()?;
     let meta = SnapshotMeta { last_log_id: reader.log_id()?, last_membership: reader.stored_membership()? };
-    reader.end()?;
-    Ok((vote, meta))
+    reader.end((vote, meta))
 }
 
 #[cfg(test)]

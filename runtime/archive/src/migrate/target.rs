@@ -8,7 +8,7 @@ use dkc_cluster::control::{Blob, ControlReply, ControlRequest, DataRequest, Expo
 use dkc_kv::codec::{decode_reply, encode_command};
 use dkc_kv::operation::Act;
 use dkc_kv::rdb::file::SavedKey;
-use dkc_kv::{Command, KEY_MAX_BYTES, Key, Operation, Operations, Read, Reply, Value, Write};
+use dkc_kv::{Command, KEY_MAX_BYTES, Key, Operation, Operations, Reply, Value, Write};
 
 use super::interface::{MigrateError, Options, Shell, SourceKey};
 use crate::import::ImportLimits;
@@ -39,12 +39,7 @@ fn unexpected_reply(reply: &ControlReply) -> MigrateError {
 /// Combines operations on keys of one slot. The list must not be empty.
 pub fn transaction(namespace: Namespace, watched: Vec<(bytes::Bytes, u64)>, all: Vec<Operation>) -> Command {
     let key = Key { namespace, bytes: all[0].key.clone() };
-    let operations = Box::new(Operations { key, watched: Some(watched), all });
-    if operations.is_write() {
-        Command::Write(Write::Operations(operations))
-    } else {
-        Command::Read(Read::Operations(operations))
-    }
+    Command::of_operations(Operations { key, watched: Some(watched), all })
 }
 
 impl<'m> Target<'m> {

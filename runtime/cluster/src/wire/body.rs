@@ -84,7 +84,7 @@ fn require_end(body: &Bytes, what: &'static str) -> Result<(), BadBody> {
 impl Request {
     /// Returns a request without a route, a session or a timeout.
     #[doc(hidden)]
-    pub fn new(command: dkc_kv::Command) -> Request {
+    pub fn new(command: Command) -> Request {
         Request {
             ring_version: RingVersion(0),
             epoch: 0,

@@ -6,7 +6,7 @@ use dkc_base::ids::{Namespace, TabletId};
 use dkc_cluster::control::{Blob, ControlReply, DataRequest, VERSION_WORD};
 use dkc_kv::codec::{decode_command, encode_reply};
 use dkc_kv::operation::{Act, KeyAct};
-use dkc_kv::{Command, KEY_MAX_BYTES, Key, Operation, Operations, Read, Reply, Value, Write};
+use dkc_kv::{Command, KEY_MAX_BYTES, Key, Operation, Operations, Read, Reply, Value};
 use dkc_platform::random;
 use dkc_router::RouteError;
 use futures::future::join_all;
@@ -211,12 +211,7 @@ fn as_command(
         check_key_bytes(key)?;
     }
     let key = Key { namespace, bytes: all[0].key.clone() };
-    let operations = Box::new(Operations { key, watched, all });
-    Ok(if operations.is_write() {
-        Command::Write(Write::Operations(operations))
-    } else {
-        Command::Read(Read::Operations(operations))
-    })
+    Ok(Command::of_operations(Operations { key, watched, all }))
 }
 
 /// Applies [`dkc_resp::matching`] to the answers of the commands that scan a collection.

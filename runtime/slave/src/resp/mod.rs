@@ -685,9 +685,5 @@ fn command(namespace: &Namespace, operation: Operation) -> Command {
 }
 
 fn as_command(operations: Operations) -> Command {
-    if operations.is_write() {
-        Command::Write(Write::Operations(Box::new(operations)))
-    } else {
-        Command::Read(Read::Operations(Box::new(operations)))
-    }
+    Command::of_operations(operations)
 }

@@ -52,10 +52,7 @@ impl<R: Rows> View<'_, R> {
                 if count.is_some() { Value::texts(some) } else { Value::of(some.pop()) }
             }
             SetAct::Scan { after, count } => {
-                let (found, next) = match open {
-                    Some(open) => self.scan_elements(&open, *after, *count)?,
-                    None => (Vec::new(), Bytes::from_static(b"0")),
-                };
+                let (found, next) = self.scan_elements(open.as_ref(), *after, *count)?;
                 let members = Value::texts(found.into_iter().map(|(member, _)| member));
                 Value::Array(vec![Value::Text(next), members])
             }

@@ -51,10 +51,11 @@ impl<R: Rows> View<'_, R> {
     /// Returns the elements after a cursor, and the next cursor, which is 0 at the end.
     pub(crate) fn scan_elements(
         &self,
-        open: &OpenCollection,
+        open: Option<&OpenCollection>,
         after: u64,
         count: u32,
     ) -> ActResult<ScanStep, R> {
+        let Some(open) = open else { return Ok((Vec::new(), Bytes::from_static(b"0"))) };
         let count = (count as usize).clamp(SCAN_MIN, SCAN_MAX);
         let from = self.element_of(open, after)?.map_or_else(Vec::new, |name| [&name[..], &[0]].concat());
         let (mut found, mut bytes, mut is_more) = (Vec::new(), 0, false);

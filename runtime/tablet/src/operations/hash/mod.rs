@@ -42,13 +42,10 @@ impl<R: Rows> View<'_, R> {
                 Value::count(self.field(open.as_ref(), field)?.map_or(0, |value| value.len()))
             }
             HashAct::Scan { after, count } => {
-                let (found, next) = match open {
-                    Some(open) => {
-                        let (found, next) = self.scan_elements(&open, *after, *count)?;
-                        (self.in_order(&open, found)?, next)
-                    }
-                    None => (Vec::new(), Bytes::from_static(b"0")),
-                };
+                let (mut found, next) = self.scan_elements(open.as_ref(), *after, *count)?;
+                if let Some(open) = &open {
+                    found = self.in_order(open, found)?;
+                }
                 Value::Array(vec![Value::Text(next), Value::Array(flatten_pairs(found))])
             }
             HashAct::Random { count, with_values, seed } => {

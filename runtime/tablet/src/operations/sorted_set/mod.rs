@@ -82,10 +82,7 @@ impl<R: Rows> View<'_, R> {
                 }
             }
             SortedSetAct::Scan { after, count } => {
-                let (found, next) = match open {
-                    Some(open) => self.scan_elements(&open, *after, *count)?,
-                    None => (Vec::new(), Bytes::from_static(b"0")),
-                };
+                let (found, next) = self.scan_elements(open.as_ref(), *after, *count)?;
                 let text = |score: &[u8]| Value::Text(dkc_kv::decimal::score_text(score_of(score)).into());
                 let pairs =
                     found.iter().flat_map(|(member, score)| [Value::Text(member.clone()), text(score)]);
