@@ -22,6 +22,7 @@ use std::time::{Duration, Instant};
 use dkc_cluster::config::layout;
 use dkc_node::directory_lock::{DirectoryLock, LockError};
 use dkc_platform::background::{BackgroundError, DetachHandle, own_program};
+use dkc_platform::durable_file::if_exists;
 use dkc_platform::retry::{Retry, backoff};
 use dkc_platform::{background, durable_file, fatal};
 use nix::sys::signal::{Signal, kill};
@@ -80,8 +81,8 @@ pub fn run(directory: &Path) -> Result<(), SuperviseError> {
     let _lock = DirectoryLock::take(&directory.join(layout::PID_FILE))?;
     end_orphan(directory)?;
     let gave_up = directory.join(layout::GAVE_UP);
-    remove_if_exists(&gave_up).map_err(step_error("cannot remove the old reason for giving up"))?;
-    remove_if_exists(&directory.join(layout::RESTARTS))
+    if_exists(fs::remove_file(&gave_up)).map_err(step_error("cannot remove the old reason for giving up"))?;
+    if_exists(fs::remove_file(directory.join(layout::RESTARTS)))
         .map_err(step_error("cannot remove the old count of restarts"))?;
     let log = Log::open(&directory.join(layout::LOG_FILE)).map_err(step_error("cannot open the log file"))?;
     let stop_requested = Arc::new(AtomicBool::new(false));
@@ -94,13 +95,6 @@ pub fn run(directory: &Path) -> Result<(), SuperviseError> {
         fs::write(&gave_up, format!("{error}\n")).map_err(step_error("cannot write why it gave up"))?;
     }
     result
-}
-
-fn remove_if_exists(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
 }
 
 /// Starts a thread that waits for SIGTERM or SIGINT.

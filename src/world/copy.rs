@@ -5,7 +5,7 @@
 //! source.
 
 use std::fs::{DirBuilder, File, OpenOptions, Permissions};
-use std::io::{Read, Write as _};
+use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -51,16 +51,8 @@ impl LocalFile {
                 "it is not a file; put a directory into an archive first: tar",
             ));
         }
-        let (mut digest, mut piece, mut bytes) = (Sha256::new(), vec![0; PIECE_BYTES as usize], 0);
-        loop {
-            match file.read(&mut piece)? {
-                0 => break,
-                count => {
-                    digest.update(&piece[..count]);
-                    bytes += count as u64;
-                }
-            }
-        }
+        let mut digest = Sha256::new();
+        let bytes = std::io::copy(&mut file, &mut digest)?;
         Ok(LocalFile {
             path: path.to_owned(),
             name: name.ok_or_else(|| std::io::Error::other("its name is not text"))?.to_owned(),

@@ -7,6 +7,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use dkc_platform::durable_file::if_exists;
 use dkc_platform::retry::Retry;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
@@ -95,11 +96,7 @@ impl DirectoryLock {
 }
 
 fn read_holder(path: &Path) -> io::Result<Option<u32>> {
-    let file = match OpenOptions::new().read(true).open(path) {
-        Ok(file) => file,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error),
-    };
+    let Some(file) = if_exists(OpenOptions::new().read(true).open(path))? else { return Ok(None) };
     match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
         Ok(_) => Ok(None),
         Err((_, Errno::EWOULDBLOCK)) => read_pid(path).map(Some),

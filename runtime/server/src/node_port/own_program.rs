@@ -9,7 +9,7 @@
 //! it cannot make a server send megabytes.
 
 use std::fs::File;
-use std::io::Read;
+use std::io::BufReader;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -81,17 +81,9 @@ impl OwnProgram {
 }
 
 fn read_view() -> std::io::Result<ProgramView> {
-    let mut file = File::open(OWN_PROGRAM)?;
-    let (mut hash, mut bytes, mut buffer) = (Sha256::new(), 0, vec![0; READ_BYTES]);
-    loop {
-        match file.read(&mut buffer)? {
-            0 => break,
-            count => {
-                hash.update(&buffer[..count]);
-                bytes += count as u64;
-            }
-        }
-    }
+    let mut file = BufReader::with_capacity(READ_BYTES, File::open(OWN_PROGRAM)?);
+    let mut hash = Sha256::new();
+    let bytes = std::io::copy(&mut file, &mut hash)?;
     let architecture = std::env::consts::ARCH.to_owned();
     Ok(ProgramView { digest: hex::encode(hash.finalize()), bytes, architecture })
 }
