@@ -204,6 +204,13 @@ impl Session {
         self.say_nothing_found(listing.rows.is_empty() && listing.documents.is_empty());
     }
 
+    /// Prints a listing only if an output format was requested. Otherwise the command prints its own text.
+    pub(crate) fn show_if_requested(&self, listing: &Listing) {
+        if let Some(format) = self.settings.output {
+            self.show(format, listing);
+        }
+    }
+
     /// Prints a note if the result is empty. Scripts do not get the note, because they may count lines.
     pub fn say_nothing_found(&self, is_empty: bool) {
         if is_empty && self.is_interactive {

@@ -12,7 +12,7 @@ use crate::error::{CommandError, codes};
 use crate::operation;
 use crate::session::Session;
 use crate::target::SelectorMatches;
-use crate::ui::{Format, Listing, numbers};
+use crate::ui::{Listing, numbers};
 use crate::world::{Host, Output, Script};
 
 /// Default time limit. `exec` is meant for short commands, and longer ones belong in a login session on the
@@ -64,9 +64,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         }
         listing.add(&ended, &[("output", &ended.stdout)]);
     }
-    if session.settings.output.is_some() {
-        session.show(Format::Table, &listing);
-    }
+    session.show_if_requested(&listing);
     answers.ended("exec", &codes::EXEC_FAILED)
 }
 

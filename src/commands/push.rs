@@ -7,7 +7,7 @@ use serde::Serialize;
 use crate::error::{CommandError, codes};
 use crate::operation::{self, HostResults};
 use crate::session::Session;
-use crate::ui::{Format, Listing, Transfers};
+use crate::ui::{Listing, Transfers};
 use crate::world::copy::LocalFile;
 use crate::world::{Host, OnBytes};
 
@@ -82,8 +82,6 @@ pub fn report(
         }
         listing.add(CopyRow { host: host.to_string(), path, bytes }, &[]);
     }
-    if session.settings.output.is_some() {
-        session.show(Format::Table, &listing);
-    }
+    session.show_if_requested(&listing);
     copied.ended(verb, &codes::COPY_FAILED)
 }

@@ -165,9 +165,7 @@ pub async fn print_history(
         });
         listing.push(vec![time, in_one_line(&value)], document);
     }
-    if session.settings.output.is_some() {
-        session.show(Format::Table, &listing);
-    }
+    session.show_if_requested(&listing);
     if listing.rows.is_empty() {
         if session.settings.output.is_none() {
             session.ui.data_line(&format!("{} => no earlier values", quoted(key.as_bytes())));

@@ -269,9 +269,7 @@ pub async fn print_tree(
             }
         }
     }
-    if session.settings.output.is_some() {
-        session.show(Format::Table, &listing);
-    }
+    session.show_if_requested(&listing);
     if is_missing { Err(CommandError::silent(Exit::Failed)) } else { Ok(()) }
 }
 

@@ -11,7 +11,7 @@ use super::sealed::{Opener, is_sealed};
 use crate::arguments::Secret;
 use crate::error::{CommandError, codes};
 use crate::session::Session;
-use crate::ui::{Format, Listing};
+use crate::ui::Listing;
 
 /// Largest value read from standard input or a file: the upper bound of `value_max_bytes`.
 const VALUE_MAX_BYTES: u64 = 64 * 1024 * 1024;
@@ -154,9 +154,7 @@ pub fn print_elements(
             }
         }
     }
-    if session.settings.output.is_some() {
-        session.show(Format::Table, &listing);
-    }
+    session.show_if_requested(&listing);
     Ok(())
 }
 
