@@ -3,8 +3,7 @@
 use crate::error::CommandError;
 use crate::session::Session;
 use crate::store::audit::{AuditEntry, AuditLog};
-use crate::ui::numbers;
-use crate::ui::{Format, Listing};
+use crate::ui::{Format, Listing, numbers};
 
 /// Show the audit log and verify that it is intact
 #[derive(Debug, clap::Subcommand)]

@@ -29,9 +29,10 @@ use self::prune::PruneArgs;
 use self::schedule::ScheduleArgs;
 pub use self::source::{CheckedBackup, Source};
 use self::windows::Window;
-use crate::archive::continuous;
 use crate::archive::owners::Owners;
-use crate::archive::{self, ArchiveError, Backup, BackupLocation, Manifest, RecordCounts, Selection};
+use crate::archive::{
+    self, ArchiveError, Backup, BackupLocation, Manifest, RecordCounts, Selection, continuous,
+};
 use crate::behaviour::{Behaviour, DryRun, Read, Remote};
 use crate::error::{CommandError, codes};
 use crate::session::Session;

@@ -13,8 +13,7 @@ use dkc_inventory::ring_facts::RingFacts;
 use serde::Serialize;
 use uuid::Uuid;
 
-use super::backup::create;
-use super::backup::{DEFAULT_DIRECTORY, time_of};
+use super::backup::{DEFAULT_DIRECTORY, create, time_of};
 use super::feed_client::FeedClient;
 use super::launch;
 use super::partner::observe_pair;

@@ -6,8 +6,7 @@ use dkc_inventory::model::NodeName;
 
 use super::outline::Outline;
 use super::path::is_parameter;
-use super::tree;
-use super::{Context, Words, mistake};
+use super::{Context, Words, mistake, tree};
 use crate::error::CommandError;
 use crate::spellings::has;
 use crate::target::{Entity, Kind};

@@ -14,14 +14,13 @@ use super::deploy::{
 };
 use super::forecast::Draft;
 use super::gate::Gate;
-use super::grants;
 use super::header::ring_version;
 use super::restart::{meta_leader_last, restart_steps};
 use super::revoke_access::revocation_steps;
 use super::staleness::divergence_refusals;
 use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, nodes_with_facts};
 use super::timeouts::{timeouts_refusal, wanted_timeouts};
-use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal};
+use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal, grants};
 use crate::config_drift::{ConfigAction, closed_by_reload};
 use crate::edit::record_deployed;
 use crate::model::{Inventory, NodeName};

@@ -11,7 +11,6 @@ use dkc_cluster::config::{ConfigChange, NodeConfig, Vocabulary, layout};
 
 use super::authority::{Authorities, AuthorityView, issue_certificate, replaced_authorities};
 use super::forecast::Draft;
-use super::grants;
 use super::header::ring_version;
 use super::ownership::has_lost_data;
 pub(super) use super::ownership::ownership_refusal;
@@ -21,7 +20,7 @@ use super::staleness::divergence_refusals;
 use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::timeouts::{timeouts_refusal, wanted_timeouts};
 use super::{
-    Danger, HostAction, Operation, PastPlan, Plan, PlanRefusals, Program, Refusal, Selection, unified,
+    Danger, HostAction, Operation, PastPlan, Plan, PlanRefusals, Program, Refusal, Selection, grants, unified,
 };
 use crate::config_drift::{change_in_use, closed_by_reload};
 use crate::edit::record_deployed;

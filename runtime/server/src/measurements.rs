@@ -8,9 +8,8 @@ use std::time::Duration;
 use dkc_base::ids::NodeId;
 use dkc_cluster::control::{Health, PeerHealth};
 use dkc_platform::clock::agreed::AgreedClock;
-use dkc_platform::names;
 use dkc_platform::socket_table::half_open_to;
-use dkc_platform::worker;
+use dkc_platform::{names, worker};
 use dkc_raft::Transport;
 use parking_lot::Mutex;
 

@@ -9,8 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dkc_net::Tls;
-use dkc_platform::accept;
-use dkc_platform::unix_socket;
+use dkc_platform::{accept, unix_socket};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::watch;

@@ -11,8 +11,7 @@ use dkc_base::ids::{ClusterId, RingVersion};
 use dkc_cluster::config::{NodeConfig, ServerEntry, layout};
 use dkc_cluster::ring::RingMap;
 use dkc_cluster::wire::{decode_ring, encode_ring};
-use dkc_platform::durable_file;
-use dkc_platform::worker;
+use dkc_platform::{durable_file, worker};
 use serde::{Deserialize, Serialize};
 
 use crate::Slave;

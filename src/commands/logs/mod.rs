@@ -12,13 +12,11 @@ use serde::Serialize;
 use self::since::{Since, parse_since};
 use crate::arguments::NodeTarget;
 use crate::error::{CommandError, codes};
-use crate::observe;
-use crate::operation;
 use crate::session::Session;
 use crate::target::{Entity, Kind, Resolver};
-use crate::ui::numbers;
-use crate::ui::{Format, Listing};
+use crate::ui::{Format, Listing, numbers};
 use crate::world::{World, WorldError};
+use crate::{observe, operation};
 
 /// Show the last log lines of servers or slaves
 ///

@@ -9,8 +9,7 @@ use std::time::Duration;
 use dkc_cluster::config::layout;
 use dkc_cluster::control::{ControlReply, ControlRequest, Latency, RoleStatus, SAMPLE_S, Sample};
 use dkc_platform::task::spawn_blocking;
-use dkc_platform::worker;
-use dkc_platform::{activity, clock};
+use dkc_platform::{activity, clock, worker};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 

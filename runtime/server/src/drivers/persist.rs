@@ -5,8 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_platform::fatal;
-use dkc_platform::worker;
+use dkc_platform::{fatal, worker};
 use tokio::time::Instant;
 
 use crate::disk::Disk;

@@ -4,8 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_platform::fatal;
-use dkc_platform::worker;
+use dkc_platform::{fatal, worker};
 use dkc_storage::ReclaimOutcome;
 use tokio::time::Instant;
 

@@ -10,9 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_cluster::feed::{BackupCheck, ConsumerKind, ConsumerReport, ConsumerStatus};
-use dkc_platform::durable_file;
 use dkc_platform::task::spawn_blocking;
-use dkc_platform::worker;
+use dkc_platform::{durable_file, worker};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;

@@ -3,9 +3,8 @@
 mod groups;
 mod ids;
 
-use dkc_kv::operation::StreamAct;
 use dkc_kv::operation::stream::{GroupAct, IdRange, NewId, StreamId, Trim, TrimStrategy};
-use dkc_kv::operation::{Act, CompoundAct, StreamStart};
+use dkc_kv::operation::{Act, CompoundAct, StreamAct, StreamStart};
 
 use super::args::Args;
 use super::row::*;
