@@ -539,28 +539,22 @@ impl Login {
 
     /// Answers a prompt of ssh. `None` makes ssh give up.
     pub async fn answer(&self, prompt: &str, is_confirmation: bool) -> Option<String> {
-        if !self.is_interactive() {
-            return None;
-        }
-        self.waiting.fetch_add(1, Ordering::Relaxed);
-        let answer = if is_our_password_prompt(prompt) {
-            self.password().await
-        } else {
-            self.other_question(prompt, is_confirmation).await
-        };
-        self.waiting.fetch_sub(1, Ordering::Relaxed);
-        answer
+        self.answer_from(false, prompt, is_confirmation).await
     }
 
     /// Asks for a jump host's password with ssh's prompt, which names the jump host. The answer is reused for
     /// every host behind it until it is refused.
     pub async fn answer_for_jump_host(&self, prompt: &str, is_confirmation: bool) -> Option<String> {
+        self.answer_from(true, prompt, is_confirmation).await
+    }
+
+    async fn answer_from(&self, is_jump_host: bool, prompt: &str, is_confirmation: bool) -> Option<String> {
         if !self.is_interactive() {
             return None;
         }
         self.waiting.fetch_add(1, Ordering::Relaxed);
         let answer = if is_our_password_prompt(prompt) {
-            self.jump_password(prompt.trim()).await
+            if is_jump_host { self.jump_password(prompt.trim()).await } else { self.password().await }
         } else {
             self.other_question(prompt, is_confirmation).await
         };

@@ -342,17 +342,19 @@ impl Read {
     }
 }
 
-impl Command {
+impl Operations {
     /// Returns a write if any of the operations writes, and a read otherwise.
     #[doc(hidden)]
-    pub fn of_operations(operations: Operations) -> Command {
-        if operations.is_write() {
-            Command::Write(Write::Operations(Box::new(operations)))
+    pub fn into_command(self) -> Command {
+        if self.is_write() {
+            Command::Write(Write::Operations(Box::new(self)))
         } else {
-            Command::Read(Read::Operations(Box::new(operations)))
+            Command::Read(Read::Operations(Box::new(self)))
         }
     }
+}
 
+impl Command {
     /// Returns the namespace that the command reads or writes.
     pub fn namespace(&self) -> &Namespace {
         match self {

@@ -80,7 +80,7 @@ pub use foreign::ForeignProtocol;
 pub use keys::Keys;
 pub use listing::{ListedKey, Listing, write_listed};
 pub use login::{LOGGED_IN, LOGIN_MAX_BYTES, Login, LoginParser, WRONG_LOGIN};
-pub use meta::{Meta, Verb, write_meta};
+pub use meta::{Meta, Verb, get_command, write_meta};
 pub use parse::{LINE_MAX_BYTES, MULTIGET_LINE_MAX_BYTES, Parser};
 
 /// The result of [`Parser::next`]. For every variant except `NeedMore`, the parser has consumed the

@@ -39,7 +39,7 @@ fn unexpected_reply(reply: &ControlReply) -> MigrateError {
 /// Combines operations on keys of one slot. The list must not be empty.
 pub fn transaction(namespace: Namespace, watched: Vec<(bytes::Bytes, u64)>, all: Vec<Operation>) -> Command {
     let key = Key { namespace, bytes: all[0].key.clone() };
-    Command::of_operations(Operations { key, watched: Some(watched), all })
+    Operations { key, watched: Some(watched), all }.into_command()
 }
 
 impl<'m> Target<'m> {

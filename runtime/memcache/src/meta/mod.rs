@@ -11,6 +11,7 @@ pub use answer::write_meta;
 use bytes::Bytes;
 pub(super) use parse::{MetaLine, SetHead};
 use recache::Renewal;
+pub use recache::get_command;
 
 /// The name of a meta command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use dkc_base::ids::Namespace;
 use dkc_cluster::control::Blob;
 use dkc_kv::{Adjustment, Command, Delta, Expiry, Initial, Key, Read, StoreMode, Write, number};
 
-use super::recache::{Renewal, get};
+use super::recache::{Renewal, get_command};
 use super::{Meta, Verb};
 use crate::expiry::expiry;
 use crate::line::next_word;
@@ -69,7 +69,7 @@ impl MetaLine {
     pub fn command(self, namespace: &Namespace) -> Result<(Command, Meta), &'static [u8]> {
         let (verb, flags, key) = self.read(namespace)?;
         let command = match verb {
-            Verb::Get => get(key, flags.expiry),
+            Verb::Get => get_command(key, flags.expiry),
             Verb::Delete if flags.is_invalidation => {
                 Command::Write(Write::Invalidate { key, version: flags.version, expiry: flags.expiry })
             }

@@ -9,8 +9,9 @@ use dkc_kv::{Command, Expiry, Key, Read, Recache, Record, Reply, StoreMode, Winn
 
 use super::{Meta, Verb};
 
-/// Returns the first command of an `mg`. It is a write only if the flag `T` sets an expiry.
-pub fn get(key: Key, touch: Option<Expiry>) -> Command {
+/// Returns the command that reads a record. It is a write only if `touch` sets an expiry.
+#[doc(hidden)]
+pub fn get_command(key: Key, touch: Option<Expiry>) -> Command {
     match touch {
         None => Command::Read(Read::Get { key }),
         Some(expiry) => Command::Write(Write::GetAndTouch { key, expiry }),
@@ -50,7 +51,7 @@ impl Meta {
                 value: Bytes::new(),
             }),
             // Another reader created the record first, so read it again.
-            Reply::NotStored => get(key(), self.renewal.as_ref()?.touch),
+            Reply::NotStored => get_command(key(), self.renewal.as_ref()?.touch),
             Reply::Record(record) if self.is_due(record, now_ms) => {
                 Command::Write(Write::Win { key: key(), version: record.version })
             }

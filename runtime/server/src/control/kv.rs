@@ -211,7 +211,7 @@ fn as_command(
         check_key_bytes(key)?;
     }
     let key = Key { namespace, bytes: all[0].key.clone() };
-    Ok(Command::of_operations(Operations { key, watched, all }))
+    Ok(Operations { key, watched, all }.into_command())
 }
 
 /// Applies [`dkc_resp::matching`] to the answers of the commands that scan a collection.

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use dkc_kv::quota::{DISKS_FULL, NO_SPACE};
-use dkc_kv::{Command, Expiry, Key, Read, Reply, StoreMode, Winner, Write};
+use dkc_kv::{Command, Expiry, Reply, StoreMode, Winner, Write};
 use dkc_memcache::binary::{BINARY_REQUEST, BinaryParser, Head, Packet, Status, write_failure};
 use dkc_memcache::{
     Detail, Keys, LOGGED_IN, Login, LoginParser, MemcacheParseOutcome as Found, Meta, Parser, RequestKind,
@@ -116,20 +116,13 @@ impl Iterator for GetCommands {
     type Item = Command;
 
     fn next(&mut self) -> Option<Command> {
-        Some(get_command(self.keys.next()?, self.touch))
-    }
-}
-
-fn get_command(key: Key, touch: Option<Expiry>) -> Command {
-    match touch {
-        None => Command::Read(Read::Get { key }),
-        Some(expiry) => Command::Write(Write::GetAndTouch { key, expiry }),
+        Some(dkc_memcache::get_command(self.keys.next()?, self.touch))
     }
 }
 
 fn get_commands(keys: Keys, touch: Option<Expiry>) -> Commands<GetCommands> {
     match keys.single() {
-        Ok(key) => Commands::One(get_command(key, touch)),
+        Ok(key) => Commands::One(dkc_memcache::get_command(key, touch)),
         Err(keys) => Commands::Many(GetCommands { keys, touch }),
     }
 }

@@ -12,7 +12,7 @@ use dkc_resp::matching;
 use dkc_router::RouteError;
 
 use super::answer::value_of;
-use super::{Alone, Answer, Resp, as_command};
+use super::{Alone, Answer, Resp};
 use crate::protocol::{CommandTarget, Commands, Outcome, ParseOutcome, Request};
 
 /// How the slave builds the client's reply to a script, transaction or similar request from the answer of the
@@ -98,7 +98,7 @@ impl Form {
         }
         let publish = |message| {
             let operation = Operation { key: channels::KEY, act: Act::Publish(message) };
-            as_command(Operations::one(key.namespace.clone(), operation))
+            Operations::one(key.namespace.clone(), operation).into_command()
         };
         messages.into_iter().map(|(part, message)| (part, publish(message))).collect()
     }
@@ -137,7 +137,7 @@ impl Resp {
     /// tablet.
     pub(super) fn as_barrier(&mut self, parsed: ParseOutcome<Resp>) -> ParseOutcome<Resp> {
         let ParseOutcome::Alone(request) = parsed else { return parsed };
-        let one = |operation| as_command(Operations::one(self.namespace.clone(), operation));
+        let one = |operation| Operations::one(self.namespace.clone(), operation).into_command();
         let (command, form) = match request {
             Alone::Operation(operation) => (one(operation), Form::Plain),
             Alone::Script(operation) => (one(operation), Form::Script),

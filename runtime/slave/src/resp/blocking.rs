@@ -14,7 +14,7 @@ use dkc_router::RouteError;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::{Resp, as_command};
+use super::Resp;
 use crate::output::Output;
 
 /// How often a blocked command checks for an element if the leader refuses to put it in a wait queue, as an
@@ -32,7 +32,7 @@ impl Resp {
         // Fetch the keys before `$` is resolved. Otherwise the entries of a fetched stream would count as
         // new.
         if let Some(upstream) = &self.service.upstream {
-            let command = as_command(Operations::one(self.namespace.clone(), blocking.operation.clone()));
+            let command = Operations::one(self.namespace.clone(), blocking.operation.clone()).into_command();
             if let Some(error) = upstream.prepare(&[&command]).await.into_iter().find_map(Result::err) {
                 return self.fail(&error, output);
             }
@@ -40,9 +40,10 @@ impl Resp {
         if let Err(error) = self.fix_ends(&mut blocking.operation).await {
             return self.fail(&error, output);
         }
-        let pop = as_command(Operations::one(self.namespace.clone(), blocking.operation.clone()));
+        let pop = Operations::one(self.namespace.clone(), blocking.operation.clone()).into_command();
         if let Some(read) = with_last_entries {
-            let outcome = self.write_through(as_command(Operations::one(self.namespace.clone(), read))).await;
+            let outcome =
+                self.write_through(Operations::one(self.namespace.clone(), read).into_command()).await;
             if !matches!(&outcome, Ok(Reply::Value(value)) if is_empty_reply(value)) {
                 return self.write_command_outcome(outcome, output);
             }
@@ -119,7 +120,7 @@ impl Resp {
         };
         // If a key has the wrong type, the read itself reports that later.
         if let Reply::Value(Value::Text(ends)) =
-            self.service.router.execute(as_command(Operations::one(self.namespace.clone(), check))).await?
+            self.service.router.execute(Operations::one(self.namespace.clone(), check).into_command()).await?
         {
             let ends: Vec<StreamId> =
                 unpack(&ends, "ends of streams").map_err(|bad| RouteError::Refused(bad.to_string()))?;
@@ -138,7 +139,7 @@ impl Resp {
             _ => {}
         }
         let key = Key { namespace: self.namespace.clone(), bytes: pop.key.clone() };
-        let check = as_command(Operations { key, watched: Some(Vec::new()), all: checks.to_vec() });
+        let check = Operations { key, watched: Some(Vec::new()), all: checks.to_vec() }.into_command();
         !matches!(self.service.router.execute(check).await, Ok(Reply::Value(Value::Array(all))) if all.iter().all(is_empty_reply))
     }
 }

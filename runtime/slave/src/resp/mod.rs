@@ -679,11 +679,7 @@ fn command(namespace: &Namespace, operation: Operation) -> Command {
         }
         act => {
             let operations = Operations::one(namespace.clone(), Operation { key, act });
-            as_command(operations)
+            operations.into_command()
         }
     }
-}
-
-fn as_command(operations: Operations) -> Command {
-    Command::of_operations(operations)
 }

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::answer::{error_message, value_of};
-use super::{CommandResult, Resp, as_command};
+use super::{CommandResult, Resp};
 use crate::protocol::Service;
 
 const FRESH: Duration = Duration::from_secs(1);
@@ -113,7 +113,7 @@ impl<T: Setting> Settings<T> {
         let key = Key { namespace: service.namespace.settings(), bytes: T::KEY.into() };
         let watched = Some(version.map(|version| (key.bytes.clone(), version)).into_iter().collect());
         let all = acts.into_iter().map(|act| Operation { key: key.bytes.clone(), act }).collect();
-        match value_of(service.router.execute(as_command(Operations { key, watched, all })).await) {
+        match value_of(service.router.execute(Operations { key, watched, all }.into_command()).await) {
             Ok(Value::Array(answers)) => Ok(answers),
             Ok(_) => Ok(Vec::new()),
             Err(error) => Err(error_message(&error)),

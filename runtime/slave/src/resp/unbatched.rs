@@ -10,7 +10,7 @@ use dkc_router::RouteError;
 
 use super::answer::value_of;
 use super::pubsub::hub::inquire;
-use super::{Alone, Resp, as_command};
+use super::{Alone, Resp};
 use crate::connection::large_replies::read_bounded;
 use crate::memory::MemoryShare;
 use crate::output::Output;
@@ -87,7 +87,7 @@ impl Resp {
         share: &Arc<MemoryShare>,
     ) -> Result<Value, RouteError> {
         let operations = Operations::one(self.namespace.clone(), operation);
-        value_of(self.carry_out_bounded(as_command(operations), share).await)
+        value_of(self.carry_out_bounded(operations.into_command(), share).await)
     }
 
     /// Executes one command, after fetching its keys from the upstream if the pair has one. It reserves

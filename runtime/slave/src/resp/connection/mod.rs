@@ -18,7 +18,7 @@ use dkc_router::RouteError;
 use super::answer::{error_message, unimplemented};
 use super::introspection::discovery;
 use super::introspection::role::ROLE;
-use super::{CommandResult, REDIS_VERSION, Resp, as_command, text};
+use super::{CommandResult, REDIS_VERSION, Resp, text};
 use crate::admission::USER;
 use crate::databases::{DATABASES, namespace_of};
 use crate::keys::with_stats_timeout;
@@ -244,7 +244,7 @@ impl Resp {
 /// Returns a read that a server refuses only if the slave's certificate does not allow the namespace.
 pub(super) fn permission_probe(namespace: &Namespace) -> Command {
     let exists = Operation { key: Bytes::new(), act: Act::Key(KeyAct::Exists { others: Vec::new() }) };
-    as_command(Operations::one(namespace.clone(), exists))
+    Operations::one(namespace.clone(), exists).into_command()
 }
 
 fn client_name(name: &Bytes) -> Result<Bytes, String> {

@@ -20,7 +20,7 @@ use crate::activity::SLOW_LOG_MAX;
 use crate::databases::DATABASES;
 use crate::protocol::partly_done;
 use crate::resp::answer::error_message;
-use crate::resp::{CommandResult, Resp, SYNTAX, as_command, text};
+use crate::resp::{CommandResult, Resp, SYNTAX, text};
 
 const EVENTS: &str = "notify-keyspace-events";
 const SLOW_THRESHOLD: &str = "slowlog-log-slower-than";
@@ -70,7 +70,8 @@ impl Resp {
 
     async fn events(&self) -> Result<String, String> {
         let read = Operation { key: Bytes::new(), act: Act::Namespace(NamespaceAct::Events) };
-        match self.service.router.execute(as_command(Operations::one(self.namespace.clone(), read))).await {
+        match self.service.router.execute(Operations::one(self.namespace.clone(), read).into_command()).await
+        {
             Ok(Reply::Value(Value::Text(letters))) => Ok(String::from_utf8_lossy(&letters).into()),
             // A server that does not support this query cannot send keyspace notifications either, so report
             // them as turned off.

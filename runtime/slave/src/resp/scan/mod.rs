@@ -15,7 +15,7 @@ use dkc_router::RouteError;
 use dkc_tablet::ANSWER_MAX_BYTES;
 use dkc_tablet::rows::data_row;
 
-use super::{Resp, as_command};
+use super::Resp;
 use crate::keys::slot_of_row;
 use positions::ScanPosition;
 
@@ -50,7 +50,7 @@ impl Resp {
     async fn of_kind(&self, keys: Vec<Bytes>, kind: &Bytes) -> Result<Vec<Bytes>, RouteError> {
         let calls = keys.iter().map(|key| {
             let operation = Operation { key: key.clone(), act: Act::Key(KeyAct::Type) };
-            as_command(Operations::one(self.namespace.clone(), operation)).into()
+            Operations::one(self.namespace.clone(), operation).into_command().into()
         });
         let outcomes = self.service.router.execute_all(calls.collect()).await;
         let mut kept = Vec::new();

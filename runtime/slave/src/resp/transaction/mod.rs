@@ -28,7 +28,7 @@ use dkc_tablet::ANSWER_MAX_BYTES;
 use super::answer::error_message;
 use super::barriers::Form;
 use super::flush::FLUSH_ALL;
-use super::{Alone, Resp, as_command, fixed_reply};
+use super::{Alone, Resp, fixed_reply};
 use crate::memory::MemoryShare;
 use crate::output::Output;
 use crate::protocol::{ParseOutcome, partly_done};
@@ -396,7 +396,7 @@ impl Resp {
 /// checked when the entry is applied. Other read-only transactions need no log entry.
 fn command_of(operations: Operations) -> Command {
     if operations.watched.as_ref().is_none_or(Vec::is_empty) {
-        as_command(operations)
+        operations.into_command()
     } else {
         Command::Write(Write::Operations(Box::new(operations)))
     }

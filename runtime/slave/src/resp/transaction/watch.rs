@@ -20,7 +20,7 @@ use super::QUEUED;
 use crate::output::Output;
 use crate::protocol::{ParseOutcome, Request};
 use crate::resp::answer::value_of;
-use crate::resp::{Alone, Answer, Resp, as_command};
+use crate::resp::{Alone, Answer, Resp};
 
 /// Counts the replies that the slave holds back while it defers a `WATCH`: those to the `WATCH` commands, and
 /// to the `MULTI` and queued commands after them.
@@ -106,7 +106,7 @@ impl Resp {
         }
         let commands: Vec<Command> = keys
             .iter()
-            .map(|key| as_command(Operations::watch(self.namespace.clone(), key.clone())))
+            .map(|key| Operations::watch(self.namespace.clone(), key.clone()).into_command())
             .collect();
         if let Some(upstream) = &self.service.upstream {
             let prepared = upstream.prepare(&commands.iter().collect::<Vec<_>>()).await;
