@@ -23,7 +23,7 @@ use dkc_platform::{background, confine, fatal, notify};
 use dkc_server::StartError;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-use crate::before_start::{self, BeforeStartError, Verdict};
+use crate::before_start::{self, Verdict};
 #[cfg(not(feature = "simulation"))]
 use crate::join::{JoinError, WantedPair, join_directory};
 use crate::supervise;
@@ -182,16 +182,6 @@ impl From<BackgroundError> for Failure {
         Failure { status: 1, message: error.to_string() }
     }
 }
-impl From<BeforeStartError> for Failure {
-    fn from(error: BeforeStartError) -> Failure {
-        Failure { status: 1, message: error.to_string() }
-    }
-}
-impl From<supervise::SuperviseError> for Failure {
-    fn from(error: supervise::SuperviseError) -> Failure {
-        Failure { status: 1, message: error.to_string() }
-    }
-}
 
 fn carry_out(command: Command) -> Result<ExitCode, Failure> {
     match command {
@@ -200,7 +190,11 @@ fn carry_out(command: Command) -> Result<ExitCode, Failure> {
         Command::Slave(arguments) => run_slave(arguments)?,
         Command::Supervise { directory, foreground } => {
             config::read(&directory.path)?;
-            if foreground { supervise::run(&directory.path)? } else { supervise::start(&directory.path)? }
+            if foreground {
+                supervise::run(&directory.path).map_err(Failure::new)?
+            } else {
+                supervise::start(&directory.path).map_err(Failure::new)?
+            }
         }
         Command::Salvage { directory, foreground } => {
             if foreground {
@@ -209,7 +203,7 @@ fn carry_out(command: Command) -> Result<ExitCode, Failure> {
                 background::start("salvage", &directory.path)?
             }
         }
-        Command::Stop(directory) => supervise::stop(&directory.path)?,
+        Command::Stop(directory) => supervise::stop(&directory.path).map_err(Failure::new)?,
         Command::Init { directory, uuid } => {
             let is_new = crate::start::initialise(&directory.path, uuid)?;
             println!("{}", if is_new { "made" } else { "already there" });
@@ -279,7 +273,7 @@ fn salvage(directory: &Path) -> Result<(), Failure> {
 fn run_config(directory: &Path, config: NodeConfig) -> Result<(), Failure> {
     logging::begin(&config.parameters);
     confine::begin();
-    if before_start::carry_out(directory, &config.parameters)? == Verdict::Stopped {
+    if before_start::carry_out(directory, &config.parameters).map_err(Failure::new)? == Verdict::Stopped {
         return Ok(());
     }
     notify::begins();
