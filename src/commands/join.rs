@@ -20,7 +20,7 @@ use dkc_cluster::meta::ENROLLED_ID_FIRST;
 use dkc_cluster::token::JoinToken;
 use dkc_inventory::model::this_machine;
 use dkc_inventory::plan::{self, JoinRequest, Plan, inventory_of};
-use dkc_platform::durable_file;
+use dkc_platform::durable_file::{self, PRIVATE_MODE};
 use dkcd::join::{JoinError, NewSlave, StagedKey, WantedPair, enrol_somewhere, read_token};
 use uuid::Uuid;
 
@@ -36,7 +36,6 @@ use crate::session::Session;
 const JOINING_DIR: &str = "joining";
 /// The new slave's private key in the staging directory. It is deleted once the join has succeeded.
 const KEY_FILE: &str = "join.key";
-const PRIVATE_MODE: u32 = 0o600;
 
 /// Make this machine a slave of a cluster, with a token
 ///

@@ -8,7 +8,7 @@ use dkc_cluster::config::{Parameters, PasswordHash, Setting, Switch};
 use dkc_inventory::edit::{self, ModifyCluster};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::scrape_config::{authority_file, scrape_config, token_file};
-use dkc_platform::durable_file;
+use dkc_platform::durable_file::{self, PUBLIC_MODE};
 
 use super::authority::read_trust_anchors;
 use super::register::NewPassword;
@@ -20,7 +20,6 @@ use crate::session::Session;
 const SERVER_PORT: u16 = 9620;
 const SLAVE_PORT: u16 = 9621;
 const ALERTS: &str = include_str!("../../packaging/monitoring/alerts.yml");
-const PUBLIC_MODE: u32 = 0o644;
 const SECRET_MODE: u32 = 0o600;
 
 /// Let a central Prometheus scrape a cluster, and write its configuration

@@ -7,6 +7,11 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+/// The mode of a file that only its owner may read.
+pub const PRIVATE_MODE: u32 = 0o600;
+/// The mode of a file without secrets.
+pub const PUBLIC_MODE: u32 = 0o644;
+
 /// Replaces a file. After success the new content survives a power cut. After a failure the file has either
 /// its old or its new content, never a mixture.
 ///

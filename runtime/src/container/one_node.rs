@@ -24,7 +24,6 @@ use crate::start::initialise;
 
 const CLUSTER: &str = "local";
 const CERTIFICATE_DAYS: i64 = 3650;
-const PRIVATE_MODE: u32 = 0o600;
 const PRIVATE_DIR_MODE: u32 = 0o700;
 /// The server's port. It is below the ports that Linux assigns to outgoing connections.
 const NODE_PORT: u16 = 28_020;
@@ -116,7 +115,8 @@ pub fn write(nodes: [(&Path, &NodeConfig); 2]) -> Result<(), Failure> {
             [(layout::TLS_CA, anchor.clone()), (layout::TLS_CERT, key.serialize_pem() + &leaf.pem())]
         {
             let path = directory.join(name);
-            durable_file::replace(&path, text.as_bytes(), PRIVATE_MODE).map_err(unwritable(&path))?;
+            durable_file::replace(&path, text.as_bytes(), durable_file::PRIVATE_MODE)
+                .map_err(unwritable(&path))?;
         }
         // The configuration comes first, because the next start takes the identity from it.
         write_config(directory, config)?;

@@ -15,14 +15,12 @@ use dkc_cluster::certificate::shown;
 use dkc_cluster::config::{NodeConfig, layout};
 use dkc_net::{Identity, NodeRole, Tls};
 use dkc_node::directory_lock::DirectoryLock;
-use dkc_platform::durable_file;
+use dkc_platform::durable_file::{self, PRIVATE_MODE, PUBLIC_MODE};
 
 use super::{JoinError, NewSlave, StagedKey, WantedPair, enrol_somewhere, read_token};
 use crate::start::initialise;
 
 const PRIVATE_DIR_MODE: u32 = 0o700;
-const PRIVATE_MODE: u32 = 0o600;
-const PUBLIC_MODE: u32 = 0o644;
 const CONFIG_MODE: u32 = 0o640;
 /// The name of the key file in the temporary directory.
 const KEY_FILE: &str = "join.key";

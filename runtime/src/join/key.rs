@@ -3,12 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use dkc_platform::durable_file;
+use dkc_platform::durable_file::{self, PRIVATE_MODE};
 use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
 
 use super::JoinError;
-
-const PRIVATE_MODE: u32 = 0o600;
 
 /// A private key that is already durable on disk.
 pub struct StagedKey {

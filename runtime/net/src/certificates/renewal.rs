@@ -18,8 +18,6 @@ use crate::{Alpn, Client, Peer, Target, TlsError};
 
 /// The timeout of a signing request. The server only has to read one file and sign once.
 const SIGNING_TIMEOUT: Duration = Duration::from_secs(5);
-const PRIVATE_MODE: u32 = 0o600;
-const PUBLIC_MODE: u32 = 0o644;
 
 /// The party that signs this node's renewed certificate.
 pub enum Signer {
@@ -116,7 +114,7 @@ impl Certificates {
             return Err(CertificateError::IssuerEnds);
         }
         let text = key.with_chain(chain);
-        durable_file::replace(&path, text.as_bytes(), PRIVATE_MODE)
+        durable_file::replace(&path, text.as_bytes(), durable_file::PRIVATE_MODE)
             .map_err(|source| CertificateError::File { path, source })?;
         self.tls.reload_if_changed()?;
         self.write_public_chain(chain);
@@ -131,8 +129,10 @@ impl Certificates {
     fn write_public_chain(&self, chain: &str) {
         let path = self.directory.join(layout::TLS_CERT_SHOWN);
         // Set the mode explicitly, because the process's umask removes the permissions of other users.
-        let shown = durable_file::replace(&path, shown(chain).as_bytes(), PUBLIC_MODE)
-            .and_then(|()| std::fs::set_permissions(&path, Permissions::from_mode(PUBLIC_MODE)));
+        let shown = durable_file::replace(&path, shown(chain).as_bytes(), durable_file::PUBLIC_MODE)
+            .and_then(|()| {
+                std::fs::set_permissions(&path, Permissions::from_mode(durable_file::PUBLIC_MODE))
+            });
         if let Err(error) = shown {
             tracing::warn!(%error, path = %path.display(), "certificate not shown");
         }

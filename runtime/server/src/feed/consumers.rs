@@ -28,7 +28,6 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(20);
 const CHECK_VALID_MS: u64 = 60_000;
 /// The loss of a backup's files is reported for this long, even if its follower is restarted.
 const LOSS_SHOWN_MS: u64 = 7 * 24 * 3_600_000;
-const FILE_MODE: u32 = 0o600;
 
 /// A consumer's last report. The times are in milliseconds since the Unix epoch.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -134,7 +133,9 @@ impl Consumers {
                 continue;
             }
             let content = serde_json::to_vec(&backups).unwrap_or_default();
-            match spawn_blocking(move || durable_file::replace(&file, &content, FILE_MODE)).await {
+            match spawn_blocking(move || durable_file::replace(&file, &content, durable_file::PRIVATE_MODE))
+                .await
+            {
                 Ok(Err(error)) => worker::failed!(warn, %error, "cannot save the list of continuous backups"),
                 _ => saved = backups,
             }

@@ -15,7 +15,7 @@ use dkc_cluster::config::layout;
 use dkc_cluster::control::FeedHistoryId;
 use dkc_kv::change::Change;
 use dkc_kv::codec::{pack, unpack};
-use dkc_platform::durable_file;
+use dkc_platform::durable_file::{self, PRIVATE_MODE};
 use dkc_services::feed_buffer::Recording;
 use dkc_tablet::{Captured, CapturedChanges, CapturedWriter};
 use serde::{Deserialize, Serialize};
@@ -27,7 +27,6 @@ const PREFIX: &[u8] = b"dkc feed 1\n";
 const DIGEST_BYTES: usize = 32;
 /// Only this much of the newest changes is saved, so that a large buffer does not delay the restart.
 const SAVED_BYTES_MAX: u64 = 64 * 1024 * 1024;
-const FILE_MODE: u32 = 0o600;
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct SavedFeed {
@@ -98,7 +97,7 @@ impl Feed {
         let Recording { ranges, entries } = self.buffer.export(&replicas.collect(), SAVED_BYTES_MAX);
         let entries = entries.iter().map(|(tablet, index, changes)| (*tablet, *index, to_saved(changes)));
         let saved = SavedFeed { histories, requests, ranges, entries: entries.collect() };
-        durable_file::replace(&directory.join(layout::SAVED_FEED), &saved.encode(), FILE_MODE)
+        durable_file::replace(&directory.join(layout::SAVED_FEED), &saved.encode(), PRIVATE_MODE)
     }
 
     /// Reads and deletes the file, and continues recording if the previous process was. Call it before the

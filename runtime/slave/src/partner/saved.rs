@@ -8,11 +8,10 @@ use std::path::Path;
 use dkc_base::ids::{ClusterId, Namespace, NodeUuid};
 use dkc_cluster::config::{ServerEntry, layout};
 use dkc_cluster::token::TokenId;
-use dkc_platform::durable_file;
+use dkc_platform::durable_file::{self, PRIVATE_MODE};
 use serde::{Deserialize, Serialize};
 
 const STATE_FILE: &str = "partner.json";
-const PRIVATE_MODE: u32 = 0o600;
 const DIRECTORY_MODE: u32 = 0o700;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
