@@ -168,13 +168,12 @@ pub struct Link {
 
 impl Link {
     fn new(shared: Arc<Shared>, target: Target) -> Link {
-        let inner = Inner::default();
         Link {
             shared,
             target,
             quality: Arc::default(),
             is_used: AtomicBool::new(false),
-            inner: Mutex::new(inner),
+            inner: Mutex::default(),
         }
     }
 

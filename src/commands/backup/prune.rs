@@ -223,11 +223,10 @@ fn segments_decision(cluster: &ClusterName, names: &[SegmentName]) -> PruneDecis
     PruneDecision {
         backup: continuous::directory_name(cluster),
         cluster: cluster.to_string(),
-        cluster_id: None,
         time: time_of(names.last().map_or(0, |name| name.to_ms)),
         decision: "shorten",
         why: "the changes up to this time are outside --keep-window".into(),
-        is_unfinished: false,
+        ..PruneDecision::default()
     }
 }
 

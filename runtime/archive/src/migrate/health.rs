@@ -34,14 +34,13 @@ impl Health {
         };
         Ok(Health {
             history: History {
-                address: String::new(),
                 run_id: id("run_id"),
                 is_replica,
                 replication_id: id("master_replid"),
                 offset: number("master_repl_offset"),
                 previous_id: id("master_replid2"),
                 previous_offset: number("second_repl_offset").saturating_sub(1),
-                written_offset: None,
+                ..History::default()
             },
             received: is_replica.then(|| number("slave_repl_offset")),
             is_shutting_down: field("shutdown_in_milliseconds").is_some(),

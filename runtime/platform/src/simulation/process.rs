@@ -26,6 +26,7 @@ const ALIVE: u8 = 0;
 const KILLED: u8 = 1;
 const WITHOUT_POWER: u8 = 2;
 
+#[derive(Default)]
 pub struct Process {
     /// The host's name, which is also its address.
     pub host: String,
@@ -77,13 +78,8 @@ impl Process {
         let process = Arc::new(Process {
             host: host.to_owned(),
             state: AtomicU8::new(ALIVE),
-            is_paused: AtomicBool::new(false),
             clock_offset_ms: AtomicI64::new(clock_offset_ms),
-            still_since: Mutex::default(),
-            suspended_for: Mutex::default(),
-            parked: Mutex::default(),
-            tasks: Mutex::default(),
-            traffic: Mutex::default(),
+            ..Process::default()
         });
         world().network().register(&process);
         process
