@@ -14,7 +14,8 @@ use dkc_cluster::config::{
     NODE_CONFIG_VERSION, NodeConfig, Pair, Parameters, Role, ServerEntry, ServerRole, SlaveRole, layout,
 };
 use dkc_net::certificates::params::{leaf_params, params};
-use dkc_platform::{clock, durable_file};
+use dkc_platform::clock;
+use dkc_platform::durable_file::{self, PRIVATE_MODE};
 use rcgen::{BasicConstraints, IsCa, Issuer, KeyPair};
 use uuid::Uuid;
 
@@ -115,8 +116,7 @@ pub fn write(nodes: [(&Path, &NodeConfig); 2]) -> Result<(), Failure> {
             [(layout::TLS_CA, anchor.clone()), (layout::TLS_CERT, key.serialize_pem() + &leaf.pem())]
         {
             let path = directory.join(name);
-            durable_file::replace(&path, text.as_bytes(), durable_file::PRIVATE_MODE)
-                .map_err(unwritable(&path))?;
+            durable_file::replace(&path, text.as_bytes(), PRIVATE_MODE).map_err(unwritable(&path))?;
         }
         // The configuration comes first, because the next start takes the identity from it.
         write_config(directory, config)?;

@@ -8,7 +8,8 @@ use dkc_base::ids::{GroupId, NodeId, RingVersion};
 use dkc_cluster::certificate::shown;
 use dkc_cluster::config::layout;
 use dkc_cluster::wire::{CertifyOutcome, Kind};
-use dkc_platform::{clock, durable_file};
+use dkc_platform::clock;
+use dkc_platform::durable_file::{self, PRIVATE_MODE, PUBLIC_MODE};
 use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
 
 use super::Certificates;
@@ -114,7 +115,7 @@ impl Certificates {
             return Err(CertificateError::IssuerEnds);
         }
         let text = key.with_chain(chain);
-        durable_file::replace(&path, text.as_bytes(), durable_file::PRIVATE_MODE)
+        durable_file::replace(&path, text.as_bytes(), PRIVATE_MODE)
             .map_err(|source| CertificateError::File { path, source })?;
         self.tls.reload_if_changed()?;
         self.write_public_chain(chain);
@@ -129,10 +130,8 @@ impl Certificates {
     fn write_public_chain(&self, chain: &str) {
         let path = self.directory.join(layout::TLS_CERT_SHOWN);
         // Set the mode explicitly, because the process's umask removes the permissions of other users.
-        let shown = durable_file::replace(&path, shown(chain).as_bytes(), durable_file::PUBLIC_MODE)
-            .and_then(|()| {
-                std::fs::set_permissions(&path, Permissions::from_mode(durable_file::PUBLIC_MODE))
-            });
+        let shown = durable_file::replace(&path, shown(chain).as_bytes(), PUBLIC_MODE)
+            .and_then(|()| std::fs::set_permissions(&path, Permissions::from_mode(PUBLIC_MODE)));
         if let Err(error) = shown {
             tracing::warn!(%error, path = %path.display(), "certificate not shown");
         }

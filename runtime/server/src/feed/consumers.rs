@@ -10,8 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_cluster::feed::{BackupCheck, ConsumerKind, ConsumerReport, ConsumerStatus};
+use dkc_platform::durable_file::{self, PRIVATE_MODE};
 use dkc_platform::task::spawn_blocking;
-use dkc_platform::{durable_file, worker};
+use dkc_platform::worker;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -133,9 +134,7 @@ impl Consumers {
                 continue;
             }
             let content = serde_json::to_vec(&backups).unwrap_or_default();
-            match spawn_blocking(move || durable_file::replace(&file, &content, durable_file::PRIVATE_MODE))
-                .await
-            {
+            match spawn_blocking(move || durable_file::replace(&file, &content, PRIVATE_MODE)).await {
                 Ok(Err(error)) => worker::failed!(warn, %error, "cannot save the list of continuous backups"),
                 _ => saved = backups,
             }
