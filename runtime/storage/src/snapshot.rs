@@ -10,6 +10,7 @@ use dkc_tablet::{OwnRows, Rows};
 
 use crate::StorageError;
 use crate::engine::View;
+use crate::memory::hashed_row::HashedRow;
 use crate::memory::layer::Layer;
 use crate::memory::memtable::MergedRows;
 use crate::position::Position;
@@ -114,7 +115,8 @@ impl Rows for TabletSnapshot {
     fn get(&self, row: &[u8]) -> Result<Option<Bytes>, StorageError> {
         let location = &self.inner.location;
         location.check_readable()?;
-        match self.inner.layers.iter().find_map(|layer| layer.get(row)) {
+        let hashed = HashedRow::new(row);
+        match self.inner.layers.iter().find_map(|layer| layer.get(hashed)) {
             Some(value) => Ok(value.clone()),
             None => self.inner.view.get(&location.key(row)).or_else(|error| location.lookup_failed(error)),
         }

@@ -23,6 +23,7 @@ use parking_lot::{Mutex, RwLockReadGuard, RwLockWriteGuard};
 use crate::engine::View;
 use crate::incarnation::{PREFIX_BYTES, Part};
 use crate::memory::cache::RowCache;
+use crate::memory::hashed_row::HashedRow;
 use crate::memory::memtable::{FrozenMemtable, Memtables, PendingSplits};
 use crate::position::Position;
 use crate::row::{APPLIED_ROW, MEMBERSHIP_ROW, SYSTEM_KIND, check_row, decode_applied};
@@ -333,7 +334,7 @@ impl TabletStore {
         for row in frozen.rewritten_rows() {
             // Take the lock for each row, so that commits can continue meanwhile.
             let state = self.read();
-            if let Some(value) = state.memtable.get_if_frozen(row) {
+            if let Some(value) = state.memtable.get_if_frozen(HashedRow::new(row)) {
                 self.inner.cache.lock().keep(row, value.as_deref());
             }
         }
@@ -387,7 +388,7 @@ impl TabletStore {
             let state = self.read();
             let location = self.live(&state)?;
             location.check_readable()?;
-            if let Some(value) = state.memtable.get(row) {
+            if let Some(value) = state.memtable.get(HashedRow::new(row)) {
                 return Ok(value);
             }
             let cache = self.inner.cache.lock();

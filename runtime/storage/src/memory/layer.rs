@@ -1,6 +1,6 @@
-//! Implements an ordered map of rows in memory. The map stores the first eight bytes of each row inline, and
-//! a lookup follows the pointer to the rest only if those bytes are equal. Rows begin with their kind and
-//! slot, so most comparisons need no pointer.
+//! Implements an ordered map of rows in memory, with two indexes. Lookups and overwrites use a hash table.
+//! Only scans, insertions and removals use the B-tree, whose comparisons are slow if keys share a long
+//! prefix, as they do in a one-slot namespace.
 //!
 //! *Invariant:* rows are ordered bytewise, as in the engine.
 
@@ -8,17 +8,27 @@ use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, btree_map};
 use std::ops::Bound;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use hashbrown::HashTable;
+
+use super::hashed_row::{HashedRow, widen_hash};
 
 /// Rows with their values. A value of `None` is a tombstone.
 #[derive(Debug, Default)]
 pub struct Layer {
-    rows: BTreeMap<Row, Entry>,
+    entries: Vec<Entry>,
+    /// The indexes of the entries whose rows have left the layer.
+    unused: Vec<u32>,
+    /// The hash and the index of each entry. With the hash here, the table grows without reading any key.
+    by_hash: HashTable<(u32, u32)>,
+    in_order: BTreeMap<Row, u32>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Entry {
+    row: Arc<[u8]>,
     value: Option<Bytes>,
     /// The row did not exist when it entered this layer, so removing it needs no tombstone.
     is_new: bool,
@@ -31,73 +41,112 @@ pub enum WriteEffect {
     Added,
     /// Holds the previous value.
     Replaced(Option<Bytes>),
-    /// The row left the layer without a tombstone. Holds the row and its previous value.
-    Dropped(Row, Option<Bytes>),
+    /// The row left the layer without a tombstone. Holds its previous value.
+    Dropped(Option<Bytes>),
 }
 
 /// An iterator over a range of a layer's rows, in order.
-pub struct LayerRows<'l>(btree_map::Range<'l, Row, Entry>);
+pub struct LayerRows<'l> {
+    indexes: btree_map::Range<'l, Row, u32>,
+    entries: &'l [Entry],
+}
 
 impl<'l> Iterator for LayerRows<'l> {
     type Item = (&'l Row, &'l Option<Bytes>);
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.0.next().map(|(row, entry)| (row, &entry.value))
+        self.indexes.next().map(|(row, index)| (row, &self.entries[*index as usize].value))
     }
 }
 
 impl Layer {
-    pub fn get(&self, row: &[u8]) -> Option<&Option<Bytes>> {
-        self.rows.get(&LookupKey::new(row) as &dyn RowOrder).map(|entry| &entry.value)
+    pub fn get(&self, row: HashedRow<'_>) -> Option<&Option<Bytes>> {
+        self.index_of(row).map(|index| &self.entries[index as usize].value)
+    }
+
+    fn index_of(&self, row: HashedRow<'_>) -> Option<u32> {
+        let hash = row.hash as u32;
+        let is_row =
+            |&(other, index): &(u32, u32)| other == hash && *self.entries[index as usize].row == *row.bytes;
+        self.by_hash.find(widen_hash(hash), is_row).map(|(_, index)| *index)
     }
 
     /// Writes a row, or removes it with `None`. If the layer does not have the row, it calls `is_new`, which
     /// may return true only if the row is absent from the older layers and the engine taken together.
     pub fn write(
         &mut self,
-        row: Vec<u8>,
+        row: HashedRow<'_>,
         value: Option<Bytes>,
-        is_new: impl FnOnce(&[u8]) -> bool,
+        is_new: impl FnOnce() -> bool,
     ) -> WriteEffect {
-        match self.rows.entry(Row::from(row)) {
-            btree_map::Entry::Vacant(place) => {
-                let is_new = is_new(place.key());
-                place.insert(Entry { value, is_new, is_rewritten: false });
-                WriteEffect::Added
-            }
-            btree_map::Entry::Occupied(place) if value.is_none() && place.get().is_new => {
-                let (row, entry) = place.remove_entry();
-                WriteEffect::Dropped(row, entry.value)
-            }
-            btree_map::Entry::Occupied(place) => {
-                let entry = place.into_mut();
-                entry.is_rewritten = true;
-                WriteEffect::Replaced(std::mem::replace(&mut entry.value, value))
-            }
+        let Some(index) = self.index_of(row) else {
+            self.insert(
+                row.hash as u32,
+                Entry { row: row.bytes.into(), value, is_new: is_new(), is_rewritten: false },
+            );
+            return WriteEffect::Added;
+        };
+        let entry = &mut self.entries[index as usize];
+        if value.is_some() || !entry.is_new {
+            entry.is_rewritten = true;
+            return WriteEffect::Replaced(std::mem::replace(&mut entry.value, value));
         }
+        if let Ok(found) = self.by_hash.find_entry(widen_hash(row.hash as u32), |(_, other)| *other == index)
+        {
+            found.remove();
+        }
+        self.in_order.remove(&LookupKey::new(row.bytes) as &dyn RowOrder);
+        self.unused.push(index);
+        WriteEffect::Dropped(std::mem::take(entry).value)
+    }
+
+    fn insert(&mut self, hash: u32, entry: Entry) {
+        let row = Row { head: head_of(&entry.row), bytes: entry.row.clone() };
+        let index = match self.unused.pop() {
+            Some(index) => {
+                self.entries[index as usize] = entry;
+                index
+            }
+            None => {
+                self.entries.push(entry);
+                u32::try_from(self.entries.len() - 1).expect("the largest memory budget holds fewer rows")
+            }
+        };
+        self.in_order.insert(row, index);
+        self.by_hash.insert_unique(widen_hash(hash), (hash, index), |(hash, _)| widen_hash(*hash));
     }
 
     pub fn rows_from(&self, from: Bound<&[u8]>) -> LayerRows<'_> {
         let sought = from.map(LookupKey::new);
         let from = sought.as_ref().map(|sought| sought as &dyn RowOrder);
-        LayerRows(self.rows.range::<dyn RowOrder, _>((from, Bound::Unbounded)))
+        LayerRows {
+            indexes: self.in_order.range::<dyn RowOrder, _>((from, Bound::Unbounded)),
+            entries: &self.entries,
+        }
     }
 
     /// Returns the live rows that were written more than once in this layer.
-    pub fn rewritten_rows(&self) -> impl Iterator<Item = &Row> {
-        self.rows.iter().filter(|(_, entry)| entry.is_rewritten && entry.value.is_some()).map(|(row, _)| row)
+    pub fn rewritten_rows(&self) -> impl Iterator<Item = &[u8]> {
+        self.entries
+            .iter()
+            .filter(|entry| entry.is_rewritten && entry.value.is_some())
+            .map(|entry| &*entry.row)
     }
 
     pub fn is_empty(&self) -> bool {
-        self.rows.is_empty()
+        self.in_order.is_empty()
     }
 }
 
 impl<'r> FromIterator<(&'r Row, &'r Option<Bytes>)> for Layer {
     fn from_iter<I: IntoIterator<Item = (&'r Row, &'r Option<Bytes>)>>(rows: I) -> Layer {
-        let entry =
-            |value: &Option<Bytes>| Entry { value: value.clone(), is_new: false, is_rewritten: false };
-        Layer { rows: rows.into_iter().map(|(row, value)| (row.clone(), entry(value))).collect() }
+        let mut layer = Layer::default();
+        for (row, value) in rows {
+            let entry =
+                Entry { row: row.bytes.clone(), value: value.clone(), is_new: false, is_rewritten: false };
+            layer.insert(HashedRow::new(row).hash as u32, entry);
+        }
+        layer
     }
 }
 
@@ -105,13 +154,7 @@ impl<'r> FromIterator<(&'r Row, &'r Option<Bytes>)> for Layer {
 #[derive(Debug, Clone)]
 pub struct Row {
     head: u64,
-    bytes: Box<[u8]>,
-}
-
-impl From<Vec<u8>> for Row {
-    fn from(bytes: Vec<u8>) -> Row {
-        Row { head: head_of(&bytes), bytes: bytes.into_boxed_slice() }
-    }
+    bytes: Arc<[u8]>,
 }
 
 impl std::ops::Deref for Row {
@@ -240,20 +283,26 @@ mod tests {
         #[test]
         fn a_layer_is_a_map_in_the_order_of_bytes(
             rows in proptest::collection::vec((row(), proptest::option::of(any::<u8>())), 0..60),
+            is_new: bool,
             sought in proptest::collection::vec(row(), 10),
         ) {
             let (mut layer, mut model) = (Layer::default(), Changes::new());
             for (row, value) in rows {
                 let value = value.map(|byte| Bytes::from(vec![byte]));
-                let before = match layer.write(row.clone(), value.clone(), |_| false) {
+                let before = match layer.write(HashedRow::new(&row), value.clone(), || is_new) {
                     WriteEffect::Added => None,
                     WriteEffect::Replaced(before) => Some(before),
-                    WriteEffect::Dropped(..) => panic!("the row may need its tombstone"),
+                    WriteEffect::Dropped(before) => {
+                        prop_assert!(is_new && value.is_none(), "the row may need its tombstone");
+                        prop_assert_eq!(Some(before), model.remove(&row));
+                        prop_assert_eq!(layer.get(HashedRow::new(&row)), None);
+                        continue;
+                    }
                 };
                 prop_assert_eq!(before, model.insert(row, value));
             }
             for sought in model.keys().cloned().chain(sought) {
-                prop_assert_eq!(layer.get(&sought), model.get(&sought));
+                prop_assert_eq!(layer.get(HashedRow::new(&sought)), model.get(&sought));
                 for from in [Bound::Included(&sought[..]), Bound::Excluded(&sought[..])] {
                     let found: Vec<_> = layer.rows_from(from).map(|(row, value)| (&**row, value)).collect();
                     let want = model.range::<[u8], _>((from, Bound::Unbounded));

@@ -18,13 +18,16 @@ use dkc_cluster::ring::SlotId;
 use dkc_tablet::Changes;
 
 use super::cache::RowCache;
+use super::hashed_row::HashedRow;
 use super::layer::{Layer, LayerRows, Row, WriteEffect};
 use crate::position::Position;
 use crate::row_prefix::RowLocation;
 use crate::split::PendingTablet;
 
-/// The memory of a row apart from its bytes: its entry in the map and the headers of two allocations.
-const ROW_OVERHEAD_BYTES: usize = 128;
+/// The memory of a row apart from its bytes: its entry, both indexes and the headers of two allocations.
+const ROW_OVERHEAD_BYTES: usize = 160;
+/// The replay cost of writing a row, apart from its bytes.
+const ROW_REPLAY_BYTES: usize = 128;
 /// The replay cost of a commit includes only this fraction (1/n) of its values, in addition to its log entry
 /// and its row keys. Replay reads the entry from the disk, but builds the values by copying memory. This
 /// matters for a small command that rewrites whole pages of a collection.
@@ -59,7 +62,7 @@ impl FrozenMemtable {
     }
 
     /// Returns the rows that were written repeatedly, and so are likely to be read again soon.
-    pub fn rewritten_rows(&self) -> impl Iterator<Item = &Row> {
+    pub fn rewritten_rows(&self) -> impl Iterator<Item = &[u8]> {
         self.layers.iter().flat_map(|layer| layer.rewritten_rows())
     }
 }
@@ -93,13 +96,14 @@ impl Memtables {
         for (row, value) in changes {
             let row_bytes = row.len() + ROW_OVERHEAD_BYTES;
             let value_bytes = size_of_value(&value);
-            growth.replay_bytes += (row_bytes + value_bytes / divisor) as u64;
+            growth.replay_bytes += (ROW_REPLAY_BYTES + row.len() + value_bytes / divisor) as u64;
+            let row = HashedRow::new(&row);
             // A row that is already in the growing layer cannot be in the cache.
-            growth.memory_bytes += match self.growing.write(row, value, |row| cache.invalidate(row)) {
+            growth.memory_bytes += match self.growing.write(row, value, || cache.invalidate(row.bytes)) {
                 WriteEffect::Added => (row_bytes + value_bytes) as i64,
                 WriteEffect::Replaced(before) => value_bytes as i64 - size_of_value(&before) as i64,
-                WriteEffect::Dropped(row, before) => {
-                    cache.keep(&row, None);
+                WriteEffect::Dropped(before) => {
+                    cache.keep(row.bytes, None);
                     -((row_bytes + size_of_value(&before)) as i64)
                 }
             };
@@ -110,14 +114,14 @@ impl Memtables {
 
     /// Looks up a row. Returns `Some(None)` if it was removed, and `None` if the caller must ask the row
     /// cache or the engine.
-    pub fn get(&self, row: &[u8]) -> Option<Option<Bytes>> {
+    pub fn get(&self, row: HashedRow<'_>) -> Option<Option<Bytes>> {
         let older = self.sealed.iter().chain(self.frozen.iter().flat_map(|frozen| &frozen.layers));
         let found = self.growing.get(row).or_else(|| older.into_iter().find_map(|layer| layer.get(row)));
         found.cloned()
     }
 
     /// Returns the value of a row in the frozen generation, unless the row was written again since.
-    pub fn get_if_frozen(&self, row: &[u8]) -> Option<&Option<Bytes>> {
+    pub fn get_if_frozen(&self, row: HashedRow<'_>) -> Option<&Option<Bytes>> {
         let mut newer = std::iter::once(&self.growing).chain(self.sealed.iter().map(Arc::as_ref));
         let frozen = self.frozen.as_ref().filter(|_| newer.all(|layer| layer.get(row).is_none()))?;
         frozen.layers.iter().find_map(|layer| layer.get(row))
@@ -138,8 +142,10 @@ impl Memtables {
     }
 
     fn seal(&mut self) {
-        if !self.growing.is_empty() {
-            self.sealed.insert(0, Arc::new(std::mem::take(&mut self.growing)));
+        // Even an empty layer is replaced, because it keeps the capacity for the rows that it once had.
+        let layer = std::mem::take(&mut self.growing);
+        if !layer.is_empty() {
+            self.sealed.insert(0, Arc::new(layer));
         }
         if self.sealed.len() > SEALED_MAX {
             self.sealed = vec![Arc::new(MergedRows::new(&self.sealed, Bound::Unbounded).collect())];

@@ -2,5 +2,6 @@
 
 pub(super) mod budget;
 pub(super) mod cache;
+pub(super) mod hashed_row;
 pub(super) mod layer;
 pub(super) mod memtable;
