@@ -298,6 +298,7 @@ impl IngestionJob {
         }
         *self.storage.generation.lock() = None;
         self.storage.shared.budget.release_frozen();
+        self.storage.shared.resize_row_cache();
         self.storage.shared.dead_entries.note_flush();
         self.storage.shared.reclaiming.lock().record_ingestion();
         self.storage.shared.ingested.notify_one();

@@ -118,7 +118,7 @@ const REPLAY_PER_GENERATION: u64 = 2;
 pub struct StorageOptions {
     /// Memory for the engine's block cache.
     pub cache_bytes: u64,
-    /// Memory for the row cache. All groups share it, and a single group may use all of it.
+    /// Memory for the row cache, which all groups share. It also gets the unused part of `memtable_bytes`.
     pub group_row_cache_bytes: u64,
     /// Memory for rows that are not ingested yet. The growing and the frozen generation each get half.
     pub memtable_bytes: u64,
@@ -150,6 +150,7 @@ struct Shared {
     incarnations: Arc<Incarnations>,
     budget: Budget,
     row_cache: Arc<NodeCache>,
+    memtable_bytes: u64,
     dead_entries: DeadEntries,
     /// The tablets that splits have created and that are not durable yet.
     pending_tablets: Mutex<BTreeSet<GroupId>>,
@@ -196,6 +197,7 @@ impl Storage {
             incarnations,
             budget: Budget::new(generation_bytes, generation_bytes * REPLAY_PER_GENERATION),
             row_cache: NodeCache::new(options.group_row_cache_bytes),
+            memtable_bytes: options.memtable_bytes,
             dead_entries: DeadEntries::default(),
             pending_tablets: Mutex::default(),
             durable_splits: tokio::sync::watch::channel(0).0,
@@ -205,6 +207,7 @@ impl Storage {
             files_bytes: AtomicU64::default(),
             tables_bytes: AtomicU64::default(),
         });
+        shared.resize_row_cache();
         let stores = open_stores(&shared, kept)?;
         Ok(Storage { stores: Arc::new(LongMutex::new(stores)), generation: Arc::default(), shared })
     }
@@ -363,6 +366,13 @@ fn location_of(entry: &CatalogEntry, incarnations: &Arc<Incarnations>) -> RowLoc
 }
 
 impl Shared {
+    /// Lends the memory that the memtables do not use to the row cache. Their rows count twice, because
+    /// ingesting and compacting them needs memory too.
+    fn resize_row_cache(&self) {
+        let Usage { growing_bytes, frozen_bytes, .. } = self.budget.usage();
+        self.row_cache.set_borrowed(self.memtable_bytes.saturating_sub(2 * (growing_bytes + frozen_bytes)));
+    }
+
     /// Allocates an incarnation number that was never used. The allocation is durable before any row is
     /// written under it, so that rows of an interrupted install cannot be mistaken for rows of the next one.
     fn new_incarnation(&self) -> Result<Arc<Incarnation>, StorageError> {

@@ -18,7 +18,7 @@ use dkc_cluster::ring::SlotId;
 use dkc_kv::Feature;
 use dkc_platform::blocking::LongRwLock;
 use dkc_tablet::{Changes, Rows};
-use parking_lot::{Mutex, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{RwLockReadGuard, RwLockWriteGuard};
 
 use crate::engine::View;
 use crate::incarnation::{PREFIX_BYTES, Part};
@@ -42,8 +42,6 @@ struct Inner {
     group: GroupId,
     shared: Arc<Shared>,
     state: LongRwLock<State>,
-    /// The cache of rows that were read from the engine. Code that needs both locks takes `state` first.
-    cache: Mutex<RowCache>,
     rows_visited: AtomicU64,
 }
 
@@ -51,10 +49,20 @@ struct State {
     /// The location of the group's rows, or `None` once the group is dropped.
     location: Option<RowLocation>,
     memtable: Memtables,
+    cache: RowCache,
+    /// Counts the times that rows left the memtable. A lookup in the engine from before may be stale.
+    memtable_drops: u64,
     position: Position,
     durable: Position,
     /// The effects of the splits that were applied in the growing generation.
     split: PendingSplits,
+}
+
+/// A row that was neither in the memtable nor in the cache.
+pub(super) struct CacheMiss {
+    /// The engine's key for the row.
+    pub key: Vec<u8>,
+    memtable_drops: u64,
 }
 
 impl TabletStore {
@@ -77,11 +85,17 @@ impl TabletStore {
         let durable = position.clone();
         let memtable = Memtables::default();
         let split = PendingSplits::default();
-        let state = LongRwLock::new(State { location: Some(location), memtable, position, durable, split });
-        let cache = Mutex::new(RowCache::new(shared.row_cache.clone()));
-        Ok(TabletStore {
-            inner: Arc::new(Inner { group, shared, state, cache, rows_visited: AtomicU64::new(0) }),
-        })
+        let cache = RowCache::new(shared.row_cache.clone());
+        let state = LongRwLock::new(State {
+            location: Some(location),
+            memtable,
+            cache,
+            memtable_drops: 0,
+            position,
+            durable,
+            split,
+        });
+        Ok(TabletStore { inner: Arc::new(Inner { group, shared, state, rows_visited: AtomicU64::new(0) }) })
     }
 
     pub fn group(&self) -> GroupId {
@@ -155,11 +169,12 @@ impl TabletStore {
         membership: Option<Bytes>,
         entry_bytes: Option<usize>,
     ) {
-        let growth = state.memtable.commit(changes, entry_bytes, &mut self.inner.cache.lock());
+        let growth = state.memtable.commit(changes, entry_bytes, &state.cache);
         state.position.commits += 1;
         state.position.applied = Some(applied);
         state.position.membership = membership.or(state.position.membership.take());
         self.inner.shared.budget.grow(growth);
+        self.inner.shared.resize_row_cache();
     }
 
     /// Records in the catalog that the log or the state uses `feature`. From then on, a release that does not
@@ -331,14 +346,16 @@ impl TabletStore {
     /// Drops a frozen generation after it was ingested. Rows that were written repeatedly move into the
     /// cache.
     pub(super) fn thaw(&self, frozen: &Arc<FrozenMemtable>) {
-        for row in frozen.rewritten_rows() {
+        for row in frozen.rewritten_rows().map(HashedRow::new) {
             // Take the lock for each row, so that commits can continue meanwhile.
             let state = self.read();
-            if let Some(value) = state.memtable.get_if_frozen(HashedRow::new(row)) {
-                self.inner.cache.lock().keep(row, value.as_deref());
+            if let Some(value) = state.memtable.get_if_frozen(row) {
+                state.cache.keep(row, value.as_deref());
             }
         }
-        self.write().memtable.thaw(frozen);
+        let mut state = self.write();
+        state.memtable.thaw(frozen);
+        state.memtable_drops += 1;
     }
 
     /// Records that `frozen` is durable, so that the Raft log may be purged up to its position. Does nothing
@@ -371,7 +388,8 @@ impl TabletStore {
     fn release_memory(&self, state: &mut State) {
         self.inner.shared.budget.shrink(state.memtable.growing_bytes());
         state.memtable = Memtables::default();
-        self.inner.cache.lock().clear();
+        state.memtable_drops += 1;
+        state.cache.clear();
         std::mem::take(&mut state.split).new_tablets.into_iter().for_each(|new_tablet| new_tablet.abandon());
         state.location.take().into_iter().for_each(|old| old.forget());
     }
@@ -384,28 +402,39 @@ impl TabletStore {
         before_engine: impl FnOnce() -> Result<(), StorageError>,
     ) -> Result<Option<Bytes>, StorageError> {
         self.inner.rows_visited.fetch_add(1, Ordering::Relaxed);
-        let (key, changes) = {
-            let state = self.read();
-            let location = self.live(&state)?;
-            location.check_readable()?;
-            if let Some(value) = state.memtable.get(HashedRow::new(row)) {
-                return Ok(value);
-            }
-            let cache = self.inner.cache.lock();
-            match cache.get(row) {
-                Some(value) => return Ok(value),
-                None => (location.key(row), cache.changes()),
-            }
+        let miss = match self.get_from_memory(row)? {
+            Ok(value) => return Ok(value),
+            Err(miss) => miss,
         };
         before_engine()?;
         // The lock can be released here, because no task commits during this read. An ingestion cannot change
         // the row either, since it only writes rows that were in the memtable.
-        let value = match self.inner.shared.engine.get(&key) {
+        let value = match self.inner.shared.engine.get(&miss.key) {
             Ok(value) => value,
             Err(error) => return self.location()?.lookup_failed(error),
         };
-        self.inner.cache.lock().record_lookup(changes, row, &value);
+        self.cache_lookup(&miss, value.as_deref());
         Ok(value)
+    }
+
+    /// Reads a row from the memtable or the cache. The inner error means that only the engine knows it.
+    pub(super) fn get_from_memory(
+        &self,
+        row: &[u8],
+    ) -> Result<Result<Option<Bytes>, CacheMiss>, StorageError> {
+        let (state, hashed) = (self.read(), HashedRow::new(row));
+        let location = self.live(&state)?;
+        location.check_readable()?;
+        let found = state.memtable.get(hashed).or_else(|| state.cache.get(hashed));
+        Ok(found.ok_or_else(|| CacheMiss { key: location.key(row), memtable_drops: state.memtable_drops }))
+    }
+
+    /// Caches the engine's value of a row, unless the row may have been written since the miss.
+    pub(super) fn cache_lookup(&self, miss: &CacheMiss, value: Option<&[u8]>) {
+        let (state, row) = (self.read(), HashedRow::new(&miss.key[PREFIX_BYTES..]));
+        if state.memtable_drops == miss.memtable_drops && state.memtable.get(row).is_none() {
+            state.cache.keep(row, value);
+        }
     }
 
     fn live<'s>(&self, state: &'s State) -> Result<&'s RowLocation, StorageError> {

@@ -266,7 +266,8 @@ parameters! {
     memory_bytes: u64 = 256 * MIB, "bytes", number(64 * MIB, 1024 * 1024 * MIB), RestartNeeded,
         "Memory budget of one server: 6/16 for recent writes that are not yet in table files, 2/16 for the \
          block cache, 1/16 for the row cache, 1/16 for the newest log entries, 2/16 for writes that are not \
-         yet durable, and the rest for everything else.";
+         yet durable, and the rest for everything else. While there are few recent writes, the row cache \
+         borrows their share.";
     feed_buffer_bytes: u64 = 64 * MIB, "bytes", number(MIB, 1024 * 1024 * MIB), Dynamic,
         "Recent changes that one server keeps for a continuous backup, a standby or data watch, in addition to \
          memory_bytes. A consumer that falls further behind must copy again. Unused while nobody follows.";

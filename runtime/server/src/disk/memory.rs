@@ -20,7 +20,7 @@ pub struct MemorySplit {
     pub memtable_bytes: u64,
     /// The budget for recently read table blocks.
     pub block_cache_bytes: u64,
-    /// The budget for recently read rows, shared by all groups.
+    /// The budget for recently read rows, shared by all groups. They also get the memtables' idle memory.
     pub row_cache_bytes: u64,
     /// The budget of each group for its newest log entries, which serve slightly lagging followers.
     pub group_cache_bytes: u64,

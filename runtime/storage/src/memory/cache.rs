@@ -1,76 +1,61 @@
 //! Caches rows for reads, including the read of the previous value before a write. All groups of a server
-//! share the cache's memory, so a busy tablet can use all of it. Rows that were read only once are evicted
-//! first (S3-FIFO, by `quick_cache`).
+//! share the cache's memory, so a busy tablet can use all of it. The cache also borrows the memory that the
+//! memtables do not use, and returns it as they grow.
 //!
-//! *Invariant:* a hit is the newest value of its row. A lookup inserts its result only if nothing was
-//! committed to its group since it began. A commit removes its rows from the cache, and the memtable serves
-//! them until the engine has them.
+//! *Invariant:* a hit is the newest value of its row. A commit removes its rows from the cache, and the
+//! memtable serves them until the engine has them. A lookup inserts its result only if the memtable does not
+//! have the row, and has dropped no generation since the lookup began.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
-use quick_cache::sync::{Cache, DefaultLifecycle};
-use quick_cache::{Equivalent, OptionsBuilder, Weighter};
+use parking_lot::{Mutex, MutexGuard};
+
+use super::clock::{CacheKey, ClockTable};
+use super::hashed_row::HashedRow;
 
 /// Larger rows are not cached. The pages and heads of collections are well below this limit.
-const ROW_BYTES_MAX: usize = 16 << 10;
-/// The memory of a row apart from its bytes: its entry in the cache and the headers of its allocations.
-const ROW_OVERHEAD_BYTES: usize = 144;
-const SHARDS: usize = 8;
-/// The row size that is assumed for the cache's history of evicted hashes. The history has half as many
-/// entries as the cache would hold rows of this size.
-const TYPICAL_ROW_BYTES: u64 = 1024;
-/// This fraction (1/n) of the memory is reserved for the cache's history of evicted hashes.
-const RESERVE_DIVISOR: u64 = 16;
-
-#[cfg(not(feature = "simulation"))]
-type Hasher = std::hash::RandomState;
-/// A simulation must evict the same rows in every run.
-#[cfg(feature = "simulation")]
-type Hasher = std::hash::BuildHasherDefault<std::hash::DefaultHasher>;
-
-/// The number of a `RowCache`, and a row.
-#[derive(Hash, PartialEq, Eq)]
-struct Key(u64, Box<[u8]>);
-
-#[derive(Hash)]
-struct KeyRef<'r>(u64, &'r [u8]);
-
-impl Equivalent<Key> for KeyRef<'_> {
-    fn equivalent(&self, key: &Key) -> bool {
-        self.0 == key.0 && *self.1 == *key.1
-    }
-}
-
-#[derive(Clone)]
-struct MemoryWeighter;
-
-impl Weighter<Key, Option<Bytes>> for MemoryWeighter {
-    fn weight(&self, key: &Key, value: &Option<Bytes>) -> u64 {
-        (size_bytes(&key.1, value.as_deref()) + ROW_OVERHEAD_BYTES) as u64
-    }
-}
+pub const ROW_BYTES_MAX: usize = 16 << 10;
+/// There is a shard for this much of the cache's own memory, so that resizing a table never takes long.
+const SHARD_BYTES: u64 = 1 << 20;
+const SHARDS_MAX: u64 = 1024;
+/// The borrowed memory changes in steps of this size. A step is small, because a commit waits for it.
+const RESIZE_STEP_BYTES: u64 = 256 << 10;
 
 /// The cached rows of all groups.
 pub(crate) struct NodeCache {
-    rows: Cache<Key, Option<Bytes>, MemoryWeighter, Hasher>,
+    shards: Box<[Mutex<ClockTable>]>,
+    own_bytes: u64,
+    shard_bytes_max: AtomicUsize,
     next_number: AtomicU64,
 }
 
 impl NodeCache {
-    pub fn new(bytes_max: u64) -> Arc<NodeCache> {
-        let options = OptionsBuilder::new()
-            .shards(SHARDS)
-            .weight_capacity(bytes_max - bytes_max / RESERVE_DIVISOR)
-            .estimated_items_capacity((bytes_max / TYPICAL_ROW_BYTES) as usize)
-            .build()
-            .expect("both capacities are set");
-        let rows =
-            Cache::with_options(options, MemoryWeighter, Hasher::default(), DefaultLifecycle::default());
-        Arc::new(NodeCache { rows, next_number: AtomicU64::new(0) })
+    pub fn new(own_bytes: u64) -> Arc<NodeCache> {
+        let shards = (own_bytes / SHARD_BYTES).clamp(1, SHARDS_MAX);
+        let shard_bytes = (own_bytes / shards) as usize;
+        Arc::new(NodeCache {
+            shards: (0..shards).map(|_| Mutex::new(ClockTable::new(shard_bytes))).collect(),
+            own_bytes,
+            shard_bytes_max: AtomicUsize::new(shard_bytes),
+            next_number: AtomicU64::new(0),
+        })
+    }
+
+    /// Sets the memory that the cache may use besides its own, and evicts the rows that no longer fit.
+    pub fn set_borrowed(&self, bytes: u64) {
+        let bytes_max = (self.own_bytes + bytes - bytes % RESIZE_STEP_BYTES) as usize / self.shards.len();
+        if self.shard_bytes_max.swap(bytes_max, Ordering::Relaxed) > bytes_max {
+            self.shards.iter().for_each(|shard| shard.lock().shrink_to(bytes_max));
+        }
+    }
+
+    #[cfg(test)]
+    pub fn memory_bytes(&self) -> usize {
+        self.shards.iter().map(|shard| shard.lock().memory_bytes()).sum()
     }
 
     fn new_number(&self) -> u64 {
@@ -81,65 +66,46 @@ impl NodeCache {
 /// One group's access to the node's cache.
 pub(crate) struct RowCache {
     node: Arc<NodeCache>,
-    /// A key prefix that separates these rows from the rows of other groups and of this group's earlier
-    /// states.
+    /// Separates these rows from the rows of other groups and of this group's earlier states.
     number: u64,
-    /// Counts the changes that make a concurrent look-up's result stale.
-    changes: u64,
 }
 
 impl RowCache {
     pub fn new(node: Arc<NodeCache>) -> RowCache {
-        RowCache { number: node.new_number(), node, changes: 0 }
+        RowCache { number: node.new_number(), node }
+    }
+
+    fn shard_and_key<'r>(&self, row: HashedRow<'r>) -> (MutexGuard<'_, ClockTable>, CacheKey<'r>) {
+        // All groups have system rows with the same keys, so the hash must depend on the group.
+        let hash = row.hash ^ self.number.wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        let shard = &self.node.shards[(hash >> 32) as usize % self.node.shards.len()];
+        (shard.lock(), CacheKey { owner: self.number, hash: hash as u32, row: row.bytes })
     }
 
     /// Returns the cached value. `Some(None)` means that the row is known not to exist.
-    pub fn get(&self, row: &[u8]) -> Option<Option<Bytes>> {
-        self.node.rows.get(&KeyRef(self.number, row))
+    pub fn get(&self, row: HashedRow<'_>) -> Option<Option<Bytes>> {
+        let (mut shard, key) = self.shard_and_key(row);
+        shard.get(key)
     }
 
-    /// Returns the change counter. Read it before a lookup in the engine, and pass it to
-    /// [`RowCache::record_lookup`].
-    pub fn changes(&self) -> u64 {
-        self.changes
-    }
-
-    /// Caches the result of a lookup in the engine, unless the group has changed since `changes` was read.
-    pub fn record_lookup(&mut self, changes: u64, row: &[u8], value: &Option<Bytes>) {
-        if changes == self.changes && size_bytes(row, value.as_deref()) <= ROW_BYTES_MAX {
-            self.node.rows.insert(Key(self.number, row.into()), value.clone());
+    /// Caches a copy of the newest value of a row.
+    pub fn keep(&self, row: HashedRow<'_>, value: Option<&[u8]>) {
+        if row.bytes.len() + value.map_or(0, <[u8]>::len) <= ROW_BYTES_MAX {
+            let (mut shard, key) = self.shard_and_key(row);
+            shard.insert(key, value, self.node.shard_bytes_max.load(Ordering::Relaxed));
         }
-    }
-
-    /// Caches the newest value of a row that leaves the memtable. The value is copied, because it may be a
-    /// slice of a larger buffer.
-    pub fn keep(&mut self, row: &[u8], value: Option<&[u8]>) {
-        if size_bytes(row, value) <= ROW_BYTES_MAX {
-            self.node.rows.insert(Key(self.number, row.into()), value.map(Bytes::copy_from_slice));
-        }
-    }
-
-    /// Keeps the engine lookups that are under way from caching their results, which this commit may make
-    /// stale.
-    pub fn begin_commit(&mut self) {
-        self.changes += 1;
     }
 
     /// Removes a row that enters the memtable. Returns whether the row was known not to exist.
-    pub fn invalidate(&mut self, row: &[u8]) -> bool {
-        !mutant::is_active(Mutant::CachedRowOutlivesCommit)
-            && matches!(self.node.rows.remove(&KeyRef(self.number, row)), Some((_, None)))
+    pub fn invalidate(&self, row: HashedRow<'_>) -> bool {
+        let (mut shard, key) = self.shard_and_key(row);
+        !mutant::is_active(Mutant::CachedRowOutlivesCommit) && shard.remove(key) == Some(false)
     }
 
     /// Call this when the group's state is replaced. The old rows become unreachable and are evicted later.
     pub fn clear(&mut self) {
         self.number = self.node.new_number();
-        self.changes += 1;
     }
-}
-
-fn size_bytes(row: &[u8], value: Option<&[u8]>) -> usize {
-    row.len() + value.map_or(0, <[u8]>::len)
 }
 
 #[cfg(test)]
@@ -151,17 +117,15 @@ mod tests {
     }
 
     fn look_up(cache: &mut RowCache, row: &str, found: Option<Bytes>) {
-        let changes = cache.changes();
-        cache.record_lookup(changes, row.as_bytes(), &found);
+        cache.keep(HashedRow::new(row.as_bytes()), found.as_deref());
     }
 
     fn check(cache: &mut RowCache, row: &str, want: Option<Option<Bytes>>) {
-        assert_eq!(cache.get(row.as_bytes()), want, "row {row}");
+        assert_eq!(cache.get(HashedRow::new(row.as_bytes())), want, "row {row}");
     }
 
     fn commit(cache: &mut RowCache, row: &str) {
-        cache.begin_commit();
-        cache.invalidate(row.as_bytes());
+        cache.invalidate(HashedRow::new(row.as_bytes()));
     }
 
     #[test]
@@ -182,31 +146,18 @@ mod tests {
     }
 
     #[test]
-    fn a_lookup_that_raced_with_a_commit_is_not_cached() {
-        let mut cache = RowCache::new(NodeCache::new(1 << 20));
-        let before = cache.changes();
-        commit(&mut cache, "a");
-        cache.record_lookup(before, b"a", &value("old"));
-        check(&mut cache, "a", None);
-        let before = cache.changes();
-        cache.clear();
-        cache.record_lookup(before, b"a", &value("old"));
-        check(&mut cache, "a", None);
-    }
-
-    #[test]
     fn unused_rows_are_evicted_and_used_ones_stay_within_the_limit() {
         let node = NodeCache::new(64 << 10);
         let mut cache = RowCache::new(node.clone());
-        for number in 10..3000 {
+        for number in 10..6000 {
             look_up(&mut cache, &number.to_string(), value("x"));
             check(&mut cache, "10", Some(value("x")));
-            assert!(node.rows.weight() <= 64 << 10);
+            assert!(node.memory_bytes() <= 64 << 10);
         }
         check(&mut cache, "2000", None);
-        check(&mut cache, "2999", Some(value("x")));
-        (10..3000).for_each(|number| commit(&mut cache, &number.to_string()));
-        assert_eq!(node.rows.weight(), 0);
+        check(&mut cache, "5999", Some(value("x")));
+        (10..6000).for_each(|number| commit(&mut cache, &number.to_string()));
+        assert_eq!(node.shards[0].lock().live_bytes(), 0);
     }
 
     #[test]
@@ -231,7 +182,7 @@ mod tests {
                 misses = 0;
                 // These rows fill two thirds of the memory.
                 for row in (0..300).map(|number| number.to_string()) {
-                    if cache.get(row.as_bytes()).is_none() {
+                    if cache.get(HashedRow::new(row.as_bytes())).is_none() {
                         misses += 1;
                         look_up(&mut cache, &row, page.clone());
                     }

@@ -89,21 +89,20 @@ pub struct Growth {
 impl Memtables {
     /// Stores the changes and keeps the cache consistent with them. `entry_bytes` is the size of the log
     /// entry that caused them, if it is known.
-    pub fn commit(&mut self, changes: Changes, entry_bytes: Option<usize>, cache: &mut RowCache) -> Growth {
+    pub fn commit(&mut self, changes: Changes, entry_bytes: Option<usize>, cache: &RowCache) -> Growth {
         let mut growth = Growth { memory_bytes: 0, replay_bytes: entry_bytes.unwrap_or(0) as u64 };
         let divisor = if entry_bytes.is_some() { VALUE_REPLAY_DIVISOR } else { 1 };
-        cache.begin_commit();
         for (row, value) in changes {
             let row_bytes = row.len() + ROW_OVERHEAD_BYTES;
             let value_bytes = size_of_value(&value);
             growth.replay_bytes += (ROW_REPLAY_BYTES + row.len() + value_bytes / divisor) as u64;
             let row = HashedRow::new(&row);
             // A row that is already in the growing layer cannot be in the cache.
-            growth.memory_bytes += match self.growing.write(row, value, || cache.invalidate(row.bytes)) {
+            growth.memory_bytes += match self.growing.write(row, value, || cache.invalidate(row)) {
                 WriteEffect::Added => (row_bytes + value_bytes) as i64,
                 WriteEffect::Replaced(before) => value_bytes as i64 - size_of_value(&before) as i64,
                 WriteEffect::Dropped(before) => {
-                    cache.keep(row.bytes, None);
+                    cache.keep(row, None);
                     -((row_bytes + size_of_value(&before)) as i64)
                 }
             };

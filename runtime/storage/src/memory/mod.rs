@@ -2,6 +2,7 @@
 
 pub(super) mod budget;
 pub(super) mod cache;
+mod clock;
 pub(super) mod hashed_row;
 pub(super) mod layer;
 pub(super) mod memtable;

@@ -4,6 +4,7 @@ mod crashes;
 mod deleted_rows;
 mod full_disk;
 mod model;
+mod row_cache;
 mod space;
 mod splits;
 

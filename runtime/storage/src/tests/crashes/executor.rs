@@ -28,7 +28,7 @@ use crate::{
 const LOG_OPTIONS: LogOptions =
     LogOptions { segment_bytes: 64 << 10, group_cache_bytes: 8 << 10, queue_bytes_max: 1 << 20 };
 const STORE_OPTIONS: StorageOptions =
-    StorageOptions { cache_bytes: 256 << 10, group_row_cache_bytes: 64 << 10, memtable_bytes: 64 << 20 };
+    StorageOptions { cache_bytes: 256 << 10, group_row_cache_bytes: 64 << 10, memtable_bytes: 64 << 10 };
 const CHUNK_BYTES: usize = 64 << 10;
 const CHUNK_ROWS: usize = 50;
 const RECLAIM_CALLS: usize = 3;

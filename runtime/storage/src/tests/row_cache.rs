@@ -1,0 +1,67 @@
+//! Tests the row cache together with commits and ingestions.
+
+use super::*;
+
+#[test]
+fn a_lookup_that_raced_with_a_write_of_its_row_is_not_cached() {
+    for is_ingested_first in [false, true] {
+        let directory = tempfile::tempdir().unwrap();
+        let storage = open(directory.path());
+        let store = storage.tablet(TABLET).unwrap();
+        let miss = store.get_from_memory(b"row00").unwrap().unwrap_err();
+        commit(&store, 1);
+        if is_ingested_first {
+            ingest(&storage);
+        }
+        store.cache_lookup(&miss, None);
+        ingest(&storage);
+        assert_eq!(store.get(b"row00").unwrap(), Some(text(1)));
+    }
+}
+
+#[test]
+fn a_lookup_that_raced_with_an_installed_snapshot_is_not_cached() {
+    let directory = tempfile::tempdir().unwrap();
+    let storage = open(directory.path());
+    let store = storage.tablet(TABLET).unwrap();
+    let miss = store.get_from_memory(b"row00").unwrap().unwrap_err();
+    let empty = RowLocation::unshared(storage.shared.new_incarnation().unwrap());
+    store.switch_to(empty, store.position()).unwrap();
+    store.cache_lookup(&miss, Some(b"old"));
+    assert_eq!(store.get(b"row00").unwrap(), None);
+}
+
+#[test]
+fn a_lookup_that_raced_with_a_write_of_other_rows_is_cached() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = open(directory.path()).tablet(TABLET).unwrap();
+    let miss = store.get_from_memory(b"other").unwrap().unwrap_err();
+    commit(&store, 1);
+    store.cache_lookup(&miss, None);
+    assert_eq!(store.get_from_memory(b"other").unwrap().ok(), Some(None));
+}
+
+#[test]
+fn the_cache_borrows_the_idle_memory_of_the_memtables_and_returns_it() {
+    const TOTAL_BYTES: usize = 7 << 20;
+    let directory = tempfile::tempdir().unwrap();
+    let options =
+        StorageOptions { cache_bytes: 1 << 20, group_row_cache_bytes: 1 << 20, memtable_bytes: 6 << 20 };
+    let storage = Storage::open(directory.path(), options).unwrap();
+    let store = storage.tablet(TABLET).unwrap();
+    let write = |row: u32| {
+        store
+            .commit([(row.to_be_bytes().to_vec(), Some(vec![7; 1000].into()))].into(), text(row), None)
+            .unwrap();
+    };
+    (0..8000).for_each(write);
+    ingest(&storage);
+    (0..8000_u32).for_each(|row| assert!(store.get(&row.to_be_bytes()).unwrap().is_some()));
+    assert!(storage.shared.row_cache.memory_bytes() > TOTAL_BYTES * 9 / 10);
+    for row in 8000..13_000 {
+        write(row);
+        assert!(
+            storage.shared.row_cache.memory_bytes() + storage.usage().growing_bytes as usize <= TOTAL_BYTES
+        );
+    }
+}
