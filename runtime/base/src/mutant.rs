@@ -127,10 +127,12 @@ pub enum Mutant {
     TwoPrimaries,
     /// A standby serves reads while it is between two markers.
     StandbyReadsWhileApplying,
+    /// A prefetch caches the value of a row that was written while the prefetch ran.
+    StalePrefetchCached,
 }
 
 impl Mutant {
-    /// All mutants, for simulations that activate each of them in turn.
+    /// The mutants of release 0.2.0, for simulations that activate each of them in turn.
     pub const ALL: [Mutant; 60] = [
         Mutant::AckBeforeFsync,
         Mutant::VoteNotPersisted,
@@ -193,6 +195,8 @@ impl Mutant {
         Mutant::TwoPrimaries,
         Mutant::StandbyReadsWhileApplying,
     ];
+    /// The later mutants. The length of `ALL` is part of its released type.
+    pub const NEWER: &[Mutant] = &[Mutant::StalePrefetchCached];
 }
 
 #[cfg(feature = "mutants")]

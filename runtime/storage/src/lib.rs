@@ -70,6 +70,7 @@ mod ingest;
 mod install;
 mod memory;
 mod position;
+mod prefetch;
 mod row;
 mod row_prefix;
 mod snapshot;
@@ -100,13 +101,15 @@ use memory::budget::Budget;
 pub use memory::budget::Usage;
 use memory::cache::NodeCache;
 use parking_lot::Mutex;
+use prefetch::Prefetcher;
+pub use prefetch::{MemoryProbe, PREFETCH_THREADS};
 pub use row::{ROW_MAX_BYTES, SYSTEM_KIND};
 use row_prefix::RowLocation;
 pub use snapshot::{Chunk, TabletSnapshot};
 use space::dead_entries::DeadEntries;
 pub use space::reclaim::ReclaimOutcome;
 pub use split::NewTablet;
-pub use tablet::TabletStore;
+pub use tablet::{CacheMiss, TabletStore};
 pub use timed::{LongWorkPolicy, TimedRows};
 
 /// A generation is also full when its replay cost reaches this multiple of its memory limit. A row that is
@@ -151,6 +154,7 @@ struct Shared {
     budget: Budget,
     row_cache: Arc<NodeCache>,
     memtable_bytes: u64,
+    prefetcher: Prefetcher,
     dead_entries: DeadEntries,
     /// The tablets that splits have created and that are not durable yet.
     pending_tablets: Mutex<BTreeSet<GroupId>>,
@@ -198,6 +202,7 @@ impl Storage {
             budget: Budget::new(generation_bytes, generation_bytes * REPLAY_PER_GENERATION),
             row_cache: NodeCache::new(options.group_row_cache_bytes),
             memtable_bytes: options.memtable_bytes,
+            prefetcher: Prefetcher::new(),
             dead_entries: DeadEntries::default(),
             pending_tablets: Mutex::default(),
             durable_splits: tokio::sync::watch::channel(0).0,

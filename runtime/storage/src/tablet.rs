@@ -14,6 +14,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use dkc_base::ids::GroupId;
+use dkc_base::mutant;
+use dkc_base::mutant::Mutant;
 use dkc_cluster::ring::SlotId;
 use dkc_kv::Feature;
 use dkc_platform::blocking::LongRwLock;
@@ -59,9 +61,10 @@ struct State {
 }
 
 /// A row that was neither in the memtable nor in the cache.
-pub(super) struct CacheMiss {
+#[derive(Clone)]
+pub struct CacheMiss {
     /// The engine's key for the row.
-    pub key: Vec<u8>,
+    pub(super) key: Vec<u8>,
     memtable_drops: u64,
 }
 
@@ -409,7 +412,7 @@ impl TabletStore {
         before_engine()?;
         // The lock can be released here, because no task commits during this read. An ingestion cannot change
         // the row either, since it only writes rows that were in the memtable.
-        let value = match self.inner.shared.engine.get(&miss.key) {
+        let value = match self.inner.shared.timed_lookup(&miss) {
             Ok(value) => value,
             Err(error) => return self.location()?.lookup_failed(error),
         };
@@ -432,7 +435,8 @@ impl TabletStore {
     /// Caches the engine's value of a row, unless the row may have been written since the miss.
     pub(super) fn cache_lookup(&self, miss: &CacheMiss, value: Option<&[u8]>) {
         let (state, row) = (self.read(), HashedRow::new(&miss.key[PREFIX_BYTES..]));
-        if state.memtable_drops == miss.memtable_drops && state.memtable.get(row).is_none() {
+        let is_current = state.memtable_drops == miss.memtable_drops && state.memtable.get(row).is_none();
+        if is_current || mutant::is_active(Mutant::StalePrefetchCached) {
             state.cache.keep(row, value);
         }
     }

@@ -1,5 +1,6 @@
 //! Wraps a tablet's rows for work that starts on a runtime thread (see [`dkc_platform::blocking`]). The work
-//! counts as long once it has taken [`SHORT`], or when it needs the engine while the engine may be syncing.
+//! counts as long once it has taken [`SHORT`], or when it needs the engine while the engine may be syncing
+//! or the disk is slow.
 
 use std::cell::Cell;
 use std::time::Instant;
@@ -44,7 +45,11 @@ impl<'s> TimedRows<'s> {
     }
 
     fn before_engine(&self) -> Result<(), StorageError> {
-        self.check(self.store.shared().engine.may_block() || self.started.elapsed() > SHORT)
+        self.check(
+            self.store.shared().engine.may_block()
+                || self.store.is_disk_slow()
+                || self.started.elapsed() > SHORT,
+        )
     }
 
     fn check(&self, is_long: bool) -> Result<(), StorageError> {

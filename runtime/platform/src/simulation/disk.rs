@@ -36,6 +36,8 @@ pub struct DiskState {
     pub lineage: Option<String>,
     /// The upper bound of an extra random delay for every sync.
     pub slowness_ms: u64,
+    /// Makes the state store prefetch rows.
+    pub has_slow_reads: bool,
     /// Turns off the occasional slow syncs.
     pub is_steady: bool,
     /// The time until which applying waits, as it does while an ingestion frees memory.
@@ -79,6 +81,7 @@ impl Disk {
         let disk = self.lock();
         let log = LogDisk { written: Vec::new(), ..disk.log.clone() };
         DiskState {
+            has_slow_reads: false,
             is_steady: disk.is_steady,
             log,
             state: disk.state.clone(),
@@ -93,6 +96,11 @@ impl Disk {
     pub fn put_back(&self, copy: DiskState) {
         *self.lock() = copy;
     }
+}
+
+/// Returns whether this host's state store should prefetch rows.
+pub fn has_slow_reads() -> bool {
+    Process::current().is_some_and(|process| world().disk(&process.host).lock().has_slow_reads)
 }
 
 /// Waits for as long as this host's state store is stalled.

@@ -132,6 +132,7 @@ impl Applier {
     ) -> io::Result<Option<ApplyOutcome>> {
         let (machine, index, marker) = (&self.machine, entry.log_id.index, Marker::from_entry(entry));
         machine.store.room().await;
+        machine.prefetch_entry(entry).await;
         if let Some(feed) = machine.feed() {
             feed.admit(index).await;
         }

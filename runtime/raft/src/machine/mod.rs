@@ -12,6 +12,7 @@ mod applier;
 pub(crate) mod checksum;
 mod feed;
 pub(crate) mod marker;
+mod prefetch;
 mod read_snapshot;
 pub(crate) mod skipped;
 

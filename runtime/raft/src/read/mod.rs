@@ -22,6 +22,7 @@
 //! A split is the only entry whose effects clients can see elsewhere before this leader has applied it.
 //! `Group::is_splitting` handles that case.
 
+mod cold;
 pub mod consistent_snapshot;
 mod follower;
 mod large;
@@ -110,7 +111,15 @@ enum ReadRefusal {
 
 impl Group {
     /// Answers reads that arrived together on one connection.
-    pub async fn read(&self, mut reads: Vec<QueuedRead>) {
+    pub async fn read(&self, reads: Vec<QueuedRead>) {
+        if self.machine.is_disk_slow() && self.is_leader() {
+            return Box::pin(self.read_from_slow_disk(reads)).await;
+        }
+        self.read_together(reads).await;
+    }
+
+    /// Answers reads in order, except that large reads come last.
+    async fn read_together(&self, mut reads: Vec<QueuedRead>) {
         let (mut permit, mut deferred) = (None, Vec::new());
         while !reads.is_empty() {
             let answers = self.answers(&reads).await;

@@ -295,6 +295,7 @@ impl Proposer {
         let terms = EntryTerms { starts, ..self.rehearser.terms() };
         let (mut large_answers, mut unlogged) = (Vec::new(), None);
         if batch.items.iter().any(|item| item.needs_evaluation()) {
+            self.machine.prefetch_batch(&batch).await;
             let first;
             EvaluatedBatch { first, batch, large_answers, unlogged } =
                 self.rehearser.rehearse(batch, terms).await;

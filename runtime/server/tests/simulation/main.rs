@@ -26,6 +26,7 @@ mod scale;
 mod scenario;
 mod script_counter;
 mod session_limit;
+mod slow_reads;
 mod stalls;
 mod standby;
 

@@ -93,7 +93,7 @@ fn every_mutant_is_noticed() {
     let known: BTreeMap<String, u64> =
         serde_json::from_str(&std::fs::read_to_string(KNOWN_SEEDS).unwrap()).expect(KNOWN_SEEDS);
     let mut seeds = known.clone();
-    for mutant in Mutant::ALL {
+    for mutant in [&Mutant::ALL, Mutant::NEWER].concat() {
         let is_wanted = match &wanted {
             Some(wanted) => *wanted == format!("{mutant:?}"),
             None => ![&NOT_DETECTED_YET[..], &PLAYED, &IMPOSSIBLE].concat().contains(&mutant),

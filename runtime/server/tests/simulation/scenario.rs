@@ -34,6 +34,8 @@ const REGIONS_EVERY: u64 = 8;
 const SCRIPTS_EVERY: u64 = 3;
 /// One in this many seeds also uses pipelines.
 const PIPELINES_EVERY: u64 = 4;
+/// In one of this many seeds, the first servers prefetch rows, as they do from a slow disk.
+const SLOW_READS_EVERY: u64 = 5;
 const FARTHEST_MS: u64 = 200;
 /// The timeout for bootstrapping the cluster.
 const FOUND_MAX: Duration = Duration::from_secs(30);
@@ -86,6 +88,9 @@ async fn phases(seed: u64, record: &Rc<Record>) -> Result<(), String> {
     let cluster = Cluster::new(initial_members, 1 + world().draw(3) as u16, round_trip_ms);
     let bootstrap = tokio::time::timeout(FOUND_MAX, cluster.found()).await;
     bootstrap.map_err(|_| "not founded in time")?.map_err(|reason| format!("not founded: {reason}"))?;
+    for member in cluster.running() {
+        world().disk(member.host()).lock().has_slow_reads = seed.is_multiple_of(SLOW_READS_EVERY);
+    }
     let clients: Vec<Client> =
         CLIENTS.map(|number| Client::new(number, &cluster, cluster.initial_members.clone())).collect();
     let work = Clients::new(record.clone());

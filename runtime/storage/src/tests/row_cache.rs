@@ -65,3 +65,25 @@ fn the_cache_borrows_the_idle_memory_of_the_memtables_and_returns_it() {
         );
     }
 }
+
+#[tokio::test]
+async fn prefetches_load_the_rows_that_a_probe_has_missed_except_large_ones() {
+    let directory = tempfile::tempdir().unwrap();
+    let storage = open(directory.path());
+    let store = storage.tablet(TABLET).unwrap();
+    commit(&store, 1);
+    store.commit([(b"large".to_vec(), Some(vec![7; 20_000].into()))].into(), text(2), None).unwrap();
+    ingest(&storage);
+    let miss = |row: &[u8]| {
+        let probe = MemoryProbe::new(&store);
+        assert!(matches!(probe.get(row), Err(StorageError::TooLong)));
+        probe.into_miss().unwrap()
+    };
+    assert!(!store.prefetch_miss(miss(b"large")).await);
+    assert!(store.prefetch_miss(miss(b"row00")).await);
+    store.prefetch_for_writes((1..100).map(|row| format!("row{row:02}").into_bytes()).collect()).await;
+    for row in 0..100 {
+        let found = MemoryProbe::new(&store).get(format!("row{row:02}").as_bytes()).unwrap();
+        assert_eq!(found, (row < ROWS).then(|| text(1)));
+    }
+}

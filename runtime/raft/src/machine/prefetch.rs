@@ -1,0 +1,85 @@
+//! Finds the rows that reads and writes will need, and has the store load them beforehand. Otherwise they
+//! would wait for the disk one by one, while they hold the lock of the tablet's state.
+
+use dkc_kv::{Key, Operation, Operations, Read, Write};
+use dkc_platform::contain::catch;
+use dkc_storage::{CacheMiss, MemoryProbe};
+use dkc_tablet::Batch;
+use dkc_tablet::rows::data_row;
+
+use super::Machine;
+use crate::types::{Entry, Payload};
+
+/// The most rows that a read prefetches in turn. They are enough for two paths through a large collection.
+const ROWS_IN_TURN_MAX: usize = 12;
+/// The most rows that are prefetched together, so that they do not evict each other from the cache.
+const ROWS_TOGETHER_MAX: usize = 4096;
+/// A probe gives up on an answer of this size.
+const PROBED_BYTES_MAX: usize = 128 << 10;
+
+fn data_rows_of(operations: &Operations) -> impl Iterator<Item = Vec<u8>> {
+    let names = operations.all.iter().flat_map(Operation::keys);
+    names.map(|name| data_row(&Key { namespace: operations.key.namespace.clone(), bytes: name.clone() }))
+}
+
+fn data_rows_of_batch(batch: &Batch) -> Vec<Vec<u8>> {
+    let rows = batch.items.iter().flat_map(|item| {
+        let (key, operations) = match &item.write {
+            Write::Operations(operations) => (None, Some(&**operations)),
+            Write::Effects(effects) => (None, Some(&effects.operations)),
+            write => (write.key(), None),
+        };
+        key.map(data_row).into_iter().chain(operations.into_iter().flat_map(data_rows_of))
+    });
+    rows.take(ROWS_TOGETHER_MAX).collect()
+}
+
+impl Machine {
+    pub(crate) fn is_disk_slow(&self) -> bool {
+        self.store.is_disk_slow()
+    }
+
+    /// Returns whether each read may need the disk. Returns nothing while a slow entry holds the state.
+    pub(crate) fn find_cold_reads<'a>(&self, reads: impl Iterator<Item = (&'a Read, u32)>) -> Vec<bool> {
+        reads.map_while(|read| Some(self.probe_memory(read)?.is_err())).collect()
+    }
+
+    /// Tries a read on the rows in memory. The error has the first missing row, if that is known.
+    fn probe_memory(&self, (read, epoch): (&Read, u32)) -> Option<Result<(), Option<CacheMiss>>> {
+        let (state, probe) = (self.state.try_read()?, MemoryProbe::new(&self.store));
+        let tablet = state.tablet()?;
+        let result = catch(|| tablet.read_within(&probe, read, epoch, PROBED_BYTES_MAX)).ok()?;
+        Some(result.map(drop).map_err(|_| probe.into_miss()))
+    }
+
+    /// Loads the data rows of a read's keys together, and then its other rows in turn, because each page of a
+    /// tree names the next one.
+    pub(crate) async fn prefetch_read(&self, read: (&Read, u32)) {
+        if let Read::Operations(operations) = read.0 {
+            self.store.prefetch_for_read(data_rows_of(operations).take(ROWS_TOGETHER_MAX).collect()).await;
+        }
+        for _ in 0..ROWS_IN_TURN_MAX {
+            let Some(Err(Some(miss))) = self.probe_memory(read) else { return };
+            if !self.store.prefetch_miss(miss).await {
+                return;
+            }
+        }
+    }
+
+    /// Loads the data rows of the keys that a batch names, if the disk is slow.
+    pub(crate) async fn prefetch_batch(&self, batch: &Batch) {
+        if self.is_disk_slow() {
+            self.store.prefetch_for_writes(data_rows_of_batch(batch)).await;
+        }
+    }
+
+    /// Like `prefetch_batch`, for a log entry of any kind.
+    pub(super) async fn prefetch_entry(&self, entry: &Entry) {
+        if self.is_disk_slow()
+            && let Payload::Normal(proposal) = &entry.payload
+            && let Ok(Ok(batch)) = catch(|| Batch::decode(&proposal.0))
+        {
+            self.prefetch_batch(&batch).await;
+        }
+    }
+}

@@ -1,0 +1,36 @@
+//! Separates the reads that need a slow disk (*cold* reads) from those that arrived with them. The others are
+//! answered at once, and each cold read is answered when its rows are in memory.
+//!
+//! Reads that arrived together are concurrent, so they may be answered in any order.
+
+use dkc_storage::PREFETCH_THREADS;
+use futures::{StreamExt, stream};
+use tokio::time::timeout_at;
+
+use super::{QueuedRead, still_waited_for};
+use crate::group::Group;
+
+impl Group {
+    pub(super) async fn read_from_slow_disk(&self, mut reads: Vec<QueuedRead>) {
+        let mut is_cold =
+            self.machine.find_cold_reads(reads.iter().map(QueuedRead::read_and_epoch)).into_iter();
+        let cold = reads.extract_if(.., |_| is_cold.next() == Some(true)).collect();
+        futures::future::join(self.read_together(reads), self.read_after_prefetch(cold)).await;
+    }
+
+    async fn read_after_prefetch(&self, reads: Vec<QueuedRead>) {
+        let prefetch = |read: QueuedRead| async move {
+            // After the deadline, `still_waited_for` answers the read.
+            let _ = timeout_at(read.until, self.machine.prefetch_read(read.read_and_epoch())).await;
+            read
+        };
+        let prefetched = stream::iter(reads).map(prefetch).buffer_unordered(PREFETCH_THREADS);
+        let answer = |reads: Vec<QueuedRead>| async move {
+            drop(reads[0].respond.turn_of_bulk().await);
+            self.read_together(still_waited_for(reads)).await;
+        };
+        // The prefetches must be polled even while an answer waits for a congested connection. Otherwise
+        // they would keep the threads that were granted to them, which all connections share.
+        prefetched.ready_chunks(PREFETCH_THREADS).for_each_concurrent(None, answer).await;
+    }
+}
