@@ -1,0 +1,117 @@
+"""Starts the systems that `runtime/benches/overview` compares, on loopback, and measures their processor time."""
+
+import itertools
+import os
+import shutil
+import socket
+import subprocess
+import tempfile
+import time
+from collections.abc import Sequence
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+PORTS = itertools.count(int(os.environ.get("PORT", "26600")))
+START_SECONDS = 30
+
+
+def run(*command: object) -> str:
+    done = subprocess.run([str(word) for word in command], stdin=subprocess.DEVNULL, capture_output=True, text=True)
+    if done.returncode != 0:
+        raise SystemExit(f"{' '.join(done.args)} failed:\n{done.stdout}{done.stderr}")
+    return done.stdout
+
+
+def scratch_directory(stack: ExitStack) -> Path:
+    return Path(stack.enter_context(tempfile.TemporaryDirectory()))
+
+
+@dataclass
+class Endpoint:
+    """A port for clients, and the processes that serve it."""
+
+    scheme: str
+    port: int
+    pids: list[int]
+
+    def address(self) -> str:
+        return f"{self.scheme}127.0.0.1:{self.port}"
+
+    def processor_seconds(self) -> float:
+        stats = (Path(f"/proc/{pid}/stat").read_text().rsplit(") ", 1)[1].split() for pid in self.pids)
+        return sum(int(fields[11]) + int(fields[12]) for fields in stats) / os.sysconf("SC_CLK_TCK")
+
+
+class Cluster:
+    """Three servers and a slave, with a spread memcached pair and a one-slot Redis pair."""
+
+    def __init__(self, stack: ExitStack, program: Path) -> None:
+        self.program, self.directory = program, scratch_directory(stack)
+        self.data = self.directory / "data"
+        self.data.mkdir()
+        stack.callback(self.stop)
+        self.spread, self.one_slot = Endpoint("", next(PORTS), []), Endpoint("redis://", next(PORTS), [])
+        self.shell("register host --local --data-dir", self.data, "127.0.0.1")
+        self.shell("register cluster -n c0", *new_members())
+        self.shell("register slave --cluster c0 --host 127.0.0.1 --id 1")
+        self.shell("register pair --id 1 --listen", self.spread.address())
+        self.shell("register pair --id 1 --protocol redis --namespace app --one-slot --listen", f"127.0.0.1:{self.one_slot.port}")
+        self.shell("deploy --yes")
+
+    def shell(self, command: str, *arguments: object, wrapper: Sequence[object] = ()) -> str:
+        return run(*wrapper, "env", f"DKC_INVENTORY={self.directory}/inventory", self.program, *command.split(), *arguments)
+
+    def start(self, wrapper: Sequence[object] = ()) -> None:
+        self.shell("start cluster -n c0 --yes", wrapper=wrapper)
+        self.shell("start slave --id 1 --yes")
+        found = (run("pgrep", "-f", f"dkcd run --dir {self.data}/{name}") for name in ("c0-slave", "c0-[0-9]"))
+        self.spread.pids = self.one_slot.pids = [int(pid) for pids in found for pid in pids.split()]
+
+    def replace_deployed_program(self, program: Path) -> None:
+        """`deploy` strips the program, but a profile needs its symbols."""
+        for deployed in {path.resolve() for path in self.data.rglob("dkcd")}:
+            deployed.unlink()
+            shutil.copy(program, deployed)
+
+    def stop(self) -> None:
+        commands = ([self.program, "daemon", "stop", "--dir", node] for node in self.data.glob("c[0-9]*"))
+        for stopping in [subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) for command in commands]:
+            stopping.wait()
+
+
+def new_members() -> list[str]:
+    return [f"127.0.0.1:{next(PORTS)}" for _ in range(3)]
+
+
+def start_server(stack: ExitStack, port: int, *command: object) -> Endpoint:
+    words = [str(word) for word in command]
+    process = stack.enter_context(subprocess.Popen(words, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
+    stack.callback(process.kill)
+    deadline = time.monotonic() + START_SECONDS
+    while time.monotonic() < deadline:
+        with suppress(OSError), socket.create_connection(("127.0.0.1", port)):
+            return Endpoint("redis://", port, [process.pid])
+        time.sleep(0.05)
+    raise SystemExit(f"{command[0]} does not listen on port {port}")
+
+
+def start_redis(stack: ExitStack, program: str = "redis-server", *options: object) -> Endpoint:
+    port = next(PORTS)
+    durable = ("--dir", scratch_directory(stack), "--appendonly", "yes", "--appendfsync", "always", "--save", "")
+    return start_server(stack, port, program, "--bind", "127.0.0.1", "--port", port, *durable, *options)
+
+
+def start_twemproxy(stack: ExitStack) -> Endpoint:
+    redis, port, config = start_redis(stack), next(PORTS), scratch_directory(stack) / "nutcracker.yml"
+    config.write_text(f"one:\n  listen: 127.0.0.1:{port}\n  redis: true\n  servers:\n   - 127.0.0.1:{redis.port}:1\n")
+    proxy = start_server(stack, port, "nutcracker", "-c", config, "-a", "127.0.0.1", "-s", next(PORTS), "-m", 65536)
+    return Endpoint("redis://", port, proxy.pids + redis.pids)
+
+
+def start_valkey(stack: ExitStack) -> Endpoint:
+    """Starts a primary with two replicas. Clients follow each write with `WAITAOF 1 1`."""
+    primary = start_redis(stack, "valkey-server", "--repl-diskless-sync-delay", 0)
+    replicas = [start_redis(stack, "valkey-server", "--replicaof", "127.0.0.1", primary.port) for _ in range(2)]
+    run("redis-cli", "-p", primary.port, "wait", 2, START_SECONDS * 1000)
+    return Endpoint("redis+waitaof://", primary.port, [server.pids[0] for server in (primary, *replicas)])
