@@ -2,6 +2,8 @@
 
 use std::process::ExitCode;
 
+use dkc_allocator as _;
+
 fn main() -> ExitCode {
     dkc::main()
 }

@@ -3,6 +3,8 @@
 
 use std::process::ExitCode;
 
+use dkc_allocator as _;
+
 fn main() -> ExitCode {
     dkcd::main_from(std::env::args_os().skip(1).collect())
 }
