@@ -9,6 +9,8 @@ use std::sync::{Arc, LazyLock};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::interned::InternedName;
+
 /// The maximum length of a cluster or namespace name. A name must fit into a file name, a systemd unit name
 /// and a certificate.
 pub const NAME_MAX_BYTES: usize = 48;
@@ -36,16 +38,20 @@ fn bad(word: &str, what: &'static str, rule: impl Into<String>) -> BadWord {
 }
 
 /// Defines a validated string type. Values are created only by `FromStr` and are serialised as plain strings.
-/// Clones share the text, because every key carries its namespace.
+/// Clones share the text.
 macro_rules! checked_string {
     ($(#[$doc:meta])* $name:ident) => {
+        checked_string!($(#[$doc])* $name(Arc<str>));
+    };
+    ($(#[$doc:meta])* $name:ident($text:ty)) => {
         $(#[$doc])*
         #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         #[serde(try_from = "String", into = "String")]
-        pub struct $name(Arc<str>);
+        pub struct $name($text);
 
         impl $name {
             /// Returns the validated text.
+            #[inline]
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -63,7 +69,7 @@ macro_rules! checked_string {
         }
         impl From<$name> for String {
             fn from(name: $name) -> String {
-                name.0.as_ref().to_owned()
+                name.as_str().to_owned()
             }
         }
     };
@@ -111,21 +117,25 @@ impl FromStr for ConfigName {
 checked_string!(
     /// The name of a key space inside a cluster. It is `default` unless specified. A namespace that begins
     /// with a `{tag}` has all its keys in one slot, so any of them can be changed atomically.
-    Namespace
+    Namespace(InternedName)
 );
 impl FromStr for Namespace {
     type Err = BadWord;
     fn from_str(word: &str) -> Result<Self, BadWord> {
         const DESCRIPTION: &str = "a namespace";
+        // The table holds only valid namespaces.
+        if let Some(known) = InternedName::find(word.as_bytes()) {
+            return Ok(Namespace(known));
+        }
         if let Some(owner) = word.strip_suffix(SETTINGS).filter(|owner| !owner.contains('.')) {
             return Ok(owner.parse::<Namespace>()?.settings());
         }
         let Some((tag, rest)) = word.strip_prefix('{').and_then(|word| word.split_once('}')) else {
-            return check_name(word, DESCRIPTION).map(Namespace);
+            return check_name(word, DESCRIPTION).map(|_| Namespace(InternedName::new(word)));
         };
         let has_valid_chars = check_name(tag, DESCRIPTION).is_ok() && rest.chars().all(is_of_a_name);
         if has_valid_chars && word.len() <= NAME_MAX_BYTES {
-            Ok(Namespace(word.into()))
+            Ok(Namespace(InternedName::new(word)))
         } else {
             let rule = format!(
                 "a name in braces, then letters, digits, '_' and '-'; at most {NAME_MAX_BYTES} bytes"
@@ -140,7 +150,7 @@ impl Namespace {
     /// Returns the settings namespace, which stores this namespace's users and functions. A flush does not
     /// remove them there, and backups include them.
     pub fn settings(&self) -> Namespace {
-        Namespace(format!("{}{SETTINGS}", self.owner()).into())
+        Namespace(InternedName::new(&format!("{}{SETTINGS}", self.owner())))
     }
 
     /// Returns the namespace of a Redis database. Database 0 is this namespace, and database N is `NAME-N`.
@@ -160,13 +170,16 @@ impl Namespace {
     }
 
     /// Returns the tag of a one-slot namespace. The tag determines the slot of all its keys.
+    #[inline]
     pub fn tag(&self) -> Option<&str> {
-        self.0.strip_prefix('{')?.split_once('}').map(|(tag, _)| tag)
+        let rest = self.0.strip_prefix('{')?;
+        rest.get(..rest.bytes().position(|byte| byte == b'}')?)
     }
 }
 impl Default for Namespace {
     fn default() -> Self {
-        static DEFAULT: LazyLock<Namespace> = LazyLock::new(|| Namespace(DEFAULT_NAMESPACE.into()));
+        static DEFAULT: LazyLock<Namespace> =
+            LazyLock::new(|| Namespace(InternedName::new(DEFAULT_NAMESPACE)));
         DEFAULT.clone()
     }
 }

@@ -41,6 +41,7 @@
 #![warn(missing_docs)]
 
 pub mod ids;
+mod interned;
 pub mod mutant;
 #[doc(hidden)]
 pub mod saved_text;
