@@ -15,11 +15,12 @@
 //!
 //! *Invariant:* tags are never reused.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use dkc_base::ids::{DEFAULT_NAMESPACE, Namespace};
 
 use crate::events::KeyEvents;
 pub use crate::reader::{BadBytes, Reader, pack, unpack};
+pub use crate::writer::PutFields;
 use crate::{
     Adjustment, Command, Delta, Effects, Expiry, Initial, Key, Operations, Read, Recache, Record, Reply,
     StoreMode, Value, Write,

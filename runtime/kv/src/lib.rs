@@ -68,6 +68,7 @@ mod reader;
 mod recache;
 pub mod standby;
 pub mod value;
+mod writer;
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;

@@ -26,26 +26,31 @@ pub struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     /// Creates a reader. `subject` names the structure in error messages.
+    #[inline]
     pub fn new(bytes: &'a Bytes, subject: &'static str) -> Reader<'a> {
         Reader { bytes, at: 0, subject }
     }
 
     /// Returns an error at the current position.
+    #[inline]
     pub fn bad(&self, rule: &'static str) -> BadBytes {
         BadBytes { what: self.subject, at: self.at, rule }
     }
 
     /// Returns the number of unread bytes.
+    #[inline]
     pub fn remaining(&self) -> usize {
         self.bytes.len() - self.at
     }
 
     /// Checks that all bytes have been read.
+    #[inline]
     pub fn end(&self) -> Result<(), BadBytes> {
         if self.remaining() == 0 { Ok(()) } else { Err(self.bad("nothing may follow")) }
     }
 
     /// Reads the next `length` bytes as a borrowed slice.
+    #[inline]
     pub(super) fn raw(&mut self, length: usize) -> Result<&'a [u8], BadBytes> {
         if length > self.remaining() {
             return Err(self.bad("ends too early"));
@@ -55,6 +60,7 @@ impl<'a> Reader<'a> {
         Ok(raw)
     }
 
+    #[inline]
     fn array<const N: usize>(&mut self) -> Result<[u8; N], BadBytes> {
         let mut array = [0; N];
         array.copy_from_slice(self.raw(N)?);
@@ -62,26 +68,31 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads one byte.
+    #[inline]
     pub fn u8(&mut self) -> Result<u8, BadBytes> {
         Ok(self.array::<1>()?[0])
     }
 
     /// Reads a big-endian u16.
+    #[inline]
     pub fn u16(&mut self) -> Result<u16, BadBytes> {
         self.array().map(u16::from_be_bytes)
     }
 
     /// Reads a big-endian u32.
+    #[inline]
     pub fn u32(&mut self) -> Result<u32, BadBytes> {
         self.array().map(u32::from_be_bytes)
     }
 
     /// Reads a big-endian u64.
+    #[inline]
     pub fn u64(&mut self) -> Result<u64, BadBytes> {
         self.array().map(u64::from_be_bytes)
     }
 
     /// Reads one byte, which must be 0 or 1.
+    #[inline]
     pub fn bool(&mut self) -> Result<bool, BadBytes> {
         match self.u8()? {
             0 => Ok(false),
@@ -91,6 +102,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the next `length` bytes without copying them.
+    #[inline]
     pub fn slice(&mut self, length: usize) -> Result<Bytes, BadBytes> {
         if length > self.remaining() {
             return Err(self.bad("ends too early"));
@@ -101,12 +113,14 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a u32 length and that many bytes.
+    #[inline]
     pub fn bytes(&mut self) -> Result<Bytes, BadBytes> {
         let length = self.u32()? as usize;
         self.slice(length)
     }
 
     /// Reads all remaining bytes.
+    #[inline]
     pub fn rest(&mut self) -> Bytes {
         let rest = self.bytes.slice(self.at..);
         self.at = self.bytes.len();
@@ -115,6 +129,7 @@ impl<'a> Reader<'a> {
 
     /// Reads the u32 count of a list whose items take at least `each_min_bytes` each. A count that cannot fit
     /// into the remaining bytes is refused, before the caller allocates memory for it.
+    #[inline]
     pub fn count(&mut self, each_min_bytes: usize) -> Result<usize, BadBytes> {
         let count = self.u32()? as usize;
         if count > self.remaining() / each_min_bytes {
@@ -124,6 +139,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a `bool`, followed by a u64 if it is true.
+    #[inline]
     pub fn option_u64(&mut self) -> Result<Option<u64>, BadBytes> {
         Ok(if self.bool()? { Some(self.u64()?) } else { None })
     }

@@ -9,10 +9,11 @@
 
 use std::cmp::Ordering;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
 use crate::reader::{BadBytes, Reader};
+use crate::writer::PutFields;
 
 /// The maximum nesting depth of a script's reply.
 pub const SCRIPT_DEPTH_MAX: u8 = 32;

@@ -1,6 +1,7 @@
 //! Encodes the replies of the text protocol. Each function appends to a connection's output buffer.
 
-use bytes::{BufMut, BytesMut};
+use bytes::BytesMut;
+use dkc_kv::codec::PutFields;
 use dkc_kv::{Record, Reply, number};
 
 /// The maximum length of an error message. Longer messages are truncated.

@@ -1,6 +1,7 @@
 //! Encodes replies in RESP2 or RESP3. RESP2 has no doubles, sets or maps, so they become strings and arrays.
 
-use bytes::{BufMut, BytesMut};
+use bytes::BytesMut;
+use dkc_kv::codec::PutFields;
 use dkc_kv::decimal::score_text;
 use dkc_kv::{Fault, Value};
 

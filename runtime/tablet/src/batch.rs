@@ -15,8 +15,8 @@
 //! *Invariant:* as in [`dkc_kv::codec`], decoding is bounds-checked, copies no keys or values, and makes no
 //! large allocation for a false length.
 
-use bytes::{BufMut, Bytes, BytesMut};
-use dkc_kv::codec::{BadBytes, Reader};
+use bytes::{Bytes, BytesMut};
+use dkc_kv::codec::{BadBytes, PutFields, Reader};
 use dkc_kv::{Feature, Key, Write, codec};
 
 use crate::{Batch, Item, Outcome};

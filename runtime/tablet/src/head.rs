@@ -23,9 +23,9 @@
 //!
 //! *Invariant:* every row of kind 5 belongs either to a head or to a garbage row.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use dkc_cluster::ring::SlotId;
-use dkc_kv::codec::{BadBytes, Reader};
+use dkc_kv::codec::{BadBytes, PutFields, Reader};
 
 use crate::page::Page;
 use crate::rows::{

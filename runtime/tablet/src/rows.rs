@@ -30,10 +30,10 @@
 //! *Invariant:* every data row that expires has exactly one expiry row, and no expiry row is without its data
 //! row.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use dkc_base::ids::Namespace;
 use dkc_cluster::ring::slot_of;
-use dkc_kv::codec::{BadBytes, Reader};
+use dkc_kv::codec::{BadBytes, PutFields, Reader};
 use dkc_kv::events::KeyEvents;
 use dkc_kv::{Feature, Key, Recache, Record, fingerprint};
 

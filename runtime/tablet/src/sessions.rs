@@ -18,8 +18,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use bytes::{BufMut, Bytes, BytesMut};
-use dkc_kv::codec::{BadBytes, Reader};
+use bytes::{Bytes, BytesMut};
+use dkc_kv::codec::{BadBytes, PutFields, Reader};
 use dkc_kv::{Record, Reply};
 
 use crate::batch::{decode_outcome, encode_outcome};

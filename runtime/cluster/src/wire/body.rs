@@ -28,8 +28,9 @@
 //! *Invariant:* decoding consumes the whole body or fails. Decoded keys and values are slices of the frame,
 //! not copies.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use dkc_base::ids::{NodeId, RingVersion};
+use dkc_kv::codec::PutFields;
 use dkc_kv::{Command, codec};
 
 use super::{

@@ -1,0 +1,47 @@
+//! Appends the fields of a binary layout to a buffer, as [`crate::codec::Reader`] reads them.
+
+use bytes::BytesMut;
+
+/// Replaces `bytes::BufMut` on the path of a request. That trait's `put_slice` is not inlined into other
+/// crates, so each of its integers costs two calls.
+pub trait PutFields {
+    /// Appends bytes without their length.
+    fn put_slice(&mut self, bytes: &[u8]);
+
+    /// Appends one byte.
+    #[inline]
+    fn put_u8(&mut self, number: u8) {
+        self.put_slice(&[number]);
+    }
+
+    /// Appends a big-endian u16.
+    #[inline]
+    fn put_u16(&mut self, number: u16) {
+        self.put_slice(&number.to_be_bytes());
+    }
+
+    /// Appends a big-endian u32.
+    #[inline]
+    fn put_u32(&mut self, number: u32) {
+        self.put_slice(&number.to_be_bytes());
+    }
+
+    /// Appends a big-endian i64.
+    #[inline]
+    fn put_i64(&mut self, number: i64) {
+        self.put_slice(&number.to_be_bytes());
+    }
+
+    /// Appends a big-endian u64.
+    #[inline]
+    fn put_u64(&mut self, number: u64) {
+        self.put_slice(&number.to_be_bytes());
+    }
+}
+
+impl PutFields for BytesMut {
+    #[inline]
+    fn put_slice(&mut self, bytes: &[u8]) {
+        self.extend_from_slice(bytes);
+    }
+}
