@@ -82,15 +82,15 @@ fn trim_zeros(text: String) -> String {
 
 /// Formats a score as Redis 7.0 does, with C's `%.17g`.
 pub fn score_text(score: f64) -> String {
-    // Most scores are integers, which are far quicker to format. Zero is left out because it has a sign.
-    if score != 0.0 && score.fract() == 0.0 && score.abs() < 1e17 {
-        return (score as i64).to_string();
-    }
     float_text(score, 17)
 }
 
 /// Formats a number like C's `%.*g`. `precision` is the number of significant digits and must be at least 1.
 pub fn float_text(score: f64, precision: i32) -> String {
+    // Most numbers are integers, which are far quicker to format. Zero is left out because it has a sign.
+    if score != 0.0 && score.fract() == 0.0 && score.abs() < 10_u64.pow(precision.min(17) as u32) as f64 {
+        return (score as i64).to_string();
+    }
     if score.is_infinite() {
         return if score > 0.0 { "inf" } else { "-inf" }.to_owned();
     }

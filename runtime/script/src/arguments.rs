@@ -3,11 +3,16 @@
 use dkc_kv::VALUE_MAX_BYTES_LIMIT;
 use mlua::{Error, FromLua, IntoLua, Lua, LuaString, Result, Table, Value};
 
+use crate::MEMORY_MAX_BYTES;
 use crate::watch::check_time;
 
 /// The maximum nesting of tables that are encoded or decoded. Each level counts as a C call, and Lua nests at
 /// most 200.
 pub const DEPTH_MAX: usize = 128;
+
+/// The largest input that `build_values` converts without Lua's memory limit. Even if each of its bytes
+/// becomes a table, the result is far below half of the limit.
+const UNCHECKED_INPUT_MAX_BYTES: usize = 64 * 1024;
 
 /// A library function that is written in Rust. If its Lua name begins with `unpack`, it must return
 /// [`Results`], which `sandbox.lua` turns into multiple values.
@@ -90,6 +95,30 @@ pub fn shape(lua: &Lua, table: &Table) -> Result<(usize, Option<usize>)> {
         Ok(())
     })?;
     Ok((count, greatest))
+}
+
+/// Runs `build`, which makes Lua values from `input_bytes` of data and must not call Lua code. Lifts the
+/// memory limit meanwhile if the values certainly fit. Under a limit, mlua makes a protected call for every
+/// string and table field, which costs several times as much as the value.
+pub fn build_values<T>(lua: &Lua, input_bytes: usize, build: impl FnOnce() -> Result<T>) -> Result<T> {
+    if input_bytes > UNCHECKED_INPUT_MAX_BYTES || lua.used_memory() > MEMORY_MAX_BYTES / 2 {
+        return build();
+    }
+    let _lifted = LiftedLimit { lua, bytes: lua.set_memory_limit(0)? };
+    build()
+}
+
+/// Restores the memory limit when it is dropped, also after a panic.
+struct LiftedLimit<'l> {
+    lua: &'l Lua,
+    bytes: usize,
+}
+
+impl Drop for LiftedLimit<'_> {
+    fn drop(&mut self) {
+        // This cannot fail, because the same call has lifted the limit.
+        let _ = self.lua.set_memory_limit(self.bytes);
+    }
 }
 
 /// Fails if a buffer would be too large. Lua's memory limit does not cover buffers that Rust builds, and a

@@ -4,7 +4,7 @@
 use dkc_kv::decimal::float_text;
 use mlua::{Lua, Result, Table, Value};
 
-use crate::arguments::{Arguments, DEPTH_MAX, Native, check_size, fail, number_of, shape};
+use crate::arguments::{Arguments, DEPTH_MAX, Native, build_values, check_size, fail, number_of, shape};
 
 pub const NATIVES: &[(&str, Native)] = &[("encode", encode), ("decode", decode)];
 
@@ -100,7 +100,7 @@ fn decode(lua: &Lua, all: &Arguments) -> Result<Value> {
     let text = all.text(1)?;
     let text = text.as_bytes();
     let mut parser = Parser { lua, rest: &text, length: text.len() };
-    let value = parser.value(1)?;
+    let value = build_values(lua, text.len(), || parser.value(1))?;
     if parser.rest.trim_ascii().is_empty() { Ok(value) } else { parser.fail_expecting("the end") }
 }
 

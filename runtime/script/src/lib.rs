@@ -177,10 +177,15 @@ impl Interpreter {
 
     fn script(&self, script: &Script, host: &mut dyn Host) -> mlua::Result<Result<Function, String>> {
         let digest = self.lua.create_string(&script.digest)?;
-        let function = split_header(&script.source).and_then(|(flags, code)| {
-            flags.iter().for_each(|flag| declare(flag, host));
-            self.compiled.raw_get(&digest).or_else(|_| compile(&self.lua, code, self.environment.clone()))
-        });
+        let (flags, code) = match split_header(&script.source) {
+            Ok(parts) => parts,
+            Err(reason) => return Ok(Err(reason)),
+        };
+        flags.iter().for_each(|flag| declare(flag, host));
+        if let Some(function) = self.compiled.raw_get(&digest)? {
+            return Ok(Ok(function));
+        }
+        let function = compile(&self.lua, code, self.environment.clone());
         if let Ok(function) = &function {
             self.compiled.raw_set(&digest, function)?;
         }
@@ -200,16 +205,22 @@ impl Interpreter {
         let (keys, arguments) = (values::texts(lua, &script.keys)?, values::texts(lua, &script.arguments)?);
         let host = RefCell::new(host);
         let (returned, is_resp3): (mlua::Value, bool) = lua.scope(|scope| {
-            let call = scope.create_function(|lua, (all, count, is_resp3, is_permission_check)| {
-                check_time(lua)?;
-                let answer = match values::command(&Arguments { name: "call", all, count }) {
-                    Ok(Ok(parts)) if is_permission_check => host.borrow().may_call(&parts),
-                    Ok(Ok(parts)) => host.borrow_mut().call(&parts).map_err(|ended| end(lua, ended))?,
-                    Ok(Err(reason)) => Value::error(reason),
-                    Err(error) => return raised_by_lua(lua, Err(error)),
-                };
-                raised_by_lua(lua, values::to_lua(lua, answer, is_resp3))
-            })?;
+            let call =
+                scope.create_function(|lua, (all, count, are_plain, is_resp3, is_permission_check)| {
+                    check_time(lua)?;
+                    let command = if are_plain {
+                        values::plain_command(&all, count).map(Ok)
+                    } else {
+                        values::command(&Arguments { name: "call", all, count })
+                    };
+                    let answer = match command {
+                        Ok(Ok(parts)) if is_permission_check => host.borrow().may_call(&parts),
+                        Ok(Ok(parts)) => host.borrow_mut().call(&parts).map_err(|ended| end(lua, ended))?,
+                        Ok(Err(reason)) => Value::error(reason),
+                        Err(error) => return raised_by_lua(lua, Err(error)),
+                    };
+                    raised_by_lua(lua, values::to_lua(lua, answer, is_resp3))
+                })?;
             self.run.call((
                 function,
                 lua.create_string(name)?,

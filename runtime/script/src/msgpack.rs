@@ -3,7 +3,9 @@
 
 use mlua::{Error, Lua, Result, Value};
 
-use crate::arguments::{Arguments, DEPTH_MAX, Native, Results, append, check_size, fail, number_of, shape};
+use crate::arguments::{
+    Arguments, DEPTH_MAX, Native, Results, append, build_values, check_size, fail, number_of, shape,
+};
 
 pub const NATIVES: &[(&str, Native)] = &[
     ("pack", pack),
@@ -100,16 +102,19 @@ fn unpack(lua: &Lua, all: &Arguments, part: Option<(f64, f64)>) -> Result<Value>
         return fail(format_args!("Invalid request to unpack with offset of {offset} and limit of {count}."));
     };
     let mut parser = Parser { lua, rest };
-    let mut results = Results { count: usize::from(part.is_some()), ..Results::new(lua)? };
-    while !parser.rest.is_empty() && results.count as f64 <= count {
-        results.push(parser.value(0)?)?;
-    }
-    if part.is_some() {
-        results
-            .all
-            .raw_set(1, if parser.rest.is_empty() { -1 } else { (text.len() - parser.rest.len()) as i64 })?;
-    }
-    results.end()
+    build_values(lua, rest.len(), || {
+        let mut results = Results { count: usize::from(part.is_some()), ..Results::new(lua)? };
+        while !parser.rest.is_empty() && results.count as f64 <= count {
+            results.push(parser.value(0)?)?;
+        }
+        if part.is_some() {
+            results.all.raw_set(
+                1,
+                if parser.rest.is_empty() { -1 } else { (text.len() - parser.rest.len()) as i64 },
+            )?;
+        }
+        results.end()
+    })
 }
 
 struct Parser<'a> {

@@ -10,6 +10,12 @@ local POSITION_MIN = -2 ^ 16
 -- A longer error from loading a library is truncated.
 local ERROR_MAX_BYTES = 4096
 local NO_MEMORY = "not enough memory"
+-- Lua writes an integer below this with all its digits.
+local PLAIN_INTEGER_MAX = 1e14
+-- A command up to this size needs no check of its size in Rust.
+local PLAIN_COMMAND_MAX_BYTES = 65536
+
+local select, type = select, type
 
 -- The host callback and the RESP version of the running script.
 local call, is_resp3
@@ -66,10 +72,27 @@ redis.LOG_DEBUG, redis.LOG_VERBOSE, redis.LOG_NOTICE, redis.LOG_WARNING = 0, 1, 
 redis.REPL_NONE, redis.REPL_AOF, redis.REPL_SLAVE, redis.REPL_REPLICA, redis.REPL_ALL = 0, 1, 2, 2, 3
 redis.REDIS_VERSION, redis.REDIS_VERSION_NUM = "7.0.15", 0x07000f
 
-function redis.pcall(...) return checked(call({ ... }, select("#", ...), is_resp3)) end
+-- Returns whether a command is small, and Lua converts its arguments to the same strings as Redis does.
+local function are_plain(all, count)
+  local bytes = 0
+  for index = 1, count do
+    local value = all[index]
+    local kind = type(value)
+    if kind == "string" then
+      bytes = bytes + #value
+    elseif not (kind == "number" and value % 1 == 0 and -PLAIN_INTEGER_MAX < value and value < PLAIN_INTEGER_MAX) then
+      return false
+    end
+  end
+  return count > 0 and bytes <= PLAIN_COMMAND_MAX_BYTES
+end
+
+local function send(all, count) return checked(call(all, count, are_plain(all, count), is_resp3)) end
+
+function redis.pcall(...) return send({ ... }, select("#", ...)) end
 
 function redis.call(...)
-  local answer = checked(call({ ... }, select("#", ...), is_resp3))
+  local answer = send({ ... }, select("#", ...))
   if type(answer) == "table" and answer.err then error(answer) end
   return answer
 end
@@ -91,7 +114,7 @@ function redis.setresp(version)
 end
 
 function redis.acl_check_cmd(...)
-  local answer = checked(call({ ... }, select("#", ...), true, true))
+  local answer = checked(call({ ... }, select("#", ...), false, true, true))
   if type(answer) == "table" then error(answer) end
   return answer
 end
@@ -161,7 +184,7 @@ end
 
 -- Besides `rawset`, only this function adds to a table without using its metatable. `table.remove` and
 -- `table.sort` see a frozen table as empty.
-local insert, select, tonumber = table.insert, select, tonumber
+local insert, tonumber = table.insert, tonumber
 function table.insert(...)
   local list, position, value = ...
   if is_frozen[list] then refuse_change() end

@@ -55,9 +55,32 @@ fn an_endless_script_is_aborted_even_if_it_catches_errors() {
 }
 
 #[test]
+fn arguments_of_a_call_keep_all_their_digits_and_bytes() {
+    for (argument, want) in [
+        ("99999999999999", &b"99999999999999"[..]),
+        ("-1e14", b"-100000000000000"),
+        ("2^53", b"9007199254740992"),
+        ("0.1", b"0.10000000000000001"),
+        ("0", b"0"),
+        ("1/0", b"inf"),
+        ("ARGV[1]", b"\0\xff"),
+    ] {
+        let answer =
+            run(&format!("return redis.call({argument})"), vec![Bytes::from_static(b"\0\xff")], LONG);
+        assert_eq!(answer, Ok(Value::texts([Bytes::from_static(want)])), "{argument}");
+    }
+}
+
+#[test]
 fn memory_is_bounded_inside_and_outside_lua() {
     for (rest, want) in [
         ("while true do s = s .. s end", "bytes of memory"),
+        (
+            "s = '[' .. ('[],'):rep(9999) .. '1]' while true do t = {t, cjson.decode(s)} end",
+            "bytes of memory",
+        ),
+        ("cmsgpack.unpack('a') redis.call('echo') while true do s = s .. s end", "bytes of memory"),
+        ("pcall(cjson.decode, '[') while true do s = s .. s end", "bytes of memory"),
         ("return cmsgpack.pack(t)", "bytes of memory"),
         ("return redis.call(unpack(t))", "bytes of memory"),
         ("return t", "answer is too large"),

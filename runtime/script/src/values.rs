@@ -4,9 +4,9 @@ use bytes::Bytes;
 use dkc_kv::decimal::score_text;
 use dkc_kv::{SCRIPT_DEPTH_MAX, Score, Value as Answer};
 use dkc_tablet::ANSWER_MAX_BYTES;
-use mlua::{Lua, LuaString, Result, Table, Value};
+use mlua::{BString, Either, Lua, LuaString, Result, Table, Value};
 
-use crate::arguments::{Arguments, check_size, fail, number_of};
+use crate::arguments::{Arguments, build_values, check_size, fail, number_of};
 use crate::watch::check_time;
 
 fn bytes_of(text: &LuaString) -> Bytes {
@@ -14,7 +14,13 @@ fn bytes_of(text: &LuaString) -> Bytes {
 }
 
 pub fn texts(lua: &Lua, all: &[Bytes]) -> Result<Table> {
-    list(lua, all.iter().map(|text| lua.create_string(text).map(Value::String)))
+    build_values(lua, all.iter().map(|text| 1 + text.len()).sum(), || {
+        // mlua pushes a `str` directly, but makes a reference for any other kind of string.
+        let texts = all
+            .iter()
+            .map(|text| str::from_utf8(text).map_or(Either::Right(LuaString::wrap(text)), Either::Left));
+        lua.create_sequence_from(texts)
+    })
 }
 
 fn list(lua: &Lua, all: impl ExactSizeIterator<Item = Result<Value>>) -> Result<Table> {
@@ -46,10 +52,26 @@ pub fn command(arguments: &Arguments) -> Result<std::result::Result<Vec<Bytes>, 
     })
 }
 
+/// Like [`command`], but faster, for arguments that `are_plain` in `sandbox.lua` has accepted.
+pub fn plain_command(all: &Table, count: usize) -> Result<Vec<Bytes>> {
+    let mut parts = Vec::with_capacity(count);
+    for part in all.sequence_values::<BString>() {
+        parts.push(Vec::from(part?).into());
+    }
+    Ok(parts)
+}
+
 pub fn to_lua(lua: &Lua, answer: Answer, is_resp3: bool) -> Result<Value> {
+    match answer {
+        Answer::Nil | Answer::Integer(_) => build_reply(lua, answer, is_resp3),
+        _ => build_values(lua, answer.size_bytes(), || build_reply(lua, answer, is_resp3)),
+    }
+}
+
+fn build_reply(lua: &Lua, answer: Answer, is_resp3: bool) -> Result<Value> {
     let text = |text: &[u8]| lua.create_string(text).map(Value::String);
     let marked = |mark: &str, value| lua.create_table_from([(mark, value)]).map(Value::Table);
-    let each = |answer| to_lua(lua, answer, is_resp3);
+    let each = |answer| build_reply(lua, answer, is_resp3);
     let in_pairs = |all: Vec<Answer>| {
         list(lua, all.chunks(2).map(|pair| each(Answer::Array(pair.to_vec())))).map(Value::Table)
     };
@@ -84,7 +106,8 @@ pub fn to_lua(lua: &Lua, answer: Answer, is_resp3: bool) -> Result<Value> {
 }
 
 pub fn from_lua(lua: &Lua, value: Value, is_resp3: bool) -> Result<Answer> {
-    ReturnConverter { lua, is_resp3, bytes: 0 }.answer(value, SCRIPT_DEPTH_MAX)
+    // The only new Lua values are the names of five fields.
+    build_values(lua, 0, || ReturnConverter { lua, is_resp3, bytes: 0 }.answer(value, SCRIPT_DEPTH_MAX))
 }
 
 /// Converts a script's return value, and limits the size of the reply.
