@@ -45,16 +45,21 @@ impl Child {
     }
 }
 
+#[inline]
 fn u32_at(bytes: &[u8], at: usize) -> usize {
-    u32::from_be_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]) as usize
+    u32::from_be_bytes(*bytes[at..].first_chunk().expect("`decode` has checked the offsets")) as usize
 }
 
+#[inline]
 fn u64_at(bytes: &[u8], at: usize) -> u64 {
-    (u32_at(bytes, at) as u64) << 32 | u32_at(bytes, at + 4) as u64
+    u64::from_be_bytes(*bytes[at..].first_chunk().expect("`decode` has checked the offsets"))
 }
 
 impl Page {
     pub fn new(level: u8, items: &[Item<'_>]) -> Page {
+        if level == 0 && items.is_empty() {
+            return Page { bytes: Bytes::from_static(&[0; HEADER_BYTES]), length: 0 };
+        }
         let empty = Page { bytes: Bytes::copy_from_slice(&[level, 0, 0, 0, 0]), length: 0 };
         empty.splice(0..0, items)
     }
@@ -87,6 +92,10 @@ impl Page {
         &self.bytes
     }
 
+    pub fn into_bytes(self) -> Bytes {
+        self.bytes
+    }
+
     /// The height above the leaves.
     pub fn level(&self) -> u8 {
         self.bytes[0]
@@ -106,10 +115,12 @@ impl Page {
     }
 
     /// The offset of an item in the data.
+    #[inline]
     fn start(&self, index: usize) -> usize {
         if index == 0 { 0 } else { u32_at(&self.bytes, HEADER_BYTES + index * ENDS_BYTES - 4) }
     }
 
+    #[inline]
     pub fn item(&self, index: usize) -> Item<'_> {
         let (bytes, ends_at) = (&self.bytes[..], HEADER_BYTES + index * ENDS_BYTES);
         let (data, key_end) = (&bytes[self.data_at()..], u32_at(bytes, ends_at));
@@ -135,9 +146,15 @@ impl Page {
         Child { number: u64_at(value, 0), entries: u64_at(value, 8), bytes: u32_at(value, 16) }
     }
 
+    /// Returns the number of entries below each child of an inner page.
+    pub fn entries_of_children(&self) -> impl Iterator<Item = u64> {
+        let (ends, data) = self.bytes[HEADER_BYTES..].split_at(self.length * ENDS_BYTES);
+        ends.as_chunks::<ENDS_BYTES>().0.iter().map(move |ends| u64_at(data, u32_at(ends, 0) + 8))
+    }
+
     /// The number of entries in or below the items before this index.
     pub fn entries_before(&self, index: usize) -> u64 {
-        if self.is_leaf() { index as u64 } else { (0..index).map(|index| self.child(index).entries).sum() }
+        if self.is_leaf() { index as u64 } else { self.entries_of_children().take(index).sum() }
     }
 
     /// Returns the first index, starting at `low`, whose key fails the test. The keys that pass must come
@@ -167,13 +184,12 @@ impl Page {
             end += key.len() + value.len();
             out.put_u32(end as u32);
         }
-        let later_ends = &bytes[HEADER_BYTES + range.end * ENDS_BYTES..self.data_at()];
-        if end == to {
-            out.extend_from_slice(later_ends);
-        } else {
-            for old in later_ends.as_chunks().0 {
-                let moved = u32::from_be_bytes(*old) - to as u32 + end as u32;
-                out.extend_from_slice(&moved.to_be_bytes());
+        let later_ends_at = out.len();
+        out.extend_from_slice(&bytes[HEADER_BYTES + range.end * ENDS_BYTES..self.data_at()]);
+        if end != to {
+            let shift = end.wrapping_sub(to) as u32;
+            for later_end in out[later_ends_at..].as_chunks_mut().0 {
+                *later_end = u32::from_be_bytes(*later_end).wrapping_add(shift).to_be_bytes();
             }
         }
         out.extend_from_slice(&data[..from]);

@@ -45,11 +45,11 @@ impl Target<'_> {
         match self {
             Target::Key(key) => page.partition_point(1, |separator| separator <= key) - 1,
             Target::Rank(rank) => {
-                let holds = |index: &usize| {
-                    base += page.child(*index).entries;
+                let holds = |entries: u64| {
+                    base += entries;
                     rank < base
                 };
-                (0..page.length() - 1).find(holds).unwrap_or(page.length() - 1)
+                page.entries_of_children().position(holds).unwrap_or(page.length() - 1)
             }
         }
     }
@@ -121,6 +121,10 @@ impl Tree {
         read: ReadPage<'_, E>,
         target: Target<'_>,
     ) -> Result<Option<Bytes>, E> {
+        if self.root.is_leaf() {
+            let (index, is_found) = target.index_in(&self.root, 0);
+            return Ok(is_found.then(|| self.root.value(index)));
+        }
         let Path { leaf, index, is_found, .. } = self.path(read, target)?;
         Ok(is_found.then(|| leaf.value(index)))
     }

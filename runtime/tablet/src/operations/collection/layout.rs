@@ -265,7 +265,7 @@ impl<R: Rows> ApplyContext<'_, R> {
 
     pub(crate) fn write_pages(&mut self, prefix: &[u8], pages: Vec<(u64, Option<Page>)>) {
         for (number, page) in pages {
-            self.changes.insert(page_row(prefix, number), page.map(|page| page.bytes().clone()));
+            self.changes.insert(page_row(prefix, number), page.map(Page::into_bytes));
         }
     }
 }

@@ -22,10 +22,19 @@ impl<R: Rows> View<'_, R> {
     /// Opens the key's collection. Returns `None` if the key is absent, and `WRONGTYPE` if it holds another
     /// type.
     pub fn open(&self, key: &Key, kind: CollectionKind) -> ActResult<Option<OpenCollection>, R> {
+        Ok(self.open_or_absent(key, kind)?.ok())
+    }
+
+    /// Like `open`, but returns the row of an absent key.
+    fn open_or_absent(
+        &self,
+        key: &Key,
+        kind: CollectionKind,
+    ) -> ActResult<Result<OpenCollection, KeyRow>, R> {
         let key_row = self.find_row(key)?;
         match (key_row.head().cloned(), key_row.live()) {
-            (None, None) => Ok(None),
-            (Some(head), _) if head.kind == kind => Ok(Some(OpenCollection::new(key_row, head))),
+            (None, None) => Ok(Err(key_row)),
+            (Some(head), _) if head.kind == kind => Ok(Ok(OpenCollection::new(key_row, head))),
             _ => fault(Fault::WrongType),
         }
     }
@@ -121,10 +130,10 @@ impl<R: Rows> ApplyContext<'_, R> {
     /// Opens the key's collection, or creates an empty one if the key is absent. A new collection is stored
     /// only by `close`.
     pub fn open_or_new(&mut self, key: &Key, kind: CollectionKind) -> ActResult<OpenCollection, R> {
-        if let Some(open) = self.view().open(key, kind)? {
-            return Ok(open);
-        }
-        let key_row = self.find_row(key)?;
+        let key_row = match self.view().open_or_absent(key, kind)? {
+            Ok(open) => return Ok(open),
+            Err(key_row) => key_row,
+        };
         let incarnation = self.tablet.next_version();
         let contents = self.tablet.uses_trees().then(Contents::default);
         let head = Head { kind, incarnation, elements: 0, bytes: 0, first: LIST_MIDDLE, contents };
