@@ -420,6 +420,12 @@ impl TabletStore {
         Ok(value)
     }
 
+    /// Loads recently written rows into the processor's cache, which is faster than waiting for each in turn.
+    pub fn touch_rows(&self, rows: impl Iterator<Item = Vec<u8>>) {
+        let hashes: Vec<u64> = rows.map(|row| HashedRow::new(&row).hash).collect();
+        self.read().memtable.touch(&hashes);
+    }
+
     /// Reads a row from the memtable or the cache. The inner error means that only the engine knows it.
     pub(super) fn get_from_memory(
         &self,

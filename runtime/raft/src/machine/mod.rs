@@ -389,6 +389,7 @@ impl Machine {
         if let Some(found) = self.read_from_snapshot(reads.clone(), bytes_max).await {
             return found;
         }
+        self.touch_keys(reads.clone().map(|(read, _)| read.key()));
         let at_once = self
             .state
             .try_read()
@@ -678,6 +679,7 @@ impl Machine {
         if batch.is_void_at(index) {
             return Ok((ApplyOutcome::Batch(vec![Outcome::NotHere; batch.items.len()]), Changes::new()));
         }
+        self.touch_keys(batch.items.iter().map(|item| item.write.key()));
         let flushed = self.tracking.is_used().then(|| tablet.flushed());
         let value_max_bytes = self.bounds.value_max_bytes;
         tablet.set_terms(terms.unwrap_or(EntryTerms { value_max_bytes, has_budget: false, starts }));

@@ -1,6 +1,8 @@
 //! Finds the rows that reads and writes will need, and has the store load them beforehand. Otherwise they
 //! would wait for the disk one by one, while they hold the lock of the tablet's state.
 
+use std::ops::RangeInclusive;
+
 use dkc_kv::{Key, Operation, Operations, Read, Write};
 use dkc_platform::contain::catch;
 use dkc_storage::{CacheMiss, MemoryProbe};
@@ -14,6 +16,8 @@ use crate::types::{Entry, Payload};
 const ROWS_IN_TURN_MAX: usize = 12;
 /// The most rows that are prefetched together, so that they do not evict each other from the cache.
 const ROWS_TOGETHER_MAX: usize = 4096;
+/// With fewer keys there is little to overlap, and more would evict each other from the processor's cache.
+const TOUCHED_KEYS: RangeInclusive<usize> = 4..=2048;
 /// A probe gives up on an answer of this size.
 const PROBED_BYTES_MAX: usize = 128 << 10;
 
@@ -35,6 +39,13 @@ fn data_rows_of_batch(batch: &Batch) -> Vec<Vec<u8>> {
 }
 
 impl Machine {
+    /// Loads the data rows of keys into the processor's cache, if there are enough of them to gain from it.
+    pub(super) fn touch_keys<'a>(&self, keys: impl Iterator<Item = Option<&'a Key>>) {
+        if keys.size_hint().0 >= *TOUCHED_KEYS.start() {
+            self.store.touch_rows(keys.flatten().take(*TOUCHED_KEYS.end()).map(data_row));
+        }
+    }
+
     pub(crate) fn is_disk_slow(&self) -> bool {
         self.store.is_disk_slow()
     }

@@ -71,6 +71,19 @@ impl Layer {
         self.by_hash.find(widen_hash(hash), is_row).map(|(_, index)| *index)
     }
 
+    /// Loads the rows with these hashes into the processor's cache. A single lookup waits for memory five
+    /// times in turn. Each of these loops has independent loads, which the processor overlaps.
+    pub fn touch(&self, hashes: &[u64]) {
+        let find = |hash: u32| self.by_hash.iter_hash(widen_hash(hash)).next();
+        let buckets: Vec<_> = hashes.iter().filter_map(|hash| find(*hash as u32)).collect();
+        let entries: Vec<_> = buckets.into_iter().map(|(_, index)| &self.entries[*index as usize]).collect();
+        let parts: Vec<_> = entries
+            .iter()
+            .map(|entry| [entry.row.first(), entry.value.as_ref().and_then(|value| value.first())])
+            .collect();
+        std::hint::black_box(parts.iter().flatten().flatten().fold(0, |all, byte| all ^ **byte));
+    }
+
     /// Writes a row, or removes it with `None`. If the layer does not have the row, it calls `is_new`, which
     /// may return true only if the row is absent from the older layers and the engine taken together.
     pub fn write(

@@ -119,6 +119,11 @@ impl Memtables {
         found.cloned()
     }
 
+    /// See [`Layer::touch`].
+    pub fn touch(&self, hashes: &[u64]) {
+        self.growing.touch(hashes);
+    }
+
     /// Returns the value of a row in the frozen generation, unless the row was written again since.
     pub fn get_if_frozen(&self, row: HashedRow<'_>) -> Option<&Option<Bytes>> {
         let mut newer = std::iter::once(&self.growing).chain(self.sealed.iter().map(Arc::as_ref));
