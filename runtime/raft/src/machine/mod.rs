@@ -8,6 +8,8 @@
 //! *Invariant:* a reader sees the state at exactly one applied index. Applying an entry holds the write lock
 //! from the first change in memory until the commit is done.
 
+#[cfg(all(test, not(feature = "simulation")))]
+mod allocation_tests;
 mod applier;
 pub(crate) mod checksum;
 mod feed;
