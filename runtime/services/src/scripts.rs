@@ -1,7 +1,7 @@
 //! Evaluates scripts on the leader, which then replicates their effects (see [`dkc_tablet::evaluation`]).
 //!
-//! This module provides the Lua interpreters, the thread and the time limits. The code calls an evaluation a
-//! "rehearsal".
+//! This module provides the Lua interpreters, the thread and the time limits. Released public names call an
+//! evaluation a "rehearsal".
 //!
 //! *Invariant:* a script blocks only the writes of its own tablet, and only for a limited time.
 

@@ -2,8 +2,9 @@
 //!
 //! ```text
 //! batch    u8 format 2, or 4 or 5 if it starts a `Layout` | u64 now_ms | u32 epoch | u32 items | item…
-//! item     u8 marks: 1 = retry, 2 = has a session | with a session: u64 session, u64 sequence, u64
-//! answered_below | write outcome  u8 0 = unknown, 1 = reply | reply, 2 = not here, 3 = no session
+//! item     u8 marks: 1 = retry, 2 = has a session
+//!          | with a session: u64 session, u64 sequence, u64 answered_below | write
+//! outcome  u8 0 = unknown, 1 = reply | reply, 2 = not here, 3 = no session
 //! ```
 //!
 //! The last item may carry the leader's `value_max_bytes`, so that all replicas refuse the same writes

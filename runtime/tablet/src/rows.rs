@@ -2,29 +2,23 @@
 //! other kinds for its own rows, such as the applied index, which are not part of the tablet's state.
 //!
 //! ```text
-//! system   1 's'                                       → format, u64 clock_ms, u64 session_clock_ms, u64
-//! version,
-//!                                                        u32 epoch
-//!          1 'n' namespace                             → format, u64 records, u64 bytes, u64
-//!          flushed_version, u64 flush_at_ms,
-//!                                                        and where either is used: key events, u64 evicted
-//!          1 'r'                                       → format, u16 first slot, u16 last slot, u32 since
-//!          epoch (absent: never split) 1 'c'                                       → see `recount` (absent:
-//!          the counts are exact) 1 'f'                                       → see `feature_row` 1 'p'
-//!          → nothing (absent = the tablet does not use paged strings yet) 1 'v'
-//!          → format, data row at which the conversion to trees continues
-//!                                                        (empty = done; absent = the tablet does not use
-//!                                                        trees yet)
-//!          1 'w'                                       → format, data row at which the sweep continues
-//!          (absent = no sweep) 1 'y'                                       → a packed
-//!          `dkc_kv::standby::StandbyState` (absent = never paired)
-//! session  2 u64 session                               → see `sessions`
-//! expiry   3 u64 expires_at_ms, then as the data row   → nothing
-//! data     4 u16 slot, u8 length, namespace, key       → format, u32 flags, u64 version, u64 expires_at_ms
-//! (0 = never),
-//!                                                        u64 modified_at_ms (with `dkc_kv::Recache` in its
-//!                                                        two highest bits), value
-//!          of a collection or a paged string           → its head; see `head`, also for the kinds 5 and 6
+//! system   1 's'            → format, u64 clock_ms, u64 session_clock_ms, u64 version, u32 epoch
+//!          1 'n' namespace  → format, u64 records, u64 bytes, u64 flushed_version, u64 flush_at_ms,
+//!                             and where either is used: key events, u64 evicted
+//!          1 'r'            → format, u16 first slot, u16 last slot, u32 since epoch (absent: never split)
+//!          1 'c'            → see `recount` (absent: the counts are exact)
+//!          1 'f'            → see `feature_row`
+//!          1 'p'            → nothing (absent: the tablet does not use paged strings yet)
+//!          1 'v'            → format, data row at which the conversion to trees continues
+//!                             (empty: done; absent: the tablet does not use trees yet)
+//!          1 'w'            → format, data row at which the sweep continues (absent: no sweep)
+//!          1 'y'            → a packed `dkc_kv::standby::StandbyState` (absent: never paired)
+//! session  2 u64 session    → see `sessions`
+//! expiry   3 u64 expires_at_ms, then as the data row → nothing
+//! data     4 u16 slot, u8 length, namespace, key
+//!                           → format, u32 flags, u64 version, u64 expires_at_ms (0: never),
+//!                             u64 modified_at_ms (with `dkc_kv::Recache` in its two highest bits), value
+//!          of a collection or a paged string → its head; see `head`, also for the kinds 5 and 6
 //! ```
 //!
 //! *Invariant:* every data row that expires has exactly one expiry row, and no expiry row is without its data

@@ -3,7 +3,7 @@
 //! A script needs an interpreter, and `PUBLISH` needs the number of subscribers. Only the leader has these.
 //! It runs the batch on a copy of its applied state, and proposes each item's writes and reply as
 //! [`Effects`]. Applying an entry never runs Lua, so replicas stay identical across releases, even if a
-//! script uses the time or random numbers. Function names call this evaluation a "rehearsal".
+//! script uses the time or random numbers.
 //!
 //! *Invariant (S1):* effects are applied to exactly the state on which they were evaluated, or not at all.
 //! They carry the log index for which they are valid.
