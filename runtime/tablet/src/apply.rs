@@ -213,7 +213,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
             StoreMode::Prepend | StoreMode::PrependIf(_) => self.view().find_with_value(key)?,
             _ => self.find_row(key)?,
         };
-        if let Some(refusal) = refusal(mode, &key_row) {
+        if let Some(refusal) = unmet_condition_reply(mode, &key_row) {
             return Ok(refusal);
         }
         if let (StoreMode::Append | StoreMode::AppendIf(_), Some(present)) = (mode, key_row.present()) {
@@ -604,7 +604,7 @@ impl Tablet {
 }
 
 /// Returns the reply for a store whose condition is not met.
-fn refusal(mode: StoreMode, key_row: &KeyRow) -> Option<Reply> {
+fn unmet_condition_reply(mode: StoreMode, key_row: &KeyRow) -> Option<Reply> {
     use StoreMode::*;
     let is_collection = key_row.head().is_some();
     match (mode, key_row.live()) {

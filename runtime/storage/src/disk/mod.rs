@@ -457,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn compaction_removes_only_unreferenced_rows() {
+    fn compaction_removes_only_the_rows_of_forgotten_incarnations() {
         let place = open_new();
         let mut held: Vec<_> = (1..=3).map(|number| place.incarnations.keep(number)).collect();
         place.ingest(&held);
