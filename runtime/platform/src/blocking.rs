@@ -68,6 +68,11 @@ impl<T> LongRwLock<T> {
         self.0.try_read_for(SHORT)
     }
 
+    /// Takes a read lock, or returns `None` without waiting.
+    pub fn read_if_free(&self) -> Option<RwLockReadGuard<'_, T>> {
+        self.0.try_read()
+    }
+
     pub fn read(&self) -> RwLockReadGuard<'_, T> {
         self.try_read().unwrap_or_else(|| in_place(|| self.0.read()))
     }

@@ -12,8 +12,10 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use dkc_platform::task::{of_this_node, spawn_blocking};
 use dkc_tablet::Rows;
 use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
 
 use crate::memory::cache::ROW_BYTES_MAX;
 use crate::tablet::CacheMiss;
@@ -118,9 +120,8 @@ impl TabletStore {
     }
 
     async fn prefetch_on_thread(&self, misses: Vec<CacheMiss>, threads: &Arc<Semaphore>) -> bool {
-        let (permit, store) = (threads.clone().acquire_owned().await, self.clone());
-        let loading = dkc_platform::task::spawn_blocking(move || {
-            let _permit = permit;
+        let (threads, store) = (threads.clone(), self.clone());
+        let load_all = move |_permit| {
             let load = |miss: &CacheMiss| {
                 let Ok(value) = store.shared().timed_lookup(miss) else { return false };
                 store.cache_lookup(miss, value.as_deref());
@@ -128,8 +129,15 @@ impl TabletStore {
             };
             // A large row ends the prefetch, which bounds the bytes that are read in vain.
             misses.iter().all(load)
-        });
-        loading.await.unwrap_or(false)
+        };
+        // A task waits for the permit, and ends if this future is dropped. The caller may not be polled for a
+        // long time, for example while its connection is congested, and must not hold a permit meanwhile.
+        let mut loading = JoinSet::new();
+        loading.spawn(of_this_node(async move {
+            let permit = threads.acquire_owned().await;
+            spawn_blocking(move || load_all(permit)).await
+        }));
+        matches!(loading.join_next().await, Some(Ok(Ok(true))))
     }
 }
 

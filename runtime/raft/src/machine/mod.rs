@@ -391,11 +391,10 @@ impl Machine {
         if let Some(found) = self.read_from_snapshot(reads.clone(), bytes_max).await {
             return found;
         }
-        self.touch_keys(reads.clone().map(|(read, _)| read.key()));
-        let at_once = self
-            .state
-            .try_read()
-            .map(|state| self.read_rows(&state, LongWorkPolicy::GiveUp, reads.clone(), bytes_max, now_ms));
+        let at_once = self.state.try_read().map(|state| {
+            self.touch_keys(reads.clone().map(|(read, _)| read.key()));
+            self.read_rows(&state, LongWorkPolicy::GiveUp, reads.clone(), bytes_max, now_ms)
+        });
         let found = match at_once {
             None | Some(Err(StorageError::TooLong)) => {
                 let (machine, reads): (_, Vec<_>) =

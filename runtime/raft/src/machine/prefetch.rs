@@ -2,14 +2,16 @@
 //! would wait for the disk one by one, while they hold the lock of the tablet's state.
 
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use dkc_kv::{Key, Operation, Operations, Read, Write};
 use dkc_platform::contain::catch;
 use dkc_storage::{CacheMiss, MemoryProbe};
 use dkc_tablet::Batch;
 use dkc_tablet::rows::data_row;
+use tokio::time::{Instant, sleep, timeout};
 
-use super::Machine;
+use super::{Machine, State};
 use crate::types::{Entry, Payload};
 
 /// The most rows that a read prefetches in turn. They are enough for two paths through a large collection.
@@ -20,6 +22,8 @@ const ROWS_TOGETHER_MAX: usize = 4096;
 const TOUCHED_KEYS: RangeInclusive<usize> = 4..=2048;
 /// A probe gives up on an answer of this size.
 const PROBED_BYTES_MAX: usize = 128 << 10;
+/// The pause before a probe is repeated because an entry was being applied.
+const LOCKED_PAUSE: Duration = Duration::from_millis(1);
 
 fn data_rows_of(operations: &Operations) -> impl Iterator<Item = Vec<u8>> {
     let names = operations.all.iter().flat_map(Operation::keys);
@@ -52,27 +56,43 @@ impl Machine {
 
     /// Returns whether each read may need the disk. Returns nothing while a slow entry holds the state.
     pub(crate) fn find_cold_reads<'a>(&self, reads: impl Iterator<Item = (&'a Read, u32)>) -> Vec<bool> {
-        reads.map_while(|read| Some(self.probe_memory(read)?.is_err())).collect()
+        reads.map_while(|read| Some(self.probe_memory(&*self.state.try_read()?, read).is_err())).collect()
     }
 
     /// Tries a read on the rows in memory. The error has the first missing row, if that is known.
-    fn probe_memory(&self, (read, epoch): (&Read, u32)) -> Option<Result<(), Option<CacheMiss>>> {
-        let (state, probe) = (self.state.try_read()?, MemoryProbe::new(&self.store));
-        let tablet = state.tablet()?;
-        let result = catch(|| tablet.read_within(&probe, read, epoch, PROBED_BYTES_MAX)).ok()?;
-        Some(result.map(drop).map_err(|_| probe.into_miss()))
+    fn probe_memory(&self, state: &State, (read, epoch): (&Read, u32)) -> Result<(), Option<CacheMiss>> {
+        let probe = MemoryProbe::new(&self.store);
+        match state.tablet().map(|tablet| catch(|| tablet.read_within(&probe, read, epoch, PROBED_BYTES_MAX)))
+        {
+            Some(Ok(Err(_))) => Err(probe.into_miss()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Loads the rows of a read, but leaves half of the time before `until` for the read itself.
+    pub(crate) async fn prefetch_read(&self, read: (&Read, u32), until: Instant) {
+        let _ = timeout(until.saturating_duration_since(Instant::now()) / 2, self.load_rows_of(read)).await;
     }
 
     /// Loads the data rows of a read's keys together, and then its other rows in turn, because each page of a
     /// tree names the next one.
-    pub(crate) async fn prefetch_read(&self, read: (&Read, u32)) {
-        if let Read::Operations(operations) = read.0 {
+    async fn load_rows_of(&self, read: (&Read, u32)) {
+        if let Read::Operations(operations) = read.0
+            && data_rows_of(operations).nth(1).is_some()
+        {
             self.store.prefetch_for_read(data_rows_of(operations).take(ROWS_TOGETHER_MAX).collect()).await;
         }
         for _ in 0..ROWS_IN_TURN_MAX {
-            let Some(Err(Some(miss))) = self.probe_memory(read) else { return };
-            if !self.store.prefetch_miss(miss).await {
-                return;
+            // Many reads may be here at once, so none of them may block the thread.
+            let probed = self.state.read_if_free().map(|state| self.probe_memory(&state, read));
+            match probed {
+                None => sleep(LOCKED_PAUSE).await,
+                Some(Err(Some(miss))) => {
+                    if !self.store.prefetch_miss(miss).await {
+                        return;
+                    }
+                }
+                Some(_) => return,
             }
         }
     }

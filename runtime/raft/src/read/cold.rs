@@ -5,7 +5,6 @@
 
 use dkc_storage::PREFETCH_THREADS;
 use futures::{StreamExt, stream};
-use tokio::time::timeout_at;
 
 use super::{QueuedRead, still_waited_for};
 use crate::group::Group;
@@ -20,17 +19,15 @@ impl Group {
 
     async fn read_after_prefetch(&self, reads: Vec<QueuedRead>) {
         let prefetch = |read: QueuedRead| async move {
-            // After the deadline, `still_waited_for` answers the read.
-            let _ = timeout_at(read.until, self.machine.prefetch_read(read.read_and_epoch())).await;
+            self.machine.prefetch_read(read.read_and_epoch(), read.until).await;
             read
         };
         let prefetched = stream::iter(reads).map(prefetch).buffer_unordered(PREFETCH_THREADS);
-        let answer = |reads: Vec<QueuedRead>| async move {
+        let mut ready = prefetched.ready_chunks(PREFETCH_THREADS);
+        // One chunk at a time, and only while the connection has room, to bound the memory of the replies.
+        while let Some(reads) = ready.next().await {
             drop(reads[0].respond.turn_of_bulk().await);
             self.read_together(still_waited_for(reads)).await;
-        };
-        // The prefetches must be polled even while an answer waits for a congested connection. Otherwise
-        // they would keep the threads that were granted to them, which all connections share.
-        prefetched.ready_chunks(PREFETCH_THREADS).for_each_concurrent(None, answer).await;
+        }
     }
 }

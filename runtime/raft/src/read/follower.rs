@@ -45,9 +45,7 @@ impl Group {
     async fn read_as_follower(&self, read: &QueuedRead, staleness_max: Duration) -> Option<Answer> {
         self.hibernation.touch();
         if self.machine.is_disk_slow() {
-            tokio::time::timeout_at(read.until, self.machine.prefetch_read(read.read_and_epoch()))
-                .await
-                .ok()?;
+            self.machine.prefetch_read(read.read_and_epoch(), read.until).await;
         }
         if !self.is_fresh(staleness_max) {
             let _asking = tokio::time::timeout(ASK_MAX, self.freshness.refresh_lock.lock()).await.ok()?;

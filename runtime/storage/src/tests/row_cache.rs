@@ -87,3 +87,15 @@ async fn prefetches_load_the_rows_that_a_probe_has_missed_except_large_ones() {
         assert_eq!(found, (row < ROWS).then(|| text(1)));
     }
 }
+
+#[tokio::test]
+async fn prefetches_that_are_not_polled_do_not_starve_others() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = open(directory.path()).tablet(TABLET).unwrap();
+    let miss = store.get_from_memory(b"row").unwrap().unwrap_err();
+    let mut stalled: Vec<_> =
+        (0..3 * PREFETCH_THREADS).map(|_| Box::pin(store.prefetch_miss(miss.clone()))).collect();
+    stalled.retain_mut(|prefetch| futures::FutureExt::now_or_never(prefetch).is_none());
+    let other = tokio::time::timeout(std::time::Duration::from_secs(120), store.prefetch_miss(miss));
+    assert_eq!(other.await, Ok(true));
+}
