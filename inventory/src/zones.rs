@@ -17,7 +17,7 @@ const SET_ZONES: &str = "set the zones of ";
 const NAMED_MAX: usize = 4;
 
 /// Returns the lock's text for a change of zones.
-pub(crate) fn zone_change_description(cluster: &ClusterName) -> String {
+pub(crate) fn zone_change_lock_text(cluster: &ClusterName) -> String {
     format!("{SET_ZONES}{cluster}")
 }
 

@@ -26,7 +26,8 @@ pub async fn recall(
     let mut past = ClusterHistory::new(name.to_string(), now_s, since.as_secs(), steps);
     match session.store.audit() {
         Ok(log) => {
-            let events = log.entries.iter().filter_map(|entry| event_from_audit(entry, inventory, name));
+            let events =
+                log.entries.iter().filter_map(|entry| cluster_event_from_audit(entry, inventory, name));
             past.events = events.filter(|event| event.at_s >= past.from_s).collect();
         }
         Err(error) => past.missing.push(error.what),
@@ -49,7 +50,11 @@ pub async fn recall(
 
 /// Converts an audit entry into a history event. Skips commands that name only other clusters, and the `data`
 /// and `exec` commands.
-fn event_from_audit(entry: &AuditEntry, inventory: &Inventory, name: &ClusterName) -> Option<PastEvent> {
+fn cluster_event_from_audit(
+    entry: &AuditEntry,
+    inventory: &Inventory,
+    name: &ClusterName,
+) -> Option<PastEvent> {
     let has = |word: &str| entry.command.split([' ', '=']).any(|typed| typed == word);
     let is_other = !has(name.as_str()) && inventory.clusters.keys().any(|other| has(other.as_str()));
     // Options may precede the verb, and a cluster may have the same name as a verb.

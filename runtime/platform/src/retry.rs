@@ -33,7 +33,7 @@ impl Retry {
 
     /// Sleeps until the next attempt is due. Returns false at once if the limit is reached.
     pub async fn pause(&mut self) -> bool {
-        let may_retry = self.count_attempt();
+        let may_retry = self.take_attempt();
         if may_retry {
             tokio::time::sleep(self.pause).await;
         }
@@ -42,7 +42,7 @@ impl Retry {
 
     /// Like [`Retry::pause`], but blocks the thread.
     pub fn pause_blocking(&mut self) -> bool {
-        let may_retry = self.count_attempt();
+        let may_retry = self.take_attempt();
         if may_retry {
             std::thread::sleep(self.pause);
         }
@@ -70,7 +70,7 @@ impl Retry {
     }
 
     /// Counts a finished attempt, and returns whether another one is allowed.
-    fn count_attempt(&mut self) -> bool {
+    fn take_attempt(&mut self) -> bool {
         match &mut self.limit {
             Limit::Deadline(deadline) => Instant::now() < *deadline,
             Limit::AttemptsLeft(left) => {

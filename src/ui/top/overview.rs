@@ -97,7 +97,7 @@ pub fn draw(
     let newest = live.events.iter().rev().take(usize::from(events));
     let newest: Vec<Line<'_>> = newest.map(|event| event_line(event, live, palette)).collect();
     frame.render_widget(Paragraph::new(newest), below);
-    frame.render_widget(Paragraph::new(key_line(view)), keys);
+    frame.render_widget(Paragraph::new(shortcuts_line(view)), keys);
 }
 
 fn heading(dashboard: &Dashboard, palette: Palette) -> [Line<'static>; 2] {
@@ -113,7 +113,7 @@ fn heading(dashboard: &Dashboard, palette: Palette) -> [Line<'static>; 2] {
     ]
 }
 
-fn key_line(view: &View) -> String {
+fn shortcuts_line(view: &View) -> String {
     let pace = if view.is_paused { "paused".into() } else { format!("every {}", interval(view.interval)) };
     format!("q end  Tab list  Enter open  a activity  d day  p pause  +/- {pace}  ? help")
 }

@@ -18,7 +18,7 @@ use crate::observed::{HostView, ObservedState};
 use crate::plan::forecast::Draft;
 use crate::plan::{ClusterAction, Danger, Lock, PlanRefusals, Refusal, take_over};
 use crate::ring_facts::{RingFacts, amount, is_replica_change};
-use crate::zones::{self, ZoneDifference, can_change_zones, zone_change_description, zone_differences};
+use crate::zones::{self, ZoneDifference, can_change_zones, zone_change_lock_text, zone_differences};
 
 impl ReplicaChange<'_> {
     /// Plans the change of zones and the change of the number of replicas, each with its own merge. Returns
@@ -81,7 +81,7 @@ impl ReplicaChange<'_> {
     ) -> Result<Option<Draft>, PlanRefusals> {
         let name = self.cluster;
         let Some(facts) = RingFacts::of(inventory, observed, name) else { return Ok(None) };
-        let (ring, text) = (&facts.view.ring, zone_change_description(name));
+        let (ring, text) = (&facts.view.ring, zone_change_lock_text(name));
         let mut differences = zone_differences(inventory, name, ring);
         differences.retain(|difference| !self.leaving().contains(&difference.node.number));
         // An earlier stage that changes the members also finishes their operation.

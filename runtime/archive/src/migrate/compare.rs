@@ -25,7 +25,7 @@ const EXPIRY_MARGIN_MS: u64 = 2000;
 /// The number of named keys that one step compares. Their values are in memory together.
 const NAMED_KEYS: usize = 100;
 /// The most keys whose digests are remembered, in about 140 MiB. The cluster is asked about all others.
-const SEEN_MAX: usize = 14_000_000;
+const CLUSTER_DIGESTS_MAX: usize = 14_000_000;
 
 /// A key that the two sides do not agree on.
 pub enum Finding {
@@ -135,7 +135,7 @@ impl Comparison {
             }
         }
         keys.extend(assembler.finish());
-        for saved in keys.iter().take(SEEN_MAX.saturating_sub(self.seen.len())) {
+        for saved in keys.iter().take(CLUSTER_DIGESTS_MAX.saturating_sub(self.seen.len())) {
             self.seen.insert(self.seen.hasher().hash_one((database, &saved.key)));
         }
         self.databases.pop_if(|_| self.cursor.is_none());

@@ -12,13 +12,13 @@ use crate::{RESTORE_MAX_BYTES, Score};
 
 /// Decodes a payload from Redis 7.0 or earlier.
 pub fn decode(payload: &Bytes) -> Read<Content> {
-    decode_until(payload, VERSION)
+    decode_up_to_version(payload, VERSION)
 }
 
 /// Decodes a payload with any RDB version. This is safe because later versions only add type codes, and never
 /// change the meaning of existing ones.
 pub fn decode_any(payload: &Bytes) -> Read<Content> {
-    decode_until(payload, u16::MAX)
+    decode_up_to_version(payload, u16::MAX)
 }
 
 /// Like [`decode_any`], but for a payload that a client sent. Returns `None` if the uncompressed value is
@@ -55,7 +55,7 @@ pub fn body_of(payload: &[u8], version_max: u16) -> Read<&[u8]> {
     Ok(body)
 }
 
-fn decode_until(payload: &Bytes, version_max: u16) -> Read<Content> {
+fn decode_up_to_version(payload: &Bytes, version_max: u16) -> Read<Content> {
     read_content(&mut Source::new(&mut body_of(payload, version_max)?))
 }
 

@@ -249,16 +249,16 @@ impl Machine {
         })
     }
 
-    fn read_state(&self) -> RwLockReadGuard<'_, State> {
+    fn lock_for_reading(&self) -> RwLockReadGuard<'_, State> {
         self.state.read()
     }
-    fn write_state(&self) -> RwLockWriteGuard<'_, State> {
+    fn lock_for_writing(&self) -> RwLockWriteGuard<'_, State> {
         self.state.write()
     }
 
     /// Connects a tablet to the server's change feed. Call it before any entry is applied.
     pub(crate) fn join_feed(&self, buffer: &Arc<FeedBuffer>) {
-        let state = self.read_state();
+        let state = self.lock_for_reading();
         if let Some(tablet) = state.tablet() {
             self.recorder.get_or_init(|| FeedRecorder::new(buffer.clone(), tablet, state.applied));
         }
@@ -332,7 +332,7 @@ impl Machine {
     }
 
     pub fn applied(&self) -> Option<LogId> {
-        self.read_state().applied
+        self.lock_for_reading().applied
     }
 
     /// Subscribes to the meta state. In a tablet's group, that state is always empty.
@@ -341,13 +341,13 @@ impl Machine {
     }
 
     pub fn next_expiry_ms(&self) -> Option<u64> {
-        self.read_state().tablet().and_then(Tablet::next_expiry_ms)
+        self.lock_for_reading().tablet().and_then(Tablet::next_expiry_ms)
     }
 
     /// Returns whether the tablet should switch to this storage layout with this batch. See
     /// [`Tablet::needs`].
     pub(crate) fn needs(&self, layout: Layout, batch: &Batch) -> bool {
-        self.read_state().tablet().is_some_and(|tablet| tablet.needs(layout, batch))
+        self.lock_for_reading().tablet().is_some_and(|tablet| tablet.needs(layout, batch))
     }
 
     /// Returns the server that holds this replica.
@@ -357,12 +357,12 @@ impl Machine {
 
     /// Returns the approximate size of the tablet's records.
     pub fn size_bytes(&self) -> u64 {
-        self.read_state().tablet().map_or(0, Tablet::size_bytes)
+        self.lock_for_reading().tablet().map_or(0, Tablet::size_bytes)
     }
 
     /// Returns the tablet's current slots, or `None` for the meta group.
     pub fn slots(&self) -> Option<RangeInclusive<SlotId>> {
-        self.read_state().tablet().map(|tablet| tablet.slots().clone())
+        self.lock_for_reading().tablet().map(|tablet| tablet.slots().clone())
     }
 
     /// Executes reads on one applied state. Each read comes with the epoch under which it was routed. The
@@ -376,7 +376,7 @@ impl Machine {
         bytes_max: usize,
         now_ms: u64,
     ) -> ReadState {
-        self.read_rows(&self.read_state(), LongWorkPolicy::LeaveRuntime, reads, bytes_max, now_ms)
+        self.read_rows(&self.lock_for_reading(), LongWorkPolicy::LeaveRuntime, reads, bytes_max, now_ms)
             .unwrap_or_else(not_read)
     }
 
@@ -401,7 +401,13 @@ impl Machine {
                     (self.clone(), reads.map(|(read, epoch)| (read.clone(), epoch)).collect());
                 let reading = dkc_platform::task::spawn_blocking(move || {
                     let reads = reads.iter().map(|(read, epoch)| (read, *epoch));
-                    machine.read_rows(&machine.read_state(), LongWorkPolicy::GoOn, reads, bytes_max, now_ms)
+                    machine.read_rows(
+                        &machine.lock_for_reading(),
+                        LongWorkPolicy::GoOn,
+                        reads,
+                        bytes_max,
+                        now_ms,
+                    )
                 });
                 // The blocking task fails only when the process is ending, so no answer is needed.
                 let Ok(found) = reading.await else { return std::future::pending().await };
@@ -451,13 +457,13 @@ impl Machine {
 
     /// Returns the index of the next entry to apply.
     pub(crate) fn next_index(&self) -> u64 {
-        self.read_state().next_index()
+        self.lock_for_reading().next_index()
     }
 
     /// Evaluates a batch as if it were the next entry, without changing the state. Returns `None` if an entry
     /// was applied meanwhile, or if the replica cannot be read.
     pub(crate) fn evaluate(&self, batch: &Batch, leader: &dyn Leader) -> Option<EvaluatedBatch> {
-        let state = self.read_state();
+        let state = self.lock_for_reading();
         let index = state.next_index();
         let evaluation = Evaluation::new(state.tablet()?, batch, index);
         drop(state);
@@ -493,12 +499,15 @@ impl Machine {
     }
 
     pub fn usage(&self, namespace: &Namespace, quota: Quota) -> Option<Usage> {
-        self.read_state().tablet()?.usage(namespace, quota)
+        self.lock_for_reading().tablet()?.usage(namespace, quota)
     }
 
     /// Returns the namespaces of the tablet, see [`Tablet::namespaces`].
     pub fn namespaces(&self) -> Vec<Namespace> {
-        self.read_state().tablet().map(|tablet| tablet.namespaces().cloned().collect()).unwrap_or_default()
+        self.lock_for_reading()
+            .tablet()
+            .map(|tablet| tablet.namespaces().cloned().collect())
+            .unwrap_or_default()
     }
 
     /// Selects keys to evict, see [`Tablet::victims`]. This call reads rows, so it may block on the disk.
@@ -509,7 +518,7 @@ impl Machine {
         read_ms: &dyn Fn(u64) -> u64,
     ) -> Victims {
         let victims = |tablet: &Tablet| catch(|| tablet.victims(&self.store, limit, hand, read_ms)).ok();
-        match self.read_state().tablet().and_then(victims) {
+        match self.lock_for_reading().tablet().and_then(victims) {
             Some(Ok(victims)) => victims,
             None | Some(Err(StorageError::Dropped(_) | StorageError::Unreadable(_))) => Victims::default(),
             Some(Err(error)) => dkc_platform::fatal::disk(&error),
@@ -518,16 +527,16 @@ impl Machine {
 
     /// Returns the number of records and bytes in all namespaces of the tablet.
     pub fn counted(&self) -> (u64, u64) {
-        self.read_state().tablet().map_or((0, 0), Tablet::counted)
+        self.lock_for_reading().tablet().map_or((0, 0), Tablet::counted)
     }
 
     /// Returns the log's clock, which is the latest timestamp that the tablet has applied.
     pub fn clock_ms(&self) -> u64 {
-        self.read_state().tablet().map_or(0, Tablet::clock_ms)
+        self.lock_for_reading().tablet().map_or(0, Tablet::clock_ms)
     }
 
     pub fn membership(&self) -> StoredMembership {
-        self.read_state().membership.clone()
+        self.lock_for_reading().membership.clone()
     }
 
     /// Applies the next entries of the meta group. The meta state is large in a ring with many tablets, so it
@@ -536,7 +545,7 @@ impl Machine {
         &self,
         entries: impl Iterator<Item = &'a Entry>,
     ) -> Result<Vec<ApplyOutcome>, MachineError> {
-        let mut guard = self.write_state();
+        let mut guard = self.lock_for_writing();
         let state = &mut *guard;
         let Kind::Meta(meta) = &mut state.kind else { panic!("group {} is a tablet", self.group) };
         let (mut results, mut membership) = (Vec::new(), None);
@@ -588,7 +597,7 @@ impl Machine {
         if self.group == GroupId::META {
             return Ok(self.apply_meta(std::iter::once(entry))?.remove(0));
         }
-        let mut state = self.write_state();
+        let mut state = self.lock_for_writing();
         let failure = match self.apply_to(&mut state, entry) {
             Err(MachineError::Entry(failure)) => failure,
             Err(MachineError::Storage(error @ (StorageError::BadBytes(_) | StorageError::BadRow(_))))
@@ -606,7 +615,7 @@ impl Machine {
 
     /// Advances the applied index past the next entry, a batch or a split, without applying it.
     pub(crate) fn skip(&self, entry: &Entry) -> Result<(), MachineError> {
-        let mut state = self.write_state();
+        let mut state = self.lock_for_writing();
         tracing::warn!(group = %self.group, index = entry.log_id.index, "entry skipped");
         state.applied = Some(entry.log_id);
         self.store.commit(Changes::new(), codec::encode_log_id(Some(&entry.log_id)), None)?;
@@ -751,7 +760,7 @@ impl Machine {
     /// Returns the applied index and a checksum of the state at that index.
     #[cfg(feature = "simulation")]
     pub fn fingerprint(&self) -> (u64, u64) {
-        let state = self.read_state();
+        let state = self.lock_for_reading();
         let hash = match &state.kind {
             Kind::Tablet(tablet) => {
                 let hash = tablet.state_hash(&self.store);
@@ -768,7 +777,7 @@ impl Machine {
     /// Replaces the state with a snapshot. Returns only when the snapshot is durable, because the log before
     /// it may be purged at once.
     fn install(&self, meta: &SnapshotMeta, data: SnapshotData) -> Result<(), MachineError> {
-        let mut state = self.write_state();
+        let mut state = self.lock_for_writing();
         let applied = codec::encode_log_id(meta.last_log_id.as_ref());
         let membership = codec::encode_stored_membership(&meta.last_membership);
         data.install(applied, membership)?;
@@ -788,7 +797,7 @@ impl Machine {
     /// Returns the state at one applied index as a Raft snapshot. It can be streamed while further entries
     /// are applied.
     fn snapshot(&self) -> Result<(SnapshotMeta, SnapshotData), MachineError> {
-        let state = self.read_state();
+        let state = self.lock_for_reading();
         let meta = SnapshotMeta { last_log_id: state.applied, last_membership: state.membership.clone() };
         let (bytes, slots) = match &state.kind {
             Kind::Tablet(tablet) => (tablet.size_bytes(), tablet.slots_among_siblings()),
@@ -806,7 +815,7 @@ impl Machine {
     pub(crate) fn copy(
         &self,
     ) -> Result<(SnapshotMeta, TabletSnapshot, Option<RangeInclusive<SlotId>>), StorageError> {
-        let state = self.read_state();
+        let state = self.lock_for_reading();
         let meta = SnapshotMeta { last_log_id: state.applied, last_membership: state.membership.clone() };
         Ok((meta, self.store.snapshot()?, state.tablet().and_then(Tablet::slots_among_siblings)))
     }
@@ -828,7 +837,7 @@ impl Machine {
     /// Returns this tablet's part of a consistent snapshot: the applied log id, a storage snapshot at that
     /// entry, and the tablet's settings with the slots that it has now.
     pub fn cut(&self) -> Result<(Option<LogId>, TabletSnapshot, TabletBounds), StorageError> {
-        let state = self.read_state();
+        let state = self.lock_for_reading();
         let mut bounds = self.bounds.clone();
         if let Kind::Tablet(tablet) = &state.kind {
             bounds.slots = tablet.slots().clone();
@@ -837,7 +846,7 @@ impl Machine {
     }
 
     fn snapshot_meta(&self) -> SnapshotMeta {
-        let state = self.read_state();
+        let state = self.lock_for_reading();
         SnapshotMeta { last_log_id: state.applied, last_membership: state.membership.clone() }
     }
 }
@@ -910,7 +919,7 @@ impl RaftStateMachine<Types> for StateMachine {
     type SnapshotBuilder = SnapshotPoint;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
-        let state = self.0.read_state();
+        let state = self.0.lock_for_reading();
         Ok((state.applied, state.membership.clone()))
     }
 

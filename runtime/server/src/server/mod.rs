@@ -140,7 +140,7 @@ impl Server {
         let local = Arc::new(LocalNode::new(&directory, config, role));
         let certificates = Certificates::new(tls.clone(), directory.clone());
         let (disk, ring) = (Arc::new(disk), Arc::new(KnownRing::default()));
-        let transport = open_transport(&local, &ring, tls);
+        let transport = new_peer_transport(&local, &ring, tls);
         let (takes_part, _) = watch::channel(false);
         let clock = Arc::new(AgreedClock::default());
         let clocks = Arc::new(Clocks::new(clock.clone(), transport.clone()));
@@ -457,7 +457,7 @@ impl Server {
 
 /// Creates the transport to other servers. Until there is a ring map, it connects to the servers that the
 /// configuration lists.
-fn open_transport(local: &Arc<LocalNode>, ring: &Arc<KnownRing>, tls: Arc<Tls>) -> Arc<Transport> {
+fn new_peer_transport(local: &Arc<LocalNode>, ring: &Arc<KnownRing>, tls: Arc<Tls>) -> Arc<Transport> {
     let (local_node, known) = (local.clone(), ring.clone());
     let hello = Arc::new(move || local_node.hello(known.version()));
     let messages = Peers::new(tls.clone(), Alpn::Peer, hello.clone());

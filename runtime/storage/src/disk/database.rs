@@ -148,23 +148,23 @@ impl Factory for CompactionRules {
     /// compaction, on the compaction's thread.
     fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
         if self.moments.is_large() {
-            step_back();
+            lower_priority();
         }
         let keeps_all = self.moments.are_files_kept();
         Box::new(Filter { incarnations: self.incarnations.clone(), keeps_all, last: None })
     }
 }
 
-thread_local!(static HAS_STEPPED_BACK: Cell<bool> = const { Cell::new(false) });
+thread_local!(static IS_PRIORITY_SET: Cell<bool> = const { Cell::new(false) });
 
 /// Prevents compactions on the calling thread from lowering its priority.
 pub fn keep_priority() {
-    HAS_STEPPED_BACK.set(true);
+    IS_PRIORITY_SET.set(true);
 }
 
 /// Lowers the priority of the calling thread, once. On Linux each thread has its own nice value.
-fn step_back() {
-    if !HAS_STEPPED_BACK.replace(true)
+fn lower_priority() {
+    if !IS_PRIORITY_SET.replace(true)
         && let Err(error) = rustix::process::nice(COMPACTION_NICENESS)
     {
         tracing::debug!(%error, "cannot lower the priority of compaction");

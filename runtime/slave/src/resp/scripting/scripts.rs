@@ -116,7 +116,7 @@ impl Resp {
     ) -> Result<Operation, String> {
         let scripts = &self.service.common.scripts;
         if let Some(name) = script.caller.function.clone() {
-            self.fill_in_library(&mut script, &name)?;
+            self.resolve_function_call(&mut script, &name)?;
         } else if is_by_digest {
             script.source =
                 scripts.source(&script.digest).ok_or("NOSCRIPT No matching script. Please use EVAL.")?;
