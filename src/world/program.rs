@@ -190,7 +190,7 @@ mod tests {
         std::fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
         let output = std::process::Command::new(&path).arg("--list").output().unwrap();
         assert!(output.status.success());
-        assert!(String::from_utf8_lossy(&output.stdout).contains("is_stripped_no_further: test"));
+        assert!(String::from_utf8_lossy(&output.stdout).contains("is_not_stripped_again: test"));
     }
 
     #[test]

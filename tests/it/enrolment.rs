@@ -68,7 +68,7 @@ fn a_bare_machine_becomes_a_slave_with_the_printed_script_and_is_adopted_and_rev
     lab.dkc("stop cluster -n c0 --dry-run").ok().says("joined with a token: 1000000");
     lab.dkc("start slave --id 0 --yes").ok();
     lab.dkc("token list -n c0").ok().says("used up").says("1000000");
-    lab.dkc("userdata -n c0 --token /root/token").exits(1).says("is dead: used up");
+    lab.dkc("userdata -n c0 --token /root/token").exits(1).says("is invalid: used up");
     // The slave keeps the files that it wrote when it restarts without the token.
     lab.sh("h5", "systemctl restart dkcd@c0-slave1000000.service").ok();
     let again = "HOME=/root /var/lib/dkc/bin/*/dkc join --token /tmp/token --yes";
