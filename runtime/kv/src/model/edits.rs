@@ -26,7 +26,7 @@ impl ValuePart {
     }
 
     /// Collects the elements that an edit adds. Removals are ignored.
-    pub fn of_elements(kind: Kind, elements: Vec<Element>) -> ValuePart {
+    pub fn of_elements(kind: Kind, elements: impl IntoIterator<Item = Element>) -> ValuePart {
         let (mut values, mut pairs, mut scored, mut parts) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         let mut field_expiries = Vec::new();
         for element in elements {

@@ -25,7 +25,7 @@ use bytes::Bytes;
 pub use capture::{Capture, has_feed_changes};
 pub use captured::{Captured, CapturedChanges, CapturedWriter};
 use dkc_kv::Score;
-use dkc_kv::change::{Attributes, Element, Kind};
+use dkc_kv::change::{Attributes, Element, Kind, LIST_END};
 use dkc_kv::codec::BadBytes;
 
 use super::sorted_set::score_of;
@@ -37,7 +37,7 @@ use crate::stop::{ActResult, EarlyExit};
 use crate::view::View;
 
 /// Returns `None` for a paged string.
-fn feed_kind(kind: CollectionKind) -> Option<Kind> {
+pub(super) fn feed_kind(kind: CollectionKind) -> Option<Kind> {
     match kind {
         CollectionKind::List => Some(Kind::List),
         CollectionKind::Hash => Some(Kind::Hash),
@@ -55,6 +55,18 @@ fn stored_kind(kind: Kind) -> CollectionKind {
         Kind::Set => CollectionKind::Set,
         Kind::SortedSet => CollectionKind::SortedSet,
         Kind::Stream => CollectionKind::Stream,
+    }
+}
+
+/// Decodes the stored name and value of an element, for the feed and for `DUMP`. A list stores no indexes, so
+/// its element is appended. Returns `None` for a stream, whose entries `View::stream_part` decodes.
+pub(super) fn decode_element(kind: Kind, name: Bytes, value: Bytes) -> Option<Element> {
+    match kind {
+        Kind::List => Some(Element::Insert(LIST_END, value)),
+        Kind::Hash => Some(Element::Field(name, value)),
+        Kind::Set => Some(Element::Member(name)),
+        Kind::SortedSet => Some(Element::Scored(name, Score(score_of(&value)))),
+        Kind::Stream => None,
     }
 }
 
@@ -81,14 +93,10 @@ impl<R: Rows> View<'_, R> {
             (Kind::Stream, _, Some(value)) => Some(Element::StreamPart(self.stream_part(mark, name, value)?)),
             (Kind::Stream, _, None) => Some(Element::RemoveStreamPart(stream_part_id(mark, name))),
             (_, ELEMENT, None) => Some(Element::Remove(copy(name))),
-            (Kind::Hash, ELEMENT, Some(value)) => Some(Element::Field(copy(name), copy(value))),
+            (_, ELEMENT, Some(value)) => decode_element(kind, copy(name), copy(value)),
             (Kind::Hash, FIELD_TIME, time) => {
                 let at_ms = time.and_then(<[u8]>::first_chunk).map(|time| u64::from_be_bytes(*time));
                 Some(Element::FieldExpiry(copy(name), at_ms))
-            }
-            (Kind::Set, ELEMENT, Some(_)) => Some(Element::Member(copy(name))),
-            (Kind::SortedSet, ELEMENT, Some(score)) => {
-                Some(Element::Scored(copy(name), Score(score_of(score))))
             }
             (Kind::List | Kind::Hash | Kind::Set | Kind::SortedSet, _, _) => None,
         })

@@ -1,14 +1,14 @@
 //! Implements `DUMP` and `RESTORE`, which read or write the whole value of a key.
 
+use dkc_kv::change::Kind;
 use dkc_kv::model::ValuePart;
 use dkc_kv::operation::Content;
-use dkc_kv::{Expiry, Fault, Key, Operation, Score, Value, rdb};
+use dkc_kv::{Expiry, Fault, Key, Operation, Value, rdb};
 
 use crate::Rows;
 use crate::apply::ApplyContext;
-use crate::head::CollectionKind;
 use crate::operations::collection::check_count;
-use crate::operations::sorted_set::score_of;
+use crate::operations::feed::{decode_element, feed_kind};
 use crate::operations::{ANSWER_MAX_BYTES, ActResult, fault, refuse};
 use crate::view::View;
 
@@ -23,17 +23,19 @@ impl<R: Rows> View<'_, R> {
             (Some(head), _) if head.bytes > ANSWER_MAX_BYTES as u64 => return fault(Fault::AnswerTooLarge),
             (Some(head), _) => {
                 let Some(open) = self.open(key, head.kind)? else { return Ok(Value::Nil) };
-                let elements = self.elements(&open)?.into_iter();
-                match head.kind {
-                    CollectionKind::PagedString => return fault(Fault::WrongType),
-                    CollectionKind::List => Content::List(elements.map(|(_, element)| element).collect()),
-                    CollectionKind::Stream => Content::Stream(self.all_stream_parts(key)?),
-                    CollectionKind::Hash if self.fields_due(&open, 0)?.1.is_some() => return refuse(NO_DUMP),
-                    CollectionKind::Hash => Content::Hash(self.in_order(&open, elements.collect())?),
-                    CollectionKind::Set => Content::Set(elements.map(|(member, _)| member).collect()),
-                    CollectionKind::SortedSet => Content::SortedSet(
-                        elements.map(|(member, score)| (Score(score_of(&score)), member)).collect(),
-                    ),
+                let mut stored = self.elements(&open)?;
+                let Some(kind) = feed_kind(head.kind) else { return fault(Fault::WrongType) };
+                if kind == Kind::Hash {
+                    if self.fields_due(&open, 0)?.1.is_some() {
+                        return refuse(NO_DUMP);
+                    }
+                    stored = self.in_order(&open, stored)?;
+                }
+                if kind == Kind::Stream {
+                    Content::Stream(self.all_stream_parts(key)?)
+                } else {
+                    let decode = |(name, value)| decode_element(kind, name, value);
+                    ValuePart::of_elements(kind, stored.into_iter().filter_map(decode)).content
                 }
             }
         };
