@@ -1,4 +1,7 @@
 //! Reads whole keys as changes, in pages of a bounded size.
+//!
+//! The model's `PartReader` cannot replace this reader, because it counts elements instead of bytes and has
+//! other cursors. The cursors and the size of an edit are part of the feed's wire format.
 
 use bytes::Bytes;
 use dkc_cluster::feed::{CopyCursor, CopyPage, CopyScope};

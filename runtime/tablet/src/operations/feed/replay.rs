@@ -293,6 +293,9 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(head.cloned().map(|head| OpenCollection::new(key_row, head)))
     }
 
+    /// Changes one element with the functions that commands use. `ValuePart::into_writes` cannot replace
+    /// this, because it neither removes elements nor inserts at an index. Even for a new key, its operations
+    /// would each allocate a version, so replicas of different releases would store different rows (R1).
     fn replay_element(
         &mut self,
         open: &mut OpenCollection,

@@ -15,6 +15,8 @@ use crate::view::View;
 const NO_DUMP: &str = "ERR DUMP of a hash whose fields expire is not supported; use `dkc data export`";
 
 impl<R: Rows> View<'_, R> {
+    /// Encodes the whole value. It is loaded at once, because the paged reads of `PartReader` and the feed
+    /// apply other limits. All replicas must refuse the same `DUMP` in a transaction (R1).
     pub(crate) fn dump(&self, key: &Key) -> ActResult<Value, R> {
         let key_row = self.find_with_value(key)?;
         let content = match (key_row.head(), key_row.live()) {
