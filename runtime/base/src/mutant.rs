@@ -2,6 +2,8 @@
 //! Without the `mutants` feature, [`is_active`] is a constant `false` and the compiler removes the bugs.
 
 /// A bug that dkc or another system once had. Each variant describes the faulty behaviour.
+///
+/// Programs for release 0.2.0 may match this enum exhaustively, so add new mutants to [`AnyMutant`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mutant {
     /// An append is acknowledged before it is on disk.
@@ -127,8 +129,6 @@ pub enum Mutant {
     TwoPrimaries,
     /// A standby serves reads while it is between two markers.
     StandbyReadsWhileApplying,
-    /// A prefetch caches the value of a row that was written while the prefetch ran.
-    StalePrefetchCached,
 }
 
 impl Mutant {
@@ -195,28 +195,65 @@ impl Mutant {
         Mutant::TwoPrimaries,
         Mutant::StandbyReadsWhileApplying,
     ];
-    /// The later mutants. The length of `ALL` is part of its released type.
-    pub const NEWER: &[Mutant] = &[Mutant::StalePrefetchCached];
+}
+
+/// A mutant of any release. Each variant after the first describes a faulty behaviour.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AnyMutant {
+    /// A mutant of release 0.2.0.
+    Released(Mutant),
+    /// A prefetch caches the value of a row that was written while the prefetch ran.
+    StalePrefetchCached,
+}
+
+impl AnyMutant {
+    /// The mutants since release 0.2.0 that random seeds must detect. Omit those that have a dedicated test.
+    pub const NEWER: &[AnyMutant] = &[AnyMutant::StalePrefetchCached];
+
+    /// Returns whether the mutant is active, which is never the case in this build.
+    #[cfg(not(feature = "mutants"))]
+    pub const fn is_active(self) -> bool {
+        false
+    }
+}
+
+impl From<Mutant> for AnyMutant {
+    fn from(mutant: Mutant) -> AnyMutant {
+        AnyMutant::Released(mutant)
+    }
 }
 
 #[cfg(feature = "mutants")]
 mod active {
     use std::cell::Cell;
 
-    use super::Mutant;
+    use super::{AnyMutant, Mutant};
 
     thread_local! {
-        static ACTIVE: Cell<Option<Mutant>> = const { Cell::new(None) };
+        static ACTIVE: Cell<Option<AnyMutant>> = const { Cell::new(None) };
+    }
+
+    impl AnyMutant {
+        /// Like [`set_active`], for a mutant of any release. Both set the same switch.
+        pub fn set_active(mutant: Option<AnyMutant>) {
+            ACTIVE.set(mutant);
+        }
+
+        /// Returns whether the mutant is active in this thread.
+        pub fn is_active(self) -> bool {
+            ACTIVE.get() == Some(self)
+        }
     }
 
     /// Activates a mutant for all code that this thread runs from now on. `None` deactivates it.
     pub fn set_active(mutant: Option<Mutant>) {
-        ACTIVE.set(mutant);
+        AnyMutant::set_active(mutant.map(AnyMutant::Released));
     }
 
     /// Returns whether the mutant is active in this thread.
     pub fn is_active(mutant: Mutant) -> bool {
-        ACTIVE.get() == Some(mutant)
+        AnyMutant::Released(mutant).is_active()
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::TabletId;
+use dkc_base::mutant::AnyMutant;
 use dkc_cluster::wire::Answer;
 use dkc_kv::{Expiry, Read, Reply, StoreMode, Write};
 use dkc_platform::simulation;
@@ -205,8 +206,11 @@ async fn handed_over() -> bool {
 }
 
 /// Returns the seeds in which the scenario finds its fault. With a mutant, the first such seed is enough.
-pub fn seeds_with<F: Future<Output = bool>>(mutant: Option<Mutant>, play: impl Fn() -> F) -> Vec<u64> {
-    set_active(mutant);
+pub fn seeds_with<F: Future<Output = bool>>(
+    mutant: Option<impl Into<AnyMutant> + Copy>,
+    play: impl Fn() -> F,
+) -> Vec<u64> {
+    AnyMutant::set_active(mutant.map(Into::into));
     let is_stale = |seed: &u64| {
         let found = Rc::new(Cell::new(false));
         simulation::run(*seed, || async { found.set(play().await) });

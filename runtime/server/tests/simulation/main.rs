@@ -55,7 +55,7 @@ fn number(name: &str) -> Option<u64> {
 /// returns false.
 pub fn run_all(
     seeds: std::ops::Range<u64>,
-    mutant: Option<dkc_platform::simulation::Mutant>,
+    mutant: Option<dkc_base::mutant::AnyMutant>,
     take: impl Fn(Run) -> bool + Sync,
 ) {
     let next = AtomicU64::new(seeds.start);

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use dkc_base::mutant::AnyMutant;
 use dkc_platform::simulation::Mutant;
 use parking_lot::Mutex;
 
@@ -65,7 +66,14 @@ fn detection(run: &Run) -> Option<(u64, String)> {
     is_detected.then(|| (run.seed, run.violations.join("; ").replace('\n', " ")))
 }
 
-fn search(mutant: Mutant) -> Option<(u64, String)> {
+fn name_of(mutant: AnyMutant) -> String {
+    match mutant {
+        AnyMutant::Released(released) => format!("{released:?}"),
+        newer => format!("{newer:?}"),
+    }
+}
+
+fn search(mutant: AnyMutant) -> Option<(u64, String)> {
     let caught = Mutex::new(None);
     run_all(1..SEEDS_MAX + 1, Some(mutant), |run| {
         let found = detection(&run);
@@ -77,13 +85,14 @@ fn search(mutant: Mutant) -> Option<(u64, String)> {
 }
 
 /// Returns a seed that detects the mutant. The `known` seed is tried first.
-fn check(mutant: Mutant, known: Option<u64>) -> u64 {
+fn check(mutant: AnyMutant, known: Option<u64>) -> u64 {
+    let name = name_of(mutant);
     let known = known.filter(|seed| *seed <= SEEDS_MAX);
     let found = known.and_then(|seed| detection(&scenario::run(seed, Some(mutant))));
     let Some((seed, text)) = found.or_else(|| search(mutant)) else {
-        panic!("{mutant:?} was not noticed in {SEEDS_MAX} seeds")
+        panic!("{name} was not noticed in {SEEDS_MAX} seeds")
     };
-    println!("{mutant:?}: seed {seed}: {}", text.chars().take(SHOWN_MAX).collect::<String>());
+    println!("{name}: seed {seed}: {}", text.chars().take(SHOWN_MAX).collect::<String>());
     seed
 }
 
@@ -93,13 +102,14 @@ fn every_mutant_is_noticed() {
     let known: BTreeMap<String, u64> =
         serde_json::from_str(&std::fs::read_to_string(KNOWN_SEEDS).unwrap()).expect(KNOWN_SEEDS);
     let mut seeds = known.clone();
-    for mutant in [&Mutant::ALL, Mutant::NEWER].concat() {
+    let skipped = [&NOT_DETECTED_YET[..], &PLAYED, &IMPOSSIBLE].concat();
+    for &mutant in Mutant::ALL.map(AnyMutant::Released).iter().chain(AnyMutant::NEWER) {
+        let name = name_of(mutant);
         let is_wanted = match &wanted {
-            Some(wanted) => *wanted == format!("{mutant:?}"),
-            None => ![&NOT_DETECTED_YET[..], &PLAYED, &IMPOSSIBLE].concat().contains(&mutant),
+            Some(wanted) => *wanted == name,
+            None => !matches!(mutant, AnyMutant::Released(released) if skipped.contains(&released)),
         };
         if is_wanted {
-            let name = format!("{mutant:?}");
             let seed = check(mutant, known.get(&name).copied());
             seeds.insert(name, seed);
         }

@@ -10,8 +10,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use dkc_base::ids::{NodeId, TabletId};
+use dkc_base::mutant::AnyMutant;
 use dkc_platform::simulation;
-use dkc_platform::simulation::{Mutant, set_active, world};
+use dkc_platform::simulation::world;
 use dkc_raft::observe;
 use dkc_storage::has_position_of;
 use tokio::time::Instant;
@@ -51,12 +52,12 @@ pub struct Run {
 }
 
 /// Runs one seed. `mutant` optionally activates a known bug.
-pub fn run(seed: u64, mutant: Option<Mutant>) -> Run {
-    set_active(mutant);
+pub fn run(seed: u64, mutant: Option<AnyMutant>) -> Run {
+    AnyMutant::set_active(mutant);
     observe::take_applied();
     let record = Rc::new(Record::default());
     simulation::run(seed, || play(seed, record.clone()));
-    set_active(None);
+    AnyMutant::set_active(None);
     *record.applied.borrow_mut() = observe::take_applied();
     let violations = crate::checkers::violations(&record);
     let counts = record.counts.borrow().clone();
