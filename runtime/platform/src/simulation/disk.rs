@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,8 +27,10 @@ const FULL_MAX_MS: u64 = 2_000;
 #[derive(Default)]
 pub struct Disk {
     inner: Mutex<DiskState>,
+    has_slow_reads: AtomicBool,
 }
 
+/// Programs for release 0.2.0 may write this struct's literal, so add new fields to [`Disk`].
 #[derive(Default)]
 pub struct DiskState {
     pub log: LogDisk,
@@ -36,8 +39,6 @@ pub struct DiskState {
     pub lineage: Option<String>,
     /// The upper bound of an extra random delay for every sync.
     pub slowness_ms: u64,
-    /// Makes the state store prefetch rows.
-    pub has_slow_reads: bool,
     /// Turns off the occasional slow syncs.
     pub is_steady: bool,
     /// The time until which applying waits, as it does while an ingestion frees memory.
@@ -71,6 +72,11 @@ impl Disk {
         self.lock().slowness_ms = slowness_ms;
     }
 
+    /// Sets whether the state store prefetches rows.
+    pub fn set_slow_reads(&self, has_slow_reads: bool) {
+        self.has_slow_reads.store(has_slow_reads, Ordering::Relaxed);
+    }
+
     pub(super) fn crash(&self, crash_kind: CrashKind) {
         let mut disk = self.lock();
         disk.log.crash(crash_kind);
@@ -81,7 +87,6 @@ impl Disk {
         let disk = self.lock();
         let log = LogDisk { written: Vec::new(), ..disk.log.clone() };
         DiskState {
-            has_slow_reads: false,
             is_steady: disk.is_steady,
             log,
             state: disk.state.clone(),
@@ -95,12 +100,14 @@ impl Disk {
     /// Rolls the disk back to an earlier copy.
     pub fn put_back(&self, copy: DiskState) {
         *self.lock() = copy;
+        self.set_slow_reads(false);
     }
 }
 
 /// Returns whether this host's state store should prefetch rows.
 pub fn has_slow_reads() -> bool {
-    Process::current().is_some_and(|process| world().disk(&process.host).lock().has_slow_reads)
+    Process::current()
+        .is_some_and(|process| world().disk(&process.host).has_slow_reads.load(Ordering::Relaxed))
 }
 
 /// Waits for as long as this host's state store is stalled.

@@ -90,7 +90,7 @@ async fn phases(seed: u64, record: &Rc<Record>) -> Result<(), String> {
     let bootstrap = tokio::time::timeout(FOUND_MAX, cluster.found()).await;
     bootstrap.map_err(|_| "not founded in time")?.map_err(|reason| format!("not founded: {reason}"))?;
     for member in cluster.running() {
-        world().disk(member.host()).lock().has_slow_reads = seed.is_multiple_of(SLOW_READS_EVERY);
+        world().disk(member.host()).set_slow_reads(seed.is_multiple_of(SLOW_READS_EVERY));
     }
     let clients: Vec<Client> =
         CLIENTS.map(|number| Client::new(number, &cluster, cluster.initial_members.clone())).collect();

@@ -23,7 +23,7 @@ fn a_hit_overtakes_cold_reads_and_they_overtake_each_other() {
         let cluster = bootstrapped().await;
         write_surely(&cluster.all(), "hot").await;
         let member = leader(&cluster.all()).await;
-        world().disk(member.host()).lock().has_slow_reads = true;
+        world().disk(member.host()).set_slow_reads(true);
         let cold_keys = (0..COLD_READS).map(|number| Key { bytes: format!("cold{number}").into(), ..key(1) });
         let (mut reads, answers) = (Vec::new(), FuturesUnordered::new());
         for (index, key) in cold_keys.chain([key(1)]).enumerate() {
