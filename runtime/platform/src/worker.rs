@@ -40,7 +40,8 @@ struct Progress {
 pub struct Workers(Mutex<BTreeMap<String, Arc<Mutex<Progress>>>>);
 
 impl Workers {
-    /// Starts a worker in `tasks`. It replaces the status of an earlier worker with this name.
+    /// Starts a worker in `tasks`. It replaces the status of an earlier worker with this name, but keeps its
+    /// errors.
     pub fn spawn(
         &self,
         tasks: &mut JoinSet<()>,
@@ -53,7 +54,11 @@ impl Workers {
     /// Returns a worker that the caller must poll, for workers that share a task.
     pub fn register<F: Future>(&self, name: &str, work: F) -> impl Future<Output = F::Output> + use<F> {
         let progress = Arc::<Mutex<Progress>>::default();
-        self.0.lock().insert(name.to_owned(), progress.clone());
+        if let Some(earlier) = self.0.lock().insert(name.to_owned(), progress.clone()) {
+            let (earlier, mut progress) = (earlier.lock(), progress.lock());
+            progress.errors = earlier.errors;
+            progress.last_error.clone_from(&earlier.last_error);
+        }
         CURRENT.scope(progress, work)
     }
 
@@ -168,5 +173,9 @@ mod tests {
         assert_eq!(long.last_error.unwrap().len(), ERROR_MAX_CHARS);
         tasks.shutdown().await;
         assert_eq!(workers.statuses()[0].state, "ended");
+        workers.spawn(&mut tasks, "copy", std::future::pending());
+        let successor = workers.statuses().remove(0);
+        assert_eq!((successor.state.as_str(), successor.errors), ("busy", 2));
+        assert!(successor.last_error.is_some());
     }
 }

@@ -10,7 +10,7 @@ pub struct WorkerStatus {
     pub name: String,
     /// `idle`, `busy`, `retrying` or `ended`. It is text, so that a shell can show a later release's states.
     pub state: String,
-    /// The number of errors since the worker started.
+    /// The number of errors since the worker first started.
     pub errors: u64,
     /// The most recent error. It stays after the worker has recovered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
