@@ -40,7 +40,7 @@ pub(super) struct SharedResources {
     pub sources: Arc<Sources>,
     pub own: Arc<RecentWrites>,
     pub started: Instant,
-    pub workers: Workers,
+    pub workers: Arc<Workers>,
 }
 
 /// An open pair.
@@ -79,10 +79,9 @@ fn listen<P: Protocol<Statistics: Default>>(
     let statistics = Arc::<P::Statistics>::default();
     let (credentials, activity) = (Credentials::new(pair, databases), Arc::<PairActivity>::default());
     let emulation = Arc::new(PairEmulation::for_pair(pair));
-    let upstream = pair
-        .upstream
-        .clone()
-        .map(|configured| Arc::new(Upstream::new(pair, configured, P::UPSTREAM, shared.router.clone())));
+    let upstream = pair.upstream.clone().map(|configured| {
+        Arc::new(Upstream::new(pair, configured, P::UPSTREAM, shared.router.clone(), &shared.workers))
+    });
     let service = Arc::new(Service::<P> {
         listen: pair.listen.clone(),
         router: shared.router.clone(),
@@ -101,6 +100,7 @@ fn listen<P: Protocol<Statistics: Default>>(
         reset: CounterBaseline::default(),
         connections_max: shared.connections_max.clone(),
         started: shared.started,
+        workers: shared.workers.clone(),
     });
     let listener = Listener {
         socket: socket.clone(),

@@ -204,7 +204,7 @@ impl Slave {
     ) -> Result<Slave, SlaveError> {
         let identity = Identity { cluster: config.cluster_id, role: NodeRole::Slave, node: config.node_uuid };
         let tls = Tls::load(directory, identity)?;
-        let workers = Workers::default();
+        let workers = Arc::new(Workers::default());
         let router = start_router(directory, &config, tls.clone(), own.clone(), &workers);
         let traffic = Arc::new(Traffic::default());
         let memory = Memory::new(config.parameters.slave_memory_bytes as usize);

@@ -12,6 +12,7 @@ use std::time::Instant;
 use bytes::BytesMut;
 use dkc_base::ids::Namespace;
 use dkc_kv::{Command, Reply, Write};
+use dkc_platform::worker::Workers;
 /// The outcome of one command.
 pub(crate) use dkc_router::Outcome;
 use dkc_router::{RouteError, Router};
@@ -291,6 +292,7 @@ pub(crate) struct Service<P: Protocol> {
     pub connections_max: Arc<AtomicU32>,
     /// When the slave started, for `uptime`.
     pub started: Instant,
+    pub workers: Arc<Workers>,
 }
 
 impl<P: Protocol> Service<P> {

@@ -6,7 +6,8 @@ use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::path::Path;
 
-use dkc_cluster::control::{ControlReply, ControlRequest};
+use dkc_cluster::config::Protocol;
+use dkc_cluster::control::{ControlReply, ControlRequest, WorkerStatus};
 use dkc_cluster::feed::{ConsumerKind, ConsumerReport, FeedRequest};
 
 use crate::lab::{Lab, wait_for};
@@ -66,6 +67,30 @@ fn one_server_of_a_host_gets_the_metrics_port_and_the_other_runs_without_it() {
     assert_eq!(all(), before + 1);
     let status: u64 = lab.servers.iter().map(|server| server.status().served.write_latency.total()).sum();
     assert_eq!(status, before + 1);
+}
+
+#[test]
+fn pubsub_and_broadcast_workers_report_errors_and_end_with_their_clients() {
+    let mut lab = Lab::bootstrapped(1, 1, |_| {});
+    lab.wait_for_leaders();
+    let (slave, listen) = lab.slave_of(Protocol::Redis, |_| {}, None);
+    let clients = ["SUBSCRIBE news\r\n", "HELLO 3\r\nCLIENT TRACKING ON BCAST\r\n"].map(|commands| {
+        let mut client = TcpStream::connect(&listen).expect("the slave listens");
+        client.write_all(commands.as_bytes()).expect("sent");
+        client
+    });
+    let names = ["pubsub", "broadcast"].map(|kind| format!("{kind} {listen} default"));
+    let both = |is_so: fn(&WorkerStatus) -> bool| match slave.ask(&ControlRequest::Workers) {
+        ControlReply::Workers(all) => {
+            names.iter().all(|name| all.iter().any(|it| it.name == *name && is_so(it)))
+        }
+        other => panic!("{other:?}"),
+    };
+    wait_for("both workers wait", || both(|worker| worker.state == "idle"));
+    lab.kill_all();
+    wait_for("both workers report an error", || both(|worker| worker.last_error.is_some()));
+    drop(clients);
+    wait_for("both workers end", || both(|worker| worker.state == "ended"));
 }
 
 fn metrics_text(server: &crate::lab::Server) -> String {

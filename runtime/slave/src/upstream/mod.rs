@@ -48,6 +48,7 @@ use dkc_cluster::ring::{UPSTREAM_MARK, companion};
 use dkc_kv::operation::{Act, Content, KeyAct, SetAnswer, StringAct};
 use dkc_kv::{Command, Expiry, Key, Operation, Operations, Read, Recache, Reply, StoreMode, Value, Write};
 use dkc_platform::clock;
+use dkc_platform::worker::Workers;
 use dkc_router::{Call, Outcome, RouteError, Router};
 use futures::future::join_all;
 use nodes::Nodes;
@@ -143,13 +144,10 @@ impl Upstream {
         configured: config::Upstream,
         dialect: &'static dyn Dialect,
         router: Router,
+        workers: &Workers,
     ) -> Upstream {
         Upstream {
-            nodes: Nodes::start(
-                configured.address.clone(),
-                *pair.upstream_access.clone().unwrap_or_default(),
-                dialect,
-            ),
+            nodes: Nodes::start(pair, configured.address.clone(), dialect, workers),
             configured,
             listen: pair.listen.clone(),
             namespace: pair.namespace.clone(),

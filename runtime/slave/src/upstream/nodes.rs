@@ -13,7 +13,8 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use dkc_base::ids::NodeAddress;
-use dkc_cluster::config::UpstreamAccess;
+use dkc_cluster::config::{Pair, UpstreamAccess};
+use dkc_platform::worker::{self, Workers};
 use dkc_resp::topology::cluster_slot;
 use futures::future::try_join_all;
 use parking_lot::Mutex;
@@ -58,15 +59,24 @@ struct State {
 async fn refresh_while_idle(nodes: Weak<Nodes>) {
     while let Some(nodes) = nodes.upgrade() {
         nodes.refresh_unless(|_, ended| ended.elapsed() < REFRESH_INTERVAL).await;
+        if let Some(error) = &nodes.state.lock().error {
+            worker::record_error(error);
+        }
         drop(nodes);
-        tokio::time::sleep(IDLE_REFRESH_INTERVAL).await;
+        worker::sleep(IDLE_REFRESH_INTERVAL).await;
     }
 }
 
 impl Nodes {
     /// Creates the routing state for an upstream. If the upstream has Sentinels or is a cluster, this also
-    /// starts a task that refreshes the list of primaries periodically.
-    pub fn start(address: NodeAddress, access: UpstreamAccess, dialect: &'static dyn Dialect) -> Arc<Nodes> {
+    /// starts a worker that refreshes the list of primaries periodically.
+    pub fn start(
+        pair: &Pair,
+        address: NodeAddress,
+        dialect: &'static dyn Dialect,
+        workers: &Workers,
+    ) -> Arc<Nodes> {
+        let access = *pair.upstream_access.clone().unwrap_or_default();
         if !access.cluster && access.sentinel.is_none() {
             let primaries = Arc::new(vec![(u16::MAX, Arc::new(Link::new(address, access.clone())))]);
             let state = Mutex::new(State { primaries, ..State::default() });
@@ -74,7 +84,8 @@ impl Nodes {
         }
         let discovery = Some(Discovery::new(address, &access, dialect).into());
         let nodes = Arc::new(Nodes { access, dialect, discovery, state: Mutex::default() });
-        dkc_platform::task::spawn(refresh_while_idle(Arc::downgrade(&nodes)));
+        let name = format!("upstream {}", pair.listen);
+        dkc_platform::task::spawn(workers.register(&name, refresh_while_idle(Arc::downgrade(&nodes))));
         nodes
     }
 

@@ -14,11 +14,12 @@ use dkc_kv::channels::{Delivery, LeaderQuery, LeaderQueryKind, Listen, Message, 
 use dkc_kv::codec::unpack;
 use dkc_kv::glob::topics_of;
 use dkc_kv::{Command, Read, Value};
-use dkc_platform::random;
+use dkc_platform::{random, worker};
 use dkc_router::{RouteError, Router};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::protocol::{Protocol, Service};
 use crate::resp::answer::value_of;
 use crate::resp::inbox::{Inbox, PushItem};
 
@@ -46,12 +47,14 @@ pub struct Change {
 pub struct Hubs(Mutex<HashMap<Namespace, mpsc::WeakUnboundedSender<Change>>>);
 
 impl Hubs {
-    pub fn for_namespace(&self, namespace: &Namespace, router: &Router) -> Changes {
+    pub fn for_namespace(&self, namespace: &Namespace, service: &Service<impl Protocol>) -> Changes {
         let mut hubs = self.0.lock();
         hubs.get(namespace).and_then(|hub| hub.upgrade()).unwrap_or_else(|| {
             let (sender, changes) = mpsc::unbounded_channel();
             hubs.insert(namespace.clone(), sender.downgrade());
-            dkc_platform::task::spawn(run(router.clone(), namespace.clone(), changes));
+            let name = format!("pubsub {} {namespace}", service.listen);
+            let work = run(service.router.clone(), namespace.clone(), changes);
+            dkc_platform::task::spawn(service.workers.register(&name, work));
             sender
         })
     }
@@ -93,7 +96,7 @@ async fn run(router: Router, namespace: Namespace, mut changes: mpsc::UnboundedR
             tokio::select! {
                 biased;
                 delivery = listen(&router, &namespace, hub.question()), if has_subscribers => delivery,
-                Some(change) = changes.recv() => {
+                Some(change) = worker::idle(changes.recv()) => {
                     hub.take(change);
                     continue;
                 }
@@ -261,7 +264,7 @@ impl Hub {
     /// Disconnects all subscribers of the hub, so that the clients learn that messages may have been lost.
     /// Pending requests fail with `error`.
     fn disconnect_all(&mut self, namespace: &Namespace, error: RouteError) {
-        tracing::warn!(%namespace, %error, "subscribers closed");
+        worker::failed!(warn, %error, "subscribers closed", %namespace);
         let lost = std::mem::replace(
             self,
             Hub { listener: self.listener, generation: self.generation, ..Hub::default() },

@@ -94,7 +94,7 @@ impl Resp {
     fn new_subscriber(&self) -> Option<Subscriber> {
         let inbox = Arc::new(Inbox::new(self.service.memory.connection()?));
         Some(Subscriber {
-            hub: self.service.common.hubs.for_namespace(&self.namespace, &self.service.router),
+            hub: self.service.common.hubs.for_namespace(&self.namespace, &self.service),
             inbox,
             topics: BTreeSet::new(),
             shards: 0,

@@ -14,11 +14,13 @@ use dkc_cluster::ring::{RingMap, slot_of};
 use dkc_kv::channels::{ChangePosition, ChangedKeys, LeaderQuery, LeaderQueryKind};
 use dkc_kv::codec::unpack;
 use dkc_kv::{Command, Key, Read, Reply, Value};
+use dkc_platform::worker;
 use dkc_router::{RouteError, Router};
 use futures::future::{join_all, try_join_all};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
+use crate::protocol::{Protocol, Service};
 use crate::tracked::InvalidationSink;
 
 /// The pause after a failed poll.
@@ -49,7 +51,7 @@ impl Broadcasts {
     /// keep both `sink` and the returned `Broadcast` alive for as long as it wants them.
     pub async fn join(
         &self,
-        router: &Router,
+        service: &Service<impl Protocol>,
         namespace: &Namespace,
         prefixes: Vec<Bytes>,
         sink: &Arc<dyn InvalidationSink>,
@@ -59,8 +61,9 @@ impl Broadcasts {
             Some(broadcast) => broadcast,
             None => {
                 let (receivers, mut task) = (Arc::<Receivers>::default(), JoinSet::new());
-                let positions = start(router, namespace).await?;
-                task.spawn(follow(router.clone(), namespace.clone(), positions, receivers.clone()));
+                let positions = start(&service.router, namespace).await?;
+                let work = follow(service.router.clone(), namespace.clone(), positions, receivers.clone());
+                service.workers.spawn(&mut task, &format!("broadcast {} {namespace}", service.listen), work);
                 Arc::new(Broadcast { receivers, _task: task })
             }
         };
@@ -143,20 +146,22 @@ async fn follow(router: Router, namespace: Namespace, mut positions: Positions, 
             receivers.invalidate(None);
             match started {
                 Ok(positions) => break positions,
-                Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
+                Err(error) => worker::record_error(error),
             }
+            worker::sleep(RETRY_PAUSE).await;
         };
     }
 }
 
 async fn follow_tablet(router: &Router, key: &Key, mut position: ChangePosition, receivers: &Receivers) {
     loop {
-        match poll(router, key, Some(position)).await {
+        match worker::idle(poll(router, key, Some(position))).await {
             Ok(ChangedKeys { next, keys }) => {
                 position = next;
                 receivers.invalidate(keys.as_deref());
             }
-            Err(_) => {
+            Err(error) => {
+                worker::record_error(error);
                 receivers.invalidate(None);
                 tokio::time::sleep(RETRY_PAUSE).await;
             }

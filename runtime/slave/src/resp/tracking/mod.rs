@@ -57,7 +57,7 @@ async fn add_source(
     sink: &Arc<dyn InvalidationSink>,
 ) -> Result<(), String> {
     if let Entry::Vacant(entry) = sources.entry(namespace) {
-        let joined = service.common.broadcasts.join(&service.router, entry.key(), prefixes.to_vec(), sink);
+        let joined = service.common.broadcasts.join(service, entry.key(), prefixes.to_vec(), sink);
         let broadcast = joined.await.map_err(|error| error_message(&error))?;
         entry.insert(broadcast);
     }

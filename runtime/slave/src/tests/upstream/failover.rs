@@ -3,6 +3,8 @@
 use std::net::SocketAddr;
 use std::process::{Child, Stdio};
 
+use dkc_cluster::control::{ControlRequest, WorkerStatus};
+
 use super::*;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -206,8 +208,21 @@ async fn a_seed_with_its_own_password_is_asked_when_the_first_sentinel_is_down()
     };
     let (_slave, mut client) = slave_of(free_address(), access("watch")).await;
     assert_eq!(incremented(&mut client, "n").await, ":1001");
-    let (_slave, mut client) = slave_of(sentinel.address, access("wrong")).await;
+    let (slave, mut client) = slave_of(sentinel.address, access("wrong")).await;
     wait_for(&mut client, "INCR n", "refuses the password").await;
+    let has_failed = |worker: &WorkerStatus| {
+        worker.name == format!("upstream {}", slave.redis)
+            && worker.state == "retrying"
+            && worker.last_error.as_ref().is_some_and(|error| error.contains("refuses the password"))
+    };
+    let until = Instant::now() + LIMIT;
+    loop {
+        match crate::tests::pairs::ask(&slave, &ControlRequest::Workers).await {
+            ControlReply::Workers(workers) if workers.iter().any(has_failed) => break,
+            other => assert!(Instant::now() < until, "{other:?}"),
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 #[tokio::test]
