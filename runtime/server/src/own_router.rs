@@ -14,7 +14,7 @@ use crate::state::known_ring::is_large_map;
 
 /// Creates the router, and starts the task that keeps its ring map current.
 pub fn start(server: &Arc<Server>, tls: Arc<Tls>, tasks: &mut JoinSet<()>) -> Router {
-    let router = Router::new(RouterOptions {
+    let options = RouterOptions {
         tls,
         alpn: Alpn::Peer,
         node_id: server.local().id(),
@@ -23,7 +23,8 @@ pub fn start(server: &Arc<Server>, tls: Arc<Tls>, tasks: &mut JoinSet<()>) -> Ro
         deadline: Duration::from_millis(server.local().parameters().request_deadline_ms),
         is_following: false,
         cache: None,
-    });
+    };
+    let router = Router::with_workers(options, server.workers());
     server.workers().spawn(tasks, "router-ring", follow_ring(server.clone(), router.clone()));
     router
 }
