@@ -5,20 +5,21 @@ use dkc_kv::Value;
 
 use super::args::Args;
 use super::row::*;
+use super::slave::SlaveCommand::*;
 use super::subcommands::help;
 use super::{Parse, Request, SYNTAX, arity_error};
 
 #[rustfmt::skip]
 pub const ROWS: &[CommandInfo] = &group("connection", [
-    row("auth", -2, NoData, ServerState, Basic, NO_KEYS, CONNECTION | FAST, for_slave),
+    slave_row("auth", -2, NoData, ServerState, Basic, CONNECTION | FAST, Auth),
     container("client", NO_KEYS, CLIENT),
     row("echo", 2, NoData, Constant, Basic, NO_KEYS, CONNECTION | FAST,
         |args| Ok(Request::Known(Value::Text(args.next()?)))),
-    row("hello", -1, NoData, Constant, Basic, NO_KEYS, CONNECTION | FAST, for_slave),
+    slave_row("hello", -1, NoData, Constant, Basic, CONNECTION | FAST, Hello),
     row("ping", -1, NoData, Constant, Basic, NO_KEYS, CONNECTION | FAST, ping),
     row("quit", -1, NoData, Constant, Basic, NO_KEYS, CONNECTION | FAST, |_| Ok(Request::Quit)),
     row("reset", 1, NoData, Constant, Basic, NO_KEYS, CONNECTION | FAST, |_| Ok(Request::Reset)),
-    row("select", 2, NoData, Constant, Basic, NO_KEYS, CONNECTION | FAST, for_slave),
+    slave_row("select", 2, NoData, Constant, Basic, CONNECTION | FAST, Select),
 ]);
 
 #[rustfmt::skip]
@@ -34,19 +35,19 @@ pub const TRANSACTION_ROWS: &[CommandInfo] = &group("transactions", [
 #[rustfmt::skip]
 const CLIENT: &[Subcommand] = &[
     subcommand(
-        row("client|getname", 2, NoData, Constant, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        slave_row("client|getname", 2, NoData, Constant, Basic, CONNECTION | SLOW, ClientGetName),
         &["GETNAME", "    Return the name of the current connection."],
     ),
     subcommand(
-        row("client|id", 2, NoData, Constant, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        slave_row("client|id", 2, NoData, Constant, Basic, CONNECTION | SLOW, ClientId),
         &["ID", "    Return the ID of the current connection."],
     ),
     subcommand(
-        row("client|info", 2, NoData, Constant, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        slave_row("client|info", 2, NoData, Constant, Basic, CONNECTION | SLOW, ClientInfo),
         &["INFO", "    Return information about the current client connection."],
     ),
     subcommand(
-        row("client|list", -2, NoData, ServerState, Basic, NO_KEYS, CONNECTION | SLOW | ADMIN, for_slave),
+        slave_row("client|list", -2, NoData, ServerState, Basic, CONNECTION | SLOW | ADMIN, ClientList),
         &["LIST [options ...]", "    Return information about client connections."],
     ),
     subcommand(
@@ -54,7 +55,7 @@ const CLIENT: &[Subcommand] = &[
         &["REPLY (ON|OFF|SKIP)", "    Control the replies sent to the current connection."],
     ),
     subcommand(
-        row("client|setname", 3, NoData, Constant, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        slave_row("client|setname", 3, NoData, Constant, Basic, CONNECTION | SLOW, ClientSetName),
         &["SETNAME <name>", "    Assign the name <name> to the current connection."],
     ),
     subcommand(
@@ -67,52 +68,43 @@ const CLIENT: &[Subcommand] = &[
         &[],
     ),
     subcommand(
-        row("client|setinfo", 4, NoData, Constant, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        slave_row("client|setinfo", 4, NoData, Constant, Basic, CONNECTION | SLOW, ClientSetInfo),
         &[],
     ),
     subcommand(
-        row("client|caching", 3, NoData, Constant, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        slave_row("client|caching", 3, NoData, Constant, Basic, CONNECTION | SLOW, ClientCaching),
         &["CACHING (YES|NO)", "    Enable/disable tracking of the keys for next command"],
     ),
     subcommand(
-        row("client|getredir", 2, NoData, Constant, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        slave_row("client|getredir", 2, NoData, Constant, Basic, CONNECTION | SLOW, ClientGetRedir),
         &["GETREDIR", "    Return the client ID we are redirecting to"],
     ),
     subcommand(
-        row("client|kill", -3, NoData, ServerState, Basic, NO_KEYS, CONNECTION | SLOW | ADMIN, for_slave),
+        slave_row("client|kill", -3, NoData, ServerState, Basic, CONNECTION | SLOW | ADMIN, ClientKill),
         &["KILL <option> <value>", "    Kill connections."],
     ),
     subcommand(
-        row("client|pause", -3, NoData, Constant, Basic, NO_KEYS, CONNECTION | SLOW | ADMIN, for_slave),
+        slave_row("client|pause", -3, NoData, Constant, Basic, CONNECTION | SLOW | ADMIN, ClientPause),
         &["PAUSE <timeout> [WRITE|ALL]", "    Suspend all, or just write, clients"],
     ),
     subcommand(
-        row("client|unpause", 2, NoData, ServerState, Basic, NO_KEYS, CONNECTION | SLOW | ADMIN, for_slave),
+        slave_row("client|unpause", 2, NoData, ServerState, Basic, CONNECTION | SLOW | ADMIN, ClientUnpause),
         &["UNPAUSE", "    Stop the current client pause"],
     ),
     subcommand(
-        row("client|unblock", -3, NoData, ServerState, Basic, NO_KEYS, CONNECTION | SLOW | ADMIN, for_slave),
+        slave_row("client|unblock", -3, NoData, ServerState, Basic, CONNECTION | SLOW | ADMIN, ClientUnblock),
         &["UNBLOCK <clientid> [TIMEOUT|ERROR]", "    Unblock the specified blocked client."],
     ),
     subcommand(
-        row("client|tracking", -3, NoData, Constant, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        slave_row("client|tracking", -3, NoData, Constant, Basic, CONNECTION | SLOW, ClientTracking),
         &["TRACKING (ON|OFF) [REDIRECT <id>]", "    Control server assisted client side caching."],
     ),
     subcommand(
-        row("client|trackinginfo", 2, NoData, Constant, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        slave_row("client|trackinginfo", 2, NoData, Constant, Basic, CONNECTION | SLOW, ClientTrackingInfo),
         &["TRACKINGINFO", "    Report tracking status"],
     ),
     help("client|help", CONNECTION | SLOW),
 ];
-
-/// A command that the slave answers from its own state.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ConnectionCommand {
-    /// The name in lower case, including any subcommand, such as `client|id`.
-    pub name: &'static str,
-    /// The arguments that follow the name.
-    pub words: Vec<Bytes>,
-}
 
 /// The mode of `CLIENT REPLY`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -123,11 +115,6 @@ pub enum Replies {
     Off,
     /// Skips the replies to this command and the next.
     Skip,
-}
-
-/// Parses a command that the slave answers from its own state. The slave checks the arguments.
-pub fn for_slave(args: &mut Args<'_>) -> Parse {
-    Ok(Request::Connection(ConnectionCommand { name: args.name, words: args.rest() }))
 }
 
 fn ping(args: &mut Args<'_>) -> Parse {

@@ -21,6 +21,7 @@ mod scans;
 mod scripts;
 mod server;
 mod sets;
+pub mod slave;
 mod sorted_sets;
 mod streams;
 mod strings;
@@ -34,7 +35,7 @@ use std::borrow::Cow;
 use args::Args;
 use bytes::Bytes;
 pub use channels::Subscription;
-pub use connection::{ConnectionCommand, Replies};
+pub use connection::Replies;
 pub use describe::{ALWAYS_ALLOWED, command_docs, command_info, command_list};
 use dkc_kv::channels::LeaderQueryKind;
 use dkc_kv::operation::{Act, NamespaceAct, Operation, Script};
@@ -43,6 +44,7 @@ pub use key_uses::key_uses;
 pub use row::{Access, CATEGORIES, CommandInfo, Complexity, Subcommand};
 pub use scans::matching;
 pub use server::{REDIS_VERSION, info_for_script, time};
+pub use slave::ConnectionCommand;
 pub use table::{COMMANDS, find, find_whole, rows};
 
 /// The `COUNT` of a scan that does not specify one.

@@ -8,8 +8,9 @@ pub use Complexity::*;
 pub use Feature::{Basic, Scripts, Settings};
 use dkc_kv::Feature;
 
-use super::Parse;
 use super::args::Args;
+use super::slave::{ConnectionCommand, SlaveCommand};
+use super::{Parse, Request};
 
 /// One Redis command or subcommand. Where its arguments make a difference, as `STORE` does for `SORT`, the
 /// row describes the form that does the most.
@@ -37,6 +38,7 @@ pub struct CommandInfo {
     /// The flags of the key that routes the command, and the flags of its other keys.
     pub(super) key_flags: (KeyFlags, KeyFlags),
     categories: Categories,
+    slave_command: Option<SlaveCommand>,
     /// The parser. It is called after the arity was checked, with the words that follow the name.
     pub(super) parser: fn(&mut Args<'_>) -> Parse,
 }
@@ -135,8 +137,25 @@ pub const fn row(
         subcommands: &[],
         key_flags: keys.flags,
         categories: categories | implied,
+        slave_command: None,
         parser,
     }
+}
+
+/// Defines a command that the slave answers from its own state. The slave checks the arguments.
+pub const fn slave_row(
+    name: &'static str,
+    arity: i32,
+    access: Access,
+    complexity: Complexity,
+    feature: Feature,
+    categories: Categories,
+    command: SlaveCommand,
+) -> CommandInfo {
+    let plain = row(name, arity, access, complexity, feature, NO_KEYS, categories, |args| {
+        Ok(Request::Connection(ConnectionCommand { name: args.name, words: args.rest() }))
+    });
+    CommandInfo { slave_command: Some(command), ..plain }
 }
 
 /// Defines a command that only exists with a subcommand. `COMMAND` reports `keys` for it, and reports a write
@@ -170,6 +189,16 @@ impl CommandInfo {
     /// Adds subcommands to a command that also works without one.
     pub(super) const fn with_subcommands(self, subcommands: &'static [Subcommand]) -> CommandInfo {
         CommandInfo { subcommands, ..self }
+    }
+
+    /// Replaces the parser of a [`slave_row`].
+    pub(super) const fn with_parser(self, parser: fn(&mut Args<'_>) -> Parse) -> CommandInfo {
+        CommandInfo { parser, ..self }
+    }
+
+    /// Returns the variant that selects the slave's arm, if the slave answers the command from its own state.
+    pub fn slave_command(&self) -> Option<SlaveCommand> {
+        self.slave_command
     }
 
     /// Looks up a subcommand by its name, ignoring case.

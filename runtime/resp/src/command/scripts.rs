@@ -3,8 +3,9 @@
 use dkc_kv::operation::Script;
 
 use super::args::Args;
-use super::connection::for_slave;
 use super::row::*;
+use super::slave::SlaveCommand::*;
+use super::slave::{ConnectionCommand, FunctionVerb, ScriptVerb};
 use super::subcommands::help;
 use super::{Parse, Request};
 
@@ -29,16 +30,19 @@ pub const ROWS: &[CommandInfo] = &group("scripting", [
 #[rustfmt::skip]
 const FUNCTION: &[Subcommand] = &[
     subcommand(
-        row("function|delete", 3, Writes, Constant, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        slave_row("function|delete", 3, Writes, Constant, Settings, SCRIPTING | SLOW,
+            Function(FunctionVerb::Delete)),
         &["DELETE <library>", "    Remove a library."],
     ),
     subcommand(
-        row("function|dump", 2, NoData, ServerState, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        slave_row("function|dump", 2, NoData, ServerState, Settings, SCRIPTING | SLOW,
+            Function(FunctionVerb::Dump)),
         &["DUMP", "    Pack all libraries for RESTORE."],
     ),
     subcommand(
-        row("function|flush", -2, Writes, ServerState, Settings, NO_KEYS, SCRIPTING | SLOW,
-            |args| flush(args, "ERR FUNCTION FLUSH only supports SYNC|ASYNC option")),
+        slave_row("function|flush", -2, Writes, ServerState, Settings, SCRIPTING | SLOW,
+            Function(FunctionVerb::Flush))
+            .with_parser(|args| flush(args, "ERR FUNCTION FLUSH only supports SYNC|ASYNC option")),
         &["FLUSH [ASYNC|SYNC]", "    Remove all libraries."],
     ),
     subcommand(
@@ -46,19 +50,23 @@ const FUNCTION: &[Subcommand] = &[
         &["KILL", "    Not needed: a function is ended after script_timeout_ms."],
     ),
     subcommand(
-        row("function|list", -2, NoData, ServerState, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        slave_row("function|list", -2, NoData, ServerState, Settings, SCRIPTING | SLOW,
+            Function(FunctionVerb::List)),
         &["LIST [LIBRARYNAME <pattern>] [WITHCODE]", "    Describe the libraries."],
     ),
     subcommand(
-        row("function|load", -3, Grows, Constant, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        slave_row("function|load", -3, Grows, Constant, Settings, SCRIPTING | SLOW,
+            Function(FunctionVerb::Load)),
         &["LOAD [REPLACE] <code>", "    Keep a library in the cluster."],
     ),
     subcommand(
-        row("function|restore", -3, Grows, PerItem, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        slave_row("function|restore", -3, Grows, PerItem, Settings, SCRIPTING | SLOW,
+            Function(FunctionVerb::Restore)),
         &["RESTORE <payload> [FLUSH|APPEND|REPLACE]", "    Load what DUMP has packed."],
     ),
     subcommand(
-        row("function|stats", 2, NoData, Constant, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        slave_row("function|stats", 2, NoData, Constant, Settings, SCRIPTING | SLOW,
+            Function(FunctionVerb::Stats)),
         &["STATS", "    Count libraries and functions."],
     ),
     help("function|help", SCRIPTING | SLOW),
@@ -67,12 +75,14 @@ const FUNCTION: &[Subcommand] = &[
 #[rustfmt::skip]
 const SCRIPT: &[Subcommand] = &[
     subcommand(
-        row("script|exists", -3, NoData, PerItem, Basic, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        slave_row("script|exists", -3, NoData, PerItem, Basic, SCRIPTING | SLOW,
+            ScriptCache(ScriptVerb::Exists)),
         &["EXISTS <sha1> [<sha1> ...]", "    Check which of these scripts this slave has."],
     ),
     subcommand(
-        row("script|flush", -2, NoData, ServerState, Basic, NO_KEYS, SCRIPTING | SLOW,
-            |args| flush(args, "ERR SCRIPT FLUSH only support SYNC|ASYNC option")),
+        slave_row("script|flush", -2, NoData, ServerState, Basic, SCRIPTING | SLOW,
+            ScriptCache(ScriptVerb::Flush))
+            .with_parser(|args| flush(args, "ERR SCRIPT FLUSH only support SYNC|ASYNC option")),
         &["FLUSH [ASYNC|SYNC]", "    Forget all scripts."],
     ),
     subcommand(
@@ -80,7 +90,7 @@ const SCRIPT: &[Subcommand] = &[
         &["KILL", "    Not needed: a script is ended after script_timeout_ms."],
     ),
     subcommand(
-        row("script|load", 3, NoData, PerItem, Basic, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        slave_row("script|load", 3, NoData, PerItem, Basic, SCRIPTING | SLOW, ScriptCache(ScriptVerb::Load)),
         &["LOAD <script>", "    Remember a script for EVALSHA."],
     ),
     help("script|help", SCRIPTING | SLOW),
@@ -121,5 +131,5 @@ fn call(args: &mut Args<'_>, reference_kind: ScriptReferenceKind, is_read_only: 
 fn flush(args: &mut Args<'_>, bad_option: &'static str) -> Parse {
     args.takes_any(&["async", "sync"]);
     args.end().map_err(|_| bad_option)?;
-    for_slave(args)
+    Ok(Request::Connection(ConnectionCommand { name: args.name, words: Vec::new() }))
 }

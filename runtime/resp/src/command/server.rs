@@ -5,63 +5,64 @@ use dkc_kv::Value;
 use dkc_kv::operation::KeyAct;
 
 use super::args::Args;
-use super::connection::for_slave;
 use super::key_uses::key_uses;
 use super::row::*;
+use super::slave::SlaveCommand::*;
+use super::slave::{AclVerb, LatencyVerb, SlowLogVerb};
 use super::subcommands::help;
 use super::{ErrorMessage, Parse, Request, has_arity, named, on_key, whole_name};
 
 #[rustfmt::skip]
 pub const ROWS: &[CommandInfo] = &group("server", [
     container("acl", NO_KEYS, ACL),
-    row("command", -1, NoData, ServerState, Basic, NO_KEYS, CONNECTION | SLOW,
-        for_slave).with_subcommands(COMMAND),
+    slave_row("command", -1, NoData, ServerState, Basic, CONNECTION | SLOW,
+        DescribeCommands).with_subcommands(COMMAND),
     container("config", NO_KEYS, CONFIG),
     row("dbsize", 1, Reads, Constant, Settings, NO_KEYS, KEYSPACE | FAST, |_| Ok(Request::Count)),
     row("flushall", -1, Writes, Linear, Settings, NO_KEYS, KEYSPACE | SLOW | DANGEROUS, flush),
     row("flushdb", -1, Writes, Linear, Settings, NO_KEYS, KEYSPACE | SLOW | DANGEROUS, flush),
-    row("info", -1, NoData, Constant, Basic, NO_KEYS, SLOW | DANGEROUS, for_slave),
-    row("lastsave", 1, NoData, Constant, Basic, NO_KEYS, FAST | ADMIN, for_slave),
+    slave_row("info", -1, NoData, Constant, Basic, SLOW | DANGEROUS, Info),
+    slave_row("lastsave", 1, NoData, Constant, Basic, FAST | ADMIN, LastSave),
     container("latency", NO_KEYS, LATENCY),
     container("memory", NO_KEYS, MEMORY),
-    row("monitor", 1, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
-    row("role", 1, NoData, Constant, Basic, NO_KEYS, FAST | ADMIN, role),
+    slave_row("monitor", 1, NoData, Constant, Basic, SLOW | ADMIN, Monitor),
+    slave_row("role", 1, NoData, Constant, Basic, FAST | ADMIN, Role).with_parser(role),
     container("slowlog", NO_KEYS, SLOWLOG),
     row("swapdb", 3, Writes, ServerState, Basic, NO_KEYS, KEYSPACE | FAST | DANGEROUS,
         |_| Err(NO_SWAP.into())),
-    row("time", 1, NoData, Constant, Basic, NO_KEYS, FAST, for_slave),
-    row("wait", 3, NoData, Constant, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
-    row("waitaof", 4, NoData, Constant, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+    slave_row("time", 1, NoData, Constant, Basic, FAST, Time),
+    slave_row("wait", 3, NoData, Constant, Basic, CONNECTION | SLOW, Wait),
+    slave_row("waitaof", 4, NoData, Constant, Basic, CONNECTION | SLOW, WaitAof),
 ]);
 
 #[rustfmt::skip]
 const ACL: &[Subcommand] = &[
     subcommand(
-        row("acl|cat", -2, NoData, Constant, Basic, NO_KEYS, SLOW, for_slave),
+        slave_row("acl|cat", -2, NoData, Constant, Basic, SLOW, Acl(AclVerb::Cat)),
         &["CAT [<category>]", "    List the categories, or the commands of one."],
     ),
     subcommand(
-        row("acl|deluser", -3, NoData, Constant, Settings, NO_KEYS, SLOW | ADMIN, for_slave),
+        slave_row("acl|deluser", -3, NoData, Constant, Settings, SLOW | ADMIN, Acl(AclVerb::DelUser)),
         &["DELUSER <username> [<username> ...]", "    Remove users."],
     ),
     subcommand(
-        row("acl|dryrun", -4, NoData, Constant, Settings, NO_KEYS, SLOW | ADMIN, for_slave),
+        slave_row("acl|dryrun", -4, NoData, Constant, Settings, SLOW | ADMIN, Acl(AclVerb::DryRun)),
         &["DRYRUN <username> <command> [<arg> ...]", "    Check whether a user may do this."],
     ),
     subcommand(
-        row("acl|genpass", -2, NoData, Constant, Basic, NO_KEYS, SLOW, for_slave),
+        slave_row("acl|genpass", -2, NoData, Constant, Basic, SLOW, Acl(AclVerb::GenPass)),
         &["GENPASS [<bits>]", "    Make a password."],
     ),
     subcommand(
-        row("acl|getuser", 3, NoData, ServerState, Settings, NO_KEYS, SLOW | ADMIN, for_slave),
+        slave_row("acl|getuser", 3, NoData, ServerState, Settings, SLOW | ADMIN, Acl(AclVerb::GetUser)),
         &["GETUSER <username>", "    Describe a user."],
     ),
     subcommand(
-        row("acl|list", 2, NoData, ServerState, Settings, NO_KEYS, SLOW | ADMIN, for_slave),
+        slave_row("acl|list", 2, NoData, ServerState, Settings, SLOW | ADMIN, Acl(AclVerb::List)),
         &["LIST", "    List the users with their rules."],
     ),
     subcommand(
-        row("acl|log", -2, NoData, PerItem, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
+        slave_row("acl|log", -2, NoData, PerItem, Basic, SLOW | ADMIN, Acl(AclVerb::Log)),
         &["LOG [<count> | RESET]", "    List what this pair has denied lately."],
     ),
     subcommand(
@@ -69,15 +70,15 @@ const ACL: &[Subcommand] = &[
         &["SAVE", "    Not needed: users are kept by the cluster."],
     ),
     subcommand(
-        row("acl|setuser", -3, NoData, PerItem, Settings, NO_KEYS, SLOW | ADMIN, for_slave),
+        slave_row("acl|setuser", -3, NoData, PerItem, Settings, SLOW | ADMIN, Acl(AclVerb::SetUser)),
         &["SETUSER <username> [<rule> ...]", "    Make or change a user."],
     ),
     subcommand(
-        row("acl|users", 2, NoData, ServerState, Settings, NO_KEYS, SLOW | ADMIN, for_slave),
+        slave_row("acl|users", 2, NoData, ServerState, Settings, SLOW | ADMIN, Acl(AclVerb::Users)),
         &["USERS", "    List the names of the users."],
     ),
     subcommand(
-        row("acl|whoami", 2, NoData, Constant, Basic, NO_KEYS, SLOW, for_slave),
+        slave_row("acl|whoami", 2, NoData, Constant, Basic, SLOW, Acl(AclVerb::WhoAmI)),
         &["WHOAMI", "    Return this connection's user."],
     ),
     help("acl|help", SLOW),
@@ -86,19 +87,19 @@ const ACL: &[Subcommand] = &[
 #[rustfmt::skip]
 const COMMAND: &[Subcommand] = &[
     subcommand(
-        row("command|count", 2, NoData, Constant, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        slave_row("command|count", 2, NoData, Constant, Basic, CONNECTION | SLOW, CommandCount),
         &["COUNT", "    Return the total number of commands in this Redis server."],
     ),
     subcommand(
-        row("command|list", -2, NoData, ServerState, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        slave_row("command|list", -2, NoData, ServerState, Basic, CONNECTION | SLOW, CommandList),
         &["LIST", "    Return a list of all commands in this Redis server."],
     ),
     subcommand(
-        row("command|info", -2, NoData, PerItem, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        slave_row("command|info", -2, NoData, PerItem, Basic, CONNECTION | SLOW, DescribeCommands),
         &["INFO [<command-name> ...]", "    Return details about multiple Redis commands.", ALL[0], ALL[1]],
     ),
     subcommand(
-        row("command|docs", -2, NoData, PerItem, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        slave_row("command|docs", -2, NoData, PerItem, Basic, CONNECTION | SLOW, CommandDocs),
         &[
             "DOCS [<command-name> ...]",
             "    Return documentation details about multiple Redis commands.",
@@ -125,15 +126,15 @@ const ALL: [&str; 2] =
 #[rustfmt::skip]
 const CONFIG: &[Subcommand] = &[
     subcommand(
-        row("config|get", -3, NoData, PerItem, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
+        slave_row("config|get", -3, NoData, PerItem, Basic, SLOW | ADMIN, ConfigGet),
         &["GET <pattern>", "    Return parameters matching the glob-like <pattern> and their values."],
     ),
     subcommand(
-        row("config|set", -4, NoData, PerItem, Settings, NO_KEYS, SLOW | ADMIN, for_slave),
+        slave_row("config|set", -4, NoData, PerItem, Settings, SLOW | ADMIN, ConfigSet),
         &["SET <directive> <value>", "    Set the configuration <directive> to <value>."],
     ),
     subcommand(
-        row("config|resetstat", 2, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
+        slave_row("config|resetstat", 2, NoData, Constant, Basic, SLOW | ADMIN, ConfigResetStat),
         &["RESETSTAT", "    Reset statistics reported by the INFO command."],
     ),
     help("config|help", SLOW),
@@ -142,23 +143,24 @@ const CONFIG: &[Subcommand] = &[
 #[rustfmt::skip]
 const LATENCY: &[Subcommand] = &[
     subcommand(
-        row("latency|doctor", 2, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
+        slave_row("latency|doctor", 2, NoData, Constant, Basic, SLOW | ADMIN, Latency(LatencyVerb::Doctor)),
         &["DOCTOR", "    Return a summary of the latency spikes."],
     ),
     subcommand(
-        row("latency|histogram", -2, NoData, PerItem, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
+        slave_row("latency|histogram", -2, NoData, PerItem, Basic, SLOW | ADMIN,
+            Latency(LatencyVerb::Histogram)),
         &["HISTOGRAM [<command> ...]", "    Return the distribution of the latencies of commands."],
     ),
     subcommand(
-        row("latency|history", 3, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
+        slave_row("latency|history", 3, NoData, Constant, Basic, SLOW | ADMIN, Latency(LatencyVerb::History)),
         &["HISTORY <event>", "    Return the times and latencies of the spikes of an event."],
     ),
     subcommand(
-        row("latency|latest", 2, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
+        slave_row("latency|latest", 2, NoData, Constant, Basic, SLOW | ADMIN, Latency(LatencyVerb::Latest)),
         &["LATEST", "    Return the latest spike of each event."],
     ),
     subcommand(
-        row("latency|reset", -2, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
+        slave_row("latency|reset", -2, NoData, Constant, Basic, SLOW | ADMIN, Latency(LatencyVerb::Reset)),
         &["RESET [<event> ...]", "    Forget the spikes of these events, or of all events."],
     ),
     help("latency|help", SLOW),
@@ -176,15 +178,15 @@ const MEMORY: &[Subcommand] = &[
 #[rustfmt::skip]
 const SLOWLOG: &[Subcommand] = &[
     subcommand(
-        row("slowlog|get", -2, NoData, PerItem, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
+        slave_row("slowlog|get", -2, NoData, PerItem, Basic, SLOW | ADMIN, SlowLog(SlowLogVerb::Get)),
         &["GET [<count>]", "    Return top <count> entries from the slowlog (default: 10, -1 mean all)."],
     ),
     subcommand(
-        row("slowlog|len", 2, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
+        slave_row("slowlog|len", 2, NoData, Constant, Basic, SLOW | ADMIN, SlowLog(SlowLogVerb::Len)),
         &["LEN", "    Return the length of the slowlog."],
     ),
     subcommand(
-        row("slowlog|reset", 2, NoData, ServerState, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
+        slave_row("slowlog|reset", 2, NoData, ServerState, Basic, SLOW | ADMIN, SlowLog(SlowLogVerb::Reset)),
         &["RESET", "    Reset the slowlog."],
     ),
     help("slowlog|help", SLOW),

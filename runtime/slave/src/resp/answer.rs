@@ -181,8 +181,7 @@ pub(super) fn error_message(error: &RouteError) -> String {
     }
 }
 
-/// Returns the error for a command that the table leaves to the slave, but that the slave has no arm for. A
-/// test sends every such command and fails on this error.
+/// Returns the error for a command that a parser leaves to the slave although its row is not a `slave_row`.
 pub(super) fn unimplemented(name: &str) -> String {
     format!("ERR internal error: '{name}' is not implemented; please report this")
 }

@@ -30,7 +30,7 @@ fn an_example_gets_the_key_of_its_data_type() {
     assert_eq!(examples_with_keys("xinfo|groups", "k"), ["xinfo groups x"]);
 }
 
-/// The slave selects these commands by name, so the compiler cannot check that each has an arm.
+/// A parser can build such a request without `slave_row`, which the compiler does not notice.
 #[tokio::test]
 async fn the_slave_implements_every_command_that_the_table_leaves_to_it() {
     let for_slave = |words: &Vec<bytes::Bytes>| {

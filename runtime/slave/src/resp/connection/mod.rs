@@ -12,12 +12,12 @@ use dkc_kv::number::parse_exact;
 use dkc_kv::operation::{Act, KeyAct};
 use dkc_kv::{Command, Operation, Operations, Value};
 use dkc_platform::clock;
+use dkc_resp::slave::SlaveCommand;
 use dkc_resp::{COMMANDS, ConnectionCommand, Version, time};
 use dkc_router::RouteError;
 
 use super::answer::{error_message, unimplemented};
 use super::introspection::discovery;
-use super::introspection::role::ROLE;
 use super::{CommandResult, REDIS_VERSION, Resp, text};
 use crate::admission::USER;
 use crate::databases::{DATABASES, namespace_of};
@@ -34,56 +34,54 @@ impl Resp {
         share: &Arc<MemoryShare>,
     ) -> CommandResult {
         let args = &command.words;
-        match command.name {
-            "hello" => self.hello(args).await,
-            "auth" => self.auth(args).await.map(|()| Value::OKAY),
-            "select" => self.select(&args[0]).await,
-            ROLE => Ok(self.role().await),
-            "monitor" => self.monitor(),
-            "wait" | "waitaof" => self.wait(args).await,
-            "lastsave" => Ok(Value::Integer((clock::now_ms() / 1000) as i64)),
-            name if name.starts_with("acl|") => self.acl(&command).await,
-            name if name.starts_with("function|") => self.function(&command, share).await,
-            name if name.starts_with("slowlog|") => self.slow_log(&command),
-            name if name.starts_with("latency|") => Ok(self.latency(&command)),
-            "client|id" => Ok(Value::Integer(self.client.id as i64)),
-            "client|getname" => {
+        let arm = dkc_resp::find_whole(command.name).and_then(|row| row.slave_command());
+        match arm.ok_or_else(|| unimplemented(command.name))? {
+            SlaveCommand::Hello => self.hello(args).await,
+            SlaveCommand::Auth => self.auth(args).await.map(|()| Value::OKAY),
+            SlaveCommand::Select => self.select(&args[0]).await,
+            SlaveCommand::Role => Ok(self.role().await),
+            SlaveCommand::Monitor => self.monitor(),
+            SlaveCommand::Wait | SlaveCommand::WaitAof => self.wait(args).await,
+            SlaveCommand::LastSave => Ok(Value::Integer((clock::now_ms() / 1000) as i64)),
+            SlaveCommand::Acl(verb) => self.acl(verb, args).await,
+            SlaveCommand::Function(verb) => self.function(verb, args, share).await,
+            SlaveCommand::SlowLog(verb) => self.slow_log(verb, args),
+            SlaveCommand::Latency(verb) => Ok(self.latency(verb, args)),
+            SlaveCommand::ClientId => Ok(Value::Integer(self.client.id as i64)),
+            SlaveCommand::ClientGetName => {
                 Ok(Value::of(Some(self.client.shown.lock().name.clone()).filter(|name| !name.is_empty())))
             }
-            "client|setname" => {
+            SlaveCommand::ClientSetName => {
                 self.set_name(client_name(&args[0])?);
                 Ok(Value::OKAY)
             }
-            "client|info" => Ok(text(self.client_line(&self.client))),
-            "client|list" => self.list_clients(args),
-            "client|kill" => self.kill_clients(args),
-            "client|unblock" => self.service.common.clients.unblock(args),
-            "client|pause" => self.service.common.clients.pause(args),
-            "client|unpause" => Ok(self.service.common.clients.unpause()),
-            "client|tracking" => self.set_tracking(args).await,
-            "client|caching" => self.opt(&args[0]),
-            "client|getredir" => Ok(self.redirect()),
-            "client|trackinginfo" => Ok(self.tracking_info()),
-            "client|setinfo" => Ok(Value::OKAY),
-            "command|count" => Ok(Value::count(COMMANDS.len())),
-            "command" | "command|info" => Ok(dkc_resp::command_info(args)?),
-            "command|list" => Ok(dkc_resp::command_list(args)?),
-            "command|docs" => Ok(dkc_resp::command_docs(args)?),
-            name if name.starts_with("cluster|") || matches!(name, "asking" | "readonly" | "readwrite") => {
-                discovery::cluster(&self.service.emulation, &command)
-            }
-            name if name.starts_with("sentinel|") => discovery::sentinel(&self.service.emulation, &command),
-            "config|get" => self.config_get(args).await,
-            "config|set" => self.config_set(args).await,
-            "config|resetstat" => {
+            SlaveCommand::ClientInfo => Ok(text(self.client_line(&self.client))),
+            SlaveCommand::ClientList => self.list_clients(args),
+            SlaveCommand::ClientKill => self.kill_clients(args),
+            SlaveCommand::ClientUnblock => self.service.common.clients.unblock(args),
+            SlaveCommand::ClientPause => self.service.common.clients.pause(args),
+            SlaveCommand::ClientUnpause => Ok(self.service.common.clients.unpause()),
+            SlaveCommand::ClientTracking => self.set_tracking(args).await,
+            SlaveCommand::ClientCaching => self.opt(&args[0]),
+            SlaveCommand::ClientGetRedir => Ok(self.redirect()),
+            SlaveCommand::ClientTrackingInfo => Ok(self.tracking_info()),
+            SlaveCommand::ClientSetInfo => Ok(Value::OKAY),
+            SlaveCommand::CommandCount => Ok(Value::count(COMMANDS.len())),
+            SlaveCommand::DescribeCommands => Ok(dkc_resp::command_info(args)?),
+            SlaveCommand::CommandList => Ok(dkc_resp::command_list(args)?),
+            SlaveCommand::CommandDocs => Ok(dkc_resp::command_docs(args)?),
+            SlaveCommand::Cluster(verb) => discovery::cluster(&self.service.emulation, verb, args),
+            SlaveCommand::Sentinel(verb) => discovery::sentinel(&self.service.emulation, verb, args),
+            SlaveCommand::ConfigGet => self.config_get(args).await,
+            SlaveCommand::ConfigSet => self.config_set(args).await,
+            SlaveCommand::ConfigResetStat => {
                 self.service.reset_shown_counts();
                 *self.service.activity.command_times() = Default::default();
                 Ok(Value::OKAY)
             }
-            "time" => Ok(time(clock::now_ms())),
-            "script|load" | "script|exists" | "script|flush" => self.service.common.scripts.answer(&command),
-            "info" => Ok(text(self.info(args).await)),
-            name => Err(unimplemented(name)),
+            SlaveCommand::Time => Ok(time(clock::now_ms())),
+            SlaveCommand::ScriptCache(verb) => self.service.common.scripts.answer(verb, args),
+            SlaveCommand::Info => Ok(text(self.info(args).await)),
         }
     }
 

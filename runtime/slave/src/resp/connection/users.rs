@@ -12,11 +12,11 @@ use dkc_kv::number::parse_exact;
 use dkc_kv::{Score, Value};
 use dkc_net::tls::new_secret;
 use dkc_resp::acl::{CATEGORIES, DEFAULT, MissingPermission, User, commands_in, user_name};
-use dkc_resp::{ConnectionCommand, Request, settings};
+use dkc_resp::slave::AclVerb;
+use dkc_resp::{Request, settings};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::resp::answer::unimplemented;
 use crate::resp::settings::{Setting, SettingsByName};
 use crate::resp::{CommandResult, Resp, text};
 
@@ -157,25 +157,27 @@ impl Resp {
         Ok(all)
     }
 
-    pub(crate) async fn acl(&self, ConnectionCommand { name, words }: &ConnectionCommand) -> CommandResult {
+    pub(crate) async fn acl(&self, verb: AclVerb, words: &[Bytes]) -> CommandResult {
         let (users, refused) = (&self.service.common.users, |reason| format!("ERR {reason}"));
         let first = words.first().map(|word| String::from_utf8_lossy(word)).unwrap_or_default();
-        Ok(match *name {
-            "acl|whoami" => text(self.user.as_ref().map_or(DEFAULT, |(name, _)| name)),
-            "acl|cat" if words.is_empty() => Value::texts(CATEGORIES.split(' ').map(Bytes::from)),
-            "acl|cat" => {
+        Ok(match verb {
+            AclVerb::WhoAmI => text(self.user.as_ref().map_or(DEFAULT, |(name, _)| name)),
+            AclVerb::Cat if words.is_empty() => Value::texts(CATEGORIES.split(' ').map(Bytes::from)),
+            AclVerb::Cat => {
                 let names = commands_in(&first.to_ascii_lowercase())
                     .ok_or_else(|| format!("ERR Unknown category '{first}'"))?;
                 Value::texts(names.iter().copied().map(Bytes::from))
             }
-            "acl|genpass" => new_password(words.first())?,
-            "acl|log" => self.service.common.denials.answer(words.first())?,
-            "acl|users" => Value::texts(self.all_users().await?.into_keys().map(Bytes::from)),
-            "acl|list" => Value::texts(
+            AclVerb::GenPass => new_password(words.first())?,
+            AclVerb::Log => self.service.common.denials.answer(words.first())?,
+            AclVerb::Users => Value::texts(self.all_users().await?.into_keys().map(Bytes::from)),
+            AclVerb::List => Value::texts(
                 self.all_users().await?.iter().map(|(name, user)| format!("user {name} {user}").into()),
             ),
-            "acl|getuser" => self.all_users().await?.get(&*first).map_or(Value::Nil, |user| user.described()),
-            "acl|dryrun" => {
+            AclVerb::GetUser => {
+                self.all_users().await?.get(&*first).map_or(Value::Nil, |user| user.described())
+            }
+            AclVerb::DryRun => {
                 let user = self
                     .all_users()
                     .await?
@@ -192,7 +194,7 @@ impl Resp {
                     }
                 }
             }
-            "acl|deluser" => {
+            AclVerb::DelUser => {
                 let names: Vec<&str> =
                     words.iter().map(|name| user_name(name)).collect::<Result<_, _>>().map_err(refused)?;
                 users
@@ -202,7 +204,7 @@ impl Resp {
                     .await
                     .inspect(|_| self.service.common.clients.close_for_users(&names, self.client.id))?
             }
-            "acl|setuser" => {
+            AclVerb::SetUser => {
                 let name = user_name(&words[0]).map_err(refused)?;
                 let rules: Vec<&str> = words[1..]
                     .iter()
@@ -217,7 +219,6 @@ impl Resp {
                     })
                     .await?
             }
-            name => return Err(unimplemented(name)),
         })
     }
 }

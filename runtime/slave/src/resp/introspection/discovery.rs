@@ -9,11 +9,10 @@ use bytes::Bytes;
 use dkc_base::ids::NodeAddress;
 use dkc_cluster::config::Emulation;
 use dkc_kv::Value;
-use dkc_resp::ConnectionCommand;
+use dkc_resp::slave::{ClusterVerb, SentinelVerb};
 use dkc_resp::topology::{CLUSTER_SLOTS, cluster_slot};
 
 use crate::emulation::PairEmulation;
-use crate::resp::answer::unimplemented;
 use crate::resp::{CommandResult, text};
 
 /// Redis's own error, by which some clients recognise a standalone server.
@@ -31,29 +30,28 @@ fn host(address: &NodeAddress) -> Value {
     text(address.host.as_str())
 }
 
-pub(crate) fn cluster(emulation: &PairEmulation, command: &ConnectionCommand) -> CommandResult {
+pub(crate) fn cluster(emulation: &PairEmulation, verb: ClusterVerb, args: &[Bytes]) -> CommandResult {
     let nodes = emulation.addresses();
     let own = nodes.first().filter(|_| emulation.is_cluster()).ok_or(NO_CLUSTER)?;
     let slots = || vec![Value::Integer(0), Value::Integer(LAST_SLOT)];
-    Ok(match command.name {
-        "cluster|keyslot" => Value::Integer(cluster_slot(&command.words[0]).into()),
-        "cluster|myid" | "cluster|myshardid" => text(id_of(own)),
-        "cluster|info" => text(cluster_info(nodes.len())),
-        "cluster|nodes" => text(nodes.iter().map(|node| node_line(node, own)).collect::<String>()),
-        "cluster|slots" => {
+    Ok(match verb {
+        ClusterVerb::KeySlot => Value::Integer(cluster_slot(&args[0]).into()),
+        ClusterVerb::MyId | ClusterVerb::MyShardId => text(id_of(own)),
+        ClusterVerb::Info => text(cluster_info(nodes.len())),
+        ClusterVerb::Nodes => text(nodes.iter().map(|node| node_line(node, own)).collect::<String>()),
+        ClusterVerb::Slots => {
             let listed = |node: &NodeAddress| {
                 let port = Value::Integer(node.port.into());
                 Value::Array(vec![host(node), port, text(id_of(node)), Value::Map(Vec::new())])
             };
             Value::Array(vec![Value::Array(slots().into_iter().chain(nodes.iter().map(listed)).collect())])
         }
-        "cluster|shards" => {
+        ClusterVerb::Shards => {
             let nodes = Value::Array(nodes.iter().map(|node| shard_node(node, node == own)).collect());
             Value::Array(vec![Value::fields([("slots", Value::Array(slots())), ("nodes", nodes)])])
         }
         // These have no effect.
-        "asking" | "readonly" | "readwrite" => Value::OKAY,
-        name => return Err(unimplemented(name)),
+        ClusterVerb::Asking | ClusterVerb::ReadOnly | ClusterVerb::ReadWrite => Value::OKAY,
     })
 }
 
@@ -89,12 +87,12 @@ fn shard_node(node: &NodeAddress, is_own: bool) -> Value {
     ])
 }
 
-pub(crate) fn sentinel(emulation: &PairEmulation, command: &ConnectionCommand) -> CommandResult {
+pub(crate) fn sentinel(emulation: &PairEmulation, verb: SentinelVerb, args: &[Bytes]) -> CommandResult {
     let nodes = emulation.addresses();
     let (Some(Emulation::Sentinel(name)), [own, siblings @ ..]) = (&emulation.kind, &nodes[..]) else {
         return Err(NO_SENTINEL.into());
     };
-    let is_known = command.words.first().is_none_or(|requested| requested == name);
+    let is_known = args.first().is_none_or(|requested| requested == name);
     let master = || {
         let count = siblings.len().to_string();
         let more =
@@ -107,20 +105,19 @@ pub(crate) fn sentinel(emulation: &PairEmulation, command: &ConnectionCommand) -
         )
     };
     let port = own.port.to_string();
-    Ok(match command.name {
-        "sentinel|get-master-addr-by-name" if is_known => Value::Array(vec![host(own), text(port)]),
-        "sentinel|get-master-addr-by-name" => Value::NilArray,
+    Ok(match verb {
+        SentinelVerb::GetMasterAddrByName if is_known => Value::Array(vec![host(own), text(port)]),
+        SentinelVerb::GetMasterAddrByName => Value::NilArray,
         _ if !is_known => return Err("ERR No such master with that name".into()),
-        "sentinel|myid" => text(id_of(own)),
-        "sentinel|master" => master(),
-        "sentinel|masters" => Value::Array(vec![master()]),
-        "sentinel|sentinels" => each("sentinel", &[]),
-        "sentinel|replicas" | "sentinel|slaves" => {
+        SentinelVerb::MyId => text(id_of(own)),
+        SentinelVerb::Master => master(),
+        SentinelVerb::Masters => Value::Array(vec![master()]),
+        SentinelVerb::Sentinels => each("sentinel", &[]),
+        SentinelVerb::Replicas | SentinelVerb::Slaves => {
             let link =
                 [("master-link-status", "ok"), ("master-host", own.host.as_str()), ("master-port", &port)];
             each("slave", &link)
         }
-        name => return Err(unimplemented(name)),
     })
 }
 

@@ -4,11 +4,10 @@
 use bytes::Bytes;
 use dkc_kv::Value;
 use dkc_kv::number::parse_exact;
-use dkc_resp::ConnectionCommand;
+use dkc_resp::slave::{LatencyVerb, SlowLogVerb};
 
 use crate::activity::{CommandTime, SlowEntry};
 use crate::protocol::CommandTarget;
-use crate::resp::answer::unimplemented;
 use crate::resp::{CommandResult, Resp, text};
 
 /// The only event name that `LATENCY` reports. Redis has further ones, such as `fork`.
@@ -43,76 +42,75 @@ fn histogram(time: &CommandTime) -> [Value; 2] {
 
 impl Resp {
     /// Answers `SLOWLOG`. A client sees and resets only the entries of the databases that it may select.
-    pub(crate) fn slow_log(&self, command: &ConnectionCommand) -> CommandResult {
+    pub(crate) fn slow_log(&self, verb: SlowLogVerb, args: &[Bytes]) -> CommandResult {
         let is_visible = |entry: &SlowEntry| self.admission.may_open(&entry.namespace);
         let mut log = self.service.activity.slow_log();
-        let count = match (command.name, &command.words[..]) {
-            ("slowlog|len", _) => {
+        let count = match (verb, args) {
+            (SlowLogVerb::Len, _) => {
                 return Ok(Value::count(log.entries().filter(|item| is_visible(item)).count()));
             }
-            ("slowlog|reset", _) => {
+            (SlowLogVerb::Reset, _) => {
                 log.remove_entries(is_visible);
                 return Ok(Value::OKAY);
             }
-            ("slowlog|get", []) => 10,
-            ("slowlog|get", [count]) => {
+            (SlowLogVerb::Get, []) => 10,
+            (SlowLogVerb::Get, [count]) => {
                 let count = parse_exact(count).filter(|count| *count >= -1);
                 usize::try_from(count.ok_or("ERR count should be greater than or equal to -1")?)
                     .unwrap_or(usize::MAX)
             }
-            ("slowlog|get", _) => {
+            (SlowLogVerb::Get, _) => {
                 return Err(
                     "ERR unknown subcommand or wrong number of arguments for 'get'. Try SLOWLOG HELP.".into(),
                 );
             }
-            (name, _) => return Err(unimplemented(name)),
         };
         Ok(Value::Array(log.entries().filter(|item| is_visible(item)).take(count).map(slow_entry).collect()))
     }
 
-    pub(crate) fn latency(&self, command: &ConnectionCommand) -> Value {
-        let args = &command.words;
+    pub(crate) fn latency(&self, verb: LatencyVerb, args: &[Bytes]) -> Value {
         let is_named =
             |name: &str| args.iter().any(|word: &Bytes| word.eq_ignore_ascii_case(name.as_bytes()));
-        if command.name == "latency|histogram" {
-            let is_wanted = |time: &&CommandTime| {
-                args.is_empty()
-                    || is_named(time.name)
-                    || time.name.split_once('|').is_some_and(|(item, _)| is_named(item))
-            };
-            let times = self.service.activity.command_times().sorted();
-            return Value::Map(times.iter().filter(is_wanted).flat_map(histogram).collect());
-        }
         let mut log = self.service.activity.slow_log();
-        match (command.name, log.spikes.back().copied()) {
-            ("latency|latest", Some((at_s, duration_ms))) => Value::Array(vec![Value::Array(vec![
+        match (verb, log.spikes.back().copied()) {
+            (LatencyVerb::Histogram, _) => {
+                // The command times are behind the same lock.
+                drop(log);
+                let is_wanted = |time: &&CommandTime| {
+                    args.is_empty()
+                        || is_named(time.name)
+                        || time.name.split_once('|').is_some_and(|(item, _)| is_named(item))
+                };
+                let times = self.service.activity.command_times().sorted();
+                Value::Map(times.iter().filter(is_wanted).flat_map(histogram).collect())
+            }
+            (LatencyVerb::Latest, Some((at_s, duration_ms))) => Value::Array(vec![Value::Array(vec![
                 text(EVENT),
                 integer(at_s),
                 integer(duration_ms),
                 integer(log.worst_ms),
             ])]),
-            ("latency|history", _) if is_named(EVENT) => {
+            (LatencyVerb::History, _) if is_named(EVENT) => {
                 let spike = |(at_s, duration_ms): &(u64, u64)| {
                     Value::Array(vec![integer(*at_s), integer(*duration_ms)])
                 };
                 Value::Array(log.spikes.iter().map(spike).collect())
             }
-            ("latency|reset", Some(_)) if args.is_empty() || is_named(EVENT) => {
+            (LatencyVerb::Reset, Some(_)) if args.is_empty() || is_named(EVENT) => {
                 log.spikes.clear();
                 log.worst_ms = 0;
                 Value::Integer(1)
             }
-            ("latency|reset", _) => Value::Integer(0),
-            ("latency|doctor", None) => text("No latency spike was recorded.\n"),
-            ("latency|doctor", Some((_, duration_ms))) => text(format!(
+            (LatencyVerb::Reset, _) => Value::Integer(0),
+            (LatencyVerb::Doctor, None) => text("No latency spike was recorded.\n"),
+            (LatencyVerb::Doctor, Some((_, duration_ms))) => text(format!(
                 "Latency spikes: {}. The latest took {duration_ms} ms, and the worst {} ms.\n\
                  SLOWLOG GET names the commands. `dkc top` also shows hot keys, big keys and busy clients, and \
                  `dkc status` shows slow disks and links.\n",
                 log.spikes.len(),
                 log.worst_ms
             )),
-            ("latency|latest" | "latency|history", _) => Value::Array(Vec::new()),
-            (name, _) => Value::error(unimplemented(name)),
+            (LatencyVerb::Latest | LatencyVerb::History, _) => Value::Array(Vec::new()),
         }
     }
 

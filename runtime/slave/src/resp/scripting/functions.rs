@@ -8,12 +8,13 @@ use bytes::Bytes;
 use dkc_kv::glob::matches;
 use dkc_kv::operation::Script;
 use dkc_kv::{Value, rdb};
+use dkc_resp::settings;
 use dkc_resp::settings::{Function, Library};
-use dkc_resp::{ConnectionCommand, settings};
+use dkc_resp::slave::FunctionVerb;
 use tokio::sync::Semaphore;
 
 use crate::memory::MemoryShare;
-use crate::resp::answer::{error_message, unimplemented};
+use crate::resp::answer::error_message;
 use crate::resp::settings::{Setting, SettingsByName};
 use crate::resp::{CommandResult, Resp, text};
 
@@ -102,18 +103,19 @@ impl Resp {
 
     pub(crate) async fn function(
         &self,
-        ConnectionCommand { name, words }: &ConnectionCommand,
+        verb: FunctionVerb,
+        words: &[Bytes],
         share: &Arc<MemoryShare>,
     ) -> CommandResult {
         let (service, libraries) = (&*self.service, &self.service.common.libraries);
-        match (*name, &words[..]) {
-            ("function|load", [source]) => self.load(vec![source.clone()], b"append", share).await,
-            ("function|load", [policy, source]) if policy.eq_ignore_ascii_case(b"replace") => {
+        match (verb, words) {
+            (FunctionVerb::Load, [source]) => self.load(vec![source.clone()], b"append", share).await,
+            (FunctionVerb::Load, [policy, source]) if policy.eq_ignore_ascii_case(b"replace") => {
                 self.load(vec![source.clone()], b"replace", share).await
             }
-            ("function|load", _) => Err(format!("ERR Unknown option given: {}", words[0].escape_ascii())),
-            ("function|restore", [payload, policy @ ..]) => {
-                let policy = policy.concat().to_ascii_lowercase();
+            (FunctionVerb::Load, _) => Err(format!("ERR Unknown option given: {}", words[0].escape_ascii())),
+            (FunctionVerb::Restore, _) => {
+                let (payload, policy) = (&words[0], words[1..].concat().to_ascii_lowercase());
                 if !matches!(&policy[..], b"" | b"append" | b"replace" | b"flush") {
                     return Err(
                         "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE."
@@ -124,16 +126,16 @@ impl Resp {
                     .await
                     .map(|_| Value::OKAY)
             }
-            ("function|delete", [name]) => {
+            (FunctionVerb::Delete, _) => {
                 libraries
                     .change(service, |all| {
-                        all.remove(&*String::from_utf8_lossy(name))
+                        all.remove(&*String::from_utf8_lossy(&words[0]))
                             .map(|_| Value::OKAY)
                             .ok_or("ERR Library not found".into())
                     })
                     .await
             }
-            ("function|flush", _) => {
+            (FunctionVerb::Flush, _) => {
                 libraries
                     .change(service, |all| {
                         all.clear();
@@ -141,11 +143,11 @@ impl Resp {
                     })
                     .await
             }
-            ("function|dump", _) => Ok(Value::Text(rdb::encode_libraries(
+            (FunctionVerb::Dump, _) => Ok(Value::Text(rdb::encode_libraries(
                 libraries.latest(service).await?.values().map(|library| &*library.source),
             ))),
-            ("function|list", _) => list_libraries(&*libraries.latest(service).await?, words),
-            ("function|stats", _) => {
+            (FunctionVerb::List, _) => list_libraries(&*libraries.latest(service).await?, words),
+            (FunctionVerb::Stats, _) => {
                 let all = libraries.latest(service).await?;
                 let functions = all.values().map(|library| library.functions.len()).sum();
                 let counts = Value::fields([
@@ -157,7 +159,6 @@ impl Resp {
                     ("engines", Value::fields([("LUA", counts)])),
                 ]))
             }
-            (name, _) => Err(unimplemented(name)),
         }
     }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dkc_kv::channels::Message;
 use dkc_kv::operation::{Act, Script};
 use dkc_kv::{Operation, Value, channels};
-use dkc_resp::ConnectionCommand;
+use dkc_resp::slave::ScriptVerb;
 use dkc_router::RouteError;
 use parking_lot::Mutex;
 use quick_cache::Weighter;
@@ -16,7 +16,6 @@ use quick_cache::unsync::Cache;
 
 use crate::memory::MemoryShare;
 use crate::resp::Resp;
-use crate::resp::answer::unimplemented;
 
 /// The size limit for the script cache of one pair. Beyond it, the cache evicts scripts. It prefers rarely
 /// used ones, but promises no strict order. `EVALSHA` of an evicted script fails with `NOSCRIPT`.
@@ -90,20 +89,19 @@ impl Scripts {
     }
 
     /// Executes `SCRIPT LOAD`, `SCRIPT EXISTS` or `SCRIPT FLUSH`.
-    pub fn answer(&self, ConnectionCommand { name, words }: &ConnectionCommand) -> Result<Value, String> {
-        Ok(match *name {
-            "script|load" => Value::Text(self.load(&words[0])?),
-            "script|exists" => Value::Array(
+    pub fn answer(&self, verb: ScriptVerb, words: &[Bytes]) -> Result<Value, String> {
+        Ok(match verb {
+            ScriptVerb::Load => Value::Text(self.load(&words[0])?),
+            ScriptVerb::Exists => Value::Array(
                 words
                     .iter()
                     .map(|digest| Value::flag(self.source(&digest.to_ascii_lowercase()).is_some()))
                     .collect(),
             ),
-            "script|flush" => {
+            ScriptVerb::Flush => {
                 self.sources.lock().clear();
                 Value::OKAY
             }
-            name => return Err(unimplemented(name)),
         })
     }
 }

@@ -23,6 +23,7 @@ use dkc_kv::{
     Command, Fault, Key, OPERATIONS_ROOM_BYTES, Operation, Operations, RESTORE_MAX_BYTES,
     VALUE_MAX_BYTES_DEFAULT, Value, Write, channels,
 };
+use dkc_resp::slave::ScriptVerb;
 use dkc_tablet::ANSWER_MAX_BYTES;
 
 use super::answer::error_message;
@@ -211,7 +212,11 @@ impl Resp {
 
             // Load the script at once, because later calls in the same transaction may need it.
             dkc_resp::Request::Connection(command) if command.name == "script|load" => QueuedCommand::Known(
-                self.service.common.scripts.answer(&command).unwrap_or_else(Value::error),
+                self.service
+                    .common
+                    .scripts
+                    .answer(ScriptVerb::Load, &command.words)
+                    .unwrap_or_else(Value::error),
             ),
             dkc_resp::Request::Operation(operation) if self.command == FLUSH_ALL => {
                 QueuedCommand::FlushAll(Some(operation))
