@@ -209,6 +209,11 @@ impl CommandInfo {
         })
     }
 
+    /// Returns whether the command is in the ACL category `blocking`.
+    pub const fn may_block(&self) -> bool {
+        self.categories & BLOCKING != 0
+    }
+
     /// Returns the names of the command's ACL categories, without `@`.
     pub fn categories(&self) -> impl Iterator<Item = &'static str> + use<> {
         let bits = self.categories;

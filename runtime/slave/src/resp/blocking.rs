@@ -21,6 +21,19 @@ use crate::output::Output;
 /// older release without wait queues does.
 const POLL: Duration = Duration::from_millis(20);
 
+// A new blocking command may reuse an action, so exhaustive matches on actions would not notice it.
+const _: () = {
+    let mut rest = dkc_resp::COMMANDS;
+    while let [row, later @ ..] = rest {
+        match row.name.as_bytes() {
+            b"blmove" | b"blmpop" | b"blpop" | b"brpop" | b"brpoplpush" | b"bzmpop" | b"bzpopmax"
+            | b"bzpopmin" | b"xread" | b"xreadgroup" => {}
+            _ => assert!(!row.may_block(), "adapt `readiness_checks` and `may_have_element`, then this list"),
+        }
+        rest = later;
+    }
+};
+
 impl Resp {
     pub(super) async fn block(&mut self, mut blocking: BlockingCommand, output: &mut Output) {
         if !self.is_in_one_slot(blocking.operation.keys()) {
