@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use dkc_kv::operation::{Act, CompoundAct, GeoAct, SetAnswer, SortedSetAct, StringAct};
 
-use super::row::{READ, READ_UPDATE};
+use super::row::{KeyFlags, READ, READ_UPDATE};
 use super::{Request, find_whole};
 
 /// Returns the keys of a request with their flags. A key appears as often as the command names it. `name`
@@ -21,14 +21,9 @@ pub fn key_uses<'r>(name: &str, request: &'r Request) -> Vec<(&'r Bytes, &'stati
         }
         _ => return Vec::new(),
     };
-    // As in Redis, the flags of `SET` and `BITFIELD` depend on their options.
-    let (first, others) = match act {
-        Some(Act::String(StringAct::Set { answer: SetAnswer::Old, .. })) => (READ_UPDATE, READ_UPDATE),
-        Some(Act::Compound(act)) if matches!(**act, CompoundAct::SetIfEqual { .. }) => {
-            (READ_UPDATE, READ_UPDATE)
-        }
-        Some(Act::String(StringAct::BitFields { .. })) if !request.is_write() => (READ, READ),
-        _ => find_whole(name).map_or((READ_UPDATE, READ_UPDATE), |command| command.key_flags),
+    let (first, others) = match act.and_then(flags_from_options) {
+        Some(flags) => (flags, flags),
+        None => find_whole(name).map_or((READ_UPDATE, READ_UPDATE), |command| command.key_flags),
     };
     let mut all: Vec<_> =
         keys.into_iter().zip([first].into_iter().chain(std::iter::repeat(others))).collect();
@@ -37,4 +32,31 @@ pub fn key_uses<'r>(name: &str, request: &'r Request) -> Vec<(&'r Bytes, &'stati
         all.reverse();
     }
     all
+}
+
+/// Returns the flags that replace those of the command's row. As in Redis, the flags of `SET` and `BITFIELD`
+/// depend on their options.
+#[deny(clippy::wildcard_enum_match_arm)]
+#[rustfmt::skip]
+fn flags_from_options(act: &Act) -> Option<KeyFlags> {
+    use {CompoundAct::*, StringAct::*};
+    match act {
+        Act::String(string) => match string {
+            Set { answer, .. } => matches!(answer, SetAnswer::Old).then_some(READ_UPDATE),
+            BitFields { .. } => (!act.is_write()).then_some(READ),
+            Get | GetMany { .. } | GetAndExpire { .. } | GetAndDelete | Length | Append { .. }
+            | GetRange { .. } | SetRange { .. } | Increment { .. } | IncrementFloat { .. } | SetBit { .. }
+            | GetBit { .. } | BitCount { .. } | BitPosition { .. } | BitOperation { .. }
+            | LongestCommon { .. } | CommonRanges { .. } | StringAct::SetMany { .. } => None,
+        },
+        Act::Compound(compound) => match **compound {
+            SetIfEqual { .. } => Some(READ_UPDATE),
+            TakeFields(..) | GetFieldsAndExpire(..) | SetFields { .. } | RankWithScore { .. }
+            | ScanFields { .. } | ReadStreams { .. } | InspectGroup { .. }
+            | CompoundAct::SetMany { .. } => None,
+        },
+        Act::Key(..) | Act::List(..) | Act::Hash(..) | Act::Set(..) | Act::SortedSet(..) | Act::Stream(..)
+        | Act::Publish(..) | Act::Script(..) | Act::Geo(..) | Act::HyperLogLog(..) | Act::Sort(..)
+        | Act::Fields(..) | Act::Namespace(..) => None,
+    }
 }
