@@ -21,8 +21,9 @@ pub enum ReplyAggregation {
 
 impl Operation {
     /// Splits the operation into one operation for each key. Returns `None` if the command must not be split.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "a new command is atomic unless it is listed here")]
+    #[rustfmt::skip]
     pub fn split(&self) -> Option<(Vec<Operation>, ReplyAggregation)> {
+        use {CompoundAct::*, KeyAct::*, StringAct::*};
         let each = |others: &[Bytes], act: &dyn Fn() -> Act| {
             let keys = std::iter::once(&self.key).chain(others);
             keys.map(|key| Operation { key: key.clone(), act: act() }).collect()
@@ -46,9 +47,24 @@ impl Operation {
                 CompoundAct::SetMany { value, others, condition: None, expiry } => {
                     Some((self.set_each(value, others, *expiry), ReplyAggregation::One))
                 }
-                _ => None,
+                SetIfEqual { .. } | TakeFields(..) | GetFieldsAndExpire(..) | SetFields { .. }
+                | RankWithScore { .. } | ScanFields { .. } | ReadStreams { .. } | InspectGroup { .. }
+                | CompoundAct::SetMany { .. } => None,
             },
-            _ => None,
+            Act::String(
+                Get | Set { .. } | GetAndExpire { .. } | GetAndDelete | Length | Append { .. }
+                | GetRange { .. } | SetRange { .. } | Increment { .. } | IncrementFloat { .. } | SetBit { .. }
+                | GetBit { .. } | BitCount { .. } | BitPosition { .. } | BitOperation { .. }
+                | LongestCommon { .. } | CommonRanges { .. } | BitFields { .. } | StringAct::SetMany { .. },
+            )
+            | Act::Key(
+                Expire { .. } | Persist | Remaining { .. } | ExpiresAt { .. } | Type | Encoding | Version
+                | Rename { .. } | Copy { .. } | IdleTime | References | Frequency | Dump | Restore { .. }
+                | Size | BadRestore(..) | Evict { .. },
+            )
+            | Act::List(..) | Act::Hash(..) | Act::Set(..) | Act::SortedSet(..) | Act::Stream(..)
+            | Act::Publish(..) | Act::Script(..) | Act::Geo(..) | Act::HyperLogLog(..) | Act::Sort(..)
+            | Act::Fields(..) | Act::Namespace(..) => None,
         }
     }
 
