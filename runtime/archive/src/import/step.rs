@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use dkc_kv::number::parse_exact;
-use dkc_kv::operation::{Act, Content, KeyAct};
+use dkc_kv::operation::{Act, CompoundAct, Content, KeyAct};
 use dkc_kv::{Expiry, Operation, rdb};
 
 /// Maximum length of a command name that a message quotes.
@@ -129,6 +129,19 @@ pub fn steps(command: &[Bytes]) -> Result<Vec<Step>, String> {
         vec![Step::Unsupported { key: arguments.get(key_at).cloned().unwrap_or_default() }]
     }))
 }
+
+// The replay has no leader to evaluate a compound write. Before you list a new one here, add an arm to
+// `steps` that translates its command into simple actions.
+const _: fn(&CompoundAct) = |act| {
+    use CompoundAct::*;
+    match act {
+        // `steps` translates these.
+        SetIfEqual { .. } | SetMany { .. } | TakeFields(_) | SetFields { .. } => {}
+        // Redis logs `HGETEX` as simpler commands, and logs no reads.
+        GetFieldsAndExpire(..) => {}
+        RankWithScore { .. } | ScanFields { .. } | ReadStreams { .. } | InspectGroup { .. } => {}
+    }
+};
 
 pub fn delete(key: &Bytes) -> Operation {
     Operation { key: key.clone(), act: Act::Key(KeyAct::Delete { others: Vec::new() }) }
