@@ -35,9 +35,11 @@ pub struct BackupProgress {
     pub manifest: Manifest,
 }
 
-/// Returns whether a file name belongs to a backup, finished or not.
+/// Returns whether a file name belongs to a backup, finished or not. That includes the temporary file that
+/// an interrupted [`Store::replace`] leaves behind.
 pub fn is_backup_file(name: &str) -> bool {
     let name = name.trim_start_matches('.');
+    let name = name.split_once(PART).map_or(name, |(replaced, _)| replaced);
     [PROGRESS, MANIFEST].iter().any(|known| name.starts_with(known)) || super::chunk::is_name_of_chunk(name)
 }
 
@@ -305,6 +307,25 @@ mod tests {
             UnfinishedBackup::open(&BackupLocation::Directory(directory.path().join("m")), "op-00000001");
         assert!(matches!(refused, Err(ArchiveError::Exists { .. })));
         assert!(part.join("thesis.txt").exists());
+    }
+
+    #[test]
+    fn temporary_files_of_a_killed_backup_are_removed_with_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let destination = BackupLocation::Directory(directory.path().join("n"));
+        let unfinished = UnfinishedBackup::open(&destination, "op-00000001").unwrap().unwrap();
+        let leave_files = || {
+            unfinished.save(&progress("op-00000001")).unwrap();
+            for name in ["00001-00000.blocks.part", "00001-00000.kept.part-new.71", "progress.json.part"] {
+                fs::write(unfinished.store().path(name), "").unwrap();
+            }
+        };
+        leave_files();
+        unfinished.begin_again().unwrap();
+        assert!(unfinished.store().names().unwrap().is_empty());
+        leave_files();
+        remove_unfinished(&destination).unwrap();
+        assert!(!is_backup_file("thesis.txt.part"));
     }
 
     #[test]
