@@ -205,11 +205,14 @@ pub enum AnyMutant {
     Released(Mutant),
     /// A prefetch caches the value of a row that was written while the prefetch ran.
     StalePrefetchCached,
+    /// A leader that reuses its evaluation of a batch does not store the replies in the sessions.
+    ReusedEvaluationForgetsReplies,
 }
 
 impl AnyMutant {
     /// The mutants since release 0.2.0 that random seeds must detect. Omit those that have a dedicated test.
-    pub const NEWER: &[AnyMutant] = &[AnyMutant::StalePrefetchCached];
+    pub const NEWER: &[AnyMutant] =
+        &[AnyMutant::StalePrefetchCached, AnyMutant::ReusedEvaluationForgetsReplies];
 
     /// Returns whether the mutant is active, which is never the case in this build.
     #[cfg(not(feature = "mutants"))]

@@ -46,6 +46,11 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         ApplyContext { tablet, rows, changes, meter, answer_bytes: 0, expired_bytes: 0 }
     }
 
+    /// Returns a number that grows whenever a row is written, or a version is allocated as for a message.
+    pub fn change_count(&self) -> u64 {
+        self.changes.writes() + self.tablet.position()
+    }
+
     /// Whether the items so far have used up the memory budget of the log entry.
     pub fn is_full(&self) -> bool {
         self.answer_bytes + self.changes.committed_bytes() >= ENTRY_FULL_BYTES

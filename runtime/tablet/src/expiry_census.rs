@@ -24,7 +24,7 @@ const END: &[u8] = &[KIND_EXPIRY + 1];
 #[derive(Debug, Default)]
 pub struct ExpiryCensus(Mutex<Census>);
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 struct Census {
     /// The first expiry row that is not counted. It is empty before the first read.
     next_row: Vec<u8>,
@@ -46,6 +46,16 @@ fn add(counts: &mut ExpiryCounts, at_ms: u64) {
 }
 
 impl ExpiryCensus {
+    /// Returns a copy for the leader's evaluation of a batch.
+    pub fn copy(&self) -> ExpiryCensus {
+        ExpiryCensus(Mutex::new(self.0.lock().clone()))
+    }
+
+    /// Returns false if a read has continued the count since the copy was made.
+    pub fn has_counted_as_far_as(&self, copy: &ExpiryCensus) -> bool {
+        self.0.lock().next_row == copy.0.lock().next_row
+    }
+
     /// Records that the expiry row `row`, with the time `at_ms`, was added.
     pub fn note_added(&mut self, namespace: &str, row: &[u8], at_ms: u64) {
         let census = self.0.get_mut();

@@ -232,6 +232,7 @@ pub struct Tablet {
     standby: Option<StandbyState>,
     /// See [`Tablet::read_snapshot`]. No row depends on it, so replicas may differ in it.
     read_snapshot: Option<u64>,
+    evaluated: evaluation::EvaluationSlot,
 }
 
 impl Tablet {
@@ -270,6 +271,7 @@ impl Tablet {
             published: Vec::new(),
             standby: None,
             read_snapshot: None,
+            evaluated: Default::default(),
         };
         rows::try_scan_range(rows, &[KIND_SYSTEM], &[KIND_SESSION + 1], |row, value| match row.first() {
             Some(&KIND_SYSTEM) => tablet.load_system(row, &Bytes::copy_from_slice(value)).map(|()| true),
@@ -395,6 +397,11 @@ impl Tablet {
     }
 
     fn carry_out(&mut self, rows: &AnyRows<'_>, batch: &Batch) -> Result<(Vec<Outcome>, Changes), RowError> {
+        if let Some(evaluated) =
+            self.take_evaluation().filter(|evaluated| evaluated.is_result_of(self, batch))
+        {
+            return evaluated.apply(self, rows);
+        }
         let own = self.own(rows);
         let mut context = ApplyContext::new(self, &own);
         context.move_clock(batch.now_ms);

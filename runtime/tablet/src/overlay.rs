@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::Changes;
 use crate::budget::ROW_COST_BYTES;
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub struct Overlay {
     committed: Layer,
     /// Present between `begin` and `commit` or `roll_back`.
@@ -16,7 +16,7 @@ pub struct Overlay {
     writes: u64,
 }
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Layer {
     rows: Changes,
     bytes: usize,

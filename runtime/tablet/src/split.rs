@@ -119,6 +119,7 @@ impl Tablet {
     /// Applies a split. Returns the parent's changed rows and the child's initial state. Returns `None` if
     /// `first_slot` does not divide the tablet's range, for example because the split was already applied.
     pub fn split(&mut self, split: &Split) -> Option<(Changes, ChildTablet)> {
+        self.take_evaluation();
         let (first, last) = (*self.slots.start(), *self.slots.end());
         if split.first_slot <= first || split.first_slot > last {
             return None;

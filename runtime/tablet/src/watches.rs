@@ -35,6 +35,16 @@ pub struct AbsentWatches(Mutex<Generations>);
 struct Generations {
     young: BTreeMap<u64, u64>,
     old: BTreeMap<u64, u64>,
+    /// In the copy for an evaluation, the fingerprints of all written keys.
+    written: Option<Vec<u64>>,
+}
+
+impl Generations {
+    fn note_write(&mut self, fingerprint: u64) {
+        self.young.remove(&fingerprint);
+        self.old.remove(&fingerprint);
+        self.written.iter_mut().for_each(|written| written.push(fingerprint));
+    }
 }
 
 impl AbsentWatches {
@@ -54,12 +64,15 @@ impl AbsentWatches {
     }
 
     pub fn note_write(&mut self, key: &Key) {
-        let Generations { young, old } = self.0.get_mut();
-        if !young.is_empty() || !old.is_empty() {
-            let fingerprint = key.fingerprint();
-            young.remove(&fingerprint);
-            old.remove(&fingerprint);
+        let known = self.0.get_mut();
+        if !known.young.is_empty() || !known.old.is_empty() || known.written.is_some() {
+            known.note_write(key.fingerprint());
         }
+    }
+
+    /// Repeats the writes that a copy has seen.
+    pub fn note_writes_of(&mut self, copy: AbsentWatches) {
+        copy.0.into_inner().written.into_iter().flatten().for_each(|key| self.0.get_mut().note_write(key));
     }
 
     /// Returns a copy with only these keys, for the leader's evaluation of a batch. A key that was not
@@ -67,7 +80,7 @@ impl AbsentWatches {
     pub fn copy_for(&self, keys: impl Iterator<Item = Key>, position: u64) -> AbsentWatches {
         let fingerprints = keys.map(|key| key.fingerprint());
         let young = fingerprints.map(|item| (item, self.unwritten_since(item, position))).collect();
-        AbsentWatches(Mutex::new(Generations { young, old: BTreeMap::new() }))
+        AbsentWatches(Mutex::new(Generations { young, old: BTreeMap::new(), written: Some(Vec::new()) }))
     }
 
     /// Returns the version that replaces a token in the log: 0 if the key has not been written since the

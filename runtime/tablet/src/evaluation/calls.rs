@@ -120,7 +120,7 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
     }
 
     fn step(&mut self, operation: Operation) -> Result<Value, ScriptAbort> {
-        let before = self.change_mark();
+        let before = self.context.change_count();
         if self.written.is_empty() && !self.usage.saw_expiry {
             let sees = sees_expiry(self.context, &self.command.key.namespace, &operation);
             self.usage.saw_expiry = self.read(sees)?;
@@ -137,16 +137,13 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
         if let Act::Publish(message) = &operation.act {
             answer = Value::Integer(self.leader.receivers(&self.command.key.namespace, message) as i64);
         }
-        if operation.act.is_write() && self.change_mark() != before {
+        let changes = self.context.change_count() - before;
+        if changes > 0 && operation.act.is_write() {
+            self.usage.recorded_changes += changes;
             self.count(&operation)?;
             self.record(operation);
         }
         Ok(answer)
-    }
-
-    /// Returns a value that changes whenever an operation writes a row or publishes a message.
-    fn change_mark(&self) -> (u64, u64) {
-        (self.context.changes.writes(), self.context.tablet.position())
     }
 
     fn record(&mut self, operation: Operation) {

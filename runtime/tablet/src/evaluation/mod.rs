@@ -13,12 +13,14 @@
 
 mod calls;
 mod compound;
+mod reuse;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
 mod tests_of_costs;
 mod unlogged;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -29,6 +31,8 @@ use dkc_base::mutant::Mutant;
 use dkc_kv::channels::{LeaderQueryKind, Message};
 use dkc_kv::operation::{Act, Script};
 use dkc_kv::{Effects, Fault, Feature, Key, Operation, Operations, Reply, Value, Write};
+use reuse::EvaluatedState;
+pub(crate) use reuse::EvaluationSlot;
 use unlogged::EvaluationFacts;
 pub use unlogged::is_final_for_all_attempts;
 
@@ -126,6 +130,7 @@ pub struct UnloggedResult {
 pub struct Evaluation {
     tablet: Tablet,
     index: u64,
+    slot: EvaluationSlot,
 }
 
 impl Batch {
@@ -155,7 +160,10 @@ impl Item {
 
     /// Returns a copy in which the `WATCH` token of each absent key is replaced by a version that every
     /// replica can check (see `watches.rs`).
-    fn with_watches_resolved(&self, tablet: &Tablet) -> Item {
+    fn with_watches_resolved(&self, tablet: &Tablet) -> Cow<'_, Item> {
+        if self.absent_watches().next().is_none() {
+            return Cow::Borrowed(self);
+        }
         let mut item = self.clone();
         if let Write::Operations(operations) = &mut item.write {
             let Operations { key: Key { namespace, .. }, watched, .. } = &mut **operations;
@@ -164,7 +172,7 @@ impl Item {
                 *version = tablet.absent_watches.resolve(&key, *version);
             }
         }
-        item
+        Cow::Owned(item)
     }
 
     /// Returns an item with the same session data whose write is replaced by these effects.
@@ -174,27 +182,33 @@ impl Item {
     }
 }
 
+impl Tablet {
+    fn copy_for(&self, batch: &Batch) -> Tablet {
+        let watched = batch.items.iter().flat_map(Item::absent_watches);
+        Tablet {
+            slots: self.slots.clone(),
+            namespaces: self.namespaces.clone(),
+            sessions: self.sessions.copy_for(&batch.items),
+            sweep_from: None,
+            convert_from: self.convert_from.clone(),
+            removal: Default::default(),
+            census: self.census.copy(),
+            recount: self.recount.clone(),
+            published: Vec::new(),
+            standby: self.standby.clone(),
+            cursors: Default::default(),
+            absent_watches: self.absent_watches.copy_for(watched, self.position()),
+            evaluated: Default::default(),
+            ..*self
+        }
+    }
+}
+
 impl Evaluation {
     /// Copies the state that `batch` needs. `index` is the log index after the last entry that the tablet has
     /// applied.
     pub fn new(tablet: &Tablet, batch: &Batch, index: u64) -> Evaluation {
-        let watched = batch.items.iter().flat_map(Item::absent_watches);
-        let tablet = Tablet {
-            slots: tablet.slots.clone(),
-            namespaces: tablet.namespaces.clone(),
-            sessions: tablet.sessions.copy_for(&batch.items),
-            sweep_from: None,
-            convert_from: tablet.convert_from.clone(),
-            removal: Default::default(),
-            census: Default::default(),
-            recount: tablet.recount.clone(),
-            published: Vec::new(),
-            standby: tablet.standby.clone(),
-            cursors: Default::default(),
-            absent_watches: tablet.absent_watches.copy_for(watched, tablet.position()),
-            ..*tablet
-        };
-        Evaluation { tablet, index }
+        Evaluation { tablet: tablet.copy_for(batch), index, slot: tablet.evaluated.clone() }
     }
 
     /// Evaluates the batch. `rows` must be the tablet's rows at the time of the copy.
@@ -222,19 +236,22 @@ impl Evaluation {
         // with an old epoch needs a log entry, which refuses it when it is applied.
         let mut needs_entry = !context.is_of_this_epoch(batch.epoch);
         let mut batch_usage = EvaluationFacts::default();
-        let (mut items, mut large_answers) = (Vec::new(), Vec::new());
+        let mut is_reusable = !needs_entry && !mutant::is_active(Mutant::RehearsalSkipsWrites);
+        let (mut items, mut large_answers, mut outcomes) = (Vec::new(), Vec::new(), Vec::new());
         for (place, item) in batch.items.iter().enumerate() {
             if context.is_full() || !leader.takes_more(&items) {
                 break;
             }
             large_answers.push(None);
-            let item = &item.with_watches_resolved(context.tablet);
+            outcomes.push(Outcome::Unknown);
+            let item = &*item.with_watches_resolved(context.tablet);
             let operations = match &item.write {
                 Write::Operations(operations) if item.write.needs_evaluation() => operations,
                 _ => {
                     if !mutant::is_active(Mutant::RehearsalSkipsWrites) {
-                        context.item(item)?;
+                        outcomes[place] = context.item(item)?;
                     }
+                    is_reusable &= !matches!(item.write, Write::Standby(_));
                     needs_entry = true;
                     items.push(item.clone());
                     continue;
@@ -248,7 +265,13 @@ impl Evaluation {
                 continue;
             }
             context.tablet.sessions.keep(item, &Outcome::Unknown);
+            let changes_before = context.change_count();
             let (performed, usage) = evaluate_command(&mut context, operations, leader)?;
+            // A read removes the expired keys that it finds, which the effects omit. They also merge
+            // deletions, which can change the order of key events.
+            is_reusable &= performed.is_ok()
+                && context.change_count() - changes_before == usage.recorded_changes
+                && !context.tablet.events(&operations.key.namespace).is_on();
             match &performed {
                 Ok((written, answer)) if written.is_empty() => batch_usage.add(usage, item, answer),
                 _ => needs_entry = true,
@@ -259,7 +282,10 @@ impl Evaluation {
                     large_answers[place] = Some(answer);
                     items.push(effects(written, None));
                 }
-                Ok((written, answer)) => items.push(effects(written, Some(answer))),
+                Ok((written, answer)) => {
+                    outcomes[place] = Outcome::Reply(Reply::Value(answer.clone()));
+                    items.push(effects(written, Some(answer)));
+                }
                 // Stop here, because the next item must not see the aborted script's changes to the copy.
                 Err(ScriptAbort(reason)) => {
                     items.push(effects(Vec::new(), Some(Value::error(reason))));
@@ -271,8 +297,27 @@ impl Evaluation {
         needs_entry |= context.changes.writes() > 0 || batch_usage.needs_entry();
         let unlogged = (!needs_entry)
             .then(|| UnloggedResult { index: self.index, outcomes: unlogged::outcomes(&items) });
-        Ok(EvaluatedBatch { first: 0, batch: Batch { items, ..*batch }, large_answers, unlogged })
+        let batch = Batch { items, ..*batch };
+        if needs_entry && is_reusable && can_keep(&mut context, &batch)? {
+            let changes = context.changes;
+            let state = EvaluatedState { batch: batch.clone(), tablet: self.tablet, changes, outcomes };
+            *self.slot.lock() = Some(Box::new(state));
+        }
+        Ok(EvaluatedBatch { first: 0, batch, large_answers, unlogged })
     }
+}
+
+/// Returns whether the changes are small, and a follower would carry out all writes of the evaluated batch.
+fn can_keep<R: Rows>(context: &mut ApplyContext<'_, R>, batch: &Batch) -> Result<bool, R::Error> {
+    let mut has_effects = false;
+    for item in &batch.items {
+        let Write::Effects(effects) = &item.write else { continue };
+        if context.refusal(&effects.operations)?.is_some() {
+            return Ok(false);
+        }
+        has_effects = true;
+    }
+    Ok(has_effects && context.answer_bytes + context.changes.committed_bytes() <= reuse::CHANGES_MAX_BYTES)
 }
 
 /// The operations that changed something and the answer, or the reason for an abort.
@@ -310,6 +355,7 @@ fn evaluate_command<R: Rows>(
     let (mut bytes, mut sources) = (0, BTreeMap::new());
     let answers = operations.all.iter().map(|operation| {
         let answer = match &operation.act {
+            Act::Script(script) if operations.all.len() == 1 => calls.script(script)?,
             Act::Script(script) => {
                 let source = sources.entry(&script.digest).or_insert(&script.source);
                 calls.script(&Script { source: (*source).clone(), ..(**script).clone() })?

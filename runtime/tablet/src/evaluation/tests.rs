@@ -112,3 +112,104 @@ fn keys_that_were_not_fetched_from_an_upstream_are_refused() {
         Value::error("ERR on a pair with an upstream a script may use only the keys that it declares");
     assert_eq!(answers(&mut BTreeMap::new(), items), [Value::Integer(1), refused.clone(), refused]);
 }
+
+/// A leader, which may reuse its evaluations, and a follower, which never has one.
+struct Replicas {
+    leader: Tablet,
+    follower: Tablet,
+    rows: BTreeMap<Vec<u8>, Bytes>,
+}
+
+impl Replicas {
+    /// Starts with a script, because the first use of a feature is never reused.
+    fn new() -> Replicas {
+        let rows = BTreeMap::new();
+        let open = || Tablet::open(&rows, VALUE_MAX_BYTES_DEFAULT, ALL_SLOTS).unwrap();
+        let mut replicas = Replicas { leader: open(), follower: open(), rows };
+        replicas.run(1, vec![script(1, "hset old f v; hpexpire old 1 fields 1 f", false)]);
+        replicas
+    }
+
+    fn evaluate(&self, now_ms: u64, items: Vec<Item>) -> Batch {
+        let batch = Batch { now_ms, epoch: 1, items };
+        Evaluation::new(&self.leader, &batch, INDEX).run(&self.rows, &batch, &Lines).unwrap().batch
+    }
+
+    /// Checks that both replicas agree, and returns whether the leader has reused its evaluation.
+    fn apply(&mut self, batch: &Batch) -> bool {
+        let batch = Batch::decode(&batch.encode()).unwrap();
+        let is_reused = self
+            .leader
+            .evaluated
+            .lock()
+            .as_ref()
+            .is_some_and(|state| state.is_result_of(&self.leader, &batch));
+        let applied = self.leader.apply(&self.rows, &batch).unwrap();
+        assert_eq!(applied, self.follower.apply(&self.rows, &batch).unwrap());
+        assert_eq!(format!("{:?}", self.leader), format!("{:?}", self.follower));
+        write_changes(&mut self.rows, applied.1);
+        is_reused
+    }
+
+    fn run(&mut self, now_ms: u64, items: Vec<Item>) -> bool {
+        self.apply(&self.evaluate(now_ms, items))
+    }
+}
+
+#[test]
+fn an_evaluation_is_reused_unless_it_made_a_change_that_the_log_omits() {
+    let mut replicas = Replicas::new();
+    assert!(replicas.run(10, vec![plain(2, "incr n"), script(3, "set t v px 5; publish c m", false)]));
+    assert!(!replicas.run(20, vec![script(4, "get t; incr n", false)]));
+    assert!(!replicas.run(30, vec![script(5, "incr n; forever", false)]));
+    assert!(!replicas.run(40, vec![script(6, "setrange big 1048575 x", false)]));
+}
+
+#[test]
+fn an_evaluation_of_another_batch_or_state_is_not_reused() {
+    let mut replicas = Replicas::new();
+    let lost = replicas.evaluate(10, vec![script(2, "incr n", false)]);
+    let batch = Batch { now_ms: 10, epoch: 1, items: vec![script(2, "incr n", false)] };
+    let (slow, old_rows) = (Evaluation::new(&replicas.leader, &batch, INDEX), replicas.rows.clone());
+    assert!(!replicas.apply(&Batch { now_ms: 10, epoch: 1, items: vec![plain(3, "set n 7")] }));
+    slow.run(&old_rows, &batch, &Lines).unwrap();
+    assert!(!replicas.apply(&lost));
+}
+
+#[test]
+fn a_reused_evaluation_notices_a_watch_that_began_after_it() {
+    let (mut replicas, key) =
+        (Replicas::new(), Key { namespace: "{app}".parse().unwrap(), bytes: "n".into() });
+    let batch = replicas.evaluate(10, vec![script(2, "set n 1; del n", false)]);
+    let token = replicas.leader.absent_watches.watch(&key, replicas.leader.position());
+    assert!(replicas.apply(&batch));
+    assert_ne!(replicas.leader.absent_watches.resolve(&key, token), 0);
+}
+
+#[test]
+fn the_leader_and_a_follower_agree_on_random_scripts() {
+    let commands: Vec<&str> =
+        "set K 1 px 9, set K 2, get K, incr K, del K a b, rpush K x, lpop K, hset K f v g w, \
+        hpexpire K 7 fields 1 f, hgetall K, xadd K * f v, zadd K xx 1 m, sadd K m, pexpire K 5, persist K, \
+        rename K a, copy K b, publish c m, flushdb, forever"
+            .split(", ")
+            .collect();
+    let (mut replicas, mut seed, mut reused) = (Replicas::new(), 1, 0);
+    let mut draw = |bound: usize| {
+        seed = dkc_resp::next_seed(seed);
+        (seed >> 16) as usize % bound
+    };
+    for round in 1..1000 {
+        let items = (0..draw(3)).map(|_| {
+            let lines =
+                [(); 3].map(|()| commands[draw(commands.len())].replace('K', ["a", "b", "n"][draw(3)]));
+            // Sequence numbers repeat, as they do in retries.
+            Item { answered_below: 2 * round, ..script(2 * round + draw(4) as u64, &lines.join("; "), false) }
+        });
+        reused += usize::from(replicas.run(3 * round, items.collect()));
+        for tablet in [&replicas.leader, &replicas.follower] {
+            tablet.census.read(&replicas.rows, &Namespace::default()).unwrap();
+        }
+    }
+    assert!(reused > 300, "only {reused} evaluations were reused");
+}

@@ -25,6 +25,8 @@ use crate::{Item, Outcome, Rows};
 /// The facts about an evaluated write or batch that decide whether it needs a log entry.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct EvaluationFacts {
+    /// The part of `ApplyContext::change_count` that a command's effects account for.
+    pub recorded_changes: u64,
     /// False if the write consists only of reads and of scripts that are declared as read-only.
     pub may_write: bool,
     /// Whether the answer may depend on an expiry time that the batch's time has passed, but that the
