@@ -80,5 +80,6 @@ pub mod small_disk;
 pub mod socket_table;
 pub mod task;
 pub mod unix_socket;
+pub mod warm_threads;
 #[doc(hidden)]
 pub mod worker;

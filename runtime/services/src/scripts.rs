@@ -14,6 +14,7 @@ use dkc_cluster::wire::{WIRE_VERSION_SAFETY, first_version_with};
 use dkc_kv::channels::{LeaderQueryKind, Message};
 use dkc_kv::operation::Script;
 use dkc_kv::{Feature, Value};
+use dkc_platform::warm_threads::WarmThreads;
 use dkc_script::{Interpreter, too_slow};
 use dkc_tablet::batch::{BATCH_BYTES_MAX, ITEM_REST_MAX_BYTES};
 use dkc_tablet::evaluation::{EvaluatedBatch, Host, Leader, ScriptAbort, Shortage};
@@ -34,6 +35,9 @@ const ABANDONED_MAX: usize = 2;
 /// A tablet caches one Lua interpreter for each of at most this many namespaces. Beyond that, the least
 /// recently used interpreter is dropped.
 const INTERPRETERS_MAX: usize = 8;
+
+/// The threads that run scripts. A tablet uses one at a time, besides those that it has abandoned.
+static THREADS: WarmThreads = WarmThreads::new("script", dkc_script::STACK_BYTES);
 
 /// The cached interpreters, with the most recently used one last. Every running evaluation holds a reference,
 /// so the reference count reveals abandoned threads.
@@ -95,7 +99,7 @@ impl ScriptEvaluator {
         if !evaluation.batch.items.iter().any(|item| item.write.has_script()) {
             return evaluation.evaluate();
         }
-        let running = dkc_platform::task::spawn_blocking({
+        let running = THREADS.run({
             let evaluation = evaluation.clone();
             move || evaluation.evaluate()
         });
