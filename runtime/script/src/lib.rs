@@ -48,6 +48,7 @@ mod json;
 mod library;
 mod msgpack;
 mod packing;
+mod plain_command;
 mod publishing;
 #[cfg(test)]
 mod tests;
@@ -143,8 +144,14 @@ impl Interpreter {
         let parts = lua.create_function(|_, error: mlua::Value| Ok(error.as_error().map(error_message)))?;
         let line = lua.create_function(|lua, ()| Ok(line(lua)))?;
         let sandbox = lua.load(include_str!("sandbox.lua")).set_name("=sandbox");
-        let (environment, run, register) =
-            sandbox.call((given, mlua::Value::NULL, check_time, parts, line))?;
+        let (environment, run, register) = sandbox.call((
+            given,
+            mlua::Value::NULL,
+            check_time,
+            parts,
+            line,
+            plain_command::staging_function(&lua)?,
+        ))?;
         lua.set_global_hook(HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_CHECK), |lua, _| {
             self::check_time(lua).map(|()| VmState::Continue)
         })?;
@@ -205,22 +212,20 @@ impl Interpreter {
         let (keys, arguments) = (values::texts(lua, &script.keys)?, values::texts(lua, &script.arguments)?);
         let host = RefCell::new(host);
         let (returned, is_resp3): (mlua::Value, bool) = lua.scope(|scope| {
-            let call =
-                scope.create_function(|lua, (all, count, are_plain, is_resp3, is_permission_check)| {
-                    check_time(lua)?;
-                    let command = if are_plain {
-                        values::plain_command(&all, count).map(Ok)
-                    } else {
-                        values::command(&Arguments { name: "call", all, count })
-                    };
-                    let answer = match command {
-                        Ok(Ok(parts)) if is_permission_check => host.borrow().may_call(&parts),
-                        Ok(Ok(parts)) => host.borrow_mut().call(&parts).map_err(|ended| end(lua, ended))?,
-                        Ok(Err(reason)) => Value::error(reason),
-                        Err(error) => return raised_by_lua(lua, Err(error)),
-                    };
-                    raised_by_lua(lua, values::to_lua(lua, answer, is_resp3))
-                })?;
+            let call = scope.create_function(|lua, (is_resp3, all, count, is_permission_check)| {
+                check_time(lua)?;
+                let command = match (all, count) {
+                    (Some(all), Some(count)) => values::command(&Arguments { name: "call", all, count }),
+                    _ => Ok(Ok(plain_command::staged())),
+                };
+                let answer = match command {
+                    Ok(Ok(parts)) if is_permission_check => host.borrow().may_call(&parts),
+                    Ok(Ok(parts)) => host.borrow_mut().call(&parts).map_err(|ended| end(lua, ended))?,
+                    Ok(Err(reason)) => Value::error(reason),
+                    Err(error) => return raised_by_lua(lua, Err(error)),
+                };
+                raised_by_lua(lua, values::to_lua(lua, answer, is_resp3))
+            })?;
             self.run.call((
                 function,
                 lua.create_string(name)?,

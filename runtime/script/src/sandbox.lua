@@ -1,5 +1,5 @@
 -- Builds the sandbox. Returns the environment and the functions that run a script and load a library.
-local libraries, null, check_time, words_of, line = ...
+local libraries, null, check_time, words_of, line, stage_plain_command = ...
 
 -- Lua 5.1 matches patterns recursively without a depth limit, so a long pattern could overflow the stack.
 local PATTERN_MAX_BYTES = 4096
@@ -10,10 +10,6 @@ local POSITION_MIN = -2 ^ 16
 -- A longer error from loading a library is truncated.
 local ERROR_MAX_BYTES = 4096
 local NO_MEMORY = "not enough memory"
--- Lua writes an integer below this with all its digits.
-local PLAIN_INTEGER_MAX = 1e14
--- A command up to this size needs no check of its size in Rust.
-local PLAIN_COMMAND_MAX_BYTES = 65536
 
 local select, type = select, type
 
@@ -72,27 +68,16 @@ redis.LOG_DEBUG, redis.LOG_VERBOSE, redis.LOG_NOTICE, redis.LOG_WARNING = 0, 1, 
 redis.REPL_NONE, redis.REPL_AOF, redis.REPL_SLAVE, redis.REPL_REPLICA, redis.REPL_ALL = 0, 1, 2, 2, 3
 redis.REDIS_VERSION, redis.REDIS_VERSION_NUM = "7.0.15", 0x07000f
 
--- Returns whether a command is small, and Lua converts its arguments to the same strings as Redis does.
-local function are_plain(all, count)
-  local bytes = 0
-  for index = 1, count do
-    local value = all[index]
-    local kind = type(value)
-    if kind == "string" then
-      bytes = bytes + #value
-    elseif not (kind == "number" and value % 1 == 0 and -PLAIN_INTEGER_MAX < value and value < PLAIN_INTEGER_MAX) then
-      return false
-    end
-  end
-  return count > 0 and bytes <= PLAIN_COMMAND_MAX_BYTES
+local function send(...)
+  if stage_plain_command(...) then return call(is_resp3) end
+  return call(is_resp3, { ... }, select("#", ...))
 end
 
-local function send(all, count) return checked(call(all, count, are_plain(all, count), is_resp3)) end
-
-function redis.pcall(...) return send({ ... }, select("#", ...)) end
+function redis.pcall(...) return checked(send(...)) end
 
 function redis.call(...)
-  local answer = send({ ... }, select("#", ...))
+  local answer, problem = send(...)
+  if problem then error(problem, 0) end
   if type(answer) == "table" and answer.err then error(answer) end
   return answer
 end
@@ -114,7 +99,7 @@ function redis.setresp(version)
 end
 
 function redis.acl_check_cmd(...)
-  local answer = checked(call({ ... }, select("#", ...), false, true, true))
+  local answer = checked(call(true, { ... }, select("#", ...), true))
   if type(answer) == "table" then error(answer) end
   return answer
 end

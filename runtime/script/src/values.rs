@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dkc_kv::decimal::score_text;
 use dkc_kv::{SCRIPT_DEPTH_MAX, Score, Value as Answer};
 use dkc_tablet::ANSWER_MAX_BYTES;
-use mlua::{BString, Either, Lua, LuaString, Result, Table, Value};
+use mlua::{Either, Lua, LuaString, Result, Table, Value};
 
 use crate::arguments::{Arguments, build_values, check_size, fail, number_of};
 use crate::watch::check_time;
@@ -50,15 +50,6 @@ pub fn command(arguments: &Arguments) -> Result<std::result::Result<Vec<Bytes>, 
     } else {
         Ok(parts)
     })
-}
-
-/// Like [`command`], but faster, for arguments that `are_plain` in `sandbox.lua` has accepted.
-pub fn plain_command(all: &Table, count: usize) -> Result<Vec<Bytes>> {
-    let mut parts = Vec::with_capacity(count);
-    for part in all.sequence_values::<BString>() {
-        parts.push(Vec::from(part?).into());
-    }
-    Ok(parts)
 }
 
 pub fn to_lua(lua: &Lua, answer: Answer, is_resp3: bool) -> Result<Value> {
