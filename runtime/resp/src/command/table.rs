@@ -30,9 +30,33 @@ const GROUPS: &[&[CommandInfo]] = &[
 /// All commands, sorted by name. Subcommands are in the rows of their commands.
 pub const COMMANDS: &[CommandInfo] = &sorted_rows::<{ count() }>();
 
+/// The `name_prefix` of each command. A search in it follows no pointers.
+static PREFIXES: [u64; count()] = {
+    let (mut all, mut at) = ([0; count()], 0);
+    while at < all.len() {
+        all[at] = name_prefix(COMMANDS[at].name);
+        at += 1;
+    }
+    all
+};
+
 /// Looks up a command by its lower-case name.
 pub fn find(name: &str) -> Option<&'static CommandInfo> {
-    COMMANDS.binary_search_by(|command| command.name.cmp(name)).ok().map(|at| &COMMANDS[at])
+    let prefix = name_prefix(name);
+    let first = PREFIXES.partition_point(|other| *other < prefix);
+    let candidates =
+        COMMANDS[first..].iter().zip(&PREFIXES[first..]).take_while(|(_, other)| **other == prefix);
+    candidates.map(|(command, _)| command).find(|command| command.name == name)
+}
+
+/// Returns the first eight bytes of a name as a number that sorts as the name does.
+const fn name_prefix(name: &str) -> u64 {
+    let (mut prefix, mut at) = (0, 0);
+    while at < name.len() && at < 8 {
+        prefix |= (name.as_bytes()[at] as u64) << (56 - 8 * at);
+        at += 1;
+    }
+    prefix
 }
 
 /// Looks up a command or subcommand by its lower-case name, such as `get` or `client|id`.
