@@ -18,66 +18,16 @@
 use bytes::{Bytes, BytesMut};
 use dkc_base::ids::{DEFAULT_NAMESPACE, Namespace};
 
+use crate::borrowed::{encode_found, encode_get};
 use crate::events::KeyEvents;
 pub use crate::reader::{BadBytes, Reader, pack, unpack};
+use crate::tag;
 pub use crate::writer::PutFields;
+use crate::writer::{put_bytes, put_namespace, put_option_u64};
 use crate::{
     Adjustment, Command, Delta, Effects, Expiry, Initial, Key, Operations, Read, Recache, Record, Reply,
     StoreMode, Value, Write,
 };
-
-mod tag {
-    pub const GET: u8 = 1;
-    pub const SCAN: u8 = 2;
-    pub const COUNT: u8 = 3;
-    pub const READ_OPERATIONS: u8 = 4;
-    pub const CHANNELS: u8 = 5;
-    pub const EVICTED: u8 = 6;
-    pub const EXPIRING: u8 = 7;
-    pub const STANDBY_STATE: u8 = 8;
-    pub const STORE: u8 = 16;
-    pub const DELETE: u8 = 17;
-    pub const INCREMENT: u8 = 18;
-    pub const TOUCH: u8 = 19;
-    pub const GET_AND_TOUCH: u8 = 20;
-    pub const FLUSH: u8 = 21;
-    pub const ADJUST: u8 = 22;
-    pub const OPERATIONS: u8 = 23;
-    pub const INVALIDATE: u8 = 24;
-    pub const WIN: u8 = 25;
-    pub const EFFECTS: u8 = 26;
-    pub const NOTIFY: u8 = 27;
-    pub const STANDBY: u8 = 28;
-
-    pub const SET: u8 = 1;
-    pub const ADD: u8 = 2;
-    pub const REPLACE: u8 = 3;
-    pub const APPEND: u8 = 4;
-    pub const PREPEND: u8 = 5;
-    pub const CAS: u8 = 6;
-    pub const APPEND_IF: u8 = 7;
-    pub const PREPEND_IF: u8 = 8;
-    pub const SET_AS: u8 = 9;
-    pub const ADD_AS: u8 = 10;
-    pub const CAS_OR_STALE: u8 = 11;
-
-    pub const RECORD: u8 = 1;
-    pub const NOT_FOUND: u8 = 2;
-    pub const STORED: u8 = 3;
-    pub const NOT_STORED: u8 = 4;
-    pub const EXISTS: u8 = 5;
-    pub const DELETED: u8 = 6;
-    pub const TOUCHED: u8 = 7;
-    pub const NUMBER: u8 = 8;
-    pub const NOT_A_NUMBER: u8 = 9;
-    pub const TOO_LARGE: u8 = 10;
-    pub const DONE: u8 = 11;
-    pub const KEYS: u8 = 12;
-    pub const COUNTED: u8 = 13;
-    pub const OUT_OF_RANGE: u8 = 14;
-    pub const WRONG_TYPE: u8 = 15;
-    pub const VALUE: u8 = 16;
-}
 
 /// Appends a command to `out`.
 pub fn encode_command(command: &Command, out: &mut BytesMut) {
@@ -98,10 +48,7 @@ pub fn decode_command(bytes: &Bytes) -> Result<Command, BadBytes> {
 /// Appends a reply to `out`.
 pub fn encode_reply(reply: &Reply, out: &mut BytesMut) {
     match reply {
-        Reply::Record(record) => {
-            out.put_u8(tag::RECORD);
-            put_record(record, out);
-        }
+        Reply::Record(record) => encode_found(Some(record.into()), out),
         Reply::NotFound => out.put_u8(tag::NOT_FOUND),
         Reply::Stored { version } => {
             out.put_u8(tag::STORED);
@@ -144,10 +91,7 @@ pub fn decode_reply(bytes: &Bytes) -> Result<Reply, BadBytes> {
 
 fn encode_read(read: &Read, out: &mut BytesMut) {
     match read {
-        Read::Get { key } => {
-            out.put_u8(tag::GET);
-            put_key(key, out);
-        }
+        Read::Get { key } => encode_get(&key.namespace, &key.bytes, out),
         Read::Scan { namespace, after, limit } => {
             out.put_u8(tag::SCAN);
             put_namespace(namespace, out);
@@ -280,31 +224,9 @@ fn put_adjustment(adjustment: &Adjustment, out: &mut BytesMut) {
     put_option_expiry(adjustment.expiry, out);
 }
 
-fn put_bytes(bytes: &[u8], out: &mut BytesMut) {
-    // Nothing longer than a frame is ever encoded, and frames are far below 4 GiB.
-    out.put_u32(bytes.len() as u32);
-    out.put_slice(bytes);
-}
-
-fn put_namespace(namespace: &Namespace, out: &mut BytesMut) {
-    let name = namespace.as_str().as_bytes();
-    out.put_u8(name.len() as u8); // NAME_MAX_BYTES is 48
-    out.put_slice(name);
-}
-
 fn put_key(key: &Key, out: &mut BytesMut) {
     put_namespace(&key.namespace, out);
     put_bytes(&key.bytes, out);
-}
-
-fn put_option_u64(number: Option<u64>, out: &mut BytesMut) {
-    match number {
-        None => out.put_u8(0),
-        Some(number) => {
-            out.put_u8(1);
-            out.put_u64(number);
-        }
-    }
 }
 
 fn put_expiry(expiry: Expiry, out: &mut BytesMut) {
@@ -363,15 +285,6 @@ fn put_mode(mode: StoreMode, out: &mut BytesMut) {
             out.put_u64(version);
         }
     }
-}
-
-fn put_record(record: &Record, out: &mut BytesMut) {
-    out.reserve(record.value.len() + 40);
-    out.put_u32(record.flags);
-    out.put_u64(record.version);
-    put_option_u64(record.expires_at_ms, out);
-    out.put_u64(record.recache.with_time(record.modified_at_ms));
-    put_bytes(&record.value, out);
 }
 
 fn put_keys(keys: &[Bytes], next: Option<&Bytes>, out: &mut BytesMut) {

@@ -47,6 +47,7 @@
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![warn(missing_docs)]
 
+pub mod borrowed;
 pub mod change;
 pub mod channels;
 pub mod codec;
@@ -67,6 +68,7 @@ pub mod rdb;
 mod reader;
 mod recache;
 pub mod standby;
+mod tag;
 pub mod value;
 mod writer;
 

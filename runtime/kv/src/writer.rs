@@ -1,6 +1,7 @@
 //! Appends the fields of a binary layout to a buffer, as [`crate::codec::Reader`] reads them.
 
 use bytes::BytesMut;
+use dkc_base::ids::Namespace;
 
 /// Replaces `bytes::BufMut` on the path of a request. That trait's `put_slice` is not inlined into other
 /// crates, so each of its integers costs two calls.
@@ -43,5 +44,30 @@ impl PutFields for BytesMut {
     #[inline]
     fn put_slice(&mut self, bytes: &[u8]) {
         self.extend_from_slice(bytes);
+    }
+}
+
+#[inline]
+pub(crate) fn put_bytes(bytes: &[u8], out: &mut BytesMut) {
+    // Nothing longer than a frame is ever encoded, and frames are far below 4 GiB.
+    out.put_u32(bytes.len() as u32);
+    out.put_slice(bytes);
+}
+
+#[inline]
+pub(crate) fn put_namespace(namespace: &Namespace, out: &mut BytesMut) {
+    let name = namespace.as_str().as_bytes();
+    out.put_u8(name.len() as u8); // NAME_MAX_BYTES is 48
+    out.put_slice(name);
+}
+
+#[inline]
+pub(crate) fn put_option_u64(number: Option<u64>, out: &mut BytesMut) {
+    match number {
+        None => out.put_u8(0),
+        Some(number) => {
+            out.put_u8(1);
+            out.put_u64(number);
+        }
     }
 }

@@ -41,11 +41,11 @@ use crate::meta::codec::{decode_versioned, encode_versioned};
 use crate::ring::{RingDifference, RingMap};
 
 const REQUEST_HEAD_BYTES: usize = 8 + 4 + 8 + 8 + 8 + 1 + 4;
-const IS_RETRY: u8 = 1;
-const REPLY_IS_BOUNDED: u8 = 2;
+pub(super) const IS_RETRY: u8 = 1;
+pub(super) const REPLY_IS_BOUNDED: u8 = 2;
 const IS_TRACKED: u8 = 4;
 
-mod tag {
+pub(super) mod tag {
     pub const REPLY: u8 = 1;
     pub const REFUSED: u8 = 2;
     pub const NOT_LEADER: u8 = 3;
@@ -178,7 +178,7 @@ impl ReadAny {
 }
 
 /// Appends the bytes that `part` writes, prefixed with their length.
-fn put_part(out: &mut BytesMut, part: impl FnOnce(&mut BytesMut)) {
+pub(super) fn put_part(out: &mut BytesMut, part: impl FnOnce(&mut BytesMut)) {
     let begin = out.len();
     out.put_u32(0);
     part(out);

@@ -18,6 +18,7 @@ use crate::token::{Secret, TokenId};
 
 mod body;
 mod frame;
+pub mod gets;
 pub mod sources;
 #[cfg(test)]
 mod tests;

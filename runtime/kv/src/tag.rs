@@ -1,0 +1,52 @@
+//! The first byte of each encoded command and reply (see [`crate::codec`]).
+
+pub const GET: u8 = 1;
+pub const SCAN: u8 = 2;
+pub const COUNT: u8 = 3;
+pub const READ_OPERATIONS: u8 = 4;
+pub const CHANNELS: u8 = 5;
+pub const EVICTED: u8 = 6;
+pub const EXPIRING: u8 = 7;
+pub const STANDBY_STATE: u8 = 8;
+pub const STORE: u8 = 16;
+pub const DELETE: u8 = 17;
+pub const INCREMENT: u8 = 18;
+pub const TOUCH: u8 = 19;
+pub const GET_AND_TOUCH: u8 = 20;
+pub const FLUSH: u8 = 21;
+pub const ADJUST: u8 = 22;
+pub const OPERATIONS: u8 = 23;
+pub const INVALIDATE: u8 = 24;
+pub const WIN: u8 = 25;
+pub const EFFECTS: u8 = 26;
+pub const NOTIFY: u8 = 27;
+pub const STANDBY: u8 = 28;
+
+pub const SET: u8 = 1;
+pub const ADD: u8 = 2;
+pub const REPLACE: u8 = 3;
+pub const APPEND: u8 = 4;
+pub const PREPEND: u8 = 5;
+pub const CAS: u8 = 6;
+pub const APPEND_IF: u8 = 7;
+pub const PREPEND_IF: u8 = 8;
+pub const SET_AS: u8 = 9;
+pub const ADD_AS: u8 = 10;
+pub const CAS_OR_STALE: u8 = 11;
+
+pub const RECORD: u8 = 1;
+pub const NOT_FOUND: u8 = 2;
+pub const STORED: u8 = 3;
+pub const NOT_STORED: u8 = 4;
+pub const EXISTS: u8 = 5;
+pub const DELETED: u8 = 6;
+pub const TOUCHED: u8 = 7;
+pub const NUMBER: u8 = 8;
+pub const NOT_A_NUMBER: u8 = 9;
+pub const TOO_LARGE: u8 = 10;
+pub const DONE: u8 = 11;
+pub const KEYS: u8 = 12;
+pub const COUNTED: u8 = 13;
+pub const OUT_OF_RANGE: u8 = 14;
+pub const WRONG_TYPE: u8 = 15;
+pub const VALUE: u8 = 16;
