@@ -207,12 +207,17 @@ pub enum AnyMutant {
     StalePrefetchCached,
     /// A leader that reuses its evaluation of a batch does not store the replies in the sessions.
     ReusedEvaluationForgetsReplies,
+    /// A batch of gets reports a key as absent because its row is not in memory.
+    ColdKeyReadAsAbsent,
 }
 
 impl AnyMutant {
     /// The mutants since release 0.2.0 that random seeds must detect. Omit those that have a dedicated test.
-    pub const NEWER: &[AnyMutant] =
-        &[AnyMutant::StalePrefetchCached, AnyMutant::ReusedEvaluationForgetsReplies];
+    pub const NEWER: &[AnyMutant] = &[
+        AnyMutant::StalePrefetchCached,
+        AnyMutant::ReusedEvaluationForgetsReplies,
+        AnyMutant::ColdKeyReadAsAbsent,
+    ];
 
     /// Returns whether the mutant is active, which is never the case in this build.
     #[cfg(not(feature = "mutants"))]

@@ -29,6 +29,15 @@ pub fn used(slot: SlotId) {
     BY_SLOT[usize::from(slot.0)].fetch_add(1, Ordering::Relaxed);
 }
 
+/// Counts one operation on each slot.
+pub fn used_all(slots: &[SlotId]) {
+    // The processor overlaps the cache misses of loads, but not those of atomic additions.
+    std::hint::black_box(
+        slots.iter().fold(0, |all, slot| all ^ BY_SLOT[usize::from(slot.0)].load(Ordering::Relaxed)),
+    );
+    slots.iter().copied().for_each(used);
+}
+
 /// Counts one refused request.
 pub fn refused(reason: &'static str) {
     *REFUSALS.lock().entry(reason).or_default() += 1;

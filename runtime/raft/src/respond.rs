@@ -108,7 +108,7 @@ fn value_bytes(answer: &Answer) -> usize {
     if let Answer::Reply(reply) = answer { reply.value_bytes() } else { 0 }
 }
 
-fn log_send_error(sent: Result<(), NetError>) {
+pub(crate) fn log_send_error(sent: Result<(), NetError>) {
     if let Err(error) = sent {
         tracing::debug!(%error, "reply not sent");
     }

@@ -25,6 +25,7 @@ use crate::engine::View;
 use crate::incarnation::{PREFIX_BYTES, Part};
 use crate::memory::cache::RowCache;
 use crate::memory::hashed_row::HashedRow;
+use crate::memory::layer::TOUCHED_TOGETHER;
 use crate::memory::memtable::{FrozenMemtable, Memtables, PendingSplits};
 use crate::position::Position;
 use crate::row::{APPLIED_ROW, MEMBERSHIP_ROW, SYSTEM_KIND, check_row, decode_applied};
@@ -422,7 +423,30 @@ impl TabletStore {
     /// Loads recently written rows into the processor's cache, which is faster than waiting for each in turn.
     pub fn touch_rows(&self, rows: impl Iterator<Item = Vec<u8>>) {
         let hashes: Vec<u64> = rows.map(|row| HashedRow::new(&row).hash).collect();
-        self.read().memtable.touch(&hashes);
+        let state = self.read();
+        hashes.chunks(TOUCHED_TOGETHER).for_each(|hashes| state.memtable.touch(hashes.iter().copied()));
+    }
+
+    /// Passes the value of each row to `visit`, without a copy. The value is `Some(None)` if the row does not
+    /// exist, and `None` if only the engine knows it. `visit` must not use the store.
+    pub fn visit_in_memory<'r>(
+        &self,
+        rows: impl Iterator<Item = &'r [u8]>,
+        mut visit: impl FnMut(Option<Option<&[u8]>>),
+    ) -> Result<(), StorageError> {
+        let (rows, state): (Vec<_>, _) = (rows.map(HashedRow::new).collect(), self.read());
+        self.live(&state)?.check_readable()?;
+        self.inner.rows_visited.fetch_add(rows.len() as u64, Ordering::Relaxed);
+        for rows in rows.chunks(TOUCHED_TOGETHER) {
+            state.memtable.touch(rows.iter().map(|row| row.hash));
+            for row in rows {
+                match state.memtable.find(*row) {
+                    Some(value) => visit(Some(value.as_deref())),
+                    None => state.cache.visit(*row, &mut visit),
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Reads a row from the memtable or the cache. The inner error means that only the engine knows it.

@@ -61,6 +61,7 @@ mod apply;
 pub mod batch;
 mod budget;
 mod cursors;
+pub mod data_rows;
 mod erased_rows;
 pub mod evaluation;
 pub mod eviction;

@@ -26,7 +26,7 @@
 
 use bytes::{Bytes, BytesMut};
 use dkc_base::ids::Namespace;
-use dkc_cluster::ring::slot_of;
+use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_kv::codec::{BadBytes, PutFields, Reader};
 use dkc_kv::events::KeyEvents;
 use dkc_kv::{Feature, Key, Recache, Record, fingerprint};
@@ -123,14 +123,21 @@ pub fn check_format(reader: &mut Reader<'_>) -> Result<(), BadBytes> {
 
 /// Returns the row key of a record or head. Rows sort by slot, so a range of slots is a range of rows.
 pub fn data_row(key: &Key) -> Vec<u8> {
-    let namespace = key.namespace.as_str().as_bytes();
-    let mut row = Vec::with_capacity(DATA_HEADER_BYTES + 1 + namespace.len() + key.bytes.len());
-    row.push(KIND_DATA);
-    row.extend_from_slice(&slot_of(&key.namespace, &key.bytes).0.to_be_bytes());
-    row.push(namespace.len() as u8); // NAME_MAX_BYTES is 48
-    row.extend_from_slice(namespace);
-    row.extend_from_slice(&key.bytes);
+    let mut row = Vec::with_capacity(data_prefix_bytes(&key.namespace) + key.bytes.len());
+    put_data_row(slot_of(&key.namespace, &key.bytes), &key.namespace, &key.bytes, &mut row);
     row
+}
+
+/// Returns the size of a data row's key without the client's key.
+pub(crate) fn data_prefix_bytes(namespace: &Namespace) -> usize {
+    DATA_HEADER_BYTES + 1 + namespace.as_str().len()
+}
+
+pub(crate) fn put_data_row(slot: SlotId, namespace: &Namespace, key: &[u8], out: &mut Vec<u8>) {
+    let (namespace, [high, low]) = (namespace.as_str().as_bytes(), slot.0.to_be_bytes());
+    out.extend_from_slice(&[KIND_DATA, high, low, namespace.len() as u8]); // NAME_MAX_BYTES is 48
+    out.extend_from_slice(namespace);
+    out.extend_from_slice(key);
 }
 
 /// Returns the namespace and the key of a data row.

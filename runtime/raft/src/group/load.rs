@@ -16,6 +16,12 @@ impl OperationCounts {
         half.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Counts several operations in each half.
+    pub fn add(&self, lower: usize, upper: usize) {
+        self.lower.fetch_add(lower as u64, Ordering::Relaxed);
+        self.upper.fetch_add(upper as u64, Ordering::Relaxed);
+    }
+
     /// Returns the counts for the lower and the upper half of the slots.
     pub fn by_half(&self) -> (u64, u64) {
         (self.lower.load(Ordering::Relaxed), self.upper.load(Ordering::Relaxed))

@@ -124,6 +124,15 @@ fn a_multi_get_stays_within_its_allocations() {
 }
 
 #[test]
+fn plain_gets_allocate_nothing_for_each_key() {
+    let mut rows = dkc_tablet::data_rows::DataRows::new("{app}".parse().unwrap());
+    keys().for_each(|key| rows.push(slot_of(&key.namespace, &key.bytes), &key.bytes));
+    assert_allocations(3, |machine| {
+        assert!(machine.get_from_memory(&rows, 0).unwrap().of_keys(&(0..REQUESTS)).is_some())
+    });
+}
+
+#[test]
 fn a_batch_of_script_calls_stays_within_its_allocations() {
     let leader = LuaLeader(Interpreter::new().unwrap());
     let batch = batch_of(|Key { namespace, bytes: key }| {

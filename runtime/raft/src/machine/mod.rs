@@ -13,6 +13,7 @@ mod allocation_tests;
 mod applier;
 pub(crate) mod checksum;
 mod feed;
+pub(crate) mod gets;
 pub(crate) mod marker;
 mod prefetch;
 mod read_snapshot;

@@ -25,6 +25,7 @@
 mod cold;
 pub mod consistent_snapshot;
 mod follower;
+pub mod gets;
 mod large;
 mod leader_query;
 
@@ -194,11 +195,7 @@ impl Group {
         let routed = reads.iter().map(QueuedRead::read_and_epoch);
         let ReadState { replies, applied, last_slot, is_overdue, mode } =
             self.machine.read_aside(routed, bytes_max, now_ms).await;
-        let leading_term = if mutant::is_active(Mutant::ReadWithoutLease) {
-            applied.map_or(0, |applied| applied.leader_id.term)
-        } else {
-            self.check_leadership().await?
-        };
+        let leading_term = self.leading_term(applied).await?;
         match applied {
             _ if self.is_splitting(last_slot, reads) => Err(ReadRefusal::NotReady),
             _ if is_overdue => {
@@ -223,6 +220,14 @@ impl Group {
             // This leader was just elected and has not applied the first entry of its term.
             _ => Err(ReadRefusal::NotReady),
         }
+    }
+
+    /// Confirms the leadership after a read of the state at `applied`, and returns the term.
+    async fn leading_term(&self, applied: Option<LogId>) -> Result<u64, ReadRefusal> {
+        if mutant::is_active(Mutant::ReadWithoutLease) {
+            return Ok(applied.map_or(0, |applied| applied.leader_id.term));
+        }
+        self.check_leadership().await
     }
 
     /// Returns whether these reads may have missed a committed split, after which the child may already have

@@ -7,6 +7,7 @@
 mod admission;
 mod connections;
 mod enrolment;
+mod gets;
 mod member_sources;
 mod own_program;
 mod queued_frames;
@@ -36,6 +37,7 @@ use dkc_raft::inbound::{messages, snapshots};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use gets::GetCollector;
 pub use member_sources::learn_member_sources;
 pub use own_program::OwnProgram;
 use queued_frames::QueuedFrames;
@@ -170,8 +172,10 @@ fn dispatch_frames(
     work: &mut FuturesUnordered<Work>,
 ) {
     let mut reads = Reads::new();
+    let mut gets = GetCollector::new(&port.ring, &port.replicas, connection);
     for frame in batch {
         match frame.kind {
+            Kind::Request | Kind::Reads if gets.take(&frame).is_some() => {}
             Kind::Request => port.requests.take(frame, connection, &mut reads),
             Kind::Reads if connection.sender.wire_version() >= wire::WIRE_VERSION_READS => {
                 port.requests.take_reads(frame, connection, &mut reads);
@@ -226,6 +230,10 @@ fn dispatch_frames(
             }
             kind => tracing::debug!(?kind, "unexpected frame ignored"),
         }
+    }
+    for (group, batch) in gets.into_batches() {
+        port.requests.count_reads(batch.rows.count());
+        poll_or_queue(work, async move { group.read_gets(batch).await });
     }
     for (group, mut reads) in reads.into_values() {
         if let Some(answer) = group.answer_while_stopped() {

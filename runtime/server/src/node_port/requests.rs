@@ -98,7 +98,7 @@ fn track_read_keys(group: &Group, connection: &Connection, commands: &[Command])
 }
 
 /// Returns the deadline of a request, which is the sender's `timeout_ms` from now, but at most `TIMEOUT_MAX`.
-fn request_deadline(timeout_ms: u32) -> Instant {
+pub(super) fn request_deadline(timeout_ms: u32) -> Instant {
     Instant::now() + Duration::from_millis(u64::from(timeout_ms)).min(TIMEOUT_MAX)
 }
 
@@ -115,6 +115,10 @@ impl Requests {
     /// Returns the number of reads accepted since this process started.
     pub fn reads(&self) -> u64 {
         self.reads.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn count_reads(&self, count: usize) {
+        self.reads.fetch_add(count as u64, Ordering::Relaxed);
     }
 
     /// Returns the number of writes accepted since this process started.
@@ -164,7 +168,7 @@ impl Requests {
         if are_tracked {
             track_read_keys(&group, connection, &commands);
         }
-        self.reads.fetch_add(commands.len() as u64, Ordering::Relaxed);
+        self.count_reads(commands.len());
         let until = request_deadline(timeout_ms);
         let responds = ReplySender::together(sender, frame.id, id, commands.len());
         let taken = commands.into_iter().zip(responds).filter_map(|(command, respond)| match command {
@@ -259,7 +263,7 @@ impl Requests {
             respond.send(Answer::Refused("only reads may go to any replica".into()));
             return None;
         };
-        self.reads.fetch_add(1, Ordering::Relaxed);
+        self.count_reads(1);
         let Request { epoch, reply_is_bounded, .. } = request;
         let read = QueuedRead { read, epoch, reply_is_bounded, until, respond };
         Some((group, read, Duration::from_millis(u64::from(staleness_max_ms))))
@@ -292,7 +296,7 @@ impl Requests {
         let until = request_deadline(request.timeout_ms);
         match request.command {
             Command::Read(read) => {
-                self.reads.fetch_add(1, Ordering::Relaxed);
+                self.count_reads(1);
                 reads.entry(id).or_insert_with(|| (group, Vec::new())).1.push(QueuedRead {
                     read,
                     epoch: request.epoch,

@@ -84,8 +84,13 @@ impl RowCache {
 
     /// Returns the cached value. `Some(None)` means that the row is known not to exist.
     pub fn get(&self, row: HashedRow<'_>) -> Option<Option<Bytes>> {
+        self.visit(row, |found| Some(found?.map(Bytes::copy_from_slice)))
+    }
+
+    /// Like [`Self::get`], but lends the value while its shard is locked.
+    pub fn visit<T>(&self, row: HashedRow<'_>, visit: impl FnOnce(Option<Option<&[u8]>>) -> T) -> T {
         let (mut shard, key) = self.shard_and_key(row);
-        shard.get(key)
+        visit(shard.get(key))
     }
 
     /// Caches a copy of the newest value of a row.

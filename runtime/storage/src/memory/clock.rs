@@ -13,7 +13,7 @@
 
 use std::collections::VecDeque;
 
-use bytes::{Buf, Bytes};
+use bytes::Buf;
 use hashbrown::HashTable;
 
 use super::hashed_row::widen_hash;
@@ -140,11 +140,11 @@ impl ClockTable {
         ClockTable { index: HashTable::new(), segments, live_bytes: 0 }
     }
 
-    /// Returns a copy of the cached value. `Some(None)` means that the row is known not to exist.
-    pub fn get(&mut self, key: CacheKey<'_>) -> Option<Option<Bytes>> {
+    /// Returns the cached value. `Some(None)` means that the row is known not to exist.
+    pub fn get(&mut self, key: CacheKey<'_>) -> Option<Option<&[u8]>> {
         let entry = self.index.find_mut(widen_hash(key.hash), |entry| self.segments.has_key(entry, key))?;
         entry.credits = CREDITS_MAX.min(entry.credits + 1);
-        Some(self.segments.record(entry).value.map(Bytes::copy_from_slice))
+        Some(self.segments.record(entry).value)
     }
 
     /// Stores a row, which must be smaller than 64 KiB, and evicts others to stay within `bytes_max`.
@@ -230,7 +230,7 @@ mod tests {
                 let (owner, row) = (random.u64(..2), [random.u8(..)]);
                 let key = CacheKey { hash: u32::from(row[0] / 2) * 0x0101_0101, owner, row: &row };
                 if let Some(value) = table.get(key) {
-                    assert_eq!(Some(&value), model.get(&(owner, row)), "seed {seed}");
+                    assert_eq!(Some(&value.map(<[u8]>::to_vec)), model.get(&(owner, row)), "seed {seed}");
                     hits += 1;
                 }
                 if random.u8(..4) == 0 {
@@ -238,7 +238,7 @@ mod tests {
                     model.remove(&(owner, row));
                 } else if random.bool() {
                     let bytes = random.usize(..16 << 10) >> random.u8(..15);
-                    let value = (random.u8(..5) > 0).then(|| Bytes::from(vec![random.u8(..); bytes]));
+                    let value = (random.u8(..5) > 0).then(|| vec![random.u8(..); bytes]);
                     let bytes_max = bytes_min * random.usize(1..4);
                     table.insert(key, value.as_deref(), bytes_max);
                     model.insert((owner, row), value);

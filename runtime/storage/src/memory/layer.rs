@@ -7,6 +7,7 @@
 use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, btree_map};
+use std::hint::black_box;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -14,6 +15,9 @@ use bytes::Bytes;
 use hashbrown::HashTable;
 
 use super::hashed_row::{HashedRow, widen_hash};
+
+/// The number of rows that [`Layer::touch`] loads. A processor overlaps about this many cache misses.
+pub const TOUCHED_TOGETHER: usize = 32;
 
 /// Rows with their values. A value of `None` is a tombstone.
 #[derive(Debug, Default)]
@@ -71,17 +75,30 @@ impl Layer {
         self.by_hash.find(widen_hash(hash), is_row).map(|(_, index)| *index)
     }
 
-    /// Loads the rows with these hashes into the processor's cache. A single lookup waits for memory five
-    /// times in turn. Each of these loops has independent loads, which the processor overlaps.
-    pub fn touch(&self, hashes: &[u64]) {
-        let find = |hash: u32| self.by_hash.iter_hash(widen_hash(hash)).next();
-        let buckets: Vec<_> = hashes.iter().filter_map(|hash| find(*hash as u32)).collect();
-        let entries: Vec<_> = buckets.into_iter().map(|(_, index)| &self.entries[*index as usize]).collect();
-        let parts: Vec<_> = entries
-            .iter()
-            .map(|entry| [entry.row.first(), entry.value.as_ref().and_then(|value| value.first())])
-            .collect();
-        std::hint::black_box(parts.iter().flatten().flatten().fold(0, |all, byte| all ^ **byte));
+    /// Loads the rows with the first `TOUCHED_TOGETHER` hashes into the processor's cache. A single lookup
+    /// waits for memory five times in turn. Each of these loops has independent loads, which overlap.
+    pub fn touch(&self, hashes: impl Iterator<Item = u64>) {
+        let mut buckets = [None; TOUCHED_TOGETHER];
+        for (bucket, hash) in buckets.iter_mut().zip(hashes) {
+            *bucket = self.by_hash.iter_hash(widen_hash(hash as u32)).next();
+        }
+        let entries = black_box(black_box(buckets).map(|bucket| Some(&self.entries[bucket?.1 as usize])));
+        black_box(
+            entries
+                .iter()
+                .flatten()
+                .fold(0, |all, entry| all ^ entry.row.len() ^ usize::from(entry.value.is_some())),
+        );
+        let mut all = 0;
+        for entry in entries.into_iter().flatten() {
+            let value = entry.value.as_deref().unwrap_or_default();
+            for byte in
+                [entry.row.first(), entry.row.last(), value.first(), value.get(value.len() / 2), value.last()]
+            {
+                all ^= byte.unwrap_or(&0);
+            }
+        }
+        black_box(all);
     }
 
     /// Writes a row, or removes it with `None`. If the layer does not have the row, it calls `is_new`, which

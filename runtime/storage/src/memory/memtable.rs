@@ -114,13 +114,17 @@ impl Memtables {
     /// Looks up a row. Returns `Some(None)` if it was removed, and `None` if the caller must ask the row
     /// cache or the engine.
     pub fn get(&self, row: HashedRow<'_>) -> Option<Option<Bytes>> {
+        self.find(row).cloned()
+    }
+
+    /// Like [`Self::get`], but borrows the value.
+    pub fn find(&self, row: HashedRow<'_>) -> Option<&Option<Bytes>> {
         let older = self.sealed.iter().chain(self.frozen.iter().flat_map(|frozen| &frozen.layers));
-        let found = self.growing.get(row).or_else(|| older.into_iter().find_map(|layer| layer.get(row)));
-        found.cloned()
+        self.growing.get(row).or_else(|| older.into_iter().find_map(|layer| layer.get(row)))
     }
 
     /// See [`Layer::touch`].
-    pub fn touch(&self, hashes: &[u64]) {
+    pub fn touch(&self, hashes: impl Iterator<Item = u64>) {
         self.growing.touch(hashes);
     }
 
