@@ -50,6 +50,16 @@ impl AccessTable {
         }
     }
 
+    /// Records that gets have found these keys.
+    pub fn note_hits<'k>(&self, keys: impl Iterator<Item = &'k [u8]>, now_ms: u64) {
+        let buckets: Vec<_> = keys.map(|key| self.place(key)).collect();
+        // The processor overlaps the cache misses of loads, but not those of stores.
+        std::hint::black_box(
+            buckets.iter().fold(0, |all, bucket| all ^ bucket.value.load(Ordering::Relaxed)),
+        );
+        buckets.iter().for_each(|bucket| bucket.set(now_ms));
+    }
+
     /// Like [`AccessTable::note`], but for a meta command. Returns the previous access state, which
     /// [`crate::write_meta`] needs.
     pub fn note_meta(&self, meta: &Meta, key: &[u8], reply: &Reply, now_ms: u64) -> Usage {

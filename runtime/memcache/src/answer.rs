@@ -1,8 +1,9 @@
 //! Encodes the replies of the text protocol. Each function appends to a connection's output buffer.
 
 use bytes::BytesMut;
+use dkc_kv::borrowed::RecordRef;
 use dkc_kv::codec::PutFields;
-use dkc_kv::{Record, Reply, number};
+use dkc_kv::{Record, Reply};
 
 /// The maximum length of an error message. Longer messages are truncated.
 pub(super) const ERROR_TEXT_MAX_BYTES: usize = 400;
@@ -15,6 +16,17 @@ pub const WRONG_TYPE: &[u8] = b"SERVER_ERROR the key holds a list, hash, set or 
 /// Appends the `VALUE` line, with the cas unique if `with_version` is set. The caller must append the value
 /// and CRLF.
 pub fn write_value_head(out: &mut BytesMut, key: &[u8], record: &Record, with_version: bool) {
+    write_value_line(out, key, record.into(), with_version);
+}
+
+/// Appends the `VALUE` line, the value and CRLF.
+pub fn write_value_block(out: &mut BytesMut, key: &[u8], record: RecordRef<'_>, with_version: bool) {
+    write_value_line(out, key, record, with_version);
+    out.put_slice(record.value);
+    out.put_slice(b"\r\n");
+}
+
+fn write_value_line(out: &mut BytesMut, key: &[u8], record: RecordRef<'_>, with_version: bool) {
     out.reserve(key.len() + 64);
     out.put_slice(b"VALUE ");
     out.put_slice(key);
@@ -92,6 +104,8 @@ pub fn write_prefix(out: &mut BytesMut, prefix: &[u8], [gets, hits, sets, delete
 }
 
 pub(super) fn put_decimal(out: &mut BytesMut, value: u64) {
-    let (digits, start) = number::decimal(value);
-    out.put_slice(&digits[start..]);
+    if value >= 10 {
+        put_decimal(out, value / 10);
+    }
+    out.put_u8(b'0' + (value % 10) as u8);
 }

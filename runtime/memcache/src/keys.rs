@@ -29,6 +29,16 @@ impl Keys {
         Some(Keys { namespace: namespace.clone(), words })
     }
 
+    /// Returns the namespace of all keys.
+    pub fn namespace(&self) -> &Namespace {
+        &self.namespace
+    }
+
+    /// Returns the remaining keys without consuming them.
+    pub fn names(&self) -> impl Iterator<Item = &[u8]> {
+        self.words.split(|byte| *byte == b' ').filter(|name| !name.is_empty())
+    }
+
     /// Returns the key if there is exactly one, and otherwise the unchanged iterator.
     pub fn single(mut self) -> Result<Key, Keys> {
         let is_single = next_word(&self.words, 0)

@@ -72,7 +72,7 @@ pub mod testing;
 pub use access_table::{AccessTable, Usage};
 pub use answer::{
     WRONG_TYPE, write_end, write_prefix, write_reply, write_server_error, write_stat, write_unknown,
-    write_value_head, write_version,
+    write_value_block, write_value_head, write_version,
 };
 use bytes::Bytes;
 use dkc_kv::{Command, Expiry, Key, Write};

@@ -54,6 +54,7 @@ mod cached_reads;
 mod in_flight;
 mod late_reply;
 mod latency;
+mod multi_get;
 mod nearest_replica;
 mod partner;
 mod placement;
@@ -96,6 +97,7 @@ use dkc_net::{Alpn, Peers, PushReceiver, Target, Tls};
 use dkc_platform::task;
 use dkc_platform::worker::Workers;
 use in_flight::InFlightCommand;
+pub use multi_get::MultiGetAnswers;
 use parking_lot::{Mutex, RwLock};
 pub use placement::Placement;
 use relay::RelayCounts;
@@ -332,9 +334,19 @@ impl Router {
         calls: Vec<Call>,
         admit: Option<Arc<dyn AdmitValue>>,
     ) -> impl Future<Output = Vec<Result<Reply, RouteError>>> + use<> {
+        self.execute_since(Instant::now(), calls, admit)
+    }
+
+    /// Like [`Router::execute_admitted`], with a deadline that counts from `started`.
+    pub fn execute_since(
+        &self,
+        started: Instant,
+        calls: Vec<Call>,
+        admit: Option<Arc<dyn AdmitValue>>,
+    ) -> impl Future<Output = Vec<Result<Reply, RouteError>>> + use<> {
         let batch = ReplyBatch::new(calls.len(), admit);
         self.shared.operations.fetch_add(calls.len() as u64, Ordering::Relaxed);
-        let (started, successor) = (Instant::now(), self.shared.successor());
+        let successor = self.shared.successor();
         let shared = successor.as_ref().unwrap_or(&self.shared);
         let send_alone = |(index, call)| InFlightCommand::begin(shared, call, started, batch.clone(), index);
         if read_batch::may_share(&calls) {

@@ -113,7 +113,8 @@ impl ReadsInFlight {
             (route.place.epoch, timeout.max(Duration::from_millis(1)).as_millis() as u32);
         let group = route.place.tablet.group();
         let are_tracked = self.calls.iter().any(|(_, call)| call.is_tracked);
-        client.submit_held(Kind::Reads, group, self.started + timeout, Box::new(self), |held, out| {
+        let until = self.deadline.min(Instant::now() + timeout);
+        client.submit_held(Kind::Reads, group, until, Box::new(self), |held, out| {
             let commands = held.calls.iter().map(|(_, call)| &call.command);
             Reads::encode(epoch, timeout_ms, are_tracked, commands, out);
         });

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use dkc_base::ids::{NodeId, RingVersion, TabletId};
-use dkc_cluster::ring::{RingMap, TabletPlace, slot_of};
+use dkc_cluster::ring::{RingMap, SlotId, TabletPlace, slot_of};
 use dkc_kv::Key;
 use dkc_net::{Link, Peers, is_large};
 
@@ -65,7 +65,10 @@ impl View {
 
     /// Returns the index of the key's tablet in `ring.tablets`.
     pub fn place_of_key(&self, key: &Key) -> usize {
-        let slot = slot_of(&key.namespace, &key.bytes);
+        self.place_of_slot(slot_of(&key.namespace, &key.bytes))
+    }
+
+    pub fn place_of_slot(&self, slot: SlotId) -> usize {
         self.ring.tablets.partition_point(|place| place.first_slot <= slot).saturating_sub(1)
     }
 

@@ -10,7 +10,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::AsyncWrite;
 
 /// Values of at least this size are not copied.
-const SHARED_MIN_BYTES: usize = 16 * 1024;
+pub(crate) const SHARED_MIN_BYTES: usize = 16 * 1024;
 /// An output buffer with a larger capacity is freed once it is empty, so that an idle connection holds little
 /// memory.
 const KEEP_MAX_BYTES: usize = 16 * 1024;

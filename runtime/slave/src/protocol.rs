@@ -11,6 +11,7 @@ use std::time::Instant;
 
 use bytes::BytesMut;
 use dkc_base::ids::Namespace;
+use dkc_kv::borrowed::RecordRef;
 use dkc_kv::{Command, Reply, Write};
 use dkc_platform::worker::Workers;
 /// The outcome of one command.
@@ -136,6 +137,18 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     /// [`Flow::Stop`] means that the reply is complete, so the request's remaining commands are dropped.
     fn answer(&mut self, answer: &Self::Answer, part: Part<'_>, output: &mut Output) -> Flow;
 
+    /// Returns the next keys of a request that only gets several keys, but at most `keys_max` of them.
+    fn multi_get(request: &Request<Self>, keys_max: usize) -> Option<MultiGet<'_>>;
+
+    /// Like [`Self::answer`], for the keys from [`Self::multi_get`]. A key that does not exist has no record.
+    fn answer_multi_get(
+        &mut self,
+        answer: &Self::Answer,
+        gets: &MultiGet<'_>,
+        records: &[Option<RecordRef<'_>>],
+        output: &mut Output,
+    );
+
     /// Executes a request outside any batch and appends its reply. It may block, as `BLPOP` does. It reserves
     /// the memory for a large reply in `share`, and the connection releases that after sending the reply.
     fn execute_alone(
@@ -249,6 +262,14 @@ impl<M: Iterator<Item = Command>> Iterator for Commands<M> {
             _ => None,
         }
     }
+}
+
+/// Some or all keys of a multi-get, but at least one.
+pub(crate) struct MultiGet<'a> {
+    pub namespace: &'a Namespace,
+    pub keys: Vec<&'a [u8]>,
+    /// No further keys of this request follow.
+    pub is_last: bool,
 }
 
 /// The outcomes of some or all commands of one request, in order.

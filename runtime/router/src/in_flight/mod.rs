@@ -306,7 +306,7 @@ impl InFlightCommand {
 
     /// Returns when this attempt times out. Also sets the time after which the server must not start it.
     fn attempt_until(&mut self) -> Instant {
-        let now = if self.state.is_none() { self.started } else { Instant::now() };
+        let now = Instant::now();
         let until = self.deadline.min(now + ATTEMPT_MIN.saturating_mul(1 << self.timeouts.min(10)));
         self.start_by = if self.has_queued_too_long { self.deadline } else { until };
         self.request.timeout_ms = self.start_by.saturating_duration_since(now).as_millis().max(1) as u32;

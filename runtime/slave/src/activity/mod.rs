@@ -17,7 +17,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 pub(crate) use command_times::{CommandTime, CommandTimes};
-use dkc_base::ids::SlaveId;
+use dkc_base::ids::{Namespace, SlaveId};
 use dkc_base::text::in_one_line;
 use dkc_cluster::control::{Activity, SlowCommand};
 use dkc_kv::Key;
@@ -26,8 +26,6 @@ pub(crate) use meter::{ClientTotals, Meter};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use recent::RecentLoad;
 pub(crate) use slow_log::{SLOW_LOG_MAX, SlowEntry, SlowLog};
-
-use crate::command_target::CommandTarget;
 
 /// Longer keys and client names are truncated in reports.
 const TEXT_MAX_BYTES: usize = 200;
@@ -46,9 +44,13 @@ struct State {
     recent: RecentLoad,
 }
 
+/// A key and its namespace.
+type KeyRef<'a> = (&'a Namespace, &'a [u8]);
+
 /// The commands of an answered batch.
 pub(crate) struct AnsweredBatch<'a> {
-    pub targets: &'a [CommandTarget],
+    /// Returns the key of the command at a position.
+    pub key_at: &'a dyn Fn(usize) -> Option<KeyRef<'a>>,
     /// For each command, the bytes that it has written plus the bytes of the value that it has returned.
     pub sizes: &'a [usize],
     pub started: Instant,
@@ -64,8 +66,8 @@ fn shorten(text: &[u8]) -> Bytes {
     }
 }
 
-fn shortened_key(key: &Key) -> Key {
-    Key { namespace: key.namespace.clone(), bytes: shorten(&key.bytes) }
+fn shortened_key((namespace, key): KeyRef<'_>) -> Key {
+    Key { namespace: namespace.clone(), bytes: shorten(key) }
 }
 
 impl PairActivity {
@@ -103,7 +105,7 @@ impl PairActivity {
             let (first, mut bytes) = (positions.start, 0);
             for place in positions {
                 bytes += batch.sizes[place];
-                if is_counted && let Some(key) = &batch.targets[place].key {
+                if is_counted && let Some(key) = (batch.key_at)(place) {
                     state.recent.record_key(key, batch.sizes[place]);
                 }
             }
@@ -115,7 +117,7 @@ impl PairActivity {
         state.times.record(run_name, elapsed_us, run_length);
         state.recent.record_client(meter, command_count, all_bytes);
         if let Some((_, name, first)) = heaviest {
-            state.slow.record(meter, elapsed_us, name, batch.targets[first].key.as_ref(), request_count);
+            state.slow.record(meter, elapsed_us, name, (batch.key_at)(first), request_count);
         }
     }
 

@@ -9,7 +9,7 @@ use dkc_kv::Key;
 
 use super::meter::ClientLabel;
 use super::top_list::{Row, TopList};
-use super::{Meter, shortened_key};
+use super::{KeyRef, Meter, shortened_key};
 
 /// Requests are counted in periods of this length. Reports cover the current period and the previous one.
 const PERIOD: Duration = Duration::from_secs(10);
@@ -104,9 +104,10 @@ impl RecentLoad {
         (self.requests, self.skip, self.gap) = (0, 0, 1);
     }
 
-    pub fn record_key(&mut self, key: &Key, bytes: usize) {
+    pub fn record_key(&mut self, key: KeyRef<'_>, bytes: usize) {
+        let fingerprint = || dkc_kv::fingerprint(key.0.as_str(), key.1);
         if bytes >= BIG_MIN_BYTES {
-            let row = self.big.row(key.fingerprint(), || KeySize { key: shortened_key(key), bytes: 0 });
+            let row = self.big.row(fingerprint(), || KeySize { key: shortened_key(key), bytes: 0 });
             row.bytes = row.bytes.max(bytes as u64);
         }
         self.requests += 1;
@@ -114,11 +115,8 @@ impl RecentLoad {
             self.skip -= 1;
             return;
         }
-        let row = self.hot.row(key.fingerprint(), || KeyRequests {
-            key: shortened_key(key),
-            samples: 0,
-            requests: 0,
-        });
+        let row =
+            self.hot.row(fingerprint(), || KeyRequests { key: shortened_key(key), samples: 0, requests: 0 });
         row.samples += 1;
         row.requests += self.gap;
         // The gaps are random, so that a client that cycles through its keys is sampled evenly.
@@ -186,13 +184,17 @@ mod tests {
         Key { namespace: Default::default(), bytes: name.into().into() }
     }
 
+    fn record(load: &mut RecentLoad, key: &Key, bytes: usize) {
+        load.record_key((&key.namespace, &key.bytes), bytes);
+    }
+
     #[test]
     fn a_key_with_a_fiftieth_of_a_million_requests_is_found_with_its_rate() {
         let (mut load, started) = (RecentLoad::default(), Instant::now());
         load.advance(started);
         for number in 0..1_000_000 {
             // The hot key comes at a fixed interval, which a fixed gap between samples could miss.
-            load.record_key(&key(if number % 50 == 7 { "hot".into() } else { number.to_string() }), 10);
+            record(&mut load, &key(if number % 50 == 7 { "hot".into() } else { number.to_string() }), 10);
         }
         let report = load.report(SlaveId(0), started + Duration::from_secs(5));
         let [HotKey { key, requests_per_s, .. }] = &report.hot_keys[..] else { panic!("{report:?}") };
@@ -203,8 +205,8 @@ mod tests {
     fn a_key_is_reported_escaped_and_truncated_for_two_periods() {
         let (mut load, started) = (RecentLoad::default(), Instant::now());
         load.advance(started);
-        load.record_key(&key(format!("\u{1b}[2J\n{}", "k".repeat(60_000))), BIG_MIN_BYTES);
-        load.record_key(&key("small"), BIG_MIN_BYTES - 1);
+        record(&mut load, &key(format!("\u{1b}[2J\n{}", "k".repeat(60_000))), BIG_MIN_BYTES);
+        record(&mut load, &key("small"), BIG_MIN_BYTES - 1);
         let mut big_keys_after = |time: Duration| {
             load.advance(started + time);
             load.report(SlaveId(0), started + time)

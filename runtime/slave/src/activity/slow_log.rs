@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
-use dkc_kv::Key;
 use dkc_platform::clock;
 
 use super::meter::ClientLabel;
@@ -69,7 +68,7 @@ impl SlowLog {
         meter: &Meter,
         duration_us: u64,
         name: &'static str,
-        key: Option<&Key>,
+        key: Option<super::KeyRef<'_>>,
         pipelined: usize,
     ) {
         if self.spike_threshold_ms > 0 && duration_us / 1000 >= self.spike_threshold_ms {
@@ -81,8 +80,8 @@ impl SlowLog {
                 at_ms: clock::now_ms(),
                 duration_us,
                 name,
-                key: key.map(|key| shorten(&key.bytes)),
-                namespace: key.map_or(&meter.namespace, |key| &key.namespace).clone(),
+                key: key.map(|(_, key)| shorten(key)),
+                namespace: key.map_or(&meter.namespace, |(namespace, _)| namespace).clone(),
                 pipelined,
                 client: meter.client.clone(),
             });

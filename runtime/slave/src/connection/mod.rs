@@ -9,6 +9,7 @@ mod backlog;
 mod fallback;
 mod lanes;
 pub(super) mod large_replies;
+mod multi_get;
 mod probes;
 mod read_ahead;
 mod recache;
@@ -75,6 +76,7 @@ pub(super) async fn serve<P: Protocol>(
         has_filled_input: false,
         output: Output::default(),
         held: None,
+        failed_multi_get: None,
         window: Window::default(),
         skipped: None,
     };
@@ -122,6 +124,8 @@ pub(super) struct Connection<'a, P: Protocol> {
     /// A parsed request, or its remaining commands, that could not join the current batch and starts the next
     /// one.
     held: Option<Request<P>>,
+    /// The start of the held multi-get's deadline, if its direct attempt has failed (see `multi_get.rs`).
+    failed_multi_get: Option<tokio::time::Instant>,
     window: Window,
     /// The number of errors that the client must still receive for skipped requests. Set once the pipeline
     /// was too long to buffer (see `sending.rs`).
@@ -135,6 +139,8 @@ enum Next<P: Protocol> {
     /// Start the next batch without reading.
     Continue,
     Alone(P::Alone),
+    /// Answer the held multi-get. The batch is empty.
+    MultiGet,
     Close,
 }
 
@@ -161,17 +167,20 @@ impl<P: Protocol> Connection<'_, P> {
         {
             next = Next::Alone(request);
         }
-        if batch.has_lanes() {
+        if let Next::MultiGet = next {
+            self.get_directly().await;
+        } else if batch.has_lanes() {
             Box::pin(self.check_and_carry_out(batch)).await;
         } else {
             self.carry_out(batch).await;
+            self.failed_multi_get = None;
         }
         // Send the replies even if a request runs alone next, because it may block for a long time.
         self.write().await;
         match next {
             Next::Read(_) if self.skipped.is_some() => Ok(false),
             Next::Read(bytes_min) => self.read(bytes_min).await,
-            Next::Continue => Ok(true),
+            Next::Continue | Next::MultiGet => Ok(true),
             Next::Alone(request) => Ok(self.run_alone(request).await),
             Next::Close => Ok(false),
         }
@@ -226,6 +235,10 @@ impl<P: Protocol> Connection<'_, P> {
             if self.socket.is_broken() && only_reads(&request) {
                 continue;
             }
+            if batch.answers().is_empty() && self.may_get_directly(&request) {
+                self.held = Some(request);
+                return Next::MultiGet;
+            }
             // If the pair mirrors writes, the upstream receives the writes of a batch in any order. Commands
             // that depend on each other must then be in separate batches.
             let is_mirrored = self.service.upstream.as_ref().is_some_and(|upstream| upstream.copies_writes());
@@ -261,8 +274,10 @@ impl<P: Protocol> Connection<'_, P> {
         self.note(WaitReason::NotWaiting);
         let (plan, calls) = (batch.take_plan(), batch.take_calls());
         let has_plan = plan.is_some();
-        let (started, mut sizes): (_, Vec<usize>) =
-            (Instant::now(), calls.iter().map(request_bytes).collect());
+        let (started, mut sizes): (_, Vec<usize>) = (
+            self.failed_multi_get.map_or_else(Instant::now, Into::into),
+            calls.iter().map(request_bytes).collect(),
+        );
         let mut outcomes = if calls.is_empty() {
             Vec::new()
         } else {
@@ -288,7 +303,8 @@ impl<P: Protocol> Connection<'_, P> {
         } else {
             large_replies::answer(self, &batch, outcomes).await
         };
-        let answered = AnsweredBatch { targets: batch.targets(), sizes: &sizes, started };
+        let key_at = |at: usize| batch.targets()[at].key.as_ref().map(|key| (&key.namespace, &key.bytes[..]));
+        let answered = AnsweredBatch { key_at: &key_at, sizes: &sizes, started };
         let mut requests = batch.answers().iter().map(|pending| (pending.name, pending.positions.clone()));
         self.service.activity.record_batch(self.protocol.meter(), answered, &mut requests);
         if flow == Flow::Stop {
@@ -361,7 +377,13 @@ impl<P: Protocol> Connection<'_, P> {
             return router.execute_admitted(calls, Some(ValueReservation::new(share.clone(), bytes))).await;
         }
         let admit: Arc<dyn AdmitValue> = share.clone();
-        router.execute_admitted(calls, Some(admit)).await
+        router
+            .execute_since(
+                self.failed_multi_get.unwrap_or_else(tokio::time::Instant::now),
+                calls,
+                Some(admit),
+            )
+            .await
     }
 
     /// Appends the replies. Returns `Stop` if the batch's last request has commands left for the next batch,

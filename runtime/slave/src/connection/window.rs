@@ -11,6 +11,7 @@ use dkc_cluster::wire::REPLY_BOUNDED_MAX_BYTES;
 use dkc_router::{Call, RouteError};
 
 use crate::batch::BATCH_MAX;
+use crate::output::SHARED_MIN_BYTES;
 use crate::protocol::Outcome;
 
 /// The target for the total size of the values that one connection requests at a time. A larger value is
@@ -47,7 +48,16 @@ impl Window {
 
     /// Updates the estimate. A large value raises it at once, and later batches without one let it decay.
     pub fn learn(&mut self, outcomes: &[Outcome]) {
-        let largest = outcomes.iter().map(value_bytes).max().unwrap_or(0);
+        self.learn_size(outcomes.iter().map(value_bytes).max().unwrap_or(0));
+    }
+
+    /// Returns whether recent values were so small that the output would have copied them anyway.
+    pub fn has_seen_only_small_values(&self) -> bool {
+        self.seen_bytes < SHARED_MIN_BYTES
+    }
+
+    /// Like [`Self::learn`], with the size of the batch's largest value.
+    pub fn learn_size(&mut self, largest: usize) {
         self.value_bytes = largest.max(self.value_bytes / 2);
         self.seen_bytes = largest.max(self.seen_bytes / 2);
     }

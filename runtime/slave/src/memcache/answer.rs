@@ -1,9 +1,10 @@
 //! Writes outcomes as memcached's replies.
 
 use dkc_kv::Reply;
+use dkc_kv::borrowed::RecordRef;
 use dkc_memcache::{
     Meta, Verb, WRONG_TYPE, write_end, write_meta, write_reply, write_server_error, write_unknown,
-    write_value_head, write_version,
+    write_value_block, write_value_head, write_version,
 };
 use dkc_platform::clock;
 use dkc_router::RouteError;
@@ -11,7 +12,7 @@ use dkc_router::RouteError;
 use super::statistics::WriteKind;
 use super::{Answer, Memcache, VERSION, binary, is_over_quota};
 use crate::output::Output;
-use crate::protocol::{Flow, Part, Service};
+use crate::protocol::{Flow, MultiGet, Part, Service};
 use crate::statistics::{Traffic, add};
 
 /// memcached's reply when it has no buffer for a value.
@@ -128,6 +129,24 @@ fn answer_get(
         write_end(output.buffer());
     }
     Flow::Continue
+}
+
+/// Like `answer_get`, for keys that have all been read.
+pub(super) fn answer_multi_get(
+    service: &Service<Memcache>,
+    gets: &MultiGet<'_>,
+    records: &[Option<RecordRef<'_>>],
+    with_version: bool,
+    output: &mut Output,
+) {
+    let each = || gets.keys.iter().copied().zip(records);
+    let hits = || each().filter_map(|(key, record)| Some((key, (*record)?)));
+    service.statistics.count_gets(each().map(|(key, record)| (key, record.is_some())));
+    service.statistics.uses.note_hits(hits().map(|(key, _)| key), clock::now_ms());
+    hits().for_each(|(key, record)| write_value_block(output.buffer(), key, record, with_version));
+    if gets.is_last {
+        write_end(output.buffer());
+    }
 }
 
 /// Writes the error of a write. A quota error uses memcached's exact text, by which clients recognize a full

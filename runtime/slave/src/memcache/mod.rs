@@ -14,6 +14,7 @@ mod upstream;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use dkc_kv::borrowed::RecordRef;
 use dkc_kv::quota::{DISKS_FULL, NO_SPACE};
 use dkc_kv::{Command, Expiry, Reply, StoreMode, Winner, Write};
 use dkc_memcache::binary::{BINARY_REQUEST, BinaryParser, Head, Packet, Status, write_failure};
@@ -31,7 +32,8 @@ use crate::admission::Admission;
 use crate::memory::MemoryShare;
 use crate::output::Output;
 use crate::protocol::{
-    CommandTarget, Commands, Fallback, Flow, Outcome, ParseOutcome, Part, Protocol, Request, Service,
+    CommandTarget, Commands, Fallback, Flow, MultiGet, Outcome, ParseOutcome, Part, Protocol, Request,
+    Service,
 };
 use crate::upstream::Dialect;
 
@@ -270,6 +272,28 @@ impl Protocol for Memcache {
 
     fn answer(&mut self, answer: &Answer, part: Part<'_>, output: &mut Output) -> Flow {
         answer::answer(&self.service, answer, part, output)
+    }
+
+    fn multi_get(request: &Request<Memcache>, keys_max: usize) -> Option<MultiGet<'_>> {
+        let Commands::Many(GetCommands { keys: all, touch: None }) = &request.commands else { return None };
+        let (mut names, mut keys) = (all.names(), Vec::with_capacity(keys_max));
+        keys.extend(names.by_ref().take(keys_max));
+        (!keys.is_empty()).then(|| MultiGet {
+            namespace: all.namespace(),
+            keys,
+            is_last: names.next().is_none(),
+        })
+    }
+
+    fn answer_multi_get(
+        &mut self,
+        answer: &Answer,
+        gets: &MultiGet<'_>,
+        records: &[Option<RecordRef<'_>>],
+        output: &mut Output,
+    ) {
+        let with_version = matches!(answer, Answer::Get { with_version: true, .. });
+        answer::answer_multi_get(&self.service, gets, records, with_version, output);
     }
 
     async fn execute_alone(&mut self, request: Alone, _: &Arc<MemoryShare>, output: &mut Output) {

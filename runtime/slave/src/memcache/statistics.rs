@@ -50,10 +50,19 @@ impl Counters for Statistics {
 
 impl Statistics {
     pub fn count_get(&self, key: &[u8], is_hit: bool) {
-        let CommandCounters { cmd_get, get_hits, get_misses, .. } = &self.commands;
-        add(cmd_get, 1);
-        add(if is_hit { get_hits } else { get_misses }, 1);
-        self.prefixes.note(key, if is_hit { PrefixAccess::Hit } else { PrefixAccess::Miss });
+        self.count_gets(std::iter::once((key, is_hit)));
+    }
+
+    /// Counts gets, each with its key and whether it was a hit.
+    pub fn count_gets<'k>(&self, gets: impl Iterator<Item = (&'k [u8], bool)>) {
+        let (mut hits, mut misses) = (0, 0);
+        for (key, is_hit) in gets {
+            *(if is_hit { &mut hits } else { &mut misses }) += 1;
+            self.prefixes.note(key, if is_hit { PrefixAccess::Hit } else { PrefixAccess::Miss });
+        }
+        add(&self.commands.cmd_get, hits + misses);
+        add(&self.commands.get_hits, hits);
+        add(&self.commands.get_misses, misses);
     }
 
     /// Counts a write that got this reply.

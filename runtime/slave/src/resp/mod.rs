@@ -31,6 +31,7 @@ use connection::reply_suppression::ReplySuppression;
 use connection::users::Denials;
 use dkc_base::ids::Namespace;
 use dkc_cluster::ring::slot_of;
+use dkc_kv::borrowed::RecordRef;
 use dkc_kv::operation::{Act, KeyAct, ReplyAggregation, SetAnswer, StringAct};
 use dkc_kv::standby::READ_ONLY;
 use dkc_kv::{Command, Key, Operation, Operations, Read, Reply, StoreMode, Value, Write};
@@ -58,7 +59,8 @@ use crate::admission::Admission;
 use crate::memory::MemoryShare;
 use crate::output::Output;
 use crate::protocol::{
-    CommandTarget, Commands, Fallback, Flow, Outcome, ParseOutcome, Part, Protocol, Request, Service,
+    CommandTarget, Commands, Fallback, Flow, MultiGet, Outcome, ParseOutcome, Part, Protocol, Request,
+    Service,
 };
 use crate::upstream::Dialect;
 
@@ -311,6 +313,36 @@ impl Protocol for Resp {
 
     fn answer(&mut self, answer: &Answer, part: Part<'_>, output: &mut Output) -> Flow {
         self.write_answer(answer, part, output)
+    }
+
+    fn multi_get(request: &Request<Resp>, keys_max: usize) -> Option<MultiGet<'_>> {
+        let Request { commands: Commands::Many(many), answer: Answer::Gathered(ReplyAggregation::Array, _) } =
+            request
+        else {
+            return None;
+        };
+        let commands = &many.commands[many.taken..];
+        let keys = commands.iter().take(keys_max).map(|command| match command {
+            Command::Read(Read::Get { key }) => Some(&key.bytes[..]),
+            _ => None,
+        });
+        Some(MultiGet {
+            namespace: commands.first()?.namespace(),
+            keys: keys.collect::<Option<_>>()?,
+            is_last: commands.len() <= keys_max,
+        })
+    }
+
+    fn answer_multi_get(
+        &mut self,
+        answer: &Answer,
+        _: &MultiGet<'_>,
+        records: &[Option<RecordRef<'_>>],
+        output: &mut Output,
+    ) {
+        if let Answer::Gathered(_, count) = answer {
+            self.write_mget_records(*count, records, output);
+        }
     }
 
     async fn execute_alone(&mut self, request: Alone, share: &Arc<MemoryShare>, output: &mut Output) {
