@@ -142,7 +142,7 @@ impl<P: Protocol> Connection<'_, P> {
             (true, false, true) if socket.backlog.reserve(&self.service.memory, bytes) => (true, None),
             (true, false, true) => (false, Some(FULL_TIMEOUT)),
         };
-        let event = poll_fn(|context| {
+        let mut event = poll_fn(|context| {
             // While requests are being skipped, receive before sending. All skipped requests must be counted
             // before the last error is sent.
             if !is_skipping && let Poll::Ready(count) = socket.poll_send(context, &mut self.output) {
@@ -157,6 +157,10 @@ impl<P: Protocol> Connection<'_, P> {
                 Poll::Pending
             }
         });
+        // Most writes succeed at once, and need no timer.
+        if let Poll::Ready(event) = futures::poll!(&mut event) {
+            return event;
+        }
         match timeout {
             Some(timeout) => tokio::time::timeout(timeout, event).await.unwrap_or(Event::TimedOut),
             None => event.await,
