@@ -87,7 +87,10 @@ impl Lines {
             return self.take_end(number, records).map(|()| None);
         }
         self.count_record();
-        serde_json::from_slice(line).map(Some).map_err(bad)
+        match ExportedRecord::parse_plain(line) {
+            Some((record, length)) if length == line.len() => Ok(Some(record)),
+            _ => serde_json::from_slice(line).map(Some).map_err(bad),
+        }
     }
 
     /// Fails if the export has ended before line `number`.

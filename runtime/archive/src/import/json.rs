@@ -65,6 +65,14 @@ impl<'r> JsonRecords<'r> {
 
     /// Returns the next record with its line number, or `None` at the end of a complete file.
     pub fn next(&mut self) -> Result<Option<(u64, ExportedRecord)>, String> {
+        if self.peeked.is_none()
+            && self.skip_to_object()?
+            && let Some(record) = self.plain_record()
+        {
+            self.lines.check_open(self.line)?;
+            self.lines.count_record();
+            return Ok(Some((self.line, record)));
+        }
         while let Some((line, mut fields)) = self.object()? {
             let in_line = |reason: String| format!("line {line}: {reason}");
             self.lines.check_open(line)?;
@@ -87,6 +95,16 @@ impl<'r> JsonRecords<'r> {
             }
         }
         self.lines.end().map(|_| None)
+    }
+
+    /// Takes the next record if it is a valid string on one line, and wholly in the buffer.
+    fn plain_record(&mut self) -> Option<ExportedRecord> {
+        let buffer = self.from.fill_buf().ok()?;
+        let (record, length) = ExportedRecord::parse_plain(buffer)?;
+        (json_record::is_valid_string(&record) && !buffer[..length].contains(&b'\n')).then(|| {
+            self.from.consume(length);
+            record
+        })
     }
 
     fn object(&mut self) -> Result<Option<(u64, Fields)>, String> {

@@ -61,6 +61,14 @@ pub fn take_record(fields: &mut Fields) -> Result<Option<ExportedRecord>, String
     Ok(Some(ExportedRecord { key, content, flags, expires_at_ms, continues, recache }))
 }
 
+/// Returns whether a string record passes the checks of [`take_record`].
+pub fn is_valid_string(record: &ExportedRecord) -> bool {
+    let is_valid = |blob: &Blob| matches!(blob, Blob::Text(_)) || blob.to_bytes().is_ok();
+    matches!(&record.content, ExportedContent::String(value) if is_valid(value))
+        && is_valid(&record.key)
+        && record.expires_at_ms.is_none_or(|time| time >= EXPIRY_MIN_MS)
+}
+
 fn looks_like_expiry(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     ["ex", "px", "exat", "pxat", "exp", "exptime", "timeout"].contains(&name.as_str())

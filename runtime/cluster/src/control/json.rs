@@ -4,13 +4,32 @@
 //! for the messages is compiled once, here and with optimisation, and not in every crate that sends or
 //! receives them.
 
+use dkc_base::ids::Namespace;
+use serde::Deserialize;
+
+use super::exported::plain::PlainRecord;
 use super::{ControlReply, ControlRequest};
+
+/// Parses an import of plain strings in one pass. For a tagged enum, serde would buffer all records first.
+fn parse_plain_import(line: &str) -> Option<ControlRequest> {
+    #[derive(Deserialize)]
+    struct Import<'j> {
+        namespace: Namespace,
+        #[serde(borrow)]
+        records: Vec<PlainRecord<'j>>,
+        keeps_existing: bool,
+    }
+    line.strip_prefix(r#"{"do":"import","#)?;
+    let Import { namespace, records, keeps_existing } = serde_json::from_str(line).ok()?;
+    let records = records.into_iter().map(PlainRecord::into_record).collect::<Option<_>>()?;
+    Some(ControlRequest::Import { namespace, records, keeps_existing })
+}
 
 impl ControlRequest {
     /// Parses one line of the control socket.
     #[inline(never)]
     pub fn from_json(line: &str) -> serde_json::Result<ControlRequest> {
-        serde_json::from_str(line)
+        parse_plain_import(line).map_or_else(|| serde_json::from_str(line), Ok)
     }
 
     /// Returns the request as one line, without a line break.

@@ -3,6 +3,7 @@
 //! The format is stable. Later releases may only add to it.
 
 mod codec;
+pub(super) mod plain;
 mod writes;
 
 use dkc_kv::Recache;
