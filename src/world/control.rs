@@ -59,6 +59,17 @@ impl ControlClient {
         request: &ControlRequest,
         limit: Duration,
     ) -> Result<ControlReply, WorldError> {
+        self.ask_while(request, limit, || ()).await
+    }
+
+    /// Like [`Self::ask`], and calls `meanwhile` while the daemon works. It is not called if the request
+    /// cannot be sent, or if sshd forbids forwarding.
+    pub(crate) async fn ask_while(
+        &mut self,
+        request: &ControlRequest,
+        limit: Duration,
+        meanwhile: impl FnOnce(),
+    ) -> Result<ControlReply, WorldError> {
         let line = encode(request).map_err(|reason| self.error(&reason))?;
         let is_write = writes::is_write(request);
         if is_write {
@@ -67,7 +78,7 @@ impl ControlClient {
         let answer = match &mut self.transport {
             Transport::Program(host) => host.ask_there(&self.dir, &line, limit).await?,
             Transport::Stream(stream) => {
-                exchange(stream, &line, limit).await.map_err(|reason| self.error(&reason))?
+                exchange(stream, &line, limit, meanwhile).await.map_err(|reason| self.error(&reason))?
             }
         };
         let reply = decode(&answer).map_err(|reason| self.error(&reason))?;

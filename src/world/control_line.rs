@@ -8,6 +8,7 @@ use dkc_base::ids::HostAddress;
 use dkc_cluster::control::{CONTROL_LINE_MAX_BYTES, ControlReply, ControlRequest};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
+use tokio::time::{Instant, timeout};
 
 use super::WorldError;
 
@@ -32,22 +33,21 @@ pub fn decode(line: &str) -> Result<ControlReply, String> {
     })
 }
 
-/// Sends a line and waits for the reply.
+/// Sends a line, calls `meanwhile`, and waits for the reply. The time of that call is not limited.
 pub async fn exchange(
     stream: &mut BufReader<UnixStream>,
     line: &str,
     limit: Duration,
+    meanwhile: impl FnOnce(),
 ) -> Result<String, String> {
-    match tokio::time::timeout(limit, send_and_read(stream, line)).await {
-        Ok(answer) => answer.map_err(|error| describe_error(&error)),
-        Err(_) => Err(format!("no reply within {} s", limit.as_secs())),
-    }
-}
-
-async fn send_and_read(stream: &mut BufReader<UnixStream>, line: &str) -> std::io::Result<String> {
-    stream.get_mut().write_all(line.as_bytes()).await?;
-    let mut answer = String::new();
-    stream.take(CONTROL_LINE_MAX_BYTES as u64).read_line(&mut answer).await?;
+    let (started, mut answer) = (Instant::now(), String::new());
+    let too_late = |_| format!("no reply within {} s", limit.as_secs());
+    let sent = timeout(limit, stream.get_mut().write_all(line.as_bytes())).await.map_err(too_late)?;
+    sent.map_err(|error| describe_error(&error))?;
+    let rest = limit.saturating_sub(started.elapsed());
+    meanwhile();
+    let read = timeout(rest, stream.take(CONTROL_LINE_MAX_BYTES as u64).read_line(&mut answer)).await;
+    read.map_err(too_late)?.map_err(|error| describe_error(&error))?;
     Ok(answer)
 }
 

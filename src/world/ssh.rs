@@ -236,7 +236,7 @@ impl SshHost {
         let broken = |reason: String| no_daemon(&self.address, dir, &reason);
         let line = control_line::encode(&ControlRequest::STATUS).map_err(broken)?;
         let mut stream = BufReader::new(self.forward(dir).await?);
-        let answer = control_line::exchange(&mut stream, &line, MASTER_LIMIT).await;
+        let answer = control_line::exchange(&mut stream, &line, MASTER_LIMIT, || ()).await;
         if answer.and_then(|answer| control_line::decode(&answer)).is_ok() {
             return Ok(true);
         }

@@ -1,23 +1,29 @@
 //! Divides the records of a chunk into the batches that a restore sends to a cluster.
 
-use dkc_cluster::control::{ExportedRecord, IMPORT_RECORDS};
+use dkc_cluster::control::{BULK_IMPORT_RECORDS, ExportedRecord, IMPORT_RECORDS};
 
 use crate::ArchiveError;
 use crate::chunk::ChunkReader;
 
 /// The maximum size of a batch, unless it consists of a single larger record.
-const BATCH_BYTES: usize = 2 * 1024 * 1024;
+pub(crate) const BATCH_BYTES: usize = 2 * 1024 * 1024;
 
 /// The records of one chunk, in batches that fit into one request.
 pub struct ChunkBatches<'b> {
     reader: ChunkReader<'b>,
     /// A record that did not fit into the previous batch, and its size.
     held: Option<(ExportedRecord, usize)>,
+    records_max: usize,
 }
 
 impl<'b> ChunkBatches<'b> {
     pub fn new(reader: ChunkReader<'b>) -> ChunkBatches<'b> {
-        ChunkBatches { reader, held: None }
+        ChunkBatches { reader, held: None, records_max: IMPORT_RECORDS }
+    }
+
+    /// Like [`Self::new`], with larger batches, for records that are only imported.
+    pub fn in_bulk(reader: ChunkReader<'b>) -> ChunkBatches<'b> {
+        ChunkBatches { records_max: BULK_IMPORT_RECORDS, ..ChunkBatches::new(reader) }
     }
 
     /// Returns the next wanted records, or `None` at the end of the chunk.
@@ -31,7 +37,7 @@ impl<'b> ChunkBatches<'b> {
             if !is_wanted(&record) {
                 continue;
             }
-            if !batch.is_empty() && (batch.len() == IMPORT_RECORDS || batch_bytes + bytes > BATCH_BYTES) {
+            if !batch.is_empty() && (batch.len() == self.records_max || batch_bytes + bytes > BATCH_BYTES) {
                 self.held = Some((record, bytes));
                 break;
             }

@@ -172,7 +172,7 @@ async fn start(
     let _ = std::fs::remove_file(damaged);
     let workers = server.workers();
     workers.spawn(&mut tasks, "certificates", server.certificates().clone().keep(Signer::Own));
-    let handler = Arc::new(crate::control::ServerControl { server: server.clone(), router });
+    let handler = Arc::new(crate::control::ServerControl::new(server.clone(), router));
     let history = History::new(&directory, handler.clone());
     workers.spawn(&mut tasks, "history", history.clone().keep());
     workers.spawn(&mut tasks, "merge-events", note_merges(server.meta().group().clone()));

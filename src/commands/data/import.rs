@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use dkc_archive::import::{Files, ImportError, ImportLimits, Source};
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_base::units::format_size;
-use dkc_cluster::control::{Blob, ControlReply, ControlRequest, ExportedRecord, IMPORT_RECORDS};
+use dkc_cluster::control::{Blob, ControlReply, ControlRequest, ExportedRecord};
 use dkc_kv::quota::Policy;
 
 use super::Server;
@@ -22,8 +22,6 @@ use crate::ui::numbers;
 
 /// Time allowed for one batch, long enough for slow disks and a slow link.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(60);
-/// Size at which a batch is sent. The last record may take it over this size.
-const BATCH_BYTES: usize = 2 * 1024 * 1024;
 /// Eviction runs in the background. After an import, it is observed at this interval until it pauses, and at
 /// most this often.
 const EVICTION_INTERVAL: Duration = Duration::from_millis(500);
@@ -197,25 +195,16 @@ async fn import_records(
     progress.begin("import", total);
     let mut import =
         Import { server, keeps_existing: args.keep_existing, is_kept: false, stored: 0, kept: 0 };
-    let (mut batch, mut batch_bytes) = (Vec::new(), 0);
+    let mut next = None;
     let outcome = loop {
-        let record = match source.next_record() {
-            Ok(Some(record)) => record,
+        let batch = match next.take().unwrap_or_else(|| source.next_batch()) {
+            Ok(Some(batch)) => batch,
             end => break end,
         };
-        // A continuation record starts a new batch, because it may be sent only once we know that its key was
-        // stored.
-        let is_full = batch.len() >= IMPORT_RECORDS || batch_bytes >= BATCH_BYTES;
-        if is_full || record.continues {
-            import.store(std::mem::take(&mut batch)).await?;
-            batch_bytes = 0;
-            progress.advance("import", import.stored, &numbers::count(import.stored, "record"));
-        }
-        batch_bytes += record.size_bytes();
-        batch.push(record);
+        // The total of a pipe is 0. Its next records may take long, and must not delay an error.
+        import.store(batch, || next = (total > 0).then(|| source.next_batch())).await?;
+        progress.advance("import", import.stored, &numbers::count(import.stored, "record"));
     };
-    // The records before an invalid line are still stored.
-    import.store(batch).await?;
     let (stored, kept) = (import.stored, import.kept);
     let is_empty = stored + kept == 0 && outcome.is_ok();
     let kept = if kept == 0 { String::new() } else { format!(", {kept} kept as they were") };
@@ -239,29 +228,37 @@ struct Import<'s> {
 }
 
 impl Import<'_> {
-    async fn store(&mut self, mut records: Vec<ExportedRecord>) -> Result<(), CommandError> {
+    async fn store(
+        &mut self,
+        mut records: Vec<ExportedRecord>,
+        meanwhile: impl FnOnce(),
+    ) -> Result<(), CommandError> {
         if self.is_kept {
             let continuing = records.iter().take_while(|record| record.continues).count();
             records.drain(..continuing);
         }
         let (count, last) = (records.len() as u64, records.last().map(|record| record.key.clone()));
         let Some(last) = last else { return Ok(()) };
-        let kept = self.send(records).await?;
+        let kept = self.send(records, meanwhile).await?;
         self.is_kept = kept.contains(&last);
         self.kept += kept.len() as u64;
         self.stored += count - kept.len() as u64;
         Ok(())
     }
 
-    async fn send(&mut self, records: Vec<ExportedRecord>) -> Result<Vec<Blob>, CommandError> {
+    async fn send(
+        &mut self,
+        records: Vec<ExportedRecord>,
+        meanwhile: impl FnOnce(),
+    ) -> Result<Vec<Blob>, CommandError> {
         let (namespace, keeps_existing) = (self.server.namespace.clone(), self.keeps_existing);
+        let (stored, count) = (self.stored, records.len());
         let request = ControlRequest::Import { namespace, records, keeps_existing };
-        let stored = self.stored;
-        match self.server.request_control(&request, BATCH_TIMEOUT).await {
+        match self.server.request_while(&request, BATCH_TIMEOUT, meanwhile).await {
             Ok(ControlReply::Imported { kept }) => Ok(kept),
             Ok(other) => Err(CommandError::bug(format!("unexpected reply to an import: {other:?}"))),
             Err(error) => Err(error
-                .now(format!("{stored} records are stored, and perhaps some of the next {IMPORT_RECORDS}"))
+                .now(format!("{stored} records are stored, and perhaps some of the next {count}"))
                 .next("repeat the import     (what is stored already stays the same)")),
         }
     }

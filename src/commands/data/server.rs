@@ -169,8 +169,18 @@ impl Server {
         request: &ControlRequest,
         timeout: Duration,
     ) -> Result<ControlReply, CommandError> {
+        self.request_while(request, timeout, || ()).await
+    }
+
+    /// Like [`Self::request_control`]. It may call `meanwhile` while the server works.
+    pub async fn request_while(
+        &mut self,
+        request: &ControlRequest,
+        timeout: Duration,
+        meanwhile: impl FnOnce(),
+    ) -> Result<ControlReply, CommandError> {
         let status = format!("status cluster -n {}", self.cluster);
-        match self.client.ask(request, timeout).await {
+        match self.client.ask_while(request, timeout, meanwhile).await {
             Ok(reply) => check_reply(&self.cluster, reply),
             Err(error) if matches!(request, ControlRequest::Export { .. } | ControlRequest::Namespaces) => {
                 Err(CommandError::new(&codes::OUTCOME_UNKNOWN, error.to_string())

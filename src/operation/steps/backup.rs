@@ -300,9 +300,10 @@ impl Servers<'_> {
         let total = counted.values().map(|counted| counted.records).sum();
         let mut restored = BatchImporter::new(self, total);
         for (chunk, pieces) in checked {
-            let mut batches = ChunkBatches::new(backup.chunk(chunk, Some(pieces))?);
-            while let Some(batch) = batches.next_batch(|record| selection.has(record))? {
-                restored.store(&chunk.namespace, batch).await?;
+            let mut batches = ChunkBatches::in_bulk(backup.chunk(chunk, Some(pieces))?);
+            let (mut read, mut next) = (|| batches.next_batch(|record| selection.has(record)), None);
+            while let Some(batch) = next.take().unwrap_or_else(&mut read)? {
+                restored.store(&chunk.namespace, batch, || _ = next.get_or_insert_with(&mut read)).await?;
             }
         }
         let evicting = self.evicting_namespaces().await?;
@@ -419,11 +420,12 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
     }
 
     /// Stores one batch. If an endpoint fails and the batch is repeatable, it is retried at the next
-    /// endpoint.
+    /// endpoint. Each attempt may call `meanwhile` while the cluster works.
     pub(super) async fn store(
         &mut self,
         namespace: &Namespace,
         records: Vec<ExportedRecord>,
+        mut meanwhile: impl FnMut(),
     ) -> Result<(), StepError> {
         let count = records.len() as u64;
         let attempts = if is_repeatable(&records) { ATTEMPTS_MAX } else { 1 };
@@ -431,7 +433,7 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
         let mut last = String::new();
         for attempt in 0..attempts {
             self.steps.stop_if_requested()?;
-            match self.try_store(attempt, &request).await? {
+            match self.try_store(attempt, &request, &mut meanwhile).await? {
                 None => {
                     self.stored += count;
                     (self.steps.on_progress)(&format!("{} of {} records stored", self.stored, self.total));
@@ -451,6 +453,7 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
         &mut self,
         attempt: u32,
         request: &ControlRequest,
+        meanwhile: impl FnOnce(),
     ) -> Result<Option<String>, StepError> {
         let mut client = match self.client.take() {
             Some(client) => client,
@@ -462,7 +465,7 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
                 }
             }
         };
-        match client.ask(request, PAGE_LIMIT).await {
+        match client.ask_while(request, PAGE_LIMIT, meanwhile).await {
             Ok(ControlReply::Imported { .. }) => {
                 self.client = Some(client);
                 Ok(None)

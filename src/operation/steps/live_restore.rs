@@ -173,7 +173,7 @@ impl Servers<'_> {
                 records.retain(|record| !wanted.has_expired(record.expires_at_ms));
                 self.drop_unchanged(&namespace, &mut records).await?;
             }
-            importer.store(&namespace, records).await?;
+            importer.store(&namespace, records, || ()).await?;
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 
 use dkc_base::ids::Namespace;
-use dkc_cluster::control::ExportedRecord;
+use dkc_cluster::control::{BULK_IMPORT_RECORDS, ExportedRecord};
 use dkc_kv::rdb::file::{Purpose, SaveFile};
 
 use super::aof::Commands;
@@ -13,6 +13,7 @@ use super::json::JsonRecords;
 use super::replay::{Replay, ReplayedKey};
 use super::saved::{Converter, ImportLimits};
 use super::{ImportError, manifest};
+use crate::batches::BATCH_BYTES;
 
 /// One file or pipe, or the files that a manifest lists.
 pub struct Files {
@@ -106,6 +107,7 @@ impl Files {
             pieces: Default::default(),
             libraries: self.replay.as_ref().map_or(0, |replay| replay.libraries),
             has_commands: false,
+            held: None,
             expired: 0,
         }
     }
@@ -124,6 +126,8 @@ pub struct Source<'r> {
     libraries: u64,
     /// True if the snapshot is followed by commands that were not replayed.
     has_commands: bool,
+    /// The result that ended the previous batch.
+    held: Option<Result<Option<ExportedRecord>, ImportError>>,
     /// The number of records so far whose expiry time has passed.
     pub expired: u64,
 }
@@ -161,6 +165,24 @@ impl Source<'_> {
         let expires_at_ms = record.as_ref().and_then(|record| record.expires_at_ms);
         self.expired += u64::from(expires_at_ms.is_some_and(|at_ms| at_ms <= limits.now_ms));
         Ok(record)
+    }
+
+    /// Returns the records for the next request, or `None` at the end of a valid file. The records before an
+    /// invalid one are returned before its error.
+    pub fn next_batch(&mut self) -> Result<Option<Vec<ExportedRecord>>, ImportError> {
+        let Some(first) = self.held.take().unwrap_or_else(|| self.next_record())? else { return Ok(None) };
+        let (mut bytes, mut batch) = (first.size_bytes(), vec![first]);
+        while self.held.is_none() && batch.len() < BULK_IMPORT_RECORDS && bytes < BATCH_BYTES {
+            match self.next_record() {
+                // A continuation starts a new batch, because it may be sent only once its key was stored.
+                Ok(Some(record)) if !record.continues => {
+                    bytes += record.size_bytes();
+                    batch.push(record);
+                }
+                other => self.held = Some(other),
+            }
+        }
+        Ok(Some(batch))
     }
 
     fn next_of_redis(&mut self) -> Result<Option<ExportedRecord>, String> {

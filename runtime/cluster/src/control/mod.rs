@@ -56,9 +56,12 @@ pub use crate::meta::MetaView;
 
 /// The maximum length of a request line.
 pub const CONTROL_LINE_MAX_BYTES: usize = 96 * 1024 * 1024;
-/// The number of records that the shell sends in one `Import`. The server writes records of different keys
-/// concurrently, so that they share Raft rounds.
+/// The maximum number of keys that one request names, and the records in an `Import` of a migration or of a
+/// restore into a live cluster.
 pub const IMPORT_RECORDS: usize = 500;
+/// The number of records in an `Import` of a file or a backup. The server writes records of different keys
+/// concurrently, so that they share Raft rounds.
+pub const BULK_IMPORT_RECORDS: usize = 4000;
 /// The maximum number of servers in one `RollCall`. Their answers add up to a few megabytes.
 pub const ROLL_CALL_MAX: usize = 64;
 

@@ -8,19 +8,18 @@
 use std::collections::HashSet;
 
 use dkc_base::ids::Namespace;
-use dkc_cluster::control::{BadBase64, Blob, ControlReply, ExportedRecord, IMPORT_RECORDS};
-use dkc_kv::{Command, Reply, Value, Write};
+use dkc_cluster::control::{BadBase64, Blob, ControlReply, ExportedRecord};
+use dkc_kv::{Command, Reply, Value};
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::ServerControl;
 use super::kv::{DataRequestError, error_reply, shown};
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum RecordImportOutcome {
-    Stored,
-    /// The key already existed and was left unchanged.
-    Kept,
-}
+/// The records that are passed to the router together.
+const GROUP_RECORDS: usize = 500;
+/// The groups in flight. The replicas apply one while the log syncs the next. More would overflow the window
+/// of the router's session, and replicas keep the replies of an abandoned session for a long time.
+pub(super) const GROUPS_AT_ONCE: usize = 4;
 
 impl From<BadBase64> for DataRequestError {
     fn from(error: BadBase64) -> DataRequestError {
@@ -44,66 +43,75 @@ impl ServerControl {
                 .map(|record| record.key)
                 .collect();
             kept.extend(rest);
-            let writes = run.into_iter().map(|record| self.write(&namespace, record, keeps_existing));
-            let written: Result<Vec<_>, DataRequestError> =
-                stream::iter(writes).buffered(IMPORT_RECORDS).try_collect().await;
-            match written {
-                Ok(written) => {
-                    let not_stored =
-                        written.into_iter().filter(|(_, imported)| *imported == RecordImportOutcome::Kept);
-                    kept.extend(not_stored.map(|(key, _)| key));
-                }
+            let groups = run.chunks(GROUP_RECORDS).map(|group| self.write(&namespace, group, keeps_existing));
+            match stream::iter(groups.collect::<Vec<_>>()).buffered(GROUPS_AT_ONCE).try_concat().await {
+                Ok(not_stored) => kept.extend(not_stored),
                 Err(error) => return error_reply(error),
             }
         }
         ControlReply::Imported { kept }
     }
 
+    /// Writes records of distinct keys together, and returns the existing keys that were kept. The records
+    /// before an invalid one are still written.
     async fn write(
         &self,
         namespace: &Namespace,
-        record: ExportedRecord,
+        records: &[ExportedRecord],
         keeps_existing: bool,
-    ) -> Result<(Blob, RecordImportOutcome), DataRequestError> {
+    ) -> Result<Vec<Blob>, DataRequestError> {
+        let _permit = self.import_groups.acquire().await;
         let value_max_bytes = self.server.local().config().parameters.value_max_bytes as usize;
-        let writes =
-            record.writes(namespace, keeps_existing, value_max_bytes).map_err(DataRequestError::Bad)?;
-        for write in writes {
-            if self.write_piece(write).await? == RecordImportOutcome::Kept {
-                return Ok((record.key, RecordImportOutcome::Kept));
+        let (mut unfinished, mut kept) = (Vec::with_capacity(records.len()), Vec::new());
+        let validated = records.iter().try_for_each(|record| {
+            let writes = record.writes(namespace, keeps_existing, value_max_bytes);
+            writes.map(|writes| unfinished.push((&record.key, writes.into_iter())))
+        });
+        loop {
+            unfinished.retain(|(_, writes)| writes.len() > 0);
+            if unfinished.is_empty() {
+                return validated.map(|()| kept).map_err(DataRequestError::Bad);
+            }
+            let calls =
+                unfinished.iter_mut().filter_map(|(_, writes)| Some(Command::Write(writes.next()?).into()));
+            let outcomes = self.router.execute_all(calls.collect()).await;
+            for ((key, writes), outcome) in unfinished.iter_mut().zip(outcomes) {
+                if !is_stored(key, outcome?)? {
+                    kept.push((*key).clone());
+                    *writes = Default::default();
+                }
             }
         }
-        Ok((record.key, RecordImportOutcome::Stored))
     }
+}
 
-    async fn write_piece(&self, write: Write) -> Result<RecordImportOutcome, DataRequestError> {
-        let key = write.key().map(|key| key.bytes.clone()).unwrap_or_default();
-        let reply = self.router.execute(Command::Write(write)).await?;
-        let reason = match reply {
-            Reply::Stored { .. } => return Ok(RecordImportOutcome::Stored),
-            Reply::NotStored | Reply::Value(Value::NilArray) => return Ok(RecordImportOutcome::Kept),
-            Reply::Value(Value::Array(answers)) => match answers.iter().find_map(Value::error_text) {
-                None => return Ok(RecordImportOutcome::Stored),
-                Some(reason) => reason,
-            },
-            Reply::Value(Value::Fault(fault)) => fault.to_string(),
-            Reply::TooLarge => "key or value exceeds the cluster's size limit".into(),
-            other => format!("unexpected reply to a write: {other:?}"),
-        };
-        Err(DataRequestError::Bad(format!("{}: {reason}", shown(&key))))
-    }
+/// Returns false if the key already existed and was left unchanged.
+fn is_stored(key: &Blob, reply: Reply) -> Result<bool, DataRequestError> {
+    let reason = match reply {
+        Reply::Stored { .. } => return Ok(true),
+        Reply::NotStored | Reply::Value(Value::NilArray) => return Ok(false),
+        Reply::Value(Value::Array(answers)) => match answers.iter().find_map(Value::error_text) {
+            None => return Ok(true),
+            Some(reason) => reason,
+        },
+        Reply::Value(Value::Fault(fault)) => fault.to_string(),
+        Reply::TooLarge => "key or value exceeds the cluster's size limit".into(),
+        other => format!("unexpected reply to a write: {other:?}"),
+    };
+    Err(DataRequestError::Bad(format!("{}: {reason}", shown(&key.to_bytes()?))))
 }
 
 /// Splits the records into batches in which no key repeats. The records of one batch can be written
 /// concurrently.
 fn batches_of_distinct_keys(records: Vec<ExportedRecord>) -> Vec<Vec<ExportedRecord>> {
     let mut runs: Vec<Vec<ExportedRecord>> = Vec::new();
-    let mut keys = HashSet::new();
+    let mut keys = HashSet::with_capacity(records.len());
     for record in records {
         let key = record.key.to_bytes().unwrap_or_default();
         if runs.is_empty() || !keys.insert(key.clone()) {
             runs.push(Vec::new());
-            keys = HashSet::from([key]);
+            keys.clear();
+            keys.insert(key);
         }
         if let Some(run) = runs.last_mut() {
             run.push(record);

@@ -26,6 +26,14 @@ use crate::server::Server;
 pub struct ServerControl {
     pub server: Arc<Server>,
     pub router: Router,
+    /// Limits the groups of records that all imports together have in flight.
+    import_groups: tokio::sync::Semaphore,
+}
+
+impl ServerControl {
+    pub fn new(server: Arc<Server>, router: Router) -> ServerControl {
+        ServerControl { server, router, import_groups: tokio::sync::Semaphore::new(import::GROUPS_AT_ONCE) }
+    }
 }
 
 impl Handler for ServerControl {
