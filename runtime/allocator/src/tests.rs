@@ -1,11 +1,18 @@
 //! Tests the allocator, which is also the global allocator of these tests.
 
-use std::sync::Barrier;
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::*;
+use crate::depot::DEPOT_MAX_BYTES;
+use crate::size_class::{BLOCK_MAX_BYTES, HEADER_BYTES};
 
-fn cached_bytes() -> usize {
-    CACHE.with(|cache| cache.claimed_bytes.get() - cache.room_bytes.get())
+fn full_magazine(class: SizeClass) -> Magazine {
+    let mut magazine = Magazine::new(class).unwrap();
+    while !magazine.is_full() {
+        // SAFETY: the block is new and has the layout of the class.
+        unsafe { magazine.push(System.alloc(class.layout())) };
+    }
+    magazine
 }
 
 #[test]
@@ -42,20 +49,34 @@ fn blocks_keep_their_content_across_resizes_and_threads() {
 }
 
 #[test]
-fn caches_stay_within_their_limits_and_ended_threads_return_their_share() {
-    const THREADS: usize = 8;
-    let all_are_full = Barrier::new(THREADS);
-    let fill_cache = || {
-        drop(std::hint::black_box(vec![vec![1_u8; 500]; 10_000]));
-        let bytes = cached_bytes();
-        all_are_full.wait();
-        bytes
-    };
-    for _ in 0..3 {
-        let sizes = std::thread::scope(|scope| {
-            [(); THREADS].map(|()| scope.spawn(fill_cache)).map(|thread| thread.join().unwrap())
-        });
-        assert!(sizes.iter().all(|bytes| *bytes <= THREAD_MAX_BYTES), "{sizes:?}");
-        assert!((PROCESS_MAX_BYTES / 2..=PROCESS_MAX_BYTES).contains(&sizes.iter().sum()), "{sizes:?}");
+fn halving_a_full_magazine_leaves_each_block_in_exactly_one_half() {
+    for class in (2..CLASSES).map(SizeClass) {
+        let mut newer = full_magazine(class);
+        let bytes = newer.size_bytes() - Magazine::new(class).unwrap().size_bytes();
+        assert!(bytes <= magazine::MAGAZINE_MAX_BYTES);
+        let mut older = newer.take_older_half().unwrap();
+        assert!(!older.is_empty() && !newer.is_full());
+        let blocks: Vec<_> = std::iter::from_fn(|| newer.pop().or_else(|| older.pop())).collect();
+        assert_eq!(blocks.len() * class.bytes(), bytes);
+        assert_eq!(std::collections::BTreeSet::from_iter(&blocks).len(), blocks.len());
+        for block in blocks {
+            // SAFETY: the block has left its magazine.
+            unsafe { System.dealloc(block, class.layout()) };
+        }
     }
+}
+
+#[test]
+fn the_depot_stays_within_its_limit_and_makes_room_for_another_size() {
+    let depot = Depot::new();
+    let (old, new) = (SizeClass(32), SizeClass(64));
+    for class in [old, new] {
+        for _ in 0..4 * DEPOT_MAX_BYTES / magazine::MAGAZINE_MAX_BYTES {
+            depot.put(full_magazine(class));
+            assert!(depot.bytes.load(Relaxed) <= DEPOT_MAX_BYTES);
+        }
+    }
+    let drain = |class| std::iter::from_fn(|| depot.take(class)).count();
+    assert!(drain(new) > drain(old));
+    assert_eq!(depot.bytes.load(Relaxed), 0);
 }

@@ -1,0 +1,135 @@
+//! Holds free blocks of one size in an array. A list through the blocks themselves would wait for memory at
+//! every step, because free blocks have often left the processor's cache.
+
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::ptr::{self, NonNull};
+
+use crate::size_class::{BLOCK_MAX_BYTES, SizeClass};
+
+const BLOCKS_MAX: usize = 60;
+/// Even the largest class needs two blocks, so that a magazine can be halved.
+pub const MAGAZINE_MAX_BYTES: usize = 2 * BLOCK_MAX_BYTES;
+
+struct Contents {
+    count: usize,
+    capacity: usize,
+    class: SizeClass,
+    /// The next magazine in the depot.
+    next: Option<Magazine>,
+    blocks: [*mut u8; BLOCKS_MAX],
+}
+
+/// Owns its contents and its blocks, and returns them to the system when it is dropped. A `Box` would come
+/// from the global allocator, which this type is a part of.
+pub struct Magazine(NonNull<Contents>);
+
+// SAFETY: nothing else refers to the contents or the blocks, and any thread may free them.
+unsafe impl Send for Magazine {}
+
+impl Magazine {
+    #[cold]
+    pub fn new(class: SizeClass) -> Option<Magazine> {
+        let capacity = BLOCKS_MAX.min(MAGAZINE_MAX_BYTES / class.bytes());
+        // SAFETY: the layout is not empty, and is that of the written value.
+        unsafe {
+            let contents = NonNull::new(System.alloc(Layout::new::<Contents>()))?.cast();
+            contents.write(Contents {
+                count: 0,
+                capacity,
+                class,
+                next: None,
+                blocks: [ptr::null_mut(); BLOCKS_MAX],
+            });
+            Some(Magazine(contents))
+        }
+    }
+
+    fn contents(&self) -> &Contents {
+        // SAFETY: `new` has written the contents, which live as long as the magazine.
+        unsafe { self.0.as_ref() }
+    }
+
+    fn contents_mut(&mut self) -> &mut Contents {
+        // SAFETY: as in `contents`, and the magazine has the only pointer to them.
+        unsafe { self.0.as_mut() }
+    }
+
+    pub fn class(&self) -> SizeClass {
+        self.contents().class
+    }
+
+    pub fn next_mut(&mut self) -> &mut Option<Magazine> {
+        &mut self.contents_mut().next
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.contents().count == 0
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.contents().count == self.contents().capacity
+    }
+
+    /// Returns the memory of the blocks and of the magazine itself.
+    pub fn size_bytes(&self) -> usize {
+        size_of::<Contents>() + self.contents().count * self.class().bytes()
+    }
+
+    #[inline]
+    pub fn pop(&mut self) -> Option<*mut u8> {
+        let contents = self.contents_mut();
+        contents.count = contents.count.checked_sub(1)?;
+        prefetch(contents.blocks[contents.count.saturating_sub(2)], contents.class);
+        Some(contents.blocks[contents.count])
+    }
+
+    /// Adds a block to a magazine that is not full.
+    ///
+    /// # Safety
+    ///
+    /// The block must be unused and of the magazine's class.
+    #[inline]
+    pub unsafe fn push(&mut self, block: *mut u8) {
+        let contents = self.contents_mut();
+        contents.blocks[contents.count] = block;
+        contents.count += 1;
+    }
+
+    /// Moves the blocks that were freed first into a new magazine.
+    #[cold]
+    pub fn take_older_half(&mut self) -> Option<Magazine> {
+        let mut older = Magazine::new(self.class())?;
+        let (from, to) = (self.contents_mut(), older.contents_mut());
+        (to.blocks, to.count) = (from.blocks, from.count / 2);
+        from.blocks.copy_within(to.count..from.count, 0);
+        from.count -= to.count;
+        Some(older)
+    }
+}
+
+impl Drop for Magazine {
+    #[inline(never)]
+    fn drop(&mut self) {
+        // SAFETY: the blocks and the contents are unused, and came from the system with these layouts.
+        unsafe {
+            while let Some(block) = self.pop() {
+                System.dealloc(block, self.class().layout());
+            }
+            self.0.drop_in_place();
+            System.dealloc(self.0.as_ptr().cast(), Layout::new::<Contents>());
+        }
+    }
+}
+
+/// Starts loading both ends of a block that will soon be written.
+#[cfg(target_arch = "x86_64")]
+fn prefetch(block: *mut u8, class: SizeClass) {
+    use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+    for end in [block, block.wrapping_add(class.layout().size() - 1)] {
+        // SAFETY: a prefetch is only a hint, and accepts any address.
+        unsafe { _mm_prefetch::<_MM_HINT_T0>(end.cast()) };
+    }
+}
+
+#[cfg(not(target_arch = "x86_64"))]
+fn prefetch(_block: *mut u8, _class: SizeClass) {}
