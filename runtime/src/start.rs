@@ -18,7 +18,6 @@ const IDENTITY_MODE: u32 = 0o644;
 /// Creates the data directory of a new node. Returns false if it already exists with this UUID, and fails if
 /// it has another UUID.
 pub fn initialise(directory: &Path, uuid: NodeUuid) -> Result<bool, StartError> {
-    use std::os::unix::fs::DirBuilderExt;
     match check_identity(directory, uuid) {
         Ok(()) => return Ok(false),
         Err(StartError::NoIdentity { .. }) => {}
@@ -27,7 +26,7 @@ pub fn initialise(directory: &Path, uuid: NodeUuid) -> Result<bool, StartError> 
     let path = directory.join(layout::IDENTITY);
     let fail = |source| StartError::File { path: path.clone(), source };
     let folder = directory.join(layout::DATA_DIR);
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder).map_err(fail)?;
+    durable_file::create_private_directory(&folder).map_err(fail)?;
     let write = || {
         durable_file::replace(&path, format!("{uuid}\n").as_bytes(), IDENTITY_MODE)?;
         durable_file::sync_directory_of(&folder)

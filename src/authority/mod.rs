@@ -16,8 +16,7 @@ mod rotation;
 mod sign;
 mod token;
 
-use std::fs::DirBuilder;
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 pub use copy::{AuthorityCopy, COPY_MAX_BYTES, CopyError, Opener, Readers};
@@ -232,8 +231,11 @@ fn make_in(dir: &Path, id: ClusterId, certificate: &str, key: &str) -> Result<()
 }
 
 fn make_directory(dir: &Path) -> Result<(), AuthorityError> {
-    let created = DirBuilder::new().recursive(true).mode(0o700).create(dir);
-    created.map_err(|source| AuthorityError::File { what: "make", path: dir.to_owned(), source })?;
+    durable_file::create_private_directory(dir).map_err(|source| AuthorityError::File {
+        what: "make",
+        path: dir.to_owned(),
+        source,
+    })?;
     // The inventory may be in a Git repository, and keys must never be committed.
     match dir.parent().map(|root| root.join(".gitignore")).filter(|ignored| !ignored.exists()) {
         Some(ignored) => write_atomically(&ignored, "*\n", 0o600),

@@ -9,7 +9,6 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use dkc_base::ids::{MemberNo, Namespace, NodeId, NodeUuid};
@@ -182,8 +181,7 @@ fn earlier_enrolment_config(staged: &Path) -> Result<Option<NodeConfig>, Command
 /// Enrols with the token and stages the slave's files. The configuration is written last, so its presence
 /// means that all files are complete.
 async fn enrol(token: &JoinToken, wanted: &WantedPair, staged: &Path) -> Result<NodeConfig, CommandError> {
-    let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(staged);
-    created.map_err(|error| file_error("make", staged, error))?;
+    durable_file::create_private_directory(staged).map_err(|error| file_error("make", staged, error))?;
     let key = StagedKey::at(&staged.join(KEY_FILE)).map_err(not_joined)?;
     let enrolled = enrol_somewhere(token, &key).await.map_err(not_joined)?;
     let slave = NewSlave::of(token, &key, enrolled, wanted).map_err(not_joined)?;

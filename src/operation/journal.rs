@@ -5,9 +5,9 @@
 //! have run even if the shell is killed. Only the last line can be torn, and a torn line is ignored.
 
 use std::collections::BTreeSet;
-use std::fs::{DirBuilder, File, OpenOptions};
+use std::fs::{File, OpenOptions};
 use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use dkc_archive::Bootstrap;
@@ -15,6 +15,7 @@ use dkc_base::ids::ClusterName;
 use dkc_inventory::generation::Generation;
 use dkc_inventory::model::NodeName;
 use dkc_inventory::plan::{HostAction, PastPlan, Plan};
+use dkc_platform::durable_file::create_private_directory;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -77,8 +78,7 @@ impl Journal {
     /// Creates the journal of a new operation with its plan. Nothing may change before this returns.
     pub fn create(dir: &Path, plan: &Plan) -> Result<Self, JournalError> {
         let path = path_of(dir, &plan.operation)?;
-        let created = DirBuilder::new().recursive(true).mode(0o700).create(dir);
-        created.map_err(|source| JournalError::File {
+        create_private_directory(dir).map_err(|source| JournalError::File {
             action: "make a directory for",
             path: dir.into(),
             source,

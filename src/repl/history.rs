@@ -3,9 +3,10 @@
 //!
 //! *Invariant:* only its owner can read the file, and each command is appended as soon as it is entered.
 
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use dkc_platform::durable_file::create_private_directory;
 use rustyline::Config;
 use rustyline::history::{FileHistory, History as _};
 
@@ -20,7 +21,7 @@ impl History {
     /// Opens the history file, creating it with private permissions. Returns `None` if that is impossible.
     pub fn open(config: &Config) -> Option<History> {
         let file = crate::store::history_file()?;
-        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(file.parent()?).ok()?;
+        create_private_directory(file.parent()?).ok()?;
         std::fs::OpenOptions::new().append(true).create(true).mode(0o600).open(&file).ok()?;
         let mut lines = FileHistory::with_config(config);
         // An unreadable history starts empty.

@@ -1,9 +1,9 @@
 //! Reads and writes the store's files. Files are replaced atomically and durably, and only their owner can
 //! read them.
 
-use std::fs::{DirBuilder, File, OpenOptions};
+use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use dkc_platform::durable_file;
@@ -13,7 +13,6 @@ use crate::saved_text;
 
 /// Permissions of all files. Host names, users and pinned keys are private.
 const FILE_MODE: u32 = 0o600;
-const DIR_MODE: u32 = 0o700;
 /// Maximum size of a file. An inventory of ten thousand hosts has only a few megabytes.
 const FILE_MAX_BYTES: u64 = 64 * 1024 * 1024;
 
@@ -69,10 +68,7 @@ pub fn open_private(path: &Path) -> std::io::Result<File> {
 
 /// Creates a directory that only its owner can enter, with its parents.
 pub fn make_private_dir(dir: &Path) -> Result<(), CommandError> {
-    DirBuilder::new()
-        .recursive(true)
-        .mode(DIR_MODE)
-        .create(dir)
+    durable_file::create_private_directory(dir)
         .map_err(|e| cannot(&codes::INVENTORY_UNWRITABLE, "create the directory", dir, &e))
 }
 

@@ -4,13 +4,14 @@
 //! *word*, which is a text command of CHMPX, a predecessor of dkc. After its text reply to a word, the node
 //! closes the connection, so that `nc -U` exits.
 
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
 use dkc_cluster::control::{CONTROL_LINE_MAX_BYTES, ControlReply, ControlRequest};
+use dkc_platform::durable_file::create_private_directory;
 use dkc_platform::{accept, unix_socket};
 use futures::future::BoxFuture;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -46,7 +47,7 @@ pub fn open(path: &Path) -> Result<UnixListener, ControlError> {
     let fail = |source| ControlError::Open { path: path.to_owned(), source };
     let mut mode = 0o600;
     if let Some(folder) = path.parent() {
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(fail)?;
+        create_private_directory(folder).map_err(fail)?;
         let present = fs::metadata(folder).map_err(fail)?.permissions().mode();
         if present & MODE_BITS == OPEN_TO_GROUP {
             mode = 0o660;

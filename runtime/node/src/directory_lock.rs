@@ -3,11 +3,11 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use dkc_platform::durable_file::if_exists;
+use dkc_platform::durable_file::{create_private_directory, if_exists};
 use dkc_platform::retry::Retry;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
@@ -53,7 +53,7 @@ impl DirectoryLock {
     pub fn take(path: &Path) -> Result<DirectoryLock, LockError> {
         let fail = |source| LockError::Io { path: path.to_owned(), source };
         if let Some(folder) = path.parent() {
-            std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(fail)?;
+            create_private_directory(folder).map_err(fail)?;
         }
         let options =
             OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(path);

@@ -4,7 +4,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 /// The mode of a file that only its owner may read.
@@ -83,6 +83,12 @@ fn temporary_path(path: &Path) -> PathBuf {
 pub fn create_new(path: &Path, mode: u32) -> io::Result<File> {
     if_exists(fs::remove_file(path))?;
     OpenOptions::new().write(true).create_new(true).mode(mode).open(path)
+}
+
+/// Creates a directory and its missing parents, which only their owner may enter. An existing directory
+/// keeps its mode. Nothing is synced.
+pub fn create_private_directory(path: &Path) -> io::Result<()> {
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
 fn write_new(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {

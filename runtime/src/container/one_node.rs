@@ -3,9 +3,7 @@
 //!
 //! Every start creates a new certificate authority and discards its key, so nothing ever expires on disk.
 
-use std::fs::DirBuilder;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use dkc_base::ids::{ClusterId, MemberNo, NodeAddress, NodeId, NodeUuid, SlaveId};
@@ -25,7 +23,6 @@ use crate::start::initialise;
 
 const CLUSTER: &str = "local";
 const CERTIFICATE_DAYS: i64 = 3650;
-const PRIVATE_DIR_MODE: u32 = 0o700;
 /// The server's port. It is below the ports that Linux assigns to outgoing connections.
 const NODE_PORT: u16 = 28_020;
 /// The number of random addresses that are tried.
@@ -106,11 +103,7 @@ pub fn write(nodes: [(&Path, &NodeConfig); 2]) -> Result<(), Failure> {
         let leaf = leaf.and_then(|leaf| leaf.signed_by(&key, &issuer)).map_err(no_certificate)?;
         for name in [layout::TLS_DIR, layout::RUN_DIR] {
             let path = directory.join(name);
-            DirBuilder::new()
-                .recursive(true)
-                .mode(PRIVATE_DIR_MODE)
-                .create(&path)
-                .map_err(unwritable(&path))?;
+            durable_file::create_private_directory(&path).map_err(unwritable(&path))?;
         }
         for (name, text) in
             [(layout::TLS_CA, anchor.clone()), (layout::TLS_CERT, key.serialize_pem() + &leaf.pem())]

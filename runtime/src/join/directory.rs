@@ -6,9 +6,9 @@
 //! DIR/           a node's directory as a deploy makes it, without the link to the program
 //! ```
 
-use std::fs::{self, DirBuilder, Permissions};
+use std::fs::{self, Permissions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use dkc_cluster::certificate::shown;
@@ -67,8 +67,7 @@ fn check_free(directory: &Path) -> Result<(), JoinError> {
 }
 
 fn make_directory(path: &Path) -> Result<(), JoinError> {
-    let created = DirBuilder::new().recursive(true).mode(PRIVATE_DIR_MODE).create(path);
-    created.map_err(JoinError::file("make", path))
+    durable_file::create_private_directory(path).map_err(JoinError::file("make", path))
 }
 
 /// Writes all files of a node except the link to the executable. Fails if the certificate, key and

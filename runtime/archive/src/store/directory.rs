@@ -1,13 +1,12 @@
 //! Implements a [`Store`] in a directory on this machine.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io::{self, BufWriter, Read, Write};
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use dkc_platform::durable_file;
 
-use super::super::{ArchiveError, DIRECTORY_MODE, FILE_MODE};
+use super::super::{ArchiveError, FILE_MODE};
 use super::{NewFile, Store, join_path};
 
 pub struct DirectoryStore {
@@ -20,8 +19,7 @@ impl DirectoryStore {
     }
 
     fn make(&self) -> Result<(), ArchiveError> {
-        let created = DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(&self.path);
-        created.map_err(ArchiveError::file("create", &self.path))
+        durable_file::create_private_directory(&self.path).map_err(ArchiveError::file("create", &self.path))
     }
 }
 

@@ -2,7 +2,6 @@
 //! then restart while its own cluster is gone.
 
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use dkc_base::ids::{ClusterId, Namespace, NodeUuid};
@@ -12,7 +11,6 @@ use dkc_platform::durable_file::{self, PRIVATE_MODE};
 use serde::{Deserialize, Serialize};
 
 const STATE_FILE: &str = "partner.json";
-const DIRECTORY_MODE: u32 = 0o700;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedPartner {
@@ -44,10 +42,7 @@ impl SavedPartner {
 
 /// Writes the partner's CA certificates, and the slave's key with its chain.
 pub fn write_certificates(directory: &Path, anchors: &str, node: &str) -> io::Result<()> {
-    std::fs::DirBuilder::new()
-        .recursive(true)
-        .mode(DIRECTORY_MODE)
-        .create(directory.join(layout::TLS_DIR))?;
+    durable_file::create_private_directory(&directory.join(layout::TLS_DIR))?;
     durable_file::replace(&directory.join(layout::TLS_CA), anchors.as_bytes(), PRIVATE_MODE)?;
     durable_file::replace(&directory.join(layout::TLS_CERT), node.as_bytes(), PRIVATE_MODE)
 }
