@@ -25,8 +25,7 @@ pub fn check_length(secret: &Secret) -> Result<(), CommandError> {
         length => {
             let message =
                 format!("the passphrase is too short: {length} of at least {LENGTH_MIN} characters");
-            Err(CommandError::new(&codes::BAD_VALUE, message)
-                .now("nothing changed")
+            Err(CommandError::unchanged(&codes::BAD_VALUE, message)
                 .next("several words, such as a sentence; or a key instead: --encrypt-to"))
         }
     }
@@ -46,8 +45,7 @@ pub fn known(session: &Session, file: Option<&Path>) -> Result<Vec<Secret>, Comm
 /// Asks for a passphrase without echo. A new passphrase must be typed twice.
 fn prompt(session: &Session, is_new: bool) -> Result<Secret, CommandError> {
     let missing = || {
-        CommandError::new(&codes::CONFIRMATION_NEEDED, "no passphrase was given")
-            .now("nothing changed")
+        CommandError::unchanged(&codes::CONFIRMATION_NEEDED, "no passphrase was given")
             .next("without a terminal: --passphrase-file FILE")
     };
     let typed = session.ui.ask_secret("Passphrase: ").ok_or_else(missing)?;
@@ -55,7 +53,7 @@ fn prompt(session: &Session, is_new: bool) -> Result<Secret, CommandError> {
         return Err(missing());
     }
     if is_new && session.ui.ask_secret("The same passphrase again: ").ok_or_else(missing)? != typed {
-        return Err(CommandError::new(&codes::BAD_VALUE, "the two passphrases differ").now("nothing changed"));
+        return Err(CommandError::unchanged(&codes::BAD_VALUE, "the two passphrases differ"));
     }
     Ok(typed)
 }
@@ -78,7 +76,7 @@ fn from_file_to_open(file: &Path) -> Result<Vec<Secret>, CommandError> {
 
 fn file_error(file: &Path, cause: String) -> CommandError {
     let message = format!("cannot read a passphrase from {}", dkc_platform::secrets::file_name(file));
-    CommandError::new(&codes::FILE_UNREADABLE, message).cause(cause).now("nothing changed")
+    CommandError::unchanged(&codes::FILE_UNREADABLE, message).cause(cause)
 }
 
 fn read(file: &Path) -> Result<Zeroizing<Vec<u8>>, CommandError> {

@@ -121,8 +121,7 @@ fn report_change(session: &Session) {
 }
 
 fn no_dry_run() -> CommandError {
-    CommandError::new(&codes::NO_DRY_RUN, "this command has no dry run: it would act at once")
-        .now("nothing changed")
+    CommandError::unchanged(&codes::NO_DRY_RUN, "this command has no dry run: it would act at once")
         .next("omit --dry-run")
 }
 

@@ -343,8 +343,7 @@ impl<'a> Resolver<'a> {
             return error.now("nothing changed").next(format!("did you mean {noun}?"));
         }
         let (message, more) = if is_open { ("host or cluster", "\nlist cluster") } else { (message, "") };
-        CommandError::new(&codes::UNKNOWN_NAME, format!("{message} {name} is not registered"))
-            .now("nothing changed")
+        CommandError::unchanged(&codes::UNKNOWN_NAME, format!("{message} {name} is not registered"))
             .next(suggestion(word, known, noun).join("\n") + more)
     }
 }
@@ -357,9 +356,7 @@ pub fn ambiguous(word: &str, meanings: &[Entity]) -> CommandError {
         other => format!("{} {other}", other.kind().noun()),
     });
     let message = format!("'{word}' is ambiguous: {}", descriptions.collect::<Vec<_>>().join(", "));
-    CommandError::new(&codes::AMBIGUOUS, message)
-        .now("nothing changed")
-        .next(format!("did you mean {}?", choices.join(", ")))
+    CommandError::unchanged(&codes::AMBIGUOUS, message).next(format!("did you mean {}?", choices.join(", ")))
 }
 
 /// The hosts and nodes that a list of words names. `nodes` does not include the nodes of a selected host.

@@ -92,7 +92,7 @@ impl From<AuthorityError> for CommandError {
             ),
             _ => (&codes::AUTHORITY, String::new()),
         };
-        let shown = CommandError::new(code, error.to_string()).now("nothing changed");
+        let shown = CommandError::unchanged(code, error.to_string());
         if next.is_empty() { shown } else { shown.next(next) }
     }
 }

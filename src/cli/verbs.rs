@@ -3,8 +3,8 @@
 
 use crate::behaviour::{Behaviour, DryRun, Effect, Local, Nested, NoDryRun, Paged, Read, Remote};
 use crate::commands::*;
+use crate::error::CommandError;
 use crate::error::Exit::{self, *};
-use crate::error::{CommandError, codes};
 use crate::session::Session;
 
 /// The exit statuses of a verb that edits the inventory.
@@ -176,7 +176,7 @@ pub(super) fn exits_of(verb: &str) -> &'static [Exit] {
 /// `crate::main` runs `serve` and `sidecar` itself, before there is a session.
 async fn refuse_in_shell<Args>(_: &mut Session, _: Args) -> Result<(), CommandError> {
     let what = "serve and sidecar run as programs of their own, not inside the shell";
-    Err(CommandError::new(&codes::USAGE, what).next("dkc serve --dir DIR"))
+    Err(CommandError::usage(what).next("dkc serve --dir DIR"))
 }
 
 async fn run_help(session: &mut Session, args: help::Args) -> Result<(), CommandError> {

@@ -27,7 +27,7 @@ impl From<ArchiveError> for CommandError {
             ArchiveError::Newer { .. } => "use the release that wrote it, or a later one",
             _ => "",
         };
-        let shown = CommandError::new(code, error.to_string()).now("nothing changed");
+        let shown = CommandError::unchanged(code, error.to_string());
         if next.is_empty() { shown } else { shown.next(next) }
     }
 }

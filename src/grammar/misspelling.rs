@@ -37,7 +37,7 @@ pub fn no_command(line: &[String]) -> CommandError {
         Err(error) if !line.is_empty() && error.kind() != ErrorKind::MissingSubcommand => message(&error),
         _ => "a command is missing".into(),
     };
-    CommandError::new(&codes::USAGE, text).next("help")
+    CommandError::usage(text).next("help")
 }
 
 pub fn unknown_verb(line: &[String], mut at: usize, context: &Context) -> CommandError {
@@ -55,7 +55,7 @@ pub fn unknown_verb(line: &[String], mut at: usize, context: &Context) -> Comman
             let help = format!("help {}", command.split(" --").next().unwrap_or(command));
             helps.extend(Some(help).filter(|help| !helps.contains(help)));
         }
-        let error = CommandError::new(&codes::USAGE, format!("{word} needs a noun, such as host or server"));
+        let error = CommandError::usage(format!("{word} needs a noun, such as host or server"));
         return error.next(if helps.is_empty() { "help".into() } else { helps.join("\n") });
     }
     let verbs = crate::complete::subcommand_names(tree::root()).map(str::to_owned);

@@ -23,7 +23,7 @@ pub fn unknown_option(
     line: &[String],
     context: &Context,
 ) -> CommandError {
-    let error = CommandError::new(&codes::USAGE, format!("{} has no option '{option}'", outline.name()));
+    let error = CommandError::usage(format!("{} has no option '{option}'", outline.name()));
     let redirect =
         OPTION_REDIRECTS.iter().find(|(name, options, _)| *name == outline.name() && has(options, option));
     if let Some((.., advice)) = redirect {
@@ -64,7 +64,7 @@ pub fn misspelt_keyword(arg: &Arg, words: &[String], context: &Context) -> Optio
     let word = words.first().filter(|word| context.resolver().meanings(word).is_empty())?;
     let similar_words =
         similar(word, arg.get_possible_values().iter().map(|value| value.get_name().to_owned()));
-    let error = CommandError::new(&codes::USAGE, format!("unknown word '{word}'"));
+    let error = CommandError::usage(format!("unknown word '{word}'"));
     (!similar_words.is_empty()).then(|| error.next(format!("did you mean {}?", similar_words.join(", "))))
 }
 
@@ -79,7 +79,7 @@ pub fn missing_name(outline: &Outline, kind: Kind, context: &Context) -> Command
         first.and_then(|entity| guess::as_dry_run(vec![outline.verb().into(), entity.to_string()], context));
     let lines: Words = guess.into_iter().chain(["show instance".into()]).collect();
     let message = format!("{}: say which {}", outline.verb(), kind.noun());
-    CommandError::new(&codes::USAGE, message).next(lines.join("\n"))
+    CommandError::usage(message).next(lines.join("\n"))
 }
 
 pub fn unexpected_word(outline: &Outline, mention: &Mention, context: &Context) -> CommandError {
@@ -92,7 +92,7 @@ pub fn unexpected_word(outline: &Outline, mention: &Mention, context: &Context) 
     if takes_name && outline.verb() != "data" && !word.contains('=') {
         return context.resolver().unknown(mention);
     }
-    let error = CommandError::new(&codes::USAGE, format!("{} does not take '{word}'", outline.name()));
+    let error = CommandError::usage(format!("{} does not take '{word}'", outline.name()));
     let is_data = outline.verb() == "data" && !outline.bare.is_empty();
     let error = if is_data { error.cause("put a value that contains spaces in quotes") } else { error };
     error.next(examples_advice(outline, context))
@@ -126,17 +126,16 @@ pub fn wrong_target(outline: &Outline, mention: &Mention, context: &Context) -> 
     let alternative = alternative
         .and_then(|line| guess::as_dry_run(read_suggested_line(&split(&line), context)?.remove(0), context));
     let lines: Words = alternative.into_iter().chain([format!("help {name}")]).collect();
-    CommandError::new(&codes::UNKNOWN_NAME, message).now("nothing changed").next(lines.join("\n"))
+    CommandError::unchanged(&codes::UNKNOWN_NAME, message).next(lines.join("\n"))
 }
 
 pub fn two_clusters(outline: &Outline, word: &str) -> CommandError {
     let message = format!("{} works on one cluster, and {word} belongs to another", outline.name());
-    CommandError::new(&codes::AMBIGUOUS, message).now("nothing changed").next("show instance")
+    CommandError::unchanged(&codes::AMBIGUOUS, message).next("show instance")
 }
 
 pub fn too_few_spares(wanted: usize, free: usize) -> CommandError {
-    CommandError::new(&codes::UNKNOWN_NAME, format!("grow needs {wanted} free hosts, and has {free}"))
-        .now("nothing changed")
+    CommandError::unchanged(&codes::UNKNOWN_NAME, format!("grow needs {wanted} free hosts, and has {free}"))
         .next("show host\nhelp register host")
 }
 
@@ -150,11 +149,11 @@ pub fn of_parser(error: &clap::Error, outline: &Outline, context: &Context) -> C
                 [] => format!("{name}: an argument is missing"),
                 names => format!("{name} needs one of: {}", names.join(", ")),
             };
-            CommandError::new(&codes::USAGE, text).next(examples_advice(outline, context))
+            CommandError::usage(text).next(examples_advice(outline, context))
         }
         ErrorKind::MissingRequiredArgument => missing_arguments(error, outline, context),
         _ => {
-            let answer = CommandError::new(&codes::USAGE, message(error));
+            let answer = CommandError::usage(message(error));
             match error.get(ContextKind::SuggestedValue) {
                 Some(ContextValue::String(value)) => answer.next(format!("did you mean {value}?")),
                 _ => answer.next(examples_advice(outline, context)),
@@ -166,7 +165,7 @@ pub fn of_parser(error: &clap::Error, outline: &Outline, context: &Context) -> C
 /// Returns the error for missing arguments, with a line in which they have plausible values.
 fn missing_arguments(error: &clap::Error, outline: &Outline, context: &Context) -> CommandError {
     let Some(ContextValue::Strings(names)) = error.get(ContextKind::InvalidArg) else {
-        return CommandError::new(&codes::USAGE, message(error));
+        return CommandError::usage(message(error));
     };
     // The parser writes an argument that only this line requires in other brackets.
     let bare = |name: &str| name.replace(['<', '>', '[', ']'], "");
@@ -263,7 +262,7 @@ fn examples_advice(outline: &Outline, context: &Context) -> String {
 /// Returns the error for `|` or `>` in a batch. The prompt removes them before a line is read.
 pub fn of_pipe(line: &[String]) -> CommandError {
     let command: Words = line.iter().take_while(|word| !has("| >", word)).cloned().collect();
-    CommandError::new(&codes::USAGE, "| and > work only at the prompt")
+    CommandError::usage("| and > work only at the prompt")
         .cause("in a script, use those of your own shell after dkc")
         .next(join_words(&command))
 }

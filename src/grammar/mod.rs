@@ -103,7 +103,7 @@ pub fn syntax_error(words: &[String], context: &Context) -> Option<CommandError>
 
 /// Converts an error of the parser about the program's own options.
 pub fn usage_error(error: &clap::Error) -> CommandError {
-    CommandError::new(&codes::USAGE, tree::message(error)).next("help")
+    CommandError::usage(tree::message(error)).next("help")
 }
 
 /// Separates the options that only the program has, such as `--inventory`, from the words of its command.

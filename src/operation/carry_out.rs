@@ -170,9 +170,7 @@ async fn check_roles(session: &Session, plan: &Plan, done: &BTreeSet<u32>) -> Re
         // The generation never falls, so the server that knows it has not answered.
         Some(recorded) if recorded > now => {
             let message = format!("resume {}: no server reports the roles of the pair", plan.operation);
-            return Err(CommandError::new(&codes::STALE_RING, message)
-                .now("nothing changed")
-                .next("standby status"));
+            return Err(CommandError::unchanged(&codes::STALE_RING, message).next("standby status"));
         }
         _ => {}
     }

@@ -26,7 +26,7 @@ impl<T> HostResults<T> {
             return Ok(());
         }
         let message = format!("{verb} failed on {} of {} hosts", self.failures.len(), self.hosts);
-        let error = self.failures.into_iter().fold(CommandError::new(code, message), CommandError::cause);
+        let error = CommandError::new(code, message).causes(self.failures);
         Err(if self.is_unreachable { error.exit(Exit::Unreachable) } else { error })
     }
 }

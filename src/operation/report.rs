@@ -111,5 +111,5 @@ pub fn journal_error(error: JournalError) -> CommandError {
         }
         JournalError::File { .. } => &codes::JOURNAL_UNWRITABLE,
     };
-    CommandError::new(code, error.to_string()).now("nothing changed")
+    CommandError::unchanged(code, error.to_string())
 }

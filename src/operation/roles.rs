@@ -43,7 +43,6 @@ pub async fn pair_generation(session: &Session, inventory: &Inventory, plan: &Pl
 
 /// Returns the refusal of `verb` for a plan whose pair has moved on.
 pub fn outdated_error(verb: &str, plan: &Plan) -> CommandError {
-    CommandError::new(&codes::STALE_RING, format!("{verb}: other role changes have followed this plan"))
-        .now("nothing changed")
+    CommandError::unchanged(&codes::STALE_RING, format!("{verb}: other role changes have followed this plan"))
         .next(format!("standby status; to make a new plan: {}", plan.command))
 }

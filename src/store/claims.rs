@@ -79,14 +79,16 @@ impl RunningOperation {
     }
 
     fn refusal(&self, claim: &Claim) -> CommandError {
-        CommandError::new(&codes::LOCK_HELD, format!("another operation is working on {}", claim.subject()))
-            .cause(self.owner.to_string())
-            .now("nothing changed")
-            .next(format!(
-                "wait until it finishes, then run the command again     (details: lock show)\n\
+        CommandError::unchanged(
+            &codes::LOCK_HELD,
+            format!("another operation is working on {}", claim.subject()),
+        )
+        .cause(self.owner.to_string())
+        .next(format!(
+            "wait until it finishes, then run the command again     (details: lock show)\n\
                  if you cannot wait, interrupt it with Ctrl-C or kill {}, and resume it later",
-                self.owner.process
-            ))
+            self.owner.process
+        ))
     }
 }
 

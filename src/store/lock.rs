@@ -171,8 +171,7 @@ fn lock_lost_error() -> CommandError {
 }
 
 fn lock_held_error(store: &Store) -> CommandError {
-    let error = CommandError::new(&codes::LOCK_HELD, "another process is changing the inventory")
-        .now("nothing changed")
+    let error = CommandError::unchanged(&codes::LOCK_HELD, "another process is changing the inventory")
         .next("wait until it finishes, then run the command again     (details: lock show)");
     match store.lock_owner() {
         Ok(Some(owner)) => error.cause(owner.to_string()),

@@ -48,8 +48,7 @@ impl Store {
         let path = self.staged_file(cluster);
         let Some(text) = files::read(&path)? else { return Ok(None) };
         serde_yaml::from_str(&text).map(Some).map_err(|error| {
-            CommandError::new(&codes::INVENTORY_BROKEN, format!("{}: {error}", path.display()))
-                .now("nothing changed")
+            CommandError::unchanged(&codes::INVENTORY_BROKEN, format!("{}: {error}", path.display()))
                 .next(format!("plan discard -n {cluster}"))
         })
     }

@@ -79,7 +79,7 @@ impl OwnSlave {
         let mut slave = OwnSlave { listen, dir, process };
         if let Err(reason) = slave.wait_until_ready().await {
             slave.end().await;
-            return Err(reason.into_iter().fold(base_error(), |error, cause| error.cause(cause)).next(
+            return Err(base_error().causes(reason).next(
                 "check that this machine reaches the servers' ports, or register a slave beside them",
             ));
         }

@@ -136,7 +136,7 @@ pub async fn run(session: &Session, server: &mut Server, args: Args) -> Result<(
                 if number == old {
                     Ok(new)
                 } else {
-                    Err(CommandError::new(
+                    Err(CommandError::unchanged(
                         &codes::NOT_SAME_VALUE,
                         format!(
                             "{} => {}, not {}",
@@ -144,8 +144,7 @@ pub async fn run(session: &Session, server: &mut Server, args: Args) -> Result<(
                             width.shown(number),
                             width.shown(old)
                         ),
-                    )
-                    .now("nothing changed"))
+                    ))
                 }
             };
             let outcome = update_number(server, &key, width, change).await;

@@ -30,8 +30,9 @@ pub fn print_outcome(session: &Session, key: &str, reply: Reply) -> Result<(), C
             session.show(Format::Table, &listing);
             Ok(())
         }
-        Reply::NotFound => Err(CommandError::new(&codes::NO_KEY, format!("{shown} => value is not found"))
-            .now("nothing changed")),
+        Reply::NotFound => {
+            Err(CommandError::unchanged(&codes::NO_KEY, format!("{shown} => value is not found")))
+        }
         Reply::NotStored => Err(refused(format!(
             "{shown}: not stored: --add requires a missing key, --replace an existing one"
         ))),

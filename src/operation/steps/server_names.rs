@@ -52,9 +52,8 @@ pub async fn check_server_names(
     }
     let Some(first) = unknown.keys().next() else { return Ok(()) };
     let message = format!("{}: the nodes could not connect to {first}", plan.command);
-    let refusal = CommandError::new(&codes::UNRESOLVED_NAME, message)
-        .now("nothing changed")
-        .next(names::advice(&saved, first));
+    let refusal =
+        CommandError::unchanged(&codes::UNRESOLVED_NAME, message).next(names::advice(&saved, first));
     Err(unknown.iter().fold(refusal, |refusal, (name, hosts)| {
         refusal.cause(format!("the name {name} is unknown on {}", hosts.join(", ")))
     }))
