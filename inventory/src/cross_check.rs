@@ -37,7 +37,7 @@ struct Answer<'a> {
 
 /// Cross-checks every server of a cluster. The list is empty if no server that knows the ring answered.
 pub fn sides(inventory: &Inventory, observed: &ObservedState, name: &ClusterName) -> Vec<ServerCrossCheck> {
-    let servers = inventory.clusters.get(name).map(|c| c.servers.as_slice()).unwrap_or_default();
+    let servers = inventory.members_of(name);
     let answers: Vec<Answer<'_>> = servers
         .iter()
         .filter_map(|server| {

@@ -295,9 +295,19 @@ impl Inventory {
         self.clusters.iter().find_map(|(name, cluster)| (cluster.id == id).then_some(name))
     }
 
+    /// Returns whether the inventory records that the cluster's ring has been bootstrapped.
+    pub fn is_bootstrapped(&self, cluster: &ClusterName) -> bool {
+        self.clusters.get(cluster).is_some_and(|cluster| cluster.founded)
+    }
+
+    /// Returns a cluster's current members in order of registration, or none for an unknown cluster.
+    pub fn members_of(&self, cluster: &ClusterName) -> &[Server] {
+        self.clusters.get(cluster).map(|cluster| cluster.servers.as_slice()).unwrap_or_default()
+    }
+
     /// Returns a current member of a cluster. Removed members are not found.
     pub fn server(&self, cluster: &ClusterName, number: MemberNo) -> Option<&Server> {
-        self.clusters.get(cluster)?.servers.iter().find(|s| s.number == number)
+        self.members_of(cluster).iter().find(|s| s.number == number)
     }
 
     /// Returns a current member, or a removed member whose directory may still exist.
@@ -326,8 +336,7 @@ impl Inventory {
 
     /// Returns a cluster's servers ordered by number. The list is empty for an unknown cluster.
     pub fn servers_of(&self, cluster: &ClusterName) -> Vec<NodeName> {
-        let servers = self.clusters.get(cluster).map(|c| c.servers.as_slice()).unwrap_or_default();
-        let numbers: BTreeSet<MemberNo> = servers.iter().map(|s| s.number).collect();
+        let numbers: BTreeSet<MemberNo> = self.members_of(cluster).iter().map(|s| s.number).collect();
         numbers.into_iter().map(|n| NodeName::Server(cluster.clone(), n)).collect()
     }
 
@@ -386,8 +395,7 @@ impl Inventory {
 
     /// Returns a cluster's servers in the form that node configurations use, including their hosts' zones.
     pub fn server_entries(&self, cluster: &ClusterName) -> Vec<ServerEntry> {
-        let servers = self.clusters.get(cluster).map(|c| c.servers.as_slice()).unwrap_or_default();
-        servers.iter().map(|server| self.server_entry(server)).collect()
+        self.members_of(cluster).iter().map(|server| self.server_entry(server)).collect()
     }
 
     pub(crate) fn server_entry(&self, server: &Server) -> ServerEntry {

@@ -236,8 +236,7 @@ async fn query_trust(
         operation::ask_each(session, &servers, |node| read_trust_anchors(&session.world, inventory, node))
             .await?;
     let installed: Vec<_> = replies.iter().filter(|(_, anchors)| !anchors.is_empty()).collect();
-    let is_bootstrapped = inventory.clusters.get(name).is_some_and(|cluster| cluster.founded);
-    if installed.is_empty() && (is_bootstrapped || !silent.is_empty()) {
+    if installed.is_empty() && (inventory.is_bootstrapped(name) || !silent.is_empty()) {
         let error = CommandError::unchanged(
             &codes::NO_SERVER,
             format!("no server of {name} reports its trusted CAs"),

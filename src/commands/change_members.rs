@@ -93,7 +93,7 @@ pub async fn prepare(
     let leave = not_yet_removed(&edited.inventory, wanted);
     let (edited, observed) = observe_with(session, verb, edited, name, &wanted.joining).await?;
     let inventory = edited.inventory.clone();
-    let servers = inventory.clusters.get(name).map(|c| c.servers.as_slice()).unwrap_or_default();
+    let servers = inventory.members_of(name);
     let joining = servers.iter().filter(|server| wanted.joining.contains(&server.address));
     let request = MembersRequest {
         operation: operation::begin(session),

@@ -18,7 +18,7 @@ pub(super) fn nodes(
 ) -> Vec<Finding> {
     let nodes = hosts.iter().flat_map(|host| inventory.nodes_on(host));
     let clusters: BTreeSet<ClusterName> = nodes.map(|node| node.cluster().clone()).collect();
-    let is_bootstrapped = |name: &ClusterName| inventory.clusters.get(name).is_some_and(|c| c.founded);
+    let is_bootstrapped = |name: &ClusterName| inventory.is_bootstrapped(name);
     let of_cluster = |name: ClusterName| {
         let problems = troubles_of(inventory, observed, &name).into_iter();
         let found: Vec<Finding> =

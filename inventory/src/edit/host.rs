@@ -172,7 +172,7 @@ pub fn modify_host(inventory: &Inventory, request: &ModifyHost) -> Result<EditOu
             rezoned.extend(servers.map(|server| server.cluster().clone()));
         }
     }
-    rezoned.retain(|name| inventory.clusters.get(name).is_some_and(|cluster| cluster.founded));
+    rezoned.retain(|name| inventory.is_bootstrapped(name));
     lines.extend(
         rezoned.iter().map(|name| format!("to move the replicas to match the zones: apply config -c {name}")),
     );

@@ -116,7 +116,7 @@ pub fn spare_hosts(
     candidates: &BTreeSet<HostAddress>,
 ) -> Vec<HostAddress> {
     let zone = |host: &HostAddress| inventory.host(host).and_then(|entry| entry.zone.clone());
-    let servers = inventory.clusters.get(name).map(|cluster| cluster.servers.as_slice()).unwrap_or_default();
+    let servers = inventory.members_of(name);
     let servers_in_zone = |host: &HostAddress| {
         let own = zone(host);
         servers.iter().filter(|server| own.is_some() && zone(&server.address.host) == own).count()

@@ -435,8 +435,7 @@ impl<'a> Membership<'a> {
     /// Returns an impact line such as `replicas per server: No.0 6 → 4, No.3 0 → 4`.
     fn describe_shares(&self) -> String {
         let before = ring::Assignment::from(&self.splitting.ring);
-        let all = self.inventory.clusters.get(&self.request.cluster).map(|c| c.servers.as_slice());
-        let shares = all.unwrap_or_default().iter().filter_map(|server| {
+        let shares = self.inventory.members_of(&self.request.cluster).iter().filter_map(|server| {
             let (old, new) =
                 (before.replicas_of(server.node_id), self.reshape.target.replicas_of(server.node_id));
             (old != new).then(|| format!("No.{} {old} → {new}", server.number))

@@ -21,8 +21,7 @@ pub(super) fn is_bootstrapped(
         let status = observed.node(node).and_then(|view| view.status.as_ref());
         matches!(status.map(|s| &s.role), Some(RoleStatus::Server(server)) if server.is_founded)
     };
-    inventory.clusters.get(cluster).is_some_and(|c| c.founded)
-        || inventory.servers_of(cluster).iter().any(reports_bootstrap)
+    inventory.is_bootstrapped(cluster) || inventory.servers_of(cluster).iter().any(reports_bootstrap)
 }
 
 /// Returns whether the node is running or its service manager is restarting it. A node that was restored from
@@ -38,7 +37,7 @@ pub(super) fn members_up(
     cluster: &ClusterName,
 ) -> BTreeSet<MemberNo> {
     let mut up = BTreeSet::new();
-    for server in inventory.clusters.get(cluster).map(|c| c.servers.as_slice()).unwrap_or_default() {
+    for server in inventory.members_of(cluster) {
         let name = NodeName::Server(cluster.clone(), server.number);
         let host_answers = observed.facts(&server.address.host).is_some();
         let runs = observed.node(&name).is_some_and(NodeView::is_running);

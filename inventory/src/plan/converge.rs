@@ -148,7 +148,7 @@ fn member_changes(
         ring.view.ring.node(server.node_id).is_none()
             || running.as_ref().is_some_and(|change| change.come.contains(&server.address))
     };
-    let servers = inventory.clusters.get(&request.cluster).into_iter().flat_map(|cluster| &cluster.servers);
+    let servers = inventory.members_of(&request.cluster).iter();
     let (listed, others): (Vec<&Server>, Vec<&Server>) =
         servers.partition(|server| request.servers.contains(&server.address));
     let number = |server: &Server| server.number;

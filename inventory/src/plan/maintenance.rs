@@ -142,9 +142,7 @@ impl<'a> Planner<'a> {
     fn exit(&mut self, hosts: &BTreeSet<HostAddress>, allow_silent: bool) {
         let mut nodes = nodes_on(self.inventory, hosts);
         for cluster in clusters_of(&nodes) {
-            if self.inventory.clusters.get(cluster).is_some_and(|item| item.founded)
-                && self.ring_facts(cluster).is_none()
-            {
+            if self.inventory.is_bootstrapped(cluster) && self.ring_facts(cluster).is_none() {
                 self.refusals.push(refuse_no_ring(cluster));
             }
         }

@@ -38,8 +38,7 @@ impl<'a> AbortedJoins<'a> {
         running: &MembershipOperation,
     ) -> AbortedJoins<'a> {
         let joining = MembershipChange::parse(&running.what).come;
-        let servers =
-            inventory.clusters.get(cluster).map(|found| found.servers.as_slice()).unwrap_or_default();
+        let servers = inventory.members_of(cluster);
         let new = servers.iter().filter(|server| {
             joining.contains(&server.address)
                 && server.deployed.is_none()

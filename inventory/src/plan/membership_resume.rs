@@ -84,7 +84,7 @@ pub(super) fn gone_servers(
     ring: &RingFacts<'_>,
     name: &ClusterName,
 ) -> Vec<NodeName> {
-    let servers = inventory.clusters.get(name).map(|cluster| cluster.servers.as_slice()).unwrap_or_default();
+    let servers = inventory.members_of(name);
     let gone = servers.iter().filter(|server| has_left(observed, name, Some(ring), server));
     gone.map(|server| NodeName::Server(name.clone(), server.number)).collect()
 }

@@ -34,9 +34,9 @@ pub(crate) fn ownership_refusal(
 /// acknowledged writes.
 pub(super) fn has_lost_data(inventory: &Inventory, node: &NodeName, view: &NodeView) -> bool {
     let (NodeName::Server(cluster, number), None) = (node, view.identity) else { return false };
-    let is_bootstrapped = inventory.clusters.get(cluster).is_some_and(|c| c.founded);
     let server = inventory.server(cluster, *number);
-    is_bootstrapped && server.is_some_and(|server| server.is_founder || server.deployed.is_some())
+    inventory.is_bootstrapped(cluster)
+        && server.is_some_and(|server| server.is_founder || server.deployed.is_some())
 }
 
 impl Refusal {

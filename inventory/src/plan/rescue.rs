@@ -151,7 +151,7 @@ fn servers_on_same_host<'a>(
     cluster: &ClusterName,
     damaged: &'a Server,
 ) -> impl Iterator<Item = &'a Server> + use<'a> {
-    let servers = inventory.clusters.get(cluster).map(|c| c.servers.as_slice()).unwrap_or_default();
+    let servers = inventory.members_of(cluster);
     servers
         .iter()
         .filter(|server| server.address.host == damaged.address.host && server.node_id != damaged.node_id)

@@ -242,8 +242,8 @@ fn drift_warning(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<Stri
 fn slave_warning(inventory: &Inventory, nodes: &[ObservedNode<'_>]) -> Option<String> {
     let starts = nodes.iter().find(|place| !place.node.is_server() && !is_running(place))?;
     let cluster = starts.node.cluster();
-    let is_bootstrapped = inventory.clusters.get(cluster).is_some_and(|c| c.founded);
-    (!is_bootstrapped).then(|| format!("{cluster} has not been started; applications get errors until it is"))
+    (!inventory.is_bootstrapped(cluster))
+        .then(|| format!("{cluster} has not been started; applications get errors until it is"))
 }
 
 /// Returns the ring version for the plan. For servers, it considers the whole cluster, because the stopped

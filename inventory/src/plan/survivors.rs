@@ -36,12 +36,8 @@ pub fn silent_servers(
 ) -> Vec<(MemberNo, NodeAddress)> {
     let is_silent =
         |server: &&Server| !lost.contains(&server.number) && facts(observed, &server.address.host).is_err();
-    let silent = servers(inventory, name).iter().filter(is_silent);
+    let silent = inventory.members_of(name).iter().filter(is_silent);
     silent.map(|server| (server.number, server.address.clone())).collect()
-}
-
-fn servers<'a>(inventory: &'a Inventory, name: &ClusterName) -> &'a [Server] {
-    inventory.clusters.get(name).map(|cluster| cluster.servers.as_slice()).unwrap_or_default()
 }
 
 /// Returns the remaining servers. Refuses the recovery in these cases:

@@ -99,7 +99,7 @@ impl Situation {
             followers: follows.map(|consumer| consumer.name.clone()).collect(),
             pairing: facts.and_then(RingFacts::standby).map(|item| (item.role, item.partner.clone())),
         };
-        let servers = inventory.clusters.get(cluster).into_iter().flat_map(|found| &found.servers);
+        let servers = inventory.members_of(cluster).iter();
         let node_ids: BTreeMap<MemberNo, NodeId> = servers.map(|item| (item.number, item.node_id)).collect();
         for node in inventory.nodes_of(cluster) {
             let Some(host) = inventory.host_of(&node) else { continue };

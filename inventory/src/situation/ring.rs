@@ -43,7 +43,7 @@ impl Ring {
         facts: &RingFacts<'_>,
     ) -> Ring {
         let map = &facts.view.ring;
-        let servers = inventory.clusters.get(cluster).into_iter().flat_map(|found| &found.servers);
+        let servers = inventory.members_of(cluster).iter();
         let servers: BTreeMap<NodeId, _> = servers.map(|server| (server.node_id, server)).collect();
         // The other servers take a moment to notice that a server has stopped. Its host knows at once.
         let has_stopped = |node: &Node| {

@@ -97,7 +97,7 @@ pub fn match_spec(
     let name = &spec.cluster;
     let mut edited = spec_hosts(inventory, spec)?;
     check_local_slaves(&edited.inventory, spec)?;
-    let is_bootstrapped = inventory.clusters.get(name).is_some_and(|cluster| cluster.founded);
+    let is_bootstrapped = inventory.is_bootstrapped(name);
     if inventory.clusters.contains_key(name) {
         let settings = match_settings(&edited.inventory, spec)?;
         edited = edited.and(settings);

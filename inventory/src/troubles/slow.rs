@@ -76,8 +76,7 @@ impl ServerMeasurements {
 /// Returns the problems found in the servers' measurements of themselves and of each other.
 pub(super) fn slow(context: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
     let cluster = context.cluster;
-    let servers =
-        context.inventory.clusters.get(cluster).map(|entry| entry.servers.as_slice()).unwrap_or_default();
+    let servers = context.inventory.members_of(cluster);
     let ring = context.ring.as_ref();
     let is_missed = |server: &&Server| !ring.is_some_and(|ring| ring.holds_nothing(server.number));
     let seen = servers.iter().filter(is_missed).map(|server| ServerMeasurements {

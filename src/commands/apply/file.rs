@@ -66,7 +66,7 @@ pub async fn run(session: &mut Session, path: &Path, options: Options) -> Result
     edited.is_changed = edited.inventory != saved;
     edited.before = saved;
     edited.lines.splice(0..0, lines);
-    let result = if edited.inventory.clusters.get(&spec.cluster).is_some_and(|cluster| cluster.founded) {
+    let result = if edited.inventory.is_bootstrapped(&spec.cluster) {
         converge(session, &spec, edited, matched.retired, options).await
     } else {
         launch::carry_out(session, "apply", &spec.cluster, edited, None).await
@@ -128,7 +128,7 @@ async fn adopt(session: &mut Session, spec: &ClusterSpec) -> Result<Baseline, Co
         inventory.hosts.entry(address.clone()).and_modify(|host| host.host_key.clone_from(&login.host_key));
     }
     let EditOutcome { mut inventory, mut lines, .. } = edit::fetch(&inventory, &fetch)?;
-    if !saved.clusters.get(name).is_some_and(|cluster| cluster.founded) {
+    if !saved.is_bootstrapped(name) {
         lines.clear();
     }
     lines.iter_mut().for_each(|line| line.insert_str(0, "before this command: "));

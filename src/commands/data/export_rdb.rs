@@ -116,8 +116,7 @@ impl Snapshot<'_> {
             error.now("nothing changed").next("run the export again")
         };
         for SnapshotPart { tablet, node } in &self.parts {
-            let mut servers =
-                inventory.clusters.get(self.cluster).into_iter().flat_map(|cluster| &cluster.servers);
+            let mut servers = inventory.members_of(self.cluster).iter();
             let source_server = servers.find(|server| server.node_id == *node);
             let source_server = source_server
                 .ok_or_else(|| lost(format!("tablet {tablet} is on a server that this inventory lacks")))?;
