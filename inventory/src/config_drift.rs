@@ -83,8 +83,7 @@ pub fn change_in_use(view: &NodeView, wanted: &NodeConfig) -> Option<ConfigChang
 
 /// Returns whether the server runs a program that supports a change of the number of replicas.
 pub(crate) fn can_change_replicas(view: &NodeView) -> bool {
-    let program = view.status.as_ref().and_then(|status| status.program.as_ref());
-    program.is_some_and(|program| program.versions.wire.newest >= WIRE_VERSION_REPLICAS.into())
+    view.running_program().is_some_and(|program| program.versions.wire.newest >= WIRE_VERSION_REPLICAS.into())
 }
 
 /// Returns a warning that says which listeners a slave closes when it reloads, and why. Applications must

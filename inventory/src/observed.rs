@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{HostAddress, Namespace, NodeUuid};
 use dkc_cluster::config::{Vocabulary, layout};
-use dkc_cluster::control::{MetaView, NodeStatus, ServerStatus, TokensView};
+use dkc_cluster::control::{MetaView, NodeStatus, RunningProgram, ServerStatus, TokensView};
 use dkc_cluster::versions::ProgramVersions;
 use serde::{Deserialize, Serialize};
 
@@ -450,6 +450,11 @@ impl NodeView {
     /// Returns the status that the node reported, if it is a server and answered.
     pub(crate) fn server_status(&self) -> Option<&ServerStatus> {
         self.status.as_ref()?.server()
+    }
+
+    /// Returns the program that the node reported, if it answered.
+    pub(crate) fn running_program(&self) -> Option<&RunningProgram> {
+        self.status.as_ref()?.program.as_ref()
     }
 
     /// Returns whether this is a server of a large ring that sent a brief status. A brief status omits the

@@ -28,8 +28,7 @@ pub(crate) fn is_zone_change(text: &str) -> bool {
 
 /// Returns whether the server runs a program that supports a change of zones.
 pub(crate) fn can_change_zones(view: &NodeView) -> bool {
-    let program = view.status.as_ref().and_then(|status| status.program.as_ref());
-    program.is_some_and(|program| program.versions.wire.newest >= WIRE_VERSION_ZONES.into())
+    view.running_program().is_some_and(|program| program.versions.wire.newest >= WIRE_VERSION_ZONES.into())
 }
 
 /// A member whose zone in the ring is not the zone of its host in the inventory.

@@ -300,7 +300,7 @@ impl Stages<'_> {
 
 /// Adds the steps that stop a slave and delete its directory, or refuses a directory that is not the slave's.
 fn removal_steps(steps: &mut Steps, inventory: &Inventory, place: &ObservedNode<'_>) -> Option<Refusal> {
-    let (view, uuid) = (place.facts.node(&place.node), inventory.uuid_of(&place.node)?);
+    let (view, uuid) = (place.view(), inventory.uuid_of(&place.node)?);
     let manager = place.facts.service;
     if view.marker == Some(uuid) {
         if is_up(&view) {

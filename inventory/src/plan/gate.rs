@@ -52,7 +52,7 @@ impl Gate {
 
     /// Adds the check that follows a change to one node. If that node is a server, it is queried first.
     pub fn steps(&self, steps: &mut Steps, phase: Phase, changed: &ObservedNode<'_>) {
-        let own = Endpoint { host: changed.host.clone(), dir: changed.dir() };
+        let own = changed.endpoint();
         let others = self.endpoints.iter().filter(|endpoint| **endpoint != own).cloned();
         let mut endpoints: Vec<Endpoint> = if changed.node.is_server() {
             [own.clone()].into_iter().chain(others).collect()

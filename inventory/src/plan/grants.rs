@@ -31,7 +31,7 @@ pub(super) fn namespaces(inventory: &Inventory, place: &ObservedNode<'_>) -> BTr
 /// Returns the namespaces in the slave's installed certificate. Returns `None` if there is no certificate, or
 /// if it does not restrict namespaces.
 pub(super) fn installed_namespaces(place: &ObservedNode<'_>) -> Option<BTreeSet<Namespace>> {
-    place.facts.node(&place.node).certificate?.namespaces
+    place.view().certificate?.namespaces
 }
 
 /// Returns the pair's databases 1 to 15, without the ones that belong to another pair or to a token.

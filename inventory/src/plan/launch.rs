@@ -93,7 +93,7 @@ pub(super) fn draft_launch(
     refusals.extend(authorities.refusals(&observed_nodes));
     let is_new = !is_bootstrapped(inventory, observed, name);
     let servers: Vec<Endpoint> =
-        observed_nodes.iter().filter(|place| place.node.is_server()).map(endpoint).collect();
+        observed_nodes.iter().filter(|place| place.node.is_server()).map(ObservedNode::endpoint).collect();
     let mut restored = request.restore.as_ref();
     if let Some(records) = restored.filter(|_| !is_new) {
         match is_left(inventory, observed, name, (records, &request.past), &servers) {
@@ -128,10 +128,6 @@ pub(super) fn draft_launch(
     Ok(plan)
 }
 
-fn endpoint(place: &ObservedNode<'_>) -> Endpoint {
-    Endpoint { host: place.host.clone(), dir: place.dir() }
-}
-
 /// Adds the steps that start all servers together, bootstrap the ring, restore the backup and start the
 /// slaves. A health check comes last.
 fn start_steps(
@@ -142,7 +138,7 @@ fn start_steps(
     (is_new, restored): (bool, Option<&Restoration>),
 ) {
     let (servers, slaves): (Vec<_>, Vec<_>) = nodes.iter().partition(|place| place.node.is_server());
-    let endpoints: Vec<Endpoint> = servers.iter().copied().map(endpoint).collect();
+    let endpoints: Vec<Endpoint> = servers.iter().copied().map(ObservedNode::endpoint).collect();
     let copies = inventory.clusters.get(name).map_or(0, |cluster| cluster.copies());
     let healthy = ClusterAction::WaitHealthy { failures: tolerated_failures(copies) as u32 };
     let mut is_changed = is_new;

@@ -75,7 +75,7 @@ impl<'a> AbortedJoins<'a> {
             let (node, host) = (self.node(server), server.address.host.clone());
             let Some(facts) = self.observed.facts(&host) else { continue };
             let place = ObservedNode { node, host, facts, observed: self.observed };
-            let view = facts.node(&place.node);
+            let view = place.view();
             if view.marker != Some(server.node_uuid) {
                 continue;
             }

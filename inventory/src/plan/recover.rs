@@ -147,8 +147,7 @@ pub fn recover(
     let slaves = super::steps::nodes_with_facts(inventory, observed, &slaves, &mut silent);
     let deploy = deploy_request(request);
     // Installed slaves are reconfigured for the new cluster. Other slaves are left to a later deploy.
-    let slaves: Vec<ObservedNode<'_>> =
-        slaves.into_iter().filter(|place| place.facts.node(&place.node).exists).collect();
+    let slaves: Vec<ObservedNode<'_>> = slaves.into_iter().filter(|place| place.view().exists).collect();
     nodes.extend(slaves);
     refusals.extend(host_refusals(&request.program, &nodes));
     refusals.extend(nodes.iter().filter_map(|place| node_refusal(inventory, &deploy, place)));
@@ -233,7 +232,7 @@ fn fence_steps(steps: &mut Steps, observed: &ObservedState, request: &RecoverReq
         let node = NodeName::Server(request.cluster.clone(), server.number);
         let Ok(facts) = facts(observed, &host) else { continue };
         let place = ObservedNode { node, host, facts, observed };
-        let view = place.facts.node(&place.node);
+        let view = place.view();
         if view.marker == Some(server.node_uuid) {
             let (dir, manager, uuid) = (place.dir(), place.facts.service, server.node_uuid);
             steps.node(Phase::Fence, &place, HostAction::StopNode { dir: dir.clone(), manager });
@@ -261,7 +260,7 @@ fn install_steps(
     program_steps(steps, deploy, nodes);
     user_steps(steps, inventory, nodes);
     for place in nodes {
-        if !place.node.is_server() && place.facts.node(&place.node).is_running() {
+        if !place.node.is_server() && place.view().is_running() {
             let manager = place.facts.service;
             steps.node(Phase::StopOldSlaves, place, HostAction::StopNode { dir: place.dir(), manager });
         }
@@ -284,8 +283,7 @@ fn start_steps(steps: &mut Steps, request: &RecoverRequest, nodes: &[ObservedNod
     if let Some(first) = servers.first() {
         steps.node(Phase::Found, first, HostAction::FoundCluster { dir: first.dir() });
     }
-    let endpoint = |place: &&ObservedNode<'_>| Endpoint { host: place.host.clone(), dir: place.dir() };
-    let endpoints: Vec<Endpoint> = servers.iter().map(endpoint).collect();
+    let endpoints: Vec<Endpoint> = servers.iter().copied().map(ObservedNode::endpoint).collect();
     let restore = ClusterAction::RestoreSalvaged {
         directory: request.directory.clone(),
         operation: request.operation.id.clone(),

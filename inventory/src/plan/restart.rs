@@ -71,7 +71,7 @@ pub fn restart(
             matches!(&request.target, Target::Servers { cluster, .. } if has_successor(cluster));
         steps_at_once(&observed_nodes, transfers_leadership)
     };
-    let stopped = observed_nodes.iter().filter(|place| !is_up(&place.facts.node(&place.node)));
+    let stopped = observed_nodes.iter().filter(|place| !is_up(&place.view()));
     plan.undo = match command_for_nodes(inventory, "stop", stopped.map(|place| &place.node)) {
         Some(stop) => format!("{stop}   (stopped before)"),
         None => "not needed: a restart changes no data and no configuration".into(),
@@ -168,7 +168,7 @@ pub(super) fn restart_steps(steps: &mut Steps, phase: Phase, place: &ObservedNod
     if is_running(place) && place.node.is_server() {
         steps.node(phase, place, HostAction::PrepareStop { dir: place.dir() });
     }
-    if is_up(&place.facts.node(&place.node)) {
+    if is_up(&place.view()) {
         steps.node(phase, place, stop_action(place));
     }
     steps.node(phase, place, start_action(place));
@@ -183,7 +183,7 @@ fn steps_at_once(nodes: &[ObservedNode<'_>], transfers_leadership: bool) -> Vec<
         if transfers_leadership && is_running(place) {
             steps.node(Phase::TransferLeadership, place, HostAction::PrepareStop { dir: place.dir() });
         }
-        if is_up(&place.facts.node(&place.node)) {
+        if is_up(&place.view()) {
             steps.node(Phase::Stop, place, stop_action(place));
         }
         steps.node(Phase::Start, place, start_action(place));

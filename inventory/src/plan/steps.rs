@@ -134,6 +134,10 @@ impl ObservedNode<'_> {
         }
     }
 
+    pub fn endpoint(&self) -> Endpoint {
+        Endpoint { host: self.host.clone(), dir: self.dir() }
+    }
+
     pub fn dir(&self) -> String {
         crate::model::node_dir(&self.facts.root, &self.node)
     }

@@ -101,7 +101,7 @@ pub fn rotate(
     let observed_nodes = nodes_with_facts(inventory, observed, &nodes, &mut refusals);
     PlanRefusals::unless_empty(refusals)?;
     let (installed, others): (Vec<ObservedNode<'_>>, Vec<ObservedNode<'_>>) =
-        observed_nodes.into_iter().partition(|place| place.facts.node(&place.node).exists);
+        observed_nodes.into_iter().partition(|place| place.view().exists);
     if installed.is_empty() {
         let refusal = |place: ObservedNode<'_>| Refusal::not_installed(&place.host, &place.node);
         PlanRefusals::unless_empty(others.into_iter().map(refusal).collect())?;

@@ -147,7 +147,7 @@ impl<'a> NodeUpgrade<'a> {
     ) -> Option<NodeUpgrade<'a>> {
         let view = place.view();
         let is_linked = view.program.as_ref() != Some(&target.digest);
-        let runs = view.status.as_ref().and_then(|status| status.program.as_ref());
+        let runs = view.running_program();
         let runs_target = runs.and_then(|program| program.digest.as_ref()) == Some(&target.digest);
         let is_wanted = place.node.is_server() || (request.to == UpgradeTarget::Before && is_linked);
         // A node that keeps crashing or does not report its program is not running the target.
@@ -301,7 +301,7 @@ fn impact_lines(name: &ClusterName, upgrades: &[NodeUpgrade<'_>]) -> Vec<String>
 
 fn from_to(upgrade: &NodeUpgrade<'_>) -> String {
     let view = upgrade.place.view();
-    let running_program = view.status.as_ref().and_then(|status| status.program.as_ref());
+    let running_program = view.running_program();
     let release = view.status.as_ref().map(|status| status.release.clone());
     let digest = running_program.and_then(|program| program.digest.clone()).or(view.program.clone());
     let from = match (release, digest) {
@@ -345,7 +345,7 @@ fn rollback_limit(upgrade: &NodeUpgrade<'_>) -> Option<RollbackLimit> {
     if !upgrade.is_linked || !upgrade.place.node.is_server() {
         return None;
     }
-    let running = view.status.as_ref().and_then(|status| status.program.as_ref());
+    let running = view.running_program();
     let old = upgrade.place.facts.program_versions.get(view.program.as_ref()?);
     let old = old.or(running.map(|program| &program.versions));
     let written = DiskFormats { state: new.state.newest, log: new.log.newest, meta: new.meta.newest };

@@ -39,7 +39,7 @@ pub(super) fn value_limit_refusal(
         return None;
     }
     let is_able = |view: &NodeView| {
-        let program = view.status.as_ref().and_then(|status| status.program.as_ref());
+        let program = view.running_program();
         program.is_some_and(|program| reads_limit(&program.versions))
     };
     let is_installed = |node: &&NodeName| inventory.deployed_of(node).is_some();

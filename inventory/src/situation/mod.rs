@@ -125,7 +125,7 @@ impl Situation {
     }
 
     fn learn_programs(&mut self, facts: &HostFacts, view: &NodeView) {
-        let running = view.status.as_ref().and_then(|status| status.program.as_ref());
+        let running = view.running_program();
         if let Some((digest, program)) = running_digest(view).zip(running) {
             self.programs.entry(digest.clone()).or_insert_with(|| program.versions.clone());
         }
