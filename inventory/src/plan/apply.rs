@@ -8,16 +8,15 @@ use std::collections::BTreeMap;
 
 use dkc_base::ids::ClusterName;
 
-use super::authority::{Authorities, AuthorityView, issue_certificate, lacks_access, replaced_authorities};
+use super::authority::{Authorities, AuthorityView, issue_certificate, lacks_access};
 use super::deploy::{
-    config_step, parameter_refusals, reload_access_step, service_step, unsupported_config_refusal,
+    config_step, inventory_refusals, reload_access_step, service_step, unsupported_config_refusal,
 };
 use super::forecast::Draft;
 use super::gate::Gate;
 use super::header::ring_version;
 use super::restart::{meta_leader_last, restart_steps};
 use super::revoke_access::revocation_steps;
-use super::staleness::divergence_refusals;
 use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, nodes_with_facts};
 use super::timeouts::{timeouts_refusal, wanted_timeouts};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal, grants};
@@ -67,9 +66,7 @@ pub(super) fn apply_to(
     request: &ApplyRequest,
     nodes: &[NodeName],
 ) -> Result<Draft, PlanRefusals> {
-    let mut refusals = parameter_refusals(inventory, nodes);
-    refusals.extend(divergence_refusals(inventory, observed, nodes));
-    refusals.extend(replaced_authorities(inventory, observed, &request.authorities));
+    let mut refusals = inventory_refusals(inventory, observed, nodes, &request.authorities);
     let observed_nodes = nodes_with_facts(inventory, observed, nodes, &mut refusals);
     let mut plan = Draft::new(inventory, &request.operation, Danger::Reversible);
     plan.accepted.no_quorum = Some(request.allow_no_quorum);

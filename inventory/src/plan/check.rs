@@ -14,15 +14,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_cluster::config::{Vocabulary, layout};
 
-use super::authority::{Authorities, AuthorityView, issue_certificate, replaced_authorities};
+use super::authority::{Authorities, AuthorityView, issue_certificate};
 use super::deploy::{
-    config_step, impact, ownership_refusal, parameter_refusals, reload_step, runs_as, service_step,
+    config_step, impact, inventory_refusals, ownership_refusal, reload_step, runs_as, service_step,
     timeouts_refusals,
 };
 use super::forecast::Draft;
 use super::header::ring_version;
 use super::revoke_access::revocation_steps;
-use super::staleness::divergence_refusals;
 use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Program};
 use crate::edit::record_deployed;
@@ -56,9 +55,7 @@ pub fn mend(
     let observed_nodes: Vec<ObservedNode<'_>> =
         all.into_iter().filter(|place| is_repairable(inventory, place)).collect();
     let nodes: Vec<NodeName> = observed_nodes.iter().map(|place| place.node.clone()).collect();
-    let mut refusals = parameter_refusals(inventory, &nodes);
-    refusals.extend(divergence_refusals(inventory, observed, &nodes));
-    refusals.extend(replaced_authorities(inventory, observed, &request.authorities));
+    let mut refusals = inventory_refusals(inventory, observed, &nodes, &request.authorities);
     refusals.extend(timeouts_refusals(inventory, &nodes, &observed_nodes));
     PlanRefusals::unless_empty(refusals)?;
 

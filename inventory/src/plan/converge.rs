@@ -25,7 +25,7 @@ use super::apply::{ApplyRequest, apply_to};
 use super::authority::{Authorities, AuthorityView};
 use super::change_members::draft_members;
 use super::cluster_state::is_up;
-use super::deploy::{host_refusals, node_refusal, node_steps, ownership_refusal, program_steps, user_steps};
+use super::deploy::{install_refusals, node_steps, ownership_refusal, program_steps, user_steps};
 use super::forecast::Draft;
 use super::header::endpoints;
 use super::replica_count::ReplicaChange;
@@ -192,8 +192,7 @@ impl Stages<'_> {
         let mut refusals = Vec::new();
         let observed_nodes = nodes_with_facts(inventory, &self.observed, nodes, &mut refusals);
         let authorities = Authorities::new(inventory, &deploy.authorities, &observed_nodes);
-        refusals.extend(host_refusals(&deploy.program, &observed_nodes));
-        refusals.extend(observed_nodes.iter().filter_map(|place| node_refusal(inventory, &deploy, place)));
+        refusals.extend(install_refusals(inventory, &deploy, &observed_nodes));
         refusals.extend(observed_nodes.iter().flat_map(|place| port_refusals(inventory, place)));
         refusals.extend(authorities.refusals(&observed_nodes));
         PlanRefusals::unless_empty(refusals)?;

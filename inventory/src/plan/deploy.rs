@@ -79,12 +79,9 @@ pub fn deploy(
     request: &DeployRequest,
 ) -> Result<Plan, PlanRefusals> {
     let nodes = request.selection.nodes(inventory)?;
-    let mut refusals = parameter_refusals(inventory, &nodes);
-    refusals.extend(divergence_refusals(inventory, observed, &nodes));
-    refusals.extend(replaced_authorities(inventory, observed, &request.authorities));
+    let mut refusals = inventory_refusals(inventory, observed, &nodes, &request.authorities);
     let observed_nodes = nodes_with_facts(inventory, observed, &nodes, &mut refusals);
-    refusals.extend(host_refusals(&request.program, &observed_nodes));
-    refusals.extend(observed_nodes.iter().filter_map(|place| node_refusal(inventory, request, place)));
+    refusals.extend(install_refusals(inventory, request, &observed_nodes));
     refusals.extend(timeouts_refusals(inventory, &nodes, &observed_nodes));
     let authorities = Authorities::new(inventory, &request.authorities, &observed_nodes);
     refusals.extend(authorities.refusals(&observed_nodes));
@@ -119,6 +116,30 @@ pub fn deploy(
     plan.impact = impact(inventory, &plan, &observed_nodes);
     plan.undo = undo_advice(inventory, &observed_nodes);
     plan.check(inventory, observed)
+}
+
+/// Refuses to write the nodes' files from invalid parameters, or from an outdated inventory or authority.
+pub(super) fn inventory_refusals(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    nodes: &[NodeName],
+    authorities: &BTreeMap<ClusterName, AuthorityView>,
+) -> Vec<Refusal> {
+    let mut refusals = parameter_refusals(inventory, nodes);
+    refusals.extend(divergence_refusals(inventory, observed, nodes));
+    refusals.extend(replaced_authorities(inventory, observed, authorities));
+    refusals
+}
+
+/// Refuses the hosts and directories in which the nodes cannot be installed.
+pub(super) fn install_refusals(
+    inventory: &Inventory,
+    request: &DeployRequest,
+    nodes: &[ObservedNode<'_>],
+) -> Vec<Refusal> {
+    let mut refusals = host_refusals(&request.program, nodes);
+    refusals.extend(nodes.iter().filter_map(|place| node_refusal(inventory, request, place)));
+    refusals
 }
 
 pub(super) fn parameter_refusals(inventory: &Inventory, nodes: &[NodeName]) -> Vec<Refusal> {
@@ -181,11 +202,7 @@ pub(crate) fn exposure_refusals(host: &HostAddress, facts: &HostFacts) -> Vec<Re
     root.into_iter().chain(runtime).map(exposed).collect()
 }
 
-pub(super) fn node_refusal(
-    inventory: &Inventory,
-    request: &DeployRequest,
-    place: &ObservedNode<'_>,
-) -> Option<Refusal> {
+fn node_refusal(inventory: &Inventory, request: &DeployRequest, place: &ObservedNode<'_>) -> Option<Refusal> {
     let (host, node, view) = (&place.host, &place.node, place.view());
     let uuid = inventory.uuid_of(node)?;
     let path = format!("{}/{}", place.dir(), layout::CONTROL_SOCKET);

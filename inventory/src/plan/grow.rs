@@ -9,7 +9,7 @@ use dkc_cluster::ring::ServiceState;
 
 use super::authority::Authorities;
 use super::change_members::Membership;
-use super::deploy::{host_refusals, node_refusal, node_steps, parameter_refusals, program_steps, user_steps};
+use super::deploy::{install_refusals, node_steps, parameter_refusals, program_steps, user_steps};
 use super::start::{is_running, port_refusals, start_action};
 use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::{DeployRequest, HostAction, Refusal};
@@ -46,9 +46,7 @@ impl<'a> Membership<'a> {
         let observed_nodes = nodes_with_facts(self.inventory, self.observed, &nodes, refusals);
         let deploy = self.deploy_request();
         refusals.extend(parameter_refusals(self.inventory, &nodes));
-        refusals.extend(host_refusals(&deploy.program, &observed_nodes));
-        refusals
-            .extend(observed_nodes.iter().filter_map(|place| node_refusal(self.inventory, &deploy, place)));
+        refusals.extend(install_refusals(self.inventory, &deploy, &observed_nodes));
         let authorities = Authorities::new(self.inventory, &deploy.authorities, &observed_nodes);
         refusals.extend(authorities.refusals(&observed_nodes));
         for place in observed_nodes.iter().filter(|place| !is_running(place)) {

@@ -6,7 +6,7 @@
 use dkc_base::ids::NodeId;
 use dkc_cluster::config::{NodeConfig, Role, Vocabulary};
 
-use super::deploy::{config_step, host_refusals, node_refusal, program_steps, service_step, user_steps};
+use super::deploy::{config_step, install_refusals, program_steps, service_step, user_steps};
 use super::forecast::Draft;
 use super::start::{is_kept, is_running, port_refusals, start_action};
 use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
@@ -66,8 +66,7 @@ pub fn join(observed: &ObservedState, request: &JoinRequest) -> Result<Plan, Pla
     let deploy = DeployRequest::to_install(&request.operation, &request.program, &Default::default());
     let mut refusals = Vec::new();
     let nodes = nodes_with_facts(&inventory, observed, &[node], &mut refusals);
-    refusals.extend(host_refusals(&deploy.program, &nodes));
-    refusals.extend(nodes.iter().filter_map(|place| node_refusal(&inventory, &deploy, place)));
+    refusals.extend(install_refusals(&inventory, &deploy, &nodes));
     refusals.extend(nodes.iter().flat_map(|place| port_refusals(&inventory, place)));
     PlanRefusals::unless_empty(refusals)?;
     let mut steps = Steps::default();

@@ -10,13 +10,12 @@ use std::collections::BTreeMap;
 
 use dkc_base::ids::ClusterName;
 
-use super::authority::{Authorities, AuthorityView, replaced_authorities};
+use super::authority::{Authorities, AuthorityView};
 use super::cluster_state::{is_bootstrapped, tolerated_failures};
-use super::deploy::{host_refusals, node_refusal, node_steps, parameter_refusals, program_steps, user_steps};
+use super::deploy::{install_refusals, inventory_refusals, node_steps, program_steps, user_steps};
 use super::forecast::{Draft, Growth};
 use super::header::ring_version;
 use super::restore::is_left;
-use super::staleness::divergence_refusals;
 use super::start::{has_started, is_kept, is_running, port_refusals, start_action};
 use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::{
@@ -79,13 +78,10 @@ pub(super) fn draft_launch(
     let name = &request.cluster;
     Target::Servers { cluster: name.clone(), numbers: Vec::new() }.nodes(inventory)?;
     let nodes = inventory.nodes_of(name);
-    let mut refusals = parameter_refusals(inventory, &nodes);
-    refusals.extend(divergence_refusals(inventory, observed, &nodes));
-    refusals.extend(replaced_authorities(inventory, observed, &request.authorities));
+    let mut refusals = inventory_refusals(inventory, observed, &nodes, &request.authorities);
     let observed_nodes = nodes_with_facts(inventory, observed, &nodes, &mut refusals);
     let deploy = DeployRequest::to_install(&request.operation, &request.program, &request.authorities);
-    refusals.extend(host_refusals(&request.program, &observed_nodes));
-    refusals.extend(observed_nodes.iter().filter_map(|place| node_refusal(inventory, &deploy, place)));
+    refusals.extend(install_refusals(inventory, &deploy, &observed_nodes));
     for place in observed_nodes.iter().filter(|place| !is_running(place)) {
         refusals.extend(port_refusals(inventory, place));
     }

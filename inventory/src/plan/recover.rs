@@ -18,7 +18,7 @@ use dkc_cluster::ring::SLOTS;
 use dkc_cluster::salvage::{SalvagePart, SalvagePlan, SalvagedServer, SlotRange, choose};
 
 use super::authority::Authorities;
-use super::deploy::{host_refusals, node_refusal, node_steps, parameter_refusals, program_steps, user_steps};
+use super::deploy::{install_refusals, node_steps, parameter_refusals, program_steps, user_steps};
 use super::forecast::Draft;
 use super::start::{port_refusals, start_action};
 use super::steps::{ObservedNode, Phase, Steps, facts, nodes_with_facts};
@@ -149,8 +149,7 @@ pub fn recover(
     // Installed slaves are reconfigured for the new cluster. Other slaves are left to a later deploy.
     let slaves: Vec<ObservedNode<'_>> = slaves.into_iter().filter(|place| place.view().exists).collect();
     nodes.extend(slaves);
-    refusals.extend(host_refusals(&request.program, &nodes));
-    refusals.extend(nodes.iter().filter_map(|place| node_refusal(inventory, &deploy, place)));
+    refusals.extend(install_refusals(inventory, &deploy, &nodes));
     for place in nodes.iter().filter(|place| place.node.is_server()) {
         refusals.extend(port_refusals(inventory, place));
     }
