@@ -9,6 +9,7 @@ use chrono::{
     DateTime, Datelike, Days, Local, LocalResult, Month, NaiveDate, NaiveDateTime, NaiveTime, Offset,
     TimeZone, Weekday,
 };
+use dkc_base::text::join;
 
 const FORMS: &str = "expected a time such as '10 minutes ago', 14:30, 'yesterday 2:30pm', '2026-12-24 14:30:05', \
                      2026-12-24T13:30:05Z or latest";
@@ -108,8 +109,7 @@ fn on_calendar<Zone: TimeZone>(
                 return Ok(ms);
             }
         }
-        let offsets: Vec<String> = offsets.iter().map(ToString::to_string).collect();
-        return Err(format!("{} is ambiguous; write {}", name.to_uppercase(), offsets.join(" or ")));
+        return Err(format!("{} is ambiguous; write {}", name.to_uppercase(), join(offsets, " or ")));
     }
     // A sign after the first colon starts an offset. Those before it belong to the date.
     match (text.rfind(['+', '-']).filter(|sign| text[..*sign].contains(':')), unknown_zone) {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::{ClusterName, ConfigName, Namespace};
+use dkc_base::text::join;
 use dkc_cluster::config::{Pair, Protocol};
 use dkc_inventory::edit::{EditError, EditOutcome};
 use dkc_inventory::generation::Generation;
@@ -244,12 +245,9 @@ impl Session {
             [only] => Ok(only.clone()),
             [] => Err(no_cluster_error("no cluster is registered")
                 .next("launch NAME HOST…\nplayground     (starts a test cluster on this machine)")),
-            several => {
-                let names: Vec<&str> = several.iter().map(|name| name.as_str()).collect();
-                Err(no_cluster_error("no cluster specified")
-                    .cause(format!("registered are {}", names.join(", ")))
-                    .next("add -n NAME, or set a default: use cluster NAME"))
-            }
+            several => Err(no_cluster_error("no cluster specified")
+                .cause(format!("registered are {}", join(several, ", ")))
+                .next("add -n NAME, or set a default: use cluster NAME")),
         }
     }
 

@@ -18,6 +18,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use dkc_base::ids::{ClusterName, HostAddress, MemberNo, NodeAddress, SlaveId};
+use dkc_base::text::join;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::names::{nearest, suggestion};
 
@@ -350,13 +351,13 @@ impl<'a> Resolver<'a> {
 
 /// Returns the error for a word with several meanings. The runner turns each choice into a whole line.
 pub fn ambiguous(word: &str, meanings: &[Entity]) -> CommandError {
-    let choices: Vec<String> = meanings.iter().map(Entity::to_string).collect();
     let descriptions = meanings.iter().map(|entity| match entity {
         Entity::Node(node) => node.spoken(),
         other => format!("{} {other}", other.kind().noun()),
     });
     let message = format!("'{word}' is ambiguous: {}", descriptions.collect::<Vec<_>>().join(", "));
-    CommandError::unchanged(&codes::AMBIGUOUS, message).next(format!("did you mean {}?", choices.join(", ")))
+    CommandError::unchanged(&codes::AMBIGUOUS, message)
+        .next(format!("did you mean {}?", join(meanings, ", ")))
 }
 
 /// The hosts and nodes that a list of words names. `nodes` does not include the nodes of a selected host.

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use dkc_base::ids::{ClusterName, DEFAULT_NODE_PORT, HostAddress, NodeAddress};
+use dkc_base::text::join;
 use dkc_inventory::autoscale::{self, Decision, Rules, Scaler, UsageSample};
 use dkc_inventory::edit;
 use dkc_inventory::model::Inventory;
@@ -277,10 +278,9 @@ impl AutoscaleLoop {
             return Ok(decision);
         }
         self.scaler = before;
-        let silent: Vec<&str> = hosts.iter().map(HostAddress::as_str).collect();
         Ok(match self.scaler.decide(&self.rules, sample, 0) {
             Decision::Wait(reason) => {
-                Decision::Wait(format!("{reason} that answers: check host {}", silent.join(" ")))
+                Decision::Wait(format!("{reason} that answers: check host {}", join(hosts.iter(), " ")))
             }
             other => other,
         })

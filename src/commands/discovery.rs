@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_base::text::join;
 use dkc_cluster::meta::ENROLLED_ID_FIRST;
 use dkc_inventory::edit::{self, Fetch};
 use dkc_inventory::enrolled::unknown_slaves;
@@ -71,8 +72,7 @@ pub async fn discover(session: &mut Session, search: Search<'_>) -> Result<Disco
         let Some(login) = search.follow.as_ref().filter(|_| !next.is_empty() && rounds < ROUNDS_MAX) else {
             return Ok(Discovery { saved, fetch });
         };
-        let names: Vec<&str> = next.iter().map(HostAddress::as_str).collect();
-        session.ui.say(&format!("asking {}", names.join(" ")));
+        session.ui.say(&format!("asking {}", join(&next, " ")));
         let new: BTreeMap<_, _> = next
             .iter()
             .filter(|item| logins.host(item).is_none())

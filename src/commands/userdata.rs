@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use dkc_base::ids::{ClusterName, NodeAddress};
+use dkc_base::text::join;
 use dkc_cluster::control::{ControlReply, ControlRequest, ProgramView};
 use dkc_cluster::token::JoinToken;
 use dkc_inventory::model::{Inventory, NodeName, node_dir};
@@ -185,13 +186,12 @@ async fn ask_program(
 impl Script<'_> {
     fn text(&self) -> String {
         let Script { cluster, token, authority, program, servers, pair } = self;
-        let servers: Vec<String> = servers.iter().map(ToString::to_string).collect();
         let path = format!("/dkc/{}/{}", token.id, program.digest);
         let variables = [
             ("architecture", program.architecture.clone()),
             ("digest", program.digest.clone()),
             ("bytes", program.bytes.to_string()),
-            ("servers", servers.join(" ")),
+            ("servers", join(servers.iter(), " ")),
             ("path", path),
             ("words", join_arguments(pair)),
             ("authority", authority.trim().to_owned()),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterId, ClusterName, ConfigName, MemberNo, NodeAddress, NodeId, NodeUuid};
+use dkc_base::text::join;
 use dkc_cluster::ring::{REPLICAS_MAX, SERVERS_MAX, tablets_wanted};
 
 use super::parameters::{apply_hint, change, check_cluster, check_new};
@@ -255,8 +256,7 @@ fn check_same(
     let is_same_set =
         registered.len() == addresses.len() && addresses.iter().all(|a| registered.contains(&a));
     if !is_same_set {
-        let addresses_text: Vec<String> = registered.iter().map(|a| a.to_string()).collect();
-        differences.push(format!("current servers: {}", addresses_text.join(" ")));
+        differences.push(format!("current servers: {}", join(registered.iter(), " ")));
     }
     if request.replicas.is_some_and(|r| r != present.replicas) {
         differences.push(format!("it has {}", counted(present.replicas, "replica")));

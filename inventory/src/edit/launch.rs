@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use dkc_base::ids::{ClusterName, ConfigName, HostAddress, NodeAddress, SlaveId};
+use dkc_base::text::join;
 
 use super::cluster::{RegisterCluster, register_cluster};
 use super::pair::{RegisterPair, register_pair};
@@ -83,10 +84,8 @@ fn choose_server_hosts(
         return Err(EditError::Nothing { noun: "server" });
     }
     if free.len() < request.servers {
-        let describe_host = |host: &&HostAddress| {
-            let nodes: Vec<String> = inventory.nodes_on(host).iter().map(ToString::to_string).collect();
-            format!("{host} has {}", nodes.join(", "))
-        };
+        let describe_host =
+            |host: &&HostAddress| format!("{host} has {}", join(inventory.nodes_on(host), ", "));
         return Err(EditError::TooFewHosts {
             wanted: request.servers,
             free: free.iter().map(ToString::to_string).collect(),

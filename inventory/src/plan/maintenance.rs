@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_base::text::join;
 use dkc_cluster::meta::{META_STATE_NEWEST, MemberChange};
 use dkc_cluster::wire::WIRE_VERSION_MAINTENANCE;
 
@@ -136,7 +137,7 @@ impl<'a> Planner<'a> {
         self.check_clusters(&new);
         self.record(Phase::Register, &new, true);
         self.stop(Phase::Stop, &running);
-        self.plan.undo = format!("maintenance exit {}", join_names(hosts));
+        self.plan.undo = format!("maintenance exit {}", join(hosts, " "));
     }
 
     fn exit(&mut self, hosts: &BTreeSet<HostAddress>, allow_silent: bool) {
@@ -165,7 +166,7 @@ impl<'a> Planner<'a> {
             }
         }
         let returned: BTreeSet<_> = nodes.iter().filter_map(|node| self.inventory.host_of(node)).collect();
-        self.plan.undo = format!("maintenance enter {}", join_names(returned));
+        self.plan.undo = format!("maintenance enter {}", join(returned, " "));
     }
 
     fn roll(&mut self, hosts: &BTreeSet<HostAddress>, program: &[String], reboots: bool, limit_s: u64) {
@@ -268,7 +269,7 @@ impl<'a> Planner<'a> {
             let endpoints =
                 endpoints_among(self.inventory, self.observed, servers.iter(), ENDPOINTS_BRIEF_MAX);
             let verb = if is_on { "begin" } else { "end" };
-            let about = format!("{verb} the maintenance of {}", join_names(own()));
+            let about = format!("{verb} the maintenance of {}", join(own(), " "));
             let nodes = own().filter_map(|node| self.inventory.uuid_of(node)).collect();
             let change = MemberChange::SetMaintenance { nodes, is_on };
             let action = ClusterAction::ChangeMembers { operation: None, change, about };
@@ -313,10 +314,6 @@ fn nodes_on(inventory: &Inventory, hosts: &BTreeSet<HostAddress>) -> Vec<NodeNam
 
 fn clusters_of(nodes: &[NodeName]) -> BTreeSet<&ClusterName> {
     nodes.iter().map(NodeName::cluster).collect()
-}
-
-fn join_names(names: impl IntoIterator<Item = impl ToString>) -> String {
-    names.into_iter().map(|name| name.to_string()).collect::<Vec<_>>().join(" ")
 }
 
 fn refuse_no_ring(cluster: &ClusterName) -> Refusal {

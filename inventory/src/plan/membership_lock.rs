@@ -3,6 +3,7 @@
 //! All shell messages about another operator's operation are built from this module.
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeAddress};
+use dkc_base::text::join;
 use dkc_cluster::meta::{HOLDER_SILENT_MS, MembershipOperation};
 
 use crate::ring_facts::{RingFacts, is_replica_change};
@@ -24,8 +25,7 @@ impl MembershipChange {
     /// 10.0.0.14:8020`. Other releases parse and compare this text, so its format must not change.
     pub fn words(&self, cluster: &ClusterName) -> String {
         let numbers: Vec<String> = self.leave.iter().map(|number| format!("No.{number}")).collect();
-        let addresses: Vec<String> = self.come.iter().map(ToString::to_string).collect();
-        let (numbers, addresses) = (numbers.join(" "), addresses.join(" "));
+        let (numbers, addresses) = (numbers.join(" "), join(&self.come, " "));
         match (self.come.is_empty(), self.leave.is_empty()) {
             (_, true) => format!("grow {cluster} by {addresses}"),
             (true, false) if self.is_detached => format!("detach {numbers} of {cluster}"),
@@ -51,11 +51,10 @@ impl MembershipChange {
     /// Returns the command that makes this change. Running it continues an interrupted operation.
     fn command(&self, cluster: &ClusterName) -> String {
         let numbers: String = self.leave.iter().map(|number| format!(" --no {number}")).collect();
-        let addresses: Vec<String> = self.come.iter().map(ToString::to_string).collect();
         match (self.come.as_slice(), self.leave.as_slice()) {
             ([], _) if self.is_detached => format!("detach -n {cluster}{numbers}"),
             ([], _) => format!("shrink -n {cluster}{numbers}"),
-            (_, []) => format!("grow -n {cluster} {}", addresses.join(" ")),
+            (_, []) => format!("grow -n {cluster} {}", join(&self.come, " ")),
             ([address], [_]) => format!("replace -n {cluster}{numbers} --address {address}"),
             _ => "the same apply or plan apply".into(),
         }

@@ -14,6 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, MemberNo};
+use dkc_base::text::join;
 use dkc_cluster::ring::SLOTS;
 use dkc_cluster::salvage::{SalvagePart, SalvagePlan, SalvagedServer, SlotRange, choose};
 
@@ -326,11 +327,7 @@ fn describe_tablets(parts: &[&SalvagePart]) -> String {
     let named: Vec<String> = parts.iter().take(TABLETS_NAMED_MAX).map(name).collect();
     let more = parts.len() - named.len();
     let rest = if more > 0 { format!(" and {more} more") } else { String::new() };
-    format!("{} {}{rest}", plural_tablets(parts.len()), named.join(", "))
-}
-
-fn plural_tablets(count: usize) -> &'static str {
-    if count == 1 { "tablet" } else { "tablets" }
+    format!("{} {}{rest}", plural(parts.len(), "tablet"), named.join(", "))
 }
 
 /// Returns one line for each kind of data loss, or a line saying that nothing is lost.
@@ -339,10 +336,9 @@ fn describe_losses(request: &RecoverRequest, salvage: &SalvagePlan) -> Vec<Strin
     if !salvage.lost.is_empty() {
         let count: u32 = salvage.lost.iter().map(slot_count).sum();
         let share = f64::from(count) * 100.0 / f64::from(SLOTS);
-        let ranges: Vec<String> = salvage.lost.iter().map(SlotRange::to_string).collect();
         lines.push(format!(
             "LOST: all records of {count} slots ({share:.1} % of all keys): no server that can be read has slots {}",
-            ranges.join(", ")
+            join(&salvage.lost, ", ")
         ));
     }
     let (damaged, doubtful): (Vec<&SalvagePart>, Vec<&SalvagePart>) =

@@ -4,6 +4,7 @@
 //! and report them together, so that the operator can fix everything in one round.
 
 use dkc_base::ids::HostAddress;
+use dkc_base::text::join;
 
 use super::Operation;
 use crate::error_ids;
@@ -97,7 +98,7 @@ fn silent_advice(host: &HostAddress, kind: Silence) -> Vec<String> {
 
 /// The error of a planner: one or more reasons to refuse a command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{}", .reasons.iter().map(|r| r.to_string()).collect::<Vec<_>>().join("; "))]
+#[error("{}", join(.reasons, "; "))]
 pub struct PlanRefusals {
     /// The refusals of all hosts, without duplicates. Never empty.
     pub reasons: Vec<Refusal>,

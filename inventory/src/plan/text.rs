@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use dkc_base::ids::HostAddress;
+use dkc_base::text::join;
 
 use super::{Action, ClusterAction, Danger, HostAction, Plan, Step};
 use crate::observed::ServiceManager;
@@ -108,8 +109,7 @@ impl Plan {
             if self.leaves.is_empty() {
                 return self.nothing_to_do_text();
             }
-            let names: Vec<String> = self.leaves.iter().map(|node| node.to_string()).collect();
-            let names = names.join(", ");
+            let names = join(&self.leaves, ", ");
             return format!(
                 "{}: no steps; {names} not in the ring, removed from the inventory\n",
                 self.command

@@ -1,6 +1,7 @@
 //! Implements `show host` and `list host`.
 
 use dkc_base::ids::HostAddress;
+use dkc_base::text::join;
 
 use super::{ShowOutput, field, flow_list};
 use crate::document::Document;
@@ -87,7 +88,6 @@ fn row(inventory: &Inventory, address: &HostAddress, host: &Host) -> Vec<String>
         (false, true) => "not seen yet",
         (false, false) => "pinned",
     };
-    let nodes: Vec<String> = inventory.nodes_on(address).iter().map(|node| node.to_string()).collect();
     vec![
         address.to_string(),
         host.user.clone(),
@@ -95,6 +95,6 @@ fn row(inventory: &Inventory, address: &HostAddress, host: &Host) -> Vec<String>
         host.group.join(","),
         host.zone.clone().unwrap_or_default(),
         key.into(),
-        nodes.join(","),
+        join(inventory.nodes_on(address), ","),
     ]
 }

@@ -2,6 +2,7 @@
 //! slaves that are not registered.
 
 use dkc_base::ids::{ClusterName, SlaveId};
+use dkc_base::text::join;
 use dkc_cluster::control::{ServerLink, SlaveStatus};
 
 use super::{DiagnosisContext, HealthProblem, Severity, node, unreachable};
@@ -197,6 +198,5 @@ pub(crate) fn link_problem(
 }
 
 fn server_numbers(links: &[&ServerLink]) -> String {
-    let numbers: Vec<String> = links.iter().map(|link| link.number.to_string()).collect();
-    numbers.join(", ")
+    join(links.iter().map(|link| link.number), ", ")
 }

@@ -59,6 +59,11 @@ pub fn count<N: Display + PartialEq + From<u8>>(count: N, noun: &str) -> String 
     }
 }
 
+/// Formats the items with `separator` between them.
+pub fn join(items: impl IntoIterator<Item = impl Display>, separator: &str) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(separator)
+}
+
 /// Returns whether a character must be escaped: a control character (C0, DEL, C1) other than newline and tab,
 /// or a Unicode bidirectional control.
 fn is_disturbing(letter: char) -> bool {

@@ -44,7 +44,7 @@ pub enum JoinError {
     /// The first final refusal. No other server enrolled the machine either.
     #[error("{0}")]
     Refused(EnrolError),
-    #[error("enrolment failed on all servers: {}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
+    #[error("enrolment failed on all servers: {}", dkc_base::text::join(.0, "; "))]
     NotNow(Vec<EnrolError>),
     #[error("the token is for namespace {}, not {wanted}", list_namespaces(allowed))]
     Namespace { wanted: Namespace, allowed: Vec<Namespace> },

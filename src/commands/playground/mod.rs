@@ -9,6 +9,7 @@ use std::path::Path;
 
 use directory::PlaygroundDir;
 use dkc_base::ids::{ClusterName, HostAddress, NodeAddress, SlaveId};
+use dkc_base::text::join;
 use dkc_cluster::config::Protocol;
 use dkc_inventory::edit::{self, RegisterCluster, RegisterHosts, RegisterPair, RegisterSlave};
 use dkc_inventory::model::Inventory;
@@ -345,7 +346,7 @@ fn remove_unused_playgrounds(session: &Session) -> Result<(), CommandError> {
 }
 
 fn names(dirs: &[PlaygroundDir]) -> String {
-    dirs.iter().map(|place| place.dir().display().to_string()).collect::<Vec<_>>().join(", ")
+    join(dirs.iter().map(|place| place.dir().display()), ", ")
 }
 
 fn playground_error(error: directory::PlaygroundDirError) -> CommandError {

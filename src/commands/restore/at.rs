@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dkc_base::ids::{ClusterId, ClusterName};
-use dkc_base::text::quoted;
+use dkc_base::text::{join, quoted};
 use dkc_cluster::feed::LAG_WARNING_MS;
 use dkc_inventory::plan::ClusterAction;
 use sha2::{Digest as _, Sha256};
@@ -249,12 +249,11 @@ fn source_cluster(
     if let [(id, cluster)] = matching.into_iter().collect::<Vec<_>>()[..] {
         return Ok((cluster.clone(), Some(id)));
     }
-    let names: Vec<&str> = followed.iter().map(ClusterName::as_str).collect();
     let next = match &followed[..] {
         all if all.contains(wanted) => return Ok((wanted.clone(), None)),
         [only] if args.source.is_none() && !args.live.into_live => return Ok((only.clone(), None)),
         [] => "name its place with --from PLACE; backup follow makes one".into(),
-        _ => format!("name the cluster with --of: {}", names.join(", ")),
+        _ => format!("name the cluster with --of: {}", join(&followed, ", ")),
     };
     let message = format!("{place} has no continuous backup of {wanted}");
     Err(CommandError::unchanged(&codes::NO_BACKUP, message).next(next))

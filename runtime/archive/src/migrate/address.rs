@@ -6,6 +6,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use dkc_base::ids::NodeAddress;
+use dkc_base::text::join;
 use dkc_resp::topology::host_and_port;
 
 const PORT_DEFAULT: u16 = 6379;
@@ -72,8 +73,7 @@ fn percent_decode(text: &str) -> Option<String> {
 
 impl fmt::Display for SourceUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let addresses: Vec<String> = self.addresses.iter().map(NodeAddress::to_string).collect();
-        write!(f, "{}://{}", if self.has_tls { "rediss" } else { "redis" }, addresses.join(","))?;
+        write!(f, "{}://{}", if self.has_tls { "rediss" } else { "redis" }, join(&self.addresses, ","))?;
         self.database.map_or(Ok(()), |database| write!(f, "/{database}"))
     }
 }

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use dkc_base::ids::{NodeAddress, NodeId, NodeUuid, SlaveId};
+use dkc_base::text::join;
 use dkc_cluster::control::{ControlReply, MetaView};
 use dkc_cluster::member::ControlWord;
 use dkc_cluster::meta::{MemberChange, MetaCommand, MetaReply, NewToken, OperationId};
@@ -179,10 +180,9 @@ impl MetaGroup {
         let known = self.state();
         let nodes = known.ring().map(|ring| ring.nodes.as_slice()).unwrap_or_default();
         nodes.iter().find(|node| node.address == *address).map(|node| node.node_id).ok_or_else(|| {
-            let members: Vec<String> = nodes.iter().map(|node| node.address.to_string()).collect();
             ControlReply::refusal(format!(
                 "ERROR: no member has the address {address}; members: {}",
-                members.join(" ")
+                join(nodes.iter().map(|node| &node.address), " ")
             ))
         })
     }

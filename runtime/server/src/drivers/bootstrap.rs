@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_base::ids::NodeId;
+use dkc_base::text::join;
 use dkc_cluster::meta::{InitialMember, MetaCommand, MetaReply, first_nodes};
 use dkc_cluster::ring::{RingMap, voters_of_meta};
 use dkc_platform::retry::Retry;
@@ -138,8 +139,7 @@ impl Bootstrapper {
             let missing = match state.ring() {
                 None => "the ring map has not arrived here".to_owned(),
                 Some(_) if !state.is_founded() => {
-                    let waiting: Vec<String> = state.unfounded_tablets().map(|t| t.to_string()).collect();
-                    format!("tablets without a first leader: {}", waiting.join(" "))
+                    format!("tablets without a first leader: {}", join(state.unfounded_tablets(), " "))
                 }
                 Some(ring) => match self.leaderless(ring) {
                     tablets if tablets.is_empty() => return Ok(()),
