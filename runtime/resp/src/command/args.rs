@@ -66,6 +66,11 @@ impl Args<'_> {
         keywords.iter().copied().find(|word| self.takes(word))
     }
 
+    /// Like [`Self::takes_any`], but returns the value that `choices` pairs with the keyword.
+    pub fn takes_choice<T, const N: usize>(&mut self, choices: [(&str, T); N]) -> Option<T> {
+        choices.into_iter().find(|(word, _)| self.takes(word)).map(|(_, value)| value)
+    }
+
     pub fn integer(&mut self) -> Result<i64, ErrorMessage> {
         parse_exact(&self.next()?).ok_or(NOT_AN_INTEGER)
     }

@@ -70,8 +70,7 @@ fn bit_fields(args: &mut Args<'_>, is_read_only: bool) -> Result<StringAct, Erro
 
 fn overflow_of(args: &mut Args<'_>) -> Result<Overflow, ErrorMessage> {
     let all = [("wrap", Overflow::Wrap), ("sat", Overflow::Saturate), ("fail", Overflow::Fail)];
-    let found = all.into_iter().find(|(word, _)| args.takes(word)).map(|(_, overflow)| overflow);
-    found.ok_or("ERR Invalid OVERFLOW type specified".into())
+    args.takes_choice(all).ok_or("ERR Invalid OVERFLOW type specified".into())
 }
 
 /// Parses a type such as `u8` and an offset. The offset is in bits, or in multiples of the type's width if it
@@ -141,7 +140,7 @@ fn bit_operation(args: &mut Args<'_>) -> Parse {
         ("xor", BitOperator::Xor),
         ("not", BitOperator::Not),
     ];
-    let operator = all.into_iter().find(|(word, _)| args.takes(word)).ok_or(SYNTAX)?.1;
+    let operator = args.takes_choice(all).ok_or(SYNTAX)?;
     let key = args.next()?;
     let sources = args.rest();
     if operator == BitOperator::Not && sources.len() != 1 {

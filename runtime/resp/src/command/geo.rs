@@ -84,10 +84,8 @@ fn centre(args: &mut Args<'_>, is_member: bool) -> Result<Centre, ErrorMessage> 
 }
 
 fn unit_m(args: &mut Args<'_>) -> Result<f64, ErrorMessage> {
-    let unit = [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)]
-        .into_iter()
-        .find(|(unit, _)| args.takes(unit));
-    Ok(unit.ok_or("ERR unsupported unit provided. please use M, KM, FT, MI")?.1)
+    let all = [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)];
+    Ok(args.takes_choice(all).ok_or("ERR unsupported unit provided. please use M, KM, FT, MI")?)
 }
 
 /// Parses the size and unit of a search area. Returns the shape and the length of the unit in metres.

@@ -72,7 +72,7 @@ fn expire(args: &mut Args<'_>, unit_ms: u64, expiry: fn(u64) -> Expiry) -> Parse
     let key = args.next()?;
     let ms = field_time_ms(args, unit_ms)?;
     let all = [("nx", Never), ("xx", Expires), ("gt", Later), ("lt", Sooner)];
-    let condition = all.into_iter().find(|(word, _)| args.takes(word)).map(|(_, condition)| condition);
+    let condition = args.takes_choice(all);
     on_key(key, Act::Fields(counted_fields(args)?, FieldAct::Expire(expiry(ms), condition)))
 }
 

@@ -115,7 +115,7 @@ fn expire(args: &mut Args<'_>, unit_ms: i64, is_absolute: bool) -> Parse {
     let (mut nx, mut xx, mut gt, mut lt) = (false, false, false, false);
     while args.left() > 0 {
         let all = [("nx", &mut nx), ("xx", &mut xx), ("gt", &mut gt), ("lt", &mut lt)];
-        let Some((_, flag)) = all.into_iter().find(|(word, _)| args.takes(word)) else {
+        let Some(flag) = args.takes_choice(all) else {
             return Err(format!("ERR Unsupported option {}", String::from_utf8_lossy(&args.next()?)).into());
         };
         *flag = true;

@@ -93,7 +93,7 @@ fn position(args: &mut Args<'_>) -> Result<ListAct, ErrorMessage> {
     let element = args.next()?;
     let (mut rank, mut count, mut look_at_max) = (1, None, 0);
     while args.left() > 0 {
-        let option = ["rank", "count", "maxlen"].into_iter().find(|word| args.takes(word)).ok_or(SYNTAX)?;
+        let option = args.takes_any(&["rank", "count", "maxlen"]).ok_or(SYNTAX)?;
         if args.left() == 0 {
             return Err(SYNTAX);
         }

@@ -89,7 +89,7 @@ fn add(args: &mut Args<'_>) -> Result<SortedSetAct, ErrorMessage> {
             ("ch", &mut how.counts_changed),
             ("incr", &mut how.increments),
         ];
-        let Some((_, flag)) = all.into_iter().find(|(word, _)| args.takes(word)) else { break };
+        let Some(flag) = args.takes_choice(all) else { break };
         *flag = true;
     }
     if args.left() == 0 || !args.left().is_multiple_of(2) {
@@ -159,7 +159,7 @@ fn merge(
             }
         } else if !is_difference && args.left() >= 2 && args.takes("aggregate") {
             let all = [("sum", Aggregate::Sum), ("min", Aggregate::Min), ("max", Aggregate::Max)];
-            aggregate = all.into_iter().find(|(word, _)| args.takes(word)).ok_or(SYNTAX)?.1;
+            aggregate = args.takes_choice(all).ok_or(SYNTAX)?;
         } else if may_have_scores && args.takes("withscores") {
             with_scores = true;
         } else {

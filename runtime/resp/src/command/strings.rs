@@ -167,7 +167,7 @@ fn set_many_expiring(args: &mut Args<'_>) -> Parse {
 /// Parses `EX`, `PX`, `EXAT` or `PXAT`. Returns the unit in milliseconds, and whether the time is absolute.
 pub fn expiry_option(args: &mut Args<'_>) -> Option<(i64, bool)> {
     let all = [("ex", (1000, false)), ("px", (1, false)), ("exat", (1000, true)), ("pxat", (1, true))];
-    all.into_iter().find(|(word, _)| args.takes(word)).map(|(_, option)| option)
+    args.takes_choice(all)
 }
 
 fn get_and_expire(args: &mut Args<'_>) -> Result<StringAct, ErrorMessage> {
