@@ -12,10 +12,11 @@ use std::io::Read;
 use std::ops::{ControlFlow, Range};
 use std::path::PathBuf;
 
+use dkc_base::saved_text;
+
 use crate::arguments::LINE_MAX_BYTES;
 use crate::error::{CommandError, Exit, codes};
 use crate::grammar::Context;
-use crate::saved_text;
 use crate::session::Session;
 
 /// Maximum size of a batch, enough for several hundred thousand commands.

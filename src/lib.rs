@@ -73,7 +73,6 @@ pub mod operation;
 mod passphrase;
 mod repl;
 mod runner;
-mod saved_text;
 pub mod session;
 mod spellings;
 pub mod store;

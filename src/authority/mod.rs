@@ -231,11 +231,8 @@ fn make_in(dir: &Path, id: ClusterId, certificate: &str, key: &str) -> Result<()
 }
 
 fn make_directory(dir: &Path) -> Result<(), AuthorityError> {
-    durable_file::create_private_directory(dir).map_err(|source| AuthorityError::File {
-        what: "make",
-        path: dir.to_owned(),
-        source,
-    })?;
+    let failed = |source| AuthorityError::File { what: "make", path: dir.to_owned(), source };
+    durable_file::create_private_directory(dir).map_err(failed)?;
     // The inventory may be in a Git repository, and keys must never be committed.
     match dir.parent().map(|root| root.join(".gitignore")).filter(|ignored| !ignored.exists()) {
         Some(ignored) => write_atomically(&ignored, "*\n", 0o600),

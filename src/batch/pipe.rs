@@ -8,10 +8,10 @@ use std::io::Read;
 use std::os::fd::AsFd;
 use std::time::Duration;
 
+use dkc_base::saved_text;
 use tokio::sync::mpsc;
 
 use super::is_quote_open;
-use crate::saved_text;
 
 /// The silence after which the commands so far run.
 const PAUSE: Duration = Duration::from_millis(50);

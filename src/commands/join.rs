@@ -168,14 +168,9 @@ fn file_error(action: &'static str, path: &Path, source: std::io::Error) -> Comm
 /// Returns the configuration from an earlier enrolment with this token, if there is one.
 fn earlier_enrolment_config(staged: &Path) -> Result<Option<NodeConfig>, CommandError> {
     let path = staged.join(layout::CONFIG);
-    match fs::read_to_string(&path) {
-        Ok(text) => match NodeConfig::parse(&text, &path.display().to_string()) {
-            Ok(config) => Ok(Some(config)),
-            Err(error) => Err(not_joined(error.into())),
-        },
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(file_error("read", &path, error)),
-    }
+    let read = durable_file::if_exists(fs::read_to_string(&path));
+    let Some(text) = read.map_err(|error| file_error("read", &path, error))? else { return Ok(None) };
+    NodeConfig::parse(&text, &path.display().to_string()).map(Some).map_err(|error| not_joined(error.into()))
 }
 
 /// Enrols with the token and stages the slave's files. The configuration is written last, so its presence

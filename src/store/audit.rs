@@ -12,9 +12,9 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 
+use dkc_inventory::render::digest;
 use dkc_platform::durable_file::if_exists;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use super::{Store, files, state};
 use crate::error::{CommandError, codes};
@@ -230,10 +230,6 @@ fn end_of(file: &mut File) -> io::Result<(u64, Option<String>, Vec<u8>)> {
         }
         wanted *= 8;
     }
-}
-
-fn digest(line: &str) -> String {
-    hex::encode(Sha256::digest(line))
 }
 
 #[cfg(test)]

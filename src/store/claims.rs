@@ -9,12 +9,13 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{ErrorKind, Seek, Write};
+use std::io::{Seek, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use dkc_base::ids::ClusterName;
 use dkc_inventory::model::{Host, Inventory, NodeName};
+use dkc_platform::durable_file::if_exists;
 use dkc_platform::retry::Retry;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
@@ -79,12 +80,8 @@ impl RunningOperation {
     }
 
     fn refusal(&self, claim: &Claim) -> CommandError {
-        CommandError::unchanged(
-            &codes::LOCK_HELD,
-            format!("another operation is working on {}", claim.subject()),
-        )
-        .cause(self.owner.to_string())
-        .next(format!(
+        let message = format!("another operation is working on {}", claim.subject());
+        CommandError::unchanged(&codes::LOCK_HELD, message).cause(self.owner.to_string()).next(format!(
             "wait until it finishes, then run the command again     (details: lock show)\n\
                  if you cannot wait, interrupt it with Ctrl-C or kill {}, and resume it later",
             self.owner.process
@@ -162,11 +159,8 @@ impl Store {
     pub(super) fn break_claims(&self) -> Result<(), CommandError> {
         for (path, _) in self.running_operations()?.into_iter().filter(|(_, running)| running.is_on_cluster())
         {
-            if let Err(e) = std::fs::remove_file(&path)
-                && e.kind() != ErrorKind::NotFound
-            {
-                return Err(files::cannot(&codes::INVENTORY_UNWRITABLE, "remove", &path, &e));
-            }
+            if_exists(std::fs::remove_file(&path))
+                .map_err(|e| files::cannot(&codes::INVENTORY_UNWRITABLE, "remove", &path, &e))?;
         }
         Ok(())
     }

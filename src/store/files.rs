@@ -6,10 +6,10 @@ use std::io::{ErrorKind, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use dkc_base::saved_text;
 use dkc_platform::durable_file;
 
 use crate::error::{Code, CommandError, codes};
-use crate::saved_text;
 
 /// Permissions of all files. Host names, users and pinned keys are private.
 const FILE_MODE: u32 = 0o600;

@@ -92,7 +92,7 @@ impl Scaler {
         }
         let count = sample.servers.len();
         if count < rules.min {
-            let reason = format!("{}, but --min is {}", server_count_text(count), rules.min);
+            let reason = format!("{}, but --min is {}", counted(count, "server"), rules.min);
             return grow_decision(reason, spares);
         }
         if let Some(reason) = high {
@@ -133,7 +133,7 @@ impl Scaler {
             return Decision::Wait(format!("{reason}; growing if this lasts another {} s", rest_ms / 1000));
         }
         if sample.servers.len() >= rules.max {
-            Decision::Wait(format!("{reason}, but --max is {}", server_count_text(rules.max)))
+            Decision::Wait(format!("{reason}, but --max is {}", counted(rules.max, "server")))
         } else {
             grow_decision(reason, spares)
         }
@@ -145,12 +145,12 @@ impl Scaler {
             return Decision::Wait("no change needed".into());
         }
         if count <= rules.min {
-            return Decision::Wait(format!("usage is low, but --min is {}", server_count_text(rules.min)));
+            return Decision::Wait(format!("usage is low, but --min is {}", counted(rules.min, "server")));
         }
         if let Some(rest_ms) = remaining_ms(self.low_since_ms, sample.at_ms, rules.for_ms) {
             return Decision::Wait(format!(
                 "{} would be enough; shrinking if this lasts another {} s",
-                server_count_text(count - 1),
+                counted(count - 1, "server"),
                 rest_ms / 1000
             ));
         }
@@ -159,18 +159,13 @@ impl Scaler {
         };
         Decision::Shrink {
             number: last.number,
-            why: format!("{} would be enough", server_count_text(count - 1)),
+            why: format!("{} would be enough", counted(count - 1, "server")),
         }
     }
 
     fn cooldown_left_ms(&self, rules: &Rules, now_ms: u64) -> Option<u64> {
         self.changed_ms.and_then(|changed| remaining_ms(Some(changed), now_ms, rules.cooldown_ms))
     }
-}
-
-/// Formats a count, such as `1 server` or `2 servers`.
-fn server_count_text(count: usize) -> String {
-    counted(count, "server")
 }
 
 fn grow_decision(why: String, spares: usize) -> Decision {

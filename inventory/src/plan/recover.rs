@@ -21,6 +21,7 @@ use dkc_cluster::salvage::{SalvagePart, SalvagePlan, SalvagedServer, SlotRange, 
 use super::authority::Authorities;
 use super::deploy::{install_refusals, node_steps, parameter_refusals, program_steps, user_steps};
 use super::forecast::Draft;
+use super::restart::stop_action;
 use super::start::{port_refusals, start_action};
 use super::steps::{ObservedNode, Phase, Steps, facts, nodes_with_facts};
 use super::{
@@ -261,8 +262,7 @@ fn install_steps(
     user_steps(steps, inventory, nodes);
     for place in nodes {
         if !place.node.is_server() && place.view().is_running() {
-            let manager = place.facts.service;
-            steps.node(Phase::StopOldSlaves, place, HostAction::StopNode { dir: place.dir(), manager });
+            steps.node(Phase::StopOldSlaves, place, stop_action(place));
         }
         node_steps(steps, inventory, deploy, &authorities, place);
     }

@@ -10,9 +10,10 @@ use dkc_base::ids::{ClusterName, MemberNo, NodeAddress, NodeId};
 use super::cluster_state::is_up;
 use super::forecast::Draft;
 use super::recover::not_recoverable;
+use super::restart::stop_action;
 use super::start::command_for_nodes;
 use super::steps::{ObservedNode, Phase, Steps, facts};
-use super::{Danger, Endpoint, HostAction, Operation, Plan, PlanRefusals};
+use super::{Danger, Endpoint, Operation, Plan, PlanRefusals};
 use crate::edit::counted;
 use crate::model::{Cluster, Inventory, NodeName, Server, node_dir};
 use crate::observed::{NodeView, ObservedState};
@@ -236,8 +237,7 @@ pub fn stop_survivors(
         let Some(host) = inventory.host_of(&node) else { continue };
         let Ok(facts) = facts(observed, &host) else { continue };
         let place = ObservedNode { node, host, facts, observed };
-        let (dir, manager) = (place.dir(), facts.service);
-        steps.node(Phase::Stop, &place, HostAction::StopNode { dir, manager });
+        steps.node(Phase::Stop, &place, stop_action(&place));
         stopped.push(place.node);
     }
     if let Some(ring) = RingFacts::of(inventory, observed, name) {

@@ -28,8 +28,7 @@ impl Text {
 
     /// Adds a duration, converted to seconds as Prometheus expects.
     pub fn seconds(&mut self, metric: &Metric, value_ms: u64) {
-        self.head(metric.name, metric.kind, metric.help);
-        self.line(format_args!("{} {}", metric.name, value_ms as f64 / 1e3));
+        self.gauge(metric, "", value_ms as f64 / 1e3);
     }
 
     /// Adds a floating-point sample.

@@ -8,6 +8,7 @@ use std::io::Read as _;
 use std::path::Path;
 
 use dkc_base::ids::{ClusterName, SlaveId};
+use dkc_base::saved_text;
 use dkc_cluster::config::PasswordHash;
 use dkc_inventory::edit::{self, EditError, EditOutcome};
 use dkc_inventory::model::Inventory;
@@ -22,7 +23,6 @@ use crate::commands::{change_members, deploy, launch, status};
 use crate::error::{CommandError, codes};
 use crate::observe::Scope;
 use crate::operation::{self, InventoryChanges};
-use crate::saved_text;
 use crate::session::Session;
 use crate::ui::{Format, Listing};
 
