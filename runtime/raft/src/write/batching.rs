@@ -4,6 +4,8 @@
 //! are likely to arrive soon. That is the case while an entry is in flight, and briefly afterwards, when the
 //! clients that were just answered send their next writes.
 //!
+//! The pacer counts a run as one write (see [`count_requests`]).
+//!
 //! *Invariant:* while no entry is in flight, a write waits at most [`LINGER`].
 
 use std::time::Duration;
@@ -21,6 +23,13 @@ const LINGER_WRITES_MIN: usize = 8;
 /// The longest time for which the proposer waits for the next writes of clients that were just answered. The
 /// runtime's timer supports no shorter delay.
 const LINGER: Duration = Duration::from_millis(1);
+
+/// Counts waiting writes for the pacer, given the number in each request. A run counts as one write unless
+/// there are `ENOUGH` in total, because its client sends nothing more until it has the reply.
+pub fn count_requests(writes: impl ExactSizeIterator<Item = usize>) -> usize {
+    let requests = writes.len();
+    if writes.sum::<usize>() >= ENOUGH { ENOUGH } else { requests }
+}
 
 /// The state from which the proposer decides when to start an entry.
 pub struct BatchPacer {
@@ -102,6 +111,12 @@ mod tests {
         check(5, 5, 10, true);
         check(1000, 0, ENOUGH - 1, false);
         check(1000, 0, ENOUGH, true);
+    }
+
+    #[test]
+    fn a_run_counts_as_one_write_unless_the_entry_is_large() {
+        assert_eq!(count_requests([1, 50].into_iter()), 2);
+        assert_eq!(count_requests([1, ENOUGH - 1].into_iter()), ENOUGH);
     }
 
     #[test]

@@ -29,7 +29,7 @@ use openraft::type_config::TypeConfigExt;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
-use super::batching::BatchPacer;
+use super::batching::{self, BatchPacer};
 use super::entry_clock::EntryClock;
 use super::layout_upgrade;
 use super::pause::WritePause;
@@ -113,8 +113,8 @@ impl AdmittedWrite {
     }
 }
 
-fn count_writes(waiting: &[AdmittedWrite]) -> usize {
-    waiting.iter().map(|queued| 1 + queued.followers.len()).sum()
+fn count_for_pacing(waiting: &[AdmittedWrite]) -> usize {
+    batching::count_requests(waiting.iter().map(|queued| 1 + queued.followers.len()))
 }
 
 /// The state of a tablet's proposing task.
@@ -141,6 +141,8 @@ struct PendingWriteReply {
     respond: ReplySender,
     until: Instant,
     reply_is_bounded: bool,
+    /// False for the later writes of a run.
+    begins_request: bool,
     /// Keeps the write's memory reserved until it is answered.
     _reservation: WriteReservation,
 }
@@ -190,7 +192,7 @@ impl Proposer {
             tokio::select! {
                 biased;
                 Some(answered) = in_flight.next() => {
-                    pace.entry_finished(answered, count_writes(&waiting), Instant::now());
+                    pace.entry_finished(answered, count_for_pacing(&waiting), Instant::now());
                     if answered == 0 && self.machine.next_expiry_ms().is_some_and(|at| at <= self.machine.clock_ms()) {
                         poll_timer.reset_after(REMOVAL_PAUSE);
                     }
@@ -220,7 +222,7 @@ impl Proposer {
         is_idle: bool,
         is_alone: &mut bool,
     ) -> Option<(Batch, PendingReplies, Option<Permit<'_>>)> {
-        while pace.may_begin(count_writes(waiting), Instant::now()) {
+        while pace.may_begin(count_for_pacing(waiting), Instant::now()) {
             let needs_evaluation = waiting
                 .iter()
                 .flat_map(AdmittedWrite::all)
@@ -270,7 +272,7 @@ impl Proposer {
         has_work && self.raft.is_leader() && self.clock.is_known()
     }
 
-    /// Proposes one entry and answers every write in it. Returns the number of these writes.
+    /// Proposes one entry and answers every write in it. Returns their number for the pacer.
     ///
     /// If the batch has a script or another write that needs evaluation, the leader evaluates it first.
     /// Writes that the evaluation leaves out are answered with `Busy`, and a batch that changes nothing may
@@ -337,10 +339,11 @@ impl Proposer {
                 vec![Answer::NotLeader { leader, ring_version: self.ring_version.get() }; count]
             }
         };
+        let requests = taken.chunk_by(|_, next| !next.begins_request).count();
         for (waiting, answer) in taken.into_iter().zip(answers) {
             waiting.respond.send(bound_answer(answer, waiting.reply_is_bounded));
         }
-        count
+        requests
     }
 
     fn answer(&self, outcome: Outcome, large: Option<Value>) -> Answer {
@@ -409,13 +412,20 @@ fn next_batch(waiting: &mut Vec<AdmittedWrite>) -> (Batch, PendingReplies) {
     let mut batch = Batch { now_ms: 0, epoch: waiting[0].write.epoch, items: Vec::with_capacity(count + 1) };
     let mut taken = PendingReplies::with_capacity(count);
     // The writes of a run have the same deadline, so they expire together.
-    for AdmittedWrite { write, reservation, .. } in waiting.drain(..count).flat_map(AdmittedWrite::into_all) {
+    let writes = waiting.drain(..count).flat_map(|request| request.into_all().enumerate());
+    for (position, AdmittedWrite { write, reservation, .. }) in writes {
         if write.until <= now {
             write.respond.send(Answer::Busy);
         } else {
             let QueuedWrite { item, until, reply_is_bounded, respond, .. } = write;
             batch.items.push(item);
-            taken.push(PendingWriteReply { respond, until, reply_is_bounded, _reservation: reservation });
+            taken.push(PendingWriteReply {
+                respond,
+                until,
+                reply_is_bounded,
+                begins_request: position == 0,
+                _reservation: reservation,
+            });
         }
     }
     (batch, taken)
