@@ -64,6 +64,8 @@ pub struct Connection {
 
 struct Queue {
     buffer: BytesMut,
+    /// Whether `buffer` holds more than one frame.
+    has_several_frames: bool,
     /// The number of bytes that the writer task has taken from `buffer` but not yet written.
     writing_bytes: usize,
     /// The reason why the connection was closed. Only the first reason is kept.
@@ -128,6 +130,7 @@ impl Sender {
         }
         let was_empty = queue.buffer.is_empty();
         append_frame(self.shared.wire, &mut queue.buffer, kind, id, group, body)?;
+        queue.has_several_frames = !was_empty;
         drop(queue);
         if was_empty {
             self.shared.work.notify_one();
@@ -363,7 +366,12 @@ pub(crate) fn open(stream: Stream, wire: u8) -> (FrameReader, Sender) {
     let (read, write) = tokio::io::split(stream);
     let shared = Arc::new(Shared {
         number: NEXT_NUMBER.fetch_add(1, Ordering::Relaxed),
-        queue: Mutex::new(Queue { buffer: BytesMut::new(), writing_bytes: 0, closed: None }),
+        queue: Mutex::new(Queue {
+            buffer: BytesMut::new(),
+            has_several_frames: false,
+            writing_bytes: 0,
+            closed: None,
+        }),
         work: Notify::new(),
         space_freed: Notify::new(),
         ended: Notify::new(),
@@ -386,7 +394,11 @@ async fn write_all_queued(mut write: WriteHalf<Stream>, shared: Arc<Shared>) {
     loop {
         shared.work.notified().await;
         // Let other ready tasks queue their frames too, so that all frames share one write.
-        tokio::task::yield_now().await;
+        yield_to_ready_tasks().await;
+        // Under load, also poll the sockets for more work. A lone request would only wait for that call.
+        if shared.queue.lock().has_several_frames {
+            tokio::task::yield_now().await;
+        }
         let is_closed = take_queued(&shared, &mut taken);
         if let Err(error) = write_taken(&mut write, &taken).await {
             shared.close(&explain(&error));
@@ -400,6 +412,18 @@ async fn write_all_queued(mut write: WriteHalf<Stream>, shared: Arc<Shared>) {
             return;
         }
     }
+}
+
+/// Moves this task to the end of the run queue. Unlike `yield_now`, it does not wait for a poll of the sockets.
+fn yield_to_ready_tasks() -> impl Future<Output = ()> {
+    let mut has_yielded = false;
+    poll_fn(move |context| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
 }
 
 /// Moves all queued bytes into `taken`. Returns true if the connection is closed, so no more can follow.
