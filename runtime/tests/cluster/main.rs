@@ -24,6 +24,7 @@ mod follower_reads;
 mod misbehaving_slaves;
 #[cfg(not(feature = "simulation"))]
 mod mixed_versions;
+mod multi_gets;
 mod paged_strings;
 mod partial_partition;
 mod pipelines;
