@@ -135,15 +135,25 @@ impl Lab {
         change: impl Fn(&mut Parameters),
         cache: Option<PairCache>,
     ) -> (Server, String) {
+        self.slave_in(Namespace::default(), protocol, change, cache)
+    }
+
+    pub fn slave_in(
+        &self,
+        namespace: Namespace,
+        protocol: Protocol,
+        change: impl Fn(&mut Parameters),
+        cache: Option<PairCache>,
+    ) -> (Server, String) {
         let entry = entry(0);
         let directory = self.root.path().join("c0-slave0");
-        self.authority.write(&directory, NodeRole::Slave, entry.node_uuid, &[Namespace::default()]);
+        self.authority.write(&directory, NodeRole::Slave, entry.node_uuid, std::slice::from_ref(&namespace));
         let servers: Vec<ServerEntry> = self.servers.iter().map(|server| server.entry.clone()).collect();
         let mut parameters = self.parameters.clone();
         change(&mut parameters);
         let mut config = config(self.cluster, &entry, &servers, self.tablets, parameters, false);
         let listen = entry.address.to_string();
-        let pair = Pair { cache, ..Pair::new(listen.clone(), protocol, Default::default()) };
+        let pair = Pair { cache, ..Pair::new(listen.clone(), protocol, namespace) };
         config.role = Role::Slave(SlaveRole { id: SlaveId(0), pairs: vec![pair] });
         fs::write(directory.join(layout::CONFIG), config.to_yaml()).expect("the configuration is written");
         let mut slave = Server { directory, entry, process: None };

@@ -352,3 +352,25 @@ fn a_run_continues_in_order_after_an_aborted_script_a_refusal_and_a_full_entry()
         (format!("SETRANGE big 0 {n:02}\r\nGET big\r\n"), format!(":{BYTES}\r\n{}", bulk(value)))
     });
 }
+
+#[test]
+fn a_refused_store_does_not_fail_the_other_stores_of_its_pipeline() {
+    let lab = Lab::bootstrapped(1, 1, |all| all.value_max_bytes = 1024);
+    lab.wait_for_leaders();
+    // The slave's limit is higher, so only the server refuses the long values.
+    let change = |all: &mut Parameters| (all.value_max_bytes, all.request_deadline_ms) = (4096, 30_000);
+    let (_slave, listen) = lab.slave_in("{app}".parse().unwrap(), Protocol::Redis, change, None);
+    let mut application = Application::connect(&listen);
+    application.check("SET warm 1\r\n", "+OK\r\n");
+    let sizes = [1, 2, 1025, 3, 1025, 1024];
+    let sets = sizes.iter().enumerate().map(|(n, size)| format!("SET k{n} {}\r\n", "x".repeat(*size)));
+    let mut unsent = String::from_iter(sets);
+    for size in sizes {
+        let reply = application.line(&std::mem::take(&mut unsent));
+        assert!(reply.starts_with(if size > 1024 { "-ERR" } else { "+OK" }), "{size} bytes: {reply}");
+    }
+    for (n, size) in sizes.into_iter().enumerate() {
+        application
+            .check(&format!("STRLEN k{n}\r\n"), &format!(":{}\r\n", if size > 1024 { 0 } else { size }));
+    }
+}

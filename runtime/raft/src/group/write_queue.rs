@@ -4,6 +4,7 @@
 //!
 //! *Invariant (O1):* a write of a run is queued only together with all writes before it.
 
+use std::cell::OnceCell;
 use std::sync::Arc;
 
 use dkc_base::mutant;
@@ -51,7 +52,7 @@ impl Group {
     /// Queues a write for the next entry. If the queue is full, the answer is `Busy` at once. Every replica
     /// must apply the entry, so a write is refused if a server's release is too old for it.
     pub fn write(&self, write: QueuedWrite) {
-        match self.admit(&write.item, 0) {
+        match self.admit(&write.item, 0, &OnceCell::new()) {
             Ok(reservation) => self.enqueue(AdmittedWrite { write, reservation, followers: Vec::new() }),
             Err(answer) => write.respond.send(answer),
         }
@@ -60,11 +61,13 @@ impl Group {
     /// Queues a run, whose writes go into one entry in this order. The run ends before the first write that
     /// is not admitted or does not fit into the entry. All later writes are answered with `Busy`.
     pub fn write_run(&self, writes: impl Iterator<Item = QueuedWrite>) {
-        let (mut run, mut bytes, mut has_ended) = (Vec::new(), 0, false);
+        let (mut run, mut bytes, mut has_ended) = (Vec::with_capacity(writes.size_hint().0), 0, false);
+        let oldest_wire = OnceCell::new();
         for write in writes {
             bytes += size_bytes(&write.item.write);
             has_ended |= !run.is_empty() && bytes > BATCH_BYTES_MAX;
-            match if has_ended { Err(Answer::Busy) } else { self.admit(&write.item, run.len()) } {
+            match if has_ended { Err(Answer::Busy) } else { self.admit(&write.item, run.len(), &oldest_wire) }
+            {
                 Ok(reservation) => run.push(AdmittedWrite { write, reservation, followers: Vec::new() }),
                 Err(answer) => {
                     has_ended = true;
@@ -89,8 +92,13 @@ impl Group {
     /// queue or the memory budget is full.
     ///
     /// `before` is the number of earlier writes of its run. They are not queued yet, but count towards the
-    /// queue's limit.
-    fn admit(&self, Item { write, is_retry, .. }: &Item, before: usize) -> Result<WriteReservation, Answer> {
+    /// queue's limit. `oldest_wire` is looked up once for all of them.
+    fn admit(
+        &self,
+        Item { write, is_retry, .. }: &Item,
+        before: usize,
+        oldest_wire: &OnceCell<u8>,
+    ) -> Result<WriteReservation, Answer> {
         if let Some(answer) = self.answer_while_stopped() {
             return Err(answer);
         }
@@ -108,7 +116,9 @@ impl Group {
         // to apply such an entry.
         let least = if write.needs_evaluation() { Feature::Scripts } else { Feature::Basic };
         let feature = write.feature().max(least);
-        if feature > Feature::Basic && !self.transport.all_speak(first_version_with(feature)) {
+        if feature > Feature::Basic
+            && *oldest_wire.get_or_init(|| self.transport.oldest_wire()) < first_version_with(feature)
+        {
             return Err(Answer::Refused(NOT_EVERYWHERE.into()));
         }
         let queued = self.proposer.writes.max_capacity() - self.proposer.writes.capacity() + before;

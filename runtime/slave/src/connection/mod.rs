@@ -15,6 +15,7 @@ mod read_ahead;
 mod recache;
 mod sending;
 mod socket;
+mod stores;
 mod touches;
 mod upstream_first;
 mod window;
@@ -360,6 +361,9 @@ impl<P: Protocol> Connection<'_, P> {
     async fn send_calls(&self, calls: Vec<Call>) -> Vec<Outcome> {
         if calls.iter().any(touches::needs_size) {
             return Box::pin(touches::execute_calls(self, calls)).await;
+        }
+        if stores::may_share_a_frame(&self.service.router, &calls) {
+            return Box::pin(stores::execute(&self.service.router, calls)).await;
         }
         self.route(calls).await
     }
