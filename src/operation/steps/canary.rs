@@ -12,7 +12,7 @@ use dkc_inventory::plan::Endpoint;
 use dkc_kv::standby::{FENCED, LOADING, READ_ONLY};
 use dkc_kv::{Command, Expiry, Key, Read, Reply, StoreMode, Write};
 
-use super::StepError;
+use super::host::{StepError, sleep_unless_pressed};
 use super::servers::Servers;
 
 /// The namespace that is reserved for canary keys.
@@ -51,10 +51,7 @@ impl Servers<'_> {
                 )));
             }
             (self.on_progress)(&format!("retrying the canary: {reason}"));
-            tokio::select! {
-                () = self.interrupt.pressed(2) => return Err(StepError::Interrupted),
-                () = tokio::time::sleep(PAUSE) => {}
-            }
+            sleep_unless_pressed(self.interrupt, 2, PAUSE).await?;
         }
     }
 

@@ -15,8 +15,8 @@ use dkc_cluster::ring::{MemberAction, ServiceState};
 use dkc_inventory::plan::ClusterAction;
 use dkc_inventory::ring_facts::RingFacts;
 
-use super::StepError;
 use super::backup::BackupStep;
+use super::host::{StepError, sleep_unless_pressed};
 use super::servers::{ANSWER_LIMIT, Servers};
 
 /// The timeout for one change, including all retries. It allows for several elections and a host that times
@@ -252,10 +252,7 @@ impl Servers<'_> {
     /// Sleeps until the next poll. The first Ctrl-C ends the wait, because the cluster continues its work
     /// without the shell.
     async fn pause(&self) -> Result<(), StepError> {
-        tokio::select! {
-            () = self.interrupt.pressed(1) => Err(StepError::Interrupted),
-            () = tokio::time::sleep(POLL_INTERVAL) => Ok(()),
-        }
+        sleep_unless_pressed(self.interrupt, 1, POLL_INTERVAL).await
     }
 }
 

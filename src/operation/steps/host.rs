@@ -80,6 +80,18 @@ pub enum StepError {
     Interrupted,
 }
 
+/// Sleeps between two attempts of a step. Fails as soon as Ctrl-C has been pressed `presses` times.
+pub(super) async fn sleep_unless_pressed(
+    interrupt: &Interrupt,
+    presses: u32,
+    pause: Duration,
+) -> Result<(), StepError> {
+    tokio::select! {
+        () = interrupt.pressed(presses) => Err(StepError::Interrupted),
+        () = tokio::time::sleep(pause) => Ok(()),
+    }
+}
+
 /// The exit status of a script that found a foreign file or marker.
 const STATUS_NOT_OWNED: i32 = 69;
 

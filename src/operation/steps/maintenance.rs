@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::host::{HostStep, StepError};
+use super::host::{HostStep, StepError, sleep_unless_pressed};
 use crate::world::{Host, STEP_LIMIT, Script, WorldError};
 
 /// The number of a failed program's last lines that the error shows.
@@ -69,10 +69,7 @@ impl HostStep<'_> {
         let mut state = "it has not gone down".to_owned();
         while Instant::now() < until {
             (self.on_progress)(&format!("waiting for the reboot: {state}"));
-            tokio::select! {
-                () = self.interrupt.pressed(2) => return Err(StepError::Interrupted),
-                () = tokio::time::sleep(POLL_INTERVAL) => {}
-            }
+            sleep_unless_pressed(self.interrupt, 2, POLL_INTERVAL).await?;
             // A connection to a host that is gone may look alive for minutes.
             self.world.disconnect(address).await;
             match async { boot_identity(&self.world.host(address, &entry).await?).await }.await {
