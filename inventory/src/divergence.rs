@@ -53,7 +53,7 @@ pub(crate) struct ForeignSettings<'a> {
 impl<'a> ForeignSettings<'a> {
     fn for_node(inventory: &Inventory, node: &NodeName, view: &'a NodeView) -> Option<ForeignSettings<'a>> {
         let author = foreign_author(inventory, node, view)?;
-        let written = NodeConfig::parse(view.config_text.as_deref()?, layout::CONFIG).ok()?;
+        let written = view.written_config()?;
         let wanted = render::as_read(&render::installed_config(inventory, node, view)?, view);
         let is_same_node = written.node_uuid == wanted.node_uuid;
         let base =
@@ -173,7 +173,7 @@ pub(crate) fn divergences<'a>(
     let servers = inventory.servers_of(name);
     let newest = servers.iter().filter_map(view).max_by_key(|view| &view.config_written_at);
     let time = newest.and_then(|view| view.config_written_at.as_ref());
-    let newest = newest.and_then(|view| NodeConfig::parse(view.config_text.as_deref()?, layout::CONFIG).ok());
+    let newest = newest.and_then(|view| view.written_config());
     let is_superseded = |server: &ForeignSettings<'_>| {
         let is_older = server.node.is_server() && time.is_some_and(|time| server.author.time < *time);
         let differs = |newest: &NodeConfig| {
@@ -192,7 +192,7 @@ pub(crate) fn divergences<'a>(
 /// Returns the zone that another operator has written into a server's file, if the inventory has another.
 fn foreign_zone<'a>(inventory: &Inventory, node: &NodeName, view: &'a NodeView) -> Option<Divergence<'a>> {
     let by = &foreign_author(inventory, node, view)?.who;
-    let written = NodeConfig::parse(view.config_text.as_deref()?, layout::CONFIG).ok()?;
+    let written = view.written_config()?;
     let Role::Server(role) = written.role else { return None };
     let host = inventory.host_of(node)?;
     // The other operator has not changed a zone that this inventory had deployed before.

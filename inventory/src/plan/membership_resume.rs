@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterId, ClusterName, MemberNo, NodeAddress, NodeId, NodeUuid};
-use dkc_cluster::config::{NodeConfig, Role, layout};
+use dkc_cluster::config::Role;
 
 use super::membership_lock::MembershipChange;
 use crate::divergence::has_left;
@@ -117,7 +117,7 @@ fn on_host(
         if cluster != name || ring.view.ring.nodes.iter().any(|member| member.uuid == uuid) {
             return None;
         }
-        match view.config_text.as_deref().and_then(|text| NodeConfig::parse(text, layout::CONFIG).ok()) {
+        match view.written_config() {
             Some(config) => {
                 let Role::Server(role) = &config.role else { return None };
                 let is_match =

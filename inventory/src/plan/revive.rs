@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use dkc_cluster::config::{Role, layout};
+use dkc_cluster::config::Role;
 
 use super::cluster_state::{members_up, tolerated_failures};
 use super::gate::Gate;
@@ -165,8 +165,5 @@ pub fn still_stopped(
 /// unusable.
 fn was_broken(view: &NodeView) -> bool {
     let is_installed = view.identity.is_some() && view.program.is_some();
-    let reads = |text: &String| dkc_cluster::config::NodeConfig::parse(text, layout::CONFIG).is_ok();
-    is_installed
-        && (!view.config_text.as_ref().is_some_and(reads)
-            || view.certificate_days.is_none_or(|days| days < 0))
+    is_installed && (view.written_config().is_none() || view.certificate_days.is_none_or(|days| days < 0))
 }

@@ -1,7 +1,7 @@
 //! Checks that a change of election timeouts is safe to roll out one server at a time.
 
 use dkc_base::ids::ClusterName;
-use dkc_cluster::config::{NodeConfig, Parameters, layout};
+use dkc_cluster::config::Parameters;
 
 use super::Refusal;
 use super::steps::ObservedNode;
@@ -46,6 +46,6 @@ pub(super) fn wanted_timeouts(
 /// Returns the parameters that a running server uses, and the parameters in its configuration file.
 pub(super) fn timeouts(place: &ObservedNode<'_>) -> Option<(Parameters, Parameters)> {
     let view = place.view();
-    let written = NodeConfig::parse(view.config_text.as_deref()?, layout::CONFIG).ok()?;
+    let written = view.written_config()?;
     Some((in_use(&view)?.parameters, written.parameters))
 }
