@@ -1,7 +1,5 @@
 //! Derives the state of one node, and the reason for that state, from the facts that its host reported.
 
-use std::fmt;
-
 use dkc_cluster::control::NodeStatus;
 use serde::Serialize;
 
@@ -12,8 +10,9 @@ use crate::plan::CERTIFICATE_RENEW_DAYS;
 
 /// The state of a node or cluster. Variants are ordered by severity, so the maximum of several states is the
 /// worst one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, derive_more::Display)]
 #[serde(rename_all = "lowercase")]
+#[display(rename_all = "lowercase")]
 pub enum State {
     /// Serving, with all replicas.
     Running,
@@ -54,20 +53,6 @@ impl State {
             State::Stopped => "not running",
             State::Error => "not serving although it should",
         }
-    }
-}
-
-impl fmt::Display for State {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            State::Running => "running",
-            State::Merging => "merging",
-            State::Maintenance => "maintenance",
-            State::Degraded => "degraded",
-            State::Unknown => "unknown",
-            State::Stopped => "stopped",
-            State::Error => "error",
-        })
     }
 }
 

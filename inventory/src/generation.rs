@@ -2,13 +2,25 @@
 //!
 //! *Invariant:* generations are only compared or incremented. The difference between two has no meaning.
 
-use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
 /// The version number of an inventory. Every change increments it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    derive_more::Display,
+)]
 #[serde(transparent)]
 pub struct Generation(u64);
 
@@ -36,12 +48,6 @@ impl Generation {
     #[must_use]
     pub const fn next_if(self, is_changed: bool) -> Generation {
         if is_changed { self.next() } else { self }
-    }
-}
-
-impl fmt::Display for Generation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
     }
 }
 

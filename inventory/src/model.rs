@@ -179,11 +179,15 @@ pub struct Slave {
 
 /// The name of a server or slave, such as `c0-0` or `c0-slave1`. The node's directory and systemd unit are
 /// named after it.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, derive_more::Display,
+)]
 pub enum NodeName {
     /// A server, identified by cluster and member number.
+    #[display("{_0}-{_1}")]
     Server(ClusterName, MemberNo),
     /// A slave, identified by cluster and slave id.
+    #[display("{_0}-slave{_1}")]
     Slave(ClusterName, SlaveId),
 }
 impl NodeName {
@@ -219,15 +223,6 @@ impl std::str::FromStr for NodeName {
         }
     }
 }
-impl std::fmt::Display for NodeName {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            NodeName::Server(cluster, number) => write!(f, "{cluster}-{number}"),
-            NodeName::Slave(cluster, id) => write!(f, "{cluster}-slave{id}"),
-        }
-    }
-}
-
 /// Returns [`THIS_MACHINE`] as a host address.
 pub fn this_machine() -> HostAddress {
     THIS_MACHINE.parse().expect("a constant that is a host name")

@@ -10,24 +10,17 @@ use dkc_cluster::config::{PARAMETERS, Parameter, Parameters, Setting};
 use crate::model::{Cluster, Inventory, Overrides};
 
 /// The source of a parameter's value.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
 pub enum Origin {
     /// The parameter is not set and has its default value.
+    #[display("default")]
     Default,
     /// The named configuration group sets the value.
+    #[display("config {_0}")]
     Config(ConfigName),
     /// The value is set for the named cluster alone.
+    #[display("cluster {_0}")]
     Cluster(ClusterName),
-}
-
-impl std::fmt::Display for Origin {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Origin::Default => f.write_str("default"),
-            Origin::Config(name) => write!(f, "config {name}"),
-            Origin::Cluster(name) => write!(f, "cluster {name}"),
-        }
-    }
 }
 
 /// A parameter with its effective value and the source of that value.

@@ -20,12 +20,11 @@
 //!
 //! *Invariant:* an id is never reused and never changes its meaning. Rows are only added.
 
-use std::fmt;
-
 use super::{Exit, Language};
 
 /// One row of the registry.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, derive_more::Display)]
+#[display("DKC-E{number:04}")]
 pub struct Code {
     pub number: u16,
     pub exit: Exit,
@@ -40,12 +39,6 @@ impl Code {
             Language::English => self.english,
             Language::Japanese => self.japanese,
         }
-    }
-}
-
-impl fmt::Display for Code {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "DKC-E{:04}", self.number)
     }
 }
 

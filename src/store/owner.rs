@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 use super::state;
 
 /// The user, process and command that hold the lock.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
+#[display("{who} on {from} (process {process}) since {since}: {what}")]
 pub struct Owner {
     pub who: String,
     pub from: String,
@@ -23,15 +24,5 @@ impl Owner {
             what: text.to_owned(),
             since: state::now_text(),
         }
-    }
-}
-
-impl std::fmt::Display for Owner {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(
-            f,
-            "{} on {} (process {}) since {}: {}",
-            self.who, self.from, self.process, self.since, self.what
-        )
     }
 }

@@ -2,7 +2,6 @@
 //! `--one-slot` turns the first into the second without the operator typing any braces.
 
 use std::collections::BTreeSet;
-use std::fmt;
 
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_base::units::Unit;
@@ -10,18 +9,13 @@ use dkc_base::units::Unit;
 use crate::model::Inventory;
 
 /// A quota for a namespace that no pair uses, whose name differs only in braces from one without a quota.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
+#[display("the quota for {named} does not limit {used}, which a pair uses")]
 pub(crate) struct MisnamedQuota {
     /// The namespace that the quota names.
     pub named: Namespace,
     /// The namespace that a pair uses.
     pub used: Namespace,
-}
-
-impl fmt::Display for MisnamedQuota {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the quota for {} does not limit {}, which a pair uses", self.named, self.used)
-    }
 }
 
 impl MisnamedQuota {

@@ -7,7 +7,6 @@
 //! old authority is removed only after all nodes have stopped presenting its certificates.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::str::FromStr;
 
 use dkc_base::ids::{ClusterName, NodeUuid, SlaveId};
@@ -46,7 +45,7 @@ pub struct RotateRequest {
 
 /// A slave as the operator names it, by id or by identity. A slave that is no longer registered can be named
 /// only by its identity.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
 pub enum NamedSlave {
     /// The slave's id, as `status` shows it.
     Id(SlaveId),
@@ -61,15 +60,6 @@ impl FromStr for NamedSlave {
         let id = text.parse().map(NamedSlave::Id);
         let named = id.or_else(|_| text.parse().map(NamedSlave::Identity));
         named.map_err(|_| "neither an id such as 7 nor an identity, which status shows".into())
-    }
-}
-
-impl fmt::Display for NamedSlave {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            NamedSlave::Id(id) => id.fmt(f),
-            NamedSlave::Identity(uuid) => uuid.fmt(f),
-        }
     }
 }
 

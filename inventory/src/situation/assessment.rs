@@ -1,7 +1,6 @@
 //! Measures how safe a situation is.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use dkc_base::ids::{HostAddress, MemberNo, Namespace};
 use dkc_cluster::feed::ClusterRole;
@@ -16,21 +15,14 @@ use super::{Formats, NodeState, Situation};
 use crate::model::NodeName;
 
 /// A set of servers that can fail together.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 pub enum Domain {
     /// The servers on one host.
+    #[display("host {_0}")]
     Host(HostAddress),
     /// The servers in one zone.
+    #[display("zone {_0}")]
     Zone(String),
-}
-
-impl fmt::Display for Domain {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Domain::Host(host) => write!(f, "host {host}"),
-            Domain::Zone(zone) => write!(f, "zone {zone}"),
-        }
-    }
 }
 
 /// The fault tolerance and the risks of a cluster. Without a ring, the fields about members and tablets are

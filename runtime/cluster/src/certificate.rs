@@ -6,8 +6,6 @@
 //! *Invariant:* a renewed certificate differs from its predecessor only in its key and its validity period.
 //! It names the same holder and grants the same access.
 
-use std::fmt;
-
 use dkc_base::ids::{BadWord, ClusterId, Namespace, NodeUuid};
 use sha2::{Digest, Sha256};
 
@@ -52,7 +50,8 @@ pub fn shown(pem: &str) -> String {
 }
 
 /// The role that a certificate grants to its holder.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, derive_more::Display)]
+#[display(rename_all = "lowercase")]
 pub enum CertificateRole {
     /// A server, which connects to other servers and accepts connections.
     Server,
@@ -73,16 +72,6 @@ impl CertificateRole {
         }
     }
 }
-impl fmt::Display for CertificateRole {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            CertificateRole::Server => "server",
-            CertificateRole::Slave => "slave",
-            CertificateRole::Issuer => "issuer",
-        })
-    }
-}
-
 /// Returns the SAN URI that identifies a certificate's holder.
 pub fn holder_uri(cluster: ClusterId, role: CertificateRole, node: NodeUuid) -> String {
     format!("dkc://{cluster}/{role}/{node}")

@@ -15,7 +15,8 @@ pub struct Metric {
 }
 
 /// The Prometheus metric types that dkc uses.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
+#[display(rename_all = "lowercase")]
 pub enum Kind {
     /// A value that only grows while the node runs.
     Counter,
@@ -23,16 +24,6 @@ pub enum Kind {
     Gauge,
     /// A distribution of values, counted in buckets.
     Histogram,
-}
-
-impl std::fmt::Display for Kind {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Kind::Counter => "counter",
-            Kind::Gauge => "gauge",
-            Kind::Histogram => "histogram",
-        })
-    }
 }
 
 /// Generates a static for each row, and a table that lists all of them.

@@ -33,15 +33,11 @@ pub const PREFIX: &str = "dkc-token-1.";
 const CHECKSUM_BYTES: usize = 8;
 
 /// The id of a token. It is not secret.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, derive_more::Display,
+)]
 #[serde(transparent)]
 pub struct TokenId(pub Uuid);
-
-impl fmt::Display for TokenId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
 impl FromStr for TokenId {
     type Err = uuid::Error;
     fn from_str(text: &str) -> Result<Self, Self::Err> {

@@ -2,7 +2,6 @@
 //! it.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
@@ -18,8 +17,9 @@ pub const DISKS_FULL: &str = "OOM the servers' disks are full";
 const BYTES_MIN: u64 = 1_000_000;
 
 /// The behaviour of a namespace that has reached its quota.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
 #[serde(rename_all = "lowercase")]
+#[display(rename_all = "lowercase")]
 pub enum Policy {
     /// Evicts keys that have not been used recently.
     Lru,
@@ -47,16 +47,6 @@ impl Policy {
             Policy::Ttl => "volatile-ttl",
             Policy::Refuse => "noeviction",
         }
-    }
-}
-
-impl fmt::Display for Policy {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Policy::Lru => "lru",
-            Policy::Ttl => "ttl",
-            Policy::Refuse => "refuse",
-        })
     }
 }
 

@@ -10,21 +10,13 @@ const METHODS: [&[u8]; 9] =
     [b"GET", b"POST", b"HEAD", b"PUT", b"DELETE", b"OPTIONS", b"PATCH", b"TRACE", b"CONNECT"];
 
 /// The protocol that a client spoke instead of memcached's.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
+#[display(rename_all = "UPPERCASE")]
 pub enum ForeignProtocol {
     /// An HTTP request line, such as `GET / HTTP/1.1`.
     Http,
     /// A TLS ClientHello.
     Tls,
-}
-
-impl std::fmt::Display for ForeignProtocol {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            ForeignProtocol::Http => "HTTP",
-            ForeignProtocol::Tls => "TLS",
-        })
-    }
 }
 
 impl ForeignProtocol {

@@ -6,7 +6,6 @@
 //! *Invariant:* a chain is either a leaf alone, or a leaf and one issuer. An issuer can vouch for its own
 //! server and for slaves, but never for another server.
 
-use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -18,22 +17,15 @@ use dkc_cluster::wire::Hello;
 use rustls::pki_types::CertificateDer;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, derive_more::Display)]
+#[display(rename_all = "lowercase")]
 pub enum NodeRole {
     Server,
     Slave,
 }
-impl fmt::Display for NodeRole {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            NodeRole::Server => "server",
-            NodeRole::Slave => "slave",
-        })
-    }
-}
-
 /// The identity in a certificate: `dkc://<cluster id>/<server|slave>/<node uuid>`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, derive_more::Display)]
+#[display("dkc://{cluster}/{role}/{node}")]
 pub struct Identity {
     pub cluster: ClusterId,
     pub role: NodeRole,
@@ -45,12 +37,6 @@ impl Identity {
     pub fn hello(self, node_id: NodeId, ring_version: RingVersion) -> Hello {
         let release = env!("CARGO_PKG_VERSION").into();
         Hello { cluster: self.cluster, node: self.node, node_id, ring_version, release }
-    }
-}
-
-impl fmt::Display for Identity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "dkc://{}/{}/{}", self.cluster, self.role, self.node)
     }
 }
 impl FromStr for Identity {
@@ -84,7 +70,8 @@ pub enum IdentityError {
 }
 
 /// The verified contents of the peer's certificate.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, derive_more::Display)]
+#[display("{identity}")]
 pub struct Peer {
     pub identity: Identity,
     /// The server whose issuer (its intermediate CA) signed the certificate, or `None` if the cluster's CA
@@ -101,12 +88,6 @@ pub struct Peer {
     pub validity: Validity,
     /// The serial number of the leaf certificate, in hexadecimal.
     pub serial: String,
-}
-
-impl fmt::Display for Peer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.identity.fmt(f)
-    }
 }
 
 impl Peer {

@@ -21,7 +21,6 @@ mod retry;
 #[path = "tests.rs"]
 mod with_a_server;
 
-use std::fmt;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
@@ -42,7 +41,8 @@ const BUCKET_NAME_BYTES: std::ops::RangeInclusive<usize> = 3..=63;
 const PREFIX_MAX_BYTES: usize = 512;
 
 /// The location of a set of backups or, after [`BackupLocation::join`], of one backup.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
+#[display("{}", self.shown().display())]
 pub enum BackupLocation {
     Directory(PathBuf),
     /// A prefix of an S3 bucket. The prefix has no leading or trailing slash.
@@ -132,12 +132,6 @@ impl BackupLocation {
 
     fn unusable(&self, why: String) -> ArchiveError {
         ArchiveError::NoAccess { path: self.shown(), why }
-    }
-}
-
-impl fmt::Display for BackupLocation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.shown().display().fmt(f)
     }
 }
 

@@ -1,6 +1,5 @@
 //! Defines the kinds of Redis deployment that a pair can pose as.
 
-use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
@@ -10,12 +9,14 @@ const MASTER_DEFAULT: &str = "mymaster";
 const NAME_MAX_BYTES: usize = 128;
 
 /// The deployment that a Redis pair reports to its clients. Its text form is `cluster` or `sentinel:NAME`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
 #[serde(try_from = "String", into = "String")]
 pub enum Emulation {
     /// A Redis Cluster in which the slave serves all slots.
+    #[display("cluster")]
     Cluster,
     /// A Sentinel that names the slave as the master of this name.
+    #[display("sentinel:{_0}")]
     Sentinel(String),
 }
 
@@ -35,15 +36,6 @@ impl FromStr for Emulation {
                 Err(format!("the name of a master has 1 to {NAME_MAX_BYTES} ASCII characters and no spaces"))
             }
             _ => Err(format!("expected cluster, sentinel:NAME, or sentinel for the name {MASTER_DEFAULT}")),
-        }
-    }
-}
-
-impl fmt::Display for Emulation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Emulation::Cluster => f.write_str("cluster"),
-            Emulation::Sentinel(name) => write!(f, "sentinel:{name}"),
         }
     }
 }

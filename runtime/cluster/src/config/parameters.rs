@@ -45,9 +45,10 @@ pub struct Parameter {
 }
 
 /// The values that a parameter accepts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
 pub enum Range {
     /// A whole number in an inclusive range.
+    #[display("a number from {min} to {max}")]
     Number {
         /// The smallest allowed value.
         min: u64,
@@ -55,8 +56,10 @@ pub enum Range {
         max: u64,
     },
     /// One of these words.
+    #[display("{}", _0.join(" or "))]
     Words(&'static [&'static str]),
     /// Non-empty text without control characters.
+    #[display("a line of 1 to {max_bytes} bytes")]
     Text {
         /// The maximum length.
         max_bytes: usize,
@@ -77,11 +80,13 @@ pub const RETIRED: [RetiredParameter; 1] =
     [RetiredParameter { name: "cache_bytes", instead: "memory_bytes" }];
 
 /// The moment at which a changed parameter takes effect.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
 pub enum Change {
     /// A running node applies the value when it reloads its configuration.
+    #[display("at once")]
     Dynamic,
     /// The node applies the value at its next start.
+    #[display("restart needed")]
     RestartNeeded,
 }
 
@@ -418,25 +423,6 @@ impl RetiredParameter {
     /// Returns the retired parameter with this name.
     pub fn named(name: &str) -> Option<&'static RetiredParameter> {
         RETIRED.iter().find(|retired| retired.name == name)
-    }
-}
-
-impl std::fmt::Display for Range {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Range::Number { min, max } => write!(f, "a number from {min} to {max}"),
-            Range::Words(choices) => f.write_str(&choices.join(" or ")),
-            Range::Text { max_bytes } => write!(f, "a line of 1 to {max_bytes} bytes"),
-        }
-    }
-}
-
-impl std::fmt::Display for Change {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Change::Dynamic => "at once",
-            Change::RestartNeeded => "restart needed",
-        })
     }
 }
 

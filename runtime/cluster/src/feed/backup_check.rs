@@ -3,8 +3,6 @@
 //!
 //! These types are packed with postcard in requests, so they cannot gain fields.
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
 /// The limit on the holes in a report.
@@ -64,30 +62,23 @@ pub struct Hole {
 }
 
 /// The reason for a [`Hole`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
 #[serde(rename_all = "snake_case")]
 pub enum HoleCause {
     /// The changes are stored, but the follower took no markers between them.
+    #[display("backup follow was away")]
     NoMarkers,
     /// The servers no longer had the changes when the follower asked for them.
+    #[display("backup follow missed changes")]
     Gap,
     /// The cluster started a new history, for example after `destroy` and `deploy`.
+    #[display("the cluster was created again")]
     Recreated,
     /// Segments were deleted or damaged.
+    #[display("files are missing or damaged")]
     MissingFiles,
     /// A cause that only a later release knows.
     #[serde(other)]
+    #[display("unknown cause")]
     Unknown,
-}
-
-impl fmt::Display for HoleCause {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            HoleCause::NoMarkers => "backup follow was away",
-            HoleCause::Gap => "backup follow missed changes",
-            HoleCause::Recreated => "the cluster was created again",
-            HoleCause::MissingFiles => "files are missing or damaged",
-            HoleCause::Unknown => "unknown cause",
-        })
-    }
 }

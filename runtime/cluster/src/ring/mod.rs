@@ -48,25 +48,31 @@ pub const ALL_SLOTS: std::ops::RangeInclusive<SlotId> = SlotId(0)..=SlotId(SLOTS
 
 /// Whether a member is in service. The names and their display form come from CHMPX, the cluster layer of
 /// k2hdkc.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
 pub enum ServiceState {
     /// The member holds replicas, or will hold them after the merge that adds it.
+    #[display("[SERVICE IN]")]
     ServiceIn,
     /// The member is registered, but the ring map assigns it no replicas.
+    #[display("[SERVICE OUT]")]
     ServiceOut,
 }
 /// The membership change that is in progress for a member.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
 pub enum MemberAction {
     /// The member is neither joining nor leaving.
+    #[display("[n/a]")]
     None,
     /// The member is joining. A merge gives it replicas.
+    #[display("[ADD]")]
     Add,
     /// The member is leaving. A merge moves its replicas to other members.
+    #[display("[DELETE]")]
     Delete,
 }
 /// The progress of a member's [`MemberAction`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
+#[display("[{_variant}]")]
 pub enum ActionProgress {
     /// No action is in progress.
     Nothing,
@@ -136,32 +142,4 @@ pub struct RingMap {
     pub nodes: Vec<Node>,
     /// All tablets in slot order. Together they cover every slot exactly once.
     pub tablets: Vec<TabletPlace>,
-}
-
-impl std::fmt::Display for ServiceState {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            ServiceState::ServiceIn => "[SERVICE IN]",
-            ServiceState::ServiceOut => "[SERVICE OUT]",
-        })
-    }
-}
-impl std::fmt::Display for MemberAction {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            MemberAction::None => "[n/a]",
-            MemberAction::Add => "[ADD]",
-            MemberAction::Delete => "[DELETE]",
-        })
-    }
-}
-impl std::fmt::Display for ActionProgress {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            ActionProgress::Nothing => "[Nothing]",
-            ActionProgress::Pending => "[Pending]",
-            ActionProgress::Doing => "[Doing]",
-            ActionProgress::Done => "[Done]",
-        })
-    }
 }

@@ -20,7 +20,10 @@ use serde::{Deserialize, Serialize};
 use crate::ring::{SLOTS, SlotId};
 
 /// The last entry of a log. The derived order is Raft's order, in which the greater log is more up to date.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, derive_more::Display,
+)]
+#[display("term {term}, entry {index}")]
 pub struct LogPosition {
     /// The term of the last entry.
     pub term: u64,
@@ -28,14 +31,11 @@ pub struct LogPosition {
     pub index: u64,
 }
 
-impl std::fmt::Display for LogPosition {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "term {}, entry {}", self.term, self.index)
-    }
-}
-
 /// An inclusive range of slots.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, derive_more::Display,
+)]
+#[display("{}-{}", first.0, last.0)]
 pub struct SlotRange {
     /// The first slot.
     pub first: SlotId,
@@ -47,12 +47,6 @@ impl SlotRange {
     /// Returns whether the slot is in the range.
     pub fn contains(&self, slot: SlotId) -> bool {
         (self.first..=self.last).contains(&slot)
-    }
-}
-
-impl std::fmt::Display for SlotRange {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}-{}", self.first.0, self.last.0)
     }
 }
 

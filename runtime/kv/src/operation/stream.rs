@@ -5,8 +5,6 @@
 // The fields are the arguments of the Redis command that their variant names.
 #![allow(missing_docs)]
 
-use std::fmt;
-
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +15,10 @@ use crate::{Feature, OPERATIONS_ROOM_BYTES};
 pub const NAME_MAX_BYTES: usize = 16 * 1024;
 
 /// The id of a stream entry, which consists of a time in milliseconds and a sequence number.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, derive_more::Display,
+)]
+#[display("{_0}-{_1}")]
 pub struct StreamId(pub u64, pub u64);
 
 impl StreamId {
@@ -39,12 +40,6 @@ impl StreamId {
 
     pub fn previous(self) -> Option<StreamId> {
         self.number().checked_sub(1).map(StreamId::of_number)
-    }
-}
-
-impl fmt::Display for StreamId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.0, self.1)
     }
 }
 
