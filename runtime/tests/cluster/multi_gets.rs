@@ -119,6 +119,9 @@ fn mget_returns_values_of_all_kinds_in_the_order_of_its_keys() {
     redis_store(&mut application, &few);
     redis_store(&mut application, &numbered());
     check_mget(&mut application, &few);
+    application.check(&(request("MGET", &few) + "PING\r\n"), &(redis_reply(&few) + "+PONG\r\n"));
+    let stats = reply_before(&mut application, "INFO stats\r\nPING\r\n", "+PONG\r\n");
+    assert!(stats.contains("keyspace_hits:8\r\n") && stats.contains("keyspace_misses:2\r\n"), "{stats}");
     for count in [2, 16, 17, KEYS] {
         check_mget(&mut Application::connect(&listen), &numbered()[..count]);
     }

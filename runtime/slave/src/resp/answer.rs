@@ -46,12 +46,12 @@ impl Resp {
                 let is_hit =
                     !matches!(outcome, Ok(Reply::NotFound | Reply::Value(Value::Nil | Value::NilArray)));
                 if *is_read {
-                    self.service.statistics.count_read(is_hit);
+                    self.service.statistics.count_reads(1, usize::from(is_hit));
                 }
                 self.write_command_outcome(outcome, output);
             }
             Answer::Page { pattern, in_pairs } => {
-                self.service.statistics.count_read(true);
+                self.service.statistics.count_reads(1, 1);
                 match value_of(take_outcome(&mut part.outcomes[0])) {
                     Ok(page) => self.write(&matching(page, pattern, *in_pairs), output),
                     Err(error) => self.fail(&error, output),
@@ -79,6 +79,12 @@ impl Resp {
                 self.elements_left = count;
             }
             self.elements_left -= 1;
+            if let Ok(reply) = &outcome {
+                self.service.statistics.count_reads(
+                    1,
+                    usize::from(!matches!(reply, Reply::NotFound | Reply::Value(Value::Nil))),
+                );
+            }
             match outcome {
                 // As in Redis, `MGET` returns nil for a key that is not a string.
                 Ok(Reply::WrongType | Reply::Value(Value::Fault(_))) => self.write(&Value::Nil, output),
@@ -100,6 +106,7 @@ impl Resp {
             self.elements_left = count;
         }
         self.elements_left -= records.len();
+        self.service.statistics.count_reads(records.len(), records.iter().flatten().count());
         for found in records {
             let Some(RecordRef { value, .. }) = found else {
                 self.write(&Value::Nil, output);

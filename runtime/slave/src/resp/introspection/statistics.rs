@@ -58,9 +58,10 @@ impl Statistics {
         rate.2
     }
 
-    pub fn count_read(&self, is_hit: bool) {
+    pub fn count_reads(&self, keys: usize, hits: usize) {
         let CommandCounters { keyspace_hits, keyspace_misses, .. } = &self.commands;
-        add(if is_hit { keyspace_hits } else { keyspace_misses }, 1);
+        add(keyspace_hits, hits as u64);
+        add(keyspace_misses, (keys - hits) as u64);
     }
 
     /// Counts a `CROSSSLOT` error. The first one is logged with advice.
