@@ -84,7 +84,11 @@ impl Client {
     }
 
     pub async fn execute(&self, command: Command) -> Result<Reply, RouteError> {
-        self.with_router(async move |router: Router| router.execute(command).await).await
+        // A slave bounds the replies to its gets, which lets a server answer them in its own batch.
+        let is_get = matches!(command, Command::Read(Read::Get { .. }));
+        let call =
+            dkc_router::Call { reply_is_bounded: is_get && self.number.is_multiple_of(2), ..command.into() };
+        self.with_router(async move |router: Router| router.execute_all(vec![call]).await.remove(0)).await
     }
 
     /// Uses the router inside the client's process.
