@@ -34,6 +34,12 @@ use crate::script_sources::ScriptSources;
 use crate::stream::{Stream, peer_chain};
 use crate::tls::{Alpn, explain};
 
+/// After this many writes of one frame each, the writer no longer expects that frames will share a write.
+const LONE_FRAMES_UNTIL_IDLE: u8 = 4;
+/// The writer stops collecting frames after this many polls, this many empty ones in a row, or this time.
+const POLLS_MAX: usize = 16;
+const EMPTY_POLLS_MAX: usize = 4;
+const COLLECTING_MAX: Duration = Duration::from_micros(300);
 /// [`Sender::ready`] waits while more bytes than this are queued. The value is large enough to keep a link
 /// busy, and small enough to allow thousands of connections.
 pub const QUEUE_SOFT_MAX_BYTES: usize = 4 * 1024 * 1024;
@@ -391,14 +397,16 @@ pub(crate) fn open(stream: Stream, wire: u8) -> (FrameReader, Sender) {
 
 async fn write_all_queued(mut write: WriteHalf<Stream>, shared: Arc<Shared>) {
     let mut taken = BytesMut::new();
+    let mut lone_frames = LONE_FRAMES_UNTIL_IDLE;
     loop {
         shared.work.notified().await;
         // Let other ready tasks queue their frames too, so that all frames share one write.
         yield_to_ready_tasks().await;
-        // Under load, also poll the sockets for more work. A lone request would only wait for that call.
-        if shared.queue.lock().has_several_frames {
-            tokio::task::yield_now().await;
+        // A lone request does not wait for others.
+        if lone_frames < LONE_FRAMES_UNTIL_IDLE || shared.queue.lock().has_several_frames {
+            collect_frames(&shared).await;
         }
+        lone_frames = if shared.queue.lock().has_several_frames { 0 } else { lone_frames.saturating_add(1) };
         let is_closed = take_queued(&shared, &mut taken);
         if let Err(error) = write_taken(&mut write, &taken).await {
             shared.close(&explain(&error));
@@ -414,7 +422,21 @@ async fn write_all_queued(mut write: WriteHalf<Stream>, shared: Arc<Shared>) {
     }
 }
 
-/// Moves this task to the end of the run queue. Unlike `yield_now`, it does not wait for a poll of the sockets.
+/// Lets the runtime poll its sockets while that brings more frames. Each write wakes the peer, which costs
+/// more than several requests.
+async fn collect_frames(shared: &Shared) {
+    let (started, mut empty_polls) = (Instant::now(), 0);
+    for _ in 0..POLLS_MAX {
+        let bytes_before = shared.queue.lock().buffer.len();
+        tokio::task::yield_now().await;
+        empty_polls = if shared.queue.lock().buffer.len() == bytes_before { empty_polls + 1 } else { 0 };
+        if empty_polls == EMPTY_POLLS_MAX || started.elapsed() >= COLLECTING_MAX {
+            return;
+        }
+    }
+}
+
+/// Moves this task to the end of the run queue. Unlike `yield_now`, it does not poll the sockets first.
 fn yield_to_ready_tasks() -> impl Future<Output = ()> {
     let mut has_yielded = false;
     poll_fn(move |context| {
