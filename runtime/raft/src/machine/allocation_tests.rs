@@ -94,6 +94,7 @@ fn assert_allocations(limit: usize, work: impl Fn(&Arc<Machine>)) {
     ALLOCATIONS.set(0);
     work(&machine);
     let count = ALLOCATIONS.get();
+    println!("{count} allocations");
     assert!(count <= limit, "{count} allocations, but the limit is {limit}");
 }
 
