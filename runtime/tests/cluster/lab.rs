@@ -508,3 +508,11 @@ impl Drop for Server {
         }
     }
 }
+
+/// Returns whether this server sees every tablet led by its preferred leader.
+pub fn preferred_leaders_lead(server: &Server) -> bool {
+    let (Some(meta), Some(status)) = (server.try_meta(), server.try_status()) else { return false };
+    meta.ring.tablets.iter().all(|place| {
+        status.tablets.iter().any(|it| it.tablet == place.tablet && it.leader == Some(place.preferred_leader))
+    })
+}

@@ -6,7 +6,7 @@
 
 use dkc_cluster::config::Protocol;
 
-use crate::lab::{Lab, Server, wait_for};
+use crate::lab::{Lab, Server, preferred_leaders_lead, wait_for};
 use crate::slave::Application;
 
 /// Enough keys for several rounds, and for several frames to one tablet in a round.
@@ -101,13 +101,6 @@ fn reply_before(application: &mut Application, sent: &str, last_line: &str) -> S
 fn start_slave(lab: &Lab, protocol: Protocol) -> (Server, String) {
     lab.wait_for_leaders();
     lab.slave_of(protocol, |parameters| parameters.request_deadline_ms = 30_000, None)
-}
-
-fn preferred_leaders_lead(server: &Server) -> bool {
-    let (Some(meta), Some(status)) = (server.try_meta(), server.try_status()) else { return false };
-    meta.ring.tablets.iter().all(|place| {
-        status.tablets.iter().any(|it| it.tablet == place.tablet && it.leader == Some(place.preferred_leader))
-    })
 }
 
 #[test]

@@ -8,7 +8,7 @@ use dkc_cluster::config::{Parameters, Protocol, Role, Upstream, UpstreamWrites};
 use dkc_cluster::wire::WIRE_VERSION_RUNS;
 use dkc_net::tls::TEST_WIRE_NEWEST;
 
-use crate::lab::{Lab, Server, TIMEOUT, wait_for};
+use crate::lab::{Lab, Server, TIMEOUT, preferred_leaders_lead, wait_for};
 use crate::slave::Application;
 
 /// Starts a cluster whose leaders never end a log entry early because its scripts were slow. The number of
@@ -23,17 +23,7 @@ fn without_time_limits(servers: usize, tablets: u16) -> Lab {
     lab.found();
     lab.wait_for_leaders();
     // A later transfer of leadership would append an entry while a test counts them.
-    wait_for("the preferred leaders lead", || {
-        let (Some(meta), Some(status)) = (lab.servers[0].try_meta(), lab.servers[0].try_status()) else {
-            return false;
-        };
-        meta.ring.tablets.iter().all(|place| {
-            status
-                .tablets
-                .iter()
-                .any(|it| it.tablet == place.tablet && it.leader == Some(place.preferred_leader))
-        })
-    });
+    wait_for("the preferred leaders lead", || preferred_leaders_lead(&lab.servers[0]));
     lab
 }
 
