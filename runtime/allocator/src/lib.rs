@@ -9,7 +9,7 @@
 //! nearly tripled a server's memory.
 //!
 //! A thread has one *magazine* of free blocks for each size. It passes a surplus to the *depot*, from which
-//! any thread refills, because blocks are often freed by another thread than the one that needs them. The
+//! any thread refills, because one thread often frees the blocks that another has allocated. The
 //! design follows Bonwick and Adams, "Magazines and Vmem" (USENIX 2001).
 //!
 //! *Invariant:* every block of a size class comes from the system's allocator with the layout of that class.

@@ -30,7 +30,7 @@ impl Magazine {
     #[cold]
     pub fn new(class: SizeClass) -> Option<Magazine> {
         let capacity = BLOCKS_MAX.min(MAGAZINE_MAX_BYTES / class.bytes());
-        // SAFETY: the layout is not empty, and is that of the written value.
+        // SAFETY: `Contents` is not zero-sized, and the new block has its size and alignment.
         unsafe {
             let contents = NonNull::new(System.alloc(Layout::new::<Contents>()))?.cast();
             contents.write(Contents {

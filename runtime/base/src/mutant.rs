@@ -212,7 +212,7 @@ pub enum AnyMutant {
 }
 
 impl AnyMutant {
-    /// The mutants since release 0.2.0 that random seeds must detect. Omit those that have a dedicated test.
+    /// The mutants since release 0.2.0 that random seeds must detect. Omit a mutant that has its own test.
     pub const NEWER: &[AnyMutant] = &[
         AnyMutant::StalePrefetchCached,
         AnyMutant::ReusedEvaluationForgetsReplies,

@@ -1,4 +1,4 @@
-//! Encodes and decodes a `Get` and its usual replies without owning their bytes. The layout is that of
+//! Encodes and decodes a `Get` and its usual replies without owning their bytes. It uses the same format as
 //! [`crate::codec`]. A multi-get thus needs no allocation and no reference count for each key.
 
 use bytes::{Buf, BytesMut};

@@ -53,7 +53,7 @@ impl AccessTable {
     /// Records that gets have found these keys.
     pub fn note_hits<'k>(&self, keys: impl Iterator<Item = &'k [u8]>, now_ms: u64) {
         let buckets: Vec<_> = keys.map(|key| self.place(key)).collect();
-        // The processor overlaps the cache misses of loads, but not those of stores.
+        // Read all buckets first, so that the processor fetches them from memory in parallel.
         std::hint::black_box(
             buckets.iter().fold(0, |all, bucket| all ^ bucket.value.load(Ordering::Relaxed)),
         );

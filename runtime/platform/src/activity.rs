@@ -31,7 +31,7 @@ pub fn used(slot: SlotId) {
 
 /// Counts one operation on each slot.
 pub fn used_all(slots: &[SlotId]) {
-    // The processor overlaps the cache misses of loads, but not those of atomic additions.
+    // Read all counters first. Otherwise each atomic addition would wait for memory in turn.
     std::hint::black_box(
         slots.iter().fold(0, |all, slot| all ^ BY_SLOT[usize::from(slot.0)].load(Ordering::Relaxed)),
     );

@@ -57,7 +57,7 @@ pub fn staging_function(lua: &Lua) -> mlua::Result<Function> {
 }
 
 unsafe extern "C-unwind" fn stage(state: *mut ffi::lua_State) -> c_int {
-    // SAFETY: Lua passes a valid state with room for the result. Every index is that of an argument, and a
+    // SAFETY: Lua passes a valid state with room for the result. Every index refers to an argument, and a
     // string lives as long as it is on the stack.
     STAGED.with_borrow_mut(|staged| unsafe {
         staged.bytes.clear();

@@ -36,7 +36,7 @@ const ABANDONED_MAX: usize = 2;
 /// recently used interpreter is dropped.
 const INTERPRETERS_MAX: usize = 8;
 
-/// The threads that run scripts. A tablet uses one at a time, besides those that it has abandoned.
+/// The threads that run scripts. A tablet uses one at a time, plus one for each stuck script.
 static THREADS: WarmThreads = WarmThreads::new("script", dkc_script::STACK_BYTES);
 
 /// The cached interpreters, with the most recently used one last. Every running evaluation holds a reference,

@@ -1,5 +1,5 @@
 //! Reads and writes frames of *plain gets* without decoding them into commands. A plain get is a `Read::Get`
-//! whose reply is bounded and whose key is not tracked. The layouts are those of `body.rs`.
+//! with `reply_is_bounded` set and `is_tracked` unset. `body.rs` defines the frames' format.
 
 use bytes::{Buf, BytesMut};
 use dkc_base::ids::Namespace;

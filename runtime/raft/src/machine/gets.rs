@@ -38,7 +38,7 @@ impl EncodedAnswers {
 }
 
 impl Machine {
-    /// Returns `None` if the state is locked, cannot be read, or is not that of a primary.
+    /// Returns `None` if the state is locked or unreadable, or if `Tablet::plain_reader` declines.
     pub(crate) fn get_from_memory(&self, rows: &DataRows, now_ms: u64) -> Option<EncodedAnswers> {
         let state = self.state.read_if_free()?;
         let (tablet, applied) = (state.tablet()?, state.applied?);

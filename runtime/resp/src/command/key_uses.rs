@@ -34,8 +34,8 @@ pub fn key_uses<'r>(name: &str, request: &'r Request) -> Vec<(&'r Bytes, &'stati
     all
 }
 
-/// Returns the flags that replace those of the command's row. As in Redis, the flags of `SET` and `BITFIELD`
-/// depend on their options.
+/// Returns the key flags that the command's options select, or `None` if the command table's flags apply.
+/// As in Redis, the flags of `SET` and `BITFIELD` depend on their options.
 #[deny(clippy::wildcard_enum_match_arm)]
 #[rustfmt::skip]
 fn flags_from_options(act: &Act) -> Option<KeyFlags> {

@@ -2,7 +2,8 @@
 //! The keys stay in the request, and the values are copied from the servers' frames into the output.
 //!
 //! If any key has an unusual reply, the request joins an ordinary batch, which reads its keys again. Only
-//! that path handles errors, retries and large values. The deadline starts anew only if all servers replied.
+//! that path handles errors, retries and large values. If every server has answered the first attempt, the
+//! batch gets a new deadline. Otherwise it has only the remaining time.
 
 use tokio::time::Instant;
 

@@ -7,7 +7,7 @@ use dkc_router::{Call, RouteError, Router};
 use crate::output::SHARED_MIN_BYTES;
 use crate::protocol::Outcome;
 
-/// Fewer stores gain nothing from a run.
+/// A pipeline with fewer stores is sent as single requests.
 const STORES_MIN: usize = 4;
 
 fn small_store_key(call: &Call) -> Option<&Key> {

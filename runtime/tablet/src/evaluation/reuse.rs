@@ -1,8 +1,8 @@
 //! Lets the leader apply an evaluated batch without running its writes a second time. The evaluation leaves
 //! its changed rows with the tablet, and the next [`Tablet::apply`] takes them if it gets the same batch.
 //!
-//! *Invariant (R1):* the rows and outcomes are those that the followers get from the log entry. An evaluation
-//! therefore leaves nothing if it has made a change that the entry does not record. Builds with debug
+//! *Invariant (R1):* the leader gets the same rows and outcomes as the followers. An evaluation
+//! is therefore discarded if it has made a change that the log entry does not record. Builds with debug
 //! assertions also run the writes, and compare the results.
 
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub struct EvaluatedState {
     /// The copy on which the batch ran. Its sessions are incomplete.
     pub(super) tablet: Tablet,
     pub(super) changes: Overlay,
-    /// The outcome of each item. That of an item that was not admitted is not used.
+    /// The outcome of each item. For a retried or refused item, `apply` replaces it.
     pub(super) outcomes: Vec<Outcome>,
 }
 
