@@ -261,12 +261,12 @@ impl Router {
 
     /// Creates a router and starts its background tasks. It must be called inside a Tokio runtime.
     pub fn new(options: RouterOptions) -> Router {
-        Router::with_workers(options, &Workers::default())
+        Router::with_workers(options, &Workers::default(), "")
     }
 
-    /// Like [`Router::new`], but lists the background tasks in `workers`.
+    /// Like [`Router::new`], but lists the background tasks in `workers`, with `prefix` before their names.
     #[doc(hidden)]
-    pub fn with_workers(options: RouterOptions, workers: &Workers) -> Router {
+    pub fn with_workers(options: RouterOptions, workers: &Workers, prefix: &str) -> Router {
         let ring_version = Arc::new(AtomicU64::new(0));
         let identity = options.tls.identity();
         let (node_id, version) = (options.node_id, ring_version.clone());
@@ -297,10 +297,12 @@ impl Router {
         if let Some(ring) = options.ring {
             shared.set_ring(ring);
         }
-        let mut tasks = vec![task::spawn(workers.register("request-retries", retry::run(shared.clone())))];
+        let [retries, ring, links] =
+            ["request-retries", "ring-watch", "server-links"].map(|name| format!("{prefix}{name}"));
+        let mut tasks = vec![task::spawn(workers.register(&retries, retry::run(shared.clone())))];
         if options.is_following {
-            tasks.push(task::spawn(workers.register("ring-watch", watch::follow(shared.clone()))));
-            tasks.push(task::spawn(workers.register("server-links", watch::keep_connected(shared.clone()))));
+            tasks.push(task::spawn(workers.register(&ring, watch::follow(shared.clone()))));
+            tasks.push(task::spawn(workers.register(&links, watch::keep_connected(shared.clone()))));
         }
         Router { shared, _tasks: Arc::new(Tasks(tasks)) }
     }

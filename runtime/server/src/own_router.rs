@@ -24,7 +24,7 @@ pub fn start(server: &Arc<Server>, tls: Arc<Tls>, tasks: &mut JoinSet<()>) -> Ro
         is_following: false,
         cache: None,
     };
-    let router = Router::with_workers(options, server.workers());
+    let router = Router::with_workers(options, server.workers(), "");
     server.workers().spawn(tasks, "router-ring", follow_ring(server.clone(), router.clone()));
     router
 }

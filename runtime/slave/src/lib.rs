@@ -367,7 +367,7 @@ fn start_router(
         cache: Some(own),
         ..RouterOptions::for_slave(tls, saved.servers, deadline)
     };
-    let router = Router::with_workers(options, workers);
+    let router = Router::with_workers(options, workers, "");
     router.set_moved(&config.moved);
     router
 }

@@ -138,6 +138,11 @@ fn a_standby_copies_every_type_and_fails_over_and_back() {
     wait_until_slave_reaches_standby(|line| loopback.ok(line));
     let output = loopback.ok("status");
     assert!(!output.contains("not in this inventory"), "the partner's nodes are no strangers: {output}");
+    let slave = rows(&loopback, "status slave --id 0 --long").remove(0);
+    for name in ["ring-watch", "partner-ring-watch", "partner-server-links", "partner-request-retries"] {
+        let is_running = |worker: &Value| worker["name"] == name && worker["state"] != "ended";
+        assert!(slave["workers"].as_array().unwrap().iter().any(is_running), "{name}: {slave}");
+    }
     promotions_end_with_their_command_or_a_cancellation(&loopback);
     assert!(loopback.ok("standby promote -n c1 --dry-run").contains("writes pause for at most 5 s"));
     loopback.ok("standby promote -n c1 --yes");

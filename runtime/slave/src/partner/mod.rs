@@ -85,10 +85,11 @@ impl Follower {
     fn open(&mut self, saved: SavedPartner) -> Result<(), String> {
         let identity = Identity { cluster: saved.cluster, role: NodeRole::Slave, node: saved.node };
         let tls = Tls::load(&self.directory, identity).map_err(|error| error.to_string())?;
-        let router = Router::new(RouterOptions {
+        let options = RouterOptions {
             cache: Some(self.cache.clone()),
             ..RouterOptions::for_slave(tls.clone(), saved.servers.clone(), self.deadline())
-        });
+        };
+        let router = Router::with_workers(options, &self.slave.shared.workers, "partner-");
         let ring = router.own_ring();
         let signers = move || {
             let ring = ring.borrow();
