@@ -3,11 +3,12 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use dkc_base::ids::NodeUuid;
 use dkc_cluster::config::{NodeConfig, Role, layout};
 use dkc_node::directory_lock::DirectoryLock;
-use dkc_platform::{durable_file, fatal, notify};
+use dkc_platform::{durable_file, fatal, notify, worker};
 use dkc_server::{ServerProcess, StartError};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -111,7 +112,9 @@ async fn run_locked(
         warnings.iter().for_each(|warning| tracing::warn!("{}: {warning}", layout::CONFIG));
         notify::notify(notify::READY);
     };
-    dkc_platform::task::spawn(keep_watchdog());
+    if let Some(interval) = notify::watchdog_interval() {
+        worker::spawn_for_process("watchdog", keep_watchdog(interval));
+    }
     match config.role.clone() {
         Role::Server(role) => {
             fatal::set_node(format!("{}-{}", config.cluster, role.number), directory.clone());
@@ -155,10 +158,9 @@ pub fn next_signal() -> impl Future<Output = ()> {
     }
 }
 
-async fn keep_watchdog() {
-    let Some(interval) = notify::watchdog_interval() else { return };
+async fn keep_watchdog(interval: Duration) {
     loop {
         notify::notify(notify::WATCHDOG);
-        tokio::time::sleep(interval).await;
+        worker::sleep(interval).await;
     }
 }

@@ -6,6 +6,7 @@ use std::net::TcpStream;
 use std::os::unix::net::UnixDatagram;
 
 use dkc_cluster::config::layout;
+use dkc_cluster::control::{ControlReply, ControlRequest};
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::Signal;
 
@@ -147,6 +148,9 @@ fn systemd_gets_ready_watchdog_and_stopping_notifications() {
     };
     while receive() != "READY=1" {}
     assert_eq!([receive(), receive()], ["WATCHDOG=1", "WATCHDOG=1"], "again and again");
+    let reply = lab.servers[0].ask(&ControlRequest::Workers);
+    let ControlReply::Workers(workers) = reply else { panic!("{reply:?}") };
+    assert!(workers.iter().any(|worker| worker.name == "watchdog" && worker.state != "ended"), "{workers:?}");
     lab.servers[0].signal(Signal::SIGTERM);
     while receive() != "STOPPING=1" {}
     assert_eq!(lab.servers[0].stop(), 0);
