@@ -15,6 +15,7 @@ use std::{fs, io};
 use dkc_cluster::config::{Parameters, layout};
 use dkc_platform::durable_file;
 use dkc_platform::notify::notify;
+use dkc_platform::retry::Retry;
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
@@ -120,7 +121,8 @@ async fn run_steps(directory: &Path, parameters: &Parameters) -> Result<(), Befo
     if let Some(path) = parameters.awaited_pid_file() {
         report_wait(directory, &format!("a process of {path}"));
         let path = Path::new(path);
-        let waiting = timeout(PROCESS_WAIT_MAX, wait_for_process(path));
+        let has_process = || fs::read_to_string(path).is_ok_and(|text| is_running(&text));
+        let waiting = timeout(PROCESS_WAIT_MAX, Retry::unlimited(POLL_INTERVAL).until(has_process));
         waiting.await.map_err(|_| BeforeStartError::NoProcess { path: path.to_owned() })?;
         let message = format!("the pause after the process of {}", path.display());
         pause(directory, &message, parameters.before_start_pid_file_pause_s).await;
@@ -147,13 +149,6 @@ fn report_wait(directory: &Path, message: &str) {
     // explicitly, because the unit's umask would hide the file from the operator.
     let written = durable_file::replace(&path, format!("{message}\n").as_bytes(), 0o644);
     let _ = written.and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(0o644)));
-}
-
-/// Waits until the PID file names a running process.
-async fn wait_for_process(path: &Path) {
-    while !fs::read_to_string(path).is_ok_and(|text| is_running(&text)) {
-        sleep(POLL_INTERVAL).await;
-    }
 }
 
 /// Returns whether `pid` is a running process. `EPERM` means that it runs as another user.

@@ -5,6 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use dkc_platform::retry::Retry;
+
 use crate::batch::{self, Statement};
 use crate::behaviour::Effect;
 use crate::error::{CommandError, Exit, codes};
@@ -89,9 +91,8 @@ async fn run_into_pipe(session: &mut Session, words: Vec<String>, program: &str)
     let is_reading = grammar::only_reads(&words, &Context::from_session(session));
     // A command such as `logs --follow` would otherwise continue without a reader.
     let ends_with_reader = async {
-        while !(is_reading && ui.is_output_closed()) {
-            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
-        }
+        let retry = Retry::unlimited(std::time::Duration::from_millis(100));
+        retry.until(|| is_reading && ui.is_output_closed()).await;
         interrupt.press();
         std::future::pending().await
     };

@@ -12,23 +12,41 @@ pub fn backoff(first: Duration, doublings: u32, max: Duration) -> Duration {
 /// The pause between attempts, and the limit on them. The first attempt is always made, without a pause.
 pub struct Retry {
     pause: Duration,
+    /// The number of attempts that [`Retry::next_attempt`] has started.
+    started: u32,
     limit: Limit,
 }
 
 enum Limit {
     Deadline(Instant),
     AttemptsLeft(u32),
+    Unlimited,
 }
 
 impl Retry {
     /// Allows further attempts until `limit` has passed. The last one may start up to a pause later.
     pub fn within(limit: Duration, pause: Duration) -> Retry {
-        Retry { pause, limit: Limit::Deadline(Instant::now() + limit) }
+        Retry { pause, started: 0, limit: Limit::Deadline(Instant::now() + limit) }
     }
 
     /// Allows this many attempts, including the first.
     pub fn times(attempts: u32, pause: Duration) -> Retry {
-        Retry { pause, limit: Limit::AttemptsLeft(attempts) }
+        Retry { pause, started: 0, limit: Limit::AttemptsLeft(attempts) }
+    }
+
+    /// Allows any number of attempts. The caller limits the wait, for example with `select!`.
+    pub fn unlimited(pause: Duration) -> Retry {
+        Retry { pause, started: 0, limit: Limit::Unlimited }
+    }
+
+    /// Returns the number of the next attempt, from 0, or `None` at the limit. Unlike [`Retry::pause`], it
+    /// sleeps before it checks the limit, so no retry starts after the deadline.
+    pub async fn next_attempt(&mut self) -> Option<u32> {
+        if self.started > 0 {
+            tokio::time::sleep(self.pause).await;
+        }
+        self.started += 1;
+        (self.started == 1 || self.take_attempt()).then_some(self.started - 1)
     }
 
     /// Sleeps until the next attempt is due. Returns false at once if the limit is reached.
@@ -69,10 +87,15 @@ impl Retry {
         }
     }
 
+    /// Returns whether the deadline has passed, for a loop that reports its progress before it pauses.
+    pub fn is_late(&self) -> bool {
+        matches!(self.limit, Limit::Deadline(deadline) if Instant::now() >= deadline)
+    }
+
     /// Counts a finished attempt, and returns whether another one is allowed.
     fn take_attempt(&mut self) -> bool {
         match &mut self.limit {
-            Limit::Deadline(deadline) => Instant::now() < *deadline,
+            Limit::Deadline(_) | Limit::Unlimited => !self.is_late(),
             Limit::AttemptsLeft(left) => {
                 *left = left.saturating_sub(1);
                 *left > 0
@@ -107,5 +130,15 @@ mod tests {
         assert!(Retry::within(PAUSE * 9, PAUSE).until(|| polls.next() == Some(3)).await);
         assert!(!Retry::within(PAUSE * 9, PAUSE).until(|| false).await);
         assert!(Retry::within(Duration::ZERO, PAUSE).until(|| true).await);
+        assert!(Retry::unlimited(PAUSE).until(|| polls.next() == Some(9)).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn attempts_are_numbered_and_none_starts_after_the_deadline() {
+        for mut retry in [Retry::within(PAUSE * 3 / 2, PAUSE), Retry::times(2, PAUSE)] {
+            for expected in [Some(0), Some(1), None] {
+                assert_eq!(retry.next_attempt().await, expected);
+            }
+        }
     }
 }

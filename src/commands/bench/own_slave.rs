@@ -15,10 +15,10 @@ use dkc_cluster::config::{Pair, Protocol, layout};
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_inventory::model::{Inventory, NodeName, Slave};
 use dkc_inventory::render;
+use dkc_platform::retry::Retry;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::process::{Child, Command};
-use tokio::time::Instant;
 
 use super::bench_error;
 use crate::authority::{Authority, Subject};
@@ -90,9 +90,9 @@ impl OwnSlave {
     /// Waits until all servers are connected. After [`READY_MAX`], one connected server is enough. On
     /// failure, returns the reasons.
     async fn wait_until_ready(&mut self) -> Result<(), Vec<String>> {
-        let until = Instant::now() + READY_MAX;
+        let mut retry = Retry::within(READY_MAX, READY_POLL_INTERVAL);
         let mut reason = vec!["it did not start".to_owned()];
-        while Instant::now() < until {
+        while retry.next_attempt().await.is_some() {
             if let Ok(Some(status)) = self.process.try_wait() {
                 let log = std::fs::read_to_string(self.dir.0.join(layout::LOG_FILE)).unwrap_or_default();
                 let last_line = log.lines().last().unwrap_or_default();
@@ -103,7 +103,6 @@ impl OwnSlave {
                 Some(unconnected) => reason = unconnected,
                 None => {}
             }
-            tokio::time::sleep(READY_POLL_INTERVAL).await;
         }
         let servers = self.servers().await;
         if servers.iter().any(|server| server.is_connected) { Ok(()) } else { Err(reason) }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use dkc_base::ids::{ClusterName, MemberNo, TabletId};
 use dkc_cluster::control::{ControlReply, ReplicaRequest};
 use dkc_inventory::replicas::{listed, number_of};
+use dkc_platform::retry::Retry;
 
 use super::servers::Servers;
 use crate::error::CommandError;
@@ -34,7 +35,8 @@ pub async fn compare(
     let mut summary = Summary::default();
     // The tablets that have not been compared yet, each with the reason.
     let mut left: BTreeMap<TabletId, String> = BTreeMap::new();
-    for round in 0..ROUNDS {
+    let mut retry = Retry::times(ROUNDS, ROUND_PAUSE);
+    while let Some(round) = retry.next_attempt().await {
         let servers = Servers::observe(session, "compare", cluster).await?;
         let (session, ring) = (&*session, servers.ring_facts()?);
         if round == 0 {
@@ -80,7 +82,6 @@ pub async fn compare(
         if left.is_empty() {
             break;
         }
-        tokio::time::sleep(ROUND_PAUSE).await;
     }
     for (tablet, reason) in &left {
         session.ui.warn(&format!("tablet {tablet} was not compared: {reason}"));

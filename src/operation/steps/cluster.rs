@@ -14,6 +14,7 @@ use dkc_cluster::meta::{MemberChange, OperationId};
 use dkc_cluster::ring::{MemberAction, ServiceState};
 use dkc_inventory::plan::ClusterAction;
 use dkc_inventory::ring_facts::RingFacts;
+use dkc_platform::retry::Retry;
 
 use super::backup::BackupStep;
 use super::host::{StepError, sleep_unless_pressed};
@@ -120,7 +121,7 @@ impl Servers<'_> {
 
     /// Tries one endpoint after another until the change is applied or the ring refuses it.
     pub(super) async fn change(&self, request: &ControlRequest) -> Result<(), StepError> {
-        let deadline = tokio::time::Instant::now() + CHANGE_LIMIT;
+        let mut retry = Retry::within(CHANGE_LIMIT, ENDPOINT_PAUSE);
         let mut last = "none of its servers is reachable".to_owned();
         loop {
             for endpoint in self.endpoints {
@@ -136,11 +137,11 @@ impl Servers<'_> {
                     return Err(StepError::Interrupted);
                 }
             }
-            if tokio::time::Instant::now() > deadline {
+            if retry.is_late() {
                 return Err(StepError::Refused(format!("cannot change the ring: {last}")));
             }
             (self.on_progress)(&format!("retrying: {last}"));
-            tokio::time::sleep(ENDPOINT_PAUSE).await;
+            retry.pause().await;
         }
     }
 

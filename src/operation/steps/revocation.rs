@@ -13,7 +13,7 @@ use std::time::Duration;
 use dkc_base::ids::{MemberNo, NodeUuid};
 use dkc_cluster::control::{ControlReply, ControlRequest, MetaView};
 use dkc_inventory::plan::{Action, ClusterAction, Endpoint, Plan};
-use tokio::time::Instant;
+use dkc_platform::retry::Retry;
 
 use super::servers::{ANSWER_LIMIT, Servers};
 use super::{Execution, StepError};
@@ -120,7 +120,7 @@ impl Servers<'_> {
     /// Returns at once if no server lists it. That is the case for a token that is not reusable, because its
     /// revocation disconnects no slave.
     async fn wait_until_applied(&self, uuid: NodeUuid, limit: Duration) {
-        let deadline = Instant::now() + limit;
+        let mut retry = Retry::within(limit, POLL_INTERVAL);
         let mut lagging: Vec<&Endpoint> = self.endpoints.iter().collect();
         let mut is_listed = false;
         loop {
@@ -130,11 +130,11 @@ impl Servers<'_> {
             let outdated = lagging.into_iter().zip(answers).filter(|(_, answer)| *answer == Some(false));
             lagging = outdated.map(|(endpoint, _)| endpoint).collect();
             let Some(first) = lagging.first() else { return };
-            if !is_listed || Instant::now() >= deadline || self.interrupt.is_requested() {
+            if !is_listed || retry.is_late() || self.interrupt.is_requested() {
                 return;
             }
             (self.on_progress)(&format!("waiting for the server on {} to apply the revocation", first.host));
-            tokio::time::sleep(POLL_INTERVAL).await;
+            retry.pause().await;
         }
     }
 

@@ -32,6 +32,7 @@ use dkc_base::ids::{NodeId, TabletId};
 use dkc_cluster::control::SnapshotPart;
 use dkc_cluster::feed::{TabletPosition, feed_slots};
 use dkc_cluster::ring::{RingMap, SLOTS};
+use dkc_platform::retry::Retry;
 use dkc_platform::worker;
 use dkc_raft::Transport;
 use dkc_raft::read::consistent_snapshot::{FrozenTablet, FrozenTabletReader};
@@ -134,12 +135,9 @@ impl ConsistentSnapshots {
     /// Takes a consistent snapshot of the cluster. Returns its id and the server that keeps each tablet. The
     /// id consists of `request`, a random number from the shell, and the number of the attempt.
     pub async fn take(&self, request: u64) -> Result<(u64, Vec<SnapshotPart>), ConsistentSnapshotError> {
-        let mut cause = String::new();
+        let (mut cause, mut retry) = (String::new(), Retry::times(ATTEMPTS_MAX, ATTEMPT_PAUSE));
         for attempt in 0..ATTEMPTS_MAX {
             let id = (request << ATTEMPT_BITS) | u64::from(attempt);
-            if attempt > 0 {
-                tokio::time::sleep(ATTEMPT_PAUSE).await;
-            }
             let ring = self.ring.map().ok_or(ConsistentSnapshotError::NoRing)?;
             match self.try_take(&ring, id).await {
                 Ok(parts) => return Ok((id, parts)),
@@ -150,6 +148,7 @@ impl ConsistentSnapshots {
                 }
                 Err(SnapshotFailure::Failed(reason)) => cause = reason,
             }
+            retry.pause().await;
         }
         self.end(request << ATTEMPT_BITS).await;
         Err(ConsistentSnapshotError::Failed(cause))

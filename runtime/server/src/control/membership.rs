@@ -16,7 +16,6 @@ use dkc_cluster::wire::{
 };
 use dkc_platform::retry::Retry;
 use dkc_raft::ProposeError;
-use tokio::time::Instant;
 
 use crate::state::meta_group::MetaGroup;
 
@@ -50,15 +49,13 @@ impl MetaGroup {
                 "a reusable token needs all servers to run and support it; see `status`, and `upgrade` if necessary",
             );
         }
-        let until = Instant::now() + CHANGE_TIMEOUT;
-        while Instant::now() < until {
-            match self.agreed_now_ms() {
-                Some(now_ms) if token.is_reusable() => {
-                    return self.propose_change(MetaCommand::IssueReusableToken { token, now_ms }).await;
-                }
-                Some(now_ms) => return self.propose_change(MetaCommand::IssueToken { token, now_ms }).await,
-                None => tokio::time::sleep(POLL_INTERVAL).await,
+        let mut retry = Retry::within(CHANGE_TIMEOUT, POLL_INTERVAL);
+        while retry.next_attempt().await.is_some() {
+            let Some(now_ms) = self.agreed_now_ms() else { continue };
+            if token.is_reusable() {
+                return self.propose_change(MetaCommand::IssueReusableToken { token, now_ms }).await;
             }
+            return self.propose_change(MetaCommand::IssueToken { token, now_ms }).await;
         }
         ControlReply::refusal("this server has not compared clocks with another; are enough members up?")
     }

@@ -20,7 +20,7 @@ use dkc_base::mutant::{self, Mutant};
 use dkc_cluster::feed::{ConsumerReport, FeedPosition, FeedReply, Marker, TabletPosition};
 use dkc_kv::NOT_EVERYWHERE;
 use dkc_platform::random;
-use dkc_platform::retry::backoff;
+use dkc_platform::retry::{Retry, backoff};
 use futures::future::join_all;
 use tokio::time::Instant;
 
@@ -41,13 +41,12 @@ type Reports = BTreeMap<NodeId, Vec<ReplicaReport>>;
 
 impl Feed {
     pub(super) async fn mark(&self, consumer: Option<ConsumerReport>) -> FeedReply {
-        let mut cause = String::new();
-        for attempt in 0..ATTEMPTS_MAX {
+        let (mut cause, mut retry) = (String::new(), Retry::times(ATTEMPTS_MAX, ATTEMPT_PAUSE));
+        while let Some(attempt) = retry.next_attempt().await {
             match self.try_mark(consumer.clone(), attempt).await {
                 Ok(marker) => return marker,
                 Err(reason) => cause = reason,
             }
-            tokio::time::sleep(ATTEMPT_PAUSE).await;
         }
         FeedReply::Unavailable(format!("no consistent position: {cause}"))
     }

@@ -173,7 +173,8 @@ impl Comparison<'_, '_> {
     /// older than the marker `reached`. The feed's changes for these slots up to `reached` were discarded, so
     /// they must be in the snapshot.
     async fn open_recent(&self, first: u16) -> Result<(CopySource, TabletPosition), String> {
-        for _ in 0..ATTEMPTS_MAX {
+        let mut retry = Retry::times(ATTEMPTS_MAX, ATTEMPT_PAUSE);
+        while retry.next_attempt().await.is_some() {
             let source = self.open(Side::Primary, first).await?;
             let position =
                 TabletPosition { slots: Slots { first, ..source.position.slots }, ..source.position };
@@ -181,7 +182,6 @@ impl Comparison<'_, '_> {
                 return Ok((source, position));
             }
             self.close(Side::Primary, source, position.slots).await;
-            tokio::time::sleep(ATTEMPT_PAUSE).await;
         }
         Err("a leader of the primary is behind its followers".into())
     }

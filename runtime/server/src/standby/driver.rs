@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use dkc_kv::standby::StandbyState;
 use dkc_platform::clock::grid;
+use dkc_platform::retry::Retry;
 use dkc_platform::worker;
 use dkc_raft::Group;
 use dkc_router::Router;
@@ -92,9 +93,7 @@ async fn drive(context: &Context, promotions: &Promotions, router: &Router) -> R
         if promotion.is_none() {
             std::future::pending::<()>().await;
         }
-        while ending().is_none() {
-            tokio::time::sleep(TERMS_INTERVAL).await;
-        }
+        Retry::unlimited(TERMS_INTERVAL).until(|| ending().is_some()).await;
     };
     let working = async {
         // Only a standby can have staged changes that the previous driver left unapplied. In the other roles
@@ -103,9 +102,8 @@ async fn drive(context: &Context, promotions: &Promotions, router: &Router) -> R
         if session.note.role == dkc_cluster::feed::ClusterRole::Standby {
             session.take_over().await?;
         }
-        while promotion.is_some_and(|open| !promotions.may_start(open)) {
-            tokio::time::sleep(TERMS_INTERVAL).await;
-        }
+        let may_start = || promotion.is_none_or(|open| promotions.may_start(open));
+        Retry::unlimited(TERMS_INTERVAL).until(may_start).await;
         if let Some((number, order)) = order {
             session.carry_out(number, order).await?;
             *context.activity.lock() = Activity::default();
