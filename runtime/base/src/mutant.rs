@@ -197,12 +197,25 @@ impl Mutant {
     ];
 }
 
-/// A mutant of any release. Each variant after the first describes a faulty behaviour.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum AnyMutant {
-    /// A mutant of release 0.2.0.
-    Released(Mutant),
+macro_rules! newer_mutants {
+    ($($(#[$description:meta])* $name:ident,)*) => {
+        /// A mutant of any release. Each variant after the first describes a faulty behaviour.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        #[non_exhaustive]
+        pub enum AnyMutant {
+            /// A mutant of release 0.2.0.
+            Released(Mutant),
+            $($(#[$description])* $name,)*
+        }
+
+        impl AnyMutant {
+            /// The mutants since release 0.2.0.
+            pub const NEWER: &[AnyMutant] = &[$(AnyMutant::$name),*];
+        }
+    };
+}
+
+newer_mutants! {
     /// A prefetch caches the value of a row that was written while the prefetch ran.
     StalePrefetchCached,
     /// A leader that reuses its evaluation of a batch does not store the replies in the sessions.
@@ -212,13 +225,6 @@ pub enum AnyMutant {
 }
 
 impl AnyMutant {
-    /// The mutants since release 0.2.0 that random seeds must detect. Omit a mutant that has its own test.
-    pub const NEWER: &[AnyMutant] = &[
-        AnyMutant::StalePrefetchCached,
-        AnyMutant::ReusedEvaluationForgetsReplies,
-        AnyMutant::ColdKeyReadAsAbsent,
-    ];
-
     /// Returns whether the mutant is active, which is never the case in this build.
     #[cfg(not(feature = "mutants"))]
     pub const fn is_active(self) -> bool {
