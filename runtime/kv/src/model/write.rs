@@ -23,8 +23,9 @@ impl ValuePart {
     /// Each write has a single element or at most `bytes_max` bytes.
     pub fn into_writes(self, bytes_max: usize) -> Vec<Vec<Act>> {
         let size = |bytes: &Bytes| ELEMENT_REST_BYTES + bytes.len();
-        let times = self.expiry_by_field();
-        match self.content {
+        let ValuePart { content, field_expiries } = self;
+        let times: BTreeMap<_, _> = field_expiries.into_iter().collect();
+        match content {
             Content::String(value) => {
                 vec![vec![Act::String(StringAct::SetMany { value, others: Vec::new(), only_if_none: false })]]
             }

@@ -38,28 +38,32 @@ impl ExportedRecord {
         keeps_existing: bool,
         value_max_bytes: usize,
     ) -> Result<Vec<Write>, String> {
+        let &ExportedRecord { key: _, ref content, flags, expires_at_ms, continues, recache } = self;
         key.check_limit().map_err(|error| error.to_string())?;
-        let largest = self.content.largest_value_bytes();
+        let largest = content.largest_value_bytes();
         if largest > value_max_bytes {
             return Err(OverLimit::Value { bytes: largest, limit_bytes: value_max_bytes }.to_string());
         }
-        let expiry = self.expires_at_ms.map_or(Expiry::Never, Expiry::At);
-        let part = self.content.decode()?;
-        if let Content::String(value) = part.content {
-            let mode = match (keeps_existing, self.recache == Recache::default()) {
-                (false, true) => StoreMode::Set,
-                (true, true) => StoreMode::Add,
-                (false, false) => StoreMode::SetAs(self.recache),
-                (true, false) => StoreMode::AddAs(self.recache),
-            };
-            return Ok(vec![Write::Store { key: key.clone(), mode, flags: self.flags, expiry, value }]);
-        }
-        // Earlier releases ended a list with an empty part if its length was a multiple of the part size.
-        if self.continues && self.content.is_empty() {
-            return Ok(Vec::new());
-        }
-        if matches!(&part.content, Content::List(all) | Content::Set(all) if all.is_empty()) {
-            return Err("a collection has at least one element".into());
+        let expiry = expires_at_ms.map_or(Expiry::Never, Expiry::At);
+        let part = content.decode()?;
+        match part.content {
+            Content::String(value) => {
+                let mode = match (keeps_existing, recache == Recache::default()) {
+                    (false, true) => StoreMode::Set,
+                    (true, true) => StoreMode::Add,
+                    (false, false) => StoreMode::SetAs(recache),
+                    (true, false) => StoreMode::AddAs(recache),
+                };
+                return Ok(vec![Write::Store { key: key.clone(), mode, flags, expiry, value }]);
+            }
+            // Earlier releases ended a list with an empty part if its length was a multiple of the part size.
+            _ if continues && content.is_empty() => return Ok(Vec::new()),
+            Content::List(ref all) | Content::Set(ref all) => {
+                if all.is_empty() {
+                    return Err("a collection has at least one element".into());
+                }
+            }
+            Content::Hash(_) | Content::SortedSet(_) | Content::Stream(_) => {}
         }
         part.content.check().map_err(|invalid| invalid.to_string())?;
         let mut packer = Packer { key, bytes_max: value_max_bytes + OPERATIONS_ROOM_BYTES, all: Vec::new() };
@@ -68,7 +72,7 @@ impl ExportedRecord {
         for (number, mut acts) in part.into_writes(WRITE_BYTES - 2 * key.bytes.len()).into_iter().enumerate()
         {
             let mut watched = Vec::new();
-            match (number == 0 && !self.continues, keeps_existing) {
+            match (number == 0 && !continues, keeps_existing) {
                 // Watching version 0 applies the write only if the key does not exist.
                 (true, true) => watched.push((key.bytes.clone(), 0)),
                 (true, false) => acts.insert(0, Act::Key(KeyAct::Delete { others: Vec::new() })),

@@ -25,19 +25,18 @@ impl<R: Rows> View<'_, R> {
             (Some(head), _) if head.bytes > ANSWER_MAX_BYTES as u64 => return fault(Fault::AnswerTooLarge),
             (Some(head), _) => {
                 let Some(open) = self.open(key, head.kind)? else { return Ok(Value::Nil) };
-                let mut stored = self.elements(&open)?;
+                let stored = self.elements(&open)?;
                 let Some(kind) = feed_kind(head.kind) else { return fault(Fault::WrongType) };
-                if kind == Kind::Hash {
-                    if self.fields_due(&open, 0)?.1.is_some() {
-                        return refuse(NO_DUMP);
-                    }
-                    stored = self.in_order(&open, stored)?;
-                }
-                if kind == Kind::Stream {
-                    Content::Stream(self.all_stream_parts(key)?)
-                } else {
+                let content_of = |stored: Vec<_>| {
                     let decode = |(name, value)| decode_element(kind, name, value);
                     ValuePart::of_elements(kind, stored.into_iter().filter_map(decode)).content
+                };
+                match kind {
+                    Kind::Hash if self.fields_due(&open, 0)?.1.is_some() => return refuse(NO_DUMP),
+                    Kind::Hash => content_of(self.in_order(&open, stored)?),
+                    Kind::Stream => Content::Stream(self.all_stream_parts(key)?),
+                    // The value of these types consists only of their elements.
+                    Kind::List | Kind::Set | Kind::SortedSet => content_of(stored),
                 }
             }
         };
