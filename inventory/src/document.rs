@@ -10,15 +10,18 @@ use dkc_cluster::config::Setting;
 use serde::{Serialize, Serializer};
 
 /// A YAML or JSON value that remembers the order of its fields.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, derive_more::From)]
 pub enum Document {
     /// No value: a bare `name:` in YAML, and `null` in JSON.
     Nothing,
     /// `true` or `false`.
+    #[from]
     Bool(bool),
     /// A number, written without quotes.
+    #[from(u16, u32, u64)]
     Number(serde_json::Number),
     /// A string that is quoted only if necessary.
+    #[from(&str, String)]
     Text(String),
     /// A string that is always quoted, as the PAXOS shell does for host names and users.
     Quoted(String),
@@ -32,36 +35,6 @@ pub enum Document {
     ById(Vec<(u64, Document)>),
 }
 
-impl From<&str> for Document {
-    fn from(text: &str) -> Self {
-        Document::Text(text.into())
-    }
-}
-impl From<String> for Document {
-    fn from(text: String) -> Self {
-        Document::Text(text)
-    }
-}
-impl From<u64> for Document {
-    fn from(number: u64) -> Self {
-        Document::Number(number.into())
-    }
-}
-impl From<u32> for Document {
-    fn from(number: u32) -> Self {
-        Document::Number(number.into())
-    }
-}
-impl From<u16> for Document {
-    fn from(number: u16) -> Self {
-        Document::Number(number.into())
-    }
-}
-impl From<bool> for Document {
-    fn from(value: bool) -> Self {
-        Document::Bool(value)
-    }
-}
 impl From<Setting> for Document {
     fn from(setting: Setting) -> Self {
         match setting {

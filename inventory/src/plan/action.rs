@@ -21,9 +21,10 @@ use crate::observed::ServiceManager;
 pub const UNREGISTERED: SlaveId = SlaveId(u32::MAX);
 
 /// The action of a step. The variant decides which executor in the shell carries it out.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::From)]
 pub enum Action {
     /// Runs on the step's host, as a shell script or as a request to a daemon there.
+    #[from]
     Host(HostAction),
     /// Acts on the whole cluster through the first endpoint that answers. Saved plans and journals call this
     /// variant `Ring`.
@@ -533,12 +534,6 @@ pub enum ClusterAction {
         /// This cluster.
         cluster: ClusterName,
     },
-}
-
-impl From<HostAction> for Action {
-    fn from(action: HostAction) -> Action {
-        Action::Host(action)
-    }
 }
 
 impl Action {

@@ -14,9 +14,10 @@ use serde::{Serialize, Serializer};
 const SHOWN_CHARS_MAX: usize = 60;
 
 /// The untyped value of a parameter.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::From)]
 pub enum Setting {
     /// A whole number.
+    #[from]
     Number(u64),
     /// Any other value.
     Text(String),
@@ -27,12 +28,6 @@ impl FromStr for Setting {
     type Err = Infallible;
     fn from_str(word: &str) -> Result<Setting, Infallible> {
         Ok(word.parse().map_or_else(|_| Setting::Text(word.to_owned()), Setting::Number))
-    }
-}
-
-impl From<u64> for Setting {
-    fn from(number: u64) -> Setting {
-        Setting::Number(number)
     }
 }
 

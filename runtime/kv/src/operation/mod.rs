@@ -74,7 +74,7 @@ pub struct Operation {
 
 /// An action, grouped by the data type that it works on. If the key holds another type, the reply is
 /// [`crate::Fault::WrongType`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::From)]
 pub enum Act {
     /// An action on a string. memcached's records are strings too.
     String(StringAct),
@@ -105,6 +105,7 @@ pub enum Act {
     /// An action on all of the namespace's keys in one tablet. The operation's key only selects the tablet.
     Namespace(NamespaceAct),
     /// An action that is composed of the others.
+    #[from(CompoundAct)]
     Compound(Box<CompoundAct>),
 }
 
@@ -229,12 +230,6 @@ into_act!(
     Geo(GeoAct),
     HyperLogLog(HyperLogLogAct)
 );
-
-impl From<CompoundAct> for Act {
-    fn from(act: CompoundAct) -> Act {
-        Act::Compound(Box::new(act))
-    }
-}
 
 impl Operation {
     /// Returns every key that the operation names.
