@@ -77,26 +77,35 @@ pub struct Operation {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::From)]
 pub enum Act {
     /// An action on a string. memcached's records are strings too.
+    #[from]
     String(StringAct),
     /// An action on a key of any type.
+    #[from]
     Key(KeyAct),
     /// An action on a list.
+    #[from]
     List(ListAct),
     /// An action on a hash.
+    #[from]
     Hash(HashAct),
     /// An action on a set.
+    #[from]
     Set(SetAct),
     /// An action on a sorted set.
+    #[from]
     SortedSet(SortedSetAct),
     /// An action on a stream.
+    #[from]
     Stream(StreamAct),
     /// `PUBLISH` and `SPUBLISH`. The operation's key is [`crate::channels::KEY`].
     Publish(Message),
     /// A script. The leader evaluates it, and the log contains only its [`Effects`].
     Script(Box<Script>),
     /// An action on a sorted set whose scores are geographic positions.
+    #[from]
     Geo(GeoAct),
     /// An action on a string that holds a HyperLogLog.
+    #[from]
     HyperLogLog(HyperLogLogAct),
     /// `SORT` of a list, set or sorted set.
     Sort(Box<Sort>),
@@ -208,28 +217,6 @@ impl Act {
         matches!(self, Act::Sort(sort) if sort.by.iter().chain(&sort.gets).any(|pattern| pattern.contains(&b'*')))
     }
 }
-
-macro_rules! into_act {
-    ($($variant:ident($act:ty)),*) => {
-        $(impl From<$act> for Act {
-            fn from(act: $act) -> Act {
-                Act::$variant(act)
-            }
-        })*
-    };
-}
-
-into_act!(
-    String(StringAct),
-    Key(KeyAct),
-    List(ListAct),
-    Hash(HashAct),
-    Set(SetAct),
-    SortedSet(SortedSetAct),
-    Stream(StreamAct),
-    Geo(GeoAct),
-    HyperLogLog(HyperLogLogAct)
-);
 
 impl Operation {
     /// Returns every key that the operation names.
