@@ -110,11 +110,22 @@ fn mget_returns_values_of_all_kinds_in_the_order_of_its_keys() {
     let mut application = Application::connect(&listen);
     let few = [hit("a", "1"), miss("absent"), hit("empty", ""), hit("a", "1"), hit("lines", "x\r\ny")];
     redis_store(&mut application, &few);
+    redis_store(&mut application, &[hit("{t}a", "1"), hit("{t}empty", "")]);
     redis_store(&mut application, &numbered());
     check_mget(&mut application, &few);
     application.check(&(request("MGET", &few) + "PING\r\n"), &(redis_reply(&few) + "+PONG\r\n"));
     let stats = reply_before(&mut application, "INFO stats\r\nPING\r\n", "+PONG\r\n");
     assert!(stats.contains("keyspace_hits:8\r\n") && stats.contains("keyspace_misses:2\r\n"), "{stats}");
+    for (in_one_slot, hits, misses) in [
+        (vec![miss("absent")], 8, 3),
+        (vec![hit("a", "1")], 9, 3),
+        (vec![hit("{t}a", "1"), miss("{t}absent"), hit("{t}empty", ""), hit("{t}a", "1")], 12, 4),
+    ] {
+        check_mget(&mut application, &in_one_slot);
+        let stats = reply_before(&mut application, "INFO stats\r\nPING\r\n", "+PONG\r\n");
+        assert!(stats.contains(&format!("keyspace_hits:{hits}\r\n")), "{stats}");
+        assert!(stats.contains(&format!("keyspace_misses:{misses}\r\n")), "{stats}");
+    }
     for count in [2, 16, 17, KEYS] {
         check_mget(&mut Application::connect(&listen), &numbered()[..count]);
     }

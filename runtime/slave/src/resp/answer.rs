@@ -23,6 +23,9 @@ impl Resp {
             Answer::Error(reason) => write_error(output.buffer(), reason),
             Answer::Barrier { form, wants_reply: true, preamble, .. } => {
                 self.write_preamble(*preamble, output);
+                if form.is_mget() {
+                    self.count_mget(&part.outcomes[0]);
+                }
                 match value_of(take_outcome(&mut part.outcomes[0])) {
                     Ok(answer) => {
                         form.each_script(&answer, &|answer| self.feed_monitors_script(answer));
@@ -35,7 +38,7 @@ impl Resp {
                 let failures = part.outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
                 failures.for_each(|error| self.count_failure(error));
             }
-            Answer::One { is_read, is_count } => {
+            Answer::One { is_read, is_count, is_mget } => {
                 let outcome = match take_outcome(&mut part.outcomes[0]) {
                     Ok(Reply::NotFound) if *is_count => Ok(Reply::Value(Value::Integer(0))),
                     Ok(Reply::Value(Value::Fault(Fault::NoFrequency))) => {
@@ -45,7 +48,9 @@ impl Resp {
                 };
                 let is_hit =
                     !matches!(outcome, Ok(Reply::NotFound | Reply::Value(Value::Nil | Value::NilArray)));
-                if *is_read {
+                if *is_mget {
+                    self.count_mget(&outcome);
+                } else if *is_read {
                     self.service.statistics.count_reads(1, usize::from(is_hit));
                 }
                 self.write_command_outcome(outcome, output);
@@ -63,6 +68,14 @@ impl Resp {
             Answer::Gathered(gather, count) => return self.gather(*gather, *count, part, output),
         }
         Flow::Continue
+    }
+
+    /// Counts a hit or a miss for each key of an `MGET` within one slot.
+    fn count_mget(&self, outcome: &Outcome) {
+        if let Ok(Reply::Value(Value::Array(values))) = outcome {
+            let hits = values.iter().filter(|value| !matches!(value, Value::Nil)).count();
+            self.service.statistics.count_reads(values.len(), hits);
+        }
     }
 
     /// Writes the reply to an `MGET` across slots element by element, as the outcomes arrive. If the first

@@ -12,7 +12,7 @@ use dkc_resp::matching;
 use dkc_router::RouteError;
 
 use super::answer::value_of;
-use super::{Alone, Answer, Resp};
+use super::{Alone, Answer, Resp, is_mget};
 use crate::protocol::{CommandTarget, Commands, Outcome, ParseOutcome, Request};
 
 /// How the slave builds the client's reply to a script, transaction or similar request from the answer of the
@@ -21,6 +21,8 @@ use crate::protocol::{CommandTarget, Commands, Outcome, ParseOutcome, Request};
 pub(crate) enum Form {
     /// The client gets the tablet's answer unchanged.
     Plain,
+    /// Like `Plain`, for an `MGET` within one slot, whose elements count as hits and misses.
+    Mget,
     /// The answer holds a script's result and the messages that it could not publish (see `Script::answer`).
     Script,
     /// The answer is a page of a scan, which must go through [`matching`].
@@ -36,6 +38,10 @@ pub(crate) enum Form {
 }
 
 impl Form {
+    pub(super) fn is_mget(&self) -> bool {
+        matches!(self, Form::Mget)
+    }
+
     fn is_answered_by_tablet(&self) -> bool {
         !matches!(self, Form::Known(_) | Form::Message(_))
     }
@@ -139,6 +145,7 @@ impl Resp {
         let ParseOutcome::Alone(request) = parsed else { return parsed };
         let one = |operation| Operations::one(self.namespace.clone(), operation).into_command();
         let (command, form) = match request {
+            Alone::Operation(operation) if is_mget(&operation) => (one(operation), Form::Mget),
             Alone::Operation(operation) => (one(operation), Form::Plain),
             Alone::Script(operation) => (one(operation), Form::Script),
             Alone::Exec => match self.transaction.take_as_command(&self.namespace) {

@@ -145,6 +145,8 @@ pub(super) enum Answer {
         is_read: bool,
         /// True for `DEL` or `UNLINK` of one key, whose reply for a missing key is 0 instead of nil.
         is_count: bool,
+        /// True for `MGET` of one key, whose reply is an array even if the key is missing.
+        is_mget: bool,
     },
     /// The reply is one page of a collection's scan, which must go through [`dkc_resp::matching`].
     Page {
@@ -668,10 +670,11 @@ impl Resp {
         if is_single {
             let is_read = !operation.act.is_write();
             let is_count = matches!(operation.act, Act::Key(KeyAct::Delete { .. }));
+            let is_mget = is_mget(&operation);
             let command = command(&self.namespace, operation);
             return ParseOutcome::Request(Request {
                 commands: Commands::One(command),
-                answer: Answer::One { is_read, is_count },
+                answer: Answer::One { is_read, is_count, is_mget },
             });
         }
         if self.is_in_one_slot(operation.keys()) {
@@ -689,6 +692,10 @@ impl Resp {
             answer: Answer::Gathered(gather, count),
         })
     }
+}
+
+fn is_mget(operation: &Operation) -> bool {
+    matches!(operation.act, Act::String(StringAct::GetMany { .. }))
 }
 
 /// Converts an operation into a command. Plain `GET`, `SET` and `DEL` use the simple commands that all
