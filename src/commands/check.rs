@@ -64,6 +64,16 @@ impl Args {
     pub(crate) fn behaviour(&self) -> Behaviour {
         if self.fix { Remote(DryRun) } else { Read(DryRun) }
     }
+
+    /// Returns whether to report on this cluster. A command that names only clusters leaves out the other
+    /// clusters on their hosts.
+    fn selects(&self, inventory: &Inventory, cluster: &str) -> bool {
+        let mut words: Vec<&str> = self.selectors.iter().map(String::as_str).collect();
+        words.extend(self.of.name.iter().map(|name| name.as_str()));
+        let is_cluster = |word: &&str| inventory.clusters.keys().any(|name| name.as_str() == *word);
+        let is_for_hosts = matches!(self.noun, Some(Noun::Host)) || !self.group.is_empty();
+        is_for_hosts || words.is_empty() || !words.iter().all(is_cluster) || words.contains(&cluster)
+    }
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
@@ -85,7 +95,9 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         ..Scope::of(hosts.clone(), session.timeout())
     };
     let (inventory, observed) = operation::observe_scope(session, scope).await?;
-    let mut findings = check::check(&inventory, &observed, &hosts, &deploy::own_program()?);
+    let is_selected = |name: &ClusterName| args.selects(&inventory, name.as_str());
+    let mut findings =
+        check::check_only(&inventory, &observed, &hosts, &deploy::own_program()?, &is_selected);
     for finding in unresolved_names(session, &inventory, &observed).await {
         let last = findings.iter().rposition(|other| other.host == finding.host);
         findings.insert(last.map_or(findings.len(), |last| last + 1), finding);
@@ -98,7 +110,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         .map(|name| (name.clone(), cross_check::sides(&inventory, &observed, &name)))
         .collect();
     show(session, &findings, &sides);
-    warn_of_authorities(session)?;
+    warn_of_authorities(session, &inventory, &args)?;
     let is_seen_well = sides.iter().flat_map(|(_, sides)| sides).all(|side| side.is_good);
     let is_unreachable =
         findings.iter().any(|f| f.grade == Grade::Fail && matches!(f.topic, "login" | "host key"));
@@ -219,11 +231,12 @@ fn hosts_to_check(inventory: &Inventory, args: &Args) -> Result<BTreeSet<HostAdd
     Ok(hosts)
 }
 
-/// Returns the clusters whose servers are all on `hosts`. Returns none if the noun is `host` or `slave`.
+/// Returns the selected clusters whose servers are all on `hosts`, or none if the noun is `host` or `slave`.
 fn clusters_to_check(inventory: &Inventory, hosts: &BTreeSet<HostAddress>, args: &Args) -> Vec<ClusterName> {
     let is_requested = |name: &&ClusterName| {
         let nodes = inventory.servers_of(name);
-        nodes.iter().all(|node| inventory.host_of(node).is_some_and(|host| hosts.contains(&host)))
+        args.selects(inventory, name.as_str())
+            && nodes.iter().all(|node| inventory.host_of(node).is_some_and(|host| hosts.contains(&host)))
     };
     match args.noun {
         Some(Noun::Host | Noun::Slave) => Vec::new(),
@@ -259,16 +272,19 @@ fn show(session: &Session, findings: &[Finding], sides: &[(ClusterName, Vec<Serv
 
 /// Warns of certificate authorities that are missing, were created by an older release, or expire soon. A
 /// cluster whose authority has expired cannot renew its certificates.
-fn warn_of_authorities(session: &Session) -> Result<(), CommandError> {
+fn warn_of_authorities(session: &Session, inventory: &Inventory, args: &Args) -> Result<(), CommandError> {
     let root = session.store.authority_dir();
-    for (name, cluster) in session.inventory()?.clusters.iter().filter(|(_, cluster)| cluster.founded) {
-        if matches!(authority::present(&root, name, cluster.id), Ok(None)) {
+    for (name, cluster) in inventory.clusters.iter().filter(|(_, cluster)| cluster.founded) {
+        if args.selects(inventory, name.as_str())
+            && matches!(authority::present(&root, name, cluster.id), Ok(None))
+        {
             session.ui.warn(&format!(
                 "the certificate authority of {name} is not on this machine: authority import --from FILE brings it back"
             ));
         }
     }
-    let ages = authority::ages(&root)?;
+    let mut ages = authority::ages(&root)?;
+    ages.retain(|age| args.selects(inventory, &age.cluster));
     for age in ages.iter().filter(|age| !age.is_delegating) {
         session.ui.warn(&format!(
             "the certificate authority of {0} was created by an earlier release: only deploy can renew certificates, \

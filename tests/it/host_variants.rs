@@ -260,6 +260,12 @@ fn a_detached_server_joins_another_cluster_and_its_old_data_is_deleted_on_confir
     {
         loopback.ok(line);
     }
+    // A check of one cluster leaves out the other cluster on its host.
+    for (line, shows_c1) in [("check cluster -n c0", false), ("check c0", false), ("check cluster", true)] {
+        let output = String::from_utf8(loopback.run(line).stdout).unwrap();
+        assert!(output.contains("c0-0"), "{line}: {output}");
+        assert_eq!(output.contains("c1-0") || output.contains("c1: "), shows_c1, "{line}: {output}");
+    }
     let attach = format!("attach -n c1 127.0.0.1:{} --yes", loopback.port(1));
     assert!(!loopback.run(&attach).status.success(), "it has data of c0");
     loopback.ok("detach -n c0 --no 1 --yes");

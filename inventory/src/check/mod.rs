@@ -10,7 +10,7 @@ mod text;
 use std::collections::BTreeSet;
 
 pub use certificates::joined;
-use dkc_base::ids::HostAddress;
+use dkc_base::ids::{ClusterName, HostAddress};
 pub use network::wanted_reaches;
 use serde::Serialize;
 pub use text::{brief_text, documents, table, text};
@@ -74,7 +74,22 @@ pub fn check(
     hosts: &BTreeSet<HostAddress>,
     program: &Program,
 ) -> Vec<Finding> {
-    let of_nodes = nodes::nodes(inventory, observed, hosts);
+    check_only(inventory, observed, hosts, program, &|_| true)
+}
+
+/// Like [`check`], but leaves out the nodes of clusters that are not selected. The isolation check still sees
+/// them, because they may be able to read the files of a selected cluster.
+pub fn check_only(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    hosts: &BTreeSet<HostAddress>,
+    program: &Program,
+    is_selected: &dyn Fn(&ClusterName) -> bool,
+) -> Vec<Finding> {
+    let mut selected = inventory.clone();
+    selected.clusters.retain(|name, _| is_selected(name));
+    selected.slaves.retain(|_, slave| is_selected(&slave.cluster));
+    let of_nodes = nodes::nodes(inventory, observed, hosts, is_selected);
     let mut findings = Vec::new();
     for address in hosts {
         match observed.hosts.get(address) {
@@ -88,15 +103,15 @@ pub fn check(
                 findings.extend(host::login(address, facts, entry.as_deref()));
                 findings.push(host::architecture_of(address, facts, program));
                 findings.push(host::clock(address, facts));
-                findings.extend(host::directory(inventory, address, facts));
-                findings.extend(host::left_behind(inventory, address, facts));
+                findings.extend(host::directory(&selected, address, facts));
+                findings.extend(host::left_behind(&selected, address, facts));
                 // A host that lacks the required tools reports no free space, so skip the disk check.
                 findings.push(host::tools(address, facts).unwrap_or_else(|| host::disk(address, facts)));
                 findings.push(host::service(address, facts));
                 findings.extend(host::obstacles(address, facts));
-                findings.extend(network::ports(inventory, address, facts));
-                findings.extend(certificates::certificates(inventory, address, facts));
-                findings.extend(network::mesh(inventory, observed, address, facts));
+                findings.extend(network::ports(&selected, address, facts));
+                findings.extend(certificates::certificates(&selected, address, facts));
+                findings.extend(network::mesh(&selected, observed, address, facts));
                 let known: Vec<String> =
                     findings[first_index..].iter().map(|found| found.what.clone()).collect();
                 let is_new = |found: &&Finding| !known.iter().any(|text| found.what.ends_with(text.as_str()));

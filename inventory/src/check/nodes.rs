@@ -9,12 +9,13 @@ use crate::model::{Inventory, NodeName};
 use crate::observed::{ObservedState, RunState};
 use crate::troubles::{HealthProblem, Severity, troubles_of};
 
-/// Returns the findings for all bootstrapped clusters that have nodes on `hosts`. Hosts that did not answer
-/// are skipped, because the login check already reports them.
+/// Returns the findings for the selected, bootstrapped clusters that have nodes on `hosts`. Hosts that did
+/// not answer are skipped, because the login check already reports them.
 pub(super) fn nodes(
     inventory: &Inventory,
     observed: &ObservedState,
     hosts: &BTreeSet<HostAddress>,
+    is_selected: &dyn Fn(&ClusterName) -> bool,
 ) -> Vec<Finding> {
     let nodes = hosts.iter().flat_map(|host| inventory.nodes_on(host));
     let clusters: BTreeSet<ClusterName> = nodes.map(|node| node.cluster().clone()).collect();
@@ -25,7 +26,7 @@ pub(super) fn nodes(
             problems.filter_map(|problem| to_finding(inventory, observed, hosts, &name, problem)).collect();
         found
     };
-    clusters.into_iter().filter(is_bootstrapped).flat_map(of_cluster).collect()
+    clusters.into_iter().filter(is_selected).filter(is_bootstrapped).flat_map(of_cluster).collect()
 }
 
 fn to_finding(
