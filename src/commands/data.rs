@@ -9,6 +9,7 @@ mod export;
 mod export_rdb;
 mod export_sink;
 mod import;
+mod import_parts;
 mod keys;
 mod migrate;
 pub mod namespaces;

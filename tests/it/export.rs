@@ -7,7 +7,7 @@ use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, ChildStdin, Command, Stdio};
 use std::time::Duration;
 
 use serde_json::Value;
@@ -136,16 +136,18 @@ fn an_export_matches_the_import_and_truncated_files_change_nothing() {
     assert!(loopback.exits("data import -n c0 /nonexistent", 1).contains("DKC-E0727"));
     a_killed_import_gives_the_same_result_when_repeated(&loopback, &from);
     transcripts::play(Path::new("tests/transcripts/running/data.dkc"), &loopback.stage);
+    an_import_fails_only_if_another_one_writes_the_same_key(&loopback, &from);
+    an_expired_collection_in_parts_is_no_conflict(&loopback);
 }
 
-/// Kill the import between two parts of a list. Afterwards the list must not contain any part twice.
-fn a_killed_import_gives_the_same_result_when_repeated(loopback: &Loopback, from: &Path) {
+/// Starts an import that has stored two parts of the large list, and stores the third when its input ends.
+fn paused_import(loopback: &Loopback, namespace: &str) -> (Child, ChildStdin) {
     let mut shell = loopback.stage.program();
     let mut shell = shell
-        .args(["data", "import", "-n", "c0", "--namespace", "killed", "-"])
+        .args(["data", "import", "-n", "c0", "--namespace", namespace, "-"])
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
-        .stderr(Stdio::null())
+        .stderr(Stdio::piped())
         .spawn()
         .unwrap();
     // The import holds back the last of these lines until the next line arrives.
@@ -154,10 +156,42 @@ fn a_killed_import_gives_the_same_result_when_repeated(loopback: &Loopback, from
     input.write_all(begin.as_bytes()).unwrap();
     let list = r#"{"text":"large-list"}"#;
     wait_for("two parts of the list", Duration::from_secs(60), || {
-        let imported = content(&exported(loopback, "--namespace killed --prefix large-list"));
+        let imported = content(&exported(loopback, &format!("--namespace {namespace} --prefix large-list")));
         imported.get(list).filter(|(_, elements, _)| elements.len() == 18_000).map(|_| ())
     });
     assert!(shell.try_wait().unwrap().is_none(), "it is in the middle");
+    (shell, input)
+}
+
+fn an_import_fails_only_if_another_one_writes_the_same_key(loopback: &Loopback, from: &Path) {
+    for (paused, other, status) in [("same", "same", 1), ("apart", "beside", 0)] {
+        let (shell, input) = paused_import(loopback, paused);
+        loopback.ok(&format!("data import -n c0 --namespace {other} {}", from.display()));
+        drop(input);
+        let output = shell.wait_with_output().unwrap();
+        let text = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(status), "{text}");
+        assert_eq!(text.contains("\"large-list\" changed while"), status == 1, "{text}");
+        crate::support::advice::every_error_has_a_line_that_works("data import", &text);
+        let list = r#"{"text":"large-list"}"#;
+        let stored = content(&exported(loopback, &format!("--namespace {paused}")));
+        assert_eq!(stored[list], content(&records())[list]);
+    }
+}
+
+fn an_expired_collection_in_parts_is_no_conflict(loopback: &Loopback) {
+    let path = file(loopback, "expired.jsonl");
+    let key = r#"{"text":"large-list"}"#;
+    fs::write(&path, records().replace(key, &format!(r#"{key},"expires_at_ms":1600000000000"#))).unwrap();
+    loopback.ok(&format!("data import -n c0 --namespace expired {}", path.display()));
+    let mut want = content(&records());
+    want.remove(key);
+    assert_eq!(content(&exported(loopback, "--namespace expired")), want);
+}
+
+/// Kill the import between two parts of a list. Afterwards the list must not contain any part twice.
+fn a_killed_import_gives_the_same_result_when_repeated(loopback: &Loopback, from: &Path) {
+    let (mut shell, input) = paused_import(loopback, "killed");
     shell.kill().unwrap();
     shell.wait().unwrap();
     drop(input);

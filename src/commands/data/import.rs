@@ -11,11 +11,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use dkc_archive::import::{Files, ImportError, ImportLimits, Source};
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_base::units::format_size;
-use dkc_cluster::control::{Blob, ControlReply, ControlRequest, ExportedRecord};
+use dkc_cluster::control::{ControlReply, ControlRequest, ExportedRecord};
 use dkc_kv::quota::Policy;
 
-use super::Server;
-use super::server::evicted_count;
+use super::import_parts::{PartWriter, is_collection, needs_several_writes};
+use super::server::{evicted_count, word};
+use super::{Server, quoted};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::ui::numbers;
@@ -194,15 +195,16 @@ async fn import_records(
     let progress = session.ui.progress(session.settings.output);
     progress.begin("import", total);
     let mut import =
-        Import { server, keeps_existing: args.keep_existing, is_kept: false, stored: 0, kept: 0 };
+        Import { server, args, parts: PartWriter::default(), is_kept: false, stored: 0, kept: 0 };
     let mut next = None;
     let outcome = loop {
         let batch = match next.take().unwrap_or_else(|| source.next_batch()) {
             Ok(Some(batch)) => batch,
             end => break end,
         };
+        let is_continued = batch.last().is_some_and(is_collection) && source.is_continued();
         // The total of a pipe is 0. Its next records may take long, and must not delay an error.
-        import.store(batch, || next = (total > 0).then(|| source.next_batch())).await?;
+        import.store(batch, is_continued, || next = (total > 0).then(|| source.next_batch())).await?;
         progress.advance("import", import.stored, &numbers::count(import.stored, "record"));
     };
     let (stored, kept) = (import.stored, import.kept);
@@ -220,7 +222,8 @@ async fn import_records(
 /// Sends batches to the server, and counts the records that were stored and the existing keys that were kept.
 struct Import<'s> {
     server: &'s mut Server,
-    keeps_existing: bool,
+    args: &'s Args,
+    parts: PartWriter,
     /// The last record's key already existed and was kept, so its continuation records are skipped.
     is_kept: bool,
     stored: u64,
@@ -228,34 +231,81 @@ struct Import<'s> {
 }
 
 impl Import<'_> {
+    /// `is_continued` says that the next batch continues the last record.
     async fn store(
         &mut self,
         mut records: Vec<ExportedRecord>,
+        is_continued: bool,
         meanwhile: impl FnOnce(),
     ) -> Result<(), CommandError> {
         if self.is_kept {
             let continuing = records.iter().take_while(|record| record.continues).count();
             records.drain(..continuing);
         }
-        let (count, last) = (records.len() as u64, records.last().map(|record| record.key.clone()));
-        let Some(last) = last else { return Ok(()) };
-        let kept = self.send(records, meanwhile).await?;
-        self.is_kept = kept.contains(&last);
-        self.kept += kept.len() as u64;
-        self.stored += count - kept.len() as u64;
-        Ok(())
+        let mut whole = Vec::with_capacity(records.len());
+        let count = records.len();
+        for (index, record) in records.into_iter().enumerate() {
+            if needs_several_writes(&record) || (is_continued && index + 1 == count) {
+                self.send(std::mem::take(&mut whole), || ()).await?;
+                self.store_part(record).await?;
+            } else {
+                whole.push(record);
+            }
+        }
+        self.send(whole, meanwhile).await
+    }
+
+    async fn store_part(&mut self, record: ExportedRecord) -> Result<(), CommandError> {
+        match self.parts.store(self.server, &record, self.args.keep_existing, BATCH_TIMEOUT).await {
+            Ok(is_stored) => {
+                self.is_kept = !is_stored;
+                self.kept += u64::from(!is_stored);
+                self.stored += u64::from(is_stored);
+                Ok(())
+            }
+            // Servers before 0.2.0 lack the request, and import without noticing other writers.
+            Err(error) if error.code == &codes::PROGRAM_TOO_OLD => self.send(vec![record], || ()).await,
+            Err(error) => {
+                let key = quoted(&record.key.to_bytes().unwrap_or_default());
+                let stored = numbers::count(self.stored, "record");
+                Err(error
+                    .now(format!("stored {stored}, and {key} may be incomplete"))
+                    .next(self.repeat_advice()))
+            }
+        }
+    }
+
+    /// Returns the line that repeats this import. `Server::with_scope` adds any namespace but the default.
+    fn repeat_advice(&self) -> String {
+        let mut line = format!("data import {}", word(&self.args.file.to_string_lossy()));
+        if self.server.namespace == Namespace::default() {
+            line += " --namespace default";
+        }
+        line.extend(self.args.database.map(|number| format!(" --database {number}")));
+        if self.args.keep_existing {
+            line += " --keep-existing     (first check that key, and delete it if it is incomplete)";
+        }
+        line
     }
 
     async fn send(
         &mut self,
         records: Vec<ExportedRecord>,
         meanwhile: impl FnOnce(),
-    ) -> Result<Vec<Blob>, CommandError> {
-        let (namespace, keeps_existing) = (self.server.namespace.clone(), self.keeps_existing);
+    ) -> Result<(), CommandError> {
+        let Some(last) = records.last().map(|record| record.key.clone()) else { return Ok(()) };
+        // These records may replace the previous collection, which outdates its version.
+        self.parts = PartWriter::default();
+        let (namespace, keeps_existing) = (self.server.namespace.clone(), self.args.keep_existing);
         let (stored, count) = (self.stored, records.len());
         let request = ControlRequest::Import { namespace, records, keeps_existing };
         match self.server.request_while(&request, BATCH_TIMEOUT, meanwhile).await {
-            Ok(ControlReply::Imported { kept }) => Ok(kept),
+            Ok(ControlReply::Imported { kept }) => {
+                self.is_kept = kept.contains(&last);
+                self.kept += kept.len() as u64;
+                self.stored += (count - kept.len()) as u64;
+                Ok(())
+            }
             Ok(other) => Err(CommandError::bug(format!("unexpected reply to an import: {other:?}"))),
             Err(error) => Err(error
                 .now(format!("{stored} records are stored, and perhaps some of the next {count}"))
