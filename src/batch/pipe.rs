@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_part_ends_only_after_a_complete_command() {
+    fn piped_input_is_split_only_after_a_complete_command() {
         let table: [(&[u8], usize); 6] = [
             (b"a\nb", 2),
             (b"a", 0),

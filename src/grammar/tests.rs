@@ -279,7 +279,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 2000, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
-    fn any_line_gets_valid_lines_or_advice_that_works(line in any_line()) {
+    fn any_input_becomes_valid_commands_or_gets_working_advice(line in any_line()) {
         static CONTEXT: std::sync::LazyLock<Context> = std::sync::LazyLock::new(|| context(true));
         match read(&line, &CONTEXT) {
             Ok(lines) => {

@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rough_reading_suffices_only_if_its_whole_range_is_acceptable() {
+    fn an_imprecise_clock_offset_is_accepted_only_if_its_whole_error_range_is_acceptable() {
         assert!(is_surely_acceptable((-29_000, 1_000)));
         assert!(!is_surely_acceptable((-29_000, 1_001)));
         assert!(!is_surely_acceptable((i64::MAX, 1)));

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn long_actions_exclude_no_emergency_action_except_a_stop_in_their_own_cluster() {
+    fn long_operations_block_no_emergency_action_except_a_stop_in_their_own_cluster() {
         let excludes =
             |one: &Action, other: &Action| claims(one).iter().any(|item| claims(other).contains(item));
         let manager = ServiceManager::Supervise;
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_standby_is_released_before_its_first_copy() {
+    fn creating_a_standby_releases_its_claims_before_waiting_for_the_first_copy() {
         let release = |actions| steps_before_release(&plan_of("op-00000001", actions), &Inventory::empty());
         let wait = || on_cluster("c1-0", ClusterAction::WaitStandby);
         assert_eq!(release(vec![become_standby(), wait()]), Some(BTreeSet::from([1])));

@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_on_an_argument_is_enough_to_redact_it() {
+    fn an_argument_marked_as_secret_is_redacted() {
         let option = |name: &'static str| clap::Arg::new(name).long(name);
         let login = clap::Command::new("login").args([option("user"), option("pin").add(Secret::Always)]);
         let words = ["login", "--user", "1", "--pin", "1"].map(str::to_owned).to_vec();
@@ -287,7 +287,7 @@ mod tests {
         #![proptest_config(config())]
 
         #[test]
-        fn no_spelling_keeps_the_value(
+        fn the_value_of_data_set_is_redacted_wherever_the_options_are(
             options in options(),
             places in prop::collection::vec(0..4_usize, 4),
             key in "[a-z]{1,4}|set|data|c0",

@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_gap_differs_from_no_load_and_a_wrong_clock_is_off_the_axis() {
+    fn the_chart_tells_missing_samples_from_zero_load_and_omits_out_of_range_times() {
         let minute = |at_s, operations| Sample { at_s, covered_ms: 60_000, operations, ..Sample::default() };
         let mut past = ClusterHistory::new("c0".into(), 810, 180, STEPS);
         past.add(

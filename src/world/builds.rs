@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_description_is_remembered_only_on_request_and_for_one_build() {
+    fn a_program_description_is_cached_only_on_request_and_until_the_program_changes() {
         let directory = tempfile::tempdir().unwrap();
         let program = directory.path().join("dkc");
         let description = |digest: &str| plan::Program {

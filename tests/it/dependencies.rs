@@ -178,7 +178,7 @@ fn every_dependency_is_one_that_the_rules_allow() {
 }
 
 #[test]
-fn a_rule_that_nothing_needs_is_removed() {
+fn deny_toml_has_no_unused_exceptions() {
     let (rules, packages) = (Rules::read(), packages());
     let is_skip_needed = |skipped: &String| packages.iter().any(|package| is_of(skipped, package));
     let unneeded: Vec<&String> = rules.skipped.iter().filter(|skipped| !is_skip_needed(skipped)).collect();

@@ -19,7 +19,7 @@ fn fingerprint(lab: &Lab, kind: &str) -> String {
 }
 
 #[test]
-fn a_key_of_any_type_may_be_the_pinned_one_beside_a_certificate_unless_it_is_revoked() {
+fn a_pinned_host_key_of_any_type_works_beside_a_host_certificate_unless_revoked() {
     let lab = Lab::up(2, &[]);
     let more_keys = "set -e; cd /etc/ssh; ssh-keygen -A; ssh-keygen -q -t ed25519 -N '' -f ca
         ssh-keygen -s ca -I h1 -h ssh_host_ed25519_key.pub

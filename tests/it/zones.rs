@@ -47,7 +47,7 @@ fn wait_for_ring(loopback: &Loopback, zones: &str, replicas: [usize; 4]) {
 }
 
 #[test]
-fn replicas_and_meta_voters_follow_first_changed_and_removed_zones_under_load() {
+fn replicas_and_meta_voters_move_under_load_when_zones_are_set_changed_and_removed() {
     let (loopback, port) = four_hosts();
     let writer = Writer::start(port);
     writer.wait_for_more(20);

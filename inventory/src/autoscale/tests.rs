@@ -232,7 +232,7 @@ fn a_server_that_comes_back_in_time_is_left_alone() {
 }
 
 #[test]
-fn the_bounds_hold_whatever_the_load() {
+fn the_server_count_stays_within_its_bounds_under_any_load() {
     let mut model = Model::of(by_load(3, 5), 3, 9);
     while model.now_ms < DAY_MS {
         model.step(1_000_000, 1_000);

@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_finished_operation_is_not_repeated_for_the_one_after_it() {
+    fn a_resumed_plan_repeats_only_its_unfinished_ring_operation() {
         let id = OperationId(uuid::Uuid::nil());
         let ring = |action| Action::Cluster { endpoints: Vec::new(), action };
         let operation = |change, merge| {

@@ -64,7 +64,7 @@ fn a_member_that_the_inventory_lacks_counts_and_is_adopted() {
 }
 
 #[test]
-fn a_colleagues_parameter_is_named_kept_and_adopted() {
+fn a_colleagues_parameter_is_reported_not_overwritten_and_adopted_by_fetch() {
     let mut stage = Stage::three();
     let theirs = with_parameters(&stage.inventory, &[("connections_max", 100)]);
     for node in theirs.nodes_of(&c0()) {
@@ -133,7 +133,7 @@ fn replicas_that_were_edited_by_hand_are_reported_until_they_are_applied() {
 }
 
 #[test]
-fn a_colleagues_number_of_replicas_is_named_kept_and_adopted() {
+fn a_colleagues_replica_count_is_reported_not_overwritten_and_adopted_by_fetch() {
     let mut stage = Stage::three();
     let mut theirs = stage.inventory.clone();
     theirs.clusters.get_mut(&c0()).unwrap().replicas = 5;
@@ -150,7 +150,7 @@ fn a_colleagues_number_of_replicas_is_named_kept_and_adopted() {
 }
 
 #[test]
-fn a_revoked_slave_is_named_as_such_and_forgotten_once_it_is_gone() {
+fn a_revoked_slave_is_reported_and_fetch_drops_it_once_its_directory_is_gone() {
     let mut stage = Stage::three();
     let (id, slave) = (SlaveId(0), stage.inventory.slave_node(SlaveId(0)).unwrap());
     let uuid = stage.inventory.uuid_of(&slave).unwrap();
@@ -164,7 +164,7 @@ fn a_revoked_slave_is_named_as_such_and_forgotten_once_it_is_gone() {
 }
 
 #[test]
-fn the_largest_value_is_not_raised_beside_an_unknown_release_and_never_lowered() {
+fn the_value_limit_is_never_lowered_and_not_raised_while_a_servers_release_is_unknown() {
     let mut stage = Stage::three();
     let base = stage.inventory.clone();
     // Like servers of the first release, these servers do not report their program version.

@@ -51,7 +51,7 @@ fn a_lost_inventory_is_rebuilt_so_that_a_deploy_has_nothing_to_do() {
 }
 
 #[test]
-fn one_host_leads_to_the_others_which_complete_the_inventory() {
+fn fetch_from_one_host_discovers_the_other_hosts_and_completes_the_inventory() {
     let (lost, observed) = deployed();
     let first = only(&observed, "10.77.0.12");
     let fetched = edit::fetch(&Inventory::empty(), &request(&lost, &first)).unwrap();

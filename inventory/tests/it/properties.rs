@@ -201,7 +201,7 @@ proptest! {
     }
 
     #[test]
-    fn a_line_typed_again_changes_nothing_or_is_refused(lines in vec(line(), 0..15), last in line()) {
+    fn a_repeated_registration_changes_nothing(lines in vec(line(), 0..15), last in line()) {
         let mut fresh = lab::counter();
         let before = after(&lines);
         let is_register = matches!(last, Line::Host { .. } | Line::Cluster { .. } | Line::Pair { .. });
@@ -238,7 +238,7 @@ proptest! {
     }
 
     #[test]
-    fn a_cluster_goes_through_its_whole_life(servers in 1_u32..6, slaves in 0_u32..3, cut in 0_usize..100) {
+    fn plans_work_from_deploy_to_destroy(servers in 1_u32..6, slaves in 0_u32..3, cut in 0_usize..100) {
         let inventory = inventory_of_size(servers, slaves);
         let observed = lab::bare_hosts(&inventory);
         let deploy = plan::deploy(&inventory, &observed, &lab::deploy_request()).unwrap();

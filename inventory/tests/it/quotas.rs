@@ -187,7 +187,7 @@ fn an_upgrade_needs_no_confirmation_with_free_quota_trees_or_only_memcached_pair
 }
 
 #[test]
-fn a_live_restore_promises_other_keys_only_if_its_growth_fits_the_quota() {
+fn a_live_restore_warns_of_eviction_only_if_its_growth_exceeds_the_quota() {
     let stage = filled("{app}", Policy::Lru, 9 * MIB);
     let (impact, needs_word) = outcome(restore_live(&stage, growth("{app}", 3, MIB, 0)));
     assert!(needs_word && !impact.contains(UNTOUCHED), "{impact}");

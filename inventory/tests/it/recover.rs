@@ -208,7 +208,7 @@ fn running_servers_are_stopped_only_if_they_cannot_serve() {
 }
 
 #[test]
-fn the_last_line_names_hosts_that_can_take_the_servers_back() {
+fn the_advice_after_a_recovery_is_to_grow_onto_reachable_former_hosts() {
     let (inventory, mut observed) = stopped(&[0]);
     let old = &inventory.clusters[&name()];
     let after = |servers| recovered(&inventory, servers).unwrap();

@@ -224,7 +224,7 @@ fn a_cluster_that_matches_has_an_empty_plan() {
 }
 
 #[test]
-fn an_empty_plan_is_no_match_without_evidence_of_every_node() {
+fn an_empty_plan_reports_nodes_that_could_not_be_verified() {
     let mut stage = Stage::three();
     let text = described(&stage.inventory);
     let plan = converge(&mut stage, &text).unwrap();
@@ -270,7 +270,7 @@ fn one_plan_reconfigures_moves_a_slave_and_replaces_a_server() {
 }
 
 #[test]
-fn the_safety_rules_of_the_single_commands_hold() {
+fn applying_a_description_follows_the_safety_rules_of_the_single_commands() {
     let mut stage = Stage::three();
     let text = described(&stage.inventory);
     let two =

@@ -90,7 +90,7 @@ fn a_token_is_issued_in_one_step_that_holds_no_secret() {
 }
 
 #[test]
-fn a_token_is_revoked_once_and_an_unknown_one_never() {
+fn revoking_a_token_is_idempotent_and_an_unknown_token_is_refused() {
     let mut stage = Stage::three();
     let revoke = |stage: &Stage| plan::revoke_token(&stage.inventory, &stage.observed, &revoke_request());
     assert_eq!(refused(revoke(&stage)), format!("UnknownName: token {} is not registered", token().id));

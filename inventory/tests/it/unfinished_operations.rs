@@ -142,7 +142,7 @@ fn a_continued_grow_reuses_the_server_that_the_first_machine_installed() {
 }
 
 #[test]
-fn others_that_joined_meanwhile_keep_their_numbers() {
+fn a_new_server_does_not_reuse_the_number_of_one_that_a_colleague_added() {
     let mut stage = Stage::three();
     let mut other = colleagues_server(&stage);
     other.address = "10.77.0.15:8020".parse().unwrap();

@@ -175,7 +175,7 @@ fn zones_and_replicas_change_in_one_plan_and_an_interrupted_stage_comes_first() 
 }
 
 #[test]
-fn a_colleagues_zone_is_named_kept_and_adopted() {
+fn a_colleagues_zone_is_reported_not_overwritten_and_adopted_by_fetch() {
     for (ours, theirs) in [(None, Some("b")), (Some("a"), Some("b")), (Some("a"), None)] {
         let mut stage = Stage::three();
         set_zone(&mut stage.inventory, ours);

@@ -281,7 +281,7 @@ mod tests {
         }
 
         #[test]
-        fn what_is_recognised_is_the_same(
+        fn blocks_with_equal_digests_have_equal_content(
             before in btree_map(0..400_u32, 0..3_u32, 0..300),
             after in btree_map(0..400_u32, 0..3_u32, 0..300),
         ) {

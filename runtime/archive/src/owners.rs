@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_or_a_ring_that_goes_back_starts_a_history_of_that_id_only() {
+    fn a_lower_log_position_or_ring_version_starts_a_new_backup_history_for_that_cluster() {
         let found = [
             backup("without-position", 1, 1_000, 4, None),
             backup("lower-ring", 1, 2_000, 1, Some(50)),

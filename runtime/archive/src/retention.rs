@@ -231,7 +231,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_rule_keeps_the_newest_and_no_more_than_it_says(rules in rules(), backups in backups()) {
+        fn retention_keeps_the_newest_backup_within_its_limits(rules in rules(), backups in backups()) {
             let kept = decide(&rules, &backups);
             let most = [rules.last, rules.hourly, rules.daily, rules.weekly, rules.monthly];
             for cluster in ["c0", "c1"] {
@@ -254,7 +254,7 @@ mod tests {
         }
 
         #[test]
-        fn a_larger_number_never_removes_more(rules in rules(), backups in backups(), more in 0..5_usize) {
+        fn higher_retention_never_prunes_more(rules in rules(), backups in backups(), more in 0..5_usize) {
             let mut larger = rules;
             let counts =
                 [&mut larger.last, &mut larger.hourly, &mut larger.daily, &mut larger.weekly, &mut larger.monthly];

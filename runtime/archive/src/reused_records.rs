@@ -99,7 +99,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn runs_have_exactly_what_they_are_of(kept in btree_set(0..60_u32, 0..60)) {
+        fn ranges_cover_exactly_the_reused_records(kept in btree_set(0..60_u32, 0..60)) {
             let mut runs = Runs::of(kept.iter().rev().map(|&record| (record, 1)).collect());
             let ranges: BTreeSet<u32> = runs.ranges().flat_map(|(first, end)| first as u32..end as u32).collect();
             prop_assert_eq!(&ranges, &kept);
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_file_of_runs_is_refused() {
+    fn a_damaged_or_missing_file_of_reused_records_is_refused() {
         let directory = tempfile::tempdir().unwrap();
         let store = BackupLocation::Directory(directory.path().into()).open().unwrap();
         let runs = Runs::of(vec![(5, 2), (7, 1), (20, 3)]);

@@ -93,7 +93,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_byte_disturbs(bytes in prop::collection::vec(any::<u8>(), 0..200), text in any::<String>()) {
+        fn output_is_printable(bytes in prop::collection::vec(any::<u8>(), 0..200), text in any::<String>()) {
             let is_quiet = |text: &str| !text.contains(is_disturbing);
             prop_assert!(is_quiet(&bytes_for_terminal(&bytes)));
             prop_assert!(is_quiet(&for_terminal(&text)));

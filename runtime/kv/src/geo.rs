@@ -112,7 +112,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_surroundings_hold_what_is_that_near(centre in point(), place in point()) {
+        fn search_ranges_cover_every_point_within_the_distance(centre in point(), place in point()) {
             let far_m = centre.distance_m(Point::of_score(place.score()));
             let ranges = centre.surroundings(far_m, far_m);
             prop_assert!(ranges.len() <= 30);

@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_sync_counts_while_it_runs_and_after_it() {
+    async fn sync_statistics_include_running_and_recent_syncs() {
         let times = SyncTimes::default();
         assert_eq!(times.took(), SyncStats::default());
         assert!(times.is_idle_for(Duration::from_secs(1)));

@@ -221,7 +221,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 1000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn garbage_is_answered_the_same_however_it_is_cut(
+    fn garbage_gets_the_same_replies_however_the_input_is_split(
         sent in any_bytes(),
         cuts in prop::collection::vec(any::<prop::sample::Index>(), 0..6),
     ) {
@@ -239,7 +239,7 @@ proptest! {
     }
 
     #[test]
-    fn each_step_takes_bytes_or_asks_for_more(sent in any_bytes()) {
+    fn the_parser_always_consumes_bytes_or_asks_for_more(sent in any_bytes()) {
         let mut parser = Parser::new(Namespace::default(), 8);
         let mut buffer = BytesMut::from(&sent[..]);
         loop {

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_get_has_a_path() {
+    fn only_a_valid_http_get_request_yields_a_path() {
         check(b"GET /dkc/1/2 HTTP/1.1\r\nHost: dkc\r\n\r\n", Some("/dkc/1/2"));
         check(b"GET /dkc HTTP/1.0\r\n\r\n", Some("/dkc"));
         check(b"POST /dkc HTTP/1.1\r\n\r\n", None);

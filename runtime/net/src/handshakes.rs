@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn other_sources_leave_slots_to_members_and_never_evict_theirs() {
+    fn handshakes_of_non_members_never_take_reserved_slots_or_evict_members() {
         let all = Handshakes::default();
         let mut member = all.begin(source(0), true);
         let silent: Vec<Handshake> = (1..2000).map(|number| all.begin(source(number), false)).collect();

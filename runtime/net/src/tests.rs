@@ -117,7 +117,7 @@ async fn only_the_right_certificate_opens_a_connection() {
 }
 
 #[tokio::test]
-async fn an_issuer_vouches_for_its_own_server_and_for_slaves_only() {
+async fn an_issuer_can_sign_certificates_only_for_its_own_server_and_for_slaves() {
     let authority = Authority::new();
     let address = echo(authority.tls(NodeRole::Server), 100).await;
     let issuer = |cluster, node| certificate::holder_uri(cluster, certificate::CertificateRole::Issuer, node);

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_are_selected_by_their_released_names_and_by_their_crates() {
+    fn log_filters_accept_old_module_names_and_crate_names() {
         assert_eq!(debug_enabled("info"), [false, false, false]);
         assert_eq!(debug_enabled("info,dkcd::raft=debug"), [true, true, false]);
         assert_eq!(debug_enabled("info,dkcd::slave::resp=debug"), [false, false, true]);

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_named_only_if_it_or_its_directory_exists() {
+    fn a_path_is_hidden_as_a_possible_secret_unless_it_or_its_directory_exists() {
         let directory = tempfile::tempdir().unwrap();
         for path in [directory.path().join("missing/token"), "./missing".into()] {
             assert_eq!(file_name(&path), path.display().to_string());

@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn status_follows_the_rounds_and_keeps_the_last_error() {
+    async fn a_workers_status_shows_its_current_state_and_keeps_the_last_error() {
         let (workers, mut tasks) = (Workers::default(), JoinSet::new());
         let (rounds, mut outcomes) = mpsc::channel::<Result<(), String>>(1);
         workers.spawn(&mut tasks, "copy", async move {

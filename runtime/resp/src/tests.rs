@@ -28,7 +28,7 @@ fn broken(reason: &str) -> RespParseOutcome {
 }
 
 #[test]
-fn commands_come_in_pieces_of_any_size() {
+fn commands_are_parsed_however_the_input_is_split() {
     check(
         "*2\r\n$3\r\nGET\r\n$1\r\nk\r\n*1\r\n$4\r\nPING\r\n",
         &[command(&["GET", "k"]), command(&["PING"])],
@@ -156,7 +156,7 @@ proptest! {
     }
 
     #[test]
-    fn a_command_comes_back_whatever_its_strings_hold(
+    fn a_command_with_any_binary_arguments_round_trips(
         words in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..40), 1..9),
         size in 1..40usize,
     ) {
@@ -171,7 +171,7 @@ proptest! {
     }
 
     #[test]
-    fn no_words_make_understanding_panic(
+    fn command_parsing_never_panics_on_random_arguments(
         at in 0..COMMANDS.len(),
         words in prop::collection::vec("[a-z0-9 .+(\\[-]{0,8}|[-0-9]{1,20}|limit|count|withscores|weights|get|ex", 0..9),
         seed: u64,

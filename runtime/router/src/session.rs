@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crowded_tablet_is_asked_for_a_session_again_when_it_may_have_forgotten_one() {
+    fn a_full_session_table_is_tried_again_once_a_session_may_have_expired() {
         let state = TabletState::new(TabletId(0), NodeId(1));
         assert!(!state.is_crowded(Instant::now()));
         state.note_crowded();

@@ -217,7 +217,7 @@ async fn a_newer_ring_is_followed() {
 }
 
 #[tokio::test]
-async fn many_calls_come_back_in_order_and_each_once() {
+async fn many_calls_are_sent_once_each_and_answered_in_order() {
     let sequences: Arc<Mutex<Vec<(u16, u64)>>> = Arc::default();
     let seen = sequences.clone();
     let cluster = Cluster::start(3, 4, move |node, request, tablet| {
@@ -339,7 +339,7 @@ async fn servers_of_the_previous_release_are_not_used_as_relays() {
 }
 
 #[tokio::test]
-async fn a_relay_that_does_not_reach_the_leader_either_is_not_the_last_try() {
+async fn a_request_is_retried_when_its_relay_cannot_reach_the_leader_either() {
     // Node 2 reports that it cannot reach the leader, and becomes the leader a little later.
     let attempts = Arc::new(Mutex::new(0));
     let cluster = Cluster::start(3, 1, move |node, _, _| match node.0 {

@@ -82,7 +82,7 @@ async fn a_slave_of_a_small_ring_is_connected_to_all() {
 }
 
 #[tokio::test]
-async fn a_slave_gets_differences_and_the_whole_map_if_they_do_not_fit() {
+async fn a_slave_gets_ring_map_differences_and_the_whole_map_if_one_does_not_apply() {
     let cluster = cluster(1).await;
     let router = cluster.router(LONG);
     let is_current = || router.ring().borrow().as_deref() == Some(&*cluster.ring.borrow());

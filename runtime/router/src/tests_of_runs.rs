@@ -56,7 +56,7 @@ async fn a_run_continues_at_its_first_unanswered_write() {
 }
 
 #[tokio::test]
-async fn a_refusal_ends_a_run_and_a_lost_reply_does_not() {
+async fn a_run_of_writes_stops_at_a_refusal_but_continues_after_a_lost_reply() {
     let refuse = || Act::Answer(Answer::Refused("no".into()));
     check(WIRE_VERSION_RUNS, refuse, "done done refused refused", "1 2 3").await;
     check(WIRE_VERSION_RUNS, || Act::Answer(Answer::Unknown), "done done unknown done", "1 2 3 4").await;

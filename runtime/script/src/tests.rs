@@ -308,7 +308,7 @@ fn every_byte_of_a_string_counts_for_its_hash() {
 
 /// `may_publish` relies on this.
 #[test]
-fn the_sandbox_has_no_further_way_to_redis_call() {
+fn the_sandbox_lacks_globals_that_could_reach_redis_call_indirectly() {
     for name in ["server", "getfenv", "setfenv", "load", "loadstring", "debug", "require", "package"] {
         let found = run(&format!("return (pcall(function() return {name} end))"), vec![], LONG);
         assert_eq!(found, Ok(Value::Nil), "{name}");

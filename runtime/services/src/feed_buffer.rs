@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cursor_inside_an_entry_refers_to_its_full_form() {
+    fn a_feed_cursor_inside_an_entry_counts_full_changes_and_not_compact_ones() {
         let [replica, _] = replicas(u64::MAX);
         for (index, keys) in [(1, &["a", "b", "c"][..]), (2, &[])] {
             let mut writer = CapturedWriter::default();
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reopened_replica_takes_the_saved_changes_that_reach_its_own_record() {
+    fn a_reopened_replica_restores_saved_feed_changes_only_if_they_leave_no_gap() {
         let [first, second] = replicas(u64::MAX);
         for index in 1..=3 {
             first.advance(at(index), rows(&[&index.to_string()], 1));

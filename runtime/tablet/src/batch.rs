@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn the_budget_is_one_bit_in_the_item_that_names_the_limit() {
+    fn the_budget_flag_changes_one_bit_of_the_encoded_batch() {
         let encoded = [false, true].map(|has_budget| {
             let terms = EntryTerms { value_max_bytes: 1024, has_budget, starts: None };
             let bytes = two_items().encode_with_terms(terms);

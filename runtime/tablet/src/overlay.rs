@@ -122,7 +122,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_reads_like_one_map_and_a_rollback_leaves_no_trace(
+        fn an_overlay_reads_like_one_map_and_a_rollback_leaves_no_trace(
             commands in proptest::collection::vec((writes(), any::<bool>()), 0..6),
             from in 0..12_u8,
         ) {

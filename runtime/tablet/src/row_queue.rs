@@ -111,7 +111,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_front_equals_a_scan_from_the_start(
+        fn the_front_of_the_row_queue_matches_a_scan_of_the_store(
             batches in proptest::collection::vec(
                 (proptest::collection::vec((2..5_u8, 0..40_u8, any::<bool>()), 0..40), 1..30_usize, 0..45_u8),
                 1..12,

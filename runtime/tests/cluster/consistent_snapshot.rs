@@ -10,7 +10,7 @@ use super::lab::{Lab, wait_for};
 const READING: Duration = Duration::from_secs(22);
 
 #[test]
-fn servers_keep_their_parts_while_a_backup_reads_another_server() {
+fn servers_keep_their_snapshot_parts_while_a_backup_reads_another_server() {
     let lab = Lab::bootstrapped(3, 6, |_| {});
     lab.wait_for_leaders();
     wait_for("leaders on two servers", || {

@@ -96,7 +96,7 @@ fn every_server_records_the_copies_that_a_consumer_of_release_0_2_0_needs() {
 }
 
 #[test]
-fn a_rename_beyond_half_the_buffer_is_a_swap_and_a_gap_only_for_release_0_2_0() {
+fn a_large_rename_is_a_swap_in_the_feed_and_a_gap_for_consumers_of_release_0_2_0() {
     let lab = Lab::bootstrapped(1, 1, |parameters| parameters.feed_buffer_bytes = 1 << 20);
     lab.wait_for_leaders();
     let (server, mut client) = (&lab.servers[0], Client::of(&lab));

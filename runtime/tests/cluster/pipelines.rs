@@ -298,7 +298,7 @@ fn a_pair_with_an_upstream_needs_extra_entries_only_to_migrate_keys() {
 }
 
 #[test]
-fn independent_chains_take_one_entry_in_each_tablet() {
+fn pipelined_commands_on_independent_keys_share_one_log_entry_per_tablet() {
     let bench = Bench::new(without_time_limits(1, 4), Protocol::Redis);
     bench.check(33, 4..=8, |n| {
         (format!("HSET h{n} f v\r\nHLEN h{n}\r\nEXPIRE h{n} 9999\r\n"), ":1\r\n:1\r\n:1\r\n".into())

@@ -73,7 +73,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_companion_is_in_the_slot_of_its_key_and_of_no_other(keys in prop::collection::hash_set("[{}a:]{1,6}", 1..50)) {
+        fn companion_keys_are_unique_and_colocated(keys in prop::collection::hash_set("[{}a:]{1,6}", 1..50)) {
             let namespace = Namespace::default();
             let mut all = HashSet::new();
             for key in &keys {

@@ -198,7 +198,7 @@ fn counters_include_all_acknowledged_increments_and_some_unknown_ones() {
 }
 
 #[test]
-fn lists_hold_each_piece_once_in_the_order_of_time() {
+fn a_list_must_hold_each_append_once_and_in_time_order() {
     let begin = "1 1 0 1 add 5 stored\n1 1 2 3 append 6 stored\n";
     assert_linearizable(&format!("{begin}1 2 4 5 get pieces 5 6"));
     assert_linearizable(&format!(

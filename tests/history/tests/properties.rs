@@ -254,7 +254,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 4000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_register_is_decided_as_the_exact_search_decides(
+    fn the_register_checker_agrees_with_an_exhaustive_search(
         seed: u64, count in 3..14usize, clients in 1..5u64, unknown in 2..8u64, mutations in 0..3usize
     ) {
         let mut operations = history(1, Use::Register, count, clients, unknown, seed);
@@ -267,7 +267,7 @@ proptest! {
     }
 
     #[test]
-    fn a_counter_is_decided_as_the_exact_search_decides(
+    fn the_counter_checker_agrees_with_an_exhaustive_search(
         seed: u64, count in 3..12usize, clients in 1..4u64, unknown in 2..8u64, is_mutated: bool
     ) {
         let mut operations = history(1, Use::Counter, count, clients, unknown, seed);
@@ -278,7 +278,7 @@ proptest! {
     }
 
     #[test]
-    fn a_list_is_decided_as_the_exact_search_decides(
+    fn the_list_checker_agrees_with_an_exhaustive_search(
         seed: u64, count in 3..12usize, clients in 1..4u64, unknown in 2..8u64, is_mutated: bool
     ) {
         let mut operations = history(1, Use::List, count, clients, unknown, seed);
@@ -292,7 +292,7 @@ proptest! {
 /// A regression test for a rare failure of the list property. The lost piece was acknowledged while the only
 /// read was in flight, and a piece that was appended later is in the list.
 #[test]
-fn a_lost_piece_is_found_by_the_pieces_after_it() {
+fn a_lost_append_is_detected_when_a_later_append_is_visible() {
     let seed = 5_045_533_455_522_446_332;
     let mut operations = history(1, Use::List, 5, 3, 4, seed);
     assert!(is_accepted(&operations) && exact(&operations));

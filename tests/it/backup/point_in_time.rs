@@ -344,7 +344,7 @@ fn a_running_follower_survives_destroy_and_recover_and_each_history_stays_restor
 }
 
 #[test]
-fn a_crash_ends_a_window_and_prune_keeps_it_by_default() {
+fn a_crash_ends_a_restore_window_and_prune_keeps_that_window_by_default() {
     let loopback = Loopback::running(1);
     let follower = Follower::start(&loopback, "");
     stored_moment(&loopback);

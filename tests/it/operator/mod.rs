@@ -46,7 +46,7 @@ fn maintenance_and_backups_match_their_forecasts_and_claims() {
 }
 
 #[test]
-fn accidents_and_their_advice_end_in_a_healthy_cluster() {
+fn following_the_advice_after_failures_restores_a_healthy_cluster() {
     let steps =
         [LoseZone, Kill, RestartOne, Start, LoseAllButOne, FewerReplicas, MoreReplicas, Replace, StopAll];
     Sequence::run(2, &steps).assert_applied(&["rescue", "recover", "grow", "apply", "replace", "stop"]);

@@ -11,7 +11,7 @@ use crate::support::terminal::Terminal;
 use crate::support::wait_for;
 
 #[test]
-fn the_secret_works_once_and_the_cookie_only_for_this_page() {
+fn the_login_secret_works_once_and_the_cookie_only_for_the_dashboard() {
     let loopback = Loopback::registered(1);
     let mut shell = loopback.prompt();
     let first = address(shell.line("dashboard --no-open"));
@@ -77,7 +77,7 @@ fn the_secret_works_once_and_the_cookie_only_for_this_page() {
 }
 
 #[test]
-fn a_desktop_gets_the_address_in_a_private_file() {
+fn the_browser_gets_the_dashboard_url_through_a_private_file() {
     let loopback = Loopback::bare(0);
     let (state, inventory) =
         (loopback.stage.state().display().to_string(), loopback.stage.inventory().display().to_string());

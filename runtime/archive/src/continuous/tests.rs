@@ -341,7 +341,7 @@ fn checker(place: &BackupLocation) -> Checker {
 }
 
 #[test]
-fn a_long_step_is_a_hole_only_if_it_has_changes() {
+fn a_long_time_between_markers_is_a_hole_in_the_backup_only_if_data_changed() {
     let directory = tempfile::tempdir().unwrap();
     let place = BackupLocation::Directory(directory.path().into());
     let store = place.join("c0.changes").open().unwrap();

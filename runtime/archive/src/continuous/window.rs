@@ -238,7 +238,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_missing_segment_or_another_chain_ends_a_run() {
+    fn backup_segments_are_joined_only_if_consecutive_and_in_the_same_chain() {
         let runs = |all: &[(u32, u64, u64)]| -> Vec<Vec<(u64, u64)>> {
             let name = |&(chain, from_ms, to_ms)| SegmentName { chain, from_ms, to_ms, is_idle: false };
             let times = |run: Vec<SegmentName>| run.iter().map(|item| (item.from_ms, item.to_ms)).collect();

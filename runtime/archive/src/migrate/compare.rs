@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_order_of_a_list_and_a_distant_expiry_make_a_difference() {
+    fn comparison_ignores_set_order_and_expired_keys_but_not_list_order_or_expiry_times() {
         let same = |in_cluster, in_source| is_same(in_cluster, in_source, 1000, 0);
         let texts = |all: [&'static str; 2]| all.map(Bytes::from).to_vec();
         let (set, list) = (

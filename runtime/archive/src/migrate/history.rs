@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_shard_is_no_loss_and_a_server_without_ids_is_judged_by_its_process() {
+    fn a_removed_shard_is_no_data_loss_but_a_restart_without_a_replication_id_is() {
         let (copied, other) = (server("a", "run", "x", 100), server("b", "second", "z", 7));
         assert!(!copied.is_lost(2, std::slice::from_ref(&other)));
         assert!(copied.is_lost(2, &[other, server("a", "other", "y", 0)]));

@@ -149,7 +149,7 @@ mod tests {
 
     /// The manual states these times.
     #[test]
-    fn retries_cover_a_known_time() {
+    fn retry_pauses_add_up_to_the_documented_times() {
         let policy = RetryPolicy::default();
         let seconds = |kind: FailureKind, jitter: f64| {
             let pause = |attempts| policy.pause(&Failure::new(kind, ""), attempts, Duration::ZERO, jitter);

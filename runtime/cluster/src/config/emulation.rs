@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kind_ignores_case_and_the_name_keeps_it() {
+    fn the_emulation_kind_ignores_case_and_the_master_name_keeps_its_case() {
         let read = |text: &str| text.parse::<Emulation>().map(String::from).ok();
         assert_eq!(read("Cluster").as_deref(), Some("cluster"));
         assert_eq!(read("SENTINEL").as_deref(), Some("sentinel:mymaster"));

@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_has_the_digest_that_sha256sum_prints_and_debug_does_not() {
+    fn a_password_hash_is_stored_as_sha256_hex_and_hidden_from_debug_output() {
         let hash = PasswordHash::of(b"abc");
         let text = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
         assert_eq!(serde_yaml::to_string(&hash).expect("text").trim(), text);

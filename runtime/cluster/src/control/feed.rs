@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_history_follows_a_message_without_changing_it() {
+    fn a_history_id_is_appended_to_a_feed_message_without_breaking_older_readers() {
         let (request, id) = (FeedRequest::Mark(None), FeedHistoryId(300));
         for (sent, history) in [(request.to_control(), None), (request.to_control_with_history(id), Some(id))]
         {

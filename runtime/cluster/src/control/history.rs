@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_step_has_the_sum_of_counts_and_the_worst_latency() {
+    fn merged_samples_have_the_sum_of_counts_and_the_worst_latency() {
         let minute = |at_s, p99_us| Sample {
             at_s,
             covered_ms: 60_000,

@@ -51,7 +51,7 @@ fn a_server_that_was_not_rolled_back_is_never_refused() {
 }
 
 #[test]
-fn a_copy_of_an_earlier_run_is_refused_by_its_run_or_by_its_log() {
+fn an_old_copy_of_a_data_directory_is_detected_by_an_unknown_run_or_a_shorter_log() {
     let (mut one, mut other) = started();
     let copy = one.clone();
     one.end = 130;

@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn the_record_is_bounded_and_survives_encoding() {
+    fn the_set_of_nodes_in_maintenance_is_bounded_and_round_trips() {
         let mut state = MetaState::default();
         assert_eq!(set(&mut state, 0..MAINTAINED_MAX, true), MetaReply::Done);
         assert_eq!(set(&mut state, 0..2, true), MetaReply::Done, "a repetition adds nothing");

@@ -603,7 +603,7 @@ mod random {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
         #[test]
-        fn any_commands_leave_a_sound_state_that_can_be_brought_to_rest(
+        fn any_commands_leave_a_valid_state_whose_merges_can_finish(
             members in 1..5_u64, commands in prop::collection::vec((any_command(), any::<bool>()), 1..60),
         ) {
             let mut state = bootstrapped(members);
@@ -677,7 +677,7 @@ proptest::proptest! {
 }
 
 #[test]
-fn a_ring_takes_no_more_members_than_its_log_can_name() {
+fn a_ring_refuses_more_than_1024_members() {
     let full = crate::ring::SERVERS_MAX as u64;
     let mut state = bootstrapped(full - 1);
     assert_eq!(change(&mut state, register(full)), "node 1024");

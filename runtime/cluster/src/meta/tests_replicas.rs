@@ -56,7 +56,7 @@ fn the_replica_count_is_fixed_during_another_change() {
 }
 
 #[test]
-fn the_format_rises_with_the_first_command() {
+fn the_first_set_replicas_command_raises_the_state_format_even_if_refused() {
     let mut state = bootstrapped(5);
     assert_eq!(state.format_version(), 1);
     let change = MemberChange::SetReplicas { replicas: 5 };
@@ -66,7 +66,7 @@ fn the_format_rises_with_the_first_command() {
 }
 
 #[test]
-fn a_view_is_enough_to_predict_the_merge() {
+fn a_merge_predicted_from_the_meta_view_matches_the_real_merge() {
     let mut state = bootstrapped(5);
     assert_eq!(set(&mut state, 5), "done");
     let mut predicted = MetaState::from(&MetaView::of(&state).unwrap());

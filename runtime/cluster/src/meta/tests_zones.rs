@@ -29,7 +29,7 @@ fn is_in_three_zones(state: &MetaState) -> bool {
 }
 
 #[test]
-fn replicas_follow_first_changed_and_removed_zones() {
+fn replicas_move_when_zones_are_set_changed_and_removed() {
     let mut state = bootstrapped(4);
     let mut replicas_after = |letters| {
         assert_eq!(set(&mut state, letters), "done");

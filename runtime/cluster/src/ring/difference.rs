@@ -161,7 +161,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_leads_from_any_map_to_any_other(
+        fn applying_the_difference_of_two_ring_maps_gives_the_later_map(
             servers in [(); 2].map(|()| proptest::sample::subsequence(Vec::from_iter(1..12), 0..11).prop_shuffle()),
             tablets in [(); 2].map(|()| 6..9_u16),
             moved in proptest::collection::vec(0..6_usize, 0..4),

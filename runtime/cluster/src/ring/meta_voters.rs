@@ -112,7 +112,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_chosen_voters_are_chosen_again(
+        fn the_choice_of_voters_is_stable_even_if_servers_are_down(
             hosts in prop::collection::vec("[a-d][1-3]", 1..12),
             replicas in 1..=7_u32,
             present in prop::collection::vec(1..12_u64, 0..7),

@@ -65,7 +65,7 @@ fn the_latest_log_is_chosen_by_term_and_then_by_length() {
 }
 
 #[test]
-fn a_damaged_replica_is_the_last_resort_and_vouches_for_no_other() {
+fn a_damaged_replica_is_chosen_last_and_does_not_prove_a_tablet_complete() {
     let voters: &[u64] = &[1, 2, 3];
     let damaged = |id| server(id, voters, vec![tablet(0, ALL, SalvagedReplica::damaged())]);
     let intact = |id| server(id, voters, vec![tablet(0, ALL, replica(1, 2, &[voters]))]);
@@ -106,7 +106,7 @@ fn a_tablet_is_complete_only_if_every_majority_includes_a_survivor() {
 }
 
 #[test]
-fn an_older_copy_is_read_but_proves_nothing() {
+fn a_rolled_back_server_is_salvaged_but_does_not_count_towards_a_quorum() {
     let of = |id, index| server(id, &[1, 2, 3], vec![tablet(0, ALL, replica(2, index, &[&[1, 2, 3]]))]);
     let put_back = SalvagedServer { is_put_back: true, ..of(2, 9) };
     let salvage = choose(&[of(1, 5), put_back]);

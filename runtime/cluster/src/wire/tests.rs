@@ -73,7 +73,7 @@ fn the_number_of_each_kind_never_changes() {
 }
 
 #[test]
-fn the_byte_of_each_progress_never_changes() {
+fn the_encoding_of_progress_states_never_changes() {
     for (progress, byte) in [(Progress::NotLeading, 0), (Progress::Replicating, 1), (Progress::Executing, 2)]
     {
         assert_eq!(progress.encode(), [byte]);
@@ -316,7 +316,7 @@ fn values_stay_slices_of_the_frame_they_came_in() {
 
 proptest! {
     #[test]
-    fn frames_come_out_as_they_went_in_however_they_are_cut(
+    fn frames_round_trip_however_the_input_is_split(
         bodies in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..200), 1..10),
         cut in 1..50_usize,
     ) {
@@ -349,7 +349,7 @@ proptest! {
     }
 
     #[test]
-    fn a_damaged_request_is_refused_or_another_request(at in 0..60_usize, byte in any::<u8>(), cut in 0..60_usize) {
+    fn a_damaged_request_never_panics(at in 0..60_usize, byte in any::<u8>(), cut in 0..60_usize) {
         let whole = encoded(|out| request(Command::Read(Read::Get { key: key("some-key") })).encode(out));
         let mut damaged = whole.to_vec();
         damaged[at % whole.len()] = byte;

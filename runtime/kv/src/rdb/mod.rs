@@ -183,7 +183,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_value_comes_back_and_no_changed_byte_goes_unnoticed(content in content(), at in any::<prop::sample::Index>()) {
+        fn dumps_round_trip_and_damage_is_detected(content in content(), at in any::<prop::sample::Index>()) {
             prop_assume!(!matches!(&content, Content::SortedSet(all) if all.is_empty()));
             let payload = encode(&content);
             prop_assert_eq!(decode(&payload), Ok(content.clone()));

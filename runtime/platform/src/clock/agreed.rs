@@ -184,7 +184,7 @@ mod tests {
     const YEARS: i64 = 10 * 365 * 24 * 60 * 60 * 1000;
 
     #[test]
-    fn one_clock_that_is_off_is_outvoted_and_a_lone_one_decides() {
+    fn the_median_ignores_one_wrong_clock_unless_it_is_the_only_clock() {
         let check = |clocks: &[i64], logged: i64, want: i64| {
             assert_eq!(median(clocks.to_vec(), logged), want, "{clocks:?} {logged}");
         };

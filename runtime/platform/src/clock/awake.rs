@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn only_the_time_after_an_overdue_tick_is_left_out() {
+    async fn the_awake_clock_excludes_the_time_by_which_a_tick_is_late() {
         let (clock, ms) = (AwakeClock::default(), Duration::from_millis);
         let started = clock.now();
         for (sleep_ms, awake_ms) in [(500, 500), (100, 600), (150, 750), (900, 900), (100, 1_000)] {

@@ -90,7 +90,7 @@ mod tests {
     use crate::types::log_id;
 
     #[test]
-    fn a_promise_round_trips_and_a_truncated_one_is_refused() {
+    fn a_vote_floor_round_trips_and_a_truncated_one_is_refused() {
         for vote_floor in [
             VoteFloor { vote: None, last: None },
             VoteFloor { vote: Some(Vote::new(3, 2)), last: Some(log_id(3, 99)) },

@@ -65,7 +65,7 @@ async fn a_replica_stands_for_election_only_if_it_may_elect() {
 }
 
 #[tokio::test]
-async fn the_progress_does_not_name_a_removed_leader() {
+async fn a_removed_leader_is_not_reported_as_the_leader() {
     let mut replica = Follower::open().await;
     let group = &mut replica.group;
     // A removed leader keeps its committed vote, so openraft reports it as a learner and as the leader.

@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_split_in_the_log_gives_the_new_tablet_what_the_parent_had() {
+    fn salvage_replays_a_logged_split_and_gives_the_child_tablet_its_keys() {
         let directory = tempfile::tempdir().unwrap();
         let (log, store) = open(directory.path());
         let (low, high) = on_either_side();

@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_counts_as_one_write_unless_the_entry_is_large() {
+    fn a_run_of_writes_counts_as_one_request_unless_the_entry_is_large() {
         assert_eq!(count_requests([1, 50].into_iter()), 2);
         assert_eq!(count_requests([1, ENOUGH - 1].into_iter()), ENOUGH);
     }

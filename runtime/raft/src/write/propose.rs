@@ -536,7 +536,7 @@ mod tests {
         /// Every admitted write makes an entry that fits into an append request, even together with other
         /// entries. The test tries sizes on both sides of every limit.
         #[test]
-        fn what_is_let_in_can_be_sent(
+        fn every_admitted_write_fits_into_an_append_request(
             kind in 0..4_usize,
             key_bytes in near(KEY_MAX_BYTES),
             (limit, value_bytes) in prop_oneof![Just(1024_usize), Just(1024 * 1024), Just(VALUE_MAX_BYTES_LIMIT)]
@@ -557,7 +557,7 @@ mod tests {
     }
 
     #[test]
-    fn values_of_every_kind_of_write_count_for_an_entry() {
+    fn values_of_every_kind_of_write_count_towards_the_entry_size_limit() {
         let value = Bytes::from(vec![b'1'; BATCH_BYTES_MAX / 2]);
         let waiting: Vec<AdmittedWrite> = (0..3)
             .map(|sequence| {
@@ -571,7 +571,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_is_not_divided_among_entries() {
+    fn a_run_of_writes_stays_in_one_log_entry() {
         let third = BATCH_BYTES_MAX / 3;
         let run = AdmittedWrite { followers: vec![write(2, third, false)], ..write(1, third, false) };
         let mut waiting = vec![write(0, third, false), run, write(3, 10, false)];

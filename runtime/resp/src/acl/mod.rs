@@ -208,7 +208,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_text_of_a_user_is_that_user(steps in prop::collection::vec([RULE; 2], 0..12)) {
+        fn an_acl_user_round_trips_through_its_text(steps in prop::collection::vec([RULE; 2], 0..12)) {
             let user = steps.iter().fold(User::default(), |user, rules| {
                 user.clone().with(rules.iter().map(String::as_str)).unwrap_or(user)
             });

@@ -47,7 +47,7 @@ fn actual(act: &Act) -> (bool, bool) {
 }
 
 #[test]
-fn every_row_is_found_by_its_name_and_has_an_example() {
+fn every_command_is_found_by_its_name_and_has_an_example() {
     assert!(COMMANDS.is_sorted_by(|one, other| one.name < other.name));
     assert_eq!(rows().map(|row| row.name).collect::<BTreeSet<_>>().len(), rows().count());
     for row in rows() {
@@ -61,7 +61,7 @@ fn every_row_is_found_by_its_name_and_has_an_example() {
 }
 
 #[test]
-fn every_row_declares_the_access_and_the_feature_of_its_acts() {
+fn the_command_table_declares_the_access_and_feature_that_each_command_needs() {
     for row in rows() {
         let acts: Vec<Act> = examples_of(row).iter().filter_map(|(_, request)| act_of(request)).collect();
         let Some(most) = acts.iter().map(actual).max() else {
@@ -86,7 +86,7 @@ fn every_row_declares_the_access_and_the_feature_of_its_acts() {
 }
 
 #[test]
-fn every_row_declares_the_keys_that_its_parser_finds() {
+fn the_command_table_declares_the_keys_that_each_parser_finds() {
     for row in rows() {
         for (args, request) in examples_of(row) {
             let named: Vec<&Bytes> =
@@ -145,7 +145,7 @@ const EXTREMES: &[&str] = &[
 
 /// Each argument in turn is extreme, missing, or the last one.
 #[test]
-fn no_argument_makes_a_parser_panic_or_exceed_its_row() {
+fn no_argument_makes_a_parser_panic_or_exceed_the_commands_declared_access() {
     for example in EXAMPLES {
         let args = words_of(example);
         for at in 1..=args.len() {

@@ -186,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_number_of_slow_rounds_allows_a_pause() {
+    fn the_primary_is_never_paused_while_catch_up_rounds_are_slow() {
         let first_fit = |ms| (1..=ROUNDS_MAX).find(|round| is_caught_up(*round, Duration::from_millis(ms)));
         assert_eq!([100, 900, 2_000].map(first_fit), [Some(1), Some(RELAXED_FROM_ROUND), None]);
     }

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn an_order_without_terms_gets_one_deadline_for_all_restarts_of_the_driver() {
+    fn a_promotion_without_a_stored_deadline_keeps_one_deadline_across_driver_restarts() {
         let (server, state) = (Promotions::default(), state_with(pack(&(7_u64, Order::Promote))));
         let ending = |now_ms| {
             let open = server.open(&standby(), &state, now_ms).unwrap();
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn an_order_starts_and_stays_open_only_with_its_own_heartbeats() {
+    fn a_promotion_starts_and_continues_only_with_its_own_heartbeats() {
         let (server, state) = (Promotions::default(), state_with(Terms::starting_at(0, true).order(7)));
         let open = server.open(&standby(), &state, 0).unwrap();
         let later = open.found_at + 2 * SILENCE_MAX;

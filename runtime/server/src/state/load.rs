@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_window_reports_only_the_tablets_that_were_led_throughout() {
+    fn a_load_window_reports_only_tablets_that_this_server_led_throughout() {
         let begin = Instant::now();
         let window = Duration::from_secs(10);
         let mut windows = LoadWindows::new(begin);

@@ -240,7 +240,7 @@ fn a_follower_that_restarts_keeps_its_promise_to_the_leader() {
 }
 
 #[test]
-fn a_leader_that_leaves_one_voter_behind_serves_no_stale_read() {
+fn a_leader_that_leaves_a_group_of_two_serves_no_stale_read() {
     let [with_fix, without] = [None, Some(Mutant::LeaseWithoutVote)].map(|m| seeds_with(m, last_voter));
     assert!(with_fix.is_empty() && !without.is_empty(), "seeds {with_fix:?}; by lease {without:?}");
 }

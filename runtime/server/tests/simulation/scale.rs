@@ -336,7 +336,7 @@ async fn play(servers: u32, tablets: u16, slaves: u32) {
 }
 
 #[test]
-fn a_server_of_a_large_ring_pays_for_its_own_tablets_only() {
+fn a_servers_overhead_in_a_large_ring_depends_only_on_its_own_tablets() {
     crate::show_log();
     let servers = number("SERVERS").unwrap_or(SERVERS);
     let tablets = number("TABLETS").unwrap_or(servers * TABLETS_PER_SERVER);

@@ -18,7 +18,7 @@ use crate::leases::{bootstrapped, leader, tablet_of, write_surely};
 const COLD_READS: usize = 20;
 
 #[test]
-fn a_hit_overtakes_cold_reads_and_they_overtake_each_other() {
+fn slow_disk_reads_delay_neither_cached_reads_nor_each_other() {
     simulation::run(1, || async {
         let cluster = bootstrapped().await;
         write_surely(&cluster.all(), "hot").await;

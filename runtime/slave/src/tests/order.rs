@@ -25,7 +25,7 @@ async fn start_with_slow_key() -> (TestSlave, Arc<Mutex<Vec<Bytes>>>) {
 }
 
 #[tokio::test]
-async fn an_unlock_does_not_overtake_the_writes_before_it() {
+async fn a_pipelined_delete_of_a_lock_key_is_applied_after_the_writes_before_it() {
     let (slave, applied) = start_with_slow_key().await;
     let first_applied = || std::mem::take(&mut *applied.lock()).remove(0);
     let mut text = slave.connect().await;

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn one_generation_may_grow_while_another_is_ingested_and_no_more() {
+    fn memory_is_limited_to_one_growing_and_one_frozen_generation() {
         let budget = budget_with_waiter();
         grown(&budget, 199, 199);
         assert!(budget.has_room(), "nothing is frozen: that is about to happen");

@@ -207,7 +207,7 @@ impl World {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
     #[test]
-    fn the_store_is_a_map_after_each_of_its_commits(steps in steps()) {
+    fn the_store_matches_a_model_map_after_each_commit(steps in steps()) {
         let mut world = World::new();
         for step in steps {
             world.take(step);

@@ -121,7 +121,7 @@ fn a_script_that_sees_an_expiry_needs_an_entry() {
 }
 
 #[test]
-fn effects_hold_only_the_keys_that_were_deleted() {
+fn a_scripts_logged_deletes_omit_keys_that_did_not_exist() {
     let mut replica = Replica::new();
     replica.write(plain(2, "mset a 1 b 2 c 3"));
     let lines = "del x a y; lpop absent; del b b z; set b 4; del x c a n";

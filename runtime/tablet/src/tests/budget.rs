@@ -108,7 +108,7 @@ impl Leader for NoScripts {
 }
 
 #[test]
-fn a_full_entry_leaves_its_remaining_commands_to_be_retried() {
+fn commands_beyond_the_budget_of_a_log_entry_are_left_for_a_retry() {
     let mut replica = Replica::with_list(50);
     let outcomes = replica.apply(vec![command("lpop l"); 50]);
     assert_eq!(outcomes.iter().position(|outcome| *outcome == Outcome::NotHere), Some(34));

@@ -108,7 +108,7 @@ fn a_write() -> impl Strategy<Value = Write> {
 
 proptest! {
     #[test]
-    fn two_halves_hold_what_one_would(
+    fn the_halves_of_a_split_hold_the_same_data_as_an_unsplit_tablet(
         before in prop::collection::vec(a_write(), 0..40),
         after in prop::collection::vec(a_write(), 0..40),
         first_slot in 1u16..16383,

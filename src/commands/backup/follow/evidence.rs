@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_segment_that_continues_a_run_extends_it() {
+    fn a_run_of_backup_segments_is_extended_only_by_the_next_segment_of_its_chain() {
         let name = |chain, from_ms, to_ms, is_idle| SegmentName { chain, from_ms, to_ms, is_idle };
         let mut runs = [Run {
             segments: vec![name(1, 1, 3, true)],

@@ -131,7 +131,7 @@ fn across_the_split() -> [Key; 2] {
 }
 
 #[tokio::test]
-async fn a_run_on_both_halves_does_not_follow_an_unapplied_split_into_the_log() {
+async fn a_run_of_writes_across_a_pending_split_is_answered_with_busy() {
     let leader = Leader::open().await;
     let resume = leader.stall_log().await;
     let run = async {

@@ -126,7 +126,7 @@ const DELAYS_MS: [u64; 2] = [300, 3_600_000];
 
 /// While the upstream does not answer in time, its keys are neither treated as missing nor settled.
 #[tokio::test]
-async fn a_slow_redis_loses_nothing() {
+async fn a_slow_redis_upstream_causes_no_data_loss() {
     const SETS: [&str; 6] = ["SET s old", "SET n 5", "RPUSH l a", "HSET h f v", "SADD set m", "ZADD z 1 m"];
     const REFUSED: [&str; 19] = [
         "EXPIRE s 100",
@@ -222,7 +222,7 @@ async fn a_slow_redis_loses_nothing() {
 }
 
 #[tokio::test]
-async fn a_slow_memcached_loses_nothing() {
+async fn a_slow_memcached_upstream_causes_no_data_loss() {
     const REFUSED: [&str; 14] = [
         "incr n 1",
         "decr n 1",

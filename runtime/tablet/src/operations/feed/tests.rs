@@ -351,7 +351,7 @@ fn a_small_change_of_a_string_of_one_row_is_small_in_the_feed() {
 }
 
 #[test]
-fn only_a_key_that_cannot_be_recorded_is_a_gap_and_is_named() {
+fn a_key_too_large_for_the_feed_becomes_a_named_gap_and_other_changes_are_kept() {
     let mut primary = Replica::new();
     primary.apply(1, vec![write(&format!("rpush {{t}}a{}", " element".repeat(20_000)))]);
     let mut record = |lines: &str| primary.record(1, lines.split('|').map(write).collect(), 50_000).1;

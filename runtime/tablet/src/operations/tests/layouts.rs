@@ -163,7 +163,7 @@ fn quotas_count_indexes_times_consumers_and_pending_entries() {
 }
 
 #[test]
-fn random_ranks_are_those_of_a_whole_shuffle() {
+fn random_ranks_equal_the_start_of_a_full_shuffle() {
     for (length, count) in [(1, 1), (5, 9), (50, 50), (1000, 30)] {
         let (mut state, mut all) = (77_u64, (0..length).collect::<Vec<u64>>());
         for at in 0..count.min(length) {

@@ -268,14 +268,14 @@ fn compare_with_models(seed: u64, steps: u64) -> usize {
 }
 
 #[test]
-fn paged_strings_give_the_answers_of_a_vector_and_of_whole_rows() {
+fn paged_strings_behave_like_a_byte_vector_and_like_unpaged_strings() {
     for seed in 0..3 {
         assert!(compare_with_models(seed, 1500) > 750, "seed {seed} has too few paged strings");
     }
 }
 
 #[test]
-fn only_an_edit_of_a_large_string_asks_for_pages_and_only_the_log_starts_them() {
+fn editing_a_large_string_requests_paging_and_only_a_log_entry_enables_it() {
     let mut replica = Replica::new();
     let mut check = |starts, write: Write, want: (bool, usize, Feature)| {
         let bytes =
