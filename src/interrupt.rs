@@ -67,7 +67,7 @@ impl Interrupt {
 
     /// Runs `work` until Ctrl-C. That is the normal end of a command that keeps watching, so the error is
     /// silent.
-    pub(crate) async fn until_pressed<T>(&self, work: impl Future<Output = T>) -> Result<T, CommandError> {
+    pub(crate) async fn until_ctrl_c<T>(&self, work: impl Future<Output = T>) -> Result<T, CommandError> {
         tokio::select! {
             biased;
             () = self.pressed(1) => Err(CommandError::silent(Exit::Interrupted)),

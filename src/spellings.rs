@@ -63,27 +63,27 @@ pub const OBJECTS: &[(&str, &str)] = &[
 
 /// The verbs that only look at something.
 pub const READ_ONLY_VERBS: &str = "show list ls get describe inspect view info status display cat tail ps";
-const ADDING: &str = "add create new";
-const REMOVING: &str = "remove rm del delete drop";
+const ADD_VERBS: &str = "add create new";
+const REMOVE_VERBS: &str = "remove rm del delete drop";
 
 /// Verbs whose command depends on the noun: verbs, noun, command.
 pub const VERBS_WITH_NOUN: &[(&str, &str, &str)] = &[
-    (ADDING, "server", "grow"),
+    (ADD_VERBS, "server", "grow"),
     ("register launch scale-out", "server", "grow"),
-    (ADDING, "cluster", "launch cluster"),
+    (ADD_VERBS, "cluster", "launch cluster"),
     ("init bootstrap", "cluster", "launch cluster"),
-    (ADDING, "host", "register host"),
-    (ADDING, "slave", "register slave"),
-    (ADDING, "pair", "register pair"),
-    (ADDING, "config", "register config"),
-    (REMOVING, "server", "shrink"),
+    (ADD_VERBS, "host", "register host"),
+    (ADD_VERBS, "slave", "register slave"),
+    (ADD_VERBS, "pair", "register pair"),
+    (ADD_VERBS, "config", "register config"),
+    (REMOVE_VERBS, "server", "shrink"),
     ("unregister destroy", "server", "shrink"),
     ("remove rm", "cluster", "unregister cluster"),
     ("del delete drop", "cluster", "destroy cluster"),
-    (REMOVING, "host", "unregister host"),
-    (REMOVING, "slave", "destroy slave"),
-    (REMOVING, "pair", "unregister pair"),
-    (REMOVING, "config", "unregister config"),
+    (REMOVE_VERBS, "host", "unregister host"),
+    (REMOVE_VERBS, "slave", "destroy slave"),
+    (REMOVE_VERBS, "pair", "unregister pair"),
+    (REMOVE_VERBS, "config", "unregister config"),
     ("set", "config", "modify config"),
     ("unset reset", "config", "modify config --reset"),
     ("reload", "config", "apply config"),
@@ -152,7 +152,7 @@ pub const SUBCOMMANDS: &[(&str, &str)] = &[
     ("info status", "show status list"),
     ("add create new make take now generate", "create issue set"),
     ("put edit modify update", "set"),
-    (REMOVING, "delete rm remove revoke discard"),
+    (REMOVE_VERBS, "delete rm remove revoke discard"),
     ("check test validate", "verify"),
     ("renew", "rotate"),
     ("cleanup clean gc", "prune"),

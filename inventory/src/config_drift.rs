@@ -45,14 +45,14 @@ impl ConfigAction {
             (Some(change), true) => match (change.restart_needed.is_empty(), change.dynamic.is_empty()) {
                 (false, _) => ConfigAction::Restart(Some(change)),
                 (true, false) => ConfigAction::Reload(change),
-                (true, true) => ConfigAction::written(is_written),
+                (true, true) => ConfigAction::write_unless(is_written),
             },
             (None, true) if !is_written => ConfigAction::Restart(None),
-            _ => ConfigAction::written(is_written),
+            _ => ConfigAction::write_unless(is_written),
         }
     }
 
-    fn written(is_written: bool) -> ConfigAction {
+    fn write_unless(is_written: bool) -> ConfigAction {
         if is_written { ConfigAction::Nothing } else { ConfigAction::Write }
     }
 }

@@ -240,11 +240,11 @@ pub fn quoted(text: &str) -> String {
 fn is_plain(text: &str) -> bool {
     let begins_well = text.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '/' || c == '_');
     let is_well_formed = text.chars().all(|c| c.is_ascii_alphanumeric() || "_./:@+-".contains(c));
-    begins_well && is_well_formed && !text.ends_with(':') && !is_retyped(text)
+    begins_well && is_well_formed && !text.ends_with(':') && !reads_as_non_string(text)
 }
 
 /// Returns whether some YAML parser would read `text` as a boolean, null, number, base-60 number or date.
-fn is_retyped(text: &str) -> bool {
+fn reads_as_non_string(text: &str) -> bool {
     const KEYWORDS: [&str; 13] =
         ["y", "n", "yes", "no", "on", "off", "true", "false", "null", "nan", "inf", "infinity", "none"];
     let lower = text.to_ascii_lowercase();

@@ -355,7 +355,7 @@ fn slave_fault(inventory: &Inventory, id: SlaveId) -> Option<Fault> {
         .pairs
         .iter()
         .map(|pair| edit::check_listen(pair).and_then(|()| edit::check_free(inventory, id, &pair.listen)));
-    let error = listeners.chain([edit::check_own(slave, id)]).find_map(Result::err)?;
+    let error = listeners.chain([edit::validate_pairs(slave, id)]).find_map(Result::err)?;
     Some(fault(search_terms(), format!("slave {id}: {}", error_message(&error))))
 }
 

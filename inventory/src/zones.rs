@@ -14,7 +14,7 @@ use crate::observed::NodeView;
 /// The start of the text that the ring's lock stores for a change of zones.
 const SET_ZONES: &str = "set the zones of ";
 /// The number of servers that a message names. It only counts the others.
-const NAMED_MAX: usize = 4;
+const SERVERS_NAMED_MAX: usize = 4;
 
 /// Returns the lock's text for a change of zones.
 pub(crate) fn zone_change_lock_text(cluster: &ClusterName) -> String {
@@ -63,8 +63,8 @@ pub(crate) fn summary(differences: &[ZoneDifference<'_>]) -> String {
         let (from, to) = (describe_zone(node.zone.as_deref()), describe_zone(wanted.as_deref()));
         format!("No.{} from {from} to {to}", node.number)
     };
-    let named = Vec::from_iter(differences.iter().take(NAMED_MAX).map(describe)).join(", ");
-    match differences.len().saturating_sub(NAMED_MAX) {
+    let named = Vec::from_iter(differences.iter().take(SERVERS_NAMED_MAX).map(describe)).join(", ");
+    match differences.len().saturating_sub(SERVERS_NAMED_MAX) {
         0 => named,
         more => format!("{named} and {more} more"),
     }

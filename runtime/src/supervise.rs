@@ -36,7 +36,7 @@ const LOG_FILES_MAX: u32 = 4;
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// A daemon that ran for this long has started successfully, which resets the pause to `PAUSE_MIN`.
-const RAN_WELL: Duration = Duration::from_secs(3);
+const HEALTHY_UPTIME: Duration = Duration::from_secs(3);
 /// The timeout for a clean stop. The daemon is then killed, which loses no acknowledged write.
 const STOP_MAX: Duration = Duration::from_secs(20);
 /// Timeout of `stop`, which waits for the supervisor, which waits for the daemon.
@@ -44,7 +44,7 @@ const STOP_WAIT_MAX: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// The poll interval for the daemon's exit while nothing wakes the supervisor. Polling is needed because
 /// another process may have inherited the daemon's output and keep it open.
-const POLL_RARELY: Duration = Duration::from_secs(1);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, thiserror::Error)]
 pub enum SuperviseError {
@@ -181,7 +181,7 @@ impl Supervisor<'_> {
     /// Waits for the daemon to exit. Forwards a stop request, and kills a daemon that ignores it.
     fn wait_for(&self, child: &mut Child) -> io::Result<ExitStatus> {
         let mut signalled_at: Option<Instant> = None;
-        let mut poll_interval = POLL_RARELY;
+        let mut poll_interval = IDLE_POLL_INTERVAL;
         loop {
             if let Some(status) = child.try_wait()? {
                 return Ok(status);
@@ -221,7 +221,7 @@ fn is_restart_useless(status: ExitStatus) -> bool {
 struct RestartBackoff(Duration);
 impl RestartBackoff {
     fn after(&mut self, ran: Duration) -> Duration {
-        let pause = if ran >= RAN_WELL { PAUSE_MIN } else { self.0 };
+        let pause = if ran >= HEALTHY_UPTIME { PAUSE_MIN } else { self.0 };
         self.0 = backoff(pause, 1, PAUSE_MAX);
         pause
     }
@@ -343,7 +343,7 @@ mod tests {
         let mut pauses = RestartBackoff(PAUSE_MIN);
         let failed: Vec<u128> = (0..11).map(|_| pauses.after(Duration::ZERO).as_millis()).collect();
         assert_eq!(failed, [100, 200, 400, 800, 1600, 3200, 6400, 12_800, 25_600, 30_000, 30_000]);
-        assert_eq!(pauses.after(RAN_WELL), PAUSE_MIN);
+        assert_eq!(pauses.after(HEALTHY_UPTIME), PAUSE_MIN);
         assert_eq!(pauses.after(Duration::ZERO), PAUSE_MIN * 2);
     }
 

@@ -17,7 +17,7 @@ use super::is_quote_open;
 const PAUSE: Duration = Duration::from_millis(50);
 const PIECE_BYTES: usize = 64 * 1024;
 /// The byte-order marks of UTF-16, whose lines can be found only after the whole text is converted.
-const WIDE_MARKS: [&[u8]; 2] = [b"\xff\xfe", b"\xfe\xff"];
+const UTF16_BOMS: [&[u8]; 2] = [b"\xff\xfe", b"\xfe\xff"];
 
 pub struct Pipe {
     pieces: mpsc::Receiver<std::io::Result<Vec<u8>>>,
@@ -86,7 +86,7 @@ fn complete_bytes(bytes: &[u8]) -> usize {
     let end = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
     let text = String::from_utf8_lossy(&bytes[..end]);
     let is_continued = text.trim_end_matches(['\r', '\n']).ends_with('\\') || is_quote_open(&text);
-    if is_continued || WIDE_MARKS.iter().any(|mark| bytes.starts_with(mark)) { 0 } else { end }
+    if is_continued || UTF16_BOMS.iter().any(|mark| bytes.starts_with(mark)) { 0 } else { end }
 }
 
 #[cfg(test)]

@@ -110,7 +110,7 @@ fn export(session: &Session, args: &ExportArgs) -> Result<(), CommandError> {
     let readers = if recipients.is_empty() {
         let secret = passphrase::new(session, args.passphrase_file.as_deref())?;
         passphrase::check_length(&secret)?;
-        Readers::Passphrase(for_age(&secret))
+        Readers::Passphrase(to_age_secret(&secret))
     } else {
         Readers::Recipients(recipients)
     };
@@ -162,7 +162,7 @@ fn read_copy(session: &Session, args: &ImportArgs) -> Result<AuthorityCopy, Comm
     let opener = match (AuthorityCopy::wants_passphrase(&sealed).map_err(refused)?, &args.identity) {
         (true, None) => {
             let secrets = passphrase::known(session, args.passphrase_file.as_deref())?;
-            return with_any(&secrets, &sealed).map_err(refused);
+            return decrypt_with_any(&secrets, &sealed).map_err(refused);
         }
         (true, Some(_)) => return Err(locked_error(file, "it is encrypted with a passphrase, not to a key")),
         (false, Some(identity)) => Opener::Identities(Identities::read(identity)?),
@@ -176,10 +176,10 @@ fn read_copy(session: &Session, args: &ImportArgs) -> Result<AuthorityCopy, Comm
 
 /// Decrypts `sealed` with the first passphrase that fits. Any error other than a wrong passphrase ends the
 /// search.
-fn with_any(secrets: &[Secret], sealed: &[u8]) -> Result<AuthorityCopy, CopyError> {
+fn decrypt_with_any(secrets: &[Secret], sealed: &[u8]) -> Result<AuthorityCopy, CopyError> {
     let mut opened = Err(CopyError::WrongPassphrase);
     for secret in secrets {
-        opened = AuthorityCopy::open(sealed, &Opener::Passphrase(for_age(secret)));
+        opened = AuthorityCopy::open(sealed, &Opener::Passphrase(to_age_secret(secret)));
         if !matches!(opened, Err(CopyError::WrongPassphrase)) {
             break;
         }
@@ -187,7 +187,7 @@ fn with_any(secrets: &[Secret], sealed: &[u8]) -> Result<AuthorityCopy, CopyErro
     opened
 }
 
-fn for_age(secret: &Secret) -> age::secrecy::SecretString {
+fn to_age_secret(secret: &Secret) -> age::secrecy::SecretString {
     Zeroizing::new(secret.reveal().to_owned()).as_str().into()
 }
 

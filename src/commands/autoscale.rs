@@ -112,7 +112,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     operation::cluster_servers("autoscale", &inventory, &name)?;
     SelectorMatches::parse(session.resolver(&inventory), &args.spares, None)?;
     check_consent(session)?;
-    let unfinished = if session.settings.dry_run { None } else { own_unfinished(session, &name, &inventory) };
+    let unfinished = if session.settings.dry_run { None } else { resumable_id(session, &name, &inventory) };
     let mut loops = AutoscaleLoop {
         args,
         rules,
@@ -127,7 +127,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 
 /// Returns the id of an operation that an earlier `autoscale` left unfinished, unless the cluster's members
 /// have been changed since.
-fn own_unfinished(session: &Session, name: &ClusterName, inventory: &Inventory) -> Option<String> {
+fn resumable_id(session: &Session, name: &ClusterName, inventory: &Inventory) -> Option<String> {
     let dir = session.store.journal_dir();
     let newest =
         JournalContent::newest_if_open(&dir, inventory.generation, |plan| changes_members(plan, name))?;
@@ -236,7 +236,7 @@ impl AutoscaleLoop {
             if self.args.once {
                 return Ok(());
             }
-            session.interrupt.until_pressed(tokio::time::sleep(self.args.interval)).await?;
+            session.interrupt.until_ctrl_c(tokio::time::sleep(self.args.interval)).await?;
         }
     }
 

@@ -377,7 +377,7 @@ fn warn_of_owner(session: &Session, place: &BackupLocation, name: &str) -> Resul
         warn_of_name_clash(session, name, manifest);
     }
     let last = owners.last_restorable_among(&BTreeSet::from([name]))?;
-    warn_of_last(session, &owners, &last);
+    warn_of_last_backups(session, &owners, &last);
     Ok(())
 }
 
@@ -394,7 +394,7 @@ fn warn_of_name_clash(session: &Session, name: &str, manifest: &Manifest) {
 }
 
 /// Warns that these backups are the last restorable ones of their owners.
-fn warn_of_last(session: &Session, owners: &Owners<'_>, last: &[(&str, &Manifest)]) {
+fn warn_of_last_backups(session: &Session, owners: &Owners<'_>, last: &[(&str, &Manifest)]) {
     for (name, manifest) in last {
         let owner = owners.of(manifest).describe(&manifest.cluster);
         session.ui.warn(&format!("this deletes {name}, the last restorable backup of {owner} in this place"));

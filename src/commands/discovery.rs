@@ -59,7 +59,7 @@ pub async fn discover(session: &mut Session, search: Search<'_>) -> Result<Disco
         let mut fetch = Fetch { hosts: queried.collect(), observed: ObservedState::default() };
         // The first pass learns the members from the ring, and the second trusts their hosts.
         for _ in 0..2 {
-            let credible = search.credible(&answers, &known);
+            let credible = search.adoptable_nodes(&answers, &known);
             if credible == fetch.observed {
                 break;
             }
@@ -88,7 +88,7 @@ impl Search<'_> {
     }
 
     /// Returns the answers without the nodes that this search must not adopt.
-    fn credible(&self, answers: &ObservedState, known: &Inventory) -> ObservedState {
+    fn adoptable_nodes(&self, answers: &ObservedState, known: &Inventory) -> ObservedState {
         let servers =
             known.clusters.values().flat_map(|cluster| cluster.servers.iter().chain(&cluster.removed));
         let trusted: BTreeSet<&HostAddress> =

@@ -69,7 +69,7 @@ pub struct PairArguments {
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let token = read_token(&args.token).map_err(not_joined)?;
+    let token = read_token(&args.token).map_err(join_error)?;
     let wanted =
         WantedPair { listen: args.pair.listen, protocol: args.pair.protocol, namespace: args.pair.namespace };
     let staged = session.store.dir().join(JOINING_DIR).join(token.id.to_string());
@@ -101,7 +101,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     Ok(())
 }
 
-fn not_joined(error: JoinError) -> CommandError {
+fn join_error(error: JoinError) -> CommandError {
     CommandError::new(&codes::NOT_JOINED, error.to_string())
 }
 
@@ -162,7 +162,7 @@ fn placeholder_config(token: &JoinToken, wanted: &WantedPair) -> NodeConfig {
 }
 
 fn file_error(action: &'static str, path: &Path, source: std::io::Error) -> CommandError {
-    not_joined(JoinError::file(action, path)(source))
+    join_error(JoinError::file(action, path)(source))
 }
 
 /// Returns the configuration from an earlier enrolment with this token, if there is one.
@@ -170,16 +170,16 @@ fn earlier_enrolment_config(staged: &Path) -> Result<Option<NodeConfig>, Command
     let path = staged.join(layout::CONFIG);
     let read = durable_file::if_exists(fs::read_to_string(&path));
     let Some(text) = read.map_err(|error| file_error("read", &path, error))? else { return Ok(None) };
-    NodeConfig::parse(&text, &path.display().to_string()).map(Some).map_err(|error| not_joined(error.into()))
+    NodeConfig::parse(&text, &path.display().to_string()).map(Some).map_err(|error| join_error(error.into()))
 }
 
 /// Enrols with the token and stages the slave's files. The configuration is written last, so its presence
 /// means that all files are complete.
 async fn enrol(token: &JoinToken, wanted: &WantedPair, staged: &Path) -> Result<NodeConfig, CommandError> {
     durable_file::create_private_directory(staged).map_err(|error| file_error("make", staged, error))?;
-    let key = StagedKey::at(&staged.join(KEY_FILE)).map_err(not_joined)?;
-    let enrolled = enrol_somewhere(token, &key).await.map_err(not_joined)?;
-    let slave = NewSlave::of(token, &key, enrolled, wanted).map_err(not_joined)?;
+    let key = StagedKey::at(&staged.join(KEY_FILE)).map_err(join_error)?;
+    let enrolled = enrol_somewhere(token, &key).await.map_err(join_error)?;
+    let slave = NewSlave::of(token, &key, enrolled, wanted).map_err(join_error)?;
     let text = slave.config.to_yaml();
     let files =
         [(STAGED_NODE, &slave.node_pem), (STAGED_ANCHORS, &slave.anchors_pem), (layout::CONFIG, &text)];

@@ -67,7 +67,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
             print_refresh_lines(session, &place, live, view.interval, count).await
         }
     };
-    interrupt.until_pressed(watching).await?
+    interrupt.until_ctrl_c(watching).await?
 }
 
 impl WatchedCluster {

@@ -31,7 +31,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let current = locked.load()?;
     let target = match args.to {
         Some(generation) => generation,
-        None => newest_kept(session, |kept| kept < current.generation)?,
+        None => newest_generation(session, |kept| kept < current.generation)?,
     };
     let earlier = edit::keep_recorded(session.store.load_generation(target)?, &current);
     let inventory = Inventory { generation: current.generation.next(), ..earlier };
@@ -49,15 +49,15 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 }
 
 /// Returns the newest saved generation for which `is_selected` is true.
-fn newest_kept(
+fn newest_generation(
     session: &Session,
     is_selected: impl Fn(Generation) -> bool,
 ) -> Result<Generation, CommandError> {
     let kept = session.store.generations()?;
-    kept.iter().rev().map(|k| k.generation).find(|generation| is_selected(*generation)).ok_or_else(none_kept)
+    kept.iter().rev().map(|k| k.generation).find(|generation| is_selected(*generation)).ok_or_else(no_history)
 }
 
-fn none_kept() -> CommandError {
+fn no_history() -> CommandError {
     CommandError::new(&codes::GENERATION_UNKNOWN, "no earlier generation is kept").next("history")
 }
 
@@ -70,7 +70,7 @@ fn replace_broken(
         return Err(CommandError::unchanged(&codes::REFUSED, "the inventory file is intact")
             .next("undo     (without --broken)"));
     }
-    let newest = session.store.last_intact()?.ok_or_else(none_kept)?;
+    let newest = session.store.last_intact()?.ok_or_else(no_history)?;
     // The broken file's generation was at most one above the newest intact one, so this number is unused.
     let generation = newest.generation.next().next();
     let kept = match to.filter(|to| *to != newest.generation) {

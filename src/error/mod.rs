@@ -199,7 +199,7 @@ impl CommandError {
     }
 
     /// Returns whether the operator has declined or interrupted the command, which needs no advice.
-    pub(crate) fn is_own_decision(&self) -> bool {
+    pub(crate) fn is_operator_abort(&self) -> bool {
         [&codes::DECLINED, &codes::INTERRUPTED].contains(&self.code)
     }
 

@@ -22,7 +22,7 @@ pub fn completed_for(error: CommandError, line: &str, context: &Context) -> Comm
 
 /// Returns the error with advice that can be typed. `line` is the command that failed.
 pub fn complete_advice(mut error: CommandError, line: &[String], context: &Context) -> CommandError {
-    if error.is_silent || error.is_own_decision() {
+    if error.is_silent || error.is_operator_abort() {
         return error;
     }
     let advice = error.next.take().unwrap_or_default();

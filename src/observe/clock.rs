@@ -6,14 +6,14 @@ use dkc_inventory::plan::CLOCK_OFFSET_MAX_MS;
 
 use crate::world::{Host, Script, WorldError};
 
-const LIMIT: Duration = Duration::from_secs(5);
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the host's clock minus this machine's clock, and the maximum error of that offset, in
 /// milliseconds.
 pub async fn offset_and_uncertainty_ms(host: &Host) -> Result<(i64, i64), WorldError> {
     let sent_ns = now_ns();
     let text = include_str!("scripts/clock.sh");
-    let script = Script::new("the clock", text, &[], LIMIT);
+    let script = Script::new("the clock", text, &[], SCRIPT_TIMEOUT);
     let output = host.must(script).await?;
     reading_in(&output.text(), sent_ns).ok_or_else(|| host.script_error("the clock", 0, &output.stdout))
 }

@@ -23,7 +23,7 @@ use tokio::sync::watch;
 use crate::error::{CommandError, Exit};
 
 /// The number of recent journals to keep. Older journals are deleted if their operation completed.
-const KEPT_MAX: usize = 100;
+const JOURNALS_MAX: usize = 100;
 
 #[derive(Debug, thiserror::Error)]
 pub enum JournalError {
@@ -256,9 +256,9 @@ fn newest_first(dir: &Path) -> Vec<String> {
     names.into_iter().rev().map(|(_, name)| name).collect()
 }
 
-/// Deletes the journals of completed operations that are not among the newest [`KEPT_MAX`].
+/// Deletes the journals of completed operations that are not among the newest [`JOURNALS_MAX`].
 fn forget_old(dir: &Path) {
-    for name in newest_first(dir).into_iter().skip(KEPT_MAX) {
+    for name in newest_first(dir).into_iter().skip(JOURNALS_MAX) {
         if read(dir, &name).is_ok_and(|recorded| recorded.is_complete) {
             let _ = std::fs::remove_file(dir.join(format!("{name}.jsonl")));
         }

@@ -204,7 +204,7 @@ async fn run_text(session: &mut Session, text: &str) -> std::ops::ControlFlow<()
     let found = statements(text.as_bytes(), true);
     let is_paste = found.windows(2).any(|pair| pair[0].line != pair[1].line);
     let context = Context::from_session(session);
-    if is_paste && !agreed_to(session, &context, &found) {
+    if is_paste && !confirm_commands(session, &context, &found) {
         return Continue(());
     }
     let is_alone = found.len() == 1;
@@ -289,7 +289,7 @@ fn line_for_display(session: &Session, context: &Context, words: &[String]) -> S
         .to_owned()
 }
 
-fn agreed_to(session: &Session, context: &Context, found: &[Statement]) -> bool {
+fn confirm_commands(session: &Session, context: &Context, found: &[Statement]) -> bool {
     session.ui.say(&format!("{}:", numbers::count(found.len(), "command")));
     for statement in found {
         let line = match &statement.words {

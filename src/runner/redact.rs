@@ -15,20 +15,20 @@ use crate::grammar::join_words;
 /// The endings of the options that name the file of a secret that has no recognisable form.
 const SECRET_FILE_OPTIONS: [&str; 2] = ["password-file", "passphrase-file"];
 /// Replaces a redacted word.
-const LEFT_OUT: &str = "…";
+const REDACTED: &str = "…";
 
 /// Joins the words of a line, redacting secrets and quoting where necessary. The words do not include the
 /// program's name.
 pub fn redact_words(mut words: Vec<String>, parser: &mut clap::Command) -> String {
     for place in secret_places(&words, parser) {
-        words[place] = LEFT_OUT.into();
+        words[place] = REDACTED.into();
     }
     for place in misplaced_secrets(&words) {
-        words[place] = LEFT_OUT.into();
+        words[place] = REDACTED.into();
     }
     // Also redact any token or private key that was typed as an argument.
     let is_secret = |word: &&mut String| secrets::PREFIXES.iter().any(|secret| word.contains(secret));
-    words.iter_mut().filter(is_secret).for_each(|word| *word = LEFT_OUT.into());
+    words.iter_mut().filter(is_secret).for_each(|word| *word = REDACTED.into());
     join_words(&words)
 }
 
@@ -320,7 +320,7 @@ mod tests {
             // All other words stay unchanged.
             let mut want = words.clone();
             let place = words.iter().rposition(|word| *word == value).unwrap();
-            want[place] = LEFT_OUT.into();
+            want[place] = REDACTED.into();
             prop_assert_eq!(shlex::split(&kept), Some(want));
         }
     }

@@ -128,10 +128,10 @@ impl Store {
         let mut before = CHAIN_BEGIN.to_owned();
         let mut entries: Vec<AuditEntry> = Vec::new();
         for (index, line) in text.lines().enumerate() {
-            let entry: AuditEntry =
-                serde_json::from_str(line).map_err(|e| self.broken(index, format!("not an entry: {e}")))?;
+            let entry: AuditEntry = serde_json::from_str(line)
+                .map_err(|e| self.chain_error(index, format!("not an entry: {e}")))?;
             if entry.before != before {
-                return Err(self.broken(index, "does not match the hash of the line before it".into()));
+                return Err(self.chain_error(index, "does not match the hash of the line before it".into()));
             }
             before = digest(line);
             entries.push(entry);
@@ -145,11 +145,11 @@ impl Store {
         if is_ok {
             Ok(AuditLog { entries, is_torn })
         } else {
-            Err(self.broken(entries.len(), "is missing, or the line before it was modified".into()))
+            Err(self.chain_error(entries.len(), "is missing, or the line before it was modified".into()))
         }
     }
 
-    fn broken(&self, index: usize, cause: String) -> CommandError {
+    fn chain_error(&self, index: usize, cause: String) -> CommandError {
         let place = format!("{}:{}", self.audit_file().display(), index + 1);
         CommandError::new(&codes::AUDIT_BROKEN, format!("broken hash chain in the audit log at {place}"))
             .cause(format!("line {} {cause}", index + 1))

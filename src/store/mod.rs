@@ -100,7 +100,7 @@ impl Store {
     /// Reads the inventory. A directory without one is an empty inventory.
     pub fn load(&self) -> Result<Inventory, CommandError> {
         match files::read(&self.inventory_file())? {
-            Some(text) => parse(&text, &self.inventory_file()).map_err(|error| self.with_offer(error)),
+            Some(text) => parse(&text, &self.inventory_file()).map_err(|error| self.with_undo_advice(error)),
             None => Ok(Inventory::empty()),
         }
     }
@@ -113,7 +113,7 @@ impl Store {
     }
 
     /// Adds advice to the error for a broken inventory, naming the generation that can be restored.
-    fn with_offer(&self, error: CommandError) -> CommandError {
+    fn with_undo_advice(&self, error: CommandError) -> CommandError {
         let newest = self.last_intact().ok().flatten().map(|kept| kept.generation);
         let file = self.inventory_file();
         match newest {

@@ -202,7 +202,7 @@ impl Ui {
             return;
         }
         // An error without advice of its own still ends with a line that can be typed.
-        let explained = (error.next.is_none() && !error.is_own_decision())
+        let explained = (error.next.is_none() && !error.is_operator_abort())
             .then(|| error.clone().next(format!("explain {}", error.code)));
         let error = explained.as_ref().unwrap_or(error);
         if matches!(format, Some(Format::Json | Format::Jsonl)) {

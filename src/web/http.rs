@@ -8,7 +8,7 @@ use serde::Serialize;
 /// Head and body. Other programs on 127.0.0.1 add their cookies to the head.
 const REQUEST_MAX_BYTES: usize = 128 * 1024;
 
-const OF_EVERY_RESPONSE: &str = "Cache-Control: no-store\r\n\
+const COMMON_HEADERS: &str = "Cache-Control: no-store\r\n\
     Content-Security-Policy: default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
     img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'\r\n\
@@ -83,7 +83,7 @@ impl Response {
         let Response { status, kind, cookie, body } = self;
         let cookie = cookie.as_ref().map(|cookie| format!("Set-Cookie: {cookie}\r\n")).unwrap_or_default();
         let content = format!("Content-Type: {kind}; charset=utf-8\r\nContent-Length: {}\r\n", body.len());
-        [format!("HTTP/1.1 {status} \r\n{OF_EVERY_RESPONSE}{cookie}{content}\r\n").as_bytes(), body].concat()
+        [format!("HTTP/1.1 {status} \r\n{COMMON_HEADERS}{cookie}{content}\r\n").as_bytes(), body].concat()
     }
 }
 

@@ -19,9 +19,9 @@ use crate::ui::Ui;
 use crate::ui::remote::Remote;
 
 /// Maximum number of unfinished jobs.
-const OPEN_MAX: usize = 16;
+const OPEN_JOBS_MAX: usize = 16;
 /// Number of jobs to remember. Beyond it, the oldest finished job is dropped.
-const KEPT_MAX: usize = 100;
+const JOB_HISTORY_MAX: usize = 100;
 /// Stack size of a job's thread. It matches the main thread, on which the prompt runs the same commands.
 const STACK_BYTES: usize = 8 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -100,12 +100,12 @@ impl Job {
 impl Jobs {
     pub fn begin(&self, outer: &Session, words: Vec<String>, file: Option<String>) -> Result<u32, String> {
         let mut jobs = self.0.lock();
-        if jobs.values().filter(|job| job.is_open()).count() >= OPEN_MAX {
-            return Err(format!("{OPEN_MAX} operations are open: answer or stop some of them first"));
+        if jobs.values().filter(|job| job.is_open()).count() >= OPEN_JOBS_MAX {
+            return Err(format!("{OPEN_JOBS_MAX} operations are open: answer or stop some of them first"));
         }
         let id = jobs.last_key_value().map_or(1, |(id, _)| id + 1);
         let job = Job::start(outer, id, words, Remote::new(file.is_some()), file)?;
-        if jobs.len() >= KEPT_MAX {
+        if jobs.len() >= JOB_HISTORY_MAX {
             jobs.extract_if(.., |_, job| !job.is_open()).next();
         }
         Ok(jobs.entry(job.id).or_insert(job).id)

@@ -38,7 +38,7 @@ use crate::session::Session;
 /// Maximum number of open connections. A browser opens six.
 const CONNECTIONS_MAX: usize = 128;
 /// Timeout for receiving a request, and for sending its response.
-const TRANSFER_MAX: Duration = Duration::from_secs(30);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Number of time steps in a chart.
 const CHART_STEPS: u64 = 180;
 
@@ -111,12 +111,12 @@ impl<'s> Site<'s> {
                     stream.read_buf(&mut input).await.ok().filter(|count| *count > 0)?;
                 }
             };
-            let request = timeout(TRANSFER_MAX, reading).await.ok()??;
+            let request = timeout(TRANSFER_TIMEOUT, reading).await.ok()??;
             let response = match &request {
                 Ok(request) => &self.answer(request).await.unwrap_or_else(|refusal| refusal),
                 Err(refusal) => refusal,
             };
-            timeout(TRANSFER_MAX, stream.write_all(&response.encode())).await.ok()?.ok()?;
+            timeout(TRANSFER_TIMEOUT, stream.write_all(&response.encode())).await.ok()?.ok()?;
             request.ok()?;
         }
     }

@@ -8,7 +8,7 @@ use dkc_inventory::plan;
 use serde_json::json;
 
 use super::WorldError;
-use super::program::{ARCHITECTURES, Program, RUNNING};
+use super::program::{ARCHITECTURES, OWN_EXE_PATH, Program};
 
 /// Describes the shell's own executable, and the builds for other architectures that accompany it.
 pub fn own() -> Result<plan::Program, WorldError> {
@@ -20,7 +20,7 @@ pub fn own() -> Result<plan::Program, WorldError> {
         return Ok(plan::Program { others: beside(&path, own), ..planned(own, None) });
     }
     let describe = || Ok(planned(Program::own()?, None));
-    if cfg!(debug_assertions) { cached_description(Path::new(RUNNING), describe) } else { describe() }
+    if cfg!(debug_assertions) { cached_description(Path::new(OWN_EXE_PATH), describe) } else { describe() }
 }
 
 /// Returns the description of a program from the file `PROGRAM.description`. If the file is from another

@@ -13,12 +13,12 @@ pub const MARK: &str = "dkc-output-begins";
 /// Length at which a new word begins. The original csh accepts at most 1,024 bytes per word.
 const WORD_BYTES: usize = 900;
 
-const UNDER_LIMIT: &str = include_str!("scripts/under_limit.sh");
+const TIMEOUT_SCRIPT: &str = include_str!("scripts/under_limit.sh");
 
 pub fn command_line(text: &str, arguments: &[&str], limit: Duration) -> String {
     let args: Vec<String> = [text].iter().chain(arguments).map(|word| quote(word)).collect();
     let (limit_s, args) = (limit.as_secs().max(1), args.join(" "));
-    let program = format!("echo {MARK}; echo {MARK} >&2; set -- {limit_s} {args}\n{UNDER_LIMIT}");
+    let program = format!("echo {MARK}; echo {MARK} >&2; set -- {limit_s} {args}\n{TIMEOUT_SCRIPT}");
     let mut line = r#"exec sh -c 'eval "$(printf %b "$@")"' dkc '"#.to_owned();
     let mut word_begins = line.len();
     for byte in program.bytes() {

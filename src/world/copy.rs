@@ -134,7 +134,7 @@ impl Host {
         if hex::encode(digest.finalize()) != remote.digest {
             return Err(self.changed_error(file));
         }
-        part.settle(&path, remote.mode).map_err(local_error("write"))?;
+        part.move_into_place(&path, remote.mode).map_err(local_error("write"))?;
         Ok((path, remote.bytes))
     }
 
@@ -171,7 +171,7 @@ struct RemoteFileInfo {
     digest: String,
 }
 
-/// A partly downloaded file. Dropping it removes the file, unless `settle` has renamed it.
+/// A partly downloaded file. Dropping it removes the file, unless `move_into_place` has renamed it.
 struct Part {
     path: PathBuf,
     file: File,
@@ -186,7 +186,7 @@ impl Part {
         Ok(Part { path, file, is_settled: false })
     }
 
-    fn settle(&mut self, to: &Path, mode: u32) -> std::io::Result<()> {
+    fn move_into_place(&mut self, to: &Path, mode: u32) -> std::io::Result<()> {
         self.file.set_permissions(Permissions::from_mode(mode))?;
         self.file.sync_all()?;
         std::fs::rename(&self.path, to)?;

@@ -105,32 +105,32 @@ impl LoginPrompts {
     }
 
     pub fn expect(&self, hosts: impl Iterator<Item = (HostAddress, String)>) {
-        self.known().expected.extend(hosts);
+        self.cache().expected.extend(hosts);
     }
 
     pub fn take_learned_keys(&self) -> BTreeMap<HostAddress, String> {
-        std::mem::take(&mut self.known().learned_keys)
+        std::mem::take(&mut self.cache().learned_keys)
     }
 
     /// Adds the pinned keys of jump hosts. Jump hosts that are not in `pins` keep the keys accepted in this
     /// session.
     pub fn know_jump_hosts(&self, pins: BTreeMap<String, Vec<String>>) {
-        self.known().jump_pins.extend(pins);
+        self.cache().jump_pins.extend(pins);
     }
 
     pub fn take_learned_jump_keys(&self) -> BTreeMap<String, String> {
-        std::mem::take(&mut self.known().learned_jump_keys)
+        std::mem::take(&mut self.cache().learned_jump_keys)
     }
 
     fn accept_jump_key(&self, name: &str, fingerprint: &str) {
-        let mut known = self.known();
+        let mut known = self.cache();
         known.jump_pins.insert(name.to_owned(), vec![fingerprint.to_owned()]);
         known.learned_jump_keys.insert(name.to_owned(), fingerprint.to_owned());
     }
 
     /// Compares a jump host's key with its pinned keys. Returns `None` if none is pinned.
     fn jump_verdict_by_pin(&self, name: &str, fingerprint: &str) -> Option<KeyVerdict> {
-        let known = self.known();
+        let known = self.cache();
         let pins = known.jump_pins.get(name).filter(|pins| !pins.is_empty())?;
         let is_pinned = pins.iter().any(|pin| pin == fingerprint);
         Some(if is_pinned { KeyVerdict::Trusted } else { KeyVerdict::Changed(fingerprint.into()) })
@@ -146,12 +146,12 @@ impl LoginPrompts {
     }
 
     pub fn has_accepted(&self, address: &HostAddress) -> bool {
-        self.known().accepted_keys.contains_key(address)
+        self.cache().accepted_keys.contains_key(address)
     }
 
     /// Forgets which keys were declined, so that a new command asks about them again.
     pub fn begin_meeting(&self) {
-        let mut known = self.known();
+        let mut known = self.cache();
         known.declined_keys.clear();
         known.declined_jump_keys.clear();
     }
@@ -168,26 +168,26 @@ impl LoginPrompts {
         if self.ask(question, false).await {
             shown.iter().for_each(|(address, fingerprint)| self.accept_key(address, fingerprint));
         } else {
-            self.known().declined_keys.extend(shown.keys().cloned());
+            self.cache().declined_keys.extend(shown.keys().cloned());
         }
     }
 
     fn has_declined(&self, address: &HostAddress) -> bool {
-        self.known().declined_keys.contains(address)
+        self.cache().declined_keys.contains(address)
     }
 
     fn accept_key(&self, address: &HostAddress, fingerprint: &str) {
-        let mut known = self.known();
+        let mut known = self.cache();
         known.accepted_keys.insert(address.clone(), fingerprint.into());
         known.learned_keys.insert(address.clone(), fingerprint.into());
     }
 
-    fn known(&self) -> parking_lot::MutexGuard<'_, LoginCache> {
+    fn cache(&self) -> parking_lot::MutexGuard<'_, LoginCache> {
         self.known.lock()
     }
 
     fn password_for(&self, user: &str, address: &HostAddress) -> Option<Secret> {
-        let known = self.known();
+        let known = self.cache();
         if known.refused.contains(address) {
             return None;
         }
@@ -298,7 +298,7 @@ impl Login {
         prompts: Arc<LoginPrompts>,
         is_host_key_only: bool,
     ) -> Self {
-        let accepted = prompts.known().accepted_keys.get(&address).cloned();
+        let accepted = prompts.cache().accepted_keys.get(&address).cloned();
         let pins =
             if host.host_key.is_empty() { accepted.into_iter().collect() } else { host.host_key.clone() };
         Login {
@@ -339,7 +339,7 @@ impl Login {
     }
 
     pub fn jump_pins(&self, name: &str) -> Vec<String> {
-        self.prompts.known().jump_pins.get(name).cloned().unwrap_or_default()
+        self.prompts.cache().jump_pins.get(name).cloned().unwrap_or_default()
     }
 
     pub fn jump_verdict(&self) -> Option<(String, KeyVerdict)> {
@@ -402,7 +402,7 @@ impl Login {
 
     /// Records that a host was reached, and returns whether a key of this login is revoked. Revocation
     /// overrides any pin.
-    fn meets_revoked(&self, hop: Option<&Hop>, fingerprint: &str) -> bool {
+    fn check_revoked(&self, hop: Option<&Hop>, fingerprint: &str) -> bool {
         let mut state = self.state();
         if matches!(state.met, LoginStage::Nobody) {
             state.met = LoginStage::Host;
@@ -424,7 +424,7 @@ impl Login {
             return Err("sudo needs its password, and there is no terminal for that".into());
         }
         let mut guard = self.prompts.prompt_lock.lock().await;
-        let known = self.prompts.known().of_sudo.get(&self.user).cloned();
+        let known = self.prompts.cache().of_sudo.get(&self.user).cloned();
         if let Some(known) = known {
             drop(guard);
             if refusal(known.clone()).await.is_none() {
@@ -435,7 +435,7 @@ impl Login {
         let prompt = format!("[{0}@{1}] sudo password for '{0}':", self.user, self.address);
         let typed = self.prompts.ask_secret(prompt).await.ok_or("no password for sudo was given")?;
         refusal(typed.clone()).await.map_or(Ok(()), Err)?;
-        self.prompts.known().of_sudo.entry(self.user.clone()).or_insert(typed.clone());
+        self.prompts.cache().of_sudo.entry(self.user.clone()).or_insert(typed.clone());
         drop(guard);
         Ok(typed)
     }
@@ -443,7 +443,7 @@ impl Login {
     /// Returns whether ssh may accept the host's key. The operator is asked at most once per login, however
     /// often ssh asks.
     pub async fn judge_key(&self, kind: &str, fingerprint: &str) -> bool {
-        if self.meets_revoked(None, fingerprint) {
+        if self.check_revoked(None, fingerprint) {
             return false;
         }
         if !self.pins.is_empty() {
@@ -474,7 +474,7 @@ impl Login {
     /// Verifies the key of a jump host.
     pub async fn judge_jump_key(&self, number: usize, kind: &str, fingerprint: &str) -> bool {
         let Some(hop) = self.way().get(number) else { return false };
-        if self.meets_revoked(Some(hop), fingerprint) {
+        if self.check_revoked(Some(hop), fingerprint) {
             return false;
         }
         let name = hop.name();
@@ -506,7 +506,7 @@ impl Login {
         self.waiting.fetch_add(1, Ordering::Relaxed);
         let _one_at_a_time = self.prompts.prompt_lock.lock().await;
         let by_pin = self.prompts.jump_verdict_by_pin(name, fingerprint);
-        let was_declined = self.prompts.known().declined_jump_keys.contains(name);
+        let was_declined = self.prompts.cache().declined_jump_keys.contains(name);
         let verdict = match by_pin {
             Some(verdict) => verdict,
             None if was_declined => unknown,
@@ -516,7 +516,7 @@ impl Login {
                     self.prompts.accept_jump_key(name, fingerprint);
                     KeyVerdict::Trusted
                 } else {
-                    self.prompts.known().declined_jump_keys.insert(name.to_owned());
+                    self.prompts.cache().declined_jump_keys.insert(name.to_owned());
                     unknown
                 }
             }
@@ -565,12 +565,12 @@ impl Login {
     async fn jump_password(&self, prompt: &str) -> Option<String> {
         let _one_at_a_time = self.prompts.prompt_lock.lock().await;
         let refused = self.state().given_to_jump_hosts.get(prompt).cloned();
-        let typed = self.prompts.known().by_jump_prompt.get(prompt).cloned();
+        let typed = self.prompts.cache().by_jump_prompt.get(prompt).cloned();
         let secret = match typed.filter(|typed| Some(typed) != refused.as_ref()) {
             Some(secret) => secret,
             None => self.prompts.ask_secret(format!("[{}] {prompt}", self.address)).await?,
         };
-        self.prompts.known().by_jump_prompt.insert(prompt.to_owned(), secret.clone());
+        self.prompts.cache().by_jump_prompt.insert(prompt.to_owned(), secret.clone());
         self.state().given_to_jump_hosts.insert(prompt.to_owned(), secret.clone());
         Some(secret.reveal().to_owned())
     }
@@ -619,18 +619,18 @@ impl Login {
             (state.password.take(), state.prompt_guard.take())
         };
         let others = {
-            let mut known = self.prompts.known();
+            let mut known = self.prompts.cache();
             known.expected.remove(&self.address);
             known.refused.remove(&self.address);
             known.expected.values().filter(|user| **user == self.user).count()
         };
         let Some(SentPassword { secret, is_fresh: true }) = password else { return };
-        self.prompts.known().by_host.insert(self.address.clone(), secret.clone());
+        self.prompts.cache().by_host.insert(self.address.clone(), secret.clone());
         if others > 0 {
             let hosts = if others == 1 { "host" } else { "hosts" };
             let question = format!("Use it for the other {others} {hosts} with user {}?", self.user);
             if self.prompts.ask(question, true).await {
-                self.prompts.known().by_user.insert(self.user.clone(), secret);
+                self.prompts.cache().by_user.insert(self.user.clone(), secret);
             }
         }
         drop(guard);
@@ -648,7 +648,7 @@ impl Login {
     /// Handles a failed login. It forgets the password and lets other logins ask their questions.
     pub fn gave_up(&self) {
         let mut state = self.state();
-        let mut known = self.prompts.known();
+        let mut known = self.prompts.cache();
         known.expected.remove(&self.address);
         if state.password.take().is_some() {
             known.by_host.remove(&self.address);

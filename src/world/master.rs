@@ -38,7 +38,7 @@ const PASSWORDS_MAX: u32 = 3;
 const DROPPED_PAUSES_MS: [u64; 4] = [100, 200, 400, 800];
 /// A connection counts as dropped by a busy sshd only if it fails within this time. A slower failure is not
 /// retried.
-const DROPPED_WITHIN: Duration = Duration::from_secs(2);
+const SSHD_DROP_WINDOW: Duration = Duration::from_secs(2);
 
 /// The location of one connection's sockets and log file, which are named after `serial`.
 pub struct ConnectionFiles {
@@ -81,7 +81,7 @@ pub(super) async fn log_in(place: &ConnectionFiles, login: &Arc<Login>, port: u1
     loop {
         let started = Instant::now();
         let Err(error) = attempt_login(place, login, port, &own).await else { return Ok(()) };
-        let is_dropped = started.elapsed() < DROPPED_WITHIN
+        let is_dropped = started.elapsed() < SSHD_DROP_WINDOW
             && ["closed", "reset"].iter().any(|word| error.to_string().contains(word));
         match login.end_attempt() {
             LoginStage::OtherKey => {}

@@ -33,9 +33,9 @@ pub const ARCHITECTURES: [(Machine, &str); 3] =
     [(EM_X86_64, "x86_64"), (EM_AARCH64, "aarch64"), (EM_RISCV, "riscv64")];
 
 /// The running executable, even if its file has been replaced.
-pub(super) const RUNNING: &str = "/proc/self/exe";
+pub(super) const OWN_EXE_PATH: &str = "/proc/self/exe";
 
-static OWN: OnceLock<Program> = OnceLock::new();
+static OWN_PROGRAM: OnceLock<Program> = OnceLock::new();
 
 /// A program as deployed, with its digest.
 #[derive(Debug)]
@@ -55,24 +55,24 @@ impl Program {
 
     /// Returns the running executable, which is also the program to deploy. It is read only once.
     pub fn own() -> Result<&'static Self, WorldError> {
-        if let Some(program) = OWN.get() {
+        if let Some(program) = OWN_PROGRAM.get() {
             return Ok(program);
         }
-        let program = Program::read(Path::new(RUNNING))?;
-        Ok(OWN.get_or_init(|| program))
+        let program = Program::read(Path::new(OWN_EXE_PATH))?;
+        Ok(OWN_PROGRAM.get_or_init(|| program))
     }
 
     /// Returns whether an upload should use gzip. A debug build sends itself as it is, because it would not
     /// be compressed anyway (see `LEVEL`).
     pub(super) fn is_sent_packed(&self) -> bool {
-        !(cfg!(debug_assertions) && OWN.get().is_some_and(|own| std::ptr::eq(own, self)))
+        !(cfg!(debug_assertions) && OWN_PROGRAM.get().is_some_and(|own| std::ptr::eq(own, self)))
     }
 
     /// Returns the cached program with this digest, or else reads the file. The file's digest is not checked
     /// here. The last program of each architecture is cached, because many hosts receive the same one.
     pub fn in_file(path: &Path, short_digest: &str) -> Result<Arc<Self>, WorldError> {
-        static LAST: Mutex<Vec<Arc<Program>>> = Mutex::new(Vec::new());
-        let mut last = LAST.lock();
+        static RECENT_PROGRAMS: Mutex<Vec<Arc<Program>>> = Mutex::new(Vec::new());
+        let mut last = RECENT_PROGRAMS.lock();
         if let Some(program) = last.iter().find(|program| program.short_digest() == short_digest) {
             return Ok(program.clone());
         }

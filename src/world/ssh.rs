@@ -80,7 +80,7 @@ impl SshHost {
 
     async fn run_with(&self, script: Script<'_>, password: Option<Secret>) -> Result<Output, WorldError> {
         let (mut child, _channel, until) = self.begin(&script, password).await?;
-        let (action, too_slow) = (script.what, self.too_slow(&script));
+        let (action, too_slow) = (script.what, self.timeout_error(&script));
         let running = async {
             let (stdin, stdout, stderr) =
                 (child.stdin().take(), child.stdout().take(), child.stderr().take());
@@ -99,7 +99,7 @@ impl SshHost {
             Ok(Output { status, stdout, stderr })
         };
         let ran = tokio::time::timeout_at(until, running).await.map_err(|_| too_slow)?;
-        let mut output = ran.map_err(|error| self.broken(action, error))?;
+        let mut output = ran.map_err(|error| self.ssh_error(action, error))?;
         drop_greeting(&mut output.stderr);
         if drop_greeting(&mut output.stdout) {
             return Ok(output);
@@ -136,7 +136,7 @@ impl SshHost {
             let mut command = self.session.raw_command(&line);
             let spawning =
                 command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-            match tokio::time::timeout_at(until, spawning).await.map_err(|_| self.too_slow(script))? {
+            match tokio::time::timeout_at(until, spawning).await.map_err(|_| self.timeout_error(script))? {
                 Ok(mut child) => {
                     if let (Some(password), Some(input)) = (password, child.stdin()) {
                         // If the script has already ended, its output will explain why.
@@ -154,7 +154,7 @@ impl SshHost {
                         pause *= 2;
                     }
                 }
-                Err(error) => return Err(self.broken(script.what, error)),
+                Err(error) => return Err(self.ssh_error(script.what, error)),
             }
         }
     }
@@ -176,7 +176,7 @@ impl SshHost {
             read.map_err(openssh::Error::ChildIo)?;
             Ok(child.wait().await?.code().unwrap_or(-1))
         };
-        following.await.map_err(|error| self.broken(script.what, error))
+        following.await.map_err(|error| self.ssh_error(script.what, error))
     }
 
     /// Returns the sudo password if the script needs it. Only scripts built with `with_root!` do.
@@ -208,11 +208,11 @@ impl SshHost {
         Ok(Some(password.clone()))
     }
 
-    fn too_slow(&self, script: &Script<'_>) -> WorldError {
+    fn timeout_error(&self, script: &Script<'_>) -> WorldError {
         WorldError::TooSlow { host: self.address.clone(), what: script.what, limit_s: script.limit.as_secs() }
     }
 
-    fn broken(&self, what: &'static str, error: openssh::Error) -> WorldError {
+    fn ssh_error(&self, what: &'static str, error: openssh::Error) -> WorldError {
         let source = std::io::Error::other(format!("SSH connection lost: {error}"));
         WorldError::Broken { host: self.address.clone(), what, source }
     }
@@ -220,7 +220,7 @@ impl SshHost {
     /// Opens a forwarded connection to the control socket of the daemon in `dir`. Returns `None` if sshd
     /// forbids forwarding.
     pub async fn control_stream(&self, dir: &str) -> Result<Option<UnixStream>, WorldError> {
-        if *self.forwards.get_or_try_init(|| self.finds_out_forwarding(dir)).await? {
+        if *self.forwards.get_or_try_init(|| self.probe_forwarding(dir)).await? {
             self.forward(dir).await.map(Some)
         } else {
             Ok(None)
@@ -232,7 +232,7 @@ impl SshHost {
     /// A forwarded connection closes at once both if sshd forbids forwarding and if no daemon listens. A
     /// query that runs on the host distinguishes the two cases. If no daemon listens, the test fails and is
     /// repeated on the next use.
-    async fn finds_out_forwarding(&self, dir: &str) -> Result<bool, WorldError> {
+    async fn probe_forwarding(&self, dir: &str) -> Result<bool, WorldError> {
         let broken = |reason: String| no_daemon(&self.address, dir, &reason);
         let line = control_line::encode(&ControlRequest::STATUS).map_err(broken)?;
         let mut stream = BufReader::new(self.forward(dir).await?);

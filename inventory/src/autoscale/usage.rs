@@ -45,12 +45,12 @@ impl UsageSample {
     /// Describes the first measurement that exceeds its threshold, checking memory, disk and load in that
     /// order.
     pub fn high(&self, rules: &Rules) -> Option<String> {
-        let memory = self.fullest(|server| server.memory_percent);
+        let memory = self.fullest_server(|server| server.memory_percent);
         if let Some((number, percent)) = memory.filter(|(_, percent)| *percent > rules.memory_percent.into())
         {
             return Some(format!("No.{number} uses {percent} % of its memory"));
         }
-        let disk = self.fullest(|server| server.disk_percent);
+        let disk = self.fullest_server(|server| server.disk_percent);
         if let Some((number, percent)) = disk.filter(|(_, percent)| *percent > rules.disk_percent.into()) {
             return Some(format!("No.{number} uses {percent} % of its disk"));
         }
@@ -70,8 +70,8 @@ impl UsageSample {
         };
         // A server fills its memory budget however little data it holds, so memory use cannot show that the
         // cluster is too large. It only has to be within its threshold.
-        let memory = self.fullest(|server| server.memory_percent).map(|(_, percent)| percent);
-        let disk = self.fullest(|server| server.disk_percent).map(|(_, percent)| percent);
+        let memory = self.fullest_server(|server| server.memory_percent).map(|(_, percent)| percent);
+        let disk = self.fullest_server(|server| server.disk_percent).map(|(_, percent)| percent);
         let load = match rules.operations_per_s {
             None => true,
             Some(bound) => fits(self.average_operations(), bound),
@@ -81,7 +81,7 @@ impl UsageSample {
             && load
     }
 
-    fn fullest(&self, metric: impl Fn(&ServerUsage) -> Option<u64>) -> Option<(MemberNo, u64)> {
+    fn fullest_server(&self, metric: impl Fn(&ServerUsage) -> Option<u64>) -> Option<(MemberNo, u64)> {
         let known = self.servers.iter().filter_map(|server| Some((server.number, metric(server)?)));
         known.max_by_key(|(_, percent)| *percent)
     }

@@ -83,8 +83,8 @@ pub(super) fn directory(inventory: &Inventory, address: &HostAddress, facts: &Ho
         }
         let uuid = inventory.uuid_of(&node).expect("a node of this inventory");
         findings.extend(crate::plan::ownership_refusal(address, &dir, &view, uuid).map(failure));
-        let damaged = Refusal::damaged(address, &node, &view);
-        findings.extend(Refusal::put_back(address, &node, &view).or(damaged).map(failure));
+        let damaged = Refusal::refuse_damaged(address, &node, &view);
+        findings.extend(Refusal::rolled_back(address, &node, &view).or(damaged).map(failure));
     }
     findings
 }

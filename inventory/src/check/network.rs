@@ -12,7 +12,7 @@ use crate::plan::Refusal;
 
 /// The maximum number of a cluster's servers that one host probes, in addition to the servers on the next
 /// host. Probing all pairs among a thousand servers would take a million connections.
-const TRIED_MAX: usize = 64;
+const PROBES_MAX: usize = 64;
 
 /// Checks that each node's ports are free, or in use by that node.
 pub(super) fn ports(inventory: &Inventory, address: &HostAddress, facts: &HostFacts) -> Vec<Finding> {
@@ -62,17 +62,17 @@ fn is_privileged(facts: &HostFacts, port: u16) -> bool {
 pub fn wanted_reaches(inventory: &Inventory, host: &HostAddress) -> BTreeSet<NodeAddress> {
     let clusters: BTreeSet<_> = inventory.nodes_on(host).iter().map(|node| node.cluster().clone()).collect();
     let clusters = clusters.iter().filter_map(|name| inventory.clusters.get(name));
-    let servers = clusters.flat_map(|cluster| tried_by(inventory, host, &cluster.servers));
+    let servers = clusters.flat_map(|cluster| servers_to_probe(inventory, host, &cluster.servers));
     let is_probed = |address: &NodeAddress| address.host != *host || host.ip().is_none();
     servers.map(|server| server.address.clone()).filter(is_probed).collect()
 }
 
 /// Selects the servers that `host` probes. In a large cluster these are an evenly spaced sample plus all
 /// servers on the next host, so that every server is probed from at least one host.
-fn tried_by<'a>(inventory: &Inventory, host: &HostAddress, servers: &'a [Server]) -> Vec<&'a Server> {
+fn servers_to_probe<'a>(inventory: &Inventory, host: &HostAddress, servers: &'a [Server]) -> Vec<&'a Server> {
     let own = servers.iter().rposition(|server| server.address.host == *host);
     let begin = own.or_else(|| inventory.hosts.keys().position(|known| known == host)).unwrap_or(0) + 1;
-    let count = servers.len().min(TRIED_MAX);
+    let count = servers.len().min(PROBES_MAX);
     let even = (0..count).map(|at| &servers[(begin + at * servers.len() / count) % servers.len()]);
     // Hosts are ordered by the position of their last server in the list.
     let host_at = |at: usize| &servers[at].address.host;
@@ -117,7 +117,7 @@ pub(super) fn mesh(
         })
         .collect();
     if findings.is_empty() && !probed.is_empty() {
-        let is_large = |node: &NodeName| inventory.clusters[node.cluster()].servers.len() > TRIED_MAX;
+        let is_large = |node: &NodeName| inventory.clusters[node.cluster()].servers.len() > PROBES_MAX;
         let of_more = if inventory.nodes_on(address).iter().any(is_large) { " that it tried" } else { "" };
         let message = match probed.len() {
             1 => "can reach the 1 server that it needs".to_owned(),

@@ -276,7 +276,7 @@ fn check_same(
         }
     }
     let advice = format!("modify cluster -n {} …     (except its servers)", request.name);
-    EditError::if_different(format!("cluster {}", request.name), differences, advice)
+    EditError::require_same(format!("cluster {}", request.name), differences, advice)
 }
 
 /// Changes a cluster's parameters or configuration group. After bootstrap, the tablets cannot change, and

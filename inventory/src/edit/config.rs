@@ -57,7 +57,7 @@ fn check_same(name: &ConfigName, present: &Overrides, set: &Overrides) -> Result
     let differs = set.iter().filter(|(key, value)| present.get(*key) != Some(value));
     let differences: Vec<String> = differs.map(|(key, _)| format!("{key} differs")).collect();
     let advice = format!("modify config -n {name} KEY=VALUE");
-    EditError::if_different(format!("configuration group {name}"), differences, advice)
+    EditError::require_same(format!("configuration group {name}"), differences, advice)
 }
 
 /// Changes a group's parameters, and validates the result for every attached cluster.

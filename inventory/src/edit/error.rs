@@ -160,7 +160,7 @@ pub enum EditError {
 
 impl EditError {
     /// Fails with [`EditError::Different`] if there are any differences.
-    pub(super) fn if_different(what: String, differences: Vec<String>, modify: String) -> Result<(), Self> {
+    pub(super) fn require_same(what: String, differences: Vec<String>, modify: String) -> Result<(), Self> {
         if differences.is_empty() { Ok(()) } else { Err(EditError::Different { what, differences, modify }) }
     }
 

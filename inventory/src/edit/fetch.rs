@@ -140,7 +140,7 @@ fn check_one_id(
         .map(|node| format!("its id is {id}, but {} on {}", node.config.cluster_id, node.host))
         .collect();
     let advice = "fetch only hosts of one of them, or use another --inventory".into();
-    EditError::if_different(format!("cluster {name}"), differences, advice)
+    EditError::require_same(format!("cluster {name}"), differences, advice)
 }
 
 /// Returns the newest view of the ring that any of the servers reported.

@@ -148,7 +148,7 @@ fn check_same(address: &HostAddress, present: &Host, request: &RegisterHosts) ->
         differences.push("it uses SSH, not --local".into());
     }
     let advice = format!("modify host … {address}");
-    EditError::if_different(format!("host {address}"), differences, advice)
+    EditError::require_same(format!("host {address}"), differences, advice)
 }
 
 /// Changes the given hosts. If any change is invalid, no host is changed.

@@ -43,7 +43,8 @@ pub use pair::{
     register_pair_with, unregister_pair,
 };
 pub(crate) use pair::{
-    PROTECTED, ROTATING, check_free, check_own, describe_read_options, is_same_listener, upstream_word,
+    ROTATION_LABEL, TLS_LABEL, check_free, describe_read_options, is_same_listener, upstream_text,
+    validate_pairs,
 };
 pub(crate) use parameters::check_parameters;
 pub(crate) use quotas::MisnamedQuota;

@@ -101,7 +101,7 @@ pub fn register_pair_with(
             (pair.password_sha256, pair.old_password_sha256) =
                 (present.password_sha256, present.old_password_sha256);
         }
-        return same_or_different(inventory, request.id, present, &pair);
+        return require_same_pair(inventory, request.id, present, &pair);
     }
     check_listen(&pair)?;
     check_free(inventory, request.id, &pair.listen)?;
@@ -110,7 +110,7 @@ pub fn register_pair_with(
     lines.extend(database_notes(inventory, slave, &pair));
     let pairs = &mut after.slaves.get_mut(&request.id).expect("looked up above").pairs;
     pairs.push(pair);
-    check_own(&after.slaves[&request.id], request.id)?;
+    validate_pairs(&after.slaves[&request.id], request.id)?;
     lines.extend(shared_with.map(|other| {
         format!(
             "the pair has the password of its sibling on slave {other}, so that clients can move between them"
@@ -154,7 +154,7 @@ fn deploy_note(slave: &Slave, id: SlaveId) -> Vec<String> {
     }
 }
 
-fn same_or_different(
+fn require_same_pair(
     inventory: &Inventory,
     id: SlaveId,
     present: &Pair,
@@ -172,7 +172,7 @@ fn same_or_different(
         differences.push(format!("current namespace: {}", present.namespace));
     }
     if (&present.upstream, &present.upstream_access) != (&wanted.upstream, &wanted.upstream_access) {
-        let current = present.upstream.as_ref().map_or("none".into(), upstream_word);
+        let current = present.upstream.as_ref().map_or("none".into(), upstream_text);
         differences.push(format!("current upstream: {current}"));
     }
     if (present.staleness_max_ms, &present.cache) != (wanted.staleness_max_ms, &wanted.cache) {
@@ -196,7 +196,7 @@ fn same_or_different(
 }
 
 /// Describes an upstream, for example as `10.0.0.9:11211, writes to both`.
-pub(crate) fn upstream_word(upstream: &Upstream) -> String {
+pub(crate) fn upstream_text(upstream: &Upstream) -> String {
     let writes = match upstream.writes {
         UpstreamWrites::Cluster => "",
         UpstreamWrites::Both => ", writes to both",
@@ -205,7 +205,7 @@ pub(crate) fn upstream_word(upstream: &Upstream) -> String {
 }
 
 /// The label shown for a pair that has a password.
-pub(crate) const PROTECTED: &str = "TLS and a password";
+pub(crate) const TLS_LABEL: &str = "TLS and a password";
 
 /// Describes a pair's read options: stale reads and the cache. The list is empty if it uses neither.
 pub(crate) fn describe_read_options(pair: &Pair) -> Vec<String> {
@@ -216,7 +216,7 @@ pub(crate) fn describe_read_options(pair: &Pair) -> Vec<String> {
 }
 
 /// The label shown for a pair that is in the middle of a rotation.
-pub(crate) const ROTATING: &str = "also accepts its old password";
+pub(crate) const ROTATION_LABEL: &str = "also accepts its old password";
 
 /// The treatment of a pair's previous password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -290,7 +290,7 @@ pub fn modify_pair_with(
     let changed = after.slaves.get_mut(&request.id).expect("looked up above");
     let listen = pair.listen.clone();
     changed.pairs[index] = pair;
-    check_own(changed, request.id)?;
+    validate_pairs(changed, request.id)?;
     check_free(&after, request.id, &listen)?;
     let mut lines = deploy_note(present, request.id);
     lines.extend(sibling_notes);
@@ -379,7 +379,7 @@ pub(crate) fn check_free(inventory: &Inventory, id: SlaveId, listen: &str) -> Re
 
 /// Validates one slave's pairs. Their options must be valid, and their listen addresses must not overlap. No
 /// upstream may be one of the slave's own listeners, or the slave would forward requests to itself.
-pub(crate) fn check_own(slave: &Slave, id: SlaveId) -> Result<(), EditError> {
+pub(crate) fn validate_pairs(slave: &Slave, id: SlaveId) -> Result<(), EditError> {
     for (index, pair) in slave.pairs.iter().enumerate() {
         if let Some((what, rule)) = pair.fault() {
             return Err(EditError::BadValue { what, rule });

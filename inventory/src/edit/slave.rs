@@ -84,7 +84,7 @@ pub(super) fn check_same(id: SlaveId, present: &Slave, request: &RegisterSlave) 
         differences.push(format!("its host is {}, not {}", name(&present.host), name(&request.host)));
     }
     let advice = format!("modify slave --id {id} …");
-    EditError::if_different(format!("slave {id}"), differences, advice)
+    EditError::require_same(format!("slave {id}"), differences, advice)
 }
 
 /// Moves a slave that is not installed to another cluster or host.

@@ -89,7 +89,7 @@ pub(super) fn apply_to(
     for (name, nodes) in by_cluster {
         refusals.extend(rolling.cluster(name, nodes, &mut plan));
     }
-    PlanRefusals::unless_empty(refusals).map_err(|refused| refused.or_without_silent(&request.operation))?;
+    PlanRefusals::unless_empty(refusals).map_err(|refused| refused.with_silent_hint(&request.operation))?;
 
     plan.steps = rolling.steps.into_numbered();
     // Even a plan without restarts depends on the ring, because its health checks query these servers.

@@ -86,7 +86,7 @@ pub(super) fn draft_members(
 ) -> Result<(Draft, RebalanceEstimate), PlanRefusals> {
     let planning = Membership::new(inventory, observed, request)?;
     let mut refusals = planning.refusals();
-    let new = planning.new_places(&mut refusals);
+    let new = planning.joining_nodes(&mut refusals);
     PlanRefusals::unless_empty(refusals)?;
 
     let mut steps = Steps::default();
@@ -207,7 +207,7 @@ impl<'a> Membership<'a> {
             return vec![take_over::refusal(&self.facts, &cluster(), running)];
         }
         if let Some(merge) = view.merge.as_ref().filter(|_| !self.is_continued) {
-            return vec![Refusal::merging(&cluster(), &merge.describe())];
+            return vec![Refusal::refuse_merging(&cluster(), &merge.describe())];
         }
         if self.reshape.servers_after == 0 {
             return vec![refuse_last_server(&cluster())];
@@ -228,7 +228,7 @@ impl<'a> Membership<'a> {
     }
 
     /// Returns whether any member still has to enter or leave service.
-    pub(super) fn moves(&self) -> bool {
+    pub(super) fn changes_service(&self) -> bool {
         !self.pending_joins().is_empty() || !self.pending_departures().is_empty()
     }
 
@@ -252,7 +252,7 @@ impl<'a> Membership<'a> {
 
     pub(super) fn needs_operation(&self) -> bool {
         let known = |server: &&Server| self.facts.view.ring.node(server.node_id).is_some();
-        self.moves() || (!self.request.is_detached && self.leaving.iter().any(known))
+        self.changes_service() || (!self.request.is_detached && self.leaving.iter().any(known))
     }
 
     fn begin_steps(&self, steps: &mut Steps, new: &[ObservedNode<'_>]) {
@@ -330,7 +330,7 @@ impl<'a> Membership<'a> {
     /// Updates the server list in each slave's configuration. A running slave follows the ring, but after a
     /// restart it depends on this list.
     fn slave_steps(&self, steps: &mut Steps) {
-        let after = self.after();
+        let after = self.inventory_after();
         for id in after.slaves_of(&self.request.cluster) {
             let node = NodeName::Slave(self.request.cluster.clone(), id);
             let Some(host) = after.host_of(&node) else { continue };
@@ -353,12 +353,12 @@ impl<'a> Membership<'a> {
     }
 
     /// Returns the inventory without the leaving members.
-    fn after(&self) -> Inventory {
+    fn inventory_after(&self) -> Inventory {
         remove_members(self.inventory, &self.request.cluster, &self.request.leave).inventory
     }
 
     fn end_steps(&self, steps: &mut Steps) {
-        if self.moves() {
+        if self.changes_service() {
             let failures = self.reshape.tolerates_after.unwrap_or(0);
             self.ring_step(steps, Phase::Finish, ClusterAction::WaitHealthy { failures });
         }
@@ -368,7 +368,7 @@ impl<'a> Membership<'a> {
     }
 
     fn impact(&self, plan: &mut Plan) {
-        if self.moves() {
+        if self.changes_service() {
             plan.impact.extend(self.describe_splits());
             plan.impact.push(self.describe_moves());
             plan.impact.push(self.describe_shares());

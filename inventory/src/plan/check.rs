@@ -110,7 +110,7 @@ fn lacks_program(place: &ObservedNode<'_>, view: &NodeView) -> bool {
 
 fn upload_programs(steps: &mut Steps, request: &RepairRequest, nodes: &[ObservedNode<'_>]) {
     let missing = nodes.iter().filter(|place| lacks_program(place, &place.view()));
-    let wanted = missing.filter(|place| !request.program.is_on(place.facts));
+    let wanted = missing.filter(|place| !request.program.is_on_host(place.facts));
     let hosts: BTreeMap<_, _> = wanted.map(|place| (&place.host, place.facts)).collect();
     for (host, facts) in hosts {
         steps.host(Phase::PrepareHosts, host, request.program.upload(facts));

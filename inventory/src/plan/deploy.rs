@@ -228,7 +228,7 @@ pub(super) fn program_steps(steps: &mut Steps, request: &DeployRequest, nodes: &
         if !facts.root_has_marker {
             steps.host(Phase::PrepareHosts, host, HostAction::MakeRoot { root: facts.root.clone() });
         }
-        if !request.program.is_on(facts) {
+        if !request.program.is_on_host(facts) {
             steps.host(Phase::PrepareHosts, host, request.program.upload(facts));
         }
     }

@@ -81,7 +81,7 @@ impl DestroyTarget {
 }
 
 /// Returns the cluster's removed members that still have a directory on a reachable host.
-fn left_behind<'a>(
+fn leftover_nodes<'a>(
     inventory: &Inventory,
     observed: &'a ObservedState,
     target: &DestroyTarget,
@@ -112,7 +112,7 @@ pub fn destroy(
     let nodes = request.target.nodes(inventory)?;
     let mut refusals = Vec::new();
     let mut observed_nodes = nodes_with_facts(inventory, observed, &nodes, &mut refusals);
-    observed_nodes.extend(left_behind(inventory, observed, &request.target));
+    observed_nodes.extend(leftover_nodes(inventory, observed, &request.target));
     let is_owned = |place: &&ObservedNode<'_>| place.view().marker == inventory.uuid_of(&place.node);
     let present: Vec<&ObservedNode<'_>> = observed_nodes.iter().filter(is_owned).collect();
     refusals.extend(observed_nodes.iter().filter_map(|place| {

@@ -17,7 +17,7 @@ use crate::ring_facts::RingFacts;
 const CANARY_ENDPOINTS_MAX: usize = 8;
 /// The most servers with a brief status that a health check queries. The meta group's voters see all servers
 /// of a large ring, so a few others are enough.
-const WATCHED_BRIEF_MAX: usize = 4;
+const BRIEF_QUERIES_MAX: usize = 4;
 
 /// The health check of one cluster, from which the steps after each node are generated.
 pub(super) struct Gate {
@@ -37,7 +37,7 @@ impl Gate {
     ) -> Option<Gate> {
         let facts = RingFacts::of(inventory, observed, cluster)?;
         let endpoints =
-            endpoints_among(inventory, observed, inventory.servers_of(cluster).iter(), WATCHED_BRIEF_MAX);
+            endpoints_among(inventory, observed, inventory.servers_of(cluster).iter(), BRIEF_QUERIES_MAX);
         let wanted = facts.copies_wanted();
         let is_fully_replicated = facts.view.ring.tablets.iter().all(|place| place.voters.len() >= wanted);
         let is_at_rest = facts.view.merge.is_none() && is_fully_replicated;

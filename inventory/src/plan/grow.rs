@@ -37,7 +37,7 @@ impl<'a> Membership<'a> {
 
     /// Returns the joining members with their hosts' facts. Adds the refusals that `deploy` and `start` would
     /// raise for them.
-    pub(super) fn new_places(&self, refusals: &mut Vec<Refusal>) -> Vec<ObservedNode<'a>> {
+    pub(super) fn joining_nodes(&self, refusals: &mut Vec<Refusal>) -> Vec<ObservedNode<'a>> {
         let pending_joins = self.pending_joins();
         let nodes: Vec<NodeName> = pending_joins.iter().map(|server| self.node_name(server.number)).collect();
         if nodes.is_empty() {

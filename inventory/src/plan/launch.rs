@@ -15,7 +15,7 @@ use super::cluster_state::{is_bootstrapped, tolerated_failures};
 use super::deploy::{install_refusals, inventory_refusals, node_steps, program_steps, user_steps};
 use super::forecast::{Draft, Growth};
 use super::header::ring_version;
-use super::restore::is_left;
+use super::restore::needs_restore;
 use super::start::{has_started, is_kept, is_running, port_refusals, start_action};
 use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::{
@@ -92,7 +92,7 @@ pub(super) fn draft_launch(
         observed_nodes.iter().filter(|place| place.node.is_server()).map(ObservedNode::endpoint).collect();
     let mut restored = request.restore.as_ref();
     if let Some(records) = restored.filter(|_| !is_new) {
-        match is_left(inventory, observed, name, (records, &request.past), &servers) {
+        match needs_restore(inventory, observed, name, (records, &request.past), &servers) {
             Ok(true) => {}
             Ok(false) => restored = None,
             Err(refusal) => refusals.push(refusal),

@@ -99,7 +99,7 @@ pub fn maintenance(
     let Planner { mut plan, steps, refusals, .. } = planner;
     PlanRefusals::unless_empty(refusals).map_err(|refused| match request.action {
         MaintenanceAction::Rolling { .. } => refused,
-        _ => refused.or_without_silent(&request.operation),
+        _ => refused.with_silent_hint(&request.operation),
     })?;
     plan.steps = steps.into_numbered();
     let nodes = nodes_on(inventory, &request.hosts);
@@ -122,7 +122,7 @@ impl<'a> Planner<'a> {
     fn enter(&mut self, hosts: &BTreeSet<HostAddress>, allow_silent: bool) {
         let nodes = nodes_on(self.inventory, hosts);
         let running = self.running_nodes(&nodes);
-        self.accept_silence(allow_silent);
+        self.skip_silent_hosts(allow_silent);
         // A server that is already down is recorded too, so that it keeps its replicas.
         let is_recorded =
             |node: &&NodeName| node.is_server() || running.iter().any(|item| item.node == **node);
@@ -149,7 +149,7 @@ impl<'a> Planner<'a> {
         }
         nodes.retain(|node| self.is_in_maintenance(node));
         let observed_nodes = nodes_with_facts(self.inventory, self.observed, &nodes, &mut self.refusals);
-        self.accept_silence(allow_silent);
+        self.skip_silent_hosts(allow_silent);
         for place in observed_nodes.iter().filter(|place| !is_kept(place)) {
             self.refusals.extend(start_refusals(self.inventory, self.observed, place));
         }
@@ -225,7 +225,7 @@ impl<'a> Planner<'a> {
         observed_nodes
     }
 
-    fn accept_silence(&mut self, allow_silent: bool) {
+    fn skip_silent_hosts(&mut self, allow_silent: bool) {
         if allow_silent {
             self.plan.impact.extend(leave_out_silent(&mut self.refusals));
         }
@@ -280,9 +280,9 @@ impl<'a> Planner<'a> {
     /// Stops the slaves first, so that their applications see closed connections instead of timeouts.
     fn stop(&mut self, phase: Phase, running: &[ObservedNode<'_>]) {
         let (servers, slaves): (Vec<_>, Vec<_>) = running.iter().partition(|place| place.node.is_server());
-        const LOSS: &str = "applications on a host lose their slave while the host is in maintenance";
-        if !slaves.is_empty() && !self.plan.impact.iter().any(|line| line == LOSS) {
-            self.plan.impact.push(LOSS.into());
+        const SLAVE_IMPACT: &str = "applications on a host lose their slave while the host is in maintenance";
+        if !slaves.is_empty() && !self.plan.impact.iter().any(|line| line == SLAVE_IMPACT) {
+            self.plan.impact.push(SLAVE_IMPACT.into());
         }
         for place in slaves.into_iter().chain(servers) {
             if place.node.is_server() && is_running(place) {

@@ -22,7 +22,7 @@ pub(crate) fn ownership_refusal(
         (true, None, _) if view.is_torn_directory_of(uuid) => None,
         (true, None, _) if !view.looks_empty() => {
             let what = format!("{host}: {dir} contains files but no dkc marker");
-            Some(Refusal::new(error_ids::UNMARKED_NODE, what).advise([move_away(host, dir)]))
+            Some(Refusal::new(error_ids::UNMARKED_NODE, what).advise([move_away_advice(host, dir)]))
         }
         (true, Some(marker), _) if marker != uuid => Some(refuse_foreign_node(host, dir, marker)),
         (_, _, Some(identity)) if identity != uuid => Some(refuse_foreign_data(host, dir, identity)),
@@ -51,7 +51,7 @@ impl Refusal {
     }
 
     /// Refuses a server whose daemon has detected that its data was restored from an old disk image.
-    pub(crate) fn put_back(host: &HostAddress, node: &NodeName, view: &NodeView) -> Option<Refusal> {
+    pub(crate) fn rolled_back(host: &HostAddress, node: &NodeName, view: &NodeView) -> Option<Refusal> {
         let (NodeName::Server(cluster, number), Some(message)) = (node, &view.put_back) else { return None };
         let reason = "it has lost writes that it acknowledged, so it must not vote or acknowledge new ones";
         Some(Refusal::new(error_ids::PUT_BACK, format!("{host}: {message}")).because(reason).advise([
@@ -62,7 +62,7 @@ impl Refusal {
     }
 
     /// Refuses a server whose daemon cannot read its data.
-    pub(crate) fn damaged(host: &HostAddress, node: &NodeName, view: &NodeView) -> Option<Refusal> {
+    pub(crate) fn refuse_damaged(host: &HostAddress, node: &NodeName, view: &NodeView) -> Option<Refusal> {
         let (NodeName::Server(cluster, number), Some(message)) = (node, &view.damaged) else { return None };
         Some(Refusal::new(error_ids::DAMAGED, format!("{host}: {message}")).advise([
             format!("rescue -n {cluster} --no {number}"),
@@ -80,14 +80,14 @@ fn refuse_closed_node(host: &HostAddress, dir: &str, view: &NodeView) -> Refusal
     ])
 }
 
-fn move_away(host: &HostAddress, dir: &str) -> String {
+fn move_away_advice(host: &HostAddress, dir: &str) -> String {
     format!("inspect {dir} on {host}; move it away if it is not needed, then run the command again")
 }
 
 pub(super) fn refuse_foreign_node(host: &HostAddress, dir: &str, marker: NodeUuid) -> Refusal {
     Refusal::new(error_ids::FOREIGN_NODE, format!("{host}: {dir} belongs to another node ({marker})"))
         .because("a data directory always belongs to the same node")
-        .advise([move_away(host, dir)])
+        .advise([move_away_advice(host, dir)])
 }
 
 fn refuse_foreign_data(host: &HostAddress, dir: &str, identity: NodeUuid) -> Refusal {

@@ -32,7 +32,7 @@ impl Program {
 
     /// Returns whether the host has the complete build. The size is compared because a power cut may have
     /// truncated the file.
-    pub(super) fn is_on(&self, facts: &HostFacts) -> bool {
+    pub(super) fn is_on_host(&self, facts: &HostFacts) -> bool {
         let build = self.for_host(facts);
         facts.programs.get(&build.digest) == Some(&build.bytes)
     }

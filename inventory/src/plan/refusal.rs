@@ -123,7 +123,7 @@ impl PlanRefusals {
 
     /// Suggests `--allow-silent` if unreachable hosts are the only reason. Only commands with that flag call
     /// this.
-    pub(super) fn or_without_silent(mut self, operation: &Operation) -> PlanRefusals {
+    pub(super) fn with_silent_hint(mut self, operation: &Operation) -> PlanRefusals {
         if self.kind() == ProblemKind::Unreachable {
             self.instead.push(format!("or without these hosts: {} --allow-silent", operation.command));
         }

@@ -25,7 +25,7 @@ use crate::observed::ObservedState;
 use crate::ring_facts::{RingFacts, amount, replica_change_description};
 
 /// The failures that the meta group survives in every release. Up to 0.2.0 it always had three voters.
-const META_TOLERATES: u32 = 1;
+const META_FAULT_TOLERANCE: u32 = 1;
 
 /// Plans `apply config`: the steps of [`super::apply()`], and then the changes of zones and replicas.
 pub fn apply_with_replicas(
@@ -82,7 +82,7 @@ impl ReplicaChange<'_> {
             self.check(&facts, observed, &remaining)?;
         }
 
-        let (before, after) = self.copies(&facts, wanted);
+        let (before, after) = self.replica_counts(&facts, wanted);
         let (id, mut actions) = self.lock_actions(started.zip(continuation), text, before);
         actions.extend(change_actions(id, wanted, after));
         let mut plan = Draft::new(inventory, self.operation, Danger::Disruptive);
@@ -115,7 +115,7 @@ impl ReplicaChange<'_> {
     }
 
     /// Returns the replicas of each tablet before and after this stage, which the number of servers limits.
-    fn copies(&self, facts: &RingFacts<'_>, wanted: u32) -> (u32, u32) {
+    fn replica_counts(&self, facts: &RingFacts<'_>, wanted: u32) -> (u32, u32) {
         let (ring, joining) = (&facts.view.ring, self.members.map_or(&[][..], |(joining, _)| joining));
         let is_changed = |number| joining.contains(number) || self.leaving().contains(number);
         let unchanged = ring.nodes.iter().filter(|node| node.stays() && !is_changed(&node.number));
@@ -134,7 +134,7 @@ impl ReplicaChange<'_> {
     ) -> Result<(), Refusal> {
         let name = self.cluster;
         if let Some(merge) = facts.view.merge.as_ref().filter(|_| self.members.is_none()) {
-            return Err(Refusal::merging(name, &merge.describe()));
+            return Err(Refusal::refuse_merging(name, &merge.describe()));
         }
         let mut members = facts.view.ring.nodes.iter().filter(|node| !self.leaving().contains(&node.number));
         if let Some(down) = members.find(|node| !facts.takes_writes(node.node_id)) {
@@ -155,7 +155,7 @@ impl ReplicaChange<'_> {
     }
 
     fn impact(&self, facts: &RingFacts<'_>, wanted: u32) -> String {
-        let (name, (before, after)) = (self.cluster, self.copies(facts, wanted));
+        let (name, (before, after)) = (self.cluster, self.replica_counts(facts, wanted));
         let data_bytes: u64 =
             facts.view.ring.tablets.iter().map(|place| facts.tablet_bytes(place.tablet)).sum();
         let mut line = format!("every tablet of {name} then has {}", counted(after, "replica"));
@@ -185,7 +185,7 @@ fn change_actions(id: OperationId, wanted: u32, copies: u32) -> [ClusterAction; 
 }
 
 fn wait_healthy(copies: u32) -> ClusterAction {
-    ClusterAction::WaitHealthy { failures: (tolerated_failures(copies) as u32).min(META_TOLERATES) }
+    ClusterAction::WaitHealthy { failures: (tolerated_failures(copies) as u32).min(META_FAULT_TOLERANCE) }
 }
 
 /// Turns the actions into steps that are sent to these servers.

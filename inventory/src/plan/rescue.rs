@@ -64,7 +64,7 @@ pub fn rescue(
     let found = nodes_with_facts(inventory, observed, &target.nodes(inventory)?, &mut refusals);
     PlanRefusals::unless_empty(refusals)?;
     let (Some(place), Some(server)) = (found.first(), inventory.server(cluster, *number)) else {
-        return Err(Refusal::ring_silent(cluster, "its host is not known").into());
+        return Err(Refusal::refuse_silent_ring(cluster, "its host is not known").into());
     };
     let unsafe_now = |why: String| refuse_not_rescuable(cluster, *number, &why);
     let Some(ring) = RingFacts::of(inventory, observed, cluster) else {
@@ -84,7 +84,7 @@ pub fn rescue(
     let Some(why) = why else {
         return Err(refuse_not_damaged(cluster, *number, view.is_running()).into());
     };
-    if let Some(missing) = missing_without(&ring, server.node_id) {
+    if let Some(missing) = no_majority_reason(&ring, server.node_id) {
         return Err(unsafe_now(missing).into());
     }
     let address = match resumed
@@ -106,7 +106,7 @@ fn describe_damage(inventory: &Inventory, node: &NodeName, view: &NodeView) -> O
 
 /// Returns the reason why the other servers cannot supply all data to a new member: a tablet or the meta
 /// group has no majority among them.
-fn missing_without(ring: &RingFacts<'_>, damaged: NodeId) -> Option<String> {
+fn no_majority_reason(ring: &RingFacts<'_>, damaged: NodeId) -> Option<String> {
     let is_left = |node: &&NodeId| **node != damaged && ring.is_up(**node);
     let tablets = &ring.view.ring.tablets;
     let missing = tablets

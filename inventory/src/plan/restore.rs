@@ -22,7 +22,7 @@ use crate::model::Inventory;
 use crate::observed::ObservedState;
 use crate::ring_facts::RingFacts;
 
-const ONE_BY_ONE: &str = "applications see the keys change one by one";
+const NOT_ATOMIC_IMPACT: &str = "applications see the keys change one by one";
 
 /// An earlier operation on this machine, read from its journal.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -144,7 +144,7 @@ pub fn restore_live_sized(
         let added = counted(*added, "key");
         plan.impact.push(format!("namespace {namespace}: adds {added}, replaces {replaced}{deletes}"));
     }
-    plan.impact.push(ONE_BY_ONE.into());
+    plan.impact.push(NOT_ATOMIC_IMPACT.into());
     plan.impact.extend(interrupted_live_restore(past, cluster));
     let file = records.from.identity.as_deref().unwrap_or("FILE");
     let identity = if encrypt_to.is_empty() { String::new() } else { format!(" --identity {file}") };
@@ -164,7 +164,7 @@ pub fn restore_live_sized(
     let mut plan = plan.check(inventory, observed)?;
     // The check asks for the confirmation word whenever a quota may evict other keys.
     if plan.confirm.is_none()
-        && let Some(line) = plan.impact.iter_mut().find(|line| *line == ONE_BY_ONE)
+        && let Some(line) = plan.impact.iter_mut().find(|line| *line == NOT_ATOMIC_IMPACT)
     {
         line.insert_str(0, "other keys stay as they are; ");
     }
@@ -193,7 +193,7 @@ fn interrupted_live_restore(past: &[PastPlan], cluster_name: &ClusterName) -> Op
 
 /// Returns whether a cluster that is being launched still needs this restore. Refuses if the cluster has
 /// other records.
-pub(super) fn is_left(
+pub(super) fn needs_restore(
     inventory: &Inventory,
     observed: &ObservedState,
     cluster: &ClusterName,
@@ -206,7 +206,7 @@ pub(super) fn is_left(
         EarlierRestore::Never => {
             let Some(facts) = RingFacts::of(inventory, observed, cluster) else {
                 let reason = "it was started before, and no server reports whether it has records".to_owned();
-                return Err(Refusal::ring_silent(cluster, &reason));
+                return Err(Refusal::refuse_silent_ring(cluster, &reason));
             };
             match present_records(&facts) {
                 0 => Ok(true),

@@ -32,7 +32,7 @@ impl Plan {
     }
 
     /// Returns whether the first wanted step after step `number` is still to be done.
-    fn is_next_left(&self, number: u32, done: &BTreeSet<u32>, wanted: fn(&ClusterAction) -> bool) -> bool {
+    fn is_next_pending(&self, number: u32, done: &BTreeSet<u32>, wanted: fn(&ClusterAction) -> bool) -> bool {
         let mut later = self.steps.iter().filter(|step| step.number > number);
         later
             .find(|step| step.action.on_cluster().is_some_and(wanted))
@@ -83,12 +83,11 @@ impl Plan {
     /// unless their merge completed. A plan can have two operations, one after the other.
     fn ring_changes_to_repeat(&self, done: &BTreeSet<u32>) -> impl Iterator<Item = u32> {
         let is_repeated = move |number: u32, action: &Action| match action.on_cluster() {
-            Some(ClusterAction::BeginOperation { .. }) => {
-                self.is_next_left(number, done, |action| matches!(action, ClusterAction::EndOperation { .. }))
-            }
+            Some(ClusterAction::BeginOperation { .. }) => self
+                .is_next_pending(number, done, |action| matches!(action, ClusterAction::EndOperation { .. })),
             Some(ClusterAction::ChangeMembers { change, .. }) => {
                 !matches!(change, MemberChange::RegisterNode { .. } | MemberChange::RemoveNode { .. })
-                    && self.is_next_left(number, done, ClusterAction::is_merge)
+                    && self.is_next_pending(number, done, ClusterAction::is_merge)
             }
             _ => false,
         };

@@ -31,7 +31,7 @@ pub(super) fn revive_steps(
 ) {
     for place in nodes {
         let view = place.view();
-        if is_to_start(steps, place, &view) {
+        if should_start(steps, place, &view) {
             // Do not wait until a server is ready, because it may lack a quorum. The start step itself waits
             // until the server answers.
             let phase = if place.node.is_server() { Phase::Sequential(0) } else { Phase::Sequential(1) };
@@ -103,7 +103,7 @@ fn serves_at_old_address(inventory: &Inventory, observed: &ObservedState, place:
 
 /// Returns whether the deploy should start this failed node. A node in a crash loop is started only if the
 /// plan writes its files, because the crashes may have another cause.
-fn is_to_start(steps: &Steps, place: &ObservedNode<'_>, view: &NodeView) -> bool {
+fn should_start(steps: &Steps, place: &ObservedNode<'_>, view: &NodeView) -> bool {
     let is_failing = matches!(view.run, RunState::Failing { .. });
     let cannot = view.is_removed || view.put_back.is_some() || view.damaged.is_some();
     is_failing && !cannot && (view.has_given_up || steps.is_written(&place.node))

@@ -21,12 +21,12 @@ pub(super) fn require_ring<'a>(
             (_, HostView::Facts(_)) => None,
         };
         let silence = inventory.servers_of(cluster).iter().find_map(silence).unwrap_or_default();
-        Refusal::ring_silent(cluster, &format!("no server that knows the ring answers{silence}"))
+        Refusal::refuse_silent_ring(cluster, &format!("no server that knows the ring answers{silence}"))
     })
 }
 
 impl Refusal {
-    pub(crate) fn ring_silent(cluster: &ClusterName, reason: &str) -> Refusal {
+    pub(crate) fn refuse_silent_ring(cluster: &ClusterName, reason: &str) -> Refusal {
         Refusal::new(error_ids::RING_SILENT, format!("the ring of {cluster} is unreachable: {reason}"))
             .advise([format!(
                 "start cluster -n {cluster}   (members change only while it runs), then run the command again"
@@ -41,7 +41,7 @@ impl Refusal {
         ])
     }
 
-    pub(crate) fn merging(cluster: &ClusterName, state: &str) -> Refusal {
+    pub(crate) fn refuse_merging(cluster: &ClusterName, state: &str) -> Refusal {
         Refusal::new(error_ids::MERGING, format!("{cluster} is already merging: {state}")).advise([
             format!("status cluster -n {cluster} --watch   (wait until it completes)"),
             format!("or: ring abortmerge -n {cluster}"),

@@ -48,7 +48,7 @@ impl SplitPlan {
         splitting.end_round(&mut state, true);
         while splitting.ring.tablets.len() < wanted {
             let missing = wanted - splitting.ring.tablets.len();
-            let round: Vec<TabletId> = splitting.widest().into_iter().take(missing).collect();
+            let round: Vec<TabletId> = splitting.widest_tablets().into_iter().take(missing).collect();
             for tablet in round {
                 let child = splitting.ring.next_tablet(state.splits().len());
                 let change = MemberChange::SplitTablet { tablet, child };
@@ -85,7 +85,7 @@ impl SplitPlan {
     }
 
     /// Returns the tablets with the most slots, including tablets that have one slot fewer.
-    fn widest(&self) -> Vec<TabletId> {
+    fn widest_tablets(&self) -> Vec<TabletId> {
         let width = |place: &TabletPlace| place.last_slot.0 - place.first_slot.0 + 1;
         let most = self.ring.tablets.iter().map(width).max().unwrap_or(1);
         let wide = self.ring.tablets.iter().filter(|place| most > 1 && width(place) + 1 >= most);

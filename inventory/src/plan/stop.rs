@@ -53,7 +53,7 @@ pub fn stop(
     {
         refusals.extend(slave_refusals(inventory, observed, cluster, request.allow_silent));
     }
-    PlanRefusals::unless_empty(refusals).map_err(|refused| refused.or_without_silent(&request.operation))?;
+    PlanRefusals::unless_empty(refusals).map_err(|refused| refused.with_silent_hint(&request.operation))?;
 
     let mut steps = Steps::default();
     for place in &running {

@@ -10,7 +10,7 @@ use super::{Detail, Plan};
 use crate::edit::counted;
 
 /// The rows reserved for the command above the plan and the prompt below it.
-const ROWS_AROUND: usize = 2;
+const RESERVED_ROWS: usize = 2;
 /// The minimum number of rows for steps, even on a very small screen.
 const STEP_ROWS_MIN: usize = 5;
 
@@ -26,7 +26,7 @@ pub struct Screen {
 impl Screen {
     /// Returns whether `text` can be read without scrolling.
     pub fn fits(self, text: &str) -> bool {
-        self.rows_of(text) + ROWS_AROUND <= self.rows
+        self.rows_of(text) + RESERVED_ROWS <= self.rows
     }
 
     fn rows_of(self, text: &str) -> usize {
@@ -71,10 +71,10 @@ impl Plan {
         let [steps, phases, hosts] =
             [(self.steps.len(), "step"), (self.phases() as usize, "phase"), (hosts, "host")]
                 .map(|(count, noun)| counted(count, noun));
-        let head = format!("{}  {steps} in {phases} on {hosts}{hint}\n", self.head());
-        let foot = self.foot();
+        let head = format!("{}  {steps} in {phases} on {hosts}{hint}\n", self.header_text());
+        let foot = self.footer_text();
         let free_rows =
-            screen.rows.saturating_sub(screen.rows_of(&head) + screen.rows_of(&foot) + ROWS_AROUND);
+            screen.rows.saturating_sub(screen.rows_of(&head) + screen.rows_of(&foot) + RESERVED_ROWS);
         let free_rows = free_rows.max(STEP_ROWS_MIN);
         let (kinds, mut lines) = (self.kinds(), Vec::new());
         // Steps have priority. Diffs get only the rows that remain.

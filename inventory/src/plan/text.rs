@@ -115,7 +115,7 @@ impl Plan {
                 self.command
             );
         }
-        let mut out = self.head();
+        let mut out = self.header_text();
         for phase in 1..=self.phases() {
             if self.phases() > 1 {
                 let _ = writeln!(out, "\n  phase {phase} of {}", self.phases());
@@ -126,10 +126,10 @@ impl Plan {
                 Detail::Grouped => write_grouped(&mut out, steps),
             }
         }
-        out + &self.foot()
+        out + &self.footer_text()
     }
 
-    pub(super) fn foot(&self) -> String {
+    pub(super) fn footer_text(&self) -> String {
         let mut out = String::new();
         if !self.impact.is_empty() {
             out.push('\n');
@@ -144,7 +144,7 @@ impl Plan {
         out
     }
 
-    pub(super) fn head(&self) -> String {
+    pub(super) fn header_text(&self) -> String {
         let generation = if self.base == self.target {
             format!("{} (unchanged)", self.base)
         } else {

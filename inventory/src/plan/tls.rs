@@ -106,7 +106,7 @@ pub fn rotate(
     if request.ca {
         builder.authority(name)
     } else {
-        builder.leaves()
+        builder.rotate_leaves()
     }
     for place in &installed {
         let phase = Phase::Sequential(builder.next_turn);
@@ -118,7 +118,7 @@ pub fn rotate(
     plan.steps = builder.steps.into_numbered();
     plan.impact = rotation_impact(request, &nodes, &installed);
     if request.ca {
-        plan.impact.extend(left_out(inventory, observed, name));
+        plan.impact.extend(disconnection_impact(inventory, observed, name));
     }
     let known = tokens(inventory, observed, name).into_iter().flat_map(|view| view.tokens);
     for token in known.filter(|token| request.ca && token.is_reusable() && token.end.is_none()) {
@@ -163,7 +163,7 @@ fn rotation_impact(
 }
 
 /// Returns impact lines about the peers that get no certificate of the new authority, and are disconnected.
-fn left_out(inventory: &Inventory, observed: &ObservedState, name: &ClusterName) -> Vec<String> {
+fn disconnection_impact(inventory: &Inventory, observed: &ObservedState, name: &ClusterName) -> Vec<String> {
     let mut connected = tokens(inventory, observed, name).unwrap_or_default().connected;
     for uuid in inventory.nodes_of(name).iter().filter_map(|node| inventory.uuid_of(node)) {
         connected.remove(&uuid);
@@ -194,24 +194,24 @@ struct RotationBuilder<'a> {
 }
 
 impl RotationBuilder<'_> {
-    fn leaves(&mut self) {
+    fn rotate_leaves(&mut self) {
         self.issue();
         self.reload();
     }
 
     fn authority(&mut self, name: &ClusterName) {
         self.rotate(name, AuthorityStep::Begin);
-        self.each(|place| HostAction::TrustAuthorities { dir: place.dir() });
+        self.on_each_node(|place| HostAction::TrustAuthorities { dir: place.dir() });
         self.reload();
         self.rotate(name, AuthorityStep::Switch);
         self.issue();
         self.reload();
         self.rotate(name, AuthorityStep::End);
-        self.each(|place| HostAction::TrustAuthorities { dir: place.dir() });
+        self.on_each_node(|place| HostAction::TrustAuthorities { dir: place.dir() });
         self.reload();
     }
 
-    fn each(&mut self, action: impl Fn(&ObservedNode<'_>) -> HostAction) {
+    fn on_each_node(&mut self, action: impl Fn(&ObservedNode<'_>) -> HostAction) {
         for place in self.nodes {
             self.steps.node(Phase::Sequential(self.next_turn), place, action(place));
         }

@@ -109,7 +109,7 @@ pub fn upgrade(
     }
     let restarted = upgrades.iter().filter(|upgrade| upgrade.is_started && upgrade.place.node.is_server());
     refusals.extend(timeouts_refusal(name, restarted.filter_map(|upgrade| timeouts(&upgrade.place)), true));
-    PlanRefusals::unless_empty(refusals).map_err(|refused| refused.or_without_silent(&request.operation))?;
+    PlanRefusals::unless_empty(refusals).map_err(|refused| refused.with_silent_hint(&request.operation))?;
 
     let gate = health_gate(inventory, observed, name, &upgrades);
     plan.ring_version = ring_version(observed, &nodes);
@@ -206,7 +206,7 @@ fn steps(
     let hosts: BTreeMap<_, _> =
         upgrades.iter().map(|upgrade| (&upgrade.place.host, upgrade.place.facts)).collect();
     if let UpgradeTarget::Program { program, .. } = &request.to {
-        for (host, facts) in hosts.iter().filter(|(_, facts)| !program.is_on(facts)) {
+        for (host, facts) in hosts.iter().filter(|(_, facts)| !program.is_on_host(facts)) {
             steps.host(Phase::PrepareHosts, host, program.upload(facts));
         }
     }
@@ -219,7 +219,7 @@ fn steps(
     }
     let mut at = 0;
     for (index, upgrade) in upgrades.iter().enumerate() {
-        turn_steps(&mut steps, Phase::Sequential(at), request, upgrade);
+        node_steps(&mut steps, Phase::Sequential(at), request, upgrade);
         at += 1;
         // The cluster cannot pass the health check before all servers that are down have been started.
         let is_next_down =
@@ -259,7 +259,7 @@ fn readable_config(
 
 /// Adds the steps for one node. The link changes while the node still serves, so the downtime is only one
 /// restart.
-fn turn_steps(steps: &mut Steps, phase: Phase, request: &UpgradeRequest, upgrade: &NodeUpgrade<'_>) {
+fn node_steps(steps: &mut Steps, phase: Phase, request: &UpgradeRequest, upgrade: &NodeUpgrade<'_>) {
     let NodeUpgrade { place, target, .. } = upgrade;
     if upgrade.is_linked {
         let (dir, digest) = (place.dir(), target.digest.clone());
@@ -284,7 +284,7 @@ fn turn_steps(steps: &mut Steps, phase: Phase, request: &UpgradeRequest, upgrade
 
 /// Returns impact lines with each node's old and new program, and the effects on applications.
 fn impact_lines(name: &ClusterName, upgrades: &[NodeUpgrade<'_>]) -> Vec<String> {
-    let mut lines: Vec<String> = upgrades.iter().map(from_to).collect();
+    let mut lines: Vec<String> = upgrades.iter().map(version_change).collect();
     let down_count = upgrades.iter().filter(|upgrade| upgrade.is_started && upgrade.is_server_down()).count();
     if down_count > 1 {
         lines.push(format!(
@@ -299,7 +299,7 @@ fn impact_lines(name: &ClusterName, upgrades: &[NodeUpgrade<'_>]) -> Vec<String>
     lines
 }
 
-fn from_to(upgrade: &NodeUpgrade<'_>) -> String {
+fn version_change(upgrade: &NodeUpgrade<'_>) -> String {
     let view = upgrade.place.view();
     let running_program = view.running_program();
     let release = view.status.as_ref().map(|status| status.release.clone());

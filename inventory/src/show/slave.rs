@@ -8,7 +8,7 @@ use dkc_cluster::config::Pair;
 use super::{ShowOutput, field};
 use crate::document::Document;
 use crate::edit::{
-    EditError, PROTECTED, ROTATING, describe_read_options, known_cluster, known_slave, upstream_word,
+    EditError, ROTATION_LABEL, TLS_LABEL, describe_read_options, known_cluster, known_slave, upstream_text,
 };
 use crate::model::{Inventory, Slave, this_machine};
 
@@ -191,9 +191,9 @@ fn pair_word(pair: &Pair) -> String {
 
 /// Describes a pair's optional settings: password, upstream, stale reads and cache.
 fn describe_pair_options(pair: &Pair) -> Vec<String> {
-    let protected = pair.password_sha256.map(|_| PROTECTED.to_owned());
-    let upstream = pair.upstream.iter().map(|upstream| format!("upstream {}", upstream_word(upstream)));
-    let rotating = pair.old_password_sha256.map(|_| ROTATING.to_owned());
+    let protected = pair.password_sha256.map(|_| TLS_LABEL.to_owned());
+    let upstream = pair.upstream.iter().map(|upstream| format!("upstream {}", upstream_text(upstream)));
+    let rotating = pair.old_password_sha256.map(|_| ROTATION_LABEL.to_owned());
     let emulation = pair.emulate.iter().map(|emulation| format!("emulates {emulation}"));
     protected
         .into_iter()

@@ -12,8 +12,8 @@ use dkc_cluster::meta::ENROLLED_ID_FIRST;
 use super::{ClusterSpec, HostSpec, PairSpec};
 use crate::edit::{
     Change, EditError, EditOutcome, ModifyCluster, ModifyHost, RegisterCluster, UnregisterSlave, UuidSource,
-    add_members, apply_to_host, check_free, check_host, check_listen, check_own, is_same_listener,
-    kept_settings, modify_cluster, register_cluster, unregister_slave,
+    add_members, apply_to_host, check_free, check_host, check_listen, is_same_listener, kept_settings,
+    modify_cluster, register_cluster, unregister_slave, validate_pairs,
 };
 use crate::model::{Host, Inventory, Slave, THIS_MACHINE, this_machine};
 use crate::siblings::adopt_password;
@@ -226,7 +226,7 @@ fn match_slaves(
         matched.push(id);
     }
     for id in matched {
-        check_own(&inventory.slaves[&id], id)?;
+        validate_pairs(&inventory.slaves[&id], id)?;
         for pair in &inventory.slaves[&id].pairs {
             check_listen(pair)?;
             check_free(inventory, id, &pair.listen)?;

@@ -196,7 +196,7 @@ fn member_reports(
             }
         }
         let unlisted = unlisted_members(inventory, name, ring).into_iter();
-        reports.extend(unlisted.map(|node| ServerReport::unlisted(node, ring.is_up(node.node_id))));
+        reports.extend(unlisted.map(|node| ServerReport::unlisted_report(node, ring.is_up(node.node_id))));
     }
     Some(reports)
 }
@@ -261,7 +261,7 @@ impl ServerReport {
     }
 
     /// Builds the report of a member that the inventory lacks. Only the other servers can tell its state.
-    fn unlisted(node: &Node, is_up: bool) -> ServerReport {
+    fn unlisted_report(node: &Node, is_up: bool) -> ServerReport {
         ServerReport {
             number: node.number,
             address: node.address.host.to_string(),

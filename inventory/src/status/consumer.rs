@@ -7,7 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use dkc_cluster::feed::{BackupCheck, ConsumerKind, ConsumerStatus, LAG_WARNING_MS, RestoreWindow};
 
 /// The end of the year 9999, which is the last moment that RFC 3339 can express.
-const LAST_MS: u64 = 253_402_300_799_999;
+const TIME_MAX_MS: u64 = 253_402_300_799_999;
 
 /// Describes a lag. `None` stands for a follower without a complete copy.
 pub(super) fn lag_text(lag_ms: Option<u64>) -> String {
@@ -16,7 +16,7 @@ pub(super) fn lag_text(lag_ms: Option<u64>) -> String {
 
 /// Formats a time in the form that `restore --at` accepts.
 fn time_text(ms: u64) -> String {
-    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(ms.min(LAST_MS))).to_string()
+    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(ms.min(TIME_MAX_MS))).to_string()
 }
 
 pub(super) fn describe(consumer: &ConsumerStatus) -> String {

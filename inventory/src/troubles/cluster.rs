@@ -74,7 +74,7 @@ fn quorum_problem(context: &DiagnosisContext<'_>) -> Option<HealthProblem> {
             return Some(problem.advise(format!("start cluster -n {}", context.cluster)));
         }
         let message = "is NOT serving: no server answers";
-        return (cluster.founded && !context.is_answered() && servers.iter().all(is_queried))
+        return (cluster.founded && !context.any_server_answered() && servers.iter().all(is_queried))
             .then(|| HealthProblem::new(Severity::Outage, "", message));
     };
     let (able, all) = ring.able();

@@ -126,12 +126,12 @@ impl<'a> DiagnosisContext<'a> {
     fn has_lost_majority(&self) -> bool {
         match &self.ring {
             Some(ring) => ring.trouble().is_some(),
-            None => !self.is_answered(),
+            None => !self.any_server_answered(),
         }
     }
 
     /// Returns whether at least one server's daemon answered.
-    fn is_answered(&self) -> bool {
+    fn any_server_answered(&self) -> bool {
         let servers = self.inventory.servers_of(self.cluster);
         servers.iter().any(|node| self.observed.node(node).is_some_and(|view| view.status.is_some()))
     }
@@ -195,7 +195,7 @@ pub fn troubles_of(
     let is_reported = |slow: &HealthProblem| {
         found.iter().any(|known| known.subject == slow.subject && known.severity <= slow.severity)
     };
-    let slow = slow::slow(&context);
+    let slow = slow::measured_problems(&context);
     let slow: Vec<HealthProblem> = slow.into_iter().filter(|slow| !is_reported(slow)).collect();
     found.extend(slow);
     found.extend(distance::high_latency(&context));

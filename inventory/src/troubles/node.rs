@@ -64,7 +64,7 @@ pub(super) fn logs_command(node: &NodeName) -> String {
 }
 
 /// Returns the command that rewrites a node's configuration and certificates.
-pub(super) fn write_files(node: &NodeName) -> String {
+pub(super) fn rewrite_command(node: &NodeName) -> String {
     format!("deploy -n {} --config-only", node.cluster())
 }
 
@@ -72,7 +72,7 @@ pub(super) fn write_files(node: &NodeName) -> String {
 /// because its program would not find the new key.
 pub(crate) fn renew_command(node: &NodeName, view: &NodeView) -> String {
     match (view.takes_certificates(), node.cluster()) {
-        (true, _) => write_files(node),
+        (true, _) => rewrite_command(node),
         (false, name) => format!("upgrade -n {name}, then deploy -n {name}"),
     }
 }
@@ -178,7 +178,7 @@ pub(super) fn not_serving(
 fn unusable_files(node: &NodeName, view: &NodeView) -> Option<NodeProblem> {
     if lacks_configuration(view) {
         let text = format!("does not run: its {} is gone", layout::CONFIG);
-        return Some(NodeProblem::new(text, write_files(node)));
+        return Some(NodeProblem::new(text, rewrite_command(node)));
     }
     Some(NodeProblem::new(format!("does not run: {}", certificate_message(view)?), renew_command(node, view)))
 }
@@ -199,7 +199,7 @@ fn crash_problem(
     }
     let text = format!("does not run: {}", exit_cause(message, node));
     match (is_written, message.starts_with(KEEPS_CRASHING)) {
-        (false, _) => NodeProblem::new(text, write_files(node)),
+        (false, _) => NodeProblem::new(text, rewrite_command(node)),
         (true, true) => NodeProblem::new(text, logs_command(node)),
         (true, false) => NodeProblem::new(text, node_command("start", node)),
     }
@@ -244,10 +244,10 @@ pub(super) fn running_problems(
     let mut found = Vec::new();
     if lacks_configuration(view) {
         let text = format!("its {} is gone: it would not start again", layout::CONFIG);
-        found.push((Notice, NodeProblem::new(text, write_files(node))));
+        found.push((Notice, NodeProblem::new(text, rewrite_command(node))));
     }
     let changed = changed_configuration(context, node, view);
-    found.extend(changed.map(|text| (Notice, NodeProblem::new(text, write_files(node)))));
+    found.extend(changed.map(|text| (Notice, NodeProblem::new(text, rewrite_command(node)))));
     match (certificate_message(view), view.certificate_days) {
         (Some(parts), _) => found.push((Weak, NodeProblem::new(parts, renew_command(node, view)))),
         (None, Some(days)) if days < CERTIFICATE_RENEW_DAYS => {

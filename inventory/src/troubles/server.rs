@@ -114,7 +114,7 @@ fn write_problem(
         let is_written = node::is_written(context, node, &facts.node(node));
         return Some(NodeProblem::new(
             message,
-            if is_written { node::node_command("restart", node) } else { node::write_files(node) },
+            if is_written { node::node_command("restart", node) } else { node::rewrite_command(node) },
         ));
     }
     if let Some(reason) = &status.trouble {

@@ -15,11 +15,11 @@ use super::{DiagnosisContext, HealthProblem, Severity};
 use crate::model::{NodeName, Server};
 
 /// The window over which servers count lost packets, in seconds.
-const MEASURED_S: u64 = 30;
+const LOSS_WINDOW_S: u64 = 30;
 /// A disk that syncs faster than this is never reported as slow.
 const SYNC_SLOW_US: u64 = 100_000;
 /// A slow disk must also take at least this many times the median sync time of the other servers.
-const SYNC_SLOW_TIMES: u64 = 5;
+const SYNC_SLOW_FACTOR: u64 = 5;
 /// A disk that has not completed a sync for this long is reported regardless of the other servers.
 const SYNC_STUCK_MS: u64 = 5_000;
 /// The packet loss at which a link is reported. Even poor long-distance links lose only 1 to 2 %.
@@ -60,7 +60,7 @@ impl ServerMeasurements {
 
     fn loss_permille(&self, other: &ServerMeasurements) -> u32 {
         // Packets sent to a server before it started were not lost by the network.
-        let counts = other.uptime_s.is_none_or(|uptime_s| uptime_s > MEASURED_S);
+        let counts = other.uptime_s.is_none_or(|uptime_s| uptime_s > LOSS_WINDOW_S);
         self.peer(other).filter(|_| counts).map_or(0, |peer| peer.sent_again_permille)
     }
 
@@ -74,7 +74,7 @@ impl ServerMeasurements {
 }
 
 /// Returns the problems found in the servers' measurements of themselves and of each other.
-pub(super) fn slow(context: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
+pub(super) fn measured_problems(context: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
     let cluster = context.cluster;
     let servers = context.inventory.members_of(cluster);
     let ring = context.ring.as_ref();
@@ -151,7 +151,7 @@ fn disk_problem(
     health.disk_sync_us.filter(|duration_us| *duration_us >= SYNC_SLOW_US)?;
     let others = servers.iter().filter(|other| other.node != server.node);
     let median_us = median(others.filter_map(|other| other.health.as_ref()?.disk_sync_us).collect())?;
-    let is_slow = |duration_us: &u64| *duration_us >= median_us.saturating_mul(SYNC_SLOW_TIMES);
+    let is_slow = |duration_us: &u64| *duration_us >= median_us.saturating_mul(SYNC_SLOW_FACTOR);
     let duration_us = health.disk_sync_us.filter(is_slow)?;
     let message = format!("a disk sync takes {} (others {})", in_ms(duration_us), in_ms(median_us));
     Some(server.problem(Severity::Slow, message).advise(advice))

@@ -12,7 +12,7 @@ use dkc_resp::settings::{LIBRARIES, Library};
 use crate::whole_keys::KeyAssembler;
 
 /// The number of affected hashes that a report names.
-const NAMED_MAX: usize = 10;
+const HASHES_NAMED_MAX: usize = 10;
 
 /// One RDB file in the making.
 pub struct RdbExport {
@@ -84,7 +84,7 @@ impl RdbExport {
         if self.audience == Audience::Both && !saved.field_expiries.is_empty() {
             let (count, named) = &mut self.report.without_field_expiry;
             *count += 1;
-            named.extend((named.len() < NAMED_MAX).then(|| quoted(&saved.key)));
+            named.extend((named.len() < HASHES_NAMED_MAX).then(|| quoted(&saved.key)));
         }
         self.writer.add_key(&SavedKey { database: self.database, ..saved });
     }

@@ -75,13 +75,13 @@ macro_rules! checked_string {
     };
 }
 
-fn is_of_a_name(c: char) -> bool {
+fn is_name_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_' || c == '-'
 }
 
 fn check_name(word: &str, text: &'static str) -> Result<Arc<str>, BadWord> {
     let starts_well = word.starts_with(|c: char| c.is_ascii_alphanumeric());
-    let has_valid_chars = word.chars().all(is_of_a_name);
+    let has_valid_chars = word.chars().all(is_name_char);
     if word.is_empty() || !starts_well || !has_valid_chars {
         return Err(bad(word, text, "letters, digits, '_' and '-', beginning with a letter or digit"));
     }
@@ -133,7 +133,7 @@ impl FromStr for Namespace {
         let Some((tag, rest)) = word.strip_prefix('{').and_then(|word| word.split_once('}')) else {
             return check_name(word, DESCRIPTION).map(|_| Namespace(InternedName::new(word)));
         };
-        let has_valid_chars = check_name(tag, DESCRIPTION).is_ok() && rest.chars().all(is_of_a_name);
+        let has_valid_chars = check_name(tag, DESCRIPTION).is_ok() && rest.chars().all(is_name_char);
         if has_valid_chars && word.len() <= NAME_MAX_BYTES {
             Ok(Namespace(InternedName::new(word)))
         } else {
@@ -203,7 +203,7 @@ impl FromStr for HostAddress {
                 && l.len() <= 63
                 && !l.starts_with('-')
                 && !l.ends_with('-')
-                && l.chars().all(is_of_a_name)
+                && l.chars().all(is_name_char)
         };
         let looks_numeric = bare.chars().all(|c| c.is_ascii_digit() || c == '.');
         if bare.len() > HOST_MAX_BYTES || looks_numeric || !bare.split('.').all(is_label) {

@@ -9,12 +9,12 @@ use std::fmt::Display;
 
 /// Escapes control characters, for example as `\u{1b}`.
 pub fn for_terminal(text: &str) -> Cow<'_, str> {
-    if !text.contains(is_disturbing) {
+    if !text.contains(needs_escape) {
         return Cow::Borrowed(text);
     }
     let mut out = String::with_capacity(text.len());
     for letter in text.chars() {
-        if is_disturbing(letter) { out.extend(letter.escape_default()) } else { out.push(letter) }
+        if needs_escape(letter) { out.extend(letter.escape_default()) } else { out.push(letter) }
     }
     Cow::Owned(out)
 }
@@ -34,7 +34,7 @@ pub fn in_one_line(bytes: &[u8]) -> String {
     let mut out = String::new();
     for chunk in bytes.utf8_chunks() {
         for letter in chunk.valid().chars() {
-            if letter.is_control() || is_disturbing(letter) || letter == '\\' {
+            if letter.is_control() || needs_escape(letter) || letter == '\\' {
                 out.extend(letter.escape_default())
             } else {
                 out.push(letter)
@@ -66,7 +66,7 @@ pub fn join(items: impl IntoIterator<Item = impl Display>, separator: &str) -> S
 
 /// Returns whether a character must be escaped: a control character (C0, DEL, C1) other than newline and tab,
 /// or a Unicode bidirectional control.
-fn is_disturbing(letter: char) -> bool {
+fn needs_escape(letter: char) -> bool {
     match letter {
         '\n' | '\t' => false,
         '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => true,
@@ -94,10 +94,10 @@ mod tests {
     proptest! {
         #[test]
         fn output_is_printable(bytes in prop::collection::vec(any::<u8>(), 0..200), text in any::<String>()) {
-            let is_quiet = |text: &str| !text.contains(is_disturbing);
+            let is_quiet = |text: &str| !text.contains(needs_escape);
             prop_assert!(is_quiet(&bytes_for_terminal(&bytes)));
             prop_assert!(is_quiet(&for_terminal(&text)));
-            prop_assert!(!in_one_line(&bytes).contains(|c: char| c.is_control() || is_disturbing(c)));
+            prop_assert!(!in_one_line(&bytes).contains(|c: char| c.is_control() || needs_escape(c)));
         }
     }
 }

@@ -35,7 +35,7 @@ pub const STATE_FORMAT_NEWEST: u32 = Feature::NEWEST.state_format();
 
 /// The text that precedes the JSON of [`ProgramVersions`] in an executable, reversed. If it were not
 /// reversed, a search in the executable would find this constant too.
-const MARK_BACKWARDS: &[u8] = b" :snoisrev-margorp-ckd";
+const REVERSED_PREFIX: &[u8] = b" :snoisrev-margorp-ckd";
 /// The maximum length of the JSON of `ProgramVersions` that is embedded in an executable.
 const EMBEDDED_MAX_BYTES: usize = 1024;
 
@@ -176,7 +176,7 @@ impl ProgramVersions {
     /// Extracts the versions that are embedded in an executable. Returns `None` if there are none, as in the
     /// first release or in another program.
     pub fn told_by(program: &[u8]) -> Option<ProgramVersions> {
-        let mark: Vec<u8> = MARK_BACKWARDS.iter().rev().copied().collect();
+        let mark: Vec<u8> = REVERSED_PREFIX.iter().rev().copied().collect();
         memchr::memmem::find_iter(program, &mark).find_map(|at| {
             let embedded = &program[at + mark.len()..];
             let end = embedded.iter().take(EMBEDDED_MAX_BYTES).position(|byte| *byte == b'}')?;
@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     fn program_with(json: &str) -> Vec<u8> {
-        let mark: Vec<u8> = MARK_BACKWARDS.iter().rev().copied().collect();
+        let mark: Vec<u8> = REVERSED_PREFIX.iter().rev().copied().collect();
         [b"\x7fELF..", &mark[..], b"not JSON", &mark, json.as_bytes(), b"\0more"].concat()
     }
 
@@ -209,7 +209,7 @@ mod tests {
         for silent in [
             &b""[..],
             b"#!/bin/sh\n",
-            MARK_BACKWARDS,
+            REVERSED_PREFIX,
             &program_with("{}"),
             &program_with("{\"release\":\"1\""),
         ] {

@@ -175,7 +175,7 @@ async fn run_clients(load: &Load) -> std::io::Result<LoadResult> {
 async fn run_client(load: Load, mut keys: Keys, started: Instant, silence: Arc<ReplyGaps>) -> Tally {
     let mut tally = Tally::default();
 
-    while keys.are_left(started) {
+    while keys.has_more(started) {
         if let Err(error) = run_connection(&load, started, &mut keys, &mut tally, &silence).await {
             tally.errors += 1;
             tally.first_error.get_or_insert_with(|| error.to_string());
@@ -195,10 +195,10 @@ async fn run_connection(
     let mut stream = TcpStream::connect(&load.target).await?;
     stream.set_nodelay(true)?;
     let (mut out, mut input) = (Vec::new(), Vec::with_capacity(64 * 1024));
-    while keys.are_left(started) {
+    while keys.has_more(started) {
         out.clear();
         let mut open = 0;
-        while open < load.pipeline && keys.are_left(started) {
+        while open < load.pipeline && keys.has_more(started) {
             keys.write_request(load, &mut out);
             open += 1;
         }
@@ -244,7 +244,7 @@ impl Keys {
         }
     }
 
-    fn are_left(&self, started: Instant) -> bool {
+    fn has_more(&self, started: Instant) -> bool {
         match self.fill {
             Some(_) => self.next_fill.is_some(),
             None => started.elapsed() < self.duration,
@@ -258,10 +258,10 @@ impl Keys {
         }
         if self.generator.next() % 100 < u64::from(load.read_percent) {
             let keys: Vec<String> =
-                (0..load.keys_per_read).map(|_| format!("bench:{}", self.draw(load))).collect();
+                (0..load.keys_per_read).map(|_| format!("bench:{}", self.random_key(load))).collect();
             write_get(load.protocol, out, &keys);
         } else {
-            let key = self.draw(load);
+            let key = self.random_key(load);
             self.write_set(load, out, key);
         }
     }
@@ -271,7 +271,7 @@ impl Keys {
         write_set(load.protocol, out, &format!("bench:{key}"), self.values.pick(&mut self.generator));
     }
 
-    fn draw(&mut self, load: &Load) -> u64 {
+    fn random_key(&mut self, load: &Load) -> u64 {
         if load.is_skewed {
             self.generator.skewed_key(load.keys)
         } else {

@@ -4,7 +4,7 @@
 /// compressed block or a compressor's window, so neighbouring values practically never overlap.
 const POOL_SLACK_BYTES: usize = 16 * 1024 * 1024;
 /// A prime above the largest number of keys. Multiplying by it permutes the key numbers.
-const SCATTER: u64 = 2_654_435_761;
+const PERMUTATION_PRIME: u64 = 2_654_435_761;
 
 /// An xorshift64 generator. Keys only need to be well spread, so it need not be unpredictable.
 pub struct Generator(u64);
@@ -31,7 +31,7 @@ impl Generator {
     pub fn skewed_key(&mut self, keys: u64) -> u64 {
         let fraction = (self.next() >> 11) as f64 / (1u64 << 53) as f64;
         let rank = ((keys + 1) as f64).powf(fraction) as u64 - 1;
-        rank.min(keys - 1) * SCATTER % keys
+        rank.min(keys - 1) * PERMUTATION_PRIME % keys
     }
 }
 

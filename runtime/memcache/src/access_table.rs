@@ -41,18 +41,18 @@ impl Default for AccessTable {
 impl AccessTable {
     /// Updates the access state of a key from the reply to a command.
     pub fn note(&self, key: &[u8], reply: &Reply, now_ms: u64) {
-        let place = self.place(key);
+        let place = self.bucket_of(key);
         match reply {
             Reply::Record(_) | Reply::Touched => place.set(now_ms),
             Reply::Stored { .. } | Reply::Deleted => place.clear(),
-            Reply::Number { .. } => place.keep(now_ms),
+            Reply::Number { .. } => place.refresh(now_ms),
             _ => {}
         }
     }
 
     /// Records that gets have found these keys.
     pub fn note_hits<'k>(&self, keys: impl Iterator<Item = &'k [u8]>, now_ms: u64) {
-        let buckets: Vec<_> = keys.map(|key| self.place(key)).collect();
+        let buckets: Vec<_> = keys.map(|key| self.bucket_of(key)).collect();
         // Read all buckets first, so that the processor fetches them from memory in parallel.
         std::hint::black_box(
             buckets.iter().fold(0, |all, bucket| all ^ bucket.value.load(Ordering::Relaxed)),
@@ -72,7 +72,7 @@ impl AccessTable {
             (Verb::Get, _) if meta.skips_access_time => {}
             // An increment or an invalidation changes the record, but does not count as an access.
             (Verb::Arithmetic, Reply::Record(_)) | (Verb::Delete, Reply::Stored { .. }) => {
-                self.place(key).keep(now_ms);
+                self.bucket_of(key).refresh(now_ms);
             }
             _ => self.note(key, reply, now_ms),
         }
@@ -80,13 +80,13 @@ impl AccessTable {
     }
 
     fn usage_of(&self, key: &[u8], record: &Record, now_ms: u64) -> Usage {
-        let used_ms = self.place(key).last();
+        let used_ms = self.bucket_of(key).last();
         let is_fetched = used_ms.is_some_and(|ms| ms + CLOCKS_DIFFER_MAX_MS >= record.modified_at_ms);
         let since_ms = record.modified_at_ms.max(used_ms.unwrap_or(0));
         Usage { is_fetched, idle_s: now_ms.saturating_sub(since_ms) / 1000 }
     }
 
-    fn place(&self, key: &[u8]) -> AccessBucket<'_> {
+    fn bucket_of(&self, key: &[u8]) -> AccessBucket<'_> {
         let fingerprint = fingerprint("", key);
         AccessBucket { value: &self.0[fingerprint as usize % BUCKETS], key: fingerprint & !TIME }
     }
@@ -111,7 +111,7 @@ impl AccessBucket<'_> {
     }
 
     /// Refreshes the time after a change of the record, so that an accessed record still counts as accessed.
-    fn keep(&self, now_ms: u64) {
+    fn refresh(&self, now_ms: u64) {
         if self.last().is_some() {
             self.set(now_ms);
         }

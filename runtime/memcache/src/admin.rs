@@ -14,7 +14,7 @@ use crate::{BAD_FORMAT, Detail, ERROR, Listing, MemcacheParseOutcome, RequestKin
 const CLASSES: RangeInclusive<u64> = 1..=63;
 /// memcached's bounds of `cache_memlimit`.
 const MEMLIMIT_MIB: RangeInclusive<u64> = 8..=1_000_000_000;
-const SILENCE: &[u8] = b"";
+const NO_REPLY: &[u8] = b"";
 const OK: &[u8] = b"OK\r\n";
 const END: &[u8] = b"END\r\n";
 const MEMLIMIT_TOO_SMALL: &[u8] = b"MEMLIMIT_TOO_SMALL cannot set maxbytes to less than 8m\r\n";
@@ -35,7 +35,7 @@ const BAD_SLAB: &[u8] = b"CLIENT_ERROR Illegal slab id\r\n";
 pub(super) fn command(taken: &Bytes, line: &Line) -> Option<MemcacheParseOutcome> {
     let word = |n: usize| &taken[line.words[n].clone()];
     // For these commands, `noreply` also suppresses `ERROR`.
-    let unless_quiet = |answer| if line.noreply { SILENCE } else { answer };
+    let unless_quiet = |answer| if line.noreply { NO_REPLY } else { answer };
     Some(MemcacheParseOutcome::Answer(match word(0) {
         b"cache_memlimit" if line.count <= 3 => unless_quiet(cache_memlimit(word(1))),
         b"cache_memlimit" | b"lru" => unless_quiet(ERROR),

@@ -92,7 +92,7 @@ impl Parser {
             }
         }
         loop {
-            if !self.swallow(buffer) {
+            if !self.discard_value(buffer) {
                 return MemcacheParseOutcome::NeedMore { bytes_min: self.swallow_bytes.min(LINE_MAX_BYTES) };
             }
             let Some(length) = memchr(b'\n', &buffer[self.searched_bytes..]) else {
@@ -154,7 +154,7 @@ impl Parser {
     }
 
     /// Discards the buffered part of a refused value. Returns false if more of it is still to come.
-    fn swallow(&mut self, buffer: &mut BytesMut) -> bool {
+    fn discard_value(&mut self, buffer: &mut BytesMut) -> bool {
         let bytes = self.swallow_bytes.min(buffer.len());
         buffer.advance(bytes);
         self.swallow_bytes -= bytes;

@@ -39,7 +39,7 @@ const LONE_FRAMES_UNTIL_IDLE: u8 = 4;
 /// The writer stops collecting frames after this many polls, this many empty ones in a row, or this time.
 const POLLS_MAX: usize = 16;
 const EMPTY_POLLS_MAX: usize = 4;
-const COLLECTING_MAX: Duration = Duration::from_micros(300);
+const COLLECT_TIME_MAX: Duration = Duration::from_micros(300);
 /// [`Sender::ready`] waits while more bytes than this are queued. The value is large enough to keep a link
 /// busy, and small enough to allow thousands of connections.
 pub const QUEUE_SOFT_MAX_BYTES: usize = 4 * 1024 * 1024;
@@ -430,7 +430,7 @@ async fn collect_frames(shared: &Shared) {
         let bytes_before = shared.queue.lock().buffer.len();
         tokio::task::yield_now().await;
         empty_polls = if shared.queue.lock().buffer.len() == bytes_before { empty_polls + 1 } else { 0 };
-        if empty_polls == EMPTY_POLLS_MAX || started.elapsed() >= COLLECTING_MAX {
+        if empty_polls == EMPTY_POLLS_MAX || started.elapsed() >= COLLECT_TIME_MAX {
             return;
         }
     }

@@ -26,7 +26,7 @@ use crate::{connection, tls};
 
 /// The timeout of the whole exchange with one server. It includes the time that the meta group needs to
 /// commit the enrolment.
-const ENROL_MAX: Duration = Duration::from_secs(8);
+const ENROL_TIMEOUT: Duration = Duration::from_secs(8);
 
 #[derive(Debug, thiserror::Error)]
 pub enum EnrolError {
@@ -65,8 +65,8 @@ pub async fn enrol(
     request: &[u8],
 ) -> Result<EnrolmentGrant, EnrolError> {
     let enrolling = enrol_at(token, address, request);
-    tokio::time::timeout(ENROL_MAX, enrolling).await.unwrap_or_else(|_| {
-        let why = format!("no reply within {} s", ENROL_MAX.as_secs());
+    tokio::time::timeout(ENROL_TIMEOUT, enrolling).await.unwrap_or_else(|_| {
+        let why = format!("no reply within {} s", ENROL_TIMEOUT.as_secs());
         Err(EnrolError::Connection { address: address.clone(), why })
     })
 }

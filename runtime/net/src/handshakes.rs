@@ -26,12 +26,12 @@ pub(super) const HANDSHAKES_RESERVED: usize = 64;
 /// The maximum number of concurrent handshakes from one address. A valid handshake takes milliseconds.
 pub(super) const HANDSHAKES_PER_SOURCE_MAX: usize = 32;
 /// The limits of the node port.
-const OF_NODES: Limits =
+const NODE_PORT_LIMITS: Limits =
     Limits { all: HANDSHAKES_MAX, reserved: HANDSHAKES_RESERVED, per_source: HANDSHAKES_PER_SOURCE_MAX };
 /// The maximum number of member addresses that are remembered. It is far more than a cluster has.
 const MEMBER_SOURCES_MAX: usize = 4096;
 /// The timeout of the DNS lookup of a member's host name. The caller of `learn_name` retries later.
-const RESOLVE_MAX: Duration = Duration::from_secs(5);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The IP addresses of the cluster's servers, which may use the reserved handshake slots. An address is added
 /// when a peer presents a server certificate from it, or when a host name in the ring map resolves to it.
@@ -48,7 +48,7 @@ impl MemberSources {
 
     /// Records the addresses that a host name resolves to.
     pub async fn learn_name(&self, address: &NodeAddress) {
-        let found = tokio::time::timeout(RESOLVE_MAX, stream::resolve(address)).await;
+        let found = tokio::time::timeout(RESOLVE_TIMEOUT, stream::resolve(address)).await;
         found.unwrap_or_default().into_iter().for_each(|source| self.learn(source));
     }
 
@@ -88,7 +88,7 @@ struct PendingHandshake {
 impl Handshakes {
     /// Takes a slot for a handshake on the node port, and evicts another handshake if necessary.
     pub(super) fn begin(&self, source: IpAddr, is_member: bool) -> (HandshakeSlot, Eviction) {
-        self.begin_within(OF_NODES, source, is_member)
+        self.begin_within(NODE_PORT_LIMITS, source, is_member)
     }
 
     /// Takes a slot for an application that has connected to a slave and has not authenticated yet. If `max`
@@ -124,7 +124,7 @@ impl HandshakeTable {
             self.oldest(|handshake| handshake.source == source)
         } else if (!is_member && others >= others_max) || self.all.len() >= limits.all {
             let among_others = others > 0;
-            let most = self.most_crowded(|handshake| !handshake.is_member || !among_others);
+            let most = self.busiest_source(|handshake| !handshake.is_member || !among_others);
             self.oldest(|handshake| Some(handshake.source) == most)
         } else {
             None
@@ -142,7 +142,7 @@ impl HandshakeTable {
 
     /// Returns the source address with the most handshakes. In a tie, the address with the oldest handshake
     /// wins.
-    fn most_crowded(&self, is_match: impl Fn(&PendingHandshake) -> bool) -> Option<IpAddr> {
+    fn busiest_source(&self, is_match: impl Fn(&PendingHandshake) -> bool) -> Option<IpAddr> {
         let mut counts: HashMap<IpAddr, (usize, u64)> = HashMap::new();
         for (number, handshake) in self.all.iter().filter(|(_, handshake)| is_match(handshake)) {
             counts.entry(handshake.source).or_insert((0, *number)).0 += 1;

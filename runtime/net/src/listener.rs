@@ -26,7 +26,7 @@ use crate::trust::TrustWatch;
 use crate::{NetError, connection, download, newcomer, refusal_words, stream};
 
 /// The combined timeout for the TLS handshake and the Hello exchange.
-const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval of idle checks. A connection is closed if nothing has arrived between two checks. A live
 /// client sends Pings more often than this.
 const IDLE_MAX: Duration = Duration::from_secs(20);
@@ -117,13 +117,13 @@ impl Listener {
             dkc_platform::task::spawn(async move {
                 let outcome = tokio::select! {
                     biased;
-                    outcome = tokio::time::timeout(HANDSHAKE_MAX, handshake.run(stream, address, &*admit)) => outcome,
+                    outcome = tokio::time::timeout(SETUP_TIMEOUT, handshake.run(stream, address, &*admit)) => outcome,
                     // A newer handshake has taken the slot. This is not logged, because it can happen
                     // thousands of times.
                     () = eviction.evicted() => return,
                 };
                 drop(place);
-                match outcome.unwrap_or_else(|_| Err(TlsError::Slow(HANDSHAKE_MAX.as_millis() as u64))) {
+                match outcome.unwrap_or_else(|_| Err(TlsError::Slow(SETUP_TIMEOUT.as_millis() as u64))) {
                     Ok(HandshakeOutcome::Node(connection, _counted_until_it_ends)) => {
                         serve_until_idle(connection, serve).await
                     }

@@ -13,9 +13,9 @@ pub(super) struct PacketCounts(Option<OwnedFd>);
 /// The size of `struct tcp_info` (`linux/tcp.h`) in 32-bit words, up to the last field that is read here.
 const INFO_WORDS: usize = 55;
 /// The word index of `tcpi_total_retrans`.
-const SENT_AGAIN: usize = 25;
+const RETRANSMITS_INDEX: usize = 25;
 /// The word index of `tcpi_data_segs_out`, available since Linux 4.6.
-const SENT: usize = 39;
+const SENT_INDEX: usize = 39;
 /// The word index of `tcpi_dsack_dups`, available since Linux 4.19. It counts the retransmissions that the
 /// peer reported as duplicates.
 const SPURIOUS_RETRANSMITS: usize = 54;
@@ -29,8 +29,8 @@ impl PacketCounts {
     /// Returns the totals since the connection was opened, or `None` if the kernel does not provide them.
     pub fn read(&self) -> Option<Packets> {
         let (info, words) = tcp_info(self.0.as_ref()?)?;
-        let again = info[SENT_AGAIN].saturating_sub(info[SPURIOUS_RETRANSMITS]);
-        (words > SENT).then(|| Packets { sent: info[SENT].into(), again: again.into() })
+        let again = info[RETRANSMITS_INDEX].saturating_sub(info[SPURIOUS_RETRANSMITS]);
+        (words > SENT_INDEX).then(|| Packets { sent: info[SENT_INDEX].into(), again: again.into() })
     }
 }
 

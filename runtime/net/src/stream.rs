@@ -42,7 +42,7 @@ pub(super) async fn open(
     let address = stream.peer_addr().map_err(|error| error.to_string())?;
     let stream = BufReader::with_capacity(READ_BYTES, stream);
     let stream = tls.connector(alpn).connect(server_name(), stream).await.map_err(|error| explain(&error))?;
-    let (peer, wire) = tls.check_opened(stream.get_ref().1, alpn).map_err(|error| error.to_string())?;
+    let (peer, wire) = tls.check_outgoing(stream.get_ref().1, alpn).map_err(|error| error.to_string())?;
     Ok((stream.into(), wire, peer, address))
 }
 

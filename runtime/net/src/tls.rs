@@ -365,7 +365,7 @@ impl Tls {
 
     /// Checks an outgoing connection after its handshake. Returns the peer's identity and the wire version.
     /// The peer must be a server, because only servers accept connections.
-    pub(crate) fn check_opened(
+    pub(crate) fn check_outgoing(
         &self,
         tls: &rustls::ClientConnection,
         alpn: Alpn,

@@ -19,7 +19,7 @@ static IS_JSON: AtomicBool = AtomicBool::new(false);
 
 /// The module names that `log_level` accepts from the 0.1.0 releases, when the daemon was one crate. Each is
 /// paired with the prefixes of its current log targets.
-const RELEASED_PARTS: &[(&str, &[&str])] = &[
+const OLD_MODULE_NAMES: &[(&str, &[&str])] = &[
     ("dkcd", &["dkc_"]),
     ("dkcd::raft", &["dkc_raft", "dkc_services"]),
     ("dkcd::certificates", &["dkc_net::certificates"]),
@@ -44,7 +44,7 @@ fn filter(level: &str, openraft_level: &str) -> Result<EnvFilter, ParseError> {
 /// crate that now holds that module. Each result ends with a comma. Returns nothing for other directives.
 fn with_current_targets(directive: &str) -> Vec<String> {
     let Some((part, level)) = directive.trim().split_once('=') else { return Vec::new() };
-    let matches = RELEASED_PARTS.iter().filter_map(|(old, new)| {
+    let matches = OLD_MODULE_NAMES.iter().filter_map(|(old, new)| {
         let rest = part.strip_prefix(old).filter(|rest| rest.is_empty() || rest.starts_with("::"))?;
         Some((rest, *new))
     });

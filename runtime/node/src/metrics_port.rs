@@ -23,7 +23,7 @@ use crate::control::Handler;
 
 /// The limit on open connections that have not sent a valid request. A further connection closes the oldest
 /// one from the address that has the most, so idle connections cannot lock Prometheus out.
-const WAITING_MAX: usize = 32;
+const IDLE_CLIENTS_MAX: usize = 32;
 /// The limit on responses that are being built or sent.
 const RESPONSES_MAX: usize = 4;
 /// A longer request head is refused.
@@ -98,7 +98,7 @@ async fn serve_at(settings: Option<Settings>, responder: &Arc<Responder>) {
     loop {
         let (stream, peer) = acceptor.next(|| listener.accept()).await;
         while connections.try_join_next().is_some() {}
-        let (place, eviction) = waiting.begin_stranger(peer.ip(), WAITING_MAX);
+        let (place, eviction) = waiting.begin_stranger(peer.ip(), IDLE_CLIENTS_MAX);
         let responder = responder.clone();
         connections.spawn(dkc_platform::task::of_this_node(async move {
             // Errors are ignored. A client that disconnected or was too slow can retry.

@@ -14,7 +14,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 pub const SHORT: Duration = Duration::from_millis(5);
 /// The longest wait for a new thread to take over the other tasks. Only an overloaded machine needs more than
 /// microseconds.
-const TAKE_OVER_MAX: Duration = Duration::from_millis(100);
+const TAKE_OVER_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Returns whether the caller runs on a multi-threaded runtime. This is false in a simulation, where no time
 /// passes while a task runs.
@@ -36,7 +36,7 @@ pub fn leave_runtime() {
     tokio::task::block_in_place(|| {
         let (runs, has_run) = std::sync::mpsc::channel();
         crate::task::spawn(async move { runs.send(()) });
-        let _ = has_run.recv_timeout(TAKE_OVER_MAX);
+        let _ = has_run.recv_timeout(TAKE_OVER_TIMEOUT);
     });
 }
 

@@ -16,7 +16,7 @@ use seccompiler::{BpfProgram, SeccompAction, SeccompFilter};
 
 /// The system calls that a node never needs. They change the machine, inspect other processes, or have a
 /// history of kernel exploits. They fail with `EPERM`, so that a program that can do without them continues.
-const NEVER: &[c_long] = &[
+const FORBIDDEN_SYSCALLS: &[c_long] = &[
     // File systems and swap.
     libc::SYS_mount,
     libc::SYS_umount2,
@@ -92,7 +92,7 @@ fn is_confined() -> bool {
 /// callers.
 fn confine() -> Result<(), seccompiler::Error> {
     let refused = SeccompAction::Errno(Errno::EPERM as u32);
-    let rules: BTreeMap<c_long, Vec<_>> = NEVER.iter().map(|call| (*call, Vec::new())).collect();
+    let rules: BTreeMap<c_long, Vec<_>> = FORBIDDEN_SYSCALLS.iter().map(|call| (*call, Vec::new())).collect();
     let architecture = std::env::consts::ARCH.try_into()?;
     let program: BpfProgram =
         SeccompFilter::new(rules, SeccompAction::Allow, refused, architecture)?.try_into()?;

@@ -18,7 +18,7 @@ use tokio::net::{TcpStream, lookup_host};
 
 /// The timeout for looking up a host with `getent`. With the defaults of `resolv.conf`, unreachable DNS
 /// servers alone take 10 s.
-const MODULES_MAX: Duration = Duration::from_secs(15);
+const GETENT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Prevents all later name lookups from loading an NSS module. Call it before the first thread starts.
 pub fn keep_to_files() {
@@ -58,13 +58,13 @@ fn own_entry() -> Option<&'static Entry> {
         let uid = geteuid();
         match User::from_uid(uid) {
             Ok(Some(user)) => Some(Entry { name: user.name, home: user.dir }),
-            _ => of_modules(uid),
+            _ => getent_user(uid),
         }
     })
     .as_ref()
 }
 
-fn of_modules(uid: Uid) -> Option<Entry> {
+fn getent_user(uid: Uid) -> Option<Entry> {
     let lookup = std::process::Command::new("getent").args(["passwd", &uid.to_string()]).output().ok()?;
     parse_entry(&String::from_utf8_lossy(&lookup.stdout))
 }
@@ -113,7 +113,7 @@ async fn addresses_of_modules(host: &str) -> Vec<IpAddr> {
     }
     let mut getent = tokio::process::Command::new("getent");
     getent.args(["ahosts", host]).stdin(Stdio::null()).kill_on_drop(true);
-    match tokio::time::timeout(MODULES_MAX, getent.output()).await {
+    match tokio::time::timeout(GETENT_TIMEOUT, getent.output()).await {
         Ok(Ok(output)) => parse_addresses(&String::from_utf8_lossy(&output.stdout)),
         _ => Vec::new(),
     }

@@ -110,7 +110,7 @@ impl Parser {
                 State::Broken => Some(RespParseOutcome::Foreign),
                 State::Start => self.start(input),
                 State::Strings { .. } => self.strings(input),
-                State::Swallowing { .. } => self.swallow(input),
+                State::Swallowing { .. } => self.discard_input(input),
             };
             if let Some(parsed) = step {
                 if matches!(parsed, RespParseOutcome::Broken(_) | RespParseOutcome::Foreign) {
@@ -209,7 +209,7 @@ impl Parser {
         Some(RespParseOutcome::Command(args))
     }
 
-    fn swallow(&mut self, input: &mut BytesMut) -> Option<RespParseOutcome> {
+    fn discard_input(&mut self, input: &mut BytesMut) -> Option<RespParseOutcome> {
         let State::Swallowing { missing, bytes, outcome } = &mut self.state else { return None };
         loop {
             let now = (*bytes).min(input.len());

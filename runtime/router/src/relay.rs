@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::routes::View;
 
 /// How long after the last relayed request `status` still reports the server as relayed.
-const RECENT: Duration = Duration::from_secs(10);
+const REPORT_WINDOW: Duration = Duration::from_secs(10);
 
 /// The number of relayed requests and the time of the last one, for each server that answered them.
 #[derive(Default)]
@@ -32,7 +32,7 @@ impl RelayCounts {
     }
 
     pub fn is_recent(&self, leader: MemberNo) -> bool {
-        self.0.lock().get(&leader).is_some_and(|(_, last)| last.elapsed() < RECENT)
+        self.0.lock().get(&leader).is_some_and(|(_, last)| last.elapsed() < REPORT_WINDOW)
     }
 }
 

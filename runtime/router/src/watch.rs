@@ -16,11 +16,11 @@ use tokio::time::Instant;
 use crate::Shared;
 
 /// The timeout of one long poll for a newer ring map. The connection detects a dead server much earlier.
-const WATCH_MAX: Duration = Duration::from_secs(60);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause after a server has failed, or has replied immediately without a newer map.
 const PAUSE: Duration = Duration::from_millis(200);
 /// How long the watched server has to deliver a newer map after another server has reported one.
-const NEWER_RING_MAX: Duration = Duration::from_millis(300);
+const NEWER_RING_WAIT: Duration = Duration::from_millis(300);
 /// How long to wait for a connection before skipping the server. The attempt continues in the background.
 /// Connecting to a dead host takes seconds to fail, so two dead hosts would otherwise leave requests with an
 /// old ring map beyond their deadline.
@@ -28,7 +28,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// How many servers that were skipped for connecting too slowly are remembered. This many can be skipped
 /// before the first one's connection attempt times out.
-const PASSED_OVER_MAX: usize = 10;
+const SKIPPED_SERVERS_MAX: usize = 10;
 /// The interval at which lost connections are reopened. It is short, so that a restarted server is connected
 /// before it leads again.
 const CONNECT_INTERVAL: Duration = Duration::from_millis(250);
@@ -74,7 +74,7 @@ pub(super) async fn follow(shared: Arc<Shared>) {
         let Ok(client) = tokio::time::timeout(CONNECT_TIMEOUT, link.client()).await else {
             let last = link.state().error;
             set_ring_error(&shared, &last.unwrap_or_else(|| format!("connecting to {}", target.address)));
-            passed_over.truncate(PASSED_OVER_MAX - 1);
+            passed_over.truncate(SKIPPED_SERVERS_MAX - 1);
             passed_over.push_front(target);
             continue;
         };
@@ -101,11 +101,11 @@ async fn follow_one(shared: &Shared, link: &Link, client: Client) -> Result<(), 
             shared.view().map(|view| view.ring.clone()).filter(|_| !std::mem::take(&mut wants_full_map));
         let body = encode_ring_watch(known.as_ref().map_or(RingVersion(0), |known| known.version));
         let sent_at = Instant::now();
-        let pending = worker::idle(client.request(Kind::RingWatch, GroupId::META, &body, WATCH_MAX));
+        let pending = worker::idle(client.request(Kind::RingWatch, GroupId::META, &body, WATCH_TIMEOUT));
         tokio::pin!(pending);
         let answer = tokio::select! {
             answer = &mut pending => answer,
-            () = shared.ring_wanted.notified() => match tokio::time::timeout(NEWER_RING_MAX, pending).await {
+            () = shared.ring_wanted.notified() => match tokio::time::timeout(NEWER_RING_WAIT, pending).await {
                 Ok(answer) => answer,
                 Err(_) => return Ok(()),
             },

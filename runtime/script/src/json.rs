@@ -118,24 +118,24 @@ impl Parser<'_> {
         ))
     }
 
-    fn takes(&mut self, word: &str) -> bool {
+    fn consume(&mut self, word: &str) -> bool {
         self.rest = self.rest.trim_ascii_start();
         self.rest.strip_prefix(word.as_bytes()).map(|rest| self.rest = rest).is_some()
     }
 
     fn value(&mut self, depth: usize) -> Result<Value> {
-        if self.takes("\"") {
+        if self.consume("\"") {
             return self.text();
         }
         for (begin, end) in [("[", "]"), ("{", "}")] {
-            if self.takes(begin) {
+            if self.consume(begin) {
                 return self.table(end, depth).map(Value::Table);
             }
         }
         for (word, value) in
             [("null", Value::NULL), ("true", Value::Boolean(true)), ("false", Value::Boolean(false))]
         {
-            if self.takes(word) {
+            if self.consume(word) {
                 return Ok(value);
             }
         }
@@ -152,8 +152,8 @@ impl Parser<'_> {
             return fail(format_args!("Found too many nested data structures ({depth})"));
         }
         let (table, mut count) = (self.lua.create_table()?, 0);
-        while !self.takes(end) {
-            if count > 0 && !self.takes(",") {
+        while !self.consume(end) {
+            if count > 0 && !self.consume(",") {
                 return self.fail_expecting("comma or end");
             }
             count += 1;
@@ -164,11 +164,11 @@ impl Parser<'_> {
     }
 
     fn name(&mut self) -> Result<Value> {
-        if !self.takes("\"") {
+        if !self.consume("\"") {
             return self.fail_expecting("object key string");
         }
         let name = self.text()?;
-        if self.takes(":") { Ok(name) } else { self.fail_expecting("colon") }
+        if self.consume(":") { Ok(name) } else { self.fail_expecting("colon") }
     }
 
     fn text(&mut self) -> Result<Value> {
@@ -191,14 +191,14 @@ impl Parser<'_> {
         if letter != b'u' {
             return ESCAPES.iter().find(|(_, known)| *known == letter).map(|(byte, _)| char::from(*byte));
         }
-        let first = self.unit()?;
+        let first = self.utf16_unit()?;
         char::from_u32(first.into()).or_else(|| {
             self.rest = self.rest.strip_prefix(b"\\u")?;
-            char::decode_utf16([first, self.unit()?]).next()?.ok()
+            char::decode_utf16([first, self.utf16_unit()?]).next()?.ok()
         })
     }
 
-    fn unit(&mut self) -> Option<u16> {
+    fn utf16_unit(&mut self) -> Option<u16> {
         u16::from_str_radix(std::str::from_utf8(self.rest.split_off(..4)?).ok()?, 16).ok()
     }
 }

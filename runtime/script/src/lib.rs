@@ -77,7 +77,7 @@ pub const STACK_BYTES: usize = 8 * 1024 * 1024;
 /// The memory limit of one interpreter, including uncollected garbage.
 const MEMORY_MAX_BYTES: usize = 128 * 1024 * 1024;
 /// An interpreter that uses more memory than this after a script is discarded.
-const KEPT_MAX_BYTES: usize = 8 * 1024 * 1024;
+const REUSE_MAX_BYTES: usize = 8 * 1024 * 1024;
 const INSTRUCTIONS_PER_CHECK: u32 = 1000;
 /// The number of stack frames that are searched for the line of an error.
 const FRAMES_MAX: usize = 16;
@@ -160,7 +160,7 @@ impl Interpreter {
 
     /// Whether the interpreter uses little enough memory to be kept for the next script.
     pub fn is_worth_keeping(&self) -> bool {
-        self.lua.used_memory() <= KEPT_MAX_BYTES
+        self.lua.used_memory() <= REUSE_MAX_BYTES
     }
 
     /// Runs a script or function, and returns its result. An error that the script raises is returned as an

@@ -20,10 +20,10 @@ use crate::state::replicas::Replicas;
 /// in milliseconds (u64). A release that does not know this request replies with other bytes.
 const TIME: &[u8] = b"\x01time";
 
-/// The interval at which the loop looks for servers whose reading is missing or older than `ASK_AGAIN`.
+/// The interval at which the loop looks for servers whose reading is missing or older than `ASK_INTERVAL`.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-const ASK_AGAIN: Duration = Duration::from_secs(5);
-const ASK_MAX: Duration = Duration::from_millis(1_000);
+const ASK_INTERVAL: Duration = Duration::from_secs(5);
+const ASK_TIMEOUT: Duration = Duration::from_millis(1_000);
 
 pub struct Clocks {
     agreed: Arc<AgreedClock>,
@@ -45,7 +45,7 @@ impl Clocks {
             self.agreed.retain(|node| peer_set.is_near(node));
             self.last_contact.lock().retain(|node, _| peer_set.is_near(*node));
             let due = peer_set.near().filter(|node| self.is_due(*node));
-            futures::future::join_all(due.map(|node| self.query_time(node, ASK_MAX))).await;
+            futures::future::join_all(due.map(|node| self.query_time(node, ASK_TIMEOUT))).await;
             replicas.tablets().iter().for_each(|group| self.agreed.note_logged(group.machine.clock_ms()));
             self.agreed.compare();
             worker::tick(POLL_INTERVAL).await;
@@ -54,7 +54,7 @@ impl Clocks {
 
     fn is_due(&self, node: NodeId) -> bool {
         let is_connected = self.transport.link(node).is_some_and(|link| link.state().is_connected);
-        is_connected && self.last_contact.lock().get(&node).is_none_or(|at| at.elapsed() >= ASK_AGAIN)
+        is_connected && self.last_contact.lock().get(&node).is_none_or(|at| at.elapsed() >= ASK_INTERVAL)
     }
 
     /// Asks a server for its time and records the reading. A delayed reply makes that server's clock appear

@@ -21,7 +21,7 @@ use sha2::{Digest, Sha256};
 pub const ROLL_CALL: &[u8] = b"\x01roll-call";
 /// The timeout for one server's reply. A slower server is left out of the result, and the shell then contacts
 /// it directly.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Collects the status of the given servers. Servers that are not connected, answer late or give no status
 /// are left out.
@@ -32,7 +32,7 @@ pub async fn call(transport: &Transport, nodes: &[NodeId]) -> ControlReply {
     let query = async |node: &NodeId| {
         transport.link(*node).filter(|link| link.state().is_connected)?;
         let body = Bytes::from_static(ROLL_CALL);
-        let answer = transport.ask_control(*node, body, ANSWER_MAX).await.ok()?;
+        let answer = transport.ask_control(*node, body, ANSWER_TIMEOUT).await.ok()?;
         serde_json::from_slice(&answer).ok()
     };
     ControlReply::Roll(

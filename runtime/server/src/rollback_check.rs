@@ -2,12 +2,12 @@
 //!
 //! After a start, the server asks its partners and the voters of the meta group for its last run (start) and
 //! log end that they have recorded (`dkc_cluster::lineage`). In a small ring it asks all servers. It does not
-//! vote, campaign or acknowledge entries until all have answered or `ANSWERS_MAX` has passed. If one has
+//! vote, campaign or acknowledge entries until all have answered or `ANSWER_TIMEOUT` has passed. If one has
 //! recorded a run or log entry that this disk lacks, this server exits. While it runs, it keeps reporting the
 //! end of its log to the same servers.
 //!
 //! *Invariant (D4):* a rolled-back server exits as soon as it gets an answer from a server that has recorded
-//! a later state of it. If that answer arrives within `ANSWERS_MAX` of the start, it never participates in
+//! a later state of it. If that answer arrives within `ANSWER_TIMEOUT` of the start, it never participates in
 //! Raft.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,8 +33,8 @@ use crate::state::local_node::LocalNode;
 /// The longest time that a starting server waits for answers. It then participates in Raft without the
 /// missing ones. A healthy server answers within milliseconds, so the rest of the time is for servers that
 /// boot slightly later after a cluster-wide power cut.
-const ANSWERS_MAX: Duration = Duration::from_millis(1_000);
-const ASK_AGAIN: Duration = Duration::from_millis(50);
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_000);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// The interval at which this server reports the end of its log to its partners, if the log has grown. A
 /// restored disk image is therefore detected if it lacks an entry that was synced at least about this long
 /// before the server stopped.
@@ -51,10 +51,10 @@ const REPORT_TIMEOUT: Duration = Duration::from_millis(1_000);
 const PERSIST: Duration = Duration::from_millis(if cfg!(feature = "simulation") { 500 } else { 5_000 });
 
 /// The prefix of the `PeerControl` request, followed by a `LineageReport`.
-const RUNS: &[u8] = b"\x01runs";
+const REQUEST_PREFIX: &[u8] = b"\x01runs";
 /// The prefix of the reply, followed by the `RunMark` that the replying server has recorded for the asking
 /// one, if any. A release without the rollback check replies with other bytes and records nothing.
-const REMEMBERED: &[u8] = b"\x01remembered";
+const REPLY_PREFIX: &[u8] = b"\x01remembered";
 
 /// Runs the rollback check for this server, and answers the checks of other servers.
 pub struct RollbackCheck {
@@ -120,7 +120,7 @@ impl RollbackCheck {
     }
 
     async fn query_all(&self) {
-        let until = Instant::now() + ANSWERS_MAX;
+        let until = Instant::now() + ANSWER_TIMEOUT;
         let peer_set = self.transport.peer_set();
         let silent = futures::future::join_all(peer_set.near().map(|node| self.ask_until(node, until))).await;
         let silent: Vec<u64> = silent.into_iter().flatten().map(|node| node.0).collect();
@@ -143,7 +143,7 @@ impl RollbackCheck {
                 self.clocks.query_time(node, until.saturating_duration_since(Instant::now())).await;
                 return None;
             }
-            tokio::time::sleep(ASK_AGAIN.min(left)).await;
+            tokio::time::sleep(RETRY_PAUSE.min(left)).await;
         }
     }
 
@@ -167,11 +167,11 @@ impl RollbackCheck {
     /// this server was rolled back. Returns whether `node` answered.
     async fn report_to(&self, node: NodeId, timeout: Duration) -> bool {
         let (end, at) = (self.disk.log().synced_end(), Instant::now());
-        let body: Bytes = [RUNS, &self.disk.lineage().tell(end).encode()].concat().into();
+        let body: Bytes = [REQUEST_PREFIX, &self.disk.lineage().tell(end).encode()].concat().into();
         let pending = self.transport.ask_control(node, body, timeout);
         let Ok(Ok(answer)) = tokio::time::timeout(timeout, pending).await else { return false };
         self.reported.lock().insert(node, (end, at));
-        let remembered = answer.strip_prefix(REMEMBERED).map(RunMark::decode_answer);
+        let remembered = answer.strip_prefix(REPLY_PREFIX).map(RunMark::decode_answer);
         match remembered {
             Some(Ok(Some(mark))) => self.compare(node, &mark),
             Some(Err(error)) => {
@@ -199,7 +199,7 @@ impl RollbackCheck {
     /// Records another server's report of its runs and log end. The reply is the record that was stored for
     /// that server before, so that it can detect its own rollback. Returns `None` for other messages.
     pub async fn answer(&self, from: NodeUuid, body: &[u8]) -> Option<Bytes> {
-        let body = body.strip_prefix(RUNS)?;
+        let body = body.strip_prefix(REQUEST_PREFIX)?;
         let remembered = match LineageReport::decode(body) {
             Ok(report) => self.disk.lineage().hear(from, &report).await,
             Err(error) => {
@@ -207,7 +207,7 @@ impl RollbackCheck {
                 None
             }
         };
-        Some([REMEMBERED, &RunMark::encode_answer(remembered)].concat().into())
+        Some([REPLY_PREFIX, &RunMark::encode_answer(remembered)].concat().into())
     }
 
     /// Removes the records of servers that are not in the ring map from the lineage. This is safe, because a

@@ -20,10 +20,10 @@ use tokio::time::Instant;
 
 /// The limit on the total size of the messages that one tablet keeps. Beyond it the oldest are discarded, and
 /// a slave that still needs them gets a gap. The newest message is kept whatever its size.
-const KEPT_MAX_BYTES: usize = 16 * 1024 * 1024;
+const MESSAGES_MAX_BYTES: usize = 16 * 1024 * 1024;
 /// Messages that are older than this are discarded when the next batch is applied. The time is longer than a
 /// slave keeps trying to reach a leader, so a failover causes no gap.
-const KEPT_MAX: Duration = Duration::from_secs(30);
+const MESSAGE_TTL: Duration = Duration::from_secs(30);
 /// A reply to a slave's poll ends with the message that brings it to this size. The slave gets the rest with
 /// its next poll.
 const DELIVERY_BYTES: usize = 4 * 1024 * 1024;
@@ -90,7 +90,7 @@ impl Channels {
             recent.messages.push_back((Instant::now(), published));
         }
         while let Some((at, oldest)) = recent.messages.front()
-            && (at.elapsed() > KEPT_MAX || recent.bytes > KEPT_MAX_BYTES && recent.messages.len() > 1)
+            && (at.elapsed() > MESSAGE_TTL || recent.bytes > MESSAGES_MAX_BYTES && recent.messages.len() > 1)
         {
             recent.bytes -= oldest.message.size_bytes();
             recent.complete_after = oldest.position;
@@ -232,7 +232,7 @@ mod tests {
     #[test]
     fn a_slave_that_is_too_far_behind_is_notified() {
         let (channels, namespace) = (Channels::behind(0), Namespace::default());
-        let large = message(KEPT_MAX_BYTES / 3);
+        let large = message(MESSAGES_MAX_BYTES / 3);
         for position in 1..=3 {
             channels.add(
                 vec![PublishedMessage { position, namespace: namespace.clone(), message: large.clone() }],

@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 
 /// The number of cells in the hash table that records when keys were last used. The table takes 8 MiB. A key
 /// that loses its cell to another key counts as last used when it was written.
-const READ_PLACES: usize = 1 << 20;
+const LAST_USE_CELLS: usize = 1 << 20;
 /// The bits of a cell in the table of last uses that hold the time in milliseconds. The higher bits come from
 /// the key's fingerprint (hash), and show which key has the cell.
 const TIME_MASK: u64 = (1 << 42) - 1;
@@ -53,16 +53,16 @@ impl Quotas {
         self.has_any.load(Ordering::Relaxed).then(|| self.all.read().get(namespace).copied())?
     }
 
-    fn place(&self, fingerprint: u64) -> &AtomicU64 {
-        &self.reads.get_or_init(|| (0..READ_PLACES).map(|_| AtomicU64::new(0)).collect())
-            [fingerprint as usize % READ_PLACES]
+    fn cell_of(&self, fingerprint: u64) -> &AtomicU64 {
+        &self.reads.get_or_init(|| (0..LAST_USE_CELLS).map(|_| AtomicU64::new(0)).collect())
+            [fingerprint as usize % LAST_USE_CELLS]
     }
 
     /// Records a use of the key, if its namespace has an LRU quota.
     pub fn note_use(&self, namespace: &Namespace, key: &[u8], now_ms: u64) {
         if self.of(namespace).is_some_and(|quota| quota.policy == Policy::Lru) {
             let fingerprint = fingerprint(namespace.as_str(), key);
-            self.place(fingerprint).store(fingerprint & !TIME_MASK | now_ms & TIME_MASK, Ordering::Relaxed);
+            self.cell_of(fingerprint).store(fingerprint & !TIME_MASK | now_ms & TIME_MASK, Ordering::Relaxed);
         }
     }
 
@@ -94,7 +94,7 @@ impl Quotas {
 
     /// Returns when the key with this fingerprint was last used, or 0 if that is unknown.
     pub fn read_ms(&self, fingerprint: u64) -> u64 {
-        let recorded = self.place(fingerprint).load(Ordering::Relaxed);
+        let recorded = self.cell_of(fingerprint).load(Ordering::Relaxed);
         if (recorded ^ fingerprint) & !TIME_MASK == 0 { recorded & TIME_MASK } else { 0 }
     }
 }

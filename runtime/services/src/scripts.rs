@@ -105,7 +105,7 @@ impl ScriptEvaluator {
         });
         match tokio::time::timeout(evaluation.entry_time_max + evaluation.timeout + GRACE, running).await {
             Ok(evaluated) => evaluated.unwrap_or_default(),
-            Err(_) => evaluation.given_up().unwrap_or_default(),
+            Err(_) => evaluation.timeout_entry().unwrap_or_default(),
         }
     }
 }
@@ -117,7 +117,7 @@ impl BatchEvaluation {
 
     /// Returns an entry that records a timeout error for the stuck script, so that retries do not run it
     /// again.
-    fn given_up(&self) -> Option<EvaluatedBatch> {
+    fn timeout_entry(&self) -> Option<EvaluatedBatch> {
         let first = self.place.load(Ordering::Relaxed);
         let stuck = self.batch.items.get(first).filter(|item| item.write.has_script())?;
         tracing::warn!(namespace = %stuck.write.namespace(), "a script cannot be stopped; its thread is abandoned");

@@ -1,6 +1,6 @@
 //! Checks the password of a pair before a connection is served. All protocols share this logic.
 //!
-//! *Invariant:* an unauthenticated connection can only log in. It has `LOGIN_MAX` (see `timeouts.rs`) and a
+//! *Invariant:* an unauthenticated connection can only log in. It has `LOGIN_WAIT` (see `timeouts.rs`) and a
 //! limited number of attempts to do so.
 //!
 //! *Invariant:* the number of connections that are not logged in is limited, but the limit locks no client
@@ -85,7 +85,7 @@ impl Admission {
     ) -> (Admission, EvictionSignal) {
         let is_admitted = !credentials.has_password();
         let mut admission = Admission { is_admitted, peer, ..Admission::of_operator(credentials, traffic) };
-        admission.take_place(connections_max);
+        admission.take_login_slot(connections_max);
         let signal = EvictionSignal(admission.evictions.clone());
         (admission, signal)
     }
@@ -106,7 +106,7 @@ impl Admission {
 
     /// Takes a slot within the limit on unauthenticated connections, if the connection needs one. It keeps an
     /// existing slot, so that a client cannot avoid its eviction by logging out repeatedly.
-    fn take_place(&mut self, connections_max: u32) {
+    fn take_login_slot(&mut self, connections_max: u32) {
         if self.is_admitted || self.place.is_some() {
             return;
         }
@@ -190,7 +190,7 @@ impl Admission {
     pub fn log_out(&mut self, connections_max: u32) {
         self.login.forget_all();
         self.is_admitted = !self.has_password();
-        self.take_place(connections_max);
+        self.take_login_slot(connections_max);
     }
 
     /// Returns whether the connection must be closed because of too many wrong passwords.

@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::connection::ClientStream;
 
 const CONSOLES_MAX: usize = 32;
-const KEEP_MAX: Duration = Duration::from_secs(600);
+const KEEP_OPEN_MAX: Duration = Duration::from_secs(600);
 /// How long a request waits for output.
 const OUTPUT_WAIT: Duration = Duration::from_secs(1);
 /// How long the pair may take to read the input.
@@ -65,7 +65,7 @@ impl Consoles {
             self.0.lock().remove(&id);
             return Ok(ControlReply::Console(None));
         }
-        console.until.send_replace(Instant::now() + keep.min(KEEP_MAX));
+        console.until.send_replace(Instant::now() + keep.min(KEEP_OPEN_MAX));
         Ok(ControlReply::Console(Some(Blob::compact(&output))))
     }
 

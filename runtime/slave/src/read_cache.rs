@@ -111,13 +111,13 @@ impl WriteTimes {
         }
     }
 
-    fn place(&self, fingerprint: u64) -> &AtomicU64 {
+    fn bucket_of(&self, fingerprint: u64) -> &AtomicU64 {
         &self.buckets[fingerprint as usize % WRITE_BUCKETS]
     }
 
     /// Records a write. The stored time never decreases, even if concurrent calls arrive out of order.
     fn note(&self, fingerprint: u64, now_ms: u64) {
-        self.place(fingerprint).fetch_max(now_ms, Ordering::SeqCst);
+        self.bucket_of(fingerprint).fetch_max(now_ms, Ordering::SeqCst);
     }
 
     fn note_all(&self, now_ms: u64) {
@@ -125,8 +125,8 @@ impl WriteTimes {
     }
 
     /// Returns whether the key may have been written at `since_ms` or later.
-    fn is_since(&self, fingerprint: u64, since_ms: u64) -> bool {
-        self.place(fingerprint).load(Ordering::SeqCst).max(self.all.load(Ordering::SeqCst)) >= since_ms
+    fn wrote_since(&self, fingerprint: u64, since_ms: u64) -> bool {
+        self.bucket_of(fingerprint).load(Ordering::SeqCst).max(self.all.load(Ordering::SeqCst)) >= since_ms
     }
 }
 
@@ -205,7 +205,7 @@ impl RecentWrites {
         let Some(cache) = self.cache.get() else { return };
         let fingerprint = key.fingerprint();
         let has_changed =
-            || [&self.written, &self.invalidated].iter().any(|item| item.is_since(fingerprint, sent_ms));
+            || [&self.written, &self.invalidated].iter().any(|item| item.wrote_since(fingerprint, sent_ms));
         if record.value.len() > CACHED_MAX_BYTES || has_changed() {
             return;
         }
@@ -299,7 +299,7 @@ impl ReadCache {
             let since_ms = sent.at_ms.saturating_sub(staleness_max_ms.into()).max(1);
             for call in calls {
                 let is_read = matches!(call.command, Command::Read(_)) && call.command.key().is_some();
-                let is_own = |(key, _): &(Key, _)| self.own.written.is_since(key.fingerprint(), since_ms);
+                let is_own = |(key, _): &(Key, _)| self.own.written.wrote_since(key.fingerprint(), since_ms);
                 if is_read && !uses_of(&call.command).iter().any(is_own) {
                     call.staleness_max_ms = Some(staleness_max_ms);
                 }

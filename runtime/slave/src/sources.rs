@@ -24,7 +24,7 @@ const READ_PAUSE: Duration = Duration::from_millis(200);
 /// The reserve of extra connections is `connections_max` divided by this. A user may draw on it if that
 /// user's connections, including the new one, number at most the reserve divided by this again. For example,
 /// with a `connections_max` of 1600, the reserve has 400 connections, for users with up to 100.
-const RESERVE_PART: u32 = 4;
+const RESERVE_DIVISOR: u32 = 4;
 
 /// Where an accepted connection comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub(super) struct Sources {
     /// The number of Unix socket connections by user id.
     unix: Mutex<HashMap<u32, u32>>,
     listeners: Mutex<Vec<SocketAddr>>,
-    census: tokio::sync::Mutex<Option<Census>>,
+    census: tokio::sync::Mutex<Option<SocketOwners>>,
 }
 
 /// Counts a connection over a Unix socket until it is dropped.
@@ -65,7 +65,7 @@ impl Drop for UnixConnectionGuard {
 
 /// The result of one read of the kernel's socket tables: which local user owns each TCP connection to the
 /// pairs, and how many connections each user has.
-struct Census {
+struct SocketOwners {
     started: Instant,
     users: HashMap<SocketAddr, u32>,
     counts: HashMap<u32, u32>,
@@ -94,7 +94,7 @@ impl Sources {
         if let Some(permit) = traffic.permit(connections_max) {
             return Some(permit);
         }
-        let reserve = connections_max / RESERVE_PART;
+        let reserve = connections_max / RESERVE_DIVISOR;
         let with_reserve = connections_max.saturating_add(reserve);
         if !traffic.has_room(with_reserve) {
             return None;
@@ -113,7 +113,7 @@ impl Sources {
             let users = read.unwrap_or_default();
             let mut counts = HashMap::new();
             users.values().for_each(|user| *counts.entry(*user).or_default() += 1);
-            *last = Some(Census { started, users, counts });
+            *last = Some(SocketOwners { started, users, counts });
         }
         let census = last.as_ref()?;
         let user = match source {
@@ -125,7 +125,7 @@ impl Sources {
         let count = |user| {
             census.counts.get(&user).copied().unwrap_or(0) + self.unix.lock().get(&user).copied().unwrap_or(0)
         };
-        if count(user?) > (reserve / RESERVE_PART).max(1) {
+        if count(user?) > (reserve / RESERVE_DIVISOR).max(1) {
             return None;
         }
         // This fails if other connections have filled the reserve while this one waited for the census.
@@ -173,7 +173,7 @@ mod tests {
             sources.permit(source, traffic, CONNECTIONS_MAX).await
         });
         let accepted = futures::future::join_all(burst).await;
-        assert_eq!(accepted.iter().flatten().count(), (CONNECTIONS_MAX / RESERVE_PART) as usize);
+        assert_eq!(accepted.iter().flatten().count(), (CONNECTIONS_MAX / RESERVE_DIVISOR) as usize);
     }
 
     #[test]

@@ -25,7 +25,7 @@ const SHORT_MAX_POLLS: u32 = 3;
 
 /// The timeout for a connection's TLS handshake and login together. A shorter `client_stall_timeout_ms` or
 /// `SHORT_MAX_POLLS` takes precedence. Counting in ticks adds one to two seconds.
-const LOGIN_MAX: Duration = Duration::from_secs(10);
+const LOGIN_WAIT: Duration = Duration::from_secs(10);
 
 /// The event that a connection is waiting for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,7 +77,7 @@ impl Limits {
         match waiting {
             waiting if waiting == WaitReason::Request as u8 => ticks > ticks_of(self.idle),
             waiting if [WaitReason::NotWaiting as u8, WaitReason::Others as u8].contains(&waiting) => false,
-            waiting if waiting == WaitReason::Login as u8 => ticks > stall.min(ticks_of(LOGIN_MAX)),
+            waiting if waiting == WaitReason::Login as u8 => ticks > stall.min(ticks_of(LOGIN_WAIT)),
             _ => ticks > stall,
         }
     }

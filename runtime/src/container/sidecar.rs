@@ -23,7 +23,7 @@ use crate::join::{WantedPair, read_token};
 /// It differs from the directories of `serve`, which may have run on the same volume.
 const SLAVE_DIR: &str = "sidecar";
 /// The file in the slave's directory that has the token's id and the namespace with which it joined.
-const JOINED_WITH: &str = "joined-with";
+const JOIN_RECORD_FILE: &str = "joined-with";
 const RECORD_MODE: u32 = 0o600;
 /// The drain ends after this time without clients. Some applications connect for each request.
 const QUIET_TIME: Duration = Duration::from_secs(2);
@@ -105,7 +105,7 @@ fn join(directory: &Path, token_file: &Path, wanted: &WantedPair) -> Result<(), 
     let lifetime = Duration::from_secs(LEAF_DAYS as u64 * 24 * 3600);
     let renewed = fs::metadata(directory.join(layout::TLS_CERT)).and_then(|file| file.modified());
     let has_expired = renewed.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > lifetime));
-    let (record, old) = (directory.join(JOINED_WITH), directory.with_extension("old"));
+    let (record, old) = (directory.join(JOIN_RECORD_FILE), directory.with_extension("old"));
     if has_expired || fs::read_to_string(&record).is_ok_and(|before| before != joined_with) {
         let _lock = DirectoryLock::take(&directory.join(layout::DAEMON_LOCK)).map_err(StartError::from)?;
         let new = directory.with_extension("new");

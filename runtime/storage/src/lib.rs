@@ -129,7 +129,7 @@ pub struct StorageOptions {
 
 /// The divisor that gives a generation's share of `memtable_bytes`. The simulation uses a tiny share, so that
 /// it freezes after every few entries.
-const GENERATION_PART: u64 = if cfg!(feature = "simulation") { 1 << 14 } else { 2 };
+const GENERATION_DIVISOR: u64 = if cfg!(feature = "simulation") { 1 << 14 } else { 2 };
 
 impl Default for StorageOptions {
     fn default() -> Self {
@@ -193,7 +193,7 @@ impl Storage {
         let kept: Vec<(GroupId, RowLocation)> =
             catalog.groups.iter().map(|(group, entry)| (*group, location_of(entry, &incarnations))).collect();
         incarnations.end_gaps(catalog.incarnations);
-        let generation_bytes = (options.memtable_bytes / GENERATION_PART).max(1);
+        let generation_bytes = (options.memtable_bytes / GENERATION_DIVISOR).max(1);
         let shared = Arc::new(Shared {
             directory: directory.into(),
             engine: disk::open(directory, &options, incarnations.clone())?,

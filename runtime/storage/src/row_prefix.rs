@@ -177,7 +177,7 @@ impl RowLocation {
                     continues
                 };
                 let scanned = if self.has_accepted_loss() {
-                    scan_remains(engine, from, &to, visit)
+                    scan_readable(engine, from, &to, visit)
                 } else {
                     engine.scan_entries(&from, &to, visit)
                 };
@@ -205,7 +205,7 @@ impl Verifier for OwnRowsVerifier<'_> {
 }
 
 /// Like [`View::scan_entries`], but steps over the values that cannot be read.
-fn scan_remains(
+fn scan_readable(
     engine: &dyn View,
     mut from: Vec<u8>,
     to: &[u8],

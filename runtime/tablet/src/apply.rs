@@ -82,7 +82,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         let Tablet { state, namespaces, sweep_from, recount, .. } = &mut *self.tablet;
         for (name, namespace) in namespaces {
             if namespace.flush_at_ms != 0 && namespace.flush_at_ms <= state.clock_ms {
-                kill_all(namespace, state.version);
+                mark_flushed(namespace, state.version);
                 recount.iter_mut().for_each(|recount| recount.forget(name));
                 begin_sweep(sweep_from, &mut self.changes);
             }
@@ -97,7 +97,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         state.epoch == epoch || mutant::is_active(Mutant::EpochUnchecked)
     }
 
-    fn is_here(&self, write: &Write) -> bool {
+    fn belongs_to_tablet(&self, write: &Write) -> bool {
         match write.key() {
             Some(key) => self.tablet.slots.contains(&slot_of(&key.namespace, &key.bytes)),
             None => self.tablet.state.epoch >= self.tablet.since_epoch,
@@ -107,7 +107,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
     /// Decides whether to apply an item, based on its slot and its session. If the item belongs to this
     /// tablet, this also starts or refreshes its session.
     pub fn admit(&mut self, item: &Item) -> Verdict {
-        if !self.is_here(&item.write) {
+        if !self.belongs_to_tablet(&item.write) {
             return Verdict::Answer(Outcome::NotHere);
         }
         // The session comes first, so that a write from before a fence still gets its reply.
@@ -199,7 +199,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
                 unreachable!("`write` carries them out")
             }
             Write::Invalidate { key, version, expiry } => self.invalidate(key, *version, *expiry),
-            Write::Win { key, version } => self.win(key, *version),
+            Write::Win { key, version } => self.grant_recache(key, *version),
         }
     }
 
@@ -284,7 +284,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
             version: self.tablet.next_version(),
             expires_at_ms: record.expires_at_ms,
             modified_at_ms: self.tablet.state.clock_ms,
-            recache: after_counting(Some(record), &bytes),
+            recache: counter_recache(Some(record), &bytes),
         };
         self.put(key_row, &header, encode_record(&header, [&bytes, &[]]), bytes.len());
         Ok(Reply::Number { value, version: header.version })
@@ -325,7 +325,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
             version: self.tablet.next_version(),
             expires_at_ms,
             modified_at_ms: self.tablet.state.clock_ms,
-            recache: after_counting(key_row.live(), &value),
+            recache: counter_recache(key_row.live(), &value),
         };
         self.put(key_row, &header, encode_record(&header, [&value, &[]]), value.len());
         let RecordHeader { flags, version, modified_at_ms, recache, .. } = header;
@@ -337,12 +337,12 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
     /// `cas` that began before the touch still succeeds.
     fn touch(&mut self, key_row: KeyRow, expiry: Expiry) -> Option<Record> {
         let record = Record { expires_at_ms: self.resolve(expiry), ..key_row.live()?.clone() };
-        self.put_again(key_row, &RecordHeader::of(&record), &record.value);
+        self.rewrite_header(key_row, &RecordHeader::of(&record), &record.value);
         Some(record)
     }
 
     /// Rewrites a key with a new header, keeping its value or elements.
-    pub(super) fn put_again(&mut self, key_row: KeyRow, header: &RecordHeader, value: &[u8]) {
+    pub(super) fn rewrite_header(&mut self, key_row: KeyRow, header: &RecordHeader, value: &[u8]) {
         match key_row.any_head().cloned() {
             Some(head) => self.put_head(key_row, header, &head),
             None => self.put(key_row, header, encode_record(header, [value, &[]]), value.len()),
@@ -371,13 +371,13 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
             recache: Recache { is_stale: true, winner: Winner::Nobody },
             ..record
         };
-        self.put_again(key_row, &RecordHeader::of(&stale), &stale.value);
+        self.rewrite_header(key_row, &RecordHeader::of(&stale), &stale.value);
         Ok(Reply::Stored { version })
     }
 
     /// Grants one client the right to refresh a record (memcached's recache flag `W`). The version stays the
     /// same, so the winner can store with the `cas` token that it read.
-    fn win(&mut self, key: &Key, version: u64) -> Result<Reply, R::Error> {
+    fn grant_recache(&mut self, key: &Key, version: u64) -> Result<Reply, R::Error> {
         let key_row = self.find_row(key)?;
         let Some(record) = key_row.live().cloned() else { return Ok(Reply::NotFound) };
         let is_won = record.recache.winner != Winner::Nobody;
@@ -385,7 +385,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
             return Ok(Reply::Exists);
         }
         let recache = Recache { winner: Winner::Other, ..record.recache };
-        self.put_again(key_row, &RecordHeader { recache, ..RecordHeader::of(&record) }, &record.value);
+        self.rewrite_header(key_row, &RecordHeader { recache, ..RecordHeader::of(&record) }, &record.value);
         Ok(Reply::Stored { version })
     }
 
@@ -399,7 +399,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
             namespace.flush_at_ms = state.clock_ms.saturating_add(after_ms);
             namespace.is_changed = true;
         } else if let Some(namespace_state) = namespaces.get_mut(namespace) {
-            kill_all(namespace_state, state.version);
+            mark_flushed(namespace_state, state.version);
             recount.iter_mut().for_each(|recount| recount.forget(namespace));
             begin_sweep(sweep_from, &mut self.changes);
         }
@@ -443,7 +443,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         if key_row.present.as_ref().and_then(|present| present.head.as_ref()).is_some_and(is_other) {
             self.abandon_elements(&key_row);
         }
-        if self.is_over(header.expires_at_ms) {
+        if self.has_expired(header.expires_at_ms) {
             self.add_garbage(&key_row, head);
         }
         if head.has_entry_rows() {
@@ -481,7 +481,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         self.tablet.convert_from = from;
     }
 
-    fn is_over(&self, expires_at_ms: Option<u64>) -> bool {
+    fn has_expired(&self, expires_at_ms: Option<u64>) -> bool {
         expires_at_ms.is_some_and(|at| at <= self.tablet.state.clock_ms)
     }
 
@@ -494,7 +494,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         fields_due_ms: Option<u64>,
     ) {
         self.tablet.absent_watches.note_write(&key_row.key);
-        if self.is_over(header.expires_at_ms) {
+        if self.has_expired(header.expires_at_ms) {
             return self.remove_row(key_row);
         }
         let old_expiry = key_row.present.as_ref().and_then(|present| present.due_ms());
@@ -633,14 +633,14 @@ fn unmet_condition_reply(mode: StoreMode, key_row: &KeyRow) -> Option<Reply> {
 
 /// Returns memcached's stale and winner flags after an increment or decrement. As in memcached, a value that
 /// keeps its length keeps the flags, and any other value counts as a new record.
-fn after_counting(before: Option<&Record>, value: &[u8]) -> Recache {
+fn counter_recache(before: Option<&Record>, value: &[u8]) -> Recache {
     let in_place = before.filter(|before| before.value.len() == value.len());
     in_place.map(|before| before.recache).unwrap_or_default()
 }
 
 /// Marks every record of a namespace up to this version as flushed. It also resets the counts and cancels a
 /// pending delayed flush.
-fn kill_all(namespace: &mut NamespaceState, version: u64) {
+fn mark_flushed(namespace: &mut NamespaceState, version: u64) {
     *namespace = NamespaceState {
         records: 0,
         bytes: 0,

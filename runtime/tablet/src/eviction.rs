@@ -26,7 +26,7 @@ use crate::{Rows, Tablet};
 /// The number of ranks that one round samples.
 const SAMPLE: usize = 1024;
 /// The lowest percentile that a round evicts. A lower one would read too many rows for each evicted key.
-const TAKEN_MIN_PERCENT: u64 = 15;
+const EVICT_MIN_PERCENT: u64 = 15;
 /// The maximum number of rows that one step of the search reads. The tablet applies no log entry during a
 /// step.
 const ROWS_MAX: usize = 1024;
@@ -81,10 +81,10 @@ impl EvictionHand {
     }
 
     /// Returns the highest rank (time of last use or of expiry) to evict. It is the percentile of the
-    /// previous round's sample that matches the excess, but at least `TAKEN_MIN_PERCENT`. Returns `None` if
+    /// previous round's sample that matches the excess, but at least `EVICT_MIN_PERCENT`. Returns `None` if
     /// there is no sample.
     fn rank_max(&self, excess_bytes: u64, used_bytes: u64) -> Option<u64> {
-        let percent = (excess_bytes * 100 / used_bytes.max(1)).clamp(TAKEN_MIN_PERCENT, 99) as usize;
+        let percent = (excess_bytes * 100 / used_bytes.max(1)).clamp(EVICT_MIN_PERCENT, 99) as usize;
         self.ranks.as_ref().and_then(|ranks| ranks.get(ranks.len() * percent / 100)).copied()
     }
 

@@ -104,7 +104,7 @@ impl Recount {
 }
 
 /// Counts one batch's worth of rows. Returns the row at which to continue, or `None` at the end.
-fn count_some<R: Rows>(
+fn count_batch<R: Rows>(
     recount: &mut Recount,
     tablet: &Tablet,
     rows: &R,
@@ -137,7 +137,7 @@ pub fn exact_count<R: Rows>(
     namespace: &Namespace,
 ) -> Result<Option<Count>, R::Error> {
     let Some(mut recount) = tablet.recount.clone() else { return Ok(None) };
-    let next = count_some(&mut recount, tablet, rows)?;
+    let next = count_batch(&mut recount, tablet, rows)?;
     Ok(next.is_none().then(|| recount.counted.remove(namespace).unwrap_or_default()))
 }
 
@@ -145,7 +145,7 @@ pub fn exact_count<R: Rows>(
 /// removes any row, because it reads the stored rows and does not see the batch's changes.
 pub fn advance<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error> {
     let Some(mut recount) = context.tablet.recount.take() else { return Ok(()) };
-    match count_some(&mut recount, context.tablet, context.rows)? {
+    match count_batch(&mut recount, context.tablet, context.rows)? {
         Some(at) => {
             (recount.at, recount.is_changed) = (at, true);
             context.tablet.recount = Some(recount);

@@ -10,7 +10,7 @@ use std::ops::Bound;
 use crate::{Changes, Rows};
 
 /// The memory limit for the rows that are cached between batches.
-const KNOWN_MAX_BYTES: usize = 128 << 10;
+const CACHE_MAX_BYTES: usize = 128 << 10;
 const ROW_OVERHEAD_BYTES: usize = 48;
 
 #[derive(Debug)]
@@ -67,7 +67,7 @@ impl RowQueue {
                 self.insert(row);
             }
         }
-        while self.known_bytes > KNOWN_MAX_BYTES
+        while self.known_bytes > CACHE_MAX_BYTES
             && let Some(last) = self.known.pop_last()
         {
             self.known_bytes -= last.len() + ROW_OVERHEAD_BYTES;
@@ -106,7 +106,7 @@ mod tests {
 
     /// Returns a row that is long enough for a dozen rows to exceed the queue's memory.
     fn row(kind: u8, number: u8) -> Vec<u8> {
-        [&[kind, number][..], &[0; KNOWN_MAX_BYTES / 12]].concat()
+        [&[kind, number][..], &[0; CACHE_MAX_BYTES / 12]].concat()
     }
 
     proptest! {
@@ -126,7 +126,7 @@ mod tests {
                 let change = |(kind, number, is_put): (u8, u8, bool)| (row(kind, number), is_put.then(Bytes::new));
                 let changes: Changes = writes.into_iter().map(change).collect();
                 queue.update(&changes);
-                prop_assert!(queue.known_bytes <= KNOWN_MAX_BYTES);
+                prop_assert!(queue.known_bytes <= CACHE_MAX_BYTES);
                 write_changes(&mut rows, changes);
             }
         }

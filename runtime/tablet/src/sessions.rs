@@ -151,7 +151,7 @@ impl Sessions {
     /// Keeps the outcome of an item that was applied.
     pub fn keep(&mut self, item: &Item, outcome: &Outcome) {
         if let Some(session) = self.by_id.get_mut(&item.session) {
-            session.keep(item.sequence, kept(outcome));
+            session.keep(item.sequence, outcome_to_store(outcome));
         }
     }
 
@@ -241,7 +241,7 @@ impl Session {
 
 /// Returns the outcome to store. A large reply becomes `Unknown`. A small one is copied, so that it does not
 /// keep a larger buffer alive.
-fn kept(outcome: &Outcome) -> Outcome {
+fn outcome_to_store(outcome: &Outcome) -> Outcome {
     match outcome {
         Outcome::Reply(Reply::Record(record)) if record.value.len() > KEPT_VALUE_MAX_BYTES => {
             Outcome::Unknown
@@ -278,7 +278,7 @@ fn decode_session(bytes: &Bytes) -> Result<Session, BadBytes> {
     let mut answers = VecDeque::with_capacity(count);
     for _ in 0..count {
         let sequence = reader.u64()?;
-        answers.push_back((sequence, kept(&decode_outcome(&mut reader)?)));
+        answers.push_back((sequence, outcome_to_store(&decode_outcome(&mut reader)?)));
     }
     reader.end()?;
     Ok(Session { last_used_ms, answered_below, answers, is_changed: false })

@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use self::scope::Scope;
 use super::windows::{self, PruneEffect};
-use super::{Location, from_option, location, time_of, warn_of_last};
+use super::{Location, from_option, location, time_of, warn_of_last_backups};
 use crate::archive::continuous::{self, Run, SegmentName};
 use crate::archive::owners::{Owners, short_id};
 use crate::archive::retention::{Candidate, Pin, Rules, decide_with_pins, pins_of};
@@ -172,7 +172,7 @@ pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
     judged.extend(segments.iter().map(|(cluster, names)| segments_decision(cluster, names)));
     session.show(Format::Table, &Listing::of(&["backup", "cluster", "time", "decision", "why"], judged));
     pruner.report_other_owners(session)?;
-    warn_of_last(session, &owners, &last);
+    warn_of_last_backups(session, &owners, &last);
     if removed.is_empty() && segments.is_empty() {
         return session.nothing_to_do("backup prune: nothing to remove");
     }

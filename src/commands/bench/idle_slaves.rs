@@ -20,7 +20,7 @@ use crate::session::Session;
 /// Maximum number of slaves that connect at once. It is below a server's limit on concurrent handshakes from
 /// one address.
 const CONNECTING_MAX: usize = 24;
-const READY_MAX: Duration = Duration::from_secs(20);
+const READY_WAIT: Duration = Duration::from_secs(20);
 /// File descriptors reserved for the rest of the process.
 const FILES_RESERVED: u64 = 100;
 
@@ -68,14 +68,14 @@ async fn start_idle_slave(
     servers: &[ServerEntry],
 ) -> Result<Router, String> {
     let tls = issue_slave_certificate(authority, cluster)?;
-    let router = Router::new(RouterOptions::for_slave(tls, servers.to_vec(), READY_MAX));
+    let router = Router::new(RouterOptions::for_slave(tls, servers.to_vec(), READY_WAIT));
     let mut ring = router.ring();
-    if tokio::time::timeout(READY_MAX, ring.wait_for(Option::is_some)).await.is_ok() {
+    if tokio::time::timeout(READY_WAIT, ring.wait_for(Option::is_some)).await.is_ok() {
         return Ok(router);
     }
     let refused =
         router.links().into_iter().find_map(|link| Some(format!("{}: {}", link.address, link.error?)));
-    Err(refused.unwrap_or_else(|| format!("no server sent the ring map within {} s", READY_MAX.as_secs())))
+    Err(refused.unwrap_or_else(|| format!("no server sent the ring map within {} s", READY_WAIT.as_secs())))
 }
 
 /// Issues and loads a certificate for a new slave. The key is deleted from disk as soon as it is loaded.

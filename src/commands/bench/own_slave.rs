@@ -29,11 +29,11 @@ use crate::world::local::LocalHost;
 
 /// Time allowed for the slave to connect to the servers. It listens immediately, and each connection takes
 /// less than a second.
-const READY_MAX: Duration = Duration::from_secs(10);
+const READY_TIMEOUT: Duration = Duration::from_secs(10);
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(50);
-const ASK_MAX: Duration = Duration::from_secs(2);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time allowed for a graceful stop before the process is killed.
-const END_MAX: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct OwnSlave {
     /// The address of the slave's memcached listener.
@@ -87,10 +87,10 @@ impl OwnSlave {
         Ok(slave)
     }
 
-    /// Waits until all servers are connected. After [`READY_MAX`], one connected server is enough. On
+    /// Waits until all servers are connected. After [`READY_TIMEOUT`], one connected server is enough. On
     /// failure, returns the reasons.
     async fn wait_until_ready(&mut self) -> Result<(), Vec<String>> {
-        let mut retry = Retry::within(READY_MAX, READY_POLL_INTERVAL);
+        let mut retry = Retry::within(READY_TIMEOUT, READY_POLL_INTERVAL);
         let mut reason = vec!["it did not start".to_owned()];
         while retry.next_attempt().await.is_some() {
             if let Ok(Some(status)) = self.process.try_wait() {
@@ -123,7 +123,7 @@ impl OwnSlave {
         let host = Host::Local(std::sync::Arc::new(LocalHost::new(local_host())));
         let dir = self.dir.0.to_string_lossy().into_owned();
         let Ok(mut control) = host.control(&dir).await else { return Vec::new() };
-        match control.ask(&ControlRequest::STATUS, ASK_MAX).await {
+        match control.ask(&ControlRequest::STATUS, STATUS_TIMEOUT).await {
             Ok(ControlReply::Status(status)) => {
                 status.slave().map(|slave| slave.servers.clone()).unwrap_or_default()
             }
@@ -137,7 +137,7 @@ impl OwnSlave {
             // The process may have just exited.
             let _ = kill(Pid::from_raw(pid as i32), Signal::SIGTERM);
         }
-        if tokio::time::timeout(END_MAX, self.process.wait()).await.is_err() {
+        if tokio::time::timeout(STOP_TIMEOUT, self.process.wait()).await.is_err() {
             let _ = self.process.kill().await;
         }
     }

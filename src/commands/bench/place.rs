@@ -15,12 +15,12 @@ use crate::world::{Script, WorldError};
 use crate::{observe, operation};
 
 /// Time allowed beyond the load's duration, for connecting and for the last replies.
-const LOAD_EXTRA: Duration = Duration::from_secs(60);
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(60);
 /// Time limit of a run that writes or removes every key.
 const FILL_LIMIT: Duration = Duration::from_secs(24 * 3600);
 /// Exit status of a usage error. An older `dkcd` returns it because it does not know the command.
 const STATUS_USAGE: i32 = 2;
-const RUN: &str = r#"exec "$1" "$2" "$3""#;
+const LOAD_SCRIPT: &str = r#"exec "$1" "$2" "$3""#;
 
 /// Where the load generator runs.
 pub(super) enum LoadLocation {
@@ -118,10 +118,10 @@ async fn run_next_to_slave(
     let dir = model::node_dir(root, &NodeName::Slave(slave.cluster.clone(), slave.id));
     let program = format!("{dir}/{}", layout::PROGRAM_LINK);
     let load = args.load(slave.listen.clone(), Protocol::Memcache);
-    let limit = if args.fill || args.remove { FILL_LIMIT } else { load.duration + LOAD_EXTRA };
+    let limit = if args.fill || args.remove { FILL_LIMIT } else { load.duration + TIMEOUT_MARGIN };
     let load = serde_json::to_string(&load).map_err(|error| CommandError::bug(error.to_string()))?;
     let arguments = [program.as_str(), subprocess::WORD, load.as_str()];
-    let script = Script::new("the load", RUN, &arguments, limit);
+    let script = Script::new("the load", LOAD_SCRIPT, &arguments, limit);
     let base_error = || bench_error(format!("bench next to slave {} on {}", slave.id, slave.host));
     let output = match host.must(script).await {
         Ok(output) => output,

@@ -101,7 +101,7 @@ impl Width {
     }
 
     /// Formats a number in decimal and in hexadecimal padded to the width, such as `15 (0x0F)`.
-    fn shown(self, number: u64) -> String {
+    fn to_text(self, number: u64) -> String {
         format!("{number} (0x{number:0width$X})", width = self.0 as usize / 4)
     }
 }
@@ -141,8 +141,8 @@ pub async fn run(session: &Session, server: &mut Server, args: Args) -> Result<(
                         format!(
                             "{} => {}, not {}",
                             quoted(key.as_bytes()),
-                            width.shown(number),
-                            width.shown(old)
+                            width.to_text(number),
+                            width.to_text(old)
                         ),
                     ))
                 }
@@ -230,10 +230,10 @@ async fn read_and_print(
         return Err(CommandError::silent(Exit::Failed));
     };
     match session.settings.output {
-        None => session.ui.data_line(&format!("{} => {}", quoted(key.as_bytes()), width.shown(number))),
+        None => session.ui.data_line(&format!("{} => {}", quoted(key.as_bytes()), width.to_text(number))),
         Some(_) => {
             let mut listing = Listing::new(&["key", "value", "version"]);
-            let row = vec![key.to_owned(), width.shown(number), version.to_string()];
+            let row = vec![key.to_owned(), width.to_text(number), version.to_string()];
             listing.push(row, serde_json::json!({ "key": key, "value": number, "version": version }));
             session.show(Format::Table, &listing);
         }
@@ -249,7 +249,7 @@ mod tests {
     fn a_width_determines_the_range_and_the_digit_count_of_its_numbers() {
         let check = |bits: &str, max: u64, shown: &str| {
             let width = parse_width(bits).unwrap();
-            assert_eq!((width.max(), width.shown(15).as_str()), (max, shown));
+            assert_eq!((width.max(), width.to_text(15).as_str()), (max, shown));
             assert!(width.check_range(max).is_ok());
             assert_eq!(width.check_range(max.wrapping_add(1)).is_ok(), bits == "64");
         };

@@ -71,7 +71,7 @@ pub async fn run(
     let target = target_text(&server.namespace, origin.as_ref());
     let may_evict = warn_of_quota(session, cluster, &server.namespace)?;
     if session.settings.dry_run {
-        return show_dry(session, &format!("{cluster}, {target}"), &args, &mut source);
+        return show_dry_run(session, &format!("{cluster}, {target}"), &args, &mut source);
     }
     // Do not mention the namespace when an export of the default namespace goes back into it.
     let is_default = origin.as_ref() == Some(&server.namespace) && server.namespace == Namespace::default();
@@ -166,7 +166,7 @@ fn expired_text(source: &Source<'_>) -> String {
     }
 }
 
-fn show_dry(
+fn show_dry_run(
     session: &Session,
     place: &str,
     args: &Args,

@@ -186,7 +186,7 @@ pub async fn run(
     let job = Job { options, client_certificate, starts_over };
     if session.settings.dry_run {
         let preview = run_migration_thread(session, server, cluster, job, migrate::dry_run).await?;
-        return show_dry(session, cluster, preview);
+        return show_dry_run(session, cluster, preview);
     }
     let directory = session.store.dir().join(DIRECTORY);
     std::fs::create_dir_all(&directory).map_err(|error| file_error("create", &directory, &error))?;
@@ -225,7 +225,7 @@ async fn run_migration_thread<T: Send + 'static>(
         match call {
             Call::Request(request, answer) => drop(answer.send(requests.send(&request).await)),
             Call::Confirm(warning, answer) => drop(answer.send(requests.confirm(&warning))),
-            Call::KeepCopy(reason) => requests.failure = Some(copy_kept(reason)),
+            Call::KeepCopy(reason) => requests.failure = Some(source_loss_error(reason)),
             Call::Begin(name, total) => {
                 // The migration has recovered from whatever ended the previous phase.
                 phase
@@ -317,7 +317,7 @@ fn migrate_error(error: MigrateError, is_dry: bool) -> CommandError {
     error.now(now).next(next)
 }
 
-fn copy_kept(reason: String) -> CommandError {
+fn source_loss_error(reason: String) -> CommandError {
     CommandError::new(&codes::COPY_KEPT, "the source may have lost data, and dkc may hold the last copy")
         .cause(reason)
         .now("dkc has kept its keys; they lack whatever the migration had not copied yet")
@@ -354,7 +354,7 @@ fn finish(
     Ok(())
 }
 
-fn show_dry(session: &Session, cluster: &ClusterName, preview: Preview) -> Result<(), CommandError> {
+fn show_dry_run(session: &Session, cluster: &ClusterName, preview: Preview) -> Result<(), CommandError> {
     let quotas = super::namespaces::quotas(&session.inventory()?, cluster);
     let mut causes: Vec<String> = preview.left_out.iter().map(|line| format!("left out: {line}")).collect();
     for database in &preview.databases {

@@ -54,7 +54,7 @@ pub async fn run(
         }
         failures
     };
-    let failures = session.interrupt.until_pressed(ended).await?;
+    let failures = session.interrupt.until_ctrl_c(ended).await?;
     operation::pin_learned(session)?;
     Err(CommandError::new(&codes::UNREACHABLE, "logs: no host is followed any more").causes(failures))
 }

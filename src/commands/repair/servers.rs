@@ -14,9 +14,9 @@ use crate::session::Session;
 use crate::{observe, operation};
 
 /// Timeout of a request that reads or copies a whole tablet. The server bounds each of its steps.
-const TABLET_MAX: Duration = Duration::from_secs(12 * 3600);
+const TABLET_TIMEOUT: Duration = Duration::from_secs(12 * 3600);
 /// Timeout of every other request.
-const REQUEST_MAX: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Servers {
     pub cluster: ClusterName,
@@ -64,8 +64,8 @@ impl Servers {
         request: ReplicaRequest,
     ) -> Result<ControlReply, CommandError> {
         let limit = match request {
-            ReplicaRequest::Rebuild { .. } | ReplicaRequest::Compare => TABLET_MAX,
-            ReplicaRequest::ReadEntry { .. } | ReplicaRequest::SkipEntry { .. } => REQUEST_MAX,
+            ReplicaRequest::Rebuild { .. } | ReplicaRequest::Compare => TABLET_TIMEOUT,
+            ReplicaRequest::ReadEntry { .. } | ReplicaRequest::SkipEntry { .. } => REQUEST_TIMEOUT,
         };
         let node = NodeName::Server(self.cluster.clone(), number);
         let home = observe::home_of(&session.world, &self.inventory, &node).await;

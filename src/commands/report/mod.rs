@@ -71,7 +71,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         None => (inventory.node_names(), inventory.hosts.keys().cloned().collect()),
     };
     let mut archive = Archive::default();
-    add_here(session, &mut archive);
+    add_local_info(session, &mut archive);
     let scope =
         Scope { wants_reaches: true, wants_exact_clock: true, ..Scope::of(hosts.clone(), session.timeout()) };
     let (inventory, observed) = operation::observe_scope(session, scope).await?;
@@ -86,7 +86,7 @@ fn default_path() -> PathBuf {
 }
 
 /// Adds the local information: version, inventory and audit log.
-fn add_here(session: &Session, archive: &mut Archive) {
+fn add_local_info(session: &Session, archive: &mut Archive) {
     let text = format!(
         "dkc {}\ntime {}\ncommand {}\nsystem {} {}\n",
         env!("DKC_VERSION"),

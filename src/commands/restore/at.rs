@@ -136,7 +136,7 @@ impl Replay<'_> {
             self.run.bases.iter().rev().filter(|(_, base)| base.taken_at_ms <= self.at_ms).peekable();
         let mut first_failure = None;
         while let Some((name, _)) = bases.next() {
-            let error = match self.on_base(name) {
+            let error = match self.replay_on_base(name) {
                 Ok(computed) => return Ok(computed),
                 Err(_) if self.session.interrupt.is_requested() => {
                     return Err(CommandError::unchanged(&codes::INTERRUPTED, "interrupted"));
@@ -159,7 +159,7 @@ impl Replay<'_> {
         Err(first_failure.map_or_else(|| CommandError::bug("a window without a base"), CommandError::from))
     }
 
-    fn on_base(&self, base_name: &str) -> Result<TemporaryBackup, ArchiveError> {
+    fn replay_on_base(&self, base_name: &str) -> Result<TemporaryBackup, ArchiveError> {
         let Replay { session, args, at_ms, .. } = *self;
         let mut base = Backup::open(&self.place.join(base_name))?;
         args.key.identity.as_ref().map_or(Ok(()), |file| base.unlock(file))?;

@@ -57,7 +57,7 @@ impl Tablet {
     }
 
     /// Returns the cells for the leader and the replicas.
-    fn servers(&self) -> [String; 2] {
+    fn server_cells(&self) -> [String; 2] {
         let leader = self.leader.zip(self.leader_address.as_ref());
         let replicas: Vec<String> = self.replicas.iter().map(|number| format!("No.{number}")).collect();
         [
@@ -97,7 +97,7 @@ pub async fn list(
         {
             let mut row =
                 vec![tablet.tablet.to_string(), format!("{}-{}", tablet.first_slot, tablet.last_slot)];
-            row.extend(tablet.servers());
+            row.extend(tablet.server_cells());
             row.extend(
                 [tablet.records.map(|item| item.to_string()), tablet.bytes.map(numbers::bytes)]
                     .map(Option::unwrap_or_default),
@@ -122,7 +122,7 @@ pub async fn locate(
             let slot = slot_of(namespace, key.as_bytes());
             let tablet = Tablet::new(ring, ring.view.ring.place_of_slot(slot));
             let mut row = vec![in_one_line(key.as_bytes()), slot.0.to_string(), tablet.tablet.to_string()];
-            row.extend(tablet.servers());
+            row.extend(tablet.server_cells());
             listing.push(row, Location { key, namespace, slot: slot.0, tablet });
         }
         listing

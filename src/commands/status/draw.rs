@@ -33,7 +33,7 @@ const NORMAL_STATES: [&str; 6] = ["SERVICE IN", "UP", "DOWN", "n/a", "Nothing", 
 /// terminal some columns.
 pub fn spare(listing: &mut Listing, columns: u16) {
     for state in listing.rows.iter_mut().filter_map(|row| row.get_mut(RING_COLUMN)) {
-        *state = unusual_of(state);
+        *state = unusual_states(state);
     }
     if columns < ALL_COLUMNS_MIN {
         // The summary above the table already describes the problems.
@@ -41,7 +41,7 @@ pub fn spare(listing: &mut Listing, columns: u16) {
     }
 }
 
-fn unusual_of(state: &str) -> String {
+fn unusual_states(state: &str) -> String {
     let text =
         state.split(['[', ']']).filter(|word| !word.trim().is_empty() && !NORMAL_STATES.contains(word));
     text.collect::<Vec<_>>().join(" ")
@@ -50,7 +50,7 @@ fn unusual_of(state: &str) -> String {
 /// Returns whether the row of a server or a registered slave shows a running node with nothing to report.
 pub fn is_normal(row: &[String]) -> bool {
     row[STATUS_COLUMN] == State::Running.to_string()
-        && unusual_of(&row[RING_COLUMN]).is_empty()
+        && unusual_states(&row[RING_COLUMN]).is_empty()
         && row[DETAILS_COLUMN].is_empty()
 }
 
@@ -202,7 +202,7 @@ fn uptime_cell(status: Option<&NodeStatus>) -> String {
 /// Converts a report to a document. The daemon's raw status is omitted unless `is_long` is set.
 pub fn document(report: &impl Serialize, is_long: bool) -> serde_yaml::Value {
     let mut value = serde_yaml::to_value(report).unwrap_or_default();
-    change_mappings(&mut value, if is_long { &spread_configuration } else { &drop_long });
+    change_mappings(&mut value, if is_long { &expand_configuration } else { &drop_long_field });
     value
 }
 
@@ -238,7 +238,7 @@ fn change_mappings(value: &mut serde_yaml::Value, change: &dyn Fn(&mut serde_yam
 }
 
 /// Expands the configuration text that a node sends into fields, and removes password hashes.
-fn spread_configuration(fields: &mut serde_yaml::Mapping) {
+fn expand_configuration(fields: &mut serde_yaml::Mapping) {
     fields.remove("password_sha256");
     fields.remove("old_password_sha256");
     if let Some(text) = fields.get_mut("config_in_use")
@@ -248,7 +248,7 @@ fn spread_configuration(fields: &mut serde_yaml::Mapping) {
     }
 }
 
-fn drop_long(fields: &mut serde_yaml::Mapping) {
+fn drop_long_field(fields: &mut serde_yaml::Mapping) {
     fields.remove("long");
 }
 

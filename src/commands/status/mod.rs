@@ -159,7 +159,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
             tokio::time::sleep(interval).await;
         }
     };
-    interrupt.until_pressed(watching).await?
+    interrupt.until_ctrl_c(watching).await?
 }
 
 /// Returns the cluster that `--watch` shows in full screen. That requires exactly one whole cluster, a

@@ -9,7 +9,7 @@ use crate::session::Session;
 use crate::ui::{Format, Listing, past};
 
 /// Number of time steps in JSON and YAML output, enough for every minute of a day.
-const STEPS_OF_DATA: u64 = 24 * 60;
+const JSON_TIME_STEPS: u64 = 24 * 60;
 
 pub async fn run(session: &Session, args: &Args, since: Duration) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
@@ -23,7 +23,7 @@ pub async fn run(session: &Session, args: &Args, since: Duration) -> Result<(), 
             continue;
         }
         operation::connect(session, &inventory, &nodes).await;
-        let steps = if format.is_some() { STEPS_OF_DATA } else { past::STEPS };
+        let steps = if format.is_some() { JSON_TIME_STEPS } else { past::STEPS };
         let past = operation::recall(session, &inventory, (name, &nodes), since, steps).await;
         text += &(past::lines(&past).join("\n") + "\n");
         listing.push(Vec::new(), past);

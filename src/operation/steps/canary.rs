@@ -12,7 +12,7 @@ use dkc_inventory::plan::Endpoint;
 use dkc_kv::standby::{FENCED, LOADING, READ_ONLY};
 use dkc_kv::{Command, Expiry, Key, Read, Reply, StoreMode, Write};
 
-use super::host::{StepError, sleep_unless_pressed};
+use super::host::{StepError, interruptible_sleep};
 use super::servers::Servers;
 
 /// The namespace that is reserved for canary keys.
@@ -51,7 +51,7 @@ impl Servers<'_> {
                 )));
             }
             (self.on_progress)(&format!("retrying the canary: {reason}"));
-            sleep_unless_pressed(self.interrupt, 2, PAUSE).await?;
+            interruptible_sleep(self.interrupt, 2, PAUSE).await?;
         }
     }
 

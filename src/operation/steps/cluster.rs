@@ -17,7 +17,7 @@ use dkc_inventory::ring_facts::RingFacts;
 use dkc_platform::retry::Retry;
 
 use super::backup::BackupStep;
-use super::host::{StepError, sleep_unless_pressed};
+use super::host::{StepError, interruptible_sleep};
 use super::servers::{ANSWER_LIMIT, Servers};
 
 /// The timeout for one change, including all retries. It allows for several elections and a host that times
@@ -81,7 +81,7 @@ impl Servers<'_> {
             }
             ClusterAction::RequireTolerance { failures } => self.require_tolerance(*failures).await,
             ClusterAction::Merge { operation, come, leave } => {
-                self.merge(*operation, &|view| is_at(view, come, leave)).await
+                self.merge(*operation, &|view| is_change_done(view, come, leave)).await
             }
             ClusterAction::MergeReplicas { operation, replicas } => {
                 let is_done = |MetaView { merge, ring, .. }: &MetaView| {
@@ -217,7 +217,7 @@ impl Servers<'_> {
                 return Err(StepError::Illegal("the merge was aborted (ABORTMERGE)".into()));
             }
             has_merged |= view.merge.is_some();
-            if let Some(change) = next_word(view) {
+            if let Some(change) = due_merge_command(view) {
                 match self.change(&ControlRequest::Change { operation: Some(operation), change }).await {
                     // The view was stale: look again.
                     Ok(()) | Err(StepError::Illegal(_)) => {}
@@ -253,12 +253,12 @@ impl Servers<'_> {
     /// Sleeps until the next poll. The first Ctrl-C ends the wait, because the cluster continues its work
     /// without the shell.
     async fn pause(&self) -> Result<(), StepError> {
-        sleep_unless_pressed(self.interrupt, 1, POLL_INTERVAL).await
+        interruptible_sleep(self.interrupt, 1, POLL_INTERVAL).await
     }
 }
 
 /// Returns whether all members have joined and left as planned.
-fn is_at(view: &MetaView, joining: &[NodeId], leave: &[NodeId]) -> bool {
+fn is_change_done(view: &MetaView, joining: &[NodeId], leave: &[NodeId]) -> bool {
     let has_joined = |id: &NodeId| {
         let node = view.ring.node(*id);
         node.is_some_and(|node| node.in_ring == ServiceState::ServiceIn && node.action == MemberAction::None)
@@ -269,7 +269,7 @@ fn is_at(view: &MetaView, joining: &[NodeId], leave: &[NodeId]) -> bool {
 }
 
 /// Returns the MERGE or COMPMERGE command that is due, unless automerge will issue it.
-fn next_word(view: &MetaView) -> Option<MemberChange> {
+fn due_merge_command(view: &MetaView) -> Option<MemberChange> {
     let is_automatic = view.is_automerge && !view.is_merge_suspended && !view.is_automerge_held;
     match &view.merge {
         _ if is_automatic => None,

@@ -35,17 +35,17 @@ const READY_LIMIT: Duration = Duration::from_secs(120);
 /// another service and five for a command.
 const BEFORE_START_LIMIT: Duration = Duration::from_secs(30 * 60);
 /// The timeout for bootstrapping the ring, which waits until every tablet has a leader.
-const FOUND_LIMIT: Duration = Duration::from_secs(60);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
 const PREPARE_LIMIT: Duration = Duration::from_secs(30);
 /// How long to wait for a node that reports a full or failing disk. Waiting longer rarely helps.
 const PROBLEM_LIMIT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
 /// After this many consecutive polls that find a starting node stopped, it counts as failed. It can look
 /// stopped until its supervisor has written the pid file.
-const STOPPED_SEEN_MAX: u32 = 8;
+const STOPPED_POLLS_MAX: u32 = 8;
 /// The same limit for all polls together, including across restarts. On a slow host, too few consecutive
 /// polls fit into the pause between the restarts of a crashing node.
-const STOPPED_SEEN_IN_ALL_MAX: u32 = 16;
+const STOPPED_POLLS_TOTAL_MAX: u32 = 16;
 
 /// The reason why a step failed.
 #[derive(Debug, thiserror::Error)]
@@ -81,7 +81,7 @@ pub enum StepError {
 }
 
 /// Sleeps between two attempts of a step. Fails as soon as Ctrl-C has been pressed `presses` times.
-pub(super) async fn sleep_unless_pressed(
+pub(super) async fn interruptible_sleep(
     interrupt: &Interrupt,
     presses: u32,
     pause: Duration,
@@ -161,7 +161,7 @@ impl HostStep<'_> {
             HostAction::RotateAuthority { cluster, step, .. } => self.rotate_authority(cluster, *step),
             HostAction::TrustAuthorities { dir } => self.trust_authorities(dir).await,
             HostAction::ReloadCertificates { dir } => {
-                self.read_again(dir, &ControlRequest::ReloadCertificates).await
+                self.send_reload(dir, &ControlRequest::ReloadCertificates).await
             }
             HostAction::IssueCertificate { dir, uuid, is_server, namespaces, addresses } => {
                 self.issue(dir, *uuid, *is_server, namespaces, addresses).await
@@ -178,19 +178,19 @@ impl HostStep<'_> {
             HostAction::CheckConfiguration { dir } => {
                 self.in_node("check configuration", CHECK_CONFIGURATION, &[dir]).await
             }
-            HostAction::ReloadNode { dir } => self.read_again(dir, &ControlRequest::Reload).await,
+            HostAction::ReloadNode { dir } => self.send_reload(dir, &ControlRequest::Reload).await,
             HostAction::InstallService { manager, unit, text, .. } => {
                 Ok(service::install(self.host, *manager, unit, text, operation).await?)
             }
             HostAction::StartNode { dir, manager } => self.start(dir, *manager).await,
-            HostAction::WaitReady { dir } => self.wait_until(dir, &not_ready).await,
-            HostAction::FoundCluster { dir } => self.found(dir).await,
+            HostAction::WaitReady { dir } => self.wait_until(dir, &not_ready_reason).await,
+            HostAction::FoundCluster { dir } => self.bootstrap_ring(dir).await,
             HostAction::PrepareStop { dir } => self.prepare_stop(dir).await,
             HostAction::StopNode { dir, manager } => Ok(service::stop(self.host, *manager, dir).await?),
             HostAction::RemoveNode { dir, uuid, manager } => self.remove_node(dir, *uuid, *manager).await,
             HostAction::RemoveRoot { root } => self.in_root("remove directory", REMOVE_ROOT, &[root]).await,
             HostAction::WaitJoined { dir, node_id } => {
-                self.wait_until(dir, &|status| not_joined(status, *node_id)).await
+                self.wait_until(dir, &|status| not_joined_reason(status, *node_id)).await
             }
             HostAction::RunProgram { program, limit_s, .. } => {
                 self.run_program(program, Duration::from_secs(*limit_s)).await
@@ -368,7 +368,7 @@ impl HostStep<'_> {
                         stopped_seen += 1;
                         stopped_in_all += 1;
                         waits_for = reason;
-                        if stopped_seen >= STOPPED_SEEN_MAX || stopped_in_all >= STOPPED_SEEN_IN_ALL_MAX {
+                        if stopped_seen >= STOPPED_POLLS_MAX || stopped_in_all >= STOPPED_POLLS_TOTAL_MAX {
                             break;
                         }
                     }
@@ -394,15 +394,15 @@ impl HostStep<'_> {
         self.host.control(dir).await.ok()?.status(false, ANSWER_LIMIT).await
     }
 
-    async fn found(&self, dir: &str) -> Result<(), StepError> {
+    async fn bootstrap_ring(&self, dir: &str) -> Result<(), StepError> {
         let mut control = self.host.control(dir).await?;
-        check_reply(control.ask(&ControlRequest::Found, FOUND_LIMIT).await?)
+        check_reply(control.ask(&ControlRequest::Found, BOOTSTRAP_TIMEOUT).await?)
     }
 
     /// Sends a reload request to the daemon. It succeeds if the daemon is not running, because the files are
     /// read at its next start. It fails if a running daemon does not answer, because that daemon keeps its
     /// old settings.
-    pub(super) async fn read_again(&self, dir: &str, request: &ControlRequest) -> Result<(), StepError> {
+    pub(super) async fn send_reload(&self, dir: &str, request: &ControlRequest) -> Result<(), StepError> {
         let mut retry = Retry::within(ANSWER_LIMIT, POLL_INTERVAL);
         loop {
             let answer = match self.host.control(dir).await {
@@ -453,7 +453,7 @@ fn has_problem(status: &NodeStatus) -> bool {
 }
 
 /// Returns the reason why a node that answers is not ready yet, or `None` if it is ready.
-fn not_ready(status: &NodeStatus) -> Option<String> {
+fn not_ready_reason(status: &NodeStatus) -> Option<String> {
     match &status.role {
         RoleStatus::Server(server) => match &server.trouble {
             Some(problem) => Some(problem.clone()),
@@ -466,7 +466,7 @@ fn not_ready(status: &NodeStatus) -> Option<String> {
 }
 
 /// Returns the reason why a new server does not see itself in the ring yet, or `None` if it does.
-fn not_joined(status: &NodeStatus, node_id: NodeId) -> Option<String> {
+fn not_joined_reason(status: &NodeStatus, node_id: NodeId) -> Option<String> {
     let RoleStatus::Server(server) = &status.role else { return Some("it is not a server".into()) };
     let is_member = server.members.iter().any(|member| member.node.node_id == node_id);
     match (&server.trouble, is_member) {

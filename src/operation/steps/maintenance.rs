@@ -6,14 +6,14 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::host::{HostStep, StepError, sleep_unless_pressed};
+use super::host::{HostStep, StepError, interruptible_sleep};
 use crate::world::{Host, STEP_LIMIT, Script, WorldError};
 
 /// The number of a failed program's last lines that the error shows.
 const LAST_LINES: usize = 5;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout of a script on a host that may vanish at any moment.
-const VANISHING_LIMIT: Duration = Duration::from_secs(5);
+const REBOOT_SCRIPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The exit status with which [`REBOOT`] reports that the host refused.
 const STATUS_REFUSED: i32 = 69;
 
@@ -24,7 +24,7 @@ const CHECK_REBOOT: &str = include_str!("scripts/check_reboot.sh");
 const REBOOT: &str = crate::with_root!(include_str!("scripts/reboot.sh"));
 
 async fn boot_identity(host: &Host) -> Result<String, WorldError> {
-    Ok(host.must(Script::new("reading the boot id", BOOT_IDENTITY, &[], VANISHING_LIMIT)).await?.text())
+    Ok(host.must(Script::new("reading the boot id", BOOT_IDENTITY, &[], REBOOT_SCRIPT_TIMEOUT)).await?.text())
 }
 
 impl HostStep<'_> {
@@ -62,14 +62,14 @@ impl HostStep<'_> {
         let before = boot_identity(self.host).await?;
         // Any other failure usually means that the host has closed the connection.
         if let Err(refusal @ WorldError::Failed { status: STATUS_REFUSED, .. }) =
-            self.host.must(Script::new("the reboot", REBOOT, &[], VANISHING_LIMIT)).await
+            self.host.must(Script::new("the reboot", REBOOT, &[], REBOOT_SCRIPT_TIMEOUT)).await
         {
             return Err(refusal.into());
         }
         let mut state = "it has not gone down".to_owned();
         while Instant::now() < until {
             (self.on_progress)(&format!("waiting for the reboot: {state}"));
-            sleep_unless_pressed(self.interrupt, 2, POLL_INTERVAL).await?;
+            interruptible_sleep(self.interrupt, 2, POLL_INTERVAL).await?;
             // A connection to a host that is gone may look alive for minutes.
             self.world.disconnect(address).await;
             match async { boot_identity(&self.world.host(address, &entry).await?).await }.await {

@@ -22,7 +22,7 @@ use super::{Execution, StepError};
 const APPLIED_LIMIT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The most servers that a warning names.
-const NAMED_MAX: usize = 10;
+const SERVERS_NAMED_MAX: usize = 10;
 
 /// The revocations of a plan in one cluster.
 #[derive(Default)]
@@ -77,8 +77,8 @@ impl Revocations {
             }
             None => vec!["any server".into()],
         };
-        if outdated.len() > NAMED_MAX {
-            let more = outdated.split_off(NAMED_MAX).len();
+        if outdated.len() > SERVERS_NAMED_MAX {
+            let more = outdated.split_off(SERVERS_NAMED_MAX).len();
             outdated.push(format!("and {more} more"));
         }
         (!outdated.is_empty()).then(|| {

@@ -258,7 +258,7 @@ fn draw_list(
         }
     };
     let widths = match view.pane {
-        Pane::Servers => fit_columns(widths, &SERVER_SPARE, area.width),
+        Pane::Servers => fit_columns(widths, &SERVER_HIDE_ORDER, area.width),
         _ => widths.to_vec(),
     };
     // The last column takes the remaining width.
@@ -277,7 +277,7 @@ const SERVER_HEAD: [&str; 10] =
     ["No.", "state", "address", "reads/s", "writes/s", "p50", "p99", "leads/holds", "memory", "what"];
 const SERVER_WIDTHS: [u16; 10] = [4, 9, 21, 8, 8, 7, 7, 11, 15, 10];
 /// Indexes of the columns to hide on a narrow terminal, in this order: memory, p50, leads/holds.
-const SERVER_SPARE: [usize; 3] = [8, 5, 7];
+const SERVER_HIDE_ORDER: [usize; 3] = [8, 5, 7];
 
 /// Hides the `spare` columns one by one until the other columns fit without being truncated.
 fn fit_columns(widths: &[u16], spare: &[usize], available: u16) -> Vec<u16> {
@@ -421,7 +421,7 @@ mod tests {
     #[test]
     fn a_narrow_terminal_shows_whole_addresses_and_fewer_columns() {
         let check = |available: u16, gone: &[usize]| {
-            let widths = fit_columns(&SERVER_WIDTHS, &SERVER_SPARE, available);
+            let widths = fit_columns(&SERVER_WIDTHS, &SERVER_HIDE_ORDER, available);
             let without: Vec<usize> = (0..widths.len()).filter(|column| widths[*column] == 0).collect();
             assert_eq!(without, gone, "{available}");
             assert!(widths.iter().sum::<u16>() + widths.len() as u16 - 1 <= available);

@@ -25,9 +25,9 @@ use crate::situation::{Assessment, Formats, NodeState, Ring, Situation};
 const SLAVE_BYTES: u64 = 16 * 1024 * 1024;
 /// The number of log segments that a server needs: the active one and two others.
 const LOG_SEGMENTS_MIN: u64 = 3;
-/// The first wire version whose servers keep more voters in the meta group than `META_VOTERS_BEFORE`.
+/// The first wire version whose servers keep more voters in the meta group than `OLD_META_VOTERS`.
 const WIRE_VERSION_MORE_VOTERS: u8 = 16;
-const META_VOTERS_BEFORE: u32 = 3;
+const OLD_META_VOTERS: u32 = 3;
 
 /// The predicted states of one cluster.
 pub(super) struct Timeline {
@@ -159,7 +159,7 @@ impl Forecast<'_> {
         }
         for (step, node, effect) in effects {
             match (node, effect) {
-                (_, Effect::Occupies(bytes)) => self.occupy(&step.host, bytes),
+                (_, Effect::Occupies(bytes)) => self.use_space(&step.host, bytes),
                 (Some(node), effect) => self.apply(step, &node, effect),
                 (None, _) => {}
             }
@@ -173,7 +173,7 @@ impl Forecast<'_> {
             Effect::None | Effect::Occupies(_) => {}
             Effect::Installs => {
                 let bytes = if node.is_server() { self.log_bytes(name) } else { SLAVE_BYTES };
-                self.occupy(&step.host, bytes);
+                self.use_space(&step.host, bytes);
                 self.cluster(name).install(node);
             }
             Effect::Configures(text) => {
@@ -224,7 +224,7 @@ impl Forecast<'_> {
         self.cluster(name).situation.ring.as_mut()
     }
 
-    fn occupy(&mut self, host: &HostAddress, bytes: u64) {
+    fn use_space(&mut self, host: &HostAddress, bytes: u64) {
         let used = self.used_bytes.entry(host.clone()).or_default();
         *used = used.saturating_add(bytes);
     }
@@ -283,7 +283,7 @@ impl Forecast<'_> {
             node.formats = formats.map_or(node.formats, Formats::Reported);
             used.push((node.host.clone(), *bytes));
         }
-        used.into_iter().for_each(|(host, bytes)| self.occupy(&host, bytes));
+        used.into_iter().for_each(|(host, bytes)| self.use_space(&host, bytes));
     }
 
     fn promote(&mut self, name: &ClusterName, is_forced: bool) {
@@ -353,7 +353,7 @@ impl PredictedCluster {
     fn choose_meta_voters(&mut self) {
         let is_new = self.situation.all_servers_support(WIRE_VERSION_MORE_VOTERS);
         if let Some(ring) = &mut self.situation.ring {
-            ring.choose_meta_voters(if is_new { REPLICAS_MAX } else { META_VOTERS_BEFORE });
+            ring.choose_meta_voters(if is_new { REPLICAS_MAX } else { OLD_META_VOTERS });
         }
     }
 

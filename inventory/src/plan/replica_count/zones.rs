@@ -102,7 +102,7 @@ impl ReplicaChange<'_> {
             self.check_servers(&facts, observed, &differences)?;
         }
 
-        let (_, copies) = self.copies(&facts, replicas);
+        let (_, copies) = self.replica_counts(&facts, replicas);
         let (id, mut actions) = self.lock_actions(started.zip(continuation), text, copies);
         let mut plan = Draft::new(inventory, self.operation, Danger::Disruptive);
         // A running merge has already chosen its placement, and must end before zones can change again.
@@ -202,7 +202,7 @@ enum Stage {
 /// Refuses while a change that was begun with the `ring` commands is unfinished.
 fn check_ring_is_idle(cluster: &ClusterName, facts: &RingFacts<'_>) -> Result<(), Refusal> {
     if let Some(merge) = &facts.view.merge {
-        return Err(Refusal::merging(cluster, &merge.describe()));
+        return Err(Refusal::refuse_merging(cluster, &merge.describe()));
     }
     let pending = facts.view.ring.nodes.iter().find(|node| node.operate == ActionProgress::Pending);
     let Some(node) = pending else { return Ok(()) };

@@ -44,12 +44,12 @@ pub(super) fn target_programs(
             Ok(nodes.iter().map(target).collect())
         }
         UpgradeTarget::Kept { digest } => {
-            collect_targets(nodes.iter().map(|place| kept_program(place, digest)))
+            collect_targets(nodes.iter().map(|place| program_on_host(place, digest)))
         }
         UpgradeTarget::Before => {
             collect_targets(previous_digests(cluster, nodes)?.iter().zip(nodes).map(|(digest, place)| {
                 match digest {
-                    Some(digest) => kept_program(place, digest),
+                    Some(digest) => program_on_host(place, digest),
                     // The node keeps its current program. A node without one is refused later as not
                     // installed.
                     None => {
@@ -75,7 +75,7 @@ fn collect_targets(
     PlanRefusals::unless_empty(refusals).map(|()| found)
 }
 
-fn kept_program(place: &ObservedNode<'_>, digest: &str) -> Result<TargetProgram, Refusal> {
+fn program_on_host(place: &ObservedNode<'_>, digest: &str) -> Result<TargetProgram, Refusal> {
     if place.facts.programs.contains_key(digest) {
         return Ok(TargetProgram { digest: digest.to_owned(), versions: versions_of(place.facts, digest) });
     }

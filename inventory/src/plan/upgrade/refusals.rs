@@ -60,7 +60,7 @@ fn unhealthy_refusal(
     let cluster = request.cluster.clone();
     let facts = RingFacts::of(inventory, observed, &cluster)?;
     if let Some(progress) = facts.progress() {
-        return Some(Refusal::merging(&cluster, &progress.words()));
+        return Some(Refusal::refuse_merging(&cluster, &progress.words()));
     }
     // Restarting servers does not fix a missing leader. The exception is a server that is down, because its
     // program may be the cause.

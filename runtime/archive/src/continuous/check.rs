@@ -16,7 +16,7 @@ use crate::{ArchiveError, BackupLocation, MANIFEST};
 
 /// A check reads this many segments, and one more for each [`LISTED_PER_READ`] that it has listed. The next
 /// check continues after them.
-const READ_MIN: usize = 4;
+const SEGMENTS_READ_MIN: usize = 4;
 const LISTED_PER_READ: usize = 1_000;
 
 /// Checks the continuous backup of one cluster, and remembers the damage that it has found.
@@ -64,7 +64,7 @@ impl Checker {
     pub fn check(&mut self, newest: Option<SegmentName>) -> Result<Vec<Run>, ArchiveError> {
         let store = self.place.join(&self.directory).open()?;
         let (mut runs, names) = self.list(&*store)?;
-        let has_changed = self.read_some(&*store, &runs, names);
+        let has_changed = self.verify_next(&*store, &runs, names);
         if has_changed || newest.is_some_and(|newest| !can_restore(&runs, newest)) {
             runs = self.list(&*store)?.0;
         }
@@ -93,12 +93,12 @@ impl Checker {
 
     /// Compares the next few segments of these runs' chains with their checksums. Returns whether the set of
     /// damaged segments has changed. A restore does not read idle segments, so they are skipped.
-    fn read_some(&mut self, store: &dyn Store, runs: &[Run], mut names: Vec<SegmentName>) -> bool {
+    fn verify_next(&mut self, store: &dyn Store, runs: &[Run], mut names: Vec<SegmentName>) -> bool {
         let chains: BTreeSet<u32> = runs.iter().map(|run| run.segments[0].chain).collect();
         names.retain(|name| !name.is_idle && chains.contains(&name.chain));
         let next = names.partition_point(|name| name.to_ms <= self.read_to_ms);
         names.rotate_left(next);
-        names.truncate(READ_MIN + self.listed / LISTED_PER_READ);
+        names.truncate(SEGMENTS_READ_MIN + self.listed / LISTED_PER_READ);
         let mut has_changed = false;
         for (name, read) in map_concurrently(&names, |name| name.check_sum(store)) {
             self.read_to_ms = name.to_ms;

@@ -29,7 +29,7 @@ const HEADER_MAX_BYTES: u64 = 4 * 1024 * 1024;
 const CHANGES_SUFFIX: &str = "changes";
 const IDLE_SUFFIX: &str = "idle";
 /// The number of segments that are read or removed at once, which hides the latency of a bucket or a host.
-const AT_ONCE: usize = 8;
+const CONCURRENCY: usize = 8;
 const READ_ATTEMPTS: u32 = 4;
 const READ_PAUSE: Duration = Duration::from_secs(1);
 
@@ -46,7 +46,7 @@ pub fn map_concurrently<T: Send>(
     names: &[SegmentName],
     work: impl Fn(SegmentName) -> T + Sync,
 ) -> impl Iterator<Item = (SegmentName, T)> {
-    names.chunks(AT_ONCE).flat_map(move |some| {
+    names.chunks(CONCURRENCY).flat_map(move |some| {
         let work = &work;
         std::thread::scope(|scope| {
             let threads: Vec<_> = some.iter().map(|name| scope.spawn(move || (*name, work(*name)))).collect();

@@ -23,7 +23,7 @@ const NAMESPACE: &str = "{replay}";
 /// Maximum number of elements in one read of a collection.
 const PIECE_ELEMENTS: usize = 1000;
 /// Expiry times from this one on are not shifted, so that they cannot overflow.
-const DISTANT_MS: u64 = 1 << 62;
+const SHIFT_LIMIT_MS: u64 = 1 << 62;
 
 pub struct Database {
     tablet: Tablet,
@@ -81,12 +81,12 @@ impl Database {
     }
 
     fn shift_time(&self, at_ms: u64) -> u64 {
-        if at_ms < DISTANT_MS { at_ms.max(1) + self.now_ms } else { at_ms }
+        if at_ms < SHIFT_LIMIT_MS { at_ms.max(1) + self.now_ms } else { at_ms }
     }
 
     /// Converts an expiry time in a reply of the tablet back to the original time.
     fn unshift_time(&self, at_ms: u64) -> u64 {
-        if at_ms < DISTANT_MS { at_ms.saturating_sub(self.now_ms) } else { at_ms }
+        if at_ms < SHIFT_LIMIT_MS { at_ms.saturating_sub(self.now_ms) } else { at_ms }
     }
 
     fn write(&mut self, key: &Bytes, act: Act) -> Result<(), String> {

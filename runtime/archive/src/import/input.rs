@@ -58,7 +58,7 @@ impl Input {
         if !metadata.is_file() {
             return Input::new(name, Box::new(file), None);
         }
-        let from = rewound(&file, metadata.len()).map_err(|error| cannot_read(&name, &error))?;
+        let from = read_from_start(&file, metadata.len()).map_err(|error| cannot_read(&name, &error))?;
         Input::new(name, from, Some((file, metadata.len())))
     }
 
@@ -76,7 +76,7 @@ impl Input {
     pub fn read(&mut self) -> Result<Box<dyn BufRead>, ImportError> {
         match (self.unread.take(), &self.file) {
             (Some(unread), _) => Ok(unread),
-            (None, Some((file, length))) => match rewound(file, *length).and_then(decompress) {
+            (None, Some((file, length))) => match read_from_start(file, *length).and_then(decompress) {
                 Ok(from) => Ok(Box::new(BufReader::new(from))),
                 Err(error) => Err(read_error(&self.name, &error)),
             },
@@ -85,7 +85,7 @@ impl Input {
     }
 }
 
-fn rewound(file: &File, length: u64) -> io::Result<Box<dyn Read>> {
+fn read_from_start(file: &File, length: u64) -> io::Result<Box<dyn Read>> {
     let mut file = file.try_clone()?;
     file.rewind()?;
     Ok(Box::new(file.take(length)))

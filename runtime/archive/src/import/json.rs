@@ -16,7 +16,7 @@ use crate::lines::{Header, LINE_MAX_BYTES, Lines};
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// Maximum number of distinct ignored fields that warnings name.
-const IGNORED_MAX: usize = 20;
+const IGNORED_FIELDS_MAX: usize = 20;
 
 /// Whether the reader is inside a top-level array.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -85,7 +85,7 @@ impl<'r> JsonRecords<'r> {
                 self.lines.count_record();
                 let record = json_record::take_record(&mut fields).map_err(in_line)?;
                 for field in fields.into_keys() {
-                    if self.ignored.len() < IGNORED_MAX {
+                    if self.ignored.len() < IGNORED_FIELDS_MAX {
                         self.ignored.entry(field).or_insert(line);
                     }
                 }

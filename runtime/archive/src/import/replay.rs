@@ -195,7 +195,7 @@ impl Replay {
                 let keyspace = self.keyspace(selected)?;
                 keyspace.lost.remove(&key);
                 if let Err(reason) = keyspace.database.store(&key, content.into(), expiry) {
-                    keyspace.lose(&key, failed(reason).into());
+                    keyspace.mark_lost(&key, failed(reason).into());
                 }
             }
             Step::SetFieldsKeepingExpiry { key, pairs } => {
@@ -203,13 +203,13 @@ impl Replay {
                 if !keyspace.lost.contains_key(&key)
                     && let Err(reason) = keyspace.database.set_fields_keeping_expiry(&key, pairs)
                 {
-                    keyspace.lose(&key, failed(reason).into());
+                    keyspace.mark_lost(&key, failed(reason).into());
                 }
             }
             Step::Unsupported { key } => {
                 let reason =
                     format!("changed by a form of {} that dkc does not have", step::name_of(command));
-                self.keyspace(selected)?.lose(&key, reason.into());
+                self.keyspace(selected)?.mark_lost(&key, reason.into());
             }
             Step::Transfer { key, to, database, replaces, removes } => {
                 if !self.keyspace(selected)?.contains(&key)
@@ -229,7 +229,7 @@ impl Replay {
                 target.delete(&to);
                 match value {
                     Ok(saved) => target.store(SavedKey { key: to, ..saved }),
-                    Err(reason) => target.lose(&to, reason),
+                    Err(reason) => target.mark_lost(&to, reason),
                 }
             }
         }
@@ -254,16 +254,16 @@ impl Keyspace {
     }
 
     /// Deletes the key and marks it as lost. If it is already lost, the first reason is kept.
-    fn lose(&mut self, key: &Bytes, reason: Rc<str>) {
+    fn mark_lost(&mut self, key: &Bytes, reason: Rc<str>) {
         let reason = self.delete(key).unwrap_or(reason);
         self.lost.insert(key.clone(), reason);
     }
 
     fn store(&mut self, SavedKey { key, content, expires_at_ms, field_expiries, .. }: SavedKey) {
-        let Some(content) = content else { return self.lose(&key, UNSUPPORTED_TYPE.into()) };
+        let Some(content) = content else { return self.mark_lost(&key, UNSUPPORTED_TYPE.into()) };
         let expiry = expires_at_ms.map_or(Expiry::Never, Expiry::At);
         if let Err(reason) = self.database.store(&key, ValuePart { content, field_expiries }, expiry) {
-            self.lose(&key, format!("that dkc cannot store ({reason})").into());
+            self.mark_lost(&key, format!("that dkc cannot store ({reason})").into());
         }
     }
 
@@ -274,7 +274,7 @@ impl Keyspace {
             Act::Key(KeyAct::Rename { to, .. }) if to != key => {
                 self.lost.remove(to);
                 if let Some(reason) = self.lost.remove(key) {
-                    return self.lose(to, reason);
+                    return self.mark_lost(to, reason);
                 }
             }
             // The new value does not depend on the old one.
@@ -295,7 +295,7 @@ impl Keyspace {
             None => self.database.run(operation).err().map(|reason| failed(reason).into()),
         };
         if let Some(reason) = reason {
-            targets.iter().for_each(|key| self.lose(key, reason.clone()));
+            targets.iter().for_each(|key| self.mark_lost(key, reason.clone()));
         }
     }
 }

@@ -14,7 +14,7 @@ use dkc_kv::rdb::file::SavedKey;
 const PIECE_BYTES: usize = 1024 * 1024;
 /// Limits the report of skipped keys: the number of reasons, the keys named per reason, and the bytes shown
 /// per key.
-const NAMED_MAX: usize = 100;
+const SKIP_REPORT_MAX: usize = 100;
 
 pub const UNSUPPORTED_TYPE: &str = "of a module's type or of the array type";
 
@@ -106,11 +106,11 @@ impl Converter {
     }
 
     pub fn note(&mut self, key: &[u8], reason: String) {
-        let has_room = self.left_out.len() < NAMED_MAX || self.left_out.contains_key(&reason);
+        let has_room = self.left_out.len() < SKIP_REPORT_MAX || self.left_out.contains_key(&reason);
         let reason = if has_room { reason } else { "for other reasons".into() };
         let (count, named) = self.left_out.entry(reason).or_default();
         *count += 1;
-        named.extend((named.len() < NAMED_MAX).then(|| quoted(&key[..key.len().min(NAMED_MAX)])));
+        named.extend((named.len() < SKIP_REPORT_MAX).then(|| quoted(&key[..key.len().min(SKIP_REPORT_MAX)])));
     }
 
     /// Describes the keys that were left out, with one line for each reason.
@@ -119,7 +119,7 @@ impl Converter {
             format!(
                 "{count} {reason}: {}{}",
                 named.join(" "),
-                if *count > NAMED_MAX as u64 { " …" } else { "" }
+                if *count > SKIP_REPORT_MAX as u64 { " …" } else { "" }
             )
         };
         self.left_out.iter().map(line).collect()

@@ -31,9 +31,9 @@ const BATCH_BYTES: u64 = 4 * 1024 * 1024;
 /// A transaction ends before it reaches this size, unless it has only one command.
 const TRANSACTION_BYTES: usize = OPERATIONS_ROOM_BYTES / 2;
 /// An upper bound on the bytes that the encoding adds to one argument.
-const ARGUMENT_REST_BYTES: usize = 16;
+const ARG_OVERHEAD_BYTES: usize = 16;
 /// The most changed keys that are remembered. With more, the last comparison covers all keys.
-const CHANGED_MAX: usize = 1_000_000;
+const CHANGED_KEYS_MAX: usize = 1_000_000;
 
 /// After a copy of stale keys, the next one waits for this multiple of its duration.
 const COPY_PAUSE_FACTOR: u32 = 3;
@@ -169,7 +169,7 @@ impl Follower {
             MigrateError::Refused(format!("dkc cannot replay the command {name} of the source; use --scan"))
         };
         let (database, offset) = (self.feeds[shard].database, self.feeds[shard].offset());
-        let bytes = command.iter().map(|word| ARGUMENT_REST_BYTES + word.len()).sum::<usize>();
+        let bytes = command.iter().map(|word| ARG_OVERHEAD_BYTES + word.len()).sum::<usize>();
         let all = steps(command).map_err(unknown)?;
         let bytes = if all.len() > 2 { 2 * bytes / all.len() } else { bytes };
         for step in all {
@@ -321,7 +321,7 @@ impl Follower {
         if self.suspects.remove(key).is_some_and(|compared| compared.offset < offset) {
             self.repaired += u64::from(self.stale.insert(key.clone()));
         }
-        self.changed.take_if(|changed| changed.len() >= CHANGED_MAX);
+        self.changed.take_if(|changed| changed.len() >= CHANGED_KEYS_MAX);
         if let Some(changed) = &mut self.changed {
             changed.insert(key.clone());
         }

@@ -16,7 +16,7 @@ use super::verdict::{Equal, conclude, resharded_error};
 
 /// The interval at which the position is saved and the lag is measured.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(500);
-const WAIT: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The pause between two scans of a source that is still being written.
 const SCAN_PAUSE: Duration = Duration::from_millis(500);
 const PROGRESS_KEYS: u64 = 1000;
@@ -147,7 +147,7 @@ impl Replication {
             shell.begin("follow", 0);
             while self.follower.last_write.elapsed() < idle || !self.catches_up_without_writes(migration)? {
                 self.step(migration, None)?;
-                self.follower.wait(WAIT);
+                self.follower.wait(POLL_INTERVAL);
             }
             shell.end(format!("{}; the source is idle", count(self.follower.commands, "change")));
             let equal = conclude(migration, |migration| {
@@ -193,7 +193,7 @@ impl Replication {
                 Ok(())
             })?;
             if !has_more {
-                self.follower.wait(WAIT);
+                self.follower.wait(POLL_INTERVAL);
             }
         }
         let differed = self.follower.repaired - before;
@@ -241,7 +241,7 @@ impl Replication {
     fn catches_up_without_writes(&mut self, migration: &mut Migration<'_>) -> Result<bool, MigrateError> {
         let (ends, last_write) = (migration.source.offsets()?, self.follower.last_write);
         while self.lag_bytes(&ends) > 0 || self.follower.has_stale() {
-            self.follower.wait(WAIT);
+            self.follower.wait(POLL_INTERVAL);
             self.step(migration, None)?;
         }
         Ok(self.follower.last_write == last_write)
@@ -275,7 +275,7 @@ fn scan_until_equal(migration: &mut Migration<'_>) -> Result<Equal, MigrateError
         } else {
             Duration::ZERO
         };
-        let mut waiting = Retry::within(left.max(SCAN_PAUSE), WAIT);
+        let mut waiting = Retry::within(left.max(SCAN_PAUSE), POLL_INTERVAL);
         while waiting.pause_blocking() {
             shell.check_stop()?;
         }

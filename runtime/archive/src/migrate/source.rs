@@ -19,7 +19,7 @@ const FETCH_KEYS: usize = 256;
 const FETCH_BYTES: usize = 16 * 1024 * 1024;
 const SCAN_COUNT: &[u8] = b"500";
 /// The search for the primaries ends once it has tried this many Sentinels or cluster nodes.
-const TRIED_MAX: usize = 20;
+const NODES_TRIED_MAX: usize = 20;
 
 pub struct Source {
     /// The primaries, called *shards*, in the order of their first slots.
@@ -97,7 +97,7 @@ fn query_topology(address: &NodeAddress, options: &Settings<'_>) -> Result<Topol
 fn newest_topology(options: &Settings<'_>, peers: &[NodeAddress]) -> Result<Topology, MigrateError> {
     let mut waiting: Vec<NodeAddress> = options.url.addresses.iter().chain(peers).cloned().collect();
     let (mut queried, mut views, mut failure) = (Vec::new(), Vec::new(), None);
-    while views.len() < QUERIED_MAX && queried.len() < TRIED_MAX {
+    while views.len() < QUERIED_MAX && queried.len() < NODES_TRIED_MAX {
         let first = queried.len();
         for address in &waiting {
             if queried.len() - first + views.len() < QUERIED_MAX && !queried.contains(address) {

@@ -29,9 +29,9 @@ const FIRST_CONTACT_ATTEMPTS: u32 = 5;
 const ABORT_ATTEMPTS: u32 = 2;
 /// Maximum size of a response that is read into memory, such as an error or a page of a listing.
 const ANSWER_MAX_BYTES: u64 = 8 * 1024 * 1024;
-/// The XML namespace of S3's responses. Some servers use `NAMESPACE_OF_OTHERS` instead.
+/// The XML namespace of S3's responses. Some servers use `ALTERNATE_XML_NAMESPACE` instead.
 const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
-const NAMESPACE_OF_OTHERS: &str = "http://doc.s3.amazonaws.com/2006-03-01/";
+const ALTERNATE_XML_NAMESPACE: &str = "http://doc.s3.amazonaws.com/2006-03-01/";
 /// The metadata header that holds `Upload::marker`.
 const MARKER_HEADER: &str = "x-amz-meta-dkc-upload";
 
@@ -254,7 +254,7 @@ fn xml_body(mut response: Response<Body>, expected: &str) -> Result<String, Fail
     if text.contains("</Error>") {
         Err(error_response(&response, &text))
     } else if text.contains(&format!("</{expected}>")) {
-        Ok(text.replace(NAMESPACE_OF_OTHERS, NAMESPACE))
+        Ok(text.replace(ALTERNATE_XML_NAMESPACE, NAMESPACE))
     } else {
         Err(Failure::new(FailureKind::Transient, unexpected_response(format!("it has no {expected}"))))
     }

@@ -11,7 +11,7 @@ use dkc_platform::retry::backoff;
 const PAUSE_MAX: Duration = Duration::from_secs(20);
 /// No attempt starts later than this after the first failure. The servers keep the snapshot of an idle backup
 /// for ten minutes, so a backup that gives up can still be resumed.
-const RETRYING_MAX: Duration = Duration::from_secs(180);
+const RETRY_TIME_MAX: Duration = Duration::from_secs(180);
 
 const THROTTLING_CODES: [&str; 8] = [
     "SlowDown",
@@ -115,7 +115,7 @@ impl RetryPolicy {
         let longest = backoff(first, attempts - 1, PAUSE_MAX);
         let requested = failure.retry_after.unwrap_or_default().min(PAUSE_MAX);
         let pause = longest.mul_f64((1.0 + jitter) / 2.0).max(requested);
-        (attempts < self.attempts_max && elapsed + pause <= RETRYING_MAX).then_some(pause)
+        (attempts < self.attempts_max && elapsed + pause <= RETRY_TIME_MAX).then_some(pause)
     }
 }
 
@@ -165,7 +165,7 @@ mod tests {
         };
         assert_eq!(policy.pause(&throttled_for(7), 1, Duration::ZERO, 0.0), Some(Duration::from_secs(7)));
         assert_eq!(policy.pause(&throttled_for(u64::MAX), 1, Duration::ZERO, 0.0), Some(PAUSE_MAX));
-        assert_eq!(policy.pause(&throttled_for(0), 1, RETRYING_MAX, 0.0), None);
+        assert_eq!(policy.pause(&throttled_for(0), 1, RETRY_TIME_MAX, 0.0), None);
         let many_attempts = RetryPolicy { attempts_max: 100, ..policy };
         assert_eq!(many_attempts.pause(&throttled_for(0), 99, Duration::ZERO, 1.0), Some(PAUSE_MAX));
     }

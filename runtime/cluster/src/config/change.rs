@@ -34,18 +34,18 @@ impl ConfigChange {
 
     /// Adjusts the result for a slave of an earlier release, which needs a restart to change its pairs.
     pub fn with_fixed_pairs(self) -> ConfigChange {
-        self.with_fixed(PAIRS)
+        self.require_restart(PAIRS)
     }
 
     /// Adjusts the result for a server of an earlier release, which refuses to reload another `replicas`.
     pub fn with_fixed_replicas(self) -> ConfigChange {
-        self.with_fixed(REPLICAS)
+        self.require_restart(REPLICAS)
     }
 
     /// Adjusts the result for a server of an earlier release, which refuses to reload other zones.
     #[doc(hidden)]
     pub fn with_fixed_zones(self) -> ConfigChange {
-        self.with_fixed(ZONES)
+        self.require_restart(ZONES)
     }
 
     /// Returns whether the settings that a reload applies include the zones of servers.
@@ -54,7 +54,7 @@ impl ConfigChange {
         self.dynamic.contains(&ZONES)
     }
 
-    fn with_fixed(mut self, setting: &str) -> ConfigChange {
+    fn require_restart(mut self, setting: &str) -> ConfigChange {
         self.restart_needed.extend(self.dynamic.extract_if(.., |name| *name == setting));
         self
     }

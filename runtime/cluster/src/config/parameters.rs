@@ -477,7 +477,7 @@ impl Parameters {
 
     /// Returns the quota of each namespace that has one. This cannot fail for validated parameters.
     pub fn quotas(&self) -> Result<BTreeMap<Namespace, Quota>, String> {
-        quota::parse(some_text(&self.quotas).unwrap_or_default())
+        quota::parse(unless_none(&self.quotas).unwrap_or_default())
     }
 
     /// Returns where metrics are served and who may read them. This cannot fail for validated parameters.
@@ -488,7 +488,7 @@ impl Parameters {
                 format!("metrics_address is an IP address such as 0.0.0.0, not {}", self.metrics_address);
             ("metrics_address", reason)
         })?;
-        let token = some_text(&self.metrics_token_sha256).map(|hex| PasswordHash::try_from(hex.to_owned()));
+        let token = unless_none(&self.metrics_token_sha256).map(|hex| PasswordHash::try_from(hex.to_owned()));
         let token = token
             .transpose()
             .map_err(|reason| ("metrics_token_sha256", format!("metrics_token_sha256 is {reason}")))?;
@@ -505,22 +505,22 @@ impl Parameters {
 
     /// Returns `before_start_pid_file`, unless it is `none`.
     pub fn awaited_pid_file(&self) -> Option<&str> {
-        some_text(&self.before_start_pid_file)
+        unless_none(&self.before_start_pid_file)
     }
 
     /// Returns `before_start_command`, unless it is `none`.
     pub fn command_before_start(&self) -> Option<&str> {
-        some_text(&self.before_start_command)
+        unless_none(&self.before_start_command)
     }
 
     /// Returns `leader_zone`, unless it is `none`.
     pub fn zone_of_leaders(&self) -> Option<&str> {
-        some_text(&self.leader_zone)
+        unless_none(&self.leader_zone)
     }
 
     /// Returns `before_start_units`, unless it is `none`.
     pub fn units_before_start(&self) -> Option<&str> {
-        some_text(&self.before_start_units)
+        unless_none(&self.before_start_units)
     }
 
     /// Returns the range of the election timeout in milliseconds, extended by `round_trip_ms`.
@@ -631,7 +631,7 @@ impl Parameters {
     }
 }
 
-fn some_text(text: &str) -> Option<&str> {
+fn unless_none(text: &str) -> Option<&str> {
     (text != NONE).then_some(text)
 }
 

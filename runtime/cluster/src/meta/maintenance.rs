@@ -12,7 +12,7 @@ use super::{MetaReply, MetaState};
 
 /// The most nodes that can be in maintenance. It bounds the meta state, because a slave that is unregistered
 /// during maintenance stays in the record.
-const MAINTAINED_MAX: usize = 4096;
+const NODES_MAX: usize = 4096;
 
 impl MetaState {
     /// Returns whether the log may contain a `SetMaintenance`, which every member must then be able to read.
@@ -36,10 +36,10 @@ impl MetaState {
         let marked = self.note_maintenance_command();
         if !is_on {
             nodes.iter().for_each(|node| _ = marked.remove(node));
-        } else if marked.len() + nodes.iter().filter(|node| !marked.contains(node)).count() > MAINTAINED_MAX {
+        } else if marked.len() + nodes.iter().filter(|node| !marked.contains(node)).count() > NODES_MAX {
             return illegal(
                 "beginning maintenance",
-                format!("at most {MAINTAINED_MAX} nodes can be in maintenance"),
+                format!("at most {NODES_MAX} nodes can be in maintenance"),
                 "maintenance exit",
             );
         } else {
@@ -67,10 +67,10 @@ mod tests {
     #[test]
     fn the_set_of_nodes_in_maintenance_is_bounded_and_round_trips() {
         let mut state = MetaState::default();
-        assert_eq!(set(&mut state, 0..MAINTAINED_MAX, true), MetaReply::Done);
+        assert_eq!(set(&mut state, 0..NODES_MAX, true), MetaReply::Done);
         assert_eq!(set(&mut state, 0..2, true), MetaReply::Done, "a repetition adds nothing");
-        assert!(matches!(set(&mut state, 0..MAINTAINED_MAX + 1, true), MetaReply::Refused(_)));
-        assert_eq!(set(&mut state, 1..MAINTAINED_MAX, false), MetaReply::Done);
+        assert!(matches!(set(&mut state, 0..NODES_MAX + 1, true), MetaReply::Refused(_)));
+        assert_eq!(set(&mut state, 1..NODES_MAX, false), MetaReply::Done);
         assert_eq!(state.maintenance.as_ref().map(BTreeSet::len), Some(1));
         assert_eq!(state.format_version(), META_STATE_NEWEST);
         assert_eq!(MetaState::decode(&state.encode()), Ok(state));

@@ -17,7 +17,7 @@ use dkc_base::ids::{NodeId, RingVersion, TabletId};
 use serde::{Deserialize, Serialize};
 
 use super::apply::{Outcome, illegal};
-use super::service::notation;
+use super::service::state_text;
 use super::{LeavingReplica, MemberChange, MergePlan, MetaCommand, MetaRefusal, MetaReply, MetaState};
 use crate::ring::{
     ActionProgress, Assignment, MemberAction, Node, RingMap, ServiceState, TabletAssignment, placement_after,
@@ -364,7 +364,7 @@ impl MetaState {
     fn refuse_without_merge(&self, word: &str) -> Outcome {
         let nodes = &self.bootstrapped_ring()?.nodes;
         match nodes.iter().find(|node| node.operate == ActionProgress::Pending) {
-            Some(node) => illegal(word, notation(node), "MERGE"),
+            Some(node) => illegal(word, state_text(node), "MERGE"),
             None if self.has_pending_replicas() => {
                 illegal(word, "the number of replicas has changed, but no merge has begun".into(), "MERGE")
             }

@@ -9,7 +9,7 @@ use super::apply::{Outcome, illegal};
 use super::{MetaReply, MetaState};
 use crate::ring::{ActionProgress, REPLICAS_MAX, RingMap};
 
-const WORD: &str = "changing the number of replicas";
+const CHANGE_NAME: &str = "changing the number of replicas";
 
 /// The progress of the latest change of the number of replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,11 +58,11 @@ impl MetaState {
         if replicas == ring.replicas {
             return Ok(MetaReply::Done);
         }
-        let refuse = |state: String, next: &str| illegal(WORD, state, next);
+        let refuse = |state: String, next: &str| illegal(CHANGE_NAME, state, next);
         if !(1..=REPLICAS_MAX).contains(&replicas) {
             return refuse(format!("{replicas} is not from 1 to {REPLICAS_MAX}"), "another number");
         }
-        self.check_no_merge(WORD)?;
+        self.check_no_merge(CHANGE_NAME)?;
         if ring.has_pending_member() {
             return refuse("a member is [Pending]".into(), "MERGE");
         }

@@ -102,7 +102,7 @@ impl MetaState {
         if self.bootstrapped_ring()?.nodes.iter().filter(remains).count() == 0 {
             return illegal(
                 "SERVICEOUT",
-                format!("{} and the last member in service", notation(&node)),
+                format!("{} and the last member in service", state_text(&node)),
                 "SERVICEIN of another member",
             );
         }
@@ -128,7 +128,7 @@ impl MetaState {
         if node.in_ring != ServiceState::ServiceOut
             || self.bootstrapped_ring()?.tablets.iter().any(holds_data)
         {
-            return illegal("removing a node", notation(&node), serviceout_advice(&node));
+            return illegal("removing a node", state_text(&node), serviceout_advice(&node));
         }
         let gone = RemovedNode { node_id, number: node.number, address: node.address };
         self.removed.insert(node.uuid, gone);
@@ -176,7 +176,7 @@ impl MetaState {
 }
 
 /// Formats a member's state for a refusal, such as `No.4 is [SERVICE IN] [ADD] [Pending]`.
-pub(super) fn notation(node: &Node) -> String {
+pub(super) fn state_text(node: &Node) -> String {
     format!("No.{} is {} {} {}", node.number, node.in_ring, node.action, node.operate)
 }
 

@@ -12,7 +12,7 @@ use super::apply::{Outcome, illegal};
 use super::{MetaRefusal, MetaReply, MetaState};
 use crate::ring::RingMap;
 
-const WORD: &str = "changing zones";
+const CHANGE_NAME: &str = "changing zones";
 
 /// Members with a zone for each. `None` means that the member has no zone.
 pub type MemberZones = Vec<(NodeId, Option<String>)>;
@@ -62,11 +62,11 @@ impl MetaState {
         if before.is_empty() {
             return Ok(MetaReply::Done);
         }
-        self.check_no_merge(WORD)?;
-        self.check_no_split(WORD)?;
+        self.check_no_merge(CHANGE_NAME)?;
+        self.check_no_split(CHANGE_NAME)?;
         if self.needs_merge() {
             let state = "another change is waiting for its merge".into();
-            return illegal(WORD, state, "MERGE");
+            return illegal(CHANGE_NAME, state, "MERGE");
         }
         self.bootstrapped_ring_mut()?.set_zones(zones);
         self.zones_before = Some(before);

@@ -7,7 +7,7 @@ use dkc_kv::Key;
 use super::{Node, RingMap, SLOTS, SlotId, TabletPlace, slot_of};
 
 /// Up to this many tablets, a linear search for a tablet takes no longer than finding it by hashing a key.
-const SEARCHED_MAX: usize = 64;
+const LINEAR_SEARCH_MAX: usize = 64;
 
 impl RingMap {
     /// Returns whether the tablets cover every slot exactly once, in order. Check this before routing with a
@@ -45,7 +45,7 @@ impl RingMap {
     /// Returns a tablet's entry like [`RingMap::place_of`]. If the tablet holds `key`, this avoids a linear
     /// search through a large map.
     pub fn place_of_with(&self, tablet: TabletId, key: Option<&Key>) -> Option<&TabletPlace> {
-        let by_key = key.filter(|_| self.tablets.len() > SEARCHED_MAX).map(|key| self.route(key));
+        let by_key = key.filter(|_| self.tablets.len() > LINEAR_SEARCH_MAX).map(|key| self.route(key));
         by_key.filter(|place| place.tablet == tablet).or_else(|| self.place_of(tablet))
     }
 

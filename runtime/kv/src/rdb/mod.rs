@@ -78,12 +78,12 @@ type Read<T> = Result<T, BadDump>;
 /// Continues Redis's CRC-64 (Jones polynomial) over `bytes`.
 fn crc64(before: u64, bytes: &[u8]) -> u64 {
     const POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
-    static OF_BYTE: std::sync::LazyLock<[u64; 256]> = std::sync::LazyLock::new(|| {
+    static CRC_TABLE: std::sync::LazyLock<[u64; 256]> = std::sync::LazyLock::new(|| {
         std::array::from_fn(|byte| {
             (0..8).fold(byte as u64, |crc, _| if crc & 1 == 1 { crc >> 1 ^ POLYNOMIAL } else { crc >> 1 })
         })
     });
-    let of_byte = &*OF_BYTE;
+    let of_byte = &*CRC_TABLE;
     bytes.iter().fold(before, |crc, byte| crc >> 8 ^ of_byte[usize::from(crc as u8 ^ byte)])
 }
 

@@ -14,7 +14,7 @@ const EXPANSION_MAX: usize = 512;
 
 /// The most memory that is reserved on the strength of a declared length. The buffer grows further only as
 /// bytes arrive.
-const ROOM_MAX_BYTES: usize = 64 * 1024;
+const RESERVE_MAX_BYTES: usize = 64 * 1024;
 
 /// A reader of RDB primitives that tracks its offset and checksum.
 pub struct Source<'r> {
@@ -44,16 +44,16 @@ impl<'r> Source<'r> {
         self.from
     }
 
-    fn note(&mut self, read: io::Result<()>, bytes: &[u8]) -> Read<()> {
+    fn record_read(&mut self, read: io::Result<()>, bytes: &[u8]) -> Read<()> {
         (self.at, self.crc, self.failure) =
             (self.at + bytes.len() as u64, crc64(self.crc, bytes), read.err());
         if self.failure.is_some() { Err(BadDump::Content) } else { Ok(()) }
     }
 
     fn take(&mut self, count: usize) -> Read<Bytes> {
-        let mut bytes = Vec::with_capacity(count.min(ROOM_MAX_BYTES));
+        let mut bytes = Vec::with_capacity(count.min(RESERVE_MAX_BYTES));
         let read = (&mut *self.from).take(count as u64).read_to_end(&mut bytes);
-        self.note(
+        self.record_read(
             read.and_then(
                 |received| if received == count { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) },
             ),
@@ -69,7 +69,7 @@ impl<'r> Source<'r> {
     pub fn array<const N: usize>(&mut self) -> Read<[u8; N]> {
         let mut bytes = [0; N];
         let read = self.from.read_exact(&mut bytes);
-        self.note(read, &bytes).map(|()| bytes)
+        self.record_read(read, &bytes).map(|()| bytes)
     }
 
     pub fn time_ms(&mut self) -> Read<u64> {

@@ -37,7 +37,7 @@ const SEGMENTS_BEFORE_REWRITE: usize = 3;
 const REWRITE_BYTES_PER_ROUND: usize = 1 << 20;
 /// The idle time after a round before the writer appends a `Mark` record, which proves to recovery that the
 /// round was durable. Under load, the next round's records serve the same purpose.
-const MARK_AFTER: Duration = Duration::from_millis(5);
+const IDLE_BEFORE_MARK: Duration = Duration::from_millis(5);
 
 enum Work {
     Round(Vec<Request>, CommitPositions),
@@ -126,7 +126,7 @@ impl Writer {
                 self.shared.has_work.wait(&mut queue);
                 continue;
             }
-            let waited = self.shared.has_work.wait_for(&mut queue, MARK_AFTER);
+            let waited = self.shared.has_work.wait_for(&mut queue, IDLE_BEFORE_MARK);
             if waited.timed_out() && queue.requests.is_empty() {
                 return Work::Quiet;
             }
@@ -172,7 +172,7 @@ impl Writer {
         let moves = self.rewrite_some()?;
         self.write_buffer()?;
         self.sync();
-        self.carry_out(moves);
+        self.apply_moves(moves);
         if u64::from(self.at) > self.file.header.segment_bytes / 2 {
             self.shared.pool.want_spare();
         }
@@ -361,7 +361,7 @@ impl Writer {
     }
 
     /// Copies some live entries out of the oldest segment, if that is worthwhile. Readers keep using the old
-    /// positions until [`Writer::carry_out`] switches them.
+    /// positions until [`Writer::apply_moves`] switches them.
     fn rewrite_some(&mut self) -> Result<Vec<Move>, LogClosedError> {
         let mut moves = Vec::new();
         let Some(oldest) = self.segment_to_rewrite() else { return Ok(moves) };
@@ -388,7 +388,7 @@ impl Writer {
     }
 
     /// Makes readers use the new positions of the copied entries. The copies must have been written.
-    fn carry_out(&self, moves: Vec<Move>) {
+    fn apply_moves(&self, moves: Vec<Move>) {
         let mut locations = self.shared.locations.lock();
         for Move { group, index, from, to } in moves {
             locations.remove_live([from]);

@@ -104,7 +104,7 @@ impl BinaryParser {
         }
         let Some((opcode, _)) = Opcode::decode(announced.head.opcode) else {
             return if is_admitted {
-                self.leave_out(buffer, &announced, HEAD_BYTES, Status::Unknown)
+                self.refuse_request(buffer, &announced, HEAD_BYTES, Status::Unknown)
             } else {
                 self.end(announced.head, Status::Unauthenticated)
             };
@@ -159,7 +159,7 @@ impl BinaryParser {
         let key_at = HEAD_BYTES + announced.extras_bytes;
         let before_value = key_at + announced.key_bytes;
         if opcode != Opcode::Set {
-            return self.leave_out(buffer, announced, before_value, status);
+            return self.refuse_request(buffer, announced, before_value, status);
         }
         let taken = buffer.split_to(before_value).freeze();
         self.swallow_bytes = announced.value_bytes();
@@ -169,7 +169,7 @@ impl BinaryParser {
 
     /// Refuses a request. It removes the first `buffered` bytes from the buffer, and discards the rest as it
     /// arrives.
-    fn leave_out(
+    fn refuse_request(
         &mut self,
         buffer: &mut BytesMut,
         announced: &RequestHeader,

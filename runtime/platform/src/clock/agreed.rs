@@ -6,7 +6,7 @@
 //! because the median decides. Of two middle clocks the earlier one is used, unless the logs are already past
 //! it and closer to the later one.
 //!
-//! *Invariant:* once another clock has confirmed the agreed time, a jump of more than `LEAP_MIN_MS` needs a
+//! *Invariant:* once another clock has confirmed the agreed time, a jump of more than `JUMP_MIN_MS` needs a
 //! majority of clocks that are off at the same time. Reports from before the median jumped do not count
 //! towards that jump.
 //!
@@ -25,9 +25,9 @@ use tokio::time::Instant;
 use super::now_ms;
 
 /// This host's clock is used unchanged while it is within this distance of the agreed time.
-const OFF_MAX_MS: u64 = 1_000;
+const OFFSET_MAX_MS: u64 = 1_000;
 /// The median counts as having jumped if it is further than this from the agreed time.
-const LEAP_MIN_MS: u64 = 60_000;
+const JUMP_MIN_MS: u64 = 60_000;
 
 /// The time that another server reported. `at_beginning_ms` is that time converted to the start of this
 /// [`AgreedClock`], and `passed_ms` says how long after that start the report arrived.
@@ -52,7 +52,7 @@ impl PeerClocks {
     /// Returns the new agreed time. `before_ms` is the previous agreed time, advanced to the present.
     /// `own_ms` is this host's clock, and `passed_ms` is the monotonic time since the start.
     fn agree(&mut self, own_ms: i64, before_ms: i64, logged_ms: i64, passed_ms: i64) -> i64 {
-        let is_far = |one_ms: i64, other_ms: i64| one_ms.abs_diff(other_ms) > LEAP_MIN_MS;
+        let is_far = |one_ms: i64, other_ms: i64| one_ms.abs_diff(other_ms) > JUMP_MIN_MS;
         let reports = self.reports.values().flatten();
         let clocks = || {
             reports
@@ -109,7 +109,7 @@ impl AgreedClock {
     pub fn now_ms(&self) -> u64 {
         let own_ms = now_ms();
         let agreed_ms = (self.agreed_ms.load(Ordering::Relaxed) + self.passed_ms()).max(0) as u64;
-        let is_near = own_ms.abs_diff(agreed_ms) <= OFF_MAX_MS;
+        let is_near = own_ms.abs_diff(agreed_ms) <= OFFSET_MAX_MS;
         if is_near || mutant::is_active(Mutant::OneClockDecides) { own_ms } else { agreed_ms }
     }
 
@@ -155,7 +155,7 @@ impl AgreedClock {
         let (own_ms, before_ms) = (now_ms() as i64, self.agreed_ms.load(Ordering::Relaxed) + passed_ms);
         let agreed_ms = others.agree(own_ms, before_ms, self.logged_ms.load(Ordering::Relaxed), passed_ms);
         self.agreed_ms.store(agreed_ms - passed_ms, Ordering::Relaxed);
-        let is_off = own_ms.abs_diff(agreed_ms) > OFF_MAX_MS;
+        let is_off = own_ms.abs_diff(agreed_ms) > OFFSET_MAX_MS;
         if self.is_off.swap(is_off, Ordering::Relaxed) != is_off {
             let ahead_s = (own_ms - agreed_ms) / 1_000;
             if is_off {
@@ -172,7 +172,7 @@ impl AgreedClock {
 fn median(mut clocks: Vec<i64>, logged_ms: i64) -> i64 {
     clocks.sort_unstable();
     let (lower, upper) = (clocks[(clocks.len() - 1) / 2], clocks[clocks.len() / 2]);
-    let is_behind = lower.saturating_add(OFF_MAX_MS as i64) < logged_ms;
+    let is_behind = lower.saturating_add(OFFSET_MAX_MS as i64) < logged_ms;
     if is_behind && upper.abs_diff(logged_ms) < lower.abs_diff(logged_ms) { upper } else { lower }
 }
 

@@ -25,7 +25,7 @@ pub fn ahead_us() -> i64 {
     use std::sync::LazyLock;
     use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
     /// A reading that takes longer than this was interrupted between the two clocks, and is repeated.
-    const READING_MAX: Duration = Duration::from_millis(1);
+    const READING_TIME_MAX: Duration = Duration::from_millis(1);
     const READINGS_MAX: u32 = 100;
     static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
     let started = *STARTED;
@@ -33,7 +33,7 @@ pub fn ahead_us() -> i64 {
     loop {
         let (before, now, after) = (started.elapsed(), SystemTime::now(), started.elapsed());
         readings += 1;
-        if after - before < READING_MAX || readings == READINGS_MAX {
+        if after - before < READING_TIME_MAX || readings == READINGS_MAX {
             let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
             let ahead_us = now.as_micros() as i64 - after.as_micros() as i64;
             #[cfg(debug_assertions)]

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 /// The required silence is doubled at most this many times, which makes two seconds by default. After such
 /// a silence the connection to the leader is closed anyway.
 const DOUBLINGS_MAX: usize = 3;
-const REMEMBERED: Duration = Duration::from_secs(RECENT_ELECTIONS_S);
+const RECENT_WINDOW: Duration = Duration::from_secs(RECENT_ELECTIONS_S);
 
 /// Returns for how long the connection to a server has been open, if it is.
 pub type ConnectedFor = Box<dyn Fn(NodeId) -> Option<Duration> + Send + Sync>;
@@ -54,7 +54,7 @@ struct State {
 
 impl State {
     fn recent_elections(&mut self) -> usize {
-        while self.needless.pop_front_if(|at| at.elapsed() > REMEMBERED).is_some() {}
+        while self.needless.pop_front_if(|at| at.elapsed() > RECENT_WINDOW).is_some() {}
         self.needless.len()
     }
 }
@@ -178,7 +178,7 @@ mod tests {
         assert_eq!(required_silence(&timer, DEAD).await, LEAST, "a dead leader is replaced at once");
         timer.note_vote(7);
         assert_eq!(timer.recent_elections(), 6);
-        advance(REMEMBERED).await;
+        advance(RECENT_WINDOW).await;
         assert_eq!(required_silence(&timer, ALIVE).await, LEAST);
     }
 

@@ -22,14 +22,14 @@ const KEEP_ENTRIES: u64 = if cfg!(feature = "simulation") { 10 } else { 2_000 };
 
 /// A purge keeps at most this many durable entries for a lagging follower, because each takes about 50 bytes
 /// of memory. A follower that lags further needs a snapshot.
-const WAITED_ENTRIES_MAX: u64 = 250_000;
+const FOLLOWER_LAG_MAX: u64 = 250_000;
 
 /// [`Group::shorten_log`] does not purge a log whose last durable index is below this. A new replica then
 /// replays that log instead of receiving a snapshot.
 const SHORT_LOG_ENTRIES: u64 = if cfg!(feature = "simulation") { 10 } else { 100 };
 /// How long [`Group::shorten_log`] waits for openraft to record a snapshot position, and then for the purge.
 /// After a timeout it gives up, and a new replica may replay the whole log.
-const SHORTEN_MAX: Duration = Duration::from_secs(2);
+const SHORTEN_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Group {
     /// Purges the log, at most up to `persisted`, the last entry that the state store has made durable.
@@ -48,7 +48,7 @@ impl Group {
         }
         let min_index = self.min_follower_index(purged).filter(|_| may_wait).unwrap_or(u64::MAX);
         let upto =
-            (persisted.index - keep).min(min_index.max(persisted.index.saturating_sub(WAITED_ENTRIES_MAX)));
+            (persisted.index - keep).min(min_index.max(persisted.index.saturating_sub(FOLLOWER_LAG_MAX)));
         if upto <= purged {
             return;
         }
@@ -99,10 +99,10 @@ impl Group {
         let shortening = async {
             self.raft.trigger().snapshot().await.ok()?;
             let is_named = |metrics: &RaftMetrics<Types>| metrics.snapshot.map(|id| id.index) >= upto;
-            self.raft.wait(Some(SHORTEN_MAX)).metrics(is_named, "an index to purge to").await.ok()?;
+            self.raft.wait(Some(SHORTEN_TIMEOUT)).metrics(is_named, "an index to purge to").await.ok()?;
             self.raft.trigger().purge_log(persisted.index).await.ok()?;
             let is_purged = |metrics: &RaftMetrics<Types>| metrics.purged.is_some();
-            self.raft.wait(Some(SHORTEN_MAX)).metrics(is_purged, "a purged log").await.ok()
+            self.raft.wait(Some(SHORTEN_TIMEOUT)).metrics(is_purged, "a purged log").await.ok()
         };
         if shortening.await.is_none() {
             tracing::debug!(group = %self.id, "log not purged; a new replica applies all of it");

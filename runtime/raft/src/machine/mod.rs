@@ -52,7 +52,7 @@ use openraft::type_config::alias::SnapshotOf;
 use parking_lot::{Mutex, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::watch;
 
-pub(crate) use self::read_snapshot::is_drivers;
+pub(crate) use self::read_snapshot::is_driver_read;
 use crate::codec;
 use crate::machine::checksum::Checksum;
 use crate::machine::feed::FeedRecorder;
@@ -378,7 +378,7 @@ impl Machine {
         now_ms: u64,
     ) -> ReadState {
         self.read_rows(&self.lock_for_reading(), LongWorkPolicy::LeaveRuntime, reads, bytes_max, now_ms)
-            .unwrap_or_else(not_read)
+            .unwrap_or_else(handle_read_error)
     }
 
     /// Like [`Machine::read`], for a task that also serves other tablets. If the state is locked or the reads
@@ -416,7 +416,7 @@ impl Machine {
             }
             Some(found) => found,
         };
-        found.unwrap_or_else(not_read)
+        found.unwrap_or_else(handle_read_error)
     }
 
     fn read_rows<'a>(
@@ -854,7 +854,7 @@ impl Machine {
 
 /// Handles a failed read. If the replica was dropped or cannot be read, the `None` reply tells the caller
 /// that the key is not here, so that the client asks another replica.
-fn not_read(error: StorageError) -> ReadState {
+fn handle_read_error(error: StorageError) -> ReadState {
     if !matches!(error, StorageError::Dropped(_) | StorageError::Unreadable(_)) {
         dkc_platform::fatal::disk(&error)
     }

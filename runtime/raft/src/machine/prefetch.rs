@@ -15,7 +15,7 @@ use super::{Machine, State};
 use crate::types::{Entry, Payload};
 
 /// The most rows that a read prefetches in turn. They are enough for two paths through a large collection.
-const ROWS_IN_TURN_MAX: usize = 12;
+const SERIAL_ROWS_MAX: usize = 12;
 /// The most rows that are prefetched together, so that they do not evict each other from the cache.
 const ROWS_TOGETHER_MAX: usize = 4096;
 /// With fewer keys there is little to overlap, and more would evict each other from the processor's cache.
@@ -82,7 +82,7 @@ impl Machine {
         {
             self.store.prefetch_for_read(data_rows_of(operations).take(ROWS_TOGETHER_MAX).collect()).await;
         }
-        for _ in 0..ROWS_IN_TURN_MAX {
+        for _ in 0..SERIAL_ROWS_MAX {
             // Many reads may be here at once, so none of them may block the thread.
             let probed = self.state.read_if_free().map(|state| self.probe_memory(&state, read));
             match probed {

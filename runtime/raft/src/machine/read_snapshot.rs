@@ -21,7 +21,7 @@ use crate::types::LogId;
 
 /// Returns whether the read comes from the task that feeds a standby. That task must read the standby's
 /// latest state and its staged changes in every mode.
-pub(crate) fn is_drivers(read: &Read) -> bool {
+pub(crate) fn is_driver_read(read: &Read) -> bool {
     *read == Read::Standby || read.key().is_some_and(|key| key.namespace.as_str() == STAGING)
 }
 
@@ -105,7 +105,7 @@ impl Machine {
         };
         let mut own = Vec::new();
         for (read, epoch) in reads {
-            if is_drivers(read) {
+            if is_driver_read(read) {
                 break;
             }
             own.push((read.clone(), epoch));

@@ -6,7 +6,7 @@
 use dkc_storage::PREFETCH_THREADS;
 use futures::{StreamExt, stream};
 
-use super::{QueuedRead, still_waited_for};
+use super::{QueuedRead, refuse_overdue};
 use crate::group::Group;
 
 impl Group {
@@ -27,7 +27,7 @@ impl Group {
         // One chunk at a time, and only while the connection has room, to bound the memory of the replies.
         while let Some(reads) = ready.next().await {
             drop(reads[0].respond.turn_of_bulk().await);
-            self.read_together(still_waited_for(reads)).await;
+            self.read_together(refuse_overdue(reads)).await;
         }
     }
 }

@@ -19,7 +19,7 @@ use dkc_storage::{StorageError, TabletSnapshot};
 use dkc_tablet::Tablet;
 use tokio::time::Instant;
 
-use super::AGAIN_PAUSE;
+use super::RETRY_PAUSE;
 use crate::group::Group;
 use crate::machine::{Machine, TabletBounds};
 use crate::types::LogId;
@@ -97,7 +97,7 @@ impl Group {
             {
                 return true;
             }
-            tokio::time::sleep(AGAIN_PAUSE).await;
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
         false
     }

@@ -20,7 +20,7 @@ use dkc_kv::standby::Mode;
 use openraft::raft::ReadPolicy as Policy;
 use tokio::time::Instant;
 
-use super::{AGAIN_PAUSE, QueuedRead, REPLIES_AT_ONCE_MAX_BYTES};
+use super::{QueuedRead, REPLIES_AT_ONCE_MAX_BYTES, RETRY_PAUSE};
 use crate::group::Group;
 use crate::machine::ReadState;
 use crate::respond::bound_answer;
@@ -28,7 +28,7 @@ use crate::respond::bound_answer;
 /// How long a follower may take to get the read index and apply up to it, and separately how long a read
 /// waits for another read's request. After that the reader is redirected to the leader, so the time can be
 /// short.
-const ASK_MAX: Duration = Duration::from_millis(250);
+const ASK_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl Group {
     /// Answers a read on the leader or on a follower. A follower answers `NotLeader` if it cannot meet
@@ -48,11 +48,11 @@ impl Group {
             self.machine.prefetch_read(read.read_and_epoch(), read.until).await;
         }
         if !self.is_fresh(staleness_max) {
-            let _asking = tokio::time::timeout(ASK_MAX, self.freshness.refresh_lock.lock()).await.ok()?;
+            let _asking = tokio::time::timeout(ASK_TIMEOUT, self.freshness.refresh_lock.lock()).await.ok()?;
             // The previous holder of the lock may have just refreshed the state.
             if !self.is_fresh(staleness_max) {
                 let before = Instant::now();
-                tokio::time::timeout(ASK_MAX, self.catch_up()).await.ok()??;
+                tokio::time::timeout(ASK_TIMEOUT, self.catch_up()).await.ok()??;
                 self.freshness.set(before);
             }
         }
@@ -79,9 +79,9 @@ impl Group {
     /// Asks the leader for its read index and waits until this replica has applied it.
     async fn catch_up(&self) -> Option<()> {
         let leader: NodeId = self.leader()?;
-        let index = self.transport.ask_read_index(leader, self.id, ASK_MAX).await?;
+        let index = self.transport.ask_read_index(leader, self.id, ASK_TIMEOUT).await?;
         while self.machine.applied().is_none_or(|applied| applied.index < index) {
-            tokio::time::sleep(AGAIN_PAUSE).await;
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
         Some(())
     }

@@ -47,12 +47,12 @@ use openraft::type_config::TypeConfigExt;
 use tokio::time::Instant;
 
 use crate::group::Group;
-use crate::machine::{ReadState, is_drivers};
+use crate::machine::{ReadState, is_driver_read};
 use crate::respond::{ReplySender, bound_answer};
 use crate::types::{LogId, Types};
 
 /// The pause before a check is repeated, for example one that a new leader cannot pass yet.
-pub(super) const AGAIN_PAUSE: Duration = Duration::from_millis(5);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(5);
 
 /// A read that found expired data pauses before it is repeated, so that the entry that removes the data can
 /// be applied. The pause is as long as the read took, but at most this long.
@@ -63,7 +63,7 @@ const SLOW_READ_PAUSE_MAX: Duration = Duration::from_millis(100);
 const CONFIRMING_LEASES: u32 = 3;
 
 /// A lease is cached for `read_lease` divided by this number, and only if it stays valid for all that time.
-const HELD_PARTS: u32 = 16;
+const LEASE_CACHE_DIVISOR: u32 = 16;
 
 /// Reads that arrived together are executed until the values in their replies reach this size. The remaining
 /// reads wait until the connection has room again. A peer that requests more than its connection can carry
@@ -88,14 +88,14 @@ impl QueuedRead {
 
     /// Returns the standby mode by which this read is allowed or refused. The reads of a standby's driver are
     /// treated as on a primary.
-    fn effective(&self, mode: Mode) -> Mode {
-        if mode != Mode::Primary && is_drivers(&self.read) { Mode::Primary } else { mode }
+    fn effective_mode(&self, mode: Mode) -> Mode {
+        if mode != Mode::Primary && is_driver_read(&self.read) { Mode::Primary } else { mode }
     }
 
     /// Returns whether the read may count as a use of its keys for LRU eviction. A slave's first `Get` of a
     /// record always sets `reply_is_bounded`. A `Get` without it thus repeats a read whose reply was too
     /// large, or comes from an export or the shell, and does not count.
-    fn may_be_use(&self) -> bool {
+    fn counts_for_lru(&self) -> bool {
         self.reply_is_bounded || !matches!(self.read, Read::Get { .. })
     }
 }
@@ -131,7 +131,7 @@ impl Group {
             drop(permit.take());
             let Some(next) = rest.first() else { break };
             permit = next.respond.turn_of_bulk().await;
-            reads = still_waited_for(rest);
+            reads = refuse_overdue(rest);
         }
         drop(permit);
         for read in deferred {
@@ -171,10 +171,10 @@ impl Group {
             match answers {
                 Ok(answers) => return answers,
                 Err(ReadRefusal::Overdue) if Instant::now() < until => {
-                    tokio::time::sleep(elapsed.clamp(AGAIN_PAUSE, SLOW_READ_PAUSE_MAX)).await;
+                    tokio::time::sleep(elapsed.clamp(RETRY_PAUSE, SLOW_READ_PAUSE_MAX)).await;
                 }
                 Err(ReadRefusal::Overdue) => return vec![Answer::Busy; reads.len()],
-                Err(ReadRefusal::NotReady) if Instant::now() < until => tokio::time::sleep(AGAIN_PAUSE).await,
+                Err(ReadRefusal::NotReady) if Instant::now() < until => tokio::time::sleep(RETRY_PAUSE).await,
                 Err(ReadRefusal::NotReady) => return vec![self.not_leader(None); reads.len()],
                 Err(ReadRefusal::NotLeader(leader)) => return vec![self.not_leader(leader); reads.len()],
             }
@@ -189,7 +189,7 @@ impl Group {
     ) -> Result<Vec<Answer>, ReadRefusal> {
         self.check_is_leader()?;
         self.hibernation.touch();
-        for read in reads.iter().filter(|read| read.may_be_use()) {
+        for read in reads.iter().filter(|read| read.counts_for_lru()) {
             self.tuning.quotas.note_read(&read.read, now_ms);
         }
         let routed = reads.iter().map(QueuedRead::read_and_epoch);
@@ -203,18 +203,18 @@ impl Group {
                 Err(ReadRefusal::Overdue)
             }
             Some(LogId { leader_id, .. }) if leader_id.term == leading_term => {
-                let answer = |(reply, read): (Option<Reply>, &QueuedRead)| match (reply, read.effective(mode))
-                {
-                    (None, _) => Answer::NotHere { ring_version: self.ring_version.get() },
-                    (_, Mode::Loading) => Answer::Refused(LOADING.into()),
-                    (_, Mode::Fenced) => Answer::Refused(FENCED.into()),
-                    // A standby is between two consistent states. `Busy` makes the sender retry, so that
-                    // other reads of this connection need not wait here.
-                    (_, Mode::Applying) if !mutant::is_active(Mutant::StandbyReadsWhileApplying) => {
-                        Answer::Busy
-                    }
-                    (Some(reply), _) => bound_answer(Answer::Reply(reply), read.reply_is_bounded),
-                };
+                let answer =
+                    |(reply, read): (Option<Reply>, &QueuedRead)| match (reply, read.effective_mode(mode)) {
+                        (None, _) => Answer::NotHere { ring_version: self.ring_version.get() },
+                        (_, Mode::Loading) => Answer::Refused(LOADING.into()),
+                        (_, Mode::Fenced) => Answer::Refused(FENCED.into()),
+                        // A standby is between two consistent states. `Busy` makes the sender retry, so that
+                        // other reads of this connection need not wait here.
+                        (_, Mode::Applying) if !mutant::is_active(Mutant::StandbyReadsWhileApplying) => {
+                            Answer::Busy
+                        }
+                        (Some(reply), _) => bound_answer(Answer::Reply(reply), read.reply_is_bounded),
+                    };
                 Ok(replies.into_iter().zip(reads).map(answer).collect())
             }
             // This leader was just elected and has not applied the first entry of its term.
@@ -281,7 +281,7 @@ impl Group {
             Err(question) => question,
         };
         let younger_than = |age| LinearizerOption::new(Some(age), false).with_wait_timeout(Duration::ZERO);
-        let held = self.read_lease / HELD_PARTS;
+        let held = self.read_lease / LEASE_CACHE_DIVISOR;
         match self.confirm(younger_than(self.read_lease - held)).await {
             Ok(term) => {
                 self.held_lease.store(question, term, now + held);
@@ -305,7 +305,7 @@ impl Group {
     async fn confirm(&self, option: LinearizerOption) -> Result<u64, ReadRefusal> {
         match self.raft.get_read_linearizer(option).await {
             Ok(linearizer) => Ok(linearizer.read_log_id().committed_leader_id().term),
-            Err(error) => Err(not_readable(error)),
+            Err(error) => Err(to_refusal(error)),
         }
     }
 
@@ -344,14 +344,14 @@ impl Group {
 
 /// Returns the reads whose deadline has not passed. The others are answered with `Busy`, and their callers
 /// retry.
-fn still_waited_for(reads: Vec<QueuedRead>) -> Vec<QueuedRead> {
+fn refuse_overdue(reads: Vec<QueuedRead>) -> Vec<QueuedRead> {
     let now = Instant::now();
     let (waited_for, late): (Vec<_>, Vec<_>) = reads.into_iter().partition(|read| now < read.until);
     late.into_iter().for_each(|read| read.respond.send(Answer::Busy));
     waited_for
 }
 
-fn not_readable(error: RaftError<Types, LinearizableReadError<Types>>) -> ReadRefusal {
+fn to_refusal(error: RaftError<Types, LinearizableReadError<Types>>) -> ReadRefusal {
     match error {
         RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)) => match forward.reason {
             ForwardReason::LeaseExpired => ReadRefusal::NotReady,

@@ -21,13 +21,13 @@ use crate::machine::marker::Marker;
 const POLL_MIN: Duration = Duration::from_millis(10);
 const POLL_MAX: Duration = Duration::from_secs(1);
 /// A replica that has not applied the checksum marker after this time is left out of the comparison.
-const BEHIND_MAX: Duration = Duration::from_secs(30);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// A replica that fails to answer this many times in a row is left out of the comparison, and listed as
 /// missing.
 const FAILURES_MAX: u32 = 3;
 /// A replica that has not finished hashing after this time is left out of the comparison, and listed as
 /// missing.
-const HASHING_MAX: Duration = Duration::from_secs(12 * 3600);
+const HASHING_TIMEOUT: Duration = Duration::from_secs(12 * 3600);
 
 impl Group {
     /// Compares the checksums of all replicas. This node must be the leader. A background comparison limits
@@ -59,7 +59,7 @@ impl Group {
 
     async fn collect_checksum(&self, node: NodeId, index: u64, is_background: bool) -> Option<u64> {
         let (started, mut pause, mut failures) = (Instant::now(), POLL_MIN, 0);
-        while started.elapsed() < HASHING_MAX && failures < FAILURES_MAX {
+        while started.elapsed() < HASHING_TIMEOUT && failures < FAILURES_MAX {
             let progress = if node == self.node {
                 Some(self.checksum_at(index, is_background))
             } else {
@@ -68,7 +68,7 @@ impl Group {
             failures = match progress {
                 Some(ChecksumProgress::Done(checksum)) => return Some(checksum),
                 Some(ChecksumProgress::Unavailable) => return None,
-                Some(ChecksumProgress::Behind) if started.elapsed() > BEHIND_MAX => return None,
+                Some(ChecksumProgress::Behind) if started.elapsed() > CATCH_UP_TIMEOUT => return None,
                 Some(ChecksumProgress::Behind | ChecksumProgress::Hashing) => 0,
                 None => failures + 1,
             };

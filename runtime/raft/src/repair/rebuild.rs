@@ -30,7 +30,7 @@ use crate::types::{SnapshotMeta, Vote};
 /// does not catch up with this replica, or this replica's log with the copy, within this time.
 const STEP_MAX: Duration = Duration::from_secs(30);
 /// How long a leader waits for its leadership transfer before it pauses its replica anyway.
-const HANDOVER_MAX: Duration = Duration::from_secs(2);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The source of a rebuild releases its storage snapshot if no rows were requested from it for this long.
 const IDLE_MAX: Duration = Duration::from_secs(60);
@@ -70,7 +70,7 @@ impl Group {
         let _only = self.repair.rebuilding.try_lock().map_err(|_| refusal("it is already being rebuilt"))?;
         if self.is_leader() && !self.is_stopped_at(source) {
             self.transfer_leader(source).await;
-            Retry::within(HANDOVER_MAX, POLL_INTERVAL).until(|| !self.is_leader()).await;
+            Retry::within(TRANSFER_TIMEOUT, POLL_INTERVAL).until(|| !self.is_leader()).await;
         }
         tracing::warn!(group = %self.id, %source, "rebuilding the replica");
         let next_index = self.repair.applier.pause().await;

@@ -11,10 +11,10 @@ use tokio::time::Instant;
 use crate::group::Group;
 use crate::group::repair_state::{RepairQuery, ReplicaMessage, ReplicaView, json};
 
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Another replica counts as stopped for this long after it last said so. A stopped replica repeats its
 /// report far more often.
-const STOP_REMEMBERED: Duration = Duration::from_secs(10);
+const STOP_REPORT_TTL: Duration = Duration::from_secs(10);
 
 impl Group {
     /// Answers a repair request from another replica. An empty answer means that a copy cannot be started or
@@ -45,8 +45,8 @@ impl Group {
         question: RepairQuery,
     ) -> Option<T> {
         let body = self.message(question);
-        let pending = self.transport.ask_control(node, body, ANSWER_MAX);
-        serde_json::from_slice(&tokio::time::timeout(ANSWER_MAX, pending).await.ok()?.ok()?).ok()
+        let pending = self.transport.ask_control(node, body, ANSWER_TIMEOUT);
+        serde_json::from_slice(&tokio::time::timeout(ANSWER_TIMEOUT, pending).await.ok()?.ok()?).ok()
     }
 
     /// Sends this replica's status to all other replicas, and returns the status of each one that answers.
@@ -62,7 +62,7 @@ impl Group {
 
     /// Returns whether `node` has recently reported that its replica has stopped.
     pub fn is_stopped_at(&self, node: NodeId) -> bool {
-        self.repair.stopped_peers.lock().get(&node).is_some_and(|at| at.elapsed() < STOP_REMEMBERED)
+        self.repair.stopped_peers.lock().get(&node).is_some_and(|at| at.elapsed() < STOP_REPORT_TTL)
     }
 
     fn view(&self) -> ReplicaView {

@@ -19,7 +19,7 @@ use crate::write::propose::propose;
 
 /// How long the leader waits for a skip marker or a checksum marker to be committed. After that it reports
 /// the outcome as unconfirmed.
-const MARKER_MAX: Duration = Duration::from_secs(30);
+const MARKER_TIMEOUT: Duration = Duration::from_secs(30);
 /// A stopped leader transfers its leadership only to a replica whose log is at most this many entries behind
 /// its own.
 const LAG_MAX_ENTRIES: u64 = 16;
@@ -122,8 +122,8 @@ impl Group {
             return Err(RepairError::Refused("a server runs an older release; finish the upgrade".into()));
         }
         self.hibernation.touch();
-        let proposing = propose(&self.raft, marker.proposal(), Instant::now() + MARKER_MAX);
-        match tokio::time::timeout(MARKER_MAX, proposing).await {
+        let proposing = propose(&self.raft, marker.proposal(), Instant::now() + MARKER_TIMEOUT);
+        match tokio::time::timeout(MARKER_TIMEOUT, proposing).await {
             Ok(Ok(ApplyOutcome::Marker(index))) => Ok(index),
             Ok(Err(crate::write::propose::ProposeError::NotLeader(_))) => {
                 Err(RepairError::Refused("the server does not lead the tablet".into()))

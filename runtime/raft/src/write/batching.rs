@@ -13,10 +13,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The maximum number of entries in flight. While one is being synced, a second entry with writes starts only
-/// if `ENOUGH` writes are waiting.
+/// if `ENOUGH_WRITES` writes are waiting.
 const ENTRIES_MAX: usize = 2;
 /// This many writes amortise the cost of an entry, so the proposer does not wait for more.
-const ENOUGH: usize = 256;
+const ENOUGH_WRITES: usize = 256;
 /// If fewer writes than this are expected after an entry, the proposer does not wait for them. The CPUs are
 /// mostly idle then, so waiting would only add latency.
 const LINGER_WRITES_MIN: usize = 8;
@@ -25,10 +25,10 @@ const LINGER_WRITES_MIN: usize = 8;
 const LINGER: Duration = Duration::from_millis(1);
 
 /// Counts waiting writes for the pacer, given the number in each request. A run counts as one write unless
-/// there are `ENOUGH` in total, because its client sends nothing more until it has the reply.
+/// there are `ENOUGH_WRITES` in total, because its client sends nothing more until it has the reply.
 pub fn count_requests(writes: impl ExactSizeIterator<Item = usize>) -> usize {
     let requests = writes.len();
-    if writes.sum::<usize>() >= ENOUGH { ENOUGH } else { requests }
+    if writes.sum::<usize>() >= ENOUGH_WRITES { ENOUGH_WRITES } else { requests }
 }
 
 /// The state from which the proposer decides when to start an entry.
@@ -49,8 +49,8 @@ impl BatchPacer {
     pub fn may_begin(&self, waiting: usize, now: Instant) -> bool {
         match self.in_flight {
             _ if waiting == 0 => false,
-            0 => waiting >= self.expected.min(ENOUGH) || now >= self.hold_until,
-            entries => entries < ENTRIES_MAX && waiting >= ENOUGH,
+            0 => waiting >= self.expected.min(ENOUGH_WRITES) || now >= self.hold_until,
+            entries => entries < ENTRIES_MAX && waiting >= ENOUGH_WRITES,
         }
     }
 
@@ -109,14 +109,14 @@ mod tests {
         check(5, 5, 5, false);
         check(5, 5, 9, false);
         check(5, 5, 10, true);
-        check(1000, 0, ENOUGH - 1, false);
-        check(1000, 0, ENOUGH, true);
+        check(1000, 0, ENOUGH_WRITES - 1, false);
+        check(1000, 0, ENOUGH_WRITES, true);
     }
 
     #[test]
     fn a_run_of_writes_counts_as_one_request_unless_the_entry_is_large() {
         assert_eq!(count_requests([1, 50].into_iter()), 2);
-        assert_eq!(count_requests([1, ENOUGH - 1].into_iter()), ENOUGH);
+        assert_eq!(count_requests([1, ENOUGH_WRITES - 1].into_iter()), ENOUGH_WRITES);
     }
 
     #[test]
@@ -127,10 +127,10 @@ mod tests {
             assert_eq!(pace.next_check_at(waiting), None);
         };
         pace.entry_started();
-        check(&pace, ENOUGH - 1, false);
-        check(&pace, ENOUGH, true);
+        check(&pace, ENOUGH_WRITES - 1, false);
+        check(&pace, ENOUGH_WRITES, true);
         pace.entry_started();
-        check(&pace, ENOUGH, false);
+        check(&pace, ENOUGH_WRITES, false);
         assert!(!pace.has_room());
     }
 }

@@ -200,7 +200,7 @@ impl Proposer {
                 count = queue.recv_many(&mut waiting, BATCH_ITEMS_MAX), if waiting.len() < BATCH_ITEMS_MAX => {
                     if count == 0 { break }
                 }
-                () = until(next_check_at), if next_check_at.is_some() => {}
+                () = wait_until(next_check_at), if next_check_at.is_some() => {}
                 Ok(()) = holds.changed() => {}
                 () = self.wait_for_expiry(&mut poll_timer), if held_until.is_none() && pace.has_room() && !is_alone => {
                     if self.is_something_expired() {
@@ -384,7 +384,7 @@ async fn propose_after(
         };
         match written {
             Ok(written) => return Ok(written.data),
-            Err(error) => match not_written(&error) {
+            Err(error) => match rejection_reason(&error) {
                 None => return Err(ProposeError::Unknown),
                 Some(forward) if forward.reason == ForwardReason::LeaseExpired && Instant::now() < until => {
                     tokio::time::sleep(LEASE_PAUSE).await;
@@ -396,7 +396,7 @@ async fn propose_after(
 }
 
 /// Returns the reason if the entry was certainly not appended.
-fn not_written(error: &RaftError<Types, ClientWriteError<Types>>) -> Option<&ForwardToLeader<Types>> {
+fn rejection_reason(error: &RaftError<Types, ClientWriteError<Types>>) -> Option<&ForwardToLeader<Types>> {
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => Some(forward),
         _ => None,
@@ -446,7 +446,7 @@ fn count_fitting(waiting: &[AdmittedWrite]) -> usize {
     count
 }
 
-async fn until(at: Option<Instant>) {
+async fn wait_until(at: Option<Instant>) {
     if let Some(at) = at {
         tokio::time::sleep_until(at).await;
     }

@@ -16,7 +16,7 @@ pub const ROWS: &[CommandInfo] = &group("pubsub", [
     row("psubscribe", -2, NoData, PerItem, Scripts, NO_KEYS, PUBSUB | SLOW,
         |args| subscription(args, Pattern, false)),
     row("publish", 3, Publishes, ServerState, Scripts, NO_KEYS, PUBSUB | FAST, |args| publish(args, false)),
-    container("pubsub", NO_KEYS, QUESTIONS),
+    container("pubsub", NO_KEYS, SUBCOMMANDS),
     row("punsubscribe", -1, NoData, PerItem, Scripts, NO_KEYS, PUBSUB | SLOW,
         |args| subscription(args, Pattern, true)),
     row("spublish", 3, Publishes, ServerState, Scripts, NO_KEYS, PUBSUB | FAST, |args| publish(args, true)),
@@ -31,7 +31,7 @@ pub const ROWS: &[CommandInfo] = &group("pubsub", [
 ]);
 
 #[rustfmt::skip]
-const QUESTIONS: &[Subcommand] = &[
+const SUBCOMMANDS: &[Subcommand] = &[
     subcommand(
         row("pubsub|channels", -2, NoData, ServerState, Scripts, NO_KEYS, PUBSUB | SLOW,
             |args| list_channels(args, Channel)),

@@ -13,7 +13,7 @@ pub const ALWAYS_ALLOWED: [&str; 4] = ["auth", "hello", "quit", "reset"];
 
 /// Where the search for a command's keys begins.
 #[derive(Clone, Copy)]
-enum Begin {
+enum BeginSearch {
     Index(i32),
     /// After a keyword, which is searched from this index on.
     Keyword(&'static str, i32),
@@ -23,7 +23,7 @@ enum Begin {
 
 /// How the keys are found from there.
 #[derive(Clone, Copy)]
-enum Find {
+enum FindKeys {
     /// The keys reach up to `last`, which is relative to the beginning or, if negative, to the end. With a
     /// `limit` of 2, they are the first half of the remaining arguments.
     Range {
@@ -38,53 +38,53 @@ enum Find {
     Unknown,
 }
 
-const ONE: Find = Find::Range { last: 0, step: 1, limit: 0 };
-const COUNTED: Find = Find::Counted { step: 1 };
+const ONE_KEY: FindKeys = FindKeys::Range { last: 0, step: 1, limit: 0 };
+const COUNTED_KEYS: FindKeys = FindKeys::Counted { step: 1 };
 
 /// A key specification, as in Redis 7.0.
-type KeySpec = (KeyFlags, Begin, Find);
+type KeySpec = (KeyFlags, BeginSearch, FindKeys);
 
 fn key_specs(command: &CommandInfo) -> Vec<KeySpec> {
-    use Begin::{Index, Keyword};
+    use BeginSearch::{Index, Keyword};
     let (first, others) = command.key_flags;
-    let streams = Find::Range { last: -1, step: 1, limit: 2 };
+    let streams = FindKeys::Range { last: -1, step: 1, limit: 2 };
     let stores = |from| {
         vec![
-            (READ, Index(1), ONE),
-            (REPLACE, Keyword("STORE", from), ONE),
-            (REPLACE, Keyword("STOREDIST", from), ONE),
+            (READ, Index(1), ONE_KEY),
+            (REPLACE, Keyword("STORE", from), ONE_KEY),
+            (REPLACE, Keyword("STOREDIST", from), ONE_KEY),
         ]
     };
-    let unknown = |flags| (flags, Begin::Unknown, Find::Unknown);
+    let unknown = |flags| (flags, BeginSearch::Unknown, FindKeys::Unknown);
     match command.name {
         "lmpop" | "zmpop" | "sintercard" | "zintercard" | "zdiff" | "zinter" | "zunion" => {
-            vec![(first, Index(1), COUNTED)]
+            vec![(first, Index(1), COUNTED_KEYS)]
         }
         "blmpop" | "bzmpop" | "eval" | "eval_ro" | "evalsha" | "evalsha_ro" | "fcall" | "fcall_ro" => {
-            vec![(first, Index(2), COUNTED)]
+            vec![(first, Index(2), COUNTED_KEYS)]
         }
         "zdiffstore" | "zinterstore" | "zunionstore" => {
-            vec![(first, Index(1), ONE), (others, Index(2), COUNTED)]
+            vec![(first, Index(1), ONE_KEY), (others, Index(2), COUNTED_KEYS)]
         }
-        "msetex" => vec![(first, Index(1), Find::Counted { step: 2 })],
+        "msetex" => vec![(first, Index(1), FindKeys::Counted { step: 2 })],
         "xread" => vec![(first, Keyword("STREAMS", 1), streams)],
         "xreadgroup" => vec![(first, Keyword("STREAMS", 4), streams)],
         "georadius" => stores(6),
         "georadiusbymember" => stores(5),
-        "geosearchstore" => vec![(REPLACE, Index(1), ONE), (READ, Index(2), ONE)],
-        "sort" => vec![(READ, Index(1), ONE), unknown(READ), unknown(REPLACE)],
-        "sort_ro" => vec![(READ, Index(1), ONE), unknown(READ)],
-        "set" | "bitfield" => vec![("RW access update variable_flags", Index(1), ONE)],
+        "geosearchstore" => vec![(REPLACE, Index(1), ONE_KEY), (READ, Index(2), ONE_KEY)],
+        "sort" => vec![(READ, Index(1), ONE_KEY), unknown(READ), unknown(REPLACE)],
+        "sort_ro" => vec![(READ, Index(1), ONE_KEY), unknown(READ)],
+        "set" | "bitfield" => vec![("RW access update variable_flags", Index(1), ONE_KEY)],
         _ if !command.subcommands.is_empty() => Vec::new(),
         name => {
             let (at, last, step) = key_positions(command);
             let (first, others) = if is_sharded(name) { ("not_key", "not_key") } else { (first, others) };
             let from =
-                |at: i32| Find::Range { last: if last < 0 { last } else { last - at }, step, limit: 0 };
+                |at: i32| FindKeys::Range { last: if last < 0 { last } else { last - at }, step, limit: 0 };
             match at {
                 0 => Vec::new(),
                 _ if last == at || first == others => vec![(first, Index(at), from(at))],
-                _ => vec![(first, Index(at), ONE), (others, Index(at + 1), from(at + 1))],
+                _ => vec![(first, Index(at), ONE_KEY), (others, Index(at + 1), from(at + 1))],
             }
         }
     }
@@ -116,22 +116,22 @@ fn describe_key_spec((flags, begin, find): KeySpec) -> Value {
     let number = |number: i32| Value::Integer(number.into());
     let typed = |kind, spec: Vec<_>| Value::fields([("type", text(kind)), ("spec", Value::fields(spec))]);
     let begin = match begin {
-        Begin::Index(index) => typed("index", vec![("index", number(index))]),
-        Begin::Keyword(word, from) => {
+        BeginSearch::Index(index) => typed("index", vec![("index", number(index))]),
+        BeginSearch::Keyword(word, from) => {
             typed("keyword", vec![("keyword", text(word)), ("startfrom", number(from))])
         }
-        Begin::Unknown => typed("unknown", Vec::new()),
+        BeginSearch::Unknown => typed("unknown", Vec::new()),
     };
     let find = match find {
-        Find::Range { last, step, limit } => typed(
+        FindKeys::Range { last, step, limit } => typed(
             "range",
             vec![("lastkey", number(last)), ("keystep", number(step)), ("limit", number(limit))],
         ),
-        Find::Counted { step } => typed(
+        FindKeys::Counted { step } => typed(
             "keynum",
             vec![("keynumidx", number(0)), ("firstkey", number(1)), ("keystep", number(step))],
         ),
-        Find::Unknown => typed("unknown", Vec::new()),
+        FindKeys::Unknown => typed("unknown", Vec::new()),
     };
     Value::fields([("flags", word_set(flags.split(' '))), ("begin_search", begin), ("find_keys", find)])
 }
@@ -139,7 +139,7 @@ fn describe_key_spec((flags, begin, find): KeySpec) -> Value {
 fn flags(command: &CommandInfo, specs: &[KeySpec]) -> Value {
     let is_in = |category| command.categories().any(|own| own == category);
     let is_fixed =
-        |(_, begin, find): &KeySpec| matches!((begin, find), (Begin::Index(_), Find::Range { .. }));
+        |(_, begin, find): &KeySpec| matches!((begin, find), (BeginSearch::Index(_), FindKeys::Range { .. }));
     let all = [
         ("write", is_in("write")),
         ("readonly", is_in("read") || command.access == Access::RunsReader),

@@ -48,7 +48,7 @@ use crate::state::replicas::Replicas;
 /// follow.
 const SNAPSHOT: &[u8] = b"\x01cut";
 /// How long the coordinating server waits for another server's reply in one round.
-const ROUND_MAX: Duration = Duration::from_secs(4);
+const ROUND_WAIT: Duration = Duration::from_secs(4);
 /// The limit on attempts, including the first, to take one consistent snapshot. After that the request fails.
 /// Retrying helps because attempts fail during elections and leadership transfers, which are short.
 const ATTEMPTS_MAX: u32 = 10;
@@ -57,12 +57,12 @@ const ATTEMPT_BITS: u32 = 8;
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(300);
 /// A server refuses to take a snapshot for another backup if the current one was taken, or read on any
 /// server, within this time. After that, a new snapshot replaces it.
-const IN_USE: Duration = Duration::from_secs(20);
+const IN_USE_WINDOW: Duration = Duration::from_secs(20);
 /// A consistent snapshot is dropped after this time without a read. Until then, an interrupted backup can be
 /// resumed.
 pub const IDLE_MAX: Duration = Duration::from_secs(600);
-/// The interval at which a server drops idle snapshots and reports reads. Together with `ROUND_MAX`, it must
-/// be shorter than `IN_USE`.
+/// The interval at which a server drops idle snapshots and reports reads. Together with `ROUND_WAIT`, it must
+/// be shorter than `IN_USE_WINDOW`.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -211,7 +211,7 @@ impl ConsistentSnapshots {
             return self.carry_out(step, id).await;
         }
         let body = encode(step, id);
-        match self.transport.ask_control(node, body, ROUND_MAX).await {
+        match self.transport.ask_control(node, body, ROUND_WAIT).await {
             Ok(answer) => decode_answer(&answer).unwrap_or_else(|| {
                 Err(SnapshotFailure::Failed(format!("node {node} has a release that cannot be backed up")))
             }),
@@ -267,7 +267,7 @@ impl ConsistentSnapshots {
             Some(kept) if is_of_one_request(kept.id, id) && kept.id > id => {
                 Err(SnapshotFailure::Failed("a later attempt has begun".into()))
             }
-            Some(kept) if !is_of_one_request(kept.id, id) && kept.used_at.elapsed() < IN_USE => {
+            Some(kept) if !is_of_one_request(kept.id, id) && kept.used_at.elapsed() < IN_USE_WINDOW => {
                 Err(SnapshotFailure::InUse)
             }
             _ => Ok(()),

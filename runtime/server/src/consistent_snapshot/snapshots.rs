@@ -39,8 +39,8 @@ const RELEASE: u8 = 3;
 const KEPT_MAX: usize = 32;
 const IDLE_MAX: Duration = Duration::from_secs(120);
 /// Timeout for connecting, and for taking or releasing a snapshot.
-const SHORT_STEP_MAX: Duration = Duration::from_secs(4);
-const READ_MAX: Duration = Duration::from_secs(20);
+const SHORT_STEP_TIMEOUT: Duration = Duration::from_secs(4);
+const READ_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Identifies a single-tablet snapshot by the server that keeps it and its number there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -121,8 +121,8 @@ impl Snapshots {
         let body: Bytes = [SNAPSHOT, &[step], &id.number.to_be_bytes(), arguments].concat().into();
         let answer = if id.node == self.replicas.node() {
             self.answer(&body).await?
-        } else if self.transport.is_known_to_speak(id.node, WIRE_VERSION_SAFETY, SHORT_STEP_MAX).await {
-            let timeout = if step == READ { READ_MAX } else { SHORT_STEP_MAX };
+        } else if self.transport.is_known_to_speak(id.node, WIRE_VERSION_SAFETY, SHORT_STEP_TIMEOUT).await {
+            let timeout = if step == READ { READ_TIMEOUT } else { SHORT_STEP_TIMEOUT };
             self.transport.ask_control(id.node, body, timeout).await.ok()?
         } else {
             return None;

@@ -19,7 +19,7 @@ use dkc_tablet::rows::data_row;
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::ServerControl;
-use super::kv::{Cursor, DataRequestError, SCANS_MAX, error_reply, not_given_out, shown};
+use super::kv::{Cursor, DataRequestError, SCANS_MAX, error_reply, excerpt, invalid_cursor};
 use crate::consistent_snapshot::snapshots::{SnapshotId, Snapshots};
 
 /// The maximum number of keys in a page.
@@ -170,7 +170,7 @@ impl ServerControl {
         Err(DataRequestError::Bad(format!(
             "{} changes faster than it can be read, and the leader of its tablet keeps no snapshot of it; \
              upgrade all servers, or make a backup instead",
-            shown(&key.bytes)
+            excerpt(&key.bytes)
         )))
     }
 
@@ -186,7 +186,7 @@ impl ServerControl {
             KeyReadResult::Changed => match self.first_part(key, attempts + 1).await? {
                 KeyReadResult::Missing => Err(DataRequestError::Bad(format!(
                     "{} was deleted after a part of it was exported; run the export again",
-                    shown(&key.bytes)
+                    excerpt(&key.bytes)
                 ))),
                 found => Ok(found),
             },
@@ -291,7 +291,7 @@ impl ExportSource<'_> {
         found: Result<KeyReadResult, DataRequestError>,
     ) -> Result<KeyReadResult, DataRequestError> {
         if matches!((self, &found), (ExportSource::Remains(_), Err(_) | Ok(KeyReadResult::Changed))) {
-            tracing::warn!(key = shown(&key.bytes), "a damaged key is left out, wholly or in part");
+            tracing::warn!(key = excerpt(&key.bytes), "a damaged key is left out, wholly or in part");
             return Ok(KeyReadResult::Missing);
         }
         found
@@ -342,7 +342,7 @@ impl ExportSource<'_> {
             Reply::Record(Record { value, flags, expires_at_ms, recache, .. }) => {
                 let (part, attributes) =
                     (Content::String(value).into(), Attributes { flags, expires_at_ms, recache });
-                Ok(KeyReadResult::Record(exported(key, &part, attributes, false), None))
+                Ok(KeyReadResult::Record(to_record(key, &part, attributes, false), None))
             }
             Reply::NotFound => Ok(KeyReadResult::Missing),
             Reply::WrongType => self.part(key, None).await,
@@ -371,7 +371,7 @@ impl ExportSource<'_> {
             snapshot: None,
         });
         let attributes = Attributes { expires_at_ms: read.expires_at_ms, ..Attributes::default() };
-        Ok(KeyReadResult::Record(exported(key, &read.part, attributes, from.is_some()), next))
+        Ok(KeyReadResult::Record(to_record(key, &read.part, attributes, from.is_some()), next))
     }
 
     /// Returns `None` if the key is no longer a collection.
@@ -456,7 +456,7 @@ struct PartRead {
     next: Option<Position>,
 }
 
-fn exported(key: &Key, part: &ValuePart, attributes: Attributes, continues: bool) -> ExportedRecord {
+fn to_record(key: &Key, part: &ValuePart, attributes: Attributes, continues: bool) -> ExportedRecord {
     let content = ExportedContent::encode(part, score_text);
     ExportedRecord::new(Blob::from_bytes(&key.bytes), content, attributes, continues)
 }
@@ -468,7 +468,7 @@ fn unexpected_reply(key: &Key, answers: &[Value]) -> DataRequestError {
     });
     DataRequestError::Bad(format!(
         "{}: {}",
-        shown(&key.bytes),
+        excerpt(&key.bytes),
         fault.as_deref().unwrap_or("unexpected reply")
     ))
 }
@@ -493,7 +493,7 @@ impl ExportPosition {
         let second_colon = text.match_indices(':').nth(1).map(|(at, _)| at);
         let (cursor, within) = text.split_at(second_colon.unwrap_or(text.len()));
         let within = match within.strip_prefix(':') {
-            Some(within) => Some(CollectionProgress::parse(within).ok_or_else(|| not_given_out(text))?),
+            Some(within) => Some(CollectionProgress::parse(within).ok_or_else(|| invalid_cursor(text))?),
             None => None,
         };
         Ok(ExportPosition { at: Cursor::parse(cursor.as_bytes())?, within })

@@ -13,7 +13,7 @@ use dkc_kv::{Command, Reply, Value};
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::ServerControl;
-use super::kv::{DataRequestError, error_reply, shown};
+use super::kv::{DataRequestError, error_reply, excerpt};
 
 /// The records that are passed to the router together.
 const GROUP_RECORDS: usize = 500;
@@ -98,7 +98,7 @@ fn is_stored(key: &Blob, reply: Reply) -> Result<bool, DataRequestError> {
         Reply::TooLarge => "key or value exceeds the cluster's size limit".into(),
         other => format!("unexpected reply to a write: {other:?}"),
     };
-    Err(DataRequestError::Bad(format!("{}: {reason}", shown(&key.to_bytes()?))))
+    Err(DataRequestError::Bad(format!("{}: {reason}", excerpt(&key.to_bytes()?))))
 }
 
 /// Splits the records into batches in which no key repeats. The records of one batch can be written

@@ -201,7 +201,7 @@ fn as_command(
                 all.push(operation)
             }
             Ok(_) => {
-                return Err(DataRequestError::Bad(format!("{} is not a command on keys", shown(&args[0]))));
+                return Err(DataRequestError::Bad(format!("{} is not a command on keys", excerpt(&args[0]))));
             }
             Err(reason) => return Err(DataRequestError::Bad(reason.into_owned())),
         }
@@ -255,16 +255,16 @@ impl Cursor {
             let (tablet, after) = text.split_once(':')?;
             Some(Cursor { tablet: tablet.parse().ok()?, after: hex::decode(after).ok()? })
         };
-        parse().ok_or_else(|| DataRequestError::Bad(format!("invalid cursor '{}'", shown(cursor))))
+        parse().ok_or_else(|| DataRequestError::Bad(format!("invalid cursor '{}'", excerpt(cursor))))
     }
 }
 
-pub(super) fn not_given_out(cursor: &str) -> DataRequestError {
-    DataRequestError::Bad(format!("'{}' is not a valid cursor", shown(cursor.as_bytes())))
+pub(super) fn invalid_cursor(cursor: &str) -> DataRequestError {
+    DataRequestError::Bad(format!("'{}' is not a valid cursor", excerpt(cursor.as_bytes())))
 }
 
 /// Shortens a key or other input for use in an error message.
-pub(super) fn shown(bytes: &[u8]) -> String {
+pub(super) fn excerpt(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).chars().take(80).collect()
 }
 

@@ -24,7 +24,7 @@ use crate::state::meta_group::MetaGroup;
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The poll interval while waiting for a leaving node to lose its vote, or for other servers' clock readings.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-const SUCCEED: &str = "SUCCEED\n";
+const SUCCESS_REPLY: &str = "SUCCEED\n";
 
 impl MetaGroup {
     pub fn view(&self) -> ControlReply {
@@ -66,7 +66,7 @@ impl MetaGroup {
 
     pub async fn change_members(&self, operation: Option<OperationId>, change: MemberChange) -> ControlReply {
         if let MemberChange::RemoveNode { node } = change
-            && !self.votes_no_more(node).await
+            && !self.await_non_voter(node).await
         {
             return ControlReply::refusal(format!(
                 "node {node} still votes in the meta group, because no other member could replace it; are \
@@ -103,7 +103,7 @@ impl MetaGroup {
 
     /// Waits until a node that is out of service no longer votes in the meta group. Returns false if it still
     /// votes after `CHANGE_TIMEOUT`, and true at once for a node that is in service.
-    async fn votes_no_more(&self, node: NodeId) -> bool {
+    async fn await_non_voter(&self, node: NodeId) -> bool {
         // Do not wait for a member that is in service. The meta group refuses to remove it anyway.
         let is_out = || self.state().node(node).is_some_and(|node| node.in_ring == ServiceState::ServiceOut);
         let is_done = || !is_out() || !self.group().membership().voters.contains(&node);
@@ -131,11 +131,11 @@ impl MetaGroup {
     pub async fn carry_out(&self, word: &ControlWord) -> ControlReply {
         let change = match self.change_of(word) {
             Ok(Some(change)) => change,
-            Ok(None) => return ControlReply::Text(SUCCEED.into()),
+            Ok(None) => return ControlReply::Text(SUCCESS_REPLY.into()),
             Err(answer) => return answer,
         };
         match self.change_members(None, change).await {
-            ControlReply::Ok => ControlReply::Text(SUCCEED.into()),
+            ControlReply::Ok => ControlReply::Text(SUCCESS_REPLY.into()),
             ControlReply::Error { message, is_outcome_unknown, is_unreachable } => ControlReply::Error {
                 message: format!("ERROR: {message}"),
                 is_outcome_unknown,

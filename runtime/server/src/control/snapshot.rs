@@ -10,7 +10,7 @@ use dkc_raft::read::consistent_snapshot::FrozenTabletReader;
 
 use super::ServerControl;
 use super::export::{ExportPosition, ExportSource, KeyReadResult, PAGE_KEYS_MAX, Page, ReadStop};
-use super::kv::{Cursor, DataRequestError, SCANS_MAX, error_reply, not_given_out};
+use super::kv::{Cursor, DataRequestError, SCANS_MAX, error_reply, invalid_cursor};
 use crate::consistent_snapshot::ConsistentSnapshotError;
 
 impl From<ConsistentSnapshotError> for DataRequestError {
@@ -119,8 +119,8 @@ async fn page_of(
 /// Parses a cursor into the index of a namespace and the position within it.
 fn parse_cursor(cursor: Option<&str>, tablet: TabletId) -> Result<(usize, ExportPosition), DataRequestError> {
     let Some(cursor) = cursor else { return Ok((0, start_position(tablet))) };
-    let (index, place) = cursor.split_once('/').ok_or_else(|| not_given_out(cursor))?;
-    Ok((index.parse().map_err(|_| not_given_out(cursor))?, ExportPosition::parse(place)?))
+    let (index, place) = cursor.split_once('/').ok_or_else(|| invalid_cursor(cursor))?;
+    Ok((index.parse().map_err(|_| invalid_cursor(cursor))?, ExportPosition::parse(place)?))
 }
 
 fn start_position(tablet: TabletId) -> ExportPosition {

@@ -25,7 +25,7 @@ use memory::MemorySplit;
 const RESERVE_BYTES: u64 = 128 * 1024 * 1024;
 /// The free space at which a server that fell below `RESERVE_BYTES` accepts log entries again. It is higher
 /// to avoid flapping. It is also the base of the threshold for `is_full` (see `Disk::reserve_bytes`).
-const ENOUGH_BYTES: u64 = dkc_cluster::control::StateSize::BASE_RESERVE_BYTES;
+const RESUME_BYTES: u64 = dkc_cluster::control::StateSize::BASE_RESERVE_BYTES;
 
 /// While `is_full` is set, its threshold is higher by this much, so that the flag does not flap.
 const FULL_MARGIN_BYTES: u64 = 16 * 1024 * 1024;
@@ -65,9 +65,9 @@ pub struct Disk {
 }
 
 /// Returns whether the server has too little space to accept log entries. If it was already short of space,
-/// it needs `ENOUGH_BYTES` instead of `RESERVE_BYTES`, to avoid flapping.
+/// it needs `RESUME_BYTES` instead of `RESERVE_BYTES`, to avoid flapping.
 fn is_short(was_short: bool, free_bytes: u64) -> bool {
-    free_bytes < if was_short { ENOUGH_BYTES } else { RESERVE_BYTES }
+    free_bytes < if was_short { RESUME_BYTES } else { RESERVE_BYTES }
 }
 
 impl Disk {
@@ -166,7 +166,7 @@ impl Disk {
     /// Returns the free space below which `is_full` is set: a base amount, the room that compactions need,
     /// and a margin against flapping while the flag is set.
     pub fn reserve_bytes(&self) -> u64 {
-        ENOUGH_BYTES + self.store.reclaim_room_bytes() + if self.is_full() { FULL_MARGIN_BYTES } else { 0 }
+        RESUME_BYTES + self.store.reclaim_room_bytes() + if self.is_full() { FULL_MARGIN_BYTES } else { 0 }
     }
 
     pub fn is_full(&self) -> bool {
@@ -201,8 +201,8 @@ mod tests {
             (false, RESERVE_BYTES, false),
             (false, RESERVE_BYTES - 1, true),
             (true, RESERVE_BYTES, true),
-            (true, ENOUGH_BYTES - 1, true),
-            (true, ENOUGH_BYTES, false),
+            (true, RESUME_BYTES - 1, true),
+            (true, RESUME_BYTES, false),
         ];
         for (was_short, free_bytes, want) in table {
             assert_eq!(is_short(was_short, free_bytes), want, "{was_short} {free_bytes}");

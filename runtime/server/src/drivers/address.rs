@@ -15,7 +15,7 @@ use futures::future::join_all;
 use crate::state::meta_group::MetaGroup;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(300);
-const PROPOSE_MAX: Duration = Duration::from_secs(2);
+const PROPOSE_WAIT: Duration = Duration::from_secs(2);
 
 /// Proposes the address until the meta group accepts it. A server whose address was changed does this at
 /// every start, even if its own copy of the ring map already has the address, because that copy may be stale.
@@ -28,8 +28,8 @@ pub async fn announce_address(address: NodeAddress, meta: Arc<MetaGroup>, transp
         let links: Vec<_> = others.iter().filter_map(|node| transport.link(*node)).collect();
         join_all(links.iter().map(|link| link.client())).await;
         if links.iter().filter_map(|link| link.wire_version()).all(|version| version >= WIRE_VERSION_MOVED) {
-            let remote = join_all(others.iter().map(|node| meta.propose_at(*node, &command, PROPOSE_MAX)));
-            let (local, remote) = tokio::join!(meta.propose_here(&command, PROPOSE_MAX), remote);
+            let remote = join_all(others.iter().map(|node| meta.propose_at(*node, &command, PROPOSE_WAIT)));
+            let (local, remote) = tokio::join!(meta.propose_here(&command, PROPOSE_WAIT), remote);
             if remote.into_iter().chain([local]).any(|reply| matches!(reply, Ok(MetaReply::Done))) {
                 return;
             }

@@ -19,11 +19,11 @@ use crate::state::meta_group::MetaGroup;
 use crate::state::replicas::Replicas;
 
 /// The timeout of the whole bootstrap, which takes about a second on three nodes.
-const BOOTSTRAP_MAX: Duration = Duration::from_secs(60);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval at which progress is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// The timeout for asking another member to initialise the meta group.
-const BEGIN_MAX: Duration = Duration::from_secs(5);
+const BEGIN_META_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The body of a `PeerControl` that asks the receiver to initialise the meta group if it is one of its
 /// voters.
@@ -37,7 +37,7 @@ pub enum BootstrapError {
     BadFounders(String),
     #[error("the cluster was not founded: {0}")]
     Refused(String),
-    #[error("the cluster is not complete after {} s: {missing}", BOOTSTRAP_MAX.as_secs())]
+    #[error("the cluster is not complete after {} s: {missing}", BOOTSTRAP_TIMEOUT.as_secs())]
     Slow { missing: String },
 }
 
@@ -52,8 +52,8 @@ pub struct Bootstrapper {
 impl Bootstrapper {
     /// Bootstraps the cluster if it has no ring map yet, then waits until the tablets have leaders.
     pub async fn found(&self) -> Result<(), BootstrapError> {
-        let until = Instant::now() + BOOTSTRAP_MAX;
-        let mut retry = Retry::within(BOOTSTRAP_MAX, POLL_INTERVAL);
+        let until = Instant::now() + BOOTSTRAP_TIMEOUT;
+        let mut retry = Retry::within(BOOTSTRAP_TIMEOUT, POLL_INTERVAL);
         if self.meta.state().ring().is_none() {
             self.begin_meta(&self.first_voters()?, &mut retry).await?;
             self.make_ring(&self.bootstrap_command(), until).await?;
@@ -109,7 +109,7 @@ impl Bootstrapper {
     async fn ask_voter_to_begin(&self, voters: &[NodeId]) {
         let request = Bytes::from_static(BEGIN_META);
         for voter in voters {
-            match self.transport.ask_control(*voter, request.clone(), BEGIN_MAX).await {
+            match self.transport.ask_control(*voter, request.clone(), BEGIN_META_TIMEOUT).await {
                 Ok(_) => return,
                 Err(error) => tracing::info!(%voter, %error, "founder unreachable"),
             }

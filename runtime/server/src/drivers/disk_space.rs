@@ -21,7 +21,7 @@ use crate::state::replicas::Replicas;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval at which a server with a full disk announces again that it declines leadership. It must
 /// repeat the announcement, because other servers let it expire, and servers that were down have missed it.
-const DECLINE_AGAIN: Duration = Duration::from_secs(2);
+const DECLINE_INTERVAL: Duration = Duration::from_secs(2);
 
 pub async fn watch_disk(
     disk: Arc<Disk>,
@@ -63,7 +63,7 @@ pub async fn watch_disk(
 /// The announcement comes first, so that no server hands the leadership back. Otherwise servers that are all
 /// short of space would pass it back and forth, with an election for each transfer.
 async fn decline_leadership(leadership: &Leadership, declined_at: Option<Instant>) -> Instant {
-    let declined_at = match declined_at.filter(|at| at.elapsed() < DECLINE_AGAIN) {
+    let declined_at = match declined_at.filter(|at| at.elapsed() < DECLINE_INTERVAL) {
         Some(at) => at,
         None => {
             leadership.decline().await;

@@ -29,10 +29,10 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// After a pass over a tablet's keys that found nothing to evict, the next pass waits for this many times the
 /// duration of that pass, and for at least `POLL_INTERVAL`. This bounds the processor time of futile
 /// searches.
-const RESTS: u32 = 10;
+const PAUSE_FACTOR: u32 = 10;
 /// The margin by which writers may run ahead of eviction before they must wait is the tablet's share of the
 /// quota divided by this number.
-const MARGIN_PART: u64 = 4;
+const MARGIN_DIVISOR: u64 = 4;
 
 /// The eviction progress of one namespace in one tablet.
 #[derive(Default)]
@@ -86,7 +86,7 @@ impl Sweep {
         usage: Usage,
         router: &Router,
     ) -> Sweep {
-        let (margin, started) = (usage.share_bytes / MARGIN_PART, Instant::now());
+        let (margin, started) = (usage.share_bytes / MARGIN_DIVISOR, Instant::now());
         let excess =
             *group.excess.lock().entry(namespace.clone()).or_insert(Excess::UpTo(usage.bytes + margin));
         let (target, name) = (group.clone(), namespace.clone());
@@ -108,7 +108,7 @@ impl Sweep {
             return sweep;
         }
         if sweep.hand.is_at_rest() {
-            let rest = POLL_INTERVAL.max(RESTS * std::mem::take(&mut sweep.round_duration));
+            let rest = POLL_INTERVAL.max(PAUSE_FACTOR * std::mem::take(&mut sweep.round_duration));
             sweep.rests_until = sweep.hand.has_found_none().then(|| Instant::now() + rest);
         }
         let excess = match excess {

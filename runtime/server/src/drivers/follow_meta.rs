@@ -119,7 +119,7 @@ impl MetaFollower {
         let closed = own.iter().filter(|place| self.replicas.get(place.tablet.group()).is_none());
         let wanted: BTreeMap<TabletId, SlotId> =
             closed.map(|place| (place.tablet, place.first_slot)).collect();
-        self.open_kept(state, wanted.keys().copied()).await;
+        self.open_stored(state, wanted.keys().copied()).await;
         // Open in the order of ids, so that a parent comes before the tablets that were split off it.
         for (tablet, first_slot) in &wanted {
             self.open_tablet(state, *tablet, *first_slot).await;
@@ -139,7 +139,7 @@ impl MetaFollower {
 
     /// Opens the given tablets if they have state on this disk. They open in parallel, because each must
     /// apply the rest of its log.
-    async fn open_kept(&self, state: &MetaState, tablets: impl Iterator<Item = TabletId>) {
+    async fn open_stored(&self, state: &MetaState, tablets: impl Iterator<Item = TabletId>) {
         let opening: Vec<_> = tablets
             .filter(|tablet| self.replicas.is_on_disk(*tablet))
             .map(|tablet| {

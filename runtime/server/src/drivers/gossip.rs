@@ -18,15 +18,15 @@ use crate::state::load::ServerLoads;
 /// The body of the `PeerControl` request for gossip. The reply repeats these bytes and appends a
 /// `GossipSummary`. A server whose peer set lacks some servers appends nothing, because it cannot report on
 /// all. A release without gossip replies with other bytes.
-const SEEN: &[u8] = b"\x01seen";
+const GOSSIP_REQUEST: &[u8] = b"\x01seen";
 
 const ASK_INTERVAL: Duration = Duration::from_secs(2);
 /// The retry interval while no voter answers.
-const ASK_AGAIN: Duration = Duration::from_millis(250);
-const ASK_MAX: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time for which this server caches its reply to requests for gossip, so that it need not inspect all
 /// servers for each request.
-const ANSWER_KEPT: Duration = Duration::from_millis(250);
+const REPLY_CACHE_TTL: Duration = Duration::from_millis(250);
 
 pub struct Gossip {
     node: NodeId,
@@ -66,7 +66,7 @@ impl Gossip {
                 next_voter = next_voter.wrapping_add(1);
             }
             let mut changes = self.transport.peer_set_changes();
-            let pause = worker::sleep(if is_settled { ASK_INTERVAL } else { ASK_AGAIN });
+            let pause = worker::sleep(if is_settled { ASK_INTERVAL } else { RETRY_INTERVAL });
             tokio::select! {
                 biased;
                 _ = changes.changed(), if !is_needed => {}
@@ -77,9 +77,9 @@ impl Gossip {
 
     /// Asks one voter for gossip. Returns false if another voter should be tried.
     async fn query(&self, voter: NodeId) -> bool {
-        let pending = self.transport.ask_control(voter, SEEN.into(), ASK_MAX);
-        let Ok(Ok(answer)) = tokio::time::timeout(ASK_MAX, pending).await else { return false };
-        let Some(seen) = answer.strip_prefix(SEEN) else {
+        let pending = self.transport.ask_control(voter, GOSSIP_REQUEST.into(), ASK_TIMEOUT);
+        let Ok(Ok(answer)) = tokio::time::timeout(ASK_TIMEOUT, pending).await else { return false };
+        let Some(seen) = answer.strip_prefix(GOSSIP_REQUEST) else {
             self.liveness.hear(None);
             return true;
         };
@@ -91,24 +91,24 @@ impl Gossip {
 
     /// Answers a request for gossip. Returns `None` for other messages.
     pub fn answer(&self, body: &[u8]) -> Option<Bytes> {
-        if body != SEEN {
+        if body != GOSSIP_REQUEST {
             return None;
         }
         if !self.transport.peer_set().is_whole {
-            return Some(SEEN.into());
+            return Some(GOSSIP_REQUEST.into());
         }
         let mut kept = self.answer.lock();
-        kept.take_if(|(created_at, _)| created_at.elapsed() >= ANSWER_KEPT);
-        Some(kept.get_or_insert_with(|| (Instant::now(), self.seen())).1.clone())
+        kept.take_if(|(created_at, _)| created_at.elapsed() >= REPLY_CACHE_TTL);
+        Some(kept.get_or_insert_with(|| (Instant::now(), self.build_reply())).1.clone())
     }
 
-    fn seen(&self) -> Bytes {
+    fn build_reply(&self) -> Bytes {
         let gossip = GossipSummary {
             oldest_wire: self.transport.oldest_wire(),
             load_per_s: self.loads.total_per_s(),
             hindered: self.liveness.hindered(),
         };
-        let mut out = SEEN.to_vec();
+        let mut out = GOSSIP_REQUEST.to_vec();
         gossip.encode(&mut out);
         out.into()
     }

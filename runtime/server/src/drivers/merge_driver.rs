@@ -34,7 +34,7 @@ use crate::state::meta_group::MetaGroup;
 use crate::state::replicas::Replicas;
 
 /// Poll interval while a merge runs.
-const POLL_DOING: Duration = Duration::from_millis(100);
+const POLL_MERGING: Duration = Duration::from_millis(100);
 /// Poll interval while no merge runs.
 const POLL_IDLE: Duration = Duration::from_millis(500);
 /// Timeout of one step, after which it is retried.
@@ -81,9 +81,9 @@ impl MergeDriver {
         let (mut schedule, mut tidy_at) = (VoterChangeSchedule::default(), Instant::now());
         loop {
             let state = meta.borrow_and_update().clone();
-            let poll_interval = if state.merge().is_some() { POLL_DOING } else { POLL_IDLE };
+            let poll_interval = if state.merge().is_some() { POLL_MERGING } else { POLL_IDLE };
             if state.is_founded() && !self.leadership.is_stopping() {
-                self.keep_automerge(&state).await;
+                self.sync_automerge(&state).await;
                 self.do_steps(&state, &mut schedule).await;
                 // During a merge, search for leftover learners at most once per `POLL_IDLE`. The search
                 // visits every local tablet, and a merge changes the meta state many times a second.
@@ -99,7 +99,7 @@ impl MergeDriver {
     }
 
     /// If this server leads the meta group, copies its `automerge` parameter into the meta state.
-    async fn keep_automerge(&self, state: &MetaState) {
+    async fn sync_automerge(&self, state: &MetaState) {
         let is_on = self.local.parameters().automerge == Switch::On;
         if self.meta.group().is_leader()
             && state.is_automerge() != is_on

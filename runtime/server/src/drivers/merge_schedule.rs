@@ -13,13 +13,13 @@ use tokio::time::Instant;
 
 /// The length of a turn. The schedule gives each turn to at most one tablet of the whole ring, so voter
 /// changes are planned at least this far apart.
-const TURN: Duration = Duration::from_millis(25);
+const TURN_LENGTH: Duration = Duration::from_millis(25);
 /// Two moves that add or remove a replica on the same server are scheduled at least this many turns apart, so
 /// that the server has few groups awake at a time.
-const TURNS_OF_SERVER: usize = 4;
-/// Each server's first moves, up to this number, may be one turn apart instead of `TURNS_OF_SERVER`. This
+const SERVER_GAP_TURNS: usize = 4;
+/// Each server's first moves, up to this number, may be one turn apart instead of `SERVER_GAP_TURNS`. This
 /// many awake groups cause no noticeable load.
-const FIRST_OF_SERVER: usize = 16;
+const BURST_MOVES_MAX: usize = 16;
 
 /// The time of each tablet's voter change in one merge. A query for another merge replaces the schedule.
 #[derive(Default)]
@@ -36,13 +36,13 @@ impl VoterChangeSchedule {
 }
 
 fn plan(moves: &[Move], first: Instant) -> BTreeMap<TabletId, Instant> {
-    let mut free: BTreeSet<usize> = (0..moves.len() * TURNS_OF_SERVER).collect();
+    let mut free: BTreeSet<usize> = (0..moves.len() * SERVER_GAP_TURNS).collect();
     // For each server, the number of its moves that are scheduled so far, and the turn of the last one.
     let mut servers: BTreeMap<NodeId, (usize, usize)> = BTreeMap::new();
     let assign_turn = |one: &Move| {
         let affected = || one.add.iter().chain(&one.remove);
         let after = |(count, last): &(usize, usize)| {
-            last + if *count < FIRST_OF_SERVER { 1 } else { TURNS_OF_SERVER }
+            last + if *count < BURST_MOVES_MAX { 1 } else { SERVER_GAP_TURNS }
         };
         let earliest = affected().filter_map(|node| servers.get(node)).map(after).max().unwrap_or(0);
         let turn = free.range(earliest..).next().copied().unwrap_or(earliest);
@@ -51,7 +51,7 @@ fn plan(moves: &[Move], first: Instant) -> BTreeMap<TabletId, Instant> {
             let (count, last) = servers.entry(*node).or_default();
             (*count, *last) = (*count + 1, turn);
         }
-        (one.tablet, first + TURN * turn as u32)
+        (one.tablet, first + TURN_LENGTH * turn as u32)
     };
     moves.iter().filter(|one| one.state != MoveState::Done).map(assign_turn).collect()
 }
@@ -68,7 +68,7 @@ mod tests {
         };
         let first = Instant::now();
         let turns = plan(&Vec::from_iter((0..count).map(one)), first);
-        turns.values().map(|at| (*at - first).as_millis() / TURN.as_millis()).collect()
+        turns.values().map(|at| (*at - first).as_millis() / TURN_LENGTH.as_millis()).collect()
     }
 
     #[test]

@@ -31,28 +31,28 @@ impl PeerSetKeeper {
     /// Computes the peer set immediately, and returns a future that keeps it current.
     pub fn start(self) -> impl Future<Output = ()> {
         let (mut ring, mut members) = (self.ring.subscribe(), self.meta.group().role_changes());
-        let mut placed = self.placed_with(ring.borrow_and_update().as_deref());
-        self.draw(&placed);
+        let mut placed = self.ring_peers(ring.borrow_and_update().as_deref());
+        self.update_peer_set(&placed);
         async move {
             loop {
                 tokio::select! {
                     biased;
-                    Ok(()) = ring.changed() => placed = self.placed_with(ring.borrow_and_update().as_deref()),
+                    Ok(()) = ring.changed() => placed = self.ring_peers(ring.borrow_and_update().as_deref()),
                     () = members.next() => {}
                     () = worker::tick(POLL_INTERVAL) => {}
                 }
-                self.draw(&placed);
+                self.update_peer_set(&placed);
             }
         }
     }
 
     /// Returns the servers that share a tablet with this server according to the ring map.
-    fn placed_with(&self, ring: Option<&RingMap>) -> BTreeSet<NodeId> {
+    fn ring_peers(&self, ring: Option<&RingMap>) -> BTreeSet<NodeId> {
         let own = ring.map(|ring| self.meta.own_places(ring)).unwrap_or_default();
         own.iter().flat_map(|place| place.replicas()).collect()
     }
 
-    fn draw(&self, placed: &BTreeSet<NodeId>) {
+    fn update_peer_set(&self, placed: &BTreeSet<NodeId>) {
         let (others, voters) = (self.transport.others(), self.meta.group().voters_from_start());
         if self.liveness.is_told_nothing() || !dkc_net::is_large(others.len() + 1) {
             return self.transport.set_peer_set(PeerSet::of_all(&others, &voters));

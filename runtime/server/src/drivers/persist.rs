@@ -15,11 +15,11 @@ use crate::state::replicas::Replicas;
 /// When the unpurged entries of all groups together fill more than this many log segments, every group purges
 /// as much as it can, even if it has only a few large entries. In a smaller log, each group keeps its recent
 /// entries, so that a briefly absent follower can catch up without a Raft snapshot.
-const LOG_PRESSED_SEGMENTS: u64 = 4;
+const FORCE_PURGE_SEGMENTS: u64 = 4;
 /// A leader keeps entries for lagging followers only while the log is smaller than the free disk space
 /// divided by this number. The remaining space is for the state store. Beyond that, it purges them, and those
 /// followers need a Raft snapshot.
-const WAITED_FREE_PART: u64 = 2;
+const FREE_SPACE_DIVISOR: u64 = 2;
 /// The interval at which the loop reads `persist_interval_ms` again, to notice a reload. While the disk is
 /// full, it is also the longest pause between ingestions.
 const TUNING_POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -69,9 +69,9 @@ impl Persister {
     async fn purge(&self) {
         let log_bytes = self.disk.log_usage().live_bytes;
         let is_pressed = self.disk.is_full()
-            || log_bytes > LOG_PRESSED_SEGMENTS * self.local.parameters().log_segment_bytes;
+            || log_bytes > FORCE_PURGE_SEGMENTS * self.local.parameters().log_segment_bytes;
         let may_wait =
-            self.disk.free_bytes().is_ok_and(|free_bytes| log_bytes < free_bytes / WAITED_FREE_PART);
+            self.disk.free_bytes().is_ok_and(|free_bytes| log_bytes < free_bytes / FREE_SPACE_DIVISOR);
         for group in self.replicas.all() {
             match group.machine.persisted() {
                 Ok(Some(persisted)) => group.purge(persisted, is_pressed, may_wait).await,

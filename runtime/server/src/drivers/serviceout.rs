@@ -19,7 +19,7 @@ use crate::state::meta_group::MetaGroup;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout of a proposal. The next round retries.
-const PROPOSE_MAX: Duration = Duration::from_secs(3);
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Periodically takes a server out of service if it has been unreachable for too long. The meta group's
 /// leader counts that time from the start of its own process at the earliest, so a restarted leader waits the
@@ -36,7 +36,7 @@ pub async fn take_out_the_overdue(local: Arc<LocalNode>, meta: Arc<MetaGroup>, l
             continue;
         };
         let change = MetaCommand::Change { operation: None, change: MemberChange::ServiceOut { node } };
-        log_outcome(node, after_ms, meta.propose_here(&change, PROPOSE_MAX).await);
+        log_outcome(node, after_ms, meta.propose_here(&change, PROPOSE_TIMEOUT).await);
     }
 }
 

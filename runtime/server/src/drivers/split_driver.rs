@@ -28,8 +28,8 @@ use crate::state::replicas::Replicas;
 /// A tablet with more data than this is split, because its Raft snapshots and moves would take too long.
 const SPLIT_FROM_BYTES: u64 = 8 << 30;
 /// Automatic splits are allowed while the ring has fewer tablets than this, however few servers it has.
-const TABLETS_OF_ANY_RING: usize = 1024;
-/// Once the ring has `TABLETS_OF_ANY_RING` tablets, automatic splits are allowed only while the servers hold
+const TABLET_LIMIT_MIN: usize = 1024;
+/// Once the ring has `TABLET_LIMIT_MIN` tablets, automatic splits are allowed only while the servers hold
 /// fewer replicas than this on average. Each replica costs its server memory and processor time.
 const REPLICAS_PER_SERVER_MAX: usize = 256;
 /// A tablet is split for its load after it was busy in this many consecutive time windows, which together
@@ -39,7 +39,7 @@ const LOAD_WINDOWS: u32 = 6;
 const POLL_SPLITTING: Duration = Duration::from_millis(25);
 const POLL_IDLE: Duration = Duration::from_millis(500);
 /// The timeout of a proposal or a report. The next round retries.
-const STEP_MAX: Duration = Duration::from_secs(2);
+const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause before the parent's leader starts another election in a child tablet that still has no leader.
 const CAMPAIGN_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -117,7 +117,7 @@ impl SplitDriver {
         let parameters = self.local.parameters();
         let window = Duration::from_millis(parameters.split_after_ms) / LOAD_WINDOWS;
         let Some(ring) = state.ring() else { return };
-        let counted = || self.count_led(ring);
+        let counted = || self.operation_counts(ring);
         let Some(loads) = busy.windows.end(Instant::now(), window, counted) else { return };
         let own_per_s = loads.values().map(TabletLoad::per_s).sum();
         // Report a load of zero only once, when this server becomes idle.
@@ -142,7 +142,7 @@ impl SplitDriver {
 
     /// Returns the cumulative operation counts of the tablets that this server leads, for the lower and the
     /// upper half of their slots. Tablets with only one slot are left out, because they cannot be split.
-    fn count_led(&self, ring: &RingMap) -> BTreeMap<TabletId, (u64, u64)> {
+    fn operation_counts(&self, ring: &RingMap) -> BTreeMap<TabletId, (u64, u64)> {
         let led = self.replicas.tablets().into_iter().filter(|group| group.is_leader());
         let of_one_range = led.filter_map(|group| {
             let tablet = group.id.tablet()?;
@@ -155,7 +155,7 @@ impl SplitDriver {
     /// Proposes a split to the meta group, which refuses it during a merge or another operation.
     async fn ask_for_split(&self, ring: &RingMap, tablet: TabletId) {
         let change = MemberChange::SplitTablet { tablet, child: ring.next_tablet(0) };
-        match self.meta.propose(&MetaCommand::Change { operation: None, change }, STEP_MAX).await {
+        match self.meta.propose(&MetaCommand::Change { operation: None, change }, STEP_TIMEOUT).await {
             Ok(reply) => tracing::info!(%tablet, ?reply, "split asked for"),
             Err(error) => worker::failed!(debug, ?error, "split not requested; will retry", %tablet),
         }
@@ -175,7 +175,7 @@ impl SplitDriver {
         };
         if leads(split.child).is_some() {
             let report = MetaCommand::TabletSplit { child: split.child };
-            if let Err(error) = self.meta.propose(&report, STEP_MAX).await {
+            if let Err(error) = self.meta.propose(&report, STEP_TIMEOUT).await {
                 worker::failed!(debug, ?error, "split not reported; will retry", tablet = %split.tablet);
             }
             return;
@@ -197,7 +197,7 @@ impl SplitDriver {
             epoch: place.epoch,
             voters: place.voters.clone(),
         };
-        if let Err(error) = parent.split(&entry, STEP_MAX).await {
+        if let Err(error) = parent.split(&entry, STEP_TIMEOUT).await {
             worker::failed!(debug, %error, "not split; will retry", tablet = %split.tablet);
         }
     }
@@ -241,7 +241,7 @@ fn may_split(state: &MetaState) -> Option<&RingMap> {
 }
 
 fn tablets_max(servers: usize, replicas: u32) -> usize {
-    (servers * REPLICAS_PER_SERVER_MAX / replicas.max(1) as usize).clamp(TABLETS_OF_ANY_RING, SLOTS as usize)
+    (servers * REPLICAS_PER_SERVER_MAX / replicas.max(1) as usize).clamp(TABLET_LIMIT_MIN, SLOTS as usize)
 }
 
 #[cfg(test)]

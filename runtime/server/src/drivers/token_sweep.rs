@@ -17,7 +17,7 @@ use crate::state::meta_group::MetaGroup;
 /// which is in memory and has a size limit.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The timeout of a proposal. The next round retries.
-const PROPOSE_MAX: Duration = Duration::from_secs(2);
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Marks expired tokens periodically. It proposes an entry only if an expired token is still unmarked.
 pub async fn keep_tokens_swept(meta: Arc<MetaGroup>) {
@@ -27,7 +27,7 @@ pub async fn keep_tokens_swept(meta: Arc<MetaGroup>) {
         if !meta.group().is_leader() || !meta.state().has_overdue_token(now_ms) {
             continue;
         }
-        if let Err(error) = meta.propose_here(&MetaCommand::ExpireTokens { now_ms }, PROPOSE_MAX).await {
+        if let Err(error) = meta.propose_here(&MetaCommand::ExpireTokens { now_ms }, PROPOSE_TIMEOUT).await {
             worker::failed!(debug, ?error, "expired tokens not marked; will retry");
         }
     }

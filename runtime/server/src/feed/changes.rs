@@ -20,11 +20,11 @@ use super::{AskError, Feed};
 /// Once a page of changes has reached this size, no further tablet's changes are added to it.
 const PAGE_BYTES: usize = 4 * 1024 * 1024;
 /// The number of tablets that are read concurrently for the first page of changes.
-const FIRST_AT_ONCE: usize = 16;
+const FIRST_PAGE_JOBS: usize = 16;
 /// The number of tablets that are read concurrently for later pages. It is lower because these pages are
 /// likely to fill up, and changes that do not fit into the page are discarded and read again.
-const LATER_AT_ONCE: usize = 2;
-const READ_MAX: Duration = Duration::from_secs(3);
+const LATER_PAGE_JOBS: usize = 2;
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a lagging replica waits to apply the last requested log entry. After that it answers without
 /// changes, and the next replica is asked.
 const CATCH_UP_MAX: Duration = Duration::from_millis(300);
@@ -52,7 +52,7 @@ impl Feed {
 
         let reading = stream::iter(wanted.clone())
             .map(|(start, last)| self.tablet_changes(form, start, last, &namespace));
-        let mut replies = reading.buffered(if cursor.is_some() { LATER_AT_ONCE } else { FIRST_AT_ONCE });
+        let mut replies = reading.buffered(if cursor.is_some() { LATER_PAGE_JOBS } else { FIRST_PAGE_JOBS });
         let (mut entries, mut bytes) = (Vec::new(), 0);
         for (start, _) in wanted {
             if bytes >= PAGE_BYTES {
@@ -116,12 +116,12 @@ impl Feed {
     ) -> Result<PeerReply, AskError> {
         if form != ChangeForm::Released {
             let request = PeerRequest::ChangesIn(form, start, last, namespace.clone());
-            match self.request(node, &request, READ_MAX).await {
+            match self.request(node, &request, READ_TIMEOUT).await {
                 Err(AskError::OldRelease) => {}
                 reply => return reply,
             }
         }
-        self.request(node, &PeerRequest::Changes(start, last, namespace.clone()), READ_MAX).await
+        self.request(node, &PeerRequest::Changes(start, last, namespace.clone()), READ_TIMEOUT).await
     }
 
     /// Reads one page of a tablet's recorded changes from this server's replica, up to the log index `last`.

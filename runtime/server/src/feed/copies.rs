@@ -15,7 +15,7 @@ use dkc_storage::StorageError;
 use super::Feed;
 use super::messages::{PeerReply, PeerRequest};
 
-const STEP_MAX: Duration = Duration::from_secs(20);
+const STEP_TIMEOUT: Duration = Duration::from_secs(20);
 /// The limit on pages of keys, of about a megabyte each, that a server hashes for one `Digest` request. If
 /// more remain, the reply contains a cursor for the next request.
 const DIGEST_PAGES: usize = 16;
@@ -34,7 +34,7 @@ impl Feed {
     }
 
     pub(super) async fn ask_copy_holder(&self, id: CopyId, request: CopyRequest) -> FeedReply {
-        match self.request(id.node, &PeerRequest::Copy(id.number, request), STEP_MAX).await {
+        match self.request(id.node, &PeerRequest::Copy(id.number, request), STEP_TIMEOUT).await {
             Ok(PeerReply::Feed(reply)) => reply,
             Ok(_) => FeedReply::Refused("unexpected reply of a server".into()),
             Err(error) => FeedReply::Unavailable(error.to_string()),

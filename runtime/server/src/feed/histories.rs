@@ -21,8 +21,8 @@ use super::messages::{PeerReply, PeerRequest};
 use super::{AskError, Feed};
 
 /// The limit on remembered ids. Beyond it, the id that was announced longest ago is forgotten.
-const KNOWN_MAX: usize = 1024;
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+const KNOWN_IDS_MAX: usize = 1024;
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub struct Histories {
@@ -36,7 +36,7 @@ impl Histories {
         let mut known = self.known.lock();
         known.retain(|other| *other != id);
         known.push_back(id);
-        if known.len() > KNOWN_MAX {
+        if known.len() > KNOWN_IDS_MAX {
             known.pop_front();
         }
     }
@@ -56,7 +56,7 @@ impl Feed {
     pub async fn announce_history(&self) -> FeedHistoryId {
         let id = *self.histories.own.get_or_init(|| FeedHistoryId(random::unique_u64()));
         self.histories.remember(id);
-        self.request_all(&PeerRequest::RememberHistory(id), ANSWER_MAX).await;
+        self.request_all(&PeerRequest::RememberHistory(id), ANSWER_TIMEOUT).await;
         id
     }
 
@@ -65,7 +65,7 @@ impl Feed {
         if self.histories.contains(id) {
             return Ok(());
         }
-        check_replies(&self.request_all(&PeerRequest::FindHistory(id), ANSWER_MAX).await)
+        check_replies(&self.request_all(&PeerRequest::FindHistory(id), ANSWER_TIMEOUT).await)
     }
 }
 

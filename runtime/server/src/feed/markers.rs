@@ -31,7 +31,7 @@ const ATTEMPTS_MAX: u32 = 4;
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(100);
 /// The timeout of the first round (`Prepare`) and of the last (`Open`). A server that misses the first is
 /// left out of this attempt to take a marker.
-const PREPARE_MAX: Duration = Duration::from_secs(1);
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The lower and upper bound on the timeout after which a server resumes applying log entries if no `Open`
 /// request arrives. `Open` normally arrives after one round trip.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -55,7 +55,7 @@ impl Feed {
         let ring = self.ring.map().ok_or("this server knows no ring map yet")?;
         let (prepare, started) = (&PeerRequest::Prepare(consumer), Instant::now());
         let prepared = ring.nodes.iter().map(|node| async move {
-            (node.node_id, self.request(node.node_id, prepare, PREPARE_MAX).await, started.elapsed())
+            (node.node_id, self.request(node.node_id, prepare, PREPARE_TIMEOUT).await, started.elapsed())
         });
         let mut answered = Vec::new();
         for (node, reply, elapsed) in join_all(prepared).await {
@@ -79,7 +79,7 @@ impl Feed {
         let (number, started) = (random::unique_u64(), Instant::now());
         let first = self.round(&nodes, &PeerRequest::Close(number, limit.as_millis() as u32), limit).await;
         let (time_ms, pause_ms) = (self.now_ms(), started.elapsed().as_millis() as u32);
-        let second = self.round(&nodes, &PeerRequest::Open(number), PREPARE_MAX).await;
+        let second = self.round(&nodes, &PeerRequest::Open(number), PREPARE_TIMEOUT).await;
         let position =
             position_of(&first, if mutant::is_active(Mutant::MarkerTooEarly) { &first } else { &second })?;
         Ok(FeedReply::Marker(Marker { time_ms, position }, pause_ms))

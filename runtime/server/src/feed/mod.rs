@@ -34,9 +34,9 @@ use crate::state::liveness::Liveness;
 use crate::state::replicas::Replicas;
 
 /// How long a server waits for another one to forget a consumer. A server that does not answer is skipped.
-const FORGET_MAX: Duration = Duration::from_secs(2);
+const FORGET_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a server waits for another one to take a backup's check. The follower soon repeats it.
-const REPORT_MAX: Duration = Duration::from_millis(500);
+const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 /// While a consumer of release 0.2.0 reads from this server, it asks all servers this often to record copies.
 const COPIES_RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -78,17 +78,17 @@ impl Feed {
             FeedRequest::Changes(request) => {
                 // A consumer of release 0.2.0 needs copies, also from the server that it asks next.
                 if !self.buffer.wanted_copies_within(COPIES_RENEWAL_INTERVAL) {
-                    self.request_all(&PeerRequest::Prepare(None), FORGET_MAX).await;
+                    self.request_all(&PeerRequest::Prepare(None), FORGET_TIMEOUT).await;
                 }
                 self.changes(ChangeForm::Released, request).await
             }
             FeedRequest::ChangesIn(form, request) => self.changes(form, request).await,
             FeedRequest::Forget(name) => {
-                self.request_all(&PeerRequest::Forget(name), FORGET_MAX).await;
+                self.request_all(&PeerRequest::Forget(name), FORGET_TIMEOUT).await;
                 FeedReply::Done
             }
             FeedRequest::ReportCheck(name, check) => {
-                self.request_all(&PeerRequest::ReportCheck(name, check.truncated()), REPORT_MAX).await;
+                self.request_all(&PeerRequest::ReportCheck(name, check.truncated()), REPORT_TIMEOUT).await;
                 FeedReply::Done
             }
             FeedRequest::SnapshotPosition(id) => FeedReply::Positions(self.cuts.positions(id)),

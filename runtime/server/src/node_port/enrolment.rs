@@ -20,7 +20,7 @@ use super::admission::Admission;
 
 /// The timeout for the meta group to redeem a token. After it, the slave gets a temporary failure. It must be
 /// shorter than the handshake timeout, which covers the whole enrolment.
-const REDEEM_MAX: Duration = Duration::from_secs(4);
+const REDEEM_TIMEOUT: Duration = Duration::from_secs(4);
 
 impl Admission {
     pub(super) async fn answer_enrolment(&self, request: EnrolRequest) -> EnrolAnswer {
@@ -64,7 +64,7 @@ impl Admission {
         if let MetaReply::Refused(reason) = MetaState::clone(&state).apply(&command) {
             return Err(EnrolAnswer::Refused(reason.to_string()));
         }
-        match self.meta.propose(&command, REDEEM_MAX).await {
+        match self.meta.propose(&command, REDEEM_TIMEOUT).await {
             Ok(MetaReply::Enrolled { slave, namespaces }) => {
                 let access = state.unrecorded_slave(id, first_request.node, now_ms).map(|_| NodeUuid(id.0));
                 self.sign(&first_request, slave, namespaces, access)

@@ -57,13 +57,13 @@ use crate::state::replicas::Replicas;
 /// The limit on unfinished jobs per connection, such as a Raft message or a batch of reads. At the limit, the
 /// server reads no more frames from the connection until a job finishes. Direct writes do not count, because
 /// they wait in their group's queue.
-const WORK_MAX: usize = 8192;
+const PENDING_JOBS_MAX: usize = 8192;
 /// A ring watch (a long poll for a newer ring map) is answered after this time even if the map has not
 /// changed.
 const RING_WATCH_MAX: Duration = Duration::from_secs(25);
 /// The longest time that a Raft append or vote request waits for this server to open its group. See
 /// `handle_unopened_group` for the reply.
-const OPENING_MAX: Duration = Duration::from_millis(500);
+const GROUP_OPEN_TIMEOUT: Duration = Duration::from_millis(500);
 const OPENING_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 type Work = BoxFuture<'static, ()>;
@@ -134,7 +134,7 @@ async fn serve_connection(port: Arc<NodePort>, mut connection: Connection) {
                     return connection.sender.close(&refusal_words(&refusal));
                 }
             }
-            batch = connection.frames.next_batch(), if work.len() < WORK_MAX => {
+            batch = connection.frames.next_batch(), if work.len() < PENDING_JOBS_MAX => {
                 let Ok(batch) = batch else { return };
                 connection.sender.ready().await;
                 let batch = held.pass(batch, port.rollback_check.takes_part());
@@ -311,7 +311,7 @@ async fn handle_raft(port: Arc<NodePort>, frame: Frame, sender: Sender) {
 }
 
 /// Handles a Raft message for a group that is not open here. Appends and vote requests first wait up to
-/// `OPENING_MAX` for the group to open.
+/// `GROUP_OPEN_TIMEOUT` for the group to open.
 ///
 /// - A leader may replicate to a new member before that member has opened its replica. After the wait, the
 ///   append gets an empty reply, even if the group has opened. No release can decode that reply, so the
@@ -324,7 +324,7 @@ async fn handle_unopened_group(port: &NodePort, frame: &Frame, sender: &Sender) 
     if !matches!(frame.kind, Kind::RaftAppend | Kind::RaftVote) {
         return None;
     }
-    Retry::within(OPENING_MAX, OPENING_POLL_INTERVAL)
+    Retry::within(GROUP_OPEN_TIMEOUT, OPENING_POLL_INTERVAL)
         .until(|| port.replicas.get(frame.group).is_some())
         .await;
     if frame.kind == Kind::RaftVote {

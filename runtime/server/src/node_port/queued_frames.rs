@@ -6,9 +6,9 @@ use dkc_cluster::wire::Frame;
 use dkc_raft::inbound::messages;
 
 /// The limit on queued messages per connection. The server closes the connection if more messages than this,
-/// or more bytes than `HELD_MAX_BYTES`, are queued.
-const HELD_MAX: usize = 1_024;
-const HELD_MAX_BYTES: usize = 64 * 1024 * 1024;
+/// or more bytes than `QUEUED_MAX_BYTES`, are queued.
+const QUEUED_MAX: usize = 1_024;
+const QUEUED_MAX_BYTES: usize = 64 * 1024 * 1024;
 
 #[derive(Default)]
 pub struct QueuedFrames {
@@ -40,7 +40,7 @@ impl QueuedFrames {
     }
 
     pub fn is_full(&self) -> bool {
-        self.frames.len() > HELD_MAX || self.bytes > HELD_MAX_BYTES
+        self.frames.len() > QUEUED_MAX || self.bytes > QUEUED_MAX_BYTES
     }
 }
 
@@ -72,7 +72,7 @@ mod tests {
     #[test]
     fn the_frame_queue_is_bounded() {
         let mut held = QueuedFrames::default();
-        for id in 0..HELD_MAX as u64 {
+        for id in 0..QUEUED_MAX as u64 {
             held.pass(vec![frame(Kind::RaftAppend, id)], false);
         }
         assert!(!held.is_full());

@@ -23,7 +23,7 @@ use crate::state::replicas::Replicas;
 const RELAYS_MAX: usize = 4096;
 /// The timeout for opening the separate connection for relays to a leader. It can be short, because the
 /// leader has just been seen to respond on the ordinary connection. After it, the slave gets `NotLeader`.
-const CONNECT_MAX: Duration = Duration::from_millis(300);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 
 pub struct Relays {
     ring: Arc<KnownRing>,
@@ -56,7 +56,7 @@ impl Relays {
         });
         async move {
             respond.send(match checked {
-                Ok(relay) => self.pass_on(frame.group, relay).await,
+                Ok(relay) => self.forward_to_leader(frame.group, relay).await,
                 Err(reason) => Answer::Refused(reason),
             })
         }
@@ -66,7 +66,7 @@ impl Relays {
     /// cannot, it returns `NotLeader`, which means that the request was not executed. That answer names a
     /// leader if this server knows of a different one. It names none if this server knows no leader or cannot
     /// reach it either.
-    async fn pass_on(&self, group: GroupId, relay: Relay) -> Answer {
+    async fn forward_to_leader(&self, group: GroupId, relay: Relay) -> Answer {
         let ring_version = self.ring.version();
         let no_leader = Answer::NotLeader { leader: None, ring_version };
         let Ok(_place) = self.permits.try_acquire() else { return Answer::Busy };
@@ -86,7 +86,7 @@ impl Relays {
             return no_leader;
         }
         let Some(link) = self.transport.relay_link(relay.leader) else { return no_leader };
-        let client = match tokio::time::timeout(CONNECT_MAX, link.client()).await {
+        let client = match tokio::time::timeout(CONNECT_TIMEOUT, link.client()).await {
             Ok(Ok(client)) if !client.is_silent() => client,
             _ => return no_leader,
         };

@@ -80,7 +80,7 @@ impl Server {
                 &metrics::TABLETS_WITHOUT_LEADER,
                 ring.as_deref().map(|ring| self.without_leader(ring).len() as u64),
             ),
-            (&metrics::FAILURES_TOLERATED, ring.as_deref().map(|ring| self.tolerates(ring).into())),
+            (&metrics::FAILURES_TOLERATED, ring.as_deref().map(|ring| self.fault_tolerance(ring).into())),
             (&metrics::BACKUP_TIME, Some(directory_metrics::last_backup_ms(directory) / 1000)),
         ];
         for (metric, value) in values {

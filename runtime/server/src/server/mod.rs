@@ -64,7 +64,7 @@ use crate::state::replicas::Replicas;
 
 /// The longest wait for the Raft tasks of all groups to end when the node stops. After it, the server logs a
 /// warning and closes the disk anyway.
-const CLOSE_MAX: Duration = Duration::from_secs(5);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Everything that [`Server::start`] needs from its caller, such as the configuration, the open disk, the
 /// certificates and the bound node port.
@@ -356,7 +356,7 @@ impl Server {
         self.disk.store().stop_waiting();
         let groups = self.replicas.all();
         let closing = futures::future::join_all(groups.iter().map(|group| group.close()));
-        if tokio::time::timeout(CLOSE_MAX, closing).await.is_err() {
+        if tokio::time::timeout(CLOSE_TIMEOUT, closing).await.is_err() {
             tracing::warn!("groups did not stop in time");
         }
         self.disk.close().await

@@ -31,7 +31,7 @@ impl Server {
             return answer;
         }
         if body == ROLL_CALL {
-            return serde_json::to_vec(&self.present().await).unwrap_or_default().into();
+            return serde_json::to_vec(&self.roll_call_reply().await).unwrap_or_default().into();
         }
         if body == BEGIN_META {
             if let Err(error) = self.bootstrapper.begin_meta_if_voter().await {

@@ -31,7 +31,7 @@ impl Server {
     /// Builds the reply to a roll call, in which another server collects statuses for the shell. This also
     /// reloads the certificates. Returns `None` if that fails, or if the shell should inspect this host for
     /// another reason (`NodeHome::config_digest`).
-    pub(super) async fn present(&self) -> Option<RollCallAnswer> {
+    pub(super) async fn roll_call_reply(&self) -> Option<RollCallAnswer> {
         let (home, certificates) = (self.home.clone(), self.certificates.clone());
         let reading =
             dkc_platform::task::spawn_blocking(move || certificates.reload().ok().and(home.config_digest()));
@@ -103,7 +103,7 @@ impl Server {
             is_brief,
             tablets: self.replicas.tablets().iter().filter_map(|group| tablet_status(group)).collect(),
             tablets_without_leader,
-            tolerates: ring.as_deref().map_or(0, |ring| self.tolerates(ring)),
+            tolerates: ring.as_deref().map_or(0, |ring| self.fault_tolerance(ring)),
             disk_free_bytes: self.disk.free_bytes().unwrap_or(0),
             trouble: self.disk.trouble().or_else(|| self.rollback_check.problem()),
             merge: self.meta.state().merge().filter(|_| !is_brief).cloned(),
@@ -251,7 +251,7 @@ impl Server {
         })
     }
 
-    pub(super) fn tolerates(&self, ring: &RingMap) -> u32 {
+    pub(super) fn fault_tolerance(&self, ring: &RingMap) -> u32 {
         let of_tablet = |place: &TabletPlace| {
             let intact = self.intact_voters(place);
             failures_to_spare([&place.voters[..]].into_iter(), |node| {

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 
 /// The timeout of one request to the partner cluster. It can be long, because the connection's pings detect
 /// an unreachable server much sooner.
-const REQUEST_MAX: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A server's connection to one server of the partner.
 #[derive(Default)]
@@ -46,7 +46,7 @@ impl Link {
         let client = self.client(token).await?;
         let earlier = request.for_earlier_release().filter(|_| client.wire_version() < WIRE_VERSION_SWAPS);
         let body = pack(earlier.as_ref().unwrap_or(request));
-        let answer = client.request(Kind::Feed, GroupId::META, &body, REQUEST_MAX).await;
+        let answer = client.request(Kind::Feed, GroupId::META, &body, REQUEST_TIMEOUT).await;
         let answer = answer.map_err(|error| format!("{}: {error}", client.address()));
         let reply = answer.and_then(|answer| unpack(&answer.body, "reply").map_err(|bad| bad.to_string()));
         if matches!(reply, Err(_) | Ok(FeedReply::Unavailable(_))) {

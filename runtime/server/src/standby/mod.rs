@@ -50,7 +50,7 @@ use crate::feed::Feed;
 
 /// How long a server waits for the driver to carry out an order (a request to change the cluster's role).
 /// After that the sender gets `Unavailable`, but the order stays stored and the driver keeps working on it.
-const OUTCOME_MAX: Duration = Duration::from_secs(30);
+const OUTCOME_TIMEOUT: Duration = Duration::from_secs(30);
 const OUTCOME_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const TOO_LATE: &str = "the standby is already taking over, or is the primary";
 
@@ -237,7 +237,7 @@ impl Standby {
     }
 
     /// Stores an order (a request to change the cluster's role) in the tablet with slot 0, and waits up to
-    /// `OUTCOME_MAX` for the driver to record the outcome.
+    /// `OUTCOME_TIMEOUT` for the driver to record the outcome.
     async fn order(&self, number: u64, order: Order) -> FeedReply {
         let Some(router) = self.router.get() else {
             return FeedReply::Unavailable("the server is starting".into());
@@ -258,7 +258,7 @@ impl Standby {
             }
             wait_for_outcome(router, number).await
         };
-        match tokio::time::timeout(OUTCOME_MAX, outcome).await {
+        match tokio::time::timeout(OUTCOME_TIMEOUT, outcome).await {
             Ok(Ok(outcome)) => outcome.map_or_else(FeedReply::Refused, |()| FeedReply::Done),
             Ok(Err(reason)) => FeedReply::Unavailable(reason),
             Err(_) => FeedReply::Unavailable("the cluster is still working on it".into()),

@@ -25,9 +25,9 @@ use super::terms::AbortReason;
 
 /// The standby pauses the primary once a round of fetching and applying changes takes less than this. The
 /// last round has only the changes that arrived meanwhile, so it takes about as long.
-const CAUGHT_UP: Duration = Duration::from_millis(500);
+const CAUGHT_UP_ROUND_TIME: Duration = Duration::from_millis(500);
 /// From this round on, `ROUND_DURATION_MAX` is fast enough, because a distant primary may never allow
-/// `CAUGHT_UP`.
+/// `CAUGHT_UP_ROUND_TIME`.
 const RELAXED_FROM_ROUND: u32 = 5;
 /// The slowest round after which the standby pauses the primary. `PAUSE_MAX` must also cover two orders to
 /// the primary, and a burst of writes.
@@ -46,7 +46,7 @@ pub type Outcome = Result<Result<(), String>, String>;
 
 /// Returns whether the changes that arrived during a round of this length fit in a pause.
 fn is_caught_up(round: u32, elapsed: Duration) -> bool {
-    elapsed < if round < RELAXED_FROM_ROUND { CAUGHT_UP } else { ROUND_DURATION_MAX }
+    elapsed < if round < RELAXED_FROM_ROUND { CAUGHT_UP_ROUND_TIME } else { ROUND_DURATION_MAX }
 }
 
 impl Session<'_> {

@@ -14,10 +14,10 @@ use dkc_router::Router;
 use futures::{StreamExt, TryStreamExt, stream};
 
 /// The number of tablets that are written to at once.
-const AT_ONCE: usize = 64;
+const CONCURRENCY: usize = 64;
 /// How long `write_each` retries when a tablet has split but the ring map does not show it yet. Then it
 /// fails.
-const SPLIT_MAX: Duration = Duration::from_secs(10);
+const SPLIT_TIMEOUT: Duration = Duration::from_secs(10);
 const SPLIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// One driver's handle for writing to the tablets of its own cluster. Each write carries the driver's
@@ -165,7 +165,7 @@ impl Tablets {
                     }
                 }
             });
-            let replies: Vec<_> = writing.buffer_unordered(AT_ONCE).try_collect().await?;
+            let replies: Vec<_> = writing.buffer_unordered(CONCURRENCY).try_collect().await?;
             fits &= replies.iter().all(|(_, reply)| *reply != Reply::WrongType);
             if replies.iter().all(|(_, reply)| *reply != Reply::NotFound) {
                 return Ok(fits);
@@ -173,7 +173,7 @@ impl Tablets {
             done.extend(
                 replies.into_iter().filter(|(_, reply)| *reply != Reply::NotFound).map(|(slots, _)| slots),
             );
-            if !retry.get_or_insert_with(|| Retry::within(SPLIT_MAX, SPLIT_POLL_INTERVAL)).pause().await {
+            if !retry.get_or_insert_with(|| Retry::within(SPLIT_TIMEOUT, SPLIT_POLL_INTERVAL)).pause().await {
                 return Err("the ring map does not show the split of a tablet yet".into());
             }
         }

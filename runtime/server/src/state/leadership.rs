@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Each round divides the number of tablets that have a better leader by this number, rounds up, and starts
 /// that many transfers, but at most `TRANSFERS_MAX`. The rate grows with the backlog, because a tablet cannot
 /// hibernate while it waits for its transfer, and a new server may be due to lead a hundred.
-const DUE_PER_TRANSFER: usize = 8;
+const TRANSFER_DIVISOR: usize = 8;
 const TRANSFERS_MAX: usize = 5;
 /// Leadership is transferred only to a follower that lags by at most this many entries, so that the transfer
 /// causes no noticeable pause.
@@ -42,7 +42,7 @@ const TRANSFER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// a restart of that server, slaves need this time to reconnect to it.
 const STEADY_MIN: Duration = Duration::from_secs(2);
 /// If no stop follows [`Leadership::prepare_stop`] within this time, the server accepts leadership again.
-const PREPARED_MAX: Duration = Duration::from_secs(30);
+const STOP_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Numbers the requests to stop or to prepare a stop. The server counts as stopping until the latest request
 /// has expired, so the timer of an earlier request cannot cut a later one short.
@@ -119,7 +119,7 @@ impl Leadership {
             let tablets = self.replicas.tablets().into_iter().filter(|group| !skip.contains_key(&group.id));
             let mut due: Vec<_> =
                 tablets.filter_map(|group| Some((self.better_leader(&group)?, group))).collect();
-            due.truncate(due.len().div_ceil(DUE_PER_TRANSFER).min(TRANSFERS_MAX));
+            due.truncate(due.len().div_ceil(TRANSFER_DIVISOR).min(TRANSFERS_MAX));
             for (to, group) in due {
                 tracing::info!(group = %group.id, %to, "transferring leadership to the preferred leader");
                 group.transfer_leader(to).await;
@@ -159,14 +159,14 @@ impl Leadership {
             && group.caught_up(LAG_MAX_ENTRIES).contains(&node)
     }
 
-    /// Transfers all leadership in preparation for a stop. If no stop follows within `PREPARED_MAX` of the
+    /// Transfers all leadership in preparation for a stop. If no stop follows within `STOP_WAIT_MAX` of the
     /// latest call, this server accepts leadership again.
     pub async fn prepare_stop(self: &Arc<Self>) {
         let request = self.stops.begin();
         self.decline_and_transfer().await;
         let leadership = self.clone();
         dkc_platform::task::spawn(async move {
-            tokio::time::sleep(PREPARED_MAX).await;
+            tokio::time::sleep(STOP_WAIT_MAX).await;
             if !*leadership.stopped.borrow() {
                 leadership.stops.expire(request);
             }

@@ -27,13 +27,13 @@ use super::replica_error::ReplicaError;
 const META_PAUSE: Duration = Duration::from_millis(50);
 /// After the leader has applied a command that this server forwarded, the server waits at most this long
 /// until it has applied the command too. It then returns the reply anyway.
-const KNOWN_HERE_MAX: Duration = Duration::from_secs(1);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 const APPLIED_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The timeout for proposing a command that another server has forwarded.
 const FORWARDED_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest wait for a first connection to a server whose wire version is still unknown. After it,
 /// [`MetaGroup::all_are_known_to_speak`] treats that server as too old.
-const FIRST_CONNECTION_MAX: Duration = Duration::from_secs(1);
+const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub struct MetaGroup {
     node: NodeId,
@@ -111,7 +111,7 @@ impl MetaGroup {
         let members = state.ring().into_iter().flat_map(|ring| &ring.nodes).map(|node| node.node_id);
         let others = members.filter(|node| *node != self.node);
         let queried: Vec<_> = others
-            .map(|node| self.transport.is_known_to_speak(node, version, FIRST_CONNECTION_MAX))
+            .map(|node| self.transport.is_known_to_speak(node, version, FIRST_CONNECT_TIMEOUT))
             .collect();
         futures::future::join_all(queried).await.into_iter().all(|can| can)
     }
@@ -153,9 +153,9 @@ impl MetaGroup {
     }
 
     /// Waits until this server has applied the given index, so that the caller can read its own write here.
-    /// Gives up after `KNOWN_HERE_MAX`, because this server may be partitioned or may have just left.
+    /// Gives up after `APPLY_TIMEOUT`, because this server may be partitioned or may have just left.
     async fn wait_until_known_here(&self, applied: u64) {
-        Retry::within(KNOWN_HERE_MAX, APPLIED_POLL_INTERVAL).until(|| self.applied_index() >= applied).await;
+        Retry::within(APPLY_TIMEOUT, APPLIED_POLL_INTERVAL).until(|| self.applied_index() >= applied).await;
     }
 
     /// Proposes a meta command without forwarding it, so it fails with `NotLeader` unless this server leads

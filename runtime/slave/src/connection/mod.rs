@@ -52,10 +52,10 @@ const READ_AHEAD_MAX_BYTES: usize = 256 * 1024;
 /// An input buffer with a larger capacity is freed once it is empty.
 const BUFFER_KEEP_BYTES: usize = 16 * 1024;
 /// How long a connection waits for memory before it replies with an out-of-memory error.
-const ROOM_TIMEOUT: Duration = Duration::from_secs(5);
+const MEMORY_WAIT: Duration = Duration::from_secs(5);
 /// The factor by which a reservation exceeds the input's size. During execution the input is in memory twice:
 /// in the input buffer and in the queue to the server.
-const COPIES: usize = 2;
+const INPUT_COPIES: usize = 2;
 
 /// Serves one client until it disconnects, quits, or violates the protocol.
 pub(super) async fn serve<P: Protocol>(
@@ -439,14 +439,14 @@ impl<P: Protocol> Connection<'_, P> {
         Ok(count > 0)
     }
 
-    /// Reserves memory for an input of this many bytes. Returns false if there is none within `ROOM_TIMEOUT`.
+    /// Reserves memory for an input of this many bytes. Returns false if there is none within `MEMORY_WAIT`.
     async fn has_room_for(&self, bytes: usize) -> bool {
         if bytes <= READ_BYTES {
             return true;
         }
         self.note(WaitReason::NotWaiting);
         let before = self.share.used_bytes();
-        self.share.take((bytes * COPIES).saturating_sub(before), ROOM_TIMEOUT).await
+        self.share.take((bytes * INPUT_COPIES).saturating_sub(before), MEMORY_WAIT).await
     }
 
     fn count_read(&mut self, bytes: usize) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 
-use super::{BUFFER_KEEP_BYTES, COPIES, Connection, READ_AHEAD_MAX_BYTES};
+use super::{BUFFER_KEEP_BYTES, Connection, INPUT_COPIES, READ_AHEAD_MAX_BYTES};
 use crate::protocol::Protocol;
 
 /// A batch stops reading ahead at about this many bytes. The remaining input goes into later batches.
@@ -38,7 +38,7 @@ impl<P: Protocol> Connection<'_, P> {
         }
         if self.input.capacity() - self.input.len() < bytes_min.max(1) {
             let wanted = (2 * state.bytes).max(bytes_min).clamp(BUFFER_KEEP_BYTES, READ_AHEAD_MAX_BYTES);
-            if !self.share.try_take(wanted * COPIES) {
+            if !self.share.try_take(wanted * INPUT_COPIES) {
                 return false;
             }
             self.input.reserve(wanted);

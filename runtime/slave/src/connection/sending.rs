@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 
 use super::backlog::{CHUNK_BYTES, UNCOUNTED_BYTES};
-use super::{BUFFER_KEEP_BYTES, COPIES, Connection, READ_BYTES};
+use super::{BUFFER_KEEP_BYTES, Connection, INPUT_COPIES, READ_BYTES};
 use crate::protocol::Protocol;
 use crate::statistics::add;
 use crate::timeouts::WaitReason;
@@ -105,7 +105,7 @@ impl<P: Protocol> Connection<'_, P> {
         self.socket.backlog.release();
         let input_bytes = self.input.capacity().max(self.input.len());
         let is_large = input_bytes > BUFFER_KEEP_BYTES;
-        self.share.settle(if is_large { input_bytes * COPIES } else { 0 });
+        self.share.settle(if is_large { input_bytes * INPUT_COPIES } else { 0 });
     }
 
     /// Moves the output to the backlog if the client is not reading and its waiting requests are larger than

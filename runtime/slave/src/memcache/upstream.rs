@@ -7,7 +7,7 @@ use bytes::{BufMut, BytesMut};
 use dkc_kv::operation::Content;
 
 use crate::upstream::{
-    Acknowledgement, Dialect, Lookup, UpstreamKey, UpstreamRecord, block, line, spoken, taken,
+    Acknowledgement, Dialect, Lookup, UpstreamKey, UpstreamRecord, block, line, spoken, take_reply,
 };
 
 /// memcached interprets a larger expiry time as a Unix timestamp.
@@ -56,7 +56,7 @@ impl Dialect for MemcacheDialect {
             ["ERROR"] => return Err("it does not know mg: memcached 1.6 or later is needed".into()),
             _ => return Err(unexpected_reply(head)),
         };
-        Ok(taken(input, read))
+        Ok(take_reply(input, read))
     }
 
     fn put_write(&self, key: &UpstreamKey, held: Option<&UpstreamRecord>, now_ms: u64, out: &mut BytesMut) {
@@ -100,7 +100,7 @@ impl Dialect for MemcacheDialect {
             _ if head.starts_with(b"SERVER_ERROR ") => Err(unexpected_reply(head)),
             _ => return Err(unexpected_reply(head)),
         };
-        Ok(taken(input, Some((acknowledgement, after))))
+        Ok(take_reply(input, Some((acknowledgement, after))))
     }
 }
 

@@ -50,7 +50,7 @@ impl Resp {
                 return self.fail(&error, output);
             }
         }
-        if let Err(error) = self.fix_ends(&mut blocking.operation).await {
+        if let Err(error) = self.resolve_last_ids(&mut blocking.operation).await {
             return self.fail(&error, output);
         }
         let pop = Operations::one(self.namespace.clone(), blocking.operation.clone()).into_command();
@@ -122,7 +122,7 @@ impl Resp {
     }
 
     /// Replaces each `$` in `XREAD` with the stream's last id at the start of the wait.
-    async fn fix_ends(&self, operation: &mut Operation) -> Result<(), RouteError> {
+    async fn resolve_last_ids(&self, operation: &mut Operation) -> Result<(), RouteError> {
         let Act::Stream(StreamAct::Read { others, after, .. }) = &mut operation.act else { return Ok(()) };
         if !after.contains(&None) {
             return Ok(());
@@ -159,7 +159,7 @@ impl Resp {
 
 /// Replaces each `+` (the last entry) in `XREAD` with `$` (only new entries), because the client waits only
 /// if those streams are empty. Returns the original operation if it has a `+`. The caller must try that once
-/// before it waits, but after `fix_ends` has resolved `$`, so that no entry is missed in between.
+/// before it waits, but after `resolve_last_ids` has resolved `$`, so that no entry is missed in between.
 fn wait_for_new_entries(operation: &mut Operation) -> Option<Operation> {
     let Act::Compound(act) = &operation.act else { return None };
     let CompoundAct::ReadStreams { others, starts, count } = &**act else { return None };

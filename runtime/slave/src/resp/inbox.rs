@@ -15,7 +15,7 @@ use crate::memory::MemoryShare;
 /// queue and disconnects the client. A single message may therefore be larger.
 const WAITING_MAX_BYTES: usize = 32 * 1024 * 1024;
 /// [`Inbox::take`] stops after the message that reaches this size, which bounds one write to the client.
-const TAKEN_BYTES: usize = 64 * 1024;
+const BYTES_PER_TAKE: usize = 64 * 1024;
 
 /// An item that is pushed to a client.
 pub enum PushItem {
@@ -91,12 +91,12 @@ impl Inbox {
         self.changed.notify_one();
     }
 
-    /// Removes and returns the oldest messages, up to about [`TAKEN_BYTES`]. The list is empty if none are
+    /// Removes and returns the oldest messages, up to about [`BYTES_PER_TAKE`]. The list is empty if none are
     /// queued. Returns `None` once the inbox is closed and empty.
     pub fn take(&self) -> Option<Vec<PushItem>> {
         let mut waiting = self.waiting.lock();
         let (mut letters, before) = (Vec::new(), waiting.bytes);
-        while before - waiting.bytes < TAKEN_BYTES
+        while before - waiting.bytes < BYTES_PER_TAKE
             && let Some(letter) = waiting.letters.pop_front()
         {
             let (bytes, counted_bytes) = letter.bytes();

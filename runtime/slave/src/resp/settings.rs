@@ -1,7 +1,7 @@
 //! Caches the ACL users or the function libraries of a pair's namespace (`dkc_resp::settings`). They are read
 //! on demand, so a pair that uses neither causes no load on the servers.
 //!
-//! *Invariant:* a command uses a cached copy only if it is less than [`FRESH`] old, and otherwise reads from
+//! *Invariant:* a command uses a cached copy only if it is less than [`TTL`] old, and otherwise reads from
 //! the cluster first. The copy includes every change made through this pair.
 
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use super::answer::{error_message, value_of};
 use super::{CommandResult, Resp};
 use crate::protocol::Service;
 
-const FRESH: Duration = Duration::from_secs(1);
+const TTL: Duration = Duration::from_secs(1);
 /// The most attempts to change the users or libraries while other clients change them too. After that, the
 /// client gets `TRYAGAIN`.
 const ATTEMPTS_MAX: usize = 16;
@@ -45,7 +45,7 @@ pub struct Settings<T> {
     last: Mutex<Option<SettingsSnapshot<T>>>,
     /// Makes callers take turns to read from the cluster, so that waiting callers can share one read. A
     /// caller reuses another's result only if that read began after its own call. After waiting one second
-    /// (`FRESH`) for the lock, a caller reads without it.
+    /// (`TTL`) for the lock, a caller reads without it.
     read_lock: tokio::sync::Mutex<()>,
 }
 
@@ -54,7 +54,7 @@ impl<T: Setting> Settings<T> {
         self.last
             .lock()
             .as_ref()
-            .filter(|last| last.requested_at.elapsed() < FRESH)
+            .filter(|last| last.requested_at.elapsed() < TTL)
             .map(|last| last.all.clone())
     }
 
@@ -72,7 +72,7 @@ impl<T: Setting> Settings<T> {
         let wanted = Instant::now();
         // After the timeout, read without the lock. Otherwise, while the cluster is down, each caller would
         // wait for the request deadlines of all callers before it.
-        let _turn = tokio::time::timeout(FRESH, self.read_lock.lock()).await;
+        let _turn = tokio::time::timeout(TTL, self.read_lock.lock()).await;
         let known = self.last.lock().as_ref().map(|last| (last.requested_at, last.version, last.all.clone()));
         let (requested_at, of_version) = (Instant::now(), || Act::Key(KeyAct::Version));
         let (version, all) = match known {

@@ -7,7 +7,7 @@ use dkc_kv::operation::Content;
 use dkc_kv::rdb;
 use dkc_resp::reply::{ServerReply, parse, parse_many};
 
-use crate::upstream::{Acknowledgement, Dialect, Lookup, Topology, UpstreamKey, UpstreamRecord, taken};
+use crate::upstream::{Acknowledgement, Dialect, Lookup, Topology, UpstreamKey, UpstreamRecord, take_reply};
 
 pub(crate) struct RedisDialect;
 
@@ -68,7 +68,7 @@ impl Dialect for RedisDialect {
     ) -> Result<Option<Result<Topology, String>>, String> {
         let count = Topology::queries(is_sentinel.then_some("")).len();
         let read = parse_many(input, 0, count)?;
-        let Some(all) = taken(input, read) else { return Ok(None) };
+        let Some(all) = take_reply(input, read) else { return Ok(None) };
         check_no_error(&all[count - 1..])?;
         Ok(Some(Topology::of_replies(&all, host).ok_or_else(|| "it names no master".into())))
     }
@@ -81,7 +81,7 @@ impl Dialect for RedisDialect {
     /// ACL category `@dangerous`, which many Redis users may not run.
     fn is_primary(&self, input: &mut BytesMut) -> Result<Option<bool>, String> {
         let read = parse(input, 0)?;
-        Ok(taken(input, read)
+        Ok(take_reply(input, read)
             .map(|role| role.items().first().is_none_or(|role| role.text() == Some("master"))))
     }
 
@@ -95,7 +95,7 @@ impl Dialect for RedisDialect {
 
     fn parse_lookup(&self, input: &mut BytesMut) -> Result<Option<Lookup>, String> {
         let read = parse_many(input, 0, LOOKUP_REPLIES)?;
-        let Some(mut all) = taken(input, read) else { return Ok(None) };
+        let Some(mut all) = take_reply(input, read) else { return Ok(None) };
         // `SELECT` failed, because the upstream has no such database, so the key counts as missing. The
         // remaining replies come from the previously selected database and must be ignored.
         if is_no_database(&all[0]) {
@@ -125,7 +125,7 @@ impl Dialect for RedisDialect {
 
     fn chosen(&self, input: &mut BytesMut) -> Result<Option<bool>, String> {
         let read = parse_many(input, 0, WRITE_REPLIES)?;
-        let Some(all) = taken(input, read) else { return Ok(None) };
+        let Some(all) = take_reply(input, read) else { return Ok(None) };
         if is_no_database(&all[0]) { Ok(Some(false)) } else { check_no_error(&all).map(|()| Some(true)) }
     }
 
@@ -160,6 +160,6 @@ impl Dialect for RedisDialect {
 
     fn parse_ack(&self, input: &mut BytesMut) -> Result<Option<Acknowledgement>, String> {
         let read = parse_many(input, 0, WRITE_REPLIES)?;
-        Ok(taken(input, read).map(|all| check_no_error(&all)))
+        Ok(take_reply(input, read).map(|all| check_no_error(&all)))
     }
 }

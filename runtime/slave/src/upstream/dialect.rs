@@ -107,7 +107,7 @@ pub(crate) enum Lookup {
 
 /// Removes a completely parsed reply from the input and returns it. `read` holds the reply and its end
 /// offset.
-pub(crate) fn taken<T>(input: &mut BytesMut, read: Option<(T, usize)>) -> Option<T> {
+pub(crate) fn take_reply<T>(input: &mut BytesMut, read: Option<(T, usize)>) -> Option<T> {
     let (value, end) = read?;
     input.advance(end);
     Some(value)

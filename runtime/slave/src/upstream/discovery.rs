@@ -17,7 +17,7 @@ use super::dialect::{Dialect, Topology};
 use super::link::Link;
 
 /// The most addresses of Sentinels or cluster nodes that the slave keeps. It ignores further ones.
-const KNOWN_MAX: usize = 64;
+const ADDRESSES_MAX: usize = 64;
 /// For this long after the last accepted answer, the slave rejects answers with a lower Redis configuration
 /// epoch as outdated. Then it accepts them, because an operator who sets up the Sentinels again resets the
 /// epoch.
@@ -110,7 +110,7 @@ impl Discovery {
 
     fn learn(&mut self, addresses: &[NodeAddress]) {
         for address in addresses {
-            if self.known.len() < KNOWN_MAX && self.known.iter().all(|link| link.address != *address) {
+            if self.known.len() < ADDRESSES_MAX && self.known.iter().all(|link| link.address != *address) {
                 self.known.push(Link::new(address.clone(), self.access.clone()));
             }
         }

@@ -1,6 +1,6 @@
 //! Manages the connection pool and the circuit breaker for one server of an upstream.
 //!
-//! *Invariant:* a caller waits at most [`ANSWER_MAX`] for a free connection, and at most that long for its
+//! *Invariant:* a caller waits at most [`IO_TIMEOUT`] for a free connection, and at most that long for its
 //! replies. If no connection is idle, it gets that time once more for TLS and once more for the login, where
 //! those are configured. While the server keeps failing, callers fail at once. After each pause, one caller
 //! may test whether the server is back.
@@ -20,10 +20,10 @@ use super::access::open;
 use super::dialect::Dialect;
 
 /// The timeout for one round trip to the upstream. Applications wait for it, so it is short.
-pub(super) const ANSWER_MAX: Duration = Duration::from_millis(250);
+pub(super) const IO_TIMEOUT: Duration = Duration::from_millis(250);
 /// The most concurrent exchanges with one upstream server. An *exchange* sends pipelined requests and reads
 /// their replies, on a connection of its own. A further exchange waits for its turn, and fails after
-/// [`ANSWER_MAX`].
+/// [`IO_TIMEOUT`].
 pub(super) const EXCHANGES_MAX: usize = 8;
 /// The number of consecutive failures at which the circuit breaker opens, so that requests to this server
 /// fail at once for a while.
@@ -55,7 +55,7 @@ struct Breaker {
 
 impl Breaker {
     /// Returns false while the breaker is open. After a pause it lets one caller through to test the server.
-    fn lets_through(&mut self, now: Instant) -> bool {
+    fn allows_call(&mut self, now: Instant) -> bool {
         match self.until {
             Some(until) if now < until => false,
             Some(_) => {
@@ -114,13 +114,13 @@ impl Link {
     ) -> Result<Vec<T>, String> {
         {
             let mut breaker = self.breaker.lock();
-            if !breaker.lets_through(Instant::now()) {
+            if !breaker.allows_call(Instant::now()) {
                 return Err(breaker.last_error.clone().unwrap_or_default());
             }
         }
         // A timeout here means that the slave's other requests occupy all connections to this server. The
         // circuit breaker does not count it as a failure of the upstream.
-        let permit = tokio::time::timeout(ANSWER_MAX, self.permits.acquire()).await;
+        let permit = tokio::time::timeout(IO_TIMEOUT, self.permits.acquire()).await;
         let _turn = permit.map_err(|_| format!("{EXCHANGES_MAX} other requests are in flight"))?;
         // A new connection needs extra round trips for the TLS handshake and the login.
         let rounds = if self.idle.lock().is_empty() {
@@ -128,8 +128,8 @@ impl Link {
         } else {
             1
         };
-        let done = tokio::time::timeout(rounds * ANSWER_MAX, self.try_exchange(sent, count, read)).await;
-        let done = done.unwrap_or_else(|_| Err(format!("no answer within {} ms", ANSWER_MAX.as_millis())));
+        let done = tokio::time::timeout(rounds * IO_TIMEOUT, self.try_exchange(sent, count, read)).await;
+        let done = done.unwrap_or_else(|_| Err(format!("no answer within {} ms", IO_TIMEOUT.as_millis())));
         let mut breaker = self.breaker.lock();
         match done {
             Ok(answers) => {
@@ -211,17 +211,17 @@ mod tests {
         let start = Instant::now();
         let mut breaker = Breaker::default();
         for _ in 0..FAILURES_MAX {
-            assert!(breaker.lets_through(start));
+            assert!(breaker.allows_call(start));
             breaker.record_failure(start, "down".into());
         }
-        assert!(!breaker.lets_through(start));
+        assert!(!breaker.allows_call(start));
         let after = start + PAUSE_MIN;
-        assert!(breaker.lets_through(after));
-        assert!(!breaker.lets_through(after), "one tries");
+        assert!(breaker.allows_call(after));
+        assert!(!breaker.allows_call(after), "one tries");
         breaker.record_failure(after, "down".into());
-        assert!(!breaker.lets_through(after + PAUSE_MIN), "the pause is longer now");
-        assert!(breaker.lets_through(after + PAUSE_MIN * 2));
+        assert!(!breaker.allows_call(after + PAUSE_MIN), "the pause is longer now");
+        assert!(breaker.allows_call(after + PAUSE_MIN * 2));
         (0..10).for_each(|_| breaker.record_failure(after, "down".into()));
-        assert!(breaker.lets_through(after + PAUSE_MAX));
+        assert!(breaker.allows_call(after + PAUSE_MAX));
     }
 }

@@ -15,7 +15,7 @@
 //! after the set, but before the reply. In between, the upstream's old value cannot be stored, because the
 //! key exists. If the set fails, the key has no mark, so the old value can still be fetched.
 //!
-//! *Invariant:* an unresponsive upstream delays each round trip by at most [`link::ANSWER_MAX`]. A plain get
+//! *Invariant:* an unresponsive upstream delays each round trip by at most [`link::IO_TIMEOUT`]. A plain get
 //! then reports a miss, and any other command that needs the key is refused. The slave writes no mark for a
 //! key that it failed to fetch, so a later command can still fetch it.
 //!
@@ -38,7 +38,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 pub(super) use dialect::{
-    Acknowledgement, Dialect, Lookup, Topology, UpstreamKey, UpstreamRecord, block, line, spoken, taken,
+    Acknowledgement, Dialect, Lookup, Topology, UpstreamKey, UpstreamRecord, block, line, spoken, take_reply,
 };
 use dkc_base::ids::Namespace;
 use dkc_cluster::config;

@@ -34,7 +34,7 @@ const WORKER_THREADS: usize = 1;
 const COMPACTION_NICENESS: i32 = 10;
 /// The engine keeps table and blob files open up to this fraction (1/n) of the process's file limit, within
 /// the bounds of `OPEN_FILES`. It opens any other file for each read.
-const OPEN_FILES_PART: u64 = 8;
+const OPEN_FILES_DIVISOR: u64 = 8;
 const OPEN_FILES: RangeInclusive<u64> = 256..=8192;
 /// The target size of a blob file, which holds separated values in key order. A small file covers few slots,
 /// so it can be deleted soon after `reclaim.rs` starts to move their live values.
@@ -68,7 +68,7 @@ pub fn open_database(
 
 fn open_files_max() -> usize {
     let allowed = getrlimit(Resource::RLIMIT_NOFILE).map_or(0, |(allowed, _)| allowed);
-    (allowed / OPEN_FILES_PART).clamp(*OPEN_FILES.start(), *OPEN_FILES.end()) as usize
+    (allowed / OPEN_FILES_DIVISOR).clamp(*OPEN_FILES.start(), *OPEN_FILES.end()) as usize
 }
 
 pub fn rows_keyspace(database: &Database) -> Result<Keyspace, StorageError> {
@@ -90,7 +90,7 @@ pub fn rows_keyspace(database: &Database) -> Result<Keyspace, StorageError> {
             .filter_block_partitioning_policy(PartitioningPolicy::new([false, true]))
     };
     let opened = database.keyspace(ROWS_KEYSPACE, options).and_then(|rows| {
-        leave_first_moment(&rows)?;
+        skip_sequence_zero(&rows)?;
         Ok(rows)
     });
     opened.map_err(StorageError::engine("open a keyspace"))
@@ -100,7 +100,7 @@ pub fn rows_keyspace(database: &Database) -> Result<Keyspace, StorageError> {
 ///
 /// `SnapshotTracker::gc` in fjall 3.1.13 takes 0 to mean that no snapshot is open. While such a snapshot
 /// exists, the engine loses track of later snapshots, removes their data, and panics when they read again.
-fn leave_first_moment(rows: &Keyspace) -> fjall::Result<()> {
+fn skip_sequence_zero(rows: &Keyspace) -> fjall::Result<()> {
     // A reopened store continues at the sequence number of its newest row.
     if rows.tree.get_highest_seqno().is_some() {
         return Ok(());

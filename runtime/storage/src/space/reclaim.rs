@@ -36,12 +36,12 @@ const PARTS: u64 = 4;
 /// overhead, because a row takes more space than the live data counts for it.
 const ROUNDS_MAX: u8 = 2;
 /// Moving values is pointless if blob files make up less than this fraction (1/n) of all files.
-const VALUES_PART: u64 = 4;
+const BLOB_SHARE_DIVISOR: u64 = 4;
 /// The free space that reclaiming leaves for other writers.
-const ROOM_KEPT_BYTES: u64 = 64 << 20;
+const KEEP_FREE_BYTES: u64 = 64 << 20;
 /// The disk counts as nearly full if it has less than this much free space beyond what reclaiming needs. A
 /// reclaim run then starts as soon as the files exceed the live data by about a sixth.
-const PRESSED_BYTES: u64 = 256 << 20;
+const NEARLY_FULL_BYTES: u64 = 256 << 20;
 
 /// Tables up to this total size are merged into one level in a single compaction, which takes about a second.
 pub const MERGED_AT_ONCE_BYTES: u64 = 128 << 20;
@@ -106,7 +106,7 @@ impl ReclaimRun {
             return Some(if self.is_merge_due() { Task::Merge } else { Task::Move });
         }
         let is_enough = sizes.files_bytes <= part_of(live_bytes, END_PERCENT) + NEGLIGIBLE_BYTES / 2;
-        let is_all = self.rounds >= ROUNDS_MAX || sizes.values_bytes < sizes.files_bytes / VALUES_PART;
+        let is_all = self.rounds >= ROUNDS_MAX || sizes.values_bytes < sizes.files_bytes / BLOB_SHARE_DIVISOR;
         if is_all && !is_enough {
             self.needed_percent = Some(percent);
         }
@@ -219,7 +219,7 @@ impl Storage {
     }
 
     fn compact_early(&self) -> Result<(), StorageError> {
-        let has_room = self.free_bytes()? >= self.reclaim_room_bytes() + ROOM_KEPT_BYTES;
+        let has_room = self.free_bytes()? >= self.reclaim_room_bytes() + KEEP_FREE_BYTES;
         if has_room { self.shared.engine.compact_early() } else { Ok(()) }
     }
 
@@ -229,7 +229,7 @@ impl Storage {
         let engine = &self.shared.engine;
         let is_due = self.shared.dead_entries.is_merge_due(engine.entry_counts())
             && !engine.is_pinned()
-            && engine.free_bytes()? >= self.reclaim_room_bytes() + ROOM_KEPT_BYTES;
+            && engine.free_bytes()? >= self.reclaim_room_bytes() + KEEP_FREE_BYTES;
         Ok(if is_due {
             Some(ReclaimDecision { task: Task::Merge, sizes: self.sizes()?, is_urgent: false })
         } else {
@@ -240,7 +240,7 @@ impl Storage {
     fn choose(&self, live_bytes: u64) -> Result<Option<ReclaimDecision>, StorageError> {
         let (engine, mut run) = (&self.shared.engine, self.shared.reclaiming.lock());
         let mut sizes = self.sizes()?;
-        let is_pressed = engine.free_bytes()? < self.reclaim_room_bytes() + PRESSED_BYTES;
+        let is_pressed = engine.free_bytes()? < self.reclaim_room_bytes() + NEARLY_FULL_BYTES;
         let live_bytes = if is_pressed { live_bytes / 3 * 2 } else { live_bytes };
         if !run.is_due(live_bytes, sizes) || engine.is_pinned() {
             return Ok(None);
@@ -253,7 +253,7 @@ impl Storage {
                 return Ok(None);
             }
         }
-        let room_bytes = engine.free_bytes()?.saturating_sub(ROOM_KEPT_BYTES);
+        let room_bytes = engine.free_bytes()?.saturating_sub(KEEP_FREE_BYTES);
         let needed_bytes = self.reclaim_room_bytes();
         if room_bytes < needed_bytes {
             tracing::debug!(room_bytes, needed_bytes, "no room to reclaim space");

@@ -227,8 +227,8 @@ impl<R: Rows> ApplyContext<'_, R> {
             }
             Act::Script(_) => refuse("ERR scripts run at the leader only"),
             Act::Geo(GeoAct::Search(search)) => self.search_into(&key, search),
-            Act::HyperLogLog(HyperLogLogAct::Add(elements)) => self.count_in(&key, elements),
-            Act::HyperLogLog(HyperLogLogAct::Merge(sources)) => self.unite(&key, sources),
+            Act::HyperLogLog(HyperLogLogAct::Add(elements)) => self.hyperloglog_add(&key, elements),
+            Act::HyperLogLog(HyperLogLogAct::Merge(sources)) => self.hyperloglog_merge(&key, sources),
             Act::Sort(sort) => self.sort_into(&key, sort),
             Act::Fields(fields, act) => self.expire_fields(&key, fields, *act),
             Act::Namespace(_) => {

@@ -13,7 +13,7 @@ use crate::rows::data_row;
 use crate::view::View;
 
 /// `RANDOMKEY` chooses among this many neighbouring keys.
-const DRAWN_KEYS: usize = 64;
+const SAMPLE_KEYS: usize = 64;
 
 impl<R: Rows> View<'_, R> {
     pub(super) fn namespace(&self, namespace: &Namespace, act: &NamespaceAct) -> ActResult<Value, R> {
@@ -42,7 +42,7 @@ impl<R: Rows> View<'_, R> {
             let mut names = Vec::new();
             self.scan(&prefix, from, &mut |name, _| {
                 names.push(self.meter.load(name));
-                names.len() < DRAWN_KEYS
+                names.len() < SAMPLE_KEYS
             })?;
             let first = seed as usize % names.len().max(1);
             names.rotate_left(first);

@@ -48,7 +48,7 @@ impl<R: Rows> View<'_, R> {
             }
             SetAct::Length => Value::Integer(open.map_or(0, |open| open.head.elements as i64)),
             SetAct::Random { count, seed } => {
-                let mut some = self.drawn_members(open.as_ref(), *seed, count.unwrap_or(1))?;
+                let mut some = self.random_members(open.as_ref(), *seed, count.unwrap_or(1))?;
                 if count.is_some() { Value::texts(some) } else { Value::of(some.pop()) }
             }
             SetAct::Scan { after, count } => {
@@ -66,7 +66,7 @@ impl<R: Rows> View<'_, R> {
         })
     }
 
-    fn drawn_members(
+    fn random_members(
         &self,
         open: Option<&OpenCollection>,
         seed: u64,
@@ -148,7 +148,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                     return Ok(if count.is_some() { Value::Set(Vec::new()) } else { Value::Nil });
                 };
                 let wanted = i64::try_from(count.unwrap_or(1)).unwrap_or(i64::MAX);
-                let mut taken = self.view().drawn_members(Some(&open), *seed, wanted)?;
+                let mut taken = self.view().random_members(Some(&open), *seed, wanted)?;
                 if self.remove_all(&mut open, &taken)? > 0 {
                     self.close(open);
                 }

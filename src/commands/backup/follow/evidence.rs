@@ -23,9 +23,9 @@ const PAUSE_PER_SEGMENT: Duration = Duration::from_millis(5);
 /// The time between two probes, and before the retry of a check that has failed.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 /// A check that takes longer is reported as a problem.
-const CHECK_MAX: Duration = Duration::from_secs(1_800);
+const OVERDUE_AFTER: Duration = Duration::from_secs(1_800);
 /// The limit on the segments that are noted during one check. The next check finds the others.
-const RECORDED_MAX: usize = 10_000;
+const SEGMENTS_MAX: usize = 10_000;
 
 /// The outcome of a check for the segment that was the newest when the check began.
 pub struct Verdict {
@@ -84,7 +84,7 @@ impl Evidence {
 
     pub fn note_stored(&mut self, name: SegmentName) {
         extend_matching_run(&mut self.runs, name);
-        if let Some(running) = self.running.as_mut().filter(|item| item.stored_since.len() < RECORDED_MAX) {
+        if let Some(running) = self.running.as_mut().filter(|item| item.stored_since.len() < SEGMENTS_MAX) {
             running.stored_since.push(name);
         }
     }
@@ -138,7 +138,7 @@ impl Evidence {
 
     /// Returns the report for the servers. It has no window while the files cannot be checked.
     pub fn report(&self) -> BackupCheck {
-        let is_stuck = self.running.as_ref().is_some_and(|running| running.started.elapsed() > CHECK_MAX);
+        let is_stuck = self.running.as_ref().is_some_and(|running| running.started.elapsed() > OVERDUE_AFTER);
         let failure = self.failure.as_deref().or(is_stuck.then_some("the location does not answer"));
         BackupCheck {
             checked_ms: self.checked_ms,

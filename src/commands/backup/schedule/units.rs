@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use dkc_base::ids::ClusterName;
 
-const BEGIN: &str = "dkc-backup-";
+const UNIT_PREFIX: &str = "dkc-backup-";
 const TIMER: &str = ".timer";
 const SERVICE: &str = ".service";
 const EVERY: &str = "OnCalendar=";
@@ -13,16 +13,16 @@ const COMMAND: &str = "ExecStart=";
 const ENVIRONMENT: &str = "Environment=";
 
 pub fn timer_name(cluster: &ClusterName) -> String {
-    format!("{BEGIN}{cluster}{TIMER}")
+    format!("{UNIT_PREFIX}{cluster}{TIMER}")
 }
 
 pub fn service_name(cluster: &ClusterName) -> String {
-    format!("{BEGIN}{cluster}{SERVICE}")
+    format!("{UNIT_PREFIX}{cluster}{SERVICE}")
 }
 
 /// Returns the cluster that a timer's file name refers to, or `None` for any other file.
 pub fn cluster_of(timer: &str) -> Option<ClusterName> {
-    timer.strip_prefix(BEGIN)?.strip_suffix(TIMER)?.parse().ok()
+    timer.strip_prefix(UNIT_PREFIX)?.strip_suffix(TIMER)?.parse().ok()
 }
 
 pub struct Schedule<'a> {

@@ -18,9 +18,9 @@ use crate::session::{KeptConnection, RedisConsole, Session};
 use crate::world::ControlClient;
 
 /// How long the slave keeps a connection between two requests for one reply.
-const POLL_KEEP: Duration = Duration::from_secs(5);
+const POLL_KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// How long it keeps a connection with state, while the operator types the next command.
-const STATE_KEEP: Duration = Duration::from_secs(600);
+const STATE_KEEP_ALIVE: Duration = Duration::from_secs(600);
 /// The timeout of one request, and of the reply to a command that does not block.
 const REPLY_LIMIT: Duration = Duration::from_secs(30);
 
@@ -75,7 +75,7 @@ impl Connection {
             let mut connection = Connection { client, kept };
             // This command also shows whether the slave can serve, before anything with an effect is sent.
             let select = format!("SELECT {number}\r\n");
-            let reply = connection.exchange(Some(&pair.namespace), select.as_bytes(), POLL_KEEP).await;
+            let reply = connection.exchange(Some(&pair.namespace), select.as_bytes(), POLL_KEEP_ALIVE).await;
             if reply.is_ok_and(|item| item == b"+OK\r\n") {
                 return Ok(Some(connection));
             }
@@ -95,7 +95,7 @@ impl Connection {
         let before = std::mem::take(&mut session.console);
         let name = dkc_resp::whole_name(args);
         let has_state = before.kept.is_some() || ["multi", "watch", "auth", "hello"].contains(&name);
-        let keep = if has_state && replies == Replies::One { STATE_KEEP } else { POLL_KEEP };
+        let keep = if has_state && replies == Replies::One { STATE_KEEP_ALIVE } else { POLL_KEEP_ALIVE };
         let interrupt = session.interrupt.clone();
         let reply = tokio::select! {
             biased;
@@ -108,7 +108,7 @@ impl Connection {
         let ends_state =
             ["exec", "discard", "reset"].contains(&name) || name == "unwatch" && !before.is_in_transaction;
         match reply {
-            Some(Ok(reply)) if keep == STATE_KEEP && (!ends_state || self.kept.has_login) => {
+            Some(Ok(reply)) if keep == STATE_KEEP_ALIVE && (!ends_state || self.kept.has_login) => {
                 let is_in_transaction =
                     !ends_state && (before.is_in_transaction || name == "multi" && is_done);
                 session.console = RedisConsole { kept: Some(self.kept), is_in_transaction };

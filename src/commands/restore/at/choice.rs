@@ -23,7 +23,7 @@ pub struct WantedCluster<'a> {
     pub accepts_other_id: bool,
 }
 
-fn not_stored(message: String) -> CommandError {
+fn no_backup_error(message: String) -> CommandError {
     CommandError::unchanged(&codes::NO_BACKUP, message)
 }
 
@@ -51,7 +51,7 @@ pub fn cluster_id(
         _ => {}
     }
     let name = wanted.name;
-    let error = not_stored(match wanted.id {
+    let error = no_backup_error(match wanted.id {
         Some(id) => format!("only other clusters named {name} have that moment, not {id}"),
         None => format!("several clusters named {name} have that moment"),
     });
@@ -68,7 +68,7 @@ pub fn run<'r>(
 ) -> Result<(&'r Run, u64), CommandError> {
     let all: Vec<_> = runs.iter().filter_map(|run| Some((run, restore_window([run])?))).collect();
     let Some((_, latest)) = all.last() else {
-        let error = not_stored(format!("the continuous backup of {cluster} has no base backup"));
+        let error = no_backup_error(format!("the continuous backup of {cluster} has no base backup"));
         return Err(error.next("backup follow makes one when it starts; see its output"));
     };
     let at_ms = if let Moment::At(at_ms) = moment { at_ms } else { latest.to_ms };
@@ -79,7 +79,7 @@ pub fn run<'r>(
     }
     let message =
         format!("the continuous backup of {cluster} does not have {}", moment::text_with_local(at_ms));
-    let error = all.iter().fold(not_stored(message), |error, (_, window)| {
+    let error = all.iter().fold(no_backup_error(message), |error, (_, window)| {
         let (from, to) = (moment::text_with_local(window.from_ms), moment::text_with_local(window.to_ms));
         error.cause(format!("it has every moment from {from} to {to}{}", windows::exceptions(window)))
     });
@@ -103,7 +103,7 @@ pub fn check_age(run: &Run, at_ms: u64, state_ms: u64, cluster: &ClusterName) ->
     let after = after.map(|name| format!("; a moment after it: --at {}", moment::text(name.to_ms)));
     let next =
         format!("the last moment before it: --at {}{}", moment::text(state_ms), after.unwrap_or_default());
-    Err(not_stored(message).cause(cause).next(next))
+    Err(no_backup_error(message).cause(cause).next(next))
 }
 
 /// Returns the last stored moment of the previous history, if the cluster was created again before this one.

@@ -82,10 +82,10 @@ pub(super) fn bytes(blob: &Blob) -> Result<Bytes, String> {
 fn score(text: &str) -> Result<Score, String> {
     match text.parse::<f64>() {
         Ok(score) if !score.is_nan() => Ok(Score(score)),
-        _ => Err(format!("'{}' is not a score", shown(text.as_bytes()))),
+        _ => Err(format!("'{}' is not a score", excerpt(text.as_bytes()))),
     }
 }
 
-pub(super) fn shown(bytes: &[u8]) -> String {
+pub(super) fn excerpt(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).chars().take(SHOWN_CHARS_MAX).collect()
 }

@@ -13,7 +13,7 @@ use dkc_kv::{
 };
 
 use super::ExportedRecord;
-use super::codec::{bytes, shown};
+use super::codec::{bytes, excerpt};
 
 impl ExportedRecord {
     /// Returns the writes that store this record, in order. The error names the key and says why a cluster
@@ -29,7 +29,7 @@ impl ExportedRecord {
     ) -> Result<Vec<Write>, String> {
         let key = Key { namespace: namespace.clone(), bytes: bytes(&self.key)? };
         self.writes_to(&key, keeps_existing, value_max_bytes)
-            .map_err(|reason| format!("key \"{}\": {reason}", shown(&key.bytes)))
+            .map_err(|reason| format!("key \"{}\": {reason}", excerpt(&key.bytes)))
     }
 
     fn writes_to(

@@ -87,15 +87,15 @@ async fn run(router: Router, namespace: Namespace, mut changes: mpsc::UnboundedR
         while let Ok(change) = changes.try_recv() {
             hub.take(change);
         }
-        let delivery = if hub.has_news() {
-            listen(&router, &namespace, hub.question()).await
+        let delivery = if hub.has_changes() {
+            listen(&router, &namespace, hub.next_request()).await
         } else {
             let has_subscribers = !hub.topics.is_empty();
             // A poll that carries no subscription changes can be cancelled without losing messages, because
             // the next poll starts from the same position.
             tokio::select! {
                 biased;
-                delivery = listen(&router, &namespace, hub.question()), if has_subscribers => delivery,
+                delivery = listen(&router, &namespace, hub.next_request()), if has_subscribers => delivery,
                 Some(change) = worker::idle(changes.recv()) => {
                     hub.take(change);
                     continue;
@@ -164,7 +164,7 @@ impl Change {
 }
 
 impl Hub {
-    fn has_news(&self) -> bool {
+    fn has_changes(&self) -> bool {
         !self.pending.is_empty() || !self.ended.is_empty()
     }
 
@@ -192,8 +192,8 @@ impl Hub {
         self.pending.push(change);
     }
 
-    fn question(&mut self) -> Listen {
-        self.generation += u64::from(self.has_news() || self.known == 0);
+    fn next_request(&mut self) -> Listen {
+        self.generation += u64::from(self.has_changes() || self.known == 0);
         let counted =
             |topic: &Topic| (topic.clone(), self.topics.get(topic).map_or(0, |members| members.len() as u32));
         let changes = if self.known == 0 {

@@ -26,11 +26,11 @@ const REPLIES_MAX: usize = 64;
 /// more keys at once. It is also the page size for `KEYS` and for the search for a cursor's position.
 const COUNT_MAX: u32 = 10_000;
 /// `RANDOMKEY` reads up to this many consecutive keys, and picks one of them.
-const DRAWN_KEYS: u32 = 1000;
+const SAMPLE_KEYS: u32 = 1000;
 /// `KEYS` fails only if it finds more than this many keys and they also exceed `ANSWER_MAX_BYTES`.
-const KEYS_OF_ANY_LENGTH: usize = 100_000;
+const KEYS_SOFT_MAX: usize = 100_000;
 /// The overhead of a key in the reply to `KEYS`, in addition to its bytes.
-const KEY_REST_BYTES: usize = 16;
+const KEY_OVERHEAD_BYTES: usize = 16;
 
 impl Resp {
     pub(super) async fn scan(&self, scan: Scan) -> Result<Value, RouteError> {
@@ -68,13 +68,13 @@ impl Resp {
         while let Some(row) = after {
             let (keys, next) = self.service.keys_behind(&self.namespace, row, COUNT_MAX).await?;
             for key in keys.into_iter().filter(|key| matches(pattern, key) && !self.service.is_hidden(key)) {
-                bytes += key.len() + KEY_REST_BYTES;
+                bytes += key.len() + KEY_OVERHEAD_BYTES;
                 // Copy the key, because a slice would keep the tablet's whole reply alive.
                 found.push(Bytes::copy_from_slice(&key));
             }
-            if bytes > ANSWER_MAX_BYTES && found.len() > KEYS_OF_ANY_LENGTH {
+            if bytes > ANSWER_MAX_BYTES && found.len() > KEYS_SOFT_MAX {
                 let reason = format!(
-                    "more than {KEYS_OF_ANY_LENGTH} keys of more than {ANSWER_MAX_BYTES} bytes match; use SCAN"
+                    "more than {KEYS_SOFT_MAX} keys of more than {ANSWER_MAX_BYTES} bytes match; use SCAN"
                 );
                 return Err(RouteError::Refused(reason));
             }
@@ -89,7 +89,7 @@ impl Resp {
         let slot = (dkc_platform::random::unique_u64() % u64::from(SLOTS)) as u32;
         for mut after in [Some(Cursor { slot, hash: 0 }.row()), Some(Bytes::new())] {
             while let Some(row) = after {
-                let (mut keys, next) = self.service.keys_behind(&self.namespace, row, DRAWN_KEYS).await?;
+                let (mut keys, next) = self.service.keys_behind(&self.namespace, row, SAMPLE_KEYS).await?;
                 keys.retain(|key| !self.service.is_hidden(key));
                 if !keys.is_empty() {
                     let drawn = (dkc_platform::random::unique_u64() % keys.len() as u64) as usize;
@@ -107,7 +107,7 @@ impl Resp {
         if from.slot >= SLOTS {
             return Ok((found, None));
         }
-        let Some(mut after) = self.place_of(from, &mut scans).await? else { return Ok((found, Some(from))) };
+        let Some(mut after) = self.start_row(from, &mut scans).await? else { return Ok((found, Some(from))) };
         while scans < REPLIES_MAX && (found.len() as u32) < count {
             scans += 1;
             let left = count - found.len() as u32;
@@ -155,7 +155,7 @@ impl Resp {
     /// Returns the row after which a cursor continues. If this slave does not remember it, it searches the
     /// cursor's slot and counts the tablet reads in `scans`. `None` means that the search is unfinished, and
     /// the next `SCAN` with the same cursor resumes it.
-    async fn place_of(&self, cursor: Cursor, scans: &mut usize) -> Result<Option<Bytes>, RouteError> {
+    async fn start_row(&self, cursor: Cursor, scans: &mut usize) -> Result<Option<Bytes>, RouteError> {
         let (positions, start) = (&self.service.common.scan_positions, self.slot_start(cursor));
         let mut after = match positions.get(&self.namespace, cursor) {
             _ if cursor.hash == 0 => return Ok(Some(cursor.row())),

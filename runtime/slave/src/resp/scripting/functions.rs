@@ -19,9 +19,9 @@ use crate::resp::settings::{Setting, SettingsByName};
 use crate::resp::{CommandResult, Resp, text};
 
 /// At most two threads of the process run library code for `FUNCTION LOAD` or `RESTORE`, because such code
-/// can hang permanently in a Lua pattern match. Further loads wait, and fail after `LOAD_MAX`.
+/// can hang permanently in a Lua pattern match. Further loads wait, and fail after `LOAD_TIMEOUT`.
 static LOADING: Semaphore = Semaphore::const_new(2);
-const LOAD_MAX: std::time::Duration = std::time::Duration::from_secs(10);
+const LOAD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 impl Setting for Library {
     const KEY: &'static str = settings::LIBRARIES;
@@ -49,7 +49,7 @@ async fn compile_library(source: Bytes) -> Result<(String, Library), String> {
         .await
         .ok()
     };
-    tokio::time::timeout(LOAD_MAX, compiling).await.ok().flatten().ok_or("ERR FUNCTION LOAD timeout")?
+    tokio::time::timeout(LOAD_TIMEOUT, compiling).await.ok().flatten().ok_or("ERR FUNCTION LOAD timeout")?
 }
 
 fn describe_library(name: &str, library: &Library, with_code: bool) -> Value {

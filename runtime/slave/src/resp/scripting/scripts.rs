@@ -19,8 +19,8 @@ use crate::resp::Resp;
 
 /// The size limit for the script cache of one pair. Beyond it, the cache evicts scripts. It prefers rarely
 /// used ones, but promises no strict order. `EVALSHA` of an evicted script fails with `NOSCRIPT`.
-const KEPT_MAX_BYTES: u64 = 16 * 1024 * 1024;
-const KEPT_USUALLY: usize = 100;
+const CACHE_MAX_BYTES: u64 = 16 * 1024 * 1024;
+const EXPECTED_SCRIPTS: usize = 100;
 /// The estimated overhead of a cached script, in addition to its source.
 const ENTRY_BYTES: u64 = 200;
 /// Larger scripts are refused, because the slave compiles a script on a thread that also serves other
@@ -29,7 +29,7 @@ const SOURCE_MAX_BYTES: usize = 1024 * 1024;
 
 /// The most scripts and libraries for which a pair caches whether they may call `PUBLISH`. After an
 /// eviction, the slave searches the source again.
-const SEARCHED_MAX: usize = 1024;
+const PUBLISH_CACHE_MAX: usize = 1024;
 
 struct BySize;
 
@@ -48,8 +48,8 @@ pub struct Scripts {
 impl Default for Scripts {
     fn default() -> Scripts {
         Scripts {
-            sources: Mutex::new(Cache::with_weighter(KEPT_USUALLY, KEPT_MAX_BYTES, BySize)),
-            may_publish: Mutex::new(Cache::new(SEARCHED_MAX)),
+            sources: Mutex::new(Cache::with_weighter(EXPECTED_SCRIPTS, CACHE_MAX_BYTES, BySize)),
+            may_publish: Mutex::new(Cache::new(PUBLISH_CACHE_MAX)),
         }
     }
 }

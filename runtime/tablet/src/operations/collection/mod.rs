@@ -214,7 +214,7 @@ impl XorshiftRng {
         XorshiftRng(seed | 1)
     }
 
-    fn below(&mut self, bound: u64) -> u64 {
+    fn next_below(&mut self, bound: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
         self.0 ^= self.0 << 17;
@@ -226,12 +226,12 @@ impl XorshiftRng {
     pub fn ranks(&mut self, length: u64, count: i64) -> Vec<u64> {
         let wanted = count.unsigned_abs().min(ELEMENTS_MAX as u64);
         if count < 0 && length > 0 {
-            return (0..wanted).map(|_| self.below(length)).collect();
+            return (0..wanted).map(|_| self.next_below(length)).collect();
         }
         // This is a Fisher-Yates shuffle that stores only the swapped positions.
         let mut swapped = BTreeMap::new();
         let next = |at: u64| {
-            let other = at + self.below(length - at);
+            let other = at + self.next_below(length - at);
             let displaced = swapped.remove(&at).unwrap_or(at);
             if other == at { displaced } else { swapped.insert(other, displaced).unwrap_or(other) }
         };

@@ -76,7 +76,7 @@ impl TreeVersions {
         };
         let anchors = |all: &[Span]| all.iter().map(|span| span.unchanged).collect::<Vec<_>>();
         let matching = before.zip(after).filter(|(before, after)| anchors(before) == anchors(after));
-        let (before, after) = matching.ok_or(bad("its versions have the same unchanged pages"))?;
+        let (before, after) = matching.ok_or(bad_list("its versions have the same unchanged pages"))?;
         let (mut index, mut changes) = (0, Vec::new());
         for (old, new) in before.iter().zip(&after) {
             let (old, elements) = (&old.elements, &new.elements);
@@ -116,11 +116,11 @@ impl TreeVersions {
             }
             match (self.pages.get(&child.number), read.filter(|_| has_inner_children)) {
                 (Some(versions), _) => {
-                    path.push((versions[side].clone().ok_or(bad("its pages exist"))?, 0));
+                    path.push((versions[side].clone().ok_or(bad_list("its pages exist"))?, 0));
                     unseen = unseen.saturating_sub(1);
                 }
                 (None, Some(read)) => {
-                    path.push((Page::decode(read(child.number)?.ok_or(bad("its pages exist"))?)?, 0));
+                    path.push((Page::decode(read(child.number)?.ok_or(bad_list("its pages exist"))?)?, 0));
                 }
                 (None, None) => {
                     current.unchanged = Some((child.number, child.entries));
@@ -133,6 +133,6 @@ impl TreeVersions {
     }
 }
 
-fn bad(rule: &'static str) -> BadBytes {
+fn bad_list(rule: &'static str) -> BadBytes {
     BadBytes { what: "list", at: 0, rule }
 }

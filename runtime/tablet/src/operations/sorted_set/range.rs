@@ -39,7 +39,7 @@ impl<R: Rows> View<'_, R> {
     ) -> ActResult<Elements, R> {
         let selection = match selection {
             SortedSetRange::Ranks(span) if is_reverse => {
-                SortedSetRange::Ranks(from_the_end(*span, open.head.elements))
+                SortedSetRange::Ranks(reverse_ranks(*span, open.head.elements))
             }
             selection => selection.clone(),
         };
@@ -94,7 +94,7 @@ impl<R: Rows> View<'_, R> {
                 score_position(min, min.is_exclusive),
                 score_position(max, !max.is_exclusive),
             ),
-            SortedSetRange::Lex { min, max } => match self.only_score(open)? {
+            SortedSetRange::Lex { min, max } => match self.shared_score(open)? {
                 Some(score) => {
                     IndexRange::Names(member_position(min, score, false), member_position(max, score, true))
                 }
@@ -104,7 +104,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Returns the score that all members share. Returns `None` if they differ or are not all in the tree.
-    fn only_score(&self, open: &OpenCollection) -> ActResult<Option<[u8; 8]>, R> {
+    fn shared_score(&self, open: &OpenCollection) -> ActResult<Option<[u8; 8]>, R> {
         if open.complete_tree().is_none() {
             return Ok(None);
         }
@@ -203,7 +203,7 @@ pub fn decode_score(bytes: [u8; 8]) -> f64 {
 }
 
 /// Converts ranks that count from the highest element into ranks that count from the lowest.
-fn from_the_end(span: Span, length: u64) -> Span {
+fn reverse_ranks(span: Span, length: u64) -> Span {
     let Some(range) = span.of_elements(length) else { return Span { start: 1, end: 0 } };
     Span { start: (length - range.end) as i64, end: (length - 1 - range.start) as i64 }
 }

@@ -38,7 +38,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             return self.view().inspect_group(key, name, act, self.tablet.clock_ms());
         }
         let Some((mut stream, mut group)) = self.view().open_group(key, name)? else {
-            return self.without_group(key, name, act);
+            return self.on_missing_group(key, name, act);
         };
         let answer = match act {
             GroupAct::Create { .. } => return refuse("BUSYGROUP Consumer Group name already exists"),
@@ -104,7 +104,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(answer)
     }
 
-    fn without_group(&mut self, key: &Key, name: &Bytes, act: &GroupAct) -> ActResult<Value, R> {
+    fn on_missing_group(&mut self, key: &Key, name: &Bytes, act: &GroupAct) -> ActResult<Value, R> {
         let has_stream = self.view().open_stream(key)?.is_some();
         match act {
             GroupAct::Create { progress, makes_stream } if has_stream || *makes_stream => {
@@ -138,13 +138,13 @@ impl<R: Rows> ApplyContext<'_, R> {
         (name, consumer): &(Bytes, Bytes),
         needs_ack: bool,
     ) -> ActResult<Value, R> {
-        const REST: &str = " in XREADGROUP with GROUP option";
+        const ERROR_SUFFIX: &str = " in XREADGROUP with GROUP option";
         check_name(consumer)?;
         // Check the size of the answer first, so that no entry is marked as delivered if the answer cannot be
         // sent.
         let mut bytes = 0;
         for (key, after) in keys.iter().zip(after) {
-            let (stream, group) = self.view().existing_group(key, name, REST)?;
+            let (stream, group) = self.view().existing_group(key, name, ERROR_SUFFIX)?;
             let new = self
                 .view()
                 .entries(&stream, IdRange::behind(group.last, if after.is_none() { count } else { 0 }))?;
@@ -158,7 +158,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             PendingEntry { consumer: consumer.clone(), delivered_ms: self.tablet.clock_ms(), deliveries: 1 };
         let mut found = Vec::new();
         for (key, after) in keys.iter().zip(after) {
-            let (mut stream, group) = self.view().existing_group(key, name, REST)?;
+            let (mut stream, group) = self.view().existing_group(key, name, ERROR_SUFFIX)?;
             let entries = match after {
                 Some(after) => {
                     Some(self.deliver_again(&mut stream, name, IdRange::behind(*after, count), &delivery)?)

@@ -26,7 +26,7 @@ impl<R: Rows> View<'_, R> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    pub(crate) fn count_in(&mut self, key: &Key, elements: &[Bytes]) -> ActResult<Value, R> {
+    pub(crate) fn hyperloglog_add(&mut self, key: &Key, elements: &[Bytes]) -> ActResult<Value, R> {
         let present = self.view().hyperloglog(key)?;
         let (mut is_changed, mut counter) = (present.is_none(), present.unwrap_or_default());
         elements.iter().for_each(|element| is_changed |= counter.add(element));
@@ -36,7 +36,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(Value::flag(is_changed))
     }
 
-    pub(crate) fn unite(&mut self, key: &Key, sources: &[Bytes]) -> ActResult<Value, R> {
+    pub(crate) fn hyperloglog_merge(&mut self, key: &Key, sources: &[Bytes]) -> ActResult<Value, R> {
         let all = self.view().union_of(key, sources)?;
         self.change_string(key, all.encode().into())?;
         Ok(Value::OKAY)
