@@ -15,7 +15,8 @@
 //! *Invariant:* every block of a size class comes from the system's allocator with the layout of that class.
 //! Any thread can therefore reuse or free it.
 //!
-//! *Invariant:* a magazine holds at most `MAGAZINE_MAX_BYTES`, and the depot at most `DEPOT_MAX_BYTES`.
+//! *Invariant:* the threads and the depot together keep at most `CACHED_MAX_BYTES`. A thread reserves the
+//! size of a full magazine before it gets one.
 
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![expect(unsafe_code, reason = "an allocator works with raw memory")]
@@ -38,41 +39,65 @@ static ALLOCATOR: CachingAllocator = CachingAllocator;
 static DEPOT: Depot = Depot::new();
 
 thread_local! {
-    static CACHE: ThreadCache = const { ThreadCache([const { Cell::new(None) }; CLASSES]) };
+    static CACHE: ThreadCache<'static> = const { ThreadCache::new(&DEPOT) };
 }
 
-struct ThreadCache([Cell<Option<Magazine>>; CLASSES]);
+struct ThreadCache<'d> {
+    /// Once a class has a magazine, it has one until the thread ends.
+    magazines: [Cell<Option<Magazine>>; CLASSES],
+    depot: &'d Depot,
+}
 
-impl ThreadCache {
+impl<'d> ThreadCache<'d> {
+    const fn new(depot: &'d Depot) -> Self {
+        ThreadCache { magazines: [const { Cell::new(None) }; CLASSES], depot }
+    }
+
+    /// Takes out the magazine of a class, which the caller must put back.
+    #[inline]
+    fn take_magazine(&self, class: SizeClass) -> Option<Magazine> {
+        self.magazines[class.0].take().or_else(|| self.depot.reserve_magazine(class))
+    }
+
     #[inline]
     fn pop(&self, class: SizeClass) -> Option<*mut u8> {
-        let mut magazine = self.0[class.0].take();
-        if magazine.as_ref().is_none_or(Magazine::is_empty) {
-            magazine = DEPOT.take(class).or(magazine);
+        let mut magazine = self.take_magazine(class)?;
+        if magazine.is_empty() {
+            magazine = self.depot.take(class).unwrap_or(magazine);
         }
-        let block = magazine.as_mut().and_then(Magazine::pop);
-        self.0[class.0].set(magazine);
+        let block = magazine.pop();
+        self.magazines[class.0].set(Some(magazine));
         block
     }
 
-    /// Takes over a block, or returns false if the system has no memory for a magazine.
+    /// Takes over a block, or returns false if there is no memory for a magazine.
     ///
     /// # Safety
     ///
     /// The block must be unused and of this class.
     #[inline]
     unsafe fn push(&self, class: SizeClass, block: *mut u8) -> bool {
-        let Some(mut magazine) = self.0[class.0].take().or_else(|| Magazine::new(class)) else {
-            return false;
-        };
-        if magazine.is_full() {
-            let Some(surplus) = magazine.take_older_half() else { return false };
-            DEPOT.put(surplus);
+        let Some(mut magazine) = self.take_magazine(class) else { return false };
+        if magazine.is_full()
+            && let Some(surplus) = magazine.take_older_half()
+        {
+            self.depot.put(surplus);
         }
-        // SAFETY: the magazine is of the block's class.
-        unsafe { magazine.push(block) };
-        self.0[class.0].set(Some(magazine));
-        true
+        let has_room = !magazine.is_full();
+        if has_room {
+            // SAFETY: the magazine is of the block's class.
+            unsafe { magazine.push(block) };
+        }
+        self.magazines[class.0].set(Some(magazine));
+        has_room
+    }
+}
+
+impl Drop for ThreadCache<'_> {
+    fn drop(&mut self) {
+        for magazine in self.magazines.iter().filter_map(Cell::take) {
+            self.depot.unreserve(Magazine::full_bytes(magazine.class()));
+        }
     }
 }
 

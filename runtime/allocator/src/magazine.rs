@@ -26,16 +26,24 @@ pub struct Magazine(NonNull<Contents>);
 // SAFETY: nothing else refers to the contents or the blocks, and any thread may free them.
 unsafe impl Send for Magazine {}
 
+fn capacity_of(class: SizeClass) -> usize {
+    BLOCKS_MAX.min(MAGAZINE_MAX_BYTES / class.bytes())
+}
+
 impl Magazine {
+    /// Returns the `size_bytes` of a full magazine.
+    pub fn full_bytes(class: SizeClass) -> usize {
+        size_of::<Contents>() + capacity_of(class) * class.bytes()
+    }
+
     #[cold]
     pub fn new(class: SizeClass) -> Option<Magazine> {
-        let capacity = BLOCKS_MAX.min(MAGAZINE_MAX_BYTES / class.bytes());
         // SAFETY: `Contents` is not zero-sized, and the new block has its size and alignment.
         unsafe {
             let contents = NonNull::new(System.alloc(Layout::new::<Contents>()))?.cast();
             contents.write(Contents {
                 count: 0,
-                capacity,
+                capacity: capacity_of(class),
                 class,
                 next: None,
                 blocks: [ptr::null_mut(); BLOCKS_MAX],

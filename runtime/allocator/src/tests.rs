@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::*;
-use crate::depot::DEPOT_MAX_BYTES;
+use crate::depot::CACHED_MAX_BYTES;
 use crate::size_class::{BLOCK_MAX_BYTES, HEADER_BYTES};
 
 fn full_magazine(class: SizeClass) -> Magazine {
@@ -71,12 +71,39 @@ fn the_depot_stays_within_its_limit_and_makes_room_for_another_size() {
     let depot = Depot::new();
     let (old, new) = (SizeClass(32), SizeClass(64));
     for class in [old, new] {
-        for _ in 0..4 * DEPOT_MAX_BYTES / magazine::MAGAZINE_MAX_BYTES {
+        for _ in 0..4 * CACHED_MAX_BYTES / magazine::MAGAZINE_MAX_BYTES {
             depot.put(full_magazine(class));
-            assert!(depot.bytes.load(Relaxed) <= DEPOT_MAX_BYTES);
+            assert!(depot.bytes.load(Relaxed) <= CACHED_MAX_BYTES);
         }
     }
     let drain = |class| std::iter::from_fn(|| depot.take(class)).count();
     assert!(drain(new) > drain(old));
+    assert_eq!(depot.bytes.load(Relaxed), 0);
+}
+
+#[test]
+fn many_threads_together_keep_no_more_than_the_limit_and_release_it_when_they_end() {
+    let (depot, classes) = (Depot::new(), (2..CLASSES).map(SizeClass));
+    let caches: Vec<_> = (0..20).map(|_| ThreadCache::new(&depot)).collect();
+    for cache in &caches {
+        for class in classes.clone().cycle().take(100 * CLASSES) {
+            // SAFETY: the block is new and has the layout of the class.
+            unsafe {
+                let block = System.alloc(class.layout());
+                if !cache.push(class, block) {
+                    System.dealloc(block, class.layout());
+                }
+            }
+        }
+    }
+    let mut kept_bytes = 0;
+    for class in classes {
+        kept_bytes += std::iter::from_fn(|| depot.take(class)).map(|kept| kept.size_bytes()).sum::<usize>();
+    }
+    for mut cache in caches {
+        let magazines = cache.magazines.iter_mut().flat_map(Cell::get_mut);
+        kept_bytes += magazines.map(|kept| kept.size_bytes()).sum::<usize>();
+    }
+    assert!((CACHED_MAX_BYTES / 2..=CACHED_MAX_BYTES).contains(&kept_bytes), "{kept_bytes}");
     assert_eq!(depot.bytes.load(Relaxed), 0);
 }
