@@ -205,12 +205,14 @@ impl ChunkWriter {
 }
 
 /// Checks the file's size and digest against the manifest. It needs no key, because it does not decode the
-/// records.
-pub fn check_sum(store: &dyn Store, chunk: &Chunk) -> Result<(), ArchiveError> {
+/// records. Returns the digests of the file's pieces.
+pub fn check_sum(store: &dyn Store, chunk: &Chunk) -> Result<Pieces, ArchiveError> {
     let (path, file) = open_chunk_file(store, chunk)?;
     let mut sum = HashingStream::new(file);
     io::copy(&mut sum, &mut io::sink()).map_err(ArchiveError::file("read", &path))?;
-    check_size_and_digest(chunk, &sum.total.lock()).map_err(|why| ArchiveError::Damaged { path, why })
+    let total = sum.total.lock();
+    check_size_and_digest(chunk, &total).map_err(|why| ArchiveError::Damaged { path, why })?;
+    Ok(total.pieces.pieces())
 }
 
 fn open_chunk_file(

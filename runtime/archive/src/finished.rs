@@ -113,11 +113,16 @@ impl Backup {
     /// only the size and digest, and counts nothing.
     pub fn check(&self, chunk: &Chunk, selection: Selection<'_>) -> Result<RecordCounts, ArchiveError> {
         if !self.is_readable() {
-            self.runs(chunk)?;
-            chunk::check_sum(self.store_of(chunk), chunk)?;
-            return Ok(RecordCounts::default());
+            return self.check_digest(chunk).map(|_| RecordCounts::default());
         }
         Ok(self.read(chunk, selection)?.0)
+    }
+
+    /// Compares a chunk's files with the manifest without decoding them. Returns the digests of its pieces.
+    #[doc(hidden)]
+    pub fn check_digest(&self, chunk: &Chunk) -> Result<Pieces, ArchiveError> {
+        self.runs(chunk)?;
+        chunk::check_sum(self.store_of(chunk), chunk)
     }
 
     /// Reads all records of a chunk, and checks and counts the selected ones. Also returns the digests of the

@@ -277,32 +277,34 @@ impl Servers<'_> {
 
     /// Verifies the selected data of the backup, stores its records, and checks the key counts. A piece of
     /// the backup that has changed since the verification is refused before its records are stored.
+    ///
+    /// The records were decoded and checked when the plan was made, so the digests suffice here.
     pub async fn restore(&self, from: &Restoration) -> Result<(), StepError> {
         let backup = planned_backup(from)?;
         let selection = Selection { namespace: from.namespace.as_ref(), prefixes: &from.prefixes };
-        self.restore_selected(&backup, selection).await
+        self.restore_selected(&backup, selection, from.records).await
     }
 
     pub(super) async fn restore_selected(
         &self,
         backup: &Backup,
         selection: Selection<'_>,
+        total: u64,
     ) -> Result<(), StepError> {
         let mut counted: BTreeMap<&Namespace, RecordCounts> = BTreeMap::new();
         let mut checked = Vec::new();
         for chunk in backup.manifest.chunks.iter().filter(|chunk| selection.is_in(chunk)) {
             self.stop_if_requested()?;
             (self.on_progress)(&format!("checking {}", chunk.file));
-            let (records, pieces) = backup.read(chunk, selection)?;
-            *counted.entry(&chunk.namespace).or_default() += records;
-            checked.push((chunk, pieces));
+            checked.push((chunk, backup.check_digest(chunk)?));
         }
-        let total = counted.values().map(|counted| counted.records).sum();
         let mut restored = BatchImporter::new(self, total);
         for (chunk, pieces) in checked {
+            let counts = counted.entry(&chunk.namespace).or_default();
             let mut batches = ChunkBatches::in_bulk(backup.chunk(chunk, Some(pieces))?);
             let (mut read, mut next) = (|| batches.next_batch(|record| selection.has(record)), None);
             while let Some(batch) = next.take().unwrap_or_else(&mut read)? {
+                batch.iter().for_each(|record| counts.take(record));
                 restored.store(&chunk.namespace, batch, || _ = next.get_or_insert_with(&mut read)).await?;
             }
         }

@@ -161,7 +161,11 @@ impl Servers<'_> {
         if backup.is_encrypted() {
             backup.unlock(&temporary_key(self.authority_dir, operation))?;
         }
-        self.restore_selected(&backup, Selection::default()).await
+        for chunk in &backup.manifest.chunks {
+            self.stop_if_requested()?;
+            backup.check(chunk, Selection::default())?;
+        }
+        self.restore_selected(&backup, Selection::default(), backup.manifest.records()).await
     }
 }
 
