@@ -1,10 +1,11 @@
 //! Executes the steps that write and restore a backup. In this file, a "cut" is the consistent snapshot that
 //! the servers keep while a backup reads it.
 //!
-//! *Invariant:* only one page or batch of records is in memory at a time, regardless of the backup's size.
+//! *Invariant:* at most one page or `BATCHES_AT_ONCE` batches are in memory, regardless of the backup's size.
 //!
 //! *Invariant:* repeating a step results in the same backup or the same restored records.
 
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
@@ -18,6 +19,8 @@ use dkc_cluster::feed::{FeedPosition, FeedReply, FeedRequest};
 use dkc_inventory::plan::{ClusterAction, Endpoint, Restoration};
 use dkc_kv::Reply;
 use dkc_kv::quota::Policy;
+use futures::stream::FuturesUnordered;
+use futures::{StreamExt, TryStreamExt};
 
 use super::StepError;
 use super::servers::{ANSWER_LIMIT, Servers};
@@ -34,6 +37,8 @@ pub(super) const PAGE_LIMIT: Duration = Duration::from_secs(60);
 const STATUS_LIMIT: Duration = Duration::from_secs(5);
 /// The most snapshots that one backup tries. A server loses its snapshot when it restarts.
 const SNAPSHOTS_MAX: u32 = 3;
+/// The batches of a restore that are in flight. The cluster stores one while the next is read and parsed.
+const BATCHES_AT_ONCE: usize = 2;
 /// The most attempts to store one batch before the step fails.
 const ATTEMPTS_MAX: u32 = 20;
 /// The most times that a restored namespace is counted before a mismatch with the backup fails the step.
@@ -298,15 +303,18 @@ impl Servers<'_> {
             (self.on_progress)(&format!("checking {}", chunk.file));
             checked.push((chunk, backup.check_digest(chunk)?));
         }
-        let mut restored = BatchImporter::new(self, total);
+        let importer = BatchImporter::new(self, total);
+        // An undo backup may hold a key twice, and the later copy must replace the earlier one.
+        let at_once = if backup.manifest.is_undo { 1 } else { BATCHES_AT_ONCE };
         for (chunk, pieces) in checked {
             let counts = counted.entry(&chunk.namespace).or_default();
             let mut batches = ChunkBatches::in_bulk(backup.chunk(chunk, Some(pieces))?);
-            let (mut read, mut next) = (|| batches.next_batch(|record| selection.has(record)), None);
-            while let Some(batch) = next.take().unwrap_or_else(&mut read)? {
-                batch.iter().for_each(|record| counts.take(record));
-                restored.store(&chunk.namespace, batch, || _ = next.get_or_insert_with(&mut read)).await?;
-            }
+            let next_batch = || {
+                let batch = batches.next_batch(|record| selection.has(record))?;
+                batch.iter().flatten().for_each(|record| counts.take(record));
+                Ok(batch)
+            };
+            importer.store_overlapping(&chunk.namespace, at_once, next_batch).await?;
         }
         let evicting = self.evicting_namespaces().await?;
         for (namespace, counted) in counted {
@@ -411,23 +419,49 @@ fn is_repeatable(batch: &[ExportedRecord]) -> bool {
 /// Sends the batches of a restore to the cluster and tracks the progress.
 pub(super) struct BatchImporter<'s, 'a> {
     steps: &'s Servers<'a>,
-    client: Option<ControlClient>,
-    stored: u64,
+    idle_clients: RefCell<Vec<ControlClient>>,
+    stored: Cell<u64>,
     total: u64,
 }
 
 impl<'s, 'a> BatchImporter<'s, 'a> {
     pub(super) fn new(steps: &'s Servers<'a>, total: u64) -> Self {
-        BatchImporter { steps, client: None, stored: 0, total }
+        BatchImporter { steps, idle_clients: RefCell::default(), stored: Cell::new(0), total }
+    }
+
+    /// Stores up to `at_once` batches at a time. They may share a key only to continue its collection.
+    async fn store_overlapping(
+        &self,
+        namespace: &Namespace,
+        at_once: usize,
+        mut next_batch: impl FnMut() -> Result<Option<Vec<ExportedRecord>>, ArchiveError>,
+    ) -> Result<(), StepError> {
+        let mut in_flight = FuturesUnordered::new();
+        let sending = async {
+            while let Some(batch) = next_batch()? {
+                // The parts of a collection must be stored in order.
+                while batch[0].continues && in_flight.try_next().await?.is_some() {}
+                in_flight.push(self.store(namespace, batch));
+                if in_flight.len() == at_once {
+                    in_flight.try_next().await?;
+                }
+            }
+            Ok::<(), StepError>(())
+        };
+        let mut outcome = sending.await;
+        // Wait even after an error, so that no batch is still being written when the restore starts over.
+        while let Some(stored) = in_flight.next().await {
+            outcome = outcome.and(stored);
+        }
+        outcome
     }
 
     /// Stores one batch. If an endpoint fails and the batch is repeatable, it is retried at the next
-    /// endpoint. Each attempt may call `meanwhile` while the cluster works.
+    /// endpoint.
     pub(super) async fn store(
-        &mut self,
+        &self,
         namespace: &Namespace,
         records: Vec<ExportedRecord>,
-        mut meanwhile: impl FnMut(),
     ) -> Result<(), StepError> {
         let count = records.len() as u64;
         let attempts = if is_repeatable(&records) { ATTEMPTS_MAX } else { 1 };
@@ -435,10 +469,14 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
         let mut last = String::new();
         for attempt in 0..attempts {
             self.steps.stop_if_requested()?;
-            match self.try_store(attempt, &request, &mut meanwhile).await? {
+            match self.try_store(attempt, &request).await? {
                 None => {
-                    self.stored += count;
-                    (self.steps.on_progress)(&format!("{} of {} records stored", self.stored, self.total));
+                    self.stored.set(self.stored.get() + count);
+                    (self.steps.on_progress)(&format!(
+                        "{} of {} records stored",
+                        self.stored.get(),
+                        self.total
+                    ));
                     return Ok(());
                 }
                 Some(reason) => last = reason,
@@ -451,13 +489,10 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
 
     /// Makes one attempt. Returns `None` if the records were stored, or the message of an error that is worth
     /// retrying.
-    async fn try_store(
-        &mut self,
-        attempt: u32,
-        request: &ControlRequest,
-        meanwhile: impl FnOnce(),
-    ) -> Result<Option<String>, StepError> {
-        let mut client = match self.client.take() {
+    async fn try_store(&self, attempt: u32, request: &ControlRequest) -> Result<Option<String>, StepError> {
+        // A retry must not get another connection to the server that has just failed.
+        let idle = self.idle_clients.borrow_mut().pop().filter(|_| attempt == 0);
+        let mut client = match idle {
             Some(client) => client,
             None => {
                 let endpoints = self.steps.endpoints;
@@ -467,9 +502,9 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
                 }
             }
         };
-        match client.ask_while(request, PAGE_LIMIT, meanwhile).await {
+        match client.ask(request, PAGE_LIMIT).await {
             Ok(ControlReply::Imported { .. }) => {
-                self.client = Some(client);
+                self.idle_clients.borrow_mut().push(client);
                 Ok(None)
             }
             Ok(ControlReply::Error { message, is_outcome_unknown: true, .. }) => Ok(Some(message)),

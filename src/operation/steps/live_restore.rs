@@ -167,13 +167,13 @@ impl Servers<'_> {
         keys: Keys,
     ) -> Result<(), StepError> {
         let mut batches = Batches::of(backup, wanted).verified();
-        let mut importer = BatchImporter::new(self, wanted.from.records);
+        let importer = BatchImporter::new(self, wanted.from.records);
         while let Some((namespace, mut records)) = batches.next_batch()? {
             if keys == Keys::Changed {
                 records.retain(|record| !wanted.has_expired(record.expires_at_ms));
                 self.drop_unchanged(&namespace, &mut records).await?;
             }
-            importer.store(&namespace, records, || ()).await?;
+            importer.store(&namespace, records).await?;
         }
         Ok(())
     }
