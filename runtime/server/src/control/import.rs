@@ -5,12 +5,14 @@
 //! rerun. This does not hold with `keeps_existing`, which also keeps a collection that is only partly
 //! imported.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use dkc_base::ids::Namespace;
 use dkc_cluster::control::{BadBase64, Blob, ControlReply, ExportedRecord};
-use dkc_kv::{Command, Reply, Value};
-use futures::{StreamExt, TryStreamExt, stream};
+use dkc_cluster::wire::RUN_MAX;
+use dkc_kv::{Command, Reply, Value, Write};
+use dkc_router::{Outcome, Router};
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 
 use super::ServerControl;
 use super::kv::{DataRequestError, error_reply, excerpt};
@@ -72,9 +74,8 @@ impl ServerControl {
             if unfinished.is_empty() {
                 return validated.map(|()| kept).map_err(DataRequestError::Bad);
             }
-            let calls =
-                unfinished.iter_mut().filter_map(|(_, writes)| Some(Command::Write(writes.next()?).into()));
-            let outcomes = self.router.execute_all(calls.collect()).await;
+            let next_writes = unfinished.iter_mut().filter_map(|(_, writes)| writes.next());
+            let outcomes = execute_writes(&self.router, next_writes.collect()).await;
             for ((key, writes), outcome) in unfinished.iter_mut().zip(outcomes) {
                 if !is_stored(key, outcome?)? {
                     kept.push((*key).clone());
@@ -83,6 +84,41 @@ impl ServerControl {
             }
         }
     }
+}
+
+/// Executes writes of distinct keys, and returns their outcomes in the same order. Plain stores to one tablet
+/// go as runs, which cost less than a request for each. A refusal then also fails the rest of its run.
+async fn execute_writes(router: &Router, writes: Vec<Write>) -> Vec<Outcome> {
+    let placement = router.placement();
+    let (mut outcomes, mut by_tablet) = (Vec::with_capacity(writes.len()), BTreeMap::<_, Vec<_>>::new());
+    for (position, write) in writes.into_iter().enumerate() {
+        let tablet = match (&write, &placement) {
+            (Write::Store { key, .. }, Some(placement)) => Some(placement.tablet_of(key)),
+            _ => None,
+        };
+        by_tablet.entry(tablet).or_default().push((position, Command::Write(write)));
+    }
+    // The router sends each part at once, before its future is polled.
+    let mut parts = Vec::new();
+    for (tablet, commands) in by_tablet {
+        let target = tablet.and(placement.as_ref()).zip(commands[0].1.key());
+        let takes_runs = target.is_some_and(|(placement, key)| placement.takes_runs(key));
+        let mut commands = commands.into_iter();
+        while commands.len() > 0 {
+            let (positions, part): (Vec<_>, Vec<_>) = commands.by_ref().take(RUN_MAX).unzip();
+            let sent = if takes_runs {
+                router.execute_in_order(part, None).left_future()
+            } else {
+                router.execute_all(part.into_iter().map(Into::into).collect()).right_future()
+            };
+            parts.push((positions, sent));
+        }
+    }
+    for (positions, sent) in parts {
+        outcomes.extend(positions.into_iter().zip(sent.await));
+    }
+    outcomes.sort_by_key(|(position, _)| *position);
+    outcomes.into_iter().map(|(_, outcome)| outcome).collect()
 }
 
 /// Returns false if the key already existed and was left unchanged.
