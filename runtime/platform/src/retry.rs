@@ -12,38 +12,39 @@ pub fn backoff(first: Duration, doublings: u32, max: Duration) -> Duration {
 /// The pause between attempts, and the limit on them. The first attempt is always made, without a pause.
 pub struct Retry {
     pause: Duration,
+    next_pause: fn(Duration) -> Duration,
     /// The number of attempts that [`Retry::next_attempt`] has started.
     started: u32,
-    limit: Limit,
-}
-
-enum Limit {
-    Deadline(Instant),
-    AttemptsLeft(u32),
-    Unlimited,
+    deadline: Option<Instant>,
+    attempts_left: Option<u32>,
 }
 
 impl Retry {
     /// Allows further attempts until `limit` has passed. The last one may start up to a pause later.
     pub fn within(limit: Duration, pause: Duration) -> Retry {
-        Retry { pause, started: 0, limit: Limit::Deadline(Instant::now() + limit) }
+        Retry { deadline: Some(Instant::now() + limit), ..Retry::unlimited(pause) }
     }
 
     /// Allows this many attempts, including the first.
     pub fn times(attempts: u32, pause: Duration) -> Retry {
-        Retry { pause, started: 0, limit: Limit::AttemptsLeft(attempts) }
+        Retry { attempts_left: Some(attempts), ..Retry::unlimited(pause) }
     }
 
     /// Allows any number of attempts. The caller limits the wait, for example with `select!`.
     pub fn unlimited(pause: Duration) -> Retry {
-        Retry { pause, started: 0, limit: Limit::Unlimited }
+        Retry { pause, next_pause: |pause| pause, started: 0, deadline: None, attempts_left: None }
+    }
+
+    /// Computes each pause after the first from the previous one.
+    pub fn with_backoff(self, next_pause: fn(Duration) -> Duration) -> Retry {
+        Retry { next_pause, ..self }
     }
 
     /// Returns the number of the next attempt, from 0, or `None` at the limit. Unlike [`Retry::pause`], it
     /// sleeps before it checks the limit, so no retry starts after the deadline.
     pub async fn next_attempt(&mut self) -> Option<u32> {
         if self.started > 0 {
-            tokio::time::sleep(self.pause).await;
+            self.sleep().await;
         }
         self.started += 1;
         (self.started == 1 || self.take_attempt()).then_some(self.started - 1)
@@ -53,9 +54,15 @@ impl Retry {
     pub async fn pause(&mut self) -> bool {
         let may_retry = self.take_attempt();
         if may_retry {
-            tokio::time::sleep(self.pause).await;
+            self.sleep().await;
         }
         may_retry
+    }
+
+    /// Sleeps for one pause regardless of the limit, for a loop that checks the deadline itself or has none.
+    pub async fn sleep(&mut self) {
+        tokio::time::sleep(self.pause).await;
+        self.pause = (self.next_pause)(self.pause);
     }
 
     /// Like [`Retry::pause`], but blocks the thread.
@@ -63,6 +70,7 @@ impl Retry {
         let may_retry = self.take_attempt();
         if may_retry {
             std::thread::sleep(self.pause);
+            self.pause = (self.next_pause)(self.pause);
         }
         may_retry
     }
@@ -89,18 +97,18 @@ impl Retry {
 
     /// Returns whether the deadline has passed, for a loop that reports its progress before it pauses.
     pub fn is_late(&self) -> bool {
-        matches!(self.limit, Limit::Deadline(deadline) if Instant::now() >= deadline)
+        self.time_left().is_zero()
+    }
+
+    /// Returns the time until the deadline, or [`Duration::MAX`] if there is none.
+    pub fn time_left(&self) -> Duration {
+        self.deadline.map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(Instant::now()))
     }
 
     /// Counts a finished attempt, and returns whether another one is allowed.
     fn take_attempt(&mut self) -> bool {
-        match &mut self.limit {
-            Limit::Deadline(_) | Limit::Unlimited => !self.is_late(),
-            Limit::AttemptsLeft(left) => {
-                *left = left.saturating_sub(1);
-                *left > 0
-            }
-        }
+        self.attempts_left = self.attempts_left.map(|left| left.saturating_sub(1));
+        self.attempts_left != Some(0) && !self.is_late()
     }
 }
 
@@ -131,6 +139,16 @@ mod tests {
         assert!(!Retry::within(PAUSE * 9, PAUSE).until(|| false).await);
         assert!(Retry::within(Duration::ZERO, PAUSE).until(|| true).await);
         assert!(Retry::unlimited(PAUSE).until(|| polls.next() == Some(9)).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn growing_pauses_use_up_the_time_left() {
+        let mut retry = Retry::within(PAUSE * 5, PAUSE).with_backoff(|pause| pause * 2);
+        for pauses_left in [4, 2, 0] {
+            assert!(retry.pause().await);
+            assert_eq!(retry.time_left(), PAUSE * pauses_left);
+        }
+        assert!(!retry.pause().await);
     }
 
     #[tokio::test(start_paused = true)]
