@@ -10,6 +10,7 @@ use dkc_cluster::feed::{
 };
 use dkc_kv::NOT_EVERYWHERE;
 use dkc_kv::change::ChangeForm;
+use dkc_platform::retry::Retry;
 
 use crate::error::{CommandError, codes};
 use crate::session::Session;
@@ -147,6 +148,8 @@ impl<'s> FeedClient<'s> {
         };
         let (mut request, mut earlier) = (wrap(request), request.for_earlier_release());
         let (session, mut failures) = (self.session, 0);
+        let mut retry = Retry::unlimited(RETRY_PAUSE)
+            .with_backoff(|pause| (pause + RETRY_PAUSE).min(RETRY_PAUSE * QUIET_FAILURES));
         loop {
             let reply = tokio::select! {
                 () = session.interrupt.pressed(1) => return Err(CommandError::new(&codes::INTERRUPTED, "interrupted")),
@@ -172,7 +175,7 @@ impl<'s> FeedClient<'s> {
                     self.cluster
                 ));
             }
-            tokio::time::sleep(RETRY_PAUSE * failures.min(QUIET_FAILURES)).await;
+            retry.sleep().await;
         }
     }
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use dkc_inventory::model::DEFAULT_SSH_PORT;
 use dkc_inventory::observed::Silence;
+use dkc_platform::retry::Retry;
 use openssh::Session;
 use tokio::net::UnixListener;
 use tokio::sync::Semaphore;
@@ -34,8 +35,9 @@ const MASTER_IDLE_S: u32 = 600;
 static JUMP_LOGIN_PERMITS: Semaphore = Semaphore::const_new(8);
 /// Number of password attempts, the same as ssh's default.
 const PASSWORDS_MAX: u32 = 3;
-/// Backoff before each retry after sshd has dropped the connection.
-const DROPPED_PAUSES_MS: [u64; 4] = [100, 200, 400, 800];
+/// The first pause after sshd has dropped the connection.
+const DROPPED_PAUSE: Duration = Duration::from_millis(100);
+const DROPPED_ATTEMPTS_MAX: u32 = 5;
 /// A connection counts as dropped by a busy sshd only if it fails within this time. A slower failure is not
 /// retried.
 const SSHD_DROP_WINDOW: Duration = Duration::from_secs(2);
@@ -77,7 +79,7 @@ pub(super) async fn log_in(place: &ConnectionFiles, login: &Arc<Login>, port: u1
     login.set_way(jump::route_to(&own).await, own.revoked.clone());
     let _turn = if own.has_jump_host() { JUMP_LOGIN_PERMITS.acquire().await.ok() } else { None };
     let mut passwords = 1..PASSWORDS_MAX;
-    let mut pauses_ms = DROPPED_PAUSES_MS.into_iter();
+    let mut retry = Retry::times(DROPPED_ATTEMPTS_MAX, DROPPED_PAUSE).with_backoff(|pause| pause * 2);
     loop {
         let started = Instant::now();
         let Err(error) = attempt_login(place, login, port, &own).await else { return Ok(()) };
@@ -92,9 +94,7 @@ pub(super) async fn log_in(place: &ConnectionFiles, login: &Arc<Login>, port: u1
                 passwords.next().ok_or(error)?;
                 login.forget_refused_password();
             }
-            LoginStage::Nobody if is_dropped => {
-                tokio::time::sleep(Duration::from_millis(pauses_ms.next().ok_or(error)?)).await
-            }
+            LoginStage::Nobody if is_dropped && retry.pause().await => {}
             _ => return Err(error),
         }
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use dkc_base::ids::HostAddress;
 use dkc_cluster::control::ControlRequest;
 use dkc_inventory::observed::Silence;
+use dkc_platform::retry::Retry;
 use openssh::{ForwardType, RemoteChild, Session, Stdio};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
@@ -26,6 +27,8 @@ use super::{Input, OUTPUT_MAX_BYTES, Output, RootAccess, Script, WorldError, mux
 /// Maximum number of concurrent SSH channels per host. sshd's `MaxSessions` is 10 by default, which leaves
 /// two for the operator's own use of the master.
 const CHANNELS_MAX: usize = 8;
+const CHANNEL_ATTEMPTS_MAX: u32 = 11;
+const CHANNEL_PAUSE: Duration = Duration::from_millis(5);
 /// Number of bytes to upload between two progress reports.
 const UPLOAD_PIECE_BYTES: usize = 256 * 1024;
 /// A script that runs `dkcd ctl` on a host whose sshd does not forward sockets. It reads the request from
@@ -129,7 +132,7 @@ impl SshHost {
     ) -> Result<(RemoteChild<'_>, SemaphorePermit<'_>, Instant), WorldError> {
         let text = [if password.is_some() { WITH_PASSWORD } else { "" }, script.text].concat();
         let line = command_line(&text, script.arguments, script.limit);
-        let mut pause = Duration::from_millis(5);
+        let mut retry = Retry::times(CHANNEL_ATTEMPTS_MAX, CHANNEL_PAUSE).with_backoff(|pause| pause * 2);
         loop {
             let channel = self.channels.acquire().await.expect("never closed");
             let until = Instant::now() + script.limit + LIMIT_MARGIN;
@@ -144,14 +147,11 @@ impl SshHost {
                     }
                     return Ok((child, channel, until));
                 }
-                Err(openssh::Error::SshMux(error))
-                    if error.to_string().contains("open refused") && pause < MASTER_LIMIT =>
-                {
+                Err(openssh::Error::SshMux(error)) if error.to_string().contains("open refused") => {
                     if self.refusals.fetch_add(1, Ordering::Relaxed) + 1 < CHANNELS_MAX {
                         channel.forget();
-                    } else {
-                        tokio::time::sleep(pause).await;
-                        pause *= 2;
+                    } else if !retry.pause().await {
+                        return Err(self.ssh_error(script.what, openssh::Error::SshMux(error)));
                     }
                 }
                 Err(error) => return Err(self.ssh_error(script.what, error)),
