@@ -11,8 +11,9 @@ use dkc_cluster::ring::{RingMap, slot_of};
 use dkc_inventory::plan::Endpoint;
 use dkc_kv::standby::{FENCED, LOADING, READ_ONLY};
 use dkc_kv::{Command, Expiry, Key, Read, Reply, StoreMode, Write};
+use dkc_platform::retry::Retry;
 
-use super::host::{StepError, interruptible_sleep};
+use super::host::{StepError, pause};
 use super::servers::Servers;
 
 /// The namespace that is reserved for canary keys.
@@ -38,20 +39,20 @@ impl Servers<'_> {
     /// because that is the changed server, which has to prove that it works.
     pub async fn canary(&self) -> Result<(), StepError> {
         let Some(endpoint) = self.endpoints.first() else { return Ok(()) };
-        let deadline = tokio::time::Instant::now() + CANARY_LIMIT;
+        let mut retry = Retry::within(CANARY_LIMIT, PAUSE);
         loop {
             let reason = match self.attempt(endpoint).await {
                 Ok(()) => return Ok(()),
                 Err(reason) => reason,
             };
-            if tokio::time::Instant::now() > deadline {
+            if retry.is_late() {
                 return Err(StepError::Refused(format!(
                     "no canary write came back within {} s: {reason}",
                     CANARY_LIMIT.as_secs()
                 )));
             }
             (self.on_progress)(&format!("retrying the canary: {reason}"));
-            interruptible_sleep(self.interrupt, 2, PAUSE).await?;
+            pause(&mut retry, self.interrupt, 2).await?;
         }
     }
 

@@ -17,8 +17,9 @@ use dkc_inventory::ring_facts::RingFacts;
 use dkc_platform::retry::Retry;
 
 use super::backup::BackupStep;
-use super::host::{StepError, interruptible_sleep};
+use super::host::{StepError, pause};
 use super::servers::{ANSWER_LIMIT, Servers};
+use crate::interrupt::Interrupt;
 
 /// The timeout for one change, including all retries. It allows for several elections and a host that times
 /// out.
@@ -172,8 +173,7 @@ impl Servers<'_> {
             };
             stall.observe(&waits_for);
             (self.on_progress)(&waits_for);
-            stall.check(&waits_for)?;
-            self.pause().await?;
+            stall.pause(self.interrupt, &waits_for).await?;
         }
     }
 
@@ -200,8 +200,7 @@ impl Servers<'_> {
         loop {
             let answers = self.poll().await;
             let Some(facts) = answers.facts() else {
-                stall.check("none of its servers answers")?;
-                self.pause().await?;
+                stall.pause(self.interrupt, "none of its servers answers").await?;
                 continue;
             };
             let view = facts.view;
@@ -229,31 +228,24 @@ impl Servers<'_> {
             let down: Vec<String> = facts.down().iter().map(|node| format!("No.{}", node.number)).collect();
             let waits_for = if down.is_empty() { text } else { format!("{text}; {} down", down.join(", ")) };
             (self.on_progress)(&waits_for);
-            stall.check(&waits_for)?;
-            self.pause().await?;
+            stall.pause(self.interrupt, &waits_for).await?;
         }
     }
 
     async fn wait_healthy(&self, failures: u32) -> Result<(), StepError> {
-        let deadline = tokio::time::Instant::now() + HEALTHY_LIMIT;
+        let mut retry = Retry::within(HEALTHY_LIMIT, POLL_INTERVAL);
         loop {
             let answers = self.poll().await;
             let Some(unhealthy) = unhealthy_reason(answers.facts(), failures) else { return Ok(()) };
-            if tokio::time::Instant::now() > deadline {
+            if retry.is_late() {
                 return Err(StepError::Refused(format!(
                     "the ring is still incomplete after {} s: {unhealthy}",
                     HEALTHY_LIMIT.as_secs()
                 )));
             }
             (self.on_progress)(&format!("waiting: {unhealthy}"));
-            self.pause().await?;
+            pause(&mut retry, self.interrupt, 1).await?;
         }
-    }
-
-    /// Sleeps until the next poll. The first Ctrl-C ends the wait, because the cluster continues its work
-    /// without the shell.
-    async fn pause(&self) -> Result<(), StepError> {
-        interruptible_sleep(self.interrupt, 1, POLL_INTERVAL).await
     }
 }
 
@@ -303,24 +295,25 @@ fn unhealthy_reason(facts: Option<RingFacts<'_>>, failures: u32) -> Option<Strin
 /// Detects a merge without progress.
 struct StallDetector {
     last: String,
-    since: tokio::time::Instant,
+    retry: Retry,
 }
 
 impl StallDetector {
     fn new() -> StallDetector {
-        StallDetector { last: String::new(), since: tokio::time::Instant::now() }
+        StallDetector { last: String::new(), retry: Retry::within(MERGE_STALL_LIMIT, POLL_INTERVAL) }
     }
 
     fn observe(&mut self, state: &str) {
         if self.last != state {
-            self.last = state.to_owned();
-            self.since = tokio::time::Instant::now();
+            *self = StallDetector { last: state.to_owned(), ..StallDetector::new() };
         }
     }
 
-    fn check(&self, waits_for: &str) -> Result<(), StepError> {
-        if self.since.elapsed() <= MERGE_STALL_LIMIT {
-            return Ok(());
+    /// Sleeps until the next poll, or fails after a stall. The first Ctrl-C ends the wait, because the
+    /// cluster continues its work without the shell.
+    async fn pause(&mut self, interrupt: &Interrupt, waits_for: &str) -> Result<(), StepError> {
+        if !self.retry.is_late() {
+            return pause(&mut self.retry, interrupt, 1).await;
         }
         let text = format!("no progress for {} s ({waits_for})", MERGE_STALL_LIMIT.as_secs());
         Err(StepError::Refused(format!("{text}; fix the cause, then resume")))

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::feed::FeedStatus;
+use dkc_platform::retry::Retry;
 use tokio::time::Instant;
 
 use super::servers::ANSWER_LIMIT;
@@ -27,11 +28,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Waits until the server behind `control` may stop. A server that does not answer ends the wait.
 pub(super) async fn wait_for_consumers(control: &mut ControlClient) {
     let (started, mut wait) = (Instant::now(), FeedWait::default());
+    let mut retry = Retry::unlimited(POLL_INTERVAL);
     while let Ok(ControlReply::Status(status)) = control.ask(&ControlRequest::STATUS, ANSWER_LIMIT).await
         && let Some(server) = status.server()
         && !wait.is_over(&server.feed, started.elapsed())
     {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        retry.sleep().await;
     }
 }
 

@@ -81,14 +81,10 @@ pub enum StepError {
 }
 
 /// Sleeps between two attempts of a step. Fails as soon as Ctrl-C has been pressed `presses` times.
-pub(super) async fn interruptible_sleep(
-    interrupt: &Interrupt,
-    presses: u32,
-    pause: Duration,
-) -> Result<(), StepError> {
+pub(super) async fn pause(retry: &mut Retry, interrupt: &Interrupt, presses: u32) -> Result<(), StepError> {
     tokio::select! {
         () = interrupt.pressed(presses) => Err(StepError::Interrupted),
-        () = tokio::time::sleep(pause) => Ok(()),
+        () = retry.sleep() => Ok(()),
     }
 }
 
@@ -345,12 +341,11 @@ impl HostStep<'_> {
         dir: &str,
         unmet_condition: &(dyn Fn(&NodeStatus) -> Option<String> + Send + Sync),
     ) -> Result<(), StepError> {
-        let mut deadline = tokio::time::Instant::now() + READY_LIMIT;
-        let latest = deadline + BEFORE_START_LIMIT;
-        let (mut stopped_seen, mut stopped_in_all) = (0, 0);
-        let mut problem_since = None;
+        let mut retry = Retry::within(READY_LIMIT, POLL_INTERVAL);
+        let overall = Retry::within(READY_LIMIT + BEFORE_START_LIMIT, POLL_INTERVAL);
+        let (mut stopped_seen, mut stopped_in_all, mut problem_since) = (0, 0, None);
         let mut waits_for = "no answer on its control socket".to_owned();
-        while tokio::time::Instant::now() < deadline {
+        while !retry.is_late() {
             match self.status(dir).await {
                 Some(status) => {
                     match unmet_condition(&status) {
@@ -374,7 +369,7 @@ impl HostStep<'_> {
                     }
                     service::NodeState::Waiting(action) => {
                         (stopped_seen, waits_for) = (0, action);
-                        deadline = latest.min(tokio::time::Instant::now() + READY_LIMIT);
+                        retry = Retry::within(READY_LIMIT.min(overall.time_left()), POLL_INTERVAL);
                     }
                     service::NodeState::Running => stopped_seen = 0,
                 },
@@ -383,7 +378,7 @@ impl HostStep<'_> {
             if self.interrupt.count() > 1 {
                 return Err(StepError::Interrupted);
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            retry.sleep().await;
         }
         let (log_tail, log_place) = service::log_anywhere(self.host, dir, service::LAST_LINES).await;
         let reason = format!("{} did not become ready: {waits_for}", last_component(dir));

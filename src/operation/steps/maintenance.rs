@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use dkc_platform::retry::Retry;
 use parking_lot::Mutex;
-use tokio::time::Instant;
 
-use super::host::{HostStep, StepError, interruptible_sleep};
+use super::host::{HostStep, StepError, pause};
 use crate::world::{Host, STEP_LIMIT, Script, WorldError};
 
 /// The number of a failed program's last lines that the error shows.
@@ -57,7 +57,7 @@ impl HostStep<'_> {
 
     /// Returns once the host accepts a login and has another boot identity.
     pub(super) async fn reboot(&self, limit: Duration) -> Result<(), StepError> {
-        let (address, until) = (&self.step.host, Instant::now() + limit);
+        let (address, mut retry) = (&self.step.host, Retry::within(limit, POLL_INTERVAL));
         let entry = self.inventory.host(address).ok_or(StepError::UnknownHost)?;
         let before = boot_identity(self.host).await?;
         // Any other failure usually means that the host has closed the connection.
@@ -67,9 +67,9 @@ impl HostStep<'_> {
             return Err(refusal.into());
         }
         let mut state = "it has not gone down".to_owned();
-        while Instant::now() < until {
+        while !retry.is_late() {
             (self.on_progress)(&format!("waiting for the reboot: {state}"));
-            interruptible_sleep(self.interrupt, 2, POLL_INTERVAL).await?;
+            pause(&mut retry, self.interrupt, 2).await?;
             // A connection to a host that is gone may look alive for minutes.
             self.world.disconnect(address).await;
             match async { boot_identity(&self.world.host(address, &entry).await?).await }.await {

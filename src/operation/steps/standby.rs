@@ -11,7 +11,7 @@ use dkc_cluster::promotion::HEARTBEAT_INTERVAL;
 use dkc_cluster::token::JoinToken;
 use dkc_inventory::plan::Endpoint;
 use dkc_kv::standby::staging;
-use tokio::time::Instant;
+use dkc_platform::retry::Retry;
 
 use super::StepError;
 use super::backup::{new_snapshot_id, unexpected_reply};
@@ -116,7 +116,8 @@ impl Servers<'_> {
 
     async fn numbered_order(&self, number: u64, order: Order) -> Result<(), StepError> {
         let has_heartbeats = order == Order::Promote;
-        let (request, started) = (FeedRequest::Order(number, order).to_control(), Instant::now());
+        let request = FeedRequest::Order(number, order).to_control();
+        let mut retry = Retry::within(STUCK_LIMIT, POLL_INTERVAL);
         for endpoint in self.endpoints.iter().cycle() {
             // An order depends on heartbeats only if the server that stores it has received one.
             if has_heartbeats {
@@ -129,10 +130,10 @@ impl Servers<'_> {
                     Ok(other) => return Err(StepError::Refused(other.into_error())),
                     Err(error) => error.to_string(),
                 };
-            if started.elapsed() > STUCK_LIMIT {
+            if retry.is_late() {
                 return Err(StepError::Refused(format!("{reason}; it may still finish: see standby status")));
             }
-            self.wait_a_moment(&format!("retrying: {reason}")).await?;
+            self.wait_a_moment(&mut retry, &format!("retrying: {reason}")).await?;
         }
         Ok(())
     }
@@ -154,7 +155,7 @@ impl Servers<'_> {
         &self,
         check: impl Fn(StandbyStatus) -> Result<T, WaitReason>,
     ) -> Result<T, StepError> {
-        let mut worked_at = Instant::now();
+        let mut retry = Retry::within(STUCK_LIMIT, POLL_INTERVAL);
         loop {
             let queries = self
                 .endpoints
@@ -167,21 +168,21 @@ impl Servers<'_> {
             match status.map_or(Err(WaitReason::Stuck("no server reports the cluster's role".into())), &check)
             {
                 Ok(outcome) => return Ok(outcome),
-                Err(WaitReason::Stuck(reason)) if worked_at.elapsed() > STUCK_LIMIT => {
+                Err(WaitReason::Stuck(reason)) if retry.is_late() => {
                     return Err(StepError::Refused(reason));
                 }
-                Err(WaitReason::Stuck(reason)) => self.wait_a_moment(&reason).await?,
+                Err(WaitReason::Stuck(reason)) => self.wait_a_moment(&mut retry, &reason).await?,
                 Err(WaitReason::Working(text)) => {
-                    worked_at = Instant::now();
-                    self.wait_a_moment(&text).await?;
+                    retry = Retry::within(STUCK_LIMIT, POLL_INTERVAL);
+                    self.wait_a_moment(&mut retry, &text).await?;
                 }
             }
         }
     }
 
-    async fn wait_a_moment(&self, text: &str) -> Result<(), StepError> {
+    async fn wait_a_moment(&self, retry: &mut Retry, text: &str) -> Result<(), StepError> {
         (self.on_progress)(text);
-        tokio::time::sleep(POLL_INTERVAL).await;
+        retry.sleep().await;
         self.stop_if_requested()
     }
 }
