@@ -29,6 +29,7 @@ use std::time::Duration;
 
 use dkc_base::ids::GroupId;
 use dkc_platform::durable_file::sync_directory;
+use dkc_platform::retry::Retry;
 use lsm_tree::{KeyRange, Table};
 
 use self::blob_files::ValueCounts;
@@ -110,14 +111,12 @@ fn lock(engine: &Path) -> Result<Option<File>, StorageError> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         file => file.map_err(StorageError::io("open", &path))?,
     };
-    for _ in 0..LOCK_ATTEMPTS {
-        match file.try_lock() {
-            Ok(()) => return Ok(Some(file)),
-            Err(TryLockError::WouldBlock) => std::thread::sleep(LOCK_PAUSE),
-            Err(TryLockError::Error(error)) => return Err(StorageError::io("lock", path)(error)),
-        }
+    let retry = Retry::times(LOCK_ATTEMPTS, LOCK_PAUSE);
+    match retry.run_blocking(|| file.try_lock(), |locked| matches!(locked, Err(TryLockError::WouldBlock))) {
+        Ok(()) => Ok(Some(file)),
+        Err(TryLockError::WouldBlock) => Err(StorageError::engine("recover")(fjall::Error::Locked)),
+        Err(TryLockError::Error(error)) => Err(StorageError::io("lock", path)(error)),
     }
-    Err(StorageError::engine("recover")(fjall::Error::Locked))
 }
 
 /// Returns the directory of the rows' keyspace. The newest keyspace is that one, because the conversion from
