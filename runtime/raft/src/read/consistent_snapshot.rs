@@ -15,9 +15,9 @@ use dkc_cluster::feed::{CopyCursor, CopyPage, CopyScope, TabletPosition, feed_sl
 use dkc_cluster::ring::SlotId;
 use dkc_kv::standby::Mode;
 use dkc_kv::{Read, Reply};
+use dkc_platform::retry::Retry;
 use dkc_storage::{StorageError, TabletSnapshot};
 use dkc_tablet::Tablet;
-use tokio::time::Instant;
 
 use super::RETRY_PAUSE;
 use crate::group::Group;
@@ -85,9 +85,9 @@ impl Group {
     /// Returns whether this node is the confirmed leader and has applied an entry of its own term. A new
     /// leader gets up to [`HOLD_MAX`] to reach that point.
     async fn leads_for_certain(&self) -> bool {
-        let until = Instant::now() + HOLD_MAX;
+        let mut retry = Retry::within(HOLD_MAX, RETRY_PAUSE);
         self.hibernation.touch();
-        while self.is_leader() && Instant::now() < until {
+        while retry.next_attempt().await.is_some() && self.is_leader() {
             // As for any read, the state is read first and the leadership is checked afterwards.
             let applied = self.machine.applied();
             if self
@@ -97,7 +97,6 @@ impl Group {
             {
                 return true;
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
         }
         false
     }

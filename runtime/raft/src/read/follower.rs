@@ -17,6 +17,7 @@ use dkc_base::ids::NodeId;
 use dkc_cluster::wire::Answer;
 use dkc_kv::Reply;
 use dkc_kv::standby::Mode;
+use dkc_platform::retry::Retry;
 use openraft::raft::ReadPolicy as Policy;
 use tokio::time::Instant;
 
@@ -80,10 +81,8 @@ impl Group {
     async fn catch_up(&self) -> Option<()> {
         let leader: NodeId = self.leader()?;
         let index = self.transport.ask_read_index(leader, self.id, ASK_TIMEOUT).await?;
-        while self.machine.applied().is_none_or(|applied| applied.index < index) {
-            tokio::time::sleep(RETRY_PAUSE).await;
-        }
-        Some(())
+        let is_applied = || self.machine.applied().is_some_and(|applied| applied.index >= index);
+        Retry::unlimited(RETRY_PAUSE).until(is_applied).await.then_some(())
     }
 
     /// Returns the index that a follower must apply to have every acknowledged write. A quorum first confirms

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use dkc_base::ids::NodeId;
 use dkc_cluster::control::{Comparison, ReplicaChecksum};
+use dkc_platform::retry::Retry;
 use tokio::time::Instant;
 
 use super::stopped::RepairError;
@@ -58,8 +59,9 @@ impl Group {
     }
 
     async fn collect_checksum(&self, node: NodeId, index: u64, is_background: bool) -> Option<u64> {
-        let (started, mut pause, mut failures) = (Instant::now(), POLL_MIN, 0);
-        while started.elapsed() < HASHING_TIMEOUT && failures < FAILURES_MAX {
+        let (started, mut failures) = (Instant::now(), 0);
+        let mut retry = Retry::within(HASHING_TIMEOUT, POLL_MIN).with_backoff(|last| POLL_MAX.min(last * 2));
+        while retry.next_attempt().await.is_some() && failures < FAILURES_MAX {
             let progress = if node == self.node {
                 Some(self.checksum_at(index, is_background))
             } else {
@@ -72,8 +74,6 @@ impl Group {
                 Some(ChecksumProgress::Behind | ChecksumProgress::Hashing) => 0,
                 None => failures + 1,
             };
-            tokio::time::sleep(pause).await;
-            pause = POLL_MAX.min(pause * 2);
         }
         None
     }
