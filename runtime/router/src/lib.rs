@@ -94,6 +94,7 @@ use dkc_cluster::control::ServerLink;
 use dkc_cluster::ring::RingMap;
 use dkc_kv::{Command, Reply};
 use dkc_net::{Alpn, Peers, PushReceiver, Target, Tls};
+use dkc_platform::retry::Retry;
 use dkc_platform::task;
 use dkc_platform::worker::Workers;
 use in_flight::InFlightCommand;
@@ -547,11 +548,12 @@ impl Shared {
 
     /// Waits until this node's identity is revoked, and returns the reason.
     async fn is_revoked(&self) -> String {
+        let mut retry = Retry::unlimited(REVOKED_POLL_INTERVAL);
         loop {
             if let Some(reason) = self.revocation_reason() {
                 return reason;
             }
-            tokio::time::sleep(REVOKED_POLL_INTERVAL).await;
+            retry.sleep().await;
         }
     }
 

@@ -19,6 +19,7 @@ use dkc_base::ids::{NodeId, NodeUuid};
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::lineage::{LineageReport, LogEnd, RunMark};
+use dkc_platform::retry::Retry;
 use dkc_platform::worker;
 use dkc_raft::Transport;
 use parking_lot::Mutex;
@@ -120,9 +121,8 @@ impl RollbackCheck {
     }
 
     async fn query_all(&self) {
-        let until = Instant::now() + ANSWER_TIMEOUT;
         let peer_set = self.transport.peer_set();
-        let silent = futures::future::join_all(peer_set.near().map(|node| self.ask_until(node, until))).await;
+        let silent = futures::future::join_all(peer_set.near().map(|node| self.query_peer(node))).await;
         let silent: Vec<u64> = silent.into_iter().flatten().map(|node| node.0).collect();
         if !silent.is_empty() {
             tracing::info!(nodes = ?silent, "joining without having checked this server's lineage with these servers");
@@ -130,21 +130,20 @@ impl RollbackCheck {
     }
 
     /// Sends this server's report to `node` until `node` answers. Returns `None` once it has, or `Some(node)`
-    /// if it has not answered by `until`.
-    async fn ask_until(&self, node: NodeId, until: Instant) -> Option<NodeId> {
-        loop {
-            let left = until.saturating_duration_since(Instant::now());
-            if left.is_zero() {
-                return Some(node);
-            }
+    /// if it has not answered within `ANSWER_TIMEOUT`.
+    async fn query_peer(&self, node: NodeId) -> Option<NodeId> {
+        let mut retry = Retry::within(ANSWER_TIMEOUT, RETRY_PAUSE);
+        while !retry.is_late() {
+            let left = retry.time_left();
             if self.report_to(node, left).await {
                 // Read the peer's clock now, so that the agreed time does not rest on the local clock alone
                 // when this server first leads and writes timestamps to a log.
-                self.clocks.query_time(node, until.saturating_duration_since(Instant::now())).await;
+                self.clocks.query_time(node, retry.time_left()).await;
                 return None;
             }
-            tokio::time::sleep(RETRY_PAUSE.min(left)).await;
+            let _ = tokio::time::timeout(left, retry.sleep()).await;
         }
+        Some(node)
     }
 
     /// Returns whether `node` is connected and needs a report, because it has had none on this connection or

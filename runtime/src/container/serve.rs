@@ -10,6 +10,7 @@ use dkc_cluster::config::{Emulation, NodeConfig, Pair, Parameter, Parameters, Pr
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_node::directory_lock::DirectoryLock;
 use dkc_node::logging;
+use dkc_platform::retry::Retry;
 use dkc_server::StartError;
 
 use super::node::{self, CommonArguments, RunningNode, invalid, unwritable};
@@ -152,10 +153,11 @@ async fn run_nodes(
 
 /// Repeats a blocking attempt until it has a result.
 async fn retry_until_some<T: Send + 'static>(attempt: impl Fn() -> Option<T> + Clone + Send + 'static) -> T {
+    let mut retry = Retry::unlimited(POLL_INTERVAL);
     loop {
         if let Ok(Some(result)) = tokio::task::spawn_blocking(attempt.clone()).await {
             return result;
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        retry.sleep().await;
     }
 }

@@ -39,6 +39,7 @@ use dkc_kv::codec::{pack, unpack};
 use dkc_kv::standby::{FENCED, Mode, Settings, StandbyState, staging};
 use dkc_net::Peer;
 use dkc_net::certificates::Certificates;
+use dkc_platform::retry::Retry;
 use dkc_router::Router;
 use note::{Note, is_paused};
 use session::Context;
@@ -283,6 +284,7 @@ fn stored_number(state: &StandbyState) -> Option<u64> {
 
 /// Waits until the driver has recorded the outcome of an order. The caller limits the time.
 async fn wait_for_outcome(router: &Router, number: u64) -> Result<Result<(), String>, String> {
+    let mut retry = Retry::unlimited(OUTCOME_POLL_INTERVAL);
     loop {
         let state = Tablets::state(router.clone()).await?;
         match Note::from_state(&state)?.outcome {
@@ -290,7 +292,7 @@ async fn wait_for_outcome(router: &Router, number: u64) -> Result<Result<(), Str
             _ if stored_number(&state) != Some(number) => {
                 return Ok(Err("a later order has replaced this one".into()));
             }
-            _ => tokio::time::sleep(OUTCOME_POLL_INTERVAL).await,
+            _ => retry.sleep().await,
         }
     }
 }

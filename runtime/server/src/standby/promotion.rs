@@ -17,6 +17,7 @@ use dkc_cluster::promotion::{PAUSE_MAX, PROMOTION_MAX};
 use dkc_kv::NOT_EVERYWHERE;
 use dkc_kv::standby::Mode;
 use dkc_platform::random;
+use dkc_platform::retry::Retry;
 use tokio::time::Instant;
 
 use super::follow::{ATTEMPT_PAUSE, with_retries};
@@ -120,11 +121,12 @@ impl Session<'_> {
                 other => return Err(other.into_error()),
             }
         }
+        let mut retry = Retry::unlimited(ATTEMPT_PAUSE);
         loop {
             match self.follow_once().await {
                 Ok(Some(_)) => return Ok(true),
                 Ok(None) => return Err(MUST_COMPARE.into()),
-                Err(_) if self.is_clean => tokio::time::sleep(ATTEMPT_PAUSE).await,
+                Err(_) if self.is_clean => retry.sleep().await,
                 Err(reason) => return Err(reason),
             }
         }

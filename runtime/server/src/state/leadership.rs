@@ -11,10 +11,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dkc_base::ids::NodeId;
+use dkc_platform::retry::Retry;
 use dkc_platform::worker;
 use dkc_raft::Group;
 use tokio::sync::watch;
-use tokio::time::Instant;
 
 use super::known_ring::KnownRing;
 use super::liveness::Liveness;
@@ -183,7 +183,7 @@ impl Leadership {
 
     async fn decline_and_transfer(&self) {
         self.decline().await;
-        let until = Instant::now() + TRANSFER_ALL_MAX;
+        let mut retry = Retry::within(TRANSFER_ALL_MAX, TRANSFER_POLL_INTERVAL);
         // Wait only for the groups that this server leads now, until each is known to have another leader.
         let mut led: Vec<Arc<Group>> =
             self.replicas.all().into_iter().filter(|group| group.is_leader()).collect();
@@ -193,14 +193,14 @@ impl Leadership {
                 tracing::info!("all leadership transferred");
                 return;
             }
-            if Instant::now() >= until || led.iter().all(|group| !self.may_have_successor(group)) {
+            if retry.is_late() || led.iter().all(|group| !self.may_have_successor(group)) {
                 if led.iter().any(|group| group.voters().len() > 1) {
                     tracing::warn!(groups = led.len(), "leadership not transferred in time");
                 }
                 return;
             }
             self.offer().await;
-            tokio::time::sleep(TRANSFER_POLL_INTERVAL).await;
+            retry.sleep().await;
         }
     }
 

@@ -123,17 +123,10 @@ impl MetaGroup {
     /// Proposes a meta command, here or through the leader of the meta group, and retries until `timeout`. It
     /// then fails with `Unknown` if an attempt may have been applied, and otherwise with `NotLeader`.
     pub async fn propose(&self, command: &MetaCommand, timeout: Duration) -> Result<MetaReply, ProposeError> {
-        let until = Instant::now() + timeout;
+        let mut retry = Retry::within(timeout, META_PAUSE);
         let (mut leader, mut may_be_applied) = (self.group.leader(), false);
-        loop {
-            let left = until.saturating_duration_since(Instant::now());
-            if left.is_zero() {
-                return Err(if may_be_applied {
-                    ProposeError::Unknown
-                } else {
-                    ProposeError::NotLeader(leader)
-                });
-            }
+        while !retry.is_late() {
+            let left = retry.time_left();
             let result = match leader {
                 Some(leader) if leader != self.node => self.propose_at(leader, command, left).await,
                 Some(_) => self.propose_here(command, left).await,
@@ -144,12 +137,13 @@ impl MetaGroup {
                 Err(ProposeError::NotLeader(Some(other))) if Some(other) != leader => leader = Some(other),
                 Err(ProposeError::NotLeader(_)) | Err(ProposeError::Unknown) => {
                     // Meta commands are idempotent, so retrying after an unknown outcome is safe.
-                    tokio::time::sleep(META_PAUSE).await;
+                    retry.sleep().await;
                     leader = self.group.leader();
                 }
                 Ok(reply) => return Ok(reply),
             }
         }
+        Err(if may_be_applied { ProposeError::Unknown } else { ProposeError::NotLeader(leader) })
     }
 
     /// Waits until this server has applied the given index, so that the caller can read its own write here.
