@@ -222,6 +222,8 @@ newer_mutants! {
     ReusedEvaluationForgetsReplies,
     /// A batch of gets reports a key as absent because its row is not in memory.
     ColdKeyReadAsAbsent,
+    /// A direct multi-get reports a key as absent if its answer is unusual or lost, and does not retry.
+    FailedGetReadAsAbsent,
 }
 
 impl AnyMutant {

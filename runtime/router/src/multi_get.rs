@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use dkc_base::ids::{Namespace, NodeId};
+use dkc_base::mutant::AnyMutant;
 use dkc_cluster::ring::slot_of;
 use dkc_cluster::wire::gets::{encode_gets, take_answer};
 use dkc_cluster::wire::{Frame, Kind, READS_MAX};
@@ -97,7 +98,10 @@ impl MultiGetAnswers {
         for frame in &self.frame_of_key {
             let is_small =
                 |found: &Option<RecordRef<'_>>| found.is_none_or(|record| record.value.len() < large_bytes);
-            records.push(take_answer(&mut bodies[*frame as usize]).filter(is_small)?);
+            records.push(match take_answer(&mut bodies[*frame as usize]) {
+                None if AnyMutant::FailedGetReadAsAbsent.is_active() => None,
+                answer => answer.filter(is_small)?,
+            });
         }
         bodies.iter().all(|rest| rest.is_empty()).then(|| {
             self.shared.operations.fetch_add(records.len() as u64, Ordering::Relaxed);

@@ -11,12 +11,14 @@ use bytes::Bytes;
 use dkc_base::ids::{Namespace, NodeId, NodeUuid};
 use dkc_cluster::config::ServerEntry;
 use dkc_history::{Call, Operation, Outcome, Reply as Told};
+use dkc_kv::borrowed::RecordRef;
 use dkc_kv::{Command, Expiry, Key, Read, Reply, StoreMode, Write};
 use dkc_net::{Alpn, Identity, NodeRole, Tls};
 use dkc_platform::simulation::process::Process;
 use dkc_platform::simulation::task::spawn_in;
 use dkc_platform::simulation::world;
-use dkc_router::{RouteError, Router, RouterOptions};
+use dkc_router::{AdmitValue, RouteError, Router, RouterOptions};
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::cluster::{Cluster, pick};
@@ -115,12 +117,13 @@ impl Clients {
     /// Runs one task, which makes one call after another until the workload ends.
     pub async fn work(&self, client: &Client) {
         while !self.is_over.get() {
-            match world().draw(14) {
+            match world().draw(15) {
                 0..=3 => self.use_register(client).await,
                 4..=6 => self.use_counter(client).await,
                 7 => self.use_list(client).await,
                 8 | 9 => self.use_queue(client).await,
                 10 | 11 => self.use_flushable(client).await,
+                12 => self.use_multi_get(client).await,
                 _ => self.use_expiring(client).await,
             }
             tokio::time::sleep(Duration::from_millis(world().draw(PAUSE_MAX_MS))).await;
@@ -156,6 +159,20 @@ impl Clients {
             _ => Call::Append { piece: self.value() },
         };
         self.call(client, draw_from(LISTS), call).await;
+    }
+
+    /// Reads several keys as a slave's direct multi-get does. A failed attempt leaves nothing in the history.
+    async fn use_multi_get(&self, client: &Client) {
+        let numbers = [REGISTERS, COUNTERS, LISTS].map(draw_from);
+        let begin = self.record.now();
+        let replies = client.with_router(|router| get_many(router, numbers.map(key).into())).await;
+        let end = self.record.now();
+        self.record.count(if replies.is_some() { "multi-gets answered" } else { "multi-gets failed" });
+        for (number, reply) in numbers.into_iter().zip(replies.unwrap_or_default()) {
+            let outcome = Outcome::Done(history_reply(number, reply, &self.versions));
+            let get = Operation { key: number, client: client.number, begin, end, call: Call::Get, outcome };
+            self.record.history.borrow_mut().push(get);
+        }
     }
 
     /// Reads every key once more, after all faults and writes have ended.
@@ -218,6 +235,29 @@ impl Clients {
         };
         self.record.expiring.borrow_mut().push(ExpiryEvent { key: number, begin, end, call });
     }
+}
+
+struct UnlimitedMemory;
+
+impl AdmitValue for UnlimitedMemory {
+    fn admit(&self, _: usize) -> bool {
+        true
+    }
+}
+
+/// Returns `None` if a slave would repeat the gets as commands.
+async fn get_many(router: Router, keys: Vec<Key>) -> Option<Vec<Reply>> {
+    let names: Vec<&[u8]> = keys.iter().map(|key| &key.bytes[..]).collect();
+    let answers =
+        router.get_many(&keys[0].namespace, &names, Arc::new(UnlimitedMemory), Instant::now())?.await;
+    let records = answers.records(usize::MAX)?;
+    Some(records.into_iter().map(|found| found.map_or(Reply::NotFound, record_reply)).collect())
+}
+
+fn record_reply(record: RecordRef<'_>) -> Reply {
+    let RecordRef { value, flags, version, expires_at_ms, modified_at_ms, recache } = record;
+    let value = Bytes::copy_from_slice(value);
+    Reply::Record(dkc_kv::Record { value, flags, version, expires_at_ms, modified_at_ms, recache })
 }
 
 fn draw_from(range: std::ops::Range<u32>) -> u32 {
