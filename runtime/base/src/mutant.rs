@@ -224,6 +224,8 @@ newer_mutants! {
     ColdKeyReadAsAbsent,
     /// A direct multi-get reports a key as absent if its answer is unusual or lost, and does not retry.
     FailedGetReadAsAbsent,
+    /// A slave that sends independent stores as a run fails all stores after a refused one.
+    RefusalFailsLaterStores,
 }
 
 impl AnyMutant {

@@ -60,6 +60,9 @@ const PLAYED: [Mutant; 21] = [
     Mutant::PurgeBehindSnapshot,
 ];
 
+/// The mutants in the slave, which the simulation does not run. The tests of `dkc-slave` detect them.
+const IN_THE_SLAVE: [AnyMutant; 1] = [AnyMutant::RefusalFailsLaterStores];
+
 /// Returns the violations of a run, unless its seed also fails without the mutant.
 fn detection(run: &Run) -> Option<(u64, String)> {
     let is_detected = !run.violations.is_empty() && scenario::run(run.seed, None).violations.is_empty();
@@ -107,6 +110,7 @@ fn every_mutant_is_noticed() {
         let name = name_of(mutant);
         let is_wanted = match &wanted {
             Some(wanted) => *wanted == name,
+            None if IN_THE_SLAVE.contains(&mutant) => false,
             None => !matches!(mutant, AnyMutant::Released(released) if skipped.contains(&released)),
         };
         if is_wanted {

@@ -1,5 +1,7 @@
 //! Pipelines whose commands share a run: lost replies, `WATCH`, messages, and stale or large records.
 
+use dkc_base::mutant::AnyMutant;
+
 use super::differential::{Memcached, answers};
 use super::*;
 
@@ -145,4 +147,42 @@ async fn the_messages_of_a_transaction_need_not_fit_into_one_write() {
     let publish = format!("*3\r\n$7\r\nPUBLISH\r\n$1\r\nc\r\n$700000\r\n{}\r\n", "m".repeat(700_000));
     let sent = format!("MULTI\r\n{publish}{publish}EXEC\r\n");
     check(&mut redis, &sent, "+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n:0\r\n:0\r\n").await;
+}
+
+/// Pipelines five stores to a one-slot namespace, whose leader refuses the second and the fourth. Returns the
+/// first character of each reply, and the values that the leader has stored.
+async fn send_partly_refused_stores() -> (String, String) {
+    let (store, stored) = (Store::default(), Arc::new(Mutex::new(String::new())));
+    let recorder = stored.clone();
+    let script = move |_: NodeId, request: &Request, tablet: TabletId| {
+        if let Command::Write(Write::Store { value, .. }) = &request.command {
+            if value.starts_with(b"refused") {
+                return Act::Answer(Answer::Refused("no".into()));
+            }
+            recorder.lock().push_str(&String::from_utf8_lossy(value));
+        }
+        store.carry_out(request, tablet)
+    };
+    let parameters = Parameters { request_deadline_ms: 60_000, ..Parameters::default() };
+    let one_slot = |pairs: &mut Vec<Pair>| pairs[2].namespace = "{app}".parse().unwrap();
+    let slave = TestSlave::start_pairs(Cluster::start(1, 1, script).await, parameters, one_slot).await;
+    let mut redis = TcpStream::connect(&slave.redis).await.unwrap();
+    // The slave sends a run only if it is already connected to the leader.
+    check(&mut redis, "GET a\r\n", "$-1\r\n").await;
+    redis.write_all(b"SET a 1\r\nSET b refused\r\nSET c 3\r\nSET d refused\r\nSET e 5\r\n").await.unwrap();
+    redis.shutdown().await.unwrap();
+    let replies = String::from_utf8(passwords::rest(redis).await).unwrap();
+    let stored = stored.lock().clone();
+    (replies.lines().map(|line| &line[..1]).collect(), stored)
+}
+
+#[tokio::test]
+async fn a_refused_store_does_not_fail_the_later_stores() {
+    assert_eq!(send_partly_refused_stores().await, ("+-+-+".to_owned(), "135".to_owned()));
+
+    // The mutant's effect also shows that the stores were sent as a run.
+    AnyMutant::set_active(Some(AnyMutant::RefusalFailsLaterStores));
+    let with_mutant = send_partly_refused_stores().await;
+    AnyMutant::set_active(None);
+    assert_eq!(with_mutant, ("+----".to_owned(), "1".to_owned()));
 }
