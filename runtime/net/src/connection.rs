@@ -99,6 +99,28 @@ struct Shared {
 }
 
 impl Shared {
+    fn new(wire: u8, peer_chain: Vec<CertificateDer<'static>>) -> Shared {
+        static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
+        Shared {
+            number: NEXT_NUMBER.fetch_add(1, Ordering::Relaxed),
+            queue: Mutex::new(Queue {
+                buffer: BytesMut::new(),
+                has_several_frames: false,
+                writing_bytes: 0,
+                closed: None,
+            }),
+            work: Notify::new(),
+            space_freed: Notify::new(),
+            ended: Notify::new(),
+            bulk: Arc::default(),
+            reader: AtomicWaker::new(),
+            received_count: AtomicU64::new(0),
+            wire,
+            script_sources: ScriptSources::new(wire),
+            peer_chain,
+        }
+    }
+
     fn close(&self, reason: &str) {
         let mut queue = self.queue.lock();
         if queue.closed.is_none() {
@@ -367,27 +389,9 @@ pub(crate) enum HelloError {
 
 /// Splits a stream that has completed its handshake into two halves, and starts the writer task.
 pub(crate) fn open(stream: Stream, wire: u8) -> (FrameReader, Sender) {
-    static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
     let peer_chain = peer_chain(&stream);
     let (read, write) = tokio::io::split(stream);
-    let shared = Arc::new(Shared {
-        number: NEXT_NUMBER.fetch_add(1, Ordering::Relaxed),
-        queue: Mutex::new(Queue {
-            buffer: BytesMut::new(),
-            has_several_frames: false,
-            writing_bytes: 0,
-            closed: None,
-        }),
-        work: Notify::new(),
-        space_freed: Notify::new(),
-        ended: Notify::new(),
-        bulk: Arc::default(),
-        reader: AtomicWaker::new(),
-        received_count: AtomicU64::new(0),
-        wire,
-        script_sources: ScriptSources::new(wire),
-        peer_chain,
-    });
+    let shared = Arc::new(Shared::new(wire, peer_chain));
     dkc_platform::task::spawn(write_all_queued(write, shared.clone()));
     let sender = Sender { shared };
     let decoder = FrameDecoder::new(wire, FRAME_MAX_BYTES_BEFORE_HELLO);
@@ -467,4 +471,46 @@ async fn write_taken(write: &mut WriteHalf<Stream>, taken: &BytesMut) -> std::io
     write.write_all(taken).await?;
     dkc_platform::activity::transferred(taken.len());
     write.flush().await
+}
+
+#[cfg(all(test, not(feature = "simulation")))]
+mod tests {
+    use dkc_cluster::wire::WIRE_VERSION_RUNS;
+
+    use super::*;
+
+    /// Starts a task for each delay, which yields that many times and then sends a frame. Returns the number
+    /// of frames in the next write. The tests pause the clock, so `COLLECT_TIME_MAX` has no effect.
+    async fn frames_in_next_write(delays: impl IntoIterator<Item = usize>) -> usize {
+        let shared = Arc::new(Shared::new(WIRE_VERSION_RUNS, Vec::new()));
+        for delay in delays {
+            let sender = Sender { shared: shared.clone() };
+            tokio::spawn(async move {
+                for _ in 0..delay {
+                    tokio::task::yield_now().await;
+                }
+                sender.send(Kind::Ping, 0, GroupId::META, &[]).unwrap();
+            });
+        }
+        collect_frames(&shared).await;
+        let (mut taken, decoder) = (BytesMut::new(), FrameDecoder::new(shared.wire, FRAME_MAX_BYTES));
+        take_queued(&shared, &mut taken);
+        std::iter::from_fn(|| decoder.decode(&mut taken).unwrap()).count()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn frames_of_concurrent_tasks_share_a_write() {
+        assert_eq!(frames_in_next_write([0, 2, 4, 6, 8, 10]).await, 6);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_does_not_wait_for_a_frame_after_a_gap() {
+        assert_eq!(frames_in_next_write([0, 2 * EMPTY_POLLS_MAX]).await, 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_frame_in_every_poll_does_not_hold_a_write_back() {
+        let count = frames_in_next_write(0..3 * POLLS_MAX).await;
+        assert!(count.abs_diff(POLLS_MAX) <= 1, "{count} frames");
+    }
 }
