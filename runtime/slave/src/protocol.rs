@@ -137,6 +137,9 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     /// [`Flow::Stop`] means that the reply is complete, so the request's remaining commands are dropped.
     fn answer(&mut self, answer: &Self::Answer, part: Part<'_>, output: &mut Output) -> Flow;
 
+    /// Returns whether to try [`Self::multi_get`]. It checks only the next key, and does not allocate.
+    fn is_multi_get(request: &Request<Self>) -> bool;
+
     /// Returns the next keys of a request that only gets several keys, but at most `keys_max` of them.
     fn multi_get(request: &Request<Self>, keys_max: usize) -> Option<MultiGet<'_>>;
 

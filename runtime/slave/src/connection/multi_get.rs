@@ -10,18 +10,17 @@ use tokio::time::Instant;
 use super::Connection;
 use crate::activity::AnsweredBatch;
 use crate::output::SHARED_MIN_BYTES;
-use crate::protocol::{Commands, MultiGet, Protocol, Request};
+use crate::protocol::{MultiGet, Protocol, Request};
 use crate::timeouts::WaitReason;
 
 impl<P: Protocol> Connection<'_, P> {
     pub(super) fn may_get_directly(&self, request: &Request<P>) -> bool {
-        matches!(request.commands, Commands::Many(_))
+        P::is_multi_get(request)
             && self.failed_multi_get.is_none()
             && self.input.is_empty()
             && self.service.upstream.is_none()
             && self.service.read_cache().is_none()
             && self.window.has_seen_only_small_values()
-            && P::multi_get(request, 1).is_some()
     }
 
     /// Answers as many keys of the held request as a batch would take. The others stay held.

@@ -274,6 +274,11 @@ impl Protocol for Memcache {
         answer::answer(&self.service, answer, part, output)
     }
 
+    fn is_multi_get(request: &Request<Memcache>) -> bool {
+        let Commands::Many(GetCommands { keys, touch: None }) = &request.commands else { return false };
+        keys.names().next().is_some()
+    }
+
     fn multi_get(request: &Request<Memcache>, keys_max: usize) -> Option<MultiGet<'_>> {
         let Commands::Many(GetCommands { keys: all, touch: None }) = &request.commands else { return None };
         let (mut names, mut keys) = (all.names(), Vec::with_capacity(keys_max));

@@ -317,6 +317,12 @@ impl Protocol for Resp {
         self.write_answer(answer, part, output)
     }
 
+    fn is_multi_get(request: &Request<Resp>) -> bool {
+        let Commands::Many(many) = &request.commands else { return false };
+        matches!(request.answer, Answer::Gathered(ReplyAggregation::Array, _))
+            && matches!(many.commands.get(many.taken), Some(Command::Read(Read::Get { .. })))
+    }
+
     fn multi_get(request: &Request<Resp>, keys_max: usize) -> Option<MultiGet<'_>> {
         let Request { commands: Commands::Many(many), answer: Answer::Gathered(ReplyAggregation::Array, _) } =
             request
