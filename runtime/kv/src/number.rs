@@ -126,6 +126,7 @@ fn parse_digits(text: &[u8]) -> Option<(bool, u64)> {
 }
 
 /// Formats a number without allocating. Returns a buffer and the index at which the digits start.
+#[inline]
 pub fn decimal(mut number: u64) -> ([u8; DIGITS_MAX], usize) {
     let mut digits = [0; DIGITS_MAX];
     let mut start = DIGITS_MAX;

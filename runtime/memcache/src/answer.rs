@@ -104,8 +104,10 @@ pub fn write_prefix(out: &mut BytesMut, prefix: &[u8], [gets, hits, sets, delete
 }
 
 pub(super) fn put_decimal(out: &mut BytesMut, value: u64) {
-    if value >= 10 {
-        put_decimal(out, value / 10);
+    // Flags usually have one digit, which needs no copy of variable length.
+    if value < 10 {
+        return out.put_u8(b'0' + value as u8);
     }
-    out.put_u8(b'0' + (value % 10) as u8);
+    let (digits, start) = dkc_kv::number::decimal(value);
+    out.put_slice(&digits[start..]);
 }
