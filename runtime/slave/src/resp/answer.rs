@@ -13,9 +13,6 @@ use super::{Answer, NO_ROOM, Resp};
 use crate::output::Output;
 use crate::protocol::{Flow, Outcome, Part, partly_done};
 
-/// Values of at least this size are passed to [`Output::put_value`], which avoids copying large ones.
-const SHARED_MIN_BYTES: usize = 1024;
-
 impl Resp {
     pub(super) fn write_answer(&mut self, answer: &Answer, part: Part<'_>, output: &mut Output) -> Flow {
         match answer {
@@ -163,7 +160,7 @@ impl Resp {
 
     pub(super) fn write_command_outcome(&self, outcome: Outcome, output: &mut Output) {
         match outcome {
-            Ok(Reply::Record(Record { value, .. })) if value.len() >= SHARED_MIN_BYTES => {
+            Ok(Reply::Record(Record { value, .. })) => {
                 write_bulk_head(output.buffer(), value.len());
                 output.put_value(value);
                 output.put(b"\r\n");
