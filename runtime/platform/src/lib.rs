@@ -58,6 +58,8 @@ pub mod blocking;
 pub mod clock;
 pub mod confine;
 pub mod contain;
+#[cfg(feature = "testing")]
+pub mod counting_allocator;
 #[cfg(not(feature = "simulation"))]
 pub mod crash;
 pub mod durable_file;

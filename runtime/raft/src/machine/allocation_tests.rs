@@ -1,14 +1,13 @@
 //! Counts the allocations of frequent requests in a replica with a real store, from the encoded log entry or
 //! the read to the reply. Lua's allocations count too. Lower a limit when a change saves allocations.
 
-use std::alloc::{GlobalAlloc, System};
-use std::cell::Cell;
 use std::time::Duration;
 
 use dkc_base::ids::TabletId;
 use dkc_cluster::ring::ALL_SLOTS;
 use dkc_kv::operation::{Act, Script};
 use dkc_kv::{Expiry, Key, Operation, Operations, StoreMode, Write};
+use dkc_platform::counting_allocator::CountingAllocator;
 use dkc_script::Interpreter;
 use dkc_storage::{Storage, StorageOptions};
 use dkc_tablet::Item;
@@ -21,25 +20,8 @@ use crate::types::{Proposal, log_id};
 /// The number of requests in a batch.
 const REQUESTS: usize = 100;
 
-thread_local!(static ALLOCATIONS: Cell<usize> = const { Cell::new(0) });
-
-struct CountingAllocator;
-
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;
-
-// SAFETY: both methods pass their arguments on to the system's allocator.
-#[expect(unsafe_code, reason = "only an allocator sees the allocations")]
-unsafe impl GlobalAlloc for CountingAllocator {
-    unsafe fn alloc(&self, layout: std::alloc::Layout) -> *mut u8 {
-        ALLOCATIONS.set(ALLOCATIONS.get() + 1);
-        unsafe { System.alloc(layout) }
-    }
-
-    unsafe fn dealloc(&self, block: *mut u8, layout: std::alloc::Layout) {
-        unsafe { System.dealloc(block, layout) }
-    }
-}
 
 struct LuaLeader(Interpreter);
 
@@ -91,9 +73,9 @@ fn assert_allocations(limit: usize, work: impl Fn(&Arc<Machine>)) {
     let machine = Arc::new(Machine::open(tablet.group(), store, bounds).unwrap());
     apply(&machine, &batch_of(set));
     work(&machine);
-    ALLOCATIONS.set(0);
+    ALLOCATOR.take_count();
     work(&machine);
-    let count = ALLOCATIONS.get();
+    let count = ALLOCATOR.take_count();
     println!("{count} allocations");
     assert!(count <= limit, "{count} allocations, but the limit is {limit}");
 }
