@@ -2,6 +2,7 @@
 //! with the real state machine. The tests act as applications and send raw protocol bytes.
 
 mod activity;
+mod allocations;
 mod binary;
 mod budget;
 mod cost;
