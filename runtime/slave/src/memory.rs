@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn waiting_for_memory_is_fair_and_has_a_timeout() {
+    async fn a_wait_for_memory_succeeds_after_a_release_or_times_out() {
         let memory = Memory::new(16 * MIB);
         let (first, second) = (memory.connection().unwrap(), memory.connection().unwrap());
         assert!(first.try_take(11 * MIB));

@@ -89,7 +89,7 @@ pub(super) fn predict(
     }
     plan.leaves.iter().for_each(|node| _ = forecast.cluster(node.cluster()).situation.nodes.remove(node));
     let names: Vec<ClusterName> = forecast.clusters.keys().cloned().collect();
-    names.iter().for_each(|name| forecast.merge(name, None));
+    names.iter().for_each(|name| forecast.complete_merge(name, None));
     let Forecast { clusters, used_bytes, .. } = forecast;
     let finish = |mut cluster: PredictedCluster| {
         // Only a server that starts gives the meta group's leader a new choice.
@@ -194,7 +194,7 @@ impl Forecast<'_> {
                 self.cluster(name).merge_first_step.get_or_insert(step.number);
             }
             Effect::CompletesSplits => _ = self.ring(name).map(Ring::complete_splits),
-            Effect::CompletesMerge => self.merge(name, Some(step.number)),
+            Effect::CompletesMerge => self.complete_merge(name, Some(step.number)),
             Effect::Restores => {
                 let restored = &self.inputs.restored_bytes;
                 let Situation { ring: Some(ring), quotas, .. } = &mut self.cluster(name).situation else {
@@ -240,7 +240,7 @@ impl Forecast<'_> {
 
     /// Completes a merge. `step` is the step that waits for it. Without one, only a merge that the plan has
     /// begun is completed.
-    fn merge(&mut self, name: &ClusterName, step: Option<u32>) {
+    fn complete_merge(&mut self, name: &ClusterName, step: Option<u32>) {
         let Some(first) = self.cluster(name).merge_first_step.take().or(step) else { return };
         let before = self.clusters[name].situation.assess(&self.used_bytes);
         let Some(received) = self.ring(name).and_then(Ring::complete_merge) else { return };

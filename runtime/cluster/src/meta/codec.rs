@@ -25,7 +25,7 @@ const STATE_WITH_TOKENS: u8 = 4;
 
 /// The state version that also appends the range of page numbers of enrolled slaves (see `enrolled.rs`). Each
 /// page is stored in its own row.
-const STATE_WITH_PAGES: u8 = 5;
+const STATE_WITH_SLAVE_PAGES: u8 = 5;
 
 /// The state version after the first `PlannedMerge`. It has the layout of the previous version, and only
 /// keeps earlier releases away from a log that they cannot read.
@@ -117,7 +117,7 @@ impl MetaState {
         } else if self.has_planned_merge {
             STATE_WITH_PLANS
         } else if self.tokens.pages.last().is_some() {
-            STATE_WITH_PAGES
+            STATE_WITH_SLAVE_PAGES
         } else if self.tokens != Tokens::default() {
             STATE_WITH_TOKENS
         } else if self.splits != Splits::default() {
@@ -145,7 +145,7 @@ impl MetaState {
         if version >= STATE_WITH_TOKENS {
             bytes = append(&self.tokens, bytes);
         }
-        if version >= STATE_WITH_PAGES {
+        if version >= STATE_WITH_SLAVE_PAGES {
             bytes = append(&self.tokens.pages.numbers(), bytes);
         }
         if version >= STATE_WITH_REUSABLE_TOKENS {
@@ -202,7 +202,7 @@ impl MetaState {
             (state.tokens, rest) = postcard::take_from_bytes(rest).map_err(damaged)?;
         }
         let mut pages: Range<u32> = 0..0;
-        if version >= STATE_WITH_PAGES {
+        if version >= STATE_WITH_SLAVE_PAGES {
             (pages, rest) = postcard::take_from_bytes(rest).map_err(damaged)?;
         }
         if version >= STATE_WITH_REUSABLE_TOKENS {

@@ -107,7 +107,7 @@ enum ReadRefusal {
     /// This node is the leader or about to become it, but cannot answer yet. The read is retried.
     NotReady,
     /// An entry must first remove expired data. The read is retried.
-    Overdue,
+    ExpiryPending,
 }
 
 impl Group {
@@ -165,15 +165,15 @@ impl Group {
             let elapsed = if answers.is_ok() { Duration::ZERO } else { started.elapsed() };
             // If the first attempt found expired data, the deadline is extended to leave time for retries.
             // The sender keeps waiting for a slow read, because the leader reports its progress.
-            if !std::mem::replace(&mut has_read, true) && matches!(answers, Err(ReadRefusal::Overdue)) {
+            if !std::mem::replace(&mut has_read, true) && matches!(answers, Err(ReadRefusal::ExpiryPending)) {
                 until += 2 * elapsed;
             }
             match answers {
                 Ok(answers) => return answers,
-                Err(ReadRefusal::Overdue) if Instant::now() < until => {
+                Err(ReadRefusal::ExpiryPending) if Instant::now() < until => {
                     tokio::time::sleep(elapsed.clamp(RETRY_PAUSE, SLOW_READ_PAUSE_MAX)).await;
                 }
-                Err(ReadRefusal::Overdue) => return vec![Answer::Busy; reads.len()],
+                Err(ReadRefusal::ExpiryPending) => return vec![Answer::Busy; reads.len()],
                 Err(ReadRefusal::NotReady) if Instant::now() < until => tokio::time::sleep(RETRY_PAUSE).await,
                 Err(ReadRefusal::NotReady) => return vec![self.not_leader(None); reads.len()],
                 Err(ReadRefusal::NotLeader(leader)) => return vec![self.not_leader(leader); reads.len()],
@@ -200,7 +200,7 @@ impl Group {
             _ if self.is_splitting(last_slot, reads) => Err(ReadRefusal::NotReady),
             _ if is_overdue => {
                 self.proposer.overdue.notify_one();
-                Err(ReadRefusal::Overdue)
+                Err(ReadRefusal::ExpiryPending)
             }
             Some(LogId { leader_id, .. }) if leader_id.term == leading_term => {
                 let answer =

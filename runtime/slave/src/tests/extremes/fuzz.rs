@@ -9,7 +9,7 @@ const COMMANDS: usize = 8_000;
 const ROUND: usize = 200;
 
 #[tokio::test]
-async fn random_commands_with_several_extreme_arguments_are_safe() {
+async fn several_extreme_arguments_never_panic_or_write_before_an_error() {
     let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().expect("a number"));
     let (mut client, mut random) = (Client::with_fixture().await, Random(number("SEED", 1) as u64));
     let (mut examples, extremes) = (examples(), extreme_arguments());
