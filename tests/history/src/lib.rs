@@ -3,6 +3,7 @@
 //! The simulation and the chaos tests run dkc under faults and record each client call with its start time,
 //! end time and outcome. [`check()`] reports the keys whose history is not linearizable (guarantees L1–L4 in
 //! `ARCHITECTURE.md`). It also classifies each violation, for example as a lost write or a stale read.
+//! The module [`transactions`] has a separate checker for transactions on several keys.
 //!
 //! ```text
 //!                      ┌─ get, set, add, cas, delete ─→ sweep over time ─────┐
@@ -33,6 +34,7 @@ mod operation;
 mod register;
 mod sequence;
 mod text;
+pub mod transactions;
 mod violation;
 
 pub use check::{Report, check, check_key};

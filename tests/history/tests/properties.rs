@@ -2,27 +2,11 @@
 //! The fast checkers must accept them. After a random mutation, the fast checkers must agree with the exact
 //! search.
 
+mod support;
+
 use dkc_history::{Call, Operation, Outcome, Reply, Verdict, check, check_key, is_linearizable};
 use proptest::prelude::*;
-
-/// A small pseudo-random number generator, so that a seed determines a history.
-struct HistoryRng(u64);
-impl HistoryRng {
-    fn next(&mut self) -> u64 {
-        // splitmix64 (Steele, Lea, Flood 2014)
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-    fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound
-    }
-    fn one_in(&mut self, n: u64) -> bool {
-        self.below(n) == 0
-    }
-}
+use support::HistoryRng;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Use {
