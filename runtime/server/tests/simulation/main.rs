@@ -29,6 +29,7 @@ mod session_limit;
 mod slow_reads;
 mod stalls;
 mod standby;
+mod transactions;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use dkc_base::ids::{NodeId, TabletId};
 use dkc_history::Operation;
+use dkc_history::transactions::Transaction;
 use dkc_raft::observe::ObservedBatch;
 
 #[derive(Default)]
@@ -19,6 +20,7 @@ pub struct Record {
     pub flushable: RefCell<Vec<FlushEvent>>,
     pub journal: RefCell<Journal>,
     pub pipelines: RefCell<Pipelines>,
+    pub transactions: RefCell<Vec<Transaction>>,
     pub locks: RefCell<Vec<Lock>>,
     pub isolated_changes: RefCell<Vec<IsolatedChange>>,
     pub comebacks: RefCell<Vec<RejoinAttempt>>,

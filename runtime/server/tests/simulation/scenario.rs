@@ -35,6 +35,8 @@ const REGIONS_EVERY: u64 = 8;
 const SCRIPTS_EVERY: u64 = 3;
 /// One in this many seeds also uses pipelines.
 const PIPELINES_EVERY: u64 = 4;
+/// One in this many seeds also uses transactions. The number is prime, so they meet every other option.
+const TRANSACTIONS_EVERY: u64 = 11;
 /// In one of this many seeds, the first servers prefetch rows, as they do from a slow disk.
 const SLOW_READS_EVERY: u64 = 5;
 const FARTHEST_MS: u64 = 200;
@@ -68,6 +70,7 @@ fn digest(record: &Record) -> u64 {
     use std::hash::{DefaultHasher, Hash, Hasher};
     let mut hasher = DefaultHasher::new();
     format!("{:?}{:?}", record.history.borrow(), record.last.borrow()).hash(&mut hasher);
+    format!("{:?}", record.transactions.borrow()).hash(&mut hasher);
     record.applied.borrow().len().hash(&mut hasher);
     hasher.finish()
 }
@@ -108,16 +111,21 @@ async fn phases(seed: u64, record: &Rc<Record>) -> Result<(), String> {
     };
     let senders = clients.iter().filter(|_| seed % PIPELINES_EVERY == 1);
     let pipelines = futures::future::join_all(senders.map(|client| work.send_pipelines(client)));
+    // The test of determinism runs seed 7.
+    let senders = clients.iter().filter(|_| seed % TRANSACTIONS_EVERY == 7);
+    let transactions = futures::future::join_all(senders.map(|client| work.send_transactions(client)));
     let fault_phase = async {
         let ended = run_faults(&cluster, record).await;
         work.is_over.set(true);
         is_observed.set(false);
         ended
     };
-    let (_, (), _, (), ended) = tokio::join!(biased; working, scripts, pipelines, observe(&cluster, record, &is_observed), fault_phase);
+    let observer = observe(&cluster, record, &is_observed);
+    let (.., ended) = tokio::join!(biased; working, scripts, pipelines, transactions, observer, fault_phase);
     ended?;
     finish(&cluster, record, &work, &clients[0]).await?;
     work.read_pipelines(&clients[0]).await?;
+    work.read_transaction_lists(&clients[0]).await?;
     if has_scripts { work.read_journal(&clients[0]).await } else { Ok(()) }
 }
 

@@ -15,6 +15,7 @@ mod m3;
 mod m4;
 mod m5;
 mod m6;
+mod n1;
 mod o1;
 mod p1;
 mod q1;
@@ -29,7 +30,7 @@ use crate::record::Record;
 
 type Check = fn(&Record, &Report) -> Vec<String>;
 
-const CHECKS: [(&str, Check); 21] = [
+const CHECKS: [(&str, Check); 22] = [
     ("D1", d1::check),
     ("D4", d4::check),
     ("D5", d5::check),
@@ -44,6 +45,7 @@ const CHECKS: [(&str, Check); 21] = [
     ("M4", m4::check),
     ("M5", m5::check),
     ("M6", m6::check),
+    ("N1", n1::check),
     ("O1", o1::check),
     ("P1", p1::check),
     ("Q1", q1::check),
