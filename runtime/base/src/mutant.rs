@@ -226,6 +226,8 @@ newer_mutants! {
     FailedGetReadAsAbsent,
     /// A slave that sends independent stores as a run fails all stores after a refused one.
     RefusalFailsLaterStores,
+    /// A router sends the commands of a read-only transaction one by one, so it can see half of another.
+    TransactionReadInParts,
 }
 
 impl AnyMutant {

@@ -76,6 +76,7 @@ mod tests_of_runs;
 mod tests_of_scripts;
 #[cfg(test)]
 mod tests_of_slow_commands;
+mod torn_read;
 mod watch;
 
 use std::collections::HashSet;
@@ -89,6 +90,7 @@ pub use batch::{AdmitValue, Outcome};
 use cached_reads::CacheListener;
 pub use cached_reads::CachedReads;
 use dkc_base::ids::{MemberNo, NodeId, RingVersion, TabletId};
+use dkc_base::mutant::AnyMutant;
 use dkc_cluster::config::ServerEntry;
 use dkc_cluster::control::ServerLink;
 use dkc_cluster::ring::RingMap;
@@ -310,6 +312,12 @@ impl Router {
 
     /// Executes one command that has a key.
     pub async fn execute(&self, command: Command) -> Result<Reply, RouteError> {
+        if AnyMutant::TransactionReadInParts.is_active()
+            && let Command::Read(dkc_kv::Read::Operations(operations)) = &command
+            && operations.watched.is_some()
+        {
+            return Box::pin(torn_read::execute(self, operations)).await;
+        }
         single_outcome(self.execute_all(vec![command.into()]).await)
     }
 

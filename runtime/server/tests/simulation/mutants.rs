@@ -95,6 +95,9 @@ fn check(mutant: AnyMutant, known: Option<u64>) -> u64 {
     let Some((seed, text)) = found.or_else(|| search(mutant)) else {
         panic!("{name} was not noticed in {SEEDS_MAX} seeds")
     };
+    if mutant == AnyMutant::TransactionReadInParts {
+        assert!(text.split("; ").all(|violation| violation.starts_with("N1: ")), "seed {seed}: {text}");
+    }
     println!("{name}: seed {seed}: {}", text.chars().take(SHOWN_MAX).collect::<String>());
     seed
 }
