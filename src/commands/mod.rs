@@ -64,6 +64,7 @@ pub mod standby;
 pub mod start;
 pub mod status;
 pub mod stop;
+mod stored_namespaces;
 pub mod symbolize;
 pub mod tls;
 pub mod token;

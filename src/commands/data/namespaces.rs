@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, Namespace, SlaveId};
-use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest};
+use dkc_cluster::control::DataRequest;
 use dkc_inventory::model::Inventory;
 use dkc_kv::Reply;
 use dkc_kv::quota::Quota;
 use serde::Serialize;
 
-use super::server::{Server, open};
+use super::server::Server;
+use crate::commands::stored_namespaces::StoredNamespaces;
 use crate::error::CommandError;
-use crate::operation;
 use crate::session::Session;
 use crate::ui::{Listing, numbers};
 
@@ -96,34 +96,18 @@ fn cells(row: &NamespaceRow) -> Vec<String> {
     ]
 }
 
-/// Asks every server for its namespaces, because a one-slot namespace exists only in one tablet.
+/// Returns the namespaces that the servers store, and warns if some may be missing.
 async fn stored_namespaces(
     session: &Session,
     inventory: &Inventory,
     cluster: &ClusterName,
 ) -> Result<BTreeSet<Namespace>, CommandError> {
-    let servers = inventory.servers_of(cluster);
-    operation::connect(session, inventory, &servers).await;
-    let mut names = BTreeSet::new();
-    let mut silent = 0;
-    for some in servers.chunks(crate::observe::WIDTH) {
-        let query = async |node| {
-            open(session, inventory, node).await?.ask(&ControlRequest::Namespaces, session.timeout()).await
-        };
-        let (answers, failures) = operation::ask_each(session, some, query).await?;
-        silent += failures.len();
-        for (_, answer) in answers {
-            match answer {
-                ControlReply::Namespaces(reported) => names.extend(reported),
-                _ => silent += 1,
-            }
-        }
-    }
+    let StoredNamespaces { names, silent } = StoredNamespaces::query(session, inventory, cluster).await?;
     if silent > 0 {
         session.ui.warn(&format!(
             "{silent} of {} servers are down or run an earlier release, so a namespace without a pair or a quota \
              may be missing",
-            servers.len()
+            inventory.servers_of(cluster).len()
         ));
     }
     Ok(names)

@@ -1,0 +1,47 @@
+//! Asks a cluster's servers which namespaces they store.
+
+use std::collections::BTreeSet;
+
+use dkc_base::ids::{ClusterName, Namespace};
+use dkc_cluster::control::{ControlReply, ControlRequest};
+use dkc_inventory::model::Inventory;
+
+use crate::error::CommandError;
+use crate::session::Session;
+use crate::{observe, operation};
+
+#[derive(Default)]
+pub struct StoredNamespaces {
+    pub names: BTreeSet<Namespace>,
+    /// The number of servers that are down or run an earlier release. Their namespaces may be missing.
+    pub silent: usize,
+}
+
+impl StoredNamespaces {
+    /// Asks every server, because a one-slot namespace exists only in one tablet.
+    pub async fn query(
+        session: &Session,
+        inventory: &Inventory,
+        cluster: &ClusterName,
+    ) -> Result<StoredNamespaces, CommandError> {
+        let servers = inventory.servers_of(cluster);
+        operation::connect(session, inventory, &servers).await;
+        let mut stored = StoredNamespaces::default();
+        for some in servers.chunks(observe::WIDTH) {
+            let query = async |node| {
+                let (host, dir) = observe::home_of(&session.world, inventory, node).await?;
+                let mut client = host.control(&dir).await?;
+                client.ask(&ControlRequest::Namespaces, session.timeout()).await
+            };
+            let (answers, failures) = operation::ask_each(session, some, query).await?;
+            stored.silent += failures.len();
+            for (_, answer) in answers {
+                match answer {
+                    ControlReply::Namespaces(reported) => stored.names.extend(reported),
+                    _ => stored.silent += 1,
+                }
+            }
+        }
+        Ok(stored)
+    }
+}
