@@ -52,7 +52,7 @@ impl RedisPair {
 
     /// Returns the inventory without the built-in pair, or `None` if the operator has changed or removed the
     /// pair.
-    fn remove_from(&self, inventory: &Inventory) -> Option<Inventory> {
+    pub fn remove_from(&self, inventory: &Inventory) -> Option<Inventory> {
         let built_in = Pair::new(self.listen.clone(), Protocol::Redis, namespace());
         let mut without = inventory.clone();
         let pairs = &mut without.slaves.get_mut(&SLAVE)?.pairs;

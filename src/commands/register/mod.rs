@@ -4,6 +4,7 @@
 mod cluster;
 mod config;
 mod host;
+mod namespace_kind;
 pub mod pair;
 mod slave;
 
@@ -44,7 +45,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         Args::Host(args) => host::run(session, args),
         Args::Cluster(args) => cluster::run(session, args),
         Args::Slave(args) => slave::run(session, args),
-        Args::Pair(args) => pair::run(session, args),
+        Args::Pair(args) => pair::run(session, args).await,
         Args::Config(args) => config::run(session, args),
     }
 }

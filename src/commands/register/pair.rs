@@ -12,6 +12,7 @@ use dkc_inventory::edit::{self, Change, EditError, EditOutcome, RegisterPair};
 use dkc_inventory::model::Inventory;
 use serde::Serialize;
 
+use super::namespace_kind::Candidates;
 use crate::arguments::parse_duration;
 use crate::commands::playground::RedisPair;
 use crate::error::CommandError;
@@ -40,11 +41,12 @@ pub struct Args {
     #[arg(long, value_name = "NS")]
     pub namespace: Option<Namespace>,
     /// Keep all keys in one slot, so that transactions, scripts and job queues never fail with CROSSSLOT. One
-    /// server leads the whole namespace, which is named {NS}
+    /// server leads the whole namespace, which is named {NS}. At the prompt, this is the default for a Redis
+    /// pair with a new namespace
     #[arg(long)]
     pub one_slot: bool,
-    /// Spread the keys over all servers (the default). Transactions and scripts fail with CROSSSLOT unless
-    /// their keys share a {tag}
+    /// Spread the keys over all servers (the default outside the prompt). Transactions and scripts fail with
+    /// CROSSSLOT unless their keys share a {tag}
     #[arg(long, conflicts_with = "one_slot")]
     pub spread: bool,
     /// Answer the clients of Redis Cluster (cluster), or of a Sentinel with a master of this name
@@ -198,7 +200,7 @@ pub fn protocol() -> impl TypedValueParser<Value = Protocol> {
         .map(|word| Protocol::named(&word).expect("only possible values get here"))
 }
 
-pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let password = NewPassword::generate_if(args.password)?;
     let mut namespace = args.namespace.unwrap_or_default();
     if args.one_slot {
@@ -212,12 +214,19 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
         && !args.spread
         && namespace.tag().is_none()
         && args.emulate != Some(Emulation::Cluster);
-    let note = is_undecided.then(|| spread_note(args.id, args.listen.as_deref(), &namespace));
+    // The data of a Redis Cluster may be too large for one server.
+    if is_undecided && session.is_at_prompt && !args.access.upstream_cluster {
+        namespace = prompt_namespace(session, args.id, namespace).await?;
+    }
+    let note = is_undecided.then(|| match namespace.tag() {
+        Some(_) => one_slot_note(&namespace),
+        None => spread_note(args.id, args.listen.as_deref(), &namespace),
+    });
     let request = RegisterPair {
         id: args.id,
         listen: args.listen,
         protocol: args.protocol,
-        namespace: Some(namespace),
+        namespace: Some(namespace.clone()),
         upstream_access: args.access.into(),
         upstream: args.upstream,
         upstream_writes: args.upstream_writes,
@@ -229,6 +238,9 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
         let mut edited = edit::register_pair_with(inventory, &request, args.emulate.clone())?;
         if edited.is_changed {
             edited.lines.extend(note.clone());
+            if request.protocol == Some(Protocol::Redis) {
+                edited.lines.extend(other_kind_note(inventory, request.id, &namespace));
+            }
         }
         Ok(edited)
     })
@@ -243,6 +255,38 @@ pub fn one_slot(namespace: Namespace) -> Result<Namespace, CommandError> {
     format!("{{{namespace}}}")
         .parse()
         .map_err(|error: dkc_base::ids::BadWord| CommandError::usage(error.to_string()))
+}
+
+/// Returns the namespace that a plain name means at the prompt.
+async fn prompt_namespace(
+    session: &Session,
+    id: SlaveId,
+    spread: Namespace,
+) -> Result<Namespace, CommandError> {
+    // The name may be too long for braces.
+    let Ok(one_slot) = one_slot(spread.clone()) else { return Ok(spread) };
+    let inventory = session.inventory()?;
+    // A playground's built-in pair must not make the command fail.
+    let without_built_in = RedisPair::load(session.store.dir()).and_then(|pair| pair.remove_from(&inventory));
+    Candidates { spread, one_slot }.choose(session, &without_built_in.unwrap_or(inventory), id).await
+}
+
+fn one_slot_note(namespace: &Namespace) -> String {
+    format!(
+        "note: this pair uses the one-slot namespace {namespace}, where all transactions and scripts work.\n  \
+         Its keys must fit on one server. Outside the prompt, pass --one-slot to get the same namespace."
+    )
+}
+
+/// Names a Redis pair of the same cluster whose namespace differs from a new pair's only in its braces.
+fn other_kind_note(inventory: &Inventory, id: SlaveId, namespace: &Namespace) -> Option<String> {
+    let bare = |name: &Namespace| name.as_str().replace(['{', '}'], "");
+    let cluster = &inventory.slaves.get(&id)?.cluster;
+    let slaves = inventory.slaves.values().filter(|slave| slave.cluster == *cluster);
+    let pairs = slaves.flat_map(|slave| &slave.pairs).filter(|pair| pair.protocol == Protocol::Redis);
+    let other =
+        pairs.map(|pair| &pair.namespace).find(|name| *name != namespace && bare(name) == bare(namespace))?;
+    Some(format!("note: this pair uses {namespace}, and does not see the keys of the Redis pair for {other}"))
 }
 
 /// Explains the default to an operator who chose neither `--one-slot` nor `--spread`.

@@ -236,8 +236,9 @@ pub fn no_pair(
         // In another namespace, a command that writes would change other data.
         (Some(pair), _) if !is_changing => format!("use namespace {}", server::word(pair.namespace.as_str())),
         (_, Some((id, _))) => format!(
-            "register pair --id {id} --protocol redis --namespace {}     (then deploy)",
-            server::word(namespace.as_str())
+            "register pair --id {id} --protocol redis --namespace {}{}     (then deploy)",
+            server::word(namespace.as_str()),
+            if namespace.tag().is_none() { " --spread" } else { "" }
         ),
         (_, None) => "help register slave".into(),
     };
