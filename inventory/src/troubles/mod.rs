@@ -10,6 +10,7 @@ mod distance;
 mod feed;
 mod maintenance;
 mod node;
+mod one_slot;
 mod out_of_date;
 mod quotas;
 mod replicas;
@@ -183,6 +184,7 @@ pub fn troubles_of(
             found.extend(replicas::replicas(&context));
             found.extend(out_of_date::out_of_date(&context));
             found.extend(risks::risks(&context));
+            found.extend(one_slot::large_namespaces(&context));
             found
                 .extend(inventory.servers_of(cluster).iter().flat_map(|node| server::server(&context, node)));
             found.extend(inventory.slaves_of(cluster).into_iter().flat_map(|id| slave::slave(&context, id)));

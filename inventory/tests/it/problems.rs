@@ -3,8 +3,11 @@
 
 use dkc_base::ids::{MemberNo, NodeId, SlaveId};
 use dkc_cluster::config::{Setting, layout};
-use dkc_cluster::control::{Health, PeerHealth, RoleStatus, ServerLink, ServerStatus, SlaveStatus};
+use dkc_cluster::control::{
+    Health, PeerHealth, RoleStatus, ServerLink, ServerStatus, SlaveStatus, TabletStatus,
+};
 use dkc_cluster::meta::{InitialMember, MetaCommand, MetaState, MetaView};
+use dkc_cluster::ring::slot_of;
 use dkc_inventory::check::{self, Grade};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{HostView, NodeView, ObservedState, RunState, Silence};
@@ -107,6 +110,43 @@ fn a_healthy_cluster_has_no_problems() {
     let report = check(|_, _| {}, "");
     assert_eq!((report.status, report.tolerates), (State::Running, Some(1)));
     assert_eq!(report.verdict(), "c0 is serving, and tolerates 1 more failure");
+}
+
+#[test]
+fn a_one_slot_namespace_without_room_to_double_is_reported() {
+    let warnings = |one_slot_gib: u64, spread_gib: u64, free_gib: u64| {
+        let (mut inventory, mut observed) = well();
+        let pair = &mut inventory.slaves.get_mut(&SlaveId(0)).unwrap().pairs[0];
+        pair.namespace = "{jobs}".parse().unwrap();
+        let slot = slot_of(&pair.namespace, b"");
+        let ring = view(&inventory, &mut observed, &server(1)).meta.as_ref().unwrap().ring.clone();
+        let status = server_status_mut(&inventory, &mut observed, 1);
+        (status.disk_free_bytes, status.state.reserve_bytes) = (free_gib << 30, 1 << 30);
+        for place in &ring.tablets {
+            let own_gib = if place.tablet == ring.tablet_of_slot(slot) { one_slot_gib } else { 0 };
+            status.tablets.push(TabletStatus {
+                tablet: place.tablet,
+                leader: Some(status.node_id),
+                term: 1,
+                last_index: 1,
+                applied_index: 1,
+                records: 1,
+                bytes: (spread_gib + own_gib) << 30,
+                operations: 0,
+            });
+        }
+        problem_lines(&inventory, &observed)
+            .lines()
+            .filter(|line| line.contains("one-slot"))
+            .collect::<String>()
+    };
+    assert_eq!(
+        warnings(40, 5, 31),
+        "notice has about 40 GiB of one-slot data in {jobs}, and No.1 has room for 30 GiB more → enlarge its \
+         disk, or move to a larger one: replace -n c0 --no 1 --address HOST:PORT"
+    );
+    assert_eq!(warnings(40, 0, 41), "");
+    assert_eq!(warnings(0, 40, 1), "", "spread keys fill the disk");
 }
 
 const FULL: &str =
