@@ -33,7 +33,7 @@ pub const EXAMPLES: &[&str] = &[
 
     "latency doctor", "latency histogram", "latency history event", "latency latest", "latency reset",
     "latency help", "memory usage key1 samples 5", "memory help", "slowlog get", "slowlog len",
-    "slowlog reset", "slowlog help",
+    "slowlog reset", "slowlog help", "module list", "module help",
 
     "eval return 2 key1 key2 a", "eval_ro return 2 key1 key2 a", "evalsha ff 2 key1 key2 a",
     "evalsha_ro ff 2 key1 key2 a", "fcall f 2 key1 key2 a", "fcall_ro f 2 key1 key2 a", "script exists ff",

@@ -25,6 +25,7 @@ pub const ROWS: &[CommandInfo] = &group("server", [
     slave_row("lastsave", 1, NoData, Constant, Basic, FAST | ADMIN, LastSave),
     container("latency", NO_KEYS, LATENCY),
     container("memory", NO_KEYS, MEMORY),
+    container("module", NO_KEYS, MODULE),
     slave_row("monitor", 1, NoData, Constant, Basic, SLOW | ADMIN, Monitor),
     slave_row("role", 1, NoData, Constant, Basic, FAST | ADMIN, Role).with_parser(role),
     container("slowlog", NO_KEYS, SLOWLOG),
@@ -173,6 +174,16 @@ const MEMORY: &[Subcommand] = &[
         &["USAGE <key> [SAMPLES <count>]", "    Return a key's size, as a quota counts it."],
     ),
     help("memory|help", SLOW),
+];
+
+#[rustfmt::skip]
+const MODULE: &[Subcommand] = &[
+    subcommand(
+        row("module|list", 2, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN,
+            |_| Ok(Request::Known(Value::Array(Vec::new())))),
+        &["LIST", "    Return an empty list, because dkc loads no modules."],
+    ),
+    help("module|help", SLOW),
 ];
 
 #[rustfmt::skip]

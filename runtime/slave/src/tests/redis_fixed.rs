@@ -67,6 +67,8 @@ const COMMANDS: &[&str] = &[
     "slowlog",
     "slowlog nonsense",
     "slowlog len x",
+    "module list",
+    "module list x",
     "slowlog reset",
     "slowlog get x",
     "slowlog get -2",
