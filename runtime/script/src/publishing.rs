@@ -1,9 +1,10 @@
 //! Decides from a script's source whether the script may call `PUBLISH`. A slave uses this to keep pipelined
 //! messages in order.
 //!
-//! A script can run a command only through `redis.call` and `redis.pcall`. The sandbox offers two ways to
-//! them, which are the names `redis` and `_G`, and it keeps no value from one script for another. A script
-//! therefore cannot publish if it never names `_G`, and writes out the name of another command in each call.
+//! A script can run a command only through `redis.call` and `redis.pcall`. The sandbox offers three ways to
+//! them, which are the names `redis`, `server` and `_G`, and it keeps no value from one script for another. A
+//! script therefore cannot publish if it never names `_G`, and writes out the name of another command in each
+//! call.
 //!
 //! *Invariant:* the check may report a script that never publishes, but it misses no script that does. It
 //! searches comments and strings like code, which can only cause a false positive.
@@ -14,7 +15,7 @@ pub fn may_publish(source: &[u8]) -> bool {
     let mut rest = source;
     while !rest.is_empty() {
         let (name, after) = split_name(rest);
-        if name == b"_G" || (name == b"redis" && !is_harmless_use(after)) {
+        if name == b"_G" || (matches!(name, b"redis" | b"server") && !is_harmless_use(after)) {
             return true;
         }
         rest = &rest[name.len().max(1)..];
@@ -27,7 +28,7 @@ fn split_name(text: &[u8]) -> (&[u8], &[u8]) {
     text.split_at(text.iter().take_while(|byte| byte.is_ascii_alphanumeric() || **byte == b'_').count())
 }
 
-/// Judges the text that follows the name `redis`.
+/// Judges the text that follows the name `redis` or `server`.
 fn is_harmless_use(text: &[u8]) -> bool {
     match text.strip_prefix(b".").map(split_name) {
         Some((b"call" | b"pcall", arguments)) => {
@@ -54,6 +55,7 @@ mod tests {
     fn only_a_script_with_literal_commands_is_known_not_to_publish() {
         for source in [
             "return 1",
+            "return server.call('incr', KEYS[1])",
             "return redis.call('incr', KEYS[1])",
             "local redis_key = redis.pcall ( \"GET\" , 'publisher') return redis.error_reply(redis.call('time'))",
             "redis.register_function('f', function(keys) return redis.call('get', keys[1]) end)",
@@ -68,6 +70,8 @@ mod tests {
             "redis.call('\\112ublish', 'c', 'm')",
             "redis.call(('hsilbup'):reverse(), 'c', 'm')",
             "redis.call(unpack(ARGV))",
+            "server.call('publish', 'c', 'm')",
+            "local all = server all.call(ARGV[1], 'c', 'm')",
             "local call = redis.call call(ARGV[1], 'c', 'm')",
             "local all = redis all.call(ARGV[1], 'c', 'm')",
             "redis['call'](ARGV[1], 'c', 'm')",

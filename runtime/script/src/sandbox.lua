@@ -201,6 +201,8 @@ end
 for name, value in pairs(globals) do
   if type(value) == "table" then globals[name] = frozen(value) end
 end
+-- Valkey's name for the same table. `publishing.rs` must know every such name.
+globals.server = globals.redis
 globals._G = frozen(globals)
 setmetatable(globals, {
   __index = function(_, name)

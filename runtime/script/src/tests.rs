@@ -153,8 +153,16 @@ fn is_error(value: &Value, want: &str) -> bool {
 }
 
 #[test]
+fn scripts_and_functions_can_use_server_for_redis() {
+    let [answer] = run_together(["return server.call('echo', tostring(server == redis))"]);
+    assert_eq!(answer, Value::texts(["echo", "true"].map(Bytes::from)));
+    let (_, loaded) = library(b"#!lua name=one\nserver.register_function('f', function() end)").unwrap();
+    assert_eq!(loaded.functions[0].name, "f");
+}
+
+#[test]
 fn a_script_cannot_modify_a_library() {
-    for library in "_G redis cjson cmsgpack struct bit string table math coroutine".split(' ') {
+    for library in "_G redis server cjson cmsgpack struct bit string table math coroutine".split(' ') {
         for (change, want) in [
             ("table.insert(L, 'x')", "readonly table"),
             ("table.insert(L, 1, 'x')", "readonly table"),
@@ -309,7 +317,7 @@ fn every_byte_of_a_string_counts_for_its_hash() {
 /// `may_publish` relies on this.
 #[test]
 fn the_sandbox_lacks_globals_that_could_reach_redis_call_indirectly() {
-    for name in ["server", "getfenv", "setfenv", "load", "loadstring", "debug", "require", "package"] {
+    for name in ["valkey", "getfenv", "setfenv", "load", "loadstring", "debug", "require", "package"] {
         let found = run(&format!("return (pcall(function() return {name} end))"), vec![], LONG);
         assert_eq!(found, Ok(Value::Nil), "{name}");
     }
