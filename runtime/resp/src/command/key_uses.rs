@@ -50,7 +50,7 @@ fn flags_from_options(act: &Act) -> Option<KeyFlags> {
             | LongestCommon { .. } | CommonRanges { .. } | StringAct::SetMany { .. } => None,
         },
         Act::Compound(compound) => match **compound {
-            SetIfEqual { .. } => Some(READ_UPDATE),
+            SetIfEqual { .. } => (!compound.is_delete_if_equal()).then_some(READ_UPDATE),
             TakeFields(..) | GetFieldsAndExpire(..) | SetFields { .. } | RankWithScore { .. }
             | ScanFields { .. } | ReadStreams { .. } | InspectGroup { .. }
             | CompoundAct::SetMany { .. } => None,

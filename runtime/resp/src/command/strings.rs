@@ -16,6 +16,8 @@ pub const ROWS: &[CommandInfo] = &group("string", [
     row("decr", 2, Grows, Constant, Basic, one(READ_UPDATE), STRING | FAST,
         |args| on_key(args.next()?, Increment { by: -1 })),
     row("decrby", 3, Grows, Constant, Basic, one(READ_UPDATE), STRING | FAST, decrement_by),
+    row("delifeq", 3, Writes, Constant, Scripts, one(REMOVE), STRING | FAST,
+        |args| on_key(args.next()?, CompoundAct::delete_if_equal(args.next()?))),
     row("get", 2, Reads, Constant, Basic, one(READ), STRING | FAST, |args| on_key(args.next()?, Get)),
     row("getdel", 2, Writes, Constant, Basic, one(TAKE), STRING | FAST,
         |args| on_key(args.next()?, GetAndDelete)),

@@ -566,8 +566,8 @@ async fn a_worker_whose_host_dies_while_it_waits_does_not_take_the_next_job() {
 }
 
 /// Commands that Redis 7.0 does not have.
-const NEWER_COMMANDS: &str = "hexpire hexpireat hexpiretime hgetdel hgetex hpersist hpexpire hpexpireat \
-    hpexpiretime hpttl hsetex httl msetex sentinel waitaof";
+const NEWER_COMMANDS: &str = "delifeq hexpire hexpireat hexpiretime hgetdel hgetex hpersist hpexpire \
+    hpexpireat hpexpiretime hpttl hsetex httl msetex sentinel waitaof";
 
 #[tokio::test]
 async fn the_rows_of_the_command_table_agree_with_redis() {

@@ -116,6 +116,13 @@ async fn newer_commands_are_answered_as_by_redis_8_and_valkey_9() {
             }
         }
     }
+    // Redis lacks `DELIFEQ`, so as one of the `FORMS` it would empty the servers each time.
+    let lines = "flushall; delifeq # 1; set # 1; delifeq # 2; delifeq # 1; hset # f 1; delifeq # 1";
+    for line in lines.replace('#', KEYS[0]).split("; ") {
+        let command = Vec::from_iter(line.split(' ').map(str::to_owned));
+        let ours = outcome(&mut sides[0], &command).await;
+        assert_eq!(ours, outcome(&mut sides[2], &command).await, "{line}");
+    }
     differences.truncate(12);
     assert!(differences.is_empty(), "{}", differences.join("\n\n"));
     assert!(agreed > count * 3 / 4, "the servers agree on only {agreed} of {count} commands");

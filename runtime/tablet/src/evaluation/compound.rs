@@ -29,6 +29,15 @@ fn on_key(key: &Bytes, act: impl Into<Act>) -> Operation {
 pub fn carry_out(acts: &mut impl SimpleActs, operation: &Operation, act: &CompoundAct) -> Answer {
     let key = &operation.key;
     match act {
+        CompoundAct::SetIfEqual { expected, .. } if act.is_delete_if_equal() => {
+            match acts.run(on_key(key, StringAct::Get))? {
+                Value::Text(old) if old == *expected => {
+                    acts.run(on_key(key, KeyAct::Delete { others: Vec::new() }))
+                }
+                Value::Text(_) | Value::Nil => Ok(Value::Integer(0)),
+                error => Ok(error),
+            }
+        }
         CompoundAct::SetIfEqual { value, expected, expiry, answer } => {
             match acts.run(on_key(key, StringAct::Get))? {
                 Value::Text(old) if old == *expected => {

@@ -91,6 +91,16 @@ fn a_script_sees_the_writes_before_it_and_a_retry_does_not_run_again() {
 }
 
 #[test]
+fn delifeq_deletes_only_a_string_with_the_given_value() {
+    let rows = &mut BTreeMap::new();
+    let lines = ["delifeq n 1", "incr n", "delifeq n 2", "exists n", "delifeq n 1", "exists n", "sadd n 1"];
+    for ((sequence, line), want) in (1..).zip(lines).zip([0, 1, 0, 1, 1, 0, 1]) {
+        assert_eq!(answers(rows, vec![script(sequence, line, false)]), [Value::Integer(want)], "{line}");
+    }
+    assert_eq!(answers(rows, vec![plain(8, "delifeq n 1")]), [Value::Fault(dkc_kv::Fault::WrongType)]);
+}
+
+#[test]
 fn an_aborted_script_changes_nothing_and_ends_its_entry() {
     let rows = &mut BTreeMap::new();
     let items = vec![plain(1, "incr n"), script(2, "incr n; forever", false), script(3, "incr n", false)];
