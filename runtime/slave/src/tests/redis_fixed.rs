@@ -296,6 +296,31 @@ const REPLIES: &str = "client reply skip|set a 1|get a|client reply off|get a|no
     select 1|client reply skip|dbsize|echo end";
 
 #[tokio::test]
+async fn copy_accepts_only_the_selected_database() {
+    const REFUSED: &str = "-ERR COPY to another database is not supported";
+    let (_slave, _redis, mut ours, _) = both().await;
+    for (line, want) in [
+        ("set {t}a 1", "+OK"),
+        ("COPY {t}a {t}b DB 0", ":1"),
+        ("copy {t}a {t}b db 0", ":0"),
+        ("copy {t}a {t}b db 0 replace", ":1"),
+        ("copy {t}a {t}b db 1", REFUSED),
+        ("copy {t}a {t}b db 0 db 1", REFUSED),
+        ("select 1", "+OK"),
+        ("copy {t}a {t}b db 0", REFUSED),
+        ("multi", "+OK"),
+        ("copy {t}a {t}b replace db 1", "+QUEUED"),
+        ("discard", "+OK"),
+        ("multi", "+OK"),
+        ("select 0", "+QUEUED"),
+        ("copy {t}a {t}b db 1", REFUSED),
+    ] {
+        let reply = ours.ask(&Vec::from_iter(line.split(' ').map(str::as_bytes))).await;
+        assert_eq!(reply, RespReply::Line(want.into()), "{line}");
+    }
+}
+
+#[tokio::test]
 async fn client_reply_off_suppresses_replies_but_executes_commands() {
     let (_slave, _redis, mut ours, mut theirs) = both().await;
     let bytes: Vec<u8> = REPLIES.split('|').flat_map(|line| encode(&split_args(line))).collect();

@@ -47,6 +47,7 @@ pub(super) struct Transaction {
     /// command on keys. The slave runs it after the transaction's log entry. It therefore refuses further
     /// commands on keys, which would be part of the entry and so run out of order.
     is_sealed: bool,
+    has_select: bool,
     queue: Vec<QueuedCommand>,
     /// The size of the queued commands, without `restored_bytes`.
     queued_bytes: usize,
@@ -88,6 +89,11 @@ impl Transaction {
 
     pub fn operations(&self) -> impl Iterator<Item = &Operation> {
         self.queue.iter().filter_map(QueuedCommand::operation)
+    }
+
+    /// Returns whether a queued `SELECT` may change the database of the commands after it.
+    pub fn has_select(&self) -> bool {
+        self.has_select
     }
 
     pub fn open(&mut self) {
@@ -242,6 +248,7 @@ impl Resp {
                 let transaction = &mut self.transaction;
                 let is_on_keys =
                     !matches!(&other, dkc_resp::Request::Connection(command) if command.name != "select");
+                transaction.has_select |= self.command == "select";
                 transaction.is_sealed |= is_on_keys
                     && (!transaction.watched.is_empty() || transaction.operations().next().is_some());
                 transaction.queued_bytes += bytes;
