@@ -45,6 +45,10 @@ sentinel = redis.Sentinel([(host, 26379) for host in hosts], sentinel_kwargs=log
 assert sentinel.discover_master("main") == (hosts[0], 26379)
 assert sentinel.discover_slaves("main") == [(hosts[1], 26379)]
 master = sentinel.master_for("main", db=2)
+# Jedis moves only when it gets this message.
+switches = redis.Redis(hosts[1], 26379, **login).pubsub()
+switches.subscribe("+switch-master")
+assert switches.get_message(timeout=TIMEOUT_S)
 
 app = Celery(broker=";".join(f"sentinel://:{password}@{host}:26379/1" for host in hosts))
 app.conf.broker_transport_options = {"master_name": "main", "sentinel_kwargs": login}
@@ -64,3 +68,6 @@ def through_celery() -> int:
 
 with start_worker(app, perform_ping_check=False, shutdown_timeout=TIMEOUT_S), ThreadPoolExecutor() as pool:
     list(pool.map(count, [lambda: cluster.incr("redis-py"), lambda: master.incr("redis-py"), through_celery]))
+
+switch = switches.get_message(timeout=TIMEOUT_S)
+assert switch and switch["data"].decode() == f"main {hosts[0]} 26379 {hosts[1]} 26379", switch

@@ -11,6 +11,7 @@ use dkc_platform::worker::Workers;
 use dkc_router::Router;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 
 use crate::activity::PairActivity;
 use crate::console::ConsoleHandler;
@@ -23,6 +24,7 @@ use crate::memory::Memory;
 use crate::protocol::{Protocol, Service};
 use crate::read_cache::{ReadCache, RecentWrites};
 use crate::resp::Resp;
+use crate::sibling_probe;
 use crate::sources::Sources;
 use crate::statistics::{CounterBaseline, Counters, Traffic};
 use crate::timeouts::Timeouts;
@@ -79,6 +81,11 @@ fn listen<P: Protocol<Statistics: Default>>(
     let statistics = Arc::<P::Statistics>::default();
     let (credentials, activity) = (Credentials::new(pair, databases), Arc::<PairActivity>::default());
     let emulation = Arc::new(PairEmulation::for_pair(pair));
+    let mut probes = JoinSet::new();
+    if pair.emulate.is_some() {
+        let name = format!("siblings {}", pair.listen);
+        shared.workers.spawn(&mut probes, &name, sibling_probe::run(emulation.clone()));
+    }
     let upstream = pair.upstream.clone().map(|configured| {
         Arc::new(Upstream::new(pair, configured, P::UPSTREAM, shared.router.clone(), &shared.workers))
     });
@@ -121,5 +128,9 @@ fn listen<P: Protocol<Statistics: Default>>(
         upstream,
         console_handler,
     };
-    (endpoint, Box::pin(listener.run(stopped)))
+    let run = async move {
+        listener.run(stopped).await;
+        drop(probes);
+    };
+    (endpoint, Box::pin(run))
 }

@@ -43,6 +43,7 @@ use dkc_resp::settings::Library;
 use dkc_resp::{BlockingCommand, ConnectionCommand, Parser, Subscription, Version};
 use dkc_router::RouteError;
 use flush::FLUSH_ALL;
+use introspection::discovery::Purpose;
 use introspection::role::ROLE;
 use introspection::statistics::Statistics;
 use pubsub::hub::Hubs;
@@ -112,6 +113,7 @@ pub(super) struct Resp {
     /// The ACL user and its name, or `None` for the user `default`.
     user: Option<(String, Arc<User>)>,
     tracking: Option<Tracking>,
+    purpose: Purpose,
     /// A parsed command and its raw arguments, set aside while [`Alone::Prepare`] does the waiting that the
     /// command needs, for example for the end of `CLIENT PAUSE`.
     held: Option<Box<(Vec<Bytes>, dkc_resp::Request)>>,
@@ -233,6 +235,7 @@ impl Protocol for Resp {
             client,
             user: None,
             tracking: None,
+            purpose: Purpose::Unknown,
             held: None,
             transaction: Transaction::default(),
             preamble: Preamble::default(),

@@ -8,6 +8,7 @@ mod budget;
 mod cost;
 mod counting_store;
 mod differential;
+mod discovery;
 mod examples;
 mod extremes;
 mod flush;

@@ -35,6 +35,7 @@ impl Resp {
     ) -> CommandResult {
         let args = &command.words;
         let arm = dkc_resp::find_whole(command.name).and_then(|row| row.slave_command());
+        self.purpose.observe(&self.service.emulation, command.name);
         match arm.ok_or_else(|| unimplemented(command.name))? {
             SlaveCommand::Hello => self.hello(args).await,
             SlaveCommand::Auth => self.auth(args).await.map(|()| Value::OKAY),
@@ -70,7 +71,10 @@ impl Resp {
             SlaveCommand::DescribeCommands => Ok(dkc_resp::command_info(args)?),
             SlaveCommand::CommandList => Ok(dkc_resp::command_list(args)?),
             SlaveCommand::CommandDocs => Ok(dkc_resp::command_docs(args)?),
-            SlaveCommand::Cluster(verb) => discovery::cluster(&self.service.emulation, verb, args),
+            SlaveCommand::Cluster(verb) => {
+                let client = self.admission.peer.map(|peer| peer.ip());
+                discovery::cluster(&self.service.emulation, client, verb, args)
+            }
             SlaveCommand::Sentinel(verb) => discovery::sentinel(&self.service.emulation, verb, args),
             SlaveCommand::ConfigGet => self.config_get(args).await,
             SlaveCommand::ConfigSet => self.config_set(args).await,
@@ -139,7 +143,7 @@ impl Resp {
             text("id"),
             Value::Integer(self.client.id as i64),
             text("mode"),
-            text(self.service.emulation.mode()),
+            text(self.purpose.mode(&self.service.emulation)),
             text("role"),
             text(if self.is_replica() { "replica" } else { "master" }),
             text("modules"),

@@ -1,9 +1,11 @@
 //! Answers `CLUSTER` and `SENTINEL` on a pair that emulates one of the two.
 //!
-//! Every slave can serve every key, so each names itself as the only primary, and its *siblings* (the other
-//! pairs that emulate the same deployment for the same namespace) as replicas and Sentinels. A client that
-//! loses its slave asks a sibling, and then uses that one. The slaves do not watch each other, so a sibling
-//! is always reported as healthy.
+//! Every slave can serve every key, so any of them can be named as the only primary. A pair names itself,
+//! unless `PairEmulation::primary_for` chooses one of its *siblings* (the other pairs that emulate the same
+//! deployment for the same namespace). The rest are replicas and Sentinels. A sibling is always listed as
+//! healthy, because a client may reach a sibling that this slave cannot.
+
+use std::net::IpAddr;
 
 use bytes::Bytes;
 use dkc_base::ids::NodeAddress;
@@ -21,6 +23,38 @@ const NO_SENTINEL: &str =
     "ERR unknown command 'sentinel'; to enable it for this pair: dkc modify pair --emulate sentinel:NAME";
 const LAST_SLOT: i64 = CLUSTER_SLOTS as i64 - 1;
 
+/// What a client uses its connection for. One port serves as both Sentinel and master, but
+/// StackExchange.Redis needs a different `redis_mode` from each. It sends `SENTINEL MASTERS` and `INFO` to
+/// both. Only to a master does it first send `CLIENT` and `CONFIG` commands.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Unknown,
+    Sentinel,
+    Data,
+}
+
+impl Purpose {
+    /// Takes note of a command that the slave answers itself, such as `config|get`.
+    pub(crate) fn observe(&mut self, emulation: &PairEmulation, command: &str) {
+        if *self == Purpose::Unknown && matches!(emulation.kind, Some(Emulation::Sentinel(_))) {
+            *self = match command.split_once('|') {
+                Some(("sentinel", _)) => Purpose::Sentinel,
+                Some(("client" | "config", _)) => Purpose::Data,
+                _ => Purpose::Unknown,
+            };
+        }
+    }
+
+    /// Returns the mode that `INFO` and `HELLO` report.
+    pub(crate) fn mode(self, emulation: &PairEmulation) -> &'static str {
+        match self {
+            Purpose::Sentinel => "sentinel",
+            _ if emulation.is_cluster() => "cluster",
+            _ => "standalone",
+        }
+    }
+}
+
 /// Derives a node id from an address, so that all siblings agree on it.
 fn id_of(address: &NodeAddress) -> String {
     String::from_utf8_lossy(&dkc_script::digest(address.to_string().as_bytes())).into_owned()
@@ -30,15 +64,27 @@ fn host(address: &NodeAddress) -> Value {
     text(address.host.as_str())
 }
 
-pub(crate) fn cluster(emulation: &PairEmulation, verb: ClusterVerb, args: &[Bytes]) -> CommandResult {
-    let nodes = emulation.addresses();
-    let own = nodes.first().filter(|_| emulation.is_cluster()).ok_or(NO_CLUSTER)?;
+pub(crate) fn cluster(
+    emulation: &PairEmulation,
+    client: Option<IpAddr>,
+    verb: ClusterVerb,
+    args: &[Bytes],
+) -> CommandResult {
+    let mut nodes = emulation.addresses();
+    let own = nodes.first().filter(|_| emulation.is_cluster()).ok_or(NO_CLUSTER)?.clone();
+    let chosen = emulation.primary_for(client, &nodes);
+    nodes.swap(0, chosen);
+    nodes[1..].sort();
+    let primary = &nodes[0];
     let slots = || vec![Value::Integer(0), Value::Integer(LAST_SLOT)];
     Ok(match verb {
         ClusterVerb::KeySlot => Value::Integer(cluster_slot(&args[0]).into()),
-        ClusterVerb::MyId | ClusterVerb::MyShardId => text(id_of(own)),
+        ClusterVerb::MyId => text(id_of(&own)),
+        ClusterVerb::MyShardId => text(id_of(primary)),
         ClusterVerb::Info => text(cluster_info(nodes.len())),
-        ClusterVerb::Nodes => text(nodes.iter().map(|node| node_line(node, own)).collect::<String>()),
+        ClusterVerb::Nodes => {
+            text(nodes.iter().map(|node| node_line(node, &own, primary)).collect::<String>())
+        }
         ClusterVerb::Slots => {
             let listed = |node: &NodeAddress| {
                 let port = Value::Integer(node.port.into());
@@ -47,7 +93,7 @@ pub(crate) fn cluster(emulation: &PairEmulation, verb: ClusterVerb, args: &[Byte
             Value::Array(vec![Value::Array(slots().into_iter().chain(nodes.iter().map(listed)).collect())])
         }
         ClusterVerb::Shards => {
-            let nodes = Value::Array(nodes.iter().map(|node| shard_node(node, node == own)).collect());
+            let nodes = Value::Array(nodes.iter().map(|node| shard_node(node, node == primary)).collect());
             Value::Array(vec![Value::fields([("slots", Value::Array(slots())), ("nodes", nodes)])])
         }
         // These have no effect.
@@ -64,16 +110,17 @@ fn cluster_info(nodes: usize) -> String {
     )
 }
 
-fn node_line(node: &NodeAddress, own: &NodeAddress) -> String {
+fn node_line(node: &NodeAddress, own: &NodeAddress, primary: &NodeAddress) -> String {
     let start = format!("{} {}:{}@{}", id_of(node), node.host.as_str(), node.port, node.port);
-    if node == own {
-        format!("{start} myself,master - 0 0 1 connected 0-{LAST_SLOT}\n")
+    let myself = if node == own { "myself," } else { "" };
+    if node == primary {
+        format!("{start} {myself}master - 0 0 1 connected 0-{LAST_SLOT}\n")
     } else {
-        format!("{start} slave {} 0 0 1 connected\n", id_of(own))
+        format!("{start} {myself}slave {} 0 0 1 connected\n", id_of(primary))
     }
 }
 
-fn shard_node(node: &NodeAddress, is_own: bool) -> Value {
+fn shard_node(node: &NodeAddress, is_primary: bool) -> Value {
     let port = || Value::Integer(node.port.into());
     Value::fields([
         ("id", text(id_of(node))),
@@ -81,7 +128,7 @@ fn shard_node(node: &NodeAddress, is_own: bool) -> Value {
         ("tls-port", port()),
         ("ip", host(node)),
         ("endpoint", host(node)),
-        ("role", text(if is_own { "master" } else { "replica" })),
+        ("role", text(if is_primary { "master" } else { "replica" })),
         ("replication-offset", Value::Integer(0)),
         ("health", text("online")),
     ])
@@ -92,6 +139,8 @@ pub(crate) fn sentinel(emulation: &PairEmulation, verb: SentinelVerb, args: &[By
     let (Some(Emulation::Sentinel(name)), [own, siblings @ ..]) = (&emulation.kind, &nodes[..]) else {
         return Err(NO_SENTINEL.into());
     };
+    // Some clients refuse to work without a replica or a second Sentinel, so a single pair lists itself.
+    let siblings = if siblings.is_empty() { &nodes[..] } else { siblings };
     let is_known = args.first().is_none_or(|requested| requested == name);
     let master = || {
         let count = siblings.len().to_string();

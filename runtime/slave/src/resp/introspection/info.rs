@@ -139,7 +139,7 @@ impl Resp {
              run_id:{:040x} tcp_port:{port} server_time_usec:{now_ms}000 uptime_in_seconds:{up_s} \
              uptime_in_days:{}",
             env!("CARGO_PKG_VERSION"),
-            service.emulation.mode(),
+            self.purpose.mode(&service.emulation),
             std::process::id(),
             service.common.run.get_or_init(dkc_platform::random::unique_u64),
             up_s / 86_400

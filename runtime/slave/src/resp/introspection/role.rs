@@ -1,6 +1,6 @@
 //! Reports the replication role in `ROLE`, `INFO` and `HELLO`. A slave of a standby cluster is a replica.
 //!
-//! A pair that emulates Sentinel or Redis Cluster is always a master, because it names itself as one (see
+//! A pair that emulates Sentinel or Redis Cluster is always a master, because it may be named as one (see
 //! `discovery.rs`). Sentinel clients such as ioredis and redis-rb verify that role, and could not even read
 //! if it differed.
 

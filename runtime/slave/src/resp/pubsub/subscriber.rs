@@ -8,7 +8,7 @@ use dkc_kv::Value;
 use dkc_kv::channels::{Message, Topic, TopicKind};
 use dkc_resp::{Request, Subscription, Version, write_error, write_push};
 use dkc_router::RouteError;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use super::hub::{Change, Changes};
 use crate::output::Output;
@@ -16,12 +16,18 @@ use crate::protocol::Flow;
 use crate::resp::inbox::{Inbox, PushItem};
 use crate::resp::{NO_ROOM, Resp};
 
+/// The channel on which a Sentinel names a new master. The pair's messages bypass the servers and match no
+/// pattern, so that they reach only this pair's Sentinel clients.
+const SWITCH_MASTER: &str = "+switch-master";
+
 pub(crate) struct Subscriber {
     hub: Changes,
     inbox: Arc<Inbox>,
     pub topics: BTreeSet<Topic>,
     /// The number of sharded channels among `topics`. Redis counts them separately.
     shards: usize,
+    /// Present while the client is subscribed to [`SWITCH_MASTER`].
+    switches: Option<watch::Receiver<Bytes>>,
 }
 
 impl Subscriber {
@@ -72,6 +78,17 @@ async fn until_ready(inbox: &Option<Arc<Inbox>>) {
     }
 }
 
+/// Waits for a `+switch-master` message, and queues it. Returns `None` at once if the client wants none.
+async fn queue_switch(subscriber: Option<&mut Subscriber>) -> Option<()> {
+    let subscriber = subscriber?;
+    let switches = subscriber.switches.as_mut()?;
+    switches.changed().await.ok()?;
+    let payload = switches.borrow_and_update().clone();
+    let message = Arc::new(Message { channel: SWITCH_MASTER.into(), payload, is_sharded: false });
+    subscriber.inbox.put(PushItem::Message { pattern: None, counted_bytes: message.size_bytes(), message });
+    Some(())
+}
+
 impl Resp {
     /// Returns the special reply that a subscribed RESP2 client gets, or `None` if the command runs normally.
     /// A RESP2 client cannot distinguish replies from messages, so while it is subscribed, most commands get
@@ -98,6 +115,7 @@ impl Resp {
             inbox,
             topics: BTreeSet::new(),
             shards: 0,
+            switches: None,
         })
     }
 
@@ -121,6 +139,9 @@ impl Resp {
             if is_change {
                 let count = &mut self.client.shown.lock().topics[kind as usize];
                 *count = if is_ending { *count - 1 } else { *count + 1 };
+                if kind == TopicKind::Channel && topic.name == SWITCH_MASTER {
+                    subscriber.switches = (!is_ending).then(|| self.service.emulation.switches());
+                }
             }
             confirmations.push([text(verb), Value::Text(topic.name.clone()), subscriber.count(kind)]);
             is_change
@@ -155,6 +176,7 @@ impl Resp {
         tokio::select! {
             () = until_ready(&inboxes[0]) => {}
             () = until_ready(&inboxes[1]) => {}
+            Some(()) = queue_switch(self.subscriber.as_mut()) => {}
             () = self.client.has_inbox.notified() => return Flow::Continue,
         }
         if !self.renew_user().await {

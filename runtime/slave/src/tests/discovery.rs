@@ -1,0 +1,41 @@
+//! Checks what a pair that emulates Sentinel reports to its clients.
+
+use dkc_cluster::config::Emulation;
+
+use super::*;
+
+async fn sentinel() -> TestSlave {
+    let store = Store::default();
+    let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
+    let change = |pairs: &mut Vec<Pair>| {
+        pairs[2].emulate = Some(Emulation::Sentinel("m".into()));
+        pairs[2].announce = vec!["127.0.0.1:7".parse().unwrap()];
+    };
+    TestSlave::start_pairs(Cluster::start(1, 1, script).await, Parameters::default(), change).await
+}
+
+/// Sends inline commands on a new connection, and returns the replies without their lengths.
+async fn replies(slave: &TestSlave, commands: &str) -> String {
+    let (mut stream, mut all) = (TcpStream::connect(&slave.redis).await.unwrap(), String::new());
+    stream.write_all(format!("{commands}\r\nquit\r\n").as_bytes()).await.unwrap();
+    stream.read_to_string(&mut all).await.unwrap();
+    Vec::from_iter(all.lines().filter(|line| !line.starts_with(['$', '*']))).join(" ")
+}
+
+#[tokio::test]
+async fn a_single_slave_acts_as_sentinel_master_and_replica() {
+    let slave = sentinel().await;
+    for (commands, wanted) in [
+        ("sentinel replicas m", "ip 127.0.0.1 port 7 "),
+        ("sentinel sentinels m", "ip 127.0.0.1 port 7 "),
+        ("sentinel master m", "num-slaves 1 num-other-sentinels 1 "),
+        ("info server", "redis_mode:standalone"),
+        // These are the handshakes of StackExchange.Redis with a Sentinel and with a master.
+        ("sentinel masters\r\ninfo server", "redis_mode:sentinel"),
+        ("config get databases\r\nsentinel masters\r\ninfo server", "redis_mode:standalone"),
+        ("client setname app\r\nsentinel masters\r\ninfo server", "redis_mode:standalone"),
+    ] {
+        let replies = replies(&slave, commands).await;
+        assert!(replies.contains(wanted), "{commands}: {replies}");
+    }
+}
