@@ -9,7 +9,7 @@
 //!
 //! Applications do not use client certificates. Those would have to be renewed, and a certificate from the
 //! cluster's authority could also open connections to servers. A password is 32 random bytes that dkc
-//! generates, so its digest needs neither a salt nor a slow hash.
+//! generates, so its digest needs neither a salt nor a slow hash. Only `serve` takes a chosen one.
 
 use std::future::pending;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};

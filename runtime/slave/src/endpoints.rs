@@ -111,7 +111,7 @@ fn listen<P: Protocol<Statistics: Default>>(
     });
     let listener = Listener {
         socket: socket.clone(),
-        tls: pair.password_sha256.map(|_| shared.tls.clone()),
+        tls: crate::listener::uses_tls(pair).then(|| shared.tls.clone()),
         service,
         sources: shared.sources.clone(),
     };

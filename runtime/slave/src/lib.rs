@@ -166,6 +166,7 @@ use dkc_router::{Router, RouterOptions};
 use endpoints::SharedResources;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+pub use listener::accept_passwords_without_tls;
 use memory::Memory;
 use pairs::Pairs;
 use read_cache::RecentWrites;

@@ -1,5 +1,5 @@
 //! Accepts the connections of applications on a TCP port or a Unix socket. A TCP pair with a password uses
-//! TLS with the slave's certificate.
+//! TLS with the slave's certificate, except in `dkc serve`.
 
 use std::io;
 use std::net::SocketAddr;
@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use dkc_cluster::config::Pair;
 use dkc_net::Tls;
 use dkc_platform::{accept, unix_socket};
 use tokio::io::AsyncWriteExt;
@@ -32,6 +33,18 @@ const TLS_OUTPUT_MAX_BYTES: usize = 16 * 1024;
 const STOP_MAX: Duration = Duration::from_secs(5);
 /// How often a stopping pair checks whether its connections have finished.
 const STOP_INTERVAL: Duration = Duration::from_millis(10);
+
+/// This is not part of the configuration, so that no file can switch off the TLS of a cluster's slave.
+static PASSWORDS_NEED_TLS: AtomicBool = AtomicBool::new(true);
+
+/// Makes the pairs that this process opens accept their passwords over plain TCP, as `redis-server` does.
+pub fn accept_passwords_without_tls() {
+    PASSWORDS_NEED_TLS.store(false, Ordering::Relaxed);
+}
+
+pub(crate) fn uses_tls(pair: &Pair) -> bool {
+    pair.password_sha256.is_some() && PASSWORDS_NEED_TLS.load(Ordering::Relaxed)
+}
 
 /// The listening socket of a pair. It is shared through an `Arc`, so that it stays open when a reload
 /// replaces the pair with another one on the same address.
@@ -58,7 +71,7 @@ impl AcceptedStream {
 /// The accept loop of one pair.
 pub(super) struct Listener<P: Protocol> {
     pub socket: Arc<Socket>,
-    /// Present if the pair has a password.
+    /// Present if the pair uses TLS.
     pub tls: Option<Arc<Tls>>,
     pub service: Arc<Service<P>>,
     pub sources: Arc<Sources>,
@@ -143,14 +156,17 @@ impl<P: Protocol> Listener<P> {
                 (AcceptedStream::Unix(stream), _) => {
                     serve_or_refuse(Box::new(stream), &service, place, wait_state).await
                 }
-                (AcceptedStream::Tcp(stream), None) => match stream.set_nodelay(true) {
-                    Ok(()) => serve_or_refuse(Box::new(stream), &service, place, wait_state).await,
-                    Err(error) => Err(error),
-                },
+                (AcceptedStream::Tcp(stream), None) if !service.credentials.has_password() => {
+                    match stream.set_nodelay(true) {
+                        Ok(()) => serve_or_refuse(Box::new(stream), &service, place, wait_state).await,
+                        Err(error) => Err(error),
+                    }
+                }
                 // Boxed, so that the TLS state does not enlarge the futures of plain connections.
-                (AcceptedStream::Tcp(stream), Some(tls)) => {
+                (AcceptedStream::Tcp(stream), tls) => {
                     Box::pin(async {
-                        let entered = serve_over_tls(stream, &tls, &service, place, wait_state);
+                        let entered =
+                            serve_with_password(stream, tls.as_deref(), &service, place, wait_state);
                         let Some(eviction) = eviction else { return entered.await };
                         tokio::select! {
                             biased;
@@ -207,15 +223,19 @@ async fn serve_or_refuse<P: Protocol>(
     serve(stream, service, share, wait_state, admission).await
 }
 
-/// Performs the TLS handshake and serves the connection. A refused connection (`place` is `None`) is closed
-/// without an error message, because sending one would cost a handshake.
-async fn serve_over_tls<P: Protocol>(
+/// Serves a connection of a pair that has a password. With TLS, a refused connection (`place` is `None`) is
+/// closed without an error message, because sending one would cost a handshake.
+async fn serve_with_password<P: Protocol>(
     stream: TcpStream,
-    tls: &Tls,
+    tls: Option<&Tls>,
     service: &Arc<Service<P>>,
     place: Option<ConnectionResources>,
     wait_state: Arc<WaitState>,
 ) -> io::Result<()> {
+    let Some(tls) = tls else {
+        stream.set_nodelay(true)?;
+        return serve_or_refuse(Box::new(stream), service, place, wait_state).await;
+    };
     let Some(place) = place else { return Ok(()) };
     // TLS buffers records of 16 KiB, so it reserves as much memory as a second connection.
     let Some(_for_tls) = service.memory.connection() else {
