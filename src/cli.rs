@@ -4,6 +4,7 @@
 //! The table in `verbs` lists the verbs. The arguments and the help text of each verb are in its own file
 //! under `commands/`. Completions, man pages and `help` are generated from those definitions.
 
+mod serve;
 mod verbs;
 
 use std::path::PathBuf;
@@ -11,6 +12,7 @@ use std::path::PathBuf;
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, FromArgMatches, Parser, ValueEnum};
 
+pub(crate) use self::serve::own_options_first;
 pub use self::verbs::Command;
 use crate::arguments::{EVERYWHERE, Settings};
 use crate::commands::help;
@@ -54,7 +56,8 @@ pub struct Line {
 
 /// Returns the parser for the program's arguments, including the sections that every help page has.
 pub fn program() -> clap::Command {
-    help::with_sections(with_stored_names(without_empty_variables(CommandLine::command())), verbs::exits_of)
+    let root = serve::with_secrets(without_empty_variables(CommandLine::command()));
+    help::with_sections(with_stored_names(root), verbs::exits_of)
 }
 
 /// Returns the value of an argument's environment variable. An empty one counts as not set, because Compose
@@ -94,7 +97,7 @@ fn with_variable(mut error: clap::Error) -> clap::Error {
 
 /// Returns the parser for one line of the prompt or of a batch.
 pub fn line() -> clap::Command {
-    help::with_sections(with_stored_names(Line::command()), verbs::exits_of)
+    help::with_sections(with_stored_names(serve::with_secrets(Line::command())), verbs::exits_of)
 }
 
 /// Calls `action` with the parser for one line. Building the parser is slow, so each thread keeps one.

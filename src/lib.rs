@@ -133,11 +133,12 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
     let interrupt = Interrupt::default();
     let no_color = arguments.iter().any(|argument| argument == "--no-color");
     let ui = Ui::new(interrupt.clone(), no_color);
+    let mut parser = cli::program();
+    let arguments = cli::own_options_first(&parser, arguments);
     let mut args: Vec<String> =
         arguments[1..].iter().map(|word| word.to_string_lossy().into_owned()).collect();
     let output = cli::asked_output(&args);
     let mut later = Vec::new();
-    let mut parser = cli::program();
     let mut parsed = cli::parse_program_with(&mut parser, arguments);
     match full_lines(&args, &parsed, &ui) {
         Ok(None) => {}

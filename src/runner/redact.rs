@@ -222,6 +222,13 @@ mod tests {
     }
 
     #[test]
+    fn the_redis_options_of_serve_are_redacted() {
+        check("serve --dir d --requirepass S3CRET", "serve --dir d … …");
+        check("serve --requirepass=S3CRET", "serve …");
+        check("serve redis.conf '--requirepass S3CRET'", "serve … …");
+    }
+
+    #[test]
     fn a_typed_token_is_redacted_in_any_position() {
         check("join --token dkc-token-1.AAAA --yes", "join --token … --yes");
         check("userdata -n c0 --token=dkc-token-1.AAAA", "userdata -n c0 …");

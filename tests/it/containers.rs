@@ -75,6 +75,31 @@ fn serve_answers_both_protocols_and_keeps_its_data() {
 }
 
 #[test]
+fn two_stores_run_side_by_side_with_the_arguments_of_redis_server() {
+    let loopback = Loopback::bare(0);
+    let directory = loopback.stage.state().join("redis");
+    std::fs::create_dir_all(&directory).unwrap();
+    let file = directory.join("redis.conf");
+    let text = format!("dir '{}'\nrequirepass S3CRET\nmaxmemory 2mb\n", directory.display());
+    std::fs::write(&file, text).unwrap();
+    let stores = [free_port(), free_port()].map(|port| {
+        let line = format!("serve {} --port {port} --save 60 1", file.display());
+        let child = loopback.stage.program().args(line.split(' ')).stderr(Stdio::null()).spawn().unwrap();
+        (port, Foreground { loopback: &loopback, line, child, redis: port.to_string(), memcached: 0 })
+    });
+    for (port, store) in &stores {
+        wait_for("readiness", LIMIT, || store.is_ready().then_some(()));
+        assert!(exchange(*port, "incr n\r\nquit\r\n").starts_with("-NOAUTH"));
+        let logged_in = |line: &str| ask(&store.redis, &format!("--no-auth-warning -a S3CRET -n 7 {line}"));
+        assert_eq!(logged_in("incr n"), "1");
+        assert!(logged_in("config get maxmemory").contains("2097152"));
+    }
+    std::fs::write(directory.join("dump.rdb"), "REDIS").unwrap();
+    let refusal = loopback.exits(&format!("serve {} --port {}", file.display(), free_port()), 78);
+    assert!(refusal.contains("dump.rdb"), "{refusal}");
+}
+
+#[test]
 fn sidecars_share_a_token_drain_and_leave_nothing_behind() {
     let loopback = Loopback::running(1);
     let file = loopback.stage.state().join("token");

@@ -93,7 +93,7 @@ mod cursor;
 mod encode;
 #[cfg(any(test, feature = "testing"))]
 mod examples;
-mod inline;
+pub mod inline;
 mod parse;
 pub mod reply;
 pub mod settings;

@@ -5,6 +5,7 @@
 
 mod node;
 mod one_node;
+mod redis_conf;
 mod serve;
 mod sidecar;
 mod signals;

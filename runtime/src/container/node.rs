@@ -1,7 +1,7 @@
 //! Has the parts that `serve` and `sidecar` share: their listeners, running a node, and the readiness check.
 
 use std::net::{IpAddr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -17,12 +17,14 @@ use crate::cli::Failure;
 
 /// This file exists in the slave's directory while it waits for its applications to disconnect.
 pub const DRAINING: &str = "run/draining";
+pub const REDIS_PORT: u16 = 6379;
+const MEMCACHED_PORT: u16 = 11_211;
 const CONFIG_MODE: u32 = 0o640;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A TCP port, or `off`.
 #[derive(Debug, Clone, Copy)]
-pub struct Port(Option<u16>);
+pub struct Port(pub Option<u16>);
 
 fn port(word: &str) -> Result<Port, String> {
     match word.trim().parse() {
@@ -37,15 +39,12 @@ fn port(word: &str) -> Result<Port, String> {
 // Kubernetes sets variables such as `DKC_REDIS_PORT` for its services, so these end with `_LISTEN`.
 #[derive(Debug, clap::Args)]
 pub struct CommonArguments {
-    /// Directory for all files; it is created if necessary
-    #[arg(long, value_name = "DIR", env = "DKC_DIR")]
-    pub dir: PathBuf,
-    /// Port for the Redis protocol, or off
-    #[arg(long, value_name = "PORT", env = "DKC_REDIS_LISTEN", default_value = "6379", value_parser = port)]
-    pub redis: Port,
-    /// Port for the memcached protocol, or off
-    #[arg(long, value_name = "PORT", env = "DKC_MEMCACHED_LISTEN", default_value = "11211", value_parser = port)]
-    pub memcached: Port,
+    /// Port for the Redis protocol, or off (default: 6379)
+    #[arg(long, value_name = "PORT", env = "DKC_REDIS_LISTEN", value_parser = port)]
+    pub redis: Option<Port>,
+    /// Port for the memcached protocol, or off (default: 11211)
+    #[arg(long, value_name = "PORT", env = "DKC_MEMCACHED_LISTEN", value_parser = port)]
+    pub memcached: Option<Port>,
     /// Start nothing. Exit with 0 if the process in this directory is ready, and otherwise with 1
     #[arg(long)]
     pub check: bool,
@@ -54,7 +53,10 @@ pub struct CommonArguments {
 impl CommonArguments {
     /// Returns the pairs for the chosen ports, with the namespace for Redis and the one for memcached.
     pub fn pairs(&self, ip: IpAddr, [redis, memcached]: [Namespace; 2]) -> Result<Vec<Pair>, Failure> {
-        let wanted = [(self.redis, Protocol::Redis, redis), (self.memcached, Protocol::Memcache, memcached)];
+        let wanted = [
+            (self.redis.unwrap_or(Port(Some(REDIS_PORT))), Protocol::Redis, redis),
+            (self.memcached.unwrap_or(Port(Some(MEMCACHED_PORT))), Protocol::Memcache, memcached),
+        ];
         let pair = |(Port(port), protocol, namespace)| {
             Some(Pair::new(SocketAddr::new(ip, port?).to_string(), protocol, namespace))
         };
@@ -115,11 +117,11 @@ pub fn check(directory: &Path) -> Result<(), Failure> {
 /// Runs a command as the whole program. With `--check`, it only checks the slave in `slave_dir`.
 pub fn main(
     common: &CommonArguments,
-    slave_dir: &str,
+    slave_dir: &Path,
     command: impl FnOnce() -> Result<(), Failure>,
 ) -> ExitCode {
     dkc_platform::crash::report_panics();
-    let outcome = if common.check { check(&common.dir.join(slave_dir)) } else { command() };
+    let outcome = if common.check { check(slave_dir) } else { command() };
     outcome.map_or_else(Failure::report, |()| ExitCode::SUCCESS)
 }
 

@@ -1,23 +1,26 @@
 //! `dkc serve` runs a server and a slave in one process, for development and CI.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use dkc_base::ids::{Namespace, NodeAddress};
-use dkc_cluster::config::{Emulation, NodeConfig, Pair, Parameter, Parameters, Protocol, layout};
+use dkc_cluster::config::{DATABASES, Emulation, NodeConfig, Pair, Parameter, Parameters, Protocol, layout};
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_node::directory_lock::DirectoryLock;
 use dkc_node::logging;
 use dkc_platform::retry::Retry;
 use dkc_server::StartError;
 
-use super::node::{self, CommonArguments, RunningNode, invalid, unwritable};
+use super::node::{self, CommonArguments, Port, REDIS_PORT, RunningNode, invalid, unwritable};
 use super::one_node;
+use super::redis_conf::RedisConf;
 use super::signals::Signals;
 use crate::cli::{Failure, run_on_threads};
 
+/// The status with which the argument parser refuses an option.
+const EXIT_USAGE: i32 = 2;
 const SERVER_DIR: &str = "server";
 const SLAVE_DIR: &str = "slave";
 /// Redis clients get one slot, so that every command works as on a standalone Redis.
@@ -35,15 +38,19 @@ const DEFAULTS: [(&str, &str); 4] = [
 
 /// Run a complete store in the foreground, for development and CI
 ///
-/// One process serves the Redis and memcached protocols, without passwords, and keeps its data in a
-/// directory. It has a single copy of the data and cannot grow into a cluster. Ctrl-C or SIGTERM stops it.
+/// One process serves the Redis and memcached protocols, without TLS, and keeps its data in a directory. It
+/// has a single copy of the data and cannot grow into a cluster. Ctrl-C or SIGTERM stops it.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "EXAMPLES\n  serve --dir data\n  serve --dir data --redis 6380 --memcached off\n  \
-                  serve --dir data --parameter value_max_bytes=8MiB\n  serve --dir data --check")]
+                  serve --dir data --parameter value_max_bytes=8MiB\n  serve --dir data --check\n  \
+                  serve --port 6380 --maxmemory 256mb --maxmemory-policy allkeys-lru\n  serve redis.conf")]
 pub struct ServeArguments {
+    /// Directory for all files; it is created if necessary (default: dkc-data-PORT)
+    #[arg(long, value_name = "DIR", env = "DKC_DIR")]
+    dir: Option<PathBuf>,
     #[command(flatten)]
     common: CommonArguments,
-    /// Address to listen on. Anyone who can reach it can read and change the data
+    /// Address to listen on. Without a password, anyone who can reach it can read and change the data
     #[arg(long, value_name = "ADDRESS", env = "DKC_BIND", default_value = "127.0.0.1")]
     bind: IpAddr,
     /// Answer the clients of Redis Cluster (cluster), or of a Sentinel with a master of this name
@@ -56,6 +63,10 @@ pub struct ServeArguments {
     /// Set a parameter of the cluster; repeatable
     #[arg(long, value_name = "NAME=VALUE")]
     parameter: Vec<String>,
+    /// Arguments of redis-server: a redis.conf, and then options such as --port, --requirepass, --maxmemory,
+    /// --maxmemory-policy, --appendonly and --save. With these, memcached is off by default
+    #[arg(value_name = "REDIS_ARGUMENT", allow_hyphen_values = true, trailing_var_arg = true)]
+    redis_server: Vec<String>,
 }
 
 /// Parses `HOST:PORT`. The port is required, because [`NodeAddress`] would default to the servers' port.
@@ -66,8 +77,52 @@ fn with_port(word: &str) -> Result<NodeAddress, String> {
 }
 
 /// Runs `dkc serve` to its end.
-pub fn serve(arguments: ServeArguments) -> ExitCode {
-    node::main(&arguments.common, SLAVE_DIR, || run(&arguments))
+pub fn serve(mut arguments: ServeArguments) -> ExitCode {
+    let conf = match RedisConf::read(&arguments.redis_server) {
+        Ok(conf) => conf,
+        Err(message) => return Failure { message, status: EXIT_USAGE }.report(),
+    };
+    let common = &mut arguments.common;
+    let Port(port) = *common.redis.get_or_insert(Port(conf.port.or(Some(REDIS_PORT))));
+    if conf.is_given {
+        // Redis opens no second port, and two stores would compete for it.
+        common.memcached.get_or_insert(Port(None));
+    }
+    let root = arguments.dir.clone().unwrap_or_else(|| {
+        conf.dir.clone().unwrap_or_default().join(format!("dkc-data-{}", port.unwrap_or(0)))
+    });
+    node::main(&arguments.common, &root.join(SLAVE_DIR), || run(&arguments, &conf, &root))
+}
+
+/// Refuses to create an empty store where Redis would have loaded data.
+fn check_no_redis_data(arguments: &ServeArguments, conf: &RedisConf, root: &Path) -> Result<(), Failure> {
+    let directory = arguments.dir.as_deref().or(conf.dir.as_deref()).unwrap_or(Path::new("."));
+    let is_new = !root.join(SERVER_DIR).exists();
+    let Some(file) = conf.data_file_in(directory).filter(|_| is_new) else { return Ok(()) };
+    let problem = format!("serve does not load the data of Redis in {}", file.display());
+    if conf.is_given {
+        return Err(invalid(format!(
+            "{problem}; choose another --dir, and copy the keys with Redis's MIGRATE"
+        )));
+    }
+    eprintln!("note: {problem}");
+    Ok(())
+}
+
+/// Returns the parameters that stand for directives of Redis, followed by those of `--parameter`.
+fn all_parameters(given: &[String], conf: &RedisConf) -> Result<Vec<String>, Failure> {
+    let mut all = Vec::from_iter(conf.connections_max.map(|count| format!("connections_max={count}")));
+    if let Some(quota) = conf.quota() {
+        if given.iter().any(|setting| setting.starts_with("quotas=")) {
+            return Err(invalid("maxmemory and --parameter quotas exclude each other"));
+        }
+        let namespace: Namespace = REDIS_NAMESPACE.parse().map_err(invalid)?;
+        let databases = (0..DATABASES).filter_map(|number| namespace.database(number).ok());
+        let quotas: Vec<String> = databases.map(|database| format!("{database}:{quota}")).collect();
+        all.push(format!("quotas={}", quotas.join(",")));
+    }
+    all.extend_from_slice(given);
+    Ok(all)
 }
 
 fn parse_parameters(given: &[String]) -> Result<Parameters, Failure> {
@@ -83,23 +138,58 @@ fn parse_parameters(given: &[String]) -> Result<Parameters, Failure> {
     serde_yaml::from_value(all.into()).map_err(|error| invalid(format!("--parameter: {error}")))
 }
 
-fn pairs(arguments: &ServeArguments) -> Result<Vec<Pair>, Failure> {
+/// Returns the addresses to listen on.
+fn addresses(default: IpAddr, conf: &RedisConf) -> Result<Vec<IpAddr>, Failure> {
+    let usable = conf.bind.iter().filter(|item| !item.is_optional || TcpListener::bind((item.ip, 0)).is_ok());
+    let mut all = if conf.bind.is_empty() { vec![default] } else { usable.map(|item| item.ip).collect() };
+    if all.is_empty() {
+        return Err(invalid("bind: this host has none of the addresses"));
+    }
+    all.sort();
+    all.dedup();
+    // A socket on `::` also takes the port on 0.0.0.0.
+    if all.contains(&IpAddr::V6(Ipv6Addr::UNSPECIFIED)) {
+        all.retain(|ip| ip.is_ipv6() || !ip.is_unspecified());
+    }
+    if conf.is_protected && conf.password.is_none() && !all.iter().all(IpAddr::is_loopback) {
+        return Err(invalid(
+            "protected-mode admits only local clients; add --bind 127.0.0.1, --requirepass PASSWORD or \
+             --protected-mode no",
+        ));
+    }
+    Ok(all)
+}
+
+fn pairs(arguments: &ServeArguments, conf: &RedisConf) -> Result<Vec<Pair>, Failure> {
     let namespaces = [REDIS_NAMESPACE.parse().map_err(invalid)?, Namespace::default()];
-    let mut pairs = arguments.common.pairs(arguments.bind, namespaces)?;
+    let (addresses, mut pairs) = (addresses(arguments.bind, conf)?, Vec::<Pair>::new());
+    for ip in &addresses {
+        let open = arguments.common.pairs(*ip, namespaces.clone())?;
+        pairs.extend(open.into_iter().map(|pair| Pair { password_sha256: conf.password, ..pair }));
+    }
     for pair in pairs.iter_mut().filter(|pair| pair.protocol == Protocol::Redis) {
         (pair.emulate, pair.announce) =
             (arguments.emulate.clone(), Vec::from_iter(arguments.announce.clone()));
-        if pair.emulate.is_some() && pair.announce.is_empty() && arguments.bind.is_unspecified() {
+        if pair.emulate.is_some() && pair.announce.is_empty() && addresses.iter().any(IpAddr::is_unspecified)
+        {
             return Err(invalid("with --bind on all addresses, --emulate needs --announce HOST:PORT"));
         }
     }
     Ok(pairs)
 }
 
-fn run(arguments: &ServeArguments) -> Result<(), Failure> {
+fn run(arguments: &ServeArguments, conf: &RedisConf, root: &Path) -> Result<(), Failure> {
     let signals = Signals::listen()?;
-    let (root, pairs, parameters) =
-        (&arguments.common.dir, pairs(arguments)?, parse_parameters(&arguments.parameter)?);
+    let pairs = pairs(arguments, conf)?;
+    let parameters = parse_parameters(&all_parameters(&arguments.parameter, conf)?)?;
+    check_no_redis_data(arguments, conf, root)?;
+    for note in conf.notes() {
+        eprintln!("note: {note}");
+    }
+    if conf.dir.is_some() && arguments.dir.is_some() {
+        eprintln!("note: --dir or DKC_DIR overrides the setting dir, so the data is in {}", root.display());
+    }
+    dkc_slave::accept_passwords_without_tls();
     let (server_dir, slave_dir) = (root.join(SERVER_DIR), root.join(SLAVE_DIR));
     std::fs::create_dir_all(root.join(layout::RUN_DIR)).map_err(unwritable(root))?;
     let _lock = DirectoryLock::take(&root.join(layout::DAEMON_LOCK)).map_err(StartError::from)?;
@@ -159,5 +249,24 @@ async fn retry_until_some<T: Send + 'static>(attempt: impl Fn() -> Option<T> + C
             return result;
         }
         retry.sleep().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bind_and_protected_mode_restrict_the_default_address_of_the_image() {
+        for (line, want) in [
+            ("--bind localhost --protected-mode yes", Some("[127.0.0.1]")),
+            ("--bind * ::*", Some("[::]")),
+            ("--protected-mode yes --requirepass p", Some("[0.0.0.0]")),
+            ("--protected-mode yes", None),
+        ] {
+            let conf = RedisConf::read(&line.split(' ').map(String::from).collect::<Vec<_>>()).unwrap();
+            let found = addresses(IpAddr::from([0_u8; 4]), &conf).ok().map(|all| format!("{all:?}"));
+            assert_eq!(found.as_deref(), want, "{line}");
+        }
     }
 }

@@ -39,6 +39,9 @@ const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
     after_help = "EXAMPLES\n  sidecar --dir /data --token-file /run/secrets/dkc/token\n  sidecar --dir /data --check"
 )]
 pub struct SidecarArguments {
+    /// Directory for all files; it is created if necessary
+    #[arg(long, value_name = "DIR", env = "DKC_DIR")]
+    dir: PathBuf,
     #[command(flatten)]
     common: CommonArguments,
     /// File with the token. A slave that is already in the directory stays, unless it has joined with another
@@ -56,20 +59,20 @@ pub struct SidecarArguments {
 
 /// Runs `dkc sidecar` to its end.
 pub fn sidecar(arguments: SidecarArguments) -> ExitCode {
-    node::main(&arguments.common, SLAVE_DIR, || run(&arguments))
+    node::main(&arguments.common, &arguments.dir.join(SLAVE_DIR), || run(&arguments))
 }
 
 fn run(arguments: &SidecarArguments) -> Result<(), Failure> {
     // The filter must be installed before the first thread starts.
     confine::begin();
     let signals = Signals::listen()?;
-    let (common, directory) = (&arguments.common, arguments.common.dir.join(SLAVE_DIR));
+    let (common, directory) = (&arguments.common, arguments.dir.join(SLAVE_DIR));
     let pairs = |namespace: &Namespace| {
         common.pairs(Ipv4Addr::LOCALHOST.into(), [namespace.clone(), namespace.clone()])
     };
     // Check the options before they cost a use of the token.
     pairs(&Namespace::default())?;
-    fs::create_dir_all(&common.dir).map_err(unwritable(&common.dir))?;
+    fs::create_dir_all(&arguments.dir).map_err(unwritable(&arguments.dir))?;
     let wanted =
         WantedPair { listen: None, protocol: Protocol::Redis, namespace: arguments.namespace.clone() };
     join(&directory, &arguments.token_file, &wanted)?;

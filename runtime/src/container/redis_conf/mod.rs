@@ -1,0 +1,234 @@
+//! Translates the arguments of `redis-server` into the settings of `serve`.
+//!
+//! *Invariant:* a directive is applied, refused, or reported as having no effect. No message repeats the
+//! values of a directive, because a password may be among them.
+
+mod syntax;
+#[cfg(test)]
+mod tests;
+mod unsupported;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::Read;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use dkc_cluster::config::{DATABASES, PasswordHash};
+use syntax::Directive;
+
+const FILE_MAX_BYTES: u64 = 4 << 20;
+/// The smallest quota.
+const MAXMEMORY_MIN_BYTES: u64 = 1_000_000;
+/// The default names of Redis's data files.
+const DATA_FILES: [&str; 3] = ["dump.rdb", "appendonly.aof", "appendonlydir"];
+/// The directives that add to earlier ones of the same name, instead of replacing them.
+const CUMULATIVE: [&str; 5] = ["include", "loadmodule", "rename-command", "sentinel", "user"];
+/// The most directives without effect that a note names.
+const NAMED_MAX: usize = 8;
+
+/// An address of the directive `bind`.
+#[derive(Debug, PartialEq)]
+pub struct BindAddress {
+    pub ip: IpAddr,
+    /// Whether to skip the address if this host does not have it.
+    pub is_optional: bool,
+}
+
+/// The settings that a `redis.conf` and the options after it ask for.
+#[derive(Debug, Default, PartialEq)]
+pub struct RedisConf {
+    /// Whether there is a file, or an option other than `--bind` and `--timeout`, which dkc has too.
+    pub is_given: bool,
+    pub port: Option<u16>,
+    pub bind: Vec<BindAddress>,
+    pub password: Option<PasswordHash>,
+    pub is_protected: bool,
+    pub dir: Option<PathBuf>,
+    pub connections_max: Option<u32>,
+    maxmemory_bytes: u64,
+    /// The policy of the quotas, if they evict keys.
+    eviction: Option<&'static str>,
+    data_files: Vec<PathBuf>,
+    differences: BTreeSet<&'static str>,
+    without_effect: BTreeSet<String>,
+}
+
+impl RedisConf {
+    /// Reads `[FILE] [--NAME VALUE...]...`. A later directive replaces an earlier one.
+    pub fn read(words: &[String]) -> Result<RedisConf, String> {
+        let path = words.first().filter(|word| !word.starts_with('-'));
+        let mut directives = match path {
+            Some(path) => syntax::parse_file(path, &read_file(path)?)?,
+            None => Vec::new(),
+        };
+        directives.extend(syntax::parse_options(&words[usize::from(path.is_some())..])?);
+        let mut conf = RedisConf::from_directives(&directives)?;
+        conf.is_given |= path.is_some();
+        Ok(conf)
+    }
+
+    /// Applies the directives. The error has one line for each refused one.
+    fn from_directives(directives: &[Directive]) -> Result<RedisConf, String> {
+        let mut conf = RedisConf::default();
+        let last: BTreeMap<&str, usize> = directives.iter().map(|item| item.name.as_str()).zip(0..).collect();
+        let errors: Vec<String> = (0..)
+            .zip(directives)
+            .filter(|(at, item)| last[item.name.as_str()] == *at || CUMULATIVE.contains(&item.name.as_str()))
+            .filter_map(|(_, item)| conf.apply(item).err().map(|error| format!("{}: {error}", item.place)))
+            .collect();
+        if errors.is_empty() { Ok(conf) } else { Err(errors.join("\n")) }
+    }
+
+    fn apply(&mut self, Directive { name, values, .. }: &Directive) -> Result<(), String> {
+        let value = String::from_utf8_lossy(&values.join(&b' ')).to_ascii_lowercase();
+        let single = match values.as_slice() {
+            [only] => Ok(only.as_slice()),
+            _ => Err("expected one value; quote it if it is empty or has spaces, or write --NAME=VALUE"),
+        };
+        self.is_given |= name != "bind" && name != "timeout";
+        match name.as_str() {
+            "port" => {
+                let port = value.parse::<u16>().ok().filter(|port| *port > 0);
+                self.port = Some(port.ok_or("expected a port from 1 to 65535; for none, use --redis off")?);
+            }
+            "bind" => {
+                let all: Option<Vec<_>> = value.split_whitespace().map(bind_address).collect();
+                self.bind = all.filter(|all| !all.is_empty()).ok_or("expected IP addresses")?;
+            }
+            "requirepass" => {
+                let password = single?;
+                self.password = (!password.is_empty()).then(|| PasswordHash::of(password));
+            }
+            "protected-mode" => self.is_protected = yes_or_no(&value)?,
+            "dir" => self.dir = Some(OsStr::from_bytes(single?).into()),
+            "dbfilename" | "appendfilename" | "appenddirname" => {
+                self.data_files.push(OsStr::from_bytes(single?).into());
+            }
+            "maxclients" => {
+                let count = value.parse().ok().filter(|count| (16..=1_000_000).contains(count));
+                self.connections_max = Some(count.ok_or("expected a number from 16 to 1000000")?);
+            }
+            // `CONFIG REWRITE` adds this line to every file without a password.
+            "user" if value.replace(" sanitize-payload", "") == "default on nopass ~* &* +@all" => {}
+            "maxmemory" => {
+                let bytes = size_bytes(&value).filter(|bytes| !(1..MAXMEMORY_MIN_BYTES).contains(bytes));
+                self.maxmemory_bytes = bytes.ok_or("expected 0 or a size of at least 1mb, such as 256mb")?;
+            }
+            "maxmemory-policy" => self.set_policy(&value)?,
+            "databases" if value.parse::<u32>().is_ok_and(|count| (1..=DATABASES).contains(&count)) => {}
+            "databases" => {
+                return Err(format!("serve has {DATABASES} databases; for more, run a second one"));
+            }
+            "appendonly" | "save" => {
+                if name == "save" {
+                    check_save_points(&value)?;
+                } else {
+                    yes_or_no(&value)?;
+                }
+                self.differences.insert("save and appendonly change nothing: dkc keeps every write on disk");
+            }
+            _ => {
+                unsupported::check(name, &value)?;
+                self.without_effect.insert(name.clone());
+            }
+        }
+        Ok(())
+    }
+
+    /// Chooses the policy that may evict the same keys as the given one of Redis.
+    fn set_policy(&mut self, policy: &str) -> Result<(), &'static str> {
+        let (eviction, difference) = match policy {
+            "noeviction" => (None, None),
+            "allkeys-lru" => (Some("lru"), None),
+            "volatile-ttl" => (Some("ttl"), None),
+            "allkeys-lfu" | "allkeys-random" => {
+                (Some("lru"), Some("all allkeys policies act as allkeys-lru"))
+            }
+            "volatile-lru" | "volatile-lfu" | "volatile-random" => {
+                (Some("ttl"), Some("all volatile policies act as volatile-ttl"))
+            }
+            _ => return Err("expected a policy such as noeviction, allkeys-lru or volatile-ttl"),
+        };
+        self.eviction = eviction;
+        self.differences.extend(difference);
+        Ok(())
+    }
+
+    /// Returns `SIZE:POLICY` for the parameter `quotas`, if there is a limit.
+    pub fn quota(&self) -> Option<String> {
+        (self.maxmemory_bytes > 0)
+            .then(|| format!("{}:{}", self.maxmemory_bytes, self.eviction.unwrap_or("refuse")))
+    }
+
+    /// Returns a file in this directory that Redis might have loaded.
+    pub fn data_file_in(&self, directory: &Path) -> Option<PathBuf> {
+        let names = self.data_files.iter().cloned().chain(DATA_FILES.map(PathBuf::from));
+        let names = names.filter(|name| name.file_name().is_some());
+        names.map(|name| directory.join(name)).find(|path| path.exists())
+    }
+
+    /// Describes how `serve` differs from a Redis with these settings.
+    pub fn notes(&self) -> Vec<String> {
+        let mut notes: Vec<String> = self.differences.iter().copied().map(String::from).collect();
+        let names: Vec<&str> = self.without_effect.iter().map(String::as_str).collect();
+        match names.len() {
+            0 => {}
+            1..=NAMED_MAX => notes.push(format!("these settings have no effect: {}", names.join(", "))),
+            count => notes.push(format!("{count} settings for tuning, logs and daemons have no effect")),
+        }
+        notes
+    }
+}
+
+fn read_file(path: &str) -> Result<Vec<u8>, String> {
+    let mut text = Vec::new();
+    match File::open(path).and_then(|file| file.take(FILE_MAX_BYTES + 1).read_to_end(&mut text)) {
+        Ok(bytes) if bytes as u64 > FILE_MAX_BYTES => Err(format!("{path} is too large for a redis.conf")),
+        Ok(_) => Ok(text),
+        Err(error) => Err(format!("cannot read the configuration file {path}: {error}")),
+    }
+}
+
+fn yes_or_no(value: &str) -> Result<bool, &'static str> {
+    match value {
+        "yes" => Ok(true),
+        "no" => Ok(false),
+        _ => Err("expected yes or no"),
+    }
+}
+
+fn check_save_points(value: &str) -> Result<(), &'static str> {
+    let numbers: Result<Vec<u64>, _> = value.split_whitespace().map(str::parse).collect();
+    // A YAML list passes on the quotes that a shell would remove.
+    let is_valid = matches!(value, "\"\"" | "''") || numbers.is_ok_and(|all| all.len().is_multiple_of(2));
+    if is_valid { Ok(()) } else { Err("expected \"\" or pairs of numbers, such as 60 1") }
+}
+
+fn bind_address(word: &str) -> Option<BindAddress> {
+    let ip: IpAddr = match word.strip_prefix('-').unwrap_or(word) {
+        "*" => Ipv4Addr::UNSPECIFIED.into(),
+        "::*" => Ipv6Addr::UNSPECIFIED.into(),
+        "localhost" => Ipv4Addr::LOCALHOST.into(),
+        address => address.parse().ok()?,
+    };
+    Some(BindAddress { ip, is_optional: word.starts_with('-') })
+}
+
+/// Parses a size in lower case. Redis's units differ from dkc's: its `mb` is a power of 1024.
+fn size_bytes(value: &str) -> Option<u64> {
+    let digits = value.trim_end_matches(char::is_alphabetic);
+    let factor = match &value[digits.len()..] {
+        "" | "b" => 1,
+        "k" => 1_000,
+        "kb" => 1 << 10,
+        "m" => 1_000_000,
+        "mb" => 1 << 20,
+        "g" => 1_000_000_000,
+        "gb" => 1 << 30,
+        _ => return None,
+    };
+    digits.parse::<u64>().ok()?.checked_mul(factor)
+}

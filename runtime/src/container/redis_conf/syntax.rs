@@ -1,0 +1,62 @@
+//! Splits a `redis.conf` and the options of `redis-server` into directives.
+
+use dkc_resp::inline;
+
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+
+/// One line of a file, or one option.
+pub struct Directive {
+    /// Locates the directive in a message, such as `redis.conf:7` or `--port`.
+    pub place: String,
+    /// The name, in lower case.
+    pub name: String,
+    pub values: Vec<Vec<u8>>,
+}
+
+/// Parses the text of a file. As in Redis, `#` begins a comment only at the start of a line.
+pub fn parse_file(path: &str, text: &[u8]) -> Result<Vec<Directive>, String> {
+    if text.contains(&0) {
+        return Err(format!("{path} is not a text file in UTF-8"));
+    }
+    let lines = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text).split(|byte| *byte == b'\n');
+    let mut directives = Vec::new();
+    for (index, line) in lines.map(<[u8]>::trim_ascii).enumerate() {
+        let place = format!("{path}:{}", index + 1);
+        // Otherwise, one comment would hide all directives of a file whose lines end with CR alone.
+        if line.contains(&b'\r') {
+            return Err(format!("{place}: a line must end with LF or CRLF"));
+        }
+        if !line.starts_with(b"#")
+            && let Some((name, values)) = split(&place, line)?.split_first()
+        {
+            let name = String::from_utf8_lossy(name).to_ascii_lowercase();
+            directives.push(Directive { place, name, values: values.to_vec() });
+        }
+    }
+    Ok(directives)
+}
+
+/// Parses options of the forms `--name value...`, `--name=value` and `"--name value..."`.
+pub fn parse_options(words: &[String]) -> Result<Vec<Directive>, String> {
+    let (mut directives, mut words) = (Vec::new(), words.iter().peekable());
+    while let Some(word) = words.next() {
+        let option = word.strip_prefix("--").ok_or("expected at most one file, and then --NAME VALUE")?;
+        let end = option.find(|letter: char| letter == '=' || letter.is_whitespace());
+        let (name, rest) = option.split_at(end.unwrap_or(option.len()));
+        let (place, name) = (format!("--{name}"), name.to_ascii_lowercase());
+        let mut values = match rest.strip_prefix('=') {
+            Some(value) => vec![value.as_bytes().to_vec()],
+            None => split(&place, rest.as_bytes())?,
+        };
+        while let Some(value) = words.next_if(|next| !next.starts_with("--")) {
+            values.push(value.as_bytes().to_vec());
+        }
+        directives.push(Directive { place, name, values });
+    }
+    Ok(directives)
+}
+
+fn split(place: &str, line: &[u8]) -> Result<Vec<Vec<u8>>, String> {
+    let words = inline::words(line).ok_or_else(|| format!("{place}: unbalanced quotes"))?;
+    Ok(words.iter().map(|word| word.to_vec()).collect())
+}

@@ -1,0 +1,142 @@
+//! Tests the reading of a `redis.conf` and of the options of `redis-server`.
+
+use super::*;
+
+fn file(text: &[u8]) -> Result<RedisConf, String> {
+    RedisConf::from_directives(&syntax::parse_file("f", text)?)
+}
+
+/// Reads arguments that are separated by `|`.
+fn options(line: &str) -> Result<RedisConf, String> {
+    RedisConf::read(&line.split('|').map(String::from).collect::<Vec<_>>())
+}
+
+#[test]
+fn the_file_of_debian_is_accepted_and_options_override_it() {
+    let stock = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(stock.path(), include_bytes!("debian.conf")).unwrap();
+    let conf = options(&format!("{}|--port|7000", stock.path().display())).unwrap();
+    assert_eq!((conf.port, conf.password, conf.is_protected, conf.quota()), (Some(7000), None, true, None));
+    let bound: Vec<_> = conf.bind.iter().map(|item| format!("{} {}", item.ip, item.is_optional)).collect();
+    assert_eq!(bound, ["127.0.0.1 false", "::1 true"]);
+    assert_eq!(conf.dir, Some(PathBuf::from("/var/lib/redis")));
+}
+
+#[test]
+fn options_are_read_in_their_usual_spellings() {
+    for save in ["--save|", "--save", "--save|60|1", "--save|60 1", "--save 60 1", "--save \"\"", "--save|''"]
+    {
+        let conf = options(&format!("{save}|--PORT=7|--hz|10")).unwrap();
+        assert_eq!(conf.port, Some(7), "{save}");
+        assert_eq!(conf.notes()[1], "these settings have no effect: hz");
+    }
+    assert_eq!(options("--requirepass=--A b").unwrap().password, Some(PasswordHash::of(b"--A b")));
+    assert_eq!(options("--requirepass|a|--requirepass|").unwrap().password, None);
+    for (policy, want) in [("noeviction", "refuse"), ("ALLKEYS-LFU", "lru"), ("volatile-lru", "ttl")] {
+        let conf = options(&format!("--maxmemory-policy|{policy}|--maxmemory|2m")).unwrap();
+        assert_eq!(conf.quota(), Some(format!("2000000:{want}")));
+    }
+    // An unset variable in a Compose file leaves the option without its value.
+    assert!(options("--requirepass").is_err() && options("--requirepass|--appendonly|yes").is_err());
+    assert!(options("--requirepass|--hz=10").is_err());
+}
+
+#[test]
+fn overridden_settings_and_the_default_user_of_a_rewritten_file_are_accepted() {
+    assert!(file(b"unixsocket x\nunixsocket ''\nuser default on nopass ~* &* +@all").is_ok());
+    assert!(file(b"user other on\nuser default on nopass ~* &* +@all").is_err());
+}
+
+#[test]
+fn a_refusal_names_the_line_and_the_equivalent_but_no_value() {
+    for (line, want) in [
+        ("user default on >s3cret", "ACL SETUSER"),
+        ("rename-command FLUSHALL \"\"", "ACL SETUSER"),
+        ("tls-port 6380", "--password"),
+        ("replicaof other 6379", "data migrate"),
+        ("min-replicas-to-write 1", "launch cluster"),
+        ("cluster-enabled yes", "--emulate cluster"),
+        ("include other.conf", "copy the lines"),
+        ("databases 17", "16 databases"),
+        ("maxmemory 256", "at least 1mb"),
+        ("maxmemory 99999999999gb", "a size"),
+        ("maxclients 15", "from 16"),
+        ("save 60", "pairs of numbers"),
+        ("requirepass s3cret # remark", "one value"),
+        ("requirepass \"s3cret", "unbalanced"),
+        ("requirepass=s3cret", "unknown setting"),
+        ("# remark\rrequirepass s3cret", "CRLF"),
+    ] {
+        let error = file(format!("port 1\n{line}").as_bytes()).unwrap_err();
+        assert!(error.starts_with("f:2: ") && error.contains(want) && !error.contains("s3cret"), "{error}");
+    }
+}
+
+/// A linear congruential generator.
+struct Random(u64);
+
+impl Random {
+    fn below(&mut self, limit: usize) -> usize {
+        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.0 >> 33) as usize % limit
+    }
+
+    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.below(choices.len())]
+    }
+
+    fn quoted(&mut self, value: &str) -> String {
+        match self.below(4) {
+            0 if !value.contains([' ', '"', '\'']) => value.to_owned(),
+            1 if !value.contains('\\') => format!("'{}'", value.replace('\'', "\\'")),
+            2 => format!("\"{}\"", value.as_bytes().escape_ascii()),
+            _ => format!("\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\"")),
+        }
+    }
+}
+
+#[test]
+fn every_spelling_gives_the_same_settings_and_damage_reveals_no_password() {
+    for seed in 0..2000 {
+        let mut random = Random(seed);
+        let mut password = String::from("s3cret");
+        password.extend((0..4).map(|_| random.pick(&['A', 'n', ' ', '#', '"', '\'', '\\', '=', '-', 'é'])));
+        let (port, count) = (1 + random.below(65_535) as u16, 1000 + random.below(1000) as u64);
+        let (unit, factor) =
+            random.pick(&[("k", 1000_u64), ("Kb", 1 << 10), ("MB", 1 << 20), ("gb", 1 << 30)]);
+        let mut settings = [
+            ("port", port.to_string()),
+            ("requirepass", password.clone()),
+            ("maxmemory", format!("{count}{unit}")),
+        ];
+        settings.rotate_left(random.below(3));
+        let (mut text, mut words) = (random.pick(&["", "\u{feff}"]).to_owned(), Vec::new());
+        for (name, value) in settings {
+            let name = if random.below(2) == 0 { name.to_uppercase() } else { name.to_owned() };
+            let line = format!("{name}{}{}", random.pick(&[" ", "\t", "  "]), random.quoted(&value));
+            text += random.pick(&["", "\t", "\r\n", " # it's port 1\n"]);
+            text += &line;
+            text += random.pick(&["\n", "\r\n", " \n"]);
+            words.push(match random.below(3) {
+                0 => format!("--{line}"),
+                1 => format!("--{name}={value}"),
+                _ => format!("--{name}|{value}"),
+            });
+        }
+        let want = Ok(RedisConf {
+            is_given: true,
+            port: Some(port),
+            password: Some(PasswordHash::of(password.as_bytes())),
+            maxmemory_bytes: count * factor,
+            ..RedisConf::default()
+        });
+        assert_eq!(file(text.as_bytes()), want, "seed {seed}: {text}");
+        assert_eq!(options(&words.join("|")), want, "seed {seed}: {words:?}");
+
+        let at = random.below(text.len());
+        let mut damaged = text.into_bytes();
+        damaged[at] = random.pick(b"\0\n\r \"'\\#x\xff");
+        let printed = file(&damaged).map_or_else(|error| error, |conf| conf.notes().concat());
+        assert!(!printed.contains("s3cret"), "seed {seed}: {printed}");
+    }
+}

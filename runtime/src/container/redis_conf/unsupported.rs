@@ -1,0 +1,49 @@
+//! Lists the directives of Redis that `serve` does not apply. A `*` in a name stands for any text.
+
+/// The directives that change neither who has access nor which data is kept. Those for replication, clusters
+/// and TLS only tune a feature, and [`REFUSED`] has the directives that switch it on.
+const HARMLESS: &str = "
+    acl-pubsub-default acllog-max-len active* always-show-logo aof-* appendfsync auto-aof-*
+    busy-reply-threshold client-output-buffer-limit client-query-buffer-limit cluster-* commandlog-* crash-*
+    daemonize disable-thp dynamic-hz enable-debug-command enable-module-command enable-protected-configs
+    hash-max-* hll-* hz ignore-warnings io-threads* jemalloc-* latency-* lazyfree-* lfu-* list-*
+    locale-collate logfile loglevel lua-time-limit masterauth masteruser maxmemory-clients
+    maxmemory-eviction-tenacity maxmemory-samples min-*-max-lag no-appendfsync-on-rewrite oom-score-*
+    pidfile primaryauth primaryuser proc-title-template rdb* repl-* replica-* set-max-* set-proc-title
+    shutdown-* slave-* slowlog-* stop-writes-on-bgsave-error stream-node-* supervised syslog-* tcp-* timeout
+    sanitize-dump-payload tls-* tracking-table-max-keys unixsocketperm zset-max-*";
+
+/// Each row has names, the value with which they ask for nothing, and the equivalent of any other value.
+const REFUSED: [(&str, &str, &str); 11] = [
+    ("user aclfile", "", "set requirepass, and create users with ACL SETUSER, which dkc stores"),
+    (
+        "rename-command",
+        "",
+        "set requirepass, and create a user without the command: ACL SETUSER NAME -COMMAND",
+    ),
+    ("tls-port", "0", "for TLS, use a cluster and dkc register pair --password"),
+    ("unixsocket", "", "use the TCP port, or a cluster and dkc register pair --listen PATH"),
+    ("replicaof slaveof", "no one", "to follow a Redis, use a cluster and dkc data migrate"),
+    ("min-*-to-write", "0", "for several copies of the data, use dkc launch cluster"),
+    ("cluster-enabled sentinel", "no", "use --emulate cluster or --emulate sentinel:NAME"),
+    ("notify-keyspace-events", "", "run CONFIG SET notify-keyspace-events once, which dkc stores"),
+    ("proto-max-bulk-len", "", "use --parameter value_max_bytes=SIZE, with at most 64MiB"),
+    ("include", "", "copy the lines of the included file into this one"),
+    ("loadmodule", "", "dkc has no modules, but it runs Lua scripts and functions"),
+];
+
+/// Fails unless the directive can be left out safely.
+pub fn check(name: &str, value: &str) -> Result<(), String> {
+    let is_among = |patterns: &str| {
+        patterns.split_whitespace().any(|pattern| match pattern.split_once('*') {
+            Some((start, end)) => name.starts_with(start) && name.ends_with(end),
+            None => name == pattern,
+        })
+    };
+    match REFUSED.into_iter().find(|(names, ..)| is_among(names)) {
+        Some((_, off, _)) if value == off => Ok(()),
+        Some((.., equivalent)) => Err(format!("serve does not support {name}; {equivalent}")),
+        None if is_among(HARMLESS) => Ok(()),
+        None => Err("unknown setting; correct or remove it (see dkc help serve)".into()),
+    }
+}

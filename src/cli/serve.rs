@@ -1,0 +1,93 @@
+//! Lets `dkc serve` take the arguments of `redis-server` among its own options.
+
+use std::ffi::OsString;
+
+use crate::arguments::Secret;
+
+/// The id of the argument of `serve` that receives them.
+const REDIS_SERVER: &str = "redis_server";
+/// The options that Redis has too, with values that dkc's parser would refuse.
+const SHARED: [&str; 2] = ["--bind", "--timeout"];
+
+/// Marks the arguments of `redis-server` as secret, because a password may be among them. The crate that
+/// defines `serve` does not know [`Secret`].
+pub(super) fn with_secrets(root: clap::Command) -> clap::Command {
+    fn all(values: &[String]) -> Vec<&str> {
+        values.iter().map(String::as_str).collect()
+    }
+    let mark = |argument: clap::Arg| {
+        if argument.get_id() == REDIS_SERVER { argument.add(Secret::Among(all)) } else { argument }
+    };
+    root.mut_subcommands(|verb| if verb.get_name() == "serve" { verb.mut_args(mark) } else { verb })
+}
+
+/// Moves the arguments of `redis-server` behind `--`, because clap recognises no option after the first of
+/// them. The arguments of any other command stay as they are.
+pub(crate) fn own_options_first(program: &clap::Command, arguments: Vec<OsString>) -> Vec<OsString> {
+    let mut words = arguments.iter().cloned();
+    let (mut own, mut redis) = (Vec::from_iter(words.next()), Vec::new());
+    let mut serve: Option<&clap::Command> = None;
+    while let Some(word) = words.next() {
+        let text = word.to_string_lossy().into_owned();
+        let name = text.split_once('=').map_or(text.as_str(), |(name, _)| name);
+        let options = || serve.into_iter().chain([program]).flat_map(clap::Command::get_arguments);
+        let (option, has_value) = match (name.strip_prefix("--"), text.strip_prefix('-')) {
+            (Some(long), _) => (options().find(|option| option.get_long() == Some(long)), text.contains('=')),
+            // In a group such as `-yo`, the first option that takes a value is the last one.
+            (None, letters) => {
+                let mut letters = letters.unwrap_or_default().chars();
+                let short = |letter| options().find(|option| option.get_short() == Some(letter));
+                let first = letters.clone().next().and_then(short);
+                let valued =
+                    letters.by_ref().map_while(short).find(|option| option.get_action().takes_values());
+                (valued.or(first), letters.next().is_some())
+            }
+        };
+        match option {
+            Some(option) if serve.is_none() || !SHARED.contains(&name) => {
+                own.push(word);
+                if option.get_action().takes_values() && !has_value {
+                    own.extend(words.next());
+                }
+            }
+            _ if serve.is_none() && text != "serve" => return arguments,
+            _ if serve.is_none() => {
+                serve = program.find_subcommand("serve");
+                own.push(word);
+            }
+            _ if text == "--help" || text == "-h" => own.push(word),
+            _ if text == "--" => redis.extend(words.by_ref()),
+            // A password may look like an option.
+            _ if text.eq_ignore_ascii_case("--requirepass") => {
+                redis.push(word);
+                redis.extend(words.next());
+            }
+            _ => redis.push(word),
+        }
+    }
+    if !redis.is_empty() {
+        own.push("--".into());
+    }
+    [own, redis].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn own_options_may_stand_among_those_of_redis() {
+        let program = crate::cli::program();
+        let words = |line: &str| format!("dkc {line}").split(' ').map(OsString::from).collect::<Vec<_>>();
+        for (typed, want) in [
+            ("serve f --save 60 1 --dir d --check --hz 1", "serve --dir d --check -- f --save 60 1 --hz 1"),
+            ("-o json serve --bind * -::* --dir=d -h", "-o json serve --dir=d -h -- --bind * -::*"),
+            ("serve --requirepass -y --timeout 0", "serve -- --requirepass -y --timeout 0"),
+            ("serve f -yo json -yojson g", "serve -yo json -yojson -- f g"),
+            ("serve --dir d", "serve --dir d"),
+            ("help serve --port 1", "help serve --port 1"),
+        ] {
+            assert_eq!(own_options_first(&program, words(typed)), words(want));
+        }
+    }
+}
