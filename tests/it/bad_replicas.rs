@@ -165,7 +165,7 @@ fn an_entry_that_panics_stops_one_tablet_until_it_is_skipped() {
 }
 
 #[test]
-fn replicas_that_disagree_about_an_entry_are_rebuilt() {
+fn an_entry_that_panics_on_only_some_replicas_is_repaired_by_rebuilding() {
     let cluster = Cluster::start("");
     let (loopback, key) = (&cluster.loopback, key("k", 0));
 

@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn unauthenticated_connections_evict_each_other_but_never_authenticated_ones() {
+    fn only_unauthenticated_connections_are_evicted_from_the_busiest_address_first() {
         let traffic = Arc::<Traffic>::default();
         let new = |password, host: u8| {
             let peer = SocketAddr::from(([10, 0, 0, host], 1));

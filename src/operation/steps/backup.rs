@@ -43,7 +43,7 @@ const BATCHES_AT_ONCE: usize = 2;
 const ATTEMPTS_MAX: u32 = 20;
 /// The most times that a restored namespace is counted before a mismatch with the backup fails the step.
 const COUNTS_MAX: u32 = 60;
-const ATTEMPT_PAUSE: Duration = Duration::from_millis(500);
+const RESTORE_RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// The number of servers that record the time of a backup, so that it survives the loss of some of them.
 const BACKUP_RECORDERS: usize = 5;
 
@@ -350,7 +350,7 @@ impl Servers<'_> {
                 )));
             }
             (self.on_progress)(&format!("counting: {records} of {most} keys in namespace {namespace}"));
-            tokio::time::sleep(ATTEMPT_PAUSE).await;
+            tokio::time::sleep(RESTORE_RETRY_PAUSE).await;
         }
         Ok(())
     }
@@ -482,7 +482,7 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
                 Some(reason) => last = reason,
             }
             (self.steps.on_progress)(&format!("retrying: {last}"));
-            tokio::time::sleep(ATTEMPT_PAUSE).await;
+            tokio::time::sleep(RESTORE_RETRY_PAUSE).await;
         }
         Err(StepError::Refused(format!("records cannot be stored: {last}")))
     }

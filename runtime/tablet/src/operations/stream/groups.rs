@@ -28,7 +28,7 @@ enum ClaimOutcome {
     Left,
 }
 
-fn group_at(stream: &Stream, Progress { id, entries_read }: Progress) -> Group {
+fn group_position(stream: &Stream, Progress { id, entries_read }: Progress) -> Group {
     Group { last: id.unwrap_or(stream.state.last), entries_read }
 }
 
@@ -44,7 +44,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             GroupAct::Create { .. } => return refuse("BUSYGROUP Consumer Group name already exists"),
             GroupAct::Pending { .. } | GroupAct::Consumers => return misrouted_error(),
             GroupAct::SetId(progress) => {
-                let group = group_at(&stream, *progress);
+                let group = group_position(&stream, *progress);
                 self.put_group(&mut stream, name, group)?;
                 Value::OKAY
             }
@@ -109,7 +109,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         match act {
             GroupAct::Create { progress, makes_stream } if has_stream || *makes_stream => {
                 let mut stream = self.stream_or_new(key)?;
-                let group = group_at(&stream, *progress);
+                let group = group_position(&stream, *progress);
                 self.put_group(&mut stream, name, group)?;
                 self.close_stream(stream)?;
                 Ok(Value::OKAY)
