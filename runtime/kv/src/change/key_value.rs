@@ -110,7 +110,8 @@ impl KeyValue {
                 parts.insert(StreamPartId::of(&part), part);
             }
             (Content::Stream(parts), Element::RemoveStreamPart(id)) => drop(parts.remove(&id)),
-            _ => return Err(Mismatch),
+            (Content::Absent | Content::String(_) | Content::List(_) | Content::Hash(_), _)
+            | (Content::Set(_) | Content::SortedSet(_) | Content::Stream(_), _) => return Err(Mismatch),
         }
         Ok(())
     }
