@@ -19,6 +19,7 @@ use dkc_cluster::feed::{FeedPosition, FeedReply, FeedRequest};
 use dkc_inventory::plan::{ClusterAction, Endpoint, Restoration};
 use dkc_kv::Reply;
 use dkc_kv::quota::Policy;
+use dkc_platform::retry::Retry;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt};
 
@@ -335,7 +336,8 @@ impl Servers<'_> {
     /// mismatch is retried, because a tablet that has just split is still recounting its keys.
     async fn check_count(&self, namespace: &Namespace, least: u64, most: u64) -> Result<(), StepError> {
         let request = ControlRequest::Data(DataRequest::Count { namespace: namespace.clone() });
-        for attempt in 1.. {
+        let mut retry = Retry::times(COUNTS_MAX, RESTORE_RETRY_PAUSE);
+        loop {
             self.stop_if_requested()?;
             let records = match self.ask_any(&request, PAGE_LIMIT).await? {
                 ControlReply::Data(Reply::Count { records, .. }) => records,
@@ -344,15 +346,13 @@ impl Servers<'_> {
             if (least..=most).contains(&records) {
                 return Ok(());
             }
-            if attempt == COUNTS_MAX {
+            (self.on_progress)(&format!("counting: {records} of {most} keys in namespace {namespace}"));
+            if !retry.pause().await {
                 return Err(StepError::Refused(format!(
                     "namespace {namespace} has {records} keys now, but {most} were restored: did an application write?"
                 )));
             }
-            (self.on_progress)(&format!("counting: {records} of {most} keys in namespace {namespace}"));
-            tokio::time::sleep(RESTORE_RETRY_PAUSE).await;
         }
-        Ok(())
     }
 
     pub(super) fn stop_if_requested(&self) -> Result<(), StepError> {
@@ -467,7 +467,8 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
         let attempts = if is_repeatable(&records) { ATTEMPTS_MAX } else { 1 };
         let request = ControlRequest::Import { namespace: namespace.clone(), records, keeps_existing: false };
         let mut last = String::new();
-        for attempt in 0..attempts {
+        let mut retry = Retry::times(attempts, RESTORE_RETRY_PAUSE);
+        while let Some(attempt) = retry.next_attempt().await {
             self.steps.stop_if_requested()?;
             match self.try_store(attempt, &request).await? {
                 None => {
@@ -482,7 +483,6 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
                 Some(reason) => last = reason,
             }
             (self.steps.on_progress)(&format!("retrying: {last}"));
-            tokio::time::sleep(RESTORE_RETRY_PAUSE).await;
         }
         Err(StepError::Refused(format!("records cannot be stored: {last}")))
     }
