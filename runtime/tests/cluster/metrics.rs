@@ -40,7 +40,7 @@ fn one_server_of_a_host_gets_the_metrics_port_and_the_other_runs_without_it() {
     });
     assert!(text.contains("\r\nContent-Type: text/plain; version=0.0.4"), "{text}");
     assert!(value(&text, "dkc_memory_bytes ") > 0);
-    assert!(fetch(port, "/").is_some_and(|said| said.starts_with("HTTP/1.1 404 ")));
+    assert!(fetch(port, "/").is_some_and(|reply| reply.starts_with("HTTP/1.1 404 ")));
     let has_no_port = |log: &str| log.contains("cannot listen on the metrics port");
     wait_for("the other says why it does not", || {
         lab.servers.iter().any(|server| has_no_port(&server.log()))
@@ -144,7 +144,7 @@ fn the_dashboard_and_the_alert_rules_name_metrics_that_exist() {
 
     for expression in expressions.into_iter().chain(alerting) {
         for name in names(expression) {
-            assert!(exposed.contains(&name), "{name} in `{expression}` is told by no node");
+            assert!(exposed.contains(&name), "{name} in `{expression}` is exposed by no node");
         }
     }
 }

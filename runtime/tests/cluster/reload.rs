@@ -39,12 +39,12 @@ fn a_server_reloads_reloadable_parameters_and_refuses_the_rest() {
     assert!(server.meta().is_automerge);
     assert_eq!(reload(server, |parameters| parameters.automerge = Switch::Off), ["automerge"]);
     wait_for("automerge is off", || !server.meta().is_automerge);
-    let told = || server.log().matches("configuration reloaded").count();
-    assert_eq!(told(), 1);
+    let reloads = || server.log().matches("configuration reloaded").count();
+    assert_eq!(reloads(), 1);
     assert_eq!(reload(server, |parameters| parameters.log_level = "warn".into()), ["log_level"]);
-    assert_eq!(told(), 1, "it is told at level info");
+    assert_eq!(reloads(), 1, "it is logged at level info");
     assert_eq!(reload(server, |parameters| parameters.log_level = "info".into()), ["log_level"]);
-    assert_eq!(told(), 2);
+    assert_eq!(reloads(), 2);
     assert_eq!(reload(server, |_| {}), Vec::<String>::new());
 
     // The whole reload is refused, so the one parameter that could be reloaded is not applied either.
@@ -137,9 +137,9 @@ fn a_server_reloads_its_logging_queues_and_metrics_port_and_logs_json_lines() {
         parameters.log_format = LogFormat::Json;
     });
     assert_eq!(changed, ["tablet_queue_max", "log_segment_bytes", "log_format"]);
-    let told =
+    let is_logged =
         || server.log().lines().any(|line| line.starts_with('{') && line.contains("configuration reloaded"));
-    wait_for("a line of JSON", told);
+    wait_for("a line of JSON", is_logged);
     let line = server.log().lines().find(|line| line.starts_with('{')).expect("a line").to_owned();
     let event: serde_json::Value = serde_json::from_str(&line).expect("JSON");
     assert_eq!(event["fields"]["message"], "configuration reloaded", "{line}");

@@ -313,7 +313,7 @@ impl Group {
             pause: self.hold.clone(),
             overdue: self.proposer.overdue.clone(),
             latency: context.write_latency.clone(),
-            rehearser: ScriptEvaluator::new(self.services.clone(), self.space.clone()),
+            evaluator: ScriptEvaluator::new(self.services.clone(), self.space.clone()),
             transport: self.transport.clone(),
             splitting: self.proposer.splitting.clone(),
             read_check: self.proposer.read_check.clone(),

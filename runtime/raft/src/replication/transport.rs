@@ -247,11 +247,11 @@ impl Transport {
     pub async fn tell_connected(&self, body: Bytes) {
         let is_connected = |node: &NodeId| self.link(*node).is_some_and(|link| link.state().is_connected);
         let peer_set = self.peer_set();
-        let telling = peer_set.watched.iter().copied().filter(is_connected).map(|node| {
+        let sends = peer_set.watched.iter().copied().filter(is_connected).map(|node| {
             let pending = self.ask_control(node, body.clone(), REPORT_TIMEOUT);
             tokio::time::timeout(REPORT_TIMEOUT, pending)
         });
-        futures::future::join_all(telling).await;
+        futures::future::join_all(sends).await;
     }
 }
 

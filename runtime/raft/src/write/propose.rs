@@ -128,7 +128,7 @@ pub struct Proposer {
     /// Signals that a read has found expired data, so the proposer should not wait for its next expiry check.
     pub overdue: Arc<Notify>,
     pub latency: Arc<Histogram>,
-    pub rehearser: ScriptEvaluator,
+    pub evaluator: ScriptEvaluator,
     pub transport: Arc<Transport>,
     pub splitting: Arc<SplitFence>,
     pub read_check: ReadCheck,
@@ -294,13 +294,13 @@ impl Proposer {
         batch.now_ms = self.clock.now_ms();
         let started = Instant::now();
         let starts = layout_upgrade::layout_to_start(&self.machine, &self.transport, &batch);
-        let terms = EntryTerms { starts, ..self.rehearser.terms() };
+        let terms = EntryTerms { starts, ..self.evaluator.terms() };
         let (mut large_answers, mut unlogged) = (Vec::new(), None);
         if batch.items.iter().any(|item| item.needs_evaluation()) {
             self.machine.prefetch_batch(&batch).await;
             let first;
             EvaluatedBatch { first, batch, large_answers, unlogged } =
-                self.rehearser.rehearse(batch, terms).await;
+                self.evaluator.rehearse(batch, terms).await;
             let rest = taken.split_off(first + batch.items.len());
             taken.drain(..first).chain(rest).for_each(|left_out| left_out.respond.send(Answer::Busy));
             if taken.is_empty() {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dkc_base::ids::{Namespace, NodeId, NodeUuid};
 use dkc_cluster::config::ServerEntry;
-use dkc_history::{Call, Operation, Outcome, Reply as Told};
+use dkc_history::{Call, Operation, Outcome, Reply as HistoryReply};
 use dkc_kv::borrowed::RecordRef;
 use dkc_kv::{Command, Expiry, Key, Read, Reply, StoreMode, Write};
 use dkc_net::{Alpn, Identity, NodeRole, Tls};
@@ -288,22 +288,22 @@ pub fn number_of(value: &[u8]) -> u64 {
     String::from_utf8_lossy(value).trim_end_matches(',').parse().unwrap_or(u64::MAX)
 }
 
-fn history_reply(number: u32, reply: Reply, versions: &RefCell<BTreeMap<u32, u64>>) -> Told {
+fn history_reply(number: u32, reply: Reply, versions: &RefCell<BTreeMap<u32, u64>>) -> HistoryReply {
     match reply {
         Reply::Record(record) if LISTS.contains(&number) => {
             let pieces = record.value.split(|byte| *byte == b',').filter(|piece| !piece.is_empty());
-            Told::Pieces(pieces.map(number_of).collect())
+            HistoryReply::Pieces(pieces.map(number_of).collect())
         }
         Reply::Record(record) => {
             versions.borrow_mut().insert(number, record.version);
-            Told::Value { value: number_of(&record.value), version: Some(record.version) }
+            HistoryReply::Value { value: number_of(&record.value), version: Some(record.version) }
         }
-        Reply::Stored { .. } => Told::Stored,
-        Reply::NotStored => Told::NotStored,
-        Reply::Exists => Told::Exists,
-        Reply::NotFound => Told::NotFound,
-        Reply::Deleted => Told::Deleted,
-        Reply::Number { value, .. } => Told::Number(value),
+        Reply::Stored { .. } => HistoryReply::Stored,
+        Reply::NotStored => HistoryReply::NotStored,
+        Reply::Exists => HistoryReply::Exists,
+        Reply::NotFound => HistoryReply::NotFound,
+        Reply::Deleted => HistoryReply::Deleted,
+        Reply::Number { value, .. } => HistoryReply::Number(value),
         other => panic!("key {number} was answered with {other:?}"),
     }
 }
