@@ -30,6 +30,11 @@ fn abortmerge_reverts_and_the_same_command_starts_again(lab: &Lab) {
     lab.dkc("status cluster -n c0").ok().never_says("grow c0").says("[SERVICE OUT] [UP]");
     lab.dkc("ring compmerge -n c0 --yes").exits(4).says("nothing is merging").says("SERVICEIN or SERVICEOUT");
     lab.run(&["heal"]).ok();
+    // Each link reconnects after its own backoff, which can outlast a merge without data.
+    wait_for("all links to reconnect", Duration::from_secs(60), || {
+        let status = lab.dkc("status cluster -n c0 --long -o json").stdout;
+        (!status.contains("unanswered_ms")).then_some(())
+    });
     lab.dkc("grow -n c0 10.77.0.15:8020 --yes").ok().says("c0: running, 4 servers");
 }
 
