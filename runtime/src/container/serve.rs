@@ -109,7 +109,7 @@ fn check_no_redis_data(arguments: &ServeArguments, conf: &RedisConf, root: &Path
     Ok(())
 }
 
-/// Returns the parameters that stand for directives of Redis, followed by those of `--parameter`.
+/// Translates `maxclients` and `maxmemory` into dkc parameters, and appends the values of `--parameter`.
 fn all_parameters(given: &[String], conf: &RedisConf) -> Result<Vec<String>, Failure> {
     let mut all = Vec::from_iter(conf.connections_max.map(|count| format!("connections_max={count}")));
     if let Some(quota) = conf.quota() {

@@ -1,5 +1,5 @@
-//! Counts a slave's allocations for frequent requests, including those of its router and of TLS. Lower a
-//! limit when a change saves allocations.
+//! Counts the memory allocations that a slave makes for common requests. The counts include the router and
+//! TLS. If your change saves allocations, lower the limit in `count_allocations`.
 //!
 //! The slave runs on the test's thread. The scripted server has another thread, which is not counted.
 

@@ -23,9 +23,9 @@ const NO_SENTINEL: &str =
     "ERR unknown command 'sentinel'; to enable it for this pair: dkc modify pair --emulate sentinel:NAME";
 const LAST_SLOT: i64 = CLUSTER_SLOTS as i64 - 1;
 
-/// What a client uses its connection for. One port serves as both Sentinel and master, but
-/// StackExchange.Redis needs a different `redis_mode` from each. It sends `SENTINEL MASTERS` and `INFO` to
-/// both. Only to a master does it first send `CLIENT` and `CONFIG` commands.
+/// The role that a client expects of this connection. One port serves as both Sentinel and master, and
+/// StackExchange.Redis needs a different `redis_mode` for each role. That client sends `CLIENT` or `CONFIG`
+/// before `SENTINEL` only when it expects a master.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
     Unknown,
