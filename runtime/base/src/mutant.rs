@@ -228,6 +228,18 @@ newer_mutants! {
     RefusalFailsLaterStores,
     /// A router sends the commands of a read-only transaction one by one, so it can see half of another.
     TransactionReadInParts,
+    /// A read does not wait for the transaction that has locked its key.
+    ReadIgnoresLock,
+    /// A tablet aborts an old part without asking the deciding tablet.
+    TimeoutUnlocks,
+    /// A prepared part does not lock the keys that it only watches.
+    WatchedKeyNotLocked,
+    /// A deciding tablet commits an attempt that it has reported as aborted.
+    DecisionIgnoresAbort,
+    /// A marker of the change feed does not wait for committed transactions to be resolved.
+    MarkerIgnoresCommit,
+    /// A committed part is applied at the tablet's current time instead of the time of its preparation.
+    ResolveUsesCurrentClock,
 }
 
 impl AnyMutant {

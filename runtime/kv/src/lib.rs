@@ -77,6 +77,7 @@ use dkc_base::ids::Namespace;
 pub use feature::Feature;
 pub use number::Delta;
 use operation::Act;
+use operation::transaction::TransactionStep;
 pub use operation::{Effects, Operation, Operations};
 pub use recache::{Recache, Winner};
 use serde::{Deserialize, Serialize};
@@ -375,6 +376,15 @@ impl Command {
         }
     }
 
+    /// Returns the Redis operations of a read or write, if it consists of them.
+    #[inline]
+    pub fn operations(&self) -> Option<&Operations> {
+        match self {
+            Command::Read(Read::Operations(all)) | Command::Write(Write::Operations(all)) => Some(all),
+            _ => None,
+        }
+    }
+
     /// Returns the key that determines the slot, or `None` if the command addresses a whole tablet.
     pub fn key(&self) -> Option<&Key> {
         match self {
@@ -433,6 +443,10 @@ impl Write {
     pub fn check_limits(&self, value_max_bytes: usize) -> Result<(), OverLimit> {
         self.key().map_or(Ok(()), Key::check_limit)?;
         let allowance = match self {
+            // A part comes from a transaction that has passed this check.
+            Write::Operations(part) if matches!(part.step(), Some(TransactionStep::Prepare { .. })) => {
+                return part.check_limits();
+            }
             Write::Operations(operations) => {
                 operations.check_limits()?;
                 OPERATIONS_ROOM_BYTES
@@ -537,7 +551,8 @@ impl Write {
     pub fn needs_evaluation(&self) -> bool {
         let Write::Operations(all) = self else { return false };
         all.record_to_read().is_some()
-            || all.has(|act| matches!(act, Act::Script(_) | Act::Publish(_) | Act::Compound(_)))
+            || (all.has(|act| matches!(act, Act::Script(_) | Act::Publish(_) | Act::Compound(_)))
+                && all.step().is_none())
     }
 
     #[doc(hidden)]
@@ -549,6 +564,7 @@ impl Write {
     /// then has no record of the attempt, so a second attempt may have another outcome.
     pub fn may_be_unlogged(&self) -> bool {
         matches!(self, Write::Operations(all) if all.has(|act| matches!(act, Act::Script(_) | Act::Compound(_))))
+            && self.step().is_none()
     }
 
     /// Returns whether the write adds no data. Such writes are accepted even when a disk or a quota is full.
@@ -570,6 +586,11 @@ impl Write {
     pub fn has_unnamed_keys(&self) -> bool {
         self.key().is_none()
             || matches!(self, Write::Operations(all) if all.has(|act| matches!(act, Act::Script(_) | Act::Namespace(_))))
+    }
+
+    /// Returns whether a standby or a fenced cluster refuses the write.
+    pub fn needs_primary(&self) -> bool {
+        !matches!(self, Write::Standby(_)) && !self.step().is_some_and(TransactionStep::is_cleanup)
     }
 
     /// Returns whether the write needs the Lua interpreter.

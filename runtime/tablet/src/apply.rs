@@ -112,7 +112,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         }
         // The session comes first, so that a write from before a fence still gets its reply.
         match (self.tablet.sessions.check(item, self.tablet.state.session_clock_ms), self.tablet.mode()) {
-            (Verdict::Apply, mode) if mode != Mode::Primary && !matches!(item.write, Write::Standby(_)) => {
+            (Verdict::Apply, mode) if mode != Mode::Primary && item.write.needs_primary() => {
                 Verdict::Answer(Outcome::NotPrimary(mode))
             }
             (verdict, _) => verdict,
@@ -128,6 +128,11 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         // A standby write records `Feature::Standby` itself, even if the write needs `Feature::Swaps`.
         if !matches!(item.write, Write::Standby(_)) {
             self.use_feature(item.write.feature());
+        }
+        if let Write::Operations(part) = &item.write
+            && let Some(step) = part.step()
+        {
+            return self.commit_step(item, part, step);
         }
         let outcome = self.write(&item.write)?.map_or(Outcome::Unknown, Outcome::Reply);
         if item.session != 0 {
@@ -531,6 +536,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
     /// belong to another head.
     pub fn remove_row(&mut self, key_row: KeyRow) {
         let Some(present) = &key_row.present else { return };
+        self.tablet.removed_version = self.tablet.removed_version.max(present.record.version);
         if let Some(at_ms) = present.due_ms() {
             self.remove_expiry_row(&key_row, at_ms);
         }

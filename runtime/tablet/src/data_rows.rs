@@ -61,12 +61,14 @@ pub struct PlainReader<'t> {
 }
 
 impl Tablet {
-    /// Returns `None` unless the tablet is a primary's, and has the namespace and the slots of all rows.
-    /// `now_ms` is the time of the servers.
+    /// Returns `None` unless the tablet is a primary's, and has the namespace and the slots of all rows,
+    /// and none of them is locked. `now_ms` is the time of the servers.
     pub fn plain_reader(&self, rows: &DataRows, now_ms: u64) -> Option<PlainReader<'_>> {
         let namespace = self.namespaces.get(&rows.namespace)?;
         let is_served = self.mode() == Mode::Primary && rows.iter().all(|row| is_own(row, &self.slots));
-        is_served.then_some(PlainReader { tablet: self, namespace, now_ms })
+        let is_locked = self.transactions.has_locks()
+            && (0..rows.count()).any(|at| self.transactions.is_locked(&rows.namespace, rows.key(at)));
+        (is_served && !is_locked).then_some(PlainReader { tablet: self, namespace, now_ms })
     }
 }
 

@@ -167,8 +167,9 @@ impl Tablet {
                     Policy::Ttl => expires_at_ms,
                     Policy::Refuse => None,
                 };
-                let is_evictable =
-                    self.is_live(state, version, expires_at_ms) && !(value_bytes == 0 && key.ends_with(MARK));
+                let is_evictable = self.is_live(state, version, expires_at_ms)
+                    && !(value_bytes == 0 && key.ends_with(MARK))
+                    && !self.transactions.is_locked(namespace, key);
                 match rank.filter(|_| is_evictable) {
                     Some(rank) if Some(rank) <= rank_max => {
                         victims.bytes += ROW_OVERHEAD_BYTES + (key.len() + value_bytes) as u64;

@@ -82,12 +82,14 @@ mod split;
 mod stop;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+pub mod transactions;
 mod tree;
 mod view;
 mod watches;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use apply::ApplyContext;
 pub use batch::{EntryTerms, Layout};
@@ -110,8 +112,9 @@ use rows::{
     RECOUNT_ROW, STANDBY_ROW, STATE_ROW, SWEEP_ROW, State,
 };
 use sessions::Sessions;
-pub use sessions::{KEEP_MIN_MS, REPLIES_PER_SESSION_MAX, SESSIONS_MAX};
+pub use sessions::{KEEP_MIN_MS, KEPT_VALUE_MAX_BYTES, REPLIES_PER_SESSION_MAX, SESSIONS_MAX};
 pub use split::{ChildTablet, Split};
+use transactions::Transactions;
 
 /// One write in a log entry, with the session data that makes a retry safe.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -154,7 +157,7 @@ pub enum Outcome {
     NoSession,
     /// This log entry did not apply the write. Either the sender's ring map is outdated (M5), or the entry
     /// holds script effects that were evaluated for another log index (S1), or earlier commands used up its
-    /// memory budget.
+    /// memory budget, or it or an earlier write needs a locked key.
     NotHere,
     /// The write was never applied, because the tablet is in this mode and serves no writes.
     NotPrimary(Mode),
@@ -234,6 +237,10 @@ pub struct Tablet {
     /// See [`Tablet::read_snapshot`]. No row depends on it, so replicas may differ in it.
     read_snapshot: Option<u64>,
     evaluated: evaluation::EvaluationSlot,
+    /// An evaluation shares this state until one of the two changes it.
+    transactions: Arc<Transactions>,
+    /// An upper bound on the versions of all removed records. No row depends on it, so replicas may differ.
+    removed_version: u64,
 }
 
 impl Tablet {
@@ -273,12 +280,15 @@ impl Tablet {
             standby: None,
             read_snapshot: None,
             evaluated: Default::default(),
+            transactions: Arc::default(),
+            removed_version: 0,
         };
         rows::try_scan_range(rows, &[KIND_SYSTEM], &[KIND_SESSION + 1], |row, value| match row.first() {
             Some(&KIND_SYSTEM) => tablet.load_system(row, &Bytes::copy_from_slice(value)).map(|()| true),
             Some(&KIND_SESSION) => tablet.sessions.load(row, &Bytes::copy_from_slice(value)).map(|()| true),
             _ => Ok(false),
         })?;
+        tablet.removed_version = tablet.position();
         let own = tablet.own(rows);
         tablet.expiry_not_before_ms = tablet.removal.first_expiry_ms(&own)?;
         tablet.has_garbage = tablet.removal.has_garbage(&own)?;
@@ -371,7 +381,7 @@ impl Tablet {
             self.namespaces.insert(namespace?, NamespaceState::decode(value)?);
         } else if let Some(feature) = rows::feature_of_marker(row) {
             self.feature = self.feature.max(feature);
-        } else {
+        } else if !Arc::make_mut(&mut self.transactions).load(row, value)? {
             return Err(BadBytes { what: "system row", at: 1, rule: "unknown" });
         }
         Ok(())
@@ -425,12 +435,12 @@ impl Tablet {
         let may_defer = context.tablet.has_budget()
             && !batch.items.iter().any(|item| matches!(item.write, Write::Effects(_)));
         let mut outcomes = Vec::with_capacity(batch.items.len());
+        // The items after a deferred one are deferred too, because they may belong to its run (O1).
+        let mut is_deferred = false;
         for item in &batch.items {
-            outcomes.push(if may_defer && context.is_full() {
-                Outcome::NotHere
-            } else {
-                context.item(item)?
-            });
+            is_deferred |=
+                may_defer && (context.is_full() || context.tablet.transactions.defers(&item.write));
+            outcomes.push(if is_deferred { Outcome::NotHere } else { context.item(item)? });
             // A promotion starts the clock, which the next items of this entry must see.
             if matches!(item.write, Write::Standby(_)) {
                 context.move_clock(batch.now_ms);
@@ -505,6 +515,12 @@ impl Tablet {
     /// that a backup can read it in any mode.
     pub fn mode(&self) -> Mode {
         self.standby.as_ref().map_or(Mode::Primary, |state| state.settings.mode)
+    }
+
+    /// Returns the unfinished transactions across slots. [`Tablet::read`] ignores their locks.
+    #[inline]
+    pub fn transactions(&self) -> &Transactions {
+        &self.transactions
     }
 
     /// Returns the state that concerns a standby, if the cluster has ever had one or been one.

@@ -95,6 +95,10 @@ pub fn remove_expired<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), 
             .find(|known| may_have_events && known.as_str() == name)
             .cloned()
         {
+            // A prepared part needs the value that it has seen (N3).
+            Some(namespace) if context.tablet.transactions.is_locked(&namespace, key) => {
+                next_ms = next_ms.into_iter().chain([split_expiry_row(&expiry_row)?.0]).min();
+            }
             Some(namespace) => {
                 context.settle(&namespace, &Bytes::copy_from_slice(key))?;
                 context.changes.insert(expiry_row, None);
@@ -117,6 +121,7 @@ fn remove_one<R: Rows>(
 ) -> Result<(), R::Error> {
     if let Some(value) = context.rows.get(&data_row)? {
         let (version, _, value_bytes) = peek_record(&value)?;
+        context.tablet.removed_version = context.tablet.removed_version.max(version);
         abandon_elements(context, &data_row, &value)?;
         let (namespace, key) = split_data_row(&data_row)?;
         let record_bytes = (key.len() + value_bytes) as u64;

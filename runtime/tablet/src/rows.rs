@@ -11,6 +11,10 @@
 //!          1 'p'            → nothing (absent: the tablet does not use paged strings yet)
 //!          1 'v'            → format, data row at which the conversion to trees continues
 //!                             (empty: done; absent: the tablet does not use trees yet)
+//!          1 'x'            → nothing (absent: the tablet has seen no transaction across slots)
+//!          1 'g'            → the packed generation of transactions (absent: 0)
+//!          1 't' u32 number → a packed attempt id and `transactions::PreparedPart`
+//!          1 'u' u32 number → a packed attempt id and `transactions::CommitRecord`
 //!          1 'w'            → format, data row at which the sweep continues (absent: no sweep)
 //!          1 'y'            → a packed `dkc_kv::standby::StandbyState` (absent: never paired)
 //! session  2 u64 session    → see `sessions`

@@ -118,10 +118,11 @@ impl Range {
 impl Tablet {
     /// Applies a split. Returns the parent's changed rows and the child's initial state. Returns `None` if
     /// `first_slot` does not divide the tablet's range, for example because the split was already applied.
+    /// It also returns `None` while a transaction is unfinished, because a part cannot be divided.
     pub fn split(&mut self, split: &Split) -> Option<(Changes, ChildTablet)> {
         self.take_evaluation();
         let (first, last) = (*self.slots.start(), *self.slots.end());
-        if split.first_slot <= first || split.first_slot > last {
+        if split.first_slot <= first || split.first_slot > last || !self.transactions.is_idle() {
             return None;
         }
         let (lower, upper) = (first..=SlotId(split.first_slot.0 - 1), split.first_slot..=last);

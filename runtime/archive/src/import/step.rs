@@ -140,7 +140,11 @@ const _: fn(&CompoundAct) = |act| {
         SetIfEqual { .. } | SetMany { .. } | TakeFields(_) | SetFields { .. } => {}
         // Redis logs `HGETEX` as simpler commands, and logs no reads.
         GetFieldsAndExpire(..) => {}
-        RankWithScore { .. } | ScanFields { .. } | ReadStreams { .. } | InspectGroup { .. } => {}
+        RankWithScore { .. }
+        | ScanFields { .. }
+        | ReadStreams { .. }
+        | InspectGroup { .. }
+        | Transaction(_) => {}
     }
 };
 

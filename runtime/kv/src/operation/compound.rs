@@ -1,8 +1,8 @@
 //! Defines the actions that are composed of simpler ones. Most commands since Redis 7.2 are of this kind.
 //!
-//! *Invariant:* a compound action never appears in the log. The leader evaluates every write that contains
-//! one, as it does for a script, and replicates only the simple writes that result. A new compound action
-//! therefore needs no new disk format, and does not prevent a rollback.
+//! *Invariant:* a compound action appears in the log only within a transaction across slots. The leader
+//! evaluates every other write that contains one, as it does for a script, and replicates only the simple
+//! writes that result. A new compound action therefore needs no new disk format.
 //!
 //! *Invariant:* variants and fields are only added at the end, because postcard encodes them by position.
 
@@ -10,6 +10,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::stream::{GroupAct, StreamId};
+use super::transaction::TransactionStep;
 use super::usage::Usage;
 use super::{Condition, SetAnswer};
 use crate::{Expiry, Feature};
@@ -86,6 +87,9 @@ pub enum CompoundAct {
         /// The time until which idle times are measured.
         now_ms: u64,
     },
+    /// A step of the commit protocol, which applies to the operations before it.
+    #[doc(hidden)]
+    Transaction(TransactionStep),
 }
 
 /// The position at which `XREAD` starts to read a stream.
@@ -130,6 +134,8 @@ impl CompoundAct {
             TakeFields(_) => Usage::write(Feature::Scripts),
             GetFieldsAndExpire(..) => Usage::write(Feature::Settings),
             RankWithScore { .. } | ScanFields { .. } | InspectGroup { .. } => Usage::read(Feature::Scripts),
+            Transaction(TransactionStep::Read) => Usage::read(Feature::Transactions),
+            Transaction(_) => Usage::write(Feature::Transactions),
             ReadStreams { others, .. } => Usage::read(Feature::Scripts).with_keys(others),
         }
     }

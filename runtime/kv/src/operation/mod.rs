@@ -16,6 +16,7 @@ mod hash;
 mod key;
 mod list;
 mod namespace;
+mod part;
 mod per_key;
 mod script;
 mod set;
@@ -23,6 +24,7 @@ mod sort;
 mod sorted_set;
 pub mod stream;
 mod string;
+pub mod transaction;
 mod usage;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -299,7 +301,7 @@ impl Operations {
         let bytes = reader.bytes()?;
         let operations: Operations =
             postcard::from_bytes(&bytes).map_err(|_| reader.bad("operations are unknown here"))?;
-        if operations.all.len() > OPERATIONS_MAX {
+        if operations.commands().len() > OPERATIONS_MAX {
             return Err(reader.bad("too many operations"));
         }
         Ok(operations)

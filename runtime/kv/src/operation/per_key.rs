@@ -49,7 +49,7 @@ impl Operation {
                 }
                 SetIfEqual { .. } | TakeFields(..) | GetFieldsAndExpire(..) | SetFields { .. }
                 | RankWithScore { .. } | ScanFields { .. } | ReadStreams { .. } | InspectGroup { .. }
-                | CompoundAct::SetMany { .. } => None,
+                | Transaction(_) | CompoundAct::SetMany { .. } => None,
             },
             Act::String(
                 Get | Set { .. } | GetAndExpire { .. } | GetAndDelete | Length | Append { .. }

@@ -13,11 +13,11 @@ use dkc_kv::{
 use dkc_resp::Request;
 use dkc_resp::acl::{MissingPermission, User};
 
-use super::compound::{self, SimpleActs};
 use super::unlogged::{EvaluationFacts, sees_expiry};
 use super::{Host, Leader, ScriptAbort, Shortage};
 use crate::Rows;
 use crate::apply::ApplyContext;
+use crate::operations::compound_writes::{self, SimpleActs};
 use crate::operations::{Step, abort_text};
 
 /// The maximum encoded size of one script's write commands, unless a single value may be larger.
@@ -101,7 +101,7 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
             Act::Key(KeyAct::Delete { others }) if !others.is_empty() => {
                 self.delete_each(std::iter::once(operation.key).chain(others))
             }
-            Act::Compound(ref act) => compound::carry_out(self, &operation, act),
+            Act::Compound(ref act) => compound_writes::carry_out(self, &operation, act),
             _ => self.step(operation),
         }
     }
@@ -187,6 +187,8 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
 }
 
 impl<R: Rows> SimpleActs for Calls<'_, '_, R> {
+    type Abort = ScriptAbort;
+
     fn run(&mut self, operation: Operation) -> Result<Value, ScriptAbort> {
         self.step(operation)
     }

@@ -12,7 +12,6 @@
 //! does the transaction that contains it.
 
 mod calls;
-mod compound;
 mod reuse;
 #[cfg(test)]
 mod tests;
@@ -196,6 +195,7 @@ impl Tablet {
             recount: self.recount.clone(),
             published: Vec::new(),
             standby: self.standby.clone(),
+            transactions: self.transactions.clone(),
             cursors: Default::default(),
             absent_watches: self.absent_watches.copy_for(watched, self.position()),
             evaluated: Default::default(),
@@ -239,7 +239,10 @@ impl Evaluation {
         let mut is_reusable = !needs_entry && !mutant::is_active(Mutant::RehearsalSkipsWrites);
         let (mut items, mut large_answers, mut outcomes) = (Vec::new(), Vec::new(), Vec::new());
         for (place, item) in batch.items.iter().enumerate() {
-            if context.is_full() || !leader.takes_more(&items) {
+            if context.is_full()
+                || context.tablet.transactions.defers(&item.write)
+                || !leader.takes_more(&items)
+            {
                 break;
             }
             large_answers.push(None);
@@ -251,7 +254,7 @@ impl Evaluation {
                     if !mutant::is_active(Mutant::RehearsalSkipsWrites) {
                         outcomes[place] = context.item(item)?;
                     }
-                    is_reusable &= !matches!(item.write, Write::Standby(_));
+                    is_reusable &= !matches!(item.write, Write::Standby(_)) && item.write.step().is_none();
                     needs_entry = true;
                     items.push(item.clone());
                     continue;

@@ -106,6 +106,7 @@ fn take_over(tablet: &mut Tablet, copy: Tablet) {
         has_entry_rows: tablet.has_entry_rows,
         has_edited_large_string: tablet.has_edited_large_string,
         published: tablet.published,
+        removed_version: tablet.removed_version,
         sweep_from,
         absent_watches,
         value_max_bytes: _,
@@ -119,6 +120,7 @@ fn take_over(tablet: &mut Tablet, copy: Tablet) {
         feature: _,
         cursors: _,
         standby: _,
+        transactions: _,
         read_snapshot: _,
         evaluated: _,
     } = copy;

@@ -1,4 +1,4 @@
-//! Implements the read-only compound actions. Compound writes are in `evaluation/compound.rs`.
+//! Implements the read-only compound actions. Compound writes are in `compound_writes.rs`.
 
 use dkc_kv::operation::stream::StreamId;
 use dkc_kv::operation::{CompoundAct, HashAct, SortedSetAct, StreamAct, StreamStart};
@@ -45,7 +45,8 @@ impl<R: Rows> View<'_, R> {
             | CompoundAct::SetMany { .. }
             | CompoundAct::TakeFields(..)
             | CompoundAct::GetFieldsAndExpire(..)
-            | CompoundAct::SetFields { .. } => misrouted_error(),
+            | CompoundAct::SetFields { .. }
+            | CompoundAct::Transaction(_) => misrouted_error(),
         }
     }
 }

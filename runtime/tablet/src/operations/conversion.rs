@@ -48,6 +48,11 @@ impl<R: Rows> ApplyContext<'_, R> {
             let bad = |rule| BadBytes { what: "data row", at: 0, rule };
             let (namespace, key) = split_data_row(&row)?;
             let namespace = namespace.parse().map_err(|_| bad("not a namespace"))?;
+            // The layout decides which element `SPOP` takes, so it must not change under a lock (N3).
+            if self.tablet.transactions.is_locked(&namespace, key) {
+                next = Some(row);
+                break;
+            }
             match self.convert(&Key { namespace, bytes: Bytes::copy_from_slice(key) }, &mut bytes_left) {
                 Ok(true) => {}
                 Ok(false) => {

@@ -7,7 +7,9 @@
 //! back.
 
 mod collection;
+mod commit;
 mod compound;
+pub mod compound_writes;
 mod conversion;
 mod events;
 pub mod feed;
@@ -15,6 +17,7 @@ mod hash;
 mod key;
 mod list;
 mod namespace;
+mod read_stamp;
 mod set;
 mod sorted_set;
 mod stream;
@@ -27,6 +30,7 @@ use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_cluster::ring::slot_of;
 use dkc_kv::channels::PublishedMessage;
+use dkc_kv::operation::transaction::RESTART;
 use dkc_kv::operation::{Act, FieldAct, GeoAct, HyperLogLogAct, Operation, Operations};
 use dkc_kv::{Fault, Feature, Key, Read, Reply, Value};
 pub use transaction::{Step, abort_text};
@@ -36,6 +40,7 @@ use crate::budget::{ANSWER_MAX_BYTES, ELEMENTS_MAX, Meter};
 use crate::erased_rows::{AnyRows, RowError, with_any_rows};
 use crate::overlay::Overlay;
 use crate::stop::{ActResult, EarlyExit};
+use crate::transactions::is_in_one_slot;
 use crate::view::View;
 use crate::{Rows, Tablet};
 
@@ -70,7 +75,11 @@ fn read_metered<R: Rows>(
 ) -> Result<Reply, R::Error> {
     let changes = Overlay::default();
     let view = View { tablet, rows, changes: &changes, meter, cursors: Some(&tablet.cursors) };
-    if !is_in_one_slot(operations) {
+    let is_part = operations.step().is_some();
+    if is_part && !tablet.has_all_keys(operations) {
+        return Ok(RESTART);
+    }
+    if !is_part && !is_in_one_slot(operations) {
         return Ok(Reply::Value(Value::Fault(Fault::CrossSlot)));
     }
     let namespace = &operations.key.namespace;
@@ -83,7 +92,7 @@ fn read_metered<R: Rows>(
         return Ok(Reply::Value(join_answers(operations, vec![Value::Integer(version as i64)])));
     }
     let (mut answers, mut bytes) = (Vec::with_capacity(operations.all.len()), 0);
-    for operation in &operations.all {
+    for operation in operations.commands() {
         let mut answer = Value::Fault(Fault::AnswerTooLarge);
         if bytes <= meter.answer_max_bytes {
             meter.reset();
@@ -97,6 +106,9 @@ fn read_metered<R: Rows>(
             return Ok(Reply::TooLarge);
         }
         answers.push(answer);
+    }
+    if is_part {
+        answers.push(view.read_stamp(operations)?);
     }
     Ok(Reply::Value(join_answers(operations, answers)))
 }
@@ -122,6 +134,11 @@ impl Tablet {
         }
     }
 
+    /// Returns whether all keys are in this tablet. A coordinator may not know of a split yet.
+    fn has_all_keys(&self, part: &Operations) -> bool {
+        part.named_keys().all(|key| self.slots.contains(&slot_of(&part.key.namespace, key)))
+    }
+
     /// This is not generic, so that the operations are compiled only once.
     fn answer_within(&self, rows: &AnyRows<'_>, all: &Operations, meter: &Meter) -> Result<Reply, RowError> {
         read_metered(self, &self.own(rows), all, meter, true)
@@ -134,15 +151,6 @@ pub fn join_answers(operations: &Operations, mut answers: Vec<Value>) -> Value {
         Some(_) => Value::Array(answers),
         None => answers.pop().unwrap_or(Value::Nil),
     }
-}
-
-/// Whether all keys are in one slot. Slaves and servers check this too, but the tablet does not rely on them.
-fn is_in_one_slot(operations: &Operations) -> bool {
-    let namespace = &operations.key.namespace;
-    let slot = slot_of(namespace, &operations.key.bytes);
-    let watched = operations.watched.iter().flatten().map(|(key, _)| key);
-    let mut keys = operations.all.iter().flat_map(Operation::keys).chain(watched);
-    keys.all(|key| *key == operations.key.bytes || slot_of(namespace, key) == slot)
 }
 
 fn key_of(namespace: &Namespace, bytes: &Bytes) -> Key {

@@ -5,15 +5,18 @@
 
 use dkc_base::ids::Namespace;
 use dkc_kv::expiry_counts::ExpiryCounts;
+use dkc_kv::operation::Act;
 use dkc_kv::{Fault, Operation, Operations, Reply, Value};
 
-use super::{is_in_one_slot, join_answers, key_of};
+use super::compound_writes::{self, SimpleActs};
+use super::{join_answers, key_of};
 use crate::apply::ApplyContext;
 use crate::budget::{Meter, WORK_MAX_BYTES, work_limit_error};
 use crate::recount::Recount;
 use crate::rows::NamespaceState;
 use crate::sessions::KEPT_VALUE_MAX_BYTES;
 use crate::stop::{ActResult, EarlyExit};
+use crate::transactions::is_in_one_slot;
 use crate::watches::is_token;
 use crate::{Rows, Tablet};
 
@@ -23,6 +26,38 @@ pub enum Step {
     Answer(Value),
     /// An error after which the whole command must be rolled back.
     Abort(Value),
+}
+
+/// The fate of the changes of commands that succeed.
+#[derive(Clone, Copy)]
+pub(super) enum Ending {
+    Commit,
+    RollBack,
+}
+
+/// Carries out the simple actions of a compound action on every replica.
+struct DirectActs<'c, 'a, R: Rows> {
+    context: &'c mut ApplyContext<'a, R>,
+    namespace: &'c Namespace,
+}
+
+impl<R: Rows> SimpleActs for DirectActs<'_, '_, R> {
+    /// The error for the client, or a failure of the storage.
+    type Abort = Result<Value, R::Error>;
+
+    fn run(&mut self, operation: Operation) -> Result<Value, Self::Abort> {
+        match self.context.step(self.namespace, &operation).map_err(Err)? {
+            Step::Answer(answer) if !self.context.meter.is_exceeded() => Ok(answer),
+            Step::Answer(error) | Step::Abort(error) => Err(Ok(error)),
+        }
+    }
+
+    fn must_run(&mut self, operation: Operation) -> Result<Value, Self::Abort> {
+        match self.run(operation)? {
+            error @ (Value::Fault(_) | Value::Error(_)) => Err(Ok(error)),
+            answer => Ok(answer),
+        }
+    }
 }
 
 /// A copy of the in-memory state that a command can change, for a rollback. A command writes to only one
@@ -89,17 +124,33 @@ impl<R: Rows> ApplyContext<'_, R> {
         if !self.tablet.has_budget() {
             return self.operations_without_budget(operations);
         }
+        let value = match self.run_commands(operations, 0, Ending::Commit)? {
+            Ok(answers) => join_answers(operations, answers),
+            Err(error) => error,
+        };
+        Ok(Some(Reply::Value(value)))
+    }
+
+    /// Runs the commands within the budget, and returns their answers or the error with which they were
+    /// rolled back. `other_bytes` of the limit on the answers are already used.
+    pub(super) fn run_commands(
+        &mut self,
+        operations: &Operations,
+        other_bytes: usize,
+        ending: Ending,
+    ) -> Result<Result<Vec<Value>, Value>, R::Error> {
         let namespace = &operations.key.namespace;
         let savepoint = Savepoint::capture(self.tablet, namespace);
         self.begin_command();
+        let bytes_max = self.meter.answer_max_bytes.saturating_sub(other_bytes);
         let (mut answers, mut bytes) = (Vec::with_capacity(operations.all.len()), 0);
-        for operation in &operations.all {
-            let error = match self.step(namespace, operation)? {
+        for operation in operations.commands() {
+            let error = match self.command(namespace, operation)? {
                 Step::Abort(error) => error,
                 Step::Answer(answer) if self.meter.is_exceeded() => answer,
                 Step::Answer(answer) => {
                     bytes += answer.size_bytes();
-                    if bytes <= self.meter.answer_max_bytes && answer != Value::Fault(Fault::AnswerTooLarge) {
+                    if bytes <= bytes_max && answer != Value::Fault(Fault::AnswerTooLarge) {
                         answers.push(answer);
                         continue;
                     }
@@ -109,12 +160,31 @@ impl<R: Rows> ApplyContext<'_, R> {
             self.changes.roll_back();
             savepoint.restore(self.tablet, namespace);
             let is_transaction = operations.watched.is_some();
-            let error = if is_transaction { Value::error(abort_text(operations, &error)) } else { error };
-            return Ok(Some(Reply::Value(error)));
+            return Ok(Err(if is_transaction {
+                Value::error(abort_text(operations, &error))
+            } else {
+                error
+            }));
         }
-        self.changes.commit();
+        match ending {
+            Ending::Commit => self.changes.commit(),
+            Ending::RollBack => {
+                self.changes.roll_back();
+                savepoint.restore(self.tablet, namespace);
+            }
+        }
         self.answer_bytes += bytes;
-        Ok(Some(Reply::Value(join_answers(operations, answers))))
+        Ok(Ok(answers))
+    }
+
+    /// Like `step`, but also carries out a compound action.
+    #[inline]
+    pub(super) fn command(&mut self, namespace: &Namespace, operation: &Operation) -> Result<Step, R::Error> {
+        let Act::Compound(act) = &operation.act else { return self.step(namespace, operation) };
+        match compound_writes::carry_out(&mut DirectActs { context: self, namespace }, operation, act) {
+            Ok(answer) => Ok(Step::Answer(answer)),
+            Err(error) => error.map(Step::Abort),
+        }
     }
 
     /// Applies operations without a memory budget or a rollback, so that the rows match those written by
@@ -159,7 +229,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     /// Returns the reply if no operation may run: the keys span slots, a key is too long, or a watched key
     /// has changed. It removes the expired data of each watched key before it compares the version.
     pub fn refusal(&mut self, operations: &Operations) -> Result<Option<Reply>, R::Error> {
-        if !is_in_one_slot(operations) {
+        if operations.step().is_none() && !is_in_one_slot(operations) {
             return Ok(Some(Reply::Value(Value::Fault(Fault::CrossSlot))));
         }
         if operations.check_limits().is_err() {

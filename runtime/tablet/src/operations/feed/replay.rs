@@ -114,6 +114,9 @@ impl<R: Rows> ApplyContext<'_, R> {
                 (namespace.flush_at_ms, namespace.is_changed) = (0, true);
             }
         }
+        if matches!(settings.mode, Mode::Loading | Mode::Following | Mode::Applying) {
+            std::sync::Arc::make_mut(&mut self.tablet.transactions).clear(&mut self.changes);
+        }
         state.settings = settings.clone();
         self.tablet.read_snapshot = None;
     }

@@ -9,24 +9,24 @@ use bytes::Bytes;
 use dkc_kv::operation::{Act, CompoundAct, Condition, FieldAct, HashAct, KeyAct, SetAnswer, StringAct};
 use dkc_kv::{Expiry, Operation, Value};
 
-use super::ScriptAbort;
-
 /// The executor of the simple actions.
 pub trait SimpleActs {
+    /// The reason why the whole command ends.
+    type Abort;
     /// Runs an operation. An error is returned as its answer.
-    fn run(&mut self, operation: Operation) -> Result<Value, ScriptAbort>;
+    fn run(&mut self, operation: Operation) -> Answer<Self>;
     /// Runs an operation, and aborts the command if it returns an error.
-    fn must_run(&mut self, operation: Operation) -> Result<Value, ScriptAbort>;
+    fn must_run(&mut self, operation: Operation) -> Answer<Self>;
 }
 
-type Answer = Result<Value, ScriptAbort>;
+type Answer<A> = Result<Value, <A as SimpleActs>::Abort>;
 
 fn on_key(key: &Bytes, act: impl Into<Act>) -> Operation {
     Operation { key: key.clone(), act: act.into() }
 }
 
 /// Carries out `act`, which is the action of `operation`.
-pub fn carry_out(acts: &mut impl SimpleActs, operation: &Operation, act: &CompoundAct) -> Answer {
+pub fn carry_out<A: SimpleActs>(acts: &mut A, operation: &Operation, act: &CompoundAct) -> Answer<A> {
     let key = &operation.key;
     match act {
         CompoundAct::SetIfEqual { expected, .. } if act.is_delete_if_equal() => {
@@ -85,12 +85,13 @@ pub fn carry_out(acts: &mut impl SimpleActs, operation: &Operation, act: &Compou
         CompoundAct::RankWithScore { .. }
         | CompoundAct::ScanFields { .. }
         | CompoundAct::ReadStreams { .. }
-        | CompoundAct::InspectGroup { .. } => acts.run(operation.clone()),
+        | CompoundAct::InspectGroup { .. }
+        | CompoundAct::Transaction(_) => acts.run(operation.clone()),
     }
 }
 
 /// Returns the values of the fields, and applies `change` unless reading them has failed.
-fn get_then(acts: &mut impl SimpleActs, key: &Bytes, fields: &[Bytes], change: Act) -> Answer {
+fn get_then<A: SimpleActs>(acts: &mut A, key: &Bytes, fields: &[Bytes], change: Act) -> Answer<A> {
     let values = acts.run(on_key(key, HashAct::GetMany { fields: fields.to_vec() }))?;
     if matches!(values, Value::Array(_)) {
         acts.must_run(on_key(key, change))?;
@@ -98,13 +99,13 @@ fn get_then(acts: &mut impl SimpleActs, key: &Bytes, fields: &[Bytes], change: A
     Ok(values)
 }
 
-fn set_fields(
-    acts: &mut impl SimpleActs,
+fn set_fields<A: SimpleActs>(
+    acts: &mut A,
     key: &Bytes,
     pairs: &[(Bytes, Bytes)],
     condition: Option<Condition>,
     expiry: Option<Expiry>,
-) -> Answer {
+) -> Answer<A> {
     /// The reply of `HPEXPIRETIME` for a field that does not exist.
     const NO_FIELD: Value = Value::Integer(-2);
     let fields: Vec<Bytes> = pairs.iter().map(|(field, _)| field.clone()).collect();

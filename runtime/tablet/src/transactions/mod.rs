@@ -1,0 +1,222 @@
+//! Holds a tablet's share of the transactions across slots: the parts that it has prepared, with their locks,
+//! and the commit records of the attempts that it has decided. `operations/commit.rs` changes this state.
+//!
+//! *Invariant (N3):* between its preparation and its resolve, nothing else changes a key of a part.
+
+mod locks;
+mod plan;
+mod table;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dkc_base::ids::Namespace;
+use dkc_cluster::ring::slot_of;
+use dkc_kv::codec::{BadBytes, pack, unpack};
+use dkc_kv::operation::transaction::{AttemptId, TransactionStep};
+use dkc_kv::{Command, Key, Operation, Operations, Read, Value, Write};
+pub(crate) use locks::locks_of;
+pub use locks::{Claim, Lock, claims_of_read, claims_of_write};
+pub use plan::{LockPlan, LockRequest, Turn};
+use serde::{Deserialize, Serialize};
+use table::Table;
+
+use crate::overlay::Overlay;
+use crate::rows::KIND_SYSTEM;
+
+const GENERATION_ROW: &[u8] = &[KIND_SYSTEM, b'g'];
+
+/// A part that waits for the outcome of its attempt.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct PreparedPart {
+    /// A key of the deciding tablet.
+    pub decider: Key,
+    /// The key by which the part's steps are routed.
+    pub key: Key,
+    pub(crate) writes: Vec<Operation>,
+    /// The keys that the part has read or watched.
+    pub(crate) read_keys: Vec<Bytes>,
+    /// The version that the preparation allocated, which orders it among the tablet's writes.
+    pub position: u64,
+    pub(crate) clock_ms: u64,
+    pub(crate) value_max_bytes: u64,
+}
+
+impl PreparedPart {
+    /// Returns the locked keys. A key may occur several times.
+    pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.writes.iter().flat_map(Operation::keys).chain(&self.read_keys)
+    }
+
+    fn locks(&self) -> impl Iterator<Item = Lock> {
+        locks_of(&self.key.namespace, self.keys())
+    }
+}
+
+/// The proof that an attempt has committed. It exists until all parts that write are resolved.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct CommitRecord {
+    /// A key of the deciding tablet.
+    pub decider: Key,
+    /// One key of each prepared part that writes.
+    pub writers: Vec<Key>,
+}
+
+/// The unfinished transactions of one tablet.
+#[derive(Debug, Clone, Default)]
+pub struct Transactions {
+    parts: Table<PreparedPart, b't'>,
+    commits: Table<CommitRecord, b'u'>,
+    /// All undecided attempts of earlier generations are aborted. This one number replaces a record for each
+    /// abort, which no tablet could ever safely delete.
+    generation: u64,
+    holders: BTreeMap<Lock, AttemptId>,
+}
+
+impl Transactions {
+    /// Loads a system row. Returns false if it does not concern transactions.
+    pub(crate) fn load(&mut self, row: &[u8], value: &[u8]) -> Result<bool, BadBytes> {
+        if row == GENERATION_ROW {
+            self.generation = unpack(value, "generation row")?;
+        } else if let Some(id) = self.parts.load(row, value)? {
+            self.holders
+                .extend(self.parts.get(id).into_iter().flat_map(PreparedPart::locks).map(|lock| (lock, id)));
+        } else {
+            return Ok(self.commits.load(row, value)?.is_some());
+        }
+        Ok(true)
+    }
+
+    pub(crate) fn add_part(&mut self, id: AttemptId, part: PreparedPart, changes: &mut Overlay) {
+        self.holders.extend(part.locks().map(|lock| (lock, id)));
+        self.parts.insert(id, part, changes);
+    }
+
+    pub(crate) fn remove_part(&mut self, id: AttemptId, changes: &mut Overlay) -> Option<PreparedPart> {
+        let part = self.parts.remove(id, changes)?;
+        for lock in part.locks() {
+            self.holders.remove(&lock);
+        }
+        Some(part)
+    }
+
+    pub(crate) fn commit(&mut self, id: AttemptId, decider: &Key, writers: &[Key], changes: &mut Overlay) {
+        self.commits.insert(
+            id,
+            CommitRecord { decider: decider.clone(), writers: writers.to_vec() },
+            changes,
+        );
+    }
+
+    pub(crate) fn forget(&mut self, id: AttemptId, changes: &mut Overlay) {
+        self.commits.remove(id, changes);
+    }
+
+    /// Ensures that the attempt never commits. The other undecided attempts of its generation restart.
+    pub(crate) fn abort(&mut self, id: AttemptId, changes: &mut Overlay) {
+        if id.generation >= self.generation {
+            self.generation = id.generation.saturating_add(1);
+            changes.insert(GENERATION_ROW.to_vec(), Some(pack(&self.generation)));
+        }
+    }
+
+    /// Drops all parts and commit records, because another cluster's data replaces this tablet's.
+    pub(crate) fn clear(&mut self, changes: &mut Overlay) {
+        self.parts.clear(changes);
+        self.commits.clear(changes);
+        self.holders.clear();
+    }
+
+    /// Returns the generation in which new attempts begin.
+    pub fn generation(&self) -> u64 {
+        self.generation
+    }
+
+    /// Returns whether the tablet has neither a part nor a commit record.
+    pub fn is_idle(&self) -> bool {
+        self.parts.is_empty() && self.commits.is_empty()
+    }
+
+    /// Returns whether any key is locked.
+    #[inline]
+    pub fn has_locks(&self) -> bool {
+        !self.holders.is_empty()
+    }
+
+    /// Returns whether the tablet has a part of this attempt.
+    pub fn has_prepared(&self, id: AttemptId) -> bool {
+        self.parts.get(id).is_some()
+    }
+
+    /// Returns whether the tablet has a commit record of this attempt.
+    pub fn has_committed(&self, id: AttemptId) -> bool {
+        self.commits.get(id).is_some()
+    }
+
+    /// Returns the prepared parts, oldest transaction first.
+    pub fn parts(&self) -> impl Iterator<Item = (AttemptId, &PreparedPart)> {
+        self.parts.iter()
+    }
+
+    /// Returns the commit records, oldest transaction first.
+    pub fn commits(&self) -> impl Iterator<Item = (AttemptId, &CommitRecord)> {
+        self.commits.iter()
+    }
+
+    /// Returns the attempt that holds each of the claimed locks.
+    pub fn holders(&self, claims: &[Claim]) -> impl Iterator<Item = AttemptId> {
+        claims.iter().flat_map(|claim| self.holders.range(claim.clone())).map(|(_, id)| *id)
+    }
+
+    pub(crate) fn is_held(&self, lock: Lock) -> bool {
+        self.holders.contains_key(&lock)
+    }
+
+    pub(crate) fn is_locked(&self, namespace: &Namespace, key: &[u8]) -> bool {
+        self.has_locks() && locks_of(namespace, [key]).any(|lock| self.is_held(lock))
+    }
+
+    /// Returns whether a lock keeps this write out of the current entry. Steps check their own locks.
+    #[inline]
+    pub(crate) fn defers(&self, write: &Write) -> bool {
+        self.has_locks() && write.step().is_none() && self.holders(&claims_of_write(write)).next().is_some()
+    }
+
+    /// Returns whether this read might miss a committed change.
+    #[inline]
+    pub fn delays(&self, read: &Read) -> bool {
+        self.has_locks() && self.holders(&claims_of_read(read)).next().is_some()
+    }
+}
+
+/// Whether all keys are in one slot. Slaves and servers check this too, but the tablet does not rely on them.
+pub(crate) fn is_in_one_slot(operations: &Operations) -> bool {
+    let Key { namespace, bytes } = &operations.key;
+    let mut others = operations.named_keys().filter(|key| *key != bytes).peekable();
+    if others.peek().is_none() || namespace.tag().is_some() {
+        return true;
+    }
+    let slot = slot_of(namespace, bytes);
+    others.all(|key| slot_of(namespace, key) == slot)
+}
+
+/// Returns whether the command is a client's transaction across slots, which needs a coordinator.
+#[inline]
+pub fn spans_slots(command: &Command) -> bool {
+    command.operations().filter(|all| all.watched.is_some()).is_some_and(|all| match all.step() {
+        Some(step) => matches!(step, TransactionStep::InNamespace { .. }),
+        None => !is_in_one_slot(all),
+    })
+}
+
+/// Returns all answers of a transaction in order. `own` belongs at `positions`, and `others` fill the gaps.
+pub fn merge_answers(own: Vec<Value>, positions: &[u32], others: Vec<Value>) -> Vec<Value> {
+    let mut all = Vec::with_capacity(own.len() + others.len());
+    let mut others = others.into_iter();
+    for (answer, position) in own.into_iter().zip(positions) {
+        all.extend(others.by_ref().take((*position as usize).saturating_sub(all.len())));
+        all.push(answer);
+    }
+    all.extend(others);
+    all
+}
