@@ -105,4 +105,5 @@ pub use replication::transport::Transport;
 pub use respond::ReplySender;
 pub use ring_version::RingVersionSource;
 pub use tuning::Tuning;
-pub use write::propose::{ProposeError, QueuedWrite};
+pub use write::propose::ProposeError;
+pub use write::queued::QueuedWrite;

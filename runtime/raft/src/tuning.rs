@@ -7,6 +7,7 @@ use std::time::Duration;
 use dkc_cluster::config::{Parameters, ReadPolicy};
 use dkc_platform::clock::awake::AwakeClock;
 use dkc_services::feed_buffer::FeedBuffer;
+use dkc_services::feed_gate::FeedGate;
 use dkc_services::key_events::Outbox;
 use dkc_services::quotas::Quotas;
 use parking_lot::Mutex;
@@ -41,6 +42,8 @@ pub struct Tuning {
     pub outbox: Arc<Outbox>,
     /// The recent changes of all tablets, for the change feed.
     pub feed: Arc<FeedBuffer>,
+    /// Delays the decisions of transactions across tablets while a marker or a backup's snapshot is taken.
+    pub decisions: FeedGate,
     /// Measures the silence of other servers. The server makes it tick.
     #[doc(hidden)]
     pub awake: Arc<AwakeClock>,
@@ -59,6 +62,7 @@ impl Tuning {
             leader_zone: Mutex::default(),
             outbox: Arc::default(),
             feed: Arc::default(),
+            decisions: FeedGate::default(),
             awake: Arc::default(),
         };
         tuning.set(parameters);

@@ -30,6 +30,12 @@ impl WriteBudget {
         self.taken_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).ok()?;
         Some(WriteReservation { budget: self.clone(), bytes })
     }
+
+    /// Reserves `bytes` even beyond the budget, for a write on which the others may be waiting.
+    pub fn overdraw(self: &Arc<Self>, bytes: usize) -> WriteReservation {
+        self.taken_bytes.fetch_add(bytes, Ordering::Relaxed);
+        WriteReservation { budget: self.clone(), bytes }
+    }
 }
 
 impl Drop for WriteReservation {

@@ -32,6 +32,13 @@ impl FeedGate {
         self.opened.notify_waiters();
     }
 
+    /// Returns the markers that keep the gate closed now.
+    pub fn holders(&self) -> Vec<u64> {
+        let mut holders = self.holders.lock();
+        holders.retain(|_, until| Instant::now() < *until);
+        holders.keys().copied().collect()
+    }
+
     /// Waits for the markers that hold the gate now. It ignores later ones, so that overlapping markers
     /// cannot stop a tablet for good.
     pub async fn pass(&self) {

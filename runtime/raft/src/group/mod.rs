@@ -18,6 +18,7 @@ mod splitting;
 mod succession;
 #[cfg(test)]
 mod tests;
+mod transactions;
 mod unlogged_check;
 mod write_queue;
 
@@ -68,8 +69,10 @@ use crate::service_host::ReplicaHost;
 use crate::tuning::Tuning;
 use crate::types::{ApplyOutcome, LogId, Proposal, Types};
 use crate::write::entry_clock::EntryClock;
+use crate::write::lock_queue::LockQueue;
 use crate::write::pause::WritePause;
-use crate::write::propose::{AdmittedWrite, ProposeError, Proposer, propose};
+use crate::write::propose::{ProposeError, Proposer, propose};
+use crate::write::queued::AdmittedWrite;
 
 type MetricsReceiver = openraft::type_config::alias::WatchReceiverOf<Types, RaftMetrics<Types>>;
 
@@ -122,6 +125,7 @@ pub struct GroupContext {
 /// | consistent snapshots | `read/consistent_snapshot.rs` |
 /// | positions for the change feed | `group/feed_report.rs` |
 /// | splits | `group/splitting.rs` |
+/// | transactions across slots | `group/transactions.rs`, `read/locked.rs` |
 /// | hibernation | `group/idle.rs` |
 /// | log purging | `group/purge.rs` |
 /// | stopped replicas and rebuilds | `repair/stopped.rs`, `repair/rebuild.rs` |
@@ -298,7 +302,8 @@ impl Group {
         let mut tasks = vec![dkc_platform::task::spawn(following)];
         tasks.extend(self.spawn_elect_later(context));
         if self.id != GroupId::META {
-            tasks.push(dkc_platform::task::spawn(self.new_proposer(context).run(queue)));
+            let locks = LockQueue::new(self.proposer.lock_signals.clone(), self.tuning.clone());
+            tasks.push(dkc_platform::task::spawn(self.new_proposer(context).run(queue, locks)));
         }
         tasks
     }
@@ -317,6 +322,7 @@ impl Group {
             transport: self.transport.clone(),
             splitting: self.proposer.splitting.clone(),
             read_check: self.proposer.read_check.clone(),
+            lock_signals: self.proposer.lock_signals.clone(),
         }
     }
 

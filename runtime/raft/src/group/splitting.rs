@@ -33,6 +33,10 @@ impl Group {
         if (members.is_joint || !are_voters) && !mutant::is_active(Mutant::SplitDuringMove) {
             return Err(failed(format!("its members are {members:?}")));
         }
+        if !self.drain_transactions(timeout).await {
+            self.admit_transactions();
+            return Err(failed("a transaction across tablets is unfinished".into()));
+        }
         let until = Instant::now() + timeout;
         // Closing the fence waits for earlier entries, so both steps can last as long as a quorum is missing.
         let proposing = async {
@@ -43,6 +47,7 @@ impl Group {
             propose(&self.raft, Proposal(split.encode()), until).await
         };
         let outcome = tokio::time::timeout_at(until + COMMIT_MARGIN, proposing).await;
+        self.admit_transactions();
         // After a failure or a timeout the fence stays closed, because this or an earlier attempt may be in
         // the log. A late commit needs no clean-up (see `SplitFence::first_slot`).
         match outcome.unwrap_or(Err(ProposeError::Unknown)) {

@@ -10,8 +10,9 @@ use std::sync::Arc;
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::wire::{Answer, first_version_with};
+use dkc_kv::operation::transaction::TransactionStep;
 use dkc_kv::standby::Mode;
-use dkc_kv::{Feature, NOT_EVERYWHERE, Write};
+use dkc_kv::{Feature, NOT_EVERYWHERE};
 use dkc_tablet::Item;
 use tokio::sync::{Notify, mpsc};
 
@@ -19,7 +20,9 @@ use super::Group;
 use crate::limits::BATCH_BYTES_MAX;
 use crate::respond::write_refusal;
 use crate::tuning::QUEUE_ROOM_MAX;
-use crate::write::propose::{AdmittedWrite, QueuedWrite, size_bytes};
+use crate::write::lock_queue::LockSignals;
+use crate::write::propose::size_bytes;
+use crate::write::queued::{AdmittedWrite, QueuedWrite};
 use crate::write::split_fence::SplitFence;
 use crate::write::unlogged::ReadCheck;
 use crate::write_budget::WriteReservation;
@@ -31,6 +34,7 @@ pub struct ProposerHandle {
     /// data.
     pub(crate) overdue: Arc<Notify>,
     pub(crate) splitting: Arc<SplitFence>,
+    pub(crate) lock_signals: Arc<LockSignals>,
     pub(super) read_check: ReadCheck,
 }
 
@@ -42,6 +46,7 @@ impl ProposerHandle {
             writes,
             overdue: Arc::new(Notify::new()),
             splitting: Arc::default(),
+            lock_signals: Arc::default(),
             read_check: ReadCheck::default(),
         };
         (handle, queue)
@@ -106,7 +111,7 @@ impl Group {
         // applies the entry. A retry is let through, because its first attempt may have been applied, and the
         // tablet then returns the stored reply.
         let mode = self.machine.mode();
-        if mode != Mode::Primary && !is_retry && !matches!(write, Write::Standby(_)) {
+        if mode != Mode::Primary && !is_retry && write.needs_primary() {
             return Err(write_refusal(mode));
         }
         if write.has_script() && self.tuning.script_timeout().is_zero() {
@@ -120,6 +125,9 @@ impl Group {
             && *oldest_wire.get_or_init(|| self.transport.oldest_wire()) < first_version_with(feature)
         {
             return Err(Answer::Refused(NOT_EVERYWHERE.into()));
+        }
+        if write.step().is_some_and(TransactionStep::is_cleanup) {
+            return Ok(self.tuning.write_budget.overdraw(size_bytes(write)));
         }
         let queued = self.proposer.writes.max_capacity() - self.proposer.writes.capacity() + before;
         self.tuning

@@ -18,6 +18,7 @@ pub(crate) mod marker;
 mod prefetch;
 mod read_snapshot;
 pub(crate) mod skipped;
+pub(crate) mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -28,7 +29,7 @@ pub use applier::Applier;
 use bytes::Bytes;
 use dkc_base::ids::{GroupId, Namespace, NodeId};
 use dkc_base::mutant;
-use dkc_base::mutant::Mutant;
+use dkc_base::mutant::{AnyMutant, Mutant};
 use dkc_cluster::meta::{META_ROW, MemberChange, MetaCommand, MetaReply, MetaState};
 use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_kv::channels::PublishedMessage;
@@ -56,6 +57,7 @@ pub(crate) use self::read_snapshot::is_driver_read;
 use crate::codec;
 use crate::machine::checksum::Checksum;
 use crate::machine::feed::FeedRecorder;
+use crate::machine::transactions::{LOCKED, Locks, TransactionSummary};
 use crate::respond::failed_read;
 use crate::snapshot::SnapshotData;
 use crate::types::{
@@ -201,6 +203,7 @@ pub struct Machine {
     /// wait for the state's lock while a slow entry is applied.
     standby: watch::Sender<Option<StandbyState>>,
     read_snapshot: read_snapshot::ReadSnapshot,
+    transactions: TransactionSummary,
 }
 
 /// The reason why a state could not be loaded or an entry could not be applied.
@@ -229,6 +232,8 @@ impl Machine {
         };
         let channels = Channels::behind(state.tablet().map_or(0, Tablet::position));
         let standby = watch::Sender::new(state.tablet().and_then(Tablet::standby).cloned());
+        let transactions = TransactionSummary::default();
+        state.tablet().inspect(|tablet| transactions.update(tablet));
         let (state, meta) = (LongRwLock::new(state), watch::channel(meta).0);
         let (tracking, feature) = (Tracking::new(group), Mutex::default());
         Ok(Machine {
@@ -247,6 +252,7 @@ impl Machine {
             recorder: OnceLock::new(),
             standby,
             read_snapshot: Default::default(),
+            transactions,
         })
     }
 
@@ -273,6 +279,7 @@ impl Machine {
     /// Reports the new state to the change feed, and to the subscribers of [`Machine::standby()`]. `capture`
     /// holds the changes that led to it, if they are known.
     fn report(&self, state: &State, capture: Option<Capture>) {
+        state.tablet().inspect(|tablet| self.transactions.update(tablet));
         let (Some(tablet), Some(recorder)) = (state.tablet(), self.recorder.get()) else { return };
         recorder.finish(tablet, &self.store, state.applied, capture);
         self.update_read_snapshot(tablet, state.applied);
@@ -370,15 +377,22 @@ impl Machine {
     /// replies may be stale, so the caller must check its lease, or a follower's staleness bound, afterwards.
     ///
     /// Executes at least one read, and stops once the values in the replies reach `bytes_max`. Data that has
-    /// expired by `now_ms` sets [`ReadState::is_overdue`].
+    /// expired by `now_ms` sets [`ReadState::is_overdue`]. Locks are ignored.
     pub fn read<'a>(
         &self,
         reads: impl Iterator<Item = (&'a Read, u32)>,
         bytes_max: usize,
         now_ms: u64,
     ) -> ReadState {
-        self.read_rows(&self.lock_for_reading(), LongWorkPolicy::LeaveRuntime, reads, bytes_max, now_ms)
-            .unwrap_or_else(handle_read_error)
+        self.read_rows(
+            &self.lock_for_reading(),
+            LongWorkPolicy::LeaveRuntime,
+            reads,
+            bytes_max,
+            now_ms,
+            Locks::Ignore,
+        )
+        .unwrap_or_else(handle_read_error)
     }
 
     /// Like [`Machine::read`], for a task that also serves other tablets. If the state is locked or the reads
@@ -389,12 +403,23 @@ impl Machine {
         bytes_max: usize,
         now_ms: u64,
     ) -> ReadState {
+        self.read_with_locks(reads, bytes_max, now_ms, Locks::Ignore).await
+    }
+
+    /// Like [`Machine::read_aside`], with a choice about locked keys.
+    pub(crate) async fn read_with_locks<'a>(
+        self: &Arc<Self>,
+        reads: impl Iterator<Item = (&'a Read, u32)> + Clone,
+        bytes_max: usize,
+        now_ms: u64,
+        locks: Locks,
+    ) -> ReadState {
         if let Some(found) = self.read_from_snapshot(reads.clone(), bytes_max).await {
             return found;
         }
         let at_once = self.state.try_read().map(|state| {
             self.touch_keys(reads.clone().map(|(read, _)| read.key()));
-            self.read_rows(&state, LongWorkPolicy::GiveUp, reads.clone(), bytes_max, now_ms)
+            self.read_rows(&state, LongWorkPolicy::GiveUp, reads.clone(), bytes_max, now_ms, locks)
         });
         let found = match at_once {
             None | Some(Err(StorageError::TooLong)) => {
@@ -408,6 +433,7 @@ impl Machine {
                         reads,
                         bytes_max,
                         now_ms,
+                        locks,
                     )
                 });
                 // The blocking task fails only when the process is ending, so no answer is needed.
@@ -426,6 +452,7 @@ impl Machine {
         reads: impl Iterator<Item = (&'a Read, u32)>,
         bytes_max: usize,
         now_ms: u64,
+        locks: Locks,
     ) -> Result<ReadState, StorageError> {
         let Kind::Tablet(tablet) = &state.kind else { panic!("group {} is not a tablet", self.group) };
         let rows = TimedRows::new(&self.store, when_long);
@@ -434,6 +461,12 @@ impl Machine {
             let reading = catch(|| {
                 #[cfg(debug_assertions)]
                 crate::injected::panic_at("panic-read", read);
+                if locks == Locks::Check
+                    && tablet.transactions().delays(read)
+                    && !AnyMutant::ReadIgnoresLock.is_active()
+                {
+                    return Ok(Some(LOCKED));
+                }
                 let reply = tablet.read_within(&rows, read, epoch, bytes_max)?;
                 if let Some(reply) = &reply {
                     is_overdue |= tablet.is_overdue(&rows, read, reply, now_ms)?;

@@ -18,6 +18,8 @@ use dkc_kv::{Read, Reply};
 use dkc_platform::retry::Retry;
 use dkc_storage::{StorageError, TabletSnapshot};
 use dkc_tablet::Tablet;
+use dkc_tablet::transactions::Transactions;
+use tokio::time::Instant;
 
 use super::RETRY_PAUSE;
 use crate::group::Group;
@@ -55,9 +57,13 @@ impl Group {
     }
 
     /// Takes a snapshot without pausing writes. It includes every write that this tablet acknowledged before
-    /// the call. Returns `None` if this node is not the leader or a split is pending.
+    /// the call. Returns `None` if this node is not the leader, a split is pending or keys stay locked.
     pub async fn snapshot_if_leader(&self) -> Result<Option<FrozenTablet>, StorageError> {
         if !self.leads_for_certain().await {
+            return Ok(None);
+        }
+        let prepared = |all: &Transactions| all.parts().map(|(id, _)| id).collect();
+        if !self.machine.await_parts(prepared, Instant::now() + HOLD_MAX).await {
             return Ok(None);
         }
         Ok(FrozenTablet::capture(&self.machine)?
@@ -70,6 +76,7 @@ impl Group {
         let is_current = self.leads_for_certain().await
             && self.machine.applied() == Some(snapshot.applied)
             && !self.awaits_split(*snapshot.bounds.slots.end())
+            && self.machine.is_resolved_at(snapshot.applied.index)
             // A standby that is loading or applying changes has a state that its primary never had, so the
             // snapshot would not be consistent.
             && !matches!(self.machine.mode(), Mode::Loading | Mode::Applying);

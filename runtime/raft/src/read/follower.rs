@@ -24,6 +24,7 @@ use tokio::time::Instant;
 use super::{QueuedRead, REPLIES_AT_ONCE_MAX_BYTES, RETRY_PAUSE};
 use crate::group::Group;
 use crate::machine::ReadState;
+use crate::machine::transactions::{LOCKED, Locks};
 use crate::respond::bound_answer;
 
 /// How long a follower may take to get the read index and apply up to it, and separately how long a read
@@ -34,7 +35,7 @@ const ASK_TIMEOUT: Duration = Duration::from_millis(250);
 impl Group {
     /// Answers a read on the leader or on a follower. A follower answers `NotLeader` if it cannot meet
     /// `staleness_max`, finds expired data, does not have the key's slot, or is in a standby mode that allows
-    /// no follower reads. It also leaves large reads to the leader (see `large.rs`).
+    /// no follower reads. It also leaves large reads and locked keys to the leader.
     pub async fn read_any(&self, read: QueuedRead, staleness_max: Duration) {
         if self.is_leader() {
             return self.read(vec![read]).await;
@@ -59,17 +60,18 @@ impl Group {
         }
         let ReadState { mut replies, is_overdue, mode, .. } = self
             .machine
-            .read_aside(
+            .read_with_locks(
                 std::iter::once(read.read_and_epoch()),
                 REPLIES_AT_ONCE_MAX_BYTES,
                 self.clock.now_ms(),
+                Locks::Check,
             )
             .await;
         // Freshness is checked again after the read, because the process may have been paused in between.
         if is_overdue || !matches!(mode, Mode::Primary | Mode::Following) || !self.is_fresh(staleness_max) {
             return None;
         }
-        let reply = replies.pop().flatten().filter(|reply| *reply != Reply::TooLarge)?;
+        let reply = replies.pop().flatten().filter(|reply| !matches!(*reply, Reply::TooLarge | LOCKED))?;
         Some(bound_answer(Answer::Reply(reply), read.reply_is_bounded))
     }
 

@@ -40,7 +40,8 @@ impl Group {
         let Ok(Ok(_turn)) = timeout_at(read.until, waiting).await else {
             return read.respond.send(Answer::Busy);
         };
-        let answer = self.answers_within(std::slice::from_ref(&read), usize::MAX).await.pop();
-        read.respond.send(answer.unwrap_or(Answer::Busy));
+        if let Some((read, answer)) = self.read_again(read, usize::MAX).await {
+            read.respond.send(answer);
+        }
     }
 }

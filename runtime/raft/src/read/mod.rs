@@ -28,6 +28,7 @@ mod follower;
 pub mod gets;
 mod large;
 mod leader_query;
+mod locked;
 
 use std::time::Duration;
 
@@ -47,6 +48,7 @@ use openraft::type_config::TypeConfigExt;
 use tokio::time::Instant;
 
 use crate::group::Group;
+use crate::machine::transactions::{LOCKED, Locks};
 use crate::machine::{ReadState, is_driver_read};
 use crate::respond::{ReplySender, bound_answer};
 use crate::types::{LogId, Types};
@@ -119,14 +121,18 @@ impl Group {
         self.read_together(reads).await;
     }
 
-    /// Answers reads in order, except that large reads come last.
+    /// Answers reads in order, except that large reads and reads of locked keys come last.
     async fn read_together(&self, mut reads: Vec<QueuedRead>) {
-        let (mut permit, mut deferred) = (None, Vec::new());
+        let (mut permit, mut deferred, mut locked) = (None, Vec::new(), Vec::new());
         while !reads.is_empty() {
             let answers = self.answers(&reads).await;
             let rest = reads.split_off(answers.len());
             for (read, answer) in reads.into_iter().zip(answers) {
-                deferred.extend(large::answer_or_defer(read, answer));
+                if matches!(answer, Answer::Reply(LOCKED)) {
+                    locked.push(read);
+                } else {
+                    deferred.extend(large::answer_or_defer(read, answer));
+                }
             }
             drop(permit.take());
             let Some(next) = rest.first() else { break };
@@ -134,19 +140,29 @@ impl Group {
             reads = refuse_overdue(rest);
         }
         drop(permit);
-        for read in deferred {
-            Box::pin(self.read_large(read)).await;
+        if !deferred.is_empty() || !locked.is_empty() {
+            Box::pin(self.read_deferred(deferred, locked)).await;
         }
+    }
+
+    async fn read_deferred(&self, large: Vec<QueuedRead>, locked: Vec<QueuedRead>) {
+        let large = async {
+            for read in large {
+                self.read_large(read).await;
+            }
+        };
+        let locked = futures::future::join_all(locked.into_iter().map(|read| self.read_locked(read)));
+        futures::future::join(large, locked).await;
     }
 
     /// Answers the reads in order, and stops when the values in the replies reach
     /// `REPLIES_AT_ONCE_MAX_BYTES`. The first read is always answered. The caller passes the rest again.
     pub(super) async fn answers(&self, reads: &[QueuedRead]) -> Vec<Answer> {
-        self.answers_within(reads, REPLIES_AT_ONCE_MAX_BYTES).await
+        self.answers_within(reads, REPLIES_AT_ONCE_MAX_BYTES, Locks::Check).await
     }
 
     /// A single read that needs more than `bytes_max` gets `Reply::TooLarge` (see `large.rs`).
-    async fn answers_within(&self, reads: &[QueuedRead], bytes_max: usize) -> Vec<Answer> {
+    async fn answers_within(&self, reads: &[QueuedRead], bytes_max: usize, locks: Locks) -> Vec<Answer> {
         let Some(mut until) = reads.iter().map(|read| read.until).max() else { return Vec::new() };
         let mut has_read = false;
         let mut now_ms = u64::MAX;
@@ -159,7 +175,7 @@ impl Group {
             let awaits_lease = has_read && self.tuning.read_policy() != ReadPolicy::Index;
             let leads = if awaits_lease { self.check_leadership().await.map(drop) } else { Ok(()) };
             let answers = match leads {
-                Ok(()) => self.try_read(reads, bytes_max, now_ms).await,
+                Ok(()) => self.try_read(reads, bytes_max, now_ms, locks).await,
                 Err(reason) => Err(reason),
             };
             let elapsed = if answers.is_ok() { Duration::ZERO } else { started.elapsed() };
@@ -186,6 +202,7 @@ impl Group {
         reads: &[QueuedRead],
         bytes_max: usize,
         now_ms: u64,
+        locks: Locks,
     ) -> Result<Vec<Answer>, ReadRefusal> {
         self.check_is_leader()?;
         self.hibernation.touch();
@@ -194,7 +211,7 @@ impl Group {
         }
         let routed = reads.iter().map(QueuedRead::read_and_epoch);
         let ReadState { replies, applied, last_slot, is_overdue, mode } =
-            self.machine.read_aside(routed, bytes_max, now_ms).await;
+            self.machine.read_with_locks(routed, bytes_max, now_ms, locks).await;
         let leading_term = self.leading_term(applied).await?;
         match applied {
             _ if self.is_splitting(last_slot, reads) => Err(ReadRefusal::NotReady),

@@ -3,7 +3,9 @@
 mod batching;
 pub(crate) mod entry_clock;
 mod layout_upgrade;
+pub(crate) mod lock_queue;
 pub mod pause;
 pub(crate) mod propose;
+pub(crate) mod queued;
 pub(crate) mod split_fence;
 pub(crate) mod unlogged;

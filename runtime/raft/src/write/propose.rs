@@ -10,17 +10,17 @@
 //! of a run is never applied before its predecessor.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dkc_base::ids::NodeId;
-use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_cluster::wire::Answer;
 use dkc_kv::{Reply, Value, Write};
 use dkc_platform::clock::grid;
 use dkc_platform::histogram::Histogram;
 use dkc_services::scripts::ScriptEvaluator;
 use dkc_tablet::evaluation::EvaluatedBatch;
-use dkc_tablet::{Batch, EntryTerms, Item, Outcome};
+use dkc_tablet::{Batch, EntryTerms, Outcome};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader, RaftError};
@@ -32,7 +32,9 @@ use tokio::time::Instant;
 use super::batching::{self, BatchPacer};
 use super::entry_clock::EntryClock;
 use super::layout_upgrade;
+use super::lock_queue::{LockQueue, LockSignals, changes_locks, leaves_record};
 use super::pause::WritePause;
+use super::queued::{AdmittedWrite, QueuedWrite};
 use super::split_fence::{Permit, SplitFence};
 use super::unlogged::ReadCheck;
 use crate::hibernate::Hibernation;
@@ -67,52 +69,6 @@ pub enum ProposeError {
     Unknown,
 }
 
-/// A write, with its deadline and the destination of its answer.
-pub struct QueuedWrite {
-    pub item: Item,
-    /// The tablet's epoch in the ring map under which the write was admitted.
-    pub epoch: u32,
-    /// The caller's deadline.
-    pub until: Instant,
-    /// If true, a reply larger than `REPLY_BOUNDED_MAX_BYTES` is replaced by its size.
-    pub reply_is_bounded: bool,
-    pub respond: ReplySender,
-}
-
-/// An admitted write, with its reservation in the memory budget.
-pub struct AdmittedWrite {
-    pub write: QueuedWrite,
-    pub reservation: WriteReservation,
-    /// The remaining writes of the run that this write begins.
-    pub followers: Vec<AdmittedWrite>,
-}
-
-impl AdmittedWrite {
-    fn all(&self) -> impl Iterator<Item = &AdmittedWrite> {
-        std::iter::once(self).chain(&self.followers)
-    }
-
-    fn into_all(mut self) -> impl Iterator<Item = AdmittedWrite> {
-        let followers = std::mem::take(&mut self.followers);
-        std::iter::once(self).chain(followers)
-    }
-
-    /// Sends the same answer to this write and to the rest of its run.
-    pub fn answer_all(self, answer: &Answer) {
-        self.into_all().for_each(|queued| queued.write.respond.send(answer.clone()));
-    }
-
-    /// Returns the lowest and the highest slot of the keys if this write begins a run whose keys are in
-    /// several slots.
-    fn slot_range(&self) -> Option<(SlotId, SlotId)> {
-        self.followers.first()?;
-        let keys = self.all().filter_map(|queued| queued.write.item.write.key());
-        let slots = keys.map(|key| slot_of(&key.namespace, &key.bytes));
-        let range = slots.map(|slot| (slot, slot)).reduce(|all, one| (all.0.min(one.0), all.1.max(one.1)));
-        range.filter(|(lowest, highest)| lowest != highest)
-    }
-}
-
 fn count_for_pacing(waiting: &[AdmittedWrite]) -> usize {
     batching::count_requests(waiting.iter().map(|queued| 1 + queued.followers.len()))
 }
@@ -132,6 +88,7 @@ pub struct Proposer {
     pub transport: Arc<Transport>,
     pub splitting: Arc<SplitFence>,
     pub read_check: ReadCheck,
+    pub lock_signals: Arc<LockSignals>,
 }
 
 type PendingReplies = Vec<PendingWriteReply>;
@@ -149,7 +106,7 @@ struct PendingWriteReply {
 
 impl Proposer {
     /// Runs until the queue's senders are dropped.
-    pub async fn run(self, mut queue: mpsc::Receiver<AdmittedWrite>) {
+    pub async fn run(self, mut queue: mpsc::Receiver<AdmittedWrite>, mut locks: LockQueue) {
         let mut in_flight = FuturesUnordered::new();
         let mut poll_timer = grid::interval(EXPIRY_POLL_INTERVAL);
         let mut waiting: Vec<AdmittedWrite> = Vec::new();
@@ -157,8 +114,8 @@ impl Proposer {
         let mut holds = self.pause.changes();
         // Set when an entry may contain a write that the leader evaluates, such as a script. No other entry
         // may start while it is in flight, because an entry applied before it would void its effects (S1).
-        // The flag stays set for one more pass of the loop after that entry has finished, for the check
-        // below.
+        // An entry that changes locks is alone too, because the next one is planned from its result. The flag
+        // stays set for one more pass of the loop after that entry has finished, for the check below.
         let mut is_alone = false;
         loop {
             let held_until = self.pause.held_until();
@@ -177,22 +134,32 @@ impl Proposer {
             if held_until.is_some() && in_flight.is_empty() {
                 self.pause.say_drained();
             }
+            if in_flight.is_empty() && locks.recheck_at().is_some_and(|at| at <= Instant::now()) {
+                self.recheck_locks(&mut locks, &mut waiting);
+            }
+            let lingers_until = locks.lingers_until(&waiting);
             let awaits_time = !waiting.is_empty() && self.clock.is_awaited();
             while held_until.is_none()
                 && !awaits_time
+                && lingers_until.is_none()
                 && let Some((batch, taken, permit)) =
-                    self.next_entry(&mut waiting, &pace, in_flight.is_empty(), &mut is_alone)
+                    self.next_entry(&mut waiting, &mut locks, &pace, in_flight.is_empty(), &mut is_alone)
             {
                 pace.entry_started();
                 in_flight.push(self.propose(batch, taken, permit));
             }
             is_alone &= !in_flight.is_empty();
             let time_at = awaits_time.then(|| Instant::now() + LEASE_PAUSE);
-            let next_check_at = held_until.or(time_at).or_else(|| pace.next_check_at(waiting.len()));
+            let next_check_at = held_until
+                .or(time_at)
+                .or(lingers_until)
+                .or_else(|| pace.next_check_at(waiting.len()))
+                .or(locks.recheck_at().filter(|_| in_flight.is_empty()));
             tokio::select! {
                 biased;
                 Some(answered) = in_flight.next() => {
                     pace.entry_finished(answered, count_for_pacing(&waiting), Instant::now());
+                    locks.recheck_after(Duration::ZERO);
                     if answered == 0 && self.machine.next_expiry_ms().is_some_and(|at| at <= self.machine.clock_ms()) {
                         poll_timer.reset_after(REMOVAL_PAUSE);
                     }
@@ -201,6 +168,7 @@ impl Proposer {
                     if count == 0 { break }
                 }
                 () = wait_until(next_check_at), if next_check_at.is_some() => {}
+                () = self.lock_signals.has_reader.notified(), if lingers_until.is_some() => locks.stop_lingering(),
                 Ok(()) = holds.changed() => {}
                 () = self.wait_for_expiry(&mut poll_timer), if held_until.is_none() && pace.has_room() && !is_alone => {
                     if self.is_something_expired() {
@@ -213,28 +181,42 @@ impl Proposer {
         while in_flight.next().await.is_some() {}
     }
 
+    fn recheck_locks(&self, locks: &mut LockQueue, waiting: &mut Vec<AdmittedWrite>) {
+        if self.raft.is_leader() {
+            locks.sift(waiting, &self.machine, || self.clock.now_ms());
+        } else {
+            locks.answer_all(&Answer::NotLeader { leader: None, ring_version: self.ring_version.get() });
+        }
+    }
+
     /// Takes the writes for the next entry from `waiting`, or returns `None` if no entry may start now.
     /// `is_idle` means that no entry is in flight. Sets `is_alone` if the new entry must stay the only one.
     fn next_entry(
         &self,
         waiting: &mut Vec<AdmittedWrite>,
+        locks: &mut LockQueue,
         pace: &BatchPacer,
         is_idle: bool,
         is_alone: &mut bool,
     ) -> Option<(Batch, PendingReplies, Option<Permit<'_>>)> {
         while pace.may_begin(count_for_pacing(waiting), Instant::now()) {
+            if !is_idle && *is_alone {
+                return None;
+            }
+            locks.sift(waiting, &self.machine, || self.clock.now_ms());
             let needs_evaluation = waiting
                 .iter()
                 .flat_map(AdmittedWrite::all)
                 .any(|queued| queued.write.item.needs_evaluation());
-            if !is_idle && (*is_alone || needs_evaluation) {
+            if !is_idle && needs_evaluation {
                 return None;
             }
             let permit = self.fence_runs(waiting);
             if waiting.is_empty() {
                 return None;
             }
-            *is_alone = needs_evaluation;
+            *is_alone =
+                needs_evaluation || waiting.iter().any(|queued| changes_locks(&queued.write.item.write));
             let (batch, taken) = next_batch(waiting);
             if !batch.items.is_empty() {
                 return Some((batch, taken, permit));
@@ -312,12 +294,15 @@ impl Proposer {
         let deadline =
             taken.iter().map(|waiting| waiting.until).max().unwrap_or_else(|| Instant::now() + TICK_TIMEOUT);
         let after = permit.as_ref().map(|permit| permit.applied);
+        let records = usize::from(batch.items.iter().any(|item| leaves_record(&item.write)));
+        self.lock_signals.entries.fetch_add(records, Ordering::SeqCst);
         let applied = match self.read_check.confirm(unlogged).await {
             Some(outcomes) => Ok(ApplyOutcome::Batch(outcomes)),
             None => {
                 propose_after(&self.raft, Proposal(batch.encode_with_terms(terms)), deadline, after).await
             }
         };
+        self.lock_signals.entries.fetch_sub(records, Ordering::SeqCst);
         let answers = match applied {
             Ok(ApplyOutcome::Batch(outcomes)) if outcomes.len() == count => {
                 self.latency.record(started.elapsed(), count as u64);
@@ -464,6 +449,7 @@ mod tests {
     use dkc_kv::{
         Adjustment, Command, Delta, Expiry, Initial, KEY_MAX_BYTES, Key, StoreMode, VALUE_MAX_BYTES_LIMIT,
     };
+    use dkc_tablet::Item;
     use proptest::prelude::*;
 
     use super::*;

@@ -1,0 +1,170 @@
+//! Sets aside the queued writes that need a locked key, so that they delay no other write.
+//! [`LockPlan`] decides which writes those are.
+//!
+//! The queue also holds back decisions for a consistent snapshot, and turns transactions away before a split.
+//! Safety depends on none of this, because the tablet and the snapshot's coordinator check again.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use dkc_cluster::wire::Answer;
+use dkc_kv::Write;
+use dkc_kv::operation::transaction::{RESTART, TransactionStep};
+use dkc_tablet::transactions::{LockPlan, LockRequest, Turn};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::queued::AdmittedWrite;
+use crate::machine::Machine;
+use crate::tuning::Tuning;
+
+/// The most writes that wait for locks in one tablet. The senders of further ones retry.
+const PARKED_MAX: usize = 4096;
+/// The interval at which waiting writes are checked for their deadlines if no entry is proposed.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// The same interval while decisions are paused.
+const PAUSED_RECHECK_INTERVAL: Duration = Duration::from_millis(1);
+/// How long the last steps of a transaction wait for other writes to share their entry. An entry of their own
+/// would delay the client's next transaction by a round.
+const CLEANUP_LINGER: Duration = Duration::from_millis(2);
+
+/// The state that a group shares with its lock queue.
+#[derive(Default)]
+pub struct LockSignals {
+    /// Notified when a read waits for a lock, which ends `CLEANUP_LINGER`.
+    pub has_reader: Notify,
+    /// Until this time, no transaction may leave a new part or commit record.
+    pub closed_until: Mutex<Option<Instant>>,
+    /// The number of entries in flight that leave one.
+    pub entries: AtomicUsize,
+    /// Whether a transaction has been unfinished for so long that waiting for it is futile.
+    pub is_stuck: AtomicBool,
+}
+
+struct Parked {
+    queued: AdmittedWrite,
+    request: LockRequest,
+    /// The snapshots that were being taken when a decision arrived. It ignores later ones, so that
+    /// overlapping snapshots cannot delay it for good.
+    pauses: Vec<u64>,
+}
+
+/// The writes of one tablet that wait for locks.
+pub struct LockQueue {
+    signals: Arc<LockSignals>,
+    tuning: Arc<Tuning>,
+    parked: Vec<Parked>,
+    recheck_at: Option<Instant>,
+    lingers_until: Option<Instant>,
+}
+
+/// Returns whether the write takes or releases locks.
+pub fn changes_locks(write: &Write) -> bool {
+    matches!(write.step(), Some(TransactionStep::Prepare { .. } | TransactionStep::Resolve { .. }))
+}
+
+fn leaves_commit_record(write: &Write) -> bool {
+    matches!(write.step(), Some(TransactionStep::Decide(decision)) if !decision.writers.is_empty())
+}
+
+/// Returns whether the write leaves a part or a commit record.
+pub fn leaves_record(write: &Write) -> bool {
+    leaves_commit_record(write) || matches!(write.step(), Some(TransactionStep::Prepare { .. }))
+}
+
+impl LockQueue {
+    pub fn new(signals: Arc<LockSignals>, tuning: Arc<Tuning>) -> LockQueue {
+        LockQueue { signals, tuning, parked: Vec::new(), recheck_at: None, lingers_until: None }
+    }
+
+    /// Leaves in `waiting` the writes that can be applied next, in the order for their entry. No entry that
+    /// changes locks may be in flight.
+    pub fn sift(
+        &mut self,
+        waiting: &mut Vec<AdmittedWrite>,
+        machine: &Machine,
+        now_ms: impl FnOnce() -> u64,
+    ) {
+        self.lingers_until = None;
+        if self.parked.is_empty()
+            && !machine.has_unfinished_transactions()
+            && waiting.iter().all(|queued| queued.write.item.write.step().is_none())
+        {
+            return;
+        }
+        let (now, now_ms, pauses) = (Instant::now(), now_ms(), self.tuning.decisions.holders());
+        let is_closed = self.signals.closed_until.lock().is_some_and(|until| now < until);
+        let mut all = std::mem::take(&mut self.parked);
+        all.extend(waiting.drain(..).map(|queued| {
+            let write = &queued.write.item.write;
+            let request =
+                LockRequest::new(write, queued.followers.iter().map(|next| &next.write.item.write), now_ms);
+            let pauses = if leaves_commit_record(write) { pauses.clone() } else { Vec::new() };
+            Parked { queued, request, pauses }
+        }));
+        all.sort_by_cached_key(|parked| parked.request.rank());
+        let expired = all.extract_if(.., |parked| parked.queued.write.until <= now);
+        expired.for_each(|parked| parked.queued.answer_all(&Answer::Busy));
+        let turns: Vec<Turn> = machine.with_transactions(|applied| {
+            let mut plan = LockPlan::new(applied);
+            let turn = |parked: &Parked| {
+                if is_closed && leaves_record(&parked.queued.write.item.write) {
+                    Turn::Restart
+                } else if parked.pauses.iter().any(|pause| pauses.contains(pause)) {
+                    Turn::Later
+                } else {
+                    plan.admit(&parked.request)
+                }
+            };
+            all.iter().map(turn).collect()
+        });
+        for (parked, turn) in all.into_iter().zip(turns) {
+            match turn {
+                Turn::Now => waiting.push(parked.queued),
+                Turn::Later if self.parked.len() < PARKED_MAX => self.parked.push(parked),
+                Turn::Later => parked.queued.answer_all(&Answer::Busy),
+                Turn::Restart => parked.queued.answer_all(&Answer::Reply(RESTART)),
+            }
+        }
+        self.recheck_after(if pauses.is_empty() { RECHECK_INTERVAL } else { PAUSED_RECHECK_INTERVAL });
+    }
+
+    /// Asks for the next call of `sift` after this time, if any write waits for a lock.
+    pub fn recheck_after(&mut self, pause: Duration) {
+        self.recheck_at = (!self.parked.is_empty()).then(|| Instant::now() + pause);
+    }
+
+    pub fn recheck_at(&self) -> Option<Instant> {
+        self.recheck_at
+    }
+
+    /// Answers all writes that wait for locks.
+    pub fn answer_all(&mut self, answer: &Answer) {
+        self.parked.drain(..).for_each(|parked| parked.queued.answer_all(answer));
+        self.recheck_at = None;
+    }
+
+    /// Returns the time until which no entry should start, because no client waits for these writes.
+    pub fn lingers_until(&mut self, waiting: &[AdmittedWrite]) -> Option<Instant> {
+        let is_cleanup =
+            |queued: &AdmittedWrite| queued.write.item.write.step().is_some_and(TransactionStep::is_cleanup);
+        let may_linger = !waiting.is_empty()
+            && waiting.iter().all(is_cleanup)
+            && self.parked.is_empty()
+            && self.tuning.decisions.holders().is_empty();
+        let now = may_linger.then(Instant::now)?;
+        Some(*self.lingers_until.get_or_insert(now + CLEANUP_LINGER)).filter(|until| now < *until)
+    }
+
+    pub fn stop_lingering(&mut self) {
+        self.lingers_until = Some(Instant::now());
+    }
+}
+
+impl LockSignals {
+    pub fn has_entry_in_flight(&self) -> bool {
+        self.entries.load(Ordering::SeqCst) > 0
+    }
+}

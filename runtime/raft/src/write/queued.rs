@@ -1,0 +1,55 @@
+//! Defines the writes that wait for a log entry.
+
+use dkc_cluster::ring::{SlotId, slot_of};
+use dkc_cluster::wire::Answer;
+use dkc_tablet::Item;
+use tokio::time::Instant;
+
+use crate::respond::ReplySender;
+use crate::write_budget::WriteReservation;
+
+/// A write, with its deadline and the destination of its answer.
+pub struct QueuedWrite {
+    pub item: Item,
+    /// The tablet's epoch in the ring map under which the write was admitted.
+    pub epoch: u32,
+    /// The caller's deadline.
+    pub until: Instant,
+    /// If true, a reply larger than `REPLY_BOUNDED_MAX_BYTES` is replaced by its size.
+    pub reply_is_bounded: bool,
+    pub respond: ReplySender,
+}
+
+/// An admitted write, with its reservation in the memory budget.
+pub struct AdmittedWrite {
+    pub write: QueuedWrite,
+    pub reservation: WriteReservation,
+    /// The remaining writes of the run that this write begins.
+    pub followers: Vec<AdmittedWrite>,
+}
+
+impl AdmittedWrite {
+    pub(super) fn all(&self) -> impl Iterator<Item = &AdmittedWrite> {
+        std::iter::once(self).chain(&self.followers)
+    }
+
+    pub(super) fn into_all(mut self) -> impl Iterator<Item = AdmittedWrite> {
+        let followers = std::mem::take(&mut self.followers);
+        std::iter::once(self).chain(followers)
+    }
+
+    /// Sends the same answer to this write and to the rest of its run.
+    pub fn answer_all(self, answer: &Answer) {
+        self.into_all().for_each(|queued| queued.write.respond.send(answer.clone()));
+    }
+
+    /// Returns the lowest and the highest slot of the keys if this write begins a run whose keys are in
+    /// several slots.
+    pub(super) fn slot_range(&self) -> Option<(SlotId, SlotId)> {
+        self.followers.first()?;
+        let keys = self.all().filter_map(|queued| queued.write.item.write.key());
+        let slots = keys.map(|key| slot_of(&key.namespace, &key.bytes));
+        let range = slots.map(|slot| (slot, slot)).reduce(|all, one| (all.0.min(one.0), all.1.max(one.1)));
+        range.filter(|(lowest, highest)| lowest != highest)
+    }
+}
