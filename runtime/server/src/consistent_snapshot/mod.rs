@@ -1,7 +1,8 @@
 //! Takes consistent snapshots of the whole cluster for backups. The code calls such a snapshot a *cut*. The
 //! leader of each tablet keeps its part while the backup reads it.
 //!
-//! The coordinating server runs two rounds:
+//! The coordinating server first has all servers pause and drain their transactions across tablets. A tablet
+//! with a commit record is not confirmed, so the result has only whole transactions (N5). Two rounds follow:
 //!
 //! 1. Every leader pauses the writes of its tablets and takes a snapshot of each.
 //! 2. Every leader confirms that its snapshots are still current, and resumes the writes.
@@ -32,7 +33,7 @@ use dkc_base::ids::{NodeId, TabletId};
 use dkc_cluster::control::SnapshotPart;
 use dkc_cluster::feed::{TabletPosition, feed_slots};
 use dkc_cluster::ring::{RingMap, SLOTS};
-use dkc_platform::retry::Retry;
+use dkc_platform::retry::{Retry, backoff};
 use dkc_platform::worker;
 use dkc_raft::Transport;
 use dkc_raft::read::consistent_snapshot::{FrozenTablet, FrozenTabletReader};
@@ -55,6 +56,8 @@ const ATTEMPTS_MAX: u32 = 10;
 /// The number of low bits in a snapshot id that count the attempts.
 const ATTEMPT_BITS: u32 = 8;
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(300);
+/// The wait for unfinished transactions doubles with each attempt, from the first to the second value.
+const DRAIN_LIMITS: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(2));
 /// A server refuses to take a snapshot for another backup if the current one was taken, or read on any
 /// server, within this time. After that, a new snapshot replaces it.
 const IN_USE_WINDOW: Duration = Duration::from_secs(20);
@@ -76,6 +79,9 @@ enum Step {
     Drop = 3,
     /// Restart the idle timeout, because the backup is reading another server. Earlier releases ignore it.
     Keep = 4,
+    /// Pause the decisions of transactions until `Confirm`, and resolve the committed ones. Earlier releases
+    /// ignore it.
+    Drain = 5,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -155,6 +161,7 @@ impl ConsistentSnapshots {
     }
 
     async fn try_take(&self, ring: &RingMap, id: u64) -> Result<Vec<SnapshotPart>, SnapshotFailure> {
+        let _ = tokio::time::timeout(drain_limit(id), self.round(ring, Step::Drain, id)).await;
         let taken = self.round(ring, Step::Take, id).await;
         let mut parts: Vec<(SnapshotRange, NodeId)> = Vec::new();
         let mut failures = Vec::new();
@@ -175,7 +182,7 @@ impl ConsistentSnapshots {
         if let Some(slot) = first_bad_slot(&parts) {
             let reason = failures.first().cloned();
             let reason = reason
-                .unwrap_or_else(|| "its leader is changing, or it was written or split meanwhile".into());
+                .unwrap_or_else(|| "its leader is changing, it was written or split meanwhile, or a transaction is unfinished".into());
             return Err(SnapshotFailure::Failed(format!("the tablet of slot {slot}: {reason}")));
         }
         Ok(parts.into_iter().map(|(taken, node)| SnapshotPart { tablet: taken.tablet, node }).collect())
@@ -229,8 +236,18 @@ impl ConsistentSnapshots {
     async fn carry_out(&self, step: Step, id: u64) -> Result<Vec<SnapshotRange>, SnapshotFailure> {
         match step {
             Step::Take => self.take_local(id).await,
-            Step::Confirm => Ok(self.confirm_local(id).await),
+            Step::Drain => {
+                self.may_take(id)?;
+                self.replicas.pause_decisions(id, drain_limit(id)).await;
+                Ok(Vec::new())
+            }
+            Step::Confirm => {
+                let confirmed = self.confirm_local(id).await;
+                self.replicas.resume_decisions(id);
+                Ok(confirmed)
+            }
             Step::Drop => {
+                self.replicas.resume_decisions(id);
                 self.kept.lock().take_if(|kept| is_of_one_request(kept.id, id));
                 Ok(Vec::new())
             }
@@ -349,6 +366,11 @@ impl ConsistentSnapshots {
     }
 }
 
+/// Returns how long the attempt with this id waits for transactions. Distant servers need later attempts.
+fn drain_limit(id: u64) -> Duration {
+    backoff(DRAIN_LIMITS.0, (id % (1 << ATTEMPT_BITS)) as u32, DRAIN_LIMITS.1)
+}
+
 fn is_of_one_request(a: u64, b: u64) -> bool {
     a >> ATTEMPT_BITS == b >> ATTEMPT_BITS
 }
@@ -400,7 +422,7 @@ fn encode(step: Step, id: u64) -> Bytes {
 
 fn decode(body: &[u8]) -> Option<(Step, u64)> {
     let (step, id) = body.strip_prefix(SNAPSHOT)?.split_first()?;
-    let step = [Step::Take, Step::Confirm, Step::Drop, Step::Keep]
+    let step = [Step::Take, Step::Confirm, Step::Drop, Step::Keep, Step::Drain]
         .into_iter()
         .find(|known| *known as u8 == *step)?;
     Some((step, u64::from_be_bytes(id.try_into().ok()?)))
@@ -475,7 +497,7 @@ mod tests {
 
     #[test]
     fn snapshot_messages_round_trip_and_malformed_ones_are_refused() {
-        for step in [Step::Take, Step::Confirm, Step::Drop, Step::Keep] {
+        for step in [Step::Take, Step::Confirm, Step::Drop, Step::Keep, Step::Drain] {
             assert_eq!(decode(&encode(step, u64::MAX - 1)), Some((step, u64::MAX - 1)));
         }
         for bad in [&b""[..], b"\x01cut", b"\x01cut\x01", b"\x01cut\x0900000000", b"\x01done"] {

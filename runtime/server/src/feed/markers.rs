@@ -9,6 +9,9 @@
 //! A server that does not answer cannot be ahead of the tablet's leader, as long as a quorum has not moved to
 //! a later term than the leader's. The coordinating server checks that too.
 //!
+//! *Invariant (N5):* no tablet has a commit record at a marker, so it has only whole transactions. To make
+//! that likely, a cluster that uses transactions across slots pauses and drains them before step 2.
+//!
 //! Taking a marker writes no log entry and wakes no hibernating tablet. Clocks only supply the marker's
 //! timestamp, and its consistency does not depend on them.
 
@@ -16,7 +19,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dkc_base::ids::{NodeId, TabletId};
-use dkc_base::mutant::{self, Mutant};
+use dkc_base::mutant::{self, AnyMutant, Mutant};
 use dkc_cluster::feed::{ConsumerReport, FeedPosition, FeedReply, Marker, TabletPosition};
 use dkc_kv::NOT_EVERYWHERE;
 use dkc_platform::random;
@@ -36,6 +39,10 @@ const PREPARE_TIMEOUT: Duration = Duration::from_secs(1);
 /// request arrives. `Open` normally arrives after one round trip.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 pub const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The bounds on the wait for committed transactions. In between, it lasts `DRAIN_ROUND_TRIPS` round trips.
+const DRAIN_MIN: Duration = Duration::from_millis(250);
+pub const DRAIN_MAX: Duration = Duration::from_secs(2);
+const DRAIN_ROUND_TRIPS: u32 = 8;
 
 type Reports = BTreeMap<NodeId, Vec<ReplicaReport>>;
 
@@ -57,8 +64,9 @@ impl Feed {
         let prepared = ring.nodes.iter().map(|node| async move {
             (node.node_id, self.request(node.node_id, prepare, PREPARE_TIMEOUT).await, started.elapsed())
         });
-        let mut answered = Vec::new();
+        let (mut answered, mut needs_drain) = (Vec::new(), false);
         for (node, reply, elapsed) in join_all(prepared).await {
+            needs_drain |= matches!(reply, Ok(PeerReply::NeedsDrain));
             match reply {
                 Ok(PeerReply::Feed(refusal @ FeedReply::Refused(_))) => return Ok(refusal),
                 Ok(_) => answered.push((elapsed, node)),
@@ -76,7 +84,12 @@ impl Feed {
         let slowest = answered.last().map_or(Duration::ZERO, |(elapsed, _)| *elapsed);
         let nodes: Vec<NodeId> = answered.into_iter().map(|(_, node)| node).collect();
         let limit = backoff((slowest * 2).max(PAUSE_MIN), attempt, PAUSE_MAX);
-        let (number, started) = (random::unique_u64(), Instant::now());
+        let number = random::unique_u64();
+        if needs_drain && !AnyMutant::MarkerIgnoresCommit.is_active() {
+            let limit = backoff((slowest * DRAIN_ROUND_TRIPS).max(DRAIN_MIN), attempt, DRAIN_MAX);
+            self.round(&nodes, &PeerRequest::Drain(number, limit.as_millis() as u32), limit).await;
+        }
+        let started = Instant::now();
         let first = self.round(&nodes, &PeerRequest::Close(number, limit.as_millis() as u32), limit).await;
         let (time_ms, pause_ms) = (self.now_ms(), started.elapsed().as_millis() as u32);
         let second = self.round(&nodes, &PeerRequest::Open(number), PREPARE_TIMEOUT).await;
@@ -89,18 +102,46 @@ impl Feed {
         let pending = nodes.iter().map(|node| async move {
             match self.request(*node, request, timeout).await {
                 Ok(PeerReply::Reports(reports)) => Some((*node, reports)),
+                Ok(PeerReply::Unresolved(mut reports, tablets)) => {
+                    reports
+                        .iter_mut()
+                        .for_each(|report| report.is_unresolved = tablets.contains(&report.tablet));
+                    Some((*node, reports))
+                }
                 _ => None,
             }
         });
         join_all(pending).await.into_iter().flatten().collect()
     }
 
-    pub(super) fn reports(&self) -> PeerReply {
+    pub(super) fn reports(&self) -> Vec<ReplicaReport> {
         let report = |group: std::sync::Arc<dkc_raft::Group>| {
             let dkc_raft::group::FeedReport { index, slots, term, led_voters } = group.feed_report()?;
-            Some(ReplicaReport { tablet: group.id.tablet()?, index, slots, term, led_voters })
+            Some(ReplicaReport {
+                tablet: group.id.tablet()?,
+                index,
+                slots,
+                term,
+                led_voters,
+                is_unresolved: false,
+            })
         };
-        PeerReply::Reports(self.replicas.tablets().into_iter().filter_map(report).collect())
+        self.replicas.tablets().into_iter().filter_map(report).collect()
+    }
+
+    /// Returns the reports of the last round, which also name the tablets with commit records.
+    pub(super) fn final_reports(&self) -> PeerReply {
+        let reports = self.reports();
+        let is_unresolved = |report: &&ReplicaReport| {
+            let group = self.replicas.get(report.tablet.group());
+            group.is_some_and(|group| !group.machine.is_resolved_at(report.index))
+        };
+        let unresolved: Vec<_> = reports.iter().filter(is_unresolved).map(|report| report.tablet).collect();
+        if unresolved.is_empty() || AnyMutant::MarkerIgnoresCommit.is_active() {
+            PeerReply::Reports(reports)
+        } else {
+            PeerReply::Unresolved(reports, unresolved)
+        }
     }
 }
 
@@ -139,6 +180,9 @@ fn position_of(first: &Reports, second: &Reports) -> Result<FeedPosition, String
         if highest_before.get(&tablet) != Some(&furthest.index) {
             return Err(format!("tablet {tablet} was written meanwhile, because a server answered slowly"));
         }
+        if replicas.values().any(|report| report.index == furthest.index && report.is_unresolved) {
+            return Err(format!("tablet {tablet} has committed a transaction that is unfinished elsewhere"));
+        }
         parts.push(TabletPosition { tablet, slots: furthest.slots, index: furthest.index });
     }
     FeedPosition::complete(parts)
@@ -156,7 +200,17 @@ mod tests {
         let report = |&(node, index, term): &(u64, u64, u64)| {
             let led_voters = if node == 1 { vec![(1..=3).map(NodeId).collect()] } else { Vec::new() };
             let slots = Slots { first: 0, last: 16_383 };
-            (NodeId(node), vec![ReplicaReport { tablet: TabletId(0), index, slots, term, led_voters }])
+            (
+                NodeId(node),
+                vec![ReplicaReport {
+                    tablet: TabletId(0),
+                    index,
+                    slots,
+                    term,
+                    led_voters,
+                    is_unresolved: false,
+                }],
+            )
         };
         replicas.iter().map(report).collect()
     }

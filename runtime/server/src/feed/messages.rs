@@ -35,6 +35,9 @@ pub enum PeerRequest {
     ChangesIn(ChangeForm, ChangeCursor, u64, Option<Namespace>),
     /// Passes on the last check of the continuous backup with this name.
     ReportCheck(String, BackupCheck),
+    /// An extra round before `Close`. The server pauses the decisions of transactions until `Open`, and waits
+    /// for the committed ones. The fields are the marker's number and the longest wait in milliseconds.
+    Drain(u64, u32),
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -44,6 +47,10 @@ pub enum PeerReply {
     Feed(FeedReply),
     /// The server has no replica of the tablet, or its replica is behind and makes no progress.
     NoReplica,
+    /// The reply to `Prepare` of a server whose tablets have seen transactions across slots.
+    NeedsDrain,
+    /// Like `Reports`, with the tablets that may have a commit record at the reported index.
+    Unresolved(Vec<ReplicaReport>, Vec<TabletId>),
 }
 
 /// One replica's log index and term, for taking a marker. See [`dkc_raft::group::FeedReport`] for the fields.
@@ -54,4 +61,7 @@ pub struct ReplicaReport {
     pub slots: Slots,
     pub term: u64,
     pub led_voters: Vec<Vec<NodeId>>,
+    /// Whether [`PeerReply::Unresolved`] has named the tablet.
+    #[serde(skip)]
+    pub is_unresolved: bool,
 }

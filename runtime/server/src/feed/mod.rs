@@ -146,6 +146,14 @@ impl Feed {
                     self.buffer.want_copies();
                 }
                 consumer.inspect(|report| self.consumers.hear(report, self.now_ms()));
+                if self.replicas.tablets().iter().any(|group| group.machine.uses_transactions()) {
+                    return PeerReply::NeedsDrain;
+                }
+                FeedReply::Done
+            }
+            PeerRequest::Drain(marker, limit_ms) => {
+                let limit = Duration::from_millis(limit_ms.into()).min(markers::DRAIN_MAX);
+                self.replicas.pause_decisions(marker, limit).await;
                 FeedReply::Done
             }
             PeerRequest::Close(marker, limit_ms) => {
@@ -154,11 +162,12 @@ impl Feed {
                         .gate
                         .close(marker, Duration::from_millis(limit_ms.into()).min(markers::PAUSE_MAX));
                 }
-                return self.reports();
+                return PeerReply::Reports(self.reports());
             }
             PeerRequest::Open(marker) => {
-                let reports = self.reports();
+                let reports = self.final_reports();
                 self.buffer.gate.open(marker);
+                self.replicas.resume_decisions(marker);
                 return reports;
             }
             PeerRequest::Forget(name) => {

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use dkc_base::ids::{GroupId, NodeId, TabletId};
 use dkc_base::mutant;
@@ -30,6 +31,17 @@ pub struct Replicas {
 }
 
 impl Replicas {
+    /// Pauses the decisions of transactions across tablets for the snapshot or marker with this number. Then
+    /// waits at most `limit` until the committed ones are resolved. The pause ends after twice that time.
+    pub(crate) async fn pause_decisions(&self, number: u64, limit: Duration) {
+        self.context.tuning.decisions.close(number, 2 * limit);
+        futures::future::join_all(self.tablets().iter().map(|group| group.drain_commits(limit))).await;
+    }
+
+    pub(crate) fn resume_decisions(&self, number: u64) {
+        self.context.tuning.decisions.open(number);
+    }
+
     pub fn new(context: GroupContext, log: SharedLog, store: Storage, meta: Arc<Group>) -> Replicas {
         Replicas { context, log, store, meta, tablets: RwLock::default() }
     }
