@@ -11,6 +11,7 @@ use dkc_cluster::wire::{Answer, Frame, Kind, READS_MAX, Reads, WIRE_VERSION_READ
 use dkc_kv::Command;
 use dkc_net::{Client, ExtensionLimits, NetError, Receive};
 use dkc_platform::activity::refused;
+use dkc_tablet::transactions::spans_slots;
 use tokio::time::Instant;
 
 use crate::batch::ReplyBatch;
@@ -93,7 +94,7 @@ pub(super) fn send(
 /// Returns true for a read that goes to the leader of its key and sets `reply_is_bounded`. A read that may
 /// return a large value gets its own frame.
 fn may_batch(call: &Call) -> bool {
-    let is_read = matches!(call.command, Command::Read(_));
+    let is_read = matches!(call.command, Command::Read(_)) && !spans_slots(&call.command);
     is_read && call.reply_is_bounded && call.tablet.is_none() && call.staleness_max_ms.is_none()
 }
 

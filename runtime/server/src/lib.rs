@@ -144,6 +144,7 @@ pub mod simulated;
 mod standby;
 mod start;
 mod state;
+mod transactions;
 
 #[cfg(not(feature = "simulation"))]
 pub use formats::check_formats;

@@ -1,5 +1,6 @@
 //! Sets up the router (the client that sends each request to its tablet's leader) for a server's own
-//! requests. These come from the control socket, eviction, keyspace events and the standby's driver.
+//! requests. These come from the control socket, transactions, eviction, keyspace events and the standby's
+//! driver.
 
 use std::sync::Arc;
 use std::time::Duration;

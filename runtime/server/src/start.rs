@@ -203,8 +203,12 @@ impl RunningServer {
             let (tuning, workers) = (own_server.local().tuning(), own_server.workers());
             let evicting = workers
                 .register("eviction", keep_quotas(&tuning.quotas, own_server.replicas(), through.clone()));
+            let recovering = workers.register(
+                "transactions",
+                own_server.coordinator().run(own_server.replicas(), through.clone()),
+            );
             let publishing = workers.register("key-events", publish_key_events(&tuning.outbox, through));
-            futures::future::join(evicting, publishing).await;
+            futures::future::join3(evicting, publishing, recovering).await;
         }));
         server.workers().spawn(&mut tasks, "standby", server.standby().clone().run(router.clone()));
         Ok(RunningServer { server, router, tasks })

@@ -47,8 +47,8 @@ pub use health::{Health, PeerHealth};
 pub use history::{HEAT_RANGES, HotSlot, PastEvent, SAMPLE_S, Sample};
 pub use latency::{LATENCY_BOUNDS_US, Latency};
 pub use replicas::{
-    Comparison, FREQUENT_ELECTIONS, FailedEntry, RECENT_ELECTIONS_S, ReplicaChecksum, ReplicaProblems,
-    ReplicaRequest, StoppedReplica, UNREADABLE,
+    Comparison, FREQUENT_ELECTIONS, FailedEntry, LockedKeys, RECENT_ELECTIONS_S, ReplicaChecksum,
+    ReplicaProblems, ReplicaRequest, StoppedReplica, UNREADABLE,
 };
 pub use workers::WorkerStatus;
 

@@ -1,6 +1,6 @@
 //! Defines the reports of stopped or diverged replicas, and the requests that repair them.
 
-use dkc_base::ids::{NodeId, TabletId};
+use dkc_base::ids::{Namespace, NodeId, TabletId};
 use serde::{Deserialize, Serialize};
 
 use super::Blob;
@@ -43,6 +43,26 @@ pub struct ReplicaProblems {
     /// [`FREQUENT_ELECTIONS`] on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub frequent_elections: Option<u32>,
+    /// The keys that have stayed locked in the tablets that this server leads.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub locked_keys: Vec<LockedKeys>,
+}
+
+/// Keys that stay locked, because their tablet cannot learn the outcome of their transactions.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LockedKeys {
+    /// The tablet of the keys.
+    pub tablet: TabletId,
+    /// The tablet that decides the transactions.
+    pub deciding_tablet: TabletId,
+    /// The namespace of the keys.
+    pub namespace: Namespace,
+    /// The number of locked keys.
+    pub count: u64,
+    /// The first few keys. A long key is shortened.
+    pub keys: Vec<Blob>,
+    /// The age of the oldest lock in seconds.
+    pub locked_s: u64,
 }
 
 /// The time in seconds for which a needless election lengthens the election timeout and is reported.
@@ -53,7 +73,10 @@ pub const FREQUENT_ELECTIONS: u32 = 3;
 impl ReplicaProblems {
     /// True if there are no problems.
     pub fn is_empty(&self) -> bool {
-        self.stopped.is_empty() && self.differences.is_empty() && self.frequent_elections.is_none()
+        self.stopped.is_empty()
+            && self.differences.is_empty()
+            && self.frequent_elections.is_none()
+            && self.locked_keys.is_empty()
     }
 }
 

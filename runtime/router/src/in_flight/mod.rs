@@ -16,6 +16,7 @@ use dkc_kv::{Command, NOT_EVERYWHERE, Read, Reply};
 use dkc_net::{Client, ExtensionLimits, Link, NetError, Receive};
 use dkc_platform::activity::refused;
 use dkc_platform::retry::backoff;
+use dkc_tablet::transactions::spans_slots;
 use run::{Followers, LoggedRead};
 use tokio::time::Instant;
 
@@ -153,6 +154,7 @@ impl InFlightCommand {
         index: usize,
     ) -> Box<InFlightCommand> {
         let deadline = started + shared.deadline();
+        let staleness_max_ms = call.staleness_max_ms.filter(|_| !spans_slots(&call.command));
         let request = Request { reply_is_bounded: call.reply_is_bounded, ..Request::new(call.command) };
         Box::new(InFlightCommand {
             shared: shared.clone(),
@@ -163,7 +165,7 @@ impl InFlightCommand {
             node: NodeId(0),
             relay: None,
             skips_relay: false,
-            staleness_max_ms: call.staleness_max_ms,
+            staleness_max_ms,
             is_cached: call.is_tracked,
             follower_read_at: None,
             started,

@@ -3,7 +3,7 @@
 //! The first unanswered command is the head of the run. It makes the attempts and holds the other commands as
 //! its followers. An attempt sends the head together with the next followers that belong to the same tablet
 //! ([`dkc_cluster::wire::Run`]). The head is sent alone through a relay, or to a server older than wire
-//! version 11.
+//! version 11. A transaction across slots is always sent alone, because it takes several entries.
 //!
 //! *Invariant:* every attempt begins with the head, and a leader applies a prefix of an attempt. So no
 //! command is applied before its predecessor, even if an old attempt arrives late.
@@ -18,8 +18,9 @@ use dkc_cluster::wire::{
     Answer, Frame, Kind, RUN_MAX, WIRE_VERSION_COMPOUND, WIRE_VERSION_RUNS, decode_answers,
 };
 use dkc_kv::operation::Act;
-use dkc_kv::{Command, Read, Reply, Write, logged_read};
+use dkc_kv::{Command, Read, Reply, logged_read};
 use dkc_net::{Client, NetError, Receive};
+use dkc_tablet::transactions::spans_slots;
 use tokio::time::Instant;
 
 use super::{InFlightCommand, LastError, NextStep};
@@ -79,7 +80,10 @@ impl InFlightCommand {
     /// Returns how many of the run's later commands can go to this server together with the head. They must
     /// belong to `tablet` and fit into one log entry.
     pub(super) fn followers_for(&self, client: &Client, view: &View, tablet: TabletId) -> usize {
-        if self.followers.all.is_empty() || client.wire_version() < WIRE_VERSION_RUNS {
+        if self.followers.all.is_empty()
+            || client.wire_version() < WIRE_VERSION_RUNS
+            || spans_slots(&self.request.command)
+        {
             return 0;
         }
         let mut bytes = self.payload_bytes();
@@ -90,6 +94,7 @@ impl InFlightCommand {
             let is_known =
                 client.wire_version() >= WIRE_VERSION_COMPOUND || !is_compound(&follower.request.command);
             is_known
+                && !spans_slots(&follower.request.command)
                 && bytes <= ATTEMPT_MAX_BYTES
                 && key.is_some_and(|key| view.of_key(key).place.tablet == tablet)
         });
@@ -244,10 +249,5 @@ impl InFlightCommand {
 }
 
 fn is_compound(command: &Command) -> bool {
-    let (Command::Read(Read::Operations(operations)) | Command::Write(Write::Operations(operations))) =
-        command
-    else {
-        return false;
-    };
-    operations.has(|act| matches!(act, Act::Compound(_)))
+    command.operations().is_some_and(|all| all.has(|act| matches!(act, Act::Compound(_))))
 }

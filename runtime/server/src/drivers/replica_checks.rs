@@ -44,6 +44,7 @@ impl ReplicaChecks {
             stopped: tablets.iter().filter_map(|group| group.stopped()).collect(),
             differences: tablets.iter().filter_map(|group| group.difference()).collect(),
             frequent_elections: Some(self.recent_elections()).filter(|count| *count >= FREQUENT_ELECTIONS),
+            locked_keys: Vec::new(),
         }
     }
 

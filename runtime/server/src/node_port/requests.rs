@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use dkc_base::ids::GroupId;
+use dkc_base::ids::{GroupId, Namespace};
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::feed::is_link;
@@ -15,17 +15,20 @@ use dkc_cluster::meta::middle_of;
 use dkc_cluster::ring::slot_of;
 use dkc_cluster::wire;
 use dkc_cluster::wire::{Answer, BadBody, Frame, Kind, Progress, ReadAny, Request, Run};
+use dkc_kv::operation::transaction::{TransactionStep, UNDECIDED};
 use dkc_kv::standby::STAGING;
-use dkc_kv::{Command, Read, Write};
+use dkc_kv::{Command, Operations, Read, Write};
 use dkc_net::{Connection, NodeRole, Peer};
 use dkc_raft::{Group, QueuedRead, QueuedWrite, ReplySender};
 use dkc_tablet::Item;
+use dkc_tablet::transactions::spans_slots;
 use tokio::time::Instant;
 
 use crate::disk::Disk;
 use crate::state::known_ring::KnownRing;
 use crate::state::local_node::LocalNode;
 use crate::state::replicas::Replicas;
+use crate::transactions::Coordinator;
 
 /// The longest timeout that a request can have. A longer one is shortened to this.
 pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(30);
@@ -38,6 +41,7 @@ pub struct Requests {
     ring: Arc<KnownRing>,
     replicas: Arc<Replicas>,
     disk: Arc<Disk>,
+    pub coordinator: Coordinator,
     reads: AtomicU64,
     writes: AtomicU64,
 }
@@ -75,7 +79,24 @@ fn may_use_staging(peer: &Peer, replicas: &Replicas, command: &Command) -> bool 
 }
 
 fn check_namespace(peer: &Peer, replicas: &Replicas, command: &Command) -> Result<(), String> {
-    let namespace = command.namespace();
+    match command.operations().and_then(Operations::step) {
+        Some(TransactionStep::InNamespace { namespace, .. }) => {
+            check_access(peer, replicas, command, namespace)?
+        }
+        Some(_) if peer.identity.role != NodeRole::Server => {
+            return Err("only servers may send the steps of a transaction".into());
+        }
+        _ => {}
+    }
+    check_access(peer, replicas, command, command.namespace())
+}
+
+fn check_access(
+    peer: &Peer,
+    replicas: &Replicas,
+    command: &Command,
+    namespace: &Namespace,
+) -> Result<(), String> {
     if namespace.as_str() == STAGING && !may_use_staging(peer, replicas, command) {
         Err(format!(
             "the namespace {STAGING} is reserved, because this cluster is or was paired with another"
@@ -108,8 +129,17 @@ impl Requests {
         ring: Arc<KnownRing>,
         replicas: Arc<Replicas>,
         disk: Arc<Disk>,
+        coordinator: Coordinator,
     ) -> Requests {
-        Requests { local, ring, replicas, disk, reads: AtomicU64::new(0), writes: AtomicU64::new(0) }
+        Requests {
+            local,
+            ring,
+            replicas,
+            disk,
+            coordinator,
+            reads: AtomicU64::new(0),
+            writes: AtomicU64::new(0),
+        }
     }
 
     /// Returns the number of reads accepted since this process started.
@@ -294,6 +324,9 @@ impl Requests {
             track_read_keys(&group, connection, std::slice::from_ref(&request.command));
         }
         let until = request_deadline(request.timeout_ms);
+        if spans_slots(&request.command) {
+            return self.coordinate(group, request, until, respond);
+        }
         match request.command {
             Command::Read(read) => {
                 self.count_reads(1);
@@ -304,6 +337,9 @@ impl Requests {
                     until,
                     respond,
                 });
+            }
+            Command::Write(write) if self.coordinator.is_early_inquiry(&write) => {
+                respond.send(Answer::Reply(UNDECIDED));
             }
             Command::Write(write) => {
                 if let Some(answer) = self.lacks_space(&group, &write) {
@@ -316,6 +352,17 @@ impl Requests {
                 group.write(QueuedWrite { item, epoch, until, reply_is_bounded, respond });
             }
         }
+    }
+
+    fn coordinate(&self, group: Arc<Group>, request: Request, until: Instant, respond: ReplySender) {
+        if let Command::Write(write) = &request.command {
+            // Each other tablet checks the space for its own part. `MOVE` adds nothing to its source.
+            if let Some(answer) = self.lacks_space(&group, write).filter(|_| write.step().is_none()) {
+                return respond.send(answer);
+            }
+            self.writes.fetch_add(1, Ordering::Relaxed);
+        }
+        self.coordinator.begin(group, request, until, respond);
     }
 
     fn lacks_space(&self, group: &Group, write: &Write) -> Option<Answer> {

@@ -61,6 +61,7 @@ use crate::state::local_node::LocalNode;
 use crate::state::meta_group::MetaGroup;
 use crate::state::replica_error::ReplicaError;
 use crate::state::replicas::Replicas;
+use crate::transactions::Coordinator;
 
 /// The longest wait for the Raft tasks of all groups to end when the node stops. After it, the server logs a
 /// warning and closes the disk anyway.
@@ -179,7 +180,10 @@ impl Server {
             replicas: replicas.clone(),
             transport: transport.clone(),
         };
-        let requests = Requests::new(local.clone(), ring.clone(), replicas.clone(), disk.clone());
+        let coordinator =
+            Coordinator::new(transport.clone(), local.config().parameters.value_max_bytes as usize);
+        let requests =
+            Requests::new(local.clone(), ring.clone(), replicas.clone(), disk.clone(), coordinator);
         let relays = Relays::new(ring.clone(), replicas.clone(), transport.clone());
         let snapshots = Arc::new(ConsistentSnapshots::new(
             local.clone(),
@@ -371,6 +375,10 @@ impl Server {
 
     pub(crate) fn workers(&self) -> &Workers {
         &self.workers
+    }
+
+    pub(crate) fn coordinator(&self) -> &Coordinator {
+        &self.requests.coordinator
     }
 
     pub(crate) fn feed(&self) -> &Feed {

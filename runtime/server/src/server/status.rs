@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{Namespace, NodeId, NodeUuid, TabletId};
 use dkc_cluster::control::{
-    MemberView, NodeStatus, QuotaStatus, RequestCounters, RoleStatus, RollCallAnswer, ServerStatus,
-    StateSize, TabletStatus, TokensView,
+    MemberView, NodeStatus, QuotaStatus, ReplicaProblems, RequestCounters, RoleStatus, RollCallAnswer,
+    ServerStatus, StateSize, TabletStatus, TokensView,
 };
 use dkc_cluster::feed::FeedStatus;
 use dkc_cluster::ring::{MemberAction, Node, RingMap, TabletPlace};
@@ -123,7 +123,10 @@ impl Server {
                 reserve_bytes: self.disk.reserve_bytes(),
             },
             quotas: self.quotas(),
-            replica_problems: self.replica_checks.problems(),
+            replica_problems: ReplicaProblems {
+                locked_keys: self.coordinator().locked_keys(),
+                ..self.replica_checks.problems()
+            },
             feed: FeedStatus {
                 consumers: self.feed.consumers(),
                 buffered_bytes: self.feed.buffer.bytes(),

@@ -1,0 +1,246 @@
+//! Drives one transaction through its attempts, until it has a reply or its deadline has passed.
+//!
+//! *Invariant (X1):* every reply to a transaction that writes passes through the client's session in the
+//! deciding tablet. A retry therefore gets the reply of the attempt that has committed, even if its own
+//! attempt finds a watched key changed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use dkc_cluster::wire::Answer;
+use dkc_kv::operation::transaction::{AttemptId, Decision, RESTART, TransactionStep};
+use dkc_kv::standby::{FENCED, Mode, READ_ONLY};
+use dkc_kv::{Fault, Key, Operations, Reply, Value, Write};
+use dkc_platform::retry::backoff;
+use dkc_platform::{random, task};
+use dkc_raft::{Group, QueuedWrite, ReplySender};
+use dkc_router::{RouteError, Router};
+use dkc_tablet::transactions::{Transactions, merge_answers};
+use dkc_tablet::{Item, KEPT_VALUE_MAX_BYTES};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::parts::{Part, divide};
+use super::preparation::{Obstacle, Preparation};
+use super::read_only::read_twice;
+use super::steps::{inquire, resolve};
+
+/// A read-only transaction takes locks after this many attempts without them.
+const UNLOCKED_READS_MAX: u32 = 2;
+/// How long an attempt holds locks while it waits for another tablet. It then releases them, so that an
+/// unavailable tablet does not block healthy ones. The time doubles whenever it runs out.
+const PATIENCE: Duration = Duration::from_millis(500);
+/// The first restart is immediate. The pause before later ones doubles from the first to the second value.
+const RESTART_PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
+/// The deadline for deleting a commit record. After a failure, the recovery deletes it.
+const FORGET_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The attempts that this server is coordinating, each with its deadline.
+pub type RunningAttempts = Arc<Mutex<BTreeMap<AttemptId, Instant>>>;
+
+/// The fields with which the client's session identifies a write.
+#[derive(Clone, Copy, Default)]
+pub struct Ticket {
+    pub session: u64,
+    pub sequence: u64,
+    pub answered_below: u64,
+    pub is_retry: bool,
+}
+
+/// One client's transaction at the leader of its deciding tablet.
+pub struct Transaction {
+    pub operations: Operations,
+    pub ticket: Ticket,
+    pub group: Arc<Group>,
+    pub epoch: u32,
+    pub until: Instant,
+    pub answer_max_bytes: usize,
+    pub router: Router,
+    pub running: RunningAttempts,
+}
+
+/// The lessons of a transaction's earlier attempts.
+struct History {
+    /// The part that the next attempt prepares first. It may wait for any lock, because it holds none.
+    contended: Option<Key>,
+    patience: Duration,
+}
+
+fn encode(value: &Value) -> Bytes {
+    let mut out = BytesMut::new();
+    value.encode(&mut out);
+    out.freeze()
+}
+
+fn too_large() -> Value {
+    Value::error(format!("EXECABORT Transaction discarded because of: {}", Fault::AnswerTooLarge))
+}
+
+async fn propose(group: &Group, step: Operations, ticket: Ticket, epoch: u32, until: Instant) -> Answer {
+    let Ticket { session, sequence, answered_below, is_retry } = ticket;
+    let item = Item { session, sequence, answered_below, is_retry, write: Write::Operations(Box::new(step)) };
+    let (respond, answer) = ReplySender::task();
+    group.write(QueuedWrite { item, epoch, until, reply_is_bounded: false, respond });
+    answer.await.unwrap_or(Answer::Unknown)
+}
+
+impl Transaction {
+    async fn parts(&self) -> Option<(Part, Vec<Part>)> {
+        if self.router.placement().is_none() {
+            self.router.tablets().await.ok()?;
+        }
+        let placement = self.router.placement()?;
+        Some(divide(&self.operations, |key| placement.tablet_of(key)))
+    }
+
+    /// Runs a transaction that neither writes nor watches.
+    pub async fn read(&self) -> Answer {
+        for _ in 0..UNLOCKED_READS_MAX {
+            let Some((own, mut parts)) = self.parts().await else { return Answer::Busy };
+            parts.push(own);
+            match timeout_at(self.until, read_twice(&self.router, parts)).await {
+                Ok(Ok(None)) => {}
+                Ok(Ok(Some(all))) if all.bytes > self.answer_max_bytes => {
+                    return Answer::Reply(Reply::Value(too_large()));
+                }
+                Ok(Ok(Some(all))) => return Answer::Reply(Reply::Value(Value::Array(all.in_order()))),
+                Ok(Err(RouteError::Refused(reason))) => return Answer::Refused(reason),
+                Ok(Err(_)) | Err(_) => return Answer::Busy,
+            }
+        }
+        // A standby takes no locks, so the slave must try again.
+        if self.group.machine.mode() == Mode::Primary { self.commit().await } else { Answer::Busy }
+    }
+
+    /// Runs a transaction with locks.
+    pub async fn commit(&self) -> Answer {
+        let machine = &self.group.machine;
+        // This step finds the reply for a retry, and the refusal of a cluster that is not a primary. It also
+        // records the feature before the tablet's first decision, on which markers rely.
+        if self.ticket.is_retry || machine.mode() != Mode::Primary || !machine.uses_transactions() {
+            match self.conclude(None).await {
+                Answer::Reply(RESTART) => {}
+                answer => return answer,
+            }
+        }
+        let (began_ms, nonce) = (self.group.clock.now_ms(), random::unique_u64());
+        let (mut history, mut number) = (History { contended: None, patience: PATIENCE }, 0);
+        while Instant::now() < self.until {
+            if !self.group.is_leader() {
+                return self.group.not_leader(self.group.leader());
+            }
+            let generation = machine.with_transactions(Transactions::generation);
+            let id = AttemptId { began_ms, nonce, number, generation };
+            self.running.lock().insert(id, self.until);
+            let answer = self.attempt(id, &mut history).await;
+            self.running.lock().remove(&id);
+            if answer != Answer::Reply(RESTART) {
+                return answer;
+            }
+            if let Some(doublings) = number.checked_sub(1) {
+                sleep(backoff(RESTART_PAUSES.0, doublings, RESTART_PAUSES.1)).await;
+            }
+            number += 1;
+        }
+        Answer::Busy
+    }
+
+    async fn conclude(&self, reply: Option<&Value>) -> Answer {
+        let step = TransactionStep::Conclude(reply.map(encode)).at(self.operations.key.clone());
+        propose(&self.group, step, self.ticket, self.epoch, self.until).await
+    }
+
+    async fn attempt(&self, id: AttemptId, history: &mut History) -> Answer {
+        let Some((own, others)) = self.parts().await else { return Answer::Busy };
+        let writers = others.iter().filter(|part| part.operations.is_write());
+        let writers = writers.map(|part| part.operations.key.clone()).collect();
+        let mut preparation = Preparation::new(self.router.clone(), id);
+        let Err(obstacle) = self.prepare(&mut preparation, others, history).await else {
+            return self.decide(id, own, writers, preparation).await;
+        };
+        preparation.abort();
+        match obstacle {
+            Obstacle::Contended(key) => {
+                history.contended = Some(key);
+                Answer::Reply(RESTART)
+            }
+            Obstacle::Final(reply) => self.conclude(Some(&reply)).await,
+            // Only the deciding tablet may give these refusals, because it knows of earlier attempts.
+            Obstacle::Refused(reason) if reason == FENCED || reason == READ_ONLY => Answer::Busy,
+            Obstacle::Refused(reason) => Answer::Refused(reason),
+        }
+    }
+
+    async fn prepare(
+        &self,
+        preparation: &mut Preparation,
+        mut parts: Vec<Part>,
+        history: &mut History,
+    ) -> Result<(), Obstacle> {
+        let (decider, is_alone) = (&self.operations.key, parts.len() == 1);
+        let is_first = |part: &mut Part| is_alone || history.contended.as_ref() == Some(&part.operations.key);
+        preparation.add(parts.extract_if(.., is_first).collect(), decider, self.until).await?;
+        let until = self.until.min(Instant::now() + history.patience);
+        let prepared = preparation.add(parts, decider, until).await;
+        if prepared.is_err() && until <= Instant::now() {
+            history.patience *= 2;
+        }
+        if preparation.answers.bytes > self.answer_max_bytes {
+            Err(Obstacle::Final(too_large()))
+        } else {
+            prepared
+        }
+    }
+
+    async fn decide(&self, id: AttemptId, own: Part, writers: Vec<Key>, preparation: Preparation) -> Answer {
+        let Preparation { locked, answers, .. } = preparation;
+        let (other_bytes, others) = (answers.bytes, answers.in_order());
+        let decision = Decision {
+            id,
+            holds_locks: !locked.is_empty(),
+            writers,
+            positions: own.positions.clone(),
+            other_answers: (other_bytes <= KEPT_VALUE_MAX_BYTES)
+                .then(|| encode(&Value::Array(others.clone()))),
+            other_bytes: other_bytes as u64,
+        };
+        let step = own.operations.with_step(TransactionStep::Decide(decision));
+        let answer = propose(&self.group, step, self.ticket, self.epoch, self.until).await;
+        self.finish(id, locked, &answer);
+        match answer {
+            Answer::Reply(Reply::Value(Value::Array(answers))) if answers.len() == own.positions.len() => {
+                Answer::Reply(Reply::Value(Value::Array(merge_answers(answers, &own.positions, others))))
+            }
+            answer => answer,
+        }
+    }
+
+    /// Resolves the parts in the background, after the decision got this answer.
+    fn finish(&self, id: AttemptId, locked: Vec<Key>, answer: &Answer) {
+        if locked.is_empty() {
+            return;
+        }
+        let (router, decider) = (self.router.clone(), self.operations.key.clone());
+        if !matches!(answer, Answer::Reply(_) | Answer::Busy) {
+            self.running.lock().remove(&id);
+            task::spawn(async move {
+                if let Ok(Some(is_committed)) = inquire(&router, id, decider).await {
+                    drop(resolve(&router, id, is_committed, locked));
+                }
+            });
+            return;
+        }
+        // The reply may be that of an earlier attempt, so only the commit record shows this one's outcome.
+        let is_committed = self.group.machine.with_transactions(|all| all.has_committed(id));
+        let resolved = resolve(&router, id, is_committed, locked);
+        let (group, epoch) = (self.group.clone(), self.epoch);
+        task::spawn(async move {
+            if is_committed && resolved.await.is_ok() {
+                let step = TransactionStep::Forget(id).at(decider);
+                propose(&group, step, Ticket::default(), epoch, Instant::now() + FORGET_TIMEOUT).await;
+            }
+        });
+    }
+}

@@ -1,0 +1,116 @@
+//! Coordinates transactions across slots, with a two-phase commit in which the deciding tablet commits last.
+//!
+//! 1. **Prepare.** Each other tablet runs its part, keeps the answers, rolls it back and locks its keys.
+//! 2. **Decide.** One entry of the deciding tablet applies its own part, and stores a commit record and the
+//!    client's reply. The client is answered. The deciding tablet's keys are never locked.
+//! 3. **Resolve.** Each other tablet applies its part and unlocks. The commit record is then deleted.
+//!
+//! The coordinator is the deciding tablet's leader. It keeps no durable state of its own, so `recovery.rs`
+//! can finish its work. The manual's page `internals/transactions.md` gives the reasons for this design.
+
+mod commit;
+mod parts;
+mod preparation;
+mod read_only;
+mod recovery;
+mod steps;
+
+use std::sync::{Arc, OnceLock};
+
+use commit::{RunningAttempts, Ticket, Transaction};
+use dkc_cluster::control::LockedKeys;
+use dkc_cluster::wire::{Answer, Request};
+use dkc_kv::operation::transaction::TransactionStep;
+use dkc_kv::{Command, Fault, Feature, NOT_EVERYWHERE, OPERATIONS_ROOM_BYTES, Read, Reply, Value, Write};
+use dkc_raft::respond::bound_answer;
+use dkc_raft::{Group, ReplySender, Transport};
+use dkc_router::Router;
+use dkc_tablet::ANSWER_MAX_BYTES;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use crate::state::replicas::Replicas;
+
+/// The total size of the transactions that a server coordinates at once. A larger one runs alone.
+const RUNNING_MAX_BYTES: usize = 16 * 1024 * 1024;
+/// The bytes that each transaction counts in addition to its commands, which limits their number.
+const TRANSACTION_BYTES: usize = 8 * 1024;
+
+/// The coordinator of all transactions whose deciding tablet this server leads.
+pub struct Coordinator {
+    transport: Arc<Transport>,
+    /// It is set after the node port has opened.
+    router: OnceLock<Router>,
+    memory: Arc<Semaphore>,
+    running: RunningAttempts,
+    value_max_bytes: usize,
+    locked_keys: Mutex<Vec<LockedKeys>>,
+}
+
+impl Coordinator {
+    pub fn new(transport: Arc<Transport>, value_max_bytes: usize) -> Coordinator {
+        let (router, running, locked_keys) = Default::default();
+        let memory = Arc::new(Semaphore::new(RUNNING_MAX_BYTES));
+        Coordinator { transport, router, memory, running, value_max_bytes, locked_keys }
+    }
+
+    /// Starts to accept transactions, and finishes those that other coordinators have left.
+    pub async fn run(&self, replicas: &Replicas, router: Router) {
+        recovery::run(replicas, self.router.get_or_init(|| router).clone(), &self.locked_keys).await;
+    }
+
+    /// Returns the keys that have stayed locked in the tablets that this server leads.
+    pub fn locked_keys(&self) -> Vec<LockedKeys> {
+        self.locked_keys.lock().clone()
+    }
+
+    /// Returns whether the write asks for the outcome of an attempt that is slow but still running. In the
+    /// log, that question would abort it.
+    pub fn is_early_inquiry(&self, write: &Write) -> bool {
+        let Some(TransactionStep::Inquire(id)) = write.step() else { return false };
+        self.running.lock().get(id).is_some_and(|until| Instant::now() < *until)
+    }
+
+    /// Runs a transaction across slots in a task of its own.
+    pub fn begin(&self, group: Arc<Group>, request: Request, until: Instant, respond: ReplySender) {
+        let Request { session, sequence, answered_below, is_retry, epoch, reply_is_bounded, command, .. } =
+            request;
+        let is_write = matches!(command, Command::Write(_));
+        let (Command::Read(Read::Operations(operations)) | Command::Write(Write::Operations(operations))) =
+            command
+        else {
+            unreachable!("only operations span slots")
+        };
+        let is_supported = self.transport.oldest_wire() >= Feature::Transactions.wire_version();
+        // Another leader may have committed the first attempt of a retry.
+        if !is_supported && (is_retry || operations.step().is_some()) {
+            return respond.send(Answer::Refused(NOT_EVERYWHERE.into()));
+        }
+        if !is_supported || !parts::is_divisible(&operations) {
+            return respond.send(Answer::Reply(Reply::Value(Value::Fault(Fault::CrossSlot))));
+        }
+        let bytes = RUNNING_MAX_BYTES.min(TRANSACTION_BYTES + operations.payload_bytes());
+        let (Some(router), Ok(memory)) =
+            (self.router.get(), self.memory.clone().try_acquire_many_owned(bytes as u32))
+        else {
+            return respond.send(Answer::Busy);
+        };
+        let transaction = Transaction {
+            operations: *operations,
+            ticket: Ticket { session, sequence, answered_below, is_retry: is_retry && is_write },
+            group,
+            epoch,
+            until,
+            answer_max_bytes: ANSWER_MAX_BYTES.max(self.value_max_bytes + OPERATIONS_ROOM_BYTES),
+            router: router.clone(),
+            running: self.running.clone(),
+        };
+        dkc_platform::task::spawn(async move {
+            let answer =
+                if is_write { transaction.commit().await } else { Box::pin(transaction.read()).await };
+            respond.send(bound_answer(answer, reply_is_bounded));
+            drop(memory);
+        });
+    }
+}

@@ -1,0 +1,93 @@
+//! Prepares the parts of one attempt in the tablets other than the deciding one.
+
+use std::collections::BTreeMap;
+
+use dkc_kv::operation::transaction::{AttemptId, TransactionStep};
+use dkc_kv::{Key, Reply, Value};
+use dkc_router::{Outcome, RouteError, Router};
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use tokio::time::{Instant, timeout_at};
+
+use super::parts::{Answers, Part};
+use super::steps::resolve;
+
+/// The reason why an attempt cannot commit.
+pub enum Obstacle {
+    /// The part with this key met an older transaction, or its tablet did not answer in time.
+    Contended(Key),
+    /// The transaction ends with this reply, for example because a watched key has changed.
+    Final(Value),
+    /// A tablet's leader has refused its part, for example because of a quota.
+    Refused(String),
+}
+
+/// The parts that an attempt has sent.
+pub struct Preparation {
+    router: Router,
+    id: AttemptId,
+    replies: FuturesUnordered<BoxFuture<'static, (Key, Option<Outcome>)>>,
+    /// The positions of the commands of each part that has no reply yet.
+    unanswered: BTreeMap<Key, Vec<u32>>,
+    /// The parts that hold locks, or may do so.
+    pub locked: Vec<Key>,
+    pub answers: Answers,
+}
+
+fn may_have_locked(outcome: Option<&Outcome>) -> bool {
+    matches!(outcome, Some(Ok(Reply::Value(Value::Array(_))) | Err(RouteError::Unknown { .. })))
+}
+
+impl Preparation {
+    pub fn new(router: Router, id: AttemptId) -> Preparation {
+        let (replies, unanswered, locked, answers) = Default::default();
+        Preparation { router, id, replies, unanswered, locked, answers }
+    }
+
+    /// Prepares these parts at the same time, and stops at the first obstacle.
+    pub async fn add(&mut self, parts: Vec<Part>, decider: &Key, until: Instant) -> Result<(), Obstacle> {
+        let holds_locks = self.locked.len() + parts.len() > 1;
+        for Part { operations, positions } in parts {
+            let key = operations.key.clone();
+            let step = TransactionStep::Prepare { id: self.id, decider: decider.clone(), holds_locks };
+            let reply = self.router.execute_all(vec![operations.with_step(step).into_command().into()]);
+            self.unanswered.insert(key.clone(), positions);
+            self.replies.push(reply.map(|mut outcomes| (key, outcomes.pop())).boxed());
+        }
+        if let Ok(result) = timeout_at(until, self.collect()).await {
+            return result;
+        }
+        Err(Obstacle::Contended(self.unanswered.keys().next().unwrap_or(decider).clone()))
+    }
+
+    async fn collect(&mut self) -> Result<(), Obstacle> {
+        while let Some((key, outcome)) = self.replies.next().await {
+            let positions = self.unanswered.remove(&key).unwrap_or_default();
+            if may_have_locked(outcome.as_ref()) {
+                self.locked.push(key.clone());
+            }
+            match outcome {
+                Some(Ok(Reply::Value(Value::Array(answers)))) => self.answers.add(&positions, answers),
+                Some(Ok(Reply::Value(reply))) => return Err(Obstacle::Final(reply)),
+                Some(Err(RouteError::Refused(reason))) => return Err(Obstacle::Refused(reason)),
+                _ => return Err(Obstacle::Contended(key)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Releases all locks, also those that are still to be granted. The attempt must not have been decided.
+    /// If a release is lost, its tablet asks for the outcome.
+    pub fn abort(self) {
+        let Preparation { router, id, mut replies, locked, .. } = self;
+        drop(resolve(&router, id, false, locked));
+        dkc_platform::task::spawn(async move {
+            while let Some((key, outcome)) = replies.next().await {
+                if may_have_locked(outcome.as_ref()) {
+                    drop(resolve(&router, id, false, vec![key]));
+                }
+            }
+        });
+    }
+}
