@@ -197,7 +197,7 @@ fn a_script_registers_its_own_redis_pair_on_the_port_of_the_playground() {
     run("(dkc) ", "deploy --yes");
 
     // The new pair spreads its keys, and both of its errors name the remedy.
-    let replies = run("$ ", r"printf 'multi\nset a 1\nset b 2\nexec\n' | redis-cli -p 6379");
+    let replies = run("$ ", r"printf 'multi\nset a 1\nrename a b\nexec\n' | redis-cli -p 6379");
     for start in [
         "(error) CROSSSLOT Keys in request don't hash to the same slot",
         "(error) EXECABORT Transaction discarded because of previous errors.",

@@ -47,10 +47,10 @@
 //!   client must first send that password with `AUTH`.
 //! - If the keys of `MGET`, `MSET`, `DEL`, `UNLINK`, `EXISTS` or `TOUCH` are in different slots, the slave
 //!   runs the command for each key in parallel, as a proxy does. The command is then not atomic. Any other
-//!   command or transaction that spans slots is refused with `CROSSSLOT`. If the keys share a `{tag}`, all
-//!   commands are atomic.
-//! - Transactions across slots are not offered, because they would need locks that survive a change of
-//!   leader. Use a namespace that begins with a `{tag}` instead, which has all its keys in one slot.
+//!   command that spans slots is refused with `CROSSSLOT`. If the keys share a `{tag}`, all commands are
+//!   atomic.
+//! - A transaction may span slots, unless it has a script or a `SORT` with patterns. A namespace that begins
+//!   with a `{tag}` has all its keys in one slot, and none of these limits.
 //! - Sets and large hashes are returned in byte order. The `COUNT` of a scan is a lower bound.
 //! - Modules are not supported. The manual (`docs/src/applications/`) lists the differences for scripts,
 //!   channels, streams, users and clients.

@@ -18,6 +18,7 @@ use dkc_cluster::wire::{
 };
 use dkc_net::testing::{AdmitAll, Authority, free_address};
 use dkc_net::{Connection, Listener, NodeRole, Sender, Tls};
+use dkc_tablet::transactions::spans_slots;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -241,6 +242,7 @@ async fn serve(
                 }
                 Kind::Reads | Kind::Run => {
                     match batch_answers(&frame, &connection.sender, |request, tablet| {
+                        assert!(!spans_slots(&request.command), "a transaction across slots is sent alone");
                         script(node, request, tablet)
                     }) {
                         Ok(answers) => {

@@ -3,7 +3,9 @@
 //!
 //! A *lane* consists of the batch's commands for one tablet, and exists only if some of them depend on each
 //! other. The lane's writes, and the reads that must precede them, are sent as a *run*, which the leader
-//! executes in order, normally in one log entry. The lane's other reads are sent after the run.
+//! executes in order, normally in one log entry. The lane's other reads are sent after the run. A
+//! transaction across slots belongs to the lane of its first key. It is a barrier, so its batch has no
+//! commands for other tablets.
 //!
 //! *Invariant:* if a command depends on another command of the batch (see `order.rs`), both are in the same
 //! lane and take effect in order. All other commands run concurrently.

@@ -6,14 +6,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dkc_kv::channels::Message;
-use dkc_kv::operation::{Act, Script};
-use dkc_kv::{Command, Operation, Operations, Reply, Value, Write, channels};
+use dkc_kv::operation::{Act, ReplyAggregation, Script, gathered};
+use dkc_kv::{Command, Fault, Operation, Operations, Reply, Value, Write, channels};
 use dkc_resp::matching;
 use dkc_router::RouteError;
 
 use super::answer::value_of;
 use super::{Alone, Answer, Resp, is_mget};
 use crate::protocol::{CommandTarget, Commands, Outcome, ParseOutcome, Request};
+
+const SERVERS_TOO_OLD: &str = "CROSSSLOT Keys in request don't hash to the same slot. \
+    Transactions across slots need dkc 0.3.0 or later on all servers. Finish the upgrade (dkc upgrade).";
 
 /// How the slave builds the client's reply to a script, transaction or similar request from the answer of the
 /// tablet that executed it.
@@ -23,6 +26,8 @@ pub(crate) enum Form {
     Plain,
     /// Like `Plain`, for an `MGET` within one slot, whose elements count as hits and misses.
     Mget,
+    /// The command was split into this many operations, one for each key, and each has an answer.
+    Split(ReplyAggregation, usize),
     /// The answer holds a script's result and the messages that it could not publish (see `Script::answer`).
     Script,
     /// The answer is a page of a scan, which must go through [`matching`].
@@ -33,7 +38,7 @@ pub(crate) enum Form {
     /// slot. It appends the result to the tablet's answers.
     Message(Message),
     /// A transaction, with one form for each queued command. The tablet's answer is an array of results. Any
-    /// other answer, such as nil after a watched key has changed, goes to the client unchanged.
+    /// other answer, such as nil after a watched key has changed, goes through [`explain_refusal`].
     Transaction(Arc<[Form]>),
 }
 
@@ -46,11 +51,17 @@ impl Form {
         !matches!(self, Form::Known(_) | Form::Message(_))
     }
 
+    /// Returns how many of a transaction's answers belong to this command.
+    fn answer_count(&self) -> usize {
+        if let Form::Split(_, count) = self { *count } else { usize::from(self.is_answered_by_tablet()) }
+    }
+
     pub(super) fn has_messages(&self) -> bool {
         matches!(self, Form::Transaction(forms) if forms.iter().any(|form| matches!(form, Form::Message(_))))
     }
 
-    /// Calls `visit` with the answer of each script in the tablet's answer.
+    /// Calls `visit` with the answer of each script in the tablet's answer. A transaction with a script has no
+    /// split commands, so each form has at most one answer.
     pub(super) fn each_script(&self, answer: &Value, visit: &dyn Fn(&Value)) {
         match (self, answer) {
             (Form::Script, answer) => visit(answer),
@@ -67,16 +78,20 @@ impl Form {
             (Form::Script, answer) => Script::unpack(answer).0,
             (Form::Matching { pattern, in_pairs }, page) => matching(page, pattern, *in_pairs),
             (Form::Transaction(forms), Value::Array(mut answers)) => {
-                let count = forms.iter().filter(|form| form.is_answered_by_tablet()).count();
+                let count: usize = forms.iter().map(Form::answer_count).sum();
                 let mut published = answers.split_off(count.min(answers.len())).into_iter();
                 let mut answers = answers.into_iter();
                 let reply = |form: &Form| match form {
                     Form::Known(value) => value.clone(),
                     Form::Message(_) => published.next().unwrap_or(Value::Nil),
+                    Form::Split(gather, count) => {
+                        join_split(*gather, answers.by_ref().take(*count).collect())
+                    }
                     form => form.reply(answers.next().unwrap_or(Value::Nil)),
                 };
                 Value::Array(forms.iter().map(reply).collect())
             }
+            (Form::Transaction(_), refusal) => explain_refusal(refusal),
             (_, answer) => answer,
         }
     }
@@ -131,6 +146,23 @@ impl Form {
             _ => {}
         }
     }
+}
+
+/// Combines the answers of a split command. `MGET` reports a key of another type as nil, but any other error,
+/// such as an answer that is too large, must not look like a missing key.
+pub(super) fn join_split(gather: ReplyAggregation, answers: Vec<Value>) -> Value {
+    let is_failure = |answer: &&Value| match answer {
+        Value::Fault(fault) => *fault != Fault::WrongType,
+        other => matches!(other, Value::Error(_)),
+    };
+    let failure = answers.iter().find(is_failure).cloned();
+    failure.unwrap_or_else(|| gathered(gather, answers))
+}
+
+/// Returns the reply to a transaction that has not run. The slave has already checked its slots, so
+/// `CrossSlot` means that a server is too old.
+pub(super) fn explain_refusal(answer: Value) -> Value {
+    if answer == Value::Fault(Fault::CrossSlot) { Value::error(SERVERS_TOO_OLD) } else { answer }
 }
 
 /// Returns the reply for a script or transaction whose writes succeeded but whose message has failed.

@@ -28,6 +28,7 @@ mod scan;
 mod size_limits;
 mod standby;
 mod store;
+mod transactions;
 mod upstream;
 
 use std::collections::HashMap;
@@ -117,7 +118,7 @@ impl TestSlave {
     }
 
     async fn with_store() -> TestSlave {
-        let store = Store::default();
+        let store = Store::default().with_tablets(4);
         let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
         TestSlave::start(Cluster::start(3, 4, script).await, 10_000).await
     }

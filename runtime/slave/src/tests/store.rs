@@ -6,16 +6,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dkc_base::ids::{Namespace, TabletId};
-use dkc_cluster::ring::ALL_SLOTS;
+use dkc_cluster::ring::{ALL_SLOTS, slot_of, tablet_ranges};
 use dkc_cluster::wire::{Answer, REPLY_BOUNDED_MAX_BYTES, Request};
 use dkc_kv::channels::Message;
 use dkc_kv::operation::Script;
-use dkc_kv::{Command, Feature, Reply, VALUE_MAX_BYTES_DEFAULT, Value};
+use dkc_kv::{Command, Feature, Key, Operation, Operations, Reply, VALUE_MAX_BYTES_DEFAULT, Value, Write};
 use dkc_router::testing::Act;
 use dkc_script::Interpreter;
 use dkc_storage::{Storage, StorageOptions, TabletStore};
 use dkc_tablet::evaluation::{Evaluation, Host, Leader, ScriptAbort, Shortage};
 use dkc_tablet::rows::{KIND_EXPIRY, NAMESPACE_PREFIX};
+use dkc_tablet::transactions::spans_slots;
 use dkc_tablet::{Batch, Changes, EntryTerms, Item, Layout, Outcome, Rows, Tablet};
 use parking_lot::Mutex;
 use tempfile::TempDir;
@@ -36,6 +37,8 @@ pub(super) struct Store {
     value_max_bytes: usize,
     /// Whether commands use the real time instead of a fixed time.
     is_at_time_of_day: bool,
+    /// The number of tablets in the ring. Only transactions across slots need it.
+    tablet_count: u16,
     pub shortage: Mutex<Option<Shortage>>,
 }
 
@@ -65,12 +68,17 @@ impl Store {
             directory,
             value_max_bytes,
             is_at_time_of_day: false,
+            tablet_count: 1,
             shortage: Mutex::default(),
         }
     }
 
     pub fn at_time_of_day() -> Store {
         Store { is_at_time_of_day: true, ..Store::default() }
+    }
+
+    pub fn with_tablets(self, tablet_count: u16) -> Store {
+        Store { tablet_count, ..self }
     }
 
     fn now_ms(&self) -> u64 {
@@ -121,6 +129,54 @@ impl Store {
         if let Err(over) = request.command.check_limits(self.value_max_bytes) {
             return Act::Answer(Answer::Refused(over.to_string()));
         }
+        let outcome = match request.command.operations().filter(|_| spans_slots(&request.command)) {
+            Some(transaction) => {
+                assert_eq!(self.tablet_of(&transaction.key), tablet, "this test needs `with_tablets`");
+                Outcome::Reply(Reply::Value(self.run_across_slots(transaction)))
+            }
+            None => self.run_in_tablet(request, tablet),
+        };
+        Act::Answer(match outcome {
+            Outcome::Reply(reply)
+                if request.reply_is_bounded && reply.value_bytes() > REPLY_BOUNDED_MAX_BYTES =>
+            {
+                Answer::TooLarge { bytes: reply.value_bytes() }
+            }
+            Outcome::Reply(reply) => Answer::Reply(reply),
+            Outcome::Unknown => Answer::Unknown,
+            Outcome::NoSession => Answer::NoSession,
+            Outcome::NotPrimary(mode) => panic!("{mode:?}"),
+            Outcome::NotHere => panic!("every tablet has all slots"),
+        })
+    }
+
+    fn tablet_of(&self, key: &Key) -> TabletId {
+        let slot = slot_of(&key.namespace, &key.bytes);
+        tablet_ranges(self.tablet_count).find(|(_, _, last)| slot <= *last).unwrap().0
+    }
+
+    /// Replaces a server's coordinator: checks the watched keys, and then runs each command in its tablet.
+    /// It neither rolls back nor recognises a retry.
+    fn run_across_slots(&self, transaction: &Operations) -> Value {
+        let run = |bytes: &Bytes, watched: Option<Vec<(Bytes, u64)>>, all: Vec<Operation>| {
+            let key = Key { namespace: transaction.key.namespace.clone(), bytes: bytes.clone() };
+            let tablet = self.tablet_of(&key);
+            let write = Write::Operations(Box::new(Operations { key, watched, all }));
+            match self.run_in_tablet(&Request::new(Command::Write(write)), tablet) {
+                Outcome::Reply(Reply::Value(value)) => value,
+                other => panic!("{other:?}"),
+            }
+        };
+        let mut watched = transaction.watched.iter().flatten();
+        if watched.any(|watch| run(&watch.0, Some(vec![watch.clone()]), Vec::new()) == Value::NilArray) {
+            return Value::NilArray;
+        }
+        assert!(!transaction.has(|act| !act.may_span_slots()), "{transaction:?}");
+        let answers = transaction.all.iter().map(|command| run(&command.key, None, vec![command.clone()]));
+        Value::Array(answers.collect())
+    }
+
+    fn run_in_tablet(&self, request: &Request, tablet: TabletId) -> Outcome {
         let state = &mut *self.state.lock();
         let (tablet, rows) = state.tablets.entry(tablet).or_insert_with(|| {
             let rows = self.storage.tablet(tablet).unwrap();
@@ -129,7 +185,7 @@ impl Store {
         let (counted, mut ignored) = (CountedRows::new(rows), Cost::default());
         let is_on_settings = request.command.key().is_some_and(|key| key.namespace.is_settings());
         let cost = if is_on_settings || request.is_retry { &mut ignored } else { &mut state.cost };
-        let outcome = match &request.command {
+        match &request.command {
             Command::Read(read) => {
                 let reply = tablet.read(&counted, read, 1).unwrap().expect("all slots");
                 cost.add_reads(&counted);
@@ -150,19 +206,7 @@ impl Store {
                 }
                 outcome
             }
-        };
-        Act::Answer(match outcome {
-            Outcome::Reply(reply)
-                if request.reply_is_bounded && reply.value_bytes() > REPLY_BOUNDED_MAX_BYTES =>
-            {
-                Answer::TooLarge { bytes: reply.value_bytes() }
-            }
-            Outcome::Reply(reply) => Answer::Reply(reply),
-            Outcome::Unknown => Answer::Unknown,
-            Outcome::NoSession => Answer::NoSession,
-            Outcome::NotPrimary(mode) => panic!("{mode:?}"),
-            Outcome::NotHere => panic!("every tablet has all slots"),
-        })
+        }
     }
 
     fn apply(&self, tablet: &mut Tablet, rows: &CountedRows<'_>, item: Item) -> (Outcome, Changes) {

@@ -1,6 +1,6 @@
-//! Implements `MULTI`, `EXEC` and `DISCARD`. The slave queues the commands and sends them to their tablet as
-//! one command, which takes one log entry if it writes or has watched keys. All keys of a transaction,
-//! including the watched keys, must be in one slot.
+//! Implements `MULTI`, `EXEC` and `DISCARD`. The slave queues the commands and sends them as one command to
+//! the tablet of the first key. In one slot, that takes one log entry if it writes or has watched keys. Across
+//! slots, the tablet's leader coordinates the commit, and the slave only splits commands such as `MSET`.
 //!
 //! The slave executes some commands itself, such as `SELECT`. They run before that entry if no key is watched
 //! and no command on keys precedes them, and otherwise after it. If a namespace keeps all keys in one slot
@@ -10,6 +10,7 @@
 //! *Invariant:* no queued command changes a key before `EXEC`. The entry is then applied completely or not at
 //! all.
 
+mod slots;
 pub(super) mod watch;
 
 use std::collections::HashSet;
@@ -18,16 +19,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_kv::channels::Message;
-use dkc_kv::operation::{Act, OPERATIONS_MAX};
+use dkc_kv::operation::{Act, OPERATIONS_MAX, ReplyAggregation};
 use dkc_kv::{
     Command, Fault, Key, OPERATIONS_ROOM_BYTES, Operation, Operations, RESTORE_MAX_BYTES,
     VALUE_MAX_BYTES_DEFAULT, Value, Write, channels,
 };
 use dkc_resp::slave::ScriptVerb;
 use dkc_tablet::ANSWER_MAX_BYTES;
+use slots::{NEEDS_ONE_SLOT, UsedSlots};
 
 use super::answer::error_message;
-use super::barriers::Form;
+use super::barriers::{Form, explain_refusal, join_split};
 use super::flush::FLUSH_ALL;
 use super::{Alone, Resp, fixed_reply};
 use crate::memory::MemoryShare;
@@ -40,9 +42,13 @@ pub(super) const QUEUED: Value = Value::Word(Bytes::from_static(b"QUEUED"));
 pub(super) struct Transaction {
     is_open: bool,
     is_spoiled: bool,
-    /// True if a command was refused with `CROSSSLOT` when it was queued. The error of `EXEC` then includes
-    /// that text, because some clients show only the error of `EXEC`.
-    has_crossed_slots: bool,
+    /// The `CROSSSLOT` error with which a command was refused when it was queued. The error of `EXEC`
+    /// includes it, because some clients show only the error of `EXEC`.
+    cross_slot_error: Option<&'static str>,
+    /// `None` before the first command on keys.
+    slots: Option<UsedSlots>,
+    /// The number of queued operations. A split command has one for each key.
+    operation_count: usize,
     /// True once `SELECT` or a command on several slots, such as `KEYS`, has been queued after a `WATCH` or a
     /// command on keys. The slave runs it after the transaction's log entry. It therefore refuses further
     /// commands on keys, which would be part of the entry and so run out of order.
@@ -64,6 +70,8 @@ pub(super) struct Transaction {
 enum QueuedCommand {
     Known(Value),
     Operation(Operation),
+    /// A command whose keys are in different slots, as one operation for each key.
+    Split(Vec<Operation>, ReplyAggregation),
     Matching {
         operation: Operation,
         pattern: Bytes,
@@ -88,7 +96,7 @@ impl Transaction {
     }
 
     pub fn operations(&self) -> impl Iterator<Item = &Operation> {
-        self.queue.iter().filter_map(QueuedCommand::operation)
+        self.queue.iter().flat_map(QueuedCommand::operations)
     }
 
     /// Returns whether a queued `SELECT` may change the database of the commands after it.
@@ -151,6 +159,11 @@ impl Transaction {
                     (Some(operation), Form::Script)
                 }
                 QueuedCommand::Operation(operation) => (Some(operation), Form::Plain),
+                QueuedCommand::Split(operations, gather) => {
+                    let form = Form::Split(gather, operations.len());
+                    all.extend(operations);
+                    (None, form)
+                }
                 QueuedCommand::Matching { operation, pattern, in_pairs } => {
                     (Some(operation), Form::Matching { pattern, in_pairs })
                 }
@@ -249,8 +262,8 @@ impl Resp {
                 let is_on_keys =
                     !matches!(&other, dkc_resp::Request::Connection(command) if command.name != "select");
                 transaction.has_select |= self.command == "select";
-                transaction.is_sealed |= is_on_keys
-                    && (!transaction.watched.is_empty() || transaction.operations().next().is_some());
+                transaction.is_sealed |=
+                    is_on_keys && (!transaction.watched.is_empty() || transaction.operation_count > 0);
                 transaction.queued_bytes += bytes;
                 if self.command == FLUSH_ALL {
                     QueuedCommand::FlushAll(None)
@@ -285,22 +298,30 @@ impl Resp {
             }
             _ => {}
         }
-        if let Some(operation) = queued.operation() {
+        if !queued.operations().is_empty() {
             if self.transaction.is_sealed {
                 return self.refuse(
                     "ERR in a transaction, SELECT and commands that cover several slots, such as KEYS, \
                      must come before or after all commands on keys",
                 );
             }
-            let before =
-                self.transaction.queue.iter().find_map(QueuedCommand::operation).map(|first| &first.key);
-            let watched = self.transaction.watched.first().map(|(key, _)| key);
-            if !self.is_in_one_slot(watched.into_iter().chain(before).chain(operation.keys())) {
-                self.transaction.has_crossed_slots = true;
-                return self.refuse(self.cross_slot());
+            if let Err(reason) = self.fit_into_slots(&mut queued) {
+                self.service.statistics.count_cross_slot(&self.namespace);
+                self.transaction.cross_slot_error = Some(reason);
+                return self.refuse(reason);
             }
-            let bytes = Operations::one(self.namespace.clone(), operation.clone()).payload_bytes();
-            let (transaction, restored_bytes) = (&mut self.transaction, operation.restored_bytes());
+            let all = queued.operations().to_vec();
+            self.transaction.operation_count += all.len();
+            if self.transaction.operation_count > OPERATIONS_MAX {
+                return self.refuse(format!(
+                    "ERR a transaction queues at most {OPERATIONS_MAX} commands, \
+                     and a command across slots counts once for each key"
+                ));
+            }
+            let restored_bytes: usize = all.iter().map(Operation::restored_bytes).sum();
+            let key = Key { namespace: self.namespace.clone(), bytes: all[0].key.clone() };
+            let bytes = Operations { key, watched: None, all }.payload_bytes();
+            let transaction = &mut self.transaction;
             transaction.queued_bytes += bytes - restored_bytes;
             transaction.restored_bytes += restored_bytes;
             let all_bytes = transaction.queued_bytes + transaction.restored_bytes;
@@ -314,12 +335,30 @@ impl Resp {
         fixed_reply(QUEUED)
     }
 
+    /// Splits a command whose keys are in different slots, and records its slots. Returns the `CROSSSLOT`
+    /// error if the command cannot be part of this transaction.
+    fn fit_into_slots(&mut self, queued: &mut QueuedCommand) -> Result<(), &'static str> {
+        if self.namespace.tag().is_some() {
+            return Ok(());
+        }
+        if let [operation] = queued.operations()
+            && !self.is_in_one_slot(operation.keys())
+        {
+            let (operations, gather) = operation.split().ok_or(dkc_resp::CROSS_SLOT)?;
+            *queued = QueuedCommand::Split(operations, gather);
+        }
+        let Transaction { slots, watched, .. } = &mut self.transaction;
+        let slots = slots.get_or_insert_with(|| UsedSlots::of_watched(&self.namespace, watched));
+        *slots = slots.with(&self.namespace, queued.operations()).ok_or(NEEDS_ONE_SLOT)?;
+        Ok(())
+    }
+
     pub(super) async fn exec(&mut self, share: &Arc<MemoryShare>, output: &mut Output) {
         let mut transaction = std::mem::take(&mut self.transaction);
         if transaction.is_spoiled {
             let reason = "EXECABORT Transaction discarded because of previous errors.";
-            if transaction.has_crossed_slots {
-                return dkc_resp::write_error(output.buffer(), &format!("{reason} {}", dkc_resp::CROSS_SLOT));
+            if let Some(cause) = transaction.cross_slot_error {
+                return dkc_resp::write_error(output.buffer(), &format!("{reason} {cause}"));
             }
             return dkc_resp::write_error(output.buffer(), reason);
         }
@@ -327,7 +366,7 @@ impl Resp {
         let before = transaction
             .queue
             .iter()
-            .take_while(|queued| transaction.watched.is_empty() && queued.operation().is_none());
+            .take_while(|queued| transaction.watched.is_empty() && queued.operations().is_empty());
         let leading =
             before.zip(1..).filter(|(queued, _)| queued.is_for_slave()).last().map_or(0, |(_, count)| count);
         let rest = transaction.queue.split_off(leading);
@@ -347,7 +386,7 @@ impl Resp {
             };
             match super::answer::value_of(self.carry_out_bounded(command_of(all), share).await) {
                 Ok(Value::Array(all)) => values = all,
-                Ok(other) => return self.write(&other, output),
+                Ok(other) => return self.write(&explain_refusal(other), output),
                 Err(error) if has_flushed => return self.fail(&partly_done(error), output),
                 Err(error) => return self.fail(&error, output),
             }
@@ -398,6 +437,9 @@ impl Resp {
                     self.end_script(received(), share).await
                 }
                 QueuedCommand::Operation(_) => received(),
+                QueuedCommand::Split(operations, gather) => {
+                    join_split(gather, operations.iter().map(|_| received()).collect())
+                }
             });
         }
         answers
@@ -415,13 +457,14 @@ fn command_of(operations: Operations) -> Command {
 }
 
 impl QueuedCommand {
-    fn operation(&self) -> Option<&Operation> {
+    fn operations(&self) -> &[Operation] {
         match self {
             QueuedCommand::Operation(operation) | QueuedCommand::Matching { operation, .. } => {
-                Some(operation)
+                std::slice::from_ref(operation)
             }
-            QueuedCommand::FlushAll(operation) => operation.as_ref(),
-            _ => None,
+            QueuedCommand::Split(operations, _) => operations,
+            QueuedCommand::FlushAll(operation) => operation.as_slice(),
+            _ => &[],
         }
     }
 

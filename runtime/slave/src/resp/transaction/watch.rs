@@ -13,7 +13,6 @@
 
 use bytes::Bytes;
 use dkc_kv::{Command, Operations, Value};
-use dkc_resp::write_error;
 use dkc_router::RouteError;
 
 use super::QUEUED;
@@ -36,9 +35,7 @@ impl Resp {
     /// `MULTI` or queued command after one, whose reply is written later.
     pub(crate) fn defer_watch(&mut self, parsed: ParseOutcome<Resp>) -> Option<ParseOutcome<Resp>> {
         match parsed {
-            ParseOutcome::Alone(Alone::Watch { keys })
-                if !self.is_reply_suppressed && self.can_watch(&keys) =>
-            {
+            ParseOutcome::Alone(Alone::Watch { keys }) if !self.is_reply_suppressed => {
                 self.transaction.defer_watches(keys);
                 self.preamble.watches += 1;
                 None
@@ -80,16 +77,8 @@ impl Resp {
 
     /// Runs a `WATCH` that was not deferred.
     pub(crate) async fn watch(&mut self, keys: Vec<Bytes>, output: &mut Output) {
-        if !self.can_watch(&keys) {
-            return write_error(output.buffer(), self.cross_slot());
-        }
         let outcome = self.read_versions(keys).await;
         self.write_outcome(&outcome, output);
-    }
-
-    fn can_watch(&self, keys: &[Bytes]) -> bool {
-        let before = self.transaction.watched.first().map(|(key, _)| key);
-        self.is_in_one_slot(before.into_iter().chain(keys))
     }
 
     fn write_outcome(&self, outcome: &Result<Value, RouteError>, output: &mut Output) {

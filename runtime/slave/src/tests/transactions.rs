@@ -1,0 +1,116 @@
+//! Tests the slave's part in transactions across slots: splitting, replies, refusals and order.
+
+use dkc_cluster::config::PairCache;
+use dkc_kv::operation::OPERATIONS_MAX;
+use dkc_kv::{Fault, Reply, Value};
+use dkc_tablet::transactions::spans_slots;
+
+use super::budget::Client;
+use super::redis::{Answers, Redis};
+use super::*;
+
+/// Starts a slave on four tablets, and returns it with the number of transactions across slots that it sends.
+async fn start(change: fn(&mut Pair)) -> (TestSlave, Arc<AtomicUsize>) {
+    let (store, count) = (Store::default().with_tablets(4), Arc::new(AtomicUsize::new(0)));
+    let counted = count.clone();
+    let script = move |_: NodeId, request: &Request, tablet: TabletId| {
+        counted.fetch_add(usize::from(spans_slots(&request.command)), Ordering::SeqCst);
+        store.carry_out(request, tablet)
+    };
+    let cluster = Cluster::start(1, 4, script).await;
+    (TestSlave::start_pairs(cluster, Parameters::default(), |pairs| change(&mut pairs[2])).await, count)
+}
+
+/// Sends each line as one pipeline, and compares the replies with those of Redis.
+async fn compare_with_redis(slave: &TestSlave, lines: &[&str]) {
+    let redis = Redis::start();
+    let mut ours = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+    let mut theirs = Answers::new(redis.connect().await);
+    for line in lines {
+        let sent = line.replace("; ", "\r\n") + "\r\n";
+        ours.stream.write_all(sent.as_bytes()).await.unwrap();
+        theirs.stream.write_all(sent.as_bytes()).await.unwrap();
+        for command in line.split("; ") {
+            assert_eq!(ours.next().await, theirs.next().await, "{command} in {line}");
+        }
+    }
+}
+
+fn numbered_keys(count: usize) -> String {
+    Vec::from_iter((0..count).map(|number| number.to_string())).join(" ")
+}
+
+#[tokio::test]
+async fn pipelined_transactions_across_slots_are_answered_as_redis_answers_them() {
+    let lines = [
+        "rpush l x; multi; mset a 1 b 2 a 3; echo e; mget a l b none; incr l; exists a b a none; exec",
+        "multi; publish c 1; del a b a; publish c 2; mset a 1 b 2; get b; exec",
+        "set a 5; multi; incr a; incr b; incr c; incr d; exec; incr a; get b; get c; get d",
+        "set a 1; multi; mget a b; exec; set a 2; set b 2",
+        "get b; get b; multi; set a 7; set b 8; exec; get b",
+        "watch a b; multi; incr c; incr d; exec",
+        "watch a; watch b; get a; multi; incr c; exec",
+        "watch a b; incr b; multi; mset c 0 d 0; exec; mget c d",
+        "watch a b; incr b; multi; exec",
+        "multi; mset a 1 b 2; mget b a; incr c; client getname; exec",
+        "multi; select 1; mset a 4 b 5; mget a b c; exec",
+        // The reply exceeds the size that a server sends without a reservation.
+        "setrange big 600000 x",
+        "multi; mget a big; get b; exec",
+    ];
+    let (slave, _) = start(|pair| pair.cache = Some(PairCache { bytes: 1 << 20, ttl_ms: 600_000 })).await;
+    compare_with_redis(&slave, &lines).await;
+}
+
+#[tokio::test]
+async fn commands_that_cannot_span_slots_are_refused_when_they_are_queued() {
+    const SCRIPT: &str = "-CROSSSLOT A transaction with a script or a SORT pattern";
+    let (slave, sent) = start(|_| {}).await;
+    let mut client = Client::of(&slave).await;
+    for (line, want) in [
+        ("multi; set a 1; rename a b", "-CROSSSLOT Keys in request"),
+        ("multi; msetnx a 1 b 2", "-CROSSSLOT Keys in request"),
+        ("multi; set a 1; eval return 1 b", SCRIPT),
+        ("multi; eval return 1 a; mset a 1 b 2", SCRIPT),
+        ("watch a b; multi; sort a by w*", SCRIPT),
+    ] {
+        let (refusal, abort) = (client.ask(line).await, client.ask("exec").await);
+        assert!(refusal.starts_with(want), "{line}: {refusal}");
+        assert!(abort.starts_with("-EXECABORT") && abort.ends_with(&refusal[1..]), "{line}: {abort}");
+    }
+    assert_eq!(client.ask(&format!("multi; del {}", numbered_keys(OPERATIONS_MAX))).await, "+QUEUED");
+    assert!(client.ask("get a").await.contains("counts once for each key"));
+    assert!(client.ask("exec").await.starts_with("-EXECABORT"));
+    assert_eq!(client.ask("exists a b").await, ":0");
+    assert_eq!(client.ask("multi; mset {t}a 1 {t}b 2; eval return 1 {t}a; exec").await, "[+OK $-1]");
+    assert_eq!(sent.load(Ordering::SeqCst), 0);
+}
+
+/// Starts a slave whose server gives this answer to every transaction across slots.
+async fn start_answering(answer: Value) -> TestSlave {
+    let store = Store::default();
+    let script = move |_: NodeId, request: &Request, tablet: TabletId| {
+        if spans_slots(&request.command) {
+            return Act::Answer(Answer::Reply(Reply::Value(answer.clone())));
+        }
+        store.carry_out(request, tablet)
+    };
+    TestSlave::start(Cluster::start(1, 1, script).await, 10_000).await
+}
+
+#[tokio::test]
+async fn the_refusal_of_old_servers_asks_for_an_upgrade() {
+    let slave = start_answering(Value::Fault(Fault::CrossSlot)).await;
+    let mut client = Client::of(&slave).await;
+    for line in ["multi; mset a 1 b 2; exec", "multi; get a; get b; client getname; exec"] {
+        let reply = client.ask(line).await;
+        assert!(reply.starts_with("-CROSSSLOT") && reply.contains("dkc upgrade"), "{line}: {reply}");
+    }
+}
+
+#[tokio::test]
+async fn a_split_mget_does_not_report_an_oversized_answer_as_a_miss() {
+    let slave = start_answering(Value::Array(vec![Value::Nil, Value::Fault(Fault::AnswerTooLarge)])).await;
+    let reply = Client::of(&slave).await.ask("multi; mget a b; exec").await;
+    assert!(reply.starts_with("[-") && reply.contains("too large"), "{reply}");
+}
