@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use dkc_kv::operation::{Act, KeyAct, SetAnswer, StringAct};
 use dkc_kv::{Command, Key, Operation, Read, StoreMode, Write};
+use dkc_tablet::transactions::spans_slots;
 
 /// How a command accesses a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,8 +23,11 @@ pub(crate) fn uses_of(command: &Command) -> Vec<(Key, KeyAccess)> {
             let namespace = &all.key.namespace;
             let key = |bytes: &Bytes| Key { namespace: namespace.clone(), bytes: bytes.clone() };
             let watched = all.watched.iter().flatten().map(|(bytes, _)| (key(bytes), access(true, false)));
+            // A transaction leaves the previous values in place if a watched key has changed, or if a server
+            // is too old for it.
+            let may_abort = all.watched.as_ref().is_some_and(|keys| !keys.is_empty()) || spans_slots(command);
             let each = all.all.iter().filter(|operation| has_keys(&operation.act)).flat_map(|operation| {
-                let access = access(!overwrites(&operation.act), operation.act.is_write());
+                let access = access(may_abort || !overwrites(&operation.act), operation.act.is_write());
                 operation.keys().map(move |bytes| (bytes, access))
             });
             watched.chain(each.map(|(bytes, access)| (key(bytes), access))).collect()

@@ -15,7 +15,7 @@ use super::redis::{Answers, Redis, RespReply, encode};
 use super::*;
 
 async fn start(protocol: Protocol, address: &str, writes: UpstreamWrites) -> TestSlave {
-    let store = Store::at_time_of_day();
+    let store = Store::at_time_of_day().with_tablets(4);
     let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
     start_on(script, protocol, address, writes).await
 }
@@ -582,4 +582,19 @@ async fn every_redis_type_migrates_and_commands_find_it() {
         assert_eq!(redis(&mut upstream, line).await, want, "{line} at the upstream");
     }
     assert_eq!(status(&slave).await.unwritten, 0);
+}
+
+#[tokio::test]
+async fn transactions_migrate_keys_of_all_slots_and_lose_none_if_they_abort() {
+    let server = Redis::start();
+    let mut upstream = Answers::new(server.connect().await);
+    assert_eq!(redis(&mut upstream, "MSET a 1 b 2 c 3 d 4 {a}e 5").await, "+OK");
+    let slave = start(Protocol::Redis, &server.listen, UpstreamWrites::Both).await;
+    let mut client = super::budget::Client::of(&slave).await;
+    assert_eq!(client.ask("multi; incr a; incr b; del c none; exec").await, "[:2 :3 :1]");
+    for key in ["d", "{a}e"] {
+        assert_eq!(client.ask(&format!("watch a; incr a; multi; set {key} 0; exec")).await, "*-1");
+    }
+    assert_eq!(client.ask("mget a b c d {a}e").await, "[4 3 $-1 4 5]");
+    assert_eq!(redis(&mut upstream, "MGET a b c d {a}e").await, "[4 3 $-1 4 5]");
 }
