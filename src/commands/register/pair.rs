@@ -40,13 +40,13 @@ pub struct Args {
     /// Namespace for applications (default: default)
     #[arg(long, value_name = "NS")]
     pub namespace: Option<Namespace>,
-    /// Keep all keys in one slot, so that transactions, scripts and job queues never fail with CROSSSLOT. One
+    /// Keep all keys in one slot, so that commands, scripts and job queues never fail with CROSSSLOT. One
     /// server leads the whole namespace, which is named {NS}. At the prompt, this is the default for a Redis
     /// pair with a new namespace
     #[arg(long)]
     pub one_slot: bool,
-    /// Spread the keys over all servers (the default outside the prompt). Transactions and scripts fail with
-    /// CROSSSLOT unless their keys share a {tag}
+    /// Spread the keys over all servers (the default outside the prompt). Transactions work, but scripts and
+    /// commands such as RENAME fail with CROSSSLOT unless their keys share a {tag}
     #[arg(long, conflicts_with = "one_slot")]
     pub spread: bool,
     /// Answer the clients of Redis Cluster (cluster), or of a Sentinel with a master of this name
@@ -273,7 +273,7 @@ async fn prompt_namespace(
 
 fn one_slot_note(namespace: &Namespace) -> String {
     format!(
-        "note: this pair uses the one-slot namespace {namespace}, where all transactions and scripts work.\n  \
+        "note: this pair uses the one-slot namespace {namespace}, where all commands and scripts work.\n  \
          Its keys must fit on one server. Outside the prompt, pass --one-slot to get the same namespace."
     )
 }
@@ -294,8 +294,8 @@ fn spread_note(id: SlaveId, listen: Option<&str>, namespace: &Namespace) -> Stri
     let listen = listen.unwrap_or(Protocol::Redis.default_listen());
     let listen = shlex::try_quote(listen).unwrap_or(listen.into());
     format!(
-        "note: this pair spreads its keys over all servers. Transactions and scripts on several keys fail\n  \
-         with CROSSSLOT unless the keys share a {{tag}}. Celery, RQ, BullMQ and redis-py's pipeline() need\n  \
+        "note: this pair spreads its keys over all servers. Scripts and commands such as RENAME fail\n  \
+         with CROSSSLOT unless their keys share a {{tag}}. Job queues such as Celery, RQ and BullMQ need\n  \
          --one-slot, where one server leads all keys. To switch (existing keys do not move):\n    \
          modify pair --id {id} --listen {listen} --namespace '{{{namespace}}}'\n  \
          Pass --spread to keep the default without this note."

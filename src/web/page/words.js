@@ -130,8 +130,8 @@ const JAPANESE = new Map(
     Namespace: "名前空間",
     "Listen address": "待ち受けアドレス",
     "New listen address": "新しい待ち受けアドレス",
-    "All keys in one slot (for transactions and scripts)":
-      "全キーを 1 スロットに配置（トランザクションとスクリプト用）",
+    "All keys in one slot (for scripts and job queues)":
+      "全キーを 1 スロットに配置（スクリプトとジョブキュー用）",
     Pair: "ペア",
     "List pairs": "ペア一覧",
     "Add a pair": "ペアを追加",
