@@ -58,6 +58,26 @@ fn scripts_messages_and_streams_answer_as_in_redis() {
 }
 
 #[test]
+fn the_atomic_option_of_a_pair_reaches_its_slave_and_can_be_reset() {
+    let loopback = Loopback::registered(1);
+    slaves(&loopback, [("c0", "default")]);
+    let port = pair(&loopback, "--protocol redis --spread --atomic");
+    let modify = |options: &str| format!("modify pair --id 0 --listen 127.0.0.1:{port} {options}");
+    assert!(loopback.exits(&modify("--read any"), 2).contains("--read leader"));
+    loopback.ok(&modify("--read leader"));
+    assert!(loopback.ok("show pair --id 0").contains("atomic"));
+    loopback.ok("deploy --yes");
+    let replies = ["mset a 1 b 2 c 3", "mget c a b", "del a b none"].map(|line| ask(&port, line));
+    assert_eq!(replies, ["OK", "3\n1\n2", "2"]);
+    // Only a transaction has this limit.
+    let too_many = format!("exists c{}", " a".repeat(65_536));
+    assert!(ask(&port, &too_many).contains("an atomic command takes at most"));
+
+    loopback.ok(&modify("--reset atomic"));
+    assert!(!loopback.ok("show pair --id 0").contains("atomic"));
+}
+
+#[test]
 fn applications_do_their_work_although_their_leader_is_killed() {
     let loopback = Loopback::bare(3);
     let [one, other] = one_tablet(&loopback);

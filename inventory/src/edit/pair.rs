@@ -86,13 +86,24 @@ pub fn register_pair_with(
     request: &RegisterPair,
     emulate: Option<Emulation>,
 ) -> Result<EditOutcome, EditError> {
+    register_pair_with_atomic(inventory, request, emulate, false)
+}
+
+/// Like [`register_pair_with`], and can make the pair [atomic](Pair::is_atomic).
+pub fn register_pair_with_atomic(
+    inventory: &Inventory,
+    request: &RegisterPair,
+    emulate: Option<Emulation>,
+    is_atomic: bool,
+) -> Result<EditOutcome, EditError> {
     let slave = known_slave(inventory, request.id)?;
     let protocol = request.protocol.unwrap_or(Protocol::Memcache);
     let listen = request.listen.clone().unwrap_or_else(|| protocol.default_listen().into());
     let mut pair = Pair::new(listen, protocol, request.namespace.clone().unwrap_or_default());
     pair.upstream = upstream_setting(request.upstream.clone(), request.upstream_writes)?;
     pair.upstream_access = request.upstream_access.clone().if_any();
-    pair.staleness_max_ms = request.staleness_max_ms;
+    pair.set_consistency(request.staleness_max_ms, is_atomic)
+        .map_err(|(what, rule)| EditError::BadValue { what, rule })?;
     pair.cache = request.cache.clone();
     pair.password_sha256 = request.password;
     pair.emulate = emulate;
@@ -175,7 +186,7 @@ fn require_same_pair(
         let current = present.upstream.as_ref().map_or("none".into(), upstream_text);
         differences.push(format!("current upstream: {current}"));
     }
-    if (present.staleness_max_ms, &present.cache) != (wanted.staleness_max_ms, &wanted.cache) {
+    if (present.follower_staleness_ms(), &present.cache) != (wanted.follower_staleness_ms(), &wanted.cache) {
         let current = describe_read_options(present).join("; ");
         differences
             .push(format!("currently: {}", if current.is_empty() { "read by the leader" } else { &current }));
@@ -183,6 +194,9 @@ fn require_same_pair(
     if present.password_sha256 != wanted.password_sha256 {
         let current = if present.password_sha256.is_some() { "a" } else { "no" };
         differences.push(format!("currently: {current} password"));
+    }
+    if present.is_atomic() != wanted.is_atomic() {
+        differences.push(format!("currently: {}", if present.is_atomic() { "atomic" } else { "not atomic" }));
     }
     if present.emulate != wanted.emulate {
         let current = present.emulate.as_ref().map_or("none".into(), Emulation::to_string);
@@ -209,7 +223,7 @@ pub(crate) const TLS_LABEL: &str = "TLS and a password";
 
 /// Describes a pair's read options: stale reads and the cache. The list is empty if it uses neither.
 pub(crate) fn describe_read_options(pair: &Pair) -> Vec<String> {
-    let any = pair.staleness_max_ms.map(|ms| format!("read any, {ms} ms stale at most"));
+    let any = pair.follower_staleness_ms().map(|ms| format!("read any, {ms} ms stale at most"));
     let cache =
         pair.cache.as_ref().map(|cache| format!("cache {} bytes for {} ms", cache.bytes, cache.ttl_ms));
     any.into_iter().chain(cache).collect()
@@ -261,6 +275,17 @@ pub fn modify_pair_with(
     old: OldPassword,
     emulate: &Change<Emulation>,
 ) -> Result<EditOutcome, EditError> {
+    modify_pair_with_atomic(inventory, request, old, emulate, None)
+}
+
+/// Like [`modify_pair_with`], and can change whether the pair is [atomic](Pair::is_atomic).
+pub fn modify_pair_with_atomic(
+    inventory: &Inventory,
+    request: &ModifyPair,
+    old: OldPassword,
+    emulate: &Change<Emulation>,
+    is_atomic: Option<bool>,
+) -> Result<EditOutcome, EditError> {
     let present = known_slave(inventory, request.id)?;
     let index = find_pair_index(present, request.id, request.listen.as_deref())?;
     let mut after = inventory.clone();
@@ -282,7 +307,10 @@ pub fn modify_pair_with(
         .if_any();
     let before = pair.upstream.filter(|_| address.is_some()).map(|upstream| upstream.writes);
     pair.upstream = upstream_setting(address, request.upstream_writes.or(before))?;
-    request.staleness_max_ms.apply_optional(&mut pair.staleness_max_ms);
+    let (mut staleness_ms, is_atomic) = (pair.follower_staleness_ms(), is_atomic.unwrap_or(pair.is_atomic()));
+    request.staleness_max_ms.apply_optional(&mut staleness_ms);
+    pair.set_consistency(staleness_ms, is_atomic)
+        .map_err(|(what, rule)| EditError::BadValue { what, rule })?;
     request.cache.apply_optional(&mut pair.cache);
     emulate.apply_optional(&mut pair.emulate);
     let has_new_passwords = !pair.passwords().eq(present.pairs[index].passwords());

@@ -85,7 +85,7 @@ pub fn show_pairs(inventory: &Inventory, filter: &PairFilter) -> Result<ShowOutp
             fields.push(field("upstream", Document::Quoted(upstream.address.to_string())));
             fields.push(field("upstream writes", upstream.writes.name()));
         }
-        if let Some(ms) = pair.staleness_max_ms {
+        if let Some(ms) = pair.follower_staleness_ms() {
             fields.push(field("staleness max ms", ms));
         }
         if let Some(cache) = &pair.cache {
@@ -97,6 +97,9 @@ pub fn show_pairs(inventory: &Inventory, filter: &PairFilter) -> Result<ShowOutp
         }
         if pair.old_password_sha256.is_some() {
             fields.push(field("old password", true));
+        }
+        if pair.is_atomic() {
+            fields.push(field("atomic", true));
         }
         if let Some(emulation) = &pair.emulate {
             fields.push(field("emulate", emulation.to_string()));
@@ -199,6 +202,7 @@ fn describe_pair_options(pair: &Pair) -> Vec<String> {
         .into_iter()
         .chain(rotating)
         .chain(emulation)
+        .chain(pair.is_atomic().then(|| "atomic".to_owned()))
         .chain(upstream)
         .chain(describe_read_options(pair))
         .collect()

@@ -27,6 +27,8 @@ pub struct PairSpec {
     staleness_max_ms: Option<u32>,
     cache: Option<PairCache>,
     emulate: Option<Emulation>,
+    #[serde(default)]
+    atomic: bool,
 }
 
 impl PairSpec {
@@ -47,7 +49,8 @@ impl PairSpec {
         let mut pair = Pair::new(listen, protocol, namespace);
         pair.upstream.clone_from(&self.upstream);
         pair.upstream_access.clone_from(&self.upstream_access);
-        pair.staleness_max_ms = self.staleness_max_ms;
+        pair.set_consistency(self.staleness_max_ms, self.atomic)
+            .map_err(|(what, rule)| EditError::BadValue { what, rule })?;
         pair.cache.clone_from(&self.cache);
         pair.emulate.clone_from(&self.emulate);
         Ok(pair)

@@ -96,6 +96,7 @@ fn listen<P: Protocol<Statistics: Default>>(
         credentials: credentials.clone(),
         activity: activity.clone(),
         emulation: emulation.clone(),
+        is_atomic: pair.is_atomic(),
         upstream: upstream.clone(),
         read_cache: ReadCache::for_pair(pair, &shared.own),
         value_max_bytes: shared.value_max_bytes,

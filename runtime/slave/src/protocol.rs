@@ -301,6 +301,8 @@ pub(crate) struct Service<P: Protocol> {
     pub credentials: Arc<Credentials>,
     pub activity: Arc<PairActivity>,
     pub emulation: Arc<PairEmulation>,
+    /// Whether commands such as `MSET` run as a transaction if their keys are in different slots.
+    pub is_atomic: bool,
     /// The store from which applications are migrating, if any.
     pub upstream: Option<Arc<Upstream>>,
     /// The pair's access to the read cache and to follower reads.

@@ -42,6 +42,10 @@ pub struct Args {
     /// (sentinel:NAME)
     #[arg(long, value_name = "KIND")]
     pub emulate: Option<Emulation>,
+    /// Run MSET, MGET, DEL and similar commands as a transaction if their keys are in different slots. This
+    /// is slower, and needs --read leader
+    #[arg(long)]
+    pub atomic: bool,
     /// An existing memcached or Redis to move away from
     #[arg(long, value_name = "HOST:PORT", value_parser = upstream)]
     pub upstream: Option<NodeAddress>,
@@ -67,6 +71,8 @@ pub enum Field {
     OldPassword,
     /// The pair reports a standalone Redis
     Emulate,
+    /// MSET, MGET and DEL work key by key across slots
+    Atomic,
 }
 
 pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
@@ -93,5 +99,8 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
         (false, false) => OldPassword::Unchanged,
     };
     let emulate = field_change(args.emulate, args.reset.contains(&Field::Emulate));
-    edit_pair(session, password, |inventory| edit::modify_pair_with(inventory, &request, old, &emulate))
+    let is_atomic = (args.atomic || args.reset.contains(&Field::Atomic)).then_some(args.atomic);
+    edit_pair(session, password, |inventory| {
+        edit::modify_pair_with_atomic(inventory, &request, old, &emulate, is_atomic)
+    })
 }

@@ -53,6 +53,10 @@ pub struct Args {
     /// (sentinel:NAME)
     #[arg(long, value_name = "KIND")]
     pub emulate: Option<Emulation>,
+    /// Run MSET, MGET, DEL and similar commands as a transaction if their keys are in different slots. This
+    /// is slower, and needs --read leader
+    #[arg(long)]
+    pub atomic: bool,
     /// An existing memcached or Redis to migrate from. The slave fetches missing keys from it
     #[arg(long, value_name = "HOST:PORT", value_parser = upstream)]
     pub upstream: Option<NodeAddress>,
@@ -235,7 +239,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         password: password.as_ref().map(NewPassword::hash),
     };
     edit_pair(session, password, |inventory| {
-        let mut edited = edit::register_pair_with(inventory, &request, args.emulate.clone())?;
+        let mut edited =
+            edit::register_pair_with_atomic(inventory, &request, args.emulate.clone(), args.atomic)?;
         if edited.is_changed {
             edited.lines.extend(note.clone());
             if request.protocol == Some(Protocol::Redis) {

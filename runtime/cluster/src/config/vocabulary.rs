@@ -375,5 +375,8 @@ mod tests {
         let config = slave(cached);
         config.in_words_of(Vocabulary::SECOND).unwrap();
         assert_eq!(config.in_words_of(Vocabulary::FIRST).unwrap_err(), "cache of a pair");
+        let mut atomic = redis();
+        atomic.set_consistency(None, true).unwrap();
+        assert_eq!(slave(atomic).in_words_of(Vocabulary::SEVENTH).unwrap_err(), "atomic of a pair");
     }
 }

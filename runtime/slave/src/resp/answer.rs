@@ -67,7 +67,7 @@ impl Resp {
         Flow::Continue
     }
 
-    /// Counts a hit or a miss for each key of an `MGET` within one slot.
+    /// Counts a hit or a miss for each key of an atomic `MGET`.
     fn count_mget(&self, outcome: &Outcome) {
         if let Ok(Reply::Value(Value::Array(values))) = outcome {
             let hits = values.iter().filter(|value| !matches!(value, Value::Nil)).count();

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dkc_kv::channels::Message;
-use dkc_kv::operation::{Act, ReplyAggregation, Script, gathered};
-use dkc_kv::{Command, Fault, Operation, Operations, Reply, Value, Write, channels};
+use dkc_kv::operation::{Act, OPERATIONS_MAX, ReplyAggregation, Script, gathered};
+use dkc_kv::{Command, Fault, Key, Operation, Operations, Reply, Value, Write, channels};
 use dkc_resp::matching;
 use dkc_router::RouteError;
 
@@ -44,7 +44,7 @@ pub(crate) enum Form {
 
 impl Form {
     pub(super) fn is_mget(&self) -> bool {
-        matches!(self, Form::Mget)
+        matches!(self, Form::Mget | Form::Split(ReplyAggregation::Array, _))
     }
 
     fn is_answered_by_tablet(&self) -> bool {
@@ -60,8 +60,8 @@ impl Form {
         matches!(self, Form::Transaction(forms) if forms.iter().any(|form| matches!(form, Form::Message(_))))
     }
 
-    /// Calls `visit` with the answer of each script in the tablet's answer. A transaction with a script has no
-    /// split commands, so each form has at most one answer.
+    /// Calls `visit` with the answer of each script in the tablet's answer. A transaction with a script has
+    /// no split commands, so each form has at most one answer.
     pub(super) fn each_script(&self, answer: &Value, visit: &dyn Fn(&Value)) {
         match (self, answer) {
             (Form::Script, answer) => visit(answer),
@@ -91,7 +91,8 @@ impl Form {
                 };
                 Value::Array(forms.iter().map(reply).collect())
             }
-            (Form::Transaction(_), refusal) => explain_refusal(refusal),
+            (Form::Split(gather, _), Value::Array(answers)) => join_split(*gather, answers),
+            (Form::Transaction(_) | Form::Split(..), refusal) => explain_refusal(refusal),
             (_, answer) => answer,
         }
     }
@@ -192,6 +193,26 @@ impl Resp {
             wants_reply: !self.is_reply_suppressed,
             preamble: std::mem::take(&mut self.preamble),
         };
+        ParseOutcome::Request(Request { commands: Commands::One(command), answer })
+    }
+
+    /// Returns the request that runs a split command as a transaction of its own, for an atomic pair.
+    pub(super) fn atomic_request(
+        &mut self,
+        all: Vec<Operation>,
+        gather: ReplyAggregation,
+    ) -> ParseOutcome<Resp> {
+        if all.len() > OPERATIONS_MAX {
+            return self.refuse(format!("ERR an atomic command takes at most {OPERATIONS_MAX} keys"));
+        }
+        let answer = Answer::Barrier {
+            form: Form::Split(gather, all.len()),
+            wants_reply: true,
+            leaves_messages: false,
+            preamble: Default::default(),
+        };
+        let key = Key { namespace: self.namespace.clone(), bytes: all[0].key.clone() };
+        let command = Operations { key, watched: Some(Vec::new()), all }.into_command();
         ParseOutcome::Request(Request { commands: Commands::One(command), answer })
     }
 

@@ -696,6 +696,9 @@ impl Resp {
             return ParseOutcome::Alone(Alone::Operation(operation));
         }
         let Some((operations, gather)) = operation.split() else { return self.refuse(self.cross_slot()) };
+        if self.service.is_atomic {
+            return self.atomic_request(operations, gather);
+        }
         let commands: Vec<Command> =
             operations.into_iter().map(|operation| command(&self.namespace, operation)).collect();
         let count = commands.len();

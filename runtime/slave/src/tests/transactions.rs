@@ -114,3 +114,22 @@ async fn a_split_mget_does_not_report_an_oversized_answer_as_a_miss() {
     let reply = Client::of(&slave).await.ask("multi; mget a b; exec").await;
     assert!(reply.starts_with("[-") && reply.contains("too large"), "{reply}");
 }
+
+#[tokio::test]
+async fn an_atomic_pair_sends_each_command_across_slots_as_one_transaction() {
+    let (slave, sent) = start(|pair| pair.set_consistency(None, true).unwrap()).await;
+    let lines = [
+        "rpush l x; mset a 1 b 2; incr b; mget a l b none; exists a b a; del a b none; mget {t}a {t}b",
+        "watch b; mset a 1 b 2; multi; get b; exec",
+    ];
+    compare_with_redis(&slave, &lines).await;
+    assert_eq!(sent.load(Ordering::SeqCst), 5);
+
+    // A command without a reply keeps its order too.
+    let mut pipeline = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+    pipeline.stream.write_all(b"client reply skip\r\nmset a 7 b 8\r\nincr b\r\n").await.unwrap();
+    assert_eq!(pipeline.next().await, redis::RespReply::Line(":9".into()));
+
+    let reply = Client::of(&slave).await.ask(&format!("del {}", numbered_keys(OPERATIONS_MAX + 1))).await;
+    assert_eq!(reply, "-ERR an atomic command takes at most 65536 keys");
+}

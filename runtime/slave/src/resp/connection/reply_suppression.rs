@@ -53,7 +53,11 @@ impl Resp {
         if let ParseOutcome::Request(request) = &mut parsed
             && self.is_reply_suppressed
         {
-            request.answer = Answer::Suppressed;
+            match &mut request.answer {
+                // A barrier must keep its order even without a reply.
+                Answer::Barrier { wants_reply, .. } => *wants_reply = false,
+                answer => *answer = Answer::Suppressed,
+            }
         }
         parsed
     }

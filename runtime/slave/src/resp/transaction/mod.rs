@@ -1,6 +1,6 @@
 //! Implements `MULTI`, `EXEC` and `DISCARD`. The slave queues the commands and sends them as one command to
-//! the tablet of the first key. In one slot, that takes one log entry if it writes or has watched keys. Across
-//! slots, the tablet's leader coordinates the commit, and the slave only splits commands such as `MSET`.
+//! the tablet of the first key. In one slot, that takes one log entry if it writes or has watched keys.
+//! Across slots, the tablet's leader coordinates the commit. The slave only splits commands such as `MSET`.
 //!
 //! The slave executes some commands itself, such as `SELECT`. They run before that entry if no key is watched
 //! and no command on keys precedes them, and otherwise after it. If a namespace keeps all keys in one slot
