@@ -137,8 +137,8 @@ def about_the_server() -> None:
     client.config_set("latency-monitor-threshold", 0)
     client.execute_command("latency", "reset")
     assert client.execute_command("latency", "latest") == [] and client.wait(0, 0) == 0
-    for words in ("move", "sized", 1), ("swapdb", 0, 1):
-        assert "different servers" in refusal(lambda: client.execute_command(*words))
+    assert "are the same" in refusal(lambda: client.move("sized", 0))
+    assert client.swapdb(0, 0) and "different servers" in refusal(lambda: client.swapdb(0, 1))
 
 
 def refusal(call: Callable[[], object]) -> str:

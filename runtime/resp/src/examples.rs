@@ -46,6 +46,7 @@ pub const EXAMPLES: &[&str] = &[
     "punsubscribe", "sunsubscribe", "pubsub channels c*", "pubsub numpat", "pubsub numsub c",
     "pubsub shardchannels", "pubsub shardnumsub c", "pubsub help",
 
+    "move key1 1", "swapdb 0 0",
     "copy key1 key2 replace", "del key1 key2", "dump key1", "exists key1 key2", "expire key1 10 nx",
     "expireat key1 10", "expiretime key1", "keys *", "persist key1", "pexpire key1 10 gt",
     "pexpireat key1 10", "pexpiretime key1", "pttl key1", "randomkey", "rename key1 key2",

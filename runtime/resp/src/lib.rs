@@ -104,10 +104,10 @@ mod tests;
 pub mod topology;
 
 pub use command::{
-    Access, BlockingCommand, COMMANDS, CommandInfo, Complexity, ConnectionCommand, REDIS_VERSION, Replies,
-    Request, SCAN_COUNT_DEFAULT, Scan, Subcommand, Subscription, command_docs, command_info, command_list,
-    find, find_whole, info_for_script, key_uses, matching, named, next_seed, request, request_of_script,
-    rows, slave, time, whole_name,
+    Access, BlockingCommand, COMMANDS, CommandInfo, Complexity, ConnectionCommand, KeyTransfer,
+    REDIS_VERSION, Replies, Request, SCAN_COUNT_DEFAULT, Scan, Subcommand, Subscription, command_docs,
+    command_info, command_list, find, find_whole, info_for_script, key_uses, matching, named, next_seed,
+    request, request_of_script, rows, slave, time, whole_name,
 };
 pub use cursor::Cursor;
 pub use encode::{

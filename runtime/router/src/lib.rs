@@ -455,6 +455,11 @@ impl Router {
         }
     }
 
+    /// Returns how long a command is retried.
+    pub fn deadline(&self) -> Duration {
+        self.shared.deadline()
+    }
+
     /// Sets the deadline for commands that start after this call.
     pub fn set_deadline(&self, deadline: Duration) {
         self.shared.deadline_ms.store(deadline.as_millis() as u64, Ordering::Relaxed);

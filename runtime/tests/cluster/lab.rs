@@ -164,6 +164,14 @@ impl Lab {
         (slave, listen)
     }
 
+    /// Restarts a slave with a certificate for these namespaces.
+    pub fn restart_with_namespaces(&self, slave: &mut Server, namespaces: &[Namespace]) {
+        slave.kill();
+        self.authority.write(&slave.directory, NodeRole::Slave, slave.entry.node_uuid, namespaces);
+        slave.start();
+        wait_for("the slave answers", || slave.try_node_status().is_some());
+    }
+
     /// Returns the TLS identity of a slave that is not a dkc program. A test can use it to send arbitrary
     /// messages.
     pub fn foreign_slave_tls(&self) -> Arc<Tls> {

@@ -5,6 +5,7 @@ mod authority;
 mod certificates;
 // Enrolment needs TLS, which the simulated network does not have.
 mod consistent_snapshot;
+mod databases;
 mod enrolment;
 mod feed;
 #[cfg(not(feature = "simulation"))]

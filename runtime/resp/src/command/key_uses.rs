@@ -13,6 +13,8 @@ pub fn key_uses<'r>(name: &str, request: &'r Request) -> Vec<(&'r Bytes, &'stati
     let act = request.operation().map(|operation| &operation.act);
     let keys: Vec<&Bytes> = match (request, request.operation()) {
         (Request::Watch { keys }, _) => keys.iter().collect(),
+        (Request::Connection(command), _) if name == "move" => command.words.iter().take(1).collect(),
+        (Request::Connection(command), _) if name == "copy" => command.words.iter().take(2).collect(),
         (Request::Script { script, .. }, _) => script.keys.iter().collect(),
         (_, Some(operation)) if !matches!(act, Some(Act::Publish(_))) => {
             // The operation's key is also its first source, and must be listed only once.

@@ -5,13 +5,15 @@ use dkc_kv::operation::{Act, ExpireCondition, KeyAct, Sort};
 use dkc_kv::{Expiry, RESTORE_MAX_BYTES, rdb};
 
 use super::args::{Args, MILLISECONDS, SECONDS};
+use super::databases::move_or_copy;
 use super::row::*;
 use super::subcommands::help;
 use super::{ErrorMessage, NOT_AN_INTEGER, Parse, Request, SYNTAX, on_key, scans};
 
 #[rustfmt::skip]
 pub const ROWS: &[CommandInfo] = &group("generic", [
-    row("copy", -3, Grows, Linear, Basic, two(READ, REPLACE), KEYSPACE | SLOW, copy),
+    row("copy", -3, Grows, Linear, Basic, two(READ, REPLACE), KEYSPACE | SLOW,
+        |args| move_or_copy(args, false)),
     row("del", -2, Writes, Linear, Basic, all(REMOVE, REMOVE), KEYSPACE | SLOW, delete),
     row("dump", 2, Reads, Linear, Basic, one(READ), KEYSPACE | SLOW, |args| on_key(args.next()?, KeyAct::Dump)),
     row("exists", -2, Reads, PerItem, Basic, all(INSPECT, INSPECT), KEYSPACE | FAST, exists),
@@ -23,7 +25,7 @@ pub const ROWS: &[CommandInfo] = &group("generic", [
         |args| on_key(args.next()?, KeyAct::ExpiresAt { in_seconds: true })),
     row("keys", 2, Reads, Linear, Settings, NO_KEYS, KEYSPACE | SLOW | DANGEROUS,
         |args| Ok(Request::Keys { pattern: args.next()? })),
-    row("move", 3, Writes, Constant, Basic, one(UPDATE), KEYSPACE | FAST, |_| Err(NO_MOVE.into())),
+    row("move", 3, Writes, Linear, Basic, one(UPDATE), KEYSPACE | FAST, |args| move_or_copy(args, true)),
     container("object", second(INSPECT), OBJECT),
     row("persist", 2, Writes, Constant, Basic, one(UPDATE), KEYSPACE | FAST,
         |args| on_key(args.next()?, KeyAct::Persist)),
@@ -95,8 +97,6 @@ const OBJECT: &[Subcommand] = &[
     ),
     help("object|help", KEYSPACE | SLOW),
 ];
-
-const NO_MOVE: &str = "ERR MOVE is not supported: databases lie on different servers; use DUMP and RESTORE";
 
 fn delete(args: &mut Args<'_>) -> Parse {
     on_key(args.next()?, KeyAct::Delete { others: args.rest() })
@@ -196,22 +196,4 @@ fn sort(args: &mut Args<'_>, may_store: bool) -> Parse {
         }
     }
     on_key(key, Act::Sort(Box::new(sort)))
-}
-
-fn copy(args: &mut Args<'_>) -> Parse {
-    let (key, to) = (args.next()?, args.next()?);
-    let mut replaces = false;
-    while args.left() > 0 {
-        if args.takes("replace") {
-            replaces = true;
-        } else if args.takes("db") {
-            return Err("ERR COPY to another database is not supported".into());
-        } else {
-            return Err(SYNTAX);
-        }
-    }
-    if to == key {
-        return Err("ERR source and destination objects are the same".into());
-    }
-    on_key(key, KeyAct::Copy { to, replaces })
 }

@@ -8,6 +8,7 @@ mod bits;
 mod channels;
 mod cluster;
 mod connection;
+mod databases;
 mod describe;
 mod geo;
 mod hashes;
@@ -36,6 +37,7 @@ use args::Args;
 use bytes::Bytes;
 pub use channels::Subscription;
 pub use connection::Replies;
+pub use databases::KeyTransfer;
 pub use describe::{ALWAYS_ALLOWED, command_docs, command_info, command_list};
 use dkc_kv::channels::LeaderQueryKind;
 use dkc_kv::operation::{Act, NamespaceAct, Operation, Script};
@@ -111,7 +113,8 @@ pub enum Request {
     Reset,
     /// `CLIENT REPLY`
     Replies(Replies),
-    /// A command that the slave answers from the state of the connection or its own state.
+    /// A command that the slave answers from the state of the connection or its own state, or a
+    /// [`KeyTransfer`].
     Connection(ConnectionCommand),
     /// `EVAL`, `FCALL` and their variants. The slave fills in the missing digest or source.
     Script {
@@ -160,6 +163,7 @@ impl Request {
     pub fn is_write(&self) -> bool {
         match self {
             Request::Flush => true,
+            Request::Connection(_) => KeyTransfer::of(self).is_some(),
             Request::Script { script, .. } => !script.is_read_only,
             other => other.operation().is_some_and(|operation| operation.act.is_write()),
         }

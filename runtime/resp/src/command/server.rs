@@ -5,6 +5,7 @@ use dkc_kv::Value;
 use dkc_kv::operation::KeyAct;
 
 use super::args::Args;
+use super::databases::swap;
 use super::key_uses::key_uses;
 use super::row::*;
 use super::slave::SlaveCommand::*;
@@ -29,8 +30,7 @@ pub const ROWS: &[CommandInfo] = &group("server", [
     slave_row("monitor", 1, NoData, Constant, Basic, SLOW | ADMIN, Monitor),
     slave_row("role", 1, NoData, Constant, Basic, FAST | ADMIN, Role).with_parser(role),
     container("slowlog", NO_KEYS, SLOWLOG),
-    row("swapdb", 3, Writes, ServerState, Basic, NO_KEYS, KEYSPACE | FAST | DANGEROUS,
-        |_| Err(NO_SWAP.into())),
+    row("swapdb", 3, Writes, ServerState, Basic, NO_KEYS, KEYSPACE | FAST | DANGEROUS, swap),
     slave_row("time", 1, NoData, Constant, Basic, FAST, Time),
     slave_row("wait", 3, NoData, Constant, Basic, CONNECTION | SLOW, Wait),
     slave_row("waitaof", 4, NoData, Constant, Basic, CONNECTION | SLOW, WaitAof),
@@ -202,8 +202,6 @@ const SLOWLOG: &[Subcommand] = &[
     ),
     help("slowlog|help", SLOW),
 ];
-
-const NO_SWAP: &str = "ERR SWAPDB is not supported: databases lie on different servers";
 
 /// The Redis version that dkc reports. Clients derive the supported commands from it.
 pub const REDIS_VERSION: &str = "7.0.15";

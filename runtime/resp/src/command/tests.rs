@@ -10,7 +10,7 @@ use super::*;
 use crate::testing::{EXAMPLES, words_of};
 
 /// These commands always answer with an error.
-const REFUSED: [&str; 4] = ["function|kill", "move", "script|kill", "swapdb"];
+const REFUSED: [&str; 2] = ["function|kill", "script|kill"];
 
 /// Returns the arguments and the request of each example of a row.
 fn examples_of(row: &CommandInfo) -> Vec<(Vec<Bytes>, Request)> {
@@ -65,9 +65,10 @@ fn the_command_table_declares_the_access_and_feature_that_each_command_needs() {
     for row in rows() {
         let acts: Vec<Act> = examples_of(row).iter().filter_map(|(_, request)| act_of(request)).collect();
         let Some(most) = acts.iter().map(actual).max() else {
-            // The slave answers this command itself, so the command cannot use keys that the client names.
+            // The slave answers this command itself, so only a transfer can use keys that the client names.
             let is_local = row.access == Access::NoData || row.keys == (0, 0, 0);
-            assert!(is_local || REFUSED.contains(&row.name), "{}", row.name);
+            let is_transfer = examples_of(row).iter().any(|(_, request)| KeyTransfer::of(request).is_some());
+            assert!(is_local || is_transfer || REFUSED.contains(&row.name), "{}", row.name);
             continue;
         };
         assert_eq!(most, declared(row.access), "whether {} uses the log and adds data", row.name);

@@ -1,19 +1,139 @@
-//! Accepts `COPY` with a `DB` option that names the selected database. The parser refuses the option, because
-//! only the connection knows that database.
+//! Implements `MOVE` and `COPY … DB`. The slave reads the source with `DUMP`, and sends one transaction that
+//! restores it in the other namespace. It starts again if the source's version has changed in between.
+//!
+//! Every Redis write changes the version, also one to an expiry or a consumer group. Memcached's `touch`
+//! does not, so the target can miss a concurrent one. A dump has no memcached flags.
+//!
+//! *Invariant:* the source is deleted only by the transaction that creates the target.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use dkc_kv::operation::transaction::TransactionStep;
+use dkc_kv::operation::{Act, KeyAct};
+use dkc_kv::{Command, Fault, Key, Operation, Operations, Value, Write};
+use dkc_platform::retry::Retry;
+use dkc_resp::{KeyTransfer, Request};
+use dkc_router::RouteError;
 
 use super::Resp;
+use super::answer::value_of;
+use crate::memory::MemoryShare;
+
+const RETRY_PAUSE: Duration = Duration::from_millis(1);
+const NOT_TRANSFERRED: Value = Value::Integer(0);
+const IN_TRANSACTION: &str = "ERR MOVE and COPY to another database are not supported inside a transaction";
+const WITH_UPSTREAM: &str =
+    "ERR MOVE and COPY to another database are not supported on a pair with an upstream";
+const TOO_LARGE: &str =
+    "ERR the value is too large for MOVE or COPY to another database; copy its elements in batches";
+const KEEPS_CHANGING: &str = "TRYAGAIN the key kept changing, and was not moved or copied";
 
 impl Resp {
-    /// Returns the words of such a `COPY` without the option, or `None` for any other command.
-    pub(super) fn copy_within_database(&self, args: &[Bytes]) -> Option<Vec<Bytes>> {
-        let (command, options) = args.split_at_checked(3)?;
-        if !command[0].eq_ignore_ascii_case(b"copy") || self.transaction.has_select() {
-            return None;
+    /// Turns a `COPY` to the selected database into an ordinary operation, and refuses a transfer that could
+    /// not be atomic. Any other request is returned unchanged.
+    pub(super) fn check_transfer(&self, request: Request) -> Result<Request, Cow<'static, str>> {
+        let Some(transfer) = KeyTransfer::of(&request) else { return Ok(request) };
+        if transfer.database == Some(self.database) && !self.transaction.has_select() {
+            transfer.within_database()
+        } else if self.transaction.is_open() {
+            Err(IN_TRANSACTION.into())
+        } else if self.service.upstream.is_some() {
+            Err(WITH_UPSTREAM.into())
+        } else {
+            Ok(request)
         }
-        let at = options.iter().position(|word| word.eq_ignore_ascii_case(b"db"))?;
-        let selected = self.database.to_string();
-        (*options.get(at + 1)? == selected).then(|| [command, &options[..at], &options[at + 2..]].concat())
+    }
+
+    pub(super) async fn transfer(
+        &mut self,
+        transfer: KeyTransfer,
+        share: &Arc<MemoryShare>,
+    ) -> Result<Value, RouteError> {
+        let database = transfer.database.unwrap_or(self.database);
+        let target = match self.open_database(database).await {
+            Ok(namespace) => Key { namespace, bytes: transfer.target.clone() },
+            Err(reason) => return Ok(Value::error(reason)),
+        };
+        let mut retry = Retry::within(self.service.router.deadline(), RETRY_PAUSE);
+        let used_bytes = share.used_bytes();
+        while retry.next_attempt().await.is_some() {
+            match self.attempt_transfer(&transfer, &target, share).await? {
+                Value::NilArray => share.settle(used_bytes),
+                reply => return Ok(reply),
+            }
+        }
+        Ok(Value::error(KEEPS_CHANGING))
+    }
+
+    /// Returns the client's reply, or [`Value::NilArray`] if a key has changed since it was read.
+    async fn attempt_transfer(
+        &self,
+        transfer: &KeyTransfer,
+        target: &Key,
+        share: &Arc<MemoryShare>,
+    ) -> Result<Value, RouteError> {
+        let must_be_absent = !transfer.replaces;
+        if must_be_absent && self.has_key(target).await? {
+            return Ok(NOT_TRANSFERRED);
+        }
+        let source = Key { namespace: self.namespace.clone(), bytes: transfer.source.clone() };
+        let dump = value_of(self.carry_out_bounded(dump_command(&source), share).await)?;
+        let (version, restore) = match version_and_restore(dump, target) {
+            Ok(both) => both,
+            Err(reply) => return Ok(reply),
+        };
+        let delete = transfer.deletes_source.then(|| on_key(&source, KeyAct::Delete { others: Vec::new() }));
+        let watched = Some(vec![(source.bytes.clone(), version)]);
+        let commit = Operations { key: source, watched, all: delete.into_iter().chain([restore]).collect() }
+            .with_step(TransactionStep::InNamespace { namespace: target.namespace.clone(), must_be_absent });
+        let outcome = self.write_through(commit.into_command()).await;
+        // `write_through` evicts only the keys of the selected database from the cache.
+        self.service.note_write(&Command::Write(Write::Delete { key: target.clone(), version: None }));
+        Ok(match value_of(outcome)? {
+            Value::Array(answers) => {
+                answers.into_iter().find(|answer| answer.error_text().is_some()).unwrap_or(Value::Integer(1))
+            }
+            other => other,
+        })
+    }
+
+    async fn has_key(&self, key: &Key) -> Result<bool, RouteError> {
+        let exists = on_key(key, KeyAct::Exists { others: Vec::new() });
+        let command = Operations::one(key.namespace.clone(), exists).into_command();
+        Ok(value_of(self.service.router.execute(command).await)? == Value::Integer(1))
+    }
+}
+
+fn on_key(key: &Key, act: KeyAct) -> Operation {
+    Operation { key: key.bytes.clone(), act: Act::Key(act) }
+}
+
+/// Returns the read of a key's version, expiry time and value at one moment.
+fn dump_command(key: &Key) -> Command {
+    let acts = [KeyAct::Version, KeyAct::ExpiresAt { in_seconds: false }, KeyAct::Dump];
+    let all = acts.into_iter().map(|act| on_key(key, act)).collect();
+    Operations { key: key.clone(), watched: Some(Vec::new()), all }.into_command()
+}
+
+/// Converts the answer to [`dump_command`] into the source's version and the write of the target. The error
+/// is the client's reply.
+fn version_and_restore(dump: Value, target: &Key) -> Result<(u64, Operation), Value> {
+    let Value::Array(answers) = &dump else { return Err(dump) };
+    let (version, expires_at_ms, payload) = match &answers[..] {
+        [Value::Integer(version), Value::Integer(at_ms), Value::Text(payload)] => (*version, *at_ms, payload),
+        [] | [.., Value::Nil] => return Err(NOT_TRANSFERRED),
+        [.., Value::Fault(Fault::AnswerTooLarge)] => return Err(Value::error(TOO_LARGE)),
+        [.., error] => return Err(error.clone()),
+    };
+    // A key without an expiry has the time -1 in `PEXPIRETIME`, and 0 in `RESTORE`.
+    let time = Bytes::from(expires_at_ms.max(0).to_string());
+    let words: [Bytes; 6] =
+        ["restore".into(), target.bytes.clone(), time, payload.clone(), "absttl".into(), "replace".into()];
+    match dkc_resp::request(&words, 0).map_err(Value::error)? {
+        Request::Operation(restore) => Ok((version as u64, restore)),
+        _ => unreachable!("`RESTORE` is an operation on its key"),
     }
 }

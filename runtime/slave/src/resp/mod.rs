@@ -516,8 +516,7 @@ impl Resp {
     fn translate_command(&mut self, args: Vec<Bytes>) -> ParseOutcome<Resp> {
         self.service.statistics.count_command();
         self.seed = dkc_resp::next_seed(self.seed);
-        let parsed = dkc_resp::request(&args, self.seed)
-            .or_else(|reason| dkc_resp::request(&self.copy_within_database(&args).ok_or(reason)?, self.seed));
+        let parsed = dkc_resp::request(&args, self.seed).and_then(|request| self.check_transfer(request));
         let request = match parsed {
             Ok(request) => request,
             Err(reason) => return self.refuse(reason.into_owned()),

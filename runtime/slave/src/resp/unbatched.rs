@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dkc_kv::{Command, Operation, Operations, Value};
-use dkc_resp::{Request, write_error};
+use dkc_resp::{KeyTransfer, Request, write_error};
 use dkc_router::RouteError;
 
 use super::answer::value_of;
@@ -42,6 +42,9 @@ impl Resp {
         request: Request,
         share: &Arc<MemoryShare>,
     ) -> Result<Value, RouteError> {
+        if let Some(transfer) = KeyTransfer::of(&request) {
+            return Box::pin(self.transfer(transfer, share)).await;
+        }
         match request {
             Request::Channels(question) => inquire(&self.service.router, &self.namespace, question).await,
             Request::Scan(scan) => self.scan(scan).await,

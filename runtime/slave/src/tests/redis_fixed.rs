@@ -296,19 +296,41 @@ const REPLIES: &str = "client reply skip|set a 1|get a|client reply off|get a|no
     select 1|client reply skip|dbsize|echo end";
 
 #[tokio::test]
-async fn copy_accepts_only_the_selected_database() {
-    const REFUSED: &str = "-ERR COPY to another database is not supported";
+async fn database_arguments_and_key_permissions_are_checked_as_in_redis() {
+    const LINES: &str = "move a x|move a 0|move a -1|move a 16|move a 1|copy a b db|copy a b db x|\
+        copy a b db 16 other|copy a a db 0|copy a a db 0 db 1|swapdb x 1|swapdb 99 x|swapdb 99 99|\
+        swapdb 1 99999999999|swapdb 1 1|command getkeys move a 1|command getkeys copy a b db 1|\
+        acl setuser mover on >secret +@all ~a %R~r|auth mover secret|copy r a db 1";
+    let (_slave, _redis, mut ours, mut theirs) = both().await;
+    for line in LINES.split('|') {
+        let words = Vec::from_iter(line.split(' ').map(str::as_bytes));
+        assert_eq!(ours.ask(&words).await, theirs.ask(&words).await, "{line}");
+    }
+    for line in ["move r 1", "copy a r db 1", "copy other a db 1"] {
+        let words = Vec::from_iter(line.split(' ').map(str::as_bytes));
+        for reply in [ours.ask(&words).await, theirs.ask(&words).await] {
+            assert!(
+                matches!(&reply, RespReply::Line(text) if text.starts_with("-NOPERM")),
+                "{line}: {reply:?}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_transaction_copies_only_within_the_selected_database() {
+    const REFUSED: &str = "-ERR MOVE and COPY to another database are not supported inside a transaction";
     let (_slave, _redis, mut ours, _) = both().await;
     for (line, want) in [
         ("set {t}a 1", "+OK"),
         ("COPY {t}a {t}b DB 0", ":1"),
         ("copy {t}a {t}b db 0", ":0"),
         ("copy {t}a {t}b db 0 replace", ":1"),
-        ("copy {t}a {t}b db 1", REFUSED),
-        ("copy {t}a {t}b db 0 db 1", REFUSED),
         ("select 1", "+OK"),
-        ("copy {t}a {t}b db 0", REFUSED),
         ("multi", "+OK"),
+        ("move {t}a 0", REFUSED),
+        ("copy {t}a {t}b db 0", REFUSED),
+        ("copy {t}a {t}b db 1 db 0", REFUSED),
         ("copy {t}a {t}b replace db 1", "+QUEUED"),
         ("discard", "+OK"),
         ("multi", "+OK"),

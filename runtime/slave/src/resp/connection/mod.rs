@@ -183,6 +183,14 @@ impl Resp {
         let number = number.ok_or("ERR value is not an integer or out of range")?;
         let number = u32::try_from(number).ok().filter(|number| *number < DATABASES);
         let number = number.ok_or("ERR DB index is out of range")?;
+        let namespace = self.open_database(number).await?;
+        self.track_database(&namespace).await?;
+        self.use_database(number, namespace);
+        Ok(Value::OKAY)
+    }
+
+    /// Returns the namespace of a database, if both the client and the slave may use it.
+    pub(super) async fn open_database(&mut self, number: u32) -> Result<Namespace, String> {
         let namespace = namespace_of(&self.service.namespace, number)?;
         if !self.admission.may_open(&namespace) {
             return Err(format!(
@@ -193,9 +201,7 @@ impl Resp {
         if self.databases_allowed & 1 << number == 0 {
             self.check_allowed(&namespace, number).await?;
         }
-        self.track_database(&namespace).await?;
-        self.use_database(number, namespace);
-        Ok(Value::OKAY)
+        Ok(namespace)
     }
 
     /// Checks that the slave's certificate allows the namespace. If no server answers, the check passes, and
