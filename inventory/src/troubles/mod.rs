@@ -8,6 +8,7 @@ mod cluster;
 mod continuous_backup;
 mod distance;
 mod feed;
+mod locked_keys;
 mod maintenance;
 mod node;
 mod one_slot;
@@ -182,6 +183,7 @@ pub fn troubles_of(
         None => {
             let mut found: Vec<HealthProblem> = cluster::cluster(&context);
             found.extend(replicas::replicas(&context));
+            found.extend(locked_keys::locked_keys(&context));
             found.extend(out_of_date::out_of_date(&context));
             found.extend(risks::risks(&context));
             found.extend(one_slot::large_namespaces(&context));

@@ -1,10 +1,10 @@
 //! Tests the problems that the shell derives from the answers of hosts and daemons, with their severity and
 //! advice.
 
-use dkc_base::ids::{MemberNo, NodeId, SlaveId};
+use dkc_base::ids::{MemberNo, NodeId, SlaveId, TabletId};
 use dkc_cluster::config::{Setting, layout};
 use dkc_cluster::control::{
-    Health, PeerHealth, RoleStatus, ServerLink, ServerStatus, SlaveStatus, TabletStatus,
+    Blob, Health, LockedKeys, PeerHealth, RoleStatus, ServerLink, ServerStatus, SlaveStatus, TabletStatus,
 };
 use dkc_cluster::meta::{InitialMember, MetaCommand, MetaState, MetaView};
 use dkc_cluster::ring::slot_of;
@@ -147,6 +147,40 @@ fn a_one_slot_namespace_without_room_to_double_is_reported() {
     );
     assert_eq!(warnings(40, 0, 41), "");
     assert_eq!(warnings(0, 40, 1), "", "spread keys fill the disk");
+}
+
+#[test]
+fn the_oldest_locked_keys_are_named_and_escaped_with_the_state_of_their_deciding_tablet() {
+    let (inventory, mut observed) = well();
+    let locked = |keys: &[&[u8]], locked_s| LockedKeys {
+        tablet: TabletId(1),
+        deciding_tablet: TabletId(4),
+        namespace: "shop".parse().unwrap(),
+        count: keys.len() as u64,
+        keys: keys.iter().copied().map(Blob::from_bytes).collect(),
+        locked_s,
+    };
+    server_status_mut(&inventory, &mut observed, 0).replica_problems.locked_keys =
+        vec![locked(&[b"a\n\x1b\"\xff"], 60)];
+    assert_eq!(
+        problem_lines(&inventory, &observed),
+        concat!(
+            r#"outage has 1 locked key ("a\n\u{1b}\"\xff" in shop): a transaction waits for tablet 4, "#,
+            "which has not reported the outcome, for 1 min → status cluster -n c0 --long"
+        )
+    );
+
+    let status = server_status_mut(&inventory, &mut observed, 1);
+    status.replica_problems.locked_keys = vec![locked(&[b"b", b"c", b"d", b"e"], 120)];
+    status.tablets_without_leader = vec![TabletId(4)];
+    let lines = problem_lines(&inventory, &observed);
+    assert_eq!(
+        lines.lines().filter(|line| line.contains("locked")).collect::<String>(),
+        concat!(
+            r#"outage has 5 locked keys ("b", "c", "d" in shop, and 2 more): a transaction waits for tablet 4, "#,
+            "which has no leader, for 2 min → bring back a majority of the servers of tablet 4"
+        )
+    );
 }
 
 const FULL: &str =

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use archive::Archive;
 use dkc_base::ids::HostAddress;
+use dkc_cluster::control::RoleStatus;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{HostView, ObservedState};
 use dkc_inventory::secrets::MASK;
@@ -74,7 +75,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     add_local_info(session, &mut archive);
     let scope =
         Scope { wants_reaches: true, wants_exact_clock: true, ..Scope::of(hosts.clone(), session.timeout()) };
-    let (inventory, observed) = operation::observe_scope(session, scope).await?;
+    let (inventory, mut observed) = operation::observe_scope(session, scope).await?;
+    remove_key_names(&mut observed);
     add_hosts(&mut archive, &inventory, &observed, &hosts);
     add_nodes(session, &mut archive, &inventory, &observed, &nodes, args.lines).await?;
     write(session, archive, &path)
@@ -114,6 +116,18 @@ fn without_keys(line: &str) -> String {
         entry["command"] = format!("{} {MASK}", args[..args.len().min(at + 2)].join(" ")).into();
     }
     entry.to_string()
+}
+
+/// Removes the names of locked keys from the servers' statuses, because they are applications' data.
+fn remove_key_names(observed: &mut ObservedState) {
+    for view in observed.hosts.values_mut() {
+        let HostView::Facts(facts) = view else { continue };
+        for status in facts.nodes.values_mut().filter_map(|node| node.status.as_mut()) {
+            if let RoleStatus::Server(server) = &mut status.role {
+                server.replica_problems.locked_keys.iter_mut().for_each(|locked| locked.keys.clear());
+            }
+        }
+    }
 }
 
 fn add_hosts(
