@@ -162,6 +162,34 @@ fn an_entry_that_panics_stops_one_tablet_until_it_is_skipped() {
     cluster.inject(&[0, 1, 2], "");
     cluster.crash(1);
     cluster.ends_equal(2);
+    keys_stay_locked_until_a_failed_decision_is_skipped(&cluster);
+}
+
+fn keys_stay_locked_until_a_failed_decision_is_skipped(cluster: &Cluster) {
+    let (loopback, first, locked) = (&cluster.loopback, key("first", 0), key("wallet", 1));
+    cluster.inject(&[0, 1, 2], "panic-apply Decide");
+    let mut stream = TcpStream::connect(format!("127.0.0.1:{}", cluster.port)).unwrap();
+    write!(stream, "multi\r\nincr {first}\r\nincr {locked}\r\nexec\r\n").unwrap();
+    let answer = BufReader::new(stream).lines().nth(3).unwrap().unwrap();
+    assert!(answer.starts_with("-UNKNOWN"), "{answer}");
+    let skip = cluster.advice(&format!(
+        "has 1 locked key (\"{locked}\" in default): a transaction waits for tablet 0, which has stopped"
+    ));
+
+    let archive = loopback.stage.state().join("report.tar.gz");
+    loopback.ok(&format!("report --to {}", archive.display()));
+    let files = crate::report::unpacked(&archive);
+    assert!(files.iter().any(|(name, text)| name.ends_with("check.txt") && text.contains("1 locked key")));
+    for (name, text) in files {
+        assert!(!text.contains(&locked), "{name} names the key");
+    }
+
+    let (file, index) = (loopback.stage.state().join("decision.json"), skip.rsplit(' ').next().unwrap());
+    let output = loopback.ok(&format!("{skip} --to {} --confirm entry-{index}", file.display()));
+    assert!(output.contains("steps of transactions across slots"), "{output}");
+    assert!(std::fs::read_to_string(&file).unwrap().contains("transaction step Decide"));
+    cluster.ends_equal(2);
+    assert_eq!([first, locked].map(|key| cluster.ask(&format!("incr {key}"))), [":1", ":1"]);
 }
 
 #[test]

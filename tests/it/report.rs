@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::loopback::Loopback;
 
-fn unpacked(path: &Path) -> Vec<(String, String)> {
+pub fn unpacked(path: &Path) -> Vec<(String, String)> {
     let file = std::fs::File::open(path).expect("the archive");
     let mut tar = tar::Archive::new(flate2::read::GzDecoder::new(file));
     let entries = tar.entries().expect("entries").map(|entry| {

@@ -75,6 +75,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
             listed(&replicas.silent)
         ));
     }
+    warn_of_transactions(session, &entry, replicas.silent.is_empty());
     if session.settings.dry_run {
         session.ui.say(&format!("  to confirm: {word}"));
         return session.exit_if_pending(true);
@@ -91,6 +92,21 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     servers.query(session, leader, tablet, ReplicaRequest::SkipEntry { index }).await?;
     session.ui.say(&format!("{cluster}: entry {index} of tablet {tablet} is saved and skipped"));
     Ok(())
+}
+
+/// A skipped step counts as a lost message, from which a transaction recovers. It breaks only if a replica
+/// has applied the step and answered it.
+fn warn_of_transactions(session: &Session, entry: &FailedEntry, all_answered: bool) {
+    if !entry.writes.iter().any(|write| write.starts_with(FailedEntry::STEP_PREFIX)) {
+        return;
+    }
+    session.ui.warn(
+        "the entry has steps of transactions across slots: the servers repeat those of committed \
+         transactions, which may stop the tablet again",
+    );
+    if !all_answered {
+        session.ui.warn("if a replica has applied the entry, these transactions may stay partly applied");
+    }
 }
 
 /// Writes the entry to `path`. An existing file is replaced only if it holds the same entry, so that the

@@ -117,6 +117,11 @@ pub struct FailedEntry {
     pub entry: Blob,
 }
 
+impl FailedEntry {
+    /// The start of a write's description if it is a step of a transaction across slots.
+    pub const STEP_PREFIX: &str = "transaction step ";
+}
+
 /// The checksums of a tablet's replicas at one log index.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Comparison {

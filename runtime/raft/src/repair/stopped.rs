@@ -7,6 +7,7 @@ use std::time::Duration;
 use dkc_base::ids::NodeId;
 use dkc_cluster::control::{Blob, FailedEntry, StoppedReplica};
 use dkc_cluster::wire::{Answer, WIRE_VERSION_SAFETY};
+use dkc_kv::Write;
 use dkc_tablet::{Batch, Split};
 use tokio::time::Instant;
 
@@ -139,8 +140,15 @@ fn describe(payload: &Payload) -> Vec<String> {
         return split.iter().map(|split| format!("{split:?}")).collect();
     }
     let items = Batch::decode(&proposal.0).unwrap_or_default().items;
-    items
-        .iter()
-        .map(|item| format!("{:?}", item.write).chars().take(DESCRIPTION_MAX_CHARS).collect())
-        .collect()
+    items.iter().map(|item| describe_write(&item.write)).collect()
+}
+
+fn describe_write(write: &Write) -> String {
+    let shorten = |text: String| text.chars().take(DESCRIPTION_MAX_CHARS).collect::<String>();
+    let description = shorten(format!("{write:?}"));
+    // A step is the last operation of its write, so shortening may have removed it.
+    match write.step() {
+        Some(step) => format!("{}{}: {description}", FailedEntry::STEP_PREFIX, shorten(format!("{step:?}"))),
+        None => description,
+    }
 }
