@@ -265,6 +265,7 @@ fn the_plan_states_possible_data_loss_and_reads_before_any_change() {
     for fragment in [
         "reads about 20 records from No.0: tablets 0 (term 2, entry 5), 1 (term 2, entry 5)",
         "MAY BE LOST: writes to tablets 0 (term 2, entry 5), 1 (term 2, entry 5) acknowledged after about 1000 ms",
+        "transactions across slots may be recovered in part",
         "old directories are kept, but can no longer be started: 10.77.0.11:/var/lib/dkc/c0-0",
     ] {
         assert!(message.contains(fragment), "{message}");

@@ -3,6 +3,8 @@
 //! Every entry of the log is applied, committed or not, because one disk cannot show which entries a quorum
 //! had. The changes stay in memory and are never written to the state store's files, so the disk is not
 //! modified.
+//!
+//! Prepared parts of transactions are left out, because another tablet has their outcome. The plan says so.
 
 use std::io;
 
@@ -108,12 +110,16 @@ fn split_of(entry: &Entry) -> Option<Split> {
 }
 
 /// Recovers the child of a split from the parent's state just before the split, of which the child gets the
-/// upper slots. Returns `None` if the parent no longer has the child's first slot.
+/// upper slots. Returns `None` if the parent no longer has the child's first slot, or if it refuses the
+/// split because of an unfinished transaction.
 fn recover_split_child(
     machine: &Machine,
     parent: TabletId,
     split: &Split,
 ) -> Result<Option<RecoveredTablet>, SalvageError> {
+    if machine.has_unfinished_transactions() {
+        return Ok(None);
+    }
     let Some(slots) = machine.slots().filter(|slots| slots.contains(&split.first_slot)) else {
         return Ok(None);
     };
@@ -154,6 +160,7 @@ mod tests {
 
     use bytes::Bytes;
     use dkc_cluster::ring::{ALL_SLOTS, SlotId, slot_of};
+    use dkc_kv::operation::transaction::TransactionStep;
     use dkc_kv::{Expiry, Key, Read, Reply, StoreMode, Write};
     use dkc_log::{LogOptions, SharedLog};
     use dkc_storage::{Storage, StorageOptions};
@@ -186,7 +193,10 @@ mod tests {
 
     fn set(text: &str) -> Payload {
         let (mode, expiry, value) = (StoreMode::Set, Expiry::Never, Bytes::from_static(b"v"));
-        let write = Write::Store { key: key(text), mode, flags: 0, expiry, value };
+        batch_of(Write::Store { key: key(text), mode, flags: 0, expiry, value })
+    }
+
+    fn batch_of(write: Write) -> Payload {
         let item = Item { session: 0, sequence: 0, answered_below: 0, is_retry: false, write };
         Payload::Normal(Proposal(Batch { now_ms: 7, epoch: 1, items: vec![item] }.encode()))
     }
@@ -264,6 +274,20 @@ mod tests {
         assert_eq!(parent.tablet.replica.end.index, 4);
         assert_eq!(keys(parent), [low]);
         assert!(!store.has_tablet(CHILD), "no group starts on this disk");
+    }
+
+    #[test]
+    fn a_split_that_a_prepared_part_prevents_has_no_child() {
+        let directory = tempfile::tempdir().unwrap();
+        let (log, store) = open(directory.path());
+        let (low, high) = on_either_side();
+        let step = TransactionStep::Prepare { id: Default::default(), decider: key("d"), holds_locks: false };
+        let prepare = batch_of(Write::Operations(Box::new(step.at(key(&low)))));
+        append(&log, vec![voters(), prepare, split(), set(&high)]);
+        let machine = machine(&store);
+        let found = replay_tablet(&machine, TABLET, log.group(TABLET.group()), |_| false).unwrap();
+        let [parent] = &found[..] else { panic!("{} tablets", found.len()) };
+        assert_eq!(keys(parent), [high]);
     }
 
     #[test]
