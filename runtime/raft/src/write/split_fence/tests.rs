@@ -22,7 +22,7 @@ use crate::group::Group;
 use crate::machine::skipped::SkippedEntries;
 use crate::respond::ReplySender;
 use crate::snapshot::sends::SnapshotSends;
-use crate::write::propose::QueuedWrite;
+use crate::write::queued::QueuedWrite;
 use crate::{GroupContext, GroupError, Machine, QueuedRead, TabletBounds, Transport, Tuning};
 
 const LIMIT: Duration = Duration::from_secs(60);
