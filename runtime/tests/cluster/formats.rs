@@ -120,7 +120,7 @@ pub fn formats_of(server: &Server) -> DiskFormats {
     status.program.and_then(|program| program.disk).expect("a server says it")
 }
 
-fn split(server: &Server) -> TabletId {
+pub fn split(server: &Server) -> TabletId {
     let ring = server.meta().ring;
     let child = ring.next_tablet(0);
     let change = MemberChange::SplitTablet { tablet: ring.tablets[0].tablet, child };

@@ -49,3 +49,5 @@ mod standby;
 mod starvation;
 mod stored_collections;
 mod supervision;
+#[cfg(not(feature = "simulation"))]
+mod transaction_formats;
