@@ -43,6 +43,7 @@
 //! 4. [`codec`] has the byte layout, and tests with the exact bytes that must stay readable.
 //! 5. [`channels`] describes the long-polling protocol for publish/subscribe and blocked clients.
 //! 6. [`change`] defines the content of the change feed, and [`standby`] the writes of a standby cluster.
+//! 7. [`operation::transaction`] defines the steps that commit a transaction across slots.
 
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![warn(missing_docs)]

@@ -64,6 +64,7 @@
 //! 4. [`read`](mod@read) explains why reads are linearizable without a log entry.
 //! 5. [`inbound::messages`] has the checks that run before openraft sees a message.
 //! 6. [`repair`] handles replicas that have stopped or that differ from the others.
+//! 7. `write/lock_queue.rs` and `read/locked.rs` make requests wait for keys that a transaction has locked.
 
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![cfg_attr(feature = "simulation", allow(dead_code, reason = "a simulation has no files"))]

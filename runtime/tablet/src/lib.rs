@@ -41,6 +41,8 @@
 //! - *Invariant (M5):* a write is applied only if its slot belongs to this tablet and its epoch is at least
 //!   the epoch of every earlier write.
 //! - *Invariant (S1):* a script's effects are applied to the state on which it ran, or not at all.
+//! - *Invariant (N2, N3):* an attempt of a transaction across slots has one outcome, and nothing else changes
+//!   the keys that it has locked.
 //! - *Invariant (E1):* a command that returns an error has changed nothing, and each entry has a memory
 //!   budget.
 //!
@@ -53,6 +55,7 @@
 //! 5. `operations/mod.rs` dispatches the Redis commands, and `operations/transaction.rs` rolls them back.
 //! 6. [`evaluation`] explains how scripts run on the leader alone.
 //! 7. `operations/feed/mod.rs` translates between rows and the change feed.
+//! 8. [`transactions`] holds the locks of transactions across slots. `operations/commit.rs` has their steps.
 
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 #![warn(missing_docs)]
