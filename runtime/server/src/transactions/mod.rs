@@ -14,6 +14,8 @@ mod preparation;
 mod read_only;
 mod recovery;
 mod steps;
+#[cfg(test)]
+mod tests;
 
 use std::sync::{Arc, OnceLock};
 
