@@ -787,6 +787,7 @@ impl Machine {
         if let (Payload::Normal(proposal), ApplyOutcome::Batch(outcomes)) = (&entry.payload, applied) {
             let batch = Batch::decode(&proposal.0).map_err(StorageError::from)?;
             crate::observe::applied(self.group, entry.log_id.index, batch.epoch, outcomes);
+            crate::observe::steps(self.group, entry.log_id.index, &batch, outcomes);
         }
         Ok(())
     }
