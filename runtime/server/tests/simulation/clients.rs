@@ -60,6 +60,11 @@ pub fn key(number: u32) -> Key {
     Key { namespace, bytes: Bytes::from(format!("key{number}")) }
 }
 
+/// Sleeps for a random time below the limit.
+pub async fn pause(max_ms: u64) {
+    tokio::time::sleep(Duration::from_millis(world().draw(max_ms))).await;
+}
+
 impl Client {
     pub fn new(number: u32, cluster: &Cluster, servers: Vec<ServerEntry>) -> Client {
         let process = Process::begin(&client_host(number), 0);

@@ -170,7 +170,7 @@ fn hosts_but(cluster: &Cluster, member: &Member) -> Vec<String> {
     cluster.all().iter().filter(|m| m.host() != member.host()).map(|m| m.host().to_owned()).collect()
 }
 
-fn partition_one_way(cluster: &Cluster, member: &Member) {
+pub fn partition_one_way(cluster: &Cluster, member: &Member) {
     let world = world();
     let is_inbound = world.chance(50);
     for other in hosts_but(cluster, member).into_iter().filter(|_| world.chance(60)) {
@@ -191,14 +191,14 @@ fn partition_clients(member: &Member) {
 }
 
 /// Partitions one server from all other servers. Clients can still reach it.
-fn isolate(member: &Member, cluster: &Cluster) {
+pub fn isolate(member: &Member, cluster: &Cluster) {
     for other in hosts_but(cluster, member) {
         world().network().cut(&other, member.host());
         world().network().cut(member.host(), &other);
     }
 }
 
-fn slow_links(cluster: &Cluster, member: &Member) {
+pub fn slow_links(cluster: &Cluster, member: &Member) {
     let world = world();
     for other in hosts_but(cluster, member) {
         world.network().slow_down(member.host(), &other, world.draw(LINK_DELAY_MAX_MS));

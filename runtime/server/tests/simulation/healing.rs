@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::cluster::{Cluster, Lifecycle, Member, pick};
 use crate::operators::{newest_ring, notice_removals};
-use crate::record::{FinalState, Record, RejoinAttempt, Replica};
+use crate::record::{FinalState, Record, RejoinAttempt, Replica, UnfinishedTransactions};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval at which the simulated operator checks for manual work.
@@ -24,6 +24,8 @@ const OPERATE: Duration = Duration::from_millis(1_000);
 /// The deadline for convergence. It exceeds the wait for a straggler, the elections and the catching up
 /// combined.
 pub const REST_MAX: Duration = Duration::from_secs(120);
+/// The time within which a converged cluster must finish its transactions. It exceeds a request's deadline.
+const FINISH_MAX: Duration = Duration::from_secs(15);
 /// The time within which a restarted removed node has contacted every server.
 const ZOMBIE_MAX: Duration = Duration::from_secs(4);
 
@@ -65,6 +67,31 @@ pub async fn settle(cluster: &Cluster, record: &Record) -> Result<(), String> {
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Waits until no replica has a part or a commit record, and records those that remain. The clients must have
+/// stopped.
+pub async fn await_transactions(cluster: &Cluster, record: &Record) {
+    let until = Instant::now() + FINISH_MAX;
+    while !unfinished_transactions(cluster).is_empty() && Instant::now() < until {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    record.unfinished.borrow_mut().extend(unfinished_transactions(cluster));
+}
+
+fn unfinished_transactions(cluster: &Cluster) -> Vec<UnfinishedTransactions> {
+    let servers = cluster.running().into_iter().filter_map(|member| member.server());
+    let mut found = Vec::new();
+    for group in servers.flat_map(|server| server.replicas().tablets()) {
+        let (parts, commits): (Vec<_>, Vec<_>) = group.machine.with_transactions(|all| {
+            (all.parts().map(|(id, _)| id).collect(), all.commits().map(|(id, _)| id).collect())
+        });
+        // The recovery relies on the machine's summary, so the summary alone cannot show what it has missed.
+        if group.machine.has_unfinished_transactions() || !parts.is_empty() || !commits.is_empty() {
+            found.push(UnfinishedTransactions { node: group.node, group: group.id, parts, commits });
+        }
+    }
+    found
 }
 
 async fn operate(cluster: &Cluster, record: &Record) {

@@ -4,6 +4,8 @@
 //! searches the record for violations. Reproduce a failing seed with `SEED=n tests/simulate`. Use `SEEDS=n
 //! tests/simulate` to change the number of seeds.
 
+mod accounts;
+mod across_tablets;
 mod catching_up;
 mod checkers;
 mod clients;
@@ -11,6 +13,7 @@ mod clocks;
 mod cluster;
 mod disk_rollback;
 mod faults;
+mod feed;
 mod healing;
 mod leases;
 mod mutants;
@@ -32,7 +35,6 @@ mod standby;
 mod transactions;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
@@ -56,7 +58,7 @@ fn number(name: &str) -> Option<u64> {
 /// returns false.
 pub fn run_all(
     seeds: std::ops::Range<u64>,
-    mutant: Option<dkc_base::mutant::AnyMutant>,
+    run: impl Fn(u64) -> Run + Sync,
     take: impl Fn(Run) -> bool + Sync,
 ) {
     let next = AtomicU64::new(seeds.start);
@@ -66,7 +68,7 @@ pub fn run_all(
             scope.spawn(|| {
                 loop {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= seeds.end || !take(scenario::run(seed, mutant)) {
+                    if seed >= seeds.end || !take(run(seed)) {
                         next.store(seeds.end, Ordering::Relaxed);
                         return;
                     }
@@ -106,19 +108,20 @@ struct Totals {
     failures: Vec<Run>,
 }
 
-#[test]
-fn every_seed_keeps_every_property() {
+/// Runs the seeds that `SEED`, or `SEEDS` and `FIRST`, select, and fails if any has a violation. `test` is
+/// the word that selects the calling test.
+fn check_seeds(test: &str, default_seeds: u64, run: impl Fn(u64) -> Run + Sync) -> Totals {
     let seeds = match (number("SEED"), number("SEEDS")) {
         (Some(seed), _) => seed..seed + 1,
         (None, seeds) => {
             let first = number("FIRST").unwrap_or(1);
-            first..first + seeds.unwrap_or(SEEDS)
+            first..first + seeds.unwrap_or(default_seeds)
         }
     };
     show_log();
     let started = Instant::now();
-    let totals = Arc::new(Mutex::new(Totals::default()));
-    run_all(seeds, None, |run| {
+    let totals = Mutex::new(Totals::default());
+    run_all(seeds, run, |run| {
         let mut totals = totals.lock();
         totals.runs += 1;
         for (text, count) in &run.counts {
@@ -130,13 +133,19 @@ fn every_seed_keeps_every_property() {
         }
         totals.failures.len() < FAILURES_MAX
     });
-    let totals = totals.lock();
+    let totals = totals.into_inner();
     println!("{} seeds in {:.1} s: {:?}", totals.runs, started.elapsed().as_secs_f64(), totals.counts);
     let failed: Vec<u64> = totals.failures.iter().map(|run| run.seed).collect();
     assert!(
         failed.is_empty(),
-        "seeds {failed:?} violate a property; reproduce one with SEED=n tests/simulate"
+        "seeds {failed:?} violate a property; reproduce one with SEED=n tests/simulate {test}"
     );
+    totals
+}
+
+#[test]
+fn every_seed_keeps_every_property() {
+    check_seeds("every_seed", SEEDS, |seed| scenario::run(seed, None));
 }
 
 #[test]

@@ -63,6 +63,16 @@ const PLAYED: [Mutant; 21] = [
 /// The mutants in the slave, which the simulation does not run. The tests of `dkc-slave` detect them.
 const IN_THE_SLAVE: [AnyMutant; 1] = [AnyMutant::RefusalFailsLaterStores];
 
+/// The mutants that the tests in `across_tablets::schedules` detect.
+const IN_THE_COMMIT_PROTOCOL: [AnyMutant; 6] = [
+    AnyMutant::ReadIgnoresLock,
+    AnyMutant::TimeoutUnlocks,
+    AnyMutant::WatchedKeyNotLocked,
+    AnyMutant::DecisionIgnoresAbort,
+    AnyMutant::MarkerIgnoresCommit,
+    AnyMutant::ResolveUsesCurrentClock,
+];
+
 /// Returns the violations of a run, unless its seed also fails without the mutant.
 fn detection(run: &Run) -> Option<(u64, String)> {
     let is_detected = !run.violations.is_empty() && scenario::run(run.seed, None).violations.is_empty();
@@ -78,7 +88,8 @@ fn name_of(mutant: AnyMutant) -> String {
 
 fn search(mutant: AnyMutant) -> Option<(u64, String)> {
     let caught = Mutex::new(None);
-    run_all(1..SEEDS_MAX + 1, Some(mutant), |run| {
+    let run_seed = |seed| scenario::run(seed, Some(mutant));
+    run_all(1..SEEDS_MAX + 1, run_seed, |run| {
         let found = detection(&run);
         let mut caught = caught.lock();
         *caught = caught.take().or(found);
@@ -113,7 +124,7 @@ fn every_mutant_is_noticed() {
         let name = name_of(mutant);
         let is_wanted = match &wanted {
             Some(wanted) => *wanted == name,
-            None if IN_THE_SLAVE.contains(&mutant) => false,
+            None if IN_THE_SLAVE.contains(&mutant) || IN_THE_COMMIT_PROTOCOL.contains(&mutant) => false,
             None => !matches!(mutant, AnyMutant::Released(released) if skipped.contains(&released)),
         };
         if is_wanted {

@@ -70,7 +70,8 @@ async fn request_change(cluster: &Cluster, record: &Record, change: MemberChange
     reply
 }
 
-async fn grow(cluster: &Cluster, record: &Record) {
+/// Adds a server, to which replicas then move.
+pub async fn grow(cluster: &Cluster, record: &Record) {
     if cluster.with_lifecycle(Lifecycle::Member).len() >= MEMBERS_MAX {
         return;
     }
@@ -208,18 +209,21 @@ pub async fn same_name_again(cluster: &Cluster, record: &Record) {
 pub async fn split(cluster: &Cluster, record: &Record, until: Instant) {
     while Instant::now() < until {
         pause().await;
-        let Some(ring) = newest_ring(cluster).filter(|ring| ring.tablets.len() < TABLETS_MAX) else {
-            continue;
-        };
-        let tablets: Vec<TabletId> = ring.tablets.iter().map(|place| place.tablet).collect();
-        // Prefer the widest tablet, because it has more keys to divide.
-        let widest = ring.tablets.iter().max_by_key(|place| place.last_slot.0 - place.first_slot.0);
-        let wanted = if world().chance(60) { widest.map(|place| place.tablet) } else { pick(&tablets) };
-        let (Some(tablet), Some(member)) = (wanted, cluster.any_running()) else { continue };
-        let change = MemberChange::SplitTablet { tablet, child: ring.next_tablet(0) };
-        if is_ok(&member.change(None, change).await) {
-            record.count("tablets split");
-        }
+        split_one(cluster, record).await;
+    }
+}
+
+/// Asks for the split of a random tablet.
+pub async fn split_one(cluster: &Cluster, record: &Record) {
+    let Some(ring) = newest_ring(cluster).filter(|ring| ring.tablets.len() < TABLETS_MAX) else { return };
+    let tablets: Vec<TabletId> = ring.tablets.iter().map(|place| place.tablet).collect();
+    // Prefer the widest tablet, because it has more keys to divide.
+    let widest = ring.tablets.iter().max_by_key(|place| place.last_slot.0 - place.first_slot.0);
+    let wanted = if world().chance(60) { widest.map(|place| place.tablet) } else { pick(&tablets) };
+    let (Some(tablet), Some(member)) = (wanted, cluster.any_running()) else { return };
+    let change = MemberChange::SplitTablet { tablet, child: ring.next_tablet(0) };
+    if is_ok(&member.change(None, change).await) {
+        record.count("tablets split");
     }
 }
 

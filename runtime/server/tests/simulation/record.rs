@@ -6,9 +6,11 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
-use dkc_base::ids::{NodeId, TabletId};
+use dkc_base::ids::{GroupId, NodeId, TabletId};
 use dkc_history::Operation;
 use dkc_history::transactions::Transaction;
+use dkc_kv::operation::transaction::AttemptId;
+use dkc_platform::simulation::world;
 use dkc_raft::observe::ObservedBatch;
 
 #[derive(Default)]
@@ -21,6 +23,10 @@ pub struct Record {
     pub journal: RefCell<Journal>,
     pub pipelines: RefCell<Pipelines>,
     pub transactions: RefCell<Vec<Transaction>>,
+    /// The parts and commit records that remained after healing.
+    pub unfinished: RefCell<Vec<UnfinishedTransactions>>,
+    /// The first violation that a workload has found by itself. It starts with the label of its guarantee.
+    pub violation: RefCell<Option<String>>,
     pub locks: RefCell<Vec<Lock>>,
     pub isolated_changes: RefCell<Vec<IsolatedChange>>,
     pub comebacks: RefCell<Vec<RejoinAttempt>>,
@@ -43,9 +49,23 @@ impl Record {
         self.events.get()
     }
 
+    /// Records a violation with the simulated time, unless there is an earlier one.
+    pub fn violate(&self, text: String) {
+        let seconds = world().elapsed().as_secs_f64();
+        self.violation.borrow_mut().get_or_insert_with(|| format!("{text} (at {seconds:.3} s)"));
+    }
+
     pub fn count(&self, text: &'static str) {
         *self.counts.borrow_mut().entry(text).or_default() += 1;
     }
+}
+
+/// The prepared parts and the commit records of one replica.
+pub struct UnfinishedTransactions {
+    pub node: NodeId,
+    pub group: GroupId,
+    pub parts: Vec<AttemptId>,
+    pub commits: Vec<AttemptId>,
 }
 
 /// A call on a key whose values expire. Each value is written only once.

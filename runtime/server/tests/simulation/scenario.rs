@@ -35,8 +35,9 @@ const REGIONS_EVERY: u64 = 8;
 const SCRIPTS_EVERY: u64 = 3;
 /// One in this many seeds also uses pipelines.
 const PIPELINES_EVERY: u64 = 4;
-/// One in this many seeds also uses transactions. The number is prime, so they meet every other option.
-const TRANSACTIONS_EVERY: u64 = 11;
+/// Three in this many seeds also use transactions, or all if `TRANSACTIONS` is set. The number is prime, so
+/// they meet every other option.
+const TRANSACTIONS_PERIOD: u64 = 11;
 /// In one of this many seeds, the first servers prefetch rows, as they do from a slow disk.
 const SLOW_READS_EVERY: u64 = 5;
 const FARTHEST_MS: u64 = 200;
@@ -55,10 +56,23 @@ pub struct Run {
 
 /// Runs one seed. `mutant` optionally activates a known bug.
 pub fn run(seed: u64, mutant: Option<AnyMutant>) -> Run {
+    run_and_check(seed, mutant, |record| async move { phases(seed, &record).await })
+}
+
+/// Runs any scenario in the world of this seed, and passes its record to the checkers.
+pub fn run_and_check<F: Future<Output = Result<(), String>>>(
+    seed: u64,
+    mutant: Option<AnyMutant>,
+    scenario: impl FnOnce(Rc<Record>) -> F,
+) -> Run {
     AnyMutant::set_active(mutant);
     observe::take_applied();
     let record = Rc::new(Record::default());
-    simulation::run(seed, || play(seed, record.clone()));
+    simulation::run(seed, || async {
+        let outcome = Box::pin(scenario(record.clone())).await;
+        *record.unrest.borrow_mut() = outcome.err();
+        *record.failure.borrow_mut() = world().failure();
+    });
     AnyMutant::set_active(None);
     *record.applied.borrow_mut() = observe::take_applied();
     let violations = crate::checkers::violations(&record);
@@ -75,11 +89,10 @@ fn digest(record: &Record) -> u64 {
     hasher.finish()
 }
 
-async fn play(seed: u64, record: Rc<Record>) {
-    if let Err(reason) = phases(seed, &record).await {
-        *record.unrest.borrow_mut() = Some(reason);
-    }
-    *record.failure.borrow_mut() = world().failure();
+/// Bootstraps the cluster, within a time limit.
+pub async fn bootstrap(cluster: &Cluster) -> Result<(), String> {
+    let bootstrap = tokio::time::timeout(FOUND_MAX, cluster.found()).await;
+    bootstrap.map_err(|_| "not founded in time")?.map_err(|reason| format!("not founded: {reason}"))
 }
 
 async fn phases(seed: u64, record: &Rc<Record>) -> Result<(), String> {
@@ -90,8 +103,7 @@ async fn phases(seed: u64, record: &Rc<Record>) -> Result<(), String> {
         world().network().set_regions(2, Duration::from_millis(round_trip_ms));
     }
     let cluster = Cluster::new(initial_members, 1 + world().draw(3) as u16, round_trip_ms);
-    let bootstrap = tokio::time::timeout(FOUND_MAX, cluster.found()).await;
-    bootstrap.map_err(|_| "not founded in time")?.map_err(|reason| format!("not founded: {reason}"))?;
+    bootstrap(&cluster).await?;
     for member in cluster.running() {
         world().disk(member.host()).set_slow_reads(seed.is_multiple_of(SLOW_READS_EVERY));
     }
@@ -112,7 +124,9 @@ async fn phases(seed: u64, record: &Rc<Record>) -> Result<(), String> {
     let senders = clients.iter().filter(|_| seed % PIPELINES_EVERY == 1);
     let pipelines = futures::future::join_all(senders.map(|client| work.send_pipelines(client)));
     // The test of determinism runs seed 7.
-    let senders = clients.iter().filter(|_| seed % TRANSACTIONS_EVERY == 7);
+    let has_transactions =
+        (7..10).contains(&(seed % TRANSACTIONS_PERIOD)) || std::env::var_os("TRANSACTIONS").is_some();
+    let senders = clients.iter().filter(|_| has_transactions);
     let transactions = futures::future::join_all(senders.map(|client| work.send_transactions(client)));
     let fault_phase = async {
         let ended = run_faults(&cluster, record).await;
@@ -153,6 +167,7 @@ async fn run_faults(cluster: &Cluster, record: &Record) -> Result<(), String> {
 
 async fn finish(cluster: &Cluster, record: &Record, work: &Clients, client: &Client) -> Result<(), String> {
     healing::settle(cluster, record).await?;
+    healing::await_transactions(cluster, record).await;
     work.read_all_keys(client).await?;
     healing::let_zombies_rise(cluster, record).await;
     operators::same_name_again(cluster, record).await;

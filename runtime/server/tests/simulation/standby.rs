@@ -4,12 +4,14 @@
 //! Each writer creates a *chain* of keys, one after the other and in any tablet. Every state that the primary
 //! really had therefore holds a prefix of each chain. Before each key, the writer increments a counter, and
 //! the key's value is the result.
+//!
+//! Some seeds also run transfers between accounts, of which the standby must never show a part (N5).
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dkc_cluster::feed::{ChangesRequest, FeedPosition, FeedReply, FeedRequest, Order, Pairing};
+use dkc_cluster::feed::{FeedReply, FeedRequest, Order, Pairing};
 use dkc_cluster::token::{JoinToken, Secret, TokenId};
 use dkc_kv::change::{Change, Edit};
 use dkc_kv::{Command, Expiry, Read, Reply, StoreMode, Write};
@@ -17,14 +19,18 @@ use dkc_platform::simulation::{self, Mutant, set_active, world};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::clients::{Client, key, number_of};
+use crate::accounts::{self, Accounts};
+use crate::clients::{Client, key, number_of, pause};
 use crate::cluster::Cluster;
+use crate::feed::{ask, changes};
 use crate::record::Record;
-use crate::{faults, healing, number, operators};
+use crate::{checkers, faults, healing, number, operators};
 
 const SEEDS: u64 = 25;
 /// The number of seeds within which a mutant must be detected.
 const MUTANT_SEEDS_MAX: u64 = 200;
+/// One in this many seeds also runs transfers.
+const TRANSFERS_EVERY: u64 = 3;
 const CHAINS: u32 = 2;
 /// The keys of chain N have the numbers from `(N + 1) * CHAIN_KEYS` on. Its counter is the key N.
 const CHAIN_KEYS: u32 = 1_000_000;
@@ -40,7 +46,7 @@ struct Run {
     /// For each chain, the number of its acknowledged keys.
     acknowledged: [Cell<u32>; CHAINS as usize],
     is_over: Cell<bool>,
-    violation: RefCell<Option<String>>,
+    is_promoted: Cell<bool>,
     record: Record,
 }
 
@@ -48,14 +54,15 @@ fn link(chain: u32, index: u32) -> u32 {
     (chain + 1) * CHAIN_KEYS + index
 }
 
-async fn pause(max_ms: u64) {
-    sleep(Duration::from_millis(world().draw(max_ms))).await;
-}
-
-async fn ask(cluster: &Cluster, request: FeedRequest) -> Option<FeedReply> {
-    let member = cluster.any_running()?;
-    let server = member.server()?;
-    member.ask(async move { server.standby().serve(request).await }).await
+/// Returns the number and the value of a changed key, unless a transfer has changed it.
+fn chain_change(change: Change) -> Option<(u32, u64)> {
+    match change {
+        Change::Key(key, _) if key.namespace == accounts::namespace() => None,
+        Change::Key(key, Edit::String(_, value)) => {
+            Some((number_of(&key.bytes["key".len()..]) as u32, number_of(&value)))
+        }
+        other => panic!("{other:?}"),
+    }
 }
 
 /// Repeats an order until it is carried out.
@@ -95,7 +102,7 @@ fn pairing(partner: &Cluster) -> Pairing {
 
 impl Run {
     fn violate(&self, text: String) {
-        self.violation.borrow_mut().get_or_insert(text);
+        self.record.violate(text);
     }
 
     /// Extends a chain until the run is over. It outlasts a fence, because the primary may resume writes.
@@ -138,7 +145,7 @@ impl Run {
                 continue;
             };
             let after = counts();
-            match self.changes(cluster, reached.as_ref(), &marker.position).await {
+            match changes(cluster, &self.record, reached.as_ref(), &marker.position).await {
                 None => continue,
                 Some(None) => {
                     self.record.count("gaps");
@@ -147,7 +154,7 @@ impl Run {
                 }
                 Some(Some(changes)) => {
                     self.record.count("markers");
-                    seen.extend(changes);
+                    seen.extend(changes.into_iter().filter_map(chain_change));
                     (0..CHAINS).for_each(|chain| {
                         self.check(&seen, chain, unseen[chain as usize], before[chain as usize])
                     });
@@ -157,37 +164,27 @@ impl Run {
         }
     }
 
-    /// Returns the numbers of the changed keys with their values, `Some(None)` for a gap, or `None` if no
-    /// server answered.
-    async fn changes(
-        &self,
-        cluster: &Cluster,
-        from: Option<&FeedPosition>,
-        to: &FeedPosition,
-    ) -> Option<Option<Vec<(u32, u64)>>> {
-        let Some(from) = from else { return Some(None) };
-        if !to.is_at_least(from) {
-            self.violate(format!("C2: the marker {to:?} is before {from:?}"));
-        }
-        let mut request =
-            ChangesRequest { from: from.clone(), to: to.clone(), cursor: None, namespace: None };
-        let mut all = Vec::new();
-        loop {
-            let (entries, next) = match ask(cluster, FeedRequest::Changes(request.clone())).await? {
-                FeedReply::Changes(entries, next) => (entries, next),
-                FeedReply::Gap => return Some(None),
-                _ => return None,
-            };
-            if !entries.is_sorted_by_key(|entry| (entry.tablet, entry.index)) {
-                self.violate("C1: changes arrive in another order than they were made".into());
+    /// Runs transfers on the primary, and checks the sum on the standby. After the promotion, the standby
+    /// must have every acknowledged transfer exactly once.
+    async fn transfer(&self, writer: &Client, reader: &Client) -> Result<(), String> {
+        let accounts = Accounts::new(&self.record);
+        let writing = async {
+            while !self.is_over.get() {
+                accounts.transfer(writer).await;
+                pause(60).await;
             }
-            for change in entries.into_iter().flat_map(|entry| from.later_changes(entry)) {
-                let Change::Key(key, Edit::String(_, value)) = change else { panic!("{change:?}") };
-                all.push((number_of(&key.bytes["key".len()..]) as u32, number_of(&value)));
+        };
+        let reading = async {
+            while !self.is_over.get() {
+                let balances = accounts.read_sum(reader).await.unwrap_or_default();
+                if !self.is_promoted.get() && balances.iter().any(|balance| *balance != 0) {
+                    self.record.count("sums on the standby");
+                }
+                pause(60).await;
             }
-            let Some(next) = next else { return Some(Some(all)) };
-            request.cursor = Some(next);
-        }
+        };
+        tokio::join!(biased; writing, reading);
+        accounts.audit(reader).await
     }
 
     /// Checks that a chain has no hole after its first `unseen` keys, has at least `least` keys, and fits its
@@ -253,6 +250,7 @@ impl Run {
             // Half of the promotions start amid the faults.
             pause(2 * FAULTS_FOR.as_millis() as u64).await;
             order(standby, Order::Promote).await?;
+            self.is_promoted.set(true);
             sleep(Duration::from_secs(1)).await;
             Ok(())
         };
@@ -260,7 +258,7 @@ impl Run {
         one.and(other).and(promoted)
     }
 
-    async fn play(&self) -> Result<(), String> {
+    async fn play(&self, has_transfers: bool) -> Result<(), String> {
         let sizes = [1, 3, 3, 4];
         let size = || sizes[world().draw(sizes.len() as u64) as usize];
         let primary = Cluster::new(size(), 2 + world().draw(2) as u16, 0);
@@ -277,7 +275,12 @@ impl Run {
         };
         let writing = join_all((0..CHAINS).map(|chain| self.write(&writer, chain)));
         let reading = join_all((0..CHAINS).map(|chain| self.read(&reader, chain)));
-        tokio::join!(biased; fault_phase, writing, reading, self.follow(&primary)).0?;
+        let transfers = async { if has_transfers { self.transfer(&writer, &reader).await } else { Ok(()) } };
+        let (promoted, .., audited) =
+            tokio::join!(biased; fault_phase, writing, reading, self.follow(&primary), transfers);
+        promoted.and(audited)?;
+        healing::await_transactions(&primary, &self.record).await;
+        healing::await_transactions(&standby, &self.record).await;
         self.compare(&reader).await;
         world().failure().map_or(Ok(()), Err)
     }
@@ -309,11 +312,11 @@ fn violation(seed: u64, counts: &mut BTreeMap<&'static str, u64>) -> Option<Stri
     let run = std::rc::Rc::new(Run::default());
     let outcome = simulation::run(seed, || {
         let run = run.clone();
-        async move { run.play().await }
+        async move { run.play(seed.is_multiple_of(TRANSFERS_EVERY)).await }
     });
     dkc_raft::observe::take_applied();
     run.record.counts.take().into_iter().for_each(|(text, count)| *counts.entry(text).or_default() += count);
-    run.violation.take().or(outcome.err())
+    checkers::violations(&run.record).into_iter().next().or(outcome.err())
 }
 
 /// `PAIRS=n` runs that many seeds, starting at `FIRST`.
@@ -326,7 +329,9 @@ fn markers_and_the_standby_show_only_states_that_the_primary_had() {
         seeds.filter_map(|seed| Some(format!("seed {seed}: {}", violation(seed, &mut counts)?))).collect();
     println!("{counts:?}");
     assert!(failed.is_empty(), "{}", failed.join("\n"));
-    assert!(["markers", "gaps", "reads of the standby"].iter().all(|what| counts.contains_key(what)));
+    for event in ["markers", "gaps", "reads of the standby", "sums on the standby", "audits"] {
+        assert!(counts.contains_key(event), "these seeds had no {event}");
+    }
 }
 
 #[test]

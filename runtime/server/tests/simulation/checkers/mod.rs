@@ -16,6 +16,7 @@ mod m4;
 mod m5;
 mod m6;
 mod n1;
+mod n4;
 mod o1;
 mod p1;
 mod q1;
@@ -30,7 +31,7 @@ use crate::record::Record;
 
 type Check = fn(&Record, &Report) -> Vec<String>;
 
-const CHECKS: [(&str, Check); 22] = [
+const CHECKS: [(&str, Check); 23] = [
     ("D1", d1::check),
     ("D4", d4::check),
     ("D5", d5::check),
@@ -46,6 +47,7 @@ const CHECKS: [(&str, Check); 22] = [
     ("M5", m5::check),
     ("M6", m6::check),
     ("N1", n1::check),
+    ("N4", n4::check),
     ("O1", o1::check),
     ("P1", p1::check),
     ("Q1", q1::check),
@@ -60,6 +62,7 @@ pub fn violations(record: &Record) -> Vec<String> {
     let report = dkc_history::check(&record.history.borrow());
     let mut found: Vec<String> =
         record.failure.borrow().iter().map(|failure| format!("server: {failure}")).collect();
+    found.extend(record.violation.borrow().clone());
     for (name, check) in CHECKS {
         found.extend(check(record, &report).into_iter().map(|text| format!("{name}: {text}")));
     }

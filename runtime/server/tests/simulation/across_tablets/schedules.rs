@@ -1,0 +1,209 @@
+//! Exposes each mutant of the commit protocol with a fixed schedule.
+//!
+//! The test plays the coordinator through a server's router, so it chooses the time of each step. It never
+//! resolves its part, like a coordinator that has crashed. The servers' recovery must do that.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use dkc_base::mutant::AnyMutant;
+use dkc_kv::operation::transaction::{AttemptId, Decision, RESTART, TransactionStep};
+use dkc_kv::{Operations, Reply, Value};
+use tokio::time::sleep;
+
+use super::backups::{FeedReader, check_snapshot};
+use super::expiry;
+use crate::accounts::{ACCOUNTS, Accounts, account, balance, increment, transaction};
+use crate::clients::Client;
+use crate::cluster::Cluster;
+use crate::healing;
+use crate::record::Record;
+use crate::scenario::{bootstrap, run_and_check};
+use crate::transactions::{send, watch};
+
+const SEEDS: u64 = 3;
+/// An account of the deciding tablet, and one of the other tablet.
+const DECIDING: usize = 0;
+const PARTICIPATING: usize = ACCOUNTS - 1;
+const AMOUNT: i64 = 5;
+const ATTEMPT: AttemptId = AttemptId { began_ms: 1, nonce: 1, number: 0, generation: 0 };
+/// After this time, a new cluster's leaders stay in place and its clocks agree.
+const SETTLE_TIME: Duration = Duration::from_secs(7);
+/// A delay that suffices for a write and a read, but does not start the recovery.
+const SHORT_DELAY: Duration = Duration::from_millis(200);
+/// A time to live that outlasts a run.
+const LONG_TTL_MS: u64 = 3_600_000;
+
+struct Stage {
+    cluster: Cluster,
+    client: Client,
+    record: Rc<Record>,
+}
+
+impl Stage {
+    async fn step(&self, part: Operations, step: TransactionStep) -> Result<Reply, String> {
+        let member = self.cluster.any_running().ok_or("no server runs")?;
+        let (router, command) = (member.router().ok_or("no router")?, part.with_step(step).into_command());
+        let result = member.ask(async move { router.execute(command).await }).await;
+        result.ok_or("a step got no reply")?.map_err(|error| format!("a step failed: {error}"))
+    }
+
+    /// Prepares the other tablet's part, and returns its answers.
+    async fn prepare(&self, part: Operations) -> Result<Vec<Value>, String> {
+        let step = TransactionStep::Prepare { id: ATTEMPT, decider: account(DECIDING), holds_locks: false };
+        match self.step(part, step).await? {
+            Reply::Value(Value::Array(answers)) => Ok(answers),
+            other => Err(format!("the preparation was answered with {other:?}")),
+        }
+    }
+
+    async fn prepare_credit(&self) -> Result<(), String> {
+        self.prepare(credit()).await.map(drop)
+    }
+
+    /// Sends the decision, which debits the deciding account. `writers` are the accounts that the prepared
+    /// part changes. Returns whether the attempt has committed.
+    async fn decide(&self, writers: &[usize]) -> Result<bool, String> {
+        let writers = writers.iter().copied().map(account).collect();
+        let decision =
+            Decision { id: ATTEMPT, holds_locks: true, writers, positions: vec![0], ..Decision::default() };
+        let debit = transaction(vec![increment(&account(DECIDING), -AMOUNT)]);
+        match self.step(debit, TransactionStep::Decide(decision)).await? {
+            Reply::Value(Value::Array(_)) => Ok(true),
+            RESTART => Ok(false),
+            other => Err(format!("the decision was answered with {other:?}")),
+        }
+    }
+
+    async fn commit(&self, writers: &[usize]) -> Result<(), String> {
+        if self.decide(writers).await? { Ok(()) } else { Err("a timely decision did not commit".into()) }
+    }
+
+    async fn balance(&self, number: usize) -> Result<i64, String> {
+        let found = balance(&self.client, &self.record, number).await;
+        found.ok_or_else(|| format!("account {number} cannot be read"))
+    }
+}
+
+fn credit() -> Operations {
+    transaction(vec![increment(&account(PARTICIPATING), AMOUNT)])
+}
+
+async fn play(
+    record: Rc<Record>,
+    schedule: &impl AsyncFn(&Stage) -> Result<(), String>,
+) -> Result<(), String> {
+    let cluster = Cluster::of_size(3, 2);
+    bootstrap(&cluster).await?;
+    sleep(SETTLE_TIME).await;
+    let client = Client::new(1, &cluster, cluster.initial_members.clone());
+    let stage = Stage { cluster, client, record };
+    // Like every coordinator, record the feature before the tablet's first decision.
+    let empty = Operations { key: account(DECIDING), watched: Some(Vec::new()), all: Vec::new() };
+    stage.step(empty, TransactionStep::Conclude(None)).await?;
+    schedule(&stage).await?;
+    healing::await_transactions(&stage.cluster, &stage.record).await;
+    Ok(())
+}
+
+/// Asserts that the schedule has no violation, and that each mutant causes one with its label.
+#[track_caller]
+fn check(mutants: &[(AnyMutant, &str)], schedule: impl AsyncFn(&Stage) -> Result<(), String>) {
+    crate::show_log();
+    let schedule = &schedule;
+    for seed in 1..=SEEDS {
+        let found = run_and_check(seed, None, |record| play(record, schedule)).violations;
+        assert!(found.is_empty(), "seed {seed}: {}", found.join("\n    "));
+    }
+    for &(mutant, label) in mutants {
+        let run = |seed| run_and_check(seed, Some(mutant), |record| play(record, schedule)).violations;
+        let found: Vec<String> = (1..=SEEDS).flat_map(run).collect();
+        let is_noticed = found.iter().any(|violation| violation.starts_with(label));
+        assert!(is_noticed, "{mutant:?} does not violate {label} in seeds 1 to {SEEDS}: {found:?}");
+        println!("{mutant:?}: {}", found[0]);
+    }
+}
+
+#[test]
+fn a_read_waits_for_a_committed_part() {
+    check(&[(AnyMutant::ReadIgnoresLock, "N1")], async |stage: &Stage| {
+        stage.prepare_credit().await?;
+        stage.commit(&[PARTICIPATING]).await?;
+        let found = stage.balance(PARTICIPATING).await?;
+        if found != AMOUNT {
+            stage.record.violate(format!("N1: a read after the commit found {found} instead of {AMOUNT}"));
+        }
+        Ok(())
+    });
+}
+
+/// A real decision is this late if its coordinator loses the leadership and regains it. The leader in between
+/// does not know that the attempt is running, so it puts the inquiry into the log.
+#[test]
+fn a_decision_after_the_recovery_does_not_commit() {
+    let mutants = [(AnyMutant::TimeoutUnlocks, "N1"), (AnyMutant::DecisionIgnoresAbort, "N1")];
+    check(&mutants, async |stage: &Stage| {
+        stage.prepare_credit().await?;
+        healing::await_transactions(&stage.cluster, &stage.record).await;
+        stage.decide(&[PARTICIPATING]).await?;
+        Accounts::new(&stage.record).read_sum(&stage.client).await.ok_or("the accounts cannot be read")?;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_write_to_a_watched_key_waits_for_the_decision() {
+    check(&[(AnyMutant::WatchedKeyNotLocked, "N1")], async |stage: &Stage| {
+        let (client, record, key) = (&stage.client, &*stage.record, account(PARTICIPATING));
+        let version = watch(client, record, key.clone()).await.ok_or("the key cannot be watched")?;
+        stage.prepare(Operations { key, watched: Some(vec![version]), all: Vec::new() }).await?;
+        let rival = async {
+            send(client, record, credit()).await.map_err(|status| format!("the write is {status:?}"))?;
+            stage.balance(DECIDING).await
+        };
+        let decision = async {
+            sleep(SHORT_DELAY).await;
+            stage.commit(&[]).await
+        };
+        let (found, committed) = tokio::join!(biased; rival, decision);
+        committed?;
+        if found? != -AMOUNT {
+            record.violate("N1: a transaction took effect after a write to its watched key".into());
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_marker_waits_for_a_committed_part() {
+    check(&[(AnyMutant::MarkerIgnoresCommit, "N5")], async |stage: &Stage| {
+        let mut feed = FeedReader::start(&stage.cluster).await?;
+        stage.prepare_credit().await?;
+        stage.commit(&[PARTICIPATING]).await?;
+        feed.check_marker(&stage.cluster, &stage.record).await.ok_or("no marker could be checked")?;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_snapshot_waits_for_a_committed_part() {
+    check(&[], async |stage: &Stage| {
+        stage.prepare_credit().await?;
+        stage.commit(&[PARTICIPATING]).await?;
+        check_snapshot(&stage.cluster, &stage.record).await.ok_or("no snapshot could be checked")?;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_late_resolve_sets_the_expiry_that_the_client_was_told() {
+    check(&[(AnyMutant::ResolveUsesCurrentClock, "N3")], async |stage: &Stage| {
+        let key = account(PARTICIPATING);
+        let answers = stage.prepare(transaction(expiry::update(&key, Some(LONG_TTL_MS)))).await?;
+        stage.commit(&[PARTICIPATING]).await?;
+        expiry::compare(&stage.client, &stage.record, &key, &answers)
+            .await
+            .ok_or("the key cannot be read")?;
+        Ok(())
+    });
+}
