@@ -1,5 +1,6 @@
 // The BullMQ part of `runtime/benches/applications`: node job_queue.js DKC_PORT REDIS_PORT REDIS_PID DKC_PID….
 // Each rate is the median of three runs in which one worker finishes 2,000 jobs, 50 at a time.
+// With only DKC_PORT, it prints one run as JSON, for `runtime/benches/transactions`.
 // @ts-check
 const { randomBytes } = require("node:crypto");
 const { readFileSync } = require("node:fs");
@@ -64,4 +65,12 @@ async function main() {
   }
 }
 
-main();
+async function runOnce() {
+  const queue = new Queue("bench", { connection: { host: "127.0.0.1", port: ourPort } });
+  const [rate] = await work(queue, []);
+  console.log(JSON.stringify({ requests: JOBS, seconds: JOBS / rate }));
+  await queue.close();
+}
+
+if (theirPort) main();
+else runOnce();

@@ -1,10 +1,12 @@
-"""Starts the systems that `runtime/benches/overview` compares, on loopback, and measures their processor time."""
+"""Starts the systems that `overview` and `transactions` compare, on loopback, and measures their processor time."""
 
 import itertools
 import os
 import shutil
+import signal
 import socket
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Sequence
@@ -12,8 +14,22 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+HERE = Path(__file__).resolve().parent
+ROOT = HERE.parent.parent
 PORTS = itertools.count(int(os.environ.get("PORT", "26600")))
 START_SECONDS = 30
+
+
+def prepare(program: Path | None) -> Path:
+    """Sets up the environment of a benchmark. Returns the program, or a new release build if there is none."""
+    if not program:
+        subprocess.run(["cargo", "build", "--release"], cwd=ROOT, check=True)
+        program = next(ROOT.glob("target/*-*/release/dkc"))
+    # An exit, unlike the default action, stops the servers.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    os.environ["PATH"] += f":/usr/sbin:{ROOT}/target/valkey/bin"
+    os.environ.setdefault("NODE_PATH", f"{ROOT}/target/node/node_modules")
+    return program
 
 
 def run(*command: object) -> str:
@@ -44,23 +60,27 @@ class Endpoint:
 
 
 class Cluster:
-    """Three servers and a slave, with a spread memcached pair and a one-slot Redis pair."""
+    """Three servers and a slave, with a spread pair and a one-slot Redis pair."""
 
-    def __init__(self, stack: ExitStack, program: Path) -> None:
+    def __init__(self, stack: ExitStack, program: Path, spread_protocol: str = "memcache") -> None:
         self.program, self.directory = program, scratch_directory(stack)
         self.data = self.directory / "data"
         self.data.mkdir()
         stack.callback(self.stop)
-        self.spread, self.one_slot = Endpoint("", next(PORTS), []), Endpoint("redis://", next(PORTS), [])
+        scheme = "redis://" if spread_protocol == "redis" else ""
+        self.spread, self.one_slot = Endpoint(scheme, next(PORTS), []), Endpoint("redis://", next(PORTS), [])
         self.shell("register host --local --data-dir", self.data, "127.0.0.1")
         self.shell("register cluster -n c0", *new_members())
         self.shell("register slave --cluster c0 --host 127.0.0.1 --id 1")
-        self.shell("register pair --id 1 --listen", self.spread.address())
+        self.shell("register pair --id 1 --protocol", spread_protocol, "--listen", f"127.0.0.1:{self.spread.port}")
         self.shell("register pair --id 1 --protocol redis --namespace app --one-slot --listen", f"127.0.0.1:{self.one_slot.port}")
         self.shell("deploy --yes")
 
+    def command_line(self, command: str) -> list[str]:
+        return ["env", f"DKC_INVENTORY={self.directory}/inventory", str(self.program), *command.split()]
+
     def shell(self, command: str, *arguments: object, wrapper: Sequence[object] = ()) -> str:
-        return run(*wrapper, "env", f"DKC_INVENTORY={self.directory}/inventory", self.program, *command.split(), *arguments)
+        return run(*wrapper, *self.command_line(command), *arguments)
 
     def start(self, wrapper: Sequence[object] = ()) -> None:
         self.shell("start cluster -n c0 --yes", wrapper=wrapper)
@@ -73,6 +93,11 @@ class Cluster:
         for deployed in {path.resolve() for path in self.data.rglob("dkcd")}:
             deployed.unlink()
             shutil.copy(program, deployed)
+
+    def kill_server(self, number: int) -> None:
+        """Kills a server and its supervisor, so that it stays down until the next `start`."""
+        for name in ("dkcd.pid", "daemon.lock"):
+            os.kill(int((self.data / f"c0-{number}/run/{name}").read_text().split()[0]), signal.SIGKILL)
 
     def stop(self) -> None:
         commands = ([self.program, "daemon", "stop", "--dir", node] for node in self.data.glob("c[0-9]*"))
