@@ -3,6 +3,7 @@
 //! It deploys five servers, two slaves and two spare hosts in the lab, and connects 64 clients to the slaves.
 //! It injects one or two faults at a time. Meanwhile it runs membership operations, and interrupts some of
 //! them. At the end it heals the cluster, reads the data back, and checks that all replies are linearizable.
+//! A few Redis clients also send pipelines (`pipelines.rs`) and transactions (`transactions.rs`).
 //!
 //! A run also fails if an operation or the cluster's recovery does not finish, or if it proves too little:
 //! fewer than 6,000 operations for each planned minute, or more than 5 % unknown outcomes.
@@ -17,10 +18,12 @@ mod operator;
 mod options;
 mod pipelines;
 mod random;
+mod redis;
 mod report;
 #[allow(dead_code)]
 #[path = "../it/support/mod.rs"]
 mod support;
+mod transactions;
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -66,6 +69,7 @@ fn run(options: &Options) -> ExitCode {
     let epoch = Instant::now();
     let load = load::Load::start(&cluster, options.seed, epoch);
     let pipelines = pipelines::Pipelines::start(&cluster);
+    let transactions = transactions::Transactions::start(&cluster, options.seed, epoch);
     let operations_min = options.duration.as_secs() as usize * OPERATIONS_PER_PLANNED_S;
     let keep_on = || {
         let is_short = load.operations() < operations_min;
@@ -87,6 +91,7 @@ fn run(options: &Options) -> ExitCode {
         Err(_) => Err("nothing was read at the end: the cluster was not whole".to_owned()),
     };
     let collections = pipelines.check(&cluster);
+    let serializable = transactions.check(&cluster);
     let run = report::Run {
         seed: options.seed,
         duration,
@@ -95,7 +100,7 @@ fn run(options: &Options) -> ExitCode {
         faults,
         operations,
         heal_time,
-        problems: [healed.err(), read.err(), collections.err()].into_iter().flatten().collect(),
+        problems: [healed, read, collections, serializable].into_iter().filter_map(Result::err).collect(),
         is_interrupted: is_interrupted.load(Ordering::Relaxed),
     };
     report::conclude(&cluster, run)

@@ -2,22 +2,20 @@
 //! write must be there once and in its order, and no refused write may be there.
 
 use std::collections::HashMap;
-use std::io::{self, BufRead, BufReader, Write};
-use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crate::cluster::{Cluster, SLAVES};
+use crate::redis::{Connection, Reply};
 
 const CLIENTS_PER_SLAVE: usize = 2;
 /// Each element is pushed to the list and counted in the sorted set.
 const ELEMENTS_PER_PIPELINE: usize = 10;
 const PAUSE: Duration = Duration::from_millis(100);
-/// Longer than the slave's own deadline, so that its reply arrives first.
-const ANSWER_MAX: Duration = Duration::from_secs(25);
 /// The collections must grow beyond their first pages.
 const ACKNOWLEDGED_MIN: usize = 200;
 
@@ -36,62 +34,28 @@ pub struct Pipelines {
     threads: Vec<JoinHandle<Outcomes>>,
 }
 
-struct Connection(BufReader<UnixStream>);
-
-impl Connection {
-    fn open(socket: &Path) -> io::Result<Connection> {
-        let stream = UnixStream::connect(socket)?;
-        stream.set_read_timeout(Some(ANSWER_MAX))?;
-        stream.set_write_timeout(Some(ANSWER_MAX))?;
-        Ok(Connection(BufReader::new(stream)))
-    }
-
-    fn line(&mut self) -> io::Result<String> {
-        let mut line = String::new();
-        self.0.read_line(&mut line)?;
-        line.strip_suffix("\r\n").map(str::to_owned).ok_or(io::ErrorKind::UnexpectedEof.into())
-    }
-
-    fn outcome(&mut self) -> io::Result<Outcome> {
-        let line = self.line()?;
-        if line.starts_with('$') {
-            self.line()?;
-        }
-        Ok(match line.strip_prefix('-') {
-            None => Outcome::Done,
-            Some(error) if error.starts_with("UNKNOWN") => Outcome::Unknown,
-            Some(_) => Outcome::Refused,
-        })
-    }
-
-    /// Runs a command whose answer is an array of numbers.
-    fn numbers(&mut self, command: &str) -> io::Result<Vec<usize>> {
-        self.0.get_mut().write_all(format!("{command}\r\n").as_bytes())?;
-        let number = |text: &str| text.parse::<usize>().map_err(|_| io::Error::other(text.to_owned()));
-        let count = number(self.line()?.trim_start_matches('*'))?;
-        (0..count).map(|_| self.line().and_then(|_| number(&self.line()?))).collect()
-    }
-
-    /// Sends the next pipeline. The outcomes of commands that get no answer stay unknown.
-    fn send(&mut self, client: usize, outcomes: &mut Outcomes) -> io::Result<()> {
-        let first = outcomes.len();
-        outcomes.resize(first + ELEMENTS_PER_PIPELINE, [Outcome::Unknown; 2]);
-        let commands = |number| {
-            format!("rpush {{q{client}}}l {number:040}\r\nzincrby {{q{client}}}z 1 {number:040}\r\n")
+/// Sends the next pipeline. The outcomes of commands that get no answer stay unknown.
+fn send(connection: &mut Connection, client: usize, outcomes: &mut Outcomes) -> io::Result<()> {
+    let first = outcomes.len();
+    outcomes.resize(first + ELEMENTS_PER_PIPELINE, [Outcome::Unknown; 2]);
+    let commands =
+        |number| format!("rpush {{q{client}}}l {number:040}\r\nzincrby {{q{client}}}z 1 {number:040}\r\n");
+    connection.send(&(first..outcomes.len()).map(commands).collect::<String>())?;
+    for outcome in outcomes[first..].iter_mut().flatten() {
+        *outcome = match connection.reply()? {
+            Reply::Refused(_) => Outcome::Refused,
+            Reply::Unknown(_) => Outcome::Unknown,
+            _ => Outcome::Done,
         };
-        self.0.get_mut().write_all((first..outcomes.len()).map(commands).collect::<String>().as_bytes())?;
-        for outcome in outcomes[first..].iter_mut().flatten() {
-            *outcome = self.outcome()?;
-        }
-        Ok(())
     }
+    Ok(())
 }
 
 fn run(client: usize, socket: PathBuf, is_over: &AtomicBool) -> Outcomes {
     let (mut outcomes, mut connection) = (Outcomes::new(), None);
     while !is_over.load(Ordering::Relaxed) {
         connection = connection.or_else(|| Connection::open(&socket).ok());
-        connection.take_if(|connection| connection.send(client, &mut outcomes).is_err());
+        connection.take_if(|connection| send(connection, client, &mut outcomes).is_err());
         std::thread::sleep(PAUSE);
     }
     outcomes
@@ -116,7 +80,7 @@ impl Pipelines {
             let outcomes = thread.join().expect("a client's thread");
             let read = |command: String| {
                 let numbers = Connection::open(&cluster.redis_socket(SLAVES[0]))
-                    .and_then(|mut it| it.numbers(&command));
+                    .and_then(|mut it| it.call(&command)?.into_numbers::<usize>());
                 numbers.map_err(|error| format!("{command}: {error}"))
             };
             let list = read(format!("lrange {{q{client}}}l 0 -1"))?;
