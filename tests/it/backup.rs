@@ -7,6 +7,7 @@ mod client;
 pub mod point_in_time;
 mod round_trip;
 mod standby;
+mod transfers;
 
 use std::collections::BTreeSet;
 use std::fs;

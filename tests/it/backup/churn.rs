@@ -38,7 +38,7 @@ fn value(version: u64) -> Vec<u8> {
 }
 
 /// Creates `c0` with three servers, its standby `c1`, and a slave for each. Returns the slaves' ports.
-fn create(loopback: &Loopback, released: Option<&str>) -> [String; 2] {
+pub fn create(loopback: &Loopback, released: Option<&str>) -> [String; 2] {
     let ok = |line: &str| {
         let Some(released) = released else { return drop(loopback.ok(line)) };
         let (current, mut command) = (loopback.stage.program(), Command::new(released));
@@ -80,7 +80,7 @@ fn overwrite(port: &str, versions: &mut BTreeMap<usize, u64>, is_over: &AtomicBo
 }
 
 /// Ends the writer, even if the test has failed.
-struct EndsWriter<'f>(&'f AtomicBool);
+pub struct EndsWriter<'f>(pub &'f AtomicBool);
 
 impl Drop for EndsWriter<'_> {
     fn drop(&mut self) {

@@ -36,7 +36,7 @@ fn pass(from: &str, to: &str, key: &str) {
 
 /// Waits until the slave of `c0` is connected to the standby `c1`. `dkc` runs a command and returns its
 /// output.
-fn wait_until_slave_reaches_standby(dkc: impl Fn(&str) -> String) {
+pub fn wait_until_slave_reaches_standby(dkc: impl Fn(&str) -> String) {
     wait_for_slowly("the slave to reach the standby", LIMIT, || {
         (!dkc("standby promote -n c1 --dry-run").contains("has not reached")).then_some(())
     });
