@@ -86,6 +86,7 @@ mod shared_backup_location;
 mod shell;
 mod shellcheck;
 mod shrink;
+mod spread_transactions;
 mod supervision;
 mod support;
 mod systemd;

@@ -1,0 +1,120 @@
+"""Checks that other commands, limits and quotas treat a transaction across tablets as a whole.
+
+    spread_transactions.py PLAIN LRU REFUSE     pairs of spread namespaces: without a quota, and two with 1 MB
+"""
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from typing import Iterable
+
+import redis
+
+from waiting import TIMEOUT_S, wait_for
+
+COMMANDS_MAX = 65_536
+# These are enough keys to reach every tablet.
+KEYS = [b"k%d" % number for number in range(16)]
+VALUE = b"x" * 10_000
+plain, lru, refuse = (redis.Redis(port=int(port), socket_timeout=TIMEOUT_S) for port in sys.argv[1:])
+
+
+def transaction(client: redis.Redis, commands: Iterable[tuple]) -> list:
+    pipe = client.pipeline()
+    for command in commands:
+        pipe.execute_command(*command)
+    return pipe.execute()
+
+
+def error_of(client: redis.Redis, commands: Iterable[tuple]) -> str:
+    try:
+        transaction(client, commands)
+    except redis.ResponseError as error:
+        return str(error)
+    return ""
+
+
+def namespace_commands() -> None:
+    """The reply to EXEC can arrive before the other tablets have applied their parts."""
+    for sees_all in 10 * [
+        lambda: plain.dbsize() == len(KEYS),
+        lambda: set(plain.keys()) == set(KEYS),
+        lambda: set(plain.scan_iter()) == set(KEYS),
+        lambda: plain.flushdb() and plain.exists(*KEYS) == 0,
+    ]:
+        transaction(plain, (("SET", key, 1) for key in KEYS))
+        assert sees_all(), f"line {sees_all.__code__.co_firstlineno}"
+        transaction(plain, (("DEL", key) for key in KEYS))
+        assert plain.dbsize() == 0
+
+
+def blocked_clients() -> None:
+    with ThreadPoolExecutor(len(KEYS)) as pool:
+        popped = pool.map(plain.blpop, ([key] for key in KEYS))
+        wait_for(lambda: plain.info("clients")["blocked_clients"] == len(KEYS))
+        transaction(plain, (("LPUSH", key, value) for value in ("first", "last") for key in KEYS))
+        assert list(popped) == [(key, b"last") for key in KEYS]
+    assert transaction(plain, (("LPOP", key, 9) for key in KEYS)) == [[b"first"]] * len(KEYS)
+
+
+def key_events() -> None:
+    """A part runs twice, but reports its events once. An aborted transaction reports none."""
+    plain.config_set("notify-keyspace-events", "KA")
+    with plain.pubsub() as subscriber, plain.pipeline() as pipe:
+        events = {b"__keyspace@0__:" + key: [] for key in KEYS}
+        subscriber.subscribe(*events)
+        messages = subscriber.listen()
+        assert all(next(messages)["type"] == "subscribe" for _ in KEYS)
+        pipe.watch(KEYS[0])
+        transaction(plain, (("SET", key, 1) for key in KEYS))
+        pipe.multi()
+        for key in KEYS:
+            pipe.incr(key)
+        try:
+            pipe.execute()
+            raise AssertionError("a watched key has changed")
+        except redis.WatchError:
+            pass
+        transaction(plain, (("DEL", key) for key in KEYS))
+        for _ in range(2 * len(KEYS)):
+            message = next(messages)
+            events[message["channel"]].append(message["data"])
+        assert all(names == [b"set", b"del"] for names in events.values()), events
+    plain.config_set("notify-keyspace-events", "")
+
+
+def command_limit() -> None:
+    rounds = COMMANDS_MAX // len(KEYS)
+    commands = [("INCR", key) for key in KEYS] * rounds
+    assert transaction(plain, commands) == [number + 1 for number in range(rounds) for _ in KEYS]
+    assert f"at most {COMMANDS_MAX} commands" in (error := error_of(plain, [*commands, commands[0]])), error
+    assert plain.mget(KEYS) == [b"%d" % rounds] * len(KEYS)
+
+
+def eviction() -> None:
+    def write(batch: int) -> None:
+        keys = [f"{batch}:{number}" for number in range(5)]
+        replies = transaction(lru, [("SET", key, VALUE) for key in keys] + [("STRLEN", key) for key in keys])
+        assert replies == [True] * 5 + [len(VALUE)] * 5, replies
+
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(write, range(60)))
+    wait_for(lambda: 50 < (kept := lru.dbsize()) <= 100 and lru.info()["evicted_keys"] + kept == 300)
+
+
+def refusal() -> None:
+    """Only one tablet has used its share. It refuses both as the deciding tablet and as another one."""
+    assert any(error_of(refuse, [("SET", f"{{full}}{number}", VALUE)]) for number in range(200))
+    free = next(key for key in KEYS if not error_of(refuse, [("SET", key, "old")]))
+    commands = [("SET", free, "new"), ("SET", "{full}more", VALUE)]
+    for ordered in commands, commands[::-1]:
+        assert "has used its quota" in (error := error_of(refuse, ordered)), error
+        assert refuse.mget(free, "{full}more") == [b"old", None]
+    assert transaction(refuse, (("DEL", key) for key in (free, "{full}0", "{full}1"))) == [1, 1, 1]
+    assert transaction(refuse, commands) == [True, True]
+
+
+namespace_commands()
+blocked_clients()
+key_events()
+command_limit()
+eviction()
+refusal()
