@@ -10,8 +10,10 @@ use dkc_base::ids::{GroupId, SlaveId};
 use dkc_cluster::config::layout;
 use dkc_cluster::control::{CertificateStatus, ControlReply, ControlRequest, RoleStatus, ServerLink};
 use dkc_cluster::meta::MemberChange;
-use dkc_cluster::wire::{CertifyOutcome, Kind};
-use dkc_kv::{Command, Read, Reply, Write};
+use dkc_cluster::wire::{Answer, CertifyOutcome, Kind};
+use dkc_kv::operation::transaction::{AttemptId, Decision, TransactionStep};
+use dkc_kv::operation::{Act, KeyAct};
+use dkc_kv::{Command, Operation, Read, Reply, Write};
 use dkc_net::{Client, NodeRole, Tls};
 use rcgen::{CertificateParams, KeyPair};
 
@@ -279,7 +281,45 @@ fn a_slave_reaches_only_the_namespaces_of_its_certificate() {
             check(Command::Write(delete), is_refused).await;
             check(Command::Write(Write::Flush { namespace, after_ms: 0 }), is_refused).await;
         }
+        check_transaction_steps(&client, server).await;
     });
+}
+
+/// Checks that a slave may send no step of the commit protocol, except `InNamespace` for its own namespaces.
+async fn check_transaction_steps(client: &Client, server: &Server) {
+    let key = |namespace: &str| dkc_kv::Key {
+        namespace: namespace.parse().expect("a namespace"),
+        bytes: Bytes::from_static(b"k"),
+    };
+    let check = async |namespace: &str, step: TransactionStep, wanted: &str| {
+        let mut part = Box::new(step.at(key(namespace)));
+        let act = Act::Key(KeyAct::Exists { others: Vec::new() });
+        part.all.insert(0, Operation { key: Bytes::from_static(b"k"), act });
+        let as_read = (!part.is_write()).then(|| Command::Read(Read::Operations(part.clone())));
+        for command in as_read.into_iter().chain([Command::Write(Write::Operations(part.clone()))]) {
+            let answer = ask(client, request(server, command)).await;
+            assert!(
+                matches!(&answer, Answer::Refused(reason) if reason.contains(wanted)),
+                "{part:?}: {answer:?}"
+            );
+        }
+    };
+    let id = AttemptId::default();
+    for step in [
+        TransactionStep::Read,
+        TransactionStep::Prepare { id, decider: key("default"), holds_locks: false },
+        TransactionStep::Decide(Decision::default()),
+        TransactionStep::Conclude(None),
+        TransactionStep::Resolve { id, is_committed: true },
+        TransactionStep::Inquire(id),
+        TransactionStep::Forget(id),
+    ] {
+        check("default", step, "only servers may send the steps of a transaction").await;
+    }
+    for (from, to) in [("default", "sessions"), ("sessions", "default")] {
+        let step = TransactionStep::InNamespace { namespace: key(to).namespace, must_be_absent: false };
+        check(from, step, "this slave's certificate is not for namespace sessions").await;
+    }
 }
 
 #[test]
