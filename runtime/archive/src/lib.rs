@@ -72,7 +72,7 @@ use chunk::ChunkWriter;
 pub use finished::Backup;
 pub use manifest::{Bootstrap, Manifest};
 pub use pieces::Pieces;
-pub use selection::{RecordCounts, Selection};
+pub use selection::{KeyCounter, RecordCounts, Selection};
 pub use store::BackupLocation;
 pub use tablet::{ChunkOptions, TabletWriter};
 pub use unfinished::{BackupProgress, UnfinishedBackup, is_taken, list_unfinished, remove_unfinished};

@@ -3,7 +3,7 @@
 use std::ops::AddAssign;
 
 use dkc_base::ids::Namespace;
-use dkc_cluster::control::ExportedRecord;
+use dkc_cluster::control::{Blob, ExportedRecord};
 
 use super::Chunk;
 
@@ -66,9 +66,32 @@ impl AddAssign for RecordCounts {
     }
 }
 
+/// Counts the keys that a restore leaves in one namespace. An undo backup starts a collection again if it
+/// changed while it was read, and only its last copy counts.
+#[derive(Debug, Default)]
+pub struct KeyCounter {
+    pub keys: u64,
+    /// Number of keys that may disappear, because they or all their hash fields expire.
+    pub expiring: u64,
+    /// The previous key, and whether it expires.
+    previous: Option<(Blob, bool)>,
+}
+
+impl KeyCounter {
+    pub fn count(&mut self, records: &[ExportedRecord]) {
+        for record in records.iter().filter(|record| !record.continues) {
+            match self.previous.replace((record.key.clone(), record.expires())) {
+                Some((key, expires)) if key == record.key => self.expiring -= u64::from(expires),
+                _ => self.keys += 1,
+            }
+            self.expiring += u64::from(record.expires());
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use dkc_cluster::control::{Blob, ExportedContent};
+    use dkc_cluster::control::ExportedContent;
     use dkc_kv::Recache;
 
     use super::*;
@@ -124,5 +147,19 @@ mod tests {
         assert!(has(&["a", "us"], b"user:1") && has(&["a", "us"], b"a"));
         assert!(has(&["ü"], b"\xc3\xbc\xff"), "a key that is no text");
         assert!(!has(&["user:1"], b"user:"));
+    }
+
+    #[test]
+    fn a_repeated_key_is_counted_once_with_the_expiry_of_its_last_copy() {
+        let record = |key: &str, expires_at_ms, continues| {
+            let (key, content) = (Blob::Text(key.into()), ExportedContent::List(Vec::new()));
+            ExportedRecord { key, content, flags: 0, expires_at_ms, continues, recache: Recache::default() }
+        };
+        let mut counter = KeyCounter::default();
+        counter.count(&[record("a", Some(9), false), record("a", Some(9), true)]);
+        counter.count(&[record("a", None, false), record("b", None, false)]);
+        assert_eq!((counter.keys, counter.expiring), (2, 0));
+        counter.count(&[record("b", Some(9), false)]);
+        assert_eq!((counter.keys, counter.expiring), (2, 1));
     }
 }

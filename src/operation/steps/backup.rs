@@ -1,7 +1,7 @@
 //! Executes the steps that write and restore a backup. In this file, a "cut" is the consistent snapshot that
 //! the servers keep while a backup reads it.
 //!
-//! *Invariant:* at most one page or `BATCHES_AT_ONCE` batches are in memory, regardless of the backup's size.
+//! *Invariant:* at most one page or three batches are in memory, regardless of the backup's size.
 //!
 //! *Invariant:* repeating a step results in the same backup or the same restored records.
 
@@ -20,14 +20,13 @@ use dkc_inventory::plan::{ClusterAction, Endpoint, Restoration};
 use dkc_kv::Reply;
 use dkc_kv::quota::Policy;
 use dkc_platform::retry::Retry;
-use futures::stream::FuturesUnordered;
-use futures::{StreamExt, TryStreamExt};
 
 use super::StepError;
+use super::overlap::store_overlapping;
 use super::servers::{ANSWER_LIMIT, Servers};
 use crate::archive::{
-    ArchiveError, Backup, BackupLocation, BackupProgress, BlocksKey, ChunkBatches, ChunkOptions, Manifest,
-    RecordCounts, Selection, TabletWriter, UnfinishedBackup,
+    ArchiveError, Backup, BackupLocation, BackupProgress, BlocksKey, Chunk, ChunkBatches, ChunkOptions,
+    KeyCounter, Manifest, Pieces, Selection, TabletWriter, UnfinishedBackup,
 };
 use crate::operation::journal;
 use crate::store;
@@ -38,8 +37,6 @@ pub(super) const PAGE_LIMIT: Duration = Duration::from_secs(60);
 const STATUS_LIMIT: Duration = Duration::from_secs(5);
 /// The most snapshots that one backup tries. A server loses its snapshot when it restarts.
 const SNAPSHOTS_MAX: u32 = 3;
-/// The batches of a restore that are in flight. The cluster stores one while the next is read and parsed.
-const BATCHES_AT_ONCE: usize = 2;
 /// The most attempts to store one batch before the step fails.
 const ATTEMPTS_MAX: u32 = 20;
 /// The most times that a restored namespace is counted before a mismatch with the backup fails the step.
@@ -288,34 +285,35 @@ impl Servers<'_> {
     pub async fn restore(&self, from: &Restoration) -> Result<(), StepError> {
         let backup = planned_backup(from)?;
         let selection = Selection { namespace: from.namespace.as_ref(), prefixes: &from.prefixes };
-        self.restore_selected(&backup, selection, from.records).await
+        self.restore_selected(&backup, selection, from.records, |chunk| backup.check_digest(chunk)).await
     }
 
+    /// `check` verifies a chunk and returns the digests of its pieces. All chunks pass it before any is stored.
     pub(super) async fn restore_selected(
         &self,
         backup: &Backup,
         selection: Selection<'_>,
         total: u64,
+        check: impl Fn(&Chunk) -> Result<Pieces, ArchiveError>,
     ) -> Result<(), StepError> {
-        let mut counted: BTreeMap<&Namespace, RecordCounts> = BTreeMap::new();
+        let mut counted: BTreeMap<&Namespace, KeyCounter> = BTreeMap::new();
         let mut checked = Vec::new();
         for chunk in backup.manifest.chunks.iter().filter(|chunk| selection.is_in(chunk)) {
             self.stop_if_requested()?;
             (self.on_progress)(&format!("checking {}", chunk.file));
-            checked.push((chunk, backup.check_digest(chunk)?));
+            checked.push((chunk, check(chunk)?));
         }
         let importer = BatchImporter::new(self, total);
-        // An undo backup may hold a key twice, and the later copy must replace the earlier one.
-        let at_once = if backup.manifest.is_undo { 1 } else { BATCHES_AT_ONCE };
         for (chunk, pieces) in checked {
             let counts = counted.entry(&chunk.namespace).or_default();
-            let mut batches = ChunkBatches::in_bulk(backup.chunk(chunk, Some(pieces))?);
-            let next_batch = || {
-                let batch = batches.next_batch(|record| selection.has(record))?;
-                batch.iter().flatten().for_each(|record| counts.take(record));
-                Ok(batch)
+            let mut reader = ChunkBatches::in_bulk(backup.chunk(chunk, Some(pieces))?);
+            let batches =
+                std::iter::from_fn(|| reader.next_batch(|record| selection.has(record)).transpose())
+                    .map(|batch| batch.inspect(|records| counts.count(records)).map_err(StepError::from));
+            let store = async |batch: Vec<ExportedRecord>, read_ahead: &dyn Fn()| {
+                importer.store(&chunk.namespace, batch, read_ahead).await
             };
-            importer.store_overlapping(&chunk.namespace, at_once, next_batch).await?;
+            store_overlapping(batches, backup.manifest.is_undo, store).await?;
         }
         let evicting = self.evicting_namespaces().await?;
         for (namespace, counted) in counted {
@@ -429,39 +427,13 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
         BatchImporter { steps, idle_clients: RefCell::default(), stored: Cell::new(0), total }
     }
 
-    /// Stores up to `at_once` batches at a time. They may share a key only to continue its collection.
-    async fn store_overlapping(
-        &self,
-        namespace: &Namespace,
-        at_once: usize,
-        mut next_batch: impl FnMut() -> Result<Option<Vec<ExportedRecord>>, ArchiveError>,
-    ) -> Result<(), StepError> {
-        let mut in_flight = FuturesUnordered::new();
-        let sending = async {
-            while let Some(batch) = next_batch()? {
-                // The parts of a collection must be stored in order.
-                while batch[0].continues && in_flight.try_next().await?.is_some() {}
-                in_flight.push(self.store(namespace, batch));
-                if in_flight.len() == at_once {
-                    in_flight.try_next().await?;
-                }
-            }
-            Ok::<(), StepError>(())
-        };
-        let mut outcome = sending.await;
-        // Wait even after an error, so that no batch is still being written when the restore starts over.
-        while let Some(stored) = in_flight.next().await {
-            outcome = outcome.and(stored);
-        }
-        outcome
-    }
-
     /// Stores one batch. If an endpoint fails and the batch is repeatable, it is retried at the next
-    /// endpoint.
+    /// endpoint. `meanwhile` is called while the server works.
     pub(super) async fn store(
         &self,
         namespace: &Namespace,
         records: Vec<ExportedRecord>,
+        meanwhile: &dyn Fn(),
     ) -> Result<(), StepError> {
         let count = records.len() as u64;
         let attempts = if is_repeatable(&records) { ATTEMPTS_MAX } else { 1 };
@@ -470,7 +442,7 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
         let mut retry = Retry::times(attempts, RESTORE_RETRY_PAUSE);
         while let Some(attempt) = retry.next_attempt().await {
             self.steps.stop_if_requested()?;
-            match self.try_store(attempt, &request).await? {
+            match self.try_store(attempt, &request, meanwhile).await? {
                 None => {
                     self.stored.set(self.stored.get() + count);
                     (self.steps.on_progress)(&format!(
@@ -489,7 +461,12 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
 
     /// Makes one attempt. Returns `None` if the records were stored, or the message of an error that is worth
     /// retrying.
-    async fn try_store(&self, attempt: u32, request: &ControlRequest) -> Result<Option<String>, StepError> {
+    async fn try_store(
+        &self,
+        attempt: u32,
+        request: &ControlRequest,
+        meanwhile: &dyn Fn(),
+    ) -> Result<Option<String>, StepError> {
         // A retry must not get another connection to the server that has just failed.
         let idle = self.idle_clients.borrow_mut().pop().filter(|_| attempt == 0);
         let mut client = match idle {
@@ -502,7 +479,7 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
                 }
             }
         };
-        match client.ask(request, PAGE_LIMIT).await {
+        match client.ask_while(request, PAGE_LIMIT, meanwhile).await {
             Ok(ControlReply::Imported { .. }) => {
                 self.idle_clients.borrow_mut().push(client);
                 Ok(None)

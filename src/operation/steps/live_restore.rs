@@ -84,11 +84,12 @@ impl Servers<'_> {
         };
         let (mut writer, mut batches, mut saved) =
             (unfinished.rewrite(&manifest)?, Batches::of(&backup, wanted), 0);
+        let mut previous: Option<(Namespace, Blob)> = None;
         while let Some((namespace, records)) = batches.next_batch()? {
             let mut keys: Vec<Blob> =
                 records.into_iter().filter(|item| !item.continues).map(|item| item.key).collect();
             // A collection that changed while an undo backup read it is in that backup twice.
-            keys.dedup();
+            keys.retain(|key| previous.replace((namespace.clone(), key.clone())) != previous);
             saved += keys.len();
             self.save_keys(namespace, keys, &mut writer).await?;
             (self.on_progress)(&format!("{saved} keys saved"));
@@ -173,7 +174,7 @@ impl Servers<'_> {
                 records.retain(|record| !wanted.has_expired(record.expires_at_ms));
                 self.drop_unchanged(&namespace, &mut records).await?;
             }
-            importer.store(&namespace, records).await?;
+            importer.store(&namespace, records, &|| ()).await?;
         }
         Ok(())
     }

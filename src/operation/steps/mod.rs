@@ -19,6 +19,7 @@ mod joined_servers;
 mod live_restore;
 mod lock_heartbeat;
 mod maintenance;
+mod overlap;
 mod revocation;
 mod salvage;
 mod server_names;

@@ -161,11 +161,9 @@ impl Servers<'_> {
         if backup.is_encrypted() {
             backup.unlock(&temporary_key(self.authority_dir, operation))?;
         }
-        for chunk in &backup.manifest.chunks {
-            self.stop_if_requested()?;
-            backup.check(chunk, Selection::default())?;
-        }
-        self.restore_selected(&backup, Selection::default(), backup.manifest.records()).await
+        let (all, total) = (Selection::default(), backup.manifest.records());
+        // This backup did not exist when the plan was made, so its records have not been checked yet.
+        self.restore_selected(&backup, all, total, |chunk| Ok(backup.read(chunk, all)?.1)).await
     }
 }
 
