@@ -9,7 +9,6 @@ mod export;
 mod export_rdb;
 mod export_sink;
 mod import;
-mod import_parts;
 mod keys;
 mod migrate;
 pub mod namespaces;

@@ -17,10 +17,15 @@ use super::local::LocalHost;
 use super::ssh::SshHost;
 use crate::error::changes::{self, Change};
 
+/// Part of the error with which a server up to release 0.2.0 refuses a guarded import without running it.
+const GUARD_UNKNOWN: &str = "unknown variant `import_guarded`";
+
 pub struct ControlClient {
     host: HostAddress,
     dir: String,
     transport: Transport,
+    /// Whether the server has refused a guarded import. It then gets all imports without a guard.
+    lacks_guards: bool,
 }
 
 enum Transport {
@@ -36,7 +41,12 @@ impl ControlClient {
             Some(stream) => Ok(Self::on_stream(host.address.clone(), dir, stream)),
             None => {
                 let transport = Transport::Program(host.clone());
-                Ok(ControlClient { host: host.address.clone(), dir: dir.into(), transport })
+                Ok(ControlClient {
+                    host: host.address.clone(),
+                    dir: dir.into(),
+                    transport,
+                    lacks_guards: false,
+                })
             }
         }
     }
@@ -50,7 +60,8 @@ impl ControlClient {
     }
 
     fn on_stream(host: HostAddress, dir: &str, stream: UnixStream) -> Self {
-        ControlClient { host, dir: dir.into(), transport: Transport::Stream(BufReader::new(stream)) }
+        let transport = Transport::Stream(BufReader::new(stream));
+        ControlClient { host, dir: dir.into(), transport, lacks_guards: false }
     }
 
     /// Sends a request and waits for the reply. Do not reuse the client after an error.
@@ -70,6 +81,26 @@ impl ControlClient {
         limit: Duration,
         meanwhile: impl FnOnce(),
     ) -> Result<ControlReply, WorldError> {
+        let mut meanwhile = Some(meanwhile);
+        loop {
+            let unguarded = if self.lacks_guards { request.to_unguarded_import() } else { None };
+            let reply = self.ask_once(unguarded.as_ref().unwrap_or(request), limit, meanwhile.take()).await?;
+            let is_refused = matches!(request, ControlRequest::ImportGuarded { .. })
+                && matches!(&reply, ControlReply::Error { message, .. } if message.contains(GUARD_UNKNOWN));
+            if self.lacks_guards || !is_refused {
+                return Ok(reply);
+            }
+            self.lacks_guards = true;
+        }
+    }
+
+    async fn ask_once(
+        &mut self,
+        request: &ControlRequest,
+        limit: Duration,
+        meanwhile: Option<impl FnOnce()>,
+    ) -> Result<ControlReply, WorldError> {
+        let meanwhile = || meanwhile.into_iter().for_each(|work| work());
         let line = encode(request).map_err(|reason| self.error(&reason))?;
         let is_write = writes::is_write(request);
         if is_write {
@@ -139,5 +170,33 @@ mod tests {
         assert_eq!(changes::track_changes(connect("")).await, [Change::Write]);
         let refusal = "{\"error\":{\"message\":\"no\",\"is_outcome_unknown\":false}}\n";
         assert_eq!(changes::track_changes(connect(refusal)).await, []);
+    }
+
+    #[tokio::test]
+    async fn a_server_that_refuses_a_guarded_import_gets_plain_imports() {
+        let (client_end, server_end) = UnixStream::pair().unwrap();
+        let daemon = tokio::spawn(async move {
+            let (read, mut write) = server_end.into_split();
+            let (mut lines, mut names) = (BufReader::new(read).lines(), Vec::new());
+            while let Some(line) = lines.next_line().await.unwrap() {
+                let name = line.split('"').nth(3).unwrap().to_owned();
+                let reply = match name.as_str() {
+                    "import" => ControlReply::Imported { kept: Vec::new() },
+                    _ => ControlReply::refusal(format!("invalid request: unknown variant `{name}`")),
+                };
+                write.write_all((reply.to_json().unwrap() + "\n").as_bytes()).await.unwrap();
+                names.push(name);
+            }
+            names
+        });
+        let mut client = ControlClient::on_stream("h1".parse().unwrap(), "dir", client_end);
+        let records = serde_json::from_str(r#"[{"key":{"text":"k"},"type":"set","value":[]}]"#).unwrap();
+        let request = ControlRequest::guarded_import(Default::default(), records, false, None);
+        for _ in 0..2 {
+            let reply = client.ask(&request, Duration::from_secs(60)).await.unwrap();
+            assert_eq!(reply, ControlReply::Imported { kept: Vec::new() });
+        }
+        drop(client);
+        assert_eq!(daemon.await.unwrap(), ["import_guarded", "import", "import"]);
     }
 }

@@ -75,6 +75,7 @@ impl Handler for Slave {
                 | ControlRequest::Namespaces
                 | ControlRequest::Export { .. }
                 | ControlRequest::Import { .. }
+                | ControlRequest::ImportGuarded { .. }
                 | ControlRequest::Cut { .. }
                 | ControlRequest::CutPage { .. }
                 | ControlRequest::CutPageOf { .. }

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
 
 use bytes::Bytes;
-use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest};
+use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest, ImportGuard};
 use dkc_kv::Reply;
 use nix::sys::signal::Signal;
 
@@ -69,6 +69,28 @@ fn three_servers_bootstrap_and_keep_written_data() {
         lab.servers[0].word("ALLSTATUS")
     );
     assert_eq!(lab.servers[0].word("DANCE").trim(), "Unknown command(DANCE)");
+    a_guarded_import_notices_another_writer_through_any_server(&lab);
+}
+
+fn a_guarded_import_notices_another_writer_through_any_server(lab: &Lab) {
+    let import = |server: usize, parts: &[bool], guard: Option<ImportGuard>| {
+        let records = parts.iter().map(|continues| {
+            let list = r#""key":{"text":"parts"},"type":"list","value":[{"text":"e"}]"#;
+            serde_json::from_str(&format!(r#"{{{list},"continues":{continues}}}"#)).unwrap()
+        });
+        let request = ControlRequest::guarded_import(Default::default(), records.collect(), false, guard);
+        match lab.servers[server].ask(&request) {
+            ControlReply::ImportedGuarded { guard, .. } => Ok(guard),
+            other => Err(format!("{other:?}")),
+        }
+    };
+    let first = import(0, &[false, true], None).unwrap();
+    let first = import(1, &[true, true], Some(first)).unwrap();
+    let second = import(2, &[false], None).unwrap();
+    let error = import(0, &[true], Some(first.clone())).unwrap_err();
+    assert!(error.contains("changed while"), "{error}");
+    import(2, &[true], Some(second)).expect("the refused part has not changed the key");
+    import(0, &[false], Some(first)).expect("a record that replaces the key ignores the guard");
 }
 
 #[test]

@@ -11,12 +11,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use dkc_archive::import::{Files, ImportError, ImportLimits, Source};
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_base::units::format_size;
-use dkc_cluster::control::{ControlReply, ControlRequest, ExportedRecord};
+use dkc_cluster::control::{ControlReply, ControlRequest, ExportedRecord, ImportGuard};
 use dkc_kv::quota::Policy;
 
-use super::import_parts::{PartWriter, is_collection, needs_several_writes};
+use super::Server;
 use super::server::{evicted_count, word};
-use super::{Server, quoted};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::ui::numbers;
@@ -194,17 +193,15 @@ async fn import_records(
 ) -> Result<(), CommandError> {
     let progress = session.ui.progress(session.settings.output);
     progress.begin("import", total);
-    let mut import =
-        Import { server, args, parts: PartWriter::default(), is_kept: false, stored: 0, kept: 0 };
+    let mut import = Import { server, args, guard: None, is_kept: false, stored: 0, kept: 0 };
     let mut next = None;
     let outcome = loop {
         let batch = match next.take().unwrap_or_else(|| source.next_batch()) {
             Ok(Some(batch)) => batch,
             end => break end,
         };
-        let is_continued = batch.last().is_some_and(is_collection) && source.is_continued();
         // The total of a pipe is 0. Its next records may take long, and must not delay an error.
-        import.store(batch, is_continued, || next = (total > 0).then(|| source.next_batch())).await?;
+        import.store(batch, || next = (total > 0).then(|| source.next_batch())).await?;
         progress.advance("import", import.stored, &numbers::count(import.stored, "record"));
     };
     let (stored, kept) = (import.stored, import.kept);
@@ -223,7 +220,7 @@ async fn import_records(
 struct Import<'s> {
     server: &'s mut Server,
     args: &'s Args,
-    parts: PartWriter,
+    guard: Option<ImportGuard>,
     /// The last record's key already existed and was kept, so its continuation records are skipped.
     is_kept: bool,
     stored: u64,
@@ -231,48 +228,36 @@ struct Import<'s> {
 }
 
 impl Import<'_> {
-    /// `is_continued` says that the next batch continues the last record.
     async fn store(
         &mut self,
         mut records: Vec<ExportedRecord>,
-        is_continued: bool,
         meanwhile: impl FnOnce(),
     ) -> Result<(), CommandError> {
         if self.is_kept {
             let continuing = records.iter().take_while(|record| record.continues).count();
             records.drain(..continuing);
         }
-        let mut whole = Vec::with_capacity(records.len());
-        let count = records.len();
-        for (index, record) in records.into_iter().enumerate() {
-            if needs_several_writes(&record) || (is_continued && index + 1 == count) {
-                self.send(std::mem::take(&mut whole), || ()).await?;
-                self.store_part(record).await?;
-            } else {
-                whole.push(record);
+        let Some(last) = records.last().map(|record| record.key.clone()) else { return Ok(()) };
+        let (namespace, keeps_existing) = (self.server.namespace.clone(), self.args.keep_existing);
+        let (stored, count) = (self.stored, records.len());
+        let request = ControlRequest::guarded_import(namespace, records, keeps_existing, self.guard.take());
+        let kept = match self.server.request_while(&request, BATCH_TIMEOUT, meanwhile).await {
+            Ok(ControlReply::Imported { kept }) => kept,
+            Ok(ControlReply::ImportedGuarded { kept, guard }) => {
+                self.guard = Some(guard);
+                kept
             }
-        }
-        self.send(whole, meanwhile).await
-    }
-
-    async fn store_part(&mut self, record: ExportedRecord) -> Result<(), CommandError> {
-        match self.parts.store(self.server, &record, self.args.keep_existing, BATCH_TIMEOUT).await {
-            Ok(is_stored) => {
-                self.is_kept = !is_stored;
-                self.kept += u64::from(!is_stored);
-                self.stored += u64::from(is_stored);
-                Ok(())
-            }
-            // Servers before 0.2.0 lack the request, and import without noticing other writers.
-            Err(error) if error.code == &codes::PROGRAM_TOO_OLD => self.send(vec![record], || ()).await,
+            Ok(other) => return Err(CommandError::bug(format!("unexpected reply to an import: {other:?}"))),
             Err(error) => {
-                let key = quoted(&record.key.to_bytes().unwrap_or_default());
-                let stored = numbers::count(self.stored, "record");
-                Err(error
-                    .now(format!("stored {stored}, and {key} may be incomplete"))
-                    .next(self.repeat_advice()))
+                return Err(error
+                    .now(format!("{stored} records are stored, and perhaps some of the next {count}"))
+                    .next(self.repeat_advice()));
             }
-        }
+        };
+        self.is_kept = kept.contains(&last);
+        self.kept += kept.len() as u64;
+        self.stored += (count - kept.len()) as u64;
+        Ok(())
     }
 
     /// Returns the line that repeats this import. `Server::with_scope` adds any namespace but the default.
@@ -283,34 +268,9 @@ impl Import<'_> {
         }
         line.extend(self.args.database.map(|number| format!(" --database {number}")));
         if self.args.keep_existing {
-            line += " --keep-existing     (first check that key, and delete it if it is incomplete)";
+            line += " --keep-existing     (first delete any large collection that is incomplete)";
         }
         line
-    }
-
-    async fn send(
-        &mut self,
-        records: Vec<ExportedRecord>,
-        meanwhile: impl FnOnce(),
-    ) -> Result<(), CommandError> {
-        let Some(last) = records.last().map(|record| record.key.clone()) else { return Ok(()) };
-        // These records may replace the previous collection, which outdates its version.
-        self.parts = PartWriter::default();
-        let (namespace, keeps_existing) = (self.server.namespace.clone(), self.args.keep_existing);
-        let (stored, count) = (self.stored, records.len());
-        let request = ControlRequest::Import { namespace, records, keeps_existing };
-        match self.server.request_while(&request, BATCH_TIMEOUT, meanwhile).await {
-            Ok(ControlReply::Imported { kept }) => {
-                self.is_kept = kept.contains(&last);
-                self.kept += kept.len() as u64;
-                self.stored += (count - kept.len()) as u64;
-                Ok(())
-            }
-            Ok(other) => Err(CommandError::bug(format!("unexpected reply to an import: {other:?}"))),
-            Err(error) => Err(error
-                .now(format!("{stored} records are stored, and perhaps some of the next {count}"))
-                .next("repeat the import     (what is stored already stays the same)")),
-        }
     }
 }
 

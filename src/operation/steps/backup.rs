@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use dkc_base::ids::{ClusterName, Namespace, NodeId, TabletId};
 use dkc_cluster::control::{
-    ControlReply, ControlRequest, DataRequest, ExportedContent, ExportedRecord, NodeStatus, RoleStatus,
-    SnapshotPart,
+    ControlReply, ControlRequest, DataRequest, ExportedContent, ExportedRecord, ImportGuard, NodeStatus,
+    RoleStatus, SnapshotPart,
 };
 use dkc_cluster::feed::{FeedPosition, FeedReply, FeedRequest};
 use dkc_inventory::plan::{ClusterAction, Endpoint, Restoration};
@@ -420,11 +420,20 @@ pub(super) struct BatchImporter<'s, 'a> {
     idle_clients: RefCell<Vec<ControlClient>>,
     stored: Cell<u64>,
     total: u64,
+    is_guarded: bool,
+    guard: Cell<Option<ImportGuard>>,
 }
 
 impl<'s, 'a> BatchImporter<'s, 'a> {
     pub(super) fn new(steps: &'s Servers<'a>, total: u64) -> Self {
-        BatchImporter { steps, idle_clients: RefCell::default(), stored: Cell::new(0), total }
+        let (idle_clients, stored, guard) = Default::default();
+        BatchImporter { steps, idle_clients, stored, total, is_guarded: false, guard }
+    }
+
+    /// Makes the importer fail if another client changes a collection between its parts. The caller must then
+    /// store one batch at a time.
+    pub(super) fn guarded(self) -> Self {
+        BatchImporter { is_guarded: true, ..self }
     }
 
     /// Stores one batch. If an endpoint fails and the batch is repeatable, it is retried at the next
@@ -437,7 +446,11 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
     ) -> Result<(), StepError> {
         let count = records.len() as u64;
         let attempts = if is_repeatable(&records) { ATTEMPTS_MAX } else { 1 };
-        let request = ControlRequest::Import { namespace: namespace.clone(), records, keeps_existing: false };
+        let mut request = if self.is_guarded {
+            ControlRequest::guarded_import(namespace.clone(), records, false, self.guard.take())
+        } else {
+            ControlRequest::Import { namespace: namespace.clone(), records, keeps_existing: false }
+        };
         let mut last = String::new();
         let mut retry = Retry::times(attempts, RESTORE_RETRY_PAUSE);
         while let Some(attempt) = retry.next_attempt().await {
@@ -453,6 +466,10 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
                     return Ok(());
                 }
                 Some(reason) => last = reason,
+            }
+            // The failed attempt may have changed the key's version.
+            if let ControlRequest::ImportGuarded { guard, .. } = &mut request {
+                *guard = None;
             }
             (self.steps.on_progress)(&format!("retrying: {last}"));
         }
@@ -480,7 +497,10 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
             }
         };
         match client.ask_while(request, PAGE_LIMIT, meanwhile).await {
-            Ok(ControlReply::Imported { .. }) => {
+            Ok(reply @ (ControlReply::Imported { .. } | ControlReply::ImportedGuarded { .. })) => {
+                if let ControlReply::ImportedGuarded { guard, .. } = reply {
+                    self.guard.set(Some(guard));
+                }
                 self.idle_clients.borrow_mut().push(client);
                 Ok(None)
             }

@@ -168,7 +168,7 @@ impl Servers<'_> {
         keys: Keys,
     ) -> Result<(), StepError> {
         let mut batches = Batches::of(backup, wanted).verified();
-        let importer = BatchImporter::new(self, wanted.from.records);
+        let importer = BatchImporter::new(self, wanted.from.records).guarded();
         while let Some((namespace, mut records)) = batches.next_batch()? {
             if keys == Keys::Changed {
                 records.retain(|record| !wanted.has_expired(record.expires_at_ms));

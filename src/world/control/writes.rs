@@ -34,6 +34,7 @@ pub fn is_write(request: &ControlRequest) -> bool {
         | Reload
         | ReloadCertificates
         | Import { .. }
+        | ImportGuarded { .. }
         | BeginOperation { .. }
         | EndOperation { .. }
         | RevokeSlave { .. }
@@ -81,7 +82,12 @@ fn is_redis_write(args: &[Bytes]) -> bool {
 pub fn had_no_effect(request: &ControlRequest, reply: &ControlReply) -> bool {
     match (request, reply) {
         // These requests consist of many writes, and an error may follow some that succeeded.
-        (ControlRequest::Import { .. } | ControlRequest::Execute { .. }, _) => false,
+        (
+            ControlRequest::Import { .. }
+            | ControlRequest::ImportGuarded { .. }
+            | ControlRequest::Execute { .. },
+            _,
+        ) => false,
         (_, ControlReply::Error { is_outcome_unknown, .. }) => !is_outcome_unknown,
         (
             ControlRequest::Data(DataRequest::Run { commands, watched, .. }),

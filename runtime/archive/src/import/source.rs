@@ -185,14 +185,6 @@ impl Source<'_> {
         Ok(Some(batch))
     }
 
-    /// Returns whether the next batch continues the last record of the previous one. It may read a record.
-    pub fn is_continued(&mut self) -> bool {
-        if self.held.is_none() {
-            self.held = Some(self.next_record());
-        }
-        matches!(&self.held, Some(Ok(Some(record))) if record.continues)
-    }
-
     fn next_of_redis(&mut self) -> Result<Option<ExportedRecord>, String> {
         while self.pieces.as_slice().is_empty() {
             let Some(key) = self.next_key()? else { break };

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::BytesMut;
 use dkc_base::ids::Namespace;
-use dkc_cluster::control::{Blob, ControlReply, ControlRequest, DataRequest, ExportedRecord, IMPORT_RECORDS};
+use dkc_cluster::control::{
+    Blob, ControlReply, ControlRequest, DataRequest, ExportedRecord, IMPORT_RECORDS, ImportGuard,
+};
 use dkc_kv::codec::{decode_reply, encode_command};
 use dkc_kv::operation::Act;
 use dkc_kv::rdb::file::SavedKey;
@@ -28,6 +30,7 @@ pub struct Target<'m> {
     records_database: u64,
     records_bytes: usize,
     deletions: Vec<SourceKey>,
+    guard: Option<ImportGuard>,
     /// The keys of the source that the cluster cannot store, with the reason.
     pub left_out: BTreeMap<SourceKey, String>,
 }
@@ -45,7 +48,16 @@ pub fn transaction(namespace: Namespace, watched: Vec<(bytes::Bytes, u64)>, all:
 impl<'m> Target<'m> {
     pub fn new(options: &'m Options, shell: &'m dyn Shell) -> Target<'m> {
         let (records, deletions, left_out) = Default::default();
-        Target { options, shell, records, records_database: 0, records_bytes: 0, deletions, left_out }
+        Target {
+            options,
+            shell,
+            records,
+            records_database: 0,
+            records_bytes: 0,
+            deletions,
+            guard: None,
+            left_out,
+        }
     }
 
     /// Returns the namespace of a database that moves.
@@ -149,7 +161,11 @@ impl<'m> Target<'m> {
         self.shell.check_stop()?;
         let (namespace, records) = (self.namespace(self.records_database), std::mem::take(&mut self.records));
         self.records_bytes = 0;
-        self.shell.ask(ControlRequest::Import { namespace, records, keeps_existing: false }).map(drop)
+        let request = ControlRequest::guarded_import(namespace, records, false, self.guard.take());
+        if let ControlReply::ImportedGuarded { guard, .. } = self.shell.ask(request)? {
+            self.guard = Some(guard);
+        }
+        Ok(())
     }
 
     pub fn has_deletions(&self) -> bool {

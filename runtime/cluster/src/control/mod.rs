@@ -30,6 +30,7 @@ mod exported;
 mod feed;
 mod health;
 mod history;
+mod import;
 mod json;
 mod latency;
 mod replicas;
@@ -45,6 +46,7 @@ pub use exported::{ExportedContent, ExportedRecord, is_inside_collection};
 pub use feed::FeedHistoryId;
 pub use health::{Health, PeerHealth};
 pub use history::{HEAT_RANGES, HotSlot, PastEvent, SAMPLE_S, Sample};
+pub use import::ImportGuard;
 pub use latency::{LATENCY_BOUNDS_US, Latency};
 pub use replicas::{
     Comparison, FREQUENT_ELECTIONS, FailedEntry, LockedKeys, RECENT_ELECTIONS_S, ReplicaChecksum,
@@ -111,6 +113,17 @@ pub enum ControlRequest {
         records: Vec<ExportedRecord>,
         /// Whether existing keys are kept instead of replaced.
         keeps_existing: bool,
+    },
+    /// Like `Import`, but fails if another client changes a collection between two of its writes.
+    ImportGuarded {
+        /// The namespace to write to.
+        namespace: Namespace,
+        /// The records, in the order of the export.
+        records: Vec<ExportedRecord>,
+        /// Whether existing keys are kept instead of replaced.
+        keeps_existing: bool,
+        /// The guard of the previous reply. A retry omits it, because the first attempt may have outdated it.
+        guard: Option<ImportGuard>,
     },
     /// Takes a consistent snapshot (a *cut*) of all tablets for a backup. The servers keep it while it is
     /// read.
@@ -352,6 +365,13 @@ pub enum ControlReply {
     Imported {
         /// The existing keys that were left unchanged because of `keeps_existing`.
         kept: Vec<Blob>,
+    },
+    /// The reply to `ImportGuarded` if its last record has written a collection. Otherwise it is `Imported`.
+    ImportedGuarded {
+        /// The existing keys that were left unchanged because of `keeps_existing`.
+        kept: Vec<Blob>,
+        /// The guard for the next request, which may continue that collection.
+        guard: ImportGuard,
     },
     /// The reply to `Execute`. For each command, it has the reply in the encoding of
     /// [`dkc_kv::codec::encode_reply`], or the reason why the command was refused.

@@ -8,14 +8,15 @@
 use std::collections::{BTreeMap, HashSet};
 
 use dkc_base::ids::Namespace;
-use dkc_cluster::control::{BadBase64, Blob, ControlReply, ExportedRecord};
+use dkc_cluster::control::{BadBase64, Blob, ControlReply, ExportedRecord, ImportGuard};
 use dkc_cluster::wire::RUN_MAX;
-use dkc_kv::{Command, Reply, Value, Write};
+use dkc_kv::{Command, Write};
 use dkc_router::{Outcome, Router};
-use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use futures::{FutureExt, StreamExt, stream};
 
 use super::ServerControl;
-use super::kv::{DataRequestError, error_reply, excerpt};
+use super::import_record::RecordWriter;
+use super::kv::{DataRequestError, error_reply};
 
 /// The records that are passed to the router together.
 const GROUP_RECORDS: usize = 500;
@@ -29,12 +30,20 @@ impl From<BadBase64> for DataRequestError {
     }
 }
 
+/// The options of one request.
+pub(super) struct Options {
+    pub namespace: Namespace,
+    pub keeps_existing: bool,
+    /// Whether the import fails if another client changes a collection between two of its writes.
+    pub is_guarded: bool,
+}
+
 impl ServerControl {
-    pub async fn import(
+    pub(super) async fn import(
         &self,
-        namespace: Namespace,
+        options: &Options,
         records: Vec<ExportedRecord>,
-        keeps_existing: bool,
+        mut guard: Option<ImportGuard>,
     ) -> ControlReply {
         let mut kept = Vec::new();
         for mut run in batches_of_distinct_keys(records) {
@@ -45,41 +54,62 @@ impl ServerControl {
                 .map(|record| record.key)
                 .collect();
             kept.extend(rest);
-            let groups = run.chunks(GROUP_RECORDS).map(|group| self.write(&namespace, group, keeps_existing));
-            match stream::iter(groups.collect::<Vec<_>>()).buffered(GROUPS_AT_ONCE).try_concat().await {
-                Ok(not_stored) => kept.extend(not_stored),
-                Err(error) => return error_reply(error),
+            let previous = guard.take();
+            let groups = run.chunks(GROUP_RECORDS).map(|group| self.write(options, group, previous.as_ref()));
+            let mut outcomes = stream::iter(groups.collect::<Vec<_>>()).buffered(GROUPS_AT_ONCE);
+            while let Some(outcome) = outcomes.next().await {
+                match outcome {
+                    Ok((not_stored, last)) => {
+                        kept.extend(not_stored);
+                        guard = last;
+                    }
+                    Err(error) => return error_reply(error),
+                }
             }
         }
-        ControlReply::Imported { kept }
+        match guard {
+            Some(guard) => ControlReply::ImportedGuarded { kept, guard },
+            None => ControlReply::Imported { kept },
+        }
     }
 
-    /// Writes records of distinct keys together, and returns the existing keys that were kept. The records
-    /// before an invalid one are still written.
+    /// Writes records of distinct keys together. Returns the existing keys that were kept, and the guard of
+    /// the last record. The records before an invalid one are still written.
     async fn write(
         &self,
-        namespace: &Namespace,
+        options: &Options,
         records: &[ExportedRecord],
-        keeps_existing: bool,
-    ) -> Result<Vec<Blob>, DataRequestError> {
+        previous: Option<&ImportGuard>,
+    ) -> Result<(Vec<Blob>, Option<ImportGuard>), DataRequestError> {
         let _permit = self.import_groups.acquire().await;
         let value_max_bytes = self.server.local().config().parameters.value_max_bytes as usize;
-        let (mut unfinished, mut kept) = (Vec::with_capacity(records.len()), Vec::new());
-        let validated = records.iter().try_for_each(|record| {
-            let writes = record.writes(namespace, keeps_existing, value_max_bytes);
-            writes.map(|writes| unfinished.push((&record.key, writes.into_iter())))
+        let (mut writers, mut kept) = (Vec::with_capacity(records.len()), Vec::new());
+        let validated = records.iter().enumerate().try_for_each(|(index, record)| {
+            let writes = record.writes(&options.namespace, options.keeps_existing, value_max_bytes)?;
+            // Only the last record can have a continuation, because the keys are distinct.
+            let may_have_parts = record.continues || writes.len() > 1 || index + 1 == records.len();
+            let writer = RecordWriter::new(record, writes);
+            writers.push(if options.is_guarded && may_have_parts {
+                writer.guarded(previous)
+            } else {
+                writer
+            });
+            Ok::<(), String>(())
         });
         loop {
-            unfinished.retain(|(_, writes)| writes.len() > 0);
-            if unfinished.is_empty() {
-                return validated.map(|()| kept).map_err(DataRequestError::Bad);
+            let (indexes, writes): (Vec<usize>, Vec<Write>) = writers
+                .iter_mut()
+                .enumerate()
+                .filter_map(|(index, writer)| Some((index, writer.next_write(value_max_bytes)?)))
+                .unzip();
+            if writes.is_empty() {
+                validated.map_err(DataRequestError::Bad)?;
+                return Ok((kept, writers.pop().and_then(|writer| writer.guard)));
             }
-            let next_writes = unfinished.iter_mut().filter_map(|(_, writes)| writes.next());
-            let outcomes = execute_writes(&self.router, next_writes.collect()).await;
-            for ((key, writes), outcome) in unfinished.iter_mut().zip(outcomes) {
-                if !is_stored(key, outcome?)? {
-                    kept.push((*key).clone());
-                    *writes = Default::default();
+            let outcomes = execute_writes(&self.router, writes).await;
+            for (index, outcome) in indexes.into_iter().zip(outcomes) {
+                if !writers[index].accept(outcome?)? {
+                    kept.push(records[index].key.clone());
                 }
             }
         }
@@ -119,22 +149,6 @@ async fn execute_writes(router: &Router, writes: Vec<Write>) -> Vec<Outcome> {
     }
     outcomes.sort_by_key(|(position, _)| *position);
     outcomes.into_iter().map(|(_, outcome)| outcome).collect()
-}
-
-/// Returns false if the key already existed and was left unchanged.
-fn is_stored(key: &Blob, reply: Reply) -> Result<bool, DataRequestError> {
-    let reason = match reply {
-        Reply::Stored { .. } => return Ok(true),
-        Reply::NotStored | Reply::Value(Value::NilArray) => return Ok(false),
-        Reply::Value(Value::Array(answers)) => match answers.iter().find_map(Value::error_text) {
-            None => return Ok(true),
-            Some(reason) => reason,
-        },
-        Reply::Value(Value::Fault(fault)) => fault.to_string(),
-        Reply::TooLarge => "key or value exceeds the cluster's size limit".into(),
-        other => format!("unexpected reply to a write: {other:?}"),
-    };
-    Err(DataRequestError::Bad(format!("{}: {reason}", excerpt(&key.to_bytes()?))))
 }
 
 /// Splits the records into batches in which no key repeats. The records of one batch can be written

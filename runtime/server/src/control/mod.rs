@@ -2,6 +2,7 @@
 
 mod export;
 mod import;
+mod import_record;
 mod kv;
 mod membership;
 mod reload;
@@ -61,7 +62,12 @@ impl Handler for ServerControl {
                     self.export(namespace, &prefix, cursor.as_deref()).await
                 }
                 ControlRequest::Import { namespace, records, keeps_existing } => {
-                    self.import(namespace, records, keeps_existing).await
+                    let options = import::Options { namespace, keeps_existing, is_guarded: false };
+                    self.import(&options, records, None).await
+                }
+                ControlRequest::ImportGuarded { namespace, records, keeps_existing, guard } => {
+                    let options = import::Options { namespace, keeps_existing, is_guarded: true };
+                    self.import(&options, records, guard).await
                 }
                 ControlRequest::Cut { id } => self.take_snapshot(id).await,
                 ControlRequest::CutPage { id, tablet, cursor } => {
