@@ -56,6 +56,7 @@ pub(crate) fn own_options_first(program: &clap::Command, arguments: Vec<OsString
                 own.push(word);
             }
             _ if text == "--help" || text == "-h" => own.push(word),
+            _ if text == "--version" || text == "-V" => return vec![own.remove(0), word],
             _ if text == "--" => redis.extend(words.by_ref()),
             // A password may look like an option.
             _ if text.eq_ignore_ascii_case("--requirepass") => {
@@ -84,6 +85,8 @@ mod tests {
             ("-o json serve --bind * -::* --dir=d -h", "-o json serve --dir=d -h -- --bind * -::*"),
             ("serve --requirepass -y --timeout 0", "serve -- --requirepass -y --timeout 0"),
             ("serve f -yo json -yojson g", "serve -yo json -yojson -- f g"),
+            ("serve --port 1 --version", "--version"),
+            ("serve --requirepass --version", "serve -- --requirepass --version"),
             ("serve --dir d", "serve --dir d"),
             ("help serve --port 1", "help serve --port 1"),
         ] {

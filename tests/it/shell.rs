@@ -47,6 +47,7 @@ fn each_outcome_has_its_exit_status() {
     for (line, want) in [
         ("show host", 0),
         ("--version", 0),
+        ("serve --version", 0),
         ("help", 0),
         ("start --help", 0),
         ("register host 10.0.0.9", 0),

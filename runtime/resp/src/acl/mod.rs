@@ -40,9 +40,9 @@ pub struct User {
 /// Validates the name of a user that is to be created, changed or removed. The name `default` is refused.
 pub fn user_name(name: &[u8]) -> Result<&str, String> {
     match std::str::from_utf8(name) {
-        Ok(DEFAULT) => {
-            Err("The 'default' user belongs to the pair: modify pair --password gives it a password".into())
-        }
+        Ok(DEFAULT) => Err("The 'default' user cannot be changed: to give it a password, use \
+                            modify pair --password, or --requirepass with dkc serve"
+            .into()),
         Ok(name) if name.contains(|letter: char| letter.is_whitespace() || letter.is_control()) => {
             Err("Usernames can't contain spaces or null characters".into())
         }
@@ -214,5 +214,11 @@ mod tests {
             });
             prop_assert_eq!(User::of_text(&user.to_string()), user);
         }
+    }
+
+    #[test]
+    fn the_refusal_of_the_default_user_has_advice_for_pairs_and_for_serve() {
+        let error = user_name(b"default").unwrap_err();
+        assert!(error.contains("modify pair --password") && error.contains("--requirepass"), "{error}");
     }
 }

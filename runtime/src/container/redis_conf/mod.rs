@@ -16,7 +16,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use dkc_cluster::config::{DATABASES, PasswordHash};
+use dkc_cluster::config::{DATABASES, Parameter, PasswordHash, Setting};
 use syntax::Directive;
 
 const FILE_MAX_BYTES: u64 = 4 << 20;
@@ -108,8 +108,11 @@ impl RedisConf {
                 self.data_files.push(OsStr::from_bytes(single?).into());
             }
             "maxclients" => {
-                let count = value.parse().ok().filter(|count| (16..=1_000_000).contains(count));
-                self.connections_max = Some(count.ok_or("expected a number from 16 to 1000000")?);
+                let parameter = Parameter::named("connections_max").expect("it is in the table");
+                let is_valid = |count: &u32| parameter.check(&Setting::Number(u64::from(*count))).is_ok();
+                let count = value.parse::<u32>().ok().filter(is_valid);
+                self.connections_max =
+                    Some(count.ok_or_else(|| format!("expected {}", parameter.allowed()))?);
             }
             // `CONFIG REWRITE` adds this line to every file without a password.
             "user" if value.replace(" sanitize-payload", "") == "default on nopass ~* &* +@all" => {}

@@ -1,5 +1,7 @@
 //! Tests the reading of a `redis.conf` and of the options of `redis-server`.
 
+use fastrand::Rng;
+
 use super::*;
 
 fn file(text: &[u8]) -> Result<RedisConf, String> {
@@ -61,6 +63,7 @@ fn a_refusal_names_the_line_and_the_equivalent_but_no_value() {
         ("maxmemory 256", "at least 1mb"),
         ("maxmemory 99999999999gb", "a size"),
         ("maxclients 15", "from 16"),
+        ("maxclients 1000001", "to 1000000"),
         ("save 60", "pairs of numbers"),
         ("requirepass s3cret # remark", "one value"),
         ("requirepass \"s3cret", "unbalanced"),
@@ -72,52 +75,42 @@ fn a_refusal_names_the_line_and_the_equivalent_but_no_value() {
     }
 }
 
-/// A linear congruential generator.
-struct Random(u64);
+fn pick<T: Copy>(random: &mut Rng, choices: &[T]) -> T {
+    choices[random.usize(..choices.len())]
+}
 
-impl Random {
-    fn below(&mut self, limit: usize) -> usize {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) as usize % limit
-    }
-
-    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
-        choices[self.below(choices.len())]
-    }
-
-    fn quoted(&mut self, value: &str) -> String {
-        match self.below(4) {
-            0 if !value.contains([' ', '"', '\'']) => value.to_owned(),
-            1 if !value.contains('\\') => format!("'{}'", value.replace('\'', "\\'")),
-            2 => format!("\"{}\"", value.as_bytes().escape_ascii()),
-            _ => format!("\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\"")),
-        }
+fn quoted(random: &mut Rng, value: &str) -> String {
+    match random.usize(..4) {
+        0 if !value.contains([' ', '"', '\'']) => value.to_owned(),
+        1 if !value.contains('\\') => format!("'{}'", value.replace('\'', "\\'")),
+        2 => format!("\"{}\"", value.as_bytes().escape_ascii()),
+        _ => format!("\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\"")),
     }
 }
 
 #[test]
 fn every_spelling_gives_the_same_settings_and_damage_reveals_no_password() {
     for seed in 0..2000 {
-        let mut random = Random(seed);
+        let random = &mut Rng::with_seed(seed);
         let mut password = String::from("s3cret");
-        password.extend((0..4).map(|_| random.pick(&['A', 'n', ' ', '#', '"', '\'', '\\', '=', '-', 'é'])));
-        let (port, count) = (1 + random.below(65_535) as u16, 1000 + random.below(1000) as u64);
+        password.extend((0..4).map(|_| pick(random, &['A', 'n', ' ', '#', '"', '\'', '\\', '=', '-', 'é'])));
+        let (port, count) = (random.u16(1..), random.u64(1000..2000));
         let (unit, factor) =
-            random.pick(&[("k", 1000_u64), ("Kb", 1 << 10), ("MB", 1 << 20), ("gb", 1 << 30)]);
+            pick(random, &[("k", 1000_u64), ("Kb", 1 << 10), ("MB", 1 << 20), ("gb", 1 << 30)]);
         let mut settings = [
             ("port", port.to_string()),
             ("requirepass", password.clone()),
             ("maxmemory", format!("{count}{unit}")),
         ];
-        settings.rotate_left(random.below(3));
-        let (mut text, mut words) = (random.pick(&["", "\u{feff}"]).to_owned(), Vec::new());
+        settings.rotate_left(random.usize(..3));
+        let (mut text, mut words) = (pick(random, &["", "\u{feff}"]).to_owned(), Vec::new());
         for (name, value) in settings {
-            let name = if random.below(2) == 0 { name.to_uppercase() } else { name.to_owned() };
-            let line = format!("{name}{}{}", random.pick(&[" ", "\t", "  "]), random.quoted(&value));
-            text += random.pick(&["", "\t", "\r\n", " # it's port 1\n"]);
+            let name = if random.bool() { name.to_uppercase() } else { name.to_owned() };
+            let line = format!("{name}{}{}", pick(random, &[" ", "\t", "  "]), quoted(random, &value));
+            text += pick(random, &["", "\t", "\r\n", " # it's port 1\n"]);
             text += &line;
-            text += random.pick(&["\n", "\r\n", " \n"]);
-            words.push(match random.below(3) {
+            text += pick(random, &["\n", "\r\n", " \n"]);
+            words.push(match random.usize(..3) {
                 0 => format!("--{line}"),
                 1 => format!("--{name}={value}"),
                 _ => format!("--{name}|{value}"),
@@ -133,9 +126,9 @@ fn every_spelling_gives_the_same_settings_and_damage_reveals_no_password() {
         assert_eq!(file(text.as_bytes()), want, "seed {seed}: {text}");
         assert_eq!(options(&words.join("|")), want, "seed {seed}: {words:?}");
 
-        let at = random.below(text.len());
+        let at = random.usize(..text.len());
         let mut damaged = text.into_bytes();
-        damaged[at] = random.pick(b"\0\n\r \"'\\#x\xff");
+        damaged[at] = pick(random, b"\0\n\r \"'\\#x\xff");
         let printed = file(&damaged).map_or_else(|error| error, |conf| conf.notes().concat());
         assert!(!printed.contains("s3cret"), "seed {seed}: {printed}");
     }
