@@ -43,6 +43,7 @@
 pub mod ids;
 mod interned;
 pub mod mutant;
+pub mod prefetch;
 #[doc(hidden)]
 pub mod saved_text;
 pub mod text;

@@ -53,10 +53,7 @@ impl AccessTable {
     /// Records that gets have found these keys.
     pub fn note_hits<'k>(&self, keys: impl Iterator<Item = &'k [u8]>, now_ms: u64) {
         let buckets: Vec<_> = keys.map(|key| self.bucket_of(key)).collect();
-        // Read all buckets first, so that the processor fetches them from memory in parallel.
-        std::hint::black_box(
-            buckets.iter().fold(0, |all, bucket| all ^ bucket.value.load(Ordering::Relaxed)),
-        );
+        dkc_base::prefetch::atomics(buckets.iter().map(|bucket| bucket.value));
         buckets.iter().for_each(|bucket| bucket.set(now_ms));
     }
 
@@ -165,5 +162,13 @@ mod tests {
         let is_known = |key: &&String| uses.usage_of(key.as_bytes(), &record, START_MS).is_fetched;
         let known = keys.iter().filter(is_known).count();
         assert!((BUCKETS / 2..=BUCKETS).contains(&known), "{known}");
+    }
+
+    #[test]
+    fn the_hits_of_a_multi_get_count_as_accesses() {
+        let (uses, record) = (AccessTable::default(), modified_at(START_MS));
+        uses.note_hits(["a", "b"].into_iter().map(str::as_bytes), START_MS);
+        let fetched = [b"a", b"b", b"c"].map(|key| uses.usage_of(key, &record, START_MS).is_fetched);
+        assert_eq!(fetched, [true, true, false]);
     }
 }

@@ -31,10 +31,7 @@ pub fn used(slot: SlotId) {
 
 /// Counts one operation on each slot.
 pub fn used_all(slots: &[SlotId]) {
-    // Read all counters first. Otherwise each atomic addition would wait for memory in turn.
-    std::hint::black_box(
-        slots.iter().fold(0, |all, slot| all ^ BY_SLOT[usize::from(slot.0)].load(Ordering::Relaxed)),
-    );
+    dkc_base::prefetch::atomics(slots.iter().map(|slot| &BY_SLOT[usize::from(slot.0)]));
     slots.iter().copied().for_each(used);
 }
 
