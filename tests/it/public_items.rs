@@ -19,3 +19,10 @@ fn every_crate_says_that_it_is_internal_and_hides_its_items() {
         }
     }
 }
+
+#[test]
+fn released_types_keep_their_fields_and_variants() {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/types");
+    let output = std::process::Command::new(script).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
