@@ -288,7 +288,7 @@ impl Servers<'_> {
         self.restore_selected(&backup, selection, from.records, |chunk| backup.check_digest(chunk)).await
     }
 
-    /// `check` verifies a chunk and returns the digests of its pieces. All chunks pass it before any is stored.
+    /// `check` verifies a chunk and returns the digests of its pieces.
     pub(super) async fn restore_selected(
         &self,
         backup: &Backup,

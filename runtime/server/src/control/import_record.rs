@@ -68,7 +68,7 @@ impl<'r> RecordWriter<'r> {
                     return Ok(true);
                 }
                 return Err(DataRequestError::Bad(format!(
-                    "\"{}\" changed while it was being stored: another client wrote it, or a quota evicted it",
+                    "\"{}\" changed while it was being stored: another client wrote it or a quota evicted it",
                     excerpt(&guard.key.to_bytes()?)
                 )));
             }
