@@ -551,9 +551,7 @@ impl Write {
     /// names call this evaluation a rehearsal.
     pub fn needs_evaluation(&self) -> bool {
         let Write::Operations(all) = self else { return false };
-        all.record_to_read().is_some()
-            || (all.has(|act| matches!(act, Act::Script(_) | Act::Publish(_) | Act::Compound(_)))
-                && all.step().is_none())
+        all.record_to_read().is_some() || (all.has(Act::needs_evaluation) && all.step().is_none())
     }
 
     #[doc(hidden)]

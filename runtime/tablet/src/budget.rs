@@ -37,6 +37,8 @@ pub struct Meter {
     /// False for log entries without a budget, which are applied as earlier releases apply them, and for the
     /// effects of scripts, which the leader has already measured. Removing expired data has no budget either.
     pub is_enforced: bool,
+    /// Whether only the leader runs the command, in an evaluation.
+    pub is_evaluation: bool,
     pub answer_max_bytes: usize,
     loaded_max_bytes: usize,
     loaded_bytes: Cell<usize>,
@@ -65,6 +67,7 @@ impl Meter {
     pub fn unenforced() -> Meter {
         Meter {
             is_enforced: false,
+            is_evaluation: false,
             answer_max_bytes: ANSWER_MAX_BYTES,
             loaded_max_bytes: WORK_MAX_BYTES,
             loaded_bytes: Cell::new(0),

@@ -4,6 +4,7 @@
 //! was met, and the replay can omit it.
 
 use bytes::Bytes;
+use dkc_kv::model::expire_fields;
 use dkc_kv::number::parse_exact;
 use dkc_kv::operation::{Act, CompoundAct, Content, KeyAct};
 use dkc_kv::{Expiry, Operation, rdb};
@@ -137,7 +138,12 @@ const _: fn(&CompoundAct) = |act| {
     use CompoundAct::*;
     match act {
         // `steps` translates these.
-        SetIfEqual { .. } | SetMany { .. } | TakeFields(_) | SetFields { .. } => {}
+        SetIfEqual { .. }
+        | SetMany { .. }
+        | TakeFields(_)
+        | SetFields { .. }
+        | SetFieldsIfKey { .. }
+        | RestoreExpiringHash { .. } => {}
         // Redis logs `HGETEX` as simpler commands, and logs no reads.
         GetFieldsAndExpire(..) => {}
         RankWithScore { .. }
@@ -188,7 +194,10 @@ fn translate_restore(key: &Bytes, time: &Bytes, payload: &Bytes, options: &[Byte
         ms if options.iter().any(|option| is_any(option, &["absttl"])) => Expiry::At(ms),
         ms => Expiry::After(ms),
     };
-    Some(vec![Step::Restore { key: key.clone(), content: rdb::decode_any(payload).ok()?, expiry }])
+    let (content, field_expiries) = rdb::file::decode_dump(payload).ok()?;
+    let mut steps = vec![Step::Restore { key: key.clone(), content: content?, expiry }];
+    steps.extend(expire_fields(field_expiries).map(|act| Step::Run(Operation { key: key.clone(), act })));
+    Some(steps)
 }
 
 /// Translates `HSETEX`, whose options may come before or after its fields.

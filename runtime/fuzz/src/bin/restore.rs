@@ -20,7 +20,7 @@ fn check(data: &[u8]) {
         while let Ok(Some(_)) = file.next_key() {}
     }
     let payload = Bytes::from([data, &FOOTER].concat());
-    drop((decode_any(&payload), decode_libraries(&payload)));
+    drop((decode_any(&payload), dkc_kv::rdb::file::decode_dump_bounded(&payload), decode_libraries(&payload)));
     if let Ok(content) = decode(&payload) {
         // Compare as text, because a score may be NaN.
         let again = decode(&encode(&content)).expect("what was written here");

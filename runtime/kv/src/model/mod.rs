@@ -18,7 +18,7 @@ use std::iter;
 
 use bytes::Bytes;
 pub use read::{PartReader, Position, field_expiries, field_times_act};
-pub use write::{ELEMENT_REST_BYTES, WRITE_BYTES};
+pub use write::{ELEMENT_REST_BYTES, WRITE_BYTES, expire_fields};
 
 use crate::KEY_MAX_BYTES;
 use crate::operation::Content;

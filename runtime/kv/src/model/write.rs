@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::ValuePart;
+use super::{FieldExpiries, ValuePart};
 use crate::change::group_by_size;
 use crate::operation::stream::StreamPart;
 use crate::operation::{
@@ -59,13 +59,19 @@ fn writes<T>(groups: Vec<Vec<T>>, act: impl Fn(Vec<T>) -> Act) -> Vec<Vec<Act>> 
     groups.into_iter().map(|group| vec![act(group)]).collect()
 }
 
-/// Sets the fields, then their expiry times. Fields with the same time share an operation.
+/// Sets the fields, then their expiry times.
 fn set_fields(pairs: Vec<(Bytes, Bytes)>, times: &BTreeMap<Bytes, u64>) -> Vec<Act> {
+    let expiries =
+        pairs.iter().filter_map(|(field, _)| times.get(field).map(|at_ms| (field.clone(), *at_ms)));
+    let expire = expire_fields(expiries.collect());
+    std::iter::once(Act::Hash(HashAct::Set { pairs, says_okay: false })).chain(expire).collect()
+}
+
+/// Returns the actions that set the expiry times of fields. Fields with the same time share an action.
+pub fn expire_fields(expiries: FieldExpiries) -> impl Iterator<Item = Act> {
     let mut by_time: BTreeMap<u64, Vec<Bytes>> = BTreeMap::new();
-    for (field, at_ms) in pairs.iter().filter_map(|(field, _)| times.get_key_value(field)) {
-        by_time.entry(*at_ms).or_default().push(field.clone());
+    for (field, at_ms) in expiries {
+        by_time.entry(at_ms).or_default().push(field);
     }
-    let expire = |(at_ms, fields)| Act::Fields(fields, FieldAct::Expire(Expiry::At(at_ms), None));
-    let set = Act::Hash(HashAct::Set { pairs, says_okay: false });
-    std::iter::once(set).chain(by_time.into_iter().map(expire)).collect()
+    by_time.into_iter().map(|(at_ms, fields)| Act::Fields(fields, FieldAct::Expire(Expiry::At(at_ms), None)))
 }

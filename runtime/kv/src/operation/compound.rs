@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::stream::{GroupAct, StreamId};
 use super::transaction::TransactionStep;
 use super::usage::Usage;
-use super::{Condition, SetAnswer};
+use super::{Condition, Content, SetAnswer};
 use crate::{Expiry, Feature};
 
 /// An action that the tablet carries out as several simple actions, atomically.
@@ -90,6 +90,22 @@ pub enum CompoundAct {
     /// A step of the commit protocol, which applies to the operations before it.
     #[doc(hidden)]
     Transaction(TransactionStep),
+    /// `HSETEX` with `NX` or `XX`. The other fields are those of `SetFields`.
+    #[doc(hidden)]
+    SetFieldsIfKey {
+        key_condition: Condition,
+        pairs: Vec<(Bytes, Bytes)>,
+        condition: Option<Condition>,
+        expiry: Option<Expiry>,
+    },
+    /// `RESTORE` of a hash with expiring fields.
+    #[doc(hidden)]
+    RestoreExpiringHash {
+        content: Content,
+        field_expiries: Vec<(Bytes, u64)>,
+        expiry: Expiry,
+        replaces: bool,
+    },
 }
 
 /// The position at which `XREAD` starts to read a stream.
@@ -130,7 +146,9 @@ impl CompoundAct {
             SetIfEqual { .. } if self.is_delete_if_equal() => Usage::write(Feature::Scripts),
             SetIfEqual { .. } => Usage::grow(Feature::Scripts),
             SetMany { others, .. } => Usage::grow(Feature::Scripts).with_keys_and_values(others),
-            SetFields { .. } => Usage::grow(Feature::Settings),
+            SetFields { .. } | SetFieldsIfKey { .. } | RestoreExpiringHash { .. } => {
+                Usage::grow(Feature::Settings)
+            }
             TakeFields(_) => Usage::write(Feature::Scripts),
             GetFieldsAndExpire(..) => Usage::write(Feature::Settings),
             RankWithScore { .. } | ScanFields { .. } | InspectGroup { .. } => Usage::read(Feature::Scripts),

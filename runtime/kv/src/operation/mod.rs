@@ -189,6 +189,12 @@ impl Act {
         matches!(self, Act::List(_) | Act::Hash(_) | Act::Set(_) | Act::SortedSet(_) | Act::Stream(_))
     }
 
+    /// Returns whether the leader must evaluate a write that contains this action. Releases differ in their
+    /// replies to some reads, and sessions store replies, so only the leader may compute those (R1).
+    pub(crate) fn needs_evaluation(&self) -> bool {
+        matches!(self, Act::Script(_) | Act::Publish(_) | Act::Compound(_) | Act::Key(KeyAct::Dump))
+    }
+
     pub(crate) fn usage(&self) -> Usage<'_> {
         match self {
             Act::String(act) => act.usage(),
@@ -228,6 +234,11 @@ impl Operation {
 
     /// Returns the size of the value that a `RESTORE` carries, or 0 for any other operation.
     pub fn restored_bytes(&self) -> usize {
+        if let Act::Compound(act) = &self.act
+            && matches!(**act, CompoundAct::RestoreExpiringHash { .. })
+        {
+            return postcard::experimental::serialized_size(act).unwrap_or(0);
+        }
         if let Act::Key(KeyAct::Restore { content, .. }) = &self.act { content.size_bytes() } else { 0 }
     }
 }

@@ -59,6 +59,7 @@ impl Act {
             Act::Compound(act) => match **act {
                 Transaction(_) => false,
                 SetIfEqual { .. } | SetMany { .. } | TakeFields(..) | GetFieldsAndExpire(..) | SetFields { .. }
+                | SetFieldsIfKey { .. } | RestoreExpiringHash { .. }
                 | RankWithScore { .. } | ScanFields { .. } | ReadStreams { .. } | InspectGroup { .. } => true,
             },
             Act::String(_) | Act::Key(_) | Act::List(_) | Act::Hash(_) | Act::Set(_) | Act::SortedSet(_)

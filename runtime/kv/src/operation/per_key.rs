@@ -49,6 +49,7 @@ impl Operation {
                 }
                 SetIfEqual { .. } | TakeFields(..) | GetFieldsAndExpire(..) | SetFields { .. }
                 | RankWithScore { .. } | ScanFields { .. } | ReadStreams { .. } | InspectGroup { .. }
+                | SetFieldsIfKey { .. } | RestoreExpiringHash { .. }
                 | Transaction(_) | CompoundAct::SetMany { .. } => None,
             },
             Act::String(

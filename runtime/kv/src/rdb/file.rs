@@ -6,10 +6,11 @@ use std::io;
 use bytes::Bytes;
 
 use super::packed::listpack;
-use super::read::{body_of, content, is_empty};
+use super::read::{body_of, content, decode_bounded, is_empty, read_bounded};
 use super::source::Source;
 use super::{BadDump, FOOTER_BYTES, Read, kind};
 pub use crate::model::FieldExpiries;
+use crate::model::ValuePart;
 use crate::number::parse_exact;
 use crate::operation::Content;
 
@@ -204,11 +205,32 @@ impl<'r> SaveFile<'r> {
 /// is `None` for a type that dkc does not support.
 pub fn decode_dump(payload: &[u8]) -> Result<(Option<Content>, FieldExpiries), BadDump> {
     let mut body = body_of(payload, u16::MAX)?;
-    let footer = &payload[payload.len() - FOOTER_BYTES..];
-    let is_of_valkey = u16::from_le_bytes([footer[0], footer[1]]) >= VERSION_OF_VALKEY;
     let mut from = Source::new(&mut body);
     let kind = from.byte()?;
-    if is_known(kind, is_of_valkey) { value(kind, &mut from) } else { Ok((None, Vec::new())) }
+    if is_known(kind, is_dump_of_valkey(payload)) { value(kind, &mut from) } else { Ok((None, Vec::new())) }
+}
+
+/// Like [`decode_bounded`], but also accepts a hash with expiring fields.
+pub fn decode_dump_bounded(payload: &Bytes) -> Result<Option<ValuePart>, BadDump> {
+    if !matches!(payload.first().copied(), Some(VALKEY_EXPIRING_HASH..=REDIS_EXPIRING_LISTPACK)) {
+        return Ok(decode_bounded(payload)?.map(ValuePart::from));
+    }
+    read_bounded(payload, |from| {
+        let kind = from.byte()?;
+        if is_known(kind, is_dump_of_valkey(payload))
+            && let (Some(content), field_expiries) = value(kind, from)?
+            && !is_empty(&content)
+            && from.byte().is_err()
+        {
+            return Ok(ValuePart { content, field_expiries });
+        }
+        Err(BadDump::Content)
+    })
+}
+
+fn is_dump_of_valkey(payload: &[u8]) -> bool {
+    let footer = payload.last_chunk::<FOOTER_BYTES>();
+    footer.is_some_and(|footer| u16::from_le_bytes([footer[0], footer[1]]) >= VERSION_OF_VALKEY)
 }
 
 fn is_known(kind: u8, is_of_valkey: bool) -> bool {

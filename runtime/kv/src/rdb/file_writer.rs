@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::file::{DATABASE, END, EXPIRES_MS, REDIS_EXPIRING_HASH, SavedKey, VALKEY_EXPIRING_HASH};
-use super::write::{put_content, put_length, put_text};
+use super::write::{encode, put_content, put_length, put_text, with_footer};
 use super::{crc64, kind};
+use crate::model::ValuePart;
 use crate::operation::Content;
 
 /// The servers that must be able to load a file. Redis and Valkey store expiring hash fields differently, and
@@ -56,8 +57,7 @@ impl FileWriter {
             Some(Content::Hash(pairs))
                 if !saved.field_expiries.is_empty() && self.audience != Audience::Both =>
             {
-                let times = saved.field_expiries.iter().map(|(field, at_ms)| (field, *at_ms)).collect();
-                self.put_expiring_hash(pairs, &times, &mut value);
+                put_expiring_hash(self.audience, pairs, &saved.field_expiries, &mut value);
             }
             Some(content) => put_content(content, &mut value),
             None => return,
@@ -76,27 +76,6 @@ impl FileWriter {
         self.out.put_slice(&value[1..]);
     }
 
-    fn put_expiring_hash(&self, pairs: &[(Bytes, Bytes)], times: &BTreeMap<&Bytes, u64>, out: &mut BytesMut) {
-        let earliest_ms = times.values().copied().min().unwrap_or(0);
-        let is_for_redis = self.audience == Audience::Redis;
-        out.put_u8(if is_for_redis { REDIS_EXPIRING_HASH } else { VALKEY_EXPIRING_HASH });
-        if is_for_redis {
-            out.put_u64_le(earliest_ms);
-        }
-        put_length(pairs.len(), out);
-        for (field, value) in pairs {
-            let at_ms = times.get(field).copied();
-            if is_for_redis {
-                put_length(at_ms.map_or(0, |at_ms| (at_ms - earliest_ms + 1) as usize), out);
-            }
-            put_text(field, out);
-            put_text(value, out);
-            if !is_for_redis {
-                out.put_i64_le(at_ms.map_or(-1, |at_ms| at_ms as i64));
-            }
-        }
-    }
-
     /// Returns the bytes that were added since the last call.
     pub fn take(&mut self) -> Bytes {
         self.crc = crc64(self.crc, &self.out);
@@ -109,6 +88,47 @@ impl FileWriter {
         let crc = crc64(self.crc, &self.out);
         self.out.put_u64_le(crc);
         self.out.freeze()
+    }
+}
+
+/// Encodes a `DUMP` payload. Only a hash with expiring fields needs Redis 7.4 to be restored.
+pub fn encode_dump(part: &ValuePart) -> Bytes {
+    /// The RDB version of Redis 7.4.
+    const VERSION: u16 = 12;
+    match &part.content {
+        Content::Hash(pairs) if !part.field_expiries.is_empty() => {
+            let mut out = BytesMut::new();
+            put_expiring_hash(Audience::Redis, pairs, &part.field_expiries, &mut out);
+            with_footer(out, VERSION)
+        }
+        content => encode(content),
+    }
+}
+
+fn put_expiring_hash(
+    audience: Audience,
+    pairs: &[(Bytes, Bytes)],
+    expiries: &[(Bytes, u64)],
+    out: &mut BytesMut,
+) {
+    let times: BTreeMap<&Bytes, u64> = expiries.iter().map(|(field, at_ms)| (field, *at_ms)).collect();
+    let earliest_ms = times.values().copied().min().unwrap_or(0);
+    let is_for_redis = audience == Audience::Redis;
+    out.put_u8(if is_for_redis { REDIS_EXPIRING_HASH } else { VALKEY_EXPIRING_HASH });
+    if is_for_redis {
+        out.put_u64_le(earliest_ms);
+    }
+    put_length(pairs.len(), out);
+    for (field, value) in pairs {
+        let at_ms = times.get(field).copied();
+        if is_for_redis {
+            put_length(at_ms.map_or(0, |at_ms| (at_ms - earliest_ms + 1) as usize), out);
+        }
+        put_text(field, out);
+        put_text(value, out);
+        if !is_for_redis {
+            out.put_i64_le(at_ms.map_or(-1, |at_ms| at_ms as i64));
+        }
     }
 }
 

@@ -102,7 +102,7 @@ mod tests {
     }
 
     /// The payloads come from Redis 7.2, Redis 8.8 and Valkey 9. The last one has an expiring field, which
-    /// the payload decoder does not support.
+    /// only the decoders in `file` support.
     #[test]
     fn payloads_of_later_redis_releases_are_read_on_request() {
         let check = |payload: &str, want: Read<Content>| {

@@ -7,6 +7,7 @@ use super::packed::{intset, listpack, ziplist, zipmap};
 use super::source::Source;
 use super::{BadDump, FOOTER_BYTES, RESTORE_ITEMS_MAX, Read, VERSION, crc64, kind, stream};
 use crate::decimal::parse_float;
+use crate::model::ValuePart;
 use crate::operation::Content;
 use crate::{RESTORE_MAX_BYTES, Score};
 
@@ -24,12 +25,20 @@ pub fn decode_any(payload: &Bytes) -> Read<Content> {
 /// Like [`decode_any`], but for a payload that a client sent. Returns `None` if the uncompressed value is
 /// larger than [`RESTORE_MAX_BYTES`], or has more than [`RESTORE_ITEMS_MAX`] strings and numbers.
 pub fn decode_bounded(payload: &Bytes) -> Read<Option<Content>> {
+    Ok(read_bounded(payload, |from| read_content(from).map(ValuePart::from))?.map(|part| part.content))
+}
+
+/// Runs a decoder within the limits of [`decode_bounded`].
+pub fn read_bounded(
+    payload: &[u8],
+    read: impl FnOnce(&mut Source<'_>) -> Read<ValuePart>,
+) -> Read<Option<ValuePart>> {
     let mut body = body_of(payload, u16::MAX)?;
     let mut from = Source::new(&mut body);
     from.allowance = DecodeBudget::new(RESTORE_MAX_BYTES, RESTORE_ITEMS_MAX);
-    match read_content(&mut from) {
+    match read(&mut from) {
         Err(_) if from.allowance.is_exceeded => Ok(None),
-        decoded => Ok(Some(decoded?).filter(|content| content.size_bytes() <= RESTORE_MAX_BYTES)),
+        decoded => Ok(Some(decoded?).filter(|part| part.content.size_bytes() <= RESTORE_MAX_BYTES)),
     }
 }
 

@@ -146,7 +146,7 @@ fn put_stream_node(id: StreamId, fields: &[Bytes], out: &mut BytesMut) {
 }
 
 /// Appends the version and the checksum.
-fn with_footer(mut out: BytesMut, version: u16) -> Bytes {
+pub fn with_footer(mut out: BytesMut, version: u16) -> Bytes {
     out.put_u16_le(version);
     let crc = crc64(0, &out);
     out.put_u64_le(crc);

@@ -86,7 +86,10 @@ fn field_time_ms(args: &mut Args<'_>, unit_ms: u64) -> Result<u64, ErrorMessage>
 struct FieldArguments {
     /// The names of the fields. For `HSETEX`, each is followed by its value.
     fields: Vec<Bytes>,
+    /// `FNX` or `FXX`.
     condition: Option<Condition>,
+    /// Valkey's `NX` or `XX`.
+    key_condition: Option<Condition>,
     expiry: Option<Expiry>,
     /// `PERSIST` for `HGETEX`, and `KEEPTTL` for `HSETEX`.
     has_switch: bool,
@@ -109,6 +112,12 @@ fn field_arguments(args: &mut Args<'_>, sets: bool) -> Result<FieldArguments, Er
             let condition = if word == "fnx" { Condition::Absent } else { Condition::Present };
             if found.condition.replace(condition).is_some() {
                 return Err("ERR Only one of FXX or FNX arguments can be specified".into());
+            }
+            continue;
+        } else if sets && let Some(word) = args.takes_any(&["nx", "xx"]) {
+            let condition = if word == "nx" { Condition::Absent } else { Condition::Present };
+            if *found.key_condition.get_or_insert(condition) != condition {
+                return Err(SYNTAX);
             }
             continue;
         } else if args.takes(switch) {
@@ -140,7 +149,13 @@ fn set_expiring(args: &mut Args<'_>) -> Parse {
     let (key, found) = (args.next()?, field_arguments(args, true)?);
     let pairs = found.fields.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect();
     let expiry = found.expiry.or((!found.has_switch).then_some(Expiry::Never));
-    on_key(key, CompoundAct::SetFields { pairs, condition: found.condition, expiry })
+    let condition = found.condition;
+    match found.key_condition {
+        Some(key_condition) => {
+            on_key(key, CompoundAct::SetFieldsIfKey { key_condition, pairs, condition, expiry })
+        }
+        None => on_key(key, CompoundAct::SetFields { pairs, condition, expiry }),
+    }
 }
 
 fn on_fields(args: &mut Args<'_>, act: FieldAct) -> Parse {

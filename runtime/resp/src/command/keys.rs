@@ -1,7 +1,8 @@
 //! Defines and parses the commands that work on keys of any type.
 
+use dkc_kv::model::ValuePart;
 use dkc_kv::number::parse_exact;
-use dkc_kv::operation::{Act, ExpireCondition, KeyAct, Sort};
+use dkc_kv::operation::{Act, CompoundAct, ExpireCondition, KeyAct, Sort};
 use dkc_kv::{Expiry, RESTORE_MAX_BYTES, rdb};
 
 use super::args::{Args, MILLISECONDS, SECONDS};
@@ -141,7 +142,7 @@ fn expire(args: &mut Args<'_>, unit_ms: i64, is_absolute: bool) -> Parse {
 }
 
 /// Parses `RESTORE`. `IDLETIME` and `FREQ` are validated and then ignored, because dkc does not store them.
-fn restore(args: &mut Args<'_>) -> Result<KeyAct, ErrorMessage> {
+fn restore(args: &mut Args<'_>) -> Result<Act, ErrorMessage> {
     let (time, payload) = (args.next()?, args.next()?);
     let (mut replaces, mut is_absolute) = (false, false);
     while args.left() > 0 {
@@ -168,15 +169,18 @@ fn restore(args: &mut Args<'_>) -> Result<KeyAct, ErrorMessage> {
         (ms, true) => Expiry::At(ms),
         (ms, false) => Expiry::After(ms),
     };
-    match rdb::decode_bounded(&payload) {
-        Ok(Some(content)) => Ok(KeyAct::Restore { content, expiry, replaces }),
+    match rdb::file::decode_dump_bounded(&payload) {
+        Ok(Some(ValuePart { content, field_expiries })) if !field_expiries.is_empty() => {
+            Ok(CompoundAct::RestoreExpiringHash { content, field_expiries, expiry, replaces }.into())
+        }
+        Ok(Some(ValuePart { content, .. })) => Ok(KeyAct::Restore { content, expiry, replaces }.into()),
         Ok(None) => Err(format!(
             "ERR the payload of RESTORE expands to more than {RESTORE_MAX_BYTES} bytes or {} strings and numbers",
             rdb::RESTORE_ITEMS_MAX
         )
         .into()),
         Err(reason) if replaces => Err(reason.to_string().into()),
-        Err(reason) => Ok(KeyAct::BadRestore(reason.to_string())),
+        Err(reason) => Ok(KeyAct::BadRestore(reason.to_string()).into()),
     }
 }
 

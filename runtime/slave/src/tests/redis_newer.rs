@@ -78,6 +78,30 @@ async fn outcome(side: &mut Answers, command: &[String]) -> Vec<RespReply> {
     all
 }
 
+fn split(line: &str) -> Vec<String> {
+    line.replace('#', KEYS[0]).split(' ').map(str::to_owned).collect()
+}
+
+/// `sides` are dkc, Redis and Valkey. Valkey does not read Redis's form of such a hash.
+async fn exchange_dumps_of_expiring_fields(sides: &mut [Answers; 3]) {
+    let key = KEYS[0].as_bytes();
+    for (from, to) in [(0, 1), (1, 0), (2, 0)] {
+        outcome(&mut sides[to], &split("flushall")).await;
+        for line in [
+            "flushall",
+            "hset # f 1 g 2 h 3",
+            "hexpireat # 9000000000 fields 1 f",
+            "hexpire # 9000 fields 1 h",
+        ] {
+            outcome(&mut sides[from], &split(line)).await;
+        }
+        let RespReply::Text(payload) = sides[from].ask(&[b"DUMP", key]).await else { panic!("a dump") };
+        sides[to].ask(&[b"RESTORE", key, b"0", &payload]).await;
+        let want = outcome(&mut sides[from], &split("hlen #")).await;
+        assert_eq!(outcome(&mut sides[to], &split("hlen #")).await, want, "from {from} to {to}");
+    }
+}
+
 #[tokio::test]
 #[ignore = "needs Redis 8 and Valkey 9 from tests/install"]
 async fn newer_commands_are_answered_as_by_redis_8_and_valkey_9() {
@@ -116,13 +140,17 @@ async fn newer_commands_are_answered_as_by_redis_8_and_valkey_9() {
             }
         }
     }
-    // Redis lacks `DELIFEQ`, so as one of the `FORMS` it would empty the servers each time.
-    let lines = "flushall; delifeq # 1; set # 1; delifeq # 2; delifeq # 1; hset # f 1; delifeq # 1";
-    for line in lines.replace('#', KEYS[0]).split("; ") {
-        let command = Vec::from_iter(line.split(' ').map(str::to_owned));
+    // Redis lacks `DELIFEQ` and `HSETEX NX|XX`, so as `FORMS` they would empty the servers each time.
+    let lines = "flushall; delifeq # 1; set # 1; delifeq # 2; delifeq # 1; hset # f 1; delifeq # 1; del #; \
+        hsetex # xx fields 1 f 1; hsetex # nx fxx fields 1 f 1; hsetex # nx exat 9000000000 fields 1 f 1; \
+        hsetex # nx fields 1 g 1; hsetex # xx keepttl fields 2 f 2 g 2; hsetex # xx fnx fields 1 g 3; \
+        hsetex # nx xx fields 1 h 1; set # 1; hsetex # nx fields 1 f 1";
+    for line in lines.split("; ") {
+        let command = split(line);
         let ours = outcome(&mut sides[0], &command).await;
         assert_eq!(ours, outcome(&mut sides[2], &command).await, "{line}");
     }
+    exchange_dumps_of_expiring_fields(&mut sides).await;
     differences.truncate(12);
     assert!(differences.is_empty(), "{}", differences.join("\n\n"));
     assert!(agreed > count * 3 / 4, "the servers agree on only {agreed} of {count} commands");

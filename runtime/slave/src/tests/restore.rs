@@ -96,3 +96,23 @@ async fn the_largest_payload_is_restored_and_one_more_byte_is_refused() {
     assert_eq!(answer, "-ERR a transaction with RESTORE queues at most 67108864 bytes");
     assert!(client.ask("exec").await.starts_with("-EXECABORT"));
 }
+
+#[tokio::test]
+async fn a_dump_keeps_the_expiry_of_fields_even_in_a_transaction_that_writes() {
+    let (_slave, mut client) = Client::start().await;
+    for line in ["hset a z 1 b 2", "hexpireat a 9000000000 fields 1 b", "hset c b 3"] {
+        client.ask(line).await;
+    }
+    let dump = client.0.ask(&[b"DUMP", b"a"]).await;
+    for line in ["multi", "dump a", "del a"] {
+        client.ask(line).await;
+    }
+    let RespReply::All(_, replies) = client.0.ask(&[b"EXEC"]).await else { panic!("an array") };
+    assert_eq!(replies[0], dump);
+    let RespReply::Text(payload) = dump else { panic!("a dump") };
+    assert!(client.send("restore c 0 PAYLOAD", &payload).await.starts_with("-BUSYKEY"));
+    assert_eq!(client.ask("hexpiretime c fields 2 z b").await, ":-2 :-1");
+    assert_eq!(client.send("restore c 0 PAYLOAD replace", &payload).await, "+OK");
+    assert_eq!(client.ask("hexpiretime c fields 2 z b").await, ":-1 :9000000000");
+    assert_eq!(client.ask("hgetall c").await, "z 1 b 2");
+}

@@ -500,12 +500,17 @@ impl Upstream {
         let Ok(Reply::Value(Value::Array(parts))) = outcome else { return None };
         match &parts[..] {
             [Value::Integer(version), Value::Integer(until_ms), Value::Text(payload)] => {
-                let content = dkc_kv::rdb::decode(payload).ok()?;
+                let (content, field_expiries) = dkc_kv::rdb::file::decode_dump(payload).ok()?;
+                // The upstream may not know expiring fields. `None` makes the caller delete the key there, so
+                // that no outdated value remains.
+                let content = content.filter(|_| field_expiries.is_empty());
                 let expires_at_ms = u64::try_from(*until_ms).ok();
-                Some((*version as u64, Some(UpstreamRecord { content, flags: 0, expires_at_ms })))
+                Some((
+                    *version as u64,
+                    content.map(|content| UpstreamRecord { content, flags: 0, expires_at_ms }),
+                ))
             }
-            // A hash with expiring fields cannot be dumped. `None` makes the caller delete the key in the
-            // upstream, so that no outdated value remains there.
+            // Release 0.2.0 refuses to dump a hash with expiring fields.
             [Value::Integer(version), _, Value::Error(_)] => Some((*version as u64, None)),
             // The key was deleted in the meantime.
             [_, _, Value::Nil] => Some((0, None)),

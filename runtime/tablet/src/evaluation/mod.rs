@@ -352,6 +352,7 @@ fn evaluate_command<R: Rows>(
         return Ok((Ok((Vec::new(), dkc_kv::logged_read::pack(reply))), usage));
     }
     context.begin_command();
+    context.meter.is_evaluation = true;
     let answer_max_bytes = context.meter.answer_max_bytes;
     let mut calls = Calls::new(context, operations, leader);
     calls.usage.saw_expiry = saw_expiry;

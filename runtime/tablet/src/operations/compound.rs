@@ -46,6 +46,8 @@ impl<R: Rows> View<'_, R> {
             | CompoundAct::TakeFields(..)
             | CompoundAct::GetFieldsAndExpire(..)
             | CompoundAct::SetFields { .. }
+            | CompoundAct::SetFieldsIfKey { .. }
+            | CompoundAct::RestoreExpiringHash { .. }
             | CompoundAct::Transaction(_) => misrouted_error(),
         }
     }

@@ -3,9 +3,10 @@
 //! *Invariant (E1):* each action reads first, so a key of the wrong type gives an ordinary error. If a later
 //! write fails, the whole command is aborted and leaves no effects.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use dkc_kv::model::expire_fields;
 use dkc_kv::operation::{Act, CompoundAct, Condition, FieldAct, HashAct, KeyAct, SetAnswer, StringAct};
 use dkc_kv::{Expiry, Operation, Value};
 
@@ -82,6 +83,25 @@ pub fn carry_out<A: SimpleActs>(acts: &mut A, operation: &Operation, act: &Compo
         CompoundAct::SetFields { pairs, condition, expiry } => {
             set_fields(acts, key, pairs, *condition, *expiry)
         }
+        CompoundAct::SetFieldsIfKey { key_condition, pairs, condition, expiry } => {
+            match acts.run(on_key(key, HashAct::Length))? {
+                Value::Integer(length) if (length == 0) == (*key_condition == Condition::Absent) => {
+                    set_fields(acts, key, pairs, *condition, *expiry)
+                }
+                Value::Integer(_) => Ok(Value::Integer(0)),
+                error => Ok(error),
+            }
+        }
+        CompoundAct::RestoreExpiringHash { content, field_expiries, expiry, replaces } => {
+            let restore = KeyAct::Restore { content: content.clone(), expiry: *expiry, replaces: *replaces };
+            let answer = acts.run(on_key(key, restore))?;
+            if answer == Value::OKAY {
+                for act in expire_fields(field_expiries.clone()) {
+                    acts.must_run(on_key(key, act))?;
+                }
+            }
+            Ok(answer)
+        }
         CompoundAct::RankWithScore { .. }
         | CompoundAct::ScanFields { .. }
         | CompoundAct::ReadStreams { .. }
@@ -120,20 +140,18 @@ fn set_fields<A: SimpleActs>(
     }
     // `HSET` removes the expiry of the fields that it sets.
     acts.must_run(on_key(key, HashAct::Set { pairs: pairs.to_vec(), says_okay: true }))?;
-    let mut expire =
-        |fields, expiry| acts.must_run(on_key(key, Act::Fields(fields, FieldAct::Expire(expiry, None))));
     match expiry {
         Some(Expiry::Never) => {}
-        Some(expiry) => drop(expire(fields, expiry)?),
+        Some(expiry) => {
+            drop(acts.must_run(on_key(key, Act::Fields(fields, FieldAct::Expire(expiry, None))))?)
+        }
         None => {
-            let mut by_time: BTreeMap<u64, Vec<Bytes>> = BTreeMap::new();
-            for (field, time) in fields.into_iter().zip(times) {
-                if let Value::Integer(at_ms @ 0..) = time {
-                    by_time.entry(at_ms as u64).or_default().push(field);
-                }
-            }
-            for (at_ms, fields) in by_time {
-                expire(fields, Expiry::At(at_ms))?;
+            let kept = fields.into_iter().zip(times).filter_map(|(field, time)| match time {
+                Value::Integer(at_ms @ 0..) => Some((field, at_ms as u64)),
+                _ => None,
+            });
+            for act in expire_fields(kept.collect()) {
+                acts.must_run(on_key(key, act))?;
             }
         }
     }

@@ -251,6 +251,13 @@ impl<R: Rows> ApplyContext<'_, R> {
 }
 
 impl<R: Rows> View<'_, R> {
+    /// Whether `DUMP` and `XINFO` must reply as release 0.2.0 does. That release may apply the same log entry,
+    /// and sessions store the reply (R1). Only its leaders log these commands without an evaluation.
+    fn needs_old_replies(&self) -> bool {
+        let is_applied = self.cursors.is_none() && !self.meter.is_evaluation;
+        is_applied && self.tablet.feature < Feature::Transactions
+    }
+
     #[deny(clippy::wildcard_enum_match_arm)]
     fn operation(&self, namespace: &Namespace, operation: &Operation) -> ActResult<Value, R> {
         let key = key_of(namespace, &operation.key);

@@ -19,6 +19,7 @@ impl<R: Rows> View<'_, R> {
     /// apply other limits. All replicas must refuse the same `DUMP` in a transaction (R1).
     pub(crate) fn dump(&self, key: &Key) -> ActResult<Value, R> {
         let key_row = self.find_with_value(key)?;
+        let mut field_expiries = Vec::new();
         let content = match (key_row.head(), key_row.live()) {
             (None, None) => return Ok(Value::Nil),
             (None, Some(record)) => Content::String(record.value.clone()),
@@ -32,7 +33,13 @@ impl<R: Rows> View<'_, R> {
                     ValuePart::of_elements(kind, stored.into_iter().filter_map(decode)).content
                 };
                 match kind {
-                    Kind::Hash if self.fields_due(&open, 0)?.1.is_some() => return refuse(NO_DUMP),
+                    Kind::Hash if self.fields_due(&open, 0)?.1.is_some() => {
+                        if self.needs_old_replies() {
+                            return refuse(NO_DUMP);
+                        }
+                        field_expiries = self.all_field_expiries(&open)?;
+                        content_of(self.in_order(&open, stored)?)
+                    }
                     Kind::Hash => content_of(self.in_order(&open, stored)?),
                     Kind::Stream => Content::Stream(self.all_stream_parts(key)?),
                     // The value of these types consists only of their elements.
@@ -40,7 +47,7 @@ impl<R: Rows> View<'_, R> {
                 }
             }
         };
-        Ok(Value::Text(rdb::encode(&content)))
+        Ok(Value::Text(rdb::file_writer::encode_dump(&ValuePart { content, field_expiries })))
     }
 }
 
