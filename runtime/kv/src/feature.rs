@@ -70,7 +70,7 @@ features! {
     /// A standby that renames a large key with a [swap](crate::change::Edit::Swap). Only the log and the
     /// staged changes show this feature, so a tablet has no row for it.
     Swaps { wire: 16, state: 10, catalog: Some("swaps"), marker: None },
-    /// Transactions across slots.
+    /// Transactions across slots, and the rules of Redis 7.4 for stream consumers.
     Transactions { wire: 19, state: 11, catalog: Some("transactions"), marker: Some(b'x') },
 }
 

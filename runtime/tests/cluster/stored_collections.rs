@@ -98,11 +98,26 @@ const WRITES: &[&str] = &[
     "xadd empty-stream 7-* job new",
 ];
 
+/// Removes the field `active-time`, which the programs that wrote the digests lacked. It must repeat
+/// `seen-time`.
+fn without_active_times(answer: &[u8]) -> Vec<u8> {
+    let text = String::from_utf8_lossy(answer).replace("*10\r\n$4\r\nname\r\n", "*8\r\n$4\r\nname\r\n");
+    let mut lines = Vec::from_iter(text.split("\r\n"));
+    while let Some(at) = lines.iter().position(|line| *line == "active-time") {
+        assert_eq!(lines[at + 1], lines[at - 2]);
+        lines.drain(at - 1..at + 2);
+    }
+    lines.join("\r\n").into_bytes()
+}
+
 impl Client {
     /// One line for each command, with the length and the digest of its answer.
     fn digests(&mut self, commands: &[&str]) -> Vec<String> {
         let line = |command: &&str| {
-            let answer = self.run(command);
+            let mut answer = self.run(command);
+            if *command == WHOLE_STREAM {
+                answer = without_active_times(&answer);
+            }
             format!("{command}: {} bytes, {}", answer.len(), hex::encode(&Sha256::digest(&answer)[..8]))
         };
         commands.iter().map(line).collect()

@@ -3,9 +3,11 @@ from functools import partial
 from random import Random
 from typing import Any, Callable
 
-from both import Both, choose
+from both import Both, choose, read as read_reply
 
 OWN = {b"radix-tree-keys", b"radix-tree-nodes", b"idle", b"seen-time"}
+# Redis 7.0 lacks these or miscounts them after a removal. The slave's redis_newer.rs compares the counts with Redis 8.
+NEWER = {b"inactive", b"active-time", b"entries-read", b"lag"}
 ROUNDS_PER_STREAM = 200
 
 
@@ -15,6 +17,8 @@ def timeless(answer: Any) -> Any:
     is_pending = len(answer) in (4, 5) and isinstance(answer[1], bytes) and all(str(part)[0] == ":" for part in answer[-2:])
     if is_pending:
         return answer[:-2] + answer[-1:]
+    is_newer = [isinstance(part, bytes) and part in NEWER for part in answer]
+    answer = [part for part, is_name, is_value in zip(answer, is_newer, [False] + is_newer) if not (is_name or is_value)]
     return [timeless(part) for name, part in zip([None] + answer, answer) if not (isinstance(name, bytes) and name in OWN)]
 
 
@@ -49,11 +53,39 @@ def command(random: Random, step: int) -> str:
     )
 
 
+def ask(both: Both, words: list[str]) -> bool:
+    """Since Redis 7.2, a read or claim creates its consumer even without a result. This does that for Redis 7.0."""
+    replies = []
+
+    def keep(reply: Any) -> Any:
+        replies.append(reply)
+        return timeless(reply)
+
+    is_same = both.ask(*words, by=keep)
+    if words[0] in ("xreadgroup", "xclaim", "xautoclaim") and str(replies[1])[0] != "-":
+        redis, key = both.streams[1], words[-2 if words[0] == "xreadgroup" else 1]
+        redis.write(f"xgroup createconsumer {key} {words[2]} {words[3]}\r\n".encode())
+        redis.flush()
+        read_reply(redis)
+    return is_same
+
+
+def compare_counters(both: Both) -> None:
+    """Covers the cases of entries-read and lag on which all releases agree. XINFO CONSUMERS starts the newer rules."""
+    lines = ["flushdb", "xgroup create s g 0 mkstream", "xinfo consumers s g"] + [f"xadd s {at} f v" for at in range(1, 7)]
+    take = "xreadgroup group g a count 1 streams s >"
+    lines += [take, "xgroup create s h 3 entriesread 2", "xgroup setid s g 2", take, "xgroup setid s g 2 entriesread 2", take]
+    for line in lines + ["xsetid s 6 entriesadded 99", "xdel s 5", take, take]:
+        both.ask(*line.split())
+        both.ask("xinfo", "groups", "s")
+
+
 def compare(connect: Callable[[], Both], random: Random, rounds: int) -> None:
     both, waiting = connect(), connect()
+    compare_counters(both)
     for _ in range(rounds // ROUNDS_PER_STREAM):
         both.ask("flushdb")
-        all(both.ask(*command(random, step).split(), by=timeless) for step in range(ROUNDS_PER_STREAM))
+        all(ask(both, command(random, step).split()) for step in range(ROUNDS_PER_STREAM))
     both.ask("eval", "for id = 1, 350 do redis.call('xadd', 'long', 'maxlen', '~', 120, id, 'f', 'v') end", 0)
     both.ask("xlen", "long")
     both.ask("xgroup", "create", "long", "g", "$")

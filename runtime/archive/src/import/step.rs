@@ -150,6 +150,8 @@ const _: fn(&CompoundAct) = |act| {
         | ScanFields { .. }
         | ReadStreams { .. }
         | InspectGroup { .. }
+        | TrackConsumers
+        | IsConsumerUnseen { .. }
         | Transaction(_) => {}
     }
 };

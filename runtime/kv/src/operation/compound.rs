@@ -1,6 +1,6 @@
 //! Defines the actions that are composed of simpler ones. Most commands since Redis 7.2 are of this kind.
 //!
-//! *Invariant:* a compound action appears in the log only within a transaction across slots. The leader
+//! *Invariant:* a compound write appears in the log only within a transaction across slots. The leader
 //! evaluates every other write that contains one, as it does for a script, and replicates only the simple
 //! writes that result. A new compound action therefore needs no new disk format.
 //!
@@ -106,6 +106,13 @@ pub enum CompoundAct {
         expiry: Expiry,
         replaces: bool,
     },
+    /// Makes a tablet track stream consumers as Redis 7.4 does. The leader logs it as an effect of the first
+    /// `XINFO CONSUMERS`. It does nothing except need the feature.
+    #[doc(hidden)]
+    TrackConsumers,
+    /// Returns 1 if the tablet tracks consumers, and has not seen this one since `since_ms`.
+    #[doc(hidden)]
+    IsConsumerUnseen { group: Bytes, consumer: Bytes, since_ms: u64 },
 }
 
 /// The position at which `XREAD` starts to read a stream.
@@ -152,7 +159,9 @@ impl CompoundAct {
             TakeFields(_) => Usage::write(Feature::Scripts),
             GetFieldsAndExpire(..) => Usage::write(Feature::Settings),
             RankWithScore { .. } | ScanFields { .. } | InspectGroup { .. } => Usage::read(Feature::Scripts),
-            Transaction(TransactionStep::Read) => Usage::read(Feature::Transactions),
+            Transaction(TransactionStep::Read) | TrackConsumers | IsConsumerUnseen { .. } => {
+                Usage::read(Feature::Transactions)
+            }
             Transaction(_) => Usage::write(Feature::Transactions),
             ReadStreams { others, .. } => Usage::read(Feature::Scripts).with_keys(others),
         }

@@ -193,6 +193,8 @@ impl Act {
     /// replies to some reads, and sessions store replies, so only the leader may compute those (R1).
     pub(crate) fn needs_evaluation(&self) -> bool {
         matches!(self, Act::Script(_) | Act::Publish(_) | Act::Compound(_) | Act::Key(KeyAct::Dump))
+            || matches!(self, Act::Stream(StreamAct::Info { full: Some(_) } | StreamAct::Groups))
+            || matches!(self, Act::Stream(StreamAct::Group { act: stream::GroupAct::Consumers, .. }))
     }
 
     pub(crate) fn usage(&self) -> Usage<'_> {

@@ -55,7 +55,7 @@ fn flags_from_options(act: &Act) -> Option<KeyFlags> {
             SetIfEqual { .. } => (!compound.is_delete_if_equal()).then_some(READ_UPDATE),
             TakeFields(..) | GetFieldsAndExpire(..) | SetFields { .. } | RankWithScore { .. }
             | ScanFields { .. } | ReadStreams { .. } | InspectGroup { .. } | Transaction(_)
-            | SetFieldsIfKey { .. } | RestoreExpiringHash { .. }
+            | SetFieldsIfKey { .. } | RestoreExpiringHash { .. } | TrackConsumers | IsConsumerUnseen { .. }
             | CompoundAct::SetMany { .. } => None,
         },
         Act::Key(..) | Act::List(..) | Act::Hash(..) | Act::Set(..) | Act::SortedSet(..) | Act::Stream(..)

@@ -8,7 +8,8 @@ use dkc_kv::channels::{LeaderQuery, LeaderQueryKind, Wait, WaitReply};
 use dkc_kv::codec::unpack;
 use dkc_kv::operation::stream::StreamId;
 use dkc_kv::operation::{Act, CompoundAct, KeyAct, ListAct, StreamAct};
-use dkc_kv::{Command, Key, Operation, Operations, Read, Reply, Value};
+use dkc_kv::{Command, Feature, Key, Operation, Operations, Read, Reply, Value};
+use dkc_platform::clock;
 use dkc_resp::{BlockingCommand, write_error};
 use dkc_router::RouteError;
 use tokio::sync::oneshot;
@@ -20,6 +21,9 @@ use crate::output::Output;
 /// How often a blocked command checks for an element if the leader refuses to put it in a wait queue, as an
 /// older release without wait queues does.
 const POLL: Duration = Duration::from_millis(20);
+/// A blocking `XREADGROUP` that would find nothing still gets a log entry if its consumer is new, or was not
+/// seen for this long. That keeps the consumer's idle time low without an entry for each call.
+const CONSUMER_REFRESH_MS: u64 = 10_000;
 
 // A new blocking command may reuse an action, so exhaustive matches on actions would not notice it.
 const _: () = {
@@ -152,7 +156,17 @@ impl Resp {
             _ => {}
         }
         let key = Key { namespace: self.namespace.clone(), bytes: pop.key.clone() };
-        let check = Operations { key, watched: Some(Vec::new()), all: checks.to_vec() }.into_command();
+        let mut all = checks.to_vec();
+        if let Act::Stream(StreamAct::ReadGroup { reader, .. }) = &pop.act
+            && let Some(placement) = self.service.router.placement()
+            && placement.leader_speaks(&key, Feature::Transactions.wire_version())
+        {
+            let (group, consumer) = (**reader).clone();
+            let since_ms = clock::now_ms().saturating_sub(CONSUMER_REFRESH_MS);
+            let act = Act::from(CompoundAct::IsConsumerUnseen { group, consumer, since_ms });
+            all.extend(pop.keys().map(|key| Operation { key: key.clone(), act: act.clone() }));
+        }
+        let check = Operations { key, watched: Some(Vec::new()), all }.into_command();
         !matches!(self.service.router.execute(check).await, Ok(Reply::Value(Value::Array(all))) if all.iter().all(is_empty_reply))
     }
 }

@@ -102,6 +102,36 @@ async fn exchange_dumps_of_expiring_fields(sides: &mut [Answers; 3]) {
     }
 }
 
+/// Compares `entries-read`, `lag` and the number of consumers with Redis. Their rules changed after 7.0.
+async fn compare_consumer_groups([ours, redis, _]: &mut [Answers; 3], random: &mut Random) {
+    const STEPS: &[&str] = &[
+        "xadd # 1-* f v",
+        "xadd # 1-* f v",
+        "xadd # maxlen 4 1-* f v",
+        "xdel # 1-N",
+        "xtrim # maxlen N",
+        "xgroup setid # g 1-N",
+        "xreadgroup group g cN count 1 streams # >",
+        "xreadgroup group g cN count 2 streams # >",
+        "xclaim # g cN 0 1-N",
+        "xautoclaim # g cN 0 1-N",
+    ];
+    for _ in 0..20 {
+        let start = ["del #", "xgroup create # g 0 mkstream", "xinfo consumers # g"];
+        let mut lines = Vec::from(start.map(str::to_owned));
+        for _ in 0..30 {
+            let (step, number) = (random.pick(STEPS), random.pick(&["0", "1", "2", "3", "5", "8"]));
+            lines.extend([step.replace('N', number), "xinfo groups #".to_owned()]);
+        }
+        for (at, line) in lines.iter().enumerate() {
+            let sent = encode(&split(line));
+            ours.stream.write_all(&sent).await.unwrap();
+            redis.stream.write_all(&sent).await.unwrap();
+            assert_eq!(ours.next().await, redis.next().await, "{:?}", &lines[..=at]);
+        }
+    }
+}
+
 #[tokio::test]
 #[ignore = "needs Redis 8 and Valkey 9 from tests/install"]
 async fn newer_commands_are_answered_as_by_redis_8_and_valkey_9() {
@@ -151,6 +181,7 @@ async fn newer_commands_are_answered_as_by_redis_8_and_valkey_9() {
         assert_eq!(ours, outcome(&mut sides[2], &command).await, "{line}");
     }
     exchange_dumps_of_expiring_fields(&mut sides).await;
+    compare_consumer_groups(&mut sides, &mut random).await;
     differences.truncate(12);
     assert!(differences.is_empty(), "{}", differences.join("\n\n"));
     assert!(agreed > count * 3 / 4, "the servers agree on only {agreed} of {count} commands");

@@ -16,6 +16,8 @@ mod reuse;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
+mod tests_of_consumers;
+#[cfg(test)]
 mod tests_of_costs;
 mod unlogged;
 

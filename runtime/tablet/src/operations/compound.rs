@@ -41,6 +41,10 @@ impl<R: Rows> View<'_, R> {
                 self.stream(key, &StreamAct::Read { others: others.clone(), after, count: *count })
             }
             CompoundAct::InspectGroup { group, act, now_ms } => self.inspect_group(key, group, act, *now_ms),
+            CompoundAct::TrackConsumers => Ok(Value::OKAY),
+            CompoundAct::IsConsumerUnseen { group, consumer, since_ms } => {
+                Ok(Value::Integer(self.is_consumer_unseen(key, group, consumer, *since_ms)?.into()))
+            }
             CompoundAct::SetIfEqual { .. }
             | CompoundAct::SetMany { .. }
             | CompoundAct::TakeFields(..)

@@ -106,6 +106,8 @@ pub fn carry_out<A: SimpleActs>(acts: &mut A, operation: &Operation, act: &Compo
         | CompoundAct::ScanFields { .. }
         | CompoundAct::ReadStreams { .. }
         | CompoundAct::InspectGroup { .. }
+        | CompoundAct::TrackConsumers
+        | CompoundAct::IsConsumerUnseen { .. }
         | CompoundAct::Transaction(_) => acts.run(operation.clone()),
     }
 }

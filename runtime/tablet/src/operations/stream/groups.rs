@@ -63,7 +63,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 if self.view().entry_value(&stream.open, &key_in(CONSUMER, name, consumer))?.is_some() {
                     return Ok(Value::Integer(0));
                 }
-                self.touch_consumer(&mut stream, name, consumer)?;
+                self.mark_seen(&mut stream, name, consumer)?;
                 Value::Integer(1)
             }
             GroupAct::DeleteConsumer(consumer) => {
@@ -84,7 +84,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 Value::count(count)
             }
             GroupAct::Claim { claim, ids } => {
-                check_name(&claim.consumer)?;
+                self.begin_claim(&mut stream, name, &claim.consumer)?;
                 group.last = group.last.max(claim.last_id);
                 self.put_group(&mut stream, name, group)?;
                 let mut taken = Vec::new();
@@ -124,12 +124,6 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
     }
 
-    /// Records that a consumer was active now, and creates it if necessary.
-    fn touch_consumer(&mut self, stream: &mut Stream, group: &[u8], consumer: &[u8]) -> ActResult<(), R> {
-        let now_ms = self.tablet.clock_ms();
-        self.change_consumer(stream, group, consumer, &|consumer| consumer.seen_ms = now_ms)
-    }
-
     pub(super) fn read_group(
         &mut self,
         keys: &[Key],
@@ -165,11 +159,17 @@ impl<R: Rows> ApplyContext<'_, R> {
                 }
                 None => self.deliver(&mut stream, name, group, count, needs_ack.then_some(&delivery))?,
             };
-            if let Some(entries) = entries {
-                found.extend([Value::Text(key.bytes.clone()), entries]);
-                self.touch_consumer(&mut stream, name, consumer)?;
-                self.close_stream(stream)?;
+            let Some(entries) = entries else {
+                self.note_empty_read(stream, name, consumer)?;
+                continue;
+            };
+            found.extend([Value::Text(key.bytes.clone()), entries]);
+            if needs_ack && after.is_none() {
+                self.mark_active(&mut stream, name, consumer, delivery.delivered_ms)?;
+            } else {
+                self.mark_seen(&mut stream, name, consumer)?;
             }
+            self.close_stream(stream)?;
         }
         Ok(keyed_answer(found))
     }
@@ -187,8 +187,13 @@ impl<R: Rows> ApplyContext<'_, R> {
             return Ok(None);
         }
         for (id, _) in &entries {
-            let counted =
-                group.entries_read.filter(|_| !stream.has_holes_from(*id)).map(|read| read.saturating_add(1));
+            // Redis 7.0 overlooks the entries that were removed between the group's position and this one.
+            let can_count = if self.tablet.tracks_consumers() {
+                group.last >= stream.state.first && !stream.has_holes_from(group.last)
+            } else {
+                !stream.has_holes_from(*id)
+            };
+            let counted = group.entries_read.filter(|_| can_count).map(|read| read.saturating_add(1));
             group = Group { last: *id, entries_read: counted.or_else(|| stream.added_until(*id)) };
             if delivery.is_some() {
                 self.set_pending(stream, name, *id, delivery.cloned())?;
@@ -254,7 +259,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             delivered_ms: requested_ms.unwrap_or(now_ms).min(now_ms),
             deliveries: claim.deliveries.unwrap_or(before.saturating_add(u64::from(!claim.only_ids))),
         };
-        self.touch_consumer(stream, group, &claim.consumer)?;
+        self.mark_active(stream, group, &claim.consumer, now_ms)?;
         self.set_pending(stream, group, id, Some(pending))?;
         Ok(ClaimOutcome::Taken(if claim.only_ids { id_value(id) } else { entry_value(entry) }))
     }
@@ -267,7 +272,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         start: StreamId,
         count: u64,
     ) -> ActResult<Value, R> {
-        check_name(&claim.consumer)?;
+        self.begin_claim(stream, group, &claim.consumer)?;
         let attempts = count.saturating_mul(ATTEMPTS_PER_CLAIM);
         let range = IdRange { start, ..IdRange::first(attempts.saturating_add(1)) };
         let mut ids =

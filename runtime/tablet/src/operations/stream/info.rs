@@ -4,7 +4,9 @@ use bytes::Bytes;
 use dkc_kv::operation::stream::{GroupAct, IdRange};
 use dkc_kv::{Key, Value};
 
-use super::rows::{Consumer, Group, PendingEntry, Stream, entry_value, entry_values, id_value, key_in};
+use super::rows::{
+    Consumer, Group, PendingEntry, State, Stream, entry_value, entry_values, id_value, key_in,
+};
 use crate::Rows;
 use crate::head::marks::{GROUP, PENDING};
 use crate::operations::{ActResult, misrouted_error, refuse};
@@ -22,15 +24,9 @@ fn pending_count(consumers: &[(Bytes, Consumer)]) -> Value {
     number(consumers.iter().map(|(_, consumer)| consumer.pending).sum())
 }
 
-fn progress_fields(stream: &Stream, group: Group) -> [(&'static str, Value); 3] {
-    let added = stream.state.added;
-    let counted = group.entries_read.filter(|_| added > 0 && !stream.has_holes_from(group.last));
-    let read = counted.or_else(|| stream.added_until(group.last));
-    [
-        ("last-delivered-id", id_value(group.last)),
-        ("entries-read", group.entries_read.map_or(Value::Nil, number)),
-        ("lag", read.map_or(Value::Nil, |read| number(added.wrapping_sub(read)))),
-    ]
+/// Redis reports the activity of a consumer that was never active as -1.
+fn activity_value(ms: Option<u64>) -> Value {
+    ms.map_or(Value::Integer(-1), number)
 }
 
 pub(super) fn no_such_group(key: &Key, group: &[u8]) -> String {
@@ -41,6 +37,25 @@ pub(super) fn no_such_group(key: &Key, group: &[u8]) -> String {
 impl<R: Rows> View<'_, R> {
     fn groups(&self, stream: &Stream) -> ActResult<Vec<(Bytes, Group)>, R> {
         self.load_named(&stream.open, &[GROUP])
+    }
+
+    fn progress_fields(&self, stream: &Stream, group: Group) -> [(&'static str, Value); 3] {
+        [
+            ("last-delivered-id", id_value(group.last)),
+            ("entries-read", group.entries_read.map_or(Value::Nil, number)),
+            ("lag", self.lag(stream, group).map_or(Value::Nil, number)),
+        ]
+    }
+
+    /// Returns the number of entries that a group has yet to read, if that can be determined.
+    fn lag(&self, stream: &Stream, group: Group) -> Option<u64> {
+        let State { first, added, deleted_max, .. } = stream.state;
+        let is_all_unread = stream.length() == 0 || group.last.max(deleted_max) < first;
+        if is_all_unread && !self.needs_old_replies() {
+            return Some(stream.length());
+        }
+        let counted = group.entries_read.filter(|_| added > 0 && !stream.has_holes_from(group.last));
+        counted.or_else(|| stream.added_until(group.last)).map(|read| added.wrapping_sub(read))
     }
 
     /// Answers `XPENDING` with a range and `XINFO CONSUMERS`, with the idle times at `now_ms`.
@@ -128,12 +143,13 @@ impl<R: Rows> View<'_, R> {
         };
         let consumers = self.consumers(stream, &name)?;
         let each = consumers.iter().map(|(name, consumer)| {
-            Ok(Value::fields([
-                ("name", Value::Text(name.clone())),
-                ("seen-time", number(consumer.seen_ms)),
-                ("pel-count", number(consumer.pending)),
-                ("pending", pending(Some(name))?),
-            ]))
+            let mut fields =
+                vec![("name", Value::Text(name.clone())), ("seen-time", number(consumer.seen_ms))];
+            if !self.needs_old_replies() {
+                fields.push(("active-time", activity_value(consumer.active_ms())));
+            }
+            fields.extend([("pel-count", number(consumer.pending)), ("pending", pending(Some(name))?)]);
+            Ok(Value::fields(fields))
         });
         let rest = [
             ("pel-count", pending_count(&consumers)),
@@ -141,7 +157,7 @@ impl<R: Rows> View<'_, R> {
             ("consumers", Value::Array(each.collect::<ActResult<_, R>>()?)),
         ];
         Ok(Value::fields(
-            [("name", Value::Text(name))].into_iter().chain(progress_fields(stream, group)).chain(rest),
+            [("name", Value::Text(name))].into_iter().chain(self.progress_fields(stream, group)).chain(rest),
         ))
     }
 
@@ -154,18 +170,23 @@ impl<R: Rows> View<'_, R> {
                 ("consumers", Value::count(consumers.len())),
                 ("pending", pending_count(&consumers)),
             ];
-            Ok(Value::fields(first.into_iter().chain(progress_fields(&stream, group))))
+            Ok(Value::fields(first.into_iter().chain(self.progress_fields(&stream, group))))
         });
         each.collect::<ActResult<_, R>>().map(Value::Array)
     }
 
     fn consumers_info(&self, stream: &Stream, group: &[u8], now_ms: u64) -> ActResult<Value, R> {
-        Ok(array(self.consumers(stream, group)?, |(name, Consumer { seen_ms, pending })| {
-            Value::fields([
+        Ok(array(self.consumers(stream, group)?, |(name, consumer)| {
+            let mut fields = vec![
                 ("name", Value::Text(name)),
-                ("pending", number(pending)),
-                ("idle", number(now_ms.saturating_sub(seen_ms))),
-            ])
+                ("pending", number(consumer.pending)),
+                ("idle", number(now_ms.saturating_sub(consumer.seen_ms))),
+            ];
+            if !self.needs_old_replies() {
+                let inactive_ms = consumer.active_ms().map(|at_ms| now_ms.saturating_sub(at_ms));
+                fields.push(("inactive", activity_value(inactive_ms)));
+            }
+            Value::fields(fields)
         }))
     }
 

@@ -2,6 +2,7 @@
 //! delivered but unacknowledged entries. An operation's cost depends on the entries that it touches, and only
 //! logarithmically on the stream's length.
 
+mod consumers;
 mod entries;
 mod groups;
 mod info;

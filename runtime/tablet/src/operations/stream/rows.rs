@@ -19,7 +19,7 @@ use dkc_kv::codec::{pack, unpack};
 use dkc_kv::operation::stream::{IdRange, NAME_MAX_BYTES, StreamId};
 use dkc_kv::{Fault, Key, Value};
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::Rows;
 use crate::apply::ApplyContext;
@@ -51,6 +51,39 @@ pub struct Group {
 pub struct Consumer {
     pub seen_ms: u64,
     pub pending: u64,
+    /// The default is not stored, so that such a row equals that of release 0.2.0.
+    #[serde(skip_serializing_if = "Activity::is_default", deserialize_with = "Activity::or_default")]
+    pub activity: Activity,
+}
+
+impl Consumer {
+    pub fn active_ms(&self) -> Option<u64> {
+        match self.activity {
+            Activity::WhenSeen => Some(self.seen_ms),
+            Activity::Never => None,
+            Activity::At(at_ms) => Some(at_ms),
+        }
+    }
+}
+
+/// The last time that a consumer got a pending entry.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub enum Activity {
+    #[default]
+    WhenSeen,
+    Never,
+    At(u64),
+}
+
+impl Activity {
+    fn is_default(&self) -> bool {
+        matches!(self, Activity::WhenSeen)
+    }
+
+    /// Postcard reports an omitted last field as an error.
+    fn or_default<'de, D: Deserializer<'de>>(from: D) -> Result<Activity, D::Error> {
+        Ok(Activity::deserialize(from).unwrap_or_default())
+    }
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -151,7 +151,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 self.put_group(stream, &group, Group { last, entries_read })?
             }
             StreamPart::Consumer { group, consumer, seen_ms } => {
-                self.change_consumer(stream, &group, &consumer, &|consumer| consumer.seen_ms = seen_ms)?
+                self.mark_active(stream, &group, &consumer, seen_ms)?
             }
             StreamPart::Pending { group, consumer, id, delivered_ms, deliveries } => {
                 self.set_pending(
