@@ -17,8 +17,8 @@ use dkc_base::ids::{GroupId, TabletId};
 use dkc_cluster::wire::{
     Answer, Frame, Kind, RUN_MAX, WIRE_VERSION_COMPOUND, WIRE_VERSION_RUNS, decode_answers,
 };
-use dkc_kv::operation::Act;
-use dkc_kv::{Command, Read, Reply, logged_read};
+use dkc_kv::operation::{Act, CompoundAct};
+use dkc_kv::{Command, Feature, Read, Reply, logged_read};
 use dkc_net::{Client, NetError, Receive};
 use dkc_tablet::transactions::spans_slots;
 use tokio::time::Instant;
@@ -91,9 +91,7 @@ impl InFlightCommand {
             bytes += follower.payload_bytes();
             let key = follower.request.command.key();
             // A server that cannot decode one command refuses the whole run.
-            let is_known =
-                client.wire_version() >= WIRE_VERSION_COMPOUND || !is_compound(&follower.request.command);
-            is_known
+            can_decode(client.wire_version(), &follower.request.command)
                 && !spans_slots(&follower.request.command)
                 && bytes <= ATTEMPT_MAX_BYTES
                 && key.is_some_and(|key| view.of_key(key).place.tablet == tablet)
@@ -248,6 +246,15 @@ impl InFlightCommand {
     }
 }
 
-fn is_compound(command: &Command) -> bool {
-    command.operations().is_some_and(|all| all.has(|act| matches!(act, Act::Compound(_))))
+fn can_decode(wire_version: u8, command: &Command) -> bool {
+    let is_unknown = |act: &Act| match act {
+        Act::Compound(act) => match **act {
+            CompoundAct::SetFieldsIfKey { .. } | CompoundAct::RestoreExpiringHash { .. } => {
+                wire_version < Feature::Transactions.wire_version()
+            }
+            _ => wire_version < WIRE_VERSION_COMPOUND,
+        },
+        _ => false,
+    };
+    !command.operations().is_some_and(|all| all.has(is_unknown))
 }
