@@ -42,6 +42,8 @@ pub struct Client {
 #[derive(Default)]
 pub struct ClientDetails {
     pub name: Bytes,
+    /// The library's name and version, from `CLIENT SETINFO`.
+    pub library: [Bytes; 2],
     pub user: Option<String>,
     pub database: u32,
     pub is_resp3: bool,
@@ -175,8 +177,18 @@ impl Resp {
     /// client libraries expect the fields.
     pub(super) fn client_line(&self, client: &Client) -> String {
         let is_monitor = self.service.common.clients.is_monitor(client.id);
-        let ClientDetails { name, user, database, is_resp3, topics, queued, last, unblock, redirect } =
-            &*client.shown.lock();
+        let ClientDetails {
+            name,
+            library,
+            user,
+            database,
+            is_resp3,
+            topics,
+            queued,
+            last,
+            unblock,
+            redirect,
+        } = &*client.shown.lock();
         let ((command, used), [channels, shards, patterns]) =
             (last.unwrap_or(("NULL", client.since)), topics);
         let is_blocked = unblock.as_ref().is_some_and(|unblock| !unblock.is_closed());
@@ -185,8 +197,8 @@ impl Resp {
         format!(
             "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={} db={database} sub={channels} \
              psub={patterns} ssub={shards} multi={} qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 \
-             oll=0 omem=0 tot-mem=0 events=r cmd={command} user={} redir={} resp={} tot-net-in={} \
-             tot-net-out={} tot-cmds={}\n",
+             oll=0 omem=0 tot-mem=0 events=r cmd={command} user={} redir={} resp={} lib-name={} lib-ver={} \
+             tot-net-in={} tot-net-out={} tot-cmds={}\n",
             client.id,
             client.address,
             self.service.listen,
@@ -198,6 +210,8 @@ impl Resp {
             user.as_deref().unwrap_or(DEFAULT),
             redirect.map_or(-1, |id| id as i64),
             2 + u8::from(*is_resp3),
+            String::from_utf8_lossy(&library[0]),
+            String::from_utf8_lossy(&library[1]),
             client.totals.bytes_read.load(Ordering::Relaxed),
             client.totals.bytes_written.load(Ordering::Relaxed),
             client.totals.commands.load(Ordering::Relaxed),

@@ -66,7 +66,10 @@ impl Resp {
             SlaveCommand::ClientCaching => self.opt(&args[0]),
             SlaveCommand::ClientGetRedir => Ok(self.redirect()),
             SlaveCommand::ClientTrackingInfo => Ok(self.tracking_info()),
-            SlaveCommand::ClientSetInfo => Ok(Value::OKAY),
+            SlaveCommand::ClientSetInfo => {
+                self.set_library(&args[0], &args[1]);
+                Ok(Value::OKAY)
+            }
             SlaveCommand::CommandCount => Ok(Value::count(COMMANDS.len())),
             SlaveCommand::DescribeCommands => Ok(dkc_resp::command_info(args)?),
             SlaveCommand::CommandList => Ok(dkc_resp::command_list(args)?),
@@ -92,6 +95,16 @@ impl Resp {
     fn set_name(&mut self, name: Bytes) {
         self.meter.set_name(&name);
         self.client.shown.lock().name = name;
+    }
+
+    /// Implements `CLIENT SETINFO`. An unknown attribute or an invalid value is ignored.
+    fn set_library(&self, attribute: &[u8], value: &Bytes) {
+        let is_meant = |name: &str| attribute.eq_ignore_ascii_case(name.as_bytes());
+        if let Some(at) = ["lib-name", "lib-ver"].into_iter().position(is_meant)
+            && let Ok(value) = client_name(value)
+        {
+            self.client.shown.lock().library[at] = value;
+        }
     }
 
     async fn hello(&mut self, args: &[Bytes]) -> Result<Value, String> {

@@ -6,11 +6,13 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use dkc_kv::number::parse_exact;
 use dkc_kv::{Score, Value};
 use dkc_net::tls::new_secret;
+use dkc_platform::clock;
 use dkc_resp::acl::{CATEGORIES, DEFAULT, MissingPermission, User, commands_in, user_name};
 use dkc_resp::slave::AclVerb;
 use dkc_resp::{Request, settings};
@@ -37,20 +39,26 @@ impl Setting for User {
 
 /// The `ACL LOG` of one pair, with the newest entry first.
 #[derive(Default)]
-pub struct Denials(Mutex<VecDeque<Denial>>);
+pub struct Denials {
+    log: Mutex<VecDeque<Denial>>,
+    next_id: AtomicU64,
+}
 
 struct Denial {
     /// Reason, context, object and user.
     fields: [String; 4],
     count: usize,
     at: Instant,
+    id: u64,
+    created_ms: u64,
+    updated_ms: u64,
     client: String,
 }
 
 impl Denials {
     fn answer(&self, word: Option<&Bytes>) -> CommandResult {
         if word.is_some_and(|word| word.eq_ignore_ascii_case(b"reset")) {
-            self.0.lock().clear();
+            self.log.lock().clear();
             return Ok(Value::OKAY);
         }
         let count = word
@@ -62,10 +70,13 @@ impl Denials {
             let rest = [
                 ("age-seconds", Value::Double(Score(denial.at.elapsed().as_secs_f64()))),
                 ("client-info", text(denial.client.trim_end())),
+                ("entry-id", Value::Integer(denial.id as i64)),
+                ("timestamp-created", Value::Integer(denial.created_ms as i64)),
+                ("timestamp-last-updated", Value::Integer(denial.updated_ms as i64)),
             ];
             Value::fields([("count", Value::count(denial.count))].into_iter().chain(fields).chain(rest))
         };
-        Ok(Value::Array(self.0.lock().iter().take(count.max(0) as usize).map(describe).collect()))
+        Ok(Value::Array(self.log.lock().iter().take(count.max(0) as usize).map(describe).collect()))
     }
 }
 
@@ -140,14 +151,14 @@ impl Resp {
         let context = if self.transaction.is_open() { "multi" } else { "toplevel" };
         let fields =
             [reason, context, object, user].map(|name| name.chars().take(LOGGED_MAX_CHARS).collect());
-        let (client, mut log) = (self.client_line(&self.client), self.service.common.denials.0.lock());
+        let (denials, updated_ms) = (&self.service.common.denials, clock::now_ms());
+        let (client, mut log) = (self.client_line(&self.client), denials.log.lock());
         let same = log.iter().position(|denial| denial.fields == fields).and_then(|place| log.remove(place));
-        log.push_front(Denial {
-            fields,
-            count: same.map_or(0, |same| same.count) + 1,
-            at: Instant::now(),
-            client,
-        });
+        let (count, id, created_ms) = match same {
+            Some(same) => (same.count + 1, same.id, same.created_ms),
+            None => (1, denials.next_id.fetch_add(1, Ordering::Relaxed), updated_ms),
+        };
+        log.push_front(Denial { fields, count, at: Instant::now(), id, created_ms, updated_ms, client });
         log.truncate(DENIALS_MAX);
     }
 
