@@ -50,6 +50,7 @@ fn scripts_messages_and_streams_answer_as_in_redis() {
     loopback.ok("modify config -n c0 script_timeout_ms=20000");
     let [one, other, plain] = slaves(&loopback, [("c0", "{app}"), ("c0", "{app}"), ("c0", "default")]);
     runs(PYTHON, &["tests/clients/beside_redis", &one]);
+    runs(PYTHON, &["tests/clients/redis_7_4.py", &one, &other]);
 
     runs(PYTHON, &["tests/clients/connections.py", &one, &other, &plain]);
     assert!(ask(&plain, "rename a b").starts_with("CROSSSLOT"));

@@ -66,7 +66,7 @@ end
 local redis = globals.redis
 redis.LOG_DEBUG, redis.LOG_VERBOSE, redis.LOG_NOTICE, redis.LOG_WARNING = 0, 1, 2, 3
 redis.REPL_NONE, redis.REPL_AOF, redis.REPL_SLAVE, redis.REPL_REPLICA, redis.REPL_ALL = 0, 1, 2, 2, 3
-redis.REDIS_VERSION, redis.REDIS_VERSION_NUM = "7.0.15", 0x07000f
+redis.REDIS_VERSION, redis.REDIS_VERSION_NUM = "7.4.7", 0x070407
 
 local function send(...)
   if stage_plain_command(...) then return call(is_resp3) end

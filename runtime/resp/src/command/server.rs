@@ -204,7 +204,7 @@ const SLOWLOG: &[Subcommand] = &[
 ];
 
 /// The Redis version that dkc reports. Clients derive the supported commands from it.
-pub const REDIS_VERSION: &str = "7.0.15";
+pub const REDIS_VERSION: &str = "7.4.7";
 
 /// Returns the reply to `INFO` in a script. A script runs on a server, which does not know the slave's
 /// figures, so this has only the constant fields by which scripts recognise their Redis.
