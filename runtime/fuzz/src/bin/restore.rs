@@ -4,7 +4,7 @@
 #![no_main]
 
 use bytes::Bytes;
-use dkc_kv::rdb::file::SaveFile;
+use dkc_kv::rdb::file::{SaveFile, decode_dump_bounded};
 use dkc_kv::rdb::{decode, decode_any, decode_libraries, encode};
 use libfuzzer_sys::fuzz_target;
 
@@ -20,7 +20,7 @@ fn check(data: &[u8]) {
         while let Ok(Some(_)) = file.next_key() {}
     }
     let payload = Bytes::from([data, &FOOTER].concat());
-    drop((decode_any(&payload), dkc_kv::rdb::file::decode_dump_bounded(&payload), decode_libraries(&payload)));
+    drop((decode_any(&payload), decode_dump_bounded(&payload), decode_libraries(&payload)));
     if let Ok(content) = decode(&payload) {
         // Compare as text, because a score may be NaN.
         let again = decode(&encode(&content)).expect("what was written here");

@@ -49,8 +49,8 @@ impl Operation {
                 }
                 SetIfEqual { .. } | TakeFields(..) | GetFieldsAndExpire(..) | SetFields { .. }
                 | RankWithScore { .. } | ScanFields { .. } | ReadStreams { .. } | InspectGroup { .. }
-                | SetFieldsIfKey { .. } | RestoreExpiringHash { .. } | TrackConsumers | IsConsumerUnseen { .. }
-                | Transaction(_) | CompoundAct::SetMany { .. } => None,
+                | SetFieldsIfKey { .. } | RestoreExpiringHash { .. } | TrackConsumers
+                | IsConsumerUnseen { .. } | Transaction(_) | CompoundAct::SetMany { .. } => None,
             },
             Act::String(
                 Get | Set { .. } | GetAndExpire { .. } | GetAndDelete | Length | Append { .. }

@@ -251,7 +251,7 @@ impl<R: Rows> ApplyContext<'_, R> {
 }
 
 impl<R: Rows> View<'_, R> {
-    /// Whether `DUMP` and `XINFO` must reply as release 0.2.0 does. That release may apply the same log entry,
+    /// Whether `DUMP` and `XINFO` must reply as release 0.2.0 does. That release may apply the same entry,
     /// and sessions store the reply (R1). Only its leaders log these commands without an evaluation.
     fn needs_old_replies(&self) -> bool {
         let is_applied = self.cursors.is_none() && !self.meter.is_evaluation;
