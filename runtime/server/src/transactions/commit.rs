@@ -189,6 +189,11 @@ impl Transaction {
         }
         if preparation.answers.bytes > self.answer_max_bytes {
             Err(Obstacle::Final(too_large()))
+        } else if self.operations.step().is_some()
+            && let Some(error) = preparation.answers.first_error()
+        {
+            // `MOVE` must keep its source if the other namespace does not accept the value.
+            Err(Obstacle::Final(error.clone()))
         } else {
             prepared
         }

@@ -97,6 +97,10 @@ impl Answers {
         self.all.extend(positions.iter().copied().zip(answers));
     }
 
+    pub fn first_error(&self) -> Option<&Value> {
+        self.all.iter().map(|(_, answer)| answer).find(|answer| answer.error_text().is_some())
+    }
+
     /// Returns the answers in the order of their commands.
     pub fn in_order(mut self) -> Vec<Value> {
         self.all.sort_by_key(|(position, _)| *position);
