@@ -526,6 +526,21 @@ impl Tablet {
         &self.transactions
     }
 
+    /// Returns whether a locked key or one of its fields has expired. Its part may still remove that expiry,
+    /// so no reader may conclude that the data is gone.
+    pub fn has_expired_locked_key<R: Rows>(&self, rows: &R) -> Result<bool, R::Error> {
+        let is_due = |at_ms: u64| at_ms <= self.clock_ms();
+        for (_, part) in self.transactions.parts().filter(|_| self.expiry_not_before_ms.is_some_and(is_due)) {
+            for bytes in part.keys() {
+                let row = rows.get(&rows::data_row(&Key { bytes: bytes.clone(), ..part.key.clone() }))?;
+                if row.map(|row| head::due_ms(&row)).transpose()?.flatten().is_some_and(is_due) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
     /// Returns the state that concerns a standby, if the cluster has ever had one or been one.
     pub fn standby(&self) -> Option<&StandbyState> {
         self.standby.as_ref()

@@ -461,8 +461,9 @@ impl Machine {
             let reading = catch(|| {
                 #[cfg(debug_assertions)]
                 crate::injected::panic_at("panic-read", read);
-                if locks == Locks::Check
+                if locks != Locks::Ignore
                     && tablet.transactions().delays(read)
+                    && (locks == Locks::Check || tablet.has_expired_locked_key(&rows)?)
                     && !AnyMutant::ReadIgnoresLock.is_active()
                 {
                     return Ok(Some(LOCKED));

@@ -19,6 +19,8 @@ pub(crate) const LOCKED: Reply = Reply::NotStored;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Locks {
     Check,
+    /// The value from before the lock, unless a locked key has expired since.
+    Overtake,
     Ignore,
 }
 

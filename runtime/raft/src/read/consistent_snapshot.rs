@@ -66,8 +66,9 @@ impl Group {
         if !self.machine.await_parts(prepared, Instant::now() + HOLD_MAX).await {
             return Ok(None);
         }
-        Ok(FrozenTablet::capture(&self.machine)?
-            .filter(|snapshot| !self.awaits_split(*snapshot.bounds.slots.end())))
+        Ok(FrozenTablet::capture(&self.machine)?.filter(|snapshot| {
+            !self.awaits_split(*snapshot.bounds.slots.end()) && !self.hides_locked_key(snapshot)
+        }))
     }
 
     /// Returns whether this node still leads and `snapshot` is still the tablet's latest state. Ends the
@@ -77,11 +78,18 @@ impl Group {
             && self.machine.applied() == Some(snapshot.applied)
             && !self.awaits_split(*snapshot.bounds.slots.end())
             && self.machine.is_resolved_at(snapshot.applied.index)
+            && !self.hides_locked_key(snapshot)
             // A standby that is loading or applying changes has a state that its primary never had, so the
             // snapshot would not be consistent.
             && !matches!(self.machine.mode(), Mode::Loading | Mode::Applying);
         self.hold.release();
         is_current
+    }
+
+    /// Returns whether a copy of the snapshot may lack a key that later changes of the feed build on.
+    fn hides_locked_key(&self, snapshot: &FrozenTablet) -> bool {
+        let check = |reader: FrozenTabletReader| reader.tablet.has_expired_locked_key(&reader.snapshot);
+        self.machine.uses_transactions() && snapshot.open().and_then(check).unwrap_or(true)
     }
 
     #[doc(hidden)]

@@ -21,11 +21,11 @@ use crate::write::queued::QueuedWrite;
 fn later_locks(read: &Read) -> Locks {
     // A scan shows no single moment, and the part of a read-only transaction is confirmed by a second read.
     if !matches!(read, Read::Operations(operations) if operations.step().is_none()) {
-        return Locks::Ignore;
+        return Locks::Overtake;
     }
     let claims = claims_of_read(read);
     let is_one_key = claims.iter().all(|claim| claim.start() == claim.end() && *claim == claims[0]);
-    if is_one_key { Locks::Ignore } else { Locks::Check }
+    if is_one_key { Locks::Overtake } else { Locks::Check }
 }
 
 impl Group {
@@ -50,10 +50,13 @@ impl Group {
         read: QueuedRead,
         bytes_max: usize,
     ) -> Option<(QueuedRead, Answer)> {
-        let answer =
-            self.answers_within(std::slice::from_ref(&read), bytes_max, later_locks(&read.read)).await.pop();
+        let locks = later_locks(&read.read);
+        let answer = self.answers_within(std::slice::from_ref(&read), bytes_max, locks).await.pop();
         if answer != Some(Answer::Reply(LOCKED)) {
             return Some((read, answer.unwrap_or(Answer::Busy)));
+        }
+        if locks == Locks::Overtake {
+            return Some((read, Answer::Busy));
         }
         let QueuedRead { read, epoch, reply_is_bounded, until, respond } = read;
         let item =

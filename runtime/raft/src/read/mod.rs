@@ -253,6 +253,8 @@ impl Group {
     fn is_splitting(&self, last_slot: SlotId, reads: &[QueuedRead]) -> bool {
         let Some(first_slot) = *self.proposer.splitting.first_slot.lock() else { return false };
         let concerns = |read: &QueuedRead| match read.read.key() {
+            // The part of a transaction has keys in several slots.
+            _ if matches!(&read.read, Read::Operations(part) if part.step().is_some()) => true,
             Some(key) => slot_of(&key.namespace, &key.bytes) >= first_slot,
             None => true,
         };
