@@ -76,10 +76,12 @@ pub fn remove_expired<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), 
     let mut expired = Vec::new();
     let mut next_ms = None;
     let due_end = prefix_end(&expiry_row(clock_ms, &[KIND_DATA]));
+    // Locked keys are skipped, and must not hide the keys behind them.
+    let count_max = EXPIRE_PER_BATCH_MAX + context.tablet.transactions.lock_count();
     let queue = &mut context.tablet.removal.expiry;
-    for row in queue.front(context.rows, EXPIRE_PER_BATCH_MAX + 1, |row| *row >= *due_end)? {
+    for row in queue.front(context.rows, count_max + 1, |row| *row >= *due_end)? {
         let (at_ms, data_row) = split_expiry_row(&row)?;
-        if at_ms > clock_ms || expired.len() == EXPIRE_PER_BATCH_MAX {
+        if at_ms > clock_ms || expired.len() == count_max {
             next_ms = Some(at_ms);
             break;
         }

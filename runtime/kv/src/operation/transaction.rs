@@ -112,7 +112,7 @@ impl ReadStamp {
 }
 
 impl TransactionStep {
-    /// Returns whether the step finishes a decided or abandoned attempt. No mode or limit refuses it (N4).
+    /// Returns whether the step finishes a decided or abandoned attempt. No mode or quota refuses it (N4).
     pub fn is_cleanup(&self) -> bool {
         matches!(self, Self::Resolve { .. } | Self::Inquire(_) | Self::Forget(_))
     }

@@ -33,7 +33,9 @@ impl Group {
         if (members.is_joint || !are_voters) && !mutant::is_active(Mutant::SplitDuringMove) {
             return Err(failed(format!("its members are {members:?}")));
         }
-        if !self.drain_transactions(timeout).await {
+        // After a failed proposal, reads wait for the next one, even if the tablet then refuses to split.
+        let is_repeated = *self.proposer.splitting.first_slot.lock() == Some(split.first_slot);
+        if !self.drain_transactions(timeout).await && !is_repeated {
             self.admit_transactions();
             return Err(failed("a transaction across tablets is unfinished".into()));
         }

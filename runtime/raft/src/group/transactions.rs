@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dkc_platform::retry::Retry;
-use dkc_tablet::transactions::Transactions;
+use dkc_tablet::transactions::{Claim, Transactions};
 use tokio::time::Instant;
 
 use super::Group;
@@ -15,6 +15,12 @@ impl Group {
     /// Records whether a transaction waits for a tablet that seems to be unavailable.
     pub fn set_has_stuck_transaction(&self, is_stuck: bool) {
         self.proposer.lock_signals.is_stuck.store(is_stuck, Ordering::Relaxed);
+    }
+
+    /// Waits for the parts that hold these locks now. Returns false if `until` comes first.
+    pub async fn await_unlocked(&self, claims: &[Claim], until: Instant) -> bool {
+        self.proposer.lock_signals.has_reader.notify_one();
+        self.machine.await_parts(|all| all.holders(claims).collect(), until).await
     }
 
     /// Waits until this leader has no commit record. The caller must have closed `Tuning::decisions`.

@@ -58,7 +58,7 @@ impl Group {
     /// must apply the entry, so a write is refused if a server's release is too old for it.
     pub fn write(&self, write: QueuedWrite) {
         match self.admit(&write.item, 0, &OnceCell::new()) {
-            Ok(reservation) => self.enqueue(AdmittedWrite { write, reservation, followers: Vec::new() }),
+            Ok(reservation) => self.enqueue(AdmittedWrite::new(write, reservation)),
             Err(answer) => write.respond.send(answer),
         }
     }
@@ -73,7 +73,7 @@ impl Group {
             has_ended |= !run.is_empty() && bytes > BATCH_BYTES_MAX;
             match if has_ended { Err(Answer::Busy) } else { self.admit(&write.item, run.len(), &oldest_wire) }
             {
-                Ok(reservation) => run.push(AdmittedWrite { write, reservation, followers: Vec::new() }),
+                Ok(reservation) => run.push(AdmittedWrite::new(write, reservation)),
                 Err(answer) => {
                     has_ended = true;
                     write.respond.send(answer);

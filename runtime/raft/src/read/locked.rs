@@ -31,9 +31,7 @@ fn later_locks(read: &Read) -> Locks {
 impl Group {
     /// Answers a read once its keys are unlocked, or with `Busy` at its deadline.
     pub(super) async fn read_locked(&self, read: QueuedRead) {
-        self.proposer.lock_signals.has_reader.notify_one();
-        let claims = claims_of_read(&read.read);
-        if !self.machine.await_parts(|all| all.holders(&claims).collect(), read.until).await {
+        if !self.await_unlocked(&claims_of_read(&read.read), read.until).await {
             return read.respond.send(Answer::Busy);
         }
         drop(read.respond.turn_of_bulk().await);

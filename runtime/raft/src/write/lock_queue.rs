@@ -20,8 +20,9 @@ use super::queued::AdmittedWrite;
 use crate::machine::Machine;
 use crate::tuning::Tuning;
 
-/// The most writes that wait for locks in one tablet. The senders of further ones retry.
-const PARKED_MAX: usize = 4096;
+/// Once the writes that wait for locks in one tablet have this size, the senders of further ones retry. They
+/// would otherwise use up the write budget that all tablets share.
+const PARKED_MAX_BYTES: usize = 1024 * 1024;
 /// The interval at which waiting writes are checked for their deadlines if no entry is proposed.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The same interval while decisions are paused.
@@ -79,29 +80,34 @@ impl LockQueue {
         LockQueue { signals, tuning, parked: Vec::new(), recheck_at: None, lingers_until: None }
     }
 
-    /// Leaves in `waiting` the writes that can be applied next, in the order for their entry. No entry that
-    /// changes locks may be in flight.
+    /// Moves the writes that can be applied next to the front of `waiting`, in the order for their entry, and
+    /// returns their number. No entry that changes locks may be in flight.
+    ///
+    /// It only reorders as many writes as fit into one entry, so that a backlog starves none of them.
     pub fn sift(
         &mut self,
         waiting: &mut Vec<AdmittedWrite>,
+        count_fitting: fn(&[AdmittedWrite]) -> usize,
         machine: &Machine,
         now_ms: impl FnOnce() -> u64,
-    ) {
+    ) -> usize {
         self.lingers_until = None;
         if self.parked.is_empty()
             && !machine.has_unfinished_transactions()
             && waiting.iter().all(|queued| queued.write.item.write.step().is_none())
         {
-            return;
+            return waiting.len();
         }
         let (now, now_ms, pauses) = (Instant::now(), now_ms(), self.tuning.decisions.holders());
         let is_closed = self.signals.closed_until.lock().is_some_and(|until| now < until);
         let mut all = std::mem::take(&mut self.parked);
-        all.extend(waiting.drain(..).map(|queued| {
+        let backlog = waiting.split_off(count_fitting(waiting));
+        all.extend(waiting.drain(..).map(|mut queued| {
+            let is_new = !std::mem::replace(&mut queued.was_sifted, true);
             let write = &queued.write.item.write;
             let request =
                 LockRequest::new(write, queued.followers.iter().map(|next| &next.write.item.write), now_ms);
-            let pauses = if leaves_commit_record(write) { pauses.clone() } else { Vec::new() };
+            let pauses = if is_new && leaves_commit_record(write) { pauses.clone() } else { Vec::new() };
             Parked { queued, request, pauses }
         }));
         all.sort_by_cached_key(|parked| parked.request.rank());
@@ -110,7 +116,10 @@ impl LockQueue {
         let turns: Vec<Turn> = machine.with_transactions(|applied| {
             let mut plan = LockPlan::new(applied);
             let turn = |parked: &Parked| {
-                if is_closed && leaves_record(&parked.queued.write.item.write) {
+                if is_closed
+                    && leaves_record(&parked.queued.write.item.write)
+                    && !plan.is_repeated(&parked.request)
+                {
                     Turn::Restart
                 } else if parked.pauses.iter().any(|pause| pauses.contains(pause)) {
                     Turn::Later
@@ -120,15 +129,22 @@ impl LockQueue {
             };
             all.iter().map(turn).collect()
         });
+        let mut parked_bytes = 0;
         for (parked, turn) in all.into_iter().zip(turns) {
             match turn {
                 Turn::Now => waiting.push(parked.queued),
-                Turn::Later if self.parked.len() < PARKED_MAX => self.parked.push(parked),
+                Turn::Later if parked_bytes < PARKED_MAX_BYTES => {
+                    parked_bytes += parked.queued.reserved_bytes();
+                    self.parked.push(parked);
+                }
                 Turn::Later => parked.queued.answer_all(&Answer::Busy),
                 Turn::Restart => parked.queued.answer_all(&Answer::Reply(RESTART)),
             }
         }
         self.recheck_after(if pauses.is_empty() { RECHECK_INTERVAL } else { PAUSED_RECHECK_INTERVAL });
+        let ready = waiting.len();
+        waiting.extend(backlog);
+        ready
     }
 
     /// Asks for the next call of `sift` after this time, if any write waits for a lock.

@@ -183,7 +183,7 @@ impl Proposer {
 
     fn recheck_locks(&self, locks: &mut LockQueue, waiting: &mut Vec<AdmittedWrite>) {
         if self.raft.is_leader() {
-            locks.sift(waiting, &self.machine, || self.clock.now_ms());
+            locks.sift(waiting, count_fitting, &self.machine, || self.clock.now_ms());
         } else {
             locks.answer_all(&Answer::NotLeader { leader: None, ring_version: self.ring_version.get() });
         }
@@ -203,7 +203,10 @@ impl Proposer {
             if !is_idle && *is_alone {
                 return None;
             }
-            locks.sift(waiting, &self.machine, || self.clock.now_ms());
+            let ready = locks.sift(waiting, count_fitting, &self.machine, || self.clock.now_ms());
+            if ready == 0 {
+                continue;
+            }
             let needs_evaluation = waiting
                 .iter()
                 .flat_map(AdmittedWrite::all)
@@ -217,7 +220,7 @@ impl Proposer {
             }
             *is_alone =
                 needs_evaluation || waiting.iter().any(|queued| changes_locks(&queued.write.item.write));
-            let (batch, taken) = next_batch(waiting);
+            let (batch, taken) = next_batch(waiting, ready);
             if !batch.items.is_empty() {
                 return Some((batch, taken, permit));
             }
@@ -391,9 +394,9 @@ fn rejection_reason(error: &RaftError<Types, ClientWriteError<Types>>) -> Option
 /// Takes the writes for the next entry from the front of the queue. They have the same epoch and fit the
 /// limits of one entry. Writes past their deadline are answered with `Busy`. The caller sets the batch's
 /// time.
-fn next_batch(waiting: &mut Vec<AdmittedWrite>) -> (Batch, PendingReplies) {
+fn next_batch(waiting: &mut Vec<AdmittedWrite>, count_max: usize) -> (Batch, PendingReplies) {
     let now = Instant::now();
-    let count = count_fitting(waiting);
+    let count = count_fitting(waiting).min(count_max);
     let mut batch = Batch { now_ms: 0, epoch: waiting[0].write.epoch, items: Vec::with_capacity(count + 1) };
     let mut taken = PendingReplies::with_capacity(count);
     // The writes of a run have the same deadline, so they expire together.
@@ -421,7 +424,7 @@ fn count_fitting(waiting: &[AdmittedWrite]) -> usize {
     let (mut count, mut items, mut bytes) = (0, 0, 0);
     for queued in waiting {
         items += 1 + queued.followers.len();
-        bytes += queued.all().map(|queued| queued.reservation.bytes).sum::<usize>();
+        bytes += queued.reserved_bytes();
         let exceeds_limits = items > BATCH_ITEMS_MAX || bytes > BATCH_BYTES_MAX;
         if count > 0 && (exceeds_limits || queued.write.epoch != waiting[0].write.epoch) {
             break;
@@ -467,11 +470,10 @@ mod tests {
         let until = if is_late { Instant::now() } else { Instant::now() + Duration::from_secs(60) };
         let item = Item { session: 1, sequence, answered_below: 0, is_retry: false, write };
         let (reservation, respond) = (reservation_for(&item.write), ReplySender::nobody());
-        AdmittedWrite {
-            write: QueuedWrite { item, epoch: 1, until, reply_is_bounded: false, respond },
+        AdmittedWrite::new(
+            QueuedWrite { item, epoch: 1, until, reply_is_bounded: false, respond },
             reservation,
-            followers: Vec::new(),
-        }
+        )
     }
 
     fn check(sizes: &[(usize, bool)], want_batches: &[&[u64]]) {
@@ -480,7 +482,7 @@ mod tests {
             sizes.map(|(sequence, (bytes, is_late))| write(sequence as u64, *bytes, *is_late)).collect();
         let mut batches = Vec::new();
         while !waiting.is_empty() {
-            let (batch, _) = next_batch(&mut waiting);
+            let (batch, _) = next_batch(&mut waiting, usize::MAX);
             batches.push(batch.items.iter().map(|item| item.sequence).collect::<Vec<_>>());
         }
         assert_eq!(batches, want_batches);
@@ -561,8 +563,9 @@ mod tests {
         let third = BATCH_BYTES_MAX / 3;
         let run = AdmittedWrite { followers: vec![write(2, third, false)], ..write(1, third, false) };
         let mut waiting = vec![write(0, third, false), run, write(3, 10, false)];
-        let mut next =
-            || next_batch(&mut waiting).0.items.iter().map(|item| item.sequence).collect::<Vec<_>>();
+        let mut next = || {
+            next_batch(&mut waiting, usize::MAX).0.items.iter().map(|item| item.sequence).collect::<Vec<_>>()
+        };
         assert_eq!([next(), next()], [vec![0], vec![1, 2, 3]]);
     }
 

@@ -26,9 +26,20 @@ pub struct AdmittedWrite {
     pub reservation: WriteReservation,
     /// The remaining writes of the run that this write begins.
     pub followers: Vec<AdmittedWrite>,
+    /// Whether the lock queue has seen the write before.
+    pub was_sifted: bool,
 }
 
 impl AdmittedWrite {
+    pub fn new(write: QueuedWrite, reservation: WriteReservation) -> AdmittedWrite {
+        AdmittedWrite { write, reservation, followers: Vec::new(), was_sifted: false }
+    }
+
+    /// Returns the memory that the write and the rest of its run have reserved.
+    pub(super) fn reserved_bytes(&self) -> usize {
+        self.all().map(|queued| queued.reservation.bytes).sum()
+    }
+
     pub(super) fn all(&self) -> impl Iterator<Item = &AdmittedWrite> {
         std::iter::once(self).chain(&self.followers)
     }

@@ -17,11 +17,12 @@ use dkc_platform::retry::backoff;
 use dkc_platform::{random, task};
 use dkc_raft::{Group, QueuedWrite, ReplySender};
 use dkc_router::{RouteError, Router};
-use dkc_tablet::transactions::{Transactions, merge_answers};
+use dkc_tablet::transactions::{Transactions, claims_of_operations, merge_answers};
 use dkc_tablet::{Item, KEPT_VALUE_MAX_BYTES};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::answer_room::AnswerRoom;
 use super::parts::{Part, divide};
 use super::preparation::{Obstacle, Preparation};
 use super::read_only::read_twice;
@@ -57,6 +58,7 @@ pub struct Transaction {
     pub epoch: u32,
     pub until: Instant,
     pub answer_max_bytes: usize,
+    pub room: AnswerRoom,
     pub router: Router,
     pub running: RunningAttempts,
 }
@@ -100,12 +102,14 @@ impl Transaction {
         for _ in 0..UNLOCKED_READS_MAX {
             let Some((own, mut parts)) = self.parts().await else { return Answer::Busy };
             parts.push(own);
-            match timeout_at(self.until, read_twice(&self.router, parts)).await {
+            let count = parts.len();
+            match timeout_at(self.until, read_twice(&self.router, &self.room, parts)).await {
                 Ok(Ok(None)) => {}
                 Ok(Ok(Some(all))) if all.bytes > self.answer_max_bytes => {
                     return Answer::Reply(Reply::Value(too_large()));
                 }
                 Ok(Ok(Some(all))) => return Answer::Reply(Reply::Value(Value::Array(all.in_order()))),
+                Ok(Err(RouteError::NoRoom { bytes })) => self.room.reserve(bytes * count, self.until).await,
                 Ok(Err(RouteError::Refused(reason))) => return Answer::Refused(reason),
                 Ok(Err(_)) | Err(_) => return Answer::Busy,
             }
@@ -118,8 +122,11 @@ impl Transaction {
     pub async fn commit(&self) -> Answer {
         let machine = &self.group.machine;
         // This step finds the reply for a retry, and the refusal of a cluster that is not a primary. It also
-        // records the feature before the tablet's first decision, on which markers rely.
-        if self.ticket.is_retry || machine.mode() != Mode::Primary || !machine.uses_transactions() {
+        // records the feature before the tablet's first decision, on which markers rely, and starts a new
+        // session, without which the outcome of a retry would be unknown.
+        let Ticket { session, answered_below, is_retry, .. } = self.ticket;
+        let is_new_session = session != 0 && answered_below <= 1;
+        if is_retry || is_new_session || machine.mode() != Mode::Primary || !machine.uses_transactions() {
             match self.conclude(None).await {
                 Answer::Reply(RESTART) => {}
                 answer => return answer,
@@ -154,9 +161,15 @@ impl Transaction {
 
     async fn attempt(&self, id: AttemptId, history: &mut History) -> Answer {
         let Some((own, others)) = self.parts().await else { return Answer::Busy };
+        // Locking the other parts again is futile while an older transaction holds one of these keys.
+        if id.number > 0
+            && !self.group.await_unlocked(&claims_of_operations(&own.operations), self.until).await
+        {
+            return Answer::Busy;
+        }
         let writers = others.iter().filter(|part| part.operations.is_write());
         let writers = writers.map(|part| part.operations.key.clone()).collect();
-        let mut preparation = Preparation::new(self.router.clone(), id);
+        let (mut preparation, count) = (Preparation::new(self.router.clone(), id), others.len());
         let Err(obstacle) = self.prepare(&mut preparation, others, history).await else {
             return self.decide(id, own, writers, preparation).await;
         };
@@ -164,6 +177,10 @@ impl Transaction {
         match obstacle {
             Obstacle::Contended(key) => {
                 history.contended = Some(key);
+                Answer::Reply(RESTART)
+            }
+            Obstacle::NoRoom(bytes) => {
+                self.room.reserve(bytes * count, self.until).await;
                 Answer::Reply(RESTART)
             }
             Obstacle::Final(reply) => self.conclude(Some(&reply)).await,
@@ -181,9 +198,9 @@ impl Transaction {
     ) -> Result<(), Obstacle> {
         let (decider, is_alone) = (&self.operations.key, parts.len() == 1);
         let is_first = |part: &mut Part| is_alone || history.contended.as_ref() == Some(&part.operations.key);
-        preparation.add(parts.extract_if(.., is_first).collect(), decider, self.until).await?;
+        preparation.add(parts.extract_if(.., is_first).collect(), decider, &self.room, self.until).await?;
         let until = self.until.min(Instant::now() + history.patience);
-        let prepared = preparation.add(parts, decider, until).await;
+        let prepared = preparation.add(parts, decider, &self.room, until).await;
         if prepared.is_err() && until <= Instant::now() {
             history.patience *= 2;
         }

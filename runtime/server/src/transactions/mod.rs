@@ -8,6 +8,7 @@
 //! The coordinator is the deciding tablet's leader. It keeps no durable state of its own, so `recovery.rs`
 //! can finish its work. The manual's page `internals/transactions.md` gives the reasons for this design.
 
+mod answer_room;
 mod commit;
 mod parts;
 mod preparation;
@@ -19,6 +20,7 @@ mod tests;
 
 use std::sync::{Arc, OnceLock};
 
+use answer_room::{AnswerRoom, LARGE_ANSWERS_MAX_BYTES};
 use commit::{RunningAttempts, Ticket, Transaction};
 use dkc_cluster::control::LockedKeys;
 use dkc_cluster::wire::{Answer, Request};
@@ -45,6 +47,7 @@ pub struct Coordinator {
     /// It is set after the node port has opened.
     router: OnceLock<Router>,
     memory: Arc<Semaphore>,
+    large_answers: Arc<Semaphore>,
     running: RunningAttempts,
     value_max_bytes: usize,
     locked_keys: Mutex<Vec<LockedKeys>>,
@@ -54,7 +57,8 @@ impl Coordinator {
     pub fn new(transport: Arc<Transport>, value_max_bytes: usize) -> Coordinator {
         let (router, running, locked_keys) = Default::default();
         let memory = Arc::new(Semaphore::new(RUNNING_MAX_BYTES));
-        Coordinator { transport, router, memory, running, value_max_bytes, locked_keys }
+        let large_answers = Arc::new(Semaphore::new(LARGE_ANSWERS_MAX_BYTES));
+        Coordinator { transport, router, memory, large_answers, running, value_max_bytes, locked_keys }
     }
 
     /// Starts to accept transactions, and finishes those that other coordinators have left.
@@ -105,6 +109,7 @@ impl Coordinator {
             epoch,
             until,
             answer_max_bytes: ANSWER_MAX_BYTES.max(self.value_max_bytes + OPERATIONS_ROOM_BYTES),
+            room: AnswerRoom::new(self.large_answers.clone()),
             router: router.clone(),
             running: self.running.clone(),
         };

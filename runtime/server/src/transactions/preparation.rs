@@ -10,6 +10,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use tokio::time::{Instant, timeout_at};
 
+use super::answer_room::AnswerRoom;
 use super::parts::{Answers, Part};
 use super::steps::resolve;
 
@@ -21,6 +22,8 @@ pub enum Obstacle {
     Final(Value),
     /// A tablet's leader has refused its part, for example because of a quota.
     Refused(String),
+    /// The answers of a part have this size, for which no memory is reserved.
+    NoRoom(usize),
 }
 
 /// The parts that an attempt has sent.
@@ -36,7 +39,10 @@ pub struct Preparation {
 }
 
 fn may_have_locked(outcome: Option<&Outcome>) -> bool {
-    matches!(outcome, Some(Ok(Reply::Value(Value::Array(_))) | Err(RouteError::Unknown { .. })))
+    matches!(
+        outcome,
+        Some(Ok(Reply::Value(Value::Array(_))) | Err(RouteError::Unknown { .. } | RouteError::NoRoom { .. }))
+    )
 }
 
 impl Preparation {
@@ -46,12 +52,18 @@ impl Preparation {
     }
 
     /// Prepares these parts at the same time, and stops at the first obstacle.
-    pub async fn add(&mut self, parts: Vec<Part>, decider: &Key, until: Instant) -> Result<(), Obstacle> {
+    pub async fn add(
+        &mut self,
+        parts: Vec<Part>,
+        decider: &Key,
+        room: &AnswerRoom,
+        until: Instant,
+    ) -> Result<(), Obstacle> {
         let holds_locks = self.locked.len() + parts.len() > 1;
         for Part { operations, positions } in parts {
             let key = operations.key.clone();
             let step = TransactionStep::Prepare { id: self.id, decider: decider.clone(), holds_locks };
-            let reply = self.router.execute_all(vec![operations.with_step(step).into_command().into()]);
+            let reply = self.router.execute_all(vec![room.call(operations.with_step(step))]);
             self.unanswered.insert(key.clone(), positions);
             self.replies.push(reply.map(|mut outcomes| (key, outcomes.pop())).boxed());
         }
@@ -71,6 +83,7 @@ impl Preparation {
                 Some(Ok(Reply::Value(Value::Array(answers)))) => self.answers.add(&positions, answers),
                 Some(Ok(Reply::Value(reply))) => return Err(Obstacle::Final(reply)),
                 Some(Err(RouteError::Refused(reason))) => return Err(Obstacle::Refused(reason)),
+                Some(Err(RouteError::NoRoom { bytes })) => return Err(Obstacle::NoRoom(bytes)),
                 _ => return Err(Obstacle::Contended(key)),
             }
         }

@@ -6,10 +6,15 @@ use dkc_kv::operation::transaction::{ReadStamp, TransactionStep};
 use dkc_kv::{Operations, Reply, Value};
 use dkc_router::{RouteError, Router};
 
+use super::answer_room::AnswerRoom;
 use super::parts::{Answers, Part};
 
 /// Returns the answers, or `None` if a key has changed or a tablet has split meanwhile.
-pub async fn read_twice(router: &Router, parts: Vec<Part>) -> Result<Option<Answers>, RouteError> {
+pub async fn read_twice(
+    router: &Router,
+    room: &AnswerRoom,
+    parts: Vec<Part>,
+) -> Result<Option<Answers>, RouteError> {
     let keys_of = |part: &Operations| Operations {
         key: part.key.clone(),
         watched: Some(part.named_keys().map(|key| (key.clone(), 0)).collect()),
@@ -18,8 +23,8 @@ pub async fn read_twice(router: &Router, parts: Vec<Part>) -> Result<Option<Answ
     let (reads, positions): (Vec<_>, Vec<_>) =
         parts.into_iter().map(|part| (part.operations, part.positions)).unzip();
     let checks = reads.iter().map(keys_of).collect();
-    let Some(first) = read(router, reads).await? else { return Ok(None) };
-    let Some(second) = read(router, checks).await? else { return Ok(None) };
+    let Some(first) = read(router, room, reads).await? else { return Ok(None) };
+    let Some(second) = read(router, room, checks).await? else { return Ok(None) };
     let mut all = Answers::default();
     for (((answers, stamp), (_, later)), positions) in first.into_iter().zip(second).zip(positions) {
         if !stamp.is_confirmed_by(&later) {
@@ -32,8 +37,12 @@ pub async fn read_twice(router: &Router, parts: Vec<Part>) -> Result<Option<Answ
 
 type Stamped = (Vec<Value>, ReadStamp);
 
-async fn read(router: &Router, parts: Vec<Operations>) -> Result<Option<Vec<Stamped>>, RouteError> {
-    let calls = parts.into_iter().map(|part| part.with_step(TransactionStep::Read).into_command().into());
+async fn read(
+    router: &Router,
+    room: &AnswerRoom,
+    parts: Vec<Operations>,
+) -> Result<Option<Vec<Stamped>>, RouteError> {
+    let calls = parts.into_iter().map(|part| room.call(part.with_step(TransactionStep::Read)));
     router.execute_all(calls.collect()).await.into_iter().map(|outcome| outcome.map(split_stamp)).collect()
 }
 

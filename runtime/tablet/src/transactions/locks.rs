@@ -45,7 +45,8 @@ fn of_key(key: &Key) -> Vec<Claim> {
     locks_of(&key.namespace, [&key.bytes]).map(|lock| lock..=lock).collect()
 }
 
-fn of_operations(operations: &Operations) -> Vec<Claim> {
+/// Returns the locks that must be free for these operations to run.
+pub fn claims_of_operations(operations: &Operations) -> Vec<Claim> {
     let Key { namespace, bytes } = &operations.key;
     if operations.has(|act| matches!(act, Act::Namespace(_))) {
         of_namespace(namespace)
@@ -62,7 +63,7 @@ fn of_operations(operations: &Operations) -> Vec<Claim> {
 /// Returns the locks that must be free for a write to be applied.
 pub fn claims_of_write(write: &Write) -> Vec<Claim> {
     match write {
-        Write::Operations(operations) => of_operations(operations),
+        Write::Operations(operations) => claims_of_operations(operations),
         Write::Flush { namespace, after_ms: 0 } => of_namespace(namespace),
         // The evaluation of effects has checked their locks, and a standby has none.
         Write::Effects(_) | Write::Standby(_) => Vec::new(),
@@ -74,7 +75,7 @@ pub fn claims_of_write(write: &Write) -> Vec<Claim> {
 pub fn claims_of_read(read: &Read) -> Vec<Claim> {
     match read {
         Read::Get { key } => of_key(key),
-        Read::Operations(operations) => of_operations(operations),
+        Read::Operations(operations) => claims_of_operations(operations),
         Read::Scan { namespace, .. } | Read::Count { namespace } | Read::Expiring { namespace } => {
             of_namespace(namespace)
         }

@@ -16,7 +16,7 @@ use dkc_kv::codec::{BadBytes, pack, unpack};
 use dkc_kv::operation::transaction::{AttemptId, TransactionStep};
 use dkc_kv::{Command, Key, Operation, Operations, Read, Value, Write};
 pub(crate) use locks::locks_of;
-pub use locks::{Claim, Lock, claims_of_read, claims_of_write};
+pub use locks::{Claim, Lock, claims_of_operations, claims_of_read, claims_of_write};
 pub use plan::{LockPlan, LockRequest, Turn};
 use serde::{Deserialize, Serialize};
 use table::Table;
@@ -166,6 +166,10 @@ impl Transactions {
     /// Returns the attempt that holds each of the claimed locks.
     pub fn holders(&self, claims: &[Claim]) -> impl Iterator<Item = AttemptId> {
         claims.iter().flat_map(|claim| self.holders.range(claim.clone())).map(|(_, id)| *id)
+    }
+
+    pub(crate) fn lock_count(&self) -> usize {
+        self.holders.len()
     }
 
     pub(crate) fn is_held(&self, lock: Lock) -> bool {

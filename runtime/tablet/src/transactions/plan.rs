@@ -87,8 +87,7 @@ impl<'t> LockPlan<'t> {
         if kind == Kind::Unlocks {
             self.resolved.insert(id);
         }
-        // A repeated preparation gets its reply from the session.
-        if kind == Kind::Locks && self.applied.has_prepared(id) {
+        if self.is_repeated(request) {
             return Turn::Now;
         }
         let holders = self.applied.holders(claims).filter(|holder| !self.resolved.contains(holder));
@@ -103,6 +102,11 @@ impl<'t> LockPlan<'t> {
             claims.iter().for_each(|claim| self.reserve(claim, id));
         }
         turn
+    }
+
+    /// Returns whether the request repeats an applied preparation, and so gets its reply from the session.
+    pub fn is_repeated(&self, request: &LockRequest) -> bool {
+        request.kind == Kind::Locks && self.applied.has_prepared(request.id)
     }
 
     fn reservations(&self, lock: Lock) -> impl Iterator<Item = AttemptId> {
