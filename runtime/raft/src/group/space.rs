@@ -23,6 +23,10 @@ impl Group {
         match self.space.judge_write(&*self.services, write) {
             Verdict::Room => None,
             Verdict::Wait => Some(Answer::Busy),
+            // The client of a transaction that deletes keys gets its reply before the space is free.
+            Verdict::Short(Shortage::Quota(_)) if self.may_soon_free_space(write.namespace()) => {
+                Some(Answer::Busy)
+            }
             Verdict::Short(Shortage::Quota(reason) | Shortage::Disk(reason)) => Some(Answer::Refused(reason)),
         }
     }

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use dkc_base::ids::Namespace;
 use dkc_platform::retry::Retry;
 use dkc_tablet::transactions::{Claim, Transactions};
 use tokio::time::Instant;
@@ -15,6 +16,16 @@ impl Group {
     /// Records whether a transaction waits for a tablet that seems to be unavailable.
     pub fn set_has_stuck_transaction(&self, is_stuck: bool) {
         self.proposer.lock_signals.is_stuck.store(is_stuck, Ordering::Relaxed);
+    }
+
+    /// Returns whether a prepared part that only removes data from the namespace is about to be resolved.
+    pub(super) fn may_soon_free_space(&self, namespace: &Namespace) -> bool {
+        let frees = |all: &Transactions| {
+            all.parts().any(|(_, part)| part.key.namespace == *namespace && part.only_frees())
+        };
+        self.machine.has_unfinished_transactions()
+            && !self.proposer.lock_signals.is_stuck.load(Ordering::Relaxed)
+            && self.machine.with_transactions(frees)
     }
 
     /// Waits for the parts that hold these locks now. Returns false if `until` comes first.

@@ -14,6 +14,7 @@ use dkc_base::ids::Namespace;
 use dkc_cluster::ring::slot_of;
 use dkc_kv::codec::{BadBytes, pack, unpack};
 use dkc_kv::operation::transaction::{AttemptId, TransactionStep};
+use dkc_kv::quota::may_grow;
 use dkc_kv::{Command, Key, Operation, Operations, Read, Value, Write};
 pub(crate) use locks::locks_of;
 pub use locks::{Claim, Lock, claims_of_operations, claims_of_read, claims_of_write};
@@ -46,6 +47,11 @@ impl PreparedPart {
     /// Returns the locked keys. A key may occur several times.
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
         self.writes.iter().flat_map(Operation::keys).chain(&self.read_keys)
+    }
+
+    /// Returns whether the part writes, but adds no data.
+    pub fn only_frees(&self) -> bool {
+        !self.writes.is_empty() && !self.writes.iter().any(|write| may_grow(&write.act))
     }
 
     fn locks(&self) -> impl Iterator<Item = Lock> {
