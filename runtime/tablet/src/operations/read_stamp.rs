@@ -26,7 +26,7 @@ impl<R: Rows> View<'_, R> {
             let (version, expires_at_ms, _) = peek_record(&row)?;
             let is_live = tablet.is_live(&state, version, expires_at_ms);
             let described = if is_head(&row) { &row[..] } else { &row[..RECORD_HEADER_BYTES] };
-            stamp.digest = xxh3_64_with_seed(described, stamp.digest ^ u64::from(is_live));
+            stamp.digest = xxh3_64_with_seed(described, stamp.digest) ^ u64::from(is_live);
         }
         Ok(Value::Text(pack(&stamp)))
     }

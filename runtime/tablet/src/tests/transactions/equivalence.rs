@@ -50,7 +50,10 @@ fn visible_data(group: &mut Group) -> (Reply, (u64, u64)) {
     static READS: LazyLock<Write> = LazyLock::new(|| {
         plain(&for_each_key("dump @; pexpiretime @; hgetall @; hpexpiretime @ fields 3 f g h"))
     });
-    (group.write(READS.clone()), group.tablet.counted())
+    let data = group.write(READS.clone());
+    // Expired keys count until an empty batch has removed them.
+    group.pass(0);
+    (data, group.tablet.counted())
 }
 
 fn check_commit(start: &Group, part: &Operations, delay_ms: u64) {
