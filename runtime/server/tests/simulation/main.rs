@@ -4,6 +4,8 @@
 //! searches the record for violations. Reproduce a failing seed with `SEED=n tests/simulate`. Use `SEEDS=n
 //! tests/simulate` to change the number of seeds.
 
+#![recursion_limit = "256"]
+
 mod accounts;
 mod across_tablets;
 mod catching_up;
