@@ -277,6 +277,7 @@ impl Evaluation {
             is_reusable &= performed.is_ok()
                 && context.change_count() - changes_before == usage.recorded_changes
                 && !context.tablet.events(&operations.key.namespace).is_on();
+            needs_entry |= usage.may_write && !item.write.may_be_unlogged();
             match &performed {
                 Ok((written, answer)) if written.is_empty() => batch_usage.add(usage, item, answer),
                 _ => needs_entry = true,

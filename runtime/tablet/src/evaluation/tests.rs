@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use dkc_cluster::ring::ALL_SLOTS;
 use dkc_kv::VALUE_MAX_BYTES_DEFAULT;
+use dkc_kv::operation::KeyAct;
 use dkc_resp::{Request, request};
 
 use super::*;
@@ -60,6 +61,15 @@ pub(super) fn script(sequence: u64, lines: &str, has_upstream: bool) -> Item {
         ..Script::default()
     };
     item(sequence, Operation { key: "n".into(), act: Act::Script(Box::new(script)) })
+}
+
+/// Returns a transaction of `DUMP n` and this action on the same key.
+fn after_dump(sequence: u64, act: KeyAct) -> Item {
+    let mut item = plain(sequence, "dump n");
+    let Write::Operations(operations) = &mut item.write else { unreachable!() };
+    operations.watched = Some(Vec::new());
+    operations.all.push(Operation { key: "n".into(), act: Act::Key(act) });
+    item
 }
 
 /// The answers to a batch, from a tablet that is opened for it.
@@ -173,6 +183,18 @@ fn an_evaluation_is_reused_unless_it_made_a_change_that_the_log_omits() {
     assert!(!replicas.run(20, vec![script(4, "get t; incr n", false)]));
     assert!(!replicas.run(30, vec![script(5, "incr n; forever", false)]));
     assert!(!replicas.run(40, vec![script(6, "setrange big 1048575 x", false)]));
+}
+
+#[test]
+fn a_write_without_effects_is_logged_if_its_sender_accepts_a_late_reply() {
+    let Replicas { leader, rows, .. } = Replicas::new();
+    let transaction = after_dump(2, KeyAct::Delete { others: Vec::new() });
+    for (item, is_unlogged) in [(script(2, "dump n; del n", false), true), (transaction, false)] {
+        assert_eq!(item.write.may_be_unlogged(), is_unlogged);
+        let batch = Batch { now_ms: 1, epoch: 1, items: vec![item] };
+        let evaluated = Evaluation::new(&leader, &batch, INDEX).run(&rows, &batch, &Lines).unwrap();
+        assert_eq!(evaluated.unlogged.is_some(), is_unlogged);
+    }
 }
 
 #[test]
