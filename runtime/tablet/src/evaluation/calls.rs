@@ -53,6 +53,8 @@ pub struct Calls<'c, 'a, R: Rows> {
     written: Vec<Operation>,
     written_bytes: usize,
     bytes_before: u64,
+    /// Whether the effects can be more than the command's own operations, whose size is already checked.
+    may_expand: bool,
     failure: Option<R::Error>,
     pub usage: EvaluationFacts,
 }
@@ -65,7 +67,18 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
     ) -> Self {
         let bytes_before = context.tablet.size_bytes();
         let (written, usage) = (Vec::new(), EvaluationFacts::default());
-        Calls { context, command, leader, written, written_bytes: 0, bytes_before, failure: None, usage }
+        let may_expand = command.has(|act| matches!(act, Act::Script(_) | Act::Compound(_)));
+        Calls {
+            context,
+            command,
+            leader,
+            written,
+            written_bytes: 0,
+            bytes_before,
+            may_expand,
+            failure: None,
+            usage,
+        }
     }
 
     /// Returns the operations that changed something, or the storage error that interrupted the evaluation.
@@ -190,12 +203,12 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
         let tablet = &*self.context.tablet;
         let bytes_max = WRITTEN_MAX_BYTES.max(tablet.value_max_bytes + OPERATIONS_ROOM_BYTES);
         self.written_bytes += postcard::experimental::serialized_size(operation).unwrap_or(0);
-        if self.written_bytes > bytes_max || self.written.len() >= OPERATIONS_MAX {
+        if (self.may_expand && self.written_bytes > bytes_max) || self.written.len() >= OPERATIONS_MAX {
             return Err(ScriptAbort::because(format_args!(
                 "writes more than {bytes_max} bytes or {OPERATIONS_MAX} times"
             )));
         }
-        if tablet.size_bytes() > self.bytes_before + GROWTH_MAX_BYTES {
+        if self.may_expand && tablet.size_bytes() > self.bytes_before + GROWTH_MAX_BYTES {
             return Err(ScriptAbort::because(format_args!(
                 "adds more than {GROWTH_MAX_BYTES} bytes of data"
             )));

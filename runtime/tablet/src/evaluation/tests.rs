@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use dkc_cluster::ring::ALL_SLOTS;
 use dkc_kv::VALUE_MAX_BYTES_DEFAULT;
-use dkc_kv::operation::KeyAct;
+use dkc_kv::operation::{Content, KeyAct};
 use dkc_resp::{Request, request};
 
 use super::*;
@@ -123,6 +123,16 @@ fn a_large_answer_stays_out_of_the_log() {
     let value = "v".repeat(2 * KEPT_VALUE_MAX_BYTES);
     let items = vec![script(1, &format!("set n {value}; get n"), false)];
     assert_eq!(answers(&mut BTreeMap::new(), items), [Value::Text(value.into())]);
+}
+
+#[test]
+fn a_transaction_with_dump_may_restore_more_than_a_script_may_write() {
+    let content = Content::List(vec![Bytes::from(vec![b'x'; 1_000_000]); 17]);
+    let restore = KeyAct::Restore { content, expiry: dkc_kv::Expiry::Never, replaces: true };
+    let batch = Replicas::new().evaluate(1, vec![after_dump(2, restore)]);
+    let Write::Effects(effects) = &batch.items[0].write else { panic!("the write was not evaluated") };
+    assert_eq!(effects.answer, Some(Value::Array(vec![Value::Nil, Value::OKAY])));
+    assert_eq!(effects.operations.all.len(), 1);
 }
 
 #[test]
