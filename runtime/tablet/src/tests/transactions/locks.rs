@@ -97,6 +97,38 @@ fn an_expired_key_is_removed_only_after_its_lock_ends() {
 }
 
 #[test]
+fn more_locked_keys_than_one_batch_removes_do_not_stop_the_expiry_of_others() {
+    let each = |line: &str| -> String {
+        (0..=crate::EXPIRE_PER_BATCH_MAX).map(|number| line.replace('#', &number.to_string())).collect()
+    };
+    let mut group = Group::with("set free 1 px 6");
+    group.run(&each("set {a}# 1 px 5; "));
+    group.write(prepare(1, &each("persist {a}#; ")));
+    group.pass(10);
+    assert_eq!(["{a}0", "free"].map(|key| group.rows.contains_key(&data_row(&k(key)))), [true, false]);
+}
+
+#[test]
+fn a_tablet_reports_a_locked_key_or_field_from_its_expiry_until_the_resolve() {
+    for (lines, part) in [
+        ("set a 1 px 10", "persist a"),
+        ("hset a f v g w; hpexpire a 10 fields 1 f", "hpersist a fields 1 f"),
+    ] {
+        let is_reported = |group: &Group| group.tablet.has_expired_locked_key(&group.rows).unwrap();
+        let mut group = Group::with(&format!("{lines}; set free 1 px 5"));
+        group.write(prepare(1, part));
+        // Unlike an empty batch, a write leaves the expired key `free` in the rows.
+        group.now_ms += 9;
+        group.run("incr other");
+        assert!(!is_reported(&group), "{lines}");
+        group.pass(1);
+        assert!(is_reported(&group) && is_reported(&group.reopened()), "{lines}");
+        group.write(resolve(1, false));
+        assert!(!is_reported(&group), "{lines}");
+    }
+}
+
+#[test]
 fn eviction_skips_a_locked_key() {
     let mut group = Group::with("set a 1; set b 1");
     group.write(prepare(1, "get a"));
