@@ -1,7 +1,13 @@
 //! Tests `MOVE` and `COPY` between Redis databases on real servers.
 
+use bytes::BytesMut;
 use dkc_base::ids::Namespace;
 use dkc_cluster::config::{PairCache, Protocol};
+use dkc_cluster::control::{Blob, ControlReply, ControlRequest};
+use dkc_kv::codec::{decode_reply, encode_command};
+use dkc_kv::operation::transaction::TransactionStep;
+use dkc_kv::operation::{Act, Content, KeyAct};
+use dkc_kv::{Expiry, Fault, Key, Operation, Operations, Reply, Value};
 
 use crate::lab::{Lab, wait_for};
 use crate::slave::Application;
@@ -44,6 +50,7 @@ fn keys_move_between_databases_atomically() {
     only_replace_overwrites_the_target(zero, one);
     a_move_wakes_a_blocked_client(zero, one);
     a_refused_move_keeps_the_source(zero, &mut connect(&listen, 2));
+    a_move_whose_restore_fails_keeps_the_source(&lab, zero, one, &databases[1]);
     concurrent_movers_neither_lose_nor_duplicate_a_key(&listen);
     a_move_loses_no_concurrent_write(zero, one, &listen);
 }
@@ -111,6 +118,32 @@ fn a_refused_move_keeps_the_source(zero: &mut Application, limited: &mut Applica
     check(zero, "EXISTS {q}kept", ":1");
     check(limited, "EXISTS {q}kept", ":0");
     check(limited, "MOVE {q}1 0", ":1");
+}
+
+/// A slave's `RESTORE` fails only after a limit was lowered, so this sends one without `REPLACE` instead.
+fn a_move_whose_restore_fails_keeps_the_source(
+    lab: &Lab,
+    zero: &mut Application,
+    one: &mut Application,
+    target: &Namespace,
+) {
+    check(zero, "SET busy new", "+OK");
+    check(one, "SET busy old", "+OK");
+    let restore =
+        KeyAct::Restore { content: Content::String("new".into()), expiry: Expiry::Never, replaces: false };
+    let acts = [KeyAct::Delete { others: Vec::new() }, restore];
+    let all = acts.into_iter().map(|act| Operation { key: "busy".into(), act: Act::Key(act) }).collect();
+    let key = Key { namespace: Namespace::default(), bytes: "busy".into() };
+    let step = TransactionStep::InNamespace { namespace: target.clone(), must_be_absent: false };
+    let command = Operations { key, watched: Some(Vec::new()), all }.with_step(step).into_command();
+    let mut encoded = BytesMut::new();
+    encode_command(&command, &mut encoded);
+    let reply = lab.servers[0].ask(&ControlRequest::Execute { commands: vec![Blob::compact(&encoded)] });
+    let ControlReply::Executed(replies) = &reply else { panic!("{reply:?}") };
+    let bytes = replies[0].as_ref().expect("the command runs").to_bytes().expect("valid Base64");
+    assert_eq!(decode_reply(&bytes.into()).expect("a reply"), Reply::Value(Value::Fault(Fault::BusyKey)));
+    check(zero, "GET busy", "$3 new");
+    check(one, "GET busy", "$3 old");
 }
 
 fn concurrent_movers_neither_lose_nor_duplicate_a_key(listen: &str) {
