@@ -89,6 +89,22 @@ def command_limit() -> None:
     assert plain.mget(KEYS) == [b"%d" % rounds] * len(KEYS)
 
 
+def large_answers() -> None:
+    """A part with answers above 64 KiB restarts its transaction. All answers together may have 32 MiB."""
+    values = [key.ljust(100_000, b".") for key in KEYS]
+    plain.mset(dict(zip(KEYS, values)))
+    reads, counters = [("GET", key) for key in KEYS], [b"{%s}runs" % key for key in KEYS]
+    writes = [("INCR", counter) for counter in counters]
+    assert transaction(plain, reads) == values
+    assert transaction(plain, reads + writes) == values + [1] * len(KEYS)
+    # These exceed the limit by less than any tablet's share, so only the sum of all parts is too large.
+    too_many = 21 * reads
+    for commands in too_many, writes + too_many:
+        assert "the answer is too large" in (error := error_of(plain, commands)), error
+    assert transaction(plain, writes) == [2] * len(KEYS)
+    plain.delete(*KEYS, *counters)
+
+
 def eviction() -> None:
     def write(batch: int) -> None:
         keys = [f"{batch}:{number}" for number in range(5)]
@@ -116,5 +132,6 @@ namespace_commands()
 blocked_clients()
 key_events()
 command_limit()
+large_answers()
 eviction()
 refusal()
