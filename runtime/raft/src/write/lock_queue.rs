@@ -134,7 +134,8 @@ impl LockQueue {
             match turn {
                 Turn::Now => waiting.push(parked.queued),
                 Turn::Later if parked_bytes < PARKED_MAX_BYTES => {
-                    parked_bytes += parked.queued.reserved_bytes();
+                    // One large write must not turn all others away.
+                    parked_bytes += parked.queued.reserved_bytes().min(PARKED_MAX_BYTES / 2);
                     self.parked.push(parked);
                 }
                 Turn::Later => parked.queued.answer_all(&Answer::Busy),

@@ -160,7 +160,7 @@ impl Proposer {
                 Some(answered) = in_flight.next() => {
                     pace.entry_finished(answered, count_for_pacing(&waiting), Instant::now());
                     locks.recheck_after(Duration::ZERO);
-                    if answered == 0 && self.machine.next_expiry_ms().is_some_and(|at| at <= self.machine.clock_ms()) {
+                    if answered == 0 && self.has_more_to_remove() {
                         poll_timer.reset_after(REMOVAL_PAUSE);
                     }
                 }
@@ -179,6 +179,12 @@ impl Proposer {
             }
         }
         while in_flight.next().await.is_some() {}
+    }
+
+    /// An expired key that stays locked cannot be removed, so a stuck transaction slows the removal down.
+    fn has_more_to_remove(&self) -> bool {
+        self.machine.next_expiry_ms().is_some_and(|at| at <= self.machine.clock_ms())
+            && !self.lock_signals.is_stuck.load(Ordering::Relaxed)
     }
 
     fn recheck_locks(&self, locks: &mut LockQueue, waiting: &mut Vec<AdmittedWrite>) {
@@ -214,9 +220,9 @@ impl Proposer {
             if !is_idle && needs_evaluation {
                 return None;
             }
-            let permit = self.fence_runs(waiting);
-            if waiting.is_empty() {
-                return None;
+            let (unfenced, permit) = (waiting.len(), self.fence_runs(waiting));
+            if waiting.len() < unfenced {
+                continue;
             }
             *is_alone =
                 needs_evaluation || waiting.iter().any(|queued| changes_locks(&queued.write.item.write));
