@@ -68,6 +68,11 @@ impl<'s> TimedRows<'s> {
 impl Rows for TimedRows<'_> {
     type Error = StorageError;
 
+    fn note_progress(&self) {
+        // Only `GiveUp` fails, and no write uses it.
+        let _ = self.before_row();
+    }
+
     fn get(&self, row: &[u8]) -> Result<Option<Bytes>, StorageError> {
         self.before_row()?;
         self.store.get_with(row, || self.before_engine())

@@ -53,6 +53,10 @@ impl<R: Rows> Adapter<'_, R> {
 impl<R: Rows> Rows for Adapter<'_, R> {
     type Error = RowError;
 
+    fn note_progress(&self) {
+        self.rows.note_progress();
+    }
+
     fn get(&self, row: &[u8]) -> Result<Option<Bytes>, RowError> {
         self.rows.get(row).map_err(|error| self.keep(error))
     }

@@ -186,6 +186,10 @@ pub trait Rows {
     ) -> Result<(), Self::Error> {
         self.scan(from, &mut |row, value| row < to && visit(row, value))
     }
+
+    /// Called for each element that a write changes. A write that builds a new collection reads no stored
+    /// row, so the store would not notice that it takes long.
+    fn note_progress(&self) {}
 }
 
 /// The rows to write, in key order. `None` deletes the row.

@@ -48,6 +48,10 @@ impl<'r, E> OwnRows<'r, E> {
 impl<E: From<BadBytes>> Rows for OwnRows<'_, E> {
     type Error = E;
 
+    fn note_progress(&self) {
+        self.rows.note_progress();
+    }
+
     fn get(&self, row: &[u8]) -> Result<Option<Bytes>, E> {
         self.rows.get(row)
     }

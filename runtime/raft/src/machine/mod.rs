@@ -116,6 +116,10 @@ impl RowsBefore<'_> {
 impl Rows for RowsBefore<'_> {
     type Error = StorageError;
 
+    fn note_progress(&self) {
+        self.rows.note_progress();
+    }
+
     fn get(&self, row: &[u8]) -> Result<Option<Bytes>, StorageError> {
         #[cfg(debug_assertions)]
         crate::injected::panic_at("panic-rehearsal", &String::from_utf8_lossy(row));

@@ -269,6 +269,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     /// Fails if the command's changed rows exceed `WORK_MAX_BYTES`. Loops over elements call it, so that they
     /// stop early.
     pub(super) fn check_changes(&self) -> ActResult<(), R> {
+        self.rows.note_progress();
         if self.exceeds_change_limit() { Err(EarlyExit::Refused(work_limit_error())) } else { Ok(()) }
     }
 }

@@ -1,18 +1,20 @@
 //! Tests the budget of a whole entry, entries without a budget, and watches across a change of leader.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_cluster::ring::ALL_SLOTS;
 use dkc_kv::channels::Message;
+use dkc_kv::codec::BadBytes;
 use dkc_kv::operation::Script;
 use dkc_kv::{Fault, Feature, Operation, Operations, Read, Reply, VALUE_MAX_BYTES_DEFAULT, Value, Write};
 use dkc_resp::request;
 
 use crate::evaluation::{Evaluation, Host, Leader, ScriptAbort};
 use crate::rows::{KIND_SESSION, write_changes};
-use crate::{Batch, EntryTerms, Item, Outcome, Tablet};
+use crate::{Batch, EntryTerms, Item, Outcome, Rows, Tablet};
 
 const MB: usize = 1_000_000;
 
@@ -180,5 +182,38 @@ fn a_read_with_a_lower_limit_is_answered_in_full_or_abandoned() {
         let within = |bytes_max| replica.tablet.read_within(&replica.rows, &read, 1, bytes_max).unwrap();
         assert!(within(usize::MAX) == whole, "{lines:?}");
         assert!(within(5 * MB / 2) == if is_large { Some(Reply::TooLarge) } else { whole }, "{lines:?}");
+    }
+}
+
+/// An empty store that counts the reports of progress.
+struct ProgressCounter(Cell<usize>);
+
+impl Rows for ProgressCounter {
+    type Error = BadBytes;
+
+    fn get(&self, _: &[u8]) -> Result<Option<Bytes>, BadBytes> {
+        Ok(None)
+    }
+
+    fn scan(&self, _: &[u8], _: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), BadBytes> {
+        Ok(())
+    }
+
+    fn note_progress(&self) {
+        self.0.set(self.0.get() + 1);
+    }
+}
+
+#[test]
+fn a_write_that_builds_a_collection_reports_its_progress_to_the_store() {
+    let elements: String = (0..200).map(|number| format!(" {number}")).collect();
+    for name in ["rpush", "sadd", "hset", "zadd"] {
+        let rows = ProgressCounter(Cell::new(0));
+        let command = Operations::one(namespace(), operation(&format!("{name} k{elements}")));
+        let write = Write::Operations(Box::new(command));
+        let items = vec![Item { session: 0, sequence: 0, answered_below: 0, is_retry: false, write }];
+        let mut tablet = Tablet::open(&rows, MB, ALL_SLOTS).unwrap();
+        tablet.apply(&rows, &Batch { now_ms: 1, epoch: 1, items }).unwrap();
+        assert!(rows.0.get() >= 100, "{name}");
     }
 }
