@@ -57,6 +57,8 @@ pub struct Transaction {
     pub group: Arc<Group>,
     pub epoch: u32,
     pub until: Instant,
+    /// The part of the time before `until` that the transaction gets because it is large.
+    pub overtime: Duration,
     pub answer_max_bytes: usize,
     pub room: AnswerRoom,
     pub router: Router,
@@ -133,7 +135,7 @@ impl Transaction {
             }
         }
         let (began_ms, nonce) = (self.group.clock.now_ms(), random::unique_u64());
-        let (mut history, mut number) = (History { contended: None, patience: PATIENCE }, 0);
+        let (mut history, mut number) = (History { contended: None, patience: PATIENCE + self.overtime }, 0);
         while Instant::now() < self.until {
             if !self.group.is_leader() {
                 return self.group.not_leader(self.group.leader());

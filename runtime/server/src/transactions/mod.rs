@@ -19,6 +19,7 @@ mod steps;
 mod tests;
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use answer_room::{AnswerRoom, LARGE_ANSWERS_MAX_BYTES};
 use commit::{RunningAttempts, Ticket, Transaction};
@@ -40,6 +41,10 @@ use crate::state::replicas::Replicas;
 const RUNNING_MAX_BYTES: usize = 16 * 1024 * 1024;
 /// The bytes that each transaction counts in addition to its commands, which limits their number.
 const TRANSACTION_BYTES: usize = 8 * 1024;
+/// The extra time for preparing a large transaction, such as the `MOVE` of a million elements. The slave
+/// waits for it beyond its deadline, as it does for any slow write.
+const OVERTIME_PER_MIB: Duration = Duration::from_secs(8);
+const OVERTIME_MAX: Duration = Duration::from_secs(60);
 
 /// The coordinator of all transactions whose deciding tablet this server leads.
 pub struct Coordinator {
@@ -96,7 +101,9 @@ impl Coordinator {
         if !is_supported || !parts::is_divisible(&operations) {
             return respond.send(Answer::Reply(Reply::Value(Value::Fault(Fault::CrossSlot))));
         }
-        let bytes = RUNNING_MAX_BYTES.min(TRANSACTION_BYTES + operations.payload_bytes());
+        let payload_bytes = operations.payload_bytes();
+        let overtime = OVERTIME_MAX.min(OVERTIME_PER_MIB * (payload_bytes >> 20) as u32);
+        let bytes = RUNNING_MAX_BYTES.min(TRANSACTION_BYTES + payload_bytes);
         let (Some(router), Ok(memory)) =
             (self.router.get(), self.memory.clone().try_acquire_many_owned(bytes as u32))
         else {
@@ -107,7 +114,8 @@ impl Coordinator {
             ticket: Ticket { session, sequence, answered_below, is_retry: is_retry && is_write },
             group,
             epoch,
-            until,
+            until: until + overtime,
+            overtime,
             answer_max_bytes: ANSWER_MAX_BYTES.max(self.value_max_bytes + OPERATIONS_ROOM_BYTES),
             room: AnswerRoom::new(self.large_answers.clone()),
             router: router.clone(),
