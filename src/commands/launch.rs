@@ -68,7 +68,7 @@ pub struct ClusterArgs {
     #[arg(long, conflicts_with_all = ["slaves", "redis"])]
     pub no_slaves: bool,
     /// Also serve Redis clients on each slave: a port (default with HOST: 6379), a loopback ADDRESS:PORT, or
-    /// the path of a Unix socket. The pair uses the one-slot namespace {default}, so transactions and job
+    /// the path of a Unix socket. The pair uses the one-slot namespace {default}, so scripts and job
     /// queues work
     #[arg(long, value_name = "ADDRESS", value_parser = redis_address)]
     pub redis: Option<String>,

@@ -138,7 +138,7 @@ def about_the_server() -> None:
     client.execute_command("latency", "reset")
     assert client.execute_command("latency", "latest") == [] and client.wait(0, 0) == 0
     assert "are the same" in refusal(lambda: client.move("sized", 0))
-    assert client.swapdb(0, 0) and "different servers" in refusal(lambda: client.swapdb(0, 1))
+    assert client.swapdb(0, 0) and "cannot be atomic" in refusal(lambda: client.swapdb(0, 1))
 
 
 def refusal(call: Callable[[], object]) -> str:

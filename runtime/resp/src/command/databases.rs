@@ -9,8 +9,8 @@ use super::args::Args;
 use super::{ConnectionCommand, ErrorMessage, Parse, Request, SYNTAX, on_key};
 
 const OUT_OF_RANGE: &str = "ERR DB index is out of range";
-const NO_SWAP: &str = "ERR SWAPDB cannot exchange two databases atomically, because their keys can be on \
-    different servers. Let clients SELECT the other database, or MOVE single keys";
+const NO_SWAP: &str = "ERR SWAPDB of two different databases is not supported, because it cannot be \
+    atomic. Let clients SELECT the other database, or MOVE single keys";
 
 /// The arguments of `MOVE` or `COPY`.
 #[derive(Debug, Clone, PartialEq, Eq)]

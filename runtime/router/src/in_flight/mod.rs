@@ -622,7 +622,13 @@ impl InFlightCommand {
             }
             LastError::NoLeader(node) => format!("{} knows no leader", name(node)),
             LastError::NotHere(node) => format!("{} does not hold the tablet", name(node)),
-            LastError::Busy(node) => format!("{TOO_SLOW}: {} is busy", name(node)),
+            LastError::Busy(node) if spans_slots(&self.request.command) => {
+                format!(
+                    "{TOO_SLOW}: the transaction waits for another tablet or a lock, or {} is busy",
+                    name(node)
+                )
+            }
+            LastError::Busy(node) => format!("{TOO_SLOW}: a key is locked, or {} is busy", name(node)),
             LastError::Fenced => FENCED.into(),
             LastError::Slow(node) => format!("{TOO_SLOW}: {} is still working on it", name(node)),
             LastError::Unknown(node) => format!("{} does not know the outcome", name(node)),
