@@ -108,7 +108,7 @@
 //! - B1: a backup reads all tablets as they were at one moment.
 //! - C2: every marker of the change feed is a state that the cluster really had.
 //! - C3, C4: a standby serves reads only from such states, and a planned promotion loses no write.
-//! - N4, N5: every lock ends once its tablets have quorums, and cuts and markers have only whole transactions.
+//! - N4, N5: every lock ends once its tablets have quorums. Cuts and markers have only whole transactions.
 //! - Raft messages reach their group in the order in which they arrived on the connection.
 //! - Progress of merges and splits is stored in Raft groups, so another leader can continue after a crash.
 //!

@@ -47,7 +47,7 @@ impl LockRequest {
         LockRequest { kind, id, holds_locks, claims }
     }
 
-    /// Returns the key by which requests must be sorted, with a stable sort. Ordinary writes keep their order.
+    /// Returns the key for a stable sort of the requests. Ordinary writes keep their order.
     pub fn rank(&self) -> impl Ord + use<> {
         (self.kind, (self.kind == Kind::Locks).then_some(self.id))
     }
