@@ -2,7 +2,7 @@
 //!
 //! *Invariant:* batches that share a key are stored in order.
 //!
-//! *Invariant:* at most `BATCHES_AT_ONCE` batches and the one that was read ahead are in memory.
+//! *Invariant:* memory holds at most `BATCHES_AT_ONCE` batches in flight, plus one read-ahead batch.
 
 use std::cell::RefCell;
 

@@ -90,7 +90,7 @@ pub enum CompoundAct {
     /// A step of the commit protocol, which applies to the operations before it.
     #[doc(hidden)]
     Transaction(TransactionStep),
-    /// `HSETEX` with `NX` or `XX`. The other fields are those of `SetFields`.
+    /// `HSETEX` with `NX` or `XX`. It is `SetFields` with an additional condition on the key.
     #[doc(hidden)]
     SetFieldsIfKey {
         key_condition: Condition,

@@ -47,7 +47,7 @@ pub enum TransactionStep {
     },
     /// Reads a part without locking it. The reply has the answers, and then a packed [`ReadStamp`].
     Read,
-    /// Checks a part, stores it and locks its keys. The reply is that of the part as a transaction.
+    /// Checks a part, stores it and locks its keys. It replies as `EXEC` would for this part alone.
     Prepare {
         /// The attempt to which the part belongs.
         id: AttemptId,

@@ -65,7 +65,7 @@ pub struct Transaction {
     pub running: RunningAttempts,
 }
 
-/// The lessons of a transaction's earlier attempts.
+/// The state that a transaction keeps between its attempts.
 struct History {
     /// The part that the next attempt prepares first. It may wait for any lock, because it holds none.
     contended: Option<Key>,
@@ -256,7 +256,7 @@ impl Transaction {
             });
             return;
         }
-        // The reply may be that of an earlier attempt, so only the commit record shows this one's outcome.
+        // The session may have returned an earlier attempt's reply, so check the commit record instead.
         let is_committed = self.group.machine.with_transactions(|all| all.has_committed(id));
         let resolved = resolve(&router, id, is_committed, locked);
         let (group, epoch) = (self.group.clone(), self.epoch);

@@ -66,7 +66,7 @@ impl Coordinator {
         Coordinator { transport, router, memory, large_answers, running, value_max_bytes, locked_keys }
     }
 
-    /// Starts to accept transactions, and finishes those that other coordinators have left.
+    /// Starts to accept transactions, and recovers the transactions of failed coordinators.
     pub async fn run(&self, replicas: &Replicas, router: Router) {
         recovery::run(replicas, self.router.get_or_init(|| router).clone(), &self.locked_keys).await;
     }

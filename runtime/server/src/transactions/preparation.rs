@@ -90,7 +90,7 @@ impl Preparation {
         Ok(())
     }
 
-    /// Releases all locks, also those that are still to be granted. The attempt must not have been decided.
+    /// Unlocks the prepared parts now, and each pending part when it replies. The attempt must be undecided.
     /// If a release is lost, its tablet asks for the outcome.
     pub fn abort(self) {
         let Preparation { router, id, mut replies, locked, .. } = self;

@@ -69,8 +69,8 @@ pub async fn settle(cluster: &Cluster, record: &Record) -> Result<(), String> {
     }
 }
 
-/// Waits until no replica has a part or a commit record, and records those that remain. The clients must have
-/// stopped.
+/// Waits until no replica has a part or a commit record, and reports any that are left at the timeout.
+/// The clients must have stopped.
 pub async fn await_transactions(cluster: &Cluster, record: &Record) {
     let until = Instant::now() + FINISH_MAX;
     while !unfinished_transactions(cluster).is_empty() && Instant::now() < until {

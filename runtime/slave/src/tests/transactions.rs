@@ -21,7 +21,7 @@ async fn start(change: fn(&mut Pair)) -> (TestSlave, Arc<AtomicUsize>) {
     (TestSlave::start_pairs(cluster, Parameters::default(), |pairs| change(&mut pairs[2])).await, count)
 }
 
-/// Sends each line as one pipeline, and compares the replies with those of Redis.
+/// Sends each line as one pipeline, to both the slave and Redis, and compares their replies.
 async fn compare_with_redis(slave: &TestSlave, lines: &[&str]) {
     let redis = Redis::start();
     let mut ours = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());

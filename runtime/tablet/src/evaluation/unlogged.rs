@@ -9,7 +9,7 @@
 //!   answer may be the only copy of data that the script removed. So a batch with a large answer always gets
 //!   an entry.
 //!
-//! Senders, also those of earlier releases, follow the second rule only if [`Write::may_be_unlogged`]. Any
+//! Senders of every release follow the second rule only if [`Write::may_be_unlogged`] is true. Any
 //! other command that may write gets an entry, such as a transaction that is evaluated for its `DUMP`.
 //!
 //! The first call of a session gets an entry too, because a tablet runs no retry of an unknown session.

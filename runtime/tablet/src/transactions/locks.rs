@@ -9,7 +9,7 @@ use dkc_kv::{Key, Operations, Read, Write};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// The lock of one key, made of hashes. Keys whose hashes collide share a lock, which only costs a wait. The
-/// locks of a slot are adjacent, and so are those of a namespace.
+/// locks sort by namespace and then by slot, so one range covers a whole slot or namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Lock {
     namespace: u64,

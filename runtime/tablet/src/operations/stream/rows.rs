@@ -51,7 +51,7 @@ pub struct Group {
 pub struct Consumer {
     pub seen_ms: u64,
     pub pending: u64,
-    /// The default is not stored, so that such a row equals that of release 0.2.0.
+    /// The default is not stored, so that the row has the same bytes as in release 0.2.0.
     #[serde(skip_serializing_if = "Activity::is_default", deserialize_with = "Activity::or_default")]
     pub activity: Activity,
 }
