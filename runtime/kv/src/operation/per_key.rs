@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use crate::operation::{Act, CompoundAct, KeyAct, Operation, SetAnswer, StringAct};
-use crate::{Expiry, Value};
+use crate::{Expiry, Fault, Value};
 
 /// The way in which the replies for the individual keys are combined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,23 +86,39 @@ impl Operation {
     }
 }
 
-/// Combines the replies for the individual keys. An error for one key becomes the whole reply, except in
-/// `MGET`, where it becomes nil.
-pub fn gathered(gather: ReplyAggregation, answers: Vec<Value>) -> Value {
-    let fault = answers.iter().find(|answer| matches!(answer, Value::Fault(_)));
-    match (gather, fault) {
-        (ReplyAggregation::Array, _) => Value::Array(
-            answers
-                .into_iter()
-                .map(|value| if matches!(value, Value::Fault(_)) { Value::Nil } else { value })
-                .collect(),
-        ),
-        (_, Some(fault)) => fault.clone(),
+/// Combines the replies for the individual keys. An error for one key becomes the whole reply, except that
+/// `MGET` reports a key of another type as nil.
+pub fn gathered(gather: ReplyAggregation, mut answers: Vec<Value>) -> Value {
+    if gather == ReplyAggregation::Array {
+        for answer in answers.iter_mut().filter(|answer| matches!(answer, Value::Fault(Fault::WrongType))) {
+            *answer = Value::Nil;
+        }
+    }
+    let error = answers.iter().find(|answer| matches!(answer, Value::Fault(_) | Value::Error(_))).cloned();
+    match (gather, error) {
+        (_, Some(error)) => error,
+        (ReplyAggregation::Array, None) => Value::Array(answers),
         (ReplyAggregation::Sum, None) => {
             let number = |value: &Value| if let Value::Integer(number) = value { *number } else { 0 };
             Value::Integer(answers.iter().map(number).sum())
         }
         (ReplyAggregation::Okay, None) => Value::OKAY,
         (ReplyAggregation::One, None) => Value::Integer(1),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_wrong_type_in_mget_becomes_nil() {
+        let wrong_type = || Value::Fault(Fault::WrongType);
+        assert_eq!(gathered(ReplyAggregation::Array, vec![wrong_type()]), Value::Array(vec![Value::Nil]));
+        assert_eq!(gathered(ReplyAggregation::Sum, vec![wrong_type()]), wrong_type());
+        for error in [Value::Fault(Fault::AnswerTooLarge), Value::error("ERR failed")] {
+            assert_eq!(gathered(ReplyAggregation::Array, vec![wrong_type(), error.clone()]), error);
+            assert_eq!(gathered(ReplyAggregation::Okay, vec![Value::OKAY, error.clone()]), error);
+        }
     }
 }

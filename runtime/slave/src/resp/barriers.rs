@@ -84,14 +84,12 @@ impl Form {
                 let reply = |form: &Form| match form {
                     Form::Known(value) => value.clone(),
                     Form::Message(_) => published.next().unwrap_or(Value::Nil),
-                    Form::Split(gather, count) => {
-                        join_split(*gather, answers.by_ref().take(*count).collect())
-                    }
+                    Form::Split(gather, count) => gathered(*gather, answers.by_ref().take(*count).collect()),
                     form => form.reply(answers.next().unwrap_or(Value::Nil)),
                 };
                 Value::Array(forms.iter().map(reply).collect())
             }
-            (Form::Split(gather, _), Value::Array(answers)) => join_split(*gather, answers),
+            (Form::Split(gather, _), Value::Array(answers)) => gathered(*gather, answers),
             (Form::Transaction(_) | Form::Split(..), refusal) => explain_refusal(refusal),
             (_, answer) => answer,
         }
@@ -147,17 +145,6 @@ impl Form {
             _ => {}
         }
     }
-}
-
-/// Combines the answers of a split command. `MGET` reports a key of another type as nil, but any other error,
-/// such as an answer that is too large, must not look like a missing key.
-pub(super) fn join_split(gather: ReplyAggregation, answers: Vec<Value>) -> Value {
-    let is_failure = |answer: &&Value| match answer {
-        Value::Fault(fault) => *fault != Fault::WrongType,
-        other => matches!(other, Value::Error(_)),
-    };
-    let failure = answers.iter().find(is_failure).cloned();
-    failure.unwrap_or_else(|| gathered(gather, answers))
 }
 
 /// Returns the reply to a transaction that has not run. The slave has already checked its slots, so

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_kv::channels::Message;
-use dkc_kv::operation::{Act, OPERATIONS_MAX, ReplyAggregation};
+use dkc_kv::operation::{Act, OPERATIONS_MAX, ReplyAggregation, gathered};
 use dkc_kv::{
     Command, Fault, Key, OPERATIONS_ROOM_BYTES, Operation, Operations, RESTORE_MAX_BYTES,
     VALUE_MAX_BYTES_DEFAULT, Value, Write, channels,
@@ -29,7 +29,7 @@ use dkc_tablet::ANSWER_MAX_BYTES;
 use slots::{NEEDS_ONE_SLOT, UsedSlots};
 
 use super::answer::error_message;
-use super::barriers::{Form, explain_refusal, join_split};
+use super::barriers::{Form, explain_refusal};
 use super::flush::FLUSH_ALL;
 use super::{Alone, Resp, fixed_reply};
 use crate::memory::MemoryShare;
@@ -438,7 +438,7 @@ impl Resp {
                 }
                 QueuedCommand::Operation(_) => received(),
                 QueuedCommand::Split(operations, gather) => {
-                    join_split(gather, operations.iter().map(|_| received()).collect())
+                    gathered(gather, operations.iter().map(|_| received()).collect())
                 }
             });
         }
