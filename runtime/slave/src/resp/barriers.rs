@@ -7,7 +7,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dkc_kv::channels::Message;
 use dkc_kv::operation::{Act, OPERATIONS_MAX, ReplyAggregation, Script, gathered};
-use dkc_kv::{Command, Fault, Key, Operation, Operations, Reply, Value, Write, channels};
+use dkc_kv::{
+    Command, Fault, Key, OPERATIONS_ROOM_BYTES, Operation, Operations, OverLimit, Reply, Value, Write,
+    channels,
+};
 use dkc_resp::matching;
 use dkc_router::RouteError;
 
@@ -174,6 +177,12 @@ impl Resp {
             },
             other => return ParseOutcome::Alone(other),
         };
+        if matches!(form, Form::Plain)
+            && !self.is_reply_suppressed
+            && let Some(reason) = self.total_size_error(&command)
+        {
+            return self.refuse(reason);
+        }
         let answer = Answer::Barrier {
             leaves_messages: form.has_messages() || self.scripts_leave_messages(&command),
             form,
@@ -200,7 +209,25 @@ impl Resp {
         };
         let key = Key { namespace: self.namespace.clone(), bytes: all[0].key.clone() };
         let command = Operations { key, watched: Some(Vec::new()), all }.into_command();
+        if let Some(reason) = self.total_size_error(&command) {
+            return self.refuse(reason);
+        }
         ParseOutcome::Request(Request { commands: Commands::One(command), answer })
+    }
+
+    /// Returns the error for a multi-key command that does not fit into one write. A server would refuse it
+    /// too, but as if it had one oversized value.
+    fn total_size_error(&self, command: &Command) -> Option<String> {
+        let Command::Write(write) = command else { return None };
+        let Err(OverLimit::Value { bytes, limit_bytes }) = write.check_limits(self.service.value_max_bytes)
+        else {
+            return None;
+        };
+        Some(format!(
+            "ERR the keys and values of this atomic command take {bytes} bytes together; the limit is {}. \
+             Send fewer keys at once, or raise value_max_bytes",
+            limit_bytes + OPERATIONS_ROOM_BYTES
+        ))
     }
 
     /// Returns whether one of the command's scripts may call `PUBLISH`, and runs outside the slot of the

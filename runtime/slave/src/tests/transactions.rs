@@ -133,3 +133,16 @@ async fn an_atomic_pair_sends_each_command_across_slots_as_one_transaction() {
     let reply = Client::of(&slave).await.ask(&format!("del {}", numbered_keys(OPERATIONS_MAX + 1))).await;
     assert_eq!(reply, "-ERR an atomic command takes at most 65536 keys");
 }
+
+#[tokio::test]
+async fn an_oversized_atomic_mset_reports_its_total_size() {
+    let (slave, _) = start(|pair| pair.set_consistency(None, true).unwrap()).await;
+    let (mut client, value) = (Client::of(&slave).await, "v".repeat(500_000));
+    for tag in ["", "{t}"] {
+        let fitting = format!("mset {tag}a {value} {tag}b {value}");
+        let reply = client.ask(&format!("{fitting} {tag}c {value}")).await;
+        assert!(reply.contains("bytes together; the limit is 1310720"), "{reply}");
+        assert_eq!(client.ask(&format!("exists {tag}a {tag}b {tag}c")).await, ":0");
+        assert_eq!(client.ask(&fitting).await, "+OK");
+    }
+}
