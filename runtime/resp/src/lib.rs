@@ -49,6 +49,7 @@
 //!   runs the command for each key in parallel, as a proxy does. The command is then not atomic. Any other
 //!   command that spans slots is refused with `CROSSSLOT`. If the keys share a `{tag}`, all commands are
 //!   atomic. A pair with `--atomic` runs the commands above as transactions.
+//! - As an exception, `SORT` without patterns may `STORE` in another slot outside a transaction.
 //! - A transaction may span slots, unless it has a script or a `SORT` with patterns. A namespace that begins
 //!   with a `{tag}` has all its keys in one slot, and none of these limits.
 //! - Sets and large hashes are returned in byte order. The `COUNT` of a scan is a lower bound.

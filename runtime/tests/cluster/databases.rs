@@ -1,4 +1,4 @@
-//! Tests `MOVE` and `COPY` between Redis databases on real servers.
+//! Tests commands between Redis databases, and `SORT … STORE` between slots, on real servers.
 
 use bytes::BytesMut;
 use dkc_base::ids::Namespace;
@@ -49,6 +49,7 @@ fn keys_move_between_databases_atomically() {
     every_type_keeps_its_value_and_expiry(zero, one);
     only_replace_overwrites_the_target(zero, one);
     a_move_wakes_a_blocked_client(zero, one);
+    a_sort_into_another_slot_wakes_a_blocked_client(zero, &mut connect(&listen, 0));
     a_refused_move_keeps_the_source(zero, &mut connect(&listen, 2));
     a_move_whose_restore_fails_keeps_the_source(&lab, zero, one, &databases[1]);
     concurrent_movers_neither_lose_nor_duplicate_a_key(&listen);
@@ -103,6 +104,15 @@ fn a_move_wakes_a_blocked_client(zero: &mut Application, one: &mut Application) 
     check(zero, "RPUSH q job", ":1");
     check(zero, "MOVE q 1", ":1");
     one.check("", "*2\r\n$1\r\nq\r\n$3\r\njob\r\n");
+}
+
+fn a_sort_into_another_slot_wakes_a_blocked_client(client: &mut Application, blocked: &mut Application) {
+    blocked.send("BLPOP sorted 0\r\n");
+    check(client, "RPUSH unsorted 2 1", ":2");
+    check(client, "SORT unsorted STORE sorted", ":2");
+    blocked.check("", "*2\r\n$6\r\nsorted\r\n$1\r\n1\r\n");
+    check(client, "SORT absent STORE sorted", ":0");
+    check(client, "EXISTS sorted", ":0");
 }
 
 /// Database 2 has a quota, and the slave's certificate lacks database 3.

@@ -8,13 +8,11 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_kv::operation::transaction::TransactionStep;
 use dkc_kv::operation::{Act, KeyAct};
 use dkc_kv::{Command, Fault, Key, Operation, Operations, Value, Write};
-use dkc_platform::retry::Retry;
 use dkc_resp::{KeyTransfer, Request};
 use dkc_router::RouteError;
 
@@ -22,14 +20,12 @@ use super::Resp;
 use super::answer::value_of;
 use crate::memory::MemoryShare;
 
-const RETRY_PAUSE: Duration = Duration::from_millis(1);
 const NOT_TRANSFERRED: Value = Value::Integer(0);
 const IN_TRANSACTION: &str = "ERR MOVE and COPY to another database are not supported inside a transaction";
 const WITH_UPSTREAM: &str =
     "ERR MOVE and COPY to another database are not supported on a pair with an upstream";
 const TOO_LARGE: &str =
     "ERR the value is too large for MOVE or COPY to another database; copy its elements in batches";
-const KEEPS_CHANGING: &str = "TRYAGAIN the key kept changing, and was not moved or copied";
 
 impl Resp {
     /// Turns a `COPY` to the selected database into an ordinary operation, and refuses a transfer that could
@@ -57,15 +53,7 @@ impl Resp {
             Ok(namespace) => Key { namespace, bytes: transfer.target.clone() },
             Err(reason) => return Ok(Value::error(reason)),
         };
-        let mut retry = Retry::within(self.service.router.deadline(), RETRY_PAUSE);
-        let used_bytes = share.used_bytes();
-        while retry.next_attempt().await.is_some() {
-            match self.attempt_transfer(&transfer, &target, share).await? {
-                Value::NilArray => share.settle(used_bytes),
-                reply => return Ok(reply),
-            }
-        }
-        Ok(Value::error(KEEPS_CHANGING))
+        self.retry_on_conflict(share, || self.attempt_transfer(&transfer, &target, share)).await
     }
 
     /// Returns the client's reply, or [`Value::NilArray`] if a key has changed since it was read.

@@ -13,10 +13,12 @@ mod copy;
 mod flush;
 mod inbox;
 mod introspection;
+mod optimistic;
 mod pubsub;
 mod scan;
 mod scripting;
 mod settings;
+mod sort;
 mod tracking;
 mod transaction;
 mod unbatched;
@@ -51,6 +53,7 @@ use pubsub::subscriber::Subscriber;
 use scan::positions::ScanPositions;
 use scripting::scripts::Scripts;
 use settings::Settings;
+use sort::SortStore;
 use tracking::Tracking;
 use tracking::broadcast::Broadcasts;
 use transaction::Transaction;
@@ -180,6 +183,7 @@ pub(super) enum Alone {
     Blocking(BlockingCommand),
     Server(dkc_resp::Request),
     FlushAll,
+    SortStore(Box<SortStore>),
     /// Prepares the command in `Resp::held`: waits for the end of `CLIENT PAUSE`, reloads outdated ACL users
     /// and function libraries, and registers the given keys for `CLIENT TRACKING`.
     Prepare(Vec<Bytes>),
@@ -693,6 +697,9 @@ impl Resp {
             // `PUBLISH`, so `as_barrier` later turns it into a barrier, which keeps its order with all other
             // commands.
             return ParseOutcome::Alone(Alone::Operation(operation));
+        }
+        if let Some(sort) = self.as_sort_store(&operation) {
+            return ParseOutcome::Alone(Alone::SortStore(Box::new(sort)));
         }
         let Some((operations, gather)) = operation.split() else { return self.refuse(self.cross_slot()) };
         if self.service.is_atomic {

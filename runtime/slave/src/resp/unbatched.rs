@@ -24,6 +24,7 @@ impl Resp {
             Alone::Subscription(change) => return self.change_subscription(change, output).await,
             Alone::Server(request) => self.serve(request, share).await,
             Alone::FlushAll => Box::pin(self.flush_all()).await,
+            Alone::SortStore(sort) => Box::pin(self.sort_store(&sort, share)).await,
             Alone::Prepare(keys) => return self.prepare(keys, output).await,
             Alone::Watch { keys } => return self.watch(keys, output).await,
             Alone::DeferredWatch(preamble) => return self.run_deferred_watch(preamble, output).await,

@@ -1,8 +1,8 @@
 //! Tests the slave's part in transactions across slots: splitting, replies, refusals and order.
 
-use dkc_cluster::config::PairCache;
+use dkc_cluster::config::{Emulation, PairCache};
 use dkc_kv::operation::OPERATIONS_MAX;
-use dkc_kv::{Fault, Reply, Value};
+use dkc_kv::{Fault, Operations, Reply, Value};
 use dkc_tablet::transactions::spans_slots;
 
 use super::budget::Client;
@@ -70,6 +70,7 @@ async fn commands_that_cannot_span_slots_are_refused_when_they_are_queued() {
     for (line, want) in [
         ("multi; set a 1; rename a b", "-CROSSSLOT Keys in request"),
         ("multi; msetnx a 1 b 2", "-CROSSSLOT Keys in request"),
+        ("multi; sort a store b", "-CROSSSLOT Keys in request"),
         ("multi; set a 1; eval return 1 b", SCRIPT),
         ("multi; eval return 1 a; mset a 1 b 2", SCRIPT),
         ("watch a b; multi; sort a by w*", SCRIPT),
@@ -144,5 +145,49 @@ async fn an_oversized_atomic_mset_reports_its_total_size() {
         assert!(reply.contains("bytes together; the limit is 1310720"), "{reply}");
         assert_eq!(client.ask(&format!("exists {tag}a {tag}b {tag}c")).await, ":0");
         assert_eq!(client.ask(&fitting).await, "+OK");
+    }
+}
+
+#[tokio::test]
+async fn sort_stores_in_another_slot_as_redis_does() {
+    let lines = [
+        "rpush a 3 10 2; set b old ex 1000; get b; sort a store b; get b; lrange b 0 -1; ttl b",
+        "sort a alpha desc limit 1 2 store b; lrange b 0 -1; lrange a 0 -1",
+        "sort a by nosort get # get constant store b; lrange b 0 -1",
+        "sadd s y x; sort s store b; set c 1; sort c store b; llen b; sort s alpha store b; lrange b 0 -1",
+        "watch b; sort none store b; multi; ping; exec; exists b",
+    ];
+    let (slave, _) = start(|pair| pair.cache = Some(PairCache { bytes: 1 << 20, ttl_ms: 600_000 })).await;
+    compare_with_redis(&slave, &lines).await;
+
+    // The result may exceed the limit of an ordinary write.
+    let pushes = format!("rpush large {}; ", "v".repeat(500_000)).repeat(3);
+    assert_eq!(Client::of(&slave).await.ask(&format!("{pushes}sort large alpha store b")).await, ":3");
+}
+
+#[tokio::test]
+async fn sort_starts_again_if_its_source_changes_before_the_commit() {
+    let (store, commits) = (Store::default(), AtomicUsize::new(0));
+    let script = move |_: NodeId, request: &Request, tablet: TabletId| {
+        if spans_slots(&request.command) && commits.fetch_add(1, Ordering::SeqCst) == 0 {
+            let push = dkc_resp::request(&dkc_resp::testing::words_of("rpush a 1"), 0).unwrap();
+            let push =
+                Operations::one(request.command.namespace().clone(), push.operation().unwrap().clone());
+            store.carry_out(&Request::new(push.into_command()), tablet);
+        }
+        store.carry_out(request, tablet)
+    };
+    let slave = TestSlave::start(Cluster::start(1, 1, script).await, 10_000).await;
+    assert_eq!(Client::of(&slave).await.ask("rpush a 3 2; sort a store b; lrange b 0 -1").await, "[1 2 3]");
+}
+
+#[tokio::test]
+async fn sort_keeps_to_one_slot_with_patterns_cluster_emulation_or_old_servers() {
+    for (slave, line) in [
+        (start(|_| {}).await.0, "sort a by {a}* store b"),
+        (start(|pair| pair.emulate = Some(Emulation::Cluster)).await.0, "sort a store b"),
+        (start_answering(Value::Fault(Fault::CrossSlot)).await, "sort a store b"),
+    ] {
+        assert_eq!(Client::of(&slave).await.ask(line).await, format!("-{}", dkc_resp::CROSS_SLOT));
     }
 }
