@@ -49,6 +49,7 @@ fn keys_move_between_databases_atomically() {
     every_type_keeps_its_value_and_expiry(zero, one);
     only_replace_overwrites_the_target(zero, one);
     a_move_wakes_a_blocked_client(zero, one);
+    a_watch_guards_a_write_in_another_database(zero, &listen);
     a_sort_into_another_slot_wakes_a_blocked_client(zero, &mut connect(&listen, 0));
     a_refused_move_keeps_the_source(zero, &mut connect(&listen, 2));
     a_move_whose_restore_fails_keeps_the_source(&lab, zero, one, &databases[1]);
@@ -113,6 +114,25 @@ fn a_sort_into_another_slot_wakes_a_blocked_client(client: &mut Application, blo
     blocked.check("", "*2\r\n$6\r\nsorted\r\n$1\r\n1\r\n");
     check(client, "SORT absent STORE sorted", ":0");
     check(client, "EXISTS sorted", ":0");
+}
+
+fn a_watch_guards_a_write_in_another_database(zero: &mut Application, listen: &str) {
+    check(zero, "SET guard v", "+OK");
+    for (is_changed, write, reply, value) in [
+        (false, "INCR guard", "*1\r\n:1\r\n", "$1 1"),
+        (true, "INCR guard", "*-1\r\n", "$1 1"),
+        (false, "INCR guard", "*1\r\n:2\r\n", "$1 2"),
+        (false, "LSET absent 0 v", "*1\r\n-ERR no such key\r\n", "$1 2"),
+        (true, "LSET absent 0 v", "*-1\r\n", "$1 2"),
+    ] {
+        let client = &mut connect(listen, 0);
+        check(client, &format!("WATCH guard\r\nSELECT 1\r\nMULTI\r\n{write}"), "+OK +OK +OK +QUEUED");
+        if is_changed {
+            check(zero, "SET guard v", "+OK");
+        }
+        client.check("EXEC\r\n", reply);
+        check(client, "GET guard", value);
+    }
 }
 
 /// Database 2 has a quota, and the slave's certificate lacks database 3.

@@ -75,17 +75,28 @@ impl Resp {
         };
         let delete = transfer.deletes_source.then(|| on_key(&source, KeyAct::Delete { others: Vec::new() }));
         let watched = Some(vec![(source.bytes.clone(), version)]);
-        let commit = Operations { key: source, watched, all: delete.into_iter().chain([restore]).collect() }
-            .with_step(TransactionStep::InNamespace { namespace: target.namespace.clone(), must_be_absent });
-        let outcome = self.write_through(commit.into_command()).await;
-        // `write_through` evicts only the keys of the selected database from the cache.
-        self.service.note_write(&Command::Write(Write::Delete { key: target.clone(), version: None }));
-        Ok(match value_of(outcome)? {
+        let commit = Operations { key: source, watched, all: delete.into_iter().chain([restore]).collect() };
+        Ok(match self.commit_across_databases(commit, target, must_be_absent).await? {
             Value::Array(answers) => {
                 answers.into_iter().find(|answer| answer.error_text().is_some()).unwrap_or(Value::Integer(1))
             }
             other => other,
         })
+    }
+
+    /// Commits a transaction whose last command writes `target` in another namespace. If that command fails,
+    /// its error is the whole answer, and nothing has changed.
+    pub(super) async fn commit_across_databases(
+        &self,
+        transaction: Operations,
+        target: &Key,
+        must_be_absent: bool,
+    ) -> Result<Value, RouteError> {
+        let step = TransactionStep::InNamespace { namespace: target.namespace.clone(), must_be_absent };
+        let outcome = self.write_through(transaction.with_step(step).into_command()).await;
+        // `write_through` evicts only the keys of the transaction's own namespace from the cache.
+        self.service.note_write(&Command::Write(Write::Delete { key: target.clone(), version: None }));
+        value_of(outcome)
     }
 
     async fn has_key(&self, key: &Key) -> Result<bool, RouteError> {

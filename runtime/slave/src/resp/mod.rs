@@ -659,6 +659,7 @@ impl Resp {
     }
 
     fn use_database(&mut self, number: u32, namespace: Namespace) {
+        self.transaction.switch_database(&self.namespace, &namespace);
         self.meter.namespace = namespace.clone();
         (self.namespace, self.database) = (namespace, number);
         self.client.shown.lock().database = number;

@@ -191,3 +191,31 @@ async fn sort_keeps_to_one_slot_with_patterns_cluster_emulation_or_old_servers()
         assert_eq!(Client::of(&slave).await.ask(line).await, format!("-{}", dkc_resp::CROSS_SLOT));
     }
 }
+
+#[tokio::test]
+async fn a_watched_key_stays_in_its_database_after_select() {
+    let lines = [
+        "set k 0; watch k; select 1; set k 1; multi; get k; exec",
+        "select 0; watch k; incr k; select 1; multi; get k; exec",
+        "select 0; watch new; set new 1; select 1; multi; mset a 1 b 2; exec; exists a b",
+        "select 0; watch none; set none 1; del none; select 1; multi; ping; exec",
+        "select 0; watch k; incr k; select 1; multi; flushdb; exec; get k",
+        "select 0; watch k; select 1; incr k; select 0; select 0; multi; incr k; incr a; exec",
+        "watch k; incr k; select 1; select 0; multi; incr k; exec",
+        "watch k; select 1; watch k; incr k; select 2; multi; exec",
+        "watch k; incr k; select 1; unwatch; multi; incr k; exec",
+    ];
+    let (slave, _) = start(|_| {}).await;
+    compare_with_redis(&slave, &lines).await;
+
+    let mut client = Client::of(&slave).await;
+    for line in [
+        "watch k; select 1; multi; incr x; incr y",
+        "watch a b; select 1; multi; incr x",
+        "watch k; select 1; watch k; multi; incr x",
+    ] {
+        let reply = client.ask(&format!("select 0; {line}; exec")).await;
+        assert!(reply.starts_with("-EXECABORT") && reply.contains("another database"), "{line}: {reply}");
+    }
+    assert_eq!(client.ask("exists x y").await, ":0");
+}

@@ -10,6 +10,7 @@
 //! *Invariant:* no queued command changes a key before `EXEC`. The entry is then applied completely or not at
 //! all.
 
+mod other_databases;
 mod slots;
 pub(super) mod watch;
 
@@ -61,7 +62,10 @@ pub(super) struct Transaction {
     restored_bytes: usize,
     /// The digests of the scripts whose source is already in the queue.
     scripts: HashSet<Bytes>,
+    /// The watched keys of the selected database, with their versions.
     pub watched: Vec<(Bytes, u64)>,
+    /// For each other database with watched keys, a transaction without commands that checks them.
+    watched_elsewhere: Vec<Operations>,
     /// The number of keys at the end of `watched` whose versions have not been read (see `watch.rs`).
     deferred_watches: usize,
 }
@@ -104,6 +108,10 @@ impl Transaction {
         self.has_select
     }
 
+    fn is_watching(&self) -> bool {
+        !self.watched.is_empty() || !self.watched_elsewhere.is_empty()
+    }
+
     pub fn open(&mut self) {
         self.is_open = true;
     }
@@ -128,6 +136,7 @@ impl Transaction {
     pub fn is_one_command(&self) -> bool {
         let is_for_tablet = |queued: &QueuedCommand| !matches!(queued, QueuedCommand::Known(_));
         !self.is_spoiled
+            && self.watched_elsewhere.is_empty()
             && self.queue.iter().any(is_for_tablet)
             && !self.queue.iter().any(QueuedCommand::is_for_slave)
             && !self.has_only_large_messages()
@@ -263,7 +272,7 @@ impl Resp {
                     !matches!(&other, dkc_resp::Request::Connection(command) if command.name != "select");
                 transaction.has_select |= self.command == "select";
                 transaction.is_sealed |=
-                    is_on_keys && (!transaction.watched.is_empty() || transaction.operation_count > 0);
+                    is_on_keys && (transaction.is_watching() || transaction.operation_count > 0);
                 transaction.queued_bytes += bytes;
                 if self.command == FLUSH_ALL {
                     QueuedCommand::FlushAll(None)
@@ -366,7 +375,7 @@ impl Resp {
         let before = transaction
             .queue
             .iter()
-            .take_while(|queued| transaction.watched.is_empty() && queued.operations().is_empty());
+            .take_while(|queued| !transaction.is_watching() && queued.operations().is_empty());
         let leading =
             before.zip(1..).filter(|(queued, _)| queued.is_for_slave()).last().map_or(0, |(_, count)| count);
         let rest = transaction.queue.split_off(leading);
@@ -377,20 +386,19 @@ impl Resp {
         // A transaction without commands still checks the watched keys.
         let key = operations.first().map(|operation| &operation.key);
         let key = key.or_else(|| transaction.watched.first().map(|(key, _)| key)).cloned();
-        let mut values = Vec::new();
-        if let Some(bytes) = key {
-            let all = Operations {
-                key: Key { namespace: self.namespace.clone(), bytes },
-                watched: Some(transaction.watched),
-                all: operations,
-            };
-            match super::answer::value_of(self.carry_out_bounded(command_of(all), share).await) {
-                Ok(Value::Array(all)) => values = all,
+        let watched = Some(transaction.watched);
+        let selected = key.map(|bytes| Operations {
+            key: Key { namespace: self.namespace.clone(), bytes },
+            watched,
+            all: operations,
+        });
+        let values =
+            match Box::pin(self.run_with_checks(selected, transaction.watched_elsewhere, share)).await {
+                Ok(Value::Array(values)) => values,
                 Ok(other) => return self.write(&explain_refusal(other), output),
                 Err(error) if has_flushed => return self.fail(&partly_done(error), output),
                 Err(error) => return self.fail(&error, output),
-            }
-        }
+            };
         answers.extend(self.answers(rest, values, share).await);
         self.write(&Value::Array(answers), output);
     }
