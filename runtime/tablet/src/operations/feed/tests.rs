@@ -200,6 +200,26 @@ fn a_small_change_of_a_large_key_is_small_in_the_feed() {
     }
 }
 
+/// A consumer may continue at a replica of another release.
+#[test]
+fn a_copy_divides_a_collection_at_the_same_elements_in_every_release() {
+    // An element of this width counts as exactly 1 KiB.
+    for (command, pattern, width) in
+        [("rpush", " N", 1016_usize), ("sadd", " N", 1015), ("hset", " N v", 1014), ("zadd", " 1 N", 1007)]
+    {
+        for (width, wanted) in [(width, [256, 44]), (width + 1, [255, 45])] {
+            let all: String = (0..300).map(|it| pattern.replace('N', &format!("{it:0>width$}"))).collect();
+            let mut primary = Replica::new();
+            primary.apply(1, vec![write(&format!("{command} k{all}"))]);
+            let lengths = primary.copy().into_iter().map(|change| match change {
+                Change::Key(_, Edit::Collection { elements, .. }) => elements.len(),
+                other => panic!("{other:?}"),
+            });
+            assert_eq!(lengths.collect::<Vec<_>>(), wanted, "{command}");
+        }
+    }
+}
+
 #[test]
 fn a_change_that_does_not_fit_is_reported_to_every_driver() {
     let key = dkc_kv::Key { namespace: Namespace::default(), bytes: "absent".into() };

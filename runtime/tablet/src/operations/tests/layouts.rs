@@ -2,7 +2,10 @@
 
 use super::super::collection::XorshiftRng;
 use super::*;
+use crate::budget::{Meter, ROW_COST_BYTES};
 use crate::head::marks;
+use crate::overlay::Overlay;
+use crate::view::View;
 
 const KEYS: [&str; 8] = ["{t}l", "{t}h", "{t}s", "{t}z", "{t}x", "{t}lex", "{t}few", "{t}other"];
 /// Each collection needs more than one step of the conversion.
@@ -113,6 +116,7 @@ fn rows_trees_and_conversions_give_the_same_answers() {
     for line in [
         "lrange {t}l 0 -1",
         "hgetall {t}h",
+        "dump {t}l",
         "dump {t}s",
         "dump {t}z",
         "dump {t}a",
@@ -126,6 +130,33 @@ fn rows_trees_and_conversions_give_the_same_answers() {
     let sizes = |replica: &Replica| replica.heads().map(|head| head.counted_bytes()).collect::<Vec<_>>();
     assert_eq!(sizes(converted), sizes(trees));
     replicas.iter().for_each(Replica::check_rows);
+}
+
+/// Replicas of different releases must refuse the same `DUMP` (R1).
+#[test]
+fn dump_is_charged_for_elements_and_expiring_fields_only() {
+    let key = Key { namespace: Namespace::default(), bytes: "k".into() };
+    for (lines, entries, bytes) in [
+        ("rpush k a bc", 2, 3),
+        ("sadd k a bc", 2, 3),
+        ("zadd k 1 a 2 bc", 2, 3 + 2 * 8),
+        ("hset k b 1 a 22", 2, 5),
+        ("hset k b 1 a 22|hpexpire k 1000 fields 1 a", 3, 6),
+        ("xadd k 1-1 f v|xgroup create k g 0|xreadgroup group g c streams k >", 1, 16 + 5),
+    ] {
+        for mut replica in [Replica::new(), Replica::with_trees()] {
+            for line in lines.split('|') {
+                replica.execute(1, line);
+            }
+            let (Replica { tablet, rows }, changes) = (&replica, &Overlay::default());
+            let fits = |bytes_max: usize| {
+                let meter = &Meter::limited_to(bytes_max);
+                View { tablet, rows, changes, meter, cursors: Some(&tablet.cursors) }.dump(&key).is_ok()
+            };
+            let cost = entries * ROW_COST_BYTES + bytes;
+            assert_eq!([cost - 1, cost].map(fits), [false, true], "{lines}");
+        }
+    }
 }
 
 #[test]
