@@ -25,6 +25,7 @@
 
 use bytes::{Bytes, BytesMut};
 use dkc_cluster::ring::SlotId;
+use dkc_kv::change::Kind;
 use dkc_kv::codec::{BadBytes, PutFields, Reader};
 
 use crate::page::Page;
@@ -90,6 +91,28 @@ pub enum CollectionKind {
 }
 
 impl CollectionKind {
+    pub fn of(kind: Kind) -> CollectionKind {
+        match kind {
+            Kind::List => CollectionKind::List,
+            Kind::Hash => CollectionKind::Hash,
+            Kind::Set => CollectionKind::Set,
+            Kind::SortedSet => CollectionKind::SortedSet,
+            Kind::Stream => CollectionKind::Stream,
+        }
+    }
+
+    /// Returns the type by which the model knows the collection, or `None` for a paged string.
+    pub fn in_model(self) -> Option<Kind> {
+        match self {
+            CollectionKind::List => Some(Kind::List),
+            CollectionKind::Hash => Some(Kind::Hash),
+            CollectionKind::Set => Some(Kind::Set),
+            CollectionKind::SortedSet => Some(Kind::SortedSet),
+            CollectionKind::Stream => Some(Kind::Stream),
+            CollectionKind::PagedString => None,
+        }
+    }
+
     pub fn word(self) -> &'static str {
         match self {
             CollectionKind::List => "list",

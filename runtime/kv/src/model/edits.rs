@@ -25,30 +25,30 @@ impl ValuePart {
         Edit::Collection { kind, is_new, expires_at_ms: attributes.expires_at_ms, elements }
     }
 
-    /// Collects the elements that an edit adds. Removals are ignored.
+    /// Collects the elements that an edit adds.
     pub fn of_elements(kind: Kind, elements: impl IntoIterator<Item = Element>) -> ValuePart {
-        let (mut values, mut pairs, mut scored, mut parts) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        let mut field_expiries = Vec::new();
-        for element in elements {
-            match element {
-                Element::Insert(_, value) | Element::Member(value) => values.push(value),
-                Element::Field(field, value) => pairs.push((field, value)),
-                Element::FieldExpiry(field, at_ms) => {
-                    field_expiries.extend(at_ms.map(|at_ms| (field, at_ms)))
-                }
-                Element::Scored(member, score) => scored.push((score, member)),
-                Element::StreamPart(part) => parts.push(part),
-                Element::RemoveRange(..) | Element::Remove(_) | Element::RemoveStreamPart(_) => {}
-            }
+        let mut part = ValuePart::from(match kind {
+            Kind::List => Content::List(Vec::new()),
+            Kind::Hash => Content::Hash(Vec::new()),
+            Kind::Set => Content::Set(Vec::new()),
+            Kind::SortedSet => Content::SortedSet(Vec::new()),
+            Kind::Stream => Content::Stream(Vec::new()),
+        });
+        elements.into_iter().for_each(|element| part.push(element));
+        part
+    }
+
+    /// Appends an element. Removals and the elements of other types are ignored.
+    pub fn push(&mut self, element: Element) {
+        use Content::{Hash, List, Set, SortedSet, Stream};
+        match (&mut self.content, element) {
+            (List(all) | Set(all), Element::Insert(_, value) | Element::Member(value)) => all.push(value),
+            (Hash(all), Element::Field(field, value)) => all.push((field, value)),
+            (_, Element::FieldExpiry(field, Some(at_ms))) => self.field_expiries.push((field, at_ms)),
+            (SortedSet(all), Element::Scored(member, score)) => all.push((score, member)),
+            (Stream(all), Element::StreamPart(part)) => all.push(part),
+            (Content::String(_) | List(_) | Hash(_) | Set(_) | SortedSet(_) | Stream(_), _) => {}
         }
-        let content = match kind {
-            Kind::List => Content::List(values),
-            Kind::Hash => Content::Hash(pairs),
-            Kind::Set => Content::Set(values),
-            Kind::SortedSet => Content::SortedSet(scored),
-            Kind::Stream => Content::Stream(parts),
-        };
-        ValuePart { content, field_expiries }
     }
 }
 

@@ -25,6 +25,7 @@ mod string;
 #[cfg(test)]
 mod tests;
 mod transaction;
+mod value;
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;

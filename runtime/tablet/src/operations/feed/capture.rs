@@ -12,15 +12,16 @@ use dkc_kv::codec::{BadBytes, unpack};
 use dkc_kv::{Key, Record};
 
 use super::captured::{Captured, CapturedChanges, CapturedWriter};
-use super::hash_order::{has_order, sorted_changes};
+use super::hash_order::sorted_changes;
 use super::row_parts::{key_of, page_prefix, string_parts};
 use super::shortcuts::{Shortcuts, is_large};
 use super::tree_difference::TreeVersions;
-use super::{attributes_of, feed_kind, from_unbudgeted};
+use super::{attributes_of, from_unbudgeted};
 use crate::budget::Meter;
 use crate::erased_rows::{AnyRows, RowError, with_any_rows};
 use crate::head::{Head, marks, slot_of_row};
 use crate::operations::collection::layout::OpenCollection;
+use crate::operations::hash::field_order::has_order;
 use crate::overlay::Overlay;
 use crate::page::Page;
 use crate::rows::{
@@ -299,7 +300,7 @@ impl Tablet {
             (row.last_chunk().map_or(0, |number| u64::from_be_bytes(*number)), value.as_ref())
         });
         let keeps_order = has_order(&old) && has_order(head);
-        let (Some(kind), Some(old), Some(new)) = (feed_kind(head.kind), old.contents, &head.contents) else {
+        let (Some(kind), Some(old), Some(new)) = (head.kind.in_model(), old.contents, &head.contents) else {
             let pages = written.map(|(number, page)| (number, page.map_or(&[][..], |page| &page[..])));
             return Ok(Some(string_parts(record, head.bytes, pages)));
         };
@@ -316,7 +317,8 @@ impl Tablet {
             let (changes, meter) = (Overlay::default(), Meter::unenforced());
             let view = View { tablet: self, rows: before, changes: &changes, meter: &meter, cursors: None };
             let entries = versions.changed_entries().into_iter();
-            let elements = entries.filter_map(|(key, value)| view.feed_element(kind, key, value).transpose());
+            let elements =
+                entries.filter_map(|(key, value)| view.decode_element(kind, key, value).transpose());
             from_unbudgeted(elements.collect())?
         };
         let elements = match keeps_order.then(|| versions.changed_values(&[marks::FIELD_ORDER])).flatten() {

@@ -1,19 +1,19 @@
 //! Reads whole keys as changes, in pages of a bounded size.
 //!
-//! The model's `PartReader` cannot replace this reader, because it counts elements instead of bytes and has
-//! other cursors. The cursors and the size of an edit are part of the feed's wire format.
+//! The cursors and the size of an edit are part of the feed's wire format.
 
 use bytes::Bytes;
 use dkc_cluster::feed::{CopyCursor, CopyPage, CopyScope};
-use dkc_kv::change::{Change, EDIT_BYTES, Edit, Element, Kind, packed_bytes};
+use dkc_kv::change::{Change, EDIT_BYTES, Edit, Kind, packed_bytes};
 use dkc_kv::{Key, fingerprint};
 
-use super::hash_order::{has_order, listed_fields};
-use super::{attributes_of, feed_kind, from_unbudgeted};
+use super::hash_order::listed_fields;
+use super::{attributes_of, from_unbudgeted};
 use crate::budget::Meter;
 use crate::erased_rows::{AnyRows, RowError, with_any_rows};
-use crate::head::marks::{BY_SCORE, BY_TIME, ELEMENT, REVERSED};
 use crate::operations::collection::layout::OpenCollection;
+use crate::operations::hash::field_order::has_order;
+use crate::operations::value::NextEntry;
 use crate::overlay::Overlay;
 use crate::rows::{
     KIND_DATA, data_row, decode_record, is_head, peek_record, prefix_end, split_data_row, try_scan_range,
@@ -120,66 +120,22 @@ impl<R: Rows> View<'_, R> {
         expires_at_ms: Option<u64>,
         from: Option<&[u8]>,
     ) -> ActResult<Part, R> {
-        let Some(kind) = feed_kind(open.head.kind) else { return Ok((Edit::Delete, None)) };
-        let (mut elements, mut next) = match (kind, from.and_then(listed_fields)) {
-            (Kind::List, _) => self.copy_list(open, from)?,
-            (_, Some(names)) => self.copy_fields(open, &names)?,
-            _ => self.copy_entries(open, kind, from.unwrap_or(&[ELEMENT]))?,
+        let Some(kind) = open.head.kind.in_model() else { return Ok((Edit::Delete, None)) };
+        let part = |(elements, next)| {
+            (Edit::Collection { kind, is_new: from.is_none(), expires_at_ms, elements }, next)
         };
-        if has_order(&open.head) && from.is_none() && next.is_some() {
-            (elements, next) = self.copy_fields(open, &self.ordered_fields(open)?)?;
-        } else if has_order(&open.head) && from.is_none() {
-            // The fields precede their expiry times, and a small hash remembers the order of its fields.
-            let count = elements.partition_point(|element| matches!(element, Element::Field(..)));
-            let fields = elements.drain(..count).filter_map(|element| match element {
-                Element::Field(name, value) => Some((name, value)),
-                _ => None,
-            });
-            let fields = self.in_order(open, fields.collect())?;
-            elements.splice(0..0, fields.into_iter().map(|(name, value)| Element::Field(name, value)));
+        if let Some(names) = from.filter(|_| kind != Kind::List).and_then(listed_fields) {
+            return self.copy_fields(open, &names).map(part);
         }
-        Ok((Edit::Collection { kind, is_new: from.is_none(), expires_at_ms, elements }, next))
-    }
-
-    fn copy_list(
-        &self,
-        open: &OpenCollection,
-        from: Option<&[u8]>,
-    ) -> ActResult<(Vec<Element>, Option<Bytes>), R> {
-        let mut index = from.and_then(<[u8]>::first_chunk).map_or(0, |index| u64::from_be_bytes(*index));
         let (mut elements, mut bytes) = (Vec::new(), 0);
-        self.each_from(open, index, &mut |value| {
-            bytes += ELEMENT_BYTES + value.len();
-            if bytes > EDIT_BYTES && !elements.is_empty() {
-                return false;
-            }
-            elements.push(Element::Insert(index, Bytes::copy_from_slice(value)));
-            index += 1;
-            true
-        })?;
-        Ok((elements, (index < open.head.elements).then(|| Bytes::copy_from_slice(&index.to_be_bytes()))))
-    }
-
-    fn copy_entries(
-        &self,
-        open: &OpenCollection,
-        kind: Kind,
-        from: &[u8],
-    ) -> ActResult<(Vec<Element>, Option<Bytes>), R> {
-        let (mut elements, mut bytes, mut next) = (Vec::new(), 0, None);
-        self.each(open, &[], from, &mut |key, value| {
-            // Only indexes follow these marks.
-            if matches!(key.first(), Some(&(BY_SCORE | BY_TIME | REVERSED))) {
-                return false;
-            }
-            bytes += ELEMENT_BYTES + key.len() + value.len();
-            if bytes > EDIT_BYTES && !elements.is_empty() {
-                next = Some(Bytes::copy_from_slice(key));
-                return false;
-            }
-            elements.extend(self.feed_element(kind, key, Some(value)).transpose());
-            true
-        })?;
-        Ok((elements.into_iter().collect::<ActResult<_, R>>()?, next))
+        let mut fits = |entry: NextEntry| {
+            bytes += ELEMENT_BYTES + entry.stored_bytes;
+            bytes <= EDIT_BYTES || entry.is_first
+        };
+        let next = self.read_elements(open, from, &mut fits, &mut |element| elements.push(element))?;
+        if has_order(&open.head) && from.is_none() && next.is_some() {
+            return self.copy_fields(open, &self.ordered_fields(open)?).map(part);
+        }
+        Ok(part((elements, next)))
     }
 }

@@ -7,19 +7,13 @@ use dkc_kv::codec::{pack, unpack};
 
 use crate::Rows;
 use crate::head::marks::FIELD_TIME;
-use crate::head::{CollectionKind, Head};
 use crate::operations::collection::layout::OpenCollection;
-use crate::operations::hash::field_order::{FIELDS_MAX, digest};
+use crate::operations::hash::field_order::digest;
 use crate::stop::ActResult;
 use crate::view::View;
 
 /// The first byte of a cursor that lists the remaining fields. No entry has this mark.
 const FIELD_LIST: u8 = 1;
-
-/// Returns whether the collection is a hash that keeps the order of its fields.
-pub fn has_order(head: &Head) -> bool {
-    head.kind == CollectionKind::Hash && head.elements <= FIELDS_MAX
-}
 
 /// Sorts the changed elements of a hash, so that they turn the stored order `old` into `new`. Returns `None`
 /// if no sorting can do that, because a field has moved or none of the earlier fields is left.

@@ -13,9 +13,10 @@ use dkc_kv::codec::pack;
 use dkc_kv::standby::{Mode, Progress, Settings, StandbyAction, StandbyState, StandbyWrite, staging};
 use dkc_kv::{Feature, Key, Reply, VALUE_MAX_BYTES_LIMIT, Value};
 
-use super::{attributes_of, from_unbudgeted, stored_kind};
+use super::{attributes_of, from_unbudgeted};
 use crate::apply::ApplyContext;
 use crate::budget::Meter;
+use crate::head::CollectionKind;
 use crate::head::marks::ELEMENT;
 use crate::operations::collection::layout::{OpenCollection, entry_key};
 use crate::operations::list::layout::Change as ListChange;
@@ -289,10 +290,11 @@ impl<R: Rows> ApplyContext<'_, R> {
         is_new: bool,
     ) -> ActResult<Option<OpenCollection>, R> {
         if is_new {
-            return self.open_replacing(key, stored_kind(kind)).map(Some);
+            return self.open_replacing(key, CollectionKind::of(kind)).map(Some);
         }
         let key_row = self.find_row(key)?;
-        let head = key_row.head().filter(|head| head.kind == stored_kind(kind) && !head.has_entry_rows());
+        let head =
+            key_row.head().filter(|head| head.kind == CollectionKind::of(kind) && !head.has_entry_rows());
         Ok(head.cloned().map(|head| OpenCollection::new(key_row, head)))
     }
 

@@ -37,15 +37,6 @@ impl<R: Rows> View<'_, R> {
         Ok(self.entry_value(open, &entry_key(FIELD_TIME, field))?.map(|time| time_in(&time)))
     }
 
-    pub(crate) fn all_field_expiries(&self, open: &OpenCollection) -> ActResult<Vec<(Bytes, u64)>, R> {
-        let mut all = Vec::new();
-        self.each(open, &[FIELD_TIME], &[], &mut |field, time| {
-            all.push((self.meter.load(field), time_in(time)));
-            true
-        })?;
-        Ok(all)
-    }
-
     fn has_field(&self, open: &OpenCollection, field: &[u8]) -> ActResult<bool, R> {
         Ok(field.len() <= KEY_MAX_BYTES && self.element(open, field)?.is_some())
     }

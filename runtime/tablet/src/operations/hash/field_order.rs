@@ -10,12 +10,18 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::FIELD_ORDER;
+use crate::head::{CollectionKind, Head};
 use crate::operations::ActResult;
 use crate::operations::collection::layout::OpenCollection;
 use crate::view::View;
 
 /// A hash with more fields does not keep their order.
 pub(crate) const FIELDS_MAX: u64 = 128;
+
+/// Returns whether the collection is a hash that keeps the order of its fields.
+pub(crate) fn has_order(head: &Head) -> bool {
+    head.kind == CollectionKind::Hash && head.elements <= FIELDS_MAX
+}
 
 pub(crate) fn digest(field: &[u8]) -> [u8; 4] {
     (xxh3_64(field) as u32).to_be_bytes()

@@ -7,47 +7,50 @@ use dkc_kv::{Expiry, Fault, Key, Operation, Value, rdb};
 
 use crate::Rows;
 use crate::apply::ApplyContext;
+use crate::head::marks::{BY_CONSUMER, ELEMENT, FIELD_ORDER, FIELD_TIME};
 use crate::operations::collection::check_count;
-use crate::operations::feed::{decode_element, feed_kind};
+use crate::operations::collection::layout::OpenCollection;
+use crate::operations::value::NextEntry;
 use crate::operations::{ANSWER_MAX_BYTES, ActResult, fault, refuse};
 use crate::view::View;
 
 const NO_DUMP: &str = "ERR DUMP of a hash whose fields expire is not supported; use `dkc data export`";
 
 impl<R: Rows> View<'_, R> {
-    /// Encodes the whole value. It is loaded at once, because the paged reads of `PartReader` and the feed
-    /// apply other limits. All replicas must refuse the same `DUMP` in a transaction (R1).
     pub(crate) fn dump(&self, key: &Key) -> ActResult<Value, R> {
         let key_row = self.find_with_value(key)?;
-        let mut field_expiries = Vec::new();
-        let content = match (key_row.head(), key_row.live()) {
-            (None, None) => return Ok(Value::Nil),
-            (None, Some(record)) => Content::String(record.value.clone()),
-            (Some(head), _) if head.bytes > ANSWER_MAX_BYTES as u64 => return fault(Fault::AnswerTooLarge),
-            (Some(head), _) => {
-                let Some(open) = self.open(key, head.kind)? else { return Ok(Value::Nil) };
-                let stored = self.elements(&open)?;
-                let Some(kind) = feed_kind(head.kind) else { return fault(Fault::WrongType) };
-                let content_of = |stored: Vec<_>| {
-                    let decode = |(name, value)| decode_element(kind, name, value);
-                    ValuePart::of_elements(kind, stored.into_iter().filter_map(decode)).content
-                };
-                match kind {
-                    Kind::Hash if self.fields_due(&open, 0)?.1.is_some() => {
-                        if self.needs_old_replies() {
-                            return refuse(NO_DUMP);
-                        }
-                        field_expiries = self.all_field_expiries(&open)?;
-                        content_of(self.in_order(&open, stored)?)
-                    }
-                    Kind::Hash => content_of(self.in_order(&open, stored)?),
-                    Kind::Stream => Content::Stream(self.all_stream_parts(key)?),
-                    // The value of these types consists only of their elements.
-                    Kind::List | Kind::Set | Kind::SortedSet => content_of(stored),
-                }
-            }
+        let Some(record) = key_row.live() else { return Ok(Value::Nil) };
+        let value = match key_row.head().cloned() {
+            None => ValuePart::from(Content::String(record.value.clone())),
+            Some(head) if head.bytes > ANSWER_MAX_BYTES as u64 => return fault(Fault::AnswerTooLarge),
+            Some(head) => self.dump_collection(&OpenCollection::new(key_row, head))?,
         };
-        Ok(Value::Text(rdb::file_writer::encode_dump(&ValuePart { content, field_expiries })))
+        Ok(Value::Text(rdb::file_writer::encode_dump(&value)))
+    }
+
+    /// Loads a whole collection. The limits are fixed, because all replicas must refuse the same `DUMP` (R1).
+    fn dump_collection(&self, open: &OpenCollection) -> ActResult<ValuePart, R> {
+        check_count(open.head.elements)?;
+        let Some(kind) = open.head.kind.in_model() else { return fault(Fault::WrongType) };
+        let has_times = kind == Kind::Hash && self.fields_due(open, 0)?.1.is_some();
+        let is_refused = has_times && self.needs_old_replies();
+        let (mut value, mut bytes, mut is_too_large) = (ValuePart::of_elements(kind, []), 0, false);
+        let mut fits = |entry: NextEntry| {
+            match entry.mark {
+                FIELD_ORDER | BY_CONSUMER => return true,
+                FIELD_TIME if is_refused || !has_times => return false,
+                FIELD_TIME => self.meter.count_loaded(entry.name_bytes),
+                ELEMENT => self.meter.count_loaded(entry.name_bytes + entry.value_bytes),
+                _ => is_too_large = bytes >= ANSWER_MAX_BYTES,
+            }
+            bytes += entry.stored_bytes;
+            !is_too_large
+        };
+        self.read_elements(open, None, &mut fits, &mut |element| value.push(element))?;
+        if is_refused {
+            return refuse(NO_DUMP);
+        }
+        if is_too_large { fault(Fault::AnswerTooLarge) } else { Ok(value) }
     }
 }
 

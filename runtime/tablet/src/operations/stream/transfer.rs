@@ -5,14 +5,14 @@ use bytes::Bytes;
 use dkc_kv::change::{Element, StreamPartId};
 use dkc_kv::codec::pack;
 use dkc_kv::operation::stream::{StreamId, StreamPage, StreamPart};
-use dkc_kv::{Fault, Key, Value};
+use dkc_kv::{Key, Value};
 
 use super::rows::{Consumer, Group, PendingEntry, State, Stream, check_name, id_of, key_in, split_group};
 use crate::Rows;
 use crate::apply::ApplyContext;
-use crate::head::marks::{BY_CONSUMER, CONSUMER, ELEMENT, GROUP, REVERSED, STATE};
+use crate::head::marks::{BY_CONSUMER, CONSUMER, ELEMENT, GROUP, STATE};
 use crate::operations::collection::layout::{OpenCollection, entry_key};
-use crate::operations::{ANSWER_MAX_BYTES, ActResult, fault, refuse};
+use crate::operations::{ActResult, refuse};
 use crate::view::View;
 
 /// A stream is exported in pieces. A piece ends once it has reached this size.
@@ -33,34 +33,26 @@ pub fn stream_part_id(mark: u8, name: &[u8]) -> StreamPartId {
 impl<R: Rows> View<'_, R> {
     pub(super) fn export_stream(&self, key: &Key, from: &[u8]) -> ActResult<Value, R> {
         let Some(stream) = self.open_stream(key)? else { return Ok(Value::Nil) };
-        Ok(Value::Text(pack(&self.stream_page(&stream, from, PAGE_BYTES)?)))
-    }
-
-    pub fn all_stream_parts(&self, key: &Key) -> ActResult<Vec<StreamPart<Bytes>>, R> {
-        match self.stream_page(&self.existing_stream(key)?, &[], ANSWER_MAX_BYTES)? {
-            (parts, None) => Ok(parts),
-            _ => fault(Fault::AnswerTooLarge),
-        }
-    }
-
-    fn stream_page(&self, stream: &Stream, from: &[u8], bytes_max: usize) -> ActResult<StreamPage, R> {
-        let (mut parts, mut next, mut bytes) = (Vec::new(), None, 0);
-        self.each(&stream.open, &[], from, &mut |row, value| {
-            let Some((mark, name)) = row.split_first().filter(|(mark, _)| **mark != REVERSED) else {
-                return false;
-            };
-            if *mark == BY_CONSUMER {
-                return true;
-            }
-            if bytes >= bytes_max {
-                next = Some(Bytes::copy_from_slice(row));
-                return false;
-            }
-            bytes += row.len() + value.len();
-            parts.push(self.stream_part(*mark, name, value));
-            true
-        })?;
-        Ok((parts.into_iter().collect::<ActResult<_, R>>()?, next))
+        let (mut parts, mut bytes) = (Vec::new(), 0);
+        let next = self.read_elements(
+            &stream.open,
+            Some(from),
+            &mut |entry| {
+                if entry.mark == BY_CONSUMER {
+                    return true;
+                }
+                let has_room = bytes < PAGE_BYTES;
+                bytes += entry.stored_bytes;
+                has_room
+            },
+            &mut |element| {
+                if let Element::StreamPart(part) = element {
+                    parts.push(part);
+                }
+            },
+        )?;
+        let page: StreamPage = (parts, next);
+        Ok(Value::Text(pack(&page)))
     }
 
     pub(in crate::operations) fn stream_part(

@@ -1,0 +1,114 @@
+//! Translates between the entries of a collection and the elements of its value ([`dkc_kv::model`]). The
+//! callers add only their limits and their encodings.
+//!
+//! *Invariant (R1):* every release visits the same entries in the same order, and returns the same cursors.
+
+use bytes::Bytes;
+use dkc_kv::Score;
+use dkc_kv::change::{Element, Kind};
+
+use super::collection::layout::OpenCollection;
+use super::hash::field_order::has_order;
+use super::sorted_set::score_of;
+use super::stream::stream_part_id;
+use crate::Rows;
+use crate::head::marks::{BY_CONSUMER, BY_SCORE, BY_TIME, ELEMENT, FIELD_TIME, REVERSED};
+use crate::stop::ActResult;
+use crate::view::View;
+
+/// The next entry of a collection, as the budget of a read sees it.
+pub struct NextEntry {
+    pub mark: u8,
+    pub name_bytes: usize,
+    pub value_bytes: usize,
+    /// The size of the entry's key and value. An element of a list has no key.
+    pub stored_bytes: usize,
+    /// Whether the read has found no element yet.
+    pub is_first: bool,
+}
+
+impl<R: Rows> View<'_, R> {
+    /// Passes the elements from a cursor on to `take`, for as long as `fits` accepts their entries. Returns
+    /// the cursor of the refused entry. Expired fields are included unless `settle` has removed them.
+    pub(super) fn read_elements(
+        &self,
+        open: &OpenCollection,
+        from: Option<&[u8]>,
+        fits: &mut dyn FnMut(NextEntry) -> bool,
+        take: &mut dyn FnMut(Element),
+    ) -> ActResult<Option<Bytes>, R> {
+        let Some(kind) = open.head.kind.in_model() else { return Ok(None) };
+        let mut admits = |key: &[u8], value: &[u8], is_first: bool| {
+            let (mark, name_bytes) =
+                key.split_first().map_or((ELEMENT, 0), |(mark, name)| (*mark, name.len()));
+            let stored_bytes = key.len() + value.len();
+            fits(NextEntry { mark, name_bytes, value_bytes: value.len(), stored_bytes, is_first })
+        };
+        if kind == Kind::List {
+            let first = from.and_then(<[u8]>::first_chunk).map_or(0, |index| u64::from_be_bytes(*index));
+            let mut index = first;
+            self.each_from(open, first, &mut |value| {
+                if !admits(&[], value, index == first) {
+                    return false;
+                }
+                take(Element::Insert(index, Bytes::copy_from_slice(value)));
+                index += 1;
+                true
+            })?;
+            return Ok((index < open.head.elements).then(|| Bytes::copy_from_slice(&index.to_be_bytes())));
+        }
+        // A small hash is held back, so that its fields come in insertion order and before their times.
+        let (is_ordered, mut fields, mut times) = (from.is_none() && has_order(&open.head), vec![], vec![]);
+        let (mut next, mut is_first) = (Ok(None), true);
+        self.each(open, &[], from.unwrap_or(&[ELEMENT]), &mut |key, value| {
+            // Only indexes follow these marks.
+            if matches!(key.first(), Some(&(BY_SCORE | BY_TIME | REVERSED))) {
+                return false;
+            }
+            if !admits(key, value, is_first) {
+                next = Ok(Some(Bytes::copy_from_slice(key)));
+                return false;
+            }
+            match self.decode_element(kind, key, Some(value)) {
+                Ok(None) => return true,
+                Ok(Some(Element::Field(name, value))) if is_ordered => fields.push((name, value)),
+                Ok(Some(time)) if is_ordered => times.push(time),
+                Ok(Some(element)) => take(element),
+                Err(exit) => next = Err(exit),
+            }
+            is_first = false;
+            next.is_ok()
+        })?;
+        if is_ordered {
+            let fields = self.in_order(open, fields)?.into_iter();
+            fields.map(|(name, value)| Element::Field(name, value)).chain(times).for_each(take);
+        }
+        next
+    }
+
+    /// Decodes an entry of a collection other than a list. A `value` of `None` means that the entry was
+    /// removed. Returns `None` for an index entry, because the writer builds its own indexes.
+    pub(super) fn decode_element(
+        &self,
+        kind: Kind,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> ActResult<Option<Element>, R> {
+        let Some((&mark, name)) = key.split_first() else { return Ok(None) };
+        let copy = Bytes::copy_from_slice;
+        Ok(Some(match (kind, mark, value) {
+            (Kind::Stream, BY_CONSUMER | REVERSED, _) => return Ok(None),
+            (Kind::Stream, _, Some(value)) => Element::StreamPart(self.stream_part(mark, name, value)?),
+            (Kind::Stream, _, None) => Element::RemoveStreamPart(stream_part_id(mark, name)),
+            (_, ELEMENT, None) => Element::Remove(copy(name)),
+            (Kind::Hash, ELEMENT, Some(value)) => Element::Field(copy(name), copy(value)),
+            (Kind::Hash, FIELD_TIME, time) => {
+                let at_ms = time.and_then(<[u8]>::first_chunk).map(|time| u64::from_be_bytes(*time));
+                Element::FieldExpiry(copy(name), at_ms)
+            }
+            (Kind::Set, ELEMENT, Some(_)) => Element::Member(copy(name)),
+            (Kind::SortedSet, ELEMENT, Some(value)) => Element::Scored(copy(name), Score(score_of(value))),
+            (Kind::List | Kind::Hash | Kind::Set | Kind::SortedSet, _, _) => return Ok(None),
+        }))
+    }
+}
