@@ -8,10 +8,13 @@ use dkc_kv::Score;
 use dkc_kv::change::{Element, Kind};
 
 use super::collection::layout::OpenCollection;
+use super::hash::OldExpiry;
 use super::hash::field_order::has_order;
+use super::list::layout::Change as ListChange;
 use super::sorted_set::score_of;
 use super::stream::stream_part_id;
 use crate::Rows;
+use crate::apply::ApplyContext;
 use crate::head::marks::{BY_CONSUMER, BY_SCORE, BY_TIME, ELEMENT, FIELD_TIME, REVERSED};
 use crate::stop::ActResult;
 use crate::view::View;
@@ -110,5 +113,61 @@ impl<R: Rows> View<'_, R> {
             (Kind::SortedSet, ELEMENT, Some(value)) => Element::Scored(copy(name), Score(score_of(value))),
             (Kind::List | Kind::Hash | Kind::Set | Kind::SortedSet, _, _) => return Ok(None),
         }))
+    }
+}
+
+impl<R: Rows> ApplyContext<'_, R> {
+    /// Applies changed elements with the functions that commands use, and returns whether all of them fit
+    /// the collection. The caller writes the head, and so decides which versions are allocated.
+    pub(super) fn write_elements(
+        &mut self,
+        mut open: OpenCollection,
+        kind: Kind,
+        elements: &[Element],
+    ) -> ActResult<(OpenCollection, bool), R> {
+        if kind == Kind::Stream {
+            return Ok((self.replay_stream(open, elements)?, true));
+        }
+        let mut fits = true;
+        for element in elements {
+            fits = fits && self.write_element(&mut open, kind, element)?;
+        }
+        Ok((open, fits))
+    }
+
+    fn write_element(
+        &mut self,
+        open: &mut OpenCollection,
+        kind: Kind,
+        element: &Element,
+    ) -> ActResult<bool, R> {
+        let length = open.head.elements;
+        match (kind, element) {
+            (Kind::List, Element::Insert(index, value)) if *index <= length => {
+                self.change_at(open, *index, ListChange::Insert(value))?;
+            }
+            (Kind::List, Element::RemoveRange(index, count)) if index.saturating_add(*count) <= length => {
+                for _ in 0..*count {
+                    self.change_at(open, *index, ListChange::Remove)?;
+                }
+            }
+            (Kind::Hash, Element::Field(name, value)) => {
+                self.put_fields(open, [(name, value)], OldExpiry::Keep)?;
+            }
+            (Kind::Hash, Element::FieldExpiry(name, at_ms)) => {
+                if self.view().element(open, name)?.is_some() {
+                    self.set_field_expiry(open, name, *at_ms)?;
+                }
+            }
+            (Kind::Hash, Element::Remove(name)) => {
+                self.remove_fields(open, std::slice::from_ref(name))?;
+            }
+            (Kind::Set, Element::Member(member)) => drop(self.put_element(open, member, &[])?),
+            (Kind::Set, Element::Remove(member)) => drop(self.remove_element(open, member)?),
+            (Kind::SortedSet, Element::Scored(member, score)) => self.put_member(open, member, score.0)?,
+            (Kind::SortedSet, Element::Remove(member)) => drop(self.remove_member(open, member)?),
+            (Kind::List | Kind::Hash | Kind::Set | Kind::SortedSet | Kind::Stream, _) => return Ok(false),
+        }
+        Ok(true)
     }
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_cluster::feed::feed_slots;
 use dkc_cluster::ring::slot_of;
-use dkc_kv::change::{Attributes, Change, Edit, Element, Kind, Slots};
+use dkc_kv::change::{Attributes, Change, Edit, Kind, Slots};
 use dkc_kv::codec::pack;
 use dkc_kv::standby::{Mode, Progress, Settings, StandbyAction, StandbyState, StandbyWrite, staging};
 use dkc_kv::{Feature, Key, Reply, VALUE_MAX_BYTES_LIMIT, Value};
@@ -17,9 +17,7 @@ use super::{attributes_of, from_unbudgeted};
 use crate::apply::ApplyContext;
 use crate::budget::Meter;
 use crate::head::CollectionKind;
-use crate::head::marks::ELEMENT;
-use crate::operations::collection::layout::{OpenCollection, entry_key};
-use crate::operations::list::layout::Change as ListChange;
+use crate::operations::collection::layout::OpenCollection;
 use crate::rows::{KIND_DATA, RecordHeader, STANDBY_ROW, encode_record, split_data_row};
 use crate::stop::ActResult;
 use crate::{Rows, SWEEP_PER_BATCH_MAX, Tablet};
@@ -231,15 +229,8 @@ impl<R: Rows> ApplyContext<'_, R> {
                 self.finish_edit(edit);
             }
             Edit::Collection { kind, is_new, expires_at_ms, elements } => {
-                let Some(mut open) = self.open_for_replay(key, *kind, *is_new)? else { return Ok(false) };
-                let mut fits = true;
-                if *kind == Kind::Stream {
-                    open = self.replay_stream(open, elements)?;
-                } else {
-                    for element in elements {
-                        fits = fits && self.replay_element(&mut open, *kind, element)?;
-                    }
-                }
+                let Some(open) = self.open_for_replay(key, *kind, *is_new)? else { return Ok(false) };
+                let (open, fits) = self.write_elements(open, *kind, elements)?;
                 if open.head.elements == 0 && *kind != Kind::Stream {
                     self.close(open);
                     return Ok(false);
@@ -296,45 +287,5 @@ impl<R: Rows> ApplyContext<'_, R> {
         let head =
             key_row.head().filter(|head| head.kind == CollectionKind::of(kind) && !head.has_entry_rows());
         Ok(head.cloned().map(|head| OpenCollection::new(key_row, head)))
-    }
-
-    /// Changes one element with the functions that commands use. `ValuePart::into_writes` cannot replace
-    /// this, because it neither removes elements nor inserts at an index. Even for a new key, its operations
-    /// would each allocate a version, so replicas of different releases would store different rows (R1).
-    fn replay_element(
-        &mut self,
-        open: &mut OpenCollection,
-        kind: Kind,
-        element: &Element,
-    ) -> ActResult<bool, R> {
-        let length = open.head.elements;
-        match (kind, element) {
-            (Kind::List, Element::Insert(index, value)) if *index <= length => {
-                self.change_at(open, *index, ListChange::Insert(value))?;
-            }
-            (Kind::List, Element::RemoveRange(index, count)) if index.saturating_add(*count) <= length => {
-                for _ in 0..*count {
-                    self.change_at(open, *index, ListChange::Remove)?;
-                }
-            }
-            (Kind::Hash, Element::Field(name, value)) => {
-                self.put_element(open, name, value)?;
-                self.keep_order(open, length, &[name])?;
-            }
-            (Kind::Hash, Element::FieldExpiry(name, at_ms)) => {
-                if self.view().entry_value(open, &entry_key(ELEMENT, name))?.is_some() {
-                    self.set_field_expiry(open, name, *at_ms)?;
-                }
-            }
-            (Kind::Hash, Element::Remove(name)) => {
-                self.remove_fields(open, std::slice::from_ref(name))?;
-            }
-            (Kind::Set, Element::Member(member)) => drop(self.put_element(open, member, &[])?),
-            (Kind::Set, Element::Remove(member)) => drop(self.remove_element(open, member)?),
-            (Kind::SortedSet, Element::Scored(member, score)) => self.put_member(open, member, score.0)?,
-            (Kind::SortedSet, Element::Remove(member)) => drop(self.remove_member(open, member)?),
-            (Kind::List | Kind::Hash | Kind::Set | Kind::SortedSet | Kind::Stream, _) => return Ok(false),
-        }
-        Ok(true)
     }
 }

@@ -16,6 +16,12 @@ use crate::apply::ApplyContext;
 use crate::head::CollectionKind;
 use crate::view::View;
 
+/// What a write does with the expiry time of a field that it replaces.
+pub(super) enum OldExpiry {
+    Keep,
+    Clear,
+}
+
 impl<R: Rows> View<'_, R> {
     #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn hash(&self, key: &Key, act: &HashAct) -> ActResult<Value, R> {
@@ -89,16 +95,10 @@ impl<R: Rows> ApplyContext<'_, R> {
                     self.check_element(field, value)?;
                 }
                 let mut open = self.open_or_new(key, CollectionKind::Hash)?;
-                let (before, mut added) = (open.head.elements, Vec::new());
-                for (field, value) in pairs {
-                    match self.put_element(&mut open, field, value)? {
-                        Some(_) => self.set_field_expiry(&mut open, field, None)?,
-                        None => added.push(field),
-                    }
-                }
-                self.keep_order(&mut open, before, &added)?;
+                let pairs = pairs.iter().map(|(field, value)| (field, value));
+                let added = self.put_fields(&mut open, pairs, OldExpiry::Clear)?;
                 self.close(open);
-                Ok(if *says_okay { Value::OKAY } else { Value::count(added.len()) })
+                Ok(if *says_okay { Value::OKAY } else { Value::count(added) })
             }
             HashAct::SetIfAbsent { field, value } => {
                 let open = self.view().open(key, CollectionKind::Hash)?;
@@ -157,11 +157,29 @@ impl<R: Rows> ApplyContext<'_, R> {
     fn set_field(&mut self, key: &Key, field: &Bytes, value: Bytes) -> ActResult<(), R> {
         self.check_element(field, &value)?;
         let mut open = self.open_or_new(key, CollectionKind::Hash)?;
-        let before = open.head.elements;
-        self.put_element(&mut open, field, &value)?;
-        self.keep_order(&mut open, before, &[field])?;
+        self.put_fields(&mut open, [(field, &value)], OldExpiry::Keep)?;
         self.close(open);
         Ok(())
+    }
+
+    /// Adds or replaces fields, and returns how many are new. The pages of the hash depend on how the fields
+    /// are divided among calls, so a caller must not change that (R1).
+    pub(super) fn put_fields<'f>(
+        &mut self,
+        open: &mut OpenCollection,
+        pairs: impl IntoIterator<Item = (&'f Bytes, &'f Bytes)>,
+        old_expiry: OldExpiry,
+    ) -> ActResult<usize, R> {
+        let (before, mut added) = (open.head.elements, Vec::new());
+        for (field, value) in pairs {
+            if self.put_element(open, field, value)?.is_none() {
+                added.push(field);
+            } else if matches!(old_expiry, OldExpiry::Clear) {
+                self.set_field_expiry(open, field, None)?;
+            }
+        }
+        self.keep_order(open, before, &added)?;
+        Ok(added.len())
     }
 
     pub(super) fn remove_fields(
