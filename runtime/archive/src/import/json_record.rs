@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use dkc_cluster::control::{Blob, ExportedContent, ExportedRecord};
+use dkc_kv::change::Kind;
 use dkc_kv::operation::stream::{StreamId, StreamPart};
 use serde_json::Value;
 
@@ -146,24 +147,27 @@ fn parse_tuple<'v, const N: usize>(
 
 fn parse_content(kind: &Value, value: &Value) -> Result<ExportedContent, String> {
     let text = |value: &Value| parse_blob(value, "value");
-    Ok(match kind.as_str().unwrap_or_default() {
-        "string" => ExportedContent::String(text(value)?),
-        "list" => ExportedContent::List(parse_array(value, "value", text)?),
-        "set" => ExportedContent::Set(parse_array(value, "value", text)?),
-        "hash" => ExportedContent::Hash(parse_array(value, "value", |pair| {
+    let name = kind.as_str().unwrap_or_default();
+    Ok(match Kind::named(name) {
+        None if name == "string" => ExportedContent::String(text(value)?),
+        Some(Kind::List) => ExportedContent::List(parse_array(value, "value", text)?),
+        Some(Kind::Set) => ExportedContent::Set(parse_array(value, "value", text)?),
+        Some(Kind::Hash) => ExportedContent::Hash(parse_array(value, "value", |pair| {
             let [field, value] = parse_tuple(pair, "value", "an array of [field, value]")?;
             Ok((text(field)?, text(value)?))
         })?),
-        "expiring_hash" => ExportedContent::ExpiringHash(parse_array(value, "value", |triple| {
-            let [field, value, time] =
-                parse_tuple(triple, "value", "an array of [field, value, expiry time]")?;
-            Ok((
-                text(field)?,
-                text(value)?,
-                (!time.is_null()).then(|| parse_expiry(time, "value")).transpose()?,
-            ))
-        })?),
-        "sorted_set" | "zset" => ExportedContent::SortedSet(parse_array(value, "value", |pair| {
+        None if name == "expiring_hash" => {
+            ExportedContent::ExpiringHash(parse_array(value, "value", |triple| {
+                let [field, value, time] =
+                    parse_tuple(triple, "value", "an array of [field, value, expiry time]")?;
+                Ok((
+                    text(field)?,
+                    text(value)?,
+                    (!time.is_null()).then(|| parse_expiry(time, "value")).transpose()?,
+                ))
+            })?)
+        }
+        Some(Kind::SortedSet) => ExportedContent::SortedSet(parse_array(value, "value", |pair| {
             let [member, score] = parse_tuple(pair, "value", "an array of [member, score]")?;
             let number = score
                 .as_str()
@@ -171,8 +175,8 @@ fn parse_content(kind: &Value, value: &Value) -> Result<ExportedContent, String>
                 .filter(|text| text.parse().is_ok_and(|score: f64| !score.is_nan()));
             Ok((text(member)?, number.ok_or_else(|| type_error("score", "a number", score))?.to_owned()))
         })?),
-        "stream" => ExportedContent::Stream(parse_array(value, "value", stream_part)?),
-        _ => return Err(type_error("type", TYPES, kind)),
+        Some(Kind::Stream) => ExportedContent::Stream(parse_array(value, "value", stream_part)?),
+        None => return Err(type_error("type", TYPES, kind)),
     })
 }
 

@@ -12,6 +12,7 @@ mod swaps;
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
 pub use key_value::{KeyValue, Mismatch};
+use serde::de::value::{Error, StrDeserializer, U32Deserializer};
 use serde::{Deserialize, Serialize};
 #[doc(hidden)]
 pub use swaps::Swaps;
@@ -134,10 +135,22 @@ pub enum Kind {
     List,
     Hash,
     Set,
-    // `PartReader` also parses the reply to `TYPE` with these names.
     #[serde(alias = "zset")]
     SortedSet,
     Stream,
+}
+
+// Serde derives both lookups, so they cannot miss a new type.
+impl Kind {
+    /// Parses the name of a type in a JSON record or in the reply to `TYPE`.
+    #[doc(hidden)]
+    pub fn named(name: &str) -> Option<Kind> {
+        Kind::deserialize(StrDeserializer::<Error>::new(name)).ok()
+    }
+
+    pub(crate) fn all() -> impl Iterator<Item = Kind> {
+        (0..).map_while(|index| Kind::deserialize(U32Deserializer::<Error>::new(index)).ok())
+    }
 }
 
 /// The change of one element of a collection.

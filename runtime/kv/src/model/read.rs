@@ -2,8 +2,6 @@
 //! caller sends them.
 
 use bytes::Bytes;
-use serde::Deserialize;
-use serde::de::value::{Error, StrDeserializer};
 
 use super::FieldExpiries;
 use crate::change::Kind;
@@ -32,8 +30,7 @@ pub struct PartReader {
 impl PartReader {
     /// Takes the reply to `TYPE`. Returns `None` if the key is not a collection.
     pub fn new(type_name: &[u8], count: u32) -> Option<PartReader> {
-        let kind = Kind::deserialize(StrDeserializer::<Error>::new(str::from_utf8(type_name).ok()?)).ok()?;
-        Some(PartReader { kind, count })
+        Some(PartReader { kind: Kind::named(str::from_utf8(type_name).ok()?)?, count })
     }
 
     /// Requests a tenth as many elements, after a reply was too large. Returns false if that would be none.

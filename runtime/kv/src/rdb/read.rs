@@ -6,6 +6,7 @@ use super::budget::DecodeBudget;
 use super::packed::{intset, listpack, ziplist, zipmap};
 use super::source::Source;
 use super::{BadDump, FOOTER_BYTES, RESTORE_ITEMS_MAX, Read, VERSION, crc64, kind, stream};
+use crate::change::Kind;
 use crate::decimal::parse_float;
 use crate::model::ValuePart;
 use crate::operation::Content;
@@ -79,15 +80,23 @@ pub fn is_empty(content: &Content) -> bool {
 }
 
 pub fn content(kind: u8, from: &mut Source<'_>) -> Read<Content> {
-    Ok(match kind {
-        kind::STREAM | kind::STREAM_2 | kind::STREAM_3 | kind::STREAM_4 | kind::STREAM_5 => {
+    if kind == kind::STRING {
+        return Ok(Content::String(from.text()?));
+    }
+    Kind::all().find_map(|wanted| collection(wanted, kind, from).transpose()).ok_or(BadDump::Content)?
+}
+
+/// Decodes a collection if the code `kind` is an encoding of the wanted type, and otherwise reads nothing.
+/// The match names every type, so that a new one without an arm does not compile.
+fn collection(wanted: Kind, kind: u8, from: &mut Source<'_>) -> Read<Option<Content>> {
+    Ok(Some(match (wanted, kind) {
+        (Kind::Stream, kind::STREAM | kind::STREAM_2 | kind::STREAM_3 | kind::STREAM_4 | kind::STREAM_5) => {
             Content::Stream(stream::read(kind, from)?)
         }
-        kind::STRING => Content::String(from.text()?),
-        kind::LIST => Content::List(from.texts(1)?),
-        kind::SET => Content::Set(from.texts(1)?),
-        kind::HASH => Content::Hash(pairs(from.texts(2)?)?),
-        kind::SORTED_SET | kind::SORTED_SET_TEXT => {
+        (Kind::List, kind::LIST) => Content::List(from.texts(1)?),
+        (Kind::Set, kind::SET) => Content::Set(from.texts(1)?),
+        (Kind::Hash, kind::HASH) => Content::Hash(pairs(from.texts(2)?)?),
+        (Kind::SortedSet, kind::SORTED_SET | kind::SORTED_SET_TEXT) => {
             let count = from.length()?;
             let mut all = Vec::new();
             for _ in 0..count {
@@ -96,15 +105,15 @@ pub fn content(kind: u8, from: &mut Source<'_>) -> Read<Content> {
             }
             Content::SortedSet(all)
         }
-        kind::SET_INTSET => Content::Set(from.read_packed(intset)?),
-        kind::SET_LISTPACK => Content::Set(from.read_packed(listpack)?),
-        kind::LIST_ZIPLIST => Content::List(from.read_packed(ziplist)?),
-        kind::HASH_ZIPMAP => Content::Hash(from.read_packed(zipmap)?),
-        kind::HASH_ZIPLIST => Content::Hash(pairs(from.read_packed(ziplist)?)?),
-        kind::HASH_LISTPACK => Content::Hash(pairs(from.read_packed(listpack)?)?),
-        kind::SORTED_SET_ZIPLIST => sorted_set_of(from.read_packed(ziplist)?)?,
-        kind::SORTED_SET_LISTPACK => sorted_set_of(from.read_packed(listpack)?)?,
-        kind::QUICKLIST | kind::QUICKLIST_2 => {
+        (Kind::Set, kind::SET_INTSET) => Content::Set(from.read_packed(intset)?),
+        (Kind::Set, kind::SET_LISTPACK) => Content::Set(from.read_packed(listpack)?),
+        (Kind::List, kind::LIST_ZIPLIST) => Content::List(from.read_packed(ziplist)?),
+        (Kind::Hash, kind::HASH_ZIPMAP) => Content::Hash(from.read_packed(zipmap)?),
+        (Kind::Hash, kind::HASH_ZIPLIST) => Content::Hash(pairs(from.read_packed(ziplist)?)?),
+        (Kind::Hash, kind::HASH_LISTPACK) => Content::Hash(pairs(from.read_packed(listpack)?)?),
+        (Kind::SortedSet, kind::SORTED_SET_ZIPLIST) => sorted_set_of(from.read_packed(ziplist)?)?,
+        (Kind::SortedSet, kind::SORTED_SET_LISTPACK) => sorted_set_of(from.read_packed(listpack)?)?,
+        (Kind::List, kind::QUICKLIST | kind::QUICKLIST_2) => {
             let count = from.length()?;
             let mut all = Vec::new();
             for _ in 0..count {
@@ -119,8 +128,8 @@ pub fn content(kind: u8, from: &mut Source<'_>) -> Read<Content> {
             }
             Content::List(all)
         }
-        _ => return Err(BadDump::Content),
-    })
+        (Kind::List | Kind::Hash | Kind::Set | Kind::SortedSet | Kind::Stream, _) => return Ok(None),
+    }))
 }
 
 fn pairs(all: Vec<Bytes>) -> Read<Vec<(Bytes, Bytes)>> {
