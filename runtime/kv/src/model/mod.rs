@@ -2,10 +2,13 @@
 //! of its fields. JSON, RDB and the change feed each have one codec to and from this model.
 //!
 //! ```text
-//!                                          ┌── JSON    exports and backups (`dkc-cluster`)
-//! tablet ──▶ PartReader ──▶ ValuePart ◀────┼── rdb     RDB files, `DUMP` and `RESTORE`
-//! tablet ◀── into_writes ◀──────┘          └── edits   the change feed
+//!                           ┌── JSON    exports and backups (`dkc-cluster`)
+//! tablet ◀──▶ ValuePart ◀───┼── rdb     RDB files, `DUMP` and `RESTORE`
+//!                           └── edits   the change feed
 //! ```
+//!
+//! Only the tablet knows the rows of a value (`operations/value.rs` in `dkc-tablet`). It may run on a server
+//! of an earlier release, so [`PartReader`] and [`ValuePart::into_writes`] reach it with ordinary actions.
 //!
 //! A large collection is a sequence of parts, so it does not have to be in memory at once.
 
