@@ -20,6 +20,19 @@ async function count(client) {
   client.disconnect();
 }
 
+// Reads the counter from the replica, which is the host that survives.
+async function follow(client) {
+  client.on("error", () => {});
+  for (let last = 0, afterTheKill = 0; afterTheKill < 5; ) {
+    afterTheKill += Number(fs.existsSync("killed"));
+    const value = Number(await client.get("ioredis"));
+    assert.ok(value >= last && (value > 0 || !afterTheKill), "a read is stale");
+    last = value;
+    await new Promise((resolve) => setTimeout(resolve, 20));
+  }
+  client.disconnect();
+}
+
 setTimeout(() => assert.fail("the clients are stuck"), TIMEOUT_MS).unref();
 // Both know only the first host, and learn of the second one from it.
 const cluster = new Redis.Cluster([{ host, port: 7000 }], { redisOptions: { password: clusterPassword, tls } });
@@ -33,4 +46,9 @@ const sentinel = new Redis({
   sentinelTLS: tls,
   enableTLSForSentinelMode: true,
 });
-Promise.all([cluster, sentinel].map(count)).catch((error) => { console.error(error); process.exit(1); });
+const replica = sentinel.duplicate({ role: "slave" });
+// The test kills a slave once the counters rise, so they wait until the replica is connected.
+replica
+  .ping()
+  .then(() => Promise.all([count(cluster), count(sentinel), follow(replica)]))
+  .catch((error) => { console.error(error); process.exit(1); });

@@ -117,6 +117,7 @@ pub(super) struct Resp {
     user: Option<(String, Arc<User>)>,
     tracking: Option<Tracking>,
     purpose: Purpose,
+    has_answered_info: bool,
     /// A parsed command and its raw arguments, set aside while [`Alone::Prepare`] does the waiting that the
     /// command needs, for example for the end of `CLIENT PAUSE`.
     held: Option<Box<(Vec<Bytes>, dkc_resp::Request)>>,
@@ -240,6 +241,7 @@ impl Protocol for Resp {
             user: None,
             tracking: None,
             purpose: Purpose::Unknown,
+            has_answered_info: false,
             held: None,
             transaction: Transaction::default(),
             preamble: Preamble::default(),

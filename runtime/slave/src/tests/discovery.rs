@@ -39,3 +39,18 @@ async fn a_single_slave_acts_as_sentinel_master_and_replica() {
         assert!(replies.contains(wanted), "{commands}: {replies}");
     }
 }
+
+#[tokio::test]
+async fn only_the_ready_check_of_ioredis_lacks_the_role() {
+    let slave = sentinel().await;
+    for (library, commands, roles) in [
+        ("ioredis", "info", 0),
+        ("ioredis(bullmq)", "info\r\ninfo", 1),
+        ("ioredis", "info replication", 1),
+        ("redis-py", "info", 1),
+    ] {
+        let replies = replies(&slave, &format!("client setinfo lib-name {library}\r\n{commands}")).await;
+        assert!(replies.contains("connected_slaves:"), "{replies}");
+        assert_eq!(replies.matches("role:").count(), roles, "{library}: {commands}");
+    }
+}

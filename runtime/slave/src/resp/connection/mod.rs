@@ -88,7 +88,10 @@ impl Resp {
             }
             SlaveCommand::Time => Ok(time(clock::now_ms())),
             SlaveCommand::ScriptCache(verb) => self.service.common.scripts.answer(verb, args),
-            SlaveCommand::Info => Ok(text(self.info(args).await)),
+            SlaveCommand::Info => {
+                let info = self.info(args).await;
+                Ok(text(self.hide_role_from_ready_check(args, info)))
+            }
         }
     }
 

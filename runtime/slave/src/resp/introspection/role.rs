@@ -4,6 +4,8 @@
 //! `discovery.rs`). Sentinel clients such as ioredis and redis-rb verify that role, and could not even read
 //! if it differed.
 
+use bytes::Bytes;
+use dkc_cluster::config::Emulation;
 use dkc_kv::Value;
 
 use crate::keys::{STATS_TIMEOUT, with_stats_timeout};
@@ -39,6 +41,18 @@ impl Resp {
         } else {
             vec![text("master"), Value::Integer(0), Value::Array(Vec::new())]
         })
+    }
+
+    /// Removes the role from `info` if it answers the ready check of ioredis, which is the connection's first
+    /// `INFO`. A Sentinel pair cannot know whether ioredis expects a master or a replica. ioredis disconnects
+    /// if it finds the other role, but accepts a reply without one.
+    pub(crate) fn hide_role_from_ready_check(&mut self, args: &[Bytes], info: String) -> String {
+        let is_first = !std::mem::replace(&mut self.has_answered_info, true);
+        let is_ready_check = is_first
+            && args.is_empty()
+            && matches!(self.service.emulation.kind, Some(Emulation::Sentinel(_)))
+            && self.client.shown.lock().library[0].starts_with(b"ioredis");
+        if is_ready_check { info.replace("role:master\r\n", "") } else { info }
     }
 
     /// Returns the fields of `INFO replication`, separated by spaces.
