@@ -2,7 +2,7 @@
 //! Sentinel, and decides to which sibling it sends a client.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
 use dkc_base::ids::NodeAddress;
@@ -17,6 +17,8 @@ const AGREEING_NODES_MIN: usize = 3;
 #[derive(Default)]
 pub(crate) struct PairEmulation {
     pub kind: Option<Emulation>,
+    /// See `second_sentinel.rs`.
+    pub second_address: Option<SocketAddr>,
     addresses: Mutex<Vec<NodeAddress>>,
     /// The siblings that passed their last probe.
     running: Mutex<BTreeSet<NodeAddress>>,
@@ -80,6 +82,13 @@ impl PairEmulation {
     /// Returns the pair's own address, followed by its siblings' addresses.
     pub fn addresses(&self) -> Vec<NodeAddress> {
         self.addresses.lock().clone()
+    }
+
+    /// Returns the pair's second address, unless `own`, its announced address, shows that clients connect
+    /// through a port mapping.
+    pub fn second_sentinel(&self, own: &NodeAddress) -> Option<NodeAddress> {
+        let is_local = own.host.ip().is_some_and(|ip| ip.is_loopback());
+        self.second_address.filter(|second| is_local && second.port() == own.port)?.to_string().parse().ok()
     }
 
     pub fn is_cluster(&self) -> bool {

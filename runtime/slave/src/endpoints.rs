@@ -52,6 +52,8 @@ pub(super) struct Endpoint {
     pub activity: Arc<PairActivity>,
     pub emulation: Arc<PairEmulation>,
     pub socket: Arc<Socket>,
+    /// See `second_sentinel.rs`.
+    pub second_socket: Option<Arc<Socket>>,
     /// Set to true to make the pair stop accepting and close its connections.
     pub stop: watch::Sender<bool>,
     pub statistics: Arc<dyn Counters>,
@@ -64,11 +66,12 @@ pub(super) fn open(
     pair: &Pair,
     databases: Databases,
     socket: Arc<Socket>,
+    second_socket: Option<Arc<Socket>>,
     shared: &SharedResources,
 ) -> (Endpoint, BoxFuture<'static, ()>) {
     match pair.protocol {
-        config::Protocol::Memcache => listen::<Memcache>(pair, databases, socket, shared),
-        config::Protocol::Redis => listen::<Resp>(pair, databases, socket, shared),
+        config::Protocol::Memcache => listen::<Memcache>(pair, databases, socket, second_socket, shared),
+        config::Protocol::Redis => listen::<Resp>(pair, databases, socket, second_socket, shared),
     }
 }
 
@@ -76,11 +79,14 @@ fn listen<P: Protocol<Statistics: Default>>(
     pair: &Pair,
     databases: Databases,
     socket: Arc<Socket>,
+    second_socket: Option<Arc<Socket>>,
     shared: &SharedResources,
 ) -> (Endpoint, BoxFuture<'static, ()>) {
     let statistics = Arc::<P::Statistics>::default();
     let (credentials, activity) = (Credentials::new(pair, databases), Arc::<PairActivity>::default());
-    let emulation = Arc::new(PairEmulation::for_pair(pair));
+    let mut emulation = PairEmulation::for_pair(pair);
+    emulation.second_address = second_socket.as_deref().and_then(Socket::address);
+    let emulation = Arc::new(emulation);
     let mut probes = JoinSet::new();
     if pair.emulate.is_some() {
         let name = format!("siblings {}", pair.listen);
@@ -112,6 +118,7 @@ fn listen<P: Protocol<Statistics: Default>>(
     });
     let listener = Listener {
         socket: socket.clone(),
+        second_socket: second_socket.clone(),
         tls: crate::listener::uses_tls(pair).then(|| shared.tls.clone()),
         service,
         sources: shared.sources.clone(),
@@ -124,6 +131,7 @@ fn listen<P: Protocol<Statistics: Default>>(
         activity,
         emulation,
         socket,
+        second_socket,
         stop,
         statistics,
         upstream,

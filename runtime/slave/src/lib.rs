@@ -133,6 +133,7 @@ mod read_cache;
 mod reported_counters;
 mod resp;
 mod saved_ring;
+mod second_sentinel;
 mod sibling_probe;
 mod sources;
 mod statistics;

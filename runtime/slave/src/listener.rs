@@ -71,6 +71,8 @@ impl AcceptedStream {
 /// The accept loop of one pair.
 pub(super) struct Listener<P: Protocol> {
     pub socket: Arc<Socket>,
+    /// See `second_sentinel.rs`.
+    pub second_socket: Option<Arc<Socket>>,
     /// Present if the pair uses TLS.
     pub tls: Option<Arc<Tls>>,
     pub service: Arc<Service<P>>,
@@ -88,7 +90,7 @@ impl<P: Protocol> Listener<P> {
                 biased;
                 () = until_stopped(&mut stop) => break,
                 Some(_) = connections.join_next() => {}
-                accepted = acceptor.next(|| self.socket.accept()) => {
+                accepted = acceptor.next(|| accept_either(&self.socket, self.second_socket.as_deref())) => {
                     let noted = Arc::new(WaitState::new(is_ending.clone()));
                     let task = connections.spawn(self.connection(accepted, noted.clone()));
                     self.service.timeouts.watch(noted, task);
@@ -97,6 +99,7 @@ impl<P: Protocol> Listener<P> {
         }
         is_ending.store(true, Ordering::Relaxed);
         drop(self.socket);
+        drop(self.second_socket);
         drop(stop);
         let timeouts = &self.service.timeouts;
         let ended = async {
@@ -184,6 +187,15 @@ impl<P: Protocol> Listener<P> {
                 tracing::debug!(%error, "client connection ended");
             }
         }
+    }
+}
+
+async fn accept_either(first: &Socket, second: Option<&Socket>) -> io::Result<AcceptedStream> {
+    let Some(second) = second else { return first.accept().await };
+    tokio::select! {
+        biased;
+        accepted = first.accept() => accepted,
+        accepted = second.accept() => accepted,
     }
 }
 

@@ -27,7 +27,7 @@ use crate::databases::Databases;
 use crate::endpoints::{Endpoint, SharedResources};
 use crate::listener::Socket;
 use crate::statistics::{counts, sum_up};
-use crate::{SlaveError, endpoints};
+use crate::{SlaveError, endpoints, second_sentinel};
 
 /// New pairs start accepting connections only after this future has completed.
 pub(super) type ReadyFuture = SharedFuture<BoxFuture<'static, ()>>;
@@ -121,7 +121,10 @@ impl Pairs {
             state.closed = sum_up(counted.into_iter().chain(counts_of(endpoint)));
         }
         self.shared.own.serve(wanted, in_flight_max);
-        self.shared.sources.listen_on(sockets.iter().filter_map(|socket| socket.address()).collect());
+        let addresses = sockets.iter().filter_map(|socket| socket.address());
+        self.shared
+            .sources
+            .listen_on(addresses.chain(wanted.iter().filter_map(second_sentinel::address)).collect());
         for (pair, socket) in wanted.iter().zip(sockets) {
             let endpoint = match kept.iter().position(|endpoint| endpoint.pair.listen == pair.listen) {
                 Some(at) => {
@@ -131,8 +134,19 @@ impl Pairs {
                     Endpoint { pair: pair.clone(), ..endpoint }
                 }
                 None => {
-                    let (endpoint, run) =
-                        endpoints::open(pair, Databases::for_pair(pair, wanted), socket, &self.shared);
+                    let second = second_sentinel::address(pair).and_then(|address| {
+                        let mut bound = closed.iter().filter_map(|endpoint| endpoint.second_socket.clone());
+                        bound
+                            .find(|old| old.address() == Some(address))
+                            .or_else(|| second_sentinel::bind(address))
+                    });
+                    let (endpoint, run) = endpoints::open(
+                        pair,
+                        Databases::for_pair(pair, wanted),
+                        socket,
+                        second,
+                        &self.shared,
+                    );
                     let run = self.shared.workers.register(&format!("listener {}", pair.listen), run);
                     let ready = ready.clone();
                     state.tasks.spawn(async move {

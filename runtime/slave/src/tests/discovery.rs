@@ -2,6 +2,7 @@
 
 use dkc_cluster::config::Emulation;
 
+use super::pairs::reload;
 use super::*;
 
 async fn sentinel() -> TestSlave {
@@ -53,4 +54,25 @@ async fn only_the_ready_check_of_ioredis_lacks_the_role() {
         assert!(replies.contains("connected_slaves:"), "{replies}");
         assert_eq!(replies.matches("role:").count(), roles, "{library}: {commands}");
     }
+}
+
+#[tokio::test]
+async fn a_sentinel_on_loopback_has_a_second_address_until_the_emulation_ends() {
+    let slave = sentinel().await;
+    let port = slave.redis.rsplit(':').next().unwrap();
+    let second = format!("127.255.255.254:{port}");
+    assert!(!replies(&slave, "sentinel sentinels m").await.contains(&second), "the port is mapped");
+    // The first reload keeps the pair open, and the second replaces it.
+    for name in ["m", "renamed"] {
+        reload(&slave, |pairs| {
+            pairs[2].announce.clear();
+            pairs[2].emulate = Some(Emulation::Sentinel(name.into()));
+        })
+        .await;
+        let listed = replies(&slave, &format!("sentinel sentinels {name}")).await;
+        assert!(listed.contains(&format!("ip 127.255.255.254 port {port} ")), "{listed}");
+        exchange(&mut TcpStream::connect(&second).await.unwrap(), b"ping\r\n", "+PONG\r\n").await;
+    }
+    reload(&slave, |pairs| pairs[2].emulate = None).await;
+    assert!(TcpStream::connect(&second).await.is_err());
 }

@@ -141,16 +141,21 @@ pub(crate) fn sentinel(emulation: &PairEmulation, verb: SentinelVerb, args: &[By
     };
     // Some clients refuse to work without a replica or a second Sentinel, so a single pair lists itself.
     let siblings = if siblings.is_empty() { &nodes[..] } else { siblings };
+    let sentinels = Vec::from_iter(siblings.iter().cloned().chain(emulation.second_sentinel(own)));
     let is_known = args.first().is_none_or(|requested| requested == name);
     let master = || {
-        let count = siblings.len().to_string();
-        let more =
-            [("config-epoch", "1"), ("num-slaves", &count), ("num-other-sentinels", &count), ("quorum", "1")];
+        let (replicas, others) = (siblings.len().to_string(), sentinels.len().to_string());
+        let more = [
+            ("config-epoch", "1"),
+            ("num-slaves", &replicas),
+            ("num-other-sentinels", &others),
+            ("quorum", "1"),
+        ];
         describe_instance(name, own, "master", &more)
     };
-    let each = |flags, more: &[(&'static str, &str)]| {
+    let each = |listed: &[NodeAddress], flags, more: &[(&'static str, &str)]| {
         Value::Array(
-            siblings.iter().map(|node| describe_instance(&node.to_string(), node, flags, more)).collect(),
+            listed.iter().map(|node| describe_instance(&node.to_string(), node, flags, more)).collect(),
         )
     };
     let port = own.port.to_string();
@@ -161,11 +166,11 @@ pub(crate) fn sentinel(emulation: &PairEmulation, verb: SentinelVerb, args: &[By
         SentinelVerb::MyId => text(id_of(own)),
         SentinelVerb::Master => master(),
         SentinelVerb::Masters => Value::Array(vec![master()]),
-        SentinelVerb::Sentinels => each("sentinel", &[]),
+        SentinelVerb::Sentinels => each(&sentinels[..], "sentinel", &[]),
         SentinelVerb::Replicas | SentinelVerb::Slaves => {
             let link =
                 [("master-link-status", "ok"), ("master-host", own.host.as_str()), ("master-port", &port)];
-            each("slave", &link)
+            each(siblings, "slave", &link)
         }
     })
 }
