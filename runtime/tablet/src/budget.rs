@@ -32,6 +32,11 @@ pub const ENTRY_FULL_BYTES: usize = 32 * 1024 * 1024;
 /// no row, and it lets a server replay an entry on which an earlier release ran out of memory.
 pub const UNBUDGETED_ANSWERS_MAX_BYTES: usize = 128 * 1024 * 1024;
 
+/// Returns the limit on one answer. It fits a value of `value_max_bytes`, so that every value can be popped.
+pub fn answer_max_bytes(value_max_bytes: usize) -> usize {
+    ANSWER_MAX_BYTES.max(value_max_bytes.saturating_add(OPERATIONS_ROOM_BYTES))
+}
+
 /// The memory budget of one command, and the bytes that its current operation has used.
 pub struct Meter {
     /// False for log entries without a budget, which are applied as earlier releases apply them, and for the
@@ -46,11 +51,13 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// Creates a meter that enforces the budget. The limit on answers is raised to fit a value of
-    /// `value_max_bytes`, so that every stored value can be popped.
+    /// Creates a meter that enforces the budget.
     pub fn enforced(value_max_bytes: usize) -> Meter {
-        let answer_max_bytes = ANSWER_MAX_BYTES.max(value_max_bytes.saturating_add(OPERATIONS_ROOM_BYTES));
-        Meter { is_enforced: true, answer_max_bytes, ..Meter::unenforced() }
+        Meter {
+            is_enforced: true,
+            answer_max_bytes: answer_max_bytes(value_max_bytes),
+            ..Meter::unenforced()
+        }
     }
 
     /// Creates a meter with a lower limit for both the answer and the loaded data. Its errors name the usual

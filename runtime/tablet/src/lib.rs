@@ -96,7 +96,7 @@ use std::sync::Arc;
 
 use apply::ApplyContext;
 pub use batch::{EntryTerms, Layout};
-pub use budget::{ANSWER_MAX_BYTES, ELEMENTS_MAX, WORK_MAX_BYTES};
+pub use budget::{ANSWER_MAX_BYTES, ELEMENTS_MAX, WORK_MAX_BYTES, answer_max_bytes};
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_cluster::ring::{SlotId, slot_of};
@@ -106,6 +106,7 @@ use dkc_kv::events::KeyEvents;
 use dkc_kv::standby::{Mode, StandbyState};
 use dkc_kv::{Feature, Key, Read, Reply, Write};
 use erased_rows::{AnyRows, RowError, with_any_rows};
+pub use operations::abort_text;
 pub use operations::feed::{Capture, Captured, CapturedChanges, CapturedWriter, has_feed_changes};
 pub use own_rows::{OwnRows, is_own, slot_in};
 use recount::Recount;

@@ -18,7 +18,7 @@ use dkc_platform::{random, task};
 use dkc_raft::{Group, QueuedWrite, ReplySender};
 use dkc_router::{RouteError, Router};
 use dkc_tablet::transactions::{Transactions, claims_of_operations, merge_answers};
-use dkc_tablet::{Item, KEPT_VALUE_MAX_BYTES};
+use dkc_tablet::{Item, KEPT_VALUE_MAX_BYTES, abort_text};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -78,10 +78,6 @@ fn encode(value: &Value) -> Bytes {
     out.freeze()
 }
 
-fn too_large() -> Value {
-    Value::error(format!("EXECABORT Transaction discarded because of: {}", Fault::AnswerTooLarge))
-}
-
 async fn propose(group: &Group, step: Operations, ticket: Ticket, epoch: u32, until: Instant) -> Answer {
     let Ticket { session, sequence, answered_below, is_retry } = ticket;
     let item = Item { session, sequence, answered_below, is_retry, write: Write::Operations(Box::new(step)) };
@@ -91,6 +87,10 @@ async fn propose(group: &Group, step: Operations, ticket: Ticket, epoch: u32, un
 }
 
 impl Transaction {
+    fn too_large(&self) -> Value {
+        Value::error(abort_text(&self.operations, &Value::Fault(Fault::AnswerTooLarge)))
+    }
+
     async fn parts(&self) -> Option<(Part, Vec<Part>)> {
         if self.router.placement().is_none() {
             self.router.tablets().await.ok()?;
@@ -108,7 +108,7 @@ impl Transaction {
             match timeout_at(self.until, read_twice(&self.router, &self.room, parts)).await {
                 Ok(Ok(None)) => {}
                 Ok(Ok(Some(all))) if all.bytes > self.answer_max_bytes => {
-                    return Answer::Reply(Reply::Value(too_large()));
+                    return Answer::Reply(Reply::Value(self.too_large()));
                 }
                 Ok(Ok(Some(all))) => return Answer::Reply(Reply::Value(Value::Array(all.in_order()))),
                 Ok(Err(RouteError::NoRoom { bytes })) => self.room.reserve(bytes * count, self.until).await,
@@ -207,7 +207,7 @@ impl Transaction {
             history.patience *= 2;
         }
         if preparation.answers.bytes > self.answer_max_bytes {
-            Err(Obstacle::Final(too_large()))
+            Err(Obstacle::Final(self.too_large()))
         } else if self.operations.step().is_some()
             && let Some(error) = preparation.answers.first_error()
         {

@@ -26,11 +26,11 @@ use commit::{RunningAttempts, Ticket, Transaction};
 use dkc_cluster::control::LockedKeys;
 use dkc_cluster::wire::{Answer, Request};
 use dkc_kv::operation::transaction::TransactionStep;
-use dkc_kv::{Command, Fault, Feature, NOT_EVERYWHERE, OPERATIONS_ROOM_BYTES, Read, Reply, Value, Write};
+use dkc_kv::{Command, Fault, Feature, NOT_EVERYWHERE, Read, Reply, Value, Write};
 use dkc_raft::respond::bound_answer;
 use dkc_raft::{Group, ReplySender, Transport};
 use dkc_router::Router;
-use dkc_tablet::ANSWER_MAX_BYTES;
+use dkc_tablet::answer_max_bytes;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -116,7 +116,7 @@ impl Coordinator {
             epoch,
             until: until + overtime,
             overtime,
-            answer_max_bytes: ANSWER_MAX_BYTES.max(self.value_max_bytes + OPERATIONS_ROOM_BYTES),
+            answer_max_bytes: answer_max_bytes(self.value_max_bytes),
             room: AnswerRoom::new(self.large_answers.clone()),
             router: router.clone(),
             running: self.running.clone(),
