@@ -259,9 +259,12 @@ impl Transaction {
         // The session may have returned an earlier attempt's reply, so check the commit record instead.
         let is_committed = self.group.machine.with_transactions(|all| all.has_committed(id));
         let resolved = resolve(&router, id, is_committed, locked);
+        if !is_committed {
+            return;
+        }
         let (group, epoch) = (self.group.clone(), self.epoch);
         task::spawn(async move {
-            if is_committed && resolved.await.is_ok() {
+            if resolved.await.is_ok() {
                 let step = TransactionStep::Forget(id).at(decider);
                 propose(&group, step, Ticket::default(), epoch, Instant::now() + FORGET_TIMEOUT).await;
             }
