@@ -89,7 +89,11 @@ impl Group {
     /// Returns whether a copy of the snapshot may lack a key that later changes of the feed build on.
     fn hides_locked_key(&self, snapshot: &FrozenTablet) -> bool {
         let check = |reader: FrozenTabletReader| reader.tablet.has_expired_locked_key(&reader.snapshot);
-        self.machine.uses_transactions() && snapshot.open().and_then(check).unwrap_or(true)
+        // The index is compared last, which proves that the locks were those of the snapshot.
+        let may_have_locks = self.machine.uses_transactions()
+            && (self.machine.with_transactions(Transactions::has_locks)
+                || self.machine.applied() != Some(snapshot.applied));
+        may_have_locks && snapshot.open().and_then(check).unwrap_or(true)
     }
 
     #[doc(hidden)]
