@@ -65,6 +65,15 @@ pub struct ModifyPair {
     pub password: Change<PasswordHash>,
 }
 
+/// Further settings for [`RegisterPair`] and [`ModifyPair`], which are released and cannot gain fields.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PairOptions {
+    /// The kind of Redis deployment that the pair presents to its clients.
+    pub emulate: Change<Emulation>,
+    /// Whether the pair is [atomic](Pair::is_atomic). `None` keeps the setting, which is off in a new pair.
+    pub is_atomic: Option<bool>,
+}
+
 /// `unregister pair`
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnregisterPair {
@@ -86,15 +95,15 @@ pub fn register_pair_with(
     request: &RegisterPair,
     emulate: Option<Emulation>,
 ) -> Result<EditOutcome, EditError> {
-    register_pair_with_atomic(inventory, request, emulate, false)
+    let emulate = emulate.map_or(Change::Keep, Change::Set);
+    register_pair_with_options(inventory, request, &PairOptions { emulate, ..PairOptions::default() })
 }
 
-/// Like [`register_pair_with`], and can make the pair [atomic](Pair::is_atomic).
-pub fn register_pair_with_atomic(
+/// Like [`register_pair_with`], with all options.
+pub fn register_pair_with_options(
     inventory: &Inventory,
     request: &RegisterPair,
-    emulate: Option<Emulation>,
-    is_atomic: bool,
+    options: &PairOptions,
 ) -> Result<EditOutcome, EditError> {
     let slave = known_slave(inventory, request.id)?;
     let protocol = request.protocol.unwrap_or(Protocol::Memcache);
@@ -102,11 +111,11 @@ pub fn register_pair_with_atomic(
     let mut pair = Pair::new(listen, protocol, request.namespace.clone().unwrap_or_default());
     pair.upstream = upstream_setting(request.upstream.clone(), request.upstream_writes)?;
     pair.upstream_access = request.upstream_access.clone().if_any();
-    pair.set_consistency(request.staleness_max_ms, is_atomic)
+    pair.set_consistency(request.staleness_max_ms, options.is_atomic.unwrap_or(false))
         .map_err(|(what, rule)| EditError::BadValue { what, rule })?;
     pair.cache = request.cache.clone();
     pair.password_sha256 = request.password;
-    pair.emulate = emulate;
+    pair.emulate = options.emulate.clone().given();
     if let Some(present) = slave.pairs.iter().find(|p| is_same_listener(&p.listen, &pair.listen)) {
         if pair.password_sha256.is_some() && present.password_sha256.is_some() {
             (pair.password_sha256, pair.old_password_sha256) =
@@ -275,16 +284,16 @@ pub fn modify_pair_with(
     old: OldPassword,
     emulate: &Change<Emulation>,
 ) -> Result<EditOutcome, EditError> {
-    modify_pair_with_atomic(inventory, request, old, emulate, None)
+    let options = PairOptions { emulate: emulate.clone(), ..PairOptions::default() };
+    modify_pair_with_options(inventory, request, old, &options)
 }
 
-/// Like [`modify_pair_with`], and can change whether the pair is [atomic](Pair::is_atomic).
-pub fn modify_pair_with_atomic(
+/// Like [`modify_pair_with`], with all options.
+pub fn modify_pair_with_options(
     inventory: &Inventory,
     request: &ModifyPair,
     old: OldPassword,
-    emulate: &Change<Emulation>,
-    is_atomic: Option<bool>,
+    options: &PairOptions,
 ) -> Result<EditOutcome, EditError> {
     let present = known_slave(inventory, request.id)?;
     let index = find_pair_index(present, request.id, request.listen.as_deref())?;
@@ -307,12 +316,13 @@ pub fn modify_pair_with_atomic(
         .if_any();
     let before = pair.upstream.filter(|_| address.is_some()).map(|upstream| upstream.writes);
     pair.upstream = upstream_setting(address, request.upstream_writes.or(before))?;
-    let (mut staleness_ms, is_atomic) = (pair.follower_staleness_ms(), is_atomic.unwrap_or(pair.is_atomic()));
+    let (mut staleness_ms, is_atomic) =
+        (pair.follower_staleness_ms(), options.is_atomic.unwrap_or(pair.is_atomic()));
     request.staleness_max_ms.apply_optional(&mut staleness_ms);
     pair.set_consistency(staleness_ms, is_atomic)
         .map_err(|(what, rule)| EditError::BadValue { what, rule })?;
     request.cache.apply_optional(&mut pair.cache);
-    emulate.apply_optional(&mut pair.emulate);
+    options.emulate.apply_optional(&mut pair.emulate);
     let has_new_passwords = !pair.passwords().eq(present.pairs[index].passwords());
     let sibling_notes = sibling_notes(&mut after, present, request.id, &pair, has_new_passwords);
     let changed = after.slaves.get_mut(&request.id).expect("looked up above");

@@ -100,7 +100,8 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     };
     let emulate = field_change(args.emulate, args.reset.contains(&Field::Emulate));
     let is_atomic = (args.atomic || args.reset.contains(&Field::Atomic)).then_some(args.atomic);
+    let options = edit::PairOptions { emulate, is_atomic };
     edit_pair(session, password, |inventory| {
-        edit::modify_pair_with_atomic(inventory, &request, old, &emulate, is_atomic)
+        edit::modify_pair_with_options(inventory, &request, old, &options)
     })
 }

@@ -238,9 +238,10 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         cache: args.near.cache().given(),
         password: password.as_ref().map(NewPassword::hash),
     };
+    let emulate = args.emulate.map_or(edit::Change::Keep, edit::Change::Set);
+    let options = edit::PairOptions { emulate, is_atomic: Some(args.atomic) };
     edit_pair(session, password, |inventory| {
-        let mut edited =
-            edit::register_pair_with_atomic(inventory, &request, args.emulate.clone(), args.atomic)?;
+        let mut edited = edit::register_pair_with_options(inventory, &request, &options)?;
         if edited.is_changed {
             edited.lines.extend(note.clone());
             if request.protocol == Some(Protocol::Redis) {
