@@ -252,14 +252,8 @@ impl Group {
     /// split before it answers reads.
     fn is_splitting(&self, last_slot: SlotId, reads: &[QueuedRead]) -> bool {
         let Some(first_slot) = *self.proposer.splitting.first_slot.lock() else { return false };
-        let concerns = |read: &QueuedRead| match read.read.key() {
-            // The part of a transaction has keys in several slots.
-            _ if matches!(&read.read, Read::Operations(part) if part.step().is_some()) => true,
-            Some(key) => slot_of(&key.namespace, &key.bytes) >= first_slot,
-            None => true,
-        };
         last_slot >= first_slot
-            && reads.iter().any(concerns)
+            && reads.iter().any(|queued| may_read_child(&queued.read, first_slot))
             && !mutant::is_active(Mutant::ReadWhileSplitting)
     }
 
@@ -378,5 +372,33 @@ fn to_refusal(error: RaftError<Types, LinearizableReadError<Types>>) -> ReadRefu
         },
         RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)) => ReadRefusal::NotReady,
         RaftError::Fatal(_) => ReadRefusal::NotLeader(None),
+    }
+}
+
+/// Returns whether the read may need a key that a split at `first_slot` gives to the child.
+fn may_read_child(read: &Read, first_slot: SlotId) -> bool {
+    // The part of a transaction has keys in several slots.
+    matches!(read, Read::Operations(part) if part.step().is_some())
+        || read.key().is_none_or(|key| slot_of(&key.namespace, &key.bytes) >= first_slot)
+}
+
+#[cfg(test)]
+mod tests {
+    use dkc_kv::operation::transaction::TransactionStep;
+    use dkc_kv::{Key, Operations};
+
+    use super::*;
+
+    #[test]
+    fn a_read_part_waits_for_a_split_even_if_its_first_key_stays() {
+        let slot = |key: &Key| slot_of(&key.namespace, &key.bytes);
+        let mut keys = ["a", "b"].map(|name| Key { namespace: Default::default(), bytes: name.into() });
+        keys.sort_by_key(slot);
+        let [staying, moving] = keys;
+        let (first_slot, watched) = (slot(&moving), Some(vec![(moving.bytes.clone(), 0)]));
+        let part = Operations { key: staying.clone(), watched, all: Vec::new() };
+        let part = Read::Operations(Box::new(part.with_step(TransactionStep::Read)));
+        let reads = [Read::Get { key: staying }, Read::Get { key: moving }, part];
+        assert_eq!(reads.map(|read| may_read_child(&read, first_slot)), [false, true, true]);
     }
 }

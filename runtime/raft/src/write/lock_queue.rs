@@ -4,6 +4,9 @@
 //! The queue also holds back decisions for a consistent snapshot, and turns transactions away before a split.
 //! Safety depends on none of this, because the tablet and the snapshot's coordinator check again.
 
+#[cfg(all(test, not(feature = "simulation")))]
+mod tests;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
