@@ -3,17 +3,20 @@
 //! The test plays the coordinator through a server's router, so it chooses the time of each step. It never
 //! resolves its part, like a coordinator that has crashed. The servers' recovery must do that.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
 use dkc_base::mutant::AnyMutant;
+use dkc_kv::operation::StringAct;
 use dkc_kv::operation::transaction::{AttemptId, Decision, RESTART, TransactionStep};
-use dkc_kv::{Operations, Reply, Value};
+use dkc_kv::{Key, Operations, Reply, Value};
+use dkc_raft::observe::set_step_observer;
 use tokio::time::sleep;
 
 use super::backups::{FeedReader, check_snapshot};
 use super::expiry;
-use crate::accounts::{ACCOUNTS, Accounts, account, balance, increment, transaction};
+use crate::accounts::{ACCOUNTS, Accounts, account, balance, increment, key_beside, operation, transaction};
 use crate::clients::Client;
 use crate::cluster::Cluster;
 use crate::healing;
@@ -91,9 +94,10 @@ fn credit() -> Operations {
 
 async fn play(
     record: Rc<Record>,
+    tablets: u16,
     schedule: &impl AsyncFn(&Stage) -> Result<(), String>,
 ) -> Result<(), String> {
-    let cluster = Cluster::of_size(3, 2);
+    let cluster = Cluster::of_size(3, tablets);
     bootstrap(&cluster).await?;
     sleep(SETTLE_TIME).await;
     let client = Client::new(1, &cluster, cluster.initial_members.clone());
@@ -109,14 +113,24 @@ async fn play(
 /// Asserts that the schedule has no violation, and that each mutant causes one with its label.
 #[track_caller]
 fn check(mutants: &[(AnyMutant, &str)], schedule: impl AsyncFn(&Stage) -> Result<(), String>) {
+    check_with_tablets(2, mutants, schedule);
+}
+
+#[track_caller]
+fn check_with_tablets(
+    tablets: u16,
+    mutants: &[(AnyMutant, &str)],
+    schedule: impl AsyncFn(&Stage) -> Result<(), String>,
+) {
     crate::show_log();
     let schedule = &schedule;
     for seed in 1..=SEEDS {
-        let found = run_and_check(seed, None, |record| play(record, schedule)).violations;
+        let found = run_and_check(seed, None, |record| play(record, tablets, schedule)).violations;
         assert!(found.is_empty(), "seed {seed}: {}", found.join("\n    "));
     }
     for &(mutant, label) in mutants {
-        let run = |seed| run_and_check(seed, Some(mutant), |record| play(record, schedule)).violations;
+        let run =
+            |seed| run_and_check(seed, Some(mutant), |record| play(record, tablets, schedule)).violations;
         let found: Vec<String> = (1..=SEEDS).flat_map(run).collect();
         let is_noticed = found.iter().any(|violation| violation.starts_with(label));
         assert!(is_noticed, "{mutant:?} does not violate {label} in seeds 1 to {SEEDS}: {found:?}");
@@ -204,6 +218,47 @@ fn a_late_resolve_sets_the_expiry_that_the_client_was_told() {
         expiry::compare(&stage.client, &stage.record, &key, &answers)
             .await
             .ok_or("the key cannot be read")?;
+        Ok(())
+    });
+}
+
+/// Commits a transaction on three of four tablets, and returns whether it had to release a lock. Its last
+/// part waits for an abandoned younger attempt, whose recovery takes longer than the coordinator's patience.
+async fn restarts_for_a_slow_part(stage: &Stage, padding_bytes: usize) -> Result<bool, String> {
+    let id = AttemptId { began_ms: u64::MAX, ..ATTEMPT };
+    let (middle, has_restarted) = (account(ACCOUNTS / 2), Rc::new(Cell::new(false)));
+    let observed = has_restarted.clone();
+    stage
+        .step(credit(), TransactionStep::Prepare { id, decider: middle.clone(), holds_locks: false })
+        .await?;
+    set_step_observer(Some(Box::new(move |_: &Key, step: &TransactionStep, _: &Reply| {
+        if matches!(step, TransactionStep::Resolve { id: other, is_committed: false } if *other != id) {
+            observed.set(true);
+        }
+    })));
+    let padding = StringAct::Append { value: vec![0_u8; padding_bytes].into() };
+    let all = vec![
+        operation(&key_beside(DECIDING, &format!("padding{padding_bytes}")), padding),
+        increment(&middle, -AMOUNT),
+        increment(&account(PARTICIPATING), AMOUNT),
+    ];
+    let sent = send(&stage.client, &stage.record, transaction(all)).await;
+    healing::await_transactions(&stage.cluster, &stage.record).await;
+    set_step_observer(None);
+    sent.map(|_| has_restarted.get()).map_err(|status| format!("the transaction is {status:?}"))
+}
+
+#[test]
+fn only_a_large_transaction_keeps_its_locks_while_a_part_is_slow() {
+    check_with_tablets(4, &[], async |stage: &Stage| {
+        // The first transaction may start late, because it opens connections and sessions.
+        restarts_for_a_slow_part(stage, 1).await?;
+        if !restarts_for_a_slow_part(stage, 1).await? {
+            return Err("a small transaction has kept its locks".into());
+        }
+        if restarts_for_a_slow_part(stage, 1 << 20).await? {
+            return Err("a large transaction got no overtime".into());
+        }
         Ok(())
     });
 }
