@@ -7,6 +7,8 @@ use std::process::{Child, Stdio};
 use crate::applications::{LIMIT, ask};
 use crate::clients::runs;
 use crate::loopback::{Loopback, exchange};
+use crate::recover::word;
+use crate::spread_transactions::key_of_each_tablet;
 use crate::support::lab::Lab;
 use crate::support::program::preinstall;
 use crate::support::shared::free_port;
@@ -154,6 +156,32 @@ fn sidecars_share_a_token_drain_and_leave_nothing_behind() {
     drop(second);
     issue();
     assert_eq!(ask(&Foreground::start(&loopback, &command, "second").redis, "get drained"), "2");
+
+    std::fs::write(&file, loopback.run("token issue -n c0 --reusable-for 1d --yes").stdout).unwrap();
+    transactions_work_in_a_recreated_cluster(&Foreground::start(&loopback, &command, "spread"));
+}
+
+/// `destroy` does not stop a sidecar, which keeps its session and its ring map.
+fn transactions_work_in_a_recreated_cluster(sidecar: &Foreground<'_>) {
+    let (loopback, keys) = (sidecar.loopback, key_of_each_tablet::<2>());
+    let [first, second] = &keys;
+    let transact = |before: &str, want: &str| {
+        let requests = format!("{before}multi;incr {first};incr {second};exec;quit;").replace(';', "\r\n");
+        let replies = exchange(sidecar.redis.parse().unwrap(), &requests).replace("\r\n", " ");
+        assert!(replies.ends_with(&format!("+QUEUED {want} +OK ")), "{replies}");
+    };
+    let check = || {
+        transact("", "*2 :1 :1");
+        transact(&format!("watch {first} {second};get {first};"), "*2 :2 :2");
+        keys.iter().for_each(|key| transact(&format!("watch {key};incr {key};"), "*-1"));
+        transact("", "*2 :4 :4");
+    };
+    check();
+    let plan = loopback.ok("destroy cluster -n c0 --dry-run");
+    loopback.ok(&format!("destroy cluster -n c0 --confirm {}", word(&plan)));
+    loopback.deploy();
+    loopback.ok("start cluster -n c0 --yes");
+    check();
 }
 
 /// Process 1 gets only the signals that it handles. An exit status shows that the program has handled one.

@@ -1,10 +1,22 @@
 //! Tests transactions across servers with real clients. `backup/transfers.rs` covers crashes and backups.
 
+use dkc_base::ids::{Namespace, TabletId};
+use dkc_cluster::ring::{founding_slots, slot_of};
+
 use crate::applications::{LIMIT, ask, pair, slaves};
 use crate::clients::{PYTHON, runs};
 use crate::loopback::Loopback;
 use crate::support::shared::free_port;
 use crate::support::wait_for;
+
+/// Returns one key of the default namespace for each tablet of a new cluster.
+pub fn key_of_each_tablet<const TABLETS: usize>() -> [String; TABLETS] {
+    std::array::from_fn(|tablet| {
+        let slots = founding_slots(TabletId(tablet as _), TABLETS as _);
+        let is_there = |key: &String| slots.contains(&slot_of(&Namespace::default(), key.as_bytes()));
+        (0..).map(|number| format!("key{number}")).find(is_there).expect("a key")
+    })
+}
 
 #[test]
 fn transactions_across_servers_work_with_other_commands_quotas_and_a_grow() {
