@@ -8,12 +8,14 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
+use dkc_cluster::control::{ControlRequest, DataRequest};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::export::{content, records};
 use crate::kill_and_resume::kill_after_each_step_with;
 use crate::loopback::Loopback;
+use crate::spread_transactions::key_of_each_tablet;
 use crate::support::cluster::bootstrapped;
 use crate::support::lab::Lab;
 use crate::support::shared::free_port;
@@ -184,7 +186,7 @@ fn the_more_advanced_of_two_survivors_is_read_and_no_acknowledged_write_is_lost(
     ring.wipe(0);
     ring.wipe(1);
     let plan = loopback.exits("recover -n c0 --dry-run --exit-code", 10);
-    assert!(plan.contains("no acknowledged write is lost"), "{plan}");
+    assert!(plan.contains("no acknowledged write is lost") && !plan.contains("in part"), "{plan}");
     assert!(plan.contains("from No.2: tablet") && !plan.contains("from No.3: tablet"), "{plan}");
     let (key, recipient) = crate::authority::key(loopback, "key");
     let output = loopback
@@ -198,6 +200,38 @@ fn the_more_advanced_of_two_survivors_is_read_and_no_acknowledged_write_is_lost(
     assert_eq!(before.len(), 100);
     assert_eq!(content(&ring.exported()), before);
     assert!(loopback.ok("status cluster --short").contains("c0: running"));
+}
+
+#[test]
+fn a_prepared_part_is_recovered_with_the_commit_record_of_another_server() {
+    let ring = Ring { loopback: Loopback::bare(3), servers: 3 };
+    let (loopback, all) = (&ring.loopback, [0, 1, 2]);
+    let members = all.map(|number| format!("127.0.0.1:{}", loopback.port(number))).join(" ");
+    loopback.ok(&format!("register cluster -n c0 --replicas 1 --tablets 3 {members}"));
+    loopback.deploy();
+    // The decision reaches the log, but its replica stops there. The other part therefore stays prepared.
+    let faults = all.map(|number| ring.dir(number).join("injected-faults"));
+    faults.iter().for_each(|file| fs::write(file, "panic-apply Decide").unwrap());
+    loopback.ok("start cluster -n c0 --yes");
+    let status = |number| loopback.ask(number, r#"{"do":"status"}"#)["status"]["role"]["server"].take();
+    let keys = key_of_each_tablet::<3>();
+    // No.1 decides, so the recovery copies the part before it copies the deciding tablet.
+    let keys = [1, 0].map(|number| &keys[status(number)["tablets"][0]["tablet"].as_u64().unwrap() as usize]);
+    let commands = keys.map(|key| vec!["append".into(), key.clone().into(), "whole".into()]).to_vec();
+    let run = DataRequest::Run { namespace: Default::default(), commands, watched: Some(Vec::new()) };
+    let request = serde_json::to_string(&ControlRequest::Data(run)).unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| loopback.ask(1, &request));
+        wait_for("the decision", LIMIT, || status(1)["replica_problems"]["stopped"].get(0).map(|_| ()));
+        ring.kill(&all);
+    });
+    faults.iter().for_each(|file| fs::remove_file(file).unwrap());
+    ring.wipe(2);
+    let plan = loopback.ok("recover -n c0 --dry-run");
+    loopback.ok(&format!("recover -n c0 --confirm {}", word(&plan)));
+    for key in keys {
+        assert!(loopback.ok(&format!("data print -n c0 {key}")).contains("=> \"whole\""), "{key}");
+    }
 }
 
 /// Damages a record in the middle of the log, so that other records follow it.

@@ -312,8 +312,11 @@ fn describe_sources(request: &RecoverRequest, salvage: &SalvagePlan) -> Vec<Stri
         })
         .collect();
     lines.extend(describe_losses(request, salvage));
-    // A salvage reads each tablet on its own, and ignores prepared parts.
-    lines.push("the latest transactions across slots may be recovered in part, even if acknowledged".into());
+    if !salvage.lost.is_empty() || salvage.parts.iter().any(|part| !part.is_complete) {
+        lines.push(
+            "transactions across slots may be recovered in part if they used a tablet that lost data".into(),
+        );
+    }
     lines.push("unacknowledged writes may be recovered too, as after any leader change".into());
     lines
 }
@@ -364,11 +367,7 @@ fn describe_losses(request: &RecoverRequest, salvage: &SalvagePlan) -> Vec<Strin
         ));
     }
     if lines.is_empty() {
-        lines.push(
-            "no acknowledged write is lost, except in unfinished transactions across slots: every majority \
-             included one of these servers"
-                .into(),
-        );
+        lines.push("no acknowledged write is lost: every majority included one of these servers".into());
     }
     for (number, reason) in &request.found.damaged {
         lines.push(format!("No.{number} is not read: {reason}"));

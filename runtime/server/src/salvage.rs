@@ -6,7 +6,7 @@
 //! that it applies to disk. It opens the log and the state store as a normal start does, which preserves
 //! their contents. The operator can therefore salvage the directory again, or start the server afterwards.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,8 @@ use dkc_base::ids::{GroupId, NodeId, TabletId};
 use dkc_cluster::config::{NodeConfig, Role, ServerRole, layout};
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::ring::{ALL_SLOTS, founding_slots};
-use dkc_cluster::salvage::{SalvagedReplica, SalvagedServer, SlotRange};
+use dkc_cluster::salvage::{COMMITS_COMMAND, RESOLVE_COMMAND, SalvagedReplica, SalvagedServer, SlotRange};
+use dkc_kv::operation::transaction::AttemptId;
 use dkc_log::SharedLog;
 use dkc_node::config::ConfigError;
 use dkc_node::control;
@@ -23,7 +24,7 @@ use dkc_node::control::{ControlError, Handler};
 use dkc_node::directory_lock::{DirectoryLock, LockError};
 use dkc_platform::retry::Retry;
 use dkc_raft::read::consistent_snapshot::{FrozenTablet, FrozenTabletReader};
-use dkc_raft::repair::salvage::{SalvageError, replay_meta, replay_tablet};
+use dkc_raft::repair::salvage::{SalvageError, replay_meta, replay_tablet, resolve_parts};
 use dkc_raft::{Machine, TabletBounds};
 use dkc_storage::Storage;
 use futures::future::BoxFuture;
@@ -63,7 +64,9 @@ pub enum SalvageFailed {
 /// The opened data of a stopped server, and the handler of its control socket.
 pub struct Salvager {
     found: SalvagedServer,
-    snapshots: BTreeMap<TabletId, FrozenTablet>,
+    snapshots: Mutex<BTreeMap<TabletId, FrozenTablet>>,
+    /// The replicas that have prepared parts or commit records.
+    unfinished: BTreeMap<TabletId, Machine>,
     /// The tablet that the shell read last, with its reader, which is reused for the next page.
     open: Mutex<Option<(TabletId, Arc<FrozenTabletReader>)>>,
     activity: watch::Sender<SalvageActivity>,
@@ -95,9 +98,10 @@ impl Salvager {
         let lock = take_lock(directory)?;
         let (log, store) = Disk::open_log_and_store(directory, &config, &role)?;
         let is_put_back = directory.join(layout::PUT_BACK).exists();
-        let (found, snapshots) = read(&config, &role, &log, &store, is_put_back)?;
+        let (found, snapshots, unfinished) = read(&config, &role, &log, &store, is_put_back)?;
         let (open, activity) = (Mutex::default(), watch::channel(SalvageActivity::Times(0)).0);
-        Ok(Salvager { found, snapshots, open, activity, _lock: lock, _files: (log, store) })
+        let snapshots = Mutex::new(snapshots);
+        Ok(Salvager { found, snapshots, unfinished, open, activity, _lock: lock, _files: (log, store) })
     }
 
     fn reader_for(&self, tablet: TabletId) -> Result<Arc<FrozenTabletReader>, String> {
@@ -106,11 +110,46 @@ impl Salvager {
         {
             return Ok(snapshot.clone());
         }
-        let snapshot = self.snapshots.get(&tablet).ok_or_else(|| format!("tablet {tablet} is not here"))?;
+        let snapshots = self.snapshots.lock();
+        let snapshot = snapshots.get(&tablet).ok_or_else(|| format!("tablet {tablet} is not here"))?;
         let snapshot =
             Arc::new(snapshot.open().map_err(|error| format!("tablet {tablet} cannot be read: {error}"))?);
         *self.open.lock() = Some((tablet, snapshot.clone()));
         Ok(snapshot)
+    }
+
+    /// Answers a text command, or returns `None` if it is unknown.
+    fn answer_text(&self, line: &str) -> Option<ControlReply> {
+        let mut words = line.split_whitespace();
+        match words.next()? {
+            COMMITS_COMMAND => Some(ControlReply::Text(self.commits(&words.collect()))),
+            RESOLVE_COMMAND => Some(match self.resolve(&words.collect()) {
+                Ok(()) => ControlReply::Text("OK".into()),
+                Err(error) => ControlReply::refusal(format!("a transaction cannot be completed: {error}")),
+            }),
+            _ => None,
+        }
+    }
+
+    fn commits(&self, tablets: &BTreeSet<&str>) -> String {
+        let mut names: Vec<String> = Vec::new();
+        for (tablet, machine) in &self.unfinished {
+            if tablets.contains(tablet.to_string().as_str()) {
+                machine.with_transactions(|all| names.extend(all.commits().map(|(id, _)| attempt_name(id))));
+            }
+        }
+        names.join(" ")
+    }
+
+    fn resolve(&self, committed: &BTreeSet<&str>) -> Result<(), SalvageError> {
+        let mut snapshots = self.snapshots.lock();
+        *self.open.lock() = None;
+        for (&tablet, machine) in &self.unfinished {
+            let resolved =
+                resolve_parts(machine, tablet, |id| committed.contains(attempt_name(id).as_str()))?;
+            snapshots.extend(resolved.map(|snapshot| (tablet, snapshot)));
+        }
+        Ok(())
     }
 
     async fn page(&self, tablet: TabletId, slots: &[SlotRange], cursor: Option<&str>) -> ControlReply {
@@ -125,6 +164,11 @@ impl Salvager {
     }
 }
 
+/// Returns the name of an attempt in the text commands. Servers of different releases must agree on it.
+fn attempt_name(AttemptId { began_ms, nonce, number, generation }: AttemptId) -> String {
+    format!("{began_ms}-{nonce}-{number}-{generation}")
+}
+
 /// Takes the directory lock. It retries, because a process that was just asked to stop may still hold the
 /// lock.
 fn take_lock(directory: &Path) -> Result<DirectoryLock, LockError> {
@@ -133,7 +177,7 @@ fn take_lock(directory: &Path) -> Result<DirectoryLock, LockError> {
         .run_blocking(|| DirectoryLock::take(&path), |taken| matches!(taken, Err(LockError::Held { .. })))
 }
 
-type Read = (SalvagedServer, BTreeMap<TabletId, FrozenTablet>);
+type Read = (SalvagedServer, BTreeMap<TabletId, FrozenTablet>, BTreeMap<TabletId, Machine>);
 
 fn read(
     config: &NodeConfig,
@@ -154,7 +198,7 @@ fn read(
             initial_tablets = state.founding_tablets();
         }
     }
-    let (mut tablets, mut snapshots) = (Vec::new(), BTreeMap::new());
+    let (mut tablets, mut snapshots, mut unfinished) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
     for tablet in store.tablets() {
         let value_max_bytes = config.parameters.value_max_bytes as usize;
         let bounds = TabletBounds {
@@ -163,33 +207,37 @@ fn read(
             node: UNUSED_NODE_ID,
         };
         let opened = store.tablet(tablet).map_err(DiskError::from)?;
-        let replay = || {
+        let replay = || -> Result<_, SalvageError> {
             let machine = Machine::open(tablet.group(), opened.clone(), bounds.clone())?;
-            replay_tablet(&machine, tablet, log.group(tablet.group()), |tablet| store.has_tablet(tablet))
+            let found = replay_tablet(&machine, tablet, log.group(tablet.group()), |tablet| {
+                store.has_tablet(tablet)
+            })?;
+            Ok((found, machine.has_unfinished_transactions().then_some(machine)))
         };
         let replayed = opened.unreadable().is_none().then(replay);
         // The replay itself may have found the damage.
-        let replayed = match replayed.filter(|_| opened.unreadable().is_none()) {
+        let (replayed, machine) = match replayed.filter(|_| opened.unreadable().is_none()) {
             Some(replayed) => replayed?,
             None => {
                 opened.accept_loss().map_err(DiskError::from)?;
                 // The other servers may have an intact replica, and this disk's other tablets are still
                 // needed.
-                let mut remains = replay().unwrap_or_else(|error| {
+                let (mut remains, machine) = replay().unwrap_or_else(|error| {
                     tracing::error!(%tablet, %error, "the replica cannot be read and is left out");
-                    Vec::new()
+                    (Vec::new(), None)
                 });
                 remains.iter_mut().for_each(|found| found.tablet.replica = SalvagedReplica::damaged());
-                remains
+                (remains, machine)
             }
         };
+        unfinished.extend(machine.map(|machine| (tablet, machine)));
         for found in replayed {
             snapshots.insert(found.tablet.tablet, found.cut);
             tablets.push(found.tablet);
         }
     }
     let (cluster_id, node_id, node_uuid) = (config.cluster_id, role.node_id, config.node_uuid);
-    Ok((SalvagedServer { cluster_id, node_id, node_uuid, is_put_back, meta, tablets }, snapshots))
+    Ok((SalvagedServer { cluster_id, node_id, node_uuid, is_put_back, meta, tablets }, snapshots, unfinished))
 }
 
 impl Handler for Salvager {
@@ -200,6 +248,11 @@ impl Handler for Salvager {
                     *times += 1;
                 }
             });
+            if let ControlRequest::Word { line } = &request
+                && let Some(reply) = self.answer_text(line)
+            {
+                return reply;
+            }
             match request {
                 ControlRequest::Salvage => ControlReply::Salvaged(Box::new(self.found.clone())),
                 ControlRequest::SalvagePage { tablet, slots, cursor } => {

@@ -3,14 +3,19 @@
 //! *Invariant:* the step reads the same data from which the plan was made. It fails if a replica's log now
 //! ends at another position.
 //!
+//! *Invariant (N5):* a prepared part is applied if a chosen replica has its commit record. Other replicas do
+//! not count, because their logs may end with a decision that a later leader has discarded.
+//!
 //! A recovery must read its own backup, and the operator's private keys may be far away. So an encrypted
 //! backup gets one more recipient, whose key exists only until the operation is complete.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use dkc_base::ids::RingVersion;
+use dkc_base::text::join;
 use dkc_cluster::control::{ControlReply, ControlRequest, SnapshotPart};
-use dkc_cluster::salvage::SalvagePart;
+use dkc_cluster::salvage::{COMMITS_COMMAND, RESOLVE_COMMAND, SalvagePart};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{ClusterAction, Endpoint, SalvageSource};
 
@@ -22,6 +27,9 @@ use crate::archive::{
     Backup, BackupProgress, ChunkOptions, Manifest, Selection, TabletWriter, UnfinishedBackup,
 };
 use crate::world::salvage::Salvager;
+
+/// The names of the committed attempts, from each server whose release has transactions across slots.
+type Commits = BTreeMap<Endpoint, String>;
 
 /// Returns the file of an operation's temporary key. It is beside the authorities, which are kept private and
 /// out of Git.
@@ -72,16 +80,44 @@ impl Servers<'_> {
                 progress
             }
         };
+        let commits = self.salvaged_commits(sources).await?;
         for endpoint in self.endpoints {
-            self.salvage_from(endpoint, sources, &unfinished, &mut progress).await?;
+            self.salvage_from(endpoint, sources, &commits, &unfinished, &mut progress).await?;
         }
         Ok(unfinished.finish(&progress.manifest)?)
+    }
+
+    async fn salvager_at(&self, endpoint: &Endpoint) -> Result<Salvager, StepError> {
+        let entry = self.inventory.host(&endpoint.host).ok_or(StepError::UnknownHost)?;
+        Ok(self.world.host(&endpoint.host, &entry).await?.salvager(&endpoint.dir).await?)
+    }
+
+    /// Reads the commit records of the chosen replicas. The processes keep running for `salvage_from`.
+    async fn salvaged_commits(&self, sources: &[SalvageSource]) -> Result<Commits, StepError> {
+        let mut commits = Commits::new();
+        for endpoint in self.endpoints {
+            let mut salvager = self.salvager_at(endpoint).await?;
+            let mut tablets = Vec::new();
+            for source in sources {
+                if source.endpoint == *endpoint {
+                    check_unchanged(&salvager, &source.part)?;
+                    tablets.push(source.part.tablet);
+                }
+            }
+            let line = format!("{COMMITS_COMMAND} {}", join(&tablets, " "));
+            let reply = salvager.client.ask(&ControlRequest::Word { line }, PAGE_LIMIT).await?;
+            if let ControlReply::Text(attempts) = reply {
+                commits.insert(endpoint.clone(), attempts);
+            }
+        }
+        Ok(commits)
     }
 
     async fn salvage_from(
         &self,
         endpoint: &Endpoint,
         sources: &[SalvageSource],
+        commits: &Commits,
         unfinished: &UnfinishedBackup,
         progress: &mut BackupProgress,
     ) -> Result<(), StepError> {
@@ -89,18 +125,21 @@ impl Servers<'_> {
             source.endpoint == *endpoint && !progress.done.contains(&source.part.tablet)
         };
         let parts: Vec<&SalvagePart> = sources.iter().filter(is_left).map(|source| &source.part).collect();
-        if parts.is_empty() {
-            return Ok(());
-        }
-        let entry = self.inventory.host(&endpoint.host).ok_or(StepError::UnknownHost)?;
-        let mut salvager = self.world.host(&endpoint.host, &entry).await?.salvager(&endpoint.dir).await?;
-        let mut copied = Ok(());
-        for part in parts {
-            copied = self.salvage_part(&mut salvager, part, unfinished, progress).await;
-            if copied.is_err() {
-                break;
+        let mut salvager = self.salvager_at(endpoint).await?;
+        let copied: Result<(), StepError> = async {
+            if commits.contains_key(endpoint) {
+                let line = format!("{RESOLVE_COMMAND} {}", join(commits.values(), " "));
+                match salvager.client.ask(&ControlRequest::Word { line }, PAGE_LIMIT).await? {
+                    ControlReply::Text(_) => {}
+                    other => return Err(unexpected_reply(RESOLVE_COMMAND, &other)),
+                }
             }
+            for part in parts {
+                self.salvage_part(&mut salvager, part, unfinished, progress).await?;
+            }
+            Ok(())
         }
+        .await;
         salvager.end().await;
         copied
     }
@@ -112,13 +151,7 @@ impl Servers<'_> {
         unfinished: &UnfinishedBackup,
         progress: &mut BackupProgress,
     ) -> Result<(), StepError> {
-        let found = salvager.found.tablets.iter().find(|found| found.tablet == part.tablet);
-        if salvager.found.node_id != part.node || found.is_none_or(|found| found.replica.end != part.end) {
-            return Err(StepError::Illegal(format!(
-                "tablet {} has changed since the plan was made; run the command again",
-                part.tablet
-            )));
-        }
+        check_unchanged(salvager, part)?;
         let (cluster, recipients) =
             (progress.manifest.cluster.clone(), progress.manifest.encrypted_to.clone());
         // The old cluster is gone, so no incremental backup will use this one as its parent.
@@ -165,6 +198,17 @@ impl Servers<'_> {
         // This backup did not exist when the plan was made, so its records have not been checked yet.
         self.restore_selected(&backup, all, total, |chunk| Ok(backup.read(chunk, all)?.1)).await
     }
+}
+
+fn check_unchanged(salvager: &Salvager, part: &SalvagePart) -> Result<(), StepError> {
+    let found = salvager.found.tablets.iter().find(|found| found.tablet == part.tablet);
+    if salvager.found.node_id != part.node || found.is_none_or(|found| found.replica.end != part.end) {
+        return Err(StepError::Illegal(format!(
+            "tablet {} has changed since the plan was made; run the command again",
+            part.tablet
+        )));
+    }
+    Ok(())
 }
 
 /// Returns the initial progress of a salvage. The tablets were last written at different times, and the

@@ -42,7 +42,7 @@ pub fn is_write(request: &ControlRequest) -> bool {
         | RevokeToken { .. }
         | Change { .. }
         | BackupDone { .. } => true,
-        // The shell sends only queries as `Word`. A `ring` subcommand that changes the ring is a plan.
+        // No `Word` of the shell changes a node. A `ring` subcommand that changes the ring is a plan.
         Word { .. }
         | Data(DataRequest::Keys { .. } | DataRequest::Count { .. })
         | Status { .. }

@@ -19,6 +19,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::ring::{SLOTS, SlotId};
 
+/// A text command of `dkcd salvage`, followed by tablet ids. The reply names the attempts for which these
+/// replicas have commit records, separated by spaces. Releases up to 0.2.0 have none, and refuse it.
+pub const COMMITS_COMMAND: &str = "COMMITS";
+/// A text command of `dkcd salvage`, followed by names from [`COMMITS_COMMAND`]. Later pages include the
+/// prepared parts of these attempts. It is idempotent.
+pub const RESOLVE_COMMAND: &str = "RESOLVE";
+
 /// The last entry of a log. The derived order is Raft's order, in which the greater log is more up to date.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, derive_more::Display,

@@ -4,21 +4,23 @@
 //! had. The changes stay in memory and are never written to the state store's files, so the disk is not
 //! modified.
 //!
-//! Prepared parts of transactions are left out, because another tablet has their outcome. The plan says so.
+//! Another tablet has the outcome of a prepared part, so [`resolve_parts`] applies it in a separate step.
 
 use std::io;
 
 use dkc_base::ids::{GroupId, NodeId, TabletId};
 use dkc_cluster::salvage::{LogPosition, SalvagedReplica, SalvagedTablet, SlotRange};
+use dkc_kv::Write;
+use dkc_kv::operation::transaction::{AttemptId, TransactionStep};
 use dkc_log::GroupLog;
 use dkc_storage::StorageError;
-use dkc_tablet::Split;
+use dkc_tablet::{Batch, EntryTerms, Item, Split};
 
 use crate::limits::READ_BYTES_MAX;
 use crate::machine::{Machine, MachineError};
 use crate::read::consistent_snapshot::FrozenTablet;
 use crate::replication::log_store::LogStore;
-use crate::types::{Entry, Payload, first_log_id};
+use crate::types::{Entry, Payload, Proposal, first_log_id};
 
 /// The reason why a replica could not be recovered.
 #[derive(Debug, thiserror::Error)]
@@ -89,17 +91,43 @@ fn replay(
                 return Err(SalvageError::Gap { group, index });
             }
             before(&entry)?;
-            match machine.apply(&entry) {
-                // The entry is skipped. This replica never acknowledged it to a client, and the rest of the
-                // tablet is still worth saving.
-                Err(MachineError::Entry(failure)) => {
-                    tracing::error!(%group, index, failure, "an entry cannot be applied");
-                    machine.skip(&entry)?;
-                }
-                applied => drop(applied?),
-            }
+            apply_or_skip(machine, group, &entry)?;
         }
     }
+}
+
+/// Skips an entry that cannot be applied, because the rest of the tablet is still worth saving.
+fn apply_or_skip(machine: &Machine, group: GroupId, entry: &Entry) -> Result<(), MachineError> {
+    match machine.apply(entry) {
+        Err(MachineError::Entry(failure)) => {
+            tracing::error!(%group, index = entry.log_id.index, failure, "an entry cannot be applied");
+            machine.skip(entry)
+        }
+        applied => applied.map(drop),
+    }
+}
+
+/// Applies the committed parts of a replayed tablet as if its log ended with their resolves, and returns the
+/// new state.
+pub fn resolve_parts(
+    machine: &Machine,
+    tablet: TabletId,
+    has_committed: impl Fn(AttemptId) -> bool,
+) -> Result<Option<FrozenTablet>, SalvageError> {
+    let parts: Vec<_> =
+        machine.with_transactions(|all| all.parts().map(|(id, part)| (id, part.key.clone())).collect());
+    let terms = EntryTerms { value_max_bytes: machine.value_max_bytes(), has_budget: true, starts: None };
+    let mut log_id = machine.applied().unwrap_or_else(first_log_id);
+    for (id, key) in parts.into_iter().filter(|(id, _)| has_committed(*id)) {
+        let write = Write::Operations(Box::new(TransactionStep::Resolve { id, is_committed: true }.at(key)));
+        let item = Item { session: 0, sequence: 0, answered_below: 0, is_retry: false, write };
+        // The highest epoch is never outdated.
+        let batch = Batch { now_ms: machine.clock_ms(), epoch: u32::MAX, items: vec![item] };
+        let payload = Payload::Normal(Proposal(batch.encode_with_terms(terms)));
+        log_id.index += 1;
+        apply_or_skip(machine, tablet.group(), &Entry { log_id, payload })?;
+    }
+    Ok(FrozenTablet::capture(machine)?)
 }
 
 fn split_of(entry: &Entry) -> Option<Split> {
@@ -160,17 +188,16 @@ mod tests {
 
     use bytes::Bytes;
     use dkc_cluster::ring::{ALL_SLOTS, SlotId, slot_of};
-    use dkc_kv::operation::transaction::TransactionStep;
-    use dkc_kv::{Expiry, Key, Read, Reply, StoreMode, Write};
+    use dkc_kv::operation::StringAct;
+    use dkc_kv::{Expiry, Key, Operation, Operations, Read, Reply, StoreMode};
     use dkc_log::{LogOptions, SharedLog};
     use dkc_storage::{Storage, StorageOptions};
-    use dkc_tablet::{Batch, Item};
     use openraft::impls::EmptyNode;
 
     use super::*;
     use crate::codec::encode_entry;
     use crate::machine::TabletBounds;
-    use crate::types::{Membership, Proposal, log_id};
+    use crate::types::{Membership, log_id};
 
     const TABLET: TabletId = TabletId(0);
     const CHILD: TabletId = TabletId(1);
@@ -288,6 +315,29 @@ mod tests {
         let found = replay_tablet(&machine, TABLET, log.group(TABLET.group()), |_| false).unwrap();
         let [parent] = &found[..] else { panic!("{} tablets", found.len()) };
         assert_eq!(keys(parent), [high]);
+    }
+
+    #[test]
+    fn only_a_committed_part_is_applied_and_only_once() {
+        let directory = tempfile::tempdir().unwrap();
+        let (log, store) = open(directory.path());
+        let prepare = |nonce: u64, name: &str| {
+            let id = AttemptId { nonce, ..AttemptId::default() };
+            let all = vec![Operation { key: key(name).bytes, act: StringAct::Increment { by: 1 }.into() }];
+            let part = Operations { key: key(name), watched: Some(Vec::new()), all };
+            let step = TransactionStep::Prepare { id, decider: key("d"), holds_locks: false };
+            batch_of(Write::Operations(Box::new(part.with_step(step))))
+        };
+        append(&log, vec![voters(), prepare(1, "committed"), prepare(2, "undecided")]);
+        let machine = machine(&store);
+        let mut found = replay_tablet(&machine, TABLET, log.group(TABLET.group()), |_| false).unwrap();
+        assert!(keys(&found[0]).is_empty());
+        for _ in 0..2 {
+            found[0].cut = resolve_parts(&machine, TABLET, |id| id.nonce == 1).unwrap().unwrap();
+            assert_eq!(keys(&found[0]), ["committed"]);
+            let reply = found[0].cut.open().unwrap().read(&Read::Get { key: key("committed") }).unwrap();
+            assert!(matches!(&reply, Reply::Record(record) if record.value == "1"), "{reply:?}");
+        }
     }
 
     #[test]
