@@ -14,10 +14,31 @@ pub const LINE_MAX_BYTES: usize = 1024 * 1024;
 /// Help heading of the flags that every command accepts.
 pub const EVERYWHERE: &str = "Global options";
 
-/// Marks an argument that must not reach the audit log, a journal or the history file:
-/// `#[arg(add = Secret::Always)]`.
+/// The type of an argument that must not reach the audit log, a journal or the history file. A function that
+/// stores a value or a password takes this type, so that it cannot be called with a public argument.
+#[derive(Debug, Clone)]
+pub struct SecretText(String);
+
+impl std::str::FromStr for SecretText {
+    type Err = std::convert::Infallible;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        Ok(SecretText(text.to_owned()))
+    }
+}
+
+impl std::ops::Deref for SecretText {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.0
+    }
+}
+
+/// Says which values of an argument are secret, as in `#[arg(add = Secret::If(may_have_password))]`.
 #[derive(Debug, Clone, Copy)]
 pub enum Secret {
+    /// The default for a [`SecretText`].
     Always,
     /// Only the values for which the function returns true.
     If(fn(&str) -> bool),
@@ -29,6 +50,14 @@ pub enum Secret {
 }
 
 impl clap::builder::ArgExt for Secret {}
+
+impl Secret {
+    /// Returns `None` for a public argument.
+    pub fn of(argument: &clap::Arg) -> Option<Secret> {
+        let has_secret_type = argument.get_value_parser().type_id() == std::any::TypeId::of::<SecretText>();
+        argument.get::<Secret>().copied().or(has_secret_type.then_some(Secret::Always))
+    }
+}
 
 /// Flags that any command accepts, from the OS shell and at the prompt.
 #[derive(Debug, Clone, Default, Args)]

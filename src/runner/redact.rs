@@ -77,7 +77,7 @@ fn marked_arguments(words: &[String], parser: &mut clap::Command) -> Vec<MarkedA
     let mut level = Some((&*parser, &matches));
     while let Some((command, matches)) = level {
         marked.extend(command.get_arguments().filter_map(|argument| {
-            let secret = *argument.get::<Secret>()?;
+            let secret = Secret::of(argument)?;
             let values = matches.get_raw(argument.get_id().as_str())?;
             let values = values.map(|value| value.to_string_lossy().into_owned()).collect();
             Some(MarkedArgument { secret, command: command.get_name().to_owned(), values })
@@ -183,13 +183,15 @@ mod tests {
     }
 
     #[test]
-    fn an_argument_marked_as_secret_is_redacted() {
+    fn an_argument_is_redacted_because_of_its_type_or_its_mark() {
         let option = |name: &'static str| clap::Arg::new(name).long(name);
-        let login = clap::Command::new("login").args([option("user"), option("pin").add(Secret::Always)]);
-        let words = ["login", "--user", "1", "--pin", "1"].map(str::to_owned).to_vec();
+        let typed = option("code").value_parser(clap::value_parser!(crate::arguments::SecretText));
+        let login =
+            clap::Command::new("login").args([option("user"), option("pin").add(Secret::Always), typed]);
+        let words = ["login", "--user", "1", "--pin", "1", "--code", "1"].map(str::to_owned).to_vec();
         assert_eq!(
             redact_words(words, &mut clap::Command::new("dkc").subcommand(login)),
-            "login --user 1 --pin …"
+            "login --user 1 --pin … --code …"
         );
     }
 
@@ -202,7 +204,7 @@ mod tests {
                 let names = argument.get_value_names().unwrap_or_default();
                 argument.get_action().takes_values()
                     && names.iter().any(|name| NAMES.contains(&name.as_str()))
-                    && argument.get::<Secret>().is_none()
+                    && Secret::of(argument).is_none()
             };
             let own =
                 command.get_arguments().filter(is_suspect).map(|item| format!("{path} {}", item.get_id()));

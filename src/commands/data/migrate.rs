@@ -14,7 +14,7 @@ use dkc_platform::secrets;
 use tokio::sync::mpsc;
 
 use super::server::{self, Server, word};
-use crate::arguments::{Secret, parse_duration};
+use crate::arguments::{Secret, SecretText, parse_duration};
 use crate::error::{CommandError, codes};
 use crate::interrupt::Interrupt;
 use crate::session::Session;
@@ -42,7 +42,7 @@ const PASSWORD_FILE_MAX_BYTES: usize = 4096;
 pub struct Args {
     #[arg(long, value_name = "URL", add = Secret::If(may_have_password))]
     #[arg(help = "The source: redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS")]
-    pub from: String,
+    pub from: SecretText,
     /// File whose first line is the source's password
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,

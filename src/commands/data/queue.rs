@@ -10,7 +10,7 @@ use super::sealed::{DecryptArgs, EncryptArgs};
 use super::server::{Server, fault, refused};
 use super::values::{Style, of_word, print_elements};
 use super::{quoted, reply_integer, reply_strings, resp_args};
-use crate::arguments::Secret;
+use crate::arguments::SecretText;
 use crate::behaviour::{Behaviour, DryRun, NoDryRun, Read, Remote};
 use crate::error::{CommandError, Exit};
 use crate::session::Session;
@@ -34,8 +34,8 @@ pub enum QueueCommand {
         #[arg(value_name = "NAME", add = crate::complete::keys())]
         queue: String,
         /// The values; - reads one from standard input, -- precedes values that begin with a dash
-        #[arg(required = true, value_name = "VALUE", add = Secret::Always)]
-        values: Vec<String>,
+        #[arg(required = true, value_name = "VALUE")]
+        values: Vec<SecretText>,
         #[command(flatten)]
         encrypt: EncryptArgs,
     },

@@ -1,5 +1,7 @@
 //! Keeps a method of released versions that a program can reach through `cli::Command`. dkc does not use it,
-//! because it finds secrets by their mark, and a new subcommand does not need an arm.
+//! because it finds secrets by their type or mark, and a new subcommand does not need an arm.
+
+use std::ops::Deref;
 
 use super::queue::{KeyQueueCommand, QueueCommand};
 use super::sub::SubCommand;
@@ -16,10 +18,10 @@ impl Args {
                 | DataCommand::Keyqueue(KeyQueueCommand::Push { given, .. }),
             ) => given.value.as_deref().into_iter().collect(),
             Some(DataCommand::Queue(QueueCommand::Push { values, .. })) => {
-                values.iter().map(String::as_str).collect()
+                values.iter().map(Deref::deref).collect()
             }
             Some(DataCommand::User(UserCommand::Set { rules, .. })) => {
-                rules.iter().map(String::as_str).filter(|rules| user::may_have_password(rules)).collect()
+                rules.iter().map(Deref::deref).filter(|rules| user::may_have_password(rules)).collect()
             }
             Some(DataCommand::Migrate(args)) if migrate::may_have_password(&args.from) => vec![&args.from],
             Some(DataCommand::Run(args)) => redis::secrets(&args.words),

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::server::{Server, refused};
 use super::{reply_integer, reply_strings, resp_args};
-use crate::arguments::Secret;
+use crate::arguments::{Secret, SecretText};
 use crate::commands::register::{NewPassword, print_password};
 use crate::error::CommandError;
 use crate::session::Session;
@@ -28,7 +28,7 @@ pub enum UserCommand {
         user: String,
         /// -- precedes rules that begin with a dash
         #[arg(value_name = "RULES", add = Secret::If(may_have_password))]
-        rules: Vec<String>,
+        rules: Vec<SecretText>,
         /// Add a new password, and print it once
         #[arg(long)]
         password: bool,
@@ -71,7 +71,7 @@ async fn set(
     session: &Session,
     server: &mut Server,
     name: &str,
-    rules: &[String],
+    rules: &[SecretText],
     wants_password: bool,
 ) -> Result<(), CommandError> {
     user_name(name.as_bytes()).map_err(refused)?;
@@ -79,7 +79,8 @@ async fn set(
     let before = reply_strings(server.run(resp_args(&["HGET", USERS, name])).await?).concat();
     let password = NewPassword::generate_if(wants_password)?;
     let added = password.as_ref().map(|password| format!(">{}", password.0));
-    let rules = rules.iter().chain(&added).flat_map(|rules| rules.split_whitespace());
+    let rules =
+        rules.iter().map(|rules| &**rules).chain(added.as_deref()).flat_map(|rules| rules.split_whitespace());
     let user = User::of_text(&String::from_utf8_lossy(&before)).with(rules).map_err(refused)?;
     let write = resp_args(&["HSET", USERS, name, &user.to_string()]);
     match server.run_together(vec![write], vec![(Bytes::from(USERS), version)]).await?.as_deref() {

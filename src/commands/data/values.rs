@@ -8,7 +8,7 @@ use dkc_cluster::control::Blob;
 
 use super::quoted;
 use super::sealed::{Opener, is_sealed};
-use crate::arguments::Secret;
+use crate::arguments::SecretText;
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::ui::Listing;
@@ -20,9 +20,8 @@ const HEX_LINE_BYTES: usize = 16;
 #[derive(Debug, clap::Args)]
 pub struct ValueArgs {
     /// The value; - reads it from standard input
-    #[arg(allow_hyphen_values = true, required_unless_present = "file", conflicts_with = "file",
-        add = Secret::Always)]
-    pub value: Option<String>,
+    #[arg(allow_hyphen_values = true, required_unless_present = "file", conflicts_with = "file")]
+    pub value: Option<SecretText>,
     /// Read the value from a file
     #[arg(long, value_name = "FILE")]
     pub file: Option<PathBuf>,
@@ -43,8 +42,8 @@ impl ValueArgs {
 }
 
 /// Returns the value that a command-line argument gives. `-` reads standard input.
-pub fn of_word(session: &Session, word: &str) -> Result<Vec<u8>, CommandError> {
-    match word {
+pub fn of_word(session: &Session, word: &SecretText) -> Result<Vec<u8>, CommandError> {
+    match &**word {
         "-" if session.ui.is_typed() => {
             let typed =
                 session.ui.ask_text("Type the value. Ctrl-D on an empty line ends it.", VALUE_MAX_BYTES);
