@@ -126,11 +126,12 @@ impl Jobs {
         for job in &open {
             outer.ui.say(&format!("stopping at the next safe point: {}", job.line));
         }
+        let mut retry = Retry::unlimited(POLL_INTERVAL);
         while open.iter().any(|job| job.is_open()) {
             open.iter()
                 .filter(|job| job.interrupt.count() < outer.interrupt.count())
                 .for_each(|job| job.interrupt.press());
-            tokio::time::sleep(POLL_INTERVAL).await;
+            retry.sleep().await;
         }
         open.iter().for_each(|job| outer.ui.say(&job.remote.transcript().text));
     }

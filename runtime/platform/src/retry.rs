@@ -22,7 +22,12 @@ pub struct Retry {
 impl Retry {
     /// Allows further attempts until `limit` has passed. The last one may start up to a pause later.
     pub fn within(limit: Duration, pause: Duration) -> Retry {
-        Retry { deadline: Some(Instant::now() + limit), ..Retry::unlimited(pause) }
+        Retry::before(Instant::now() + limit, pause)
+    }
+
+    /// Like [`Retry::within`], for a caller that already has a deadline.
+    pub fn before(deadline: Instant, pause: Duration) -> Retry {
+        Retry { deadline: Some(deadline), ..Retry::unlimited(pause) }
     }
 
     /// Allows this many attempts, including the first.

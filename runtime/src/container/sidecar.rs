@@ -4,7 +4,7 @@ use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dkc_base::ids::Namespace;
 use dkc_cluster::certificate::LEAF_DAYS;
@@ -12,6 +12,7 @@ use dkc_cluster::config::{NodeConfig, Protocol, Role, layout};
 use dkc_node::directory_lock::DirectoryLock;
 use dkc_node::slave_error::SlaveError;
 use dkc_node::{config, logging};
+use dkc_platform::retry::Retry;
 use dkc_platform::{confine, durable_file};
 use dkc_server::StartError;
 
@@ -134,16 +135,16 @@ async fn wait_and_drain(directory: &Path, signals: &Signals, drain_max: Duration
         tracing::warn!(%error, "the readiness check does not show that the slave is stopping");
     }
     let drained = async {
-        let (mut quiet_since, mut operations) = (Instant::now(), None);
-        while quiet_since.elapsed() < QUIET_TIME {
+        let (mut quiet, mut operations) = (Retry::within(QUIET_TIME, DRAIN_POLL_INTERVAL), None);
+        while !quiet.is_late() {
             let directory = directory.to_owned();
             let status = tokio::task::spawn_blocking(move || node::slave_status(&directory)).await;
             let idle = status.ok().flatten().filter(|(slave, _)| slave.client_connections == 0);
             let before = std::mem::replace(&mut operations, idle.map(|(slave, _)| slave.operations));
             if operations.is_none() || operations != before {
-                quiet_since = Instant::now();
+                quiet = Retry::within(QUIET_TIME, DRAIN_POLL_INTERVAL);
             }
-            tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
+            quiet.sleep().await;
         }
     };
     tokio::select! {

@@ -13,6 +13,7 @@ use dkc_base::ids::{ClusterName, Namespace};
 use dkc_base::units::format_size;
 use dkc_cluster::control::{ControlReply, ControlRequest, ExportedRecord, ImportGuard};
 use dkc_kv::quota::Policy;
+use dkc_platform::retry::Retry;
 
 use super::Server;
 use super::server::{evicted_count, word};
@@ -119,8 +120,9 @@ async fn report_evictions(
     before: Option<u64>,
 ) {
     let mut after = None;
-    for _ in 0..EVICTION_POLLS_MAX {
-        tokio::time::sleep(EVICTION_INTERVAL).await;
+    // The poll that returned `before` counts as the first attempt.
+    let mut retry = Retry::times(1 + EVICTION_POLLS_MAX, EVICTION_INTERVAL);
+    while retry.pause().await {
         let earlier = std::mem::replace(&mut after, evicted_count(session, cluster, namespace).await);
         if after == earlier || session.interrupt.is_requested() {
             break;

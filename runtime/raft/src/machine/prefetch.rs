@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use dkc_kv::{Key, Operation, Operations, Read, Write};
 use dkc_platform::contain::catch;
+use dkc_platform::retry::Retry;
 use dkc_storage::{CacheMiss, MemoryProbe};
 use dkc_tablet::Batch;
 use dkc_tablet::rows::data_row;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::{Machine, State};
 use crate::types::{Entry, Payload};
@@ -82,11 +83,12 @@ impl Machine {
         {
             self.store.prefetch_for_read(data_rows_of(operations).take(ROWS_TOGETHER_MAX).collect()).await;
         }
+        let mut retry = Retry::unlimited(LOCKED_PAUSE);
         for _ in 0..SERIAL_ROWS_MAX {
             // Many reads may be here at once, so none of them may block the thread.
             let probed = self.state.read_if_free().map(|state| self.probe_memory(&state, read));
             match probed {
-                None => sleep(LOCKED_PAUSE).await,
+                None => retry.sleep().await,
                 Some(Err(Some(miss))) => {
                     if !self.store.prefetch_miss(miss).await {
                         return;
