@@ -160,7 +160,16 @@ pub async fn carry_out(
     cluster: &ClusterName,
     prepared: PreparedChange,
 ) -> Result<(), CommandError> {
-    let PreparedChange { plan, edited, .. } = prepared;
+    carry_out_plan(session, cluster, prepared.plan, prepared.edited).await
+}
+
+/// Like [`carry_out`], for any plan. `edited` is saved before the first step.
+pub async fn carry_out_plan(
+    session: &mut Session,
+    cluster: &ClusterName,
+    plan: Plan,
+    edited: EditOutcome,
+) -> Result<(), CommandError> {
     let is_done_for_real = !plan.is_empty() && !session.settings.dry_run;
     let record = InventoryChanges { first: Some(edited), ..InventoryChanges::of_plan(&plan) };
     operation::carry_out(session, plan, record).await?;

@@ -15,12 +15,12 @@ use uuid::Uuid;
 use self::hosts::LoginArgs;
 use super::backup::{CheckedBackup, IdentityArgs, Source};
 use super::register::{one_slot, parse_config};
-use super::{deploy, status};
+use super::{change_members, deploy, status};
 use crate::archive::{self, BackupLocation, Selection};
 use crate::arguments::{NewCluster, NewShape};
 use crate::error::CommandError;
 use crate::observe::Scope;
-use crate::operation::{self, InventoryChanges};
+use crate::operation;
 use crate::session::Session;
 use crate::target::{Resolver, SelectorMatches};
 
@@ -211,14 +211,7 @@ pub async fn carry_out(
         plan::launch_sized(inventory, &observed, &launch, growth).map_err(operation::refused(verb))?;
     plan.impact.extend(edited.lines.iter().cloned());
     plan.impact.extend(notes);
-    let is_done_for_real = !plan.is_empty() && !session.settings.dry_run;
-    let record = InventoryChanges { first: Some(edited), ..InventoryChanges::of_plan(&plan) };
-    operation::carry_out(session, plan, record).await?;
-    if is_done_for_real {
-        let summary = status::summary_line(session, name).await?;
-        session.ui.say(&summary);
-    }
-    Ok(())
+    change_members::carry_out_plan(session, name, plan, edited).await
 }
 
 /// Returns the request, and adds the new hosts to `edited`.

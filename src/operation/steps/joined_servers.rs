@@ -20,10 +20,10 @@ pub(super) fn with_joined(plan: &Plan, number: u32, listed: &[Endpoint]) -> Vec<
 #[cfg(test)]
 mod tests {
     use dkc_base::ids::NodeId;
-    use dkc_inventory::generation::Generation;
-    use dkc_inventory::plan::{Danger, Step};
+    use dkc_inventory::plan::Step;
 
     use super::*;
+    use crate::operation::journal::tests::plan_of;
 
     #[test]
     fn each_joined_server_is_added_once_and_only_to_later_steps() {
@@ -36,21 +36,7 @@ mod tests {
             let action = HostAction::WaitJoined { dir, node_id: NodeId(number.into()) }.into();
             Step { number, phase: number, host, node: None, action }
         };
-        let plan = Plan {
-            operation: "op-00000001".into(),
-            command: "test".into(),
-            danger: Danger::Disruptive,
-            base: Generation::new(1),
-            running: Generation::new(1),
-            target: Generation::new(1),
-            content: None,
-            ring_version: None,
-            confirm: None,
-            impact: Vec::new(),
-            undo: String::new(),
-            steps: vec![joins(2), joins(3)],
-            leaves: Vec::new(),
-        };
+        let plan = Plan { steps: vec![joins(2), joins(3)], ..plan_of("op-00000001", Vec::new()) };
         assert_eq!(with_joined(&plan, 1, &[endpoint(1)]), [endpoint(1)]);
         assert_eq!(with_joined(&plan, 4, &[endpoint(1)]), [1, 2, 3].map(endpoint));
         assert_eq!(with_joined(&plan, 4, &[endpoint(3), endpoint(1)]), [3, 1, 2].map(endpoint));

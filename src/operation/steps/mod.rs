@@ -243,9 +243,10 @@ mod tests {
     use dkc_inventory::generation::Generation;
     use dkc_inventory::model::{Host, NodeName};
     use dkc_inventory::observed::ServiceManager;
-    use dkc_inventory::plan::{Danger, HostAction};
+    use dkc_inventory::plan::HostAction;
 
     use super::*;
+    use crate::operation::journal::tests::plan_of;
     use crate::world::NoAsker;
 
     #[derive(Default)]
@@ -286,19 +287,10 @@ mod tests {
                 action: action.into(),
             };
             Plan {
-                operation: format!("op-{:08x}", self.operations.get()),
                 command: "test".into(),
-                danger: Danger::Reversible,
-                base: Generation::new(1),
-                running: Generation::new(1),
                 target: Generation::new(1),
-                content: None,
-                ring_version: None,
-                confirm: None,
-                impact: Vec::new(),
-                undo: String::new(),
                 steps: actions.into_iter().enumerate().map(step).collect(),
-                leaves: Vec::new(),
+                ..plan_of(&format!("op-{:08x}", self.operations.get()), Vec::new())
             }
         }
 
