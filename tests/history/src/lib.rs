@@ -1,5 +1,7 @@
 //! A linearizability checker for histories of operations on independent keys.
 //!
+//! This crate serves only the tests of dkc, and is not meant for other programs.
+//!
 //! The simulation and the chaos tests run dkc under faults and record each client call with its start time,
 //! end time and outcome. [`check()`] reports the keys whose history is not linearizable (guarantees L1–L4 in
 //! `ARCHITECTURE.md`). It also classifies each violation, for example as a lost write or a stale read.
