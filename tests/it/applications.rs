@@ -76,6 +76,13 @@ fn the_atomic_option_of_a_pair_reaches_its_slave_and_can_be_reset() {
 
     loopback.ok(&modify("--reset atomic"));
     assert!(!loopback.ok("show pair --id 0").contains("atomic"));
+
+    let has_note = |line: &str| loopback.ok(line).contains("--atomic changes nothing");
+    assert!(!has_note(&modify("--atomic")));
+    assert!(has_note(&modify("--namespace {app}")));
+    assert!(!has_note(&modify("--reset atomic")));
+    assert!(has_note(&modify("--atomic")));
+    assert!(has_note("register pair --id 0 --protocol redis --one-slot --atomic"));
 }
 
 #[test]

@@ -128,6 +128,7 @@ pub fn register_pair_with_options(
     let shared_with = adopt_password(inventory, &slave.cluster, request.id, &mut pair);
     let (mut after, mut lines) = (inventory.clone(), deploy_note(slave, request.id));
     lines.extend(database_notes(inventory, slave, &pair));
+    lines.extend(needless_atomic_note(&pair));
     let pairs = &mut after.slaves.get_mut(&request.id).expect("looked up above").pairs;
     pairs.push(pair);
     validate_pairs(&after.slaves[&request.id], request.id)?;
@@ -137,6 +138,13 @@ pub fn register_pair_with_options(
         )
     }));
     Ok(EditOutcome::from(inventory, after, lines))
+}
+
+fn needless_atomic_note(pair: &Pair) -> Option<String> {
+    let namespace = &pair.namespace;
+    (pair.is_atomic() && namespace.tag().is_some()).then(|| {
+        format!("note: --atomic changes nothing here, because all keys of {namespace} are in one slot")
+    })
 }
 
 /// Names the other deployed slaves that may have the namespace of a new pair as one of their databases.
@@ -327,11 +335,14 @@ pub fn modify_pair_with_options(
     let sibling_notes = sibling_notes(&mut after, present, request.id, &pair, has_new_passwords);
     let changed = after.slaves.get_mut(&request.id).expect("looked up above");
     let listen = pair.listen.clone();
+    let atomic_note =
+        needless_atomic_note(&pair).filter(|_| needless_atomic_note(&present.pairs[index]).is_none());
     changed.pairs[index] = pair;
     validate_pairs(changed, request.id)?;
     check_free(&after, request.id, &listen)?;
     let mut lines = deploy_note(present, request.id);
     lines.extend(sibling_notes);
+    lines.extend(atomic_note);
     if old == OldPassword::Keep {
         let (id, next) = (request.id, "once all applications use the new password");
         lines.push(format!("{next}: modify pair --id {id} --listen {listen} --reset old-password"));
