@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use dkc_cluster::config::Pair;
 use dkc_net::Tls;
+use dkc_platform::retry::Retry;
 use dkc_platform::{accept, unix_socket};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
@@ -103,9 +104,10 @@ impl<P: Protocol> Listener<P> {
         drop(stop);
         let timeouts = &self.service.timeouts;
         let ended = async {
+            let mut retry = Retry::unlimited(STOP_INTERVAL);
             while !connections.is_empty() {
                 // The pause lets a connection that has just begun a request record that it is busy.
-                tokio::time::sleep(STOP_INTERVAL).await;
+                retry.sleep().await;
                 timeouts.end_waiting();
                 while connections.try_join_next().is_some() {}
             }

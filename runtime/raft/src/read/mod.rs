@@ -40,6 +40,7 @@ use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_cluster::wire::{Answer, Progress};
 use dkc_kv::standby::{FENCED, LOADING, Mode};
 use dkc_kv::{Read, Reply};
+use dkc_platform::retry::Retry;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ForwardReason, LinearizableReadError, RaftError};
 use openraft::raft::ReadPolicy as Policy;
@@ -184,15 +185,14 @@ impl Group {
             if !std::mem::replace(&mut has_read, true) && matches!(answers, Err(ReadRefusal::ExpiryPending)) {
                 until += 2 * elapsed;
             }
-            match answers {
+            let (pause, is_busy) = match answers {
                 Ok(answers) => return answers,
-                Err(ReadRefusal::ExpiryPending) if Instant::now() < until => {
-                    tokio::time::sleep(elapsed.clamp(RETRY_PAUSE, SLOW_READ_PAUSE_MAX)).await;
-                }
-                Err(ReadRefusal::ExpiryPending) => return vec![Answer::Busy; reads.len()],
-                Err(ReadRefusal::NotReady) if Instant::now() < until => tokio::time::sleep(RETRY_PAUSE).await,
-                Err(ReadRefusal::NotReady) => return vec![self.not_leader(None); reads.len()],
+                Err(ReadRefusal::ExpiryPending) => (elapsed.clamp(RETRY_PAUSE, SLOW_READ_PAUSE_MAX), true),
+                Err(ReadRefusal::NotReady) => (RETRY_PAUSE, false),
                 Err(ReadRefusal::NotLeader(leader)) => return vec![self.not_leader(leader); reads.len()],
+            };
+            if !Retry::before(until, pause).pause().await {
+                return vec![if is_busy { Answer::Busy } else { self.not_leader(None) }; reads.len()];
             }
         }
     }

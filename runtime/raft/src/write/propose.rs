@@ -18,6 +18,7 @@ use dkc_cluster::wire::Answer;
 use dkc_kv::{Reply, Value, Write};
 use dkc_platform::clock::grid;
 use dkc_platform::histogram::Histogram;
+use dkc_platform::retry::Retry;
 use dkc_services::scripts::ScriptEvaluator;
 use dkc_tablet::evaluation::EvaluatedBatch;
 use dkc_tablet::{Batch, EntryTerms, Outcome};
@@ -365,6 +366,7 @@ async fn propose_after(
     until: Instant,
     after: Option<LogId>,
 ) -> Result<ApplyOutcome, ProposeError> {
+    let mut retry = Retry::before(until, LEASE_PAUSE);
     loop {
         let written = match after {
             None => raft.client_write(proposal.clone()).await,
@@ -380,8 +382,8 @@ async fn propose_after(
             Ok(written) => return Ok(written.data),
             Err(error) => match rejection_reason(&error) {
                 None => return Err(ProposeError::Unknown),
-                Some(forward) if forward.reason == ForwardReason::LeaseExpired && Instant::now() < until => {
-                    tokio::time::sleep(LEASE_PAUSE).await;
+                Some(forward) if forward.reason == ForwardReason::LeaseExpired && !retry.is_late() => {
+                    retry.sleep().await;
                 }
                 Some(forward) => return Err(ProposeError::NotLeader(forward.leader_id.map(NodeId))),
             },

@@ -13,14 +13,14 @@ use dkc_cluster::wire::Answer;
 use dkc_kv::operation::transaction::{AttemptId, Decision, RESTART, TransactionStep};
 use dkc_kv::standby::{FENCED, Mode, READ_ONLY};
 use dkc_kv::{Fault, Key, Operations, Reply, Value, Write};
-use dkc_platform::retry::backoff;
+use dkc_platform::retry::Retry;
 use dkc_platform::{random, task};
 use dkc_raft::{Group, QueuedWrite, ReplySender};
 use dkc_router::{RouteError, Router};
 use dkc_tablet::transactions::{Transactions, claims_of_operations, merge_answers};
 use dkc_tablet::{Item, KEPT_VALUE_MAX_BYTES, abort_text};
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use super::answer_room::AnswerRoom;
 use super::parts::{Part, divide};
@@ -136,7 +136,9 @@ impl Transaction {
         }
         let (began_ms, nonce) = (self.group.clock.now_ms(), random::unique_u64());
         let (mut history, mut number) = (History { contended: None, patience: PATIENCE + self.overtime }, 0);
-        while Instant::now() < self.until {
+        let mut retry =
+            Retry::before(self.until, RESTART_PAUSES.0).with_backoff(|last| RESTART_PAUSES.1.min(last * 2));
+        while !retry.is_late() {
             if !self.group.is_leader() {
                 return self.group.not_leader(self.group.leader());
             }
@@ -148,8 +150,8 @@ impl Transaction {
             if answer != Answer::Reply(RESTART) {
                 return answer;
             }
-            if let Some(doublings) = number.checked_sub(1) {
-                sleep(backoff(RESTART_PAUSES.0, doublings, RESTART_PAUSES.1)).await;
+            if number > 0 {
+                retry.sleep().await;
             }
             number += 1;
         }
