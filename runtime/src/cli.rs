@@ -287,7 +287,7 @@ pub(crate) fn run_on_threads<T>(role: &Role, node: impl Future<Output = T>) -> R
     raise_open_files();
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let threads = worker_threads(cores, role);
-    dkc_platform::resident::limit_arenas(threads);
+    dkc_platform::resident::configure_arenas(threads);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads)
         .thread_stack_size(dkc_script::STACK_BYTES)

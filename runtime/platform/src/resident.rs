@@ -7,20 +7,25 @@ pub fn resident_bytes() -> u64 {
     pages().unwrap_or(0) * page_bytes as u64
 }
 
-/// Limits the number of the allocator's arenas. Call it before the threads start.
+/// Limits the number of the allocator's arenas, and turns fast bins off. Call it before the threads start.
 ///
 /// glibc would create up to eight for each core, and no arena can use another one's free memory. A node's
 /// tasks move between threads, so each arena would grow to the size of the memtables and the caches.
+///
+/// glibc merges all blocks of the fast bins at once, while it holds the arena's lock. After a large command
+/// has freed millions of blocks, that would stall the thread that sends heartbeats.
 #[cfg(target_env = "gnu")]
 #[expect(unsafe_code, reason = "neither nix nor rustix wraps mallopt")]
-pub fn limit_arenas(count: usize) {
-    // SAFETY: the call only sets a number, which glibc reads when a thread first needs an arena.
-    unsafe { nix::libc::mallopt(nix::libc::M_ARENA_MAX, count as i32) };
+pub fn configure_arenas(count: usize) {
+    for (option, value) in [(nix::libc::M_ARENA_MAX, count as i32), (nix::libc::M_MXFAST, 0)] {
+        // SAFETY: the call only sets a number, under the lock of the main arena.
+        unsafe { nix::libc::mallopt(option, value) };
+    }
 }
 
 /// Does nothing, because other C libraries have no arenas.
 #[cfg(not(target_env = "gnu"))]
-pub fn limit_arenas(_count: usize) {}
+pub fn configure_arenas(_count: usize) {}
 
 /// Returns the allocator's free pages to the system. Otherwise glibc keeps all free pages below a block that
 /// is in use.
