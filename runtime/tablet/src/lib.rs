@@ -103,6 +103,7 @@ use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_kv::channels::PublishedMessage;
 use dkc_kv::codec::{BadBytes, unpack};
 use dkc_kv::events::KeyEvents;
+use dkc_kv::operation::{Act, Content, KeyAct};
 use dkc_kv::standby::{Mode, StandbyState};
 use dkc_kv::{Feature, Key, Read, Reply, Write};
 use erased_rows::{AnyRows, RowError, with_any_rows};
@@ -324,7 +325,10 @@ impl Tablet {
     /// stays readable for earlier releases.
     pub fn needs(&self, layout: Layout, batch: &Batch) -> bool {
         let writes_collection = |item: &Item| match &item.write {
-            Write::Operations(operations) => operations.has(|act| act.is_write() && act.is_for_collection()),
+            Write::Operations(operations) => operations.has(|act| match act {
+                Act::Key(KeyAct::Restore { content, .. }) => !matches!(content, Content::String(_)),
+                _ => act.is_write() && act.is_for_collection(),
+            }),
             _ => false,
         };
         let has_use = || match layout {
