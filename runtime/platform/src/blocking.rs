@@ -4,6 +4,8 @@
 //! piece of work to another thread would usually cost more than the work itself. So work starts on the
 //! current thread, and the other tasks move to a new thread only when it turns out to be long.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::time::Duration;
 
 use parking_lot::{MutexGuard, RwLockReadGuard, RwLockWriteGuard};
@@ -15,6 +17,8 @@ pub const SHORT: Duration = Duration::from_millis(5);
 /// The longest wait for a new thread to take over the other tasks. Only an overloaded machine needs more than
 /// microseconds.
 const TAKE_OVER_TIMEOUT: Duration = Duration::from_millis(100);
+/// A larger message can have so many elements that decoding, copying or freeing them is long work.
+const SHORT_MESSAGE_MAX_BYTES: usize = 1 << 20;
 
 /// Returns whether the caller runs on a multi-threaded runtime. This is false in a simulation, where no time
 /// passes while a task runs.
@@ -38,6 +42,24 @@ pub fn leave_runtime() {
         crate::task::spawn(async move { runs.send(()) });
         let _ = has_run.recv_timeout(TAKE_OVER_TIMEOUT);
     });
+}
+
+/// Calls [`leave_runtime`] if a message of this size may take long to handle.
+pub fn leave_runtime_if_large(message_bytes: usize) {
+    if message_bytes > SHORT_MESSAGE_MAX_BYTES {
+        leave_runtime();
+    }
+}
+
+/// Runs a future that handles a message, and calls [`leave_runtime_if_large`] before each of its steps.
+pub async fn aside_if_large<F: Future>(message_bytes: usize, work: impl FnOnce() -> F) -> F::Output {
+    // A future that was passed by value would take its space twice.
+    let mut work = pin!(work());
+    poll_fn(|context| {
+        leave_runtime_if_large(message_bytes);
+        work.as_mut().poll(context)
+    })
+    .await
 }
 
 /// A mutex that may be held during long work. A task that waits for longer than [`SHORT`] moves the other
@@ -91,6 +113,23 @@ mod tests {
     use std::sync::{Arc, mpsc};
 
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn other_tasks_run_during_a_later_step_of_the_work_on_a_large_message() {
+        let work = || async {
+            // Repeat, in case the machine is so busy that no thread took over in time.
+            for _ in 0..50 {
+                tokio::task::yield_now().await;
+                let (sender, receiver) = mpsc::channel();
+                tokio::spawn(async move { sender.send(()) });
+                if receiver.recv_timeout(Duration::from_secs(1)).is_ok() {
+                    return true;
+                }
+            }
+            false
+        };
+        assert!(tokio::spawn(aside_if_large(SHORT_MESSAGE_MAX_BYTES + 1, work)).await.unwrap());
+    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn a_long_lock_holder_and_its_waiter_do_not_block_other_tasks() {

@@ -718,6 +718,7 @@ impl Machine {
         index: u64,
     ) -> Result<(ApplyOutcome, Changes), MachineError> {
         let Kind::Tablet(tablet) = kind else { panic!("group {} is not a tablet", self.group) };
+        dkc_platform::blocking::leave_runtime_if_large(proposal.len());
         let (mut batch, terms) = Batch::decode_with_terms(proposal).map_err(StorageError::from)?;
         if mutant::is_active(Mutant::ExpiryByLocalClock) {
             batch.now_ms = dkc_platform::clock::now_ms();

@@ -13,6 +13,7 @@ use dkc_tablet::rows::data_row;
 use tokio::time::{Instant, timeout};
 
 use super::{Machine, State};
+use crate::limits::BATCH_BYTES_MAX;
 use crate::types::{Entry, Payload};
 
 /// The most rows that a read prefetches in turn. They are enough for two paths through a large collection.
@@ -110,6 +111,8 @@ impl Machine {
     pub(super) async fn prefetch_entry(&self, entry: &Entry) {
         if self.is_disk_slow()
             && let Payload::Normal(proposal) = &entry.payload
+            // A larger entry has a single write, and takes long to decode.
+            && proposal.0.len() <= BATCH_BYTES_MAX
             && let Ok(Ok(batch)) = catch(|| Batch::decode(&proposal.0))
         {
             self.prefetch_batch(&batch).await;

@@ -16,6 +16,7 @@ use std::time::Duration;
 use dkc_base::ids::NodeId;
 use dkc_cluster::wire::Answer;
 use dkc_kv::{Reply, Value, Write};
+use dkc_platform::blocking::aside_if_large;
 use dkc_platform::clock::grid;
 use dkc_platform::histogram::Histogram;
 use dkc_platform::retry::Retry;
@@ -102,7 +103,7 @@ struct PendingWriteReply {
     /// False for the later writes of a run.
     begins_request: bool,
     /// Keeps the write's memory reserved until it is answered.
-    _reservation: WriteReservation,
+    reservation: WriteReservation,
 }
 
 impl Proposer {
@@ -269,7 +270,12 @@ impl Proposer {
     /// If the batch has a script or another write that needs evaluation, the leader evaluates it first.
     /// Writes that the evaluation leaves out are answered with `Busy`, and a batch that changes nothing may
     /// be answered without an entry.
-    async fn propose(
+    async fn propose(&self, batch: Batch, taken: PendingReplies, permit: Option<Permit<'_>>) -> usize {
+        let largest_bytes = taken.iter().map(|write| write.reservation.bytes).max().unwrap_or(0);
+        aside_if_large(largest_bytes, || self.propose_and_answer(batch, taken, permit)).await
+    }
+
+    async fn propose_and_answer(
         &self,
         mut batch: Batch,
         mut taken: PendingReplies,
@@ -420,7 +426,7 @@ fn next_batch(waiting: &mut Vec<AdmittedWrite>, count_max: usize) -> (Batch, Pen
                 until,
                 reply_is_bounded,
                 begins_request: position == 0,
-                _reservation: reservation,
+                reservation,
             });
         }
     }

@@ -174,6 +174,9 @@ fn dispatch_frames(
     let mut reads = Reads::new();
     let mut gets = GetCollector::new(&port.ring, &port.replicas, connection);
     for frame in batch {
+        if matches!(frame.kind, Kind::Request | Kind::Run | Kind::Relay) {
+            dkc_platform::blocking::leave_runtime_if_large(frame.body.len());
+        }
         match frame.kind {
             Kind::Request | Kind::Reads if gets.take(&frame).is_some() => {}
             Kind::Request => port.requests.take(frame, connection, &mut reads),

@@ -27,6 +27,7 @@ use dkc_cluster::control::LockedKeys;
 use dkc_cluster::wire::{Answer, Request};
 use dkc_kv::operation::transaction::TransactionStep;
 use dkc_kv::{Command, Fault, Feature, NOT_EVERYWHERE, Read, Reply, Value, Write};
+use dkc_platform::blocking::aside_if_large;
 use dkc_raft::respond::bound_answer;
 use dkc_raft::{Group, ReplySender, Transport};
 use dkc_router::Router;
@@ -121,11 +122,11 @@ impl Coordinator {
             router: router.clone(),
             running: self.running.clone(),
         };
-        dkc_platform::task::spawn(async move {
+        dkc_platform::task::spawn(aside_if_large(payload_bytes, move || async move {
             let answer =
                 if is_write { transaction.commit().await } else { Box::pin(transaction.read()).await };
             respond.send(bound_answer(answer, reply_is_bounded));
             drop(memory);
-        });
+        }));
     }
 }

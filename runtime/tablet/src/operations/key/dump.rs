@@ -91,6 +91,9 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
         let mut elements = content.names_and_values();
         check_count(elements.len() as u64)?;
-        elements.try_for_each(|(name, value)| self.check_element(name, value))
+        elements.try_for_each(|(name, value)| {
+            self.rows.note_progress();
+            self.check_element(name, value)
+        })
     }
 }
