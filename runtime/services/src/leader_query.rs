@@ -69,8 +69,8 @@ pub fn describe_channels(
     })
 }
 
-/// Waits until one of the client's keys has an element and no earlier client waits for it, or until `until`.
-/// The reply says which happened, and has the ticket that keeps the client's position.
+/// Waits until it is the client's turn to pop, or until `until`. The reply says which happened, and has the
+/// ticket that keeps the client's position.
 async fn wait_for_element(
     host: &dyn ServiceHost,
     namespace: &Namespace,
@@ -90,22 +90,8 @@ async fn wait_for_element(
     };
     let ids: Vec<WaitQueueId> = wait.looks.iter().map(line).collect();
     let end = Instant::now() + wait.left_ms.map_or(Duration::MAX, Duration::from_millis).min(WAIT_MAX + KEPT);
-    let (wake, until) = (lines.enter(&ids, ticket, end), until.min(end));
-    while Instant::now() < until {
-        let mut next = until;
-        for (id, query) in ids.iter().zip(&wait.looks) {
-            match lines.ahead(*id, ticket) {
-                Some(taken_until) => next = next.min(taken_until),
-                None if should_try_pop(host, namespace, query) => {
-                    lines.tell(&ids, ticket, *id);
-                    return WaitReply { ticket, has_come: true };
-                }
-                None => {}
-            }
-        }
-        let _ = tokio::time::timeout_at(next, wake.notified()).await;
-    }
-    WaitReply { ticket, has_come: false }
+    let has_element = |place: usize| should_try_pop(host, namespace, &wait.looks[place]);
+    WaitReply { ticket, has_come: lines.wait_for_turn(&ids, ticket, until.min(end), end, has_element).await }
 }
 
 /// Returns whether the client should try its pop. This is only a hint, so it needs no lease. `query` is the

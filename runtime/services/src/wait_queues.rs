@@ -21,7 +21,7 @@ pub const KEPT: Duration = Duration::from_millis(200);
 
 /// Identifies a wait queue by the fingerprint of a key and a number. Clients with the same number compete for
 /// the key's elements. The number is 0, except for streams, where each consumer group and each plain reader
-/// has its own.
+/// has its own. A queue whose number is a client's ticket wakes that client at every change of the key.
 pub type WaitQueueId = (u64, u64);
 
 /// One client's position in a wait queue.
@@ -65,6 +65,44 @@ impl WaitQueues {
         let mut waiting = self.0.lock();
         waiting.last_ticket = (waiting.last_ticket + 1).max(now_ms.saturating_mul(1000));
         waiting.last_ticket
+    }
+
+    /// Waits until the client may pop, and returns false if `until` comes first. The client keeps its
+    /// position until `kept_until`. `has_element` tests the key at an index of `queues`.
+    ///
+    /// A pop takes from the first of its keys that has an element. The client must therefore be at the front
+    /// of that key's queue, or it would take the element of an earlier client.
+    pub(crate) async fn wait_for_turn(
+        &self,
+        queues: &[WaitQueueId],
+        ticket: u64,
+        until: Instant,
+        kept_until: Instant,
+        has_element: impl Fn(usize) -> bool,
+    ) -> bool {
+        let mut entered = queues.to_vec();
+        let mut wake = self.enter(&entered, ticket, kept_until);
+        while Instant::now() < until {
+            let ahead: Vec<Option<Instant>> = queues.iter().map(|id| self.ahead(*id, ticket)).collect();
+            let available = (0..queues.len()).find(|place| ahead[*place].is_none() && has_element(*place));
+            if let Some(available) = available {
+                let source = (0..available).find(|place| has_element(*place)).unwrap_or(available);
+                if ahead[source].is_none() {
+                    self.tell(&entered, ticket, queues[source]);
+                    return true;
+                }
+                // The client may pop once that key is empty, but the key's queue wakes only its front.
+                let own_queue = (queues[source].0, ticket);
+                if !entered.contains(&own_queue) {
+                    entered.push(own_queue);
+                    wake = self.enter(&entered, ticket, kept_until);
+                    continue;
+                }
+            }
+            let next = ahead.into_iter().flatten().fold(until, Instant::min);
+            let _ = tokio::time::timeout_at(next, wake.notified()).await;
+        }
+        false
     }
 
     /// Adds a client to these queues until `until`, and returns the signal that wakes it.
@@ -140,5 +178,39 @@ impl WaitQueues {
                 })
                 .for_each(drop);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::pin::{Pin, pin};
+    use std::task::{Context, Poll, Waker};
+
+    use super::*;
+
+    fn poll(client: Pin<&mut impl Future<Output = bool>>) -> Poll<bool> {
+        client.poll(&mut Context::from_waker(Waker::noop()))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_of_two_keys_waits_while_its_pop_would_overtake_an_earlier_client() {
+        let (queues, ids, until) = (WaitQueues::default(), [(1, 0), (2, 0)], Instant::now() + KEPT);
+        let is_filled = Cell::new([false, false]);
+        let has_element = |place: usize| is_filled.get()[place];
+        let mut first = pin!(queues.wait_for_turn(&ids, 1, until, until, has_element));
+        let mut second = pin!(queues.wait_for_turn(&ids[..1], 2, until, until, has_element));
+        let mut third = pin!(queues.wait_for_turn(&ids, 3, until, until, has_element));
+        assert_eq!([poll(first.as_mut()), poll(second.as_mut()), poll(third.as_mut())], [Poll::Pending; 3]);
+
+        is_filled.set([true, true]);
+        queues.changed([1, 2].into_iter());
+        assert_eq!(poll(first), Poll::Ready(true));
+        assert_eq!([poll(second.as_mut()), poll(third.as_mut())], [Poll::Pending; 2]);
+
+        // The first client empties key 1. The third is woken although the second is still ahead of it there.
+        is_filled.set([false, true]);
+        queues.changed([1].into_iter());
+        assert_eq!([poll(second), poll(third)], [Poll::Pending, Poll::Ready(true)]);
     }
 }
