@@ -80,13 +80,30 @@ fn plans_announce_every_loss_and_advice_restores_health_with_odd_seeds() {
     run_part(1);
 }
 
+/// Returns the seed that last noticed the absence of the rule. An outdated seed only costs time.
+fn known_seed(rule: Rule) -> u64 {
+    match rule {
+        Rule::Identity => 32,
+        Rule::Data | Rule::Redundancy => 1,
+        Rule::Availability => 0,
+        Rule::Domains => 2,
+        Rule::Disks => 3,
+        Rule::Programs => 83,
+        Rule::Releases => 23,
+        Rule::Quotas => 29,
+        Rule::Followers => 40,
+    }
+}
+
 #[test]
+#[expect(clippy::disallowed_macros, reason = "the output has the seeds for `known_seed`")]
 fn the_simulation_notices_the_absence_of_each_rule() {
     for rule in Rule::ALL {
-        let notices = |seed| {
+        let notices = |&seed: &u64| {
             let violation = without_rule(rule, || run(seed, &mut BTreeMap::new())).err();
             violation.is_some_and(|violation| violation.starts_with(&format!("seed {seed}: {rule:?}:")))
         };
-        assert!((0..SEEDS_PER_RULE_MAX).any(notices), "no seed needs the rule {rule:?}");
+        let found = std::iter::once(known_seed(rule)).chain(0..SEEDS_PER_RULE_MAX).find(notices);
+        println!("{rule:?}: seed {}", found.unwrap_or_else(|| panic!("no seed needs the rule {rule:?}")));
     }
 }
