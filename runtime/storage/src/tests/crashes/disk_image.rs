@@ -11,6 +11,8 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use fastrand::Rng;
+use nix::errno::Errno;
+use nix::unistd::{Whence, lseek};
 
 pub const LOG: &str = "log";
 pub const STATE: &str = "state";
@@ -21,7 +23,7 @@ type Listing = BTreeMap<OsString, u64>;
 
 enum Durable {
     /// The content of a file at its last sync.
-    File(Vec<u8>),
+    File(Content),
     /// The listing of a directory at its last sync, and after each change since.
     Directory(Vec<Listing>),
 }
@@ -32,10 +34,29 @@ pub struct DiskImage {
     inodes: BTreeMap<u64, (File, Durable)>,
 }
 
-fn content_of(file: &File) -> Vec<u8> {
-    let mut bytes = vec![0; file.metadata().unwrap().len() as usize];
-    file.read_exact_at(&mut bytes, 0).unwrap();
-    bytes
+/// The content of a file: `bytes`, and then zeros up to `length`. The engine's journal is a hole of 64 MiB,
+/// which would be slow to copy.
+#[derive(Clone, Default, PartialEq)]
+struct Content {
+    bytes: Vec<u8>,
+    length: usize,
+}
+
+impl Content {
+    fn of(file: &File) -> Content {
+        let length = file.metadata().unwrap().len() as usize;
+        let first_hole = lseek(file, 0, Whence::SeekHole).ok();
+        let final_hole = first_hole.filter(|at| lseek(file, *at, Whence::SeekData) == Err(Errno::ENXIO));
+        let mut bytes = vec![0; final_hole.map_or(length, |at| length.min(at as usize))];
+        file.read_exact_at(&mut bytes, 0).unwrap();
+        Content { bytes, length }
+    }
+
+    fn write_to(&self, path: &Path) {
+        let file = File::create(path).unwrap();
+        file.write_all_at(&self.bytes, 0).unwrap();
+        file.set_len(self.length as u64).unwrap();
+    }
 }
 
 impl DiskImage {
@@ -64,8 +85,11 @@ impl DiskImage {
 
     fn visit(&mut self, path: &Path) -> u64 {
         let metadata = fs::metadata(path).unwrap();
-        let empty =
-            if metadata.is_dir() { Durable::Directory(vec![Listing::new()]) } else { Durable::File(vec![]) };
+        let empty = if metadata.is_dir() {
+            Durable::Directory(vec![Listing::new()])
+        } else {
+            Durable::File(Content::default())
+        };
         self.inodes.entry(metadata.ino()).or_insert_with(|| (File::open(path).unwrap(), empty));
         if metadata.is_dir() {
             let names = fs::read_dir(path).unwrap().map(Result::unwrap);
@@ -92,7 +116,7 @@ impl DiskImage {
 
     fn sync(&mut self, inode: u64) {
         match self.inodes.get_mut(&inode) {
-            Some((file, Durable::File(synced))) => *synced = content_of(file),
+            Some((file, Durable::File(synced))) => *synced = Content::of(file),
             Some((_, Durable::Directory(listings))) => drop(listings.drain(..listings.len() - 1)),
             None => {}
         }
@@ -126,22 +150,24 @@ impl DiskImage {
                     self.write_survivor(*inode, &path.join(name), random);
                 }
             }
-            (file, Durable::File(synced)) => fs::write(path, torn(synced, content_of(file), random)).unwrap(),
+            (file, Durable::File(synced)) => torn(synced, Content::of(file), random).write_to(path),
         }
     }
 }
 
 /// Returns what may be left of a file that had the content `synced` at its last sync.
-fn torn(synced: &[u8], mut newest: Vec<u8>, random: &mut Rng) -> Vec<u8> {
+fn torn(synced: &Content, mut newest: Content, random: &mut Rng) -> Content {
     match random.u8(..4) {
-        _ if synced == newest => newest,
-        0 => synced.to_vec(),
+        _ if *synced == newest => newest,
+        0 => synced.clone(),
         1 => newest,
         _ => {
-            newest.truncate(random.usize(synced.len().min(newest.len())..=newest.len()));
-            let mut old = synced.to_vec();
-            old.resize(newest.len(), 0);
-            for (sector, old) in newest.chunks_mut(SECTOR_BYTES).zip(old.chunks(SECTOR_BYTES)) {
+            newest.length = random.usize(synced.length.min(newest.length)..=newest.length);
+            let zeros_from = synced.bytes.len().max(newest.bytes.len()).min(newest.length);
+            newest.bytes.resize(zeros_from, 0);
+            let mut old = synced.bytes.clone();
+            old.resize(zeros_from, 0);
+            for (sector, old) in newest.bytes.chunks_mut(SECTOR_BYTES).zip(old.chunks(SECTOR_BYTES)) {
                 if random.u8(..4) == 0 {
                     sector.copy_from_slice(old);
                 }

@@ -27,8 +27,8 @@ const SOURCE_BYTES: usize = 2 << 20;
 static SOURCE: LazyLock<Bytes> = LazyLock::new(|| {
     let mut bytes = vec![0; SOURCE_BYTES];
     Rng::with_seed(0).fill(&mut bytes);
-    let compressible: Vec<u8> = bytes[..SOURCE_BYTES / 64].iter().flat_map(|byte| [*byte; 64]).collect();
-    bytes.extend(compressible);
+    let compressible: Vec<[u8; 64]> = bytes[..SOURCE_BYTES / 64].iter().map(|byte| [*byte; 64]).collect();
+    bytes.extend_from_slice(compressible.as_flattened());
     bytes.into()
 });
 
