@@ -9,9 +9,12 @@ const DISTANCE_MAX: usize = 2;
 
 /// Returns up to three of the `known` names that have the smallest edit distance to `word`, sorted.
 pub fn nearest(word: &str, known: impl IntoIterator<Item = String>) -> Vec<String> {
-    let reach = (word.chars().count() / 3).clamp(1, DISTANCE_MAX);
+    let length = word.chars().count();
+    let reach = (length / 3).clamp(1, DISTANCE_MAX);
     let mut ranked: Vec<(usize, String)> = known
         .into_iter()
+        // The distance is at least the difference in length, which is much faster to compute.
+        .filter(|name| name.chars().count().abs_diff(length) <= reach)
         .map(|name| (strsim::osa_distance(word, &name), name))
         .filter(|(d, _)| *d <= reach)
         .collect();

@@ -17,7 +17,7 @@ pub fn complete(words: &[String], last: &str, context: &Context) -> Vec<Suggesti
     let engine = |words: &[String]| complete::line(crate::cli::line(), words, last);
     let mut found = if let Some(call) = redis_call(words, context) {
         complete_redis(&call.words, last)
-    } else if let Ok(outline) = Outline::parse(words, context) {
+    } else if let Some(outline) = Outline::recognise(words, context) {
         complete_arguments(outline, last, context)
     } else {
         // A noun may come first, as in `cluster stop`.
@@ -38,10 +38,12 @@ pub fn complete(words: &[String], last: &str, context: &Context) -> Vec<Suggesti
 /// Returns the line as a Redis command, unless dkc has a command of that name.
 fn redis_call(words: &[String], context: &Context) -> Option<Call> {
     let call = Call::parse(words)?;
-    let is_own = match Outline::parse(words, context) {
-        Ok(outline) if outline.verb() == "data" => outline.commands.len() > 1 && outline.name() != "data run",
-        Ok(_) => !spellings::has("get set del", &call.words[0]) || call.targets_inventory(context),
-        Err(_) => false,
+    let is_own = match Outline::recognise(words, context) {
+        Some(outline) if outline.verb() == "data" => {
+            outline.commands.len() > 1 && outline.name() != "data run"
+        }
+        Some(_) => !spellings::has("get set del", &call.words[0]) || call.targets_inventory(context),
+        None => false,
     };
     (!is_own || call.words[0].chars().all(|c| !c.is_lowercase())).then_some(call)
 }
@@ -178,7 +180,7 @@ fn line_accepts_entity(
     context: &Context,
 ) -> bool {
     let line = [line, &[entity.to_string()]].concat();
-    let Some(after) = Outline::parse(&line, context).ok().and_then(|outline| fill_outline(&outline, context))
+    let Some(after) = Outline::recognise(&line, context).and_then(|outline| fill_outline(&outline, context))
     else {
         return false;
     };
@@ -252,7 +254,7 @@ pub fn hint(words: &[String], context: &Context) -> Option<String> {
         return data::remaining_syntax(&call.words).filter(|rest| !rest.is_empty());
     }
     let outline =
-        Outline::parse(words, context).ok().filter(|item| item.unknown.is_empty() && !item.has_program())?;
+        Outline::recognise(words, context).filter(|item| item.unknown.is_empty() && !item.has_program())?;
     if let Some(arg) = outline.awaited {
         return Some(placeholder(arg));
     }
@@ -326,7 +328,7 @@ pub enum Role {
 
 /// Returns the role of each word.
 pub fn roles(words: &[String], context: &Context) -> Vec<Role> {
-    let (call, outline) = (redis_call(words, context), Outline::parse(words, context).ok());
+    let (call, outline) = (redis_call(words, context), Outline::recognise(words, context));
     let is_data = call.is_some() || outline.as_ref().is_some_and(|outline| outline.verb() == "data");
     let mut rest = match (&call, &outline) {
         (Some(call), _) => call.words[1..].to_vec(),

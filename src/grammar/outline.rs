@@ -40,10 +40,19 @@ pub struct Outline {
 
 impl Outline {
     pub fn parse(words: &[String], context: &Context) -> Result<Outline, CommandError> {
-        let path::Path { commands, named, kind, rest } = path::find(words, context)?;
+        path::find(words, context).map(|path| Outline::along(path, words, context))
+    }
+
+    /// Like [`Outline::parse`], but faster for a caller that needs no error.
+    pub fn recognise(words: &[String], context: &Context) -> Option<Outline> {
+        path::recognise(words, context).map(|path| Outline::along(path, words, context))
+    }
+
+    fn along(path: path::Path, words: &[String], context: &Context) -> Outline {
+        let path::Path { commands, named, kind, rest } = path;
         let is_plural =
             words.iter().any(|item| item.ends_with('s') && Kind::from_noun(item) == Some(Kind::Server));
-        Ok(Outline { named, kind, is_plural, ..Outline::below(commands, rest, context) })
+        Outline { named, kind, is_plural, ..Outline::below(commands, rest, context) }
     }
 
     /// Reads the words as the arguments of the last of `commands`.

@@ -25,19 +25,32 @@ pub struct Path {
 }
 
 pub fn find(words: &[String], context: &Context) -> Result<Path, CommandError> {
+    let mut path =
+        find_verb(words, context).ok_or_else(|| match bare_positions(tree::root(), words).next() {
+            Some(start) => misspelling::unknown_verb(words, start, context),
+            None => misspelling::no_command(words),
+        })?;
+    while path.descend(words, context)? {}
+    Ok(path)
+}
+
+/// Like [`find`], but does not search the help for advice about an unknown verb.
+pub fn recognise(words: &[String], context: &Context) -> Option<Path> {
+    let mut path = find_verb(words, context)?;
+    while path.descend(words, context).ok()? {}
+    Some(path)
+}
+
+fn find_verb(words: &[String], context: &Context) -> Option<Path> {
     let mut rest = words.to_vec();
-    let start = bare_positions(tree::root(), &rest).next();
-    let start = start.ok_or_else(|| misspelling::no_command(words))?;
+    let start = bare_positions(tree::root(), words).next()?;
     // Options before the verb are global, so they can follow the command's name.
     let options: Words = rest.drain(..start).collect();
-    let (mut rest, kind) =
-        with_own_verb(rest, context).ok_or_else(|| misspelling::unknown_verb(words, start, context))?;
+    let (mut rest, kind) = with_own_verb(rest, context)?;
     let verb = tree::root().find_subcommand(rest.remove(0)).expect("the spellings name verbs");
     let end = rest.iter().position(|word| word == "--").unwrap_or(rest.len());
     rest.splice(end..end, options);
-    let mut path = Path { commands: vec![verb], named: 1, kind, rest };
-    while path.descend(words, context)? {}
-    Ok(path)
+    Some(Path { commands: vec![verb], named: 1, kind, rest })
 }
 
 /// Returns the indexes of the bare words before the first option that the command does not know.
