@@ -176,11 +176,32 @@ fn transactions_work_in_a_recreated_cluster(sidecar: &Foreground<'_>) {
         keys.iter().for_each(|key| transact(&format!("watch {key};incr {key};"), "*-1"));
         transact("", "*2 :4 :4");
     };
+    let recreate = || {
+        let plan = loopback.ok("destroy cluster -n c0 --dry-run");
+        loopback.ok(&format!("destroy cluster -n c0 --confirm {}", word(&plan)));
+        loopback.deploy();
+        loopback.ok("start cluster -n c0 --yes");
+    };
     check();
-    let plan = loopback.ok("destroy cluster -n c0 --dry-run");
-    loopback.ok(&format!("destroy cluster -n c0 --confirm {}", word(&plan)));
-    loopback.deploy();
-    loopback.ok("start cluster -n c0 --yes");
+    // The watched key is the first write to both new clusters, so it gets the same version twice.
+    recreate();
+    assert_eq!(ask(&sidecar.redis, "set watched old"), "OK");
+    // The second client repeats its `WATCH` in the pipeline of the transaction.
+    let watchers = [("", ""), ("watch watched\r\n", "+OK ")].map(|again| {
+        let mut client = TcpStream::connect(format!("127.0.0.1:{}", sidecar.redis)).unwrap();
+        client.write_all(b"watch watched\r\n").unwrap();
+        assert_eq!(BufReader::new(&client).lines().next().unwrap().unwrap(), "+OK");
+        (client, again)
+    });
+    recreate();
+    assert_eq!(ask(&sidecar.redis, "set watched new"), "OK");
+    for (mut client, (request, reply)) in watchers {
+        let requests = format!("{request}multi\r\nset watched stale\r\nexec\r\nquit\r\n");
+        client.write_all(requests.as_bytes()).unwrap();
+        let replies = std::io::read_to_string(client).unwrap().replace("\r\n", " ");
+        assert_eq!(replies, format!("{reply}+OK +QUEUED *-1 +OK "));
+    }
+    assert_eq!(ask(&sidecar.redis, "get watched"), "new");
     check();
 }
 

@@ -51,6 +51,7 @@
 
 mod batch;
 mod cached_reads;
+mod continuity;
 mod in_flight;
 mod late_reply;
 mod latency;
@@ -89,6 +90,7 @@ use batch::ReplyBatch;
 pub use batch::{AdmitValue, Outcome};
 use cached_reads::CacheListener;
 pub use cached_reads::CachedReads;
+use continuity::ConnectedPeriod;
 use dkc_base::ids::{MemberNo, NodeId, RingVersion, TabletId};
 use dkc_base::mutant::AnyMutant;
 use dkc_cluster::config::ServerEntry;
@@ -239,6 +241,7 @@ pub(crate) struct Shared {
     fenced: tokio::sync::Notify,
     /// The last server that was asked for the cluster's role answered that it is a standby.
     is_standby: AtomicBool,
+    connected_period: Mutex<Option<ConnectedPeriod>>,
 }
 
 /// Routes commands to the servers of one cluster. It is cheap to clone, and its background tasks end when the
@@ -296,6 +299,7 @@ impl Router {
             successor: RwLock::default(),
             fenced: tokio::sync::Notify::new(),
             is_standby: AtomicBool::new(false),
+            connected_period: Mutex::default(),
         });
         if let Some(ring) = options.ring {
             shared.set_ring(ring);

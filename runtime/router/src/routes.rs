@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dkc_base::ids::{NodeId, RingVersion, TabletId};
 use dkc_cluster::ring::{RingMap, SlotId, TabletPlace, slot_of};
@@ -57,6 +58,11 @@ impl View {
         if is_large(self.links.len()) {
             self.links.iter().for_each(|(_, link)| link.rest_if_unused());
         }
+    }
+
+    /// Returns whether the connection to some server has been open for at least this long.
+    pub fn has_connection_open_for(&self, duration: Duration) -> bool {
+        self.links.iter().any(|(_, link)| link.connected_for().is_some_and(|age| age >= duration))
     }
 
     pub fn of_key(&self, key: &Key) -> Route<'_> {

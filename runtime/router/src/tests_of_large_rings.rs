@@ -82,6 +82,31 @@ async fn a_slave_of_a_small_ring_is_connected_to_all() {
 }
 
 #[tokio::test]
+async fn an_idle_slave_stays_connected_through_a_rolling_restart_but_not_through_a_full_one() {
+    let cluster = cluster(3).await;
+    let router = cluster.router(LONG);
+    let is_connected =
+        || cluster.connections() == [1; 3] && router.links().iter().all(|link| link.is_connected);
+    let restart = async |nodes: &[u64]| {
+        for node in nodes {
+            cluster.set_down(NodeId(*node), true);
+            cluster.set_down(NodeId(*node), false);
+        }
+        until("all connections again", is_connected).await;
+    };
+    until("all connections", is_connected).await;
+    let since = router.connected_since().unwrap();
+    for node in 1..=3 {
+        restart(&[node]).await;
+        // Let the router's periodic check see the new connection.
+        tokio::time::sleep(Duration::from_millis(300)).await;
+    }
+    assert_eq!(router.connected_since(), Some(since));
+    restart(&[1, 2, 3]).await;
+    assert_ne!(router.connected_since(), Some(since));
+}
+
+#[tokio::test]
 async fn a_slave_gets_ring_map_differences_and_the_whole_map_if_one_does_not_apply() {
     let cluster = cluster(1).await;
     let router = cluster.router(LONG);

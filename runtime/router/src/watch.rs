@@ -45,6 +45,8 @@ pub(super) async fn keep_connected(shared: Arc<Shared>) {
             }
             view.connect();
         }
+        // No single connection outlasts a rolling restart, so the period must be extended in short steps.
+        shared.update_connected_period();
         worker::sleep(CONNECT_INTERVAL).await;
     }
 }

@@ -28,6 +28,7 @@ use dkc_kv::{
 use dkc_resp::slave::ScriptVerb;
 use dkc_tablet::ANSWER_MAX_BYTES;
 use slots::{NEEDS_ONE_SLOT, UsedSlots};
+use tokio::time::Instant;
 
 use super::answer::error_message;
 use super::barriers::{Form, explain_refusal};
@@ -68,6 +69,10 @@ pub(super) struct Transaction {
     watched_elsewhere: Vec<Operations>,
     /// The number of keys at the end of `watched` whose versions have not been read (see `watch.rs`).
     deferred_watches: usize,
+    /// The router's `connected_since` when the first version was read.
+    connected_since: Option<Instant>,
+    /// True if the versions may be those of an earlier cluster. `EXEC` then answers nil.
+    is_watch_lost: bool,
 }
 
 #[derive(Debug)]
@@ -136,6 +141,7 @@ impl Transaction {
     pub fn is_one_command(&self) -> bool {
         let is_for_tablet = |queued: &QueuedCommand| !matches!(queued, QueuedCommand::Known(_));
         !self.is_spoiled
+            && !self.is_watch_lost
             && self.watched_elsewhere.is_empty()
             && self.queue.iter().any(is_for_tablet)
             && !self.queue.iter().any(QueuedCommand::is_for_slave)
@@ -221,7 +227,10 @@ impl Resp {
             dkc_resp::Request::Watch { .. } => {
                 return self.refuse_without_abort("ERR WATCH inside MULTI is not allowed");
             }
-            dkc_resp::Request::Exec => return ParseOutcome::Alone(Alone::Exec),
+            dkc_resp::Request::Exec => {
+                self.check_watch_continuity();
+                return ParseOutcome::Alone(Alone::Exec);
+            }
             dkc_resp::Request::Discard => {
                 self.transaction = Transaction::default();
                 return fixed_reply(Value::OKAY);
@@ -370,6 +379,9 @@ impl Resp {
                 return dkc_resp::write_error(output.buffer(), &format!("{reason} {cause}"));
             }
             return dkc_resp::write_error(output.buffer(), reason);
+        }
+        if transaction.is_watch_lost {
+            return self.write(&Value::NilArray, output);
         }
         let operations: Vec<Operation> = transaction.operations().cloned().collect();
         let before = transaction

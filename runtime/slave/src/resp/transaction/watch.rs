@@ -14,6 +14,7 @@
 use bytes::Bytes;
 use dkc_kv::{Command, Operations, Value};
 use dkc_router::RouteError;
+use tokio::time::Instant;
 
 use super::QUEUED;
 use crate::output::Output;
@@ -102,16 +103,35 @@ impl Resp {
             prepared.into_iter().collect::<Result<(), RouteError>>()?;
         }
         let calls = commands.into_iter().map(Into::into);
+        let connected_since = self.service.router.connected_since();
         let outcomes = self.service.router.execute_all(calls.collect()).await;
         for (key, outcome) in keys.into_iter().zip(outcomes) {
             match value_of(outcome)? {
                 Value::Array(answers) if let [Value::Integer(version)] = answers[..] => {
-                    self.transaction.watched.push((key, version as u64))
+                    self.add_watch(key, version as u64, connected_since)
                 }
                 other => return Ok(other),
             }
         }
         Ok(Value::OKAY)
+    }
+
+    /// Adds a watched key. `connected_since` is from before the read, which may have opened the first
+    /// connection.
+    fn add_watch(&mut self, key: Bytes, version: u64, connected_since: Option<Instant>) {
+        if !self.transaction.is_watching() {
+            let since = connected_since.or_else(|| self.service.router.connected_since());
+            (self.transaction.connected_since, self.transaction.is_watch_lost) = (since, since.is_none());
+        }
+        self.transaction.watched.push((key, version));
+    }
+
+    /// Gives up the watch if the slave has lost all its connections since. The cluster may have been created
+    /// again meanwhile, and would then use the same versions for other values.
+    pub(super) fn check_watch_continuity(&mut self) {
+        if let Some(since) = self.transaction.connected_since {
+            self.transaction.is_watch_lost = self.service.router.connected_since() != Some(since);
+        }
     }
 }
 
