@@ -50,13 +50,8 @@ impl Resp {
             Ok(both) => both,
             Err(reply) => return Ok(reply),
         };
-        // A transaction continues after an error, so its first write must not fail.
-        if elements.iter().any(|element| element.len() > self.service.value_max_bytes) {
-            return Ok(Value::Fault(Fault::TooLarge));
-        }
         let count = Value::count(elements.len());
-        let (writes, watched) =
-            (store_acts(&sort.destination, elements), vec![(sort.source.clone(), version)]);
+        let (writes, watched) = (vec![store_act(elements)], vec![(sort.source.clone(), version)]);
         Ok(match self.run_on_key(&sort.destination, writes, watched, share).await? {
             Value::Array(answers) => {
                 answers.into_iter().find(|answer| answer.error_text().is_some()).unwrap_or(count)
@@ -93,13 +88,10 @@ fn version_and_elements(sorted: Value) -> Result<(u64, Vec<Bytes>), Value> {
     Ok((*version as u64, elements.iter().map(text).collect()))
 }
 
-/// Returns the writes that replace the destination. Only `RESTORE` can carry more than `value_max_bytes`. The
-/// `SORT` after it keeps the order, and generates the key event `sortstore`.
-fn store_acts(destination: &Bytes, elements: Vec<Bytes>) -> Vec<Act> {
+/// Returns the write that replaces the destination. Only `RESTORE` can carry more than `value_max_bytes`.
+fn store_act(elements: Vec<Bytes>) -> Act {
     if elements.is_empty() {
-        return vec![Act::Key(KeyAct::Delete { others: Vec::new() })];
+        return Act::Key(KeyAct::Delete { others: Vec::new() });
     }
-    let restore = KeyAct::Restore { content: Content::List(elements), expiry: Expiry::Never, replaces: true };
-    let in_place = Sort { by: Some("nosort".into()), into: Some(destination.clone()), ..Sort::default() };
-    vec![Act::Key(restore), Act::Sort(Box::new(in_place))]
+    Act::Key(KeyAct::Restore { content: Content::List(elements), expiry: Expiry::Never, replaces: true })
 }
