@@ -21,6 +21,8 @@ use super::{
 };
 
 const PROGRESS: &str = "progress.json";
+/// The committed transactions that a recovery has found. The prefix makes it a backup's file in all releases.
+const COMMITS: &str = "progress.json.commits";
 /// Maximum size of `progress.json`. It contains a manifest, so it has the same limit.
 const PROGRESS_MAX_BYTES: u64 = 256 * 1024 * 1024;
 
@@ -201,6 +203,25 @@ impl UnfinishedBackup {
         self.store.replace(PROGRESS, &serde_json::to_vec(progress).unwrap_or_default())
     }
 
+    /// Saves the names of the transactions that a recovery must complete, after the first [`Self::save`].
+    #[doc(hidden)]
+    pub fn save_commits(&self, commits: &str) -> Result<(), ArchiveError> {
+        self.store.replace(COMMITS, commits.as_bytes())
+    }
+
+    /// Reads the text of [`Self::save_commits`], if there is one.
+    #[doc(hidden)]
+    pub fn commits(&self) -> Result<Option<String>, ArchiveError> {
+        let bytes = store::read_small(self.store(), COMMITS, PROGRESS_MAX_BYTES)?;
+        Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
+    }
+
+    /// Removes the text of [`Self::save_commits`], if there is one.
+    #[doc(hidden)]
+    pub fn remove_commits(&self) -> Result<(), ArchiveError> {
+        self.commits()?.map_or(Ok(()), |_| self.store.remove(COMMITS))
+    }
+
     /// Creates the directory with access for this user only. An existing empty directory is replaced, because
     /// another user may have created it and would keep access to it.
     fn make_directory(&self) -> Result<(), ArchiveError> {
@@ -287,8 +308,11 @@ mod tests {
         let unfinished = open("op-00000001").unwrap().unwrap();
         unfinished.save(&progress("op-00000001")).unwrap();
         assert_eq!(open("op-00000001").unwrap().unwrap().progress().unwrap(), Some(progress("op-00000001")));
+        unfinished.save_commits("1-2-3-4").unwrap();
+        assert_eq!(open("op-00000001").unwrap().unwrap().commits().unwrap().as_deref(), Some("1-2-3-4"));
         // Another operation of that name starts over.
         assert_eq!(open("op-00000002").unwrap().unwrap().progress().unwrap(), None);
+        assert_eq!(unfinished.commits().unwrap(), None);
         unfinished.save(&progress("op-00000002")).unwrap();
         unfinished.finish(&progress("op-00000002").manifest).unwrap();
         assert!(open("op-00000002").unwrap().is_none(), "finished already");

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::{GroupId, NodeId, TabletId};
+use dkc_base::text::join;
 use dkc_cluster::config::{NodeConfig, Role, ServerRole, layout};
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::ring::{ALL_SLOTS, founding_slots};
@@ -123,10 +124,7 @@ impl Salvager {
         let mut words = line.split_whitespace();
         match words.next()? {
             COMMITS_COMMAND => Some(ControlReply::Text(self.commits(&words.collect()))),
-            RESOLVE_COMMAND => Some(match self.resolve(&words.collect()) {
-                Ok(()) => ControlReply::Text("OK".into()),
-                Err(error) => ControlReply::refusal(format!("a transaction cannot be completed: {error}")),
-            }),
+            RESOLVE_COMMAND => Some(ControlReply::Text(join(self.resolve(&words.collect()), " "))),
             _ => None,
         }
     }
@@ -141,15 +139,28 @@ impl Salvager {
         names.join(" ")
     }
 
-    fn resolve(&self, committed: &BTreeSet<&str>) -> Result<(), SalvageError> {
-        let mut snapshots = self.snapshots.lock();
+    /// Applies the committed parts, and returns the tablets in which that has failed. Such a tablet is still
+    /// worth saving, and the recovery may not even need this replica.
+    fn resolve(&self, committed: &BTreeSet<&str>) -> Vec<TabletId> {
+        let has_committed = |id: AttemptId| committed.contains(attempt_name(id).as_str());
+        let (mut snapshots, mut failed) = (self.snapshots.lock(), Vec::new());
         *self.open.lock() = None;
         for (&tablet, machine) in &self.unfinished {
-            let resolved =
-                resolve_parts(machine, tablet, |id| committed.contains(attempt_name(id).as_str()))?;
-            snapshots.extend(resolved.map(|snapshot| (tablet, snapshot)));
+            match resolve_parts(machine, tablet, has_committed) {
+                Ok(resolved) => {
+                    snapshots.extend(resolved.map(|snapshot| (tablet, snapshot)));
+                    // A resolve that was skipped leaves its part behind.
+                    if machine.with_transactions(|all| all.parts().any(|(id, _)| has_committed(id))) {
+                        failed.push(tablet);
+                    }
+                }
+                Err(error) => {
+                    tracing::error!(%tablet, %error, "a transaction cannot be completed");
+                    failed.push(tablet);
+                }
+            }
         }
-        Ok(())
+        failed
     }
 
     async fn page(&self, tablet: TabletId, slots: &[SlotRange], cursor: Option<&str>) -> ControlReply {

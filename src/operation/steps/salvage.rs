@@ -9,7 +9,6 @@
 //! A recovery must read its own backup, and the operator's private keys may be far away. So an encrypted
 //! backup gets one more recipient, whose key exists only until the operation is complete.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use dkc_base::ids::RingVersion;
@@ -17,7 +16,7 @@ use dkc_base::text::join;
 use dkc_cluster::control::{ControlReply, ControlRequest, SnapshotPart};
 use dkc_cluster::salvage::{COMMITS_COMMAND, RESOLVE_COMMAND, SalvagePart};
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::{ClusterAction, Endpoint, SalvageSource};
+use dkc_inventory::plan::{Action, ClusterAction, Endpoint, SalvageSource};
 
 use super::backup::{PAGE_LIMIT, parse_location, unexpected_reply};
 use super::servers::Servers;
@@ -28,8 +27,11 @@ use crate::archive::{
 };
 use crate::world::salvage::Salvager;
 
-/// The names of the committed attempts, from each server whose release has transactions across slots.
-type Commits = BTreeMap<Endpoint, String>;
+/// The start of the line that a manifest gets for a tablet whose prepared parts could not be applied.
+const UNRESOLVED: &str = "committed transactions may lack their writes to tablet";
+
+/// A server, and the parts that remain to be copied from it.
+type Remaining<'a> = (&'a Endpoint, Vec<&'a SalvagePart>);
 
 /// Returns the file of an operation's temporary key. It is beside the authorities, which are kept private and
 /// out of Git.
@@ -38,6 +40,16 @@ fn temporary_key(authority_dir: &Path, operation: &str) -> PathBuf {
 }
 
 impl Execution<'_> {
+    /// Returns the losses of a complete recovery that its plan could not foresee.
+    pub fn salvage_warnings(&self) -> Vec<String> {
+        let manifest = self.plan.steps.iter().find_map(|step| match &step.action {
+            Action::Cluster { action, .. } => salvaged_manifest(action),
+            _ => None,
+        });
+        let lines = manifest.into_iter().flat_map(|manifest| manifest.recovered);
+        lines.filter(|line| line.starts_with(UNRESOLVED)).collect()
+    }
+
     /// Removes the temporary key of a complete operation, if it has one. Returns a warning if that fails.
     pub fn remove_temporary_key(&self) -> Option<String> {
         let file = temporary_key(self.authority_dir, &self.plan.operation);
@@ -80,68 +92,81 @@ impl Servers<'_> {
                 progress
             }
         };
-        let commits = self.salvaged_commits(sources).await?;
-        for endpoint in self.endpoints {
-            self.salvage_from(endpoint, sources, &commits, &unfinished, &mut progress).await?;
+        let remaining = remaining_parts(self.endpoints, sources, &progress);
+        // The saved commit records let a resumed salvage do without the servers that it has already copied.
+        let (commits, mut running) = match unfinished.commits()? {
+            Some(commits) => (commits, None),
+            None => self.collect_commits(&remaining, &unfinished).await?,
+        };
+        for (endpoint, parts) in &remaining {
+            let mut salvager = match running.take() {
+                Some(first) => first,
+                None => self.salvager_at(endpoint).await?,
+            };
+            let copied = self.salvage_from(&mut salvager, parts, &commits, &unfinished, &mut progress).await;
+            salvager.end().await;
+            copied?;
         }
+        unfinished.remove_commits()?;
         Ok(unfinished.finish(&progress.manifest)?)
     }
 
     async fn salvager_at(&self, endpoint: &Endpoint) -> Result<Salvager, StepError> {
+        if self.interrupt.is_requested() {
+            return Err(StepError::Interrupted);
+        }
         let entry = self.inventory.host(&endpoint.host).ok_or(StepError::UnknownHost)?;
         Ok(self.world.host(&endpoint.host, &entry).await?.salvager(&endpoint.dir).await?)
     }
 
-    /// Reads the commit records of the chosen replicas. The processes keep running for `salvage_from`.
-    async fn salvaged_commits(&self, sources: &[SalvageSource]) -> Result<Commits, StepError> {
-        let mut commits = Commits::new();
-        for endpoint in self.endpoints {
+    /// Reads and saves the commit records of the chosen replicas. Also returns the process of the first
+    /// server, which is copied next. The others are ended, because an idle process keeps its directory locked
+    /// and may time out just when it is needed.
+    async fn collect_commits(
+        &self,
+        remaining: &[Remaining<'_>],
+        unfinished: &UnfinishedBackup,
+    ) -> Result<(String, Option<Salvager>), StepError> {
+        let mut commits = String::new();
+        for (place, (endpoint, parts)) in remaining.iter().enumerate().rev() {
+            (self.on_progress)(&format!("reading the transactions on {}", endpoint.host));
             let mut salvager = self.salvager_at(endpoint).await?;
-            let mut tablets = Vec::new();
-            for source in sources {
-                if source.endpoint == *endpoint {
-                    check_unchanged(&salvager, &source.part)?;
-                    tablets.push(source.part.tablet);
+            let mut outcome = append_commits(&mut salvager, parts, &mut commits).await;
+            if place == 0 && outcome.is_ok() {
+                match unfinished.save_commits(&commits) {
+                    Ok(()) => return Ok((commits, Some(salvager))),
+                    Err(error) => outcome = Err(error.into()),
                 }
             }
-            let line = format!("{COMMITS_COMMAND} {}", join(&tablets, " "));
-            let reply = salvager.client.ask(&ControlRequest::Word { line }, PAGE_LIMIT).await?;
-            if let ControlReply::Text(attempts) = reply {
-                commits.insert(endpoint.clone(), attempts);
-            }
+            salvager.end().await;
+            outcome?;
         }
-        Ok(commits)
+        Ok((commits, None))
     }
 
     async fn salvage_from(
         &self,
-        endpoint: &Endpoint,
-        sources: &[SalvageSource],
-        commits: &Commits,
+        salvager: &mut Salvager,
+        parts: &[&SalvagePart],
+        commits: &str,
         unfinished: &UnfinishedBackup,
         progress: &mut BackupProgress,
     ) -> Result<(), StepError> {
-        let is_left = |source: &&SalvageSource| {
-            source.endpoint == *endpoint && !progress.done.contains(&source.part.tablet)
+        let failed = match commits.trim() {
+            "" => String::new(),
+            names => ask_text(salvager, RESOLVE_COMMAND, names).await?,
         };
-        let parts: Vec<&SalvagePart> = sources.iter().filter(is_left).map(|source| &source.part).collect();
-        let mut salvager = self.salvager_at(endpoint).await?;
-        let copied: Result<(), StepError> = async {
-            if commits.contains_key(endpoint) {
-                let line = format!("{RESOLVE_COMMAND} {}", join(commits.values(), " "));
-                match salvager.client.ask(&ControlRequest::Word { line }, PAGE_LIMIT).await? {
-                    ControlReply::Text(_) => {}
-                    other => return Err(unexpected_reply(RESOLVE_COMMAND, &other)),
-                }
+        for part in parts {
+            let tablet = part.tablet.to_string();
+            if failed.split(' ').any(|word| word == tablet) {
+                progress
+                    .manifest
+                    .recovered
+                    .push(format!("{UNRESOLVED} {tablet}, which could not apply them"));
             }
-            for part in parts {
-                self.salvage_part(&mut salvager, part, unfinished, progress).await?;
-            }
-            Ok(())
+            self.salvage_part(salvager, part, unfinished, progress).await?;
         }
-        .await;
-        salvager.end().await;
-        copied
+        Ok(())
     }
 
     async fn salvage_part(
@@ -197,6 +222,57 @@ impl Servers<'_> {
         let (all, total) = (Selection::default(), backup.manifest.records());
         // This backup did not exist when the plan was made, so its records have not been checked yet.
         self.restore_selected(&backup, all, total, |chunk| Ok(backup.read(chunk, all)?.1)).await
+    }
+}
+
+/// Returns the manifest that the action has written, if it is a salvage.
+fn salvaged_manifest(action: &ClusterAction) -> Option<Manifest> {
+    match action {
+        ClusterAction::SalvageEncrypted { salvage, .. } => salvaged_manifest(salvage),
+        ClusterAction::Salvage { directory, .. } => {
+            Some(Backup::open(&parse_location(directory).ok()?).ok()?.manifest)
+        }
+        _ => None,
+    }
+}
+
+fn remaining_parts<'a>(
+    endpoints: &'a [Endpoint],
+    sources: &'a [SalvageSource],
+    progress: &BackupProgress,
+) -> Vec<Remaining<'a>> {
+    let mut remaining = Vec::new();
+    for endpoint in endpoints {
+        let is_left = |source: &&SalvageSource| {
+            source.endpoint == *endpoint && !progress.done.contains(&source.part.tablet)
+        };
+        let parts: Vec<&SalvagePart> = sources.iter().filter(is_left).map(|source| &source.part).collect();
+        if !parts.is_empty() {
+            remaining.push((endpoint, parts));
+        }
+    }
+    remaining
+}
+
+/// Appends the names of the attempts for which these replicas have commit records.
+async fn append_commits(
+    salvager: &mut Salvager,
+    parts: &[&SalvagePart],
+    commits: &mut String,
+) -> Result<(), StepError> {
+    parts.iter().try_for_each(|part| check_unchanged(salvager, part))?;
+    let tablets = join(parts.iter().map(|part| part.tablet), " ");
+    commits.push_str(&ask_text(salvager, COMMITS_COMMAND, &tablets).await?);
+    commits.push(' ');
+    Ok(())
+}
+
+/// Sends a text command. A release without transactions across slots refuses it, which counts as no text.
+async fn ask_text(salvager: &mut Salvager, command: &str, arguments: &str) -> Result<String, StepError> {
+    let line = format!("{command} {arguments}");
+    match salvager.client.ask(&ControlRequest::Word { line }, PAGE_LIMIT).await? {
+        ControlReply::Text(text) => Ok(text),
+        _ => Ok(String::new()),
     }
 }
 
