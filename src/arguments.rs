@@ -16,24 +16,9 @@ pub const EVERYWHERE: &str = "Global options";
 
 /// The type of an argument that must not reach the audit log, a journal or the history file. A function that
 /// stores a value or a password takes this type, so that it cannot be called with a public argument.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, derive_more::Deref, derive_more::FromStr)]
+#[deref(forward)]
 pub struct SecretText(String);
-
-impl std::str::FromStr for SecretText {
-    type Err = std::convert::Infallible;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        Ok(SecretText(text.to_owned()))
-    }
-}
-
-impl std::ops::Deref for SecretText {
-    type Target = str;
-
-    fn deref(&self) -> &str {
-        &self.0
-    }
-}
 
 /// Says which values of an argument are secret, as in `#[arg(add = Secret::If(may_have_password))]`.
 #[derive(Debug, Clone, Copy)]

@@ -2,8 +2,6 @@
 //!
 //! *Invariant:* generations are only compared or incremented. The difference between two has no meaning.
 
-use std::str::FromStr;
-
 use serde::{Deserialize, Serialize};
 
 /// The version number of an inventory. Every change increments it.
@@ -20,6 +18,7 @@ use serde::{Deserialize, Serialize};
     Serialize,
     Deserialize,
     derive_more::Display,
+    derive_more::FromStr,
 )]
 #[serde(transparent)]
 pub struct Generation(u64);
@@ -48,12 +47,5 @@ impl Generation {
     #[must_use]
     pub const fn next_if(self, is_changed: bool) -> Generation {
         if is_changed { self.next() } else { self }
-    }
-}
-
-impl FromStr for Generation {
-    type Err = std::num::ParseIntError;
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        text.parse().map(Generation)
     }
 }

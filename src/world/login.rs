@@ -20,7 +20,8 @@ use zeroize::Zeroizing;
 use super::jump::Hop;
 
 /// A password. It is never printed and is overwritten on drop.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("Secret(…)")]
 pub struct Secret(Zeroizing<String>);
 
 impl Secret {
@@ -33,11 +34,6 @@ impl Secret {
 
     pub fn reveal(&self) -> &str {
         &self.0
-    }
-}
-impl std::fmt::Debug for Secret {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Secret(…)")
     }
 }
 /// Asks the operator at the terminal. Calls block, so they are made on a blocking thread.

@@ -12,7 +12,6 @@
 //!
 //! *Invariant:* `Debug` shows neither a secret nor its hash, because refused commands are logged.
 
-use std::fmt;
 use std::str::FromStr;
 
 use base64::Engine;
@@ -46,15 +45,10 @@ impl FromStr for TokenId {
 }
 
 /// The SHA-256 of a secret. The cluster stores only this hash.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+#[debug("SecretHash(…)")]
 #[serde(transparent)]
 pub struct SecretHash(pub [u8; 32]);
-
-impl fmt::Debug for SecretHash {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SecretHash(…)")
-    }
-}
 
 impl SecretHash {
     /// Compares two hashes in constant time.
@@ -64,15 +58,10 @@ impl SecretHash {
 }
 
 /// A secret of 256 random bits from the operating system.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+#[debug("Secret(…)")]
 #[serde(transparent)]
 pub struct Secret(pub [u8; 32]);
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Secret(…)")
-    }
-}
 
 /// The content of a token's text.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

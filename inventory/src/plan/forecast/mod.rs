@@ -11,7 +11,6 @@ mod rules;
 mod timeline;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{Deref, DerefMut};
 
 use dkc_base::ids::ClusterName;
 use dkc_cluster::versions::ProgramVersions;
@@ -27,7 +26,10 @@ use crate::situation::Situation;
 pub use crate::situation::{Assessment, Cause, DiskSpace, Domain, Excess, Growth};
 
 /// A plan that has not been checked yet.
+#[derive(derive_more::Deref, derive_more::DerefMut)]
 pub(super) struct Draft {
+    #[deref]
+    #[deref_mut]
     plan: Plan,
     /// The risks that the operator has accepted with a flag.
     pub accepted: AcceptedRisks,
@@ -178,20 +180,6 @@ impl Plan {
 fn require_confirmation(plan: &mut Plan, subject: &str) {
     plan.danger = Danger::LosesData;
     plan.confirm.get_or_insert(format!("{subject}@g{}", plan.base));
-}
-
-impl Deref for Draft {
-    type Target = Plan;
-
-    fn deref(&self) -> &Plan {
-        &self.plan
-    }
-}
-
-impl DerefMut for Draft {
-    fn deref_mut(&mut self) -> &mut Plan {
-        &mut self.plan
-    }
 }
 
 /// Assesses a cluster as it was observed.

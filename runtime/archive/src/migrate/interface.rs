@@ -1,6 +1,5 @@
 //! Defines the input and the results of a migration, and the services that it needs from the shell.
 
-use std::ops::Deref;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -49,7 +48,9 @@ impl Options {
 
 /// All settings of one migration. [`Options`] cannot get more fields, because programs construct it.
 #[doc(hidden)]
+#[derive(derive_more::Deref)]
 pub struct Settings<'o> {
+    #[deref(forward)]
     options: &'o Options,
     /// The files with the client's certificate and with its private key.
     pub client_certificate: Option<(PathBuf, PathBuf)>,
@@ -60,14 +61,6 @@ pub struct Settings<'o> {
 impl<'o> From<&'o Options> for Settings<'o> {
     fn from(options: &'o Options) -> Settings<'o> {
         Settings { options, client_certificate: None, starts_over: false }
-    }
-}
-
-impl Deref for Settings<'_> {
-    type Target = Options;
-
-    fn deref(&self) -> &Options {
-        self.options
     }
 }
 

@@ -7,14 +7,15 @@ use std::convert::Infallible;
 use std::fmt;
 use std::str::FromStr;
 
+use serde::Serialize;
 use serde::de::{self, Deserialize, Deserializer, Visitor};
-use serde::{Serialize, Serializer};
 
 /// The maximum number of characters of a value that error messages quote.
 const SHOWN_CHARS_MAX: usize = 60;
 
 /// The untyped value of a parameter.
-#[derive(Debug, Clone, PartialEq, Eq, derive_more::From)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, derive_more::From)]
+#[serde(untagged)]
 pub enum Setting {
     /// A whole number.
     #[from]
@@ -47,15 +48,6 @@ impl fmt::Display for Setting {
                 }
                 f.write_str(if text.chars().count() > SHOWN_CHARS_MAX { "…" } else { "" })
             }
-        }
-    }
-}
-
-impl Serialize for Setting {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self {
-            Setting::Number(number) => serializer.serialize_u64(*number),
-            Setting::Text(text) => serializer.serialize_str(text),
         }
     }
 }

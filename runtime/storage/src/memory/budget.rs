@@ -17,6 +17,7 @@ use super::memtable::Growth;
 /// A task that waits for room checks again at this interval, even without a notification.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+#[derive(Default)]
 pub struct Budget {
     generation_bytes_max: u64,
     replay_bytes_max: u64,
@@ -50,20 +51,7 @@ pub struct Usage {
 
 impl Budget {
     pub fn new(generation_bytes_max: u64, replay_bytes_max: u64) -> Budget {
-        Budget {
-            generation_bytes_max,
-            replay_bytes_max,
-            growing_bytes: AtomicI64::new(0),
-            replay_bytes: AtomicU64::new(0),
-            frozen_bytes: AtomicU64::new(0),
-            is_attended: AtomicBool::new(false),
-            is_closing: AtomicBool::new(false),
-            is_urgent: AtomicBool::new(false),
-            full: Notify::new(),
-            space_freed: Notify::new(),
-            waits: AtomicU64::new(0),
-            waited_ms: AtomicU64::new(0),
-        }
+        Budget { generation_bytes_max, replay_bytes_max, ..Budget::default() }
     }
 
     pub fn grow(&self, growth: Growth) {
