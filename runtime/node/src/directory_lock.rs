@@ -105,8 +105,7 @@ fn read_holder(path: &Path) -> io::Result<Option<u32>> {
 }
 
 pub fn read_pid(path: &Path) -> io::Result<u32> {
-    let mut text = String::new();
-    File::open(path)?.read_to_string(&mut text)?;
+    let text = std::fs::read_to_string(path)?;
     text.trim().parse().map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "contains no pid"))
 }
 

@@ -86,10 +86,7 @@ pub fn write_push(out: &mut BytesMut, all: &[Value], version: Version) {
 /// Appends an error reply. Line breaks in the text are replaced by spaces.
 pub fn write_error(out: &mut BytesMut, text: &str) {
     out.put_u8(b'-');
-    let mut end = text.len().min(ERROR_MAX_BYTES);
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
+    let end = text.floor_char_boundary(ERROR_MAX_BYTES);
     out.extend(text[..end].bytes().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }));
     out.put_slice(b"\r\n");
 }

@@ -79,7 +79,7 @@ fn end_of(text: &str, bytes: usize) -> &str {
     if text.len() <= bytes {
         return text;
     }
-    let from = (text.len() - bytes..text.len()).find(|at| text.is_char_boundary(*at)).unwrap_or(text.len());
+    let from = text.ceil_char_boundary(text.len() - bytes);
     text[from..].split_once('\n').map_or("", |(_, rest)| rest)
 }
 

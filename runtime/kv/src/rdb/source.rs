@@ -138,11 +138,7 @@ impl<'r> Source<'r> {
         let count = self.length()?.checked_mul(width).ok_or(BadDump::Content)?;
         // The count is untrusted, so the vector grows only as texts are read. Each text consumes at least one
         // byte.
-        let mut all = Vec::new();
-        for _ in 0..count {
-            all.push(self.text()?);
-        }
-        Ok(all)
+        (0..count).map(|_| self.text()).collect()
     }
 
     pub fn score(&mut self, is_binary: bool) -> Read<Score> {

@@ -198,9 +198,7 @@ pub struct Scan {
 /// that choose random elements.
 pub fn request(args: &[Bytes], seed: u64) -> Result<Request, ErrorMessage> {
     let Some(name) = args.first() else { return Err("ERR unknown command".into()) };
-    let Some(command) = named(name) else {
-        return Err(unknown_command_error(args));
-    };
+    let command = named(name).ok_or_else(|| unknown_command_error(args))?;
     if !has_arity(command.arity, args) {
         return Err(arity_error(command.name));
     }

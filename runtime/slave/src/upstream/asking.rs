@@ -95,10 +95,8 @@ impl Upstream {
             // The key was deleted in the upstream between the first lookup and this second one.
             return Ok(Lookup::Missing);
         };
-        match self.dialect.unpack(&payload) {
-            Ok(content) => Ok(Lookup::Found { content, flags, left_ms }),
-            Err(reason) => Err(self.import_error(&reason)),
-        }
+        let content = self.dialect.unpack(&payload).map_err(|reason| self.import_error(&reason))?;
+        Ok(Lookup::Found { content, flags, left_ms })
     }
 
     fn fetch_error(&self, reason: &str) -> String {
