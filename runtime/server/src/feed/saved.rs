@@ -9,7 +9,6 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use bytes::Bytes;
 use dkc_base::ids::TabletId;
 use dkc_cluster::config::layout;
 use dkc_cluster::control::FeedHistoryId;
@@ -35,15 +34,7 @@ struct SavedFeed {
     requests: Vec<(String, Duration)>,
     /// See [`Recording`].
     ranges: BTreeMap<TabletId, (u64, u64)>,
-    entries: Vec<(TabletId, u64, Vec<SavedChange>)>,
-}
-
-/// The stored form of a [`Captured`].
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
-enum SavedChange {
-    Row(Bytes, Option<Bytes>),
-    Packed(Bytes),
-    Compact(Bytes),
+    entries: Vec<(TabletId, u64, Vec<Captured>)>,
 }
 
 impl SavedFeed {
@@ -61,23 +52,14 @@ impl SavedFeed {
     }
 }
 
-fn to_saved(changes: &CapturedChanges) -> Vec<SavedChange> {
-    let saved = |change: Captured| match change {
-        Captured::Row(row, value) => SavedChange::Row(row, value),
-        Captured::Packed(packed) => SavedChange::Packed(packed),
-        Captured::Compact(packed) => SavedChange::Compact(packed),
-    };
-    changes.iter().map(saved).collect()
-}
-
 /// Returns `None` if a change is of a kind that only a later release knows.
-fn to_captured(changes: Vec<SavedChange>) -> Option<CapturedChanges> {
+fn to_captured(changes: Vec<Captured>) -> Option<CapturedChanges> {
     let mut writer = CapturedWriter::default();
     for change in changes {
         match change {
-            SavedChange::Row(row, value) => writer.push_row(&row, value.as_deref()),
-            SavedChange::Packed(packed) => writer.push_change(&unpack::<Change>(&packed, "change").ok()?),
-            SavedChange::Compact(packed) => {
+            Captured::Row(row, value) => writer.push_row(&row, value.as_deref()),
+            Captured::Packed(packed) => writer.push_change(&unpack::<Change>(&packed, "change").ok()?),
+            Captured::Compact(packed) => {
                 writer.push_compact(&unpack::<Vec<Change>>(&packed, "changes").ok()?)
             }
         }
@@ -95,7 +77,8 @@ impl Feed {
         let groups = self.replicas.tablets();
         let replicas = groups.iter().filter_map(|group| group.id.tablet().zip(group.machine.feed()));
         let Recording { ranges, entries } = self.buffer.export(&replicas.collect(), SAVED_BYTES_MAX);
-        let entries = entries.iter().map(|(tablet, index, changes)| (*tablet, *index, to_saved(changes)));
+        let entries =
+            entries.iter().map(|(tablet, index, changes)| (*tablet, *index, changes.iter().collect()));
         let saved = SavedFeed { histories, requests, ranges, entries: entries.collect() };
         durable_file::replace(&directory.join(layout::SAVED_FEED), &saved.encode(), PRIVATE_MODE)
     }
@@ -144,13 +127,13 @@ mod tests {
         writer.push_row(b"removed", None);
         writer.push_change(&Change::Flush(Default::default(), Slots { first: 1, last: 2 }));
         let changes = writer.finish();
-        assert!(to_captured(to_saved(&changes)).unwrap().iter().eq(changes.iter()));
+        assert!(to_captured(changes.iter().collect()).unwrap().iter().eq(changes.iter()));
 
         let saved = SavedFeed {
             histories: vec![FeedHistoryId(7)],
             requests: vec![("standby c1".into(), Duration::from_secs(9))],
             ranges: [(TabletId(3), (4, 6))].into(),
-            entries: vec![(TabletId(3), 5, to_saved(&changes))],
+            entries: vec![(TabletId(3), 5, changes.iter().collect())],
         };
         let file = saved.encode();
         for at in 0..file.len() {

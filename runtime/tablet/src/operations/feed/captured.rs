@@ -23,8 +23,9 @@ const COMPACT: u8 = 3;
 /// The approximate memory of one decoded change apart from its bytes.
 const OVERHEAD_BYTES: usize = 64;
 
-/// One change in the form in which a replica keeps it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// One change in the form in which a replica keeps it. A stopping server saves it to a file, which encodes
+/// the variants by position.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Captured {
     /// A data row that holds a whole key, or its removal. It makes earlier changes of that key unnecessary.
     Row(Bytes, Option<Bytes>),
