@@ -102,15 +102,14 @@ impl NodeCondition {
             }
             (RunState::Stopped, _) => NodeCondition::new(State::Stopped, None),
             (RunState::Failing { message }, _) => NodeCondition::new(State::Error, Some(message.clone())),
-            (RunState::Orphaned { .. }, Some(status)) => NodeCondition {
-                state: State::Running,
-                reason: Some(
-                    "its supervisor has exited, so it would not restart after a crash: run start".into(),
-                ),
-                notice: None,
-                status: Some(status.clone()),
-                restarts: 0,
-            },
+            (RunState::Orphaned { .. }, Some(status)) => {
+                let reason =
+                    "its supervisor has exited, so it would not restart after a crash: run start".into();
+                NodeCondition {
+                    status: Some(status.clone()),
+                    ..NodeCondition::new(State::Running, Some(reason))
+                }
+            }
             (RunState::Running { pid } | RunState::Orphaned { pid }, None) => {
                 let reason = match &view.waits_for {
                     Some(awaited) => format!("waiting for {awaited}"),
@@ -121,13 +120,8 @@ impl NodeCondition {
             (RunState::Running { .. }, Some(status)) => {
                 let (ends, ended) = expiry_messages(view);
                 let reason = problem_of(status).or(ended);
-                NodeCondition {
-                    state: State::Running,
-                    reason,
-                    notice: ends,
-                    status: Some(status.clone()),
-                    restarts: 0,
-                }
+                let running = NodeCondition::new(State::Running, reason);
+                NodeCondition { notice: ends, status: Some(status.clone()), ..running }
             }
         }
     }

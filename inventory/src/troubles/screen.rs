@@ -51,20 +51,15 @@ fn lines_of(problem: &HealthProblem) -> Vec<String> {
 
 /// Wraps `text` at spaces. `first` and `rest` are the line prefixes. An overlong word gets a line of its own.
 fn wrap(text: &str, first: &str, rest: &str) -> Vec<String> {
-    let mut lines = vec![first.to_owned()];
-    let mut is_empty = true;
-    for word in text.split_whitespace() {
-        let last = lines.last().expect("at least one");
-        if !is_empty && last.chars().count() + 1 + word.chars().count() > COLUMNS {
-            lines.push(rest.to_owned());
-            is_empty = true;
-        }
+    let mut words = text.split_whitespace();
+    let mut lines = vec![format!("{first}{}", words.next().unwrap_or_default())];
+    for word in words {
         let last = lines.last_mut().expect("at least one");
-        if !is_empty {
-            last.push(' ');
+        if last.chars().count() + 1 + word.chars().count() > COLUMNS {
+            lines.push(format!("{rest}{word}"));
+        } else {
+            last.extend([" ", word]);
         }
-        last.push_str(word);
-        is_empty = false;
     }
     lines
 }

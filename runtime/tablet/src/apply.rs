@@ -249,13 +249,8 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
                 (kept.unwrap_or_else(|| self.resolve(expiry)), Recache::default())
             }
         };
-        let header = RecordHeader {
-            flags: old.map_or(flags, |record| record.flags),
-            version: self.tablet.next_version(),
-            expires_at_ms,
-            modified_at_ms: self.tablet.state.clock_ms,
-            recache,
-        };
+        let flags = old.map_or(flags, |record| record.flags);
+        let header = RecordHeader { recache, ..self.new_header(flags, expires_at_ms) };
         let encoded = encode_record(&header, pieces);
         let value_bytes = pieces[0].len() + pieces[1].len();
         self.put(key_row, &header, encoded, value_bytes);
@@ -325,15 +320,11 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
             (_, Some(expiry), _) => self.resolve(expiry),
             (live, None, _) => live.and_then(|record| record.expires_at_ms),
         };
-        let header = RecordHeader {
-            flags: key_row.live().map_or(0, |record| record.flags),
-            version: self.tablet.next_version(),
-            expires_at_ms,
-            modified_at_ms: self.tablet.state.clock_ms,
-            recache: counter_recache(key_row.live(), &value),
-        };
+        let flags = key_row.live().map_or(0, |record| record.flags);
+        let recache = counter_recache(key_row.live(), &value);
+        let header = RecordHeader { recache, ..self.new_header(flags, expires_at_ms) };
         self.put(key_row, &header, encode_record(&header, [&value, &[]]), value.len());
-        let RecordHeader { flags, version, modified_at_ms, recache, .. } = header;
+        let RecordHeader { version, modified_at_ms, .. } = header;
         let value = number.into();
         Ok(Reply::Record(Record { value, flags, version, expires_at_ms, modified_at_ms, recache }))
     }

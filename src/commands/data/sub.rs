@@ -106,11 +106,7 @@ pub async fn run(session: &Session, server: &mut Server, command: SubCommand) ->
         SubCommand::Rm { parent, keys, keep, all } => {
             let names = keys.iter().map(|key| Bytes::from(key.clone()));
             if all {
-                let mut tree = Tree::default();
-                for key in &keys {
-                    tree.collect(server, key).await?;
-                }
-                remove_tree(session, server, tree, &keys.join(", ")).await?;
+                remove_all(session, server, &keys).await?;
             } else if !keep {
                 for key in &keys {
                     remove_key(server, key).await?;
@@ -284,15 +280,7 @@ pub async fn remove_all(session: &Session, server: &mut Server, keys: &[String])
     for key in keys {
         tree.collect(server, key).await?;
     }
-    remove_tree(session, server, tree, &keys.join(", ")).await
-}
-
-async fn remove_tree(
-    session: &Session,
-    server: &mut Server,
-    tree: Tree,
-    roots: &str,
-) -> Result<(), CommandError> {
+    let roots = keys.join(", ");
     let keys: Vec<&Branch> = tree.branches.iter().filter(|branch| !branch.is_again).collect();
     if keys.len() > 1 {
         session.confirm(&format!("Remove {} keys, {roots} and all below?", keys.len()))?;

@@ -10,6 +10,7 @@ use dkc_base::ids::{ClusterId, ClusterName, HostAddress, Namespace, NodeUuid};
 use dkc_cluster::certificate::shown;
 use dkc_cluster::config::layout;
 use dkc_inventory::plan::AuthorityStep;
+use dkc_platform::durable_file::{PRIVATE_MODE, PUBLIC_MODE};
 
 use super::StepError;
 use super::host::HostStep;
@@ -17,8 +18,6 @@ use crate::authority::{self, Authority, Subject};
 use crate::world::WorldError;
 use crate::world::files::ExpectedContent;
 
-const PUBLIC_MODE: u32 = 0o644;
-const PRIVATE_MODE: u32 = 0o600;
 /// The file in which `join` keeps the slave's key and certificate chain until the slave is installed.
 pub const STAGED_NODE: &str = "node.pem";
 /// The file in which `join` keeps the trust anchors until the slave is installed.

@@ -332,13 +332,8 @@ pub enum MemberChange {
 impl MemberChange {
     /// Returns the change that registers this server with the ring.
     pub fn register(entry: &ServerEntry) -> MemberChange {
-        MemberChange::RegisterNode {
-            node_id: entry.node_id,
-            uuid: entry.node_uuid,
-            number: entry.number,
-            address: entry.address.clone(),
-            zone: entry.zone.clone(),
-        }
+        let InitialMember { node_id, uuid, number, address, zone } = InitialMember::from(entry);
+        MemberChange::RegisterNode { node_id, uuid, number, address, zone }
     }
 
     /// Returns the name of the change as operators see it, such as `SERVICEIN`.
