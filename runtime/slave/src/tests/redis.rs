@@ -901,3 +901,26 @@ async fn random_commands_are_answered_as_redis_answers_them() {
         compare(seed, commands(), hello).await;
     }
 }
+
+#[test]
+fn every_data_command_is_generated_or_listed_as_omitted() {
+    use dkc_resp::Access::{Grows, Reads, ReadsViaLog, Writes};
+
+    const OMITTED_GROUPS: [&str; 3] = ["geo", "hyperloglog", "stream"];
+    const OMITTED: &str = "brpoplpush bzmpop dump flushall hrandfield move randomkey restore scan \
+        sort sort_ro swapdb zrandmember";
+    /// The rarest command is one in about 1,400.
+    const SAMPLES: usize = 30_000;
+
+    let mut random = Random(SEEDS[0]);
+    let generated: std::collections::BTreeSet<String> =
+        (0..SAMPLES).map(|_| command(&mut random).swap_remove(0)).collect();
+    let missing: Vec<&str> = dkc_resp::COMMANDS
+        .iter()
+        .filter(|row| matches!(row.access, Reads | ReadsViaLog | Writes | Grows))
+        .filter(|row| !OMITTED_GROUPS.contains(&row.group) && !generated.contains(row.name))
+        .filter(|row| super::redis_fixed::NEWER_COMMANDS.split(' ').all(|name| name != row.name))
+        .map(|row| row.name)
+        .collect();
+    assert_eq!(missing.join(" "), OMITTED, "add the new command to the generator of its group");
+}
