@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_parsers_are_consistent() {
+    fn the_command_line_definitions_pass_the_assertions_of_clap() {
         program().debug_assert();
         line().debug_assert();
     }

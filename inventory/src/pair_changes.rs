@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn every_difference_is_named_with_its_consequence() {
+    fn every_change_of_a_pair_is_described_with_its_consequence() {
         let before = [pair("/a", "shop", &["new", "old"])];
         for (after, want) in [
             (before[0].clone(), ""),

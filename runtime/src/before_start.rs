@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn by_default_nothing_precedes_a_start() {
+    fn by_default_a_node_starts_without_a_wait_or_a_hook() {
         assert_eq!(carry_out(Path::new("/nowhere"), &Parameters::default()).expect("starts"), Verdict::Start);
     }
 

@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn own_options_may_stand_among_those_of_redis() {
+    fn dkc_options_can_be_mixed_with_redis_server_options() {
         let program = crate::cli::program();
         let words = |line: &str| format!("dkc {line}").split(' ').map(OsString::from).collect::<Vec<_>>();
         for (typed, want) in [

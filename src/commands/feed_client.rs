@@ -221,7 +221,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_checkpoint_may_name_a_history_and_an_equal_position_of_another_history_is_checked() {
+    fn a_checkpoint_keeps_its_history_id_and_equal_positions_of_two_histories_need_a_request() {
         let encoded = ["AQAA_38J", "AQAA_38J.0000000000000007", "AQAA_38J.00000000000000f8"];
         let [released, first, second] = encoded.map(|word| Checkpoint::of_word(word).unwrap());
         assert_eq!([&released, &first, &second].map(Checkpoint::to_word), encoded);

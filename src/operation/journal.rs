@@ -350,7 +350,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn an_outdated_plan_is_not_offered_and_a_journal_without_a_pair_generation_has_the_first() {
+    fn an_outdated_plan_is_not_offered_for_resume_and_the_pair_generation_defaults_to_zero() {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path();
         Journal::create(dir, &plan("op-00000001")).unwrap();

@@ -104,7 +104,7 @@ fn a_manual_edit_during_an_operation_is_kept_and_remains_undeployed() {
 }
 
 #[test]
-fn undo_writes_no_inventory_that_contradicts_itself_and_follows_a_link() {
+fn undo_refuses_an_inconsistent_inventory_and_writes_through_a_symlink() {
     let loopback = Loopback::registered(1);
     let address = format!("127.0.0.2:{}", free_port());
     loopback.ok("-y -c 'deploy; start cluster'");

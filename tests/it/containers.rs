@@ -207,7 +207,7 @@ fn transactions_work_in_a_recreated_cluster(sidecar: &Foreground<'_>) {
 
 /// Process 1 gets only the signals that it handles. An exit status shows that the program has handled one.
 #[test]
-fn both_commands_handle_a_signal_while_their_start_is_blocked() {
+fn serve_and_sidecar_exit_on_a_signal_while_their_start_is_blocked() {
     let loopback = Loopback::bare(0);
     for signal in ["-TERM", "-INT"] {
         let directory = |command: &str| loopback.stage.state().join(format!("{command}{signal}"));

@@ -56,7 +56,7 @@ fn end(lab: &Lab) {
 }
 
 #[test]
-fn on_alpine_check_leads_to_a_cluster_that_returns_after_a_reboot() {
+fn on_alpine_following_the_advice_of_check_makes_a_cluster_restart_after_a_reboot() {
     let lab = two_like("alpine", &[]);
     lab.sh("h1", "chmod u-s /busybox/crontab; chmod 700 /var/spool/cron/crontabs").ok();
     // The check can reach ports on which no node listens yet.
@@ -139,7 +139,7 @@ fn on_ubuntu_a_cluster_runs_with_uutils_and_without_user_namespaces() {
 }
 
 #[test]
-fn on_suse_sudo_takes_the_password_of_root_and_a_shared_group_gets_no_node() {
+fn on_suse_sudo_needs_the_root_password_and_the_shared_group_cannot_read_node_files() {
     let lab = Lab::up(1, &[1]);
     lab.run(&["like", "h1", "suse"]).ok();
     lab.dkc("register host --accept-new --sudo-password h1").ok();

@@ -74,7 +74,7 @@ fn the_documented_session_works_at_a_terminal() {
 
 /// Each check begins with all nodes running. Only h2 has systemd.
 #[test]
-fn a_cluster_serves_and_is_killed_destroyed_and_restarted() {
+fn a_cluster_serves_clients_and_works_after_a_kill_a_recreation_and_a_restart() {
     let lab = bootstrapped(4, &[2]);
     an_application_beside_a_slave_needs_to_know_nothing_of_the_servers(&lab);
     under_systemd_a_killed_daemon_restarts_and_stop_and_start_use_its_unit(&lab);

@@ -101,7 +101,7 @@ impl Machine {
 }
 
 #[test]
-fn a_user_known_only_to_an_nss_module_or_not_at_all_works_and_is_named() {
+fn the_audit_log_names_an_nss_user_by_name_and_an_unknown_user_by_uid() {
     let machine = Machine::new();
     assert_eq!(machine.ok(54321, "id -un").trim(), "ann", "the module works");
     machine.ok(54321, "dkc register host 10.0.0.1");

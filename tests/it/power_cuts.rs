@@ -46,7 +46,7 @@ fn deploy_until(lab: &Lab, step: usize) {
 }
 
 #[test]
-fn a_power_cut_after_any_step_of_a_deploy_leads_to_the_same_result() {
+fn a_deploy_can_be_completed_after_a_power_cut_at_any_step() {
     let lab = registered();
     // The authority is created once, on the admin's machine. After that, every deploy has the same steps on
     // the host.

@@ -24,7 +24,7 @@ fn is_served(lab: &Lab, round: &str) -> Duration {
 
 #[test]
 #[ignore = "needs packet queues in the kernel: tests/lab/lab can packet-queues"]
-fn regions_are_served_at_80_ms_and_at_200_with_the_parameter_that_status_names() {
+fn regions_80_or_200_ms_apart_are_served_and_status_advises_the_parameter_to_change() {
     let lab = Lab::up(4, &[]);
     registered(&lab);
     // Use the default timeouts of a release. The slower timeouts of other tests would tolerate a long round

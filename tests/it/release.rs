@@ -23,7 +23,7 @@ fn compiler_output(debug_assertions: &str) -> String {
 }
 
 #[test]
-fn the_feature_simulation_is_not_allowed_in_a_release() {
+fn the_simulation_feature_does_not_compile_in_a_release_build() {
     let forbidden = "the feature `simulation` is for tests only";
     assert!(compiler_output("off").contains(forbidden));
     assert!(!compiler_output("on").contains(forbidden));

@@ -211,7 +211,7 @@ fn all_servers_killed_at_once_restart_automatically_and_are_counted() {
 }
 
 #[test]
-fn a_minority_of_servers_is_reported_as_started_only_if_it_runs() {
+fn starting_one_server_without_a_quorum_succeeds_unless_it_keeps_crashing() {
     let (loopback, _) = Loopback::bootstrapped();
     loopback.ok("stop slave --id 0 --yes");
     loopback.ok("stop cluster -n c0 --yes");

@@ -10,7 +10,7 @@ use crate::support::lab::Lab;
 pub const PAGES: [&str; 2] = ["docs/src/operations/prompt.md", "docs/src/operations/maintenance.md"];
 
 #[test]
-fn the_readme_goes_from_hosts_to_a_cluster_and_the_tour_continues_there() {
+fn the_commands_of_the_readme_and_the_tour_work_as_documented() {
     let mut operator = Operator::at(Lab::up(5, &[]));
     preinstall_on(&operator.lab, &["h1", "h2", "h3", "h4", "h5"]);
     operator.open();

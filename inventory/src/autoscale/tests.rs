@@ -169,7 +169,7 @@ fn a_disk_that_fills_over_days_is_noticed_and_a_short_peak_is_not() {
 }
 
 #[test]
-fn one_dead_server_is_replaced_after_the_timeout_even_in_cool_down_but_two_are_not() {
+fn a_dead_server_is_replaced_even_during_the_cool_down_unless_a_second_one_is_dead() {
     let mut model = Model::of(by_load(3, 9), 3, 2);
     for _ in 0..20 {
         model.step(25_000, 30);

@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn the_worst_of_several_states_decides() {
+    fn cluster_states_are_ordered_by_severity() {
         let check = |states: &[State], want: State| assert_eq!(states.iter().max(), Some(&want));
         check(&[State::Running, State::Degraded], State::Degraded);
         check(&[State::Unknown, State::Degraded], State::Unknown);

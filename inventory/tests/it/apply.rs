@@ -269,7 +269,7 @@ fn changes_that_would_endanger_the_cluster_are_refused() {
 }
 
 #[test]
-fn a_rolling_restart_has_the_same_health_check_and_refuses_the_same_timeouts() {
+fn a_rolling_restart_checks_each_server_with_a_canary_and_refuses_incompatible_timeouts() {
     let (inventory, observed) = running();
     let request = RestartRequest {
         operation: operation("restart cluster -n c0 --rolling"),

@@ -196,7 +196,7 @@ fn a_root_directory_that_others_can_write_to_fails_the_check() {
 }
 
 #[test]
-fn clusters_that_share_a_host_share_its_login_user() {
+fn check_warns_when_two_clusters_on_a_host_run_as_the_same_login_user() {
     let inventory = three_servers();
     let observed = lab::bare_hosts(&inventory);
     let isolation = |inventory: &Inventory| {

@@ -100,7 +100,7 @@ fn a_group_round_trips_and_an_unknown_one_is_refused_with_its_position() {
 }
 
 #[test]
-fn bad_values_are_refused_with_their_range_also_when_only_a_cluster_makes_them_bad() {
+fn parameters_that_are_invalid_in_a_group_or_for_its_cluster_are_refused_with_the_reason() {
     let inventory = attached();
     assert_refused(
         register(&inventory, "test", "heartbeat_ms=9000"),
@@ -143,7 +143,7 @@ fn bad_values_are_refused_with_their_range_also_when_only_a_cluster_makes_them_b
 }
 
 #[test]
-fn an_attached_group_cannot_be_removed_or_lower_the_limit_of_a_bootstrapped_cluster() {
+fn an_attached_group_cannot_be_removed_or_lower_the_value_limit_of_a_bootstrapped_cluster() {
     let inventory = attached();
     let prod = "prod".parse().unwrap();
     assert_refused(

@@ -152,7 +152,7 @@ fn a_changed_default_is_no_drift_until_it_is_set_or_the_program_is_replaced() {
 }
 
 #[test]
-fn the_third_release_can_fetch_new_files_until_a_later_parameter_is_set() {
+fn node_files_stay_readable_by_the_third_release_until_a_newer_parameter_is_set() {
     let (inventory, _) = deployed();
     let text =
         |inventory: &Inventory, node| render::config_text(&render::node_config(inventory, node).unwrap());
@@ -165,7 +165,7 @@ fn the_third_release_can_fetch_new_files_until_a_later_parameter_is_set() {
 }
 
 #[test]
-fn a_file_with_every_parameter_is_not_rewritten() {
+fn a_deploy_does_not_rewrite_a_file_that_spells_out_default_parameters() {
     let (mut inventory, mut observed) = deployed();
     let node = inventory.slave_node(dkc_base::ids::SlaveId(0)).unwrap();
     let config = render::node_config(&inventory, &node).unwrap();

@@ -26,7 +26,7 @@ fn check_changed(from: &str, to: &str, want: &str) {
 }
 
 #[test]
-fn the_examples_are_what_the_shell_writes() {
+fn the_example_inventories_parse_and_are_written_back_unchanged() {
     for (name, text) in [("three-servers", THREE_SERVERS), ("playground", PLAYGROUND)] {
         let inventory = yaml::parse(text, name).unwrap();
         let body = |text: &str| text.lines().filter(|l| !l.starts_with('#')).collect::<Vec<_>>().join("\n");

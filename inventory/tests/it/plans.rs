@@ -46,7 +46,7 @@ pub fn running() -> (Inventory, ObservedState) {
 /// login user keeps that user, and so does a slave with a Unix socket. A directory that the login user cannot
 /// read is left unchanged.
 #[test]
-fn a_node_runs_as_a_user_of_its_cluster_from_its_first_deploy_or_not_at_all() {
+fn a_node_gets_its_clusters_system_user_only_at_its_first_deploy() {
     let inventory = three_servers();
     let mut observed = lab::bare_hosts(&inventory);
     for host in ["10.77.0.11", "10.77.0.12", "10.77.0.13", "10.77.0.21"] {

@@ -177,7 +177,7 @@ fn an_upgrade_to_trees_needs_confirmation_if_sorted_sets_could_outgrow_a_quota()
 }
 
 #[test]
-fn an_upgrade_needs_no_confirmation_with_free_quota_trees_or_only_memcached_pairs() {
+fn an_upgrade_needs_no_confirmation_if_quotas_have_room_or_no_sorted_set_is_converted() {
     for (bytes, format) in [(4 * MIB, 6), (10 * MIB, 7)] {
         let (impact, needs_word) = upgrade(filled("app", Policy::Lru, bytes), format, Protocol::Redis);
         assert!(!needs_word && !impact.contains("quota"), "{impact}");
@@ -255,7 +255,7 @@ fn a_launch_checks_its_backup_against_the_quotas_with_which_the_servers_start() 
 }
 
 #[test]
-fn a_lower_or_new_quota_is_an_impact_line_without_a_confirmation_word() {
+fn a_plan_warns_of_eviction_by_a_lower_or_new_quota_without_a_confirmation_word() {
     let mut stage = filled("app", Policy::Lru, 8 * MIB);
     configure(&mut stage, "app:5MiB:lru,new:2MiB:lru,roomy:5MiB:lru");
     let (impact, needs_word) = apply_config(&stage);

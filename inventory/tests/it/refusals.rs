@@ -299,7 +299,7 @@ fn a_rolling_restart_with_a_server_down_is_refused() {
 }
 
 #[test]
-fn only_a_directory_whose_own_marker_is_torn_is_repaired() {
+fn a_directory_with_a_torn_marker_file_is_repairable_unless_it_belongs_to_another_node() {
     let (inventory, observed) = running();
     let uuid = inventory.uuid_of(&node(0)).unwrap();
     let check = |change: &dyn Fn(&mut NodeView), want: bool| {

@@ -91,7 +91,7 @@ slaves: [{host: c, pairs: [{protocol: Redis, namespace: jobs, one_slot: on}]}]
 }
 
 #[test]
-fn a_quota_that_one_slot_would_bypass_is_refused() {
+fn a_quota_that_omits_the_braces_of_a_one_slot_namespace_is_refused() {
     let text = "cluster: c0\nservers: [a]\nquotas:\n  jobs: {size: 1GiB, policy: lru}\n\
                 slaves: [{host: b, pairs: [{protocol: redis, namespace: jobs, one_slot: true}]}]";
     let problem = spec::parse(text, "f").unwrap_err();
@@ -101,7 +101,7 @@ fn a_quota_that_one_slot_would_bypass_is_refused() {
 }
 
 #[test]
-fn a_quota_without_the_braces_of_its_pair_is_named_by_the_edit_and_by_status() {
+fn modify_and_status_warn_of_a_quota_that_omits_the_braces_of_a_one_slot_namespace() {
     let (mut stage, c0) = (Stage::three(), "c0".parse().unwrap());
     stage.inventory.slaves.get_mut(&SlaveId(0)).unwrap().pairs[0].namespace = "{jobs}".parse().unwrap();
     let set = |quotas: &str| {

@@ -93,7 +93,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn output_is_printable(bytes in prop::collection::vec(any::<u8>(), 0..200), text in any::<String>()) {
+        fn escaped_text_has_no_characters_that_are_unsafe_for_a_terminal(bytes in prop::collection::vec(any::<u8>(), 0..200), text in any::<String>()) {
             let is_quiet = |text: &str| !text.contains(needs_escape);
             prop_assert!(is_quiet(&bytes_for_terminal(&bytes)));
             prop_assert!(is_quiet(&for_terminal(&text)));

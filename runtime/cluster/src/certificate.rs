@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slave_is_bound_to_its_namespaces_also_when_it_has_none() {
+    fn namespace_uris_round_trip_even_for_an_empty_list_of_namespaces() {
         let check = |names: &[&str], want: &[&str]| {
             let names: Vec<Namespace> = names.iter().map(|name| name.parse().unwrap()).collect();
             let uris = namespace_uris(&names);

@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_of_a_hundred_values() {
+    fn percentiles_of_a_hundred_values_are_accurate_to_a_few_percent() {
         let mut histogram = Histogram::default();
         (1..=100).for_each(|n| histogram.add(n * 10, 1));
         assert_eq!(histogram.total(), 100);

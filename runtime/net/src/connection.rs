@@ -504,12 +504,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_write_does_not_wait_for_a_frame_after_a_gap() {
+    async fn a_socket_write_does_not_wait_for_a_frame_that_arrives_much_later() {
         assert_eq!(frames_in_next_write([0, 2 * EMPTY_POLLS_MAX]).await, 1);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_frame_in_every_poll_does_not_hold_a_write_back() {
+    async fn a_steady_stream_of_frames_delays_a_socket_write_only_up_to_the_poll_limit() {
         let count = frames_in_next_write(0..3 * POLLS_MAX).await;
         assert!(count.abs_diff(POLLS_MAX) <= 1, "{count} frames");
     }

@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_confirmation_extends_a_timeout_until_it_expires_or_is_withdrawn() {
+    fn a_progress_report_extends_a_timeout_until_the_report_expires_or_is_withdrawn() {
         use Progress::*;
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);

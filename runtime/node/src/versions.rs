@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deployed_program_is_known_by_its_directory() {
+    fn the_digest_of_a_deployed_program_is_read_from_its_path() {
         let check = |path: &str, want: Option<&str>| {
             assert_eq!(digest_of_path(Path::new(path)).as_deref(), want, "{path}");
         };

@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn pause_continues_after_a_cancelled_call() {
+    async fn the_pause_after_a_failed_accept_continues_after_a_cancelled_call() {
         let (mut acceptor, started) = (Acceptor::new("test port", PAUSE), Instant::now());
         let failing = acceptor.next(|| std::future::ready(Err::<(), _>(io::Error::other("no descriptors"))));
         assert!(tokio::time::timeout(PAUSE / 2, failing).await.is_err());

@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn other_tasks_run_during_a_later_step_of_the_work_on_a_large_message() {
+    async fn work_on_a_large_message_does_not_block_other_tasks_even_after_it_yields() {
         let work = || async {
             // Repeat, in case the machine is so busy that no thread took over in time.
             for _ in 0..50 {

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn growing_pauses_use_up_the_time_left() {
+    async fn the_last_backoff_pause_is_shortened_to_end_at_the_deadline() {
         let mut retry = Retry::within(PAUSE * 5, PAUSE).with_backoff(|pause| pause * 2);
         for pauses_left in [4, 2, 0] {
             assert!(retry.pause().await);

@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answered_below_is_the_lowest_pending_sequence() {
+    fn the_answered_below_field_is_the_lowest_pending_sequence_number() {
         let state = TabletState::new(TabletId(0), NodeId(1));
         let sequences: Vec<u64> = (0..4).map(|_| state.begin().sequence).collect();
         assert_eq!(sequences, [1, 2, 3, 4]);

@@ -48,7 +48,7 @@ async fn check(wire_version: u8, third: fn() -> Act, outcomes: &str, seen: &str)
 }
 
 #[tokio::test]
-async fn a_run_continues_at_its_first_unanswered_write() {
+async fn a_run_of_writes_is_resent_from_its_first_unanswered_write() {
     let all = "done done done done";
     check(WIRE_VERSION_RUNS, || Act::Answer(Answer::Busy), all, "1 2 3 3 4").await;
     check(WIRE_VERSION_RUNS, || Act::Hang, all, "1 2 3 1r 2r 3r 4r").await;
@@ -63,7 +63,7 @@ async fn a_run_of_writes_stops_at_a_refusal_but_continues_after_a_lost_reply() {
 }
 
 #[tokio::test]
-async fn a_run_without_a_session_is_never_repeated() {
+async fn a_run_of_writes_without_a_session_is_never_resent() {
     let script = |before| if before == 0 { Act::Answer(Answer::NoSession) } else { Act::Hang };
     let (outcomes, seen) = run(WIRE_VERSION_RUNS, script).await;
     assert_eq!((outcomes.as_str(), seen.as_str()), ("unknown unknown unknown unknown", "1 0"));

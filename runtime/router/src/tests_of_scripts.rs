@@ -41,7 +41,7 @@ async fn a_script_source_is_sent_once_unless_the_server_is_too_old() {
 
 /// The first attempt found no job and wrote no log entry. The retry may then pop one.
 #[tokio::test]
-async fn a_late_reply_to_a_script_counts_only_if_it_is_large() {
+async fn a_late_script_reply_is_preferred_to_the_reply_of_the_retry_only_if_it_is_large() {
     let reply = |bytes| Reply::Value(Value::Text(vec![b'j'; bytes].into()));
     let outcome = async |late_bytes| {
         let server = move |count| match count {

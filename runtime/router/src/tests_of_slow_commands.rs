@@ -95,7 +95,7 @@ async fn a_write_waits_beyond_its_deadline_only_while_the_leader_executes() {
 }
 
 #[tokio::test]
-async fn a_write_that_expired_in_the_queue_may_then_queue_until_its_deadline() {
+async fn a_write_that_timed_out_in_the_servers_queue_is_resent_with_a_longer_timeout() {
     let script = |count| if count == 0 { Act::Slow(SHORT, Answer::Busy) } else { Act::Answer(done()) };
     let (outcomes, seen) =
         run(vec![write()], (LONG, Progress::Executing, WIRE_VERSION_PROGRESS), script).await;
@@ -104,7 +104,7 @@ async fn a_write_that_expired_in_the_queue_may_then_queue_until_its_deadline() {
 }
 
 #[tokio::test]
-async fn without_a_confirmation_a_write_is_retried_and_its_late_reply_counts() {
+async fn without_a_progress_report_a_write_is_retried_and_its_late_reply_is_accepted() {
     let script = |count| if count == 0 { Act::Late(done()) } else { Act::Answer(Answer::Unknown) };
     let (deposed, older) = tokio::join!(
         run(vec![write()], (LONG, Progress::NotLeading, WIRE_VERSION_PROGRESS), script),

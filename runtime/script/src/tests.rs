@@ -232,7 +232,7 @@ fn iterating_over_emptied_tables_is_aborted() {
 }
 
 #[test]
-fn a_library_cannot_multiply_a_string_outside_of_lua() {
+fn the_metadata_and_error_messages_of_a_function_library_are_limited_in_size() {
     let load = |rest: &str| {
         let source = format!(
             "#!lua name=l\nlocal s, t = 'x', {{}} for _ = 1, 16 do s = s .. s end
@@ -296,7 +296,7 @@ proptest! {
 /// A table lists its keys in the order of their hashes. Only keys that collide are listed in an order that
 /// depends on which of them was inserted first.
 #[test]
-fn every_byte_of_a_string_counts_for_its_hash() {
+fn every_byte_of_a_lua_string_affects_its_hash() {
     let lua = limited_lua(StdLib::NONE).unwrap();
     let listed_first = |keys: [&[u8]; 2]| {
         let table = lua.create_table_with_capacity(0, 4096).unwrap();

@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_poll_gets_the_later_keys_of_its_namespace_or_learns_of_a_gap() {
+    fn a_poll_returns_the_keys_changed_in_its_namespace_since_its_cursor_or_reports_a_gap() {
         let records = ChangeRecords::default();
         let add = |namespace, key: &[u8]| records.add([(namespace, key)].into_iter());
         add("a", b"before");

@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_has_the_last_state_of_each_key_and_every_row_that_an_edit_builds_on() {
+    fn a_feed_page_omits_overwritten_rows_unless_a_later_change_may_depend_on_them() {
         let [replica, _] = replicas(u64::MAX);
         let mut other = CapturedWriter::default();
         other.push_change(&Change::Flush(Default::default(), at(0).slots));

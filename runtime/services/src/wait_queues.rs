@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_of_two_keys_waits_while_its_pop_would_overtake_an_earlier_client() {
+    async fn a_client_blocked_on_two_keys_does_not_overtake_an_earlier_client() {
         let (queues, ids, until) = (WaitQueues::default(), [(1, 0), (2, 0)], Instant::now() + KEPT);
         let is_filled = Cell::new([false, false]);
         let has_element = |place: usize| is_filled.get()[place];

@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_burst_of_connections_does_not_exceed_the_reserve() {
+    async fn a_burst_past_the_connection_limit_gets_only_the_reserved_connections() {
         const CONNECTIONS_MAX: u32 = 16;
         let (sources, traffic) = (&Arc::<Sources>::default(), &Traffic::default());
         let _open: Vec<_> = (0..CONNECTIONS_MAX).map(|_| traffic.permit(CONNECTIONS_MAX).unwrap()).collect();

@@ -104,7 +104,7 @@ mod tests {
     use crate::{Batch, Item};
 
     #[test]
-    fn the_plain_reader_agrees_with_the_general_one_or_declines() {
+    fn the_fast_path_for_gets_agrees_with_the_general_reader_or_declines() {
         let (namespace, mut store) = (Namespace::default(), BTreeMap::new());
         let mut tablet = Tablet::open(&store, 1024, ALL_SLOTS).unwrap();
         let key = |name: &'static str| Key { namespace: namespace.clone(), bytes: name.into() };

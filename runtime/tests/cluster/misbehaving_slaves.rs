@@ -136,7 +136,7 @@ fn a_request_over_a_limit_is_refused_before_it_is_queued_and_the_tablet_keeps_se
 /// The replies that one slave requests at once can far exceed what its connection can buffer. Another client
 /// that shares the connection must not lose a reply because of that.
 #[test]
-fn reads_beyond_the_connection_buffer_are_answered_and_a_bounded_one_gets_the_size() {
+fn reads_beyond_the_connection_buffer_are_answered_and_a_size_limited_read_gets_too_large() {
     const READS: usize = 400;
     const VALUE_BYTES: usize = 1024 * 1024;
     let lab = Lab::bootstrapped(1, 1, |_| {});

@@ -318,7 +318,7 @@ fn an_older_server_gets_the_commands_one_by_one() {
 }
 
 #[test]
-fn a_run_continues_in_order_after_an_aborted_script_a_refusal_and_a_full_entry() {
+fn a_pipeline_continues_in_order_after_an_aborted_script_a_refusal_and_a_full_log_entry() {
     let bench = Bench::new(Lab::bootstrapped(1, 1, |all| all.script_timeout_ms = 50), Protocol::Redis);
     let ended = "-ERR the script ran for more than 50 ms (script_timeout_ms); it was ended and has changed nothing\r\n";
     bench.check(2, 3..=6, |n| {

@@ -64,7 +64,7 @@ fn a_leader_without_a_majority_answers_no_read_only_script() {
 }
 
 #[test]
-fn scripts_run_after_the_dictionary_was_emptied_and_after_a_change_of_release() {
+fn scripts_run_after_the_source_cache_overflows_and_after_a_server_downgrade() {
     const SCRIPTS: usize = 6;
     let mut lab = Lab::bootstrapped(1, 1, |parameters| parameters.script_timeout_ms = 20_000);
     let (_slave, mut application) = redis(&lab);

@@ -58,7 +58,7 @@ fn keeps_an_unfinished_transaction_as_a_fixture() {
 }
 
 #[test]
-fn a_server_finishes_the_transaction_in_a_kept_directory() {
+fn a_server_finishes_the_unfinished_transaction_in_the_fixture() {
     let _address = reserve_address();
     let mut lab = server_of(&kept("transactions-11"));
     let (status, output) = lab.servers[0].dkcd(&["check-directory"]);

@@ -167,7 +167,7 @@ fn a_standby_copies_every_type_and_fails_over_and_back() {
 }
 
 #[test]
-fn a_link_survives_an_interruption_and_new_authorities_and_protects_the_only_copy() {
+fn a_standby_survives_an_interrupted_setup_and_ca_rotation_and_the_only_copy_is_protected() {
     let loopback = Loopback::registered(2);
     let [(first, _), (second, _)] = two_clusters(&loopback);
     let keys = (0..5_000).map(|it| words!["SET", format!("k{it}"), "v"]);
@@ -298,7 +298,7 @@ fn numbers(lab: &Lab, cluster: &str) -> Vec<u64> {
 
 #[test]
 #[ignore = "needs packet queues in the kernel: tests/lab/lab can packet-queues"]
-fn a_distant_site_takes_over_without_loss_and_keeps_a_prefix_after_a_power_cut() {
+fn a_distant_site_is_promoted_without_loss_and_loses_only_the_newest_writes_in_a_power_cut() {
     let lab = Lab::up_with_disk(4, "1200M");
     lab.dkc("register host --accept-new 10.77.0.11 10.77.0.12 10.77.0.13 10.77.0.14").ok();
     lab.dkc(&format!(

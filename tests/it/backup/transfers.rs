@@ -106,7 +106,7 @@ impl Bank {
 }
 
 #[test]
-fn transfers_add_up_in_backups_restored_moments_and_a_standby_while_servers_are_killed() {
+fn bank_transfers_stay_atomic_in_backups_restores_and_a_standby_while_servers_are_killed() {
     let loopback = Loopback::bare(3);
     let bank = Bank { ports: create(&loopback, None), acknowledged: AtomicI64::new(0) };
     let locate = format!("data locate -n c0 {}", (0..ACCOUNTS).map(account).collect::<Vec<_>>().join(" "));

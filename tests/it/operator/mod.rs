@@ -24,7 +24,7 @@ use steps::Step::{self, *};
 const STEPS_DEFAULT: u64 = 12;
 
 #[test]
-fn maintenance_and_backups_match_their_forecasts_and_claims() {
+fn maintenance_and_backup_commands_do_what_they_predict_and_report() {
     let steps = [
         Backup,
         Backup,
@@ -74,7 +74,7 @@ fn a_cluster_is_created_again_after_its_members_have_changed() {
 
 #[test]
 #[ignore = "takes minutes for each seed; set OPERATOR_SEEDS, OPERATOR_FIRST and OPERATOR_STEPS"]
-fn random_sequences_match_their_forecasts_and_claims() {
+fn random_sequences_of_commands_do_what_they_predict_and_report() {
     let setting = |name: &str, default: u64| {
         std::env::var(name).map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{name}={text}")))
     };

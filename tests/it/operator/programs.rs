@@ -18,7 +18,7 @@ const RELEASE: &str = env!("CARGO_PKG_VERSION");
 const LATER_RELEASE: &str = "9.9.9";
 
 #[test]
-fn programs_of_another_release_are_named_or_refused() {
+fn status_and_grow_report_a_release_mismatch_and_an_older_shell_cannot_deploy() {
     let (loopback, mut keys) = (Loopback::running(1), Keys::default());
     keys.write_batch(&loopback, "kept");
     status_names_a_program_that_cannot_read_the_disk(&loopback);

@@ -7,7 +7,7 @@ use crate::support::lab::Lab;
 use crate::support::wait_for;
 
 #[test]
-fn a_host_with_another_key_is_shown_and_left_alone_until_its_entry_changes() {
+fn a_changed_host_key_is_reported_and_ssh_is_not_retried_until_the_inventory_changes() {
     let lab = Lab::up(2, &[]);
     lab.dkc("register host --accept-new 10.77.0.11 10.77.0.12").ok();
     lab.dkc("register cluster -n c0 --replicas 1 --tablets 2 10.77.0.11 10.77.0.12").ok();

@@ -97,7 +97,7 @@ fn known_seed(rule: Rule) -> u64 {
 
 #[test]
 #[expect(clippy::disallowed_macros, reason = "the output has the seeds for `known_seed`")]
-fn the_simulation_notices_the_absence_of_each_rule() {
+fn the_simulation_finds_a_violation_when_any_plan_check_rule_is_disabled() {
     for rule in Rule::ALL {
         let notices = |&seed: &u64| {
             let violation = without_rule(rule, || run(seed, &mut BTreeMap::new())).err();

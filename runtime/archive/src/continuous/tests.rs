@@ -76,7 +76,7 @@ fn contents(state: &Backup) -> String {
 }
 
 #[test]
-fn a_renamed_key_is_restored_from_changes_and_records_that_are_not_selected() {
+fn a_renamed_key_is_restored_even_if_its_old_name_is_not_selected() {
     let directory = tempfile::tempdir().unwrap();
     let place = BackupLocation::Directory(directory.path().into());
     let store = place.join("c0.changes").open().unwrap();
@@ -355,7 +355,7 @@ fn a_long_time_between_markers_is_a_hole_in_the_backup_only_if_data_changed() {
 }
 
 #[test]
-fn two_histories_within_the_clock_margin_keep_their_own_bases() {
+fn backups_just_before_and_after_a_cluster_is_recreated_stay_with_their_own_history() {
     let directory = tempfile::tempdir().unwrap();
     let place = BackupLocation::Directory(directory.path().into());
     let store = place.join("c0.changes").open().unwrap();

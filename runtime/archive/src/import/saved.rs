@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn overlong_member_is_refused_beside_a_bad_score_or_bad_base64() {
+    fn an_overlong_member_is_refused_even_if_its_record_has_a_bad_score_or_bad_base64() {
         let limits = ImportLimits { database: None, value_max_bytes: usize::MAX, now_ms: 0 };
         let long = || Blob::Text("m".repeat(KEY_MAX_BYTES + 1));
         for content in [

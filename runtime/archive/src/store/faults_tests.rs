@@ -146,7 +146,7 @@ fn every_request_survives_transient_errors() {
 }
 
 #[test]
-fn an_upload_that_the_server_has_forgotten_counts_only_if_its_own_object_exists() {
+fn an_upload_answered_with_no_such_upload_succeeds_only_if_its_object_was_stored() {
     let (bucket, large) = (FaultyBucket::started(), bytes(LARGE_BYTES));
     let forgotten = (COMPLETE, Fault::Error(404, "NoSuchUpload"));
     bucket

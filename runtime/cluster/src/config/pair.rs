@@ -451,7 +451,7 @@ mod tests {
     }
 
     #[test]
-    fn an_atomic_pair_has_its_own_field_in_files_and_no_follower_reads() {
+    fn the_atomic_option_round_trips_and_is_refused_with_memcached_or_follower_reads() {
         const PLAIN: &str = "listen: /s\nprotocol: redis\nnamespace: a\n";
         let read = |fields: &str| serde_yaml::from_str::<Pair>(&format!("{PLAIN}{fields}"));
         let pair = read("atomic: true").unwrap();

@@ -550,7 +550,7 @@ fn timeouts_that_would_break_the_leases_of_other_servers_are_incompatible() {
 }
 
 #[test]
-fn a_join_of_the_second_release_can_read_the_parameters_unless_a_newer_one_is_set() {
+fn a_joining_slave_of_the_second_release_can_read_the_parameters_unless_a_newer_one_is_set() {
     let file = |parameters: &Parameters| {
         let parameters: serde_yaml::Value = serde_yaml::from_str(&parameters.for_joining_slave()).unwrap();
         serde_yaml::to_string(&std::collections::BTreeMap::from([("parameters", parameters)])).unwrap()

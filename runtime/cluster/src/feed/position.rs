@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn the_changes_of_a_child_come_after_those_of_its_parent() {
+    fn the_changes_of_a_split_child_tablet_come_after_those_of_its_parent() {
         let before = FeedPosition(parts(&[(0, 0, 16_383, 50)]));
         let after = FeedPosition(parts(&[(0, 0, 7_999, 55), (1, 8_000, 16_383, 2)]));
         assert!(after.is_at_least(&before) && !before.is_at_least(&after));

@@ -32,7 +32,7 @@ fn namespace() -> Namespace {
 }
 
 #[test]
-fn the_requests_of_a_partner_keep_their_bytes() {
+fn the_encoding_of_feed_requests_never_changes() {
     let report = ConsumerReport { name: "s".into(), kind: ConsumerKind::Standby, stored_ms: Some(2) };
     check(FeedRequest::Mark(Some(report)), "00 01 0173 01 0102");
     let (from, to) = (FeedPosition::default(), FeedPosition(vec![TABLET]));
@@ -64,7 +64,7 @@ fn the_requests_of_a_partner_keep_their_bytes() {
 }
 
 #[test]
-fn the_replies_to_a_partner_keep_their_bytes() {
+fn the_encoding_of_feed_replies_never_changes() {
     let changes = vec![Change::Flush(namespace(), SLOTS)];
     let entry = EntryChanges { tablet: TabletId(3), index: 4, changes: changes.clone() };
     let cluster = dkc_base::ids::ClusterId(UUID);

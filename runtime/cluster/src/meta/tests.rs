@@ -645,7 +645,7 @@ mod random {
 proptest::proptest! {
     /// The shell's preview equals the placement that the meta group computes, after any earlier changes.
     #[test]
-    fn the_placement_that_is_shown_is_the_one_that_is_merged(
+    fn the_predicted_placement_matches_the_result_of_the_merge(
         members in 1u64..6,
         come in proptest::collection::btree_set(10u64..16, 0..4),
         leave in proptest::collection::btree_set(1u64..16, 0..4),

@@ -91,7 +91,7 @@ fn an_expired_token_stays_expired_when_the_clock_goes_back() {
 }
 
 #[test]
-fn a_clock_a_day_behind_enrols_no_slave_and_one_a_day_ahead_spoils_no_later_token() {
+fn enrolment_with_a_clock_a_day_off_is_refused_and_does_not_expire_later_tokens() {
     let mut state = with_token(token(1));
     assert!(redeem(&mut state, 1, 5, ISSUED_MS - DAY_MS).contains("clock is behind"));
     assert_eq!(redeem(&mut state, 1, 5, ISSUED_MS - HOUR_MS), "slave 1000000", "as far as is tolerated");

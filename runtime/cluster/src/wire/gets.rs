@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn accepted_requests_mean_the_same_to_the_general_decoder() {
+    fn the_fast_decoder_for_gets_agrees_with_the_general_decoder_or_declines() {
         let is_accepted = |count| PlainGets::decode(Kind::Reads, &encoded(count)).is_some();
         assert_eq!([0, 1, READS_MAX, READS_MAX + 1].map(is_accepted), [false, true, true, false]);
         for body in damaged_copies(&encoded(3)) {

@@ -389,7 +389,7 @@ fn an_enrolment_request_and_its_answers_round_trip() {
 }
 
 #[test]
-fn the_encoding_of_a_run_never_changes() {
+fn the_encoding_of_a_run_of_writes_never_changes() {
     let key = dkc_kv::Key { namespace: Default::default(), bytes: Bytes::from_static(b"k") };
     let delete = Write::Delete { key: key.clone(), version: None };
     let numbered = |sequence, command| Request {

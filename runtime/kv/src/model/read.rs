@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_reply_to_type_selects_the_kind_of_collection() {
+    fn the_reply_to_the_type_command_selects_the_kind_of_collection() {
         let kind = |name: &str| PartReader::new(name.as_bytes(), 1).map(|reader| reader.kind);
         let kinds = [Kind::List, Kind::Hash, Kind::Set, Kind::SortedSet, Kind::Stream];
         assert_eq!(["list", "hash", "set", "zset", "stream"].map(kind), kinds.map(Some));

@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_reads_back_and_only_the_common_form_loses_field_expiries() {
+    fn an_rdb_file_round_trips_but_loses_field_expiries_if_written_for_both_redis_and_valkey() {
         let pairs = ["a", "b", "c"].map(|field| (Bytes::from(field), Bytes::from("v"))).into();
         let saved = SavedKey {
             database: 3,

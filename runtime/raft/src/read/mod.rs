@@ -390,7 +390,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_read_part_waits_for_a_split_even_if_its_first_key_stays() {
+    fn a_transaction_read_waits_for_a_split_if_any_of_its_keys_moves_to_the_child() {
         let slot = |key: &Key| slot_of(&key.namespace, &key.bytes);
         let mut keys = ["a", "b"].map(|name| Key { namespace: Default::default(), bytes: name.into() });
         keys.sort_by_key(slot);

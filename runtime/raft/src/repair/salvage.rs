@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn a_split_that_a_prepared_part_prevents_has_no_child() {
+    fn salvage_creates_no_child_for_a_split_that_a_prepared_transaction_blocked() {
         let directory = tempfile::tempdir().unwrap();
         let (log, store) = open(directory.path());
         let (low, high) = on_either_side();
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_committed_part_is_applied_and_only_once() {
+    fn salvage_applies_only_committed_transactions_and_only_once() {
         let directory = tempfile::tempdir().unwrap();
         let (log, store) = open(directory.path());
         let prepare = |nonce: u64, name: &str| {

@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn in_a_small_ring_every_server_is_a_partner() {
+    fn in_a_small_ring_a_server_watches_all_other_servers() {
         let small = peer_set(4, 4, &[1, 2, 3], &[]);
         assert_eq!((small.partners, small.watched, small.is_whole), (ids(1..=3), ids(1..=3), true));
     }

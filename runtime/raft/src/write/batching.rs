@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_entry_begins_only_when_it_is_large() {
+    fn a_second_concurrent_log_entry_starts_only_when_enough_writes_are_waiting() {
         let (mut pace, now) = after_an_entry(1, 0);
         let check = |pace: &BatchPacer, waiting: usize, want: bool| {
             assert_eq!(pace.may_begin(waiting, now), want, "{waiting} wait");

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wait_from_an_earlier_term_does_not_count() {
+    fn the_wait_for_a_majority_of_clocks_restarts_in_a_new_term() {
         let (mut wait, started) = (MajorityWait::default(), Instant::now());
         assert!(!wait.is_over(1, started));
         let later = started + MAJORITY_WAIT_MAX * 10;

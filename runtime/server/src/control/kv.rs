@@ -273,7 +273,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_key_commands_are_executed_and_several_only_as_one_unit() {
+    fn only_commands_on_keys_are_accepted_and_several_only_as_a_transaction() {
         let check = |lines: &[&str], watched: Option<Vec<(Bytes, u64)>>, want: &str| {
             let split = |line: &&str| line.split(' ').map(|word| word.to_owned().into()).collect();
             let commands: Vec<Vec<Bytes>> = lines.iter().map(split).collect();

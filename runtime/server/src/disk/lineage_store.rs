@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_repeated_report_of_a_new_run_is_answered_only_after_the_write() {
+    fn a_repeated_report_of_a_peers_restart_is_answered_only_after_it_is_on_disk() {
         let name = format!("dkc-lineage-{}", dkc_platform::random::unique_u64());
         let directory = std::env::temp_dir().join(name);
         std::fs::create_dir_all(directory.join("data")).unwrap();

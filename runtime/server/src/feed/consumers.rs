@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_running_backups_stale_check_is_hidden_and_a_data_loss_stays_in_later_checks_for_a_time() {
+    fn status_hides_an_outdated_check_of_a_running_backup_and_shows_a_data_loss_for_a_while() {
         let consumers = Consumers::load(PathBuf::new());
         let report = ConsumerReport { name: "b".into(), kind: ConsumerKind::Backup, stored_ms: Some(0) };
         let shown = |now_ms| consumers.statuses(now_ms).remove(0).check;

@@ -389,7 +389,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_flood_of_messages_is_queued_in_its_order_at_once() {
+    async fn a_burst_of_messages_is_queued_immediately_and_in_order() {
         const MESSAGES: usize = 1000;
         let (sender, mut queue) = tokio::sync::mpsc::channel(MESSAGES);
         let mut work = FuturesUnordered::new();

@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_note_of_release_0_2_0_is_readable_and_is_a_prefix_of_the_current_format() {
+    fn standby_state_of_release_0_2_0_is_readable_and_is_a_prefix_of_the_current_format() {
         // A standby of generation 3 that is promoting, and has finished order 7.
         let released = vec![1, 3, 0, 0, 0, 0, 1, 0, 0, 1, 7, 0];
         let parse_note = |note| Note::from_state(&StandbyState { note, ..StandbyState::default() }).unwrap();

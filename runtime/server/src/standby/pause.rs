@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lifted_pause_refuses_the_late_orders_of_its_promotion() {
+    fn after_a_pause_expires_its_promotion_can_no_longer_pause_or_fence_the_primary() {
         let mut note = paused_note();
         note.lift_overdue_pause(END_MS - 1);
         assert_eq!(note.role, ClusterRole::Fenced);

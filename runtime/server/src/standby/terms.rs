@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_driver_keeps_the_deadline_of_the_order() {
+    fn a_promotion_keeps_its_deadline_when_another_server_takes_it_over() {
         let (server, state) = (Promotions::default(), state_with(Terms::starting_at(0, false).order(7)));
         let open = server.open(&standby(), &state, DEADLINE_MS - 1).unwrap();
         let later = open.found_at + 2 * SILENCE_MAX;

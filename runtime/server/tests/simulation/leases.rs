@@ -230,7 +230,7 @@ fn a_leader_whose_host_was_suspended_serves_no_stale_read() {
 }
 
 #[test]
-fn a_follower_that_restarts_keeps_its_promise_to_the_leader() {
+fn a_restarted_follower_still_respects_the_leaders_lease() {
     let [with_fix, without] =
         [None, Some(Mutant::PromiseForgotten)].map(|m| seeds_with(m, forgetful_follower));
     assert!(

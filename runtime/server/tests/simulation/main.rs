@@ -146,7 +146,7 @@ fn check_seeds(test: &str, default_seeds: u64, run: impl Fn(u64) -> Run + Sync) 
 }
 
 #[test]
-fn every_seed_keeps_every_property() {
+fn every_seed_runs_without_violating_an_invariant() {
     check_seeds("every_seed", SEEDS, |seed| scenario::run(seed, None));
 }
 

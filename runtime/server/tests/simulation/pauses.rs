@@ -141,7 +141,7 @@ fn a_leaving_server_has_transferred_its_leaderships_when_its_merge_ends() {
 }
 
 #[test]
-fn a_server_that_drops_replicas_follows_the_ring_meanwhile_and_no_key_waits_long() {
+fn dropping_replicas_delays_neither_ring_updates_nor_writes() {
     for seed in 1..=2 {
         let (write, lag) = simulation::run(seed, longest_write_and_lag_during_a_grow);
         println!("seed {seed}: {write:?} {lag:?}");

@@ -42,7 +42,7 @@ async fn a_single_slave_acts_as_sentinel_master_and_replica() {
 }
 
 #[tokio::test]
-async fn only_the_ready_check_of_ioredis_lacks_the_role() {
+async fn info_omits_the_role_only_for_the_ready_check_of_ioredis() {
     let slave = sentinel().await;
     for (library, commands, roles) in [
         ("ioredis", "info", 0),

@@ -52,7 +52,7 @@ async fn key_count(slave: &TestSlave) -> usize {
 
 /// The replies are five times the slave's memory. A blocking pop and a half-close are among the requests.
 #[tokio::test]
-async fn a_redis_client_may_read_only_at_the_end_of_a_long_pipeline() {
+async fn a_redis_client_can_send_a_long_pipeline_before_reading_any_reply() {
     let slave = start(Protocol::Redis, 8 << 20).await;
     slave.check(&format!("set w 0 0 1000\r\n{}\r\n", "y".repeat(1000)), "STORED\r\n").await;
     let (mut sent, mut want) = (Vec::new(), String::new());
@@ -72,7 +72,7 @@ async fn a_redis_client_may_read_only_at_the_end_of_a_long_pipeline() {
 
 /// The requests are larger than the slave's memory, so the slave has to execute them and keep the replies.
 #[tokio::test]
-async fn a_memcached_client_may_read_only_at_the_end_of_a_long_pipeline() {
+async fn a_memcached_client_can_send_a_long_pipeline_before_reading_any_reply() {
     let slave = start(Protocol::Memcache, 4 << 20).await;
     let (value, large) = (value(), "z".repeat(2000));
     let (mut sent, mut want) = (String::new(), String::new());
@@ -86,7 +86,7 @@ async fn a_memcached_client_may_read_only_at_the_end_of_a_long_pipeline() {
 }
 
 #[tokio::test]
-async fn a_client_over_tls_may_read_only_at_the_end_of_a_long_pipeline() {
+async fn a_tls_client_can_send_a_long_pipeline_before_reading_any_reply() {
     let cluster = Cluster::start(1, 1, |_, _, _| Act::Silence).await;
     let protect = |pairs: &mut Vec<Pair>| {
         pairs.drain(..2);

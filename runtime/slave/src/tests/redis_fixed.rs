@@ -727,7 +727,7 @@ async fn a_worker_that_disconnects_behind_a_long_pipeline_does_not_take_the_next
 }
 
 #[tokio::test]
-async fn key_events_that_only_some_tablets_have_stored_are_an_unknown_outcome() {
+async fn enabling_keyspace_events_on_only_some_tablets_reports_an_unknown_outcome() {
     let (store, writes) = (Store::default(), AtomicUsize::new(0));
     let script = move |_: NodeId, request: &Request, tablet: TabletId| match &request.command {
         Command::Write(Write::Notify { .. }) if writes.fetch_add(1, Ordering::SeqCst) == 0 => {

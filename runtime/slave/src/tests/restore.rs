@@ -63,7 +63,7 @@ async fn a_large_hash_of_small_fields_is_restored_directly_and_in_a_transaction(
 }
 
 #[tokio::test]
-async fn elements_and_other_arguments_are_still_limited() {
+async fn the_value_limit_applies_to_restored_elements_and_to_arguments_other_than_the_payload() {
     let (_slave, mut client) = Client::start().await;
     let large = vec![b'x'; VALUE_MAX_BYTES_DEFAULT + 1];
     for payload in [list_of([1, large.len()]), rdb::encode(&Content::String(large.clone().into()))] {

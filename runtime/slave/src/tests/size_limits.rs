@@ -111,7 +111,7 @@ async fn a_full_namespace_answers_like_a_full_memcached() {
 }
 
 #[tokio::test]
-async fn an_append_past_the_size_limit_is_not_stored_as_in_memcached() {
+async fn an_append_past_the_size_limit_gets_the_same_refusal_as_in_memcached() {
     let (slave, memcached) = (TestSlave::with_store().await, Memcached::start());
     let (mut ours, mut theirs) = (slave.connect().await, memcached.connect().await);
     let more = "y".repeat(1000);

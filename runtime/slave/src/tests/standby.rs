@@ -10,7 +10,7 @@ use super::budget::Client;
 use super::*;
 
 #[tokio::test]
-async fn a_standby_answers_the_stream_reads_that_a_primary_logs() {
+async fn a_standby_answers_xpending_and_xinfo_consumers_although_it_refuses_writes() {
     let (store, is_standby) = (Store::default(), Arc::new(AtomicBool::new(false)));
     let refuses_writes = is_standby.clone();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| match request.command {

@@ -100,7 +100,7 @@ async fn start_answering(answer: Value) -> TestSlave {
 }
 
 #[tokio::test]
-async fn the_refusal_of_old_servers_asks_for_an_upgrade() {
+async fn a_crossslot_error_from_old_servers_advises_an_upgrade() {
     let slave = start_answering(Value::Fault(Fault::CrossSlot)).await;
     let mut client = Client::of(&slave).await;
     for line in ["multi; mset a 1 b 2; exec", "multi; get a; get b; client getname; exec"] {
@@ -182,7 +182,7 @@ async fn sort_starts_again_if_its_source_changes_before_the_commit() {
 }
 
 #[tokio::test]
-async fn sort_keeps_to_one_slot_with_patterns_cluster_emulation_or_old_servers() {
+async fn sort_across_slots_is_refused_with_patterns_cluster_emulation_or_old_servers() {
     for (slave, line) in [
         (start(|_| {}).await.0, "sort a by {a}* store b"),
         (start(|pair| pair.emulate = Some(Emulation::Cluster)).await.0, "sort a store b"),

@@ -280,7 +280,7 @@ async fn rewritten_pages_are_read_from_the_cache_after_a_flush() {
 }
 
 #[test]
-fn a_flush_follows_the_cost_of_replay_and_not_the_size_of_rewritten_pages() {
+fn a_flush_is_triggered_by_log_replay_cost_and_not_by_the_size_of_rewritten_pages() {
     let entries_until_flush = |entry_bytes| {
         let (node, page) = (Node::new(), Bytes::from(vec![0; 2048]));
         let changes: Changes = (0..4).map(|number| (row(KIND_ELEMENT, number), Some(page.clone()))).collect();

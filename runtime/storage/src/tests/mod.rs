@@ -408,7 +408,7 @@ fn child_process_to_kill() {
 
 /// Commits that are not persisted may be lost, because the Raft log has them.
 #[test]
-fn kill_9_loses_nothing_persisted_and_splits_no_batch() {
+fn kill_9_loses_nothing_persisted_and_leaves_no_partial_batch() {
     let directory = tempfile::tempdir().unwrap();
     let mut child = start_child(directory.path(), "commit");
     let lines = BufReader::new(child.stdout.take().unwrap()).lines().map(|line| line.unwrap());

@@ -133,7 +133,7 @@ fn both_tablets_have_their_rows_in_memory_on_disk_and_after_reopening() {
 /// After a crash at any step, either the parent is in its state before the split and the child does not
 /// exist, or both tablets exist.
 #[test]
-fn a_crash_at_any_step_of_the_ingestion_finds_one_tablet_or_two() {
+fn a_split_is_atomic_across_a_crash_at_any_ingestion_step() {
     let mut found = std::collections::BTreeSet::new();
     for count in 0..12 {
         let directory = tempfile::tempdir().unwrap();

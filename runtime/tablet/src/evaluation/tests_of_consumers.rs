@@ -61,7 +61,7 @@ fn numbers(value: &Value) -> Vec<i64> {
 const CONSUMERS: &str = "xinfo consumers n g";
 
 #[test]
-fn entries_of_an_old_leader_keep_their_replies_and_start_no_feature() {
+fn entries_from_a_leader_of_an_earlier_release_keep_their_replies_and_enable_no_feature() {
     let mut replica = Replica::with_consumer();
     replica.run(3000, "xreadgroup group g b streams n >; xclaim n g c 0 9; xinfo stream n full");
     assert_eq!(numbers(&replica.apply(4000, plain(1, CONSUMERS), false)), [1, 3000]);
@@ -72,7 +72,7 @@ fn entries_of_an_old_leader_keep_their_replies_and_start_no_feature() {
 }
 
 #[test]
-fn a_script_that_has_written_does_not_start_the_tracking() {
+fn xinfo_consumers_after_a_write_in_a_script_does_not_enable_consumer_time_tracking() {
     let mut replica = Replica::with_consumer();
     let reply = replica.apply(4000, script(1, "xack n g 1; xinfo consumers n g", false), true);
     assert_eq!(numbers(&reply), [0, 3000, 3000]);
@@ -80,7 +80,7 @@ fn a_script_that_has_written_does_not_start_the_tracking() {
 }
 
 #[test]
-fn attempts_without_results_count_after_the_first_xinfo_consumers() {
+fn empty_reads_reset_a_consumers_idle_time_after_the_first_xinfo_consumers() {
     let mut replica = Replica::with_consumer();
     assert_eq!(replica.run(4000, CONSUMERS), [1, 3000, 3000]);
     replica.run(5000, "xreadgroup group g a streams n >; xreadgroup group g b streams n >");

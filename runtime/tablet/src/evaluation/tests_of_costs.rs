@@ -90,7 +90,7 @@ fn a_delayed_first_attempt_does_not_pop_after_its_retry_found_nothing() {
 }
 
 #[test]
-fn retries_and_large_answers_need_an_entry_unless_the_script_is_read_only() {
+fn retries_and_large_answers_need_a_log_entry_unless_the_script_is_read_only() {
     let mut replica = Replica::new();
     replica.write(plain(2, &format!("set large {}", "v".repeat(2 * KEPT_VALUE_MAX_BYTES))));
     for item in [retry(call("get n")), call("get large")] {
@@ -102,7 +102,7 @@ fn retries_and_large_answers_need_an_entry_unless_the_script_is_read_only() {
 }
 
 #[test]
-fn a_new_session_and_an_old_epoch_need_an_entry() {
+fn a_read_only_script_needs_a_log_entry_in_a_new_session_or_an_old_epoch() {
     let mut replica = Replica::new();
     assert!(replica.needs_entry(Item { session: 2, ..read_only(call("get n")) }));
     replica.epoch = 0;

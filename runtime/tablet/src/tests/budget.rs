@@ -152,7 +152,7 @@ fn an_entry_without_a_budget_changes_the_rows_that_earlier_releases_change() {
 }
 
 #[test]
-fn a_watch_of_an_absent_key_sees_its_own_entry_and_survives_a_new_leader_after_one_abort() {
+fn creating_and_deleting_a_watched_key_aborts_exec_in_the_same_entry_or_on_a_new_leader() {
     let mut leader = Replica::of(BTreeMap::new());
     let exec = |watched| transaction(&["incr n"], watched);
     let items = vec![command("set k v"), command("del k"), exec(leader.watch("k"))];

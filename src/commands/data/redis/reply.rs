@@ -162,7 +162,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn split_replies_parse_alike(input in "([*$:+%_-]-?[0-3]?\r\n|ab|\r\n){0,12}", piece in 1..9_usize) {
+        fn replies_parse_the_same_however_the_input_is_split(input in "([*$:+%_-]-?[0-3]?\r\n|ab|\r\n){0,12}", piece in 1..9_usize) {
             prop_assert_eq!(parse_in_pieces(input.as_bytes(), piece), parse_in_pieces(input.as_bytes(), 1000));
         }
     }

@@ -42,7 +42,7 @@ mod tests {
         r#"{"key":{"text":"k\n"},"type":"string","value":{"base64":"AA=="},"flags":7,"expires_at_ms":9}"#;
 
     #[test]
-    fn the_plain_parser_agrees_with_the_general_one_or_declines() {
+    fn the_fast_record_parser_agrees_with_serde_or_declines() {
         assert_eq!(ExportedRecord::parse_plain(format!("{LINE}\n{LINE}").as_bytes()).unwrap().1, LINE.len());
         for (at, letter) in
             (0..LINE.len()).flat_map(|at| ["", "x", "1", " ", "\"", "}"].map(|letter| (at, letter)))

@@ -111,7 +111,7 @@ async fn a_commit_of_a_later_term_than_the_senders_is_ignored() {
 }
 
 #[tokio::test]
-async fn a_full_disk_takes_the_writes_that_a_new_leader_must_commit_before_it_serves_reads() {
+async fn a_full_disk_still_accepts_the_entries_that_a_new_leader_must_commit_to_serve_reads() {
     let follower = Follower::open().await;
     follower.append(Vote::new_committed(1, 1), &[0, 1], None).await;
     let accepts = async |term: u64, data_bytes: usize| {
@@ -133,7 +133,7 @@ async fn a_full_disk_takes_the_writes_that_a_new_leader_must_commit_before_it_se
 }
 
 #[tokio::test]
-async fn a_transfer_overrides_only_the_lease_of_the_term_before_it() {
+async fn a_leadership_transfer_overrides_only_the_lease_of_the_preceding_term() {
     let follower = Follower::open().await;
     follower.append(Vote::new_committed(5, 1), &[], None).await;
     assert!(!follower.grants(6, false).await, "the lease holds");

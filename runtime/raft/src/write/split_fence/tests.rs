@@ -146,7 +146,7 @@ async fn a_run_of_writes_across_a_pending_split_is_answered_with_busy() {
 }
 
 #[tokio::test]
-async fn after_a_split_a_tablet_takes_only_runs_on_its_own_slots() {
+async fn after_a_split_a_run_of_writes_is_accepted_only_within_the_tablets_own_slots() {
     let leader = Leader::open().await;
     leader.split().await;
     assert_eq!(leader.run(across_the_split()).await, [Answer::Busy, Answer::Busy]);

@@ -178,7 +178,7 @@ fn run(seed: u64) -> Run {
 }
 
 #[test]
-fn random_transactions_stay_atomic_through_aimed_faults() {
+fn random_transactions_stay_atomic_under_faults_at_each_commit_step() {
     let totals = check_seeds("random_transactions", SEEDS, run);
     if totals.runs >= SEEDS {
         for event in EXPECTED_EVENTS.into_iter().chain(aimed_faults::crash_events()) {

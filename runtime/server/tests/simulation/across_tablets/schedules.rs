@@ -139,7 +139,7 @@ fn check_with_tablets(
 }
 
 #[test]
-fn a_read_waits_for_a_committed_part() {
+fn a_read_waits_until_a_committed_transaction_is_applied() {
     check(&[(AnyMutant::ReadIgnoresLock, "N1")], async |stage: &Stage| {
         stage.prepare_credit().await?;
         stage.commit(&[PARTICIPATING]).await?;
@@ -154,7 +154,7 @@ fn a_read_waits_for_a_committed_part() {
 /// A real decision is this late if its coordinator loses the leadership and regains it. The leader in between
 /// does not know that the attempt is running, so it puts the inquiry into the log.
 #[test]
-fn a_decision_after_the_recovery_does_not_commit() {
+fn a_transaction_cannot_commit_after_recovery_has_aborted_it() {
     let mutants = [(AnyMutant::TimeoutUnlocks, "N1"), (AnyMutant::DecisionIgnoresAbort, "N1")];
     check(&mutants, async |stage: &Stage| {
         stage.prepare_credit().await?;
@@ -189,7 +189,7 @@ fn a_write_to_a_watched_key_waits_for_the_decision() {
 }
 
 #[test]
-fn a_marker_waits_for_a_committed_part() {
+fn a_marker_waits_until_a_committed_transaction_is_applied() {
     check(&[(AnyMutant::MarkerIgnoresCommit, "N5")], async |stage: &Stage| {
         let mut feed = FeedReader::start(&stage.cluster).await?;
         stage.prepare_credit().await?;
@@ -200,7 +200,7 @@ fn a_marker_waits_for_a_committed_part() {
 }
 
 #[test]
-fn a_snapshot_waits_for_a_committed_part() {
+fn a_snapshot_waits_until_a_committed_transaction_is_applied() {
     check(&[], async |stage: &Stage| {
         stage.prepare_credit().await?;
         stage.commit(&[PARTICIPATING]).await?;
@@ -210,7 +210,7 @@ fn a_snapshot_waits_for_a_committed_part() {
 }
 
 #[test]
-fn a_late_resolve_sets_the_expiry_that_the_client_was_told() {
+fn a_transaction_applied_late_sets_the_expiry_that_the_client_was_told() {
     check(&[(AnyMutant::ResolveUsesCurrentClock, "N3")], async |stage: &Stage| {
         let key = account(PARTICIPATING);
         let answers = stage.prepare(transaction(expiry::update(&key, Some(LONG_TTL_MS)))).await?;

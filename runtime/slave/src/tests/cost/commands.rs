@@ -208,7 +208,7 @@ async fn database_of(size: usize) -> Database {
 }
 
 #[test]
-fn every_command_that_touches_data_has_a_case() {
+fn every_data_command_has_a_cost_test_case() {
     let covered = BTreeSet::from_iter(Case::all().iter().map(|case| case.row.name));
     let names = dkc_resp::rows().filter(|row| touches_data(row)).map(|row| row.name);
     let missing = Vec::from_iter(names.filter(|name| !covered.contains(name)));

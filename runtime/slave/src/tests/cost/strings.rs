@@ -50,7 +50,7 @@ async fn costs(length: usize) -> Vec<Cost> {
 }
 
 #[tokio::test]
-async fn a_part_of_a_string_costs_only_its_pages() {
+async fn commands_on_part_of_a_large_string_access_only_the_affected_pages() {
     let (small, large) = (costs(SMALL_BYTES).await, costs(100 * SMALL_BYTES).await);
     for ((command, base), cost) in cases(SMALL_BYTES).iter().zip(small).zip(large) {
         println!("{command}: {base} -> {cost}");

@@ -187,7 +187,7 @@ async fn a_replica_is_not_taken_for_the_primary() {
 }
 
 #[tokio::test]
-async fn a_seed_with_its_own_password_is_asked_when_the_first_sentinel_is_down() {
+async fn another_sentinel_is_asked_with_the_sentinel_password_when_the_first_is_down() {
     let files = tempfile::tempdir().unwrap();
     let file = |password: &str| {
         std::fs::write(files.path().join(password), password).unwrap();

@@ -504,7 +504,7 @@ async fn a_pipeline_of_dependent_commands_finds_the_keys_of_the_upstream() {
 }
 
 #[tokio::test]
-async fn the_upstream_gets_the_data_of_a_job_before_its_push() {
+async fn a_pipelined_set_reaches_the_upstream_before_the_push_that_follows_it() {
     let server = Redis::start();
     let slave = start(Protocol::Redis, &server.listen, UpstreamWrites::Both).await;
     let mut monitor = Answers::new(server.connect().await);

@@ -44,7 +44,7 @@ struct Executor {
 
 #[test]
 #[ignore = "the child process of the crash tests"]
-fn serve_requests() {
+fn child_process_that_executes_crash_test_requests() {
     let directory =
         PathBuf::from(std::env::var_os(tracer::DIRECTORY_VARIABLE).expect("started by a crash test"));
     crate::disk::repair::IS_SKIPPED.set(std::env::var_os(tracer::UNCHECKED_VARIABLE).is_some());

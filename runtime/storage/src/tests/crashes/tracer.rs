@@ -93,7 +93,12 @@ impl Child {
         let ((socket, far_end), stderr) = (UnixStream::pair().unwrap(), tempfile::tempfile().unwrap());
         socket.set_read_timeout(Some(REPLY_MAX)).unwrap();
         let mut command = Command::new(std::env::current_exe().unwrap());
-        command.args(["--exact", "tests::crashes::executor::serve_requests", "--ignored", "--nocapture"]);
+        command.args([
+            "--exact",
+            "tests::crashes::executor::child_process_that_executes_crash_test_requests",
+            "--ignored",
+            "--nocapture",
+        ]);
         command.env(DIRECTORY_VARIABLE, disk.root()).envs(is_unchecked.then_some((UNCHECKED_VARIABLE, "1")));
         command.stdin(OwnedFd::from(far_end)).stdout(Stdio::null()).stderr(stderr.try_clone().unwrap());
         let ((sender, receiver), greeting) = (std::sync::mpsc::channel(), socket.try_clone().unwrap());

@@ -221,7 +221,7 @@ fn a_copy_divides_a_collection_at_the_same_elements_in_every_release() {
 }
 
 #[test]
-fn a_change_that_does_not_fit_is_reported_to_every_driver() {
+fn a_standby_refuses_an_inapplicable_change_again_when_it_is_resent_in_a_new_epoch() {
     let key = dkc_kv::Key { namespace: Namespace::default(), bytes: "absent".into() };
     let edit = Edit::StringParts { attributes: Default::default(), length: 1, parts: Vec::new() };
     let action = StandbyAction::Apply(1, vec![(0, Change::Key(key, edit))]);
@@ -348,7 +348,7 @@ fn a_rename_of_a_large_key_is_small_in_the_feed() {
 }
 
 #[test]
-fn a_renamed_hash_with_few_large_fields_is_no_gap_for_a_consumer_of_copies() {
+fn the_full_form_of_the_feed_includes_a_renamed_hash_with_few_large_fields() {
     let mut primary = Replica::new();
     let fields: String = (0..100).map(|field| format!(" f{field} {}", "v".repeat(2_000))).collect();
     primary.apply(1, vec![write(&format!("hset {{t}}a{fields}"))]);

@@ -173,7 +173,7 @@ fn a_small_collection_is_one_row_and_leaves_no_garbage() {
 }
 
 #[test]
-fn quotas_count_indexes_times_consumers_and_pending_entries() {
+fn quota_usage_includes_indexes_field_expiries_stream_consumers_and_pending_entries() {
     let mut replica = Replica::with_trees();
     for line in ["hset h field 1", "xadd x 1-1 f v", "xgroup create x g 0", "zadd z 1 a"] {
         replica.execute(1, line);

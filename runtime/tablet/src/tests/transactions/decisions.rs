@@ -76,7 +76,7 @@ fn later_attempts_of_a_request_get_its_first_reply_and_do_not_commit() {
 }
 
 #[test]
-fn a_session_keeps_neither_a_restart_nor_a_deferral() {
+fn a_session_does_not_cache_the_replies_of_restarted_or_deferred_requests() {
     let mut group = Group::with("");
     group.write(prepare(1, "incr d"));
     assert_eq!(in_session(&mut group, step(Conclude(None))), Outcome::Reply(RESTART));
@@ -87,7 +87,7 @@ fn a_session_keeps_neither_a_restart_nor_a_deferral() {
 }
 
 #[test]
-fn repeated_preparations_and_resolves_apply_a_part_once() {
+fn repeated_prepare_and_resolve_steps_apply_a_transaction_once() {
     let mut group = Group::with("");
     for _ in 0..2 {
         for _ in 0..2 {

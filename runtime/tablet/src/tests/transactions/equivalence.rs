@@ -80,7 +80,7 @@ fn check_abort(start: &Group, part: &Operations) {
 }
 
 #[test]
-fn every_command_commits_as_of_its_preparation_and_aborts_without_a_trace() {
+fn every_command_commits_its_prepared_result_and_aborts_without_a_trace() {
     assert!(COMMANDS.len() > 150, "only {} commands were parsed", COMMANDS.len());
     for value in VALUES {
         for (number, expiry) in EXPIRIES.iter().enumerate() {
@@ -96,7 +96,7 @@ fn every_command_commits_as_of_its_preparation_and_aborts_without_a_trace() {
 
 proptest! {
     #[test]
-    fn random_parts_commit_as_of_their_preparation_and_abort_without_a_trace(
+    fn random_command_lists_commit_their_prepared_result_and_abort_without_a_trace(
         value in select(VALUES),
         expiry in select(EXPIRIES),
         commands in vec(select(COMMANDS.to_vec()), 1..12),
@@ -109,7 +109,7 @@ proptest! {
 }
 
 #[test]
-fn a_set_in_the_old_layout_loses_the_members_that_its_preparation_popped() {
+fn a_prepared_spop_removes_the_same_members_after_the_set_changes_its_layout() {
     let mut group = Group::unused();
     group.run("sadd s a b c d e f g h i j k l");
     assert!(!group.tablet.uses_trees());
@@ -123,7 +123,7 @@ fn a_set_in_the_old_layout_loses_the_members_that_its_preparation_popped() {
 }
 
 #[test]
-fn a_resolve_uses_the_value_limit_of_its_preparation() {
+fn a_transaction_commits_with_the_value_limit_from_when_it_was_prepared() {
     let mut group = Group::with("");
     assert_eq!(group.write(prepare(1, "append a 12345")), numbers(&[5]));
     group.tablet.set_value_max_bytes(2);
@@ -146,7 +146,7 @@ fn only_a_committed_part_aborts_the_watchers_of_its_keys() {
 }
 
 #[test]
-fn a_script_sees_a_part_that_its_own_entry_resolves() {
+fn a_script_sees_a_transaction_committed_earlier_in_the_same_log_entry() {
     let mut group = Group::unused();
     let writes = vec![prepare(1, "incr a"), resolve(1, true), script("a", "incr a"), prepare(2, "incr a")];
     assert_eq!(group.apply(writes).pop(), Some(Outcome::Reply(numbers(&[3]))));

@@ -58,7 +58,7 @@ fn the_rows_of_transactions_have_their_golden_bytes() {
 
 proptest! {
     #[test]
-    fn a_record_takes_the_lowest_free_row_on_running_and_reopened_replicas(attempts in vec(0..6_u64, 1..24)) {
+    fn a_transaction_record_takes_the_lowest_free_row_on_running_and_reopened_replicas(attempts in vec(0..6_u64, 1..24)) {
         let (mut group, mut model) = (Group::with(""), [None; 6]);
         for attempt in attempts {
             if let Some(at) = model.iter().position(|used| *used == Some(attempt)) {

@@ -71,7 +71,7 @@ fn a_lock_does_not_concern_another_namespace() {
 }
 
 #[test]
-fn a_part_that_meets_a_lock_or_a_changed_watch_locks_nothing() {
+fn a_prepare_that_finds_a_locked_key_or_a_changed_watched_key_locks_nothing() {
     let mut group = Group::with("set c 1");
     let watcher = group.watching("c", "incr b");
     group.run("incr c");
@@ -159,7 +159,7 @@ fn split_at(first_slot: SlotId) -> Split {
 }
 
 #[test]
-fn a_tablet_splits_only_without_parts_and_commit_records() {
+fn a_tablet_splits_only_without_prepared_transactions_and_commit_records() {
     for (begin, end) in [
         (prepare(1, "incr a"), resolve(1, true)),
         (decide(decision(id(1)), "incr a"), step(TransactionStep::Forget(id(1)))),
@@ -176,7 +176,7 @@ fn a_tablet_splits_only_without_parts_and_commit_records() {
 }
 
 #[test]
-fn a_part_restarts_if_a_split_has_taken_one_of_its_keys() {
+fn a_transaction_restarts_if_a_split_has_moved_one_of_its_keys() {
     let mut keys = ["a", "b"].map(|key| (slot_of(&Namespace::default(), key.as_bytes()), key));
     keys.sort_unstable();
     let [(_, kept), (first_slot, moved)] = keys;

@@ -75,7 +75,7 @@ fn a_waiting_write_reserves_its_free_keys_only_against_younger_attempts() {
 }
 
 #[test]
-fn a_run_waits_as_a_whole() {
+fn a_whole_run_of_writes_waits_if_one_of_its_keys_is_locked() {
     let run = LockRequest::new(&plain("incr b"), std::iter::once(&plain("incr a")), ARRIVED_MS);
     assert_eq!(LockPlan::new(locked().tablet.transactions()).admit(&run), Later);
 }

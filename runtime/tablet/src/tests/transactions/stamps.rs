@@ -22,7 +22,7 @@ fn is_confirmed(before: &str, change: impl FnOnce(&mut Group)) -> bool {
 }
 
 #[test]
-fn a_write_to_a_key_fails_the_confirmation_also_on_a_reopened_replica() {
+fn a_write_to_a_key_invalidates_a_transactions_read_even_on_a_reopened_replica() {
     for (before, write) in [
         ("", plain("set b 1")),
         ("", plain("set a 1; del a")),
@@ -50,7 +50,7 @@ fn a_write_to_a_key_fails_the_confirmation_also_on_a_reopened_replica() {
 }
 
 #[test]
-fn expiry_fails_the_confirmation_before_and_after_the_removal() {
+fn expiry_invalidates_a_transactions_read_before_and_after_the_key_is_removed() {
     assert!(!is_confirmed("set a 1 px 5", |group| group.pass(5)));
     assert!(!is_confirmed("hset a f 1 g 2; hpexpire a 5 fields 1 f", |group| group.pass(5)));
     assert!(!is_confirmed("set a 1 px 5", |group| {
@@ -60,7 +60,7 @@ fn expiry_fails_the_confirmation_before_and_after_the_removal() {
 }
 
 #[test]
-fn a_key_that_is_created_and_then_expired_or_flushed_fails_the_confirmation() {
+fn a_key_that_is_created_and_then_expired_or_flushed_invalidates_a_transactions_read() {
     for end in [plain("pexpire a 5"), flush(0), flush(5)] {
         assert!(!is_confirmed("", |group| {
             group.apply(vec![plain("set a 1"), end]);
@@ -70,7 +70,7 @@ fn a_key_that_is_created_and_then_expired_or_flushed_fails_the_confirmation() {
 }
 
 #[test]
-fn other_keys_and_aborted_parts_do_not_fail_the_confirmation() {
+fn writes_to_other_keys_and_aborted_writes_do_not_invalidate_a_transactions_read() {
     assert!(is_confirmed("set a 1 px 5", |group| group.pass(4)));
     assert!(is_confirmed("set a 1", |group| *group = group.reopened()));
     for (before, writes) in [
