@@ -12,7 +12,7 @@ use crate::ui::Format;
 /// Maximum length of a command line. The limit also quickly rejects a file that is not a list of commands.
 pub const LINE_MAX_BYTES: usize = 1024 * 1024;
 /// Help heading of the flags that every command accepts.
-pub const EVERYWHERE: &str = "Global options";
+pub const GLOBAL_OPTIONS_HEADING: &str = "Global options";
 
 /// The type of an argument that must not reach the audit log, a journal or the history file. A function that
 /// stores a value or a password takes this type, so that it cannot be called with a public argument.
@@ -49,25 +49,25 @@ impl Secret {
 pub struct Settings {
     /// Output format: table, yaml, json or jsonl (default: depends on the command)
     #[arg(short = 'o', long = "output", global = true, value_name = "FORMAT", hide_possible_values = true,
-        help_heading = EVERYWHERE)]
+        help_heading = GLOBAL_OPTIONS_HEADING)]
     pub output: Option<Format>,
     /// Apply without asking (not enough for a plan that loses data)
-    #[arg(short = 'y', long, global = true, help_heading = EVERYWHERE)]
+    #[arg(short = 'y', long, global = true, help_heading = GLOBAL_OPTIONS_HEADING)]
     pub yes: bool,
     /// Confirmation word for a plan that loses data, such as c0@g42
-    #[arg(long, global = true, value_name = "WORD", help_heading = EVERYWHERE)]
+    #[arg(long, global = true, value_name = "WORD", help_heading = GLOBAL_OPTIONS_HEADING)]
     pub confirm: Option<String>,
     /// Run all checks and show the plan; change nothing
-    #[arg(long, global = true, help_heading = EVERYWHERE)]
+    #[arg(long, global = true, help_heading = GLOBAL_OPTIONS_HEADING)]
     pub dry_run: bool,
     /// With --dry-run: exit 10 when changes are pending
-    #[arg(long, global = true, help_heading = EVERYWHERE)]
+    #[arg(long, global = true, help_heading = GLOBAL_OPTIONS_HEADING)]
     pub exit_code: bool,
     /// Show full details, such as every step of a plan and all facts about a node
-    #[arg(long, global = true, help_heading = EVERYWHERE)]
+    #[arg(long, global = true, help_heading = GLOBAL_OPTIONS_HEADING)]
     pub long: bool,
     /// Timeout per host reply, such as 5s or 500ms
-    #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration, help_heading = EVERYWHERE)]
+    #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration, help_heading = GLOBAL_OPTIONS_HEADING)]
     pub timeout: Option<Duration>,
 }
 
@@ -127,7 +127,7 @@ pub const CLUSTER: &str = "name";
 
 // An optional cluster name, which defaults to the cluster in use.
 #[derive(Debug, Clone, Args)]
-pub struct OfCluster {
+pub struct OptionalCluster {
     /// Cluster name (default: the one chosen with use, or the only one)
     #[arg(short = 'n', long = "name", value_name = "NAME", aliases = ["cluster", "css"],
         add = crate::complete::clusters())]
@@ -145,7 +145,7 @@ pub struct NamedCluster {
 
 // An optional cluster name that filters the output.
 #[derive(Debug, Clone, Args)]
-pub struct OnlyCluster {
+pub struct ClusterNameFilter {
     /// Only this cluster
     #[arg(short = 'n', long = "name", value_name = "NAME", aliases = ["cluster", "css"],
         add = crate::complete::clusters())]
@@ -162,7 +162,7 @@ pub struct NewCluster {
 
 // The replica count, tablet count and parameters of a new cluster.
 #[derive(Debug, Clone, Args)]
-pub struct NewShape {
+pub struct NewClusterSettings {
     /// Number of replicas (default: 3; with fewer servers, every server holds all data)
     #[arg(long, value_name = "COUNT")]
     pub replicas: Option<u32>,
@@ -190,7 +190,7 @@ pub struct NamedConfig {
 
 /// A configuration group, or one cluster.
 #[derive(Debug, Clone, Args)]
-pub struct OfConfig {
+pub struct ConfigOrCluster {
     /// Name of a configuration group
     #[arg(id = CONFIG, short = 'n', long = "name", value_name = "NAME", add = crate::complete::configs())]
     pub name: Option<ConfigName>,
@@ -213,7 +213,7 @@ pub enum ConfigTarget {
 #[derive(Debug, Clone, Args)]
 pub struct ClusterTarget {
     #[command(flatten)]
-    pub of: OfCluster,
+    pub of: OptionalCluster,
     /// Only this member; repeatable
     #[arg(short = 'N', long = "no", value_name = "NO", add = crate::complete::members())]
     pub no: Vec<MemberNo>,
@@ -223,7 +223,7 @@ pub struct ClusterTarget {
 #[derive(Debug, Clone, Args)]
 pub struct NodeTarget {
     #[command(flatten)]
-    pub of: OfCluster,
+    pub of: OptionalCluster,
     /// Only this member
     #[arg(short = 'N', long = "no", value_name = "NO", add = crate::complete::members())]
     pub no: Vec<MemberNo>,

@@ -243,7 +243,7 @@ pub fn has_arrow(text: &str) -> bool {
 
 /// Returns the byte offset of the first unquoted `|` that begins a word. Inside a word it may be part of a
 /// value or a pattern.
-pub fn pipe_at(text: &str) -> Option<usize> {
+pub fn pipe_offset(text: &str) -> Option<usize> {
     let mut scan = Scan::default();
     text.char_indices().find_map(|(at, c)| {
         let is_pipe = c == '|' && scan.is_word_begin && !scan.is_comment;

@@ -14,7 +14,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, ValueEnum};
 
 pub(crate) use self::serve::own_options_first;
 pub use self::verbs::Command;
-use crate::arguments::{EVERYWHERE, Settings};
+use crate::arguments::{GLOBAL_OPTIONS_HEADING, Settings};
 use crate::commands::help;
 use crate::complete::with_stored_names;
 use crate::ui::Format;
@@ -27,10 +27,10 @@ use crate::ui::Format;
 #[command(name = "dkc", version = env!("DKC_VERSION"), subcommand_required = false, disable_help_subcommand = true)]
 pub struct CommandLine {
     /// Inventory directory (default: dkc in your configuration directory)
-    #[arg(long, value_name = "PATH", env = "DKC_INVENTORY", hide_env_values = true, global = true, help_heading = EVERYWHERE)]
+    #[arg(long, value_name = "PATH", env = "DKC_INVENTORY", hide_env_values = true, global = true, help_heading = GLOBAL_OPTIONS_HEADING)]
     pub inventory: Option<PathBuf>,
     /// Disable colour, like NO_COLOR
-    #[arg(long, global = true, help_heading = EVERYWHERE)]
+    #[arg(long, global = true, help_heading = GLOBAL_OPTIONS_HEADING)]
     pub no_color: bool,
     /// Run commands from a file (- for standard input)
     #[arg(short = 'f', long = "file", value_name = "FILE", conflicts_with = "commands")]
@@ -57,7 +57,7 @@ pub struct Line {
 /// Returns the parser for the program's arguments, including the sections that every help page has.
 pub fn program() -> clap::Command {
     let root = serve::with_secrets(without_empty_variables(CommandLine::command()));
-    help::with_sections(with_stored_names(root), verbs::exits_of)
+    help::with_sections(with_stored_names(root), verbs::exit_statuses_of)
 }
 
 /// Returns the value of an argument's environment variable. An empty one counts as not set, because Compose
@@ -97,7 +97,7 @@ fn with_variable(mut error: clap::Error) -> clap::Error {
 
 /// Returns the parser for one line of the prompt or of a batch.
 pub fn line() -> clap::Command {
-    help::with_sections(with_stored_names(serve::with_secrets(Line::command())), verbs::exits_of)
+    help::with_sections(with_stored_names(serve::with_secrets(Line::command())), verbs::exit_statuses_of)
 }
 
 /// Calls `action` with the parser for one line. Building the parser is slow, so each thread keeps one.

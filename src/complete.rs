@@ -33,7 +33,7 @@ pub fn subcommand_names(command: &clap::Command) -> impl Iterator<Item = &str> {
 }
 
 /// Returns the subcommands that are most similar to a mistyped word.
-pub fn nearest_after(command: &clap::Command, word: &str) -> Vec<String> {
+pub fn similar_subcommands(command: &clap::Command, word: &str) -> Vec<String> {
     dkc_inventory::names::nearest(word, subcommand_names(command).map(str::to_owned))
 }
 

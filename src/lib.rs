@@ -140,7 +140,7 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
     let output = cli::asked_output(&args);
     let mut later = Vec::new();
     let mut parsed = cli::parse_program_with(&mut parser, arguments);
-    match full_lines(&args, &parsed, &ui) {
+    match rewrite_to_full_form(&args, &parsed, &ui) {
         Ok(None) => {}
         Ok(Some((first, others))) => {
             (args, later) = (first, others);
@@ -153,7 +153,7 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
     }
     let program = match parsed {
         Ok(program) => program,
-        Err(error) => return runner::report_parse(&ui, error, output).number().into(),
+        Err(error) => return runner::print_parser_result(&ui, error, output).number().into(),
     };
     let line = runner::redact::redact_words(args, &mut parser);
     drop(parser);
@@ -176,7 +176,7 @@ fn program_arguments(args: &[String]) -> Vec<OsString> {
 
 /// Rewrites the program's command into its full form. Returns the program's new arguments and any further
 /// commands, or `None` if the arguments stay as they are.
-fn full_lines(
+fn rewrite_to_full_form(
     arguments: &[String],
     parsed: &Result<CommandLine, clap::Error>,
     ui: &Ui,

@@ -20,7 +20,7 @@ const SECONDS_DIGITS: usize = 10;
 const REDIS_ROLES: [&str; 4] = [":m", ":s", ":c", ":x"];
 
 /// The end of the year 9999, which is the last moment that RFC 3339 can express.
-const LAST_MS: u64 = 253_402_300_799_999;
+const RFC3339_MAX_MS: u64 = 253_402_300_799_999;
 
 /// The value of `restore --at`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,9 +65,9 @@ fn parse_at<Zone: TimeZone>(
     } else if let Some(ms) = unix_time_ms(&text) {
         ms
     } else {
-        on_calendar(&text, now, unknown_zone)?
+        parse_calendar_time(&text, now, unknown_zone)?
     };
-    u64::try_from(ms).map(|ms| Moment::At(ms.min(LAST_MS))).map_err(|_| "that is before 1970".into())
+    u64::try_from(ms).map(|ms| Moment::At(ms.min(RFC3339_MAX_MS))).map_err(|_| "that is before 1970".into())
 }
 
 /// Reads a duration in lower case, such as `an hour` or `1 h and 5 min`. It must have a unit.
@@ -89,7 +89,7 @@ fn unix_time_ms(text: &str) -> Option<i64> {
     digits.get(..SECONDS_DIGITS + 3).filter(|_| is_unix && is_number)?.parse().ok()
 }
 
-fn on_calendar<Zone: TimeZone>(
+fn parse_calendar_time<Zone: TimeZone>(
     text: &str,
     now: &DateTime<Zone>,
     unknown_zone: Option<&str>,

@@ -38,7 +38,7 @@ pub async fn run_words(session: &mut Session, words: Vec<String>) -> Option<Exit
     for full in &lines {
         let line = match crate::cli::parse_line(full) {
             Ok(line) => line,
-            Err(error) => return Some(report_parse(&session.ui, error, session.defaults.output)),
+            Err(error) => return Some(print_parser_result(&session.ui, error, session.defaults.output)),
         };
         if matches!(line.command, Command::Quit(_)) {
             return None;
@@ -92,7 +92,7 @@ async fn run_and_report(session: &mut Session, command: Command, line: String) -
         session.ui.dismiss_questions();
     }
     if let Err(error) = &result {
-        session.report(&grammar::advice::completed_for(
+        session.report(&grammar::advice::complete_advice_for_line(
             error.clone(),
             &line,
             &Context::from_session(session),
@@ -185,7 +185,7 @@ fn append_audit_entry(session: &Session, line: &str, result: &Result<(), Command
 }
 
 /// Prints a result of the parser: help and version on standard output, anything else as a usage error.
-pub fn report_parse(ui: &Ui, error: clap::Error, output: Option<Format>) -> Exit {
+pub fn print_parser_result(ui: &Ui, error: clap::Error, output: Option<Format>) -> Exit {
     if !error.use_stderr() {
         ui.data(&error.render().to_string());
         return Exit::Done;

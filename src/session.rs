@@ -13,7 +13,7 @@ use dkc_inventory::generation::Generation;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::plan::{Detail, Plan, Screen, Target};
 
-use crate::arguments::{ConfigTarget, NodeTarget, OfConfig, Settings};
+use crate::arguments::{ConfigOrCluster, ConfigTarget, NodeTarget, Settings};
 use crate::error::{CommandError, Exit, changes, codes};
 use crate::interrupt::Interrupt;
 use crate::store::{InventoryGuard, Store};
@@ -286,7 +286,7 @@ impl Session {
     }
 
     /// Returns the configuration group that the command names, or else the command's cluster.
-    pub fn config_target(&self, config_args: &OfConfig) -> Result<ConfigTarget, CommandError> {
+    pub fn config_target(&self, config_args: &ConfigOrCluster) -> Result<ConfigTarget, CommandError> {
         match &config_args.name {
             Some(name) => self.config_named(name),
             None => Ok(ConfigTarget::Cluster(self.cluster_name(config_args.cluster.as_ref())?)),

@@ -235,7 +235,7 @@ pub const OPTION_REDIRECTS: &[(&str, &str, &str)] = &[
 pub const FILLERS: &str = "with by to on in of from for and into";
 
 /// Requests that no command fulfils: words, what dkc cannot do, and the closest help.
-pub const IMPOSSIBLE: &[(&str, &str, &str)] = &[
+pub const UNSUPPORTED_REQUESTS: &[(&str, &str, &str)] = &[
     ("rename", "rename a cluster; restore its backup under a new name", "help restore"),
     ("scale resize", "choose a size by itself; name the hosts to add or the servers to remove", "help grow"),
     (

@@ -246,7 +246,7 @@ impl<'a> Resolver<'a> {
             if word == "all" && meanings.is_empty() {
                 let mention =
                     |entity: Entity| Mention { word: entity.to_string(), kind, meanings: vec![entity] };
-                found.extend(self.every(Kind::Host).into_iter().map(mention));
+                found.extend(self.all_of_kind(Kind::Host).into_iter().map(mention));
                 continue;
             }
             let is_after_cluster =
@@ -271,7 +271,7 @@ impl<'a> Resolver<'a> {
     }
 
     /// Returns all registered things of a kind.
-    pub fn every(&self, kind: Kind) -> Vec<Entity> {
+    pub fn all_of_kind(&self, kind: Kind) -> Vec<Entity> {
         let inventory = self.inventory;
         match kind {
             Kind::Cluster => inventory.clusters.keys().cloned().map(Entity::Cluster).collect(),
@@ -313,7 +313,7 @@ impl<'a> Resolver<'a> {
             }
         }
         match unused.filter(|_| unused != kind) {
-            Some(kind) if mentions.is_empty() => entities = self.every(kind),
+            Some(kind) if mentions.is_empty() => entities = self.all_of_kind(kind),
             // `c0 slaves`
             Some(kind @ (Kind::Server | Kind::Slave)) => {
                 let nodes = entities.iter().flat_map(|entity| entity.nodes(self.inventory));
@@ -335,7 +335,7 @@ impl<'a> Resolver<'a> {
             }
             _ => ("host", word, &[Kind::Host, Kind::Cluster], "host"),
         };
-        let known = kinds.iter().flat_map(|kind| self.every(*kind)).map(|entity| entity.to_string());
+        let known = kinds.iter().flat_map(|kind| self.all_of_kind(*kind)).map(|entity| entity.to_string());
         let is_open = message == "host" && kind.is_none();
         let nouns = Kind::ALL.into_iter().filter(|_| is_open).map(|kind| kind.noun().to_owned());
         if let [noun] = &nearest(word, nouns)[..] {

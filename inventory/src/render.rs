@@ -47,8 +47,8 @@ pub fn node_config(inventory: &Inventory, node: &NodeName) -> Option<NodeConfig>
         }
     };
     let listed: Vec<&Server> = match node {
-        NodeName::Server(name, number) => first_contacts(cluster, inventory.server(name, *number)?),
-        NodeName::Slave(..) => contacts_of_slave(cluster, inventory.uuid_of(node)?),
+        NodeName::Server(name, number) => server_seed_list(cluster, inventory.server(name, *number)?),
+        NodeName::Slave(..) => slave_seed_list(cluster, inventory.uuid_of(node)?),
     };
     Some(NodeConfig {
         version: NODE_CONFIG_VERSION,
@@ -88,7 +88,7 @@ pub(crate) fn installed_config(
 /// Returns a server's seed list: all initial members for an initial member, and otherwise the members that it
 /// joined. The list ignores later membership changes, which would needlessly change every server's
 /// configuration.
-fn first_contacts<'a>(cluster: &'a Cluster, server: &Server) -> Vec<&'a Server> {
+fn server_seed_list<'a>(cluster: &'a Cluster, server: &Server) -> Vec<&'a Server> {
     let ever = cluster.servers.iter().chain(&cluster.removed);
     let is_listed = |other: &&Server| {
         if server.is_founder { other.is_founder } else { server.joins.contains(&other.node_id) }
@@ -101,7 +101,7 @@ fn first_contacts<'a>(cluster: &'a Cluster, server: &Server) -> Vec<&'a Server> 
 /// Returns a slave's seed list. In a large ring, these are the [`CONTACTS_MAX`] servers whose UUIDs are
 /// closest to the slave's by XOR distance. Slaves therefore start at different servers, and a membership
 /// change affects the files of only a few slaves.
-fn contacts_of_slave(cluster: &Cluster, slave: NodeUuid) -> Vec<&Server> {
+fn slave_seed_list(cluster: &Cluster, slave: NodeUuid) -> Vec<&Server> {
     let mut listed: Vec<&Server> = cluster.servers.iter().collect();
     if listed.len() > CONTACTS_MAX {
         let distance = |server: &&Server| server.node_uuid.0.as_u128() ^ slave.0.as_u128();

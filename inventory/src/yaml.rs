@@ -290,7 +290,7 @@ fn config_fault(inventory: &Inventory) -> Option<Fault> {
 
 fn cluster_fault(inventory: &Inventory, name: &ClusterName, cluster: &Cluster) -> Option<Fault> {
     let search_terms = || ["clusters:".to_owned(), name.to_string()];
-    if let Err(error) = edit::check_shape(cluster.replicas, cluster.tablets) {
+    if let Err(error) = edit::check_replicas_and_tablets(cluster.replicas, cluster.tablets) {
         return Some(fault(search_terms(), format!("cluster {name}: {}", error_message(&error))));
     }
     if let Some(config) = cluster.config.as_ref().filter(|config| !inventory.configs.contains_key(config)) {

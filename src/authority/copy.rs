@@ -47,13 +47,13 @@ pub enum CopyError {
 }
 
 /// The recipients or the passphrase to encrypt an export with.
-pub enum Readers {
+pub enum EncryptWith {
     Recipients(Vec<String>),
     Passphrase(SecretString),
 }
 
 /// The private keys or the passphrase to decrypt an export with.
-pub enum Opener {
+pub enum DecryptWith {
     Identities(Identities),
     Passphrase(SecretString),
 }
@@ -83,16 +83,16 @@ impl AuthorityCopy {
         })
     }
 
-    pub fn encrypt(&self, readers: &Readers) -> io::Result<Vec<u8>> {
+    pub fn encrypt(&self, readers: &EncryptWith) -> io::Result<Vec<u8>> {
         let text =
             Zeroizing::new(format!("{CLUSTER}{}\n{}{}", self.cluster, self.certificate_pem, &*self.key_pem));
         match readers {
-            Readers::Recipients(recipients) => {
+            EncryptWith::Recipients(recipients) => {
                 let mut out = EncryptingWriter::to(recipients, Vec::new())?;
                 out.write_all(text.as_bytes())?;
                 out.finish()
             }
-            Readers::Passphrase(passphrase) => {
+            EncryptWith::Passphrase(passphrase) => {
                 let mut recipient = scrypt::Recipient::new(passphrase.clone());
                 recipient.set_work_factor(WORK_FACTOR);
                 let recipients = std::iter::once(&recipient as &dyn age::Recipient);
@@ -109,14 +109,14 @@ impl AuthorityCopy {
         Ok(Decryptor::new_buffered(file).map_err(|error| decryption_error(&error))?.is_scrypt())
     }
 
-    pub fn open(file: &[u8], opener: &Opener) -> Result<AuthorityCopy, CopyError> {
+    pub fn open(file: &[u8], opener: &DecryptWith) -> Result<AuthorityCopy, CopyError> {
         let mut text = Zeroizing::new(String::new());
         let read = match opener {
-            Opener::Identities(identities) => {
+            DecryptWith::Identities(identities) => {
                 let reader = identities.open(file).map_err(|error| decryption_error(&error))?;
                 reader.ok_or(CopyError::OtherKeys)?.read_to_string(&mut text)
             }
-            Opener::Passphrase(passphrase) => {
+            DecryptWith::Passphrase(passphrase) => {
                 let decryptor = Decryptor::new_buffered(file).map_err(|error| decryption_error(&error))?;
                 let mut identity = scrypt::Identity::new(passphrase.clone());
                 identity.set_max_work_factor(WORK_FACTOR_MAX);
@@ -160,7 +160,7 @@ impl AuthorityCopy {
 
     /// Returns the other authorities in a node's trust anchors (`tls/ca.pem`), or `None` if the anchors do
     /// not include this authority.
-    pub fn others_trusted(&self, anchors_pem: &str) -> Option<Vec<String>> {
+    pub fn other_trusted_authorities(&self, anchors_pem: &str) -> Option<Vec<String>> {
         let own = split_certificates(&self.certificate_pem);
         let (same, others): (Vec<_>, Vec<_>) = split_certificates(anchors_pem)
             .into_iter()
@@ -170,7 +170,7 @@ impl AuthorityCopy {
 
     /// Returns whether this authority is already stored below `root`. Fails if a different authority is
     /// stored there.
-    pub fn is_in(&self, root: &Path) -> Result<bool, AuthorityError> {
+    pub fn is_stored_in(&self, root: &Path) -> Result<bool, AuthorityError> {
         let dir = root.join(self.cluster.as_str());
         match Authority::open(root, &self.cluster, self.id) {
             Ok(_) if read(&dir.join(CERTIFICATE))? == self.certificate_pem => Ok(true),
@@ -185,7 +185,7 @@ impl AuthorityCopy {
     /// `other` is the certificate of a second authority that the nodes trust, if the inventory was lost
     /// during a rotation. `tls rotate --ca` finishes that rotation.
     pub fn place(&self, root: &Path, other: Option<&str>) -> Result<(), AuthorityError> {
-        if self.is_in(root)? {
+        if self.is_stored_in(root)? {
             return Ok(());
         }
         let dir = root.join(self.cluster.as_str());
@@ -232,10 +232,10 @@ mod tests {
         (root, name, id)
     }
 
-    fn identities(dir: &Path, name: &str) -> (Readers, Opener) {
+    fn identities(dir: &Path, name: &str) -> (EncryptWith, DecryptWith) {
         let recipient = seal::make_identity(&dir.join(name)).unwrap();
         let identities = Identities::read(&dir.join(name)).unwrap();
-        (Readers::Recipients(vec![recipient]), Opener::Identities(identities))
+        (EncryptWith::Recipients(vec![recipient]), DecryptWith::Identities(identities))
     }
 
     fn files(dir: &Path) -> Vec<(String, String)> {
@@ -259,9 +259,9 @@ mod tests {
         assert!(!AuthorityCopy::wants_passphrase(&sealed).unwrap());
         let copy = AuthorityCopy::open(&sealed, &opener).unwrap();
         assert_eq!((&copy.cluster, copy.id), (&name, id));
-        assert!(copy.is_in(root.path()).unwrap());
+        assert!(copy.is_stored_in(root.path()).unwrap());
         std::fs::remove_dir_all(root.path().join("c0")).unwrap();
-        assert!(!copy.is_in(root.path()).unwrap());
+        assert!(!copy.is_stored_in(root.path()).unwrap());
         for _ in 0..2 {
             copy.place(root.path(), None).unwrap();
         }
@@ -273,11 +273,11 @@ mod tests {
     #[test]
     fn only_the_right_passphrase_decrypts_a_copy() {
         let (root, name, id) = create_authority();
-        let readers = Readers::Passphrase("correct horse".to_owned().into());
+        let readers = EncryptWith::Passphrase("correct horse".to_owned().into());
         let sealed = AuthorityCopy::load(root.path(), &name, id).unwrap().encrypt(&readers).unwrap();
         assert!(AuthorityCopy::wants_passphrase(&sealed).unwrap());
         let open = |passphrase: &str| {
-            AuthorityCopy::open(&sealed, &Opener::Passphrase(passphrase.to_owned().into()))
+            AuthorityCopy::open(&sealed, &DecryptWith::Passphrase(passphrase.to_owned().into()))
         };
         assert_eq!(open("correct horse").unwrap().id, id);
         assert!(matches!(open("wrong"), Err(CopyError::WrongPassphrase)));
@@ -325,12 +325,12 @@ mod tests {
     fn a_rotation_lost_midway_can_be_finished_with_the_earlier_copy() {
         let (root, name, id) = create_authority();
         let copy = AuthorityCopy::load(root.path(), &name, id).unwrap();
-        assert_eq!(copy.others_trusted(&copy.certificate_pem), Some(Vec::new()));
+        assert_eq!(copy.other_trusted_authorities(&copy.certificate_pem), Some(Vec::new()));
         rotation::begin_rotation(root.path(), &name, id).unwrap();
         assert!(matches!(AuthorityCopy::load(root.path(), &name, id), Err(AuthorityError::Rotating { .. })));
         // These are the trust anchors that the nodes have.
         let anchors = Authority::open(root.path(), &name, id).unwrap().anchors_pem().to_owned();
-        let others = copy.others_trusted(&anchors).unwrap();
+        let others = copy.other_trusted_authorities(&anchors).unwrap();
         assert_eq!(others.len(), 1);
         std::fs::remove_dir_all(root.path().join("c0")).unwrap();
         copy.place(root.path(), Some(&others[0])).unwrap();
@@ -339,9 +339,9 @@ mod tests {
         assert_eq!(after.anchors_pem(), anchors);
         rotation::end_rotation(root.path(), &name, id).unwrap();
         let after = Authority::open(root.path(), &name, id).unwrap();
-        assert_eq!(copy.others_trusted(after.anchors_pem()), Some(Vec::new()));
+        assert_eq!(copy.other_trusted_authorities(after.anchors_pem()), Some(Vec::new()));
         let (other, ..) = create_authority();
         let other = AuthorityCopy::load(other.path(), &name, id).unwrap();
-        assert_eq!(other.others_trusted(after.anchors_pem()), None);
+        assert_eq!(other.other_trusted_authorities(after.anchors_pem()), None);
     }
 }

@@ -19,7 +19,7 @@ mod token;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-pub use copy::{AuthorityCopy, COPY_MAX_BYTES, CopyError, Opener, Readers};
+pub use copy::{AuthorityCopy, COPY_MAX_BYTES, CopyError, DecryptWith, EncryptWith};
 use dkc_base::ids::{ClusterId, ClusterName};
 use dkc_inventory::observed::CertificateView;
 use dkc_inventory::plan::AuthorityView;
@@ -175,7 +175,7 @@ impl Authority {
                 Err(AuthorityError::Founded { cluster: cluster.clone(), dir })
             }
             Err(AuthorityError::Missing { .. }) => {
-                make_in(&dir, id, CERTIFICATE, KEY)?;
+                create_authority_files(&dir, id, CERTIFICATE, KEY)?;
                 Self::open(root, cluster, id)
             }
             existing => existing,
@@ -217,7 +217,12 @@ pub fn archive_previous(root: &Path, cluster: &ClusterName, old: ClusterId) -> R
 
 /// Creates an authority's files. The certificate is written first: it is useless without the key, so an
 /// interruption does no harm.
-fn make_in(dir: &Path, id: ClusterId, certificate: &str, key: &str) -> Result<(), AuthorityError> {
+fn create_authority_files(
+    dir: &Path,
+    id: ClusterId,
+    certificate: &str,
+    key: &str,
+) -> Result<(), AuthorityError> {
     let certificate_error = |source| AuthorityError::Certificate { what: authority_name(id), source };
     let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(certificate_error)?;
     let mut params = params(sign::validity(AUTHORITY_DAYS, i64::MAX)).map_err(certificate_error)?;
@@ -267,7 +272,7 @@ pub fn certificate(root: &Path, cluster: &ClusterName) -> Result<Option<Certific
 }
 
 /// Returns the facts that a plan needs about a cluster's authority, or `None` if it is missing.
-pub fn present(
+pub fn view_if_present(
     root: &Path,
     cluster: &ClusterName,
     id: ClusterId,
@@ -316,10 +321,10 @@ mod tests {
     fn an_authority_is_created_once_and_its_key_is_private() {
         let root = tempfile::tempdir().unwrap();
         let name: ClusterName = "c0".parse().unwrap();
-        assert_eq!(present(root.path(), &name, id(1)).unwrap(), None);
+        assert_eq!(view_if_present(root.path(), &name, id(1)).unwrap(), None);
         let first = Authority::make(root.path(), &name, id(1), false).unwrap();
         let again = Authority::make(root.path(), &name, id(1), false).unwrap();
-        assert_eq!(present(root.path(), &name, id(1)).unwrap(), Some(first.view()));
+        assert_eq!(view_if_present(root.path(), &name, id(1)).unwrap(), Some(first.view()));
         assert!(first.view().is_delegating);
         assert_eq!(first.anchors_pem, again.anchors_pem);
         let key = root.path().join("c0/ca.key");

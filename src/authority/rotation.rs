@@ -10,7 +10,8 @@ use std::path::Path;
 use dkc_base::ids::{ClusterId, ClusterName};
 
 use super::{
-    Authority, AuthorityError, CERTIFICATE, KEY, make_in, read, sync_directory_of, write_atomically,
+    Authority, AuthorityError, CERTIFICATE, KEY, create_authority_files, read, sync_directory_of,
+    write_atomically,
 };
 
 const NEXT_CERTIFICATE: &str = "next.pem";
@@ -42,7 +43,9 @@ pub fn rotation(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result<Rot
 /// Creates the next authority, unless a rotation is in progress.
 pub fn begin_rotation(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result<(), AuthorityError> {
     match rotation(root, cluster, id)? {
-        Rotation::None => make_in(&root.join(cluster.as_str()), id, NEXT_CERTIFICATE, NEXT_KEY),
+        Rotation::None => {
+            create_authority_files(&root.join(cluster.as_str()), id, NEXT_CERTIFICATE, NEXT_KEY)
+        }
         Rotation::Started | Rotation::Switched => Ok(()),
     }
 }

@@ -1,7 +1,7 @@
 //! Refuses a Redis command whose words the shell's quoting rules would change without notice. In redis-cli,
 //! `#` begins no comment, and the quotes of `{"a":1}` are an error.
 
-use super::{pipe_at, word_spans};
+use super::{pipe_offset, word_spans};
 use crate::error::{CommandError, codes};
 
 /// Checks the text of a command that was split into `words`.
@@ -9,7 +9,7 @@ pub fn check(text: &str, words: Vec<String>) -> Result<Vec<String>, CommandError
     if !crate::grammar::begins_with_redis_command(&words) {
         return Ok(words);
     }
-    let text = text[..pipe_at(text).unwrap_or(text.len())].trim_end();
+    let text = text[..pipe_offset(text).unwrap_or(text.len())].trim_end();
     let spans = word_spans(text);
     let comment = text[spans.last().map_or(0, |span| span.end)..].trim_start();
     let is_value = |word: &str| word.len() > 1 && word.starts_with('#');

@@ -7,7 +7,7 @@ use crate::arguments::Secret;
 /// The id of the argument of `serve` that receives them.
 const REDIS_SERVER: &str = "redis_server";
 /// The options that Redis has too, with values that dkc's parser would refuse.
-const SHARED: [&str; 2] = ["--bind", "--timeout"];
+const OPTIONS_SHARED_WITH_REDIS: [&str; 2] = ["--bind", "--timeout"];
 
 /// Marks the arguments of `redis-server` as secret, because a password may be among them. The crate that
 /// defines `serve` does not know [`Secret`].
@@ -44,7 +44,7 @@ pub(crate) fn own_options_first(program: &clap::Command, arguments: Vec<OsString
             }
         };
         match option {
-            Some(option) if serve.is_none() || !SHARED.contains(&name) => {
+            Some(option) if serve.is_none() || !OPTIONS_SHARED_WITH_REDIS.contains(&name) => {
                 own.push(word);
                 if option.get_action().takes_values() && !has_value {
                     own.extend(words.next());

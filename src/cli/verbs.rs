@@ -167,7 +167,7 @@ impl Command {
 }
 
 /// Returns the exit statuses in a verb's row. The program itself has no row, and has all statuses.
-pub(super) fn exits_of(verb: &str) -> &'static [Exit] {
+pub(super) fn exit_statuses_of(verb: &str) -> &'static [Exit] {
     let verb = verb.replace('-', "");
     let row = EXITS.iter().find(|(variant, _)| variant.eq_ignore_ascii_case(&verb));
     row.map_or(&Exit::ALL[..], |(_, exits)| *exits)

@@ -11,7 +11,7 @@ use dkc_inventory::observed::{HostView, NodeView, ObservedState};
 
 use super::joined_slave;
 use super::token::tokens_of;
-use crate::arguments::OfCluster;
+use crate::arguments::OptionalCluster;
 use crate::error::{CommandError, codes};
 use crate::observe::{self, Scope};
 use crate::operation;
@@ -26,7 +26,7 @@ pub enum Args {
     /// Take in a slave by its id, as status shows it
     Slave {
         #[command(flatten)]
-        of: OfCluster,
+        of: OptionalCluster,
         /// The slave's id
         #[arg(long, value_name = "ID")]
         id: SlaveId,

@@ -13,7 +13,7 @@ use dkc_inventory::show;
 
 use super::change_members::new_lock;
 use super::deploy::authorities_of;
-use crate::arguments::{ConfigTarget, OfConfig};
+use crate::arguments::{ConfigOrCluster, ConfigTarget};
 use crate::error::CommandError;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
@@ -40,7 +40,7 @@ use crate::session::Session;
 )]
 pub struct Args {
     #[command(subcommand)]
-    pub what: Option<What>,
+    pub what: Option<ApplyCommand>,
     /// The description of a cluster; - reads it from standard input
     #[arg(required = true, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
     pub file: Option<PathBuf>,
@@ -53,7 +53,7 @@ pub struct Args {
 }
 
 #[derive(Debug, clap::Subcommand)]
-pub enum What {
+pub enum ApplyCommand {
     /// Apply a configuration group to its clusters, or the parameters of one cluster
     Config(ConfigArgs),
 }
@@ -61,7 +61,7 @@ pub enum What {
 #[derive(Debug, clap::Args)]
 pub struct ConfigArgs {
     #[command(flatten)]
-    pub of: OfConfig,
+    pub of: ConfigOrCluster,
     /// Leave out hosts that do not answer
     #[arg(long)]
     pub allow_silent: bool,
@@ -76,7 +76,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
             let (allow_silent, allow_no_tolerance) = (args.allow_silent, args.allow_no_tolerance);
             file::run(session, &path, file::Options { allow_silent, allow_no_tolerance }).await
         }
-        (Some(What::Config(config)), None) => {
+        (Some(ApplyCommand::Config(config)), None) => {
             let allow_silent = config.allow_silent || args.allow_silent;
             run_config(session, ConfigArgs { allow_silent, ..config }).await
         }
@@ -104,7 +104,10 @@ async fn run_config(session: &mut Session, args: ConfigArgs) -> Result<(), Comma
 
 /// Returns the clusters that `config_args` selects. If it names a configuration group without clusters,
 /// prints a note and returns `None`.
-pub fn clusters(session: &Session, config_args: &OfConfig) -> Result<Option<Vec<ClusterName>>, CommandError> {
+pub fn clusters(
+    session: &Session,
+    config_args: &ConfigOrCluster,
+) -> Result<Option<Vec<ClusterName>>, CommandError> {
     let inventory = session.inventory()?;
     match session.config_target(config_args)? {
         ConfigTarget::Cluster(name) => {

@@ -5,8 +5,8 @@ use dkc_inventory::plan::Target;
 use dkc_inventory::ring_facts::RingFacts;
 
 use super::apply;
-use super::change_members::{self, HowArgs, MemberChanges};
-use crate::arguments::OfCluster;
+use super::change_members::{self, MemberChangeArgs, MemberChanges};
+use crate::arguments::OptionalCluster;
 use crate::error::CommandError;
 use crate::operation;
 use crate::session::Session;
@@ -20,7 +20,7 @@ use crate::session::Session;
 #[command(after_help = "EXAMPLES\n  attach -n c0 --no 3\n  attach -n c0 10.77.0.14:8020 --dry-run")]
 pub struct Args {
     #[command(flatten)]
-    pub of: OfCluster,
+    pub of: OptionalCluster,
     /// Detached member; repeatable
     #[arg(short = 'N', long = "no", value_name = "NO", add = crate::complete::members(), required_unless_present = "servers")]
     pub no: Vec<MemberNo>,
@@ -47,7 +47,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let joining = known.map(|server| server.address.clone()).chain(args.servers).collect();
     let (leave, allow_no_tolerance) = (Vec::new(), args.allow_no_tolerance);
     let wanted = MemberChanges { cluster, joining, leave, is_detached: false, allow_no_tolerance };
-    change_members::run(session, "attach", wanted, &HowArgs { stage: false, allow_no_tolerance }).await
+    change_members::run(session, "attach", wanted, &MemberChangeArgs { stage: false, allow_no_tolerance })
+        .await
 }
 
 /// If the server at `address` is a detached member of another cluster, removes it from that cluster and
@@ -69,7 +70,12 @@ async fn leave_other_cluster(
         return Ok(false);
     }
     let wanted = MemberChanges::new(name.clone(), Vec::new(), vec![number], false);
-    change_members::run(session, "attach", wanted, &HowArgs { stage: false, allow_no_tolerance: false })
-        .await?;
+    change_members::run(
+        session,
+        "attach",
+        wanted,
+        &MemberChangeArgs { stage: false, allow_no_tolerance: false },
+    )
+    .await?;
     Ok(true)
 }

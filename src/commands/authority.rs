@@ -10,8 +10,8 @@ use zeroize::Zeroizing;
 
 use super::backup::create::EncryptTo;
 use crate::archive::seal::Identities;
-use crate::arguments::OfCluster;
-use crate::authority::{AuthorityCopy, COPY_MAX_BYTES, CopyError, Opener, Readers};
+use crate::arguments::OptionalCluster;
+use crate::authority::{AuthorityCopy, COPY_MAX_BYTES, CopyError, DecryptWith, EncryptWith};
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
 use crate::store::Claim;
@@ -47,7 +47,7 @@ pub enum Args {
 )]
 pub struct ExportArgs {
     #[command(flatten)]
-    pub of: OfCluster,
+    pub of: OptionalCluster,
     /// Where the copy goes; a file that exists is never overwritten
     #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
     pub to: PathBuf,
@@ -110,9 +110,9 @@ fn export(session: &Session, args: &ExportArgs) -> Result<(), CommandError> {
     let readers = if recipients.is_empty() {
         let secret = passphrase::new(session, args.passphrase_file.as_deref())?;
         passphrase::check_length(&secret)?;
-        Readers::Passphrase(to_age_secret(&secret))
+        EncryptWith::Passphrase(to_age_secret(&secret))
     } else {
-        Readers::Recipients(recipients)
+        EncryptWith::Recipients(recipients)
     };
     let written = copy
         .encrypt(&readers)
@@ -129,7 +129,7 @@ async fn import(session: &mut Session, args: &ImportArgs) -> Result<(), CommandE
     let inventory = session.inventory()?;
     check_cluster(&inventory, &copy)?;
     let root = session.store.authority_dir();
-    if copy.is_in(&root)? {
+    if copy.is_stored_in(&root)? {
         return session.nothing_to_do(&format!("{name}: its certificate authority is there already"));
     }
     let trust = query_trust(session, &inventory, &copy).await?;
@@ -165,7 +165,7 @@ fn read_copy(session: &Session, args: &ImportArgs) -> Result<AuthorityCopy, Comm
             return decrypt_with_any(&secrets, &sealed).map_err(refused);
         }
         (true, Some(_)) => return Err(locked_error(file, "it is encrypted with a passphrase, not to a key")),
-        (false, Some(identity)) => Opener::Identities(Identities::read(identity)?),
+        (false, Some(identity)) => DecryptWith::Identities(Identities::read(identity)?),
         (false, None) => {
             let error = locked_error(file, "it is encrypted to public keys");
             return Err(error.next("--identity FILE, with the secret key of one of them"));
@@ -179,7 +179,7 @@ fn read_copy(session: &Session, args: &ImportArgs) -> Result<AuthorityCopy, Comm
 fn decrypt_with_any(secrets: &[Secret], sealed: &[u8]) -> Result<AuthorityCopy, CopyError> {
     let mut opened = Err(CopyError::WrongPassphrase);
     for secret in secrets {
-        opened = AuthorityCopy::open(sealed, &Opener::Passphrase(to_age_secret(secret)));
+        opened = AuthorityCopy::open(sealed, &DecryptWith::Passphrase(to_age_secret(secret)));
         if !matches!(opened, Err(CopyError::WrongPassphrase)) {
             break;
         }
@@ -244,7 +244,7 @@ async fn query_trust(
         .next("run the command again when one of its hosts answers");
         return Err(error.causes(silent).exit(Exit::Unreachable));
     }
-    let judged = installed.iter().map(|(node, anchors)| (node, copy.others_trusted(anchors)));
+    let judged = installed.iter().map(|(node, anchors)| (node, copy.other_trusted_authorities(anchors)));
     let (trusting, not): (Vec<_>, Vec<_>) = judged.partition(|(_, others)| others.is_some());
     if !not.is_empty() {
         let error = foreign_error(format!(

@@ -18,7 +18,7 @@ use dkc_inventory::plan::{Action, ClusterAction, Endpoint, Plan};
 use serde::Serialize;
 
 use super::change_members::{self, MemberChanges};
-use crate::arguments::{OfCluster, parse_duration};
+use crate::arguments::{OptionalCluster, parse_duration};
 use crate::error::{CommandError, Exit, codes};
 use crate::operation::{self, JournalContent};
 use crate::session::Session;
@@ -53,7 +53,7 @@ const FAILURES_MAX: usize = 5;
 )]
 pub struct Args {
     #[command(flatten)]
-    pub of: OfCluster,
+    pub of: OptionalCluster,
     /// Minimum number of servers
     #[arg(long, value_name = "COUNT")]
     pub min: usize,

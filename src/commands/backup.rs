@@ -158,7 +158,7 @@ pub fn location(session: &Session, given: Option<&BackupLocation>) -> Result<Bac
 
 /// Returns the ` --from PLACE` option to append to a suggested command, or an empty string for the default
 /// location.
-pub fn from_option(session: &Session, given: Option<&BackupLocation>) -> Result<String, CommandError> {
+pub fn format_from_option(session: &Session, given: Option<&BackupLocation>) -> Result<String, CommandError> {
     match given {
         Some(_) => Ok(format!(" --from {}", location(session, given)?)),
         None => Ok(String::new()),
@@ -166,18 +166,18 @@ pub fn from_option(session: &Session, given: Option<&BackupLocation>) -> Result<
 }
 
 /// Converts a path to a string for a plan. Plans are JSON, so the path must be UTF-8.
-pub fn text_of(path: &Path) -> Result<String, CommandError> {
+pub fn path_text(path: &Path) -> Result<String, CommandError> {
     let text = path.to_str().map(str::to_owned);
     text.ok_or_else(|| CommandError::usage(format!("{} is not UTF-8", path.display())))
 }
 
 /// Converts a path to an absolute one, for a resumed operation or a timer that has another working directory.
 pub fn absolute_text(path: &Path) -> Result<String, CommandError> {
-    text_of(&std::path::absolute(path).map_err(|error| CommandError::bug(error.to_string()))?)
+    path_text(&std::path::absolute(path).map_err(|error| CommandError::bug(error.to_string()))?)
 }
 
-pub fn place_text(place: &BackupLocation) -> Result<String, CommandError> {
-    text_of(&place.shown())
+pub fn location_text(place: &BackupLocation) -> Result<String, CommandError> {
+    path_text(&place.shown())
 }
 
 /// Returns a one-line summary of a backup.
@@ -452,7 +452,7 @@ fn cluster_id(session: &Session, verb: &str, cluster: &ClusterName) -> Result<Cl
 }
 
 /// Returns the command line that runs `backup VERB` for a cluster with this program.
-fn own_command(verb: &str, cluster: &ClusterName) -> Result<Vec<String>, CommandError> {
+fn backup_command_line(verb: &str, cluster: &ClusterName) -> Result<Vec<String>, CommandError> {
     let program = std::env::current_exe().map_err(|error| CommandError::bug(error.to_string()))?;
-    Ok(vec![text_of(&program)?, "backup".into(), verb.into(), "-n".into(), cluster.to_string()])
+    Ok(vec![path_text(&program)?, "backup".into(), verb.into(), "-n".into(), cluster.to_string()])
 }

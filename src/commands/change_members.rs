@@ -54,7 +54,7 @@ pub struct PreparedChange {
 
 /// Flags of `grow`, `shrink` and `replace`.
 #[derive(Debug, Clone, clap::Args)]
-pub struct HowArgs {
+pub struct MemberChangeArgs {
     /// Stage the change for plan show and plan apply
     #[arg(long)]
     pub stage: bool,
@@ -68,7 +68,7 @@ pub async fn run(
     session: &mut Session,
     verb: &str,
     wanted: MemberChanges,
-    options: &HowArgs,
+    options: &MemberChangeArgs,
 ) -> Result<(), CommandError> {
     if options.stage {
         return stage(session, verb, &wanted);
@@ -91,7 +91,7 @@ pub async fn prepare(
         with_alias_users(edit::add_members(&before, name, &wanted.joining, &mut Uuid::new_v4)?)
     };
     let leave = not_yet_removed(&edited.inventory, wanted);
-    let (edited, observed) = observe_with(session, verb, edited, name, &wanted.joining).await?;
+    let (edited, observed) = observe_with_new_members(session, verb, edited, name, &wanted.joining).await?;
     let inventory = edited.inventory.clone();
     let servers = inventory.members_of(name);
     let joining = servers.iter().filter(|server| wanted.joining.contains(&server.address));
@@ -120,7 +120,7 @@ pub async fn prepare(
 ///
 /// If an operator on another machine has already begun to add a server at one of these addresses, the edit
 /// takes over that server's identity and number, and the hosts are observed again.
-pub async fn observe_with(
+pub async fn observe_with_new_members(
     session: &mut Session,
     verb: &str,
     edited: EditOutcome,

@@ -11,7 +11,7 @@ use dkc_inventory::observed::ObservedState;
 use dkc_inventory::plan::{self, RepairRequest};
 
 use super::{deploy, repair};
-use crate::arguments::{Noun, OnlyCluster};
+use crate::arguments::{ClusterNameFilter, Noun};
 use crate::authority;
 use crate::behaviour::{Behaviour, DryRun, Read, Remote};
 use crate::error::{CommandError, Exit, codes};
@@ -48,7 +48,7 @@ pub struct Args {
     #[arg(value_name = "SELECTOR", add = crate::complete::selectors())]
     pub selectors: Vec<String>,
     #[command(flatten)]
-    pub of: OnlyCluster,
+    pub of: ClusterNameFilter,
     /// Only hosts in this group
     #[arg(short = 'g', long, value_name = "GROUP", add = crate::complete::groups())]
     pub group: Vec<String>,
@@ -97,7 +97,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let (inventory, observed) = operation::observe_scope(session, scope).await?;
     let is_selected = |name: &ClusterName| args.selects(&inventory, name.as_str());
     let mut findings =
-        check::check_only(&inventory, &observed, &hosts, &deploy::own_program()?, &is_selected);
+        check::check_selected_clusters(&inventory, &observed, &hosts, &deploy::own_program()?, &is_selected);
     for finding in unresolved_names(session, &inventory, &observed).await {
         let last = findings.iter().rposition(|other| other.host == finding.host);
         findings.insert(last.map_or(findings.len(), |last| last + 1), finding);
@@ -138,7 +138,7 @@ async fn unresolved_names(
     let mut findings = Vec::new();
     for (address, lookups) in lookups {
         let Ok(host) = observe::open(&session.world, inventory, address).await else { continue };
-        for name in names::unknown_to(&host, &lookups).await {
+        for name in names::unresolvable_on(&host, &lookups).await {
             let what = format!("cannot take a server: its name is unknown on {address}");
             let advice = Some(names::advice(inventory, &name));
             findings.push(Finding { host: name, grade: Grade::Warn, topic: "mesh", what, advice });
@@ -276,7 +276,7 @@ fn warn_of_authorities(session: &Session, inventory: &Inventory, args: &Args) ->
     let root = session.store.authority_dir();
     for (name, cluster) in inventory.clusters.iter().filter(|(_, cluster)| cluster.founded) {
         if args.selects(inventory, name.as_str())
-            && matches!(authority::present(&root, name, cluster.id), Ok(None))
+            && matches!(authority::view_if_present(&root, name, cluster.id), Ok(None))
         {
             session.ui.warn(&format!(
                 "the certificate authority of {name} is not on this machine: authority import --from FILE brings it back"

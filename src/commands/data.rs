@@ -40,7 +40,7 @@ pub use server::Server;
 pub use sub::TREE_KEYS_MAX;
 use values::{Style, ValueArgs};
 
-use crate::arguments::{CLUSTER, OfCluster};
+use crate::arguments::{CLUSTER, OptionalCluster};
 use crate::behaviour::{Behaviour, DryRun, Nested, NoDryRun, Read, Remote};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
@@ -62,7 +62,7 @@ pub struct Args {
     #[command(subcommand)]
     pub command: Option<DataCommand>,
     #[command(flatten)]
-    pub of: OfCluster,
+    pub of: OptionalCluster,
     /// Namespace (default: the one shown in the prompt; in a script, "default")
     #[arg(long, value_name = "NS", global = true)]
     pub namespace: Option<Namespace>,
@@ -177,14 +177,14 @@ pub enum DataCommand {
     Incr {
         #[arg(add = crate::complete::keys())]
         key: String,
-        #[arg(default_value_t = 1, allow_negative_numbers = true, value_parser = without_sign)]
+        #[arg(default_value_t = 1, allow_negative_numbers = true, value_parser = parse_unsigned)]
         by: u64,
     },
     /// Subtract from a number; the result is never below 0
     Decr {
         #[arg(add = crate::complete::keys())]
         key: String,
-        #[arg(default_value_t = 1, allow_negative_numbers = true, value_parser = without_sign)]
+        #[arg(default_value_t = 1, allow_negative_numbers = true, value_parser = parse_unsigned)]
         by: u64,
     },
     /// Change when a key expires
@@ -306,7 +306,7 @@ async fn run_command(
         DataCommand::User(command) => user::run(session, server, command).await,
         DataCommand::Sub(command) => sub::run(session, server, command).await,
         DataCommand::Queue(command) => queue::run(session, server, command).await,
-        DataCommand::Keyqueue(command) => queue::run_keys(session, server, command).await,
+        DataCommand::Keyqueue(command) => queue::run_key_queue(session, server, command).await,
         DataCommand::Cas(args) => cas::run(session, server, args).await,
         DataCommand::Attr { key } => attributes::print(session, server, &key).await,
         DataCommand::History { key, style, decrypt } => {
@@ -392,7 +392,7 @@ fn reply_strings(value: Value) -> Vec<Vec<u8>> {
     }
 }
 
-fn without_sign(word: &str) -> Result<u64, String> {
+fn parse_unsigned(word: &str) -> Result<u64, String> {
     word.parse().map_err(|_| "expected a whole number without a sign: incr adds, decr subtracts".to_owned())
 }
 

@@ -7,7 +7,7 @@ use dkc_base::ids::ClusterName;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{self, AuthorityView, DeployRequest, Evidence, Program, Selection};
 
-use crate::arguments::{CLUSTER, OnlyCluster};
+use crate::arguments::{CLUSTER, ClusterNameFilter};
 use crate::authority;
 use crate::error::CommandError;
 use crate::observe::{DOWN_TIMEOUT, Scope};
@@ -35,7 +35,7 @@ pub struct Args {
     #[arg(value_name = "SELECTOR", add = crate::complete::selectors())]
     pub hosts: Vec<String>,
     #[command(flatten)]
-    pub of: OnlyCluster,
+    pub of: ClusterNameFilter,
     /// Only hosts in this group
     #[arg(short = 'g', long, value_name = "GROUP", add = crate::complete::groups())]
     pub group: Vec<String>,
@@ -131,7 +131,7 @@ pub fn authorities_of<'a>(
         if !cluster.founded && authority::predecessor(&root, name, cluster.id).is_some() {
             continue;
         }
-        let view = authority::present(&root, name, cluster.id)?;
+        let view = authority::view_if_present(&root, name, cluster.id)?;
         views.extend(view.map(|view| (name.clone(), view)));
     }
     Ok(views)

@@ -5,7 +5,7 @@ use dkc_inventory::model::NodeName;
 
 use super::apply::{clusters, hosts};
 use super::show::with_unit;
-use crate::arguments::OfConfig;
+use crate::arguments::ConfigOrCluster;
 use crate::error::{CommandError, Exit};
 use crate::operation;
 use crate::session::Session;
@@ -21,7 +21,7 @@ use crate::ui::{Format, Listing};
 )]
 pub enum Args {
     /// Compare the nodes of a configuration group's clusters, or of one cluster
-    Config(OfConfig),
+    Config(ConfigOrCluster),
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {

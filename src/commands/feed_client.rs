@@ -17,7 +17,7 @@ use crate::session::Session;
 use crate::world::ControlClient;
 use crate::{observe, operation};
 
-const ANSWER_LIMIT: Duration = Duration::from_secs(20);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
 /// Failures are reported only after this many in a row, because every election causes a few.
 const QUIET_FAILURES: u32 = 10;
@@ -205,7 +205,7 @@ impl<'s> FeedClient<'s> {
                 }
             }
         };
-        let reply = client.ask(request, ANSWER_LIMIT).await;
+        let reply = client.ask(request, ANSWER_TIMEOUT).await;
         self.client = reply.is_ok().then_some(client);
         Ok(reply.map_err(|error| error.to_string()))
     }

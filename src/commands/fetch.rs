@@ -8,7 +8,7 @@ use dkc_inventory::model::{Host, Inventory};
 use dkc_inventory::observed::{HostView, ObservedState};
 
 use super::discovery::{Search, default_login, discover};
-use crate::arguments::OnlyCluster;
+use crate::arguments::ClusterNameFilter;
 use crate::error::{CommandError, codes};
 use crate::operation;
 use crate::session::Session;
@@ -36,7 +36,7 @@ pub struct Args {
     #[arg(value_name = "HOST", add = crate::complete::hosts())]
     pub hosts: Vec<HostAddress>,
     #[command(flatten)]
-    pub of: OnlyCluster,
+    pub of: ClusterNameFilter,
     /// Login user (default: dkc)
     #[arg(short = 'u', long, value_name = "USER")]
     pub user: Option<String>,

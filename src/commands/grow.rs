@@ -2,8 +2,8 @@
 
 use dkc_base::ids::NodeAddress;
 
-use super::change_members::{self, HowArgs, MemberChanges};
-use crate::arguments::OfCluster;
+use super::change_members::{self, MemberChangeArgs, MemberChanges};
+use crate::arguments::OptionalCluster;
 use crate::error::CommandError;
 use crate::session::Session;
 
@@ -18,12 +18,12 @@ use crate::session::Session;
 )]
 pub struct Args {
     #[command(flatten)]
-    pub of: OfCluster,
+    pub of: OptionalCluster,
     /// New servers (default port: 8020)
     #[arg(required = true, value_name = "HOST:PORT", add = crate::complete::hosts())]
     pub servers: Vec<NodeAddress>,
     #[command(flatten)]
-    pub how: HowArgs,
+    pub how: MemberChangeArgs,
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {

@@ -241,7 +241,7 @@ fn value_help(topic: &[String], page: &clap::Command, word: &str) -> Option<Stri
 fn unknown_topic(word: &str, within: &clap::Command) -> CommandError {
     let topics: Vec<&str> =
         within.get_subcommands().filter(|s| !s.is_hide_set()).map(|s| s.get_name()).collect();
-    let similar_words = crate::complete::nearest_after(within, word);
+    let similar_words = crate::complete::similar_subcommands(within, word);
     CommandError::new(&codes::UNKNOWN_COMMAND, format!("no help for '{word}'")).next(
         match similar_words.is_empty() {
             false => format!("did you mean {}?", similar_words.join(", ")),

@@ -131,7 +131,7 @@ async fn plan(session: &Session, config: &NodeConfig, staged: &Path) -> Result<P
         generation: session.inventory()?.generation,
         program: own_program()?,
         config: config.clone(),
-        staged: super::backup::text_of(staged)?,
+        staged: super::backup::path_text(staged)?,
     };
     plan::join(&observed, &request).map_err(operation::refused("join"))
 }

@@ -15,7 +15,7 @@ use crate::world::{Host, STEP_LIMIT, Script};
 /// Shell script that prints the process, the service manager and the directory of a slave.
 const FIND: &str =
     concat!(include_str!("../world/scripts/in_container.sh"), include_str!("scripts/joined.sh"));
-const END: &str = include_str!("scripts/end_process.sh");
+const END_PROCESS: &str = include_str!("scripts/end_process.sh");
 const MOVE: &str = include_str!("scripts/move_slave.sh");
 
 pub struct Process {
@@ -121,6 +121,6 @@ pub async fn stop(session: &Session, node: &NodeName, slave: &JoinedSlave) -> Re
     session.confirm("Apply?")?;
     match manager {
         Some(manager) => operation::stop_service(&host, manager, &dir).await.map_err(world_error),
-        None => run_script(&host, "stop", END, &[&pid]).await.map(drop),
+        None => run_script(&host, "stop", END_PROCESS, &[&pid]).await.map(drop),
     }
 }

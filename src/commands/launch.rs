@@ -17,7 +17,7 @@ use super::backup::{CheckedBackup, IdentityArgs, Source};
 use super::register::{one_slot, parse_config};
 use super::{change_members, deploy, status};
 use crate::archive::{self, BackupLocation, Selection};
-use crate::arguments::{NewCluster, NewShape};
+use crate::arguments::{NewCluster, NewClusterSettings};
 use crate::error::CommandError;
 use crate::observe::Scope;
 use crate::operation;
@@ -82,7 +82,7 @@ pub struct ClusterArgs {
     #[command(flatten)]
     pub key: IdentityArgs,
     #[command(flatten)]
-    pub shape: NewShape,
+    pub shape: NewClusterSettings,
     #[command(flatten)]
     pub login: LoginArgs,
 }
@@ -207,8 +207,8 @@ pub async fn carry_out(
         restore.map(|item| (Some(item.records), item.notes, item.growth)).unwrap_or_default();
     let launch =
         LaunchRequest { restore, past, ..request(session, operation::begin(session), name, &edited)? };
-    let mut plan =
-        plan::launch_sized(inventory, &observed, &launch, growth).map_err(operation::refused(verb))?;
+    let mut plan = plan::launch_with_size_check(inventory, &observed, &launch, growth)
+        .map_err(operation::refused(verb))?;
     plan.impact.extend(edited.lines.iter().cloned());
     plan.impact.extend(notes);
     change_members::carry_out_plan(session, name, plan, edited).await

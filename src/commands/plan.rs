@@ -6,7 +6,7 @@ use dkc_inventory::ring_facts::RingFacts;
 use serde::Serialize;
 
 use super::change_members::{self, MemberChanges, PreparedChange};
-use crate::arguments::{CLUSTER, OfCluster};
+use crate::arguments::{CLUSTER, OptionalCluster};
 use crate::behaviour::{Behaviour, DryRun, Local, Read, Remote};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
@@ -50,7 +50,7 @@ pub enum Args {
 #[command(mut_arg(CLUSTER, |arg| arg.help("Cluster name (default: the one chosen with use, else the only one with a staged change)")))]
 pub struct TargetArgs {
     #[command(flatten)]
-    pub of: OfCluster,
+    pub of: OptionalCluster,
 }
 
 impl Args {

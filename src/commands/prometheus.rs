@@ -12,7 +12,7 @@ use dkc_platform::durable_file::{self, PUBLIC_MODE};
 
 use super::authority::read_trust_anchors;
 use super::register::NewPassword;
-use crate::arguments::OfCluster;
+use crate::arguments::OptionalCluster;
 use crate::error::{CommandError, Exit, codes};
 use crate::operation;
 use crate::session::Session;
@@ -35,7 +35,7 @@ const SECRET_MODE: u32 = 0o600;
 )]
 pub struct Args {
     #[command(flatten)]
-    pub of: OfCluster,
+    pub of: OptionalCluster,
     /// Directory for the files; it is created if needed
     #[arg(long, value_name = "DIR", value_hint = clap::ValueHint::DirPath)]
     pub to: PathBuf,

@@ -11,7 +11,7 @@ use dkc_inventory::observed::{HostView, ObservedState};
 use dkc_inventory::plan::{self, Endpoint, RecoverRequest, SalvageFindings, Survivors};
 use uuid::Uuid;
 
-use super::backup::create::{EncryptTo, HowArgs};
+use super::backup::create::{EncryptTo, SharedBackupArgs};
 use super::{backup, deploy, partner, status};
 use crate::archive::{self, BackupLocation};
 use crate::arguments::NamedCluster;
@@ -75,7 +75,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let hosts = operation::cluster_hosts("recover", &session.inventory()?, &name)?;
     // Read the recipients first, so that a mistake in them stops no server.
     let (to, encrypt_to) = (args.to.clone(), args.encrypt_to.clone());
-    let options = HowArgs { to, encrypt_to, unencrypted: args.unencrypted, incremental: false };
+    let options = SharedBackupArgs { to, encrypt_to, unencrypted: args.unencrypted, incremental: false };
     let recipients = backup::create::recipients(session, &options)?;
     backup::create::warn_if_exposed(session, &options);
     if !args.only_backup {
@@ -173,7 +173,7 @@ async fn begin(
     if args.only_backup {
         let mut plan = plan::salvage(inventory, &request).map_err(&refused)?;
         plan.encrypt_salvage(recipients);
-        plan.undo += &backup::from_option(session, args.to.as_ref())?;
+        plan.undo += &backup::format_from_option(session, args.to.as_ref())?;
         operation::carry_out(session, plan, InventoryChanges::default()).await
     } else {
         recover(session, args, recipients, inventory, observed, request).await
@@ -241,7 +241,7 @@ fn build_request(
         Some(name) => name.clone(),
         None => backup::create::default_name(&cluster)?,
     };
-    let directory = backup::create::new_place(session, args.to.as_ref(), &name)?;
+    let directory = backup::create::new_backup_location(session, args.to.as_ref(), &name)?;
     Ok(RecoverRequest {
         operation: operation::begin(session),
         cluster,

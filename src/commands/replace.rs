@@ -3,8 +3,8 @@
 use dkc_base::ids::{MemberNo, NodeAddress};
 use dkc_inventory::plan;
 
-use super::change_members::{self, HowArgs, MemberChanges};
-use crate::arguments::OfCluster;
+use super::change_members::{self, MemberChangeArgs, MemberChanges};
+use crate::arguments::OptionalCluster;
 use crate::error::CommandError;
 use crate::operation;
 use crate::session::Session;
@@ -19,7 +19,7 @@ use crate::session::Session;
 )]
 pub struct Args {
     #[command(flatten)]
-    pub of: OfCluster,
+    pub of: OptionalCluster,
     /// Member to replace
     #[arg(short = 'N', long = "no", value_name = "NO", add = crate::complete::members())]
     pub no: MemberNo,
@@ -27,7 +27,7 @@ pub struct Args {
     #[arg(short = 'a', long, value_name = "HOST:PORT", add = crate::complete::hosts())]
     pub address: NodeAddress,
     #[command(flatten)]
-    pub how: HowArgs,
+    pub how: MemberChangeArgs,
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {

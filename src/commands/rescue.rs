@@ -5,7 +5,7 @@ use dkc_base::ids::MemberNo;
 use dkc_inventory::plan::{self, RescueRequest};
 
 use super::change_members::{self, MemberChanges};
-use crate::arguments::OfCluster;
+use crate::arguments::OptionalCluster;
 use crate::error::CommandError;
 use crate::operation;
 use crate::session::Session;
@@ -25,7 +25,7 @@ use crate::store::holder;
 )]
 pub struct Args {
     #[command(flatten)]
-    pub of: OfCluster,
+    pub of: OptionalCluster,
     /// The damaged server
     #[arg(short = 'N', long = "no", value_name = "NO", add = crate::complete::members())]
     pub no: MemberNo,

@@ -13,7 +13,7 @@ use super::backup::{CheckedBackup, IdentityArgs, Source};
 use super::launch;
 use super::register::parse_config;
 use crate::archive::{self, BackupLocation, Selection};
-use crate::arguments::{NamedCluster, NewShape};
+use crate::arguments::{NamedCluster, NewClusterSettings};
 use crate::error::{CommandError, codes};
 use crate::moment::{self, Moment};
 use crate::operation::{self, InventoryChanges};
@@ -86,7 +86,7 @@ pub struct Args {
     #[command(flatten)]
     pub key: IdentityArgs,
     #[command(flatten)]
-    pub shape: NewShape,
+    pub shape: NewClusterSettings,
 }
 
 pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandError> {
@@ -115,7 +115,7 @@ async fn restore(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let cluster = of.name;
     if !servers.is_empty() {
         let (config, parameters) = parse_config(&shape.config)?;
-        let NewShape { replicas, tablets, .. } = shape;
+        let NewClusterSettings { replicas, tablets, .. } = shape;
         let request =
             RegisterCluster { name: cluster.clone(), servers, replicas, tablets, config, parameters };
         let planned = edit::register_cluster(&session.inventory()?, &request, &mut Uuid::new_v4)?;
@@ -130,7 +130,7 @@ async fn restore(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let (inventory, observed) = operation::observe(session, hosts).await?;
     let past = operation::past(&session.store.journal_dir());
     let request = RestoreRequest { operation: operation::begin(session), cluster, records, past };
-    let mut plan = plan::restore_sized(&inventory, &observed, &request, growth)
+    let mut plan = plan::restore_with_size_check(&inventory, &observed, &request, growth)
         .map_err(operation::refused("restore"))?;
     plan.impact.extend(notes);
     operation::carry_out(session, plan, InventoryChanges::default()).await

@@ -16,8 +16,8 @@ use serde::Serialize;
 use uuid::Uuid;
 
 pub use self::tablets::locate;
-use super::change_members::{new_lock, observe_with};
-use crate::arguments::OfCluster;
+use super::change_members::{new_lock, observe_with_new_members};
+use crate::arguments::OptionalCluster;
 use crate::behaviour::{Behaviour, DryRun, Read, Remote};
 use crate::error::{CommandError, Exit, codes};
 use crate::observe;
@@ -43,7 +43,7 @@ pub struct Args {
     #[arg(ignore_case = true)]
     pub word: Word,
     #[command(flatten)]
-    pub of: OfCluster,
+    pub of: OptionalCluster,
     /// Member; repeatable (default for queries: all)
     #[arg(short = 'N', long = "no", value_name = "NO", add = crate::complete::members())]
     pub no: Vec<MemberNo>,
@@ -198,7 +198,7 @@ async fn adopt_remote_operation(
     if !edited.is_changed {
         return Ok(None);
     }
-    observe_with(session, "ring", edited, cluster, &joining).await.map(Some)
+    observe_with_new_members(session, "ring", edited, cluster, &joining).await.map(Some)
 }
 
 async fn ask_all(session: &mut Session, args: Args) -> Result<(), CommandError> {

@@ -12,7 +12,7 @@ use dkc_inventory::spec;
 use dkc_inventory::status::InstanceReport;
 
 use super::data::namespaces;
-use crate::arguments::{CLUSTER, ConfigTarget, OfCluster, OfConfig, OnlyCluster};
+use crate::arguments::{CLUSTER, ClusterNameFilter, ConfigOrCluster, ConfigTarget, OptionalCluster};
 use crate::error::CommandError;
 use crate::operation;
 use crate::session::Session;
@@ -26,25 +26,25 @@ use crate::ui::{Format, Listing};
 )]
 pub enum Args {
     /// Show hosts
-    Host(HostWords),
+    Host(HostFilterArgs),
     /// Show clusters with their servers
     #[command(alias = "css")]
-    Cluster(ClusterWords),
+    Cluster(ClusterFilterArgs),
     /// Show slaves with their pairs
     #[command(alias = "memcache")]
-    Slave(SlaveWords),
+    Slave(SlaveFilterArgs),
     /// Show the listen addresses of slaves
-    Pair(PairWords),
+    Pair(PairFilterArgs),
     /// Show the nodes of all clusters with their configuration group, version and health; asks their hosts
-    Instance(InstanceWords),
+    Instance(InstanceFilterArgs),
     /// Show the parameters of a configuration group or of a cluster: value, origin, range and meaning
-    Config(ConfigWords),
+    Config(ShowConfigArgs),
     /// Show a cluster's namespaces with their keys, size, quota and pairs; asks the servers
-    Namespace(OfCluster),
+    Namespace(OptionalCluster),
 }
 
 #[derive(Debug, clap::Args)]
-pub struct HostWords {
+pub struct HostFilterArgs {
     /// Only these (default: all)
     #[arg(value_name = "HOST", add = crate::complete::hosts())]
     pub hosts: Vec<HostAddress>,
@@ -61,13 +61,13 @@ pub struct HostWords {
 
 #[derive(Debug, clap::Args)]
 #[command(mut_arg(CLUSTER, |arg| arg.hide(true)))]
-pub struct ClusterWords {
+pub struct ClusterFilterArgs {
     /// Only this one (default: all)
     #[arg(value_name = "NAME", conflicts_with = CLUSTER, add = crate::complete::clusters())]
     pub positional: Option<ClusterName>,
     // Also accept the name as `-n`, as every other command does.
     #[command(flatten)]
-    pub of: OnlyCluster,
+    pub of: ClusterNameFilter,
     /// Only clusters with a server on this host
     #[arg(long, value_name = "HOST", add = crate::complete::hosts())]
     pub host: Option<HostAddress>,
@@ -78,12 +78,12 @@ pub struct ClusterWords {
 
 #[derive(Debug, clap::Args)]
 #[command(mut_arg(CLUSTER, |arg| arg.help("Only slaves of this cluster")))]
-pub struct SlaveWords {
+pub struct SlaveFilterArgs {
     /// Only this one (default: all)
     #[arg(long, value_name = "ID", add = crate::complete::slaves())]
     pub id: Option<SlaveId>,
     #[command(flatten)]
-    pub of: OnlyCluster,
+    pub of: ClusterNameFilter,
     /// Only slaves on this host
     #[arg(long, value_name = "HOST", add = crate::complete::hosts())]
     pub host: Option<HostAddress>,
@@ -93,7 +93,7 @@ pub struct SlaveWords {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct PairWords {
+pub struct PairFilterArgs {
     /// Only pairs of this slave
     #[arg(long, value_name = "ID", add = crate::complete::slaves())]
     pub id: Option<SlaveId>,
@@ -106,22 +106,22 @@ pub struct PairWords {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct InstanceWords {
+pub struct InstanceFilterArgs {
     /// Only these: hosts, groups, clusters, servers or slaves (default: all)
     #[arg(value_name = "SELECTOR", add = crate::complete::selectors())]
     pub selectors: Vec<String>,
     #[command(flatten)]
-    pub of: OnlyCluster,
+    pub of: ClusterNameFilter,
 }
 
 #[derive(Debug, clap::Args)]
-pub struct ConfigWords {
+pub struct ShowConfigArgs {
     #[command(flatten)]
-    pub of: OfConfig,
+    pub of: ConfigOrCluster,
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    if let Args::Cluster(arguments @ ClusterWords { spec: true, .. }) = &args {
+    if let Args::Cluster(arguments @ ClusterFilterArgs { spec: true, .. }) = &args {
         return describe(session, arguments);
     }
     let mut default_format =
@@ -143,7 +143,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 }
 
 /// Prints one cluster's description as a whole file. JSON is valid YAML, so `apply` reads both forms.
-pub fn describe(session: &Session, args: &ClusterWords) -> Result<(), CommandError> {
+pub fn describe(session: &Session, args: &ClusterFilterArgs) -> Result<(), CommandError> {
     let name = session.cluster_name(args.filter().name.as_ref())?;
     let description = spec::describe(&session.inventory()?, &name)?;
     match session.settings.output {
@@ -181,7 +181,7 @@ pub async fn listing(session: &mut Session, show_args: &Args) -> Result<Listing,
     })
 }
 
-impl HostWords {
+impl HostFilterArgs {
     pub fn filter(&self) -> HostFilter {
         HostFilter {
             hosts: self.hosts.clone(),
@@ -192,13 +192,13 @@ impl HostWords {
     }
 }
 
-impl ClusterWords {
+impl ClusterFilterArgs {
     pub fn filter(&self) -> ClusterFilter {
         ClusterFilter { name: self.positional.clone().or(self.of.name.clone()), host: self.host.clone() }
     }
 }
 
-impl SlaveWords {
+impl SlaveFilterArgs {
     pub fn filter(&self) -> SlaveFilter {
         SlaveFilter {
             id: self.id,
@@ -209,14 +209,14 @@ impl SlaveWords {
     }
 }
 
-impl PairWords {
+impl PairFilterArgs {
     pub fn filter(&self) -> PairFilter {
         PairFilter { id: self.id, listen: self.listen.clone(), namespace: self.namespace.clone() }
     }
 }
 
 /// Returns the selected nodes, servers first within each cluster.
-pub fn nodes(inventory: &Inventory, args: &InstanceWords) -> Result<Vec<NodeName>, CommandError> {
+pub fn nodes(inventory: &Inventory, args: &InstanceFilterArgs) -> Result<Vec<NodeName>, CommandError> {
     let selected =
         SelectorMatches::parse(Resolver::new(inventory, args.of.name.as_ref()), &args.selectors, None)?;
     let filter = ClusterFilter { name: args.of.name.clone(), host: None };
@@ -228,7 +228,7 @@ pub fn nodes(inventory: &Inventory, args: &InstanceWords) -> Result<Vec<NodeName
     Ok(inventory.node_names().into_iter().filter(is_selected).collect())
 }
 
-async fn instance_listing(session: &mut Session, args: &InstanceWords) -> Result<Listing, CommandError> {
+async fn instance_listing(session: &mut Session, args: &InstanceFilterArgs) -> Result<Listing, CommandError> {
     let inventory = session.inventory()?;
     let nodes = nodes(&inventory, args)?;
     let hosts: BTreeSet<HostAddress> = nodes.iter().filter_map(|node| inventory.host_of(node)).collect();

@@ -2,7 +2,7 @@
 
 use dkc_base::ids::MemberNo;
 
-use super::change_members::{self, HowArgs, MemberChanges};
+use super::change_members::{self, MemberChangeArgs, MemberChanges};
 use crate::arguments::NamedCluster;
 use crate::error::CommandError;
 use crate::session::Session;
@@ -23,7 +23,7 @@ pub struct Args {
     #[arg(short = 'N', long = "no", value_name = "NO", add = crate::complete::members(), required = true)]
     pub no: Vec<MemberNo>,
     #[command(flatten)]
-    pub how: HowArgs,
+    pub how: MemberChangeArgs,
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {

@@ -18,7 +18,7 @@ use super::feed_client::FeedClient;
 use super::launch;
 use super::partner::observe_pair;
 use super::register::parse_config;
-use crate::arguments::{NamedCluster, NewShape, OnlyCluster};
+use crate::arguments::{ClusterNameFilter, NamedCluster, NewClusterSettings};
 use crate::behaviour::{Behaviour, DryRun, Read, Remote};
 use crate::error::{CommandError, codes};
 use crate::observe::Scope;
@@ -46,7 +46,7 @@ pub enum Args {
     /// Show the role and the lag of each cluster that has a partner
     Status {
         #[command(flatten)]
-        of: OnlyCluster,
+        of: ClusterNameFilter,
     },
     /// Make a standby the primary; the slaves of the old primary follow automatically
     #[command(
@@ -94,7 +94,7 @@ pub struct CreateArgs {
     #[arg(value_name = "HOST:PORT", add = crate::complete::hosts())]
     servers: Vec<NodeAddress>,
     #[command(flatten)]
-    shape: NewShape,
+    shape: NewClusterSettings,
 }
 
 impl Args {
@@ -199,7 +199,7 @@ async fn create(session: &mut Session, args: CreateArgs) -> Result<(), CommandEr
             Some(source) if shape.config.is_empty() => (source.config.clone(), source.parameters.clone()),
             _ => parse_config(&shape.config)?,
         };
-        let NewShape { replicas, tablets, .. } = shape;
+        let NewClusterSettings { replicas, tablets, .. } = shape;
         let replicas = replicas.or(before.clusters.get(&primary).map(|source| source.replicas));
         let cluster =
             RegisterCluster { name: standby.clone(), servers, replicas, tablets, config, parameters };
@@ -236,7 +236,7 @@ fn last_backup(
     Ok(ClusterAction::BackUp {
         cluster: cluster.clone(),
         description: "the data of the former primary before it became the standby".into(),
-        directory: create::new_place(session, None, &name)?,
+        directory: create::new_backup_location(session, None, &name)?,
         name,
         operation: operation.into(),
         encrypt_to: create::default_recipients(session)?,

@@ -10,7 +10,7 @@ use dkc_inventory::plan::{self, NamedSlave, Plan, RevokeRequest, RotateRequest};
 use super::deploy;
 use super::partner::observe_pair;
 use super::token::{anchors_pem, observe_cluster};
-use crate::arguments::OfCluster;
+use crate::arguments::OptionalCluster;
 use crate::authority;
 use crate::behaviour::{Behaviour, DryRun, Read, Remote};
 use crate::error::{CommandError, Exit, codes};
@@ -31,7 +31,7 @@ pub enum Args {
     /// Show each node's certificate, its issuer and its expiry, also of slaves that joined with a token
     Show {
         #[command(flatten)]
-        of: OfCluster,
+        of: OptionalCluster,
         /// Print the certificate of the authority instead, in PEM, for applications that connect to a slave
         /// over TLS
         #[arg(long)]
@@ -40,7 +40,7 @@ pub enum Args {
     /// Replace the key and certificate of every node; the cluster keeps serving
     Rotate {
         #[command(flatten)]
-        of: OfCluster,
+        of: OptionalCluster,
         /// Also replace the certificate authority: trust both, reissue all certificates, trust only the new
         /// one
         #[arg(long)]
@@ -49,7 +49,7 @@ pub enum Args {
     /// Revoke a slave's identity: every server disconnects it permanently
     Revoke {
         #[command(flatten)]
-        of: OfCluster,
+        of: OptionalCluster,
         /// The slave's id or, if it is not in the inventory, its identity as status shows it
         #[arg(long, value_name = "ID", add = crate::complete::slaves())]
         slave: NamedSlave,
@@ -82,7 +82,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 }
 
 /// Prints the certificate of the cluster's authority. During a rotation, prints both the old and the new one.
-fn show_authority(session: &Session, cluster_args: &OfCluster) -> Result<(), CommandError> {
+fn show_authority(session: &Session, cluster_args: &OptionalCluster) -> Result<(), CommandError> {
     let (cluster, inventory) = (session.cluster_name(cluster_args.name.as_ref())?, session.inventory()?);
     // Fail if the cluster is not registered.
     operation::cluster_hosts("tls", &inventory, &cluster)?;
@@ -90,7 +90,7 @@ fn show_authority(session: &Session, cluster_args: &OfCluster) -> Result<(), Com
     Ok(())
 }
 
-async fn show(session: &mut Session, cluster_args: &OfCluster) -> Result<(), CommandError> {
+async fn show(session: &mut Session, cluster_args: &OptionalCluster) -> Result<(), CommandError> {
     let (cluster, inventory, observed) = observe_cluster(session, cluster_args, "tls").await?;
     let authority = authority::certificate(&session.store.authority_dir(), &cluster)?;
     let now_s = time::OffsetDateTime::now_utc().unix_timestamp();
@@ -114,7 +114,7 @@ fn add_row(listing: &mut Listing, row: &CertificateRow) {
         .add(row, &[("from", &day(row.from_s)), ("until", &day(row.until_s)), ("fingerprint", &fingerprint)]);
 }
 
-async fn rotate(session: &mut Session, cluster_args: &OfCluster, ca: bool) -> Result<(), CommandError> {
+async fn rotate(session: &mut Session, cluster_args: &OptionalCluster, ca: bool) -> Result<(), CommandError> {
     let (cluster, inventory, observed) = observe_cluster(session, cluster_args, "tls rotate").await?;
     let request = RotateRequest {
         operation: operation::begin(session),

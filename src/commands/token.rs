@@ -23,7 +23,7 @@ use serde::Serialize;
 use time::OffsetDateTime;
 
 use super::backup::time_of;
-use crate::arguments::{OfCluster, parse_duration};
+use crate::arguments::{OptionalCluster, parse_duration};
 use crate::authority::{self, Authority};
 use crate::behaviour::{Behaviour, DryRun, Read, Remote};
 use crate::error::{CommandError, codes};
@@ -49,12 +49,12 @@ pub enum Args {
     /// List tokens, their remaining uses, and the slaves that joined
     List {
         #[command(flatten)]
-        of: OfCluster,
+        of: OptionalCluster,
     },
     /// Revoke a token; slaves that joined with it keep working, unless it is reusable
     Revoke {
         #[command(flatten)]
-        of: OfCluster,
+        of: OptionalCluster,
         /// The token's id, as in token list
         #[arg(value_name = "ID", value_parser = token_id)]
         id: TokenId,
@@ -72,7 +72,7 @@ fn token_id(word: &str) -> Result<TokenId, String> {
 )]
 pub struct IssueArgs {
     #[command(flatten)]
-    pub of: OfCluster,
+    pub of: OptionalCluster,
     /// Role of the machines that join with the token
     #[arg(long, value_enum, default_value_t = Role::Slave)]
     pub role: Role,
@@ -146,7 +146,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 /// Resolves the cluster's name and observes its hosts.
 pub async fn observe_cluster(
     session: &mut Session,
-    cluster_args: &OfCluster,
+    cluster_args: &OptionalCluster,
     verb: &'static str,
 ) -> Result<(ClusterName, Inventory, ObservedState), CommandError> {
     let cluster = session.cluster_name(cluster_args.name.as_ref())?;
@@ -265,7 +265,7 @@ pub fn tokens_of(
     })
 }
 
-async fn list(session: &mut Session, cluster_args: &OfCluster) -> Result<(), CommandError> {
+async fn list(session: &mut Session, cluster_args: &OptionalCluster) -> Result<(), CommandError> {
     #[derive(Serialize)]
     struct TokenRow<'a> {
         state: String,
@@ -281,7 +281,7 @@ async fn list(session: &mut Session, cluster_args: &OfCluster) -> Result<(), Com
         let slaves = view.enrolled.values().filter(|slave| slave.token == token.id);
         let slaves: Vec<String> = slaves.map(|slave| slave.id.to_string()).collect();
         let names = abbreviated(token.namespaces.iter().map(Namespace::as_str));
-        let state = end_of(token).unwrap_or_else(|| "alive".into());
+        let state = invalid_reason(token).unwrap_or_else(|| "alive".into());
         let row = vec![
             token.id.to_string(),
             state.clone(),
@@ -309,7 +309,7 @@ fn now_ms() -> u64 {
 
 /// Returns why the token is no longer valid, or `None` while it is. The expiry time is also checked here,
 /// because the cluster marks a token as expired only after a delay.
-pub fn end_of(token: &TokenView) -> Option<String> {
+pub fn invalid_reason(token: &TokenView) -> Option<String> {
     match &token.end {
         Some(TokenEnd::UsedUp) => Some("used up".into()),
         Some(TokenEnd::Revoked(revoked_by)) => Some(format!("revoked by {revoked_by}")),
@@ -318,7 +318,11 @@ pub fn end_of(token: &TokenView) -> Option<String> {
     }
 }
 
-async fn revoke(session: &mut Session, cluster_args: &OfCluster, id: TokenId) -> Result<(), CommandError> {
+async fn revoke(
+    session: &mut Session,
+    cluster_args: &OptionalCluster,
+    id: TokenId,
+) -> Result<(), CommandError> {
     let (cluster, inventory, observed) = observe_cluster(session, cluster_args, "token revoke").await?;
     let request = RevokeTokenRequest { operation: operation::begin(session), cluster, id, holder: holder() };
     let plan =

@@ -7,7 +7,7 @@ use dkc_cluster::control::Activity;
 use dkc_inventory::live::{ClusterMonitor, ClusterSample, Dashboard};
 use serde::Serialize;
 
-use crate::arguments::OfCluster;
+use crate::arguments::OptionalCluster;
 use crate::error::{CommandError, Exit, codes};
 use crate::observe::{DOWN_TIMEOUT, Scope};
 use crate::operation;
@@ -34,7 +34,7 @@ const DAY: Duration = Duration::from_hours(24);
 #[command(after_help = "EXAMPLES\n  top\n  top -n c0 --interval 5s\n  top -n c0 --count 3 -o jsonl")]
 pub struct Args {
     #[command(flatten)]
-    pub of: OfCluster,
+    pub of: OptionalCluster,
     /// Time between refreshes
     #[arg(long, value_name = "TIME", value_parser = crate::arguments::parse_duration, default_value = "2s")]
     pub interval: Duration,

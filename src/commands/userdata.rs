@@ -22,8 +22,8 @@ use dkc_inventory::observed::ObservedState;
 use dkcd::join::{JoinError, read_token};
 
 use super::join::PairArguments;
-use super::token::{anchors_pem, end_of, observe_cluster, tokens_of};
-use crate::arguments::OfCluster;
+use super::token::{anchors_pem, invalid_reason, observe_cluster, tokens_of};
+use crate::arguments::OptionalCluster;
 use crate::error::{CommandError, codes};
 use crate::observe;
 use crate::session::Session;
@@ -46,7 +46,7 @@ const CLOUD_PATH: &str = "/run/dkc-join.sh";
 )]
 pub struct Args {
     #[command(flatten)]
-    pub of: OfCluster,
+    pub of: OptionalCluster,
     /// File with the token (- for standard input); never the token itself
     #[arg(long, value_name = "FILE")]
     pub token: PathBuf,
@@ -109,7 +109,7 @@ fn check_token(
     let Some(known) = view.tokens.iter().find(|known| known.id == token.id) else {
         return Err(refusal(format!("{cluster} does not know the token {}", token.id)).next(issue));
     };
-    if let Some(end) = end_of(known) {
+    if let Some(end) = invalid_reason(known) {
         return Err(refusal(format!("the token {} is invalid: {end}", token.id)).next(issue));
     }
     match &pair.namespace {

@@ -14,7 +14,7 @@ use crate::error::{CommandError, codes};
 use crate::spellings::has;
 
 /// Like [`complete_advice`], for a redacted line in full form, which may begin with options of the program.
-pub fn completed_for(error: CommandError, line: &str, context: &Context) -> CommandError {
+pub fn complete_advice_for_line(error: CommandError, line: &str, context: &Context) -> CommandError {
     // A line whose secrets are left out cannot be typed again.
     let words = shlex::split(line).filter(|_| !line.contains('…')).unwrap_or_default();
     complete_advice(error, &super::program_options(&words).1, context)

@@ -110,7 +110,7 @@ fn complete_arguments(outline: Outline, last: &str, context: &Context) -> Vec<Su
         }
         // The many parameters would hide the hosts.
         let is_offered = |shape: &fill::Shape| *shape != fill::Shape::Setting || !last.is_empty();
-        let main = fill::open_main_options(&filled)
+        let main = fill::unfilled_main_options(&filled)
             .into_iter()
             .filter(|(arg, shape)| !takes_hosts(arg) && is_offered(shape));
         found.extend(main.flat_map(|(arg, _)| engine(after(arg))));
@@ -142,7 +142,7 @@ fn target_suggestions(outline: &Outline, last: &str, context: &Context) -> Vec<S
     let mut found = Vec::new();
     for kind in Kind::ALL {
         let mut verdicts = std::collections::BTreeMap::new();
-        for entity in resolver.every(kind) {
+        for entity in resolver.all_of_kind(kind) {
             // A cluster's servers are also in a group with its name.
             if matches!(&entity, Entity::Group(name) if !last.starts_with('@') && !resolver.meanings(name).contains(&entity))
             {
@@ -199,7 +199,7 @@ fn line_accepts_entity(
         _ if after.creates_cluster() => is_free && !is_first,
         Kind::Host | Kind::Group if needs_free_host => is_free,
         Kind::Host | Kind::Group => {
-            let main = fill::open_main_options(before).iter().any(|(arg, _)| takes_hosts(arg));
+            let main = fill::unfilled_main_options(before).iter().any(|(arg, _)| takes_hosts(arg));
             matches!(slots.positional, Positional::Hosts | Positional::Selectors)
                 || main && is_free
                 || !is_free
@@ -276,7 +276,7 @@ pub fn hint(words: &[String], context: &Context) -> Option<String> {
         }
     }
     let main =
-        fill::open_main_options(&filled).into_iter().filter(|(_, shape)| *shape != fill::Shape::Setting);
+        fill::unfilled_main_options(&filled).into_iter().filter(|(_, shape)| *shape != fill::Shape::Setting);
     let main: Vec<&Arg> = main.map(|(arg, _)| arg).collect();
     let is_target = |arg: &Arg| [slots.cluster, slots.server, slots.slave].contains(&Some(arg));
     parts.extend(

@@ -52,7 +52,7 @@ const MAIN_OPTIONS: &[(&str, &[(&str, Shape)])] = &[
 ];
 
 /// Returns the main options that can still take a word.
-pub fn open_main_options(outline: &Outline) -> Vec<(&'static Arg, Shape)> {
+pub fn unfilled_main_options(outline: &Outline) -> Vec<(&'static Arg, Shape)> {
     let all = MAIN_OPTIONS.iter().filter(|(names, _)| outline.is_among(names)).flat_map(|(_, all)| *all);
     let all = all.filter_map(|(long, shape)| Some((tree::option(outline.command(), long)?, *shape)));
     let is_excluded = |arg: &Arg| arg.get_long() == Some("backup") && outline.has("at");
@@ -213,7 +213,7 @@ impl Filler<'_> {
                 mention.meanings.iter().filter(|item| takes_any || has_slot(item.kind())).cloned().collect();
             if !fitting.is_empty()
                 || !is_wanted
-                    && (!open_main_options(&self.outline).is_empty() || positional != Positional::Absent)
+                    && (!unfilled_main_options(&self.outline).is_empty() || positional != Positional::Absent)
             {
                 mention.meanings = fitting;
             }
@@ -313,7 +313,7 @@ impl Filler<'_> {
     fn take_unplaced(&mut self, entity: &Entity, mention: Mention) -> Result<(), CommandError> {
         let inventory = &self.context.inventory;
         let is_place = entity.is_place();
-        let main = open_main_options(&self.outline).into_iter().find(|(arg, _)| tree::takes_hosts(arg));
+        let main = unfilled_main_options(&self.outline).into_iter().find(|(arg, _)| tree::takes_hosts(arg));
         if is_place && (main.is_some() || self.slots.positional == Positional::Addresses) {
             let words: Words = match (entity, main) {
                 (Entity::Group(_), Some((arg, _))) if tree::is_repeatable(arg) => vec![entity.to_string()],
@@ -369,7 +369,7 @@ impl Filler<'_> {
         let Slots { server, slave, positional, cluster, .. } = self.slots;
         let word = mention.word.clone();
         let numbered = if mention.kind == Some(Kind::Slave) { slave } else { server.or(slave) };
-        let main = open_main_options(&self.outline).into_iter().find(|(_, shape)| {
+        let main = unfilled_main_options(&self.outline).into_iter().find(|(_, shape)| {
             // `launch h1 h2 h3` lacks the cluster's name.
             let is_host =
                 self.context.resolver().meanings(&word).iter().any(|item| item.kind() != Kind::Cluster);

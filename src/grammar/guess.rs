@@ -26,7 +26,7 @@ pub fn spare_host(context: &Context) -> Option<String> {
 }
 
 /// Gives an example the operator's cluster. Returns `None` if it also has other names of the manual.
-pub fn with_own_names(mut line: Words, context: &Context) -> Option<Words> {
+pub fn with_operator_cluster(mut line: Words, context: &Context) -> Option<Words> {
     let own = context.likely_cluster();
     for word in line.iter_mut().filter(|word| *word == EXAMPLE_CLUSTER) {
         *word = own?.to_string();

@@ -11,7 +11,7 @@ use super::tree::{self, message};
 use super::{Context, Words, join_words, read_suggested_line, split};
 use crate::cli::parse_line;
 use crate::error::{CommandError, codes};
-use crate::spellings::{IMPOSSIBLE, VERBS, VERBS_WITH_NOUN, has};
+use crate::spellings::{UNSUPPORTED_REQUESTS, VERBS, VERBS_WITH_NOUN, has};
 
 /// Returns the known words that are most similar to a misspelt one.
 pub fn similar(word: &str, known: impl IntoIterator<Item = String>) -> Words {
@@ -46,7 +46,9 @@ pub fn unknown_verb(line: &[String], mut at: usize, context: &Context) -> Comman
         at += 1;
     }
     let word = &line[at];
-    if let Some((_, message, help)) = IMPOSSIBLE.iter().find(|(words, ..)| has(words, &word.to_lowercase())) {
+    if let Some((_, message, help)) =
+        UNSUPPORTED_REQUESTS.iter().find(|(words, ..)| has(words, &word.to_lowercase()))
+    {
         return CommandError::new(&codes::UNKNOWN_COMMAND, format!("dkc cannot {message}")).next(*help);
     }
     if tree::is_any_verb(&word.to_lowercase()) {

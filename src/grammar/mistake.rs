@@ -72,7 +72,7 @@ pub fn misspelt_keyword(arg: &Arg, words: &[String], context: &Context) -> Optio
 pub fn missing_name(outline: &Outline, kind: Kind, context: &Context) -> CommandError {
     let first = context
         .resolver()
-        .every(kind)
+        .all_of_kind(kind)
         .into_iter()
         .find(|entity| !entity.nodes(&context.inventory).is_empty());
     let guess =
@@ -140,7 +140,7 @@ pub fn too_few_spares(wanted: usize, free: usize) -> CommandError {
 }
 
 /// Converts the parser's error about a line whose words all have their places.
-pub fn of_parser(error: &clap::Error, outline: &Outline, context: &Context) -> CommandError {
+pub fn parser_error(error: &clap::Error, outline: &Outline, context: &Context) -> CommandError {
     let name = outline.name();
     match error.kind() {
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand | ErrorKind::MissingSubcommand => {
@@ -250,7 +250,8 @@ fn example_lines(outline: &Outline) -> Words {
 /// Returns advice that consists of the command's first examples, with the operator's cluster, and its help.
 fn examples_advice(outline: &Outline, context: &Context) -> String {
     let lines = example_lines(outline).into_iter().filter_map(|line| shlex::split(&line));
-    let lines = lines.filter_map(|line| guess::as_dry_run(guess::with_own_names(line, context)?, context));
+    let lines =
+        lines.filter_map(|line| guess::as_dry_run(guess::with_operator_cluster(line, context)?, context));
     let mut found: Words = Vec::new();
     for line in lines {
         found.extend(Some(line).filter(|line| !found.contains(line) && found.len() < EXAMPLES_MAX));
@@ -260,7 +261,7 @@ fn examples_advice(outline: &Outline, context: &Context) -> String {
 }
 
 /// Returns the error for `|` or `>` in a batch. The prompt removes them before a line is read.
-pub fn of_pipe(line: &[String]) -> CommandError {
+pub fn pipe_error(line: &[String]) -> CommandError {
     let command: Words = line.iter().take_while(|word| !has("| >", word)).cloned().collect();
     CommandError::usage("| and > work only at the prompt")
         .cause("in a script, use those of your own shell after dkc")
@@ -268,7 +269,7 @@ pub fn of_pipe(line: &[String]) -> CommandError {
 }
 
 /// Returns the error for the label of a button in a predecessor's dashboard, such as `Apply Changes`.
-pub fn of_menu_label(line: &[String], context: &Context) -> Option<CommandError> {
+pub fn menu_label_error(line: &[String], context: &Context) -> Option<CommandError> {
     let is_label = line.len() > 1 && line.iter().all(|word| word.starts_with(char::is_uppercase));
     if !is_label || super::redis::Call::parse(line).is_some() {
         return None;

@@ -150,7 +150,7 @@ pub fn only_reads(words: &[String], context: &Context) -> bool {
 }
 
 /// Returns whether the words are a valid line in full form.
-pub fn is_full(words: &[String]) -> bool {
+pub fn is_full_form(words: &[String]) -> bool {
     parse_line(words).is_ok()
 }
 
@@ -169,10 +169,10 @@ fn read_suggested_line(words: &[String], context: &Context) -> Option<Vec<Words>
 fn rewrite(words: &[String], context: &Context) -> Result<Vec<Words>, CommandError> {
     let parsed = parse_line(words);
     let words = &special::without_decoration(words, parsed.is_ok());
-    if let Some(line) = redis::before_other_readings(words, parsed.is_ok(), context) {
+    if let Some(line) = redis::overriding_command(words, parsed.is_ok(), context) {
         return line.map(|line| vec![line]);
     }
-    if let Some(error) = mistake::of_menu_label(words, context) {
+    if let Some(error) = mistake::menu_label_error(words, context) {
         return Err(error);
     }
     let outline = Outline::parse(words, context);
@@ -184,16 +184,20 @@ fn rewrite(words: &[String], context: &Context) -> Result<Vec<Words>, CommandErr
     {
         return Ok(vec![words.to_vec()]);
     }
-    outline.and_then(|outline| lines_of(outline, words, context)).or_else(|error| {
-        match redis::after_other_readings(words, context) {
+    outline.and_then(|outline| full_form_lines(outline, words, context)).or_else(|error| {
+        match redis::fallback_command(words, context) {
             Some(line) => line.map(|line| vec![line]),
-            None if words.iter().any(|word| word == "|" || word == ">") => Err(mistake::of_pipe(words)),
+            None if words.iter().any(|word| word == "|" || word == ">") => Err(mistake::pipe_error(words)),
             None => Err(redis::with_advice(mistake::with_legacy_advice(error, words, context), words)),
         }
     })
 }
 
-fn lines_of(outline: Outline, words: &[String], context: &Context) -> Result<Vec<Words>, CommandError> {
+fn full_form_lines(
+    outline: Outline,
+    words: &[String],
+    context: &Context,
+) -> Result<Vec<Words>, CommandError> {
     if outline.has("help") {
         return Ok(vec![[outline.path(), vec!["--help".into()]].concat()]);
     }
@@ -204,7 +208,7 @@ fn lines_of(outline: Outline, words: &[String], context: &Context) -> Result<Vec
         }
         let filled = fill::fill(outline, context)?;
         let line = filled.to_words();
-        parse_line(&line).map_err(|error| mistake::of_parser(&error, &filled, context))?;
+        parse_line(&line).map_err(|error| mistake::parser_error(&error, &filled, context))?;
         lines.push(line);
     }
     Ok(lines)

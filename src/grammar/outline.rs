@@ -40,23 +40,23 @@ pub struct Outline {
 
 impl Outline {
     pub fn parse(words: &[String], context: &Context) -> Result<Outline, CommandError> {
-        path::find(words, context).map(|path| Outline::along(path, words, context))
+        path::find(words, context).map(|path| Outline::from_path(path, words, context))
     }
 
     /// Like [`Outline::parse`], but faster for a caller that needs no error.
     pub fn recognise(words: &[String], context: &Context) -> Option<Outline> {
-        path::recognise(words, context).map(|path| Outline::along(path, words, context))
+        path::recognise(words, context).map(|path| Outline::from_path(path, words, context))
     }
 
-    fn along(path: path::Path, words: &[String], context: &Context) -> Outline {
+    fn from_path(path: path::Path, words: &[String], context: &Context) -> Outline {
         let path::Path { commands, named, kind, rest } = path;
         let is_plural =
             words.iter().any(|item| item.ends_with('s') && Kind::from_noun(item) == Some(Kind::Server));
-        Outline { named, kind, is_plural, ..Outline::below(commands, rest, context) }
+        Outline { named, kind, is_plural, ..Outline::from_arguments(commands, rest, context) }
     }
 
     /// Reads the words as the arguments of the last of `commands`.
-    pub fn below(commands: Vec<&'static Command>, rest: Words, context: &Context) -> Outline {
+    pub fn from_arguments(commands: Vec<&'static Command>, rest: Words, context: &Context) -> Outline {
         let mut outline =
             Outline { named: commands.len(), commands, rest: rest.clone(), ..Outline::default() };
         let takes_program = outline.command().get_positionals().any(Arg::is_last_set);

@@ -46,7 +46,7 @@ fn find_verb(words: &[String], context: &Context) -> Option<Path> {
     let start = bare_positions(tree::root(), words).next()?;
     // Options before the verb are global, so they can follow the command's name.
     let options: Words = rest.drain(..start).collect();
-    let (mut rest, kind) = with_own_verb(rest, context)?;
+    let (mut rest, kind) = with_dkc_verb_first(rest, context)?;
     let verb = tree::root().find_subcommand(rest.remove(0)).expect("the spellings name verbs");
     let end = rest.iter().position(|word| word == "--").unwrap_or(rest.len());
     rest.splice(end..end, options);
@@ -74,7 +74,7 @@ pub fn bare_positions<'w>(
 }
 
 /// Rewrites the first words so that the line begins with one of dkc's verbs. Also returns a consumed noun.
-fn with_own_verb(mut words: Words, context: &Context) -> Option<(Words, Option<Kind>)> {
+fn with_dkc_verb_first(mut words: Words, context: &Context) -> Option<(Words, Option<Kind>)> {
     let resolver = context.resolver();
     let noun_at = |words: &Words, at: usize| {
         words.get(at).filter(|word| !resolver.is_name(word)).and_then(|word| spellings::noun(word))

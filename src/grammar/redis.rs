@@ -101,8 +101,8 @@ impl Call {
             "del" => arguments.len() > 1 && noun.is_some_and(|noun| noun != "key"),
             "rename" if noun == Some("cluster") => true,
             _ => {
-                let is_own =
-                    tree::is_any_verb(name) || spellings::IMPOSSIBLE.iter().any(|row| has(row.0, name));
+                let is_own = tree::is_any_verb(name)
+                    || spellings::UNSUPPORTED_REQUESTS.iter().any(|row| has(row.0, name));
                 is_own && has_name(&arguments[..arguments.len().min(1)])
             }
         }
@@ -110,7 +110,7 @@ impl Call {
 }
 
 /// Returns the Redis command if the line is one whatever else it could mean.
-pub fn before_other_readings(
+pub fn overriding_command(
     line: &[String],
     is_valid: bool,
     context: &Context,
@@ -153,7 +153,7 @@ pub fn with_advice(mut error: CommandError, line: &[String]) -> CommandError {
 }
 
 /// Returns the Redis command of a line that is no command of dkc.
-pub fn after_other_readings(line: &[String], context: &Context) -> Option<Result<Words, CommandError>> {
+pub fn fallback_command(line: &[String], context: &Context) -> Option<Result<Words, CommandError>> {
     let call = Call::parse(line).filter(|call| !call.targets_inventory(context))?;
     let name = call.words[0].to_lowercase();
     let is_own = if call.is_below_data {

@@ -106,7 +106,7 @@ fn by_cluster(outline: Outline, context: &Context) -> Result<Vec<Outline>, Comma
         if let Some(noun) =
             outline.commands[0].find_subcommand(if nodes[0].is_server() { "cluster" } else { "slave" })
         {
-            part = Outline::below(vec![outline.commands[0], noun], outline.rest.clone(), context);
+            part = Outline::from_arguments(vec![outline.commands[0], noun], outline.rest.clone(), context);
             // An option such as `--rolling` concerns only the servers.
             let is_of_servers = |name: &str| {
                 let servers = outline.commands[0].find_subcommand("cluster");
@@ -129,7 +129,7 @@ fn by_cluster(outline: Outline, context: &Context) -> Result<Vec<Outline>, Comma
 /// Reads `register slave --redis 6379` as a slave and its pair.
 fn with_pair(mut slave: Outline, context: &Context) -> Vec<Outline> {
     let Some(pair) = slave.commands[0].find_subcommand("pair") else { return vec![slave] };
-    let mut pair = Outline::below(vec![slave.commands[0], pair], Vec::new(), context);
+    let mut pair = Outline::from_arguments(vec![slave.commands[0], pair], Vec::new(), context);
     pair.unknown =
         slave.unknown.extract_if(.., |(name, _)| has("--redis --memcached --listen", name)).collect();
     if pair.unknown.is_empty() {
@@ -191,7 +191,7 @@ fn with_count(outline: &mut Outline, context: &Context) -> Result<(), CommandErr
     let (clusters, mut pool): (Vec<Entity>, Vec<Entity>) =
         resolver.all(&outline.bare, None)?.into_iter().partition(|entity| entity.kind() == Kind::Cluster);
     if pool.is_empty() {
-        pool = resolver.every(Kind::Host);
+        pool = resolver.all_of_kind(Kind::Host);
     }
     let hosts = pool.iter().flat_map(|entity| entity.hosts(inventory)).collect();
     let named = clusters

@@ -191,7 +191,7 @@ fn a_line_in_full_form_is_not_rewritten() {
 fn all_legacy_advice_parses() {
     for (line, replacement) in REPLACEMENTS.iter().filter(|(_, replacement)| !replacement.contains(", ")) {
         let typed = replacement.split("     ").next().unwrap();
-        assert!(is_full(&split_args(typed)), "{line}: {typed}");
+        assert!(is_full_form(&split_args(typed)), "{line}: {typed}");
     }
 }
 
@@ -284,7 +284,7 @@ proptest! {
         match read(&line, &CONTEXT) {
             Ok(lines) => {
                 let is_consent = |word: &String| ["--yes", "--confirm", "--allow"].iter().any(|it| word.starts_with(it));
-                prop_assert!(lines.iter().all(|it| is_full(it) && !it.iter().any(is_consent)), "{:?}", lines);
+                prop_assert!(lines.iter().all(|it| is_full_form(it) && !it.iter().any(is_consent)), "{:?}", lines);
             }
             Err(error) => assert_has_command(&line, &error, &CONTEXT),
         }

@@ -15,12 +15,13 @@ pub async fn offset_and_uncertainty_ms(host: &Host) -> Result<(i64, i64), WorldE
     let text = include_str!("scripts/clock.sh");
     let script = Script::new("the clock", text, &[], SCRIPT_TIMEOUT);
     let output = host.must(script).await?;
-    reading_in(&output.text(), sent_ns).ok_or_else(|| host.script_error("the clock", 0, &output.stdout))
+    offset_from_output(&output.text(), sent_ns)
+        .ok_or_else(|| host.script_error("the clock", 0, &output.stdout))
 }
 
 /// Like [`offset_and_uncertainty_ms`], for the output of a script that included `clock.sh` and has just
 /// ended.
-pub fn reading_in(output: &str, sent_ns: i128) -> Option<(i64, i64)> {
+pub fn offset_from_output(output: &str, sent_ns: i128) -> Option<(i64, i64)> {
     offset_and_error(output.lines().find_map(|line| line.strip_prefix("clock\t"))?, sent_ns, now_ns())
 }
 

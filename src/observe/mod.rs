@@ -36,10 +36,10 @@ pub const WIDTH: usize = 16;
 /// this time.
 pub const DOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout of the probe script. It only reads some files, but testing unreachable ports takes 3 s.
-const PROBE_LIMIT: Duration = Duration::from_secs(20);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Extra time for each additional node. The probe starts a dozen processes per node, and competes with the
 /// nodes of a busy host.
-const PROBE_LIMIT_PER_NODE: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT_PER_NODE: Duration = Duration::from_secs(1);
 
 const PROBE: &str = concat!(
     include_str!("../world/scripts/alive.sh"),
@@ -188,7 +188,7 @@ async fn facts_of(
     };
     let reaches = if scope.wants_reaches { wanted_reaches(inventory, address) } else { BTreeSet::new() };
     let reaches = &reaches.iter().map(ToString::to_string).collect();
-    let question = Question { data_dir: data_dir.as_deref().unwrap_or("-"), service, reaches };
+    let question = ProbeArguments { data_dir: data_dir.as_deref().unwrap_or("-"), service, reaches };
     if let Host::Ssh(host) = &host
         && service == "any"
     {
@@ -226,7 +226,8 @@ async fn facts_of(
     }
     let lacks_vocabulary = |view: &NodeView| view.program.is_some() && reported_vocabulary(view).is_none();
     let needs_programs = scope.wants_programs || facts.nodes.values().any(lacks_vocabulary);
-    let programs = if needs_programs { ask_programs(&host, &facts.root).await? } else { BTreeMap::new() };
+    let programs =
+        if needs_programs { ask_program_versions(&host, &facts.root).await? } else { BTreeMap::new() };
     for view in facts.nodes.values_mut() {
         let Some(program) = &view.program else { continue };
         let from_program = || programs.get(program).map_or(Vocabulary::FIRST, |versions| versions.vocabulary);
@@ -246,7 +247,7 @@ async fn replaced_config(
 ) -> Result<Option<String>, WorldError> {
     let path = format!("{root}/{}/.replaced-{node}/{digest}", layout::RECEIPTS_DIR);
     let text =
-        host.must(Script::new("the replaced file", READ_OPTIONAL, &[&path], PROBE_LIMIT)).await?.text();
+        host.must(Script::new("the replaced file", READ_OPTIONAL, &[&path], PROBE_TIMEOUT)).await?.text();
     Ok((dkc_inventory::render::digest(&text) == digest).then_some(text))
 }
 
@@ -258,24 +259,24 @@ fn reported_vocabulary(view: &NodeView) -> Option<Vocabulary> {
 }
 
 /// The probe's arguments, apart from the nodes.
-struct Question<'a> {
+struct ProbeArguments<'a> {
     data_dir: &'a str,
     service: &'static str,
     reaches: &'a BTreeSet<String>,
 }
 
-impl Question<'_> {
+impl ProbeArguments<'_> {
     async fn run(&self, host: &Host, nodes: &[NodeName], sudo: &str) -> Result<HostFacts, WorldError> {
         let count = nodes.len().to_string();
         let names: Vec<String> = nodes.iter().map(NodeName::to_string).collect();
         let mut arguments = vec![self.data_dir, self.service, sudo, count.as_str()];
         arguments.extend(names.iter().map(String::as_str));
         arguments.extend(self.reaches.iter().map(String::as_str));
-        let limit = PROBE_LIMIT + PROBE_LIMIT_PER_NODE * nodes.len().saturating_sub(1) as u32;
+        let limit = PROBE_TIMEOUT + PROBE_TIMEOUT_PER_NODE * nodes.len().saturating_sub(1) as u32;
         let script = Script::new("the probe", PROBE, &arguments, limit);
         let sent_ns = clock::now_ns();
         let text = host.must(script).await?.text();
-        let reading = clock::reading_in(&text, sent_ns);
+        let reading = clock::offset_from_output(&text, sent_ns);
         if let Some(sudo_result) = text.lines().find_map(|line| line.strip_prefix("sudo\t")) {
             host.root_access().learn(sudo_result == "yes");
         }
@@ -290,8 +291,11 @@ impl Question<'_> {
 }
 
 /// Asks each program on a host for its versions. Programs without a valid answer are omitted.
-async fn ask_programs(host: &Host, root: &str) -> Result<BTreeMap<String, ProgramVersions>, WorldError> {
-    let text = host.must(Script::new("the programs", PROGRAMS, &[root], PROBE_LIMIT)).await?.text();
+async fn ask_program_versions(
+    host: &Host,
+    root: &str,
+) -> Result<BTreeMap<String, ProgramVersions>, WorldError> {
+    let text = host.must(Script::new("the programs", PROGRAMS, &[root], PROBE_TIMEOUT)).await?.text();
     let parse_line = |line: &str| {
         let (digest, json) = line.split_once('\t')?;
         Some((digest.to_owned(), serde_json::from_str(json).ok()?))

@@ -8,7 +8,7 @@ use dkc_inventory::observed::Silence;
 
 use crate::world::{Host, Script, World, WorldError};
 
-const ROOT_LIMIT: Duration = Duration::from_secs(5);
+const ROOT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Opens a host of the inventory.
 pub async fn open(world: &World, inventory: &Inventory, address: &HostAddress) -> Result<Host, WorldError> {
@@ -32,7 +32,7 @@ pub async fn root_of(
         return Ok((host, root));
     }
     let text = concat!(include_str!("scripts/root.sh"), "printf '%s' \"$root\"\n");
-    let root = host.must(Script::new("the probe", text, &["-"], ROOT_LIMIT)).await?.text();
+    let root = host.must(Script::new("the probe", text, &["-"], ROOT_TIMEOUT)).await?.text();
     Ok((host, root))
 }
 

@@ -9,7 +9,7 @@ use dkc_inventory::plan::Plan;
 use dkc_platform::retry::Retry;
 
 use super::claims::{claims_of, steps_before_release};
-use super::confirm::{confirm, show_dry};
+use super::confirm::{confirm, show_dry_run};
 use super::journal::{self, Journal};
 use super::observe::ring_version_now;
 use super::record::InventoryChanges;
@@ -37,7 +37,7 @@ pub async fn carry_out(
     let is_change = !plan.is_empty() || !plan.leaves.is_empty();
     session.ui.note_change(is_change);
     if session.settings.dry_run {
-        show_dry(session, &plan);
+        show_dry_run(session, &plan);
         let is_pending = session.settings.exit_code && is_change;
         return if is_pending { Err(CommandError::silent(Exit::Pending)) } else { Ok(()) };
     }
@@ -105,7 +105,7 @@ pub async fn resume(session: &mut Session, operation: &str) -> Result<(), Comman
     } else {
         plan.check_resumable(session.inventory()?.generation).map_err(super::refused(&refused))?;
         check_roles(session, &plan, &done).await?;
-        let plan = check_rest(session, &plan, &done, &refused).await?;
+        let plan = check_remaining_steps(session, &plan, &done, &refused).await?;
         session.ui.say(session.plan_text(&plan).trim_end());
         session.ui.say(&format!("{} of {} steps done, {left} left", done.len(), plan.steps.len()));
         if session.settings.dry_run {
@@ -131,7 +131,7 @@ pub async fn resume(session: &mut Session, operation: &str) -> Result<(), Comman
 
 /// Refuses to resume a plan that would now lose a quorum, because other servers have failed since it was
 /// made. Returns the plan with its present impact.
-async fn check_rest(
+async fn check_remaining_steps(
     session: &mut Session,
     plan: &Plan,
     done: &BTreeSet<u32>,
@@ -144,7 +144,7 @@ async fn check_rest(
         return Ok(plan.clone());
     }
     let (inventory, observed) = super::observe::observe(session, hosts).await?;
-    plan.check_rest(&inventory, &observed, done).map_err(super::refused(verb))
+    plan.check_remaining_steps(&inventory, &observed, done).map_err(super::refused(verb))
 }
 
 /// Returns whether the plan depends on a cluster's part of the inventory. It must then read the inventory

@@ -30,13 +30,13 @@ pub fn steps_before_release(plan: &Plan, inventory: &Inventory) -> Option<BTreeS
 
 fn step_claims(step: &Step, inventory: &Inventory) -> Vec<Claim> {
     match &step.action {
-        Action::Host(action) => of_host_action(action, step, inventory),
-        Action::Cluster { endpoints, action } => of_cluster_action(action, endpoints),
+        Action::Host(action) => host_action_claims(action, step, inventory),
+        Action::Cluster { endpoints, action } => cluster_action_claims(action, endpoints),
     }
 }
 
 /// Do not add a wildcard arm. A new action would run beside every other operation.
-fn of_host_action(action: &HostAction, step: &Step, inventory: &Inventory) -> Vec<Claim> {
+fn host_action_claims(action: &HostAction, step: &Step, inventory: &Inventory) -> Vec<Claim> {
     use HostAction::*;
     let node = step.node.iter().cloned().map(Claim::Node);
     let cluster_of = |node: &NodeName| Claim::Cluster(node.cluster().clone());
@@ -83,7 +83,7 @@ fn of_host_action(action: &HostAction, step: &Step, inventory: &Inventory) -> Ve
 }
 
 /// Do not add a wildcard arm. A new action would run beside every other operation.
-fn of_cluster_action(action: &ClusterAction, endpoints: &[Endpoint]) -> Vec<Claim> {
+fn cluster_action_claims(action: &ClusterAction, endpoints: &[Endpoint]) -> Vec<Claim> {
     use ClusterAction::*;
     let own = cluster_at(endpoints).into_iter();
     let role =
@@ -96,7 +96,7 @@ fn of_cluster_action(action: &ClusterAction, endpoints: &[Endpoint]) -> Vec<Clai
         BackUp { directory, .. } | Salvage { directory, .. } | SaveReplaced { directory, .. } => {
             vec![Claim::Backup(directory.clone())]
         }
-        SalvageEncrypted { salvage, .. } => of_cluster_action(salvage, endpoints),
+        SalvageEncrypted { salvage, .. } => cluster_action_claims(salvage, endpoints),
         Promote { is_forced: false } => own.map(Claim::PlannedPromotion).collect(),
         Promote { is_forced: true } => own.map(Claim::ForcedPromotion).collect(),
         BecomeStandby { cluster, primary, .. } => [role(cluster), role(primary)].concat(),

@@ -7,7 +7,7 @@ use crate::session::Session;
 use crate::ui::Format;
 
 /// Prints the plan as the result of a dry run, in the selected output format.
-pub fn show_dry(session: &Session, plan: &Plan) {
+pub fn show_dry_run(session: &Session, plan: &Plan) {
     let text = match session.settings.output {
         Some(Format::Json | Format::Jsonl) => {
             serde_json::to_string(plan).map(|text| text + "\n").unwrap_or_default()

@@ -83,7 +83,7 @@ impl Journal {
             path: dir.into(),
             source,
         })?;
-        forget_old(dir);
+        delete_old_journals(dir);
         let file = OpenOptions::new().append(true).create_new(true).mode(0o600).open(&path);
         let file =
             file.map_err(|source| JournalError::File { action: "create", path: path.clone(), source })?;
@@ -257,7 +257,7 @@ fn newest_first(dir: &Path) -> Vec<String> {
 }
 
 /// Deletes the journals of completed operations that are not among the newest [`JOURNALS_MAX`].
-fn forget_old(dir: &Path) {
+fn delete_old_journals(dir: &Path) {
     for name in newest_first(dir).into_iter().skip(JOURNALS_MAX) {
         if read(dir, &name).is_ok_and(|recorded| recorded.is_complete) {
             let _ = std::fs::remove_file(dir.join(format!("{name}.jsonl")));

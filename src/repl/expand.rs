@@ -15,7 +15,7 @@ pub struct ExpandedLine {
 /// with a meaning of its own, such as `user`, is expanded only if that gives a line in full form.
 pub fn expand(words: Vec<String>, context: &Context) -> Result<ExpandedLine, CommandError> {
     match expand_prefixes(words.clone()) {
-        Ok(line) if !line.is_changed || grammar::is_full(&line.words) => Ok(line),
+        Ok(line) if !line.is_changed || grammar::is_full_form(&line.words) => Ok(line),
         _ if grammar::has_command(&words, context) => Ok(ExpandedLine { words, is_changed: false }),
         expanded => expanded,
     }

@@ -40,7 +40,7 @@ impl LineHelper {
     fn typed_words(&self, line: &str) -> Option<(Words, String, usize)> {
         let begin = last_word_begin(line);
         let commands = crate::batch::split_at_semicolons(&line[..begin]);
-        let last = commands.last().filter(|last| crate::batch::pipe_at(last).is_none())?;
+        let last = commands.last().filter(|last| crate::batch::pipe_offset(last).is_none())?;
         Some((self.expand_words(shlex::split(last).unwrap_or_default()), unquote(&line[begin..]), begin))
     }
 
@@ -68,7 +68,7 @@ impl LineHelper {
     }
 
     fn colorize(&self, command: &str, is_typing: bool) -> String {
-        let (head, program) = command.split_at(crate::batch::pipe_at(command).unwrap_or(command.len()));
+        let (head, program) = command.split_at(crate::batch::pipe_offset(command).unwrap_or(command.len()));
         let spans = word_spans(head);
         let typed: Words = spans.iter().map(|span| unquote(&head[span.clone()])).collect();
         let words = self.expand_words(typed);

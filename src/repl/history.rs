@@ -43,14 +43,14 @@ impl History {
 
 /// Returns the text to store in the history file: `typed` itself, or its redacted commands if it contains
 /// secrets. Each element of `commands` holds a command's full form and its redacted text.
-pub fn kept(typed: &str, commands: &[(Vec<String>, String)]) -> Option<String> {
+pub fn text_to_store(typed: &str, commands: &[(Vec<String>, String)]) -> Option<String> {
     // As in bash, a leading space keeps a line out of the history.
     if typed.starts_with(char::is_whitespace) {
         return None;
     }
     let mut has_secrets = false;
     for (words, _) in commands {
-        has_secrets |= redact::leaves_out(words)?;
+        has_secrets |= redact::needs_redaction(words)?;
     }
     let shown: Vec<&str> = commands.iter().map(|(_, shown)| shown.as_str()).collect();
     Some(if has_secrets { shown.join("\n") } else { typed.to_owned() })

@@ -190,7 +190,7 @@ fn expand_line(
     let count = before.len();
     let mut expanded = expand(before.into_iter().chain(words).collect())?;
     expanded.words.drain(..count);
-    if let Some(word) = expanded.words.first().filter(|word| !operations::is_one(word)) {
+    if let Some(word) = expanded.words.first().filter(|word| !operations::may_begin_line(word)) {
         return Err(CommandError::new(&codes::UNKNOWN_COMMAND, format!("data has no operation '{word}'"))
             .next(operations::advice(word)));
     }
@@ -272,7 +272,7 @@ fn text_for_history(session: &Session, text: &str) -> Option<String> {
         let full = grammar::read(&complete_line(session, words), &context).ok()?;
         commands.push((full.into_iter().next()?, shown));
     }
-    history::kept(text, &commands)
+    history::text_to_store(text, &commands)
 }
 
 /// Returns a line for display, with secrets redacted and without the data prompt's implicit words.
@@ -282,7 +282,8 @@ fn line_for_display(session: &Session, context: &Context, words: &[String]) -> S
     let full_line: Vec<String> = before.iter().cloned().chain(words).collect();
     // Only the full form shows which words are secrets.
     let mut full = grammar::read(&full_line, context).into_iter().flatten();
-    let line = redact::line(&full.find(|item| redact::leaves_out(item) == Some(true)).unwrap_or(full_line));
+    let line =
+        redact::line(&full.find(|item| redact::needs_redaction(item) == Some(true)).unwrap_or(full_line));
     before
         .iter()
         .fold(line.as_str(), |line, word| line.strip_prefix(word).unwrap_or(line).trim_start())

@@ -21,14 +21,14 @@ pub fn all() -> String {
 
 /// Returns whether a line of the data prompt may begin with this word: an operation, a Redis command or a
 /// flag.
-pub fn is_one(word: &str) -> bool {
+pub fn may_begin_line(word: &str) -> bool {
     word.starts_with('-') || grammar::has_command(&["data".into(), word.into()], &grammar::Context::default())
 }
 
 /// Returns a suggestion for a word that is not an operation.
 pub fn advice(word: &str) -> String {
     let similar =
-        grammar::root().find_subcommand("data").map(|data| crate::complete::nearest_after(data, word));
+        grammar::root().find_subcommand("data").map(|data| crate::complete::similar_subcommands(data, word));
     let similar =
         similar.filter(|similar| !similar.is_empty()).map_or("help".to_owned(), |similar| similar.join(", "));
     format!("{similar}     (help lists all, quit leaves the data prompt)")

@@ -27,7 +27,7 @@ pub enum Output {
 impl Output {
     /// Removes a trailing pipe or redirection from the statement's words and returns it.
     pub fn take(statement: &mut Statement) -> Option<Output> {
-        if let Some(at) = batch::pipe_at(&statement.text) {
+        if let Some(at) = batch::pipe_offset(&statement.text) {
             let (command, program) = (&statement.text[..at], statement.text[at + 1..].trim());
             if program.is_empty() {
                 let error = CommandError::new(&codes::BAD_LINE, "no program follows the |");

@@ -20,7 +20,7 @@ const REDACTED: &str = "…";
 /// Joins the words of a line, redacting secrets and quoting where necessary. The words do not include the
 /// program's name.
 pub fn redact_words(mut words: Vec<String>, parser: &mut clap::Command) -> String {
-    for place in secret_places(&words, parser) {
+    for place in secret_indexes(&words, parser) {
         words[place] = REDACTED.into();
     }
     for place in misplaced_secrets(&words) {
@@ -39,7 +39,7 @@ pub fn line(words: &[String]) -> String {
 }
 
 /// Returns whether a line of the prompt contains words to redact, or `None` if it does not parse.
-pub fn leaves_out(words: &[String]) -> Option<bool> {
+pub fn needs_redaction(words: &[String]) -> Option<bool> {
     crate::cli::parse_line(words).ok()?;
     Some(line(words) != join_words(words))
 }
@@ -88,15 +88,15 @@ fn marked_arguments(words: &[String], parser: &mut clap::Command) -> Vec<MarkedA
 }
 
 /// Returns the indexes of the words that hold the secrets of marked arguments.
-fn secret_places(words: &[String], parser: &mut clap::Command) -> Vec<usize> {
+fn secret_indexes(words: &[String], parser: &mut clap::Command) -> Vec<usize> {
     let mut places = Vec::new();
     for (index, argument) in marked_arguments(words, parser).iter().enumerate() {
         let values = &argument.values;
         let values_in =
             |changed: &[String]| Some(marked_arguments(changed, parser).into_iter().nth(index)?.values);
         match argument.secret {
-            Secret::Always => places.extend(places_of_values(words, values, |_| true, values_in)),
-            Secret::If(is_secret) => places.extend(places_of_values(words, values, is_secret, values_in)),
+            Secret::Always => places.extend(indexes_of_values(words, values, |_| true, values_in)),
+            Secret::If(is_secret) => places.extend(indexes_of_values(words, values, is_secret, values_in)),
             Secret::ProgramArguments => places.extend(words.len() + 1 - values.len()..words.len()),
             Secret::Among(select) => {
                 let secrets: HashSet<&str> = select(values).into_iter().collect();
@@ -111,7 +111,7 @@ fn secret_places(words: &[String], parser: &mut clap::Command) -> Vec<usize> {
 /// Returns the indexes of the words that hold the secret `values` of one argument. A word qualifies if it
 /// equals such a value or has the form `--option=value`, and if replacing the value changes exactly that
 /// parsed value. `values_in` returns the argument's values in a changed line.
-fn places_of_values(
+fn indexes_of_values(
     words: &[String],
     values: &[String],
     is_secret: fn(&str) -> bool,

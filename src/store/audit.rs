@@ -27,7 +27,7 @@ const HEAD_FILE: &str = "audit.head";
 /// The value of `before` in the first line.
 const CHAIN_BEGIN: &str = "begin";
 /// Number of bytes to read from the end of the log to find its last line. More is read if the line is longer.
-const END_BYTES: u64 = 64 * 1024;
+const TAIL_BYTES: u64 = 64 * 1024;
 
 /// The record of one command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,7 +70,7 @@ impl Store {
         let cannot = |e: io::Error| files::cannot(&codes::INVENTORY_UNWRITABLE, "write", &file, &e);
         let (last, is_repaired) = repair_tail(&file).map_err(cannot)?;
         let before = match (files::read(&self.head_file())?, last) {
-            (Some(head), Some(last)) if is_next(&last, &head) => digest(&last),
+            (Some(head), Some(last)) if follows_head(&last, &head) => digest(&last),
             // Use the stored head instead of hashing the last line, so that a modified last line breaks the
             // chain.
             (Some(head), _) => head,
@@ -184,7 +184,7 @@ impl AppendLock {
 
 /// Returns whether the line follows `head` in the chain, which means that its shell ended before updating the
 /// head.
-fn is_next(line: &str, head: &str) -> bool {
+fn follows_head(line: &str, head: &str) -> bool {
     digest(line) != head && entry_of(line.as_bytes()).is_some_and(|entry| entry.before == head)
 }
 
@@ -197,7 +197,7 @@ fn entry_of(line: &[u8]) -> Option<AuditEntry> {
 fn repair_tail(path: &Path) -> io::Result<(Option<String>, bool)> {
     let opened = if_exists(OpenOptions::new().read(true).write(true).open(path))?;
     let Some(mut file) = opened else { return Ok((None, false)) };
-    let (complete, last, rest) = end_of(&mut file)?;
+    let (complete, last, rest) = read_tail(&mut file)?;
     if rest.is_empty() {
         return Ok((last, false));
     }
@@ -212,9 +212,9 @@ fn repair_tail(path: &Path) -> io::Result<(Option<String>, bool)> {
 }
 
 /// Returns the total length of the complete lines, the last complete line, and the bytes after it.
-fn end_of(file: &mut File) -> io::Result<(u64, Option<String>, Vec<u8>)> {
+fn read_tail(file: &mut File) -> io::Result<(u64, Option<String>, Vec<u8>)> {
     let length = file.metadata()?.len();
-    let mut wanted = END_BYTES;
+    let mut wanted = TAIL_BYTES;
     loop {
         let from = length.saturating_sub(wanted);
         let mut bytes = Vec::new();
@@ -318,7 +318,7 @@ mod tests {
     fn a_line_missing_from_the_head_file_stays_in_the_chain() {
         let (_dir, store) = store_with_three();
         let head = std::fs::read(store.head_file()).unwrap();
-        let long = "x".repeat(3 * END_BYTES as usize);
+        let long = "x".repeat(3 * TAIL_BYTES as usize);
         record(&store, &long);
         std::fs::write(store.head_file(), head).unwrap();
         assert_eq!(commands(&store).len(), 4);

@@ -65,7 +65,7 @@ impl Store {
     }
 
     /// Keeps a copy of the text that was just saved, so that a broken edit of the file loses nothing else.
-    pub(super) fn keep_saved(&self, text: &str) {
+    pub(super) fn keep_copy_of_saved(&self, text: &str) {
         // Ignore a failure, because the inventory itself is already saved. If this copy is missing or
         // outdated, `undo --broken` restores the previous generation instead.
         let directory = self.generations_dir();

@@ -93,7 +93,7 @@ impl InventoryGuard {
         let is_same =
             present.is_some_and(|item| InventoryDigest::of(&item) == InventoryDigest::of(inventory));
         changes::note(if is_same { Change::HostKeys } else { Change::Inventory });
-        self.store.keep_saved(&text);
+        self.store.keep_copy_of_saved(&text);
         Ok(())
     }
 
@@ -108,7 +108,7 @@ impl InventoryGuard {
         let text = yaml::to_text(inventory);
         files::replace(&path, &text)?;
         changes::note(Change::Inventory);
-        self.store.keep_saved(&text);
+        self.store.keep_copy_of_saved(&text);
         Ok(broken_path)
     }
 

@@ -6,7 +6,7 @@ use dkc_cluster::control::{Activity, BigKey, BusyClient, HotKey, SlowCommand};
 
 use super::numbers::{bytes, latency, rate};
 
-fn key_in(key: &str, namespace: &Namespace) -> String {
+fn key_with_namespace(key: &str, namespace: &Namespace) -> String {
     if *namespace == Namespace::default() { key.to_owned() } else { format!("{key} in {namespace}") }
 }
 
@@ -18,13 +18,13 @@ fn titled_lists(activity: &Activity) -> [(&'static str, Vec<String>); 4] {
         let command = format!("{} {}", command.to_uppercase(), key.as_deref().unwrap_or_default());
         row(
             latency(Some(*took_us)),
-            format!("{} from {client} at slave {slave}", key_in(command.trim_end(), namespace)),
+            format!("{} from {client} at slave {slave}", key_with_namespace(command.trim_end(), namespace)),
         )
     };
     let hot = |HotKey { key, namespace, requests_per_s }: &HotKey| {
-        row(format!("{}/s", rate(Some(*requests_per_s))), key_in(key, namespace))
+        row(format!("{}/s", rate(Some(*requests_per_s))), key_with_namespace(key, namespace))
     };
-    let big = |big: &BigKey| row(bytes(big.bytes), key_in(&big.key, &big.namespace));
+    let big = |big: &BigKey| row(bytes(big.bytes), key_with_namespace(&big.key, &big.namespace));
     let busy = |BusyClient { slave, client, name, requests_per_s, bytes_per_s }: &BusyClient| {
         let client = if name.is_empty() { client.clone() } else { format!("{client} ({name})") };
         row(

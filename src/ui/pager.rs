@@ -9,7 +9,7 @@ use dkc_inventory::plan::Screen;
 use super::Ui;
 
 /// Exit statuses with which `sh` reports that it could not start a program.
-const NOT_STARTED: [i32; 2] = [126, 127];
+const NOT_STARTED_STATUSES: [i32; 2] = [126, 127];
 
 impl Ui {
     /// Returns the terminal's size, if all three standard streams are terminals.
@@ -34,6 +34,6 @@ impl Ui {
             // The operator may quit the pager before it has read everything.
             let _ = input.write_all(for_terminal(text).as_bytes());
         }
-        child.wait().is_ok_and(|status| !NOT_STARTED.contains(&status.code().unwrap_or(0)))
+        child.wait().is_ok_and(|status| !NOT_STARTED_STATUSES.contains(&status.code().unwrap_or(0)))
     }
 }

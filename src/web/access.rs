@@ -24,7 +24,7 @@ fn random_secret() -> String {
 }
 
 /// Compares two strings by their digests, so that the timing reveals nothing about a secret.
-fn is_same(given: &str, wanted: &str) -> bool {
+fn is_same_secret(given: &str, wanted: &str) -> bool {
     Sha256::digest(given) == Sha256::digest(wanted)
 }
 
@@ -59,8 +59,10 @@ impl Access {
         {
             return Err(Response::text(403, "the request comes from another page"));
         }
-        let below =
-            request.path.split_at_checked(self.root.len()).filter(|(root, _)| is_same(root, &self.root));
+        let below = request
+            .path
+            .split_at_checked(self.root.len())
+            .filter(|(root, _)| is_same_secret(root, &self.root));
         below
             .map(|(_, path)| path)
             .ok_or_else(|| Response::text(404, "open the address that dkc web printed"))
@@ -69,7 +71,7 @@ impl Access {
     /// Exchanges the one-time secret for the cookie. Afterwards [`Access::address`] contains a new secret.
     pub fn enter(&self, given: &str) -> Result<Response, Response> {
         let mut secret = self.secret.lock();
-        if !is_same(given, &secret) {
+        if !is_same_secret(given, &secret) {
             return Err(unauthorized_response());
         }
         *secret = random_secret();
@@ -80,7 +82,7 @@ impl Access {
     pub fn check_cookie(&self, request: &Request) -> Result<(), Response> {
         let mut cookies = request.header("cookie").unwrap_or_default().split(';');
         cookies
-            .any(|cookie| is_same(cookie.trim(), &self.cookie))
+            .any(|cookie| is_same_secret(cookie.trim(), &self.cookie))
             .then_some(())
             .ok_or_else(unauthorized_response)
     }

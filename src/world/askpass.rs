@@ -24,7 +24,7 @@ use super::login::Login;
 /// The environment variable that makes `dkc` run as the helper. It holds the socket's path, never a secret.
 pub const SOCKET_VARIABLE: &str = "DKC_ASKPASS_SOCKET";
 /// The helper's first argument when ssh asks about a host key. ssh fills in the other arguments.
-const HOST_KEY_WORD: &str = "host-key";
+const HOST_KEY_ARGUMENT: &str = "host-key";
 /// Maximum size of a question. A host key in base64 is below 2 KiB, and a prompt is a single line.
 const QUESTION_MAX_BYTES: usize = 64 * 1024;
 
@@ -45,7 +45,7 @@ enum Question {
 
 /// Returns the value of `-o KnownHostsCommand=` that calls this program.
 pub fn known_hosts_command(program: &Path) -> String {
-    format!("{} {HOST_KEY_WORD} %t %f %K %H", jump::quote_program(program))
+    format!("{} {HOST_KEY_ARGUMENT} %t %f %K %H", jump::quote_program(program))
 }
 
 /// Returns a path to the running executable. If its file was replaced or deleted, returns the `/proc` link,
@@ -61,7 +61,7 @@ pub fn run_if_helper(arguments: &[OsString]) -> Option<ExitCode> {
     let args: Vec<String> =
         arguments.iter().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
     if let [word, number, host, port] = args.as_slice()
-        && word == jump::WORD
+        && word == jump::PROXY_ARGUMENT
     {
         return Some(exec_proxy(Path::new(&socket), number, host, port));
     }
@@ -82,8 +82,10 @@ fn print_answer(text: &str) {
 
 fn answer_to(args: &[String], socket: &Path) -> Option<String> {
     let key = match args {
-        [word, key @ ..] if word == HOST_KEY_WORD => Some((None, key)),
-        [word, number, key @ ..] if word == jump::KEY_WORD => Some((Some(number.parse().ok()?), key)),
+        [word, key @ ..] if word == HOST_KEY_ARGUMENT => Some((None, key)),
+        [word, number, key @ ..] if word == jump::JUMP_KEY_ARGUMENT => {
+            Some((Some(number.parse().ok()?), key))
+        }
         _ => None,
     };
     if let Some((jump, [kind, fingerprint, key, name])) = key {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// A marker line that is printed to standard output and standard error before the script runs. Earlier output
 /// comes from the login shell.
-pub const MARK: &str = "dkc-output-begins";
+pub const OUTPUT_MARKER: &str = "dkc-output-begins";
 /// Length at which a new word begins. The original csh accepts at most 1,024 bytes per word.
 const WORD_BYTES: usize = 900;
 
@@ -18,7 +18,8 @@ const TIMEOUT_SCRIPT: &str = include_str!("scripts/under_limit.sh");
 pub fn command_line(text: &str, arguments: &[&str], limit: Duration) -> String {
     let args: Vec<String> = [text].iter().chain(arguments).map(|word| quote(word)).collect();
     let (limit_s, args) = (limit.as_secs().max(1), args.join(" "));
-    let program = format!("echo {MARK}; echo {MARK} >&2; set -- {limit_s} {args}\n{TIMEOUT_SCRIPT}");
+    let program =
+        format!("echo {OUTPUT_MARKER}; echo {OUTPUT_MARKER} >&2; set -- {limit_s} {args}\n{TIMEOUT_SCRIPT}");
     let mut line = r#"exec sh -c 'eval "$(printf %b "$@")"' dkc '"#.to_owned();
     let mut word_begins = line.len();
     for byte in program.bytes() {
@@ -42,7 +43,7 @@ fn quote(word: &str) -> String {
 /// Removes the login shell's output, up to and including the marker. Returns false if the marker is missing,
 /// which means that the script never started.
 pub fn drop_greeting(output: &mut Vec<u8>) -> bool {
-    let mark = format!("{MARK}\n");
+    let mark = format!("{OUTPUT_MARKER}\n");
     let at = output.windows(mark.len()).position(|part| part == mark.as_bytes());
     at.map(|at| output.drain(..at + mark.len())).is_some()
 }
@@ -54,7 +55,7 @@ mod tests {
     #[test]
     fn values_reach_the_script_as_single_words_through_every_login_shell() {
         let (every, long): (String, _) = (('\u{1}'..='\u{17f}').collect(), "it's\\\n1".repeat(900));
-        let values = ["", "two words", "$(echo no)", "!!", r"\c\\", "end\n", MARK, &every, &long];
+        let values = ["", "two words", "$(echo no)", "!!", r"\c\\", "end\n", OUTPUT_MARKER, &every, &long];
         let line = command_line("printf '%s\\0' \"$@\"\nexit 3", &values, Duration::from_secs(60));
         for shell in ["dash", "bash", "zsh", "tcsh", "bsd-csh", "fish"] {
             let greeted = format!("printf Welcome; {line}");

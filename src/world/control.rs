@@ -18,7 +18,7 @@ use super::ssh::SshHost;
 use crate::error::changes::{self, Change};
 
 /// Part of the error with which a server up to release 0.2.0 refuses a guarded import without running it.
-const GUARD_UNKNOWN: &str = "unknown variant `import_guarded`";
+const GUARDED_IMPORT_UNKNOWN_ERROR: &str = "unknown variant `import_guarded`";
 
 pub struct ControlClient {
     host: HostAddress,
@@ -86,7 +86,7 @@ impl ControlClient {
             let unguarded = if self.lacks_guards { request.to_unguarded_import() } else { None };
             let reply = self.ask_once(unguarded.as_ref().unwrap_or(request), limit, meanwhile.take()).await?;
             let is_refused = matches!(request, ControlRequest::ImportGuarded { .. })
-                && matches!(&reply, ControlReply::Error { message, .. } if message.contains(GUARD_UNKNOWN));
+                && matches!(&reply, ControlReply::Error { message, .. } if message.contains(GUARDED_IMPORT_UNKNOWN_ERROR));
             if self.lacks_guards || !is_refused {
                 return Ok(reply);
             }

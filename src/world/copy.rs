@@ -20,7 +20,7 @@ const PIECE_BYTES: u64 = 4 * 1024 * 1024;
 /// The slowest supported transfer rate. The timeout of a transfer is derived from it.
 const SLOWEST_BYTES_PER_S: u64 = 25_000;
 /// Timeout for hashing a file on a host. An hour is enough for half a terabyte.
-const DIGEST_LIMIT: Duration = Duration::from_secs(3600);
+const DIGEST_TIMEOUT: Duration = Duration::from_secs(3600);
 const MODE_BITS: u32 = 0o777;
 
 const PUSH: &str = with_digest!(include_str!("scripts/push.sh"));
@@ -63,7 +63,7 @@ impl LocalFile {
     }
 }
 
-fn limit_of(bytes: u64) -> Duration {
+fn transfer_timeout(bytes: u64) -> Duration {
     STEP_LIMIT + Duration::from_secs(bytes / SLOWEST_BYTES_PER_S)
 }
 
@@ -93,7 +93,7 @@ impl Host {
     ) -> Result<String, WorldError> {
         let mode = format!("{:o}", file.mode);
         let arguments = [to, file.name.as_str(), &mode, &file.digest, push_mode];
-        let limit = limit_of(file.bytes);
+        let limit = transfer_timeout(file.bytes);
         let script = Script { what: "push", text: PUSH, arguments: &arguments, input, limit };
         Ok(self.must(script).await?.text())
     }
@@ -118,7 +118,8 @@ impl Host {
             .mode(0o755)
             .create(into)
             .map_err(local_error("make the directory of"))?;
-        let mut part = Part::new(into, &self.address().to_string()).map_err(local_error("write"))?;
+        let mut part =
+            PartialDownload::new(into, &self.address().to_string()).map_err(local_error("write"))?;
         let mut digest = Sha256::new();
         let mut received = 0;
         while received < remote.bytes {
@@ -144,7 +145,7 @@ impl Host {
     }
 
     async fn stat(&self, file: &str) -> Result<RemoteFileInfo, WorldError> {
-        let output = self.must(Script::new("pull", STAT, &[file], DIGEST_LIMIT)).await?.text();
+        let output = self.must(Script::new("pull", STAT, &[file], DIGEST_TIMEOUT)).await?.text();
         let fields: Vec<&str> = output.split_whitespace().collect();
         let parsed = || {
             let [bytes, mode, digest] = fields.as_slice() else { return None };
@@ -157,7 +158,7 @@ impl Host {
     async fn piece(&self, file: &str, number: u64) -> Result<Vec<u8>, WorldError> {
         let (number, bytes) = (number.to_string(), PIECE_BYTES.to_string());
         let arguments = [file, &number, &bytes];
-        Ok(self.must(Script::new("pull", PIECE, &arguments, limit_of(PIECE_BYTES))).await?.stdout)
+        Ok(self.must(Script::new("pull", PIECE, &arguments, transfer_timeout(PIECE_BYTES))).await?.stdout)
     }
 
     fn changed_error(&self, file: &str) -> WorldError {
@@ -172,18 +173,18 @@ struct RemoteFileInfo {
 }
 
 /// A partly downloaded file. Dropping it removes the file, unless `move_into_place` has renamed it.
-struct Part {
+struct PartialDownload {
     path: PathBuf,
     file: File,
     is_settled: bool,
 }
 
-impl Part {
-    fn new(dir: &Path, label: &str) -> std::io::Result<Part> {
+impl PartialDownload {
+    fn new(dir: &Path, label: &str) -> std::io::Result<PartialDownload> {
         let path = dir.join(format!(".dkc-pull-{label}-{}", std::process::id()));
         let _ = std::fs::remove_file(&path);
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
-        Ok(Part { path, file, is_settled: false })
+        Ok(PartialDownload { path, file, is_settled: false })
     }
 
     fn move_into_place(&mut self, to: &Path, mode: u32) -> std::io::Result<()> {
@@ -195,7 +196,7 @@ impl Part {
     }
 }
 
-impl Drop for Part {
+impl Drop for PartialDownload {
     fn drop(&mut self) {
         if !self.is_settled {
             let _ = std::fs::remove_file(&self.path);

@@ -13,7 +13,7 @@ use super::program::Program;
 use super::{Host, Input, OnBytes, STEP_LIMIT, Script, WorldError};
 
 /// Timeout of a program upload. It is enough for 15 MB at 25 kB/s.
-const UPLOAD_LIMIT: Duration = Duration::from_secs(600);
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(600);
 /// Exit status of our scripts if a file changed since the plan was made.
 const STATUS_CHANGED: i32 = 66;
 
@@ -73,7 +73,7 @@ impl Host {
         let unpack = match present.text().trim() {
             "present" => return Ok(false),
             // Compression is not worthwhile for a copy on the same machine.
-            "gzip -dc" if !self.is_local() && upload.program.is_sent_packed() => "gzip -dc",
+            "gzip -dc" if !self.is_local() && upload.program.should_gzip_upload() => "gzip -dc",
             _ => "cat",
         };
         let bytes = upload.program.bytes.len().to_string();
@@ -86,7 +86,7 @@ impl Host {
             text: UPLOAD,
             arguments: &[upload.dir, upload.name, upload.operation, &upload.program.digest, &bytes, unpack],
             input: Input::Pieces { bytes: input, on_bytes },
-            limit: UPLOAD_LIMIT,
+            limit: UPLOAD_TIMEOUT,
         })
         .await?;
         Ok(true)

@@ -15,7 +15,7 @@ use super::login::KeyVerdict;
 /// Number of hosts whose keys are fetched concurrently.
 const CONCURRENT_HOSTS_MAX: usize = 16;
 /// Minimum number of new keys for a combined question. A single key is confirmed when its host is opened.
-const KEYS_TOGETHER_MIN: usize = 2;
+const COMBINED_QUESTION_KEYS_MIN: usize = 2;
 
 impl World {
     /// Asks about all new keys of these hosts in one question. Declined keys are not asked about again during
@@ -26,7 +26,7 @@ impl World {
             !host.local && !host.accept_new && host.host_key.is_empty() && !self.prompts.has_accepted(address)
         };
         let new: Vec<_> = hosts.filter(is_new).collect();
-        if new.len() < KEYS_TOGETHER_MIN || !self.prompts.is_interactive() {
+        if new.len() < COMBINED_QUESTION_KEYS_MIN || !self.prompts.is_interactive() {
             return;
         }
         let probes = new.iter().map(|(address, host)| async move {
@@ -39,7 +39,7 @@ impl World {
         let shown =
             futures::stream::iter(probes).buffer_unordered(CONCURRENT_HOSTS_MAX).collect::<Vec<_>>().await;
         let shown: BTreeMap<HostAddress, String> = shown.into_iter().flatten().collect();
-        if shown.len() >= KEYS_TOGETHER_MIN {
+        if shown.len() >= COMBINED_QUESTION_KEYS_MIN {
             self.prompts.ask_about_keys(&shown).await;
         }
     }

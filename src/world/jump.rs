@@ -9,16 +9,16 @@ use std::path::Path;
 
 use dkc_inventory::model::{DEFAULT_SSH_PORT, ssh_name};
 
-use super::ssh_options::{MASTER_LIMIT, hop_options};
+use super::ssh_options::{MASTER_TIMEOUT, hop_options};
 
 /// Maximum number of jump hosts in a chain. A longer chain indicates a cycle in the configuration.
 const HOPS_MAX: usize = 8;
 /// The helper's first argument when ssh runs it as `ProxyCommand`. It is followed by the index of the jump
 /// host, and the address and port to connect to.
-pub const WORD: &str = "jump";
+pub const PROXY_ARGUMENT: &str = "jump";
 /// The helper's first argument when ssh asks about a jump host's key. It is followed by the index of the jump
 /// host and the arguments that ssh fills in.
-pub const KEY_WORD: &str = "jump-key";
+pub const JUMP_KEY_ARGUMENT: &str = "jump-key";
 
 /// The operator's ssh configuration for one destination, as `ssh -G` prints it.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -52,7 +52,7 @@ impl SshConfig {
         let mut command = tokio::process::Command::new("ssh");
         command.arg("-G").args(destination_options(user, port)).arg("--").arg(host);
         command.stdin(std::process::Stdio::null()).kill_on_drop(true);
-        let Ok(Ok(output)) = tokio::time::timeout(MASTER_LIMIT, command.output()).await else {
+        let Ok(Ok(output)) = tokio::time::timeout(MASTER_TIMEOUT, command.output()).await else {
             return SshConfig::default();
         };
         let own = SshConfig::parse(&String::from_utf8_lossy(&output.stdout));
@@ -72,7 +72,7 @@ impl SshConfig {
             let mut command = tokio::process::Command::new("ssh-keygen");
             command.args(["-l", "-F", &ssh_name(&self.hostname, self.port), "-f", file]);
             command.stdin(std::process::Stdio::null()).kill_on_drop(true);
-            if let Ok(Ok(output)) = tokio::time::timeout(MASTER_LIMIT, command.output()).await {
+            if let Ok(Ok(output)) = tokio::time::timeout(MASTER_TIMEOUT, command.output()).await {
                 let stdout = String::from_utf8_lossy(&output.stdout);
                 let found =
                     stdout.split("# Host ").filter(|found| found.contains(" REVOKED\n") == are_revoked);
@@ -184,7 +184,10 @@ impl Hop {
         if self.own.knows_gssapi_key_exchange {
             options.push("GSSAPIKeyExchange=no".into());
         }
-        options.push(format!("KnownHostsCommand={} {KEY_WORD} {number} %t %f %K %H", quote_program(program)));
+        options.push(format!(
+            "KnownHostsCommand={} {JUMP_KEY_ARGUMENT} {number} %t %f %K %H",
+            quote_program(program)
+        ));
         options.extend(number.checked_sub(1).map(|before| proxy_command(program, before)));
         all.extend(options.into_iter().flat_map(|option| ["-o".to_owned(), option]));
         all.extend(["--".to_owned(), self.host.clone()]);
@@ -213,7 +216,7 @@ fn split_destination(word: &str) -> (Option<String>, String, Option<u16>) {
 pub fn proxy_command(program: &Path, number: usize) -> String {
     let program = program.display().to_string();
     let quoted = shlex::try_quote(&program).map_or(program.clone(), |quoted| quoted.into_owned());
-    format!("ProxyCommand={} {WORD} {number} %h %p", quoted.replace('%', "%%"))
+    format!("ProxyCommand={} {PROXY_ARGUMENT} {number} %h %p", quoted.replace('%', "%%"))
 }
 
 /// Quotes the program's path for use as the first word of a `KnownHostsCommand`.

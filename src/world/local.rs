@@ -23,7 +23,7 @@ impl LocalHost {
 
     pub async fn run(&self, script: Script<'_>) -> Result<Output, WorldError> {
         let (what, limit) = (script.what, script.limit);
-        match tokio::time::timeout(limit, run_now(script)).await {
+        match tokio::time::timeout(limit, run_in_process_group(script)).await {
             Ok(result) => {
                 result.map_err(|source| WorldError::Broken { host: self.address.clone(), what, source })
             }
@@ -53,7 +53,7 @@ impl LocalHost {
 }
 
 /// Runs the script in its own process group, so that Ctrl-C reaches only dkc and does not interrupt a step.
-async fn run_now(script: Script<'_>) -> std::io::Result<Output> {
+async fn run_in_process_group(script: Script<'_>) -> std::io::Result<Output> {
     let mut command = tokio::process::Command::new("sh");
     command.args(["-c", script.text, "dkc"]).args(script.arguments).kill_on_drop(true).process_group(0);
     let has_input = !matches!(script.input, Input::Nothing);

@@ -20,14 +20,14 @@ use tokio::time::Instant;
 
 use super::jump::{self, SshConfig};
 use super::login::{KeyVerdict, Login, LoginStage};
-use super::ssh_options::{MASTER_LIMIT, options_of_every_connection};
+use super::ssh_options::{MASTER_TIMEOUT, options_of_every_connection};
 use super::{WorldError, askpass, mux};
 
 /// Timeout for establishing the TCP connection and receiving the SSH banner.
 pub const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 /// Timeout of a login, which covers key exchange, slow name lookups and PAM on the host. It is extended while
 /// the operator is typing.
-const LOGIN_LIMIT: Duration = Duration::from_secs(20);
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Seconds after which an idle master exits, even if dkc was killed.
 const MASTER_IDLE_S: u32 = 600;
 /// Limits concurrent logins through jump hosts. By default, sshd drops connections at random once ten are
@@ -75,7 +75,7 @@ pub async fn look_at_key(
 /// - A busy sshd dropped the connection (`MaxStartups`).
 pub(super) async fn log_in(place: &ConnectionFiles, login: &Arc<Login>, port: u16) -> Result<(), WorldError> {
     let name = login.alias.as_ref().unwrap_or(&login.address);
-    let own = SshConfig::of(name.as_str(), Some(&login.user), other_port(port)).await;
+    let own = SshConfig::of(name.as_str(), Some(&login.user), non_default_port(port)).await;
     login.set_way(jump::route_to(&own).await, own.revoked.clone());
     let _turn = if own.has_jump_host() { JUMP_LOGIN_PERMITS.acquire().await.ok() } else { None };
     let mut passwords = 1..PASSWORDS_MAX;
@@ -131,33 +131,33 @@ async fn attempt_login(
     match status {
         Some(true) => verify(&place.path(""), login, key_was_checked(login.verdict())).await,
         Some(false) => Err(login_error(login, &stderr, has_jump_host)),
-        None => Err(silent(login, Silence::Timeout, no_answer(LOGIN_LIMIT))),
+        None => Err(silent(login, Silence::Timeout, no_answer(LOGIN_TIMEOUT))),
     }
 }
 
 /// Returns `Some(true)` if the master is up, `Some(false)` if the login failed, and `None` on timeout.
 async fn wait_for_login(child: &mut tokio::process::Child, login: &Login) -> Option<bool> {
-    let mut deadline = Instant::now() + LOGIN_LIMIT;
+    let mut deadline = Instant::now() + LOGIN_TIMEOUT;
     loop {
         tokio::select! {
             status = child.wait() => return Some(status.is_ok_and(|status| status.success())),
             () = login.failed.notified() => {
-                end_group(child).await;
+                kill_process_group(child).await;
                 return Some(false);
             }
             () = tokio::time::sleep_until(deadline) => {
                 if !login.is_waiting() {
-                    end_group(child).await;
+                    kill_process_group(child).await;
                     return None;
                 }
-                deadline = Instant::now() + LOGIN_LIMIT;
+                deadline = Instant::now() + LOGIN_TIMEOUT;
             }
         }
     }
 }
 
 /// Kills ssh's process group, which includes any ssh that it started for a jump host.
-async fn end_group(child: &mut tokio::process::Child) {
+async fn kill_process_group(child: &mut tokio::process::Child) {
     if let Some(group) = child.id().and_then(|id| i32::try_from(id).ok()) {
         let _ =
             nix::sys::signal::killpg(nix::unistd::Pid::from_raw(group), nix::sys::signal::Signal::SIGKILL);
@@ -184,7 +184,7 @@ fn master_command(
     let program = askpass::own_program()?;
     let mut command = tokio::process::Command::new("ssh");
     command.args(["-M", "-N", "-f", "-T", "-S"]).arg(master).args(["-l", &login.user]);
-    if let Some(port) = other_port(port) {
+    if let Some(port) = non_default_port(port) {
         command.args(["-p", &port.to_string()]);
     }
     if let Some(last) = login.way().len().checked_sub(1) {
@@ -223,7 +223,7 @@ fn connect_timeout(has_jump_host: bool) -> String {
 
 /// Returns the port only if it is not the default, so that the operator's ssh configuration can set another
 /// one.
-fn other_port(port: u16) -> Option<u16> {
+fn non_default_port(port: u16) -> Option<u16> {
     Some(port).filter(|port| *port != DEFAULT_SSH_PORT)
 }
 
@@ -251,7 +251,7 @@ async fn verify(master: &Path, login: &Login, key_was_checked: bool) -> Result<(
 
 /// Returns whether the session's master answers.
 pub(super) async fn is_alive(session: &Session) -> bool {
-    matches!(tokio::time::timeout(MASTER_LIMIT, session.check()).await, Ok(Ok(())))
+    matches!(tokio::time::timeout(MASTER_TIMEOUT, session.check()).await, Ok(Ok(())))
 }
 
 /// Ends all masters in the directory with blocking calls. It is used when a [`super::World`] is dropped

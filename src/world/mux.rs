@@ -7,7 +7,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-use super::ssh_options::MASTER_LIMIT;
+use super::ssh_options::MASTER_TIMEOUT;
 
 const HELLO: u32 = 0x0000_0001;
 const PROTOCOL_VERSION: u32 = 4;
@@ -28,7 +28,7 @@ pub fn terminate_blocking(master: &Path) {
 
 fn send_terminate(master: &Path) -> io::Result<()> {
     let mut stream = UnixStream::connect(master)?;
-    stream.set_read_timeout(Some(MASTER_LIMIT))?;
+    stream.set_read_timeout(Some(MASTER_TIMEOUT))?;
     for words in [[HELLO, PROTOCOL_VERSION], [TERMINATE, REQUEST_ID]] {
         let packet = [size_of_val(&words) as u32, words[0], words[1]];
         stream.write_all(packet.map(u32::to_be_bytes).as_flattened())?;

@@ -12,12 +12,12 @@ use dkc_inventory::edit::{self, Change, EditOutcome, ModifyHost};
 use dkc_inventory::model::{DEFAULT_USER, Inventory};
 use dkc_platform::retry::Retry;
 
-use super::ssh_options::MASTER_LIMIT;
+use super::ssh_options::MASTER_TIMEOUT;
 use super::{Host, Script};
 
 /// The timeout for all lookups on one host. With the defaults of `resolv.conf`, unreachable DNS servers alone
 /// take 10 s for each of the two lookups of a name.
-const LOOKUP_LIMIT: Duration = Duration::from_secs(30);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The user that ssh reports if the operator's configuration sets none.
 const NO_USER: &str = "dkc.no-user";
@@ -25,9 +25,9 @@ const NO_USER: &str = "dkc.no-user";
 const UNKNOWN_NAMES: &str = include_str!("scripts/unknown_names.sh");
 
 /// Returns the names that `host` cannot resolve. A name counts as known if the host gives no answer about it.
-pub async fn unknown_to(host: &Host, names: &BTreeSet<HostAddress>) -> BTreeSet<HostAddress> {
+pub async fn unresolvable_on(host: &Host, names: &BTreeSet<HostAddress>) -> BTreeSet<HostAddress> {
     let arguments = Vec::from_iter(names.iter().map(HostAddress::as_str));
-    let script = Script::new("the lookup of names", UNKNOWN_NAMES, &arguments, LOOKUP_LIMIT);
+    let script = Script::new("the lookup of names", UNKNOWN_NAMES, &arguments, LOOKUP_TIMEOUT);
     let text = host.must(script).await.map(|output| output.text()).unwrap_or_default();
     names.iter().filter(|name| text.lines().any(|line| line == name.as_str())).cloned().collect()
 }
@@ -106,7 +106,7 @@ fn effective_settings(config: &str, name: &HostAddress) -> Option<String> {
     let mut ssh = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().ok()?;
     // Both texts are far smaller than a pipe's buffer, so neither process waits for the other.
     let _ = ssh.stdin.take().map(|mut input| input.write_all(config.as_bytes()));
-    let mut retry = Retry::within(MASTER_LIMIT, POLL_INTERVAL);
+    let mut retry = Retry::within(MASTER_TIMEOUT, POLL_INTERVAL);
     while matches!(ssh.try_wait(), Ok(None)) {
         if !retry.pause_blocking() {
             let _ = (ssh.kill(), ssh.wait());

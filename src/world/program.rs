@@ -25,7 +25,7 @@ const HEADERS_BYTES: u64 = 64 * 1024;
 const COMPRESSED: Compression = Compression::new(6);
 /// Debug builds are not compressed. They are four times as large and go to nearby hosts, so compressing would
 /// take longer than sending.
-const LEVEL: Compression = if cfg!(debug_assertions) { Compression::none() } else { COMPRESSED };
+const COMPRESSION_LEVEL: Compression = if cfg!(debug_assertions) { Compression::none() } else { COMPRESSED };
 /// Number of hex digits of the digest that form the name of a program's directory.
 pub const SHORT_DIGEST: usize = 16;
 /// The supported ELF machine types, with the names that `uname -m` prints.
@@ -63,8 +63,8 @@ impl Program {
     }
 
     /// Returns whether an upload should use gzip. A debug build sends itself as it is, because it would not
-    /// be compressed anyway (see `LEVEL`).
-    pub(super) fn is_sent_packed(&self) -> bool {
+    /// be compressed anyway (see `COMPRESSION_LEVEL`).
+    pub(super) fn should_gzip_upload(&self) -> bool {
         !(cfg!(debug_assertions) && OWN_PROGRAM.get().is_some_and(|own| std::ptr::eq(own, self)))
     }
 
@@ -119,7 +119,7 @@ impl Program {
 
     /// Returns the program compressed with gzip. The result is cached.
     pub fn packed(&self) -> &[u8] {
-        self.packed.get_or_init(|| gzip(&self.bytes, LEVEL))
+        self.packed.get_or_init(|| gzip(&self.bytes, COMPRESSION_LEVEL))
     }
 }
 

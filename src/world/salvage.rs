@@ -9,8 +9,8 @@ use dkc_cluster::salvage::SalvagedServer;
 use super::{ControlClient, Host, Script, WorldError, no_daemon};
 
 /// Timeout for starting the process. Before it answers, it replays the log as a server would on startup.
-const BEGIN_LIMIT: Duration = Duration::from_secs(120);
-const ANSWER_LIMIT: Duration = Duration::from_secs(30);
+const BEGIN_TIMEOUT: Duration = Duration::from_secs(120);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// A script that starts the process in the background for directory $1, and returns once the process answers.
 const BEGIN: &str = r#"exec "$1/dkcd" salvage --dir "$1""#;
 
@@ -29,7 +29,7 @@ impl Host {
         }
         let arguments = [dir];
         let action = "read the stopped server";
-        let script = Script::new(action, BEGIN, &arguments, BEGIN_LIMIT);
+        let script = Script::new(action, BEGIN, &arguments, BEGIN_TIMEOUT);
         let output = self.run_as_owner(dir, script).await?;
         if output.status != 0 {
             return Err(self.script_error(action, output.status, &output.stderr));
@@ -39,7 +39,7 @@ impl Host {
 
     async fn remote_salvager(&self, dir: &str) -> Result<Salvager, WorldError> {
         let mut client = self.control(dir).await?;
-        match client.ask(&ControlRequest::Salvage, ANSWER_LIMIT).await? {
+        match client.ask(&ControlRequest::Salvage, ANSWER_TIMEOUT).await? {
             ControlReply::Salvaged(found) => Ok(Salvager { client, found: *found }),
             ControlReply::Error { message, .. } => Err(no_daemon(self.address(), dir, &message)),
             _ => Err(no_daemon(self.address(), dir, "unexpected reply")),
@@ -50,6 +50,6 @@ impl Host {
 impl Salvager {
     /// Asks the process to exit. Errors are ignored, because the process also exits when it has been idle.
     pub async fn end(mut self) {
-        let _ = self.client.ask(&ControlRequest::EndSalvage, ANSWER_LIMIT).await;
+        let _ = self.client.ask(&ControlRequest::EndSalvage, ANSWER_TIMEOUT).await;
     }
 }

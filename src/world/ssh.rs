@@ -15,13 +15,13 @@ use tokio::net::UnixStream;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
-use super::command_line::{MARK, command_line, drop_greeting};
+use super::command_line::{OUTPUT_MARKER, command_line, drop_greeting};
 use super::control_line::{self, no_daemon};
 use super::follow::{OnLine, read_lines};
 use super::login::{Login, Secret};
 use super::master::{ConnectionFiles, is_alive, log_in, silent};
 use super::root_access::{TRY_PASSWORD, WITH_PASSWORD};
-use super::ssh_options::MASTER_LIMIT;
+use super::ssh_options::MASTER_TIMEOUT;
 use super::{Input, OUTPUT_MAX_BYTES, Output, RootAccess, Script, WorldError, mux};
 
 /// Maximum number of concurrent SSH channels per host. sshd's `MaxSessions` is 10 by default, which leaves
@@ -73,7 +73,7 @@ pub async fn connect(place: ConnectionFiles, login: Arc<Login>, port: u16) -> Re
 }
 
 /// dkc waits this much longer than the host's own timeout, so that the host's answer can still arrive.
-const LIMIT_MARGIN: Duration = Duration::from_secs(7);
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(7);
 
 impl SshHost {
     pub async fn run(&self, script: Script<'_>) -> Result<Output, WorldError> {
@@ -135,7 +135,7 @@ impl SshHost {
         let mut retry = Retry::times(CHANNEL_ATTEMPTS_MAX, CHANNEL_PAUSE).with_backoff(|pause| pause * 2);
         loop {
             let channel = self.channels.acquire().await.expect("never closed");
-            let until = Instant::now() + script.limit + LIMIT_MARGIN;
+            let until = Instant::now() + script.limit + TIMEOUT_MARGIN;
             let mut command = self.session.raw_command(&line);
             let spawning =
                 command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
@@ -164,7 +164,7 @@ impl SshHost {
         let (mut child, _channel, _) = self.begin(&script, self.password_for(&script).await?).await?;
         let has_started = AtomicBool::new(false);
         let on_own_line = |line: &str| {
-            if has_started.fetch_or(line.ends_with(MARK), Ordering::Relaxed) {
+            if has_started.fetch_or(line.ends_with(OUTPUT_MARKER), Ordering::Relaxed) {
                 on_line(line)
             }
         };
@@ -236,11 +236,11 @@ impl SshHost {
         let broken = |reason: String| no_daemon(&self.address, dir, &reason);
         let line = control_line::encode(&ControlRequest::STATUS).map_err(broken)?;
         let mut stream = BufReader::new(self.forward(dir).await?);
-        let answer = control_line::exchange(&mut stream, &line, MASTER_LIMIT, || ()).await;
+        let answer = control_line::exchange(&mut stream, &line, MASTER_TIMEOUT, || ()).await;
         if answer.and_then(|answer| control_line::decode(&answer)).is_ok() {
             return Ok(true);
         }
-        self.ask_there(dir, &line, MASTER_LIMIT).await.map(|_| false)
+        self.ask_there(dir, &line, MASTER_TIMEOUT).await.map(|_| false)
     }
 
     /// Sends a control request by running `dkcd ctl` on the host.
@@ -267,7 +267,7 @@ impl SshHost {
             unix_socket(&local_socket),
             unix_socket(&remote_socket),
         );
-        if !matches!(tokio::time::timeout(MASTER_LIMIT, forward).await, Ok(Ok(()))) {
+        if !matches!(tokio::time::timeout(MASTER_TIMEOUT, forward).await, Ok(Ok(()))) {
             return Err(no_daemon(&self.address, dir, "the SSH master refused to forward its socket"));
         }
         let stream = UnixStream::connect(&local_socket).await;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 /// Timeout of a query to an ssh process on this machine, such as a control master.
-pub const MASTER_LIMIT: Duration = Duration::from_secs(5);
+pub const MASTER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the options for a jump host, which only forwards one connection to the next host.
 pub fn hop_options(is_interactive: bool) -> Vec<String> {

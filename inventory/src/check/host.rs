@@ -92,7 +92,11 @@ pub(super) fn directory(inventory: &Inventory, address: &HostAddress, facts: &Ho
 /// Reports leftovers of interrupted steps and the directories of removed servers, which remain until the
 /// operator deletes them. A server whose host was down during `recover` does not know that it was removed,
 /// and may still serve the old cluster.
-pub(super) fn left_behind(inventory: &Inventory, address: &HostAddress, facts: &HostFacts) -> Vec<Finding> {
+pub(super) fn leftover_findings(
+    inventory: &Inventory,
+    address: &HostAddress,
+    facts: &HostFacts,
+) -> Vec<Finding> {
     let removed = inventory.clusters.keys().flat_map(|name| inventory.removed_of(name));
     let on_host = removed.filter(|node| inventory.host_of(node).as_ref() == Some(address));
     let fix = format!("check host {address} --fix");

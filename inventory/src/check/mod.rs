@@ -74,12 +74,12 @@ pub fn check(
     hosts: &BTreeSet<HostAddress>,
     program: &Program,
 ) -> Vec<Finding> {
-    check_only(inventory, observed, hosts, program, &|_| true)
+    check_selected_clusters(inventory, observed, hosts, program, &|_| true)
 }
 
 /// Like [`check`], but leaves out the nodes of clusters that are not selected. The isolation check still sees
 /// them, because they may be able to read the files of a selected cluster.
-pub fn check_only(
+pub fn check_selected_clusters(
     inventory: &Inventory,
     observed: &ObservedState,
     hosts: &BTreeSet<HostAddress>,
@@ -104,7 +104,7 @@ pub fn check_only(
                 findings.push(host::architecture_of(address, facts, program));
                 findings.push(host::clock(address, facts));
                 findings.extend(host::directory(&selected, address, facts));
-                findings.extend(host::left_behind(&selected, address, facts));
+                findings.extend(host::leftover_findings(&selected, address, facts));
                 // A host that lacks the required tools reports no free space, so skip the disk check.
                 findings.push(host::tools(address, facts).unwrap_or_else(|| host::disk(address, facts)));
                 findings.push(host::service(address, facts));

@@ -94,7 +94,7 @@ pub fn register_cluster(
     check_addresses_free(inventory, &addresses, None)?;
     let replicas = request.replicas.unwrap_or(DEFAULT_REPLICAS);
     let tablets = request.tablets.unwrap_or_else(|| default_tablets(addresses.len()));
-    check_shape(replicas, tablets)?;
+    check_replicas_and_tablets(replicas, tablets)?;
     let mut after = inventory.clone();
     after.clusters.insert(
         request.name.clone(),
@@ -113,7 +113,7 @@ pub fn register_cluster(
     check_cluster(inventory, &after, &request.name)?;
     check_new(&request.parameters)?;
     register_unknown_hosts(&mut after, &request.name, &addresses, &mut lines);
-    warn_of_weakness(replicas, &addresses, &mut lines);
+    warn_of_low_redundancy(replicas, &addresses, &mut lines);
     Ok(EditOutcome::from(inventory, after, lines))
 }
 
@@ -176,7 +176,7 @@ pub(super) fn check_size(servers: usize) -> Result<(), EditError> {
 }
 
 /// Validates the numbers of replicas and tablets, both for commands and for the inventory file.
-pub(crate) fn check_shape(replicas: u32, tablets: u16) -> Result<(), EditError> {
+pub(crate) fn check_replicas_and_tablets(replicas: u32, tablets: u16) -> Result<(), EditError> {
     let bad = |what: String, rule: String| Err(EditError::BadValue { what, rule });
     if replicas == 0 || replicas > REPLICAS_MAX {
         return bad(format!("replicas '{replicas}'"), format!("a number from 1 to {REPLICAS_MAX}"));
@@ -215,7 +215,7 @@ pub(super) fn register_unknown_hosts(
     }
 }
 
-fn warn_of_weakness(replicas: u32, addresses: &[NodeAddress], lines: &mut Vec<String>) {
+fn warn_of_low_redundancy(replicas: u32, addresses: &[NodeAddress], lines: &mut Vec<String>) {
     let servers = addresses.len();
     if replicas as usize > servers {
         let has = if servers == 1 { "1 server has" } else { "every server has" };
@@ -292,7 +292,7 @@ pub fn modify_cluster(inventory: &Inventory, request: &ModifyCluster) -> Result<
     }
     cluster.replicas = request.replicas.unwrap_or(cluster.replicas);
     cluster.tablets = request.tablets.unwrap_or(cluster.tablets);
-    check_shape(cluster.replicas, cluster.tablets)?;
+    check_replicas_and_tablets(cluster.replicas, cluster.tablets)?;
     request.config.apply_optional(&mut cluster.config);
     change(&mut cluster.parameters, &request.set, &request.unset)?;
     if let Change::Set(config) = &request.config {

@@ -196,22 +196,22 @@ fn fetched_cluster(nodes: &[&FetchedNode<'_>]) -> Option<Cluster> {
         replicas: shape.map_or(super::cluster::DEFAULT_REPLICAS, |role| role.replicas),
         tablets: shape.map_or_else(|| super::cluster::default_tablets(present.len()), |role| role.tablets),
         next_node_id: NodeId(next.unwrap_or(0) + 1),
-        servers: by_number(present),
-        removed: by_number(all_removed.into_values().collect()),
+        servers: sorted_by_number(present),
+        removed: sorted_by_number(all_removed.into_values().collect()),
         config: None,
         parameters: non_default_parameters(&parameters.config.parameters),
-        founded: nodes.iter().any(|node| has_served(node)),
+        founded: nodes.iter().any(|node| shows_sign_of_bootstrap(node)),
     })
 }
 
-fn by_number(mut servers: Vec<Server>) -> Vec<Server> {
+fn sorted_by_number(mut servers: Vec<Server>) -> Vec<Server> {
     servers.sort_by_key(|server| server.number);
     servers
 }
 
 /// Returns whether the node shows any sign that the ring was bootstrapped. A false positive is harmless, but
 /// a false negative would lead to a second certificate authority.
-fn has_served(node: &FetchedNode<'_>) -> bool {
+fn shows_sign_of_bootstrap(node: &FetchedNode<'_>) -> bool {
     let reports_bootstrap = node
         .view
         .status

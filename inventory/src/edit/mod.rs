@@ -24,7 +24,7 @@ mod validation;
 
 pub use address::change_addresses;
 pub use adopt::{AdoptSlave, adopt_slave};
-pub(crate) use cluster::check_shape;
+pub(crate) use cluster::check_replicas_and_tablets;
 pub use cluster::{
     ModifyCluster, RegisterCluster, TABLETS_MAX, UnregisterCluster, modify_cluster, register_cluster,
     unregister_cluster,

@@ -44,7 +44,7 @@ pub fn register_slave(
     fresh: UuidSource<'_>,
 ) -> Result<EditOutcome, EditError> {
     check_cluster_and_host(inventory, &request.cluster, request.host.as_ref())?;
-    let id = request.id.unwrap_or_else(|| smallest_free(inventory));
+    let id = request.id.unwrap_or_else(|| smallest_free_id(inventory));
     if let Some(present) = inventory.slaves.get(&id) {
         check_same(id, present, request)?;
         let lines = vec![format!("slave {id}: already registered")];
@@ -69,7 +69,7 @@ pub(super) fn check_cluster_and_host(
     }
 }
 
-fn smallest_free(inventory: &Inventory) -> SlaveId {
+fn smallest_free_id(inventory: &Inventory) -> SlaveId {
     (0..).map(SlaveId).find(|id| !inventory.slaves.contains_key(id)).unwrap_or_default()
 }
 

@@ -67,7 +67,7 @@ pub fn backup(
         parent: parent.clone(),
         blocks_key: blocks_key.clone(),
     };
-    one_step(&mut plan, inventory, observed, cluster, action);
+    set_only_step(&mut plan, inventory, observed, cluster, action);
     plan.check(inventory, observed)
 }
 
@@ -106,7 +106,7 @@ pub(super) fn writable_ring<'a>(
 }
 
 /// Makes `action` the plan's only step, addressed to the servers that answered.
-pub(super) fn one_step(
+pub(super) fn set_only_step(
     plan: &mut Plan,
     inventory: &Inventory,
     observed: &ObservedState,

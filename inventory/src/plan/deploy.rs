@@ -329,13 +329,13 @@ pub(super) fn unsupported_config_refusal(inventory: &Inventory, place: &Observed
 
 /// Returns the difference between a running node's configuration and the wanted one. Returns `None` if the
 /// node is not running or does not report its configuration.
-fn change_of(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<ConfigChange> {
+fn pending_config_change(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<ConfigChange> {
     let view = place.view();
     change_in_use(&view, &render::installed_config(inventory, &place.node, &view)?)
 }
 
 pub(super) fn reload_step(steps: &mut Steps, inventory: &Inventory, place: &ObservedNode<'_>) {
-    if change_of(inventory, place).is_some_and(|change| change.is_reload()) {
+    if pending_config_change(inventory, place).is_some_and(|change| change.is_reload()) {
         steps.node(Phase::Reload, place, HostAction::ReloadNode { dir: place.dir() });
     }
     reload_access_step(steps, Phase::Reload, inventory, place);
@@ -351,7 +351,7 @@ pub(super) fn reload_access_step(
     if steps.issues_certificate(&place.node)
         && grants::installed_namespaces(place)
             .is_some_and(|present| present != grants::namespaces(inventory, place))
-        && change_of(inventory, place)
+        && pending_config_change(inventory, place)
             .is_some_and(|change| !change.reloads_pairs() && change.restart_needed.is_empty())
     {
         steps.node(phase, place, HostAction::ReloadCertificates { dir: place.dir() });
@@ -426,7 +426,7 @@ fn reload_impact(inventory: &Inventory, plan: &Plan, observed_nodes: &[ObservedN
     let (mut writes_replicas, mut writes_zones) = (false, false);
     let reloaded = || observed_nodes.iter().filter(|place| is_reloaded(plan, &place.node));
     for place in reloaded() {
-        let Some(change) = change_of(inventory, place) else { continue };
+        let Some(change) = pending_config_change(inventory, place) else { continue };
         by_parameters.entry(change.dynamic.join(", ")).or_default().push(place.node.to_string());
         writes_replicas |= change.dynamic.contains(&"replicas");
         writes_zones |= change.reloads_zones();
@@ -468,7 +468,7 @@ fn needs_restart(inventory: &Inventory, plan: &Plan, place: &ObservedNode<'_>) -
     }
     let is_reloaded = is_reloaded(plan, &place.node);
     // The write may only revert a manual edit, so that the file matches the running configuration again.
-    let is_config_in_use = || change_of(inventory, place) == Some(ConfigChange::default());
+    let is_config_in_use = || pending_config_change(inventory, place) == Some(ConfigChange::default());
     actions_of(plan, &place.node).any(|action| match action {
         HostAction::LinkProgram { .. } => true,
         // A reloadable parameter in a unit needs no restart. It either matters only at the next start, or

@@ -53,12 +53,12 @@ pub fn launch(
     observed: &ObservedState,
     request: &LaunchRequest,
 ) -> Result<Plan, PlanRefusals> {
-    launch_sized(inventory, observed, request, Growth::default())
+    launch_with_size_check(inventory, observed, request, Growth::default())
 }
 
 /// Like [`launch()`], and also checks that the restored records fit the disks and the quotas.
 #[doc(hidden)]
-pub fn launch_sized(
+pub fn launch_with_size_check(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &LaunchRequest,

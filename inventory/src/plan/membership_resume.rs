@@ -56,8 +56,8 @@ pub fn as_begun(
         .filter(|index| !known.contains(&cluster.servers[*index].node_uuid))
         .collect();
     for index in new {
-        let identity = in_ring(&ring, &cluster.servers[index].address)
-            .or_else(|| on_host(&ring, observed, name, id, &cluster.servers[index]))
+        let identity = identity_in_ring(&ring, &cluster.servers[index].address)
+            .or_else(|| identity_on_host(&ring, observed, name, id, &cluster.servers[index]))
             .unwrap_or_else(|| unused_identity(&ring, &cluster.servers[index]));
         let is_taken = cluster.servers.iter().chain(&cluster.removed).any(|other| {
             other.node_uuid != cluster.servers[index].node_uuid
@@ -90,14 +90,14 @@ pub(super) fn gone_servers(
 }
 
 /// Returns the identity of the ring member that is registered at `address`.
-fn in_ring(ring: &RingFacts<'_>, address: &NodeAddress) -> Option<Identity> {
+fn identity_in_ring(ring: &RingFacts<'_>, address: &NodeAddress) -> Option<Identity> {
     let node = ring.view.ring.nodes.iter().find(|node| node.address == *address)?;
     Some(Identity { number: node.number, node_id: node.node_id, uuid: node.uuid, joins: None })
 }
 
 /// Looks on the server's host for a directory that was prepared for this cluster and address but never joined
 /// the ring. Returns the identity found there.
-fn on_host(
+fn identity_on_host(
     ring: &RingFacts<'_>,
     observed: &ObservedState,
     name: &ClusterName,

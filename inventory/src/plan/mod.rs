@@ -107,7 +107,7 @@ pub use diff::unified;
 use dkc_base::ids::{HostAddress, RingVersion};
 pub use header::Operation;
 pub use join::{JoinRequest, inventory_of, join};
-pub use launch::{LaunchRequest, launch, launch_sized};
+pub use launch::{LaunchRequest, launch, launch_with_size_check};
 #[doc(hidden)]
 pub use maintenance::{MaintenanceAction, MaintenanceRequest, maintenance};
 pub use membership_lock::{HolderState, MembershipChange, operation_words};
@@ -125,8 +125,8 @@ pub use rescue::{Rescue, RescueRequest, rescue};
 pub use restart::{RestartRequest, restart};
 pub use restoration::{LiveRestoration, Restoration};
 pub use restore::{
-    KeyCounts, LiveRestoreRequest, PastPlan, RestoreRequest, restore, restore_live, restore_live_sized,
-    restore_sized,
+    KeyCounts, LiveRestoreRequest, PastPlan, RestoreRequest, restore, restore_live,
+    restore_live_with_size_check, restore_with_size_check,
 };
 pub use revive::{has_moving_servers, still_stopped};
 pub use ring::{RingRequest, RingSubcommand, ring};

@@ -18,7 +18,7 @@ pub(crate) fn ownership_refusal(
     match (view.exists, view.marker, view.identity) {
         // An empty directory without a marker is accepted. A deploy leaves one behind if it is killed right
         // after creating it.
-        (true, ..) if view.is_closed => Some(refuse_closed_node(host, dir, view)),
+        (true, ..) if view.is_closed => Some(refuse_unreadable_node(host, dir, view)),
         (true, None, _) if view.is_torn_directory_of(uuid) => None,
         (true, None, _) if !view.looks_empty() => {
             let what = format!("{host}: {dir} contains files but no dkc marker");
@@ -71,7 +71,7 @@ impl Refusal {
     }
 }
 
-fn refuse_closed_node(host: &HostAddress, dir: &str, view: &NodeView) -> Refusal {
+fn refuse_unreadable_node(host: &HostAddress, dir: &str, view: &NodeView) -> Refusal {
     let owner = view.owner.as_deref().unwrap_or_default();
     let what = format!("{host}: the login user cannot read {dir}, which belongs to {owner}");
     Refusal::new(error_ids::CLOSED_NODE, what).advise([

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, Namespace};
 
-use super::backup::{one_step, writable_ring};
+use super::backup::{set_only_step, writable_ring};
 use super::forecast::{Draft, Growth};
 use super::header::endpoints;
 use super::steps::{Phase, Steps};
@@ -53,12 +53,12 @@ pub fn restore(
     observed: &ObservedState,
     request: &RestoreRequest,
 ) -> Result<Plan, PlanRefusals> {
-    restore_sized(inventory, observed, request, Growth::default())
+    restore_with_size_check(inventory, observed, request, Growth::default())
 }
 
 /// Like [`restore()`], and also checks that the records fit the disks and the quotas.
 #[doc(hidden)]
-pub fn restore_sized(
+pub fn restore_with_size_check(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &RestoreRequest,
@@ -81,7 +81,7 @@ pub fn restore_sized(
     }
     plan.impact.push(format!("do not use {cluster} until all records are stored and counted"));
     plan.undo = format!("destroy cluster -n {cluster}, then deploy and start it: it is empty again");
-    one_step(&mut plan, inventory, observed, cluster, ClusterAction::Restore(records.clone()));
+    set_only_step(&mut plan, inventory, observed, cluster, ClusterAction::Restore(records.clone()));
     growth.restores_all = true;
     plan.inputs.restored_bytes = growth;
     plan.check(inventory, observed)
@@ -125,12 +125,12 @@ pub fn restore_live(
     observed: &ObservedState,
     request: &LiveRestoreRequest,
 ) -> Result<Plan, PlanRefusals> {
-    restore_live_sized(inventory, observed, request, Growth::default())
+    restore_live_with_size_check(inventory, observed, request, Growth::default())
 }
 
 /// Like [`restore_live`], and also checks that the growth fits the disks and the quotas.
 #[doc(hidden)]
-pub fn restore_live_sized(
+pub fn restore_live_with_size_check(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &LiveRestoreRequest,

@@ -140,7 +140,7 @@ pub fn still_stopped(
         written.contains(&place.node)
             && view.run == RunState::Stopped
             && !view.is_removed
-            && was_broken(&view)
+            && could_not_have_started(&view)
     };
     let left: Vec<&NodeName> = observed_nodes.iter().filter(is_left).map(|place| &place.node).collect();
     let is_of = |one: &NodeName, other: &NodeName| {
@@ -163,7 +163,7 @@ pub fn still_stopped(
 
 /// Returns whether an installed node could not have started, because its configuration or certificate was
 /// unusable.
-fn was_broken(view: &NodeView) -> bool {
+fn could_not_have_started(view: &NodeView) -> bool {
     let is_installed = view.identity.is_some() && view.program.is_some();
     is_installed && (view.written_config().is_none() || view.certificate_days.is_none_or(|days| days < 0))
 }

@@ -9,7 +9,7 @@ use dkc_base::ids::ClusterName;
 use dkc_cluster::feed::{ClusterRole, StandbyStatus};
 use dkc_cluster::promotion::{PAUSE_MAX, WIRE_VERSION_BOUNDED_PROMOTION};
 
-use super::backup::{one_step, serving_ring};
+use super::backup::{serving_ring, set_only_step};
 use super::forecast::Draft;
 use super::header::endpoints;
 use super::launch::draft_launch;
@@ -238,7 +238,7 @@ pub fn promote_standby(
         plan.impact.push(format!("{slave} has not reached {cluster}, so it may not switch"));
     }
     plan.undo = format!("standby create -n {cluster} --as {partner}, then standby promote -n {partner}");
-    one_step(&mut plan, inventory, observed, cluster, ClusterAction::Promote { is_forced });
+    set_only_step(&mut plan, inventory, observed, cluster, ClusterAction::Promote { is_forced });
     plan.check(inventory, observed)
 }
 

@@ -32,7 +32,7 @@ enum Loss {
 }
 
 /// Identical steps are shown only once if at least this many hosts share them.
-const HOSTS_TOGETHER_MIN: usize = 5;
+const GROUPED_HOSTS_MIN: usize = 5;
 /// The number of hosts that are named at the start of such a group.
 const HOSTS_NAMED_MAX: usize = 3;
 /// The placeholder for a node's name, which makes the steps of different hosts comparable.
@@ -200,7 +200,7 @@ fn write_grouped<'a>(out: &mut String, steps: impl Iterator<Item = &'a Step>) {
         }
     }
     for (done, hosts) in groups {
-        if hosts.len() >= HOSTS_TOGETHER_MIN {
+        if hosts.len() >= GROUPED_HOSTS_MIN {
             write_group(out, &done, &hosts)
         } else {
             write_phase(out, steps.iter().filter(|step| hosts.contains(&&step.host)).copied())

@@ -8,7 +8,7 @@ use dkc_cluster::feed::is_link;
 use dkc_cluster::meta::{NewToken, TokenEnd};
 use dkc_cluster::token::TokenId;
 
-use super::backup::{one_step, serving_ring};
+use super::backup::{serving_ring, set_only_step};
 use super::forecast::Draft;
 use super::{ClusterAction, Danger, Operation, Plan, PlanRefusals, Refusal};
 use crate::edit::counted;
@@ -79,7 +79,13 @@ pub fn issue_token(
         }
     }
     plan.undo = format!("token revoke -n {cluster} {}", token.id);
-    one_step(&mut plan, inventory, observed, cluster, ClusterAction::IssueToken { token: token.clone() });
+    set_only_step(
+        &mut plan,
+        inventory,
+        observed,
+        cluster,
+        ClusterAction::IssueToken { token: token.clone() },
+    );
     plan.check(inventory, observed)
 }
 
@@ -120,6 +126,6 @@ pub fn revoke_token(
     }
     plan.undo = format!("not possible; for another one: token issue -n {cluster}");
     let action = ClusterAction::RevokeToken { id, by: request.holder.clone() };
-    one_step(&mut plan, inventory, observed, cluster, action);
+    set_only_step(&mut plan, inventory, observed, cluster, action);
     plan.check(inventory, observed)
 }

@@ -54,7 +54,7 @@ pub(super) fn value_limit_refusal(
 
 /// Refuses to switch to an earlier release while a server's `value_max_bytes` differs from the inventory's.
 /// Earlier releases ignore the limit in log entries, so replicas with different limits could diverge.
-pub(super) fn switch_refusal(
+pub(super) fn earlier_release_refusal(
     inventory: &Inventory,
     observed: &ObservedState,
     name: &ClusterName,

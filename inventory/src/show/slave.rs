@@ -45,7 +45,7 @@ pub fn list_slaves(inventory: &Inventory, filter: &SlaveFilter) -> Result<Vec<St
 pub fn show_slaves(inventory: &Inventory, filter: &SlaveFilter) -> Result<ShowOutput, EditError> {
     let mut shown = ShowOutput::new(&["ID", "CLUSTER", "HOST", "PAIRS", "DEPLOYED"]);
     for (id, slave) in select(inventory, filter)? {
-        let pairs: Vec<String> = slave.pairs.iter().map(pair_word).collect();
+        let pairs: Vec<String> = slave.pairs.iter().map(describe_pair).collect();
         let row = vec![
             id.to_string(),
             slave.cluster.to_string(),
@@ -186,7 +186,7 @@ fn pair_document(pair: &Pair) -> Document {
     ])
 }
 
-fn pair_word(pair: &Pair) -> String {
+fn describe_pair(pair: &Pair) -> String {
     let mut word = format!("{} {} {}", pair.listen, pair.protocol.name(), pair.namespace);
     describe_pair_options(pair).iter().for_each(|option| word += &format!("; {option}"));
     word

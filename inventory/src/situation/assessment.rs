@@ -98,7 +98,7 @@ impl Situation {
     /// Measures the situation. `used_bytes` is the space that a plan has taken on each host since it was
     /// observed.
     pub fn assess(&self, used_bytes: &BTreeMap<HostAddress, u64>) -> Assessment {
-        let mut assessment = self.ring.as_ref().map(of_ring).unwrap_or_default();
+        let mut assessment = self.ring.as_ref().map(assess_ring).unwrap_or_default();
         let mut digests = BTreeSet::from_iter(&self.observed_programs);
         for (name, node) in self.nodes.iter().filter(|(_, node)| node.is_installed) {
             let space = disk_space(node, used_bytes.get(&node.host).copied().unwrap_or(0));
@@ -174,7 +174,7 @@ fn disk_space(node: &NodeState, used_bytes: u64) -> Option<DiskSpace> {
     Some(DiskSpace { free_bytes: free_bytes?, used_bytes, reserve_bytes, stored_bytes })
 }
 
-fn of_ring(ring: &Ring) -> Assessment {
+fn assess_ring(ring: &Ring) -> Assessment {
     let (map, can_write) = (ring.map(), |node| ring.can_write(node));
     let quorums = ring.quorums(&can_write);
     let in_service: Vec<&Node> = map.nodes.iter().filter(|node| is_in_service(node)).collect();

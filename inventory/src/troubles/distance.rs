@@ -8,7 +8,7 @@ use dkc_cluster::control::Health;
 use super::{DiagnosisContext, HealthProblem, Severity};
 
 /// The suggested `round_trip_ms` is a multiple of this.
-const STEP_MS: u64 = 10;
+const ROUND_TRIP_STEP_MS: u64 = 10;
 
 /// Reports a problem if some server's round trip to a majority is too long for a leader to hold its lease
 /// continuously.
@@ -21,7 +21,7 @@ pub(super) fn high_latency(context: &DiagnosisContext<'_>) -> Option<HealthProbl
     let farthest_us = cluster
         .servers
         .iter()
-        .filter_map(|server| to_majority_us(context.health(server.number)?, &nodes, replicas))
+        .filter_map(|server| majority_round_trip_us(context.health(server.number)?, &nodes, replicas))
         .max()?;
     let round_trip_ms = farthest_us.div_ceil(1_000);
     // A busy host inflates the measurement. An excess of up to 25 % is not worth the restart that a change
@@ -34,15 +34,15 @@ pub(super) fn high_latency(context: &DiagnosisContext<'_>) -> Option<HealthProbl
         let parameters = Parameters { round_trip_ms: *proposed_ms, ..parameters.clone() };
         parameters.has_lease_over(round_trip_ms)
     };
-    let nearest_ms = (round_trip_ms + STEP_MS / 2) / STEP_MS * STEP_MS;
-    let proposed_ms = (nearest_ms..).step_by(STEP_MS as usize).find(allows)?;
+    let nearest_ms = (round_trip_ms + ROUND_TRIP_STEP_MS / 2) / ROUND_TRIP_STEP_MS * ROUND_TRIP_STEP_MS;
+    let proposed_ms = (nearest_ms..).step_by(ROUND_TRIP_STEP_MS as usize).find(allows)?;
     let advice = format!("modify config -c {name} round_trip_ms={proposed_ms}");
     Some(HealthProblem::new(Severity::Slow, "", message).advise(advice))
 }
 
 /// Returns the round-trip time that a server needs to reach a majority of the replicas, counting itself. It
 /// assumes that the replicas are on the server's nearest peers.
-fn to_majority_us(health: &Health, nodes: &[NodeId], replicas: usize) -> Option<u64> {
+fn majority_round_trip_us(health: &Health, nodes: &[NodeId], replicas: usize) -> Option<u64> {
     let others = health.peers.iter().filter(|peer| nodes.contains(&peer.node));
     let mut round_trips_us: Vec<u64> = others.filter_map(|peer| peer.round_trip_us).collect();
     round_trips_us.sort_unstable();

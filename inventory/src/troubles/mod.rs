@@ -94,7 +94,7 @@ impl HealthProblem {
 }
 
 /// Sorts problems worst first, and keeps only the worst of those that have the same advice.
-fn each_remedy_once(mut found: Vec<HealthProblem>) -> Vec<HealthProblem> {
+fn worst_problem_per_advice(mut found: Vec<HealthProblem>) -> Vec<HealthProblem> {
     found.sort_by_key(|problem| problem.severity);
     let mut seen = BTreeSet::new();
     found.retain(|problem| problem.advice.as_ref().is_none_or(|advice| seen.insert(advice.clone())));

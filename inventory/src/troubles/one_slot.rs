@@ -27,7 +27,7 @@ pub(super) fn large_namespaces(context: &DiagnosisContext<'_>) -> Vec<HealthProb
         let bytes = one_slot_bytes(ring, tablet)?;
         let holders =
             ring.statuses.iter().filter(|status| status.tablets.iter().any(|held| held.tablet == tablet));
-        let (room, number) = holders.map(|status| (room_bytes(status), status.number)).min()?;
+        let (room, number) = holders.map(|status| (usable_disk_bytes(status), status.number)).min()?;
         (room < bytes).then(|| {
             let (names, bytes, room) = (join(namespaces, " and "), amount(bytes), amount(room));
             let message =
@@ -41,7 +41,7 @@ pub(super) fn large_namespaces(context: &DiagnosisContext<'_>) -> Vec<HealthProb
     problems.collect()
 }
 
-fn room_bytes(status: &ServerStatus) -> u64 {
+fn usable_disk_bytes(status: &ServerStatus) -> u64 {
     status.disk_free_bytes.saturating_sub(status.state.reserve_bytes)
 }
 

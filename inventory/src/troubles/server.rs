@@ -64,7 +64,7 @@ pub(super) fn server(context: &DiagnosisContext<'_>, node: &NodeName) -> Vec<Hea
     );
     let memory = view.status.as_deref().and_then(|status| over_memory(context, status, reported));
     found.extend(memory.map(|node_problem| node_problem.into_health_problem(subject(), Severity::Notice)));
-    super::each_remedy_once(found)
+    super::worst_problem_per_advice(found)
 }
 
 /// Reports a server that uses more memory than `memory_bytes` plus the documented overhead.

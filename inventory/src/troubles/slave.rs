@@ -48,7 +48,7 @@ pub(super) fn slave(context: &DiagnosisContext<'_>, id: SlaveId) -> Vec<HealthPr
     if let Some(link) = reported.partner.filter(|link| link.is_used) {
         found.extend(closed_pair(context, &node, reported));
         found.push(super::feed::switched_slave(context, subject(), link));
-        return super::each_remedy_once(found);
+        return super::worst_problem_per_advice(found);
     }
     found.extend(connectivity_problem(context, &node, reported));
     found.extend(closed_pair(context, &node, reported));
@@ -59,7 +59,7 @@ pub(super) fn slave(context: &DiagnosisContext<'_>, id: SlaveId) -> Vec<HealthPr
         first.what = format!("{NO_SERVER}: {}", first.what);
         found.retain(|found_problem| found_problem.what != NO_SERVER);
     }
-    super::each_remedy_once(found)
+    super::worst_problem_per_advice(found)
 }
 
 /// Reports a slave whose identity is revoked. It can never serve again, so its other problems do not matter.

@@ -31,7 +31,7 @@ const SILENT_MS: u64 = 5_000;
 const SILENT_AND_LOSSY_MS: u64 = 20_000;
 /// The clock offset at which a server is reported. A smaller offset is within the error of the reference
 /// time. From an offset of one second, a server follows the other servers' clocks anyway.
-const CLOCK_OFF_MS: i64 = 2_000;
+const CLOCK_OFFSET_REPORTED_MS: i64 = 2_000;
 
 /// The measurements of one registered server. `health` is `None` if the server reported none.
 struct ServerMeasurements {
@@ -153,11 +153,12 @@ fn disk_problem(
     let median_us = median(others.filter_map(|other| other.health.as_ref()?.disk_sync_us).collect())?;
     let is_slow = |duration_us: &u64| *duration_us >= median_us.saturating_mul(SYNC_SLOW_FACTOR);
     let duration_us = health.disk_sync_us.filter(is_slow)?;
-    let message = format!("a disk sync takes {} (others {})", in_ms(duration_us), in_ms(median_us));
+    let message =
+        format!("a disk sync takes {} (others {})", format_as_ms(duration_us), format_as_ms(median_us));
     Some(server.problem(Severity::Slow, message).advise(advice))
 }
 
-fn in_ms(duration_us: u64) -> String {
+fn format_as_ms(duration_us: u64) -> String {
     format!("{} ms", (duration_us + 500).max(1_000) / 1_000)
 }
 
@@ -172,7 +173,8 @@ fn clock_problem(server: &ServerMeasurements) -> Option<HealthProblem> {
     let message = format!("clock {} s {direction}", (ahead_ms.abs() + 500) / 1000);
     let host = &server.address.host;
     let advice = format!("set the clock of {host}, and let chrony or systemd-timesyncd keep it right");
-    (ahead_ms.abs() >= CLOCK_OFF_MS).then(|| server.problem(Severity::Notice, message).advise(advice))
+    (ahead_ms.abs() >= CLOCK_OFFSET_REPORTED_MS)
+        .then(|| server.problem(Severity::Notice, message).advise(advice))
 }
 
 /// Returns the problems of the links between servers that answered the shell.

@@ -12,7 +12,7 @@ use serde::de::{DeserializeOwned, DeserializeSeed, Deserializer, Error, MapAcces
 use super::tree::{Content, Node};
 
 /// Up to this number, a floating-point number holds every whole number exactly.
-const EXACT_MAX: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
+const EXACT_WHOLE_NUMBER_MAX: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
 
 /// The reason why a tree does not fit a type.
 #[derive(Debug, thiserror::Error)]
@@ -49,7 +49,8 @@ pub(crate) fn parse_bool(text: &str) -> Option<bool> {
 
 fn parse_integer(text: &str) -> Option<u64> {
     let float = text.trim().parse::<f64>().ok();
-    let integer = float.filter(|number| (0.0..=EXACT_MAX).contains(number) && number.fract() == 0.0);
+    let integer =
+        float.filter(|number| (0.0..=EXACT_WHOLE_NUMBER_MAX).contains(number) && number.fract() == 0.0);
     text.trim().parse().ok().or(integer.map(|number| number as u64))
 }
 

@@ -93,9 +93,9 @@ fn the_rest_of_a_plan_is_checked_against_the_servers_that_run_now() {
     let stage = Stage::three();
     let plan = plan::restart(&stage.inventory, &stage.observed, &restart(&[], true)).unwrap();
     let first_turn = plan.steps.iter().filter(|step| step.phase == 1).map(|step| step.number).collect();
-    assert_eq!(plan.check_rest(&stage.inventory, &stage.observed, &first_turn).unwrap(), plan);
+    assert_eq!(plan.check_remaining_steps(&stage.inventory, &stage.observed, &first_turn).unwrap(), plan);
     let later = stage.with_server_down(1);
-    let message = refused(plan.check_rest(&later.inventory, &later.observed, &first_turn));
+    let message = refused(plan.check_remaining_steps(&later.inventory, &later.observed, &first_turn));
     assert_eq!(message, "Refused: c0 would lose its quorum: 2 of 3 servers down, it tolerates 1");
 }
 
@@ -112,7 +112,8 @@ fn a_refused_resume_of_maintenance_does_not_advise_stopping_the_cluster() {
     let plan = plan::maintenance(&stage.inventory, &stage.observed, &request).unwrap();
     // With two replicas the cluster tolerates no failure, although all its servers run.
     let later = Stage::three_with_replicas(2);
-    let refused = plan.check_rest(&later.inventory, &later.observed, &Default::default()).unwrap_err();
+    let refused =
+        plan.check_remaining_steps(&later.inventory, &later.observed, &Default::default()).unwrap_err();
     assert_eq!(refused.reasons[0].advice(), ["status cluster -n c0"]);
 }
 

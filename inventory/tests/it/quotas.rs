@@ -128,7 +128,7 @@ fn restore_live(stage: &Stage, growth: Growth) -> Result<Plan, PlanRefusals> {
         encrypt_to: Vec::new(),
         past: Vec::new(),
     };
-    plan::restore_live_sized(&stage.inventory, &stage.observed, &request, growth)
+    plan::restore_live_with_size_check(&stage.inventory, &stage.observed, &request, growth)
 }
 
 fn restore(mut stage: Stage, growth: Growth) -> Result<Plan, PlanRefusals> {
@@ -141,7 +141,7 @@ fn restore(mut stage: Stage, growth: Growth) -> Result<Plan, PlanRefusals> {
         records: records("d"),
         past: Vec::new(),
     };
-    plan::restore_sized(&stage.inventory, &stage.observed, &request, growth)
+    plan::restore_with_size_check(&stage.inventory, &stage.observed, &request, growth)
 }
 
 fn apply_config(stage: &Stage) -> (String, bool) {
@@ -248,7 +248,9 @@ fn a_launch_checks_its_backup_against_the_quotas_with_which_the_servers_start() 
         past: Vec::new(),
     };
     let hosts = lab::bare_hosts(&stage.inventory);
-    let launch = |keys| plan::launch_sized(&stage.inventory, &hosts, &request, growth("{app}", keys, MIB, 0));
+    let launch = |keys| {
+        plan::launch_with_size_check(&stage.inventory, &hosts, &request, growth("{app}", keys, MIB, 0))
+    };
     let message = refused(launch(11));
     assert!(message.starts_with("Refused: c0 has a quota of 10 MiB for {app}"), "{message}");
     assert!(!outcome(launch(9)).0.contains("quota"));

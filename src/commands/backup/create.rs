@@ -10,10 +10,13 @@ use time::OffsetDateTime;
 use time::macros::format_description;
 
 use self::retry::RetryArgs;
-use super::{DEFAULT_DIRECTORY, absolute_text, describe, from_option, location, parent, place_text, text_of};
+use super::{
+    DEFAULT_DIRECTORY, absolute_text, describe, format_from_option, location, location_text, parent,
+    path_text,
+};
 use crate::archive::owners::{Owners, short_id};
 use crate::archive::{self, ArchiveError, Backup, BackupLocation, seal};
-use crate::arguments::{CLUSTER, OfCluster};
+use crate::arguments::{CLUSTER, OptionalCluster};
 use crate::error::CommandError;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
@@ -47,7 +50,7 @@ const BLOCKS_KEY_FILE: &str = "backup-blocks.key";
 )]
 pub struct CreateArgs {
     #[command(flatten)]
-    pub of: OfCluster,
+    pub of: OptionalCluster,
     /// The backup's name (default: the cluster and the time)
     #[arg(long = "name", visible_alias = "backup", value_name = "BACKUP", value_parser = archive::check_name)]
     pub backup: Option<String>,
@@ -55,7 +58,7 @@ pub struct CreateArgs {
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     pub description: String,
     #[command(flatten)]
-    pub how: HowArgs,
+    pub how: SharedBackupArgs,
     /// Store only what has changed since this backup, in the same place
     #[arg(long, value_name = "BACKUP", value_parser = archive::check_name, conflicts_with = "incremental")]
     pub parent: Option<String>,
@@ -65,7 +68,7 @@ pub struct CreateArgs {
 
 // The options that `backup create`, `backup schedule` and `backup follow` share.
 #[derive(Debug, Clone, clap::Args)]
-pub struct HowArgs {
+pub struct SharedBackupArgs {
     /// Where the backup goes: a directory, ssh://HOST/DIR or s3://BUCKET/PREFIX (default: backups beside the
     /// inventory)
     #[arg(long, value_name = "PLACE", value_parser = BackupLocation::parse)]
@@ -81,12 +84,12 @@ pub struct HowArgs {
     pub incremental: bool,
 }
 
-impl HowArgs {
+impl SharedBackupArgs {
     /// Returns these options as arguments for a command that runs in another working directory.
     pub fn words(&self, session: &Session) -> Result<Vec<String>, CommandError> {
         let mut args = Vec::new();
         if self.to.is_some() {
-            args.extend(["--to".into(), place_text(&location(session, self.to.as_ref())?)?]);
+            args.extend(["--to".into(), location_text(&location(session, self.to.as_ref())?)?]);
         }
         for recipient in &self.encrypt_to {
             let word = match recipient {
@@ -158,7 +161,7 @@ async fn create(session: &mut Session, args: &CreateArgs) -> Result<(), CommandE
         Some(name) => name.clone(),
         None => default_name_in(session, args.how.to.as_ref(), &cluster)?,
     };
-    let directory = new_place(session, args.how.to.as_ref(), &name)?;
+    let directory = new_backup_location(session, args.how.to.as_ref(), &name)?;
     let parent = match (&args.parent, args.how.incremental) {
         (None, false) => None,
         (named, _) => parent::choose(session, args.how.to.as_ref(), &cluster, &encrypt_to, named.as_deref())?,
@@ -172,10 +175,10 @@ async fn create(session: &mut Session, args: &CreateArgs) -> Result<(), CommandE
         directory: directory.clone(),
         encrypt_to,
         parent,
-        blocks_key: Some(text_of(&session.store.dir().join(BLOCKS_KEY_FILE))?),
+        blocks_key: Some(path_text(&session.store.dir().join(BLOCKS_KEY_FILE))?),
     };
     let mut plan = plan::backup(&inventory, &observed, &request).map_err(operation::refused("backup"))?;
-    plan.undo += &from_option(session, args.how.to.as_ref())?;
+    plan.undo += &format_from_option(session, args.how.to.as_ref())?;
     operation::carry_out(session, plan, InventoryChanges::default()).await?;
     if !session.settings.dry_run {
         if args.how.to.is_none() {
@@ -193,7 +196,7 @@ async fn create(session: &mut Session, args: &CreateArgs) -> Result<(), CommandE
 
 /// Returns the recipients from `--encrypt-to`. Without that option or `--unencrypted`, they come from
 /// [`RECIPIENTS_FILE`], if it exists.
-pub fn recipients(session: &Session, options: &HowArgs) -> Result<Vec<String>, CommandError> {
+pub fn recipients(session: &Session, options: &SharedBackupArgs) -> Result<Vec<String>, CommandError> {
     let default = session.store.dir().join(RECIPIENTS_FILE);
     if options.encrypt_to.is_empty() && !options.unencrypted && default.symlink_metadata().is_ok() {
         EncryptTo::all(&[EncryptTo::File(default)])
@@ -203,7 +206,7 @@ pub fn recipients(session: &Session, options: &HowArgs) -> Result<Vec<String>, C
 }
 
 /// Warns if a backup would leave this machine unencrypted, unless the operator has asked for that.
-pub fn warn_if_exposed(session: &Session, options: &HowArgs) {
+pub fn warn_if_exposed(session: &Session, options: &SharedBackupArgs) {
     let has_chosen = options.unencrypted || !options.encrypt_to.is_empty();
     if let Some(place) = options.to.as_ref().filter(|place| !matches!(place, BackupLocation::Directory(_)))
         && !has_chosen
@@ -218,16 +221,23 @@ pub fn warn_if_exposed(session: &Session, options: &HowArgs) {
 
 /// Returns the recipients of a backup that another command makes.
 pub fn default_recipients(session: &Session) -> Result<Vec<String>, CommandError> {
-    recipients(session, &HowArgs { to: None, encrypt_to: Vec::new(), unencrypted: false, incremental: false })
+    recipients(
+        session,
+        &SharedBackupArgs { to: None, encrypt_to: Vec::new(), unencrypted: false, incremental: false },
+    )
 }
 
 /// Returns the location of a new backup called `name`, as a string for a plan. Fails if the name is taken.
-pub fn new_place(session: &Session, to: Option<&BackupLocation>, name: &str) -> Result<String, CommandError> {
+pub fn new_backup_location(
+    session: &Session,
+    to: Option<&BackupLocation>,
+    name: &str,
+) -> Result<String, CommandError> {
     let place = location(session, to)?.join(name);
     if archive::is_taken(&place)? {
         return Err(ArchiveError::Exists { path: place.shown() }.into());
     }
-    place_text(&place)
+    location_text(&place)
 }
 
 /// Returns [`default_name`], followed by the cluster's id if another cluster of that name has backups in the

@@ -9,11 +9,11 @@ use dkc_base::ids::ClusterName;
 use dkc_cluster::control::{ControlReply, ControlRequest, RoleStatus};
 use dkc_cluster::feed::{ConsumerKind, FeedRequest};
 
-use super::create::{HowArgs, recipients};
+use super::create::{SharedBackupArgs, recipients};
 use super::schedule::units;
 use super::systemd::{Units, UnitsArg};
-use super::{DEFAULT_DIRECTORY, absolute_text, cluster_id, location, own_command};
-use crate::arguments::OfCluster;
+use super::{DEFAULT_DIRECTORY, absolute_text, backup_command_line, cluster_id, location};
+use crate::arguments::OptionalCluster;
 use crate::commands::feed_client::FeedClient;
 use crate::error::{CommandError, codes};
 use crate::session::Session;
@@ -33,9 +33,9 @@ use crate::session::Session;
 )]
 pub struct FollowArgs {
     #[command(flatten)]
-    of: OfCluster,
+    of: OptionalCluster,
     #[command(flatten)]
-    how: HowArgs,
+    how: SharedBackupArgs,
     /// Install and start a systemd service that follows, instead of following now
     #[arg(long)]
     install: bool,
@@ -54,9 +54,9 @@ pub async fn run(session: &Session, args: &FollowArgs) -> Result<(), CommandErro
     }
     let cluster_id = cluster_id(session, "follow", &cluster)?;
     let (place, recipients) = (location(session, args.how.to.as_ref())?, recipients(session, &args.how)?);
-    let how = HowArgs { incremental: false, ..args.how.clone() };
+    let how = SharedBackupArgs { incremental: false, ..args.how.clone() };
     let command = |verb: &str| -> Result<Vec<String>, CommandError> {
-        Ok([own_command(verb, &cluster)?, vec!["--yes".into()], how.words(session)?].concat())
+        Ok([backup_command_line(verb, &cluster)?, vec!["--yes".into()], how.words(session)?].concat())
     };
     if args.install {
         let units = Units::from_arg(&args.units)?;
@@ -75,7 +75,7 @@ pub async fn run(session: &Session, args: &FollowArgs) -> Result<(), CommandErro
     if args.how.to.is_none() {
         session.store.keep_out_of_git(DEFAULT_DIRECTORY)?;
     }
-    let base = base::Base::new(command("create")?, inventory, cluster.clone(), place.clone());
+    let base = base::BaseBackup::new(command("create")?, inventory, cluster.clone(), place.clone());
     let consumer = format!("backup to {place}");
     let stream = stream::Stream { session, cluster: &cluster, place: &place, options: &args.how, consumer };
     stream.run(cluster_id, recipients, base).await.or_else(CommandError::ignore_interruption)
@@ -84,7 +84,7 @@ pub async fn run(session: &Session, args: &FollowArgs) -> Result<(), CommandErro
 /// Refuses a service of the same name that belongs to another inventory.
 fn check_owner(session: &Session, installed: &str, service: &str) -> Result<(), CommandError> {
     let written = units::read("", installed);
-    if units::is_of(&written, &absolute_text(session.store.dir())?) {
+    if units::uses_inventory(&written, &absolute_text(session.store.dir())?) {
         return Ok(());
     }
     let message = format!("{service} belongs to another inventory: {}", written.environment);

@@ -14,12 +14,12 @@ use serde::Serialize;
 
 use self::scope::Scope;
 use super::windows::{self, PruneEffect};
-use super::{Location, from_option, location, time_of, warn_of_last_backups};
+use super::{Location, format_from_option, location, time_of, warn_of_last_backups};
 use crate::archive::continuous::{self, Run, SegmentName};
 use crate::archive::owners::{Owners, short_id};
 use crate::archive::retention::{Candidate, Pin, Rules, decide_with_pins, pins_of};
 use crate::archive::{self, ArchiveError, BackupEntry, Manifest};
-use crate::arguments::OnlyCluster;
+use crate::arguments::ClusterNameFilter;
 use crate::error::CommandError;
 use crate::error::changes::{self, Change};
 use crate::session::Session;
@@ -40,7 +40,7 @@ pub const CONFIRM: &str = "prune";
 )]
 pub struct PruneArgs {
     #[command(flatten)]
-    pub of: OnlyCluster,
+    pub of: ClusterNameFilter,
     #[command(flatten)]
     pub at: Location,
     #[command(flatten)]
@@ -147,7 +147,7 @@ pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
         None => Scope::latest(&owners, &inventory, args.of.name.as_ref()),
     };
     let pruner = Pruner { args, owners: &owners, scope: &scope };
-    let held = unfinished.iter().filter(|(_, manifest)| !pruner.is_given_up_on_request(manifest)).flat_map(
+    let held = unfinished.iter().filter(|(_, manifest)| !pruner.is_removed_by_keep_none(manifest)).flat_map(
         |(_, manifest)| manifest.needs().into_iter().chain(manifest.parent.as_deref()).map(str::to_owned),
     );
     let (held, mut first_bases, mut segments) = (held.collect(), BTreeSet::new(), Vec::new());
@@ -305,7 +305,7 @@ impl Pruner<'_> {
     }
 
     /// Returns whether `--keep-none` removes this unfinished backup.
-    fn is_given_up_on_request(&self, manifest: &Manifest) -> bool {
+    fn is_removed_by_keep_none(&self, manifest: &Manifest) -> bool {
         self.args.keep_none && self.may_delete(manifest) && !manifest.is_recovery()
     }
 
@@ -320,7 +320,7 @@ impl Pruner<'_> {
                     && self.may_delete(complete)
             });
             let is_given_up =
-                (is_replaced && !manifest.is_recovery()) || self.is_given_up_on_request(manifest);
+                (is_replaced && !manifest.is_recovery()) || self.is_removed_by_keep_none(manifest);
             let row = PruneDecision::new(name, manifest, is_given_up, "it was never completed".into());
             PruneDecision { is_unfinished: true, ..row }
         };
@@ -335,7 +335,7 @@ impl Pruner<'_> {
                 others.entry(manifest.cluster_id).or_insert((&manifest.cluster, 0)).1 += 1;
             }
         }
-        let from = from_option(session, self.args.at.from.as_ref())?;
+        let from = format_from_option(session, self.args.at.from.as_ref())?;
         for (id, (name, count)) in others {
             let owner_text = match self.owners.at(id, 0) {
                 owner if owner.is_registered => owner.describe(name),

@@ -11,12 +11,12 @@ use dkc_base::ids::ClusterName;
 use serde::Serialize;
 
 use self::units::{Schedule, UnitFiles};
-use super::create::{HowArgs, warn_if_exposed};
+use super::create::{SharedBackupArgs, warn_if_exposed};
 use super::prune::{self, KeepArgs};
 use super::systemd::{Units, UnitsArg, file_error};
-use super::{absolute_text, cluster_id, location, own_command, place_text};
+use super::{absolute_text, backup_command_line, cluster_id, location, location_text};
 use crate::archive::retention::Rules;
-use crate::arguments::{NamedCluster, OfCluster};
+use crate::arguments::{NamedCluster, OptionalCluster};
 use crate::behaviour::{Behaviour, DryRun, Read, Remote};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
@@ -44,12 +44,12 @@ pub struct ScheduleArgs {
     #[command(subcommand)]
     pub command: Option<Command>,
     #[command(flatten)]
-    pub of: OfCluster,
+    pub of: OptionalCluster,
     /// When: hourly, daily, weekly, or any OnCalendar of systemd
     #[arg(long, required = true, value_name = "TIME", value_parser = parse_every)]
     pub every: Option<String>,
     #[command(flatten)]
-    pub how: HowArgs,
+    pub how: SharedBackupArgs,
     #[command(flatten)]
     pub keep: KeepArgs,
     #[command(flatten)]
@@ -115,7 +115,7 @@ fn install_schedule(session: &Session, args: &ScheduleArgs) -> Result<(), Comman
     let units = Units::from_arg(&args.units)?;
     let inventory = absolute_text(session.store.dir())?;
     if let Some(other) =
-        read_unit_files(&units, &cluster)?.filter(|written| !units::is_of(written, &inventory))
+        read_unit_files(&units, &cluster)?.filter(|written| !units::uses_inventory(written, &inventory))
     {
         let message = format!(
             "there is a schedule for a cluster {cluster} of another inventory: {}",
@@ -162,8 +162,8 @@ fn timer_commands(
     args: &ScheduleArgs,
     cluster: &ClusterName,
 ) -> Result<Vec<Vec<String>>, CommandError> {
-    let mut create = own_command("create", cluster)?;
-    let place = args.how.to.as_ref().map(|to| place_text(&location(session, Some(to))?)).transpose()?;
+    let mut create = backup_command_line("create", cluster)?;
+    let place = args.how.to.as_ref().map(|to| location_text(&location(session, Some(to))?)).transpose()?;
     create.extend(args.how.words(session)?);
     create.extend(["--retries".into(), RETRIES.to_string(), "--yes".into()]);
     let rules = args.keep.rules();
@@ -174,7 +174,7 @@ fn timer_commands(
     if rules == Rules::default() {
         return Ok(vec![create]);
     }
-    let mut prune = own_command("prune", cluster)?;
+    let mut prune = backup_command_line("prune", cluster)?;
     if let Some(place) = place {
         prune.extend(["--from".into(), place]);
     }
@@ -248,7 +248,7 @@ fn remove(session: &Session, units: &Units, cluster: &ClusterName) -> Result<(),
     };
     let timer = units::timer_name(cluster);
     session.ui.say(&format!("removes {timer} from {}; backups stay", units.directory.display()));
-    let is_own = units::is_of(&written, &absolute_text(session.store.dir())?);
+    let is_own = units::uses_inventory(&written, &absolute_text(session.store.dir())?);
     if !is_own {
         let owner_environment = &written.environment;
         session.ui.warn(&format!(

@@ -8,7 +8,7 @@ use dkc_inventory::plan::Restoration;
 use dkc_inventory::plan::forecast::Growth;
 
 use super::{
-    IdentityArgs, absolute_text, check_all_files, location, open, parameters, place_text, time_of, unlock,
+    IdentityArgs, absolute_text, check_all_files, location, location_text, open, parameters, time_of, unlock,
     warn_of_name_clash,
 };
 use crate::archive::live::quota_bytes;
@@ -145,7 +145,7 @@ impl OpenedBackup<'_> {
             return Err(CommandError::unchanged(&codes::REFUSED, message).next(next));
         }
         let records = Restoration {
-            directory: place_text(self.backup.place())?,
+            directory: location_text(self.backup.place())?,
             digest: self.backup.manifest.digest(),
             records: counted.records,
             namespace: selection.namespace.cloned(),

@@ -66,11 +66,11 @@ pub fn registered_id(session: &Session, cluster: &ClusterName) -> Option<Cluster
 /// Describes the moments of a window.
 pub fn describe(window: &RestoreWindow) -> String {
     let (from, to) = (moment::text(window.from_ms), moment::text(window.to_ms));
-    format!("any moment from {from} to {to}{}", exceptions(window))
+    format!("any moment from {from} to {to}{}", describe_holes(window))
 }
 
 /// Describes the newest holes of a window. The text is empty if there are none.
-pub fn exceptions(window: &RestoreWindow) -> String {
+pub fn describe_holes(window: &RestoreWindow) -> String {
     let (earlier, shown) = window.holes.split_at(window.holes.len().saturating_sub(HOLES_SHOWN));
     let text = |hole: &Hole| {
         format!("between {} and {} ({})", moment::text(hole.from_ms), moment::text(hole.to_ms), hole.cause)
@@ -122,7 +122,7 @@ pub fn rows(
         let row = Row { cluster_id: Some(run.cluster_id), time_ms: Some(run.end.time_ms), ..Row::default() };
         let Some(window) = restore_window([run]) else {
             let is_newest = newest[&run.cluster_id] == run.end.time_ms;
-            return is_newest.then(|| Row { problem: Some(without_base(run)), ..row });
+            return is_newest.then(|| Row { problem: Some(describe_run_without_base(run)), ..row });
         };
         let listed = |hole: &Hole| ListedHole {
             from: moment::text(hole.from_ms),
@@ -137,7 +137,7 @@ pub fn rows(
 }
 
 /// Describes a run that has no base.
-pub fn without_base(run: &Run) -> String {
+pub fn describe_run_without_base(run: &Run) -> String {
     let (from, to) = (moment::text(run.segments[0].from_ms), moment::text(run.end.time_ms));
     format!("the changes from {from} to {to} have no base backup, and cannot be restored")
 }
@@ -207,7 +207,7 @@ fn report_windows(session: &Session, cluster: &ClusterName, runs: &[Run]) -> Res
         let owner = if has_name_clash { format!("cluster {}: ", run.cluster_id) } else { String::new() };
         match restore_window([run]) {
             Some(window) => session.ui.say(&format!("{owner}{} can be restored", describe(&window))),
-            None => session.ui.warn(&format!("{owner}{}", without_base(run))),
+            None => session.ui.warn(&format!("{owner}{}", describe_run_without_base(run))),
         }
     }
     if restore_window(runs.iter().filter(|run| own.is_none_or(|id| id == run.cluster_id))).is_some() {

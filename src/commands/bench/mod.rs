@@ -14,7 +14,7 @@ use own_slave::OwnSlave;
 use place::{LoadLocation, run_on_host};
 use serde::Serialize;
 
-use crate::arguments::OfCluster;
+use crate::arguments::OptionalCluster;
 use crate::error::changes::{self, Change};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
@@ -35,7 +35,7 @@ use crate::ui::{Format, Listing};
 )]
 pub struct Args {
     #[command(flatten)]
-    pub of: OfCluster,
+    pub of: OptionalCluster,
     /// Use this memcached listener instead; prefix redis:// for a RESP server, redis+waitaof:// to follow
     /// each write by WAITAOF 1 1
     #[arg(short = 'a', long, value_name = "ADDRESS:PORT")]

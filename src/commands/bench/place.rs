@@ -17,7 +17,7 @@ use crate::{observe, operation};
 /// Time allowed beyond the load's duration, for connecting and for the last replies.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(60);
 /// Time limit of a run that writes or removes every key.
-const FILL_LIMIT: Duration = Duration::from_secs(24 * 3600);
+const FILL_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// Exit status of a usage error. An older `dkcd` returns it because it does not know the command.
 const STATUS_USAGE: i32 = 2;
 const LOAD_SCRIPT: &str = r#"exec "$1" "$2" "$3""#;
@@ -118,7 +118,7 @@ async fn run_next_to_slave(
     let dir = model::node_dir(root, &NodeName::Slave(slave.cluster.clone(), slave.id));
     let program = format!("{dir}/{}", layout::PROGRAM_LINK);
     let load = args.load(slave.listen.clone(), Protocol::Memcache);
-    let limit = if args.fill || args.remove { FILL_LIMIT } else { load.duration + TIMEOUT_MARGIN };
+    let limit = if args.fill || args.remove { FILL_TIMEOUT } else { load.duration + TIMEOUT_MARGIN };
     let load = serde_json::to_string(&load).map_err(|error| CommandError::bug(error.to_string()))?;
     let arguments = [program.as_str(), subprocess::WORD, load.as_str()];
     let script = Script::new("the load", LOAD_SCRIPT, &arguments, limit);

@@ -51,7 +51,7 @@ pub async fn print(session: &Session, server: &mut Server, key: &str) -> Result<
         resp_args(&["PEXPIRETIME", key]),
         resp_args(&["OBJECT", "ENCODING", key]),
     ];
-    let answers = server.run_together(commands, Vec::new()).await?.unwrap_or_default();
+    let answers = server.run_transaction(commands, Vec::new()).await?.unwrap_or_default();
     let [Value::Word(kind), Value::Integer(expires_at_ms), encoding] = &answers[..] else {
         return Err(CommandError::bug(format!("unexpected answer to attributes: {answers:?}")));
     };
@@ -129,7 +129,7 @@ pub async fn set_with_history(
             commands.push(vec![Bytes::from_static(b"LTRIM"), history.clone(), "0".into(), last.into()]);
         }
         let watched = vec![(key_bytes.clone(), version)];
-        let Some(answers) = server.run_together(commands, watched).await? else { continue };
+        let Some(answers) = server.run_transaction(commands, watched).await? else { continue };
         return answers.into_iter().try_for_each(|value| match value {
             Value::Fault(reason) => Err(fault(key, reason)),
             _ => Ok(()),

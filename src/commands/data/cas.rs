@@ -208,7 +208,7 @@ async fn update_number(
         let new = change(number)?;
         let store = resp_args(&["SET", key, &new.to_string(), "KEEPTTL"]);
         let watched = vec![(Bytes::from(key.to_owned()), version)];
-        match server.run_together(vec![store], watched).await?.as_deref() {
+        match server.run_transaction(vec![store], watched).await?.as_deref() {
             None => continue,
             Some([Value::Fault(reason)]) => return Err(fault(key, *reason)),
             Some(_) => return Ok(new),

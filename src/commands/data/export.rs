@@ -37,8 +37,8 @@ pub struct Args {
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     prefix: String,
     /// Format of the export
-    #[arg(long, value_enum, default_value_t = Form::Json)]
-    format: Form,
+    #[arg(long, value_enum, default_value_t = ExportFormat::Json)]
+    format: ExportFormat,
 }
 
 impl Args {
@@ -48,7 +48,7 @@ impl Args {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum Form {
+enum ExportFormat {
     /// Lines of JSON, for data import
     Json,
     /// Redis commands
@@ -63,14 +63,14 @@ enum Form {
     RdbValkey,
 }
 
-impl Form {
+impl ExportFormat {
     /// Returns the servers that must be able to read the RDB file, or `None` for the other formats.
     fn rdb_audience(self) -> Option<Audience> {
         match self {
-            Form::Json | Form::Redis | Form::Memcached => None,
-            Form::Rdb => Some(Audience::Both),
-            Form::RdbRedis => Some(Audience::Redis),
-            Form::RdbValkey => Some(Audience::Valkey),
+            ExportFormat::Json | ExportFormat::Redis | ExportFormat::Memcached => None,
+            ExportFormat::Rdb => Some(Audience::Both),
+            ExportFormat::RdbRedis => Some(Audience::Redis),
+            ExportFormat::RdbValkey => Some(Audience::Valkey),
         }
     }
 }
@@ -82,7 +82,7 @@ pub async fn run(
     args: Args,
 ) -> Result<(), CommandError> {
     let sink = Sink::open(session, args.to.as_deref())?;
-    if args.format == Form::Json
+    if args.format == ExportFormat::Json
         && args.to.as_ref().is_some_and(|path| path.extension() == Some("rdb".as_ref()))
     {
         session.ui.warn("this file gets lines of JSON; for an RDB file, add --format rdb");
@@ -104,7 +104,7 @@ async fn export_records(
     args: Args,
     mut sink: Sink<'_>,
 ) -> Result<(), CommandError> {
-    if args.format == Form::Json {
+    if args.format == ExportFormat::Json {
         sink.write(lines::header_line(cluster, &server.namespace).as_bytes())?;
     }
     let task = format!("export of {cluster}");
@@ -123,7 +123,7 @@ async fn export_records(
             other => return Err(CommandError::bug(format!("unexpected reply to an export: {other:?}"))),
         };
         for record in page {
-            match bytes_of(record, args.format, &mut redis)? {
+            match encode_record(record, args.format, &mut redis)? {
                 Some(bytes) => sink.write(&bytes)?,
                 None => left_out += 1,
             }
@@ -137,7 +137,7 @@ async fn export_records(
             None => break,
         }
     }
-    if args.format == Form::Json {
+    if args.format == ExportFormat::Json {
         sink.write(lines::end_line(records).as_bytes())?;
     }
     sink.write(&redis.finish().map_err(invalid_record)?)?;
@@ -174,16 +174,16 @@ fn check_complete(lost: Vec<String>, left_out: u64) -> Result<(), CommandError> 
 }
 
 /// Encodes a record. Returns `None` if the format cannot represent it.
-fn bytes_of(
+fn encode_record(
     record: ExportedRecord,
-    format: Form,
+    format: ExportFormat,
     redis: &mut RedisCommands,
 ) -> Result<Option<Vec<u8>>, CommandError> {
     let bytes = match format {
-        Form::Json => Ok(Some(lines::record_line(&record).into_bytes())),
-        Form::Redis => redis.add(record).map(Some),
-        Form::Memcached => commands::memcached(&record),
-        Form::Rdb | Form::RdbRedis | Form::RdbValkey => Ok(None),
+        ExportFormat::Json => Ok(Some(lines::record_line(&record).into_bytes())),
+        ExportFormat::Redis => redis.add(record).map(Some),
+        ExportFormat::Memcached => commands::memcached(&record),
+        ExportFormat::Rdb | ExportFormat::RdbRedis | ExportFormat::RdbValkey => Ok(None),
     };
     bytes.map_err(invalid_record)
 }

@@ -15,7 +15,7 @@ use super::namespaces::warn_of_empty_export;
 use super::server::{self, Server};
 use crate::archive::rdb_export::RdbExport;
 use crate::error::{CommandError, codes};
-use crate::operation::{SNAPSHOT_LIMIT, new_snapshot_id, world_error};
+use crate::operation::{SNAPSHOT_TIMEOUT, new_snapshot_id, world_error};
 use crate::session::Session;
 use crate::ui::numbers;
 use crate::world::ControlClient;
@@ -49,7 +49,8 @@ pub async fn run(
     }
     let inventory = session.inventory()?;
     let mut snapshot =
-        match server.request_control(&ControlRequest::Cut { id: new_snapshot_id() }, SNAPSHOT_LIMIT).await? {
+        match server.request_control(&ControlRequest::Cut { id: new_snapshot_id() }, SNAPSHOT_TIMEOUT).await?
+        {
             ControlReply::Cut { id, parts, .. } => {
                 Snapshot { session, inventory, cluster, id, parts, clients: BTreeMap::new() }
             }

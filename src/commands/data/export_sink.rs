@@ -25,7 +25,7 @@ pub fn warn_of_flags(session: &Session, records: u64) {
 /// The destination of an export. A file gets its final name only when it is complete and synced.
 pub enum Sink<'s> {
     Output(&'s Session),
-    File { file: BufWriter<File>, part: Part, path: PathBuf },
+    File { file: BufWriter<File>, part: PartFile, path: PathBuf },
 }
 
 impl Sink<'_> {
@@ -41,7 +41,7 @@ impl Sink<'_> {
         let part = PathBuf::from(part);
         let file = OpenOptions::new().write(true).create_new(true).mode(FILE_MODE).open(&part);
         let file = BufWriter::new(file.map_err(|error| file_error("create", &part, &error))?);
-        Ok(Sink::File { file, part: Part(part), path: path.into() })
+        Ok(Sink::File { file, part: PartFile(part), path: path.into() })
     }
 
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), CommandError> {
@@ -68,9 +68,9 @@ impl Sink<'_> {
 }
 
 /// The temporary `.part` file. It is deleted on drop, whether or not the export succeeded.
-pub struct Part(PathBuf);
+pub struct PartFile(PathBuf);
 
-impl Drop for Part {
+impl Drop for PartFile {
     fn drop(&mut self) {
         // There is no way to recover from an error here.
         let _ = fs::remove_file(&self.0);

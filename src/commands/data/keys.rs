@@ -62,7 +62,7 @@ pub async fn rename(
         let message = format!("{} exists", quoted(new.as_bytes()));
         return Err(refused(message));
     }
-    let Some(answers) = server.run_together(line, record_version).await? else {
+    let Some(answers) = server.run_transaction(line, record_version).await? else {
         let message = format!("{} was changed meanwhile", quoted(old.as_bytes()));
         return Err(refused(message));
     };

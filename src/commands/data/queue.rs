@@ -8,7 +8,7 @@ use dkc_kv::Value;
 
 use super::sealed::{DecryptArgs, EncryptArgs};
 use super::server::{Server, fault, refused};
-use super::values::{Style, of_word, print_elements};
+use super::values::{Style, from_argument, print_elements};
 use super::{quoted, reply_integer, reply_strings, resp_args};
 use crate::arguments::SecretText;
 use crate::behaviour::{Behaviour, DryRun, NoDryRun, Read, Remote};
@@ -159,7 +159,8 @@ enum Width {
 pub async fn run(session: &Session, server: &mut Server, command: QueueCommand) -> Result<(), CommandError> {
     match command {
         QueueCommand::Push { queue: name, values, encrypt } => {
-            let values = values.iter().map(|value| of_word(session, value)).collect::<Result<_, _>>()?;
+            let values =
+                values.iter().map(|value| from_argument(session, value)).collect::<Result<_, _>>()?;
             let values = encrypt.sealed(session, values)?;
             push(session, server, &name, values, Width::Value).await
         }
@@ -170,7 +171,7 @@ pub async fn run(session: &Session, server: &mut Server, command: QueueCommand) 
     }
 }
 
-pub async fn run_keys(
+pub async fn run_key_queue(
     session: &Session,
     server: &mut Server,
     command: KeyQueueCommand,
@@ -221,11 +222,11 @@ async fn pop(session: &Session, server: &mut Server, args: Pop, width: Width) ->
         }
         return Err(CommandError::silent(Exit::Failed));
     }
-    print_elements(session, &args.queue, in_elements(taken, width), args.style, &mut opener)
+    print_elements(session, &args.queue, group_into_queue_elements(taken, width), args.style, &mut opener)
 }
 
 /// Groups list elements into queue elements: a key (in a key-queue only) and a value.
-fn in_elements(taken: Vec<Vec<u8>>, width: Width) -> Vec<(Option<Vec<u8>>, Vec<u8>)> {
+fn group_into_queue_elements(taken: Vec<Vec<u8>>, width: Width) -> Vec<(Option<Vec<u8>>, Vec<u8>)> {
     match width {
         Width::Value => taken.into_iter().map(|value| (None, value)).collect(),
         Width::KeyAndValue => {
@@ -264,7 +265,7 @@ async fn remove(
         (count.to_string(), "-1".into())
     };
     let (length, trim) = (resp_args(&["LLEN", name]), resp_args(&["LTRIM", name, &first, &last]));
-    let answers = server.run_together(vec![length.clone(), trim, length], Vec::new()).await?;
+    let answers = server.run_transaction(vec![length.clone(), trim, length], Vec::new()).await?;
     let numbers = answers.unwrap_or_default().into_iter().map(|value| match value {
         Value::Fault(reason) => Err(fault(name, reason)),
         Value::Integer(number) => Ok(number as u64),
@@ -304,7 +305,7 @@ async fn dump(session: &Session, server: &mut Server, args: Dump, width: Width) 
         let count = DUMP_PAGE_ELEMENTS.min(args.limit - at);
         let (first, last) = (at * width_elements, (at + count) * width_elements - 1);
         let range = resp_args(&["LRANGE", &args.queue, &first.to_string(), &last.to_string()]);
-        let page = in_elements(reply_strings(server.run(range).await?), width);
+        let page = group_into_queue_elements(reply_strings(server.run(range).await?), width);
         let is_end = (page.len() as u64) < count;
         all.extend(page);
         if is_end {

@@ -89,7 +89,7 @@ pub fn is_sealed(value: &[u8]) -> bool {
     value.starts_with(MAGIC) && value.len() >= HEAD_BYTES + NONCE_LEN + AES_256_GCM.tag_len()
 }
 
-fn key_of(passphrase: &Secret, iterations: NonZeroU32, salt: &[u8]) -> LessSafeKey {
+fn derive_key(passphrase: &Secret, iterations: NonZeroU32, salt: &[u8]) -> LessSafeKey {
     let mut key = Zeroizing::new([0_u8; 32]);
     let secret = passphrase.reveal().as_bytes();
     pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, iterations, salt, secret, &mut key[..]);
@@ -107,7 +107,7 @@ impl Sealer {
         let salt: [u8; SALT_BYTES] = random_bytes()?;
         let iterations = NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN);
         let head = [&MAGIC[..], &iterations.get().to_be_bytes(), &salt].concat();
-        Ok(Sealer { head, key: key_of(passphrase, iterations, &salt) })
+        Ok(Sealer { head, key: derive_key(passphrase, iterations, &salt) })
     }
 
     fn seal(&self, value: &[u8]) -> Result<Vec<u8>, CommandError> {
@@ -150,7 +150,7 @@ impl Opener {
         let salt = &head[MAGIC.len() + 4..];
         for (index, passphrase) in self.passphrases.iter().enumerate() {
             let key = self.keys.entry((index, head.to_vec()));
-            let key = key.or_insert_with(|| key_of(passphrase, iterations, salt));
+            let key = key.or_insert_with(|| derive_key(passphrase, iterations, salt));
             let nonce = Nonce::try_assume_unique_for_key(nonce).map_err(|_| wrong_passphrase())?;
             let mut text = text.to_vec();
             if let Ok(opened) = key.open_in_place(nonce, Aad::from(head), &mut text) {

@@ -120,7 +120,7 @@ impl Server {
         }
     }
 
-    /// Returns the version of a key of any type, or 0 if it does not exist. [`Server::run_together`] can
+    /// Returns the version of a key of any type, or 0 if it does not exist. [`Server::run_transaction`] can
     /// watch this version.
     pub async fn version(&mut self, key: &str) -> Result<u64, CommandError> {
         Ok(super::reply_integer(key, self.run(super::resp_args(&[VERSION_WORD, key])).await?)? as u64)
@@ -139,7 +139,7 @@ impl Server {
 
     /// Runs commands on keys of one slot as a transaction. Returns `None`, and runs nothing, if a watched key
     /// has another version.
-    pub async fn run_together(
+    pub async fn run_transaction(
         &mut self,
         commands: Vec<Vec<Bytes>>,
         watched: Vec<(Bytes, u64)>,

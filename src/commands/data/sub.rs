@@ -151,7 +151,7 @@ async fn set(server: &mut Server, parent: &str, key: &str, value: Vec<u8>) -> Re
         })?;
         return Ok(());
     }
-    let answers = server.run_together(vec![add, store], Vec::new()).await?.unwrap_or_default();
+    let answers = server.run_transaction(vec![add, store], Vec::new()).await?.unwrap_or_default();
     answers.into_iter().try_for_each(|value| match value {
         Value::Fault(reason) => Err(fault(parent, reason)),
         _ => Ok(()),
@@ -179,7 +179,7 @@ pub async fn rename_below(
         return Err(CommandError::new(&codes::NO_KEY, message)
             .now("the key is renamed, the list of sub-keys is as it was"));
     }
-    server.run_together(vec![line("SADD", new), line("SREM", old)], Vec::new()).await?;
+    server.run_transaction(vec![line("SADD", new), line("SREM", old)], Vec::new()).await?;
     Ok(())
 }
 
@@ -215,7 +215,7 @@ impl Tree {
             // Some key names cannot have a set of sub-keys. Such keys are leaves.
             commands.extend(sub_keys(&key).ok().map(|names| vec![Bytes::from_static(b"SMEMBERS"), names]));
             let mut answers =
-                server.run_together(commands, Vec::new()).await?.unwrap_or_default().into_iter();
+                server.run_transaction(commands, Vec::new()).await?.unwrap_or_default().into_iter();
             let value = answers.next().unwrap_or(Value::Nil);
             let names = reply_strings(answers.next().unwrap_or(Value::Nil));
             let names = names.into_iter().filter_map(|name| String::from_utf8(name).ok());

@@ -83,7 +83,7 @@ async fn set(
         rules.iter().map(|rules| &**rules).chain(added.as_deref()).flat_map(|rules| rules.split_whitespace());
     let user = User::of_text(&String::from_utf8_lossy(&before)).with(rules).map_err(refused)?;
     let write = resp_args(&["HSET", USERS, name, &user.to_string()]);
-    match server.run_together(vec![write], vec![(Bytes::from(USERS), version)]).await?.as_deref() {
+    match server.run_transaction(vec![write], vec![(Bytes::from(USERS), version)]).await?.as_deref() {
         Some([Value::Integer(_)]) => {
             session.ui.say(&format!("user {name}: {} {}", user.flags().join(" "), user.rights()))
         }

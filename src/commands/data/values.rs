@@ -30,7 +30,7 @@ pub struct ValueArgs {
 impl ValueArgs {
     pub fn bytes(&self, session: &Session) -> Result<Vec<u8>, CommandError> {
         match (&self.value, &self.file) {
-            (Some(value), _) => of_word(session, value),
+            (Some(value), _) => from_argument(session, value),
             (None, Some(file)) => {
                 let opened =
                     std::fs::File::open(file).map_err(|error| unreadable_value_error(error.to_string()))?;
@@ -42,7 +42,7 @@ impl ValueArgs {
 }
 
 /// Returns the value that a command-line argument gives. `-` reads standard input.
-pub fn of_word(session: &Session, word: &SecretText) -> Result<Vec<u8>, CommandError> {
+pub fn from_argument(session: &Session, word: &SecretText) -> Result<Vec<u8>, CommandError> {
     match &**word {
         "-" if session.ui.is_typed() => {
             let typed =

@@ -13,7 +13,7 @@ use dkc_inventory::status::State;
 use dkc_platform::fatal;
 
 use super::limits::LIMITS;
-use crate::arguments::EVERYWHERE;
+use crate::arguments::GLOBAL_OPTIONS_HEADING;
 use crate::commands::{data, help};
 use crate::error::{Exit, Language, codes};
 
@@ -47,7 +47,7 @@ fn commands_page(program: &Command) -> String {
     );
     let mut program = without_own_help(program.clone());
     program.build();
-    let of_all = program.get_arguments().filter(|arg| arg.get_help_heading() == Some(EVERYWHERE));
+    let of_all = program.get_arguments().filter(|arg| arg.get_help_heading() == Some(GLOBAL_OPTIONS_HEADING));
     of_all.for_each(|arg| append_option(&mut page, arg));
     for (task, verbs) in help::TASKS {
         let _ = write!(page, "\n## {task}\n");

@@ -2,7 +2,7 @@
 
 use dkc_inventory::edit::{self, ModifyCluster};
 
-use crate::arguments::{CONFIG, OfCluster};
+use crate::arguments::{CONFIG, OptionalCluster};
 use crate::commands::register::parse_config;
 use crate::error::CommandError;
 use crate::session::Session;
@@ -10,7 +10,7 @@ use crate::session::Session;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    pub of: OfCluster,
+    pub of: OptionalCluster,
     /// Number of replicas; on a running cluster, apply config then adds or removes them
     #[arg(long, value_name = "COUNT")]
     pub replicas: Option<u32>,

@@ -1,6 +1,6 @@
 //! `modify config` changes the parameters of a configuration group, or of a single cluster.
 
-use crate::arguments::OfConfig;
+use crate::arguments::ConfigOrCluster;
 use crate::commands::register::{edit_parameters, parse_parameters};
 use crate::error::CommandError;
 use crate::session::Session;
@@ -11,7 +11,7 @@ use crate::session::Session;
 )]
 pub struct Args {
     #[command(flatten)]
-    pub of: OfConfig,
+    pub of: ConfigOrCluster,
     /// Parameters to set; sizes and times take units, as in memory_bytes=2GiB request_deadline_ms=5s
     #[arg(value_name = "KEY=VALUE", required_unless_present = "reset", add = crate::complete::parameters())]
     pub parameters: Vec<String>,

@@ -4,7 +4,7 @@ use dkc_base::ids::{HostAddress, SlaveId};
 use dkc_inventory::edit::{self, ModifySlave};
 
 use super::field_change;
-use crate::arguments::{CLUSTER, OfCluster};
+use crate::arguments::{CLUSTER, OptionalCluster};
 use crate::error::CommandError;
 use crate::session::Session;
 
@@ -15,7 +15,7 @@ pub struct Args {
     #[arg(long, value_name = "ID", add = crate::complete::slaves())]
     pub id: SlaveId,
     #[command(flatten)]
-    pub of: OfCluster,
+    pub of: OptionalCluster,
     /// The host it runs on
     #[arg(long, value_name = "HOST", conflicts_with = "here", add = crate::complete::hosts())]
     pub host: Option<HostAddress>,

@@ -62,7 +62,7 @@ impl RedisPair {
 
     /// Applies an edit of a pair as if the built-in pair did not exist, unless the edit names that pair. The
     /// built-in pair is removed if the edit needs its address.
-    pub fn edit_around(
+    pub fn edit_ignoring_built_in_pair(
         &self,
         inventory: &Inventory,
         edit: impl Fn(&Inventory) -> Result<EditOutcome, EditError>,
@@ -129,7 +129,7 @@ mod tests {
         for request in [redis(0, REDIS), redis(1, REDIS), public] {
             let register = |inventory: &Inventory| edit::register_pair(inventory, &request);
             assert!(register(&with_pair).is_err());
-            let edited = pair.edit_around(&with_pair, register).unwrap();
+            let edited = pair.edit_ignoring_built_in_pair(&with_pair, register).unwrap();
             assert_eq!(edited.inventory, register(&plain).unwrap().inventory);
             assert_eq!(edited.before, with_pair);
             assert!(edited.lines[0].contains("removed its Redis pair"), "{:?}", edited.lines);
@@ -140,10 +140,10 @@ mod tests {
     fn a_pair_on_another_port_leaves_the_built_in_pair_in_place() {
         let (pair, plain, with_pair) = playground();
         let register = |inventory: &Inventory| edit::register_pair(inventory, &redis(0, "127.0.0.1:7000"));
-        let edited = pair.edit_around(&with_pair, register).unwrap();
+        let edited = pair.edit_ignoring_built_in_pair(&with_pair, register).unwrap();
         assert_eq!(addresses(&edited), [MEMCACHED, "127.0.0.1:7000", REDIS]);
         assert_eq!(edited.inventory.generation, plain.generation.next());
-        let again = pair.edit_around(&edited.inventory, register).unwrap();
+        let again = pair.edit_ignoring_built_in_pair(&edited.inventory, register).unwrap();
         assert_eq!((again.is_changed, again.inventory), (false, edited.inventory));
     }
 
@@ -152,7 +152,9 @@ mod tests {
         let (pair, _, with_pair) = playground();
         let unregister = |listen: Option<&str>| {
             let request = UnregisterPair { id: SLAVE, listen: listen.map(str::to_owned) };
-            pair.edit_around(&with_pair, |inventory| edit::unregister_pair(inventory, &request))
+            pair.edit_ignoring_built_in_pair(&with_pair, |inventory| {
+                edit::unregister_pair(inventory, &request)
+            })
         };
         assert_eq!(addresses(&unregister(None).unwrap()), [REDIS]);
         assert_eq!(addresses(&unregister(Some(REDIS)).unwrap()), [MEMCACHED]);

@@ -5,7 +5,7 @@ use dkc_inventory::edit::{self, RegisterCluster};
 use uuid::Uuid;
 
 use super::parse_config;
-use crate::arguments::{NewCluster, NewShape};
+use crate::arguments::{NewCluster, NewClusterSettings};
 use crate::error::CommandError;
 use crate::session::Session;
 use crate::world::names::with_alias_users;
@@ -18,7 +18,7 @@ pub struct Args {
     #[arg(required = true, value_name = "HOST:PORT", add = crate::complete::hosts())]
     pub servers: Vec<NodeAddress>,
     #[command(flatten)]
-    pub shape: NewShape,
+    pub shape: NewClusterSettings,
 }
 
 pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {

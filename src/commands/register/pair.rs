@@ -122,7 +122,7 @@ impl From<UpstreamAccessArgs> for UpstreamAccess {
 pub struct ReadPolicyArgs {
     /// Which replica answers reads (default: leader)
     #[arg(long, value_name = "REPLICA")]
-    pub read: Option<ReadBy>,
+    pub read: Option<ReadReplica>,
     /// With --read any: how far out of date a read may be (default: 2s)
     #[arg(long, value_name = "TIME", value_parser = parse_duration, requires = "read")]
     pub staleness_max: Option<Duration>,
@@ -136,7 +136,7 @@ pub struct ReadPolicyArgs {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum ReadBy {
+pub enum ReadReplica {
     /// The leader: a read sees every earlier write
     Leader,
     /// The fastest replica: a read is at most --staleness-max out of date
@@ -158,8 +158,10 @@ impl ReadPolicyArgs {
     pub fn staleness_max_ms(&self) -> Change<u32> {
         match self.read {
             None => Change::Keep,
-            Some(ReadBy::Leader) => Change::Reset,
-            Some(ReadBy::Any) => Change::Set(saturating_ms(self.staleness_max.unwrap_or(STALENESS_DEFAULT))),
+            Some(ReadReplica::Leader) => Change::Reset,
+            Some(ReadReplica::Any) => {
+                Change::Set(saturating_ms(self.staleness_max.unwrap_or(STALENESS_DEFAULT)))
+            }
         }
     }
 
@@ -339,7 +341,7 @@ pub fn edit_pair(
     let (hash, mut is_stored) = (password.as_ref().map(NewPassword::hash), false);
     session.edit(|inventory| {
         let edited = match RedisPair::load(session.store.dir()) {
-            Some(built_in) => built_in.edit_around(inventory, edit)?,
+            Some(built_in) => built_in.edit_ignoring_built_in_pair(inventory, edit)?,
             None => edit(inventory)?,
         };
         let mut pairs = edited.inventory.slaves.values().flat_map(|slave| &slave.pairs);

@@ -4,7 +4,7 @@ use dkc_base::ids::{HostAddress, SlaveId};
 use dkc_inventory::edit::{self, RegisterSlave};
 use uuid::Uuid;
 
-use crate::arguments::{CLUSTER, OfCluster};
+use crate::arguments::{CLUSTER, OptionalCluster};
 use crate::error::CommandError;
 use crate::session::Session;
 
@@ -12,7 +12,7 @@ use crate::session::Session;
 #[command(mut_arg(CLUSTER, |arg| arg.help("Cluster that the slave connects to (default: the one chosen with use, or the only one)")))]
 pub struct Args {
     #[command(flatten)]
-    pub of: OfCluster,
+    pub of: OptionalCluster,
     /// Slave id (default: the smallest free one)
     #[arg(long, value_name = "ID")]
     pub id: Option<SlaveId>,

@@ -6,7 +6,7 @@ use dkc_inventory::ring_facts::amount;
 
 use super::compare;
 use super::servers::Servers;
-use crate::arguments::OfCluster;
+use crate::arguments::OptionalCluster;
 use crate::error::{CommandError, Exit};
 use crate::session::Session;
 
@@ -21,7 +21,7 @@ use crate::session::Session;
 )]
 pub struct Args {
     #[command(flatten)]
-    pub of: OfCluster,
+    pub of: OptionalCluster,
     /// The replica's tablet
     #[arg(long, value_name = "ID")]
     pub tablet: TabletId,

@@ -7,7 +7,7 @@ use dkc_cluster::control::{ControlReply, FailedEntry, ReplicaRequest};
 use dkc_inventory::replicas::listed;
 
 use super::servers::Servers;
-use crate::arguments::OfCluster;
+use crate::arguments::OptionalCluster;
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 
@@ -25,7 +25,7 @@ const FILE_MODE: u32 = 0o600;
 )]
 pub struct Args {
     #[command(flatten)]
-    pub of: OfCluster,
+    pub of: OptionalCluster,
     /// The stopped tablet
     #[arg(long, value_name = "ID")]
     pub tablet: TabletId,

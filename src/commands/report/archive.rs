@@ -29,7 +29,7 @@ pub struct Archive {
 impl Archive {
     pub fn add(&mut self, name: &str, text: &str) {
         let masked = secrets::mask(text);
-        let kept = end_of(&masked, FILE_MAX_BYTES);
+        let kept = last_lines_within(&masked, FILE_MAX_BYTES);
         if self.bytes + kept.len() > REPORT_MAX_BYTES {
             return self.left_out.push(name.to_owned());
         }
@@ -75,7 +75,7 @@ impl Archive {
 }
 
 /// Returns at most the last `bytes` bytes of the text, starting at the beginning of a line.
-fn end_of(text: &str, bytes: usize) -> &str {
+fn last_lines_within(text: &str, bytes: usize) -> &str {
     if text.len() <= bytes {
         return text;
     }

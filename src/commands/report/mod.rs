@@ -19,7 +19,7 @@ use dkc_inventory::{check, yaml};
 use serde::Serialize;
 
 use super::{logs, metrics};
-use crate::arguments::OnlyCluster;
+use crate::arguments::ClusterNameFilter;
 use crate::error::{CommandError, codes};
 use crate::observe::Scope;
 use crate::operation;
@@ -43,7 +43,7 @@ const AUDIT_LINES: usize = 500;
 #[command(after_help = "EXAMPLES\n  report\n  report -n c0 --to /tmp/c0.tar.gz --lines 5000")]
 pub struct Args {
     #[command(flatten)]
-    pub of: OnlyCluster,
+    pub of: ClusterNameFilter,
     /// The archive to write; must not exist (default: dkc-report-TIME.tar.gz in this directory)
     #[arg(long, value_name = "FILE")]
     pub to: Option<PathBuf>,

@@ -108,7 +108,7 @@ fn no_records_error(args: &Args, cluster: &ClusterName, runs: &[Run], at_ms: u64
 fn warn_if_stale(session: &Session, runs: &[Run], chosen_ms: u64) {
     let age_ms = dkc_platform::clock::now_ms().saturating_sub(chosen_ms);
     if let Some(later) = runs.last().filter(|run| run.window().is_none()) {
-        session.ui.warn(&windows::without_base(later));
+        session.ui.warn(&windows::describe_run_without_base(later));
     } else if age_ms > LAG_WARNING_MS {
         let age = humantime::format_duration(Duration::from_secs(age_ms / 1000));
         session.ui.warn(&format!("that moment was {age} ago; no later changes are stored"));

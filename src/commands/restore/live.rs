@@ -18,7 +18,7 @@ use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
 use crate::ui::numbers;
 
-const ANSWER_LIMIT: Duration = Duration::from_secs(60);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, clap::Args)]
 pub struct LiveArgs {
@@ -59,7 +59,7 @@ pub async fn run(session: &mut Session, args: &Args) -> Result<(), CommandError>
     let (inventory, observed) = operation::observe_cluster(session, "restore", cluster).await?;
     let operation = operation::begin(session);
     let undo_name = format!("undo-{}", operation.id);
-    let undo_directory = create::new_place(session, None, &undo_name)?;
+    let undo_directory = create::new_backup_location(session, None, &undo_name)?;
     let mut encrypt_to = source.backup().manifest.encrypted_to.clone();
     if encrypt_to.is_empty() {
         encrypt_to = create::default_recipients(session)?;
@@ -75,7 +75,7 @@ pub async fn run(session: &mut Session, args: &Args) -> Result<(), CommandError>
         encrypt_to,
         past,
     };
-    let plan = plan::restore_live_sized(&inventory, &observed, &request, growth)
+    let plan = plan::restore_live_with_size_check(&inventory, &observed, &request, growth)
         .map_err(operation::refused("restore"))?;
     let undo = plan.undo.clone();
     if !session.settings.dry_run {
@@ -157,7 +157,7 @@ async fn present_sizes(
     records: &[ExportedRecord],
 ) -> Result<Vec<u64>, CommandError> {
     let request = size_request(namespace, records.iter().map(|record| &record.key));
-    let ControlReply::Executed(replies) = server.request_control(&request, ANSWER_LIMIT).await? else {
+    let ControlReply::Executed(replies) = server.request_control(&request, ANSWER_TIMEOUT).await? else {
         return Err(CommandError::bug("unexpected reply to a lookup of keys"));
     };
     let sizes: Result<Vec<u64>, String> = replies.into_iter().map(size_in).collect();

@@ -31,7 +31,7 @@ const NORMAL_STATES: [&str; 6] = ["SERVICE IN", "UP", "DOWN", "n/a", "Nothing", 
 
 /// Trims the table for a terminal that is `columns` wide. Drops the [`NORMAL_STATES`] words, and on a narrow
 /// terminal some columns.
-pub fn spare(listing: &mut Listing, columns: u16) {
+pub fn trim_for_terminal(listing: &mut Listing, columns: u16) {
     for state in listing.rows.iter_mut().filter_map(|row| row.get_mut(RING_COLUMN)) {
         *state = unusual_states(state);
     }
@@ -96,7 +96,7 @@ pub fn answer(cluster: &ClusterReport, slaves: &[SlaveReport]) -> String {
 }
 
 /// Returns the summary of a slave that is shown without its cluster.
-pub fn answer_of_slave(slave: &SlaveReport) -> String {
+pub fn slave_summary(slave: &SlaveReport) -> String {
     let summary = match slave.status {
         State::Running => format!("slave {} serves its applications", slave.id),
         status => format!("slave {}: {status}", slave.id),

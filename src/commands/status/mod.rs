@@ -23,7 +23,7 @@ use dkc_inventory::status::{ClusterReport, JoinedSlave, SlaveReport, State, join
 pub use self::clients::connections;
 use self::workers::NodeWorkers;
 use super::top;
-use crate::arguments::{Noun, OfCluster, OnlyCluster};
+use crate::arguments::{ClusterNameFilter, Noun, OptionalCluster};
 use crate::error::{CommandError, Exit};
 use crate::observe::{DOWN_TIMEOUT, OnView, Scope};
 use crate::operation;
@@ -62,7 +62,7 @@ pub struct Args {
     #[arg(value_name = "SELECTOR", add = crate::complete::selectors())]
     pub selectors: Vec<String>,
     #[command(flatten)]
-    pub of: OnlyCluster,
+    pub of: ClusterNameFilter,
     /// Only this member of the cluster
     #[arg(short = 'N', long = "no", value_name = "NO", add = crate::complete::members())]
     pub no: Vec<MemberNo>,
@@ -146,8 +146,11 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     }
     let Some(interval) = args.watch else { return report_once(session, &args).await };
     if let Some(name) = in_full_screen(session, &args)? {
-        return top::run(session, top::Args { of: OfCluster { name: Some(name) }, interval, count: None })
-            .await;
+        return top::run(
+            session,
+            top::Args { of: OptionalCluster { name: Some(name) }, interval, count: None },
+        )
+        .await;
     }
     let interrupt = session.interrupt.clone();
     let watching = async {
@@ -365,7 +368,7 @@ fn show(session: &Session, args: &Args, reports: &Reports, inventory: &Inventory
         clients.iter().fold(draw::answer(cluster, &reports.slaves), |text, line| format!("{text}  {line}\n"))
     });
     let answers: Vec<String> =
-        of_clusters.chain(reports.slaves.iter().filter(is_alone).map(draw::answer_of_slave)).collect();
+        of_clusters.chain(reports.slaves.iter().filter(is_alone).map(draw::slave_summary)).collect();
     // The summaries are for people. An explicit `-o table` prints only the table.
     let leads = session.settings.output.is_none() && default_format == Format::Table;
     // A pipe gets only the table of nodes, so that its first line is the header.
@@ -404,7 +407,7 @@ fn show(session: &Session, args: &Args, reports: &Reports, inventory: &Inventory
         listing.documents.push(document.into());
     }
     if let Some(columns) = columns {
-        draw::spare(&mut listing, columns);
+        draw::trim_for_terminal(&mut listing, columns);
     }
     // These slaves come and go, so a disconnected one does not count as unusual.
     let mut passing = |noun: &str, add: &dyn Fn(&mut Listing)| {

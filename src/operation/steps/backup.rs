@@ -23,7 +23,7 @@ use dkc_platform::retry::Retry;
 
 use super::StepError;
 use super::overlap::store_overlapping;
-use super::servers::{ANSWER_LIMIT, Servers};
+use super::servers::{ANSWER_TIMEOUT, Servers};
 use crate::archive::{
     ArchiveError, Backup, BackupLocation, BackupProgress, BlocksKey, Chunk, ChunkBatches, ChunkOptions,
     KeyCounter, Manifest, Pieces, Selection, TabletWriter, UnfinishedBackup,
@@ -33,20 +33,20 @@ use crate::store;
 use crate::world::ControlClient;
 
 /// The timeout for one page or batch. It allows for slow networks and slow disks.
-pub(super) const PAGE_LIMIT: Duration = Duration::from_secs(60);
-const STATUS_LIMIT: Duration = Duration::from_secs(5);
+pub(super) const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most snapshots that one backup tries. A server loses its snapshot when it restarts.
 const SNAPSHOTS_MAX: u32 = 3;
 /// The most attempts to store one batch before the step fails.
 const ATTEMPTS_MAX: u32 = 20;
 /// The most times that a restored namespace is counted before a mismatch with the backup fails the step.
-const COUNTS_MAX: u32 = 60;
+const COUNT_ATTEMPTS_MAX: u32 = 60;
 const RESTORE_RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// The number of servers that record the time of a backup, so that it survives the loss of some of them.
 const BACKUP_RECORDERS: usize = 5;
 
 /// The timeout for taking a consistent snapshot. It allows for several attempts across elections.
-pub const SNAPSHOT_LIMIT: Duration = Duration::from_secs(90);
+pub const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Returns a random id for `ControlRequest::Cut`. Its highest byte is left for the servers, which add to it.
 pub fn new_snapshot_id() -> u64 {
@@ -153,7 +153,7 @@ impl Servers<'_> {
     ) -> Result<BackupProgress, StepError> {
         let status = self.any_status().await?;
         let (cut, parts, ring_version, taken_at_ms) =
-            match self.ask_any(&ControlRequest::Cut { id: new_snapshot_id() }, SNAPSHOT_LIMIT).await? {
+            match self.ask_any(&ControlRequest::Cut { id: new_snapshot_id() }, SNAPSHOT_TIMEOUT).await? {
                 ControlReply::Cut { id, parts, ring_version, taken_at_ms } => {
                     (id, parts, ring_version, taken_at_ms)
                 }
@@ -190,7 +190,7 @@ impl Servers<'_> {
             (self.endpoints_by_node().await, FeedRequest::SnapshotPosition(snapshot).to_control());
         let query = async |(node, endpoint): (NodeId, &Endpoint)| {
             let FeedReply::Positions(mut all) =
-                FeedReply::of_control(self.request(endpoint, &request, ANSWER_LIMIT).await.ok()?)
+                FeedReply::of_control(self.request(endpoint, &request, ANSWER_TIMEOUT).await.ok()?)
             else {
                 return None;
             };
@@ -244,7 +244,7 @@ impl Servers<'_> {
         loop {
             self.stop_if_requested()?;
             let request = ControlRequest::CutPage { id: progress.cut, tablet, cursor };
-            let page = match client.ask(&request, PAGE_LIMIT).await? {
+            let page = match client.ask(&request, PAGE_TIMEOUT).await? {
                 ControlReply::CutPage(Some(page)) => page,
                 ControlReply::CutPage(None) => return Ok(CopyOutcome::MomentLost),
                 other => return Err(unexpected_reply("a page of a backup", &other)),
@@ -265,14 +265,14 @@ impl Servers<'_> {
     async fn report_backup(&self, taken_at_ms: u64) {
         let request = ControlRequest::BackupDone { taken_at_ms };
         let recorders = self.endpoints.iter().take(BACKUP_RECORDERS);
-        futures::future::join_all(recorders.map(|endpoint| self.request(endpoint, &request, ANSWER_LIMIT)))
+        futures::future::join_all(recorders.map(|endpoint| self.request(endpoint, &request, ANSWER_TIMEOUT)))
             .await;
     }
 
     /// Releases the snapshot. A failure does not fail the backup, because servers drop an idle snapshot
     /// automatically.
     async fn release_snapshot(&self, snapshot: u64) -> Result<(), StepError> {
-        if let Err(error) = self.ask_any(&ControlRequest::EndCut { id: snapshot }, PAGE_LIMIT).await {
+        if let Err(error) = self.ask_any(&ControlRequest::EndCut { id: snapshot }, PAGE_TIMEOUT).await {
             (self.on_progress)(&error.to_string());
         }
         Ok(())
@@ -334,10 +334,10 @@ impl Servers<'_> {
     /// mismatch is retried, because a tablet that has just split is still recounting its keys.
     async fn check_count(&self, namespace: &Namespace, least: u64, most: u64) -> Result<(), StepError> {
         let request = ControlRequest::Data(DataRequest::Count { namespace: namespace.clone() });
-        let mut retry = Retry::times(COUNTS_MAX, RESTORE_RETRY_PAUSE);
+        let mut retry = Retry::times(COUNT_ATTEMPTS_MAX, RESTORE_RETRY_PAUSE);
         loop {
             self.stop_if_requested()?;
-            let records = match self.ask_any(&request, PAGE_LIMIT).await? {
+            let records = match self.ask_any(&request, PAGE_TIMEOUT).await? {
                 ControlReply::Data(Reply::Count { records, .. }) => records,
                 other => return Err(unexpected_reply("a count", &other)),
             };
@@ -376,7 +376,7 @@ impl Servers<'_> {
     }
 
     pub(super) async fn any_status(&self) -> Result<Box<NodeStatus>, StepError> {
-        match self.ask_any(&ControlRequest::STATUS, STATUS_LIMIT).await? {
+        match self.ask_any(&ControlRequest::STATUS, STATUS_TIMEOUT).await? {
             ControlReply::Status(status) => Ok(status),
             other => Err(unexpected_reply("a status", &other)),
         }
@@ -385,7 +385,7 @@ impl Servers<'_> {
     /// Returns the endpoint of each server that answers, by node id.
     async fn endpoints_by_node(&self) -> BTreeMap<NodeId, &Endpoint> {
         let each = self.endpoints.iter().map(|endpoint| async move {
-            match self.request(endpoint, &ControlRequest::STATUS, STATUS_LIMIT).await {
+            match self.request(endpoint, &ControlRequest::STATUS, STATUS_TIMEOUT).await {
                 Ok(ControlReply::Status(status)) => Some((status.server()?.node_id, endpoint)),
                 _ => None,
             }
@@ -496,7 +496,7 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
                 }
             }
         };
-        match client.ask_while(request, PAGE_LIMIT, meanwhile).await {
+        match client.ask_while(request, PAGE_TIMEOUT, meanwhile).await {
             Ok(reply @ (ControlReply::Imported { .. } | ControlReply::ImportedGuarded { .. })) => {
                 if let ControlReply::ImportedGuarded { guard, .. } = reply {
                     self.guard.set(Some(guard));

@@ -20,10 +20,10 @@ use super::servers::Servers;
 const NAMESPACE: &str = "dkc-canary";
 /// How long the canary is retried, so that leaders can settle after a node has changed. A healthy cluster
 /// needs only one attempt.
-const CANARY_LIMIT: Duration = Duration::from_secs(30);
+const CANARY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for one reply. It exceeds the default `request_deadline_ms`, so that the server's own error
 /// arrives first.
-const ANSWER_LIMIT: Duration = Duration::from_secs(15);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(300);
 const EXPIRY_MS: u64 = 60_000;
 /// The most tablets to test. In a larger ring, evenly spaced tablets are tested.
@@ -35,11 +35,11 @@ const CANDIDATES_MAX: usize = 65_536;
 type ReplyCheck = fn(&Reply, &str) -> bool;
 
 impl Servers<'_> {
-    /// Retries the canary until it succeeds or [`CANARY_LIMIT`] has passed. It uses only the first endpoint,
+    /// Retries the canary until it succeeds or [`CANARY_TIMEOUT`] has passed. It uses only the first endpoint,
     /// because that is the changed server, which has to prove that it works.
     pub async fn canary(&self) -> Result<(), StepError> {
         let Some(endpoint) = self.endpoints.first() else { return Ok(()) };
-        let mut retry = Retry::within(CANARY_LIMIT, PAUSE);
+        let mut retry = Retry::within(CANARY_TIMEOUT, PAUSE);
         loop {
             let reason = match self.attempt(endpoint).await {
                 Ok(()) => return Ok(()),
@@ -48,7 +48,7 @@ impl Servers<'_> {
             if retry.is_late() {
                 return Err(StepError::Refused(format!(
                     "no canary write came back within {} s: {reason}",
-                    CANARY_LIMIT.as_secs()
+                    CANARY_TIMEOUT.as_secs()
                 )));
             }
             (self.on_progress)(&format!("retrying the canary: {reason}"));
@@ -59,7 +59,7 @@ impl Servers<'_> {
     async fn attempt(&self, endpoint: &Endpoint) -> Result<(), String> {
         let to_text = |error: crate::world::WorldError| error.to_string();
         let mut client = self.client(endpoint).await.map_err(to_text)?;
-        let ring = match client.ask(&ControlRequest::Ring, ANSWER_LIMIT).await.map_err(to_text)? {
+        let ring = match client.ask(&ControlRequest::Ring, ANSWER_TIMEOUT).await.map_err(to_text)? {
             ControlReply::Ring(Some(ring)) => ring,
             _ => return Err("the server knows no ring map yet".into()),
         };
@@ -81,7 +81,7 @@ impl Servers<'_> {
             ];
             for (command, is_ok) in commands {
                 let request = ControlRequest::Data(DataRequest::Command(command));
-                match client.ask(&request, ANSWER_LIMIT).await.map_err(to_text)? {
+                match client.ask(&request, ANSWER_TIMEOUT).await.map_err(to_text)? {
                     ControlReply::Data(reply) if is_ok(&reply, &value) => {}
                     ControlReply::Data(Reply::Record(_)) => {
                         return Err("a key was answered with another value".into());

@@ -18,18 +18,18 @@ use dkc_platform::retry::Retry;
 
 use super::backup::BackupStep;
 use super::host::{StepError, pause};
-use super::servers::{ANSWER_LIMIT, Servers};
+use super::servers::{ANSWER_TIMEOUT, Servers};
 use crate::interrupt::Interrupt;
 
 /// The timeout for one change, including all retries. It allows for several elections and a host that times
 /// out.
-const CHANGE_LIMIT: Duration = Duration::from_secs(60);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout for the reply to one change. A server waits up to 10 s for the meta group to have a leader.
-const CHANGE_ANSWER_LIMIT: Duration = Duration::from_secs(15);
+const CHANGE_ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 /// A merge or split that makes no progress for this long counts as stuck, usually on a member that is down.
-const MERGE_STALL_LIMIT: Duration = Duration::from_secs(300);
+const MERGE_STALL_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a health check waits for leaders to settle and followers to catch up.
-const HEALTHY_LIMIT: Duration = Duration::from_secs(90);
+const HEALTHY_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
 const ENDPOINT_PAUSE: Duration = Duration::from_millis(500);
 
@@ -122,11 +122,11 @@ impl Servers<'_> {
 
     /// Tries one endpoint after another until the change is applied or the ring refuses it.
     pub(super) async fn change(&self, request: &ControlRequest) -> Result<(), StepError> {
-        let mut retry = Retry::within(CHANGE_LIMIT, ENDPOINT_PAUSE);
+        let mut retry = Retry::within(CHANGE_TIMEOUT, ENDPOINT_PAUSE);
         let mut last = "none of its servers is reachable".to_owned();
         loop {
             for endpoint in self.endpoints {
-                match self.request(endpoint, request, CHANGE_ANSWER_LIMIT).await {
+                match self.request(endpoint, request, CHANGE_ANSWER_TIMEOUT).await {
                     Ok(ControlReply::Error { message, is_outcome_unknown: false, .. }) => {
                         return Err(StepError::Illegal(message));
                     }
@@ -149,7 +149,7 @@ impl Servers<'_> {
     /// Queries all endpoints concurrently, and omits the ones that do not answer.
     pub(super) async fn poll(&self) -> EndpointViews {
         let each = self.endpoints.iter().map(|endpoint| async move {
-            let status = self.client(endpoint).await.ok()?.status(true, ANSWER_LIMIT).await?;
+            let status = self.client(endpoint).await.ok()?.status(true, ANSWER_TIMEOUT).await?;
             Some((self.view_of(endpoint).await?, status))
         });
         EndpointViews(futures::future::join_all(each).await.into_iter().flatten().collect())
@@ -233,14 +233,14 @@ impl Servers<'_> {
     }
 
     async fn wait_healthy(&self, failures: u32) -> Result<(), StepError> {
-        let mut retry = Retry::within(HEALTHY_LIMIT, POLL_INTERVAL);
+        let mut retry = Retry::within(HEALTHY_TIMEOUT, POLL_INTERVAL);
         loop {
             let answers = self.poll().await;
             let Some(unhealthy) = unhealthy_reason(answers.facts(), failures) else { return Ok(()) };
             if retry.is_late() {
                 return Err(StepError::Refused(format!(
                     "the ring is still incomplete after {} s: {unhealthy}",
-                    HEALTHY_LIMIT.as_secs()
+                    HEALTHY_TIMEOUT.as_secs()
                 )));
             }
             (self.on_progress)(&format!("waiting: {unhealthy}"));
@@ -300,7 +300,7 @@ struct StallDetector {
 
 impl StallDetector {
     fn new() -> StallDetector {
-        StallDetector { last: String::new(), retry: Retry::within(MERGE_STALL_LIMIT, POLL_INTERVAL) }
+        StallDetector { last: String::new(), retry: Retry::within(MERGE_STALL_TIMEOUT, POLL_INTERVAL) }
     }
 
     fn observe(&mut self, state: &str) {
@@ -315,7 +315,7 @@ impl StallDetector {
         if !self.retry.is_late() {
             return pause(&mut self.retry, interrupt, 1).await;
         }
-        let text = format!("no progress for {} s ({waits_for})", MERGE_STALL_LIMIT.as_secs());
+        let text = format!("no progress for {} s ({waits_for})", MERGE_STALL_TIMEOUT.as_secs());
         Err(StepError::Refused(format!("{text}; fix the cause, then resume")))
     }
 }

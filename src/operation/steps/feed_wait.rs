@@ -12,7 +12,7 @@ use dkc_cluster::feed::FeedStatus;
 use dkc_platform::retry::Retry;
 use tokio::time::Instant;
 
-use super::servers::ANSWER_LIMIT;
+use super::servers::ANSWER_TIMEOUT;
 use crate::world::ControlClient;
 
 /// The longest wait. It is shorter than the time for which a prepared server declines leadership.
@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) async fn wait_for_consumers(control: &mut ControlClient) {
     let (started, mut wait) = (Instant::now(), FeedWait::default());
     let mut retry = Retry::unlimited(POLL_INTERVAL);
-    while let Ok(ControlReply::Status(status)) = control.ask(&ControlRequest::STATUS, ANSWER_LIMIT).await
+    while let Ok(ControlReply::Status(status)) = control.ask(&ControlRequest::STATUS, ANSWER_TIMEOUT).await
         && let Some(server) = status.server()
         && !wait.is_over(&server.feed, started.elapsed())
     {

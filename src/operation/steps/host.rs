@@ -18,7 +18,7 @@ use dkc_platform::retry::Retry;
 
 use super::super::journal::JournalError;
 use super::feed_wait::wait_for_consumers;
-use super::servers::ANSWER_LIMIT;
+use super::servers::ANSWER_TIMEOUT;
 use super::service;
 use crate::authority::AuthorityError;
 use crate::interrupt::Interrupt;
@@ -30,15 +30,15 @@ use crate::world::{Host, STEP_LIMIT, Script, WorldError};
 
 /// How long a node may take to become ready. It replays its log before it answers, which takes longest after
 /// a power cut of a full cluster.
-const READY_LIMIT: Duration = Duration::from_secs(120);
+const READY_TIMEOUT: Duration = Duration::from_secs(120);
 /// The total time allowed for a node's `before_start_*` waits: two pauses of ten minutes, five minutes for
 /// another service and five for a command.
-const BEFORE_START_LIMIT: Duration = Duration::from_secs(30 * 60);
+const BEFORE_START_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// The timeout for bootstrapping the ring, which waits until every tablet has a leader.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
-const PREPARE_LIMIT: Duration = Duration::from_secs(30);
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait for a node that reports a full or failing disk. Waiting longer rarely helps.
-const PROBLEM_LIMIT: Duration = Duration::from_secs(10);
+const DISK_PROBLEM_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
 /// After this many consecutive polls that find a starting node stopped, it counts as failed. It can look
 /// stopped until its supervisor has written the pid file.
@@ -130,16 +130,20 @@ impl HostStep<'_> {
     pub async fn run(&self) -> Result<(), StepError> {
         let operation = self.plan.operation.as_str();
         match self.action {
-            HostAction::MakeRoot { root } => self.in_root("make directory", MAKE_ROOT, &[root]).await,
-            HostAction::CloseRoot { root } => self.in_root("close directory", CLOSE_ROOT, &[root]).await,
+            HostAction::MakeRoot { root } => {
+                self.run_as_root_dir_owner("make directory", MAKE_ROOT, &[root]).await
+            }
+            HostAction::CloseRoot { root } => {
+                self.run_as_root_dir_owner("close directory", CLOSE_ROOT, &[root]).await
+            }
             HostAction::UploadProgram { root, digest, from, .. } => {
                 self.upload(root, digest, from.as_deref()).await
             }
             HostAction::PrunePrograms { root, keep } => {
-                self.in_root("remove programs", PRUNE, &[root, &keep.to_string()]).await
+                self.run_as_root_dir_owner("remove programs", PRUNE, &[root, &keep.to_string()]).await
             }
             HostAction::RemoveLeftover { root, path } => {
-                self.in_root("remove leftover", REMOVE_LEFTOVER, &[root, path]).await
+                self.run_as_root_dir_owner("remove leftover", REMOVE_LEFTOVER, &[root, path]).await
             }
             HostAction::MakeUser { user, .. } => self.must("create user", MAKE_USER, &[user]).await,
             HostAction::MakeNode { dir, uuid, owner } => self.make_node(dir, *uuid, owner.as_deref()).await,
@@ -166,13 +170,13 @@ impl HostStep<'_> {
             HostAction::LinkProgram { dir, digest } => self.link_program(dir, digest, "remember").await,
             HostAction::ReturnProgram { dir, digest } => self.link_program(dir, digest, "forget").await,
             HostAction::CheckProgram { dir, digest } => {
-                self.in_node("check program", CHECK_PROGRAM, &[dir, digest]).await
+                self.run_as_node_owner("check program", CHECK_PROGRAM, &[dir, digest]).await
             }
             HostAction::InitialiseData { dir, uuid } => {
-                self.in_node("initialise data", INITIALISE, &[dir, &uuid.to_string()]).await
+                self.run_as_node_owner("initialise data", INITIALISE, &[dir, &uuid.to_string()]).await
             }
             HostAction::CheckConfiguration { dir } => {
-                self.in_node("check configuration", CHECK_CONFIGURATION, &[dir]).await
+                self.run_as_node_owner("check configuration", CHECK_CONFIGURATION, &[dir]).await
             }
             HostAction::ReloadNode { dir } => self.send_reload(dir, &ControlRequest::Reload).await,
             HostAction::InstallService { manager, unit, text, .. } => {
@@ -184,7 +188,9 @@ impl HostStep<'_> {
             HostAction::PrepareStop { dir } => self.prepare_stop(dir).await,
             HostAction::StopNode { dir, manager } => Ok(service::stop(self.host, *manager, dir).await?),
             HostAction::RemoveNode { dir, uuid, manager } => self.remove_node(dir, *uuid, *manager).await,
-            HostAction::RemoveRoot { root } => self.in_root("remove directory", REMOVE_ROOT, &[root]).await,
+            HostAction::RemoveRoot { root } => {
+                self.run_as_root_dir_owner("remove directory", REMOVE_ROOT, &[root]).await
+            }
             HostAction::WaitJoined { dir, node_id } => {
                 self.wait_until(dir, &|status| not_joined_reason(status, *node_id)).await
             }
@@ -225,16 +231,26 @@ impl HostStep<'_> {
 
     /// Runs a script on a node's directory, which is its first argument, as the directory's owner. If the
     /// script finds foreign files, the result is [`StepError::NotOwned`].
-    async fn in_node(&self, action: &'static str, text: &str, arguments: &[&str]) -> Result<(), StepError> {
-        self.as_owner_of(arguments[0], action, text, arguments).await
+    async fn run_as_node_owner(
+        &self,
+        action: &'static str,
+        text: &str,
+        arguments: &[&str],
+    ) -> Result<(), StepError> {
+        self.run_as_owner_of(arguments[0], action, text, arguments).await
     }
 
-    /// Runs a script like [`Self::in_node`], but as the owner of the host's root directory.
-    async fn in_root(&self, action: &'static str, text: &str, arguments: &[&str]) -> Result<(), StepError> {
-        self.as_owner_of(self.action.root(), action, text, arguments).await
+    /// Runs a script like [`Self::run_as_node_owner`], but as the owner of the host's root directory.
+    async fn run_as_root_dir_owner(
+        &self,
+        action: &'static str,
+        text: &str,
+        arguments: &[&str],
+    ) -> Result<(), StepError> {
+        self.run_as_owner_of(self.action.root(), action, text, arguments).await
     }
 
-    async fn as_owner_of(
+    async fn run_as_owner_of(
         &self,
         owned: &str,
         action: &'static str,
@@ -254,23 +270,24 @@ impl HostStep<'_> {
 
     async fn make_node(&self, dir: &str, uuid: NodeUuid, owner: Option<&str>) -> Result<(), StepError> {
         let arguments = [dir, &uuid.to_string(), self.plan.operation.as_str(), owner.unwrap_or("-")];
-        self.in_node("make directory", MAKE_NODE, &arguments).await
+        self.run_as_node_owner("make directory", MAKE_NODE, &arguments).await
     }
 
     /// Points the node at a program. `previous` is `remember` or `forget`, as `link.sh` describes.
     async fn link_program(&self, dir: &str, digest: &str, previous: &str) -> Result<(), StepError> {
-        self.in_node("link program", LINK, &[dir, digest, self.plan.operation.as_str(), previous]).await
+        self.run_as_node_owner("link program", LINK, &[dir, digest, self.plan.operation.as_str(), previous])
+            .await
     }
 
     /// Stops the node, then removes its service and its directory.
     async fn remove_node(&self, dir: &str, uuid: NodeUuid, manager: ServiceManager) -> Result<(), StepError> {
         service::remove(self.host, manager, dir).await?;
-        self.in_root("remove directory", REMOVE_NODE, &[dir, &uuid.to_string()]).await
+        self.run_as_root_dir_owner("remove directory", REMOVE_NODE, &[dir, &uuid.to_string()]).await
     }
 
     async fn mark_removed(&self, dir: &str, uuid: NodeUuid) -> Result<(), StepError> {
         let arguments = [dir, &uuid.to_string(), self.plan.operation.as_str()];
-        self.in_node("mark directory", MARK_REMOVED, &arguments).await
+        self.run_as_node_owner("mark directory", MARK_REMOVED, &arguments).await
     }
 
     async fn upload(&self, root: &str, digest: &str, from: Option<&str>) -> Result<(), StepError> {
@@ -313,7 +330,7 @@ impl HostStep<'_> {
             // No later step waits for this node, for example because it has no quorum. Wait only until it
             // answers, which shows that it runs.
             Ok(()) => self.wait_until(dir, &|_| None).await,
-            Err(WorldError::Failed { status, stderr, .. }) if status != service::STATUS_FOR_NOW => {
+            Err(WorldError::Failed { status, stderr, .. }) if status != service::STATUS_UNTIL_REBOOT => {
                 let (log_tail, log_place) = service::log(self.host, manager, dir, service::LAST_LINES).await;
                 let last_line = stderr.lines().last().unwrap_or_default().trim();
                 let reason = format!("failed to start (status {status}) {last_line}").trim_end().to_owned();
@@ -341,8 +358,8 @@ impl HostStep<'_> {
         dir: &str,
         unmet_condition: &(dyn Fn(&NodeStatus) -> Option<String> + Send + Sync),
     ) -> Result<(), StepError> {
-        let mut retry = Retry::within(READY_LIMIT, POLL_INTERVAL);
-        let overall = Retry::within(READY_LIMIT + BEFORE_START_LIMIT, POLL_INTERVAL);
+        let mut retry = Retry::within(READY_TIMEOUT, POLL_INTERVAL);
+        let overall = Retry::within(READY_TIMEOUT + BEFORE_START_TIMEOUT, POLL_INTERVAL);
         let (mut stopped_seen, mut stopped_in_all, mut problem_since) = (0, 0, None);
         let mut waits_for = "no answer on its control socket".to_owned();
         while !retry.is_late() {
@@ -354,7 +371,7 @@ impl HostStep<'_> {
                     }
                     let now = tokio::time::Instant::now();
                     problem_since = has_problem(&status).then(|| problem_since.unwrap_or(now));
-                    if problem_since.is_some_and(|since| now - since >= PROBLEM_LIMIT) {
+                    if problem_since.is_some_and(|since| now - since >= DISK_PROBLEM_TIMEOUT) {
                         break;
                     }
                 }
@@ -369,7 +386,7 @@ impl HostStep<'_> {
                     }
                     service::NodeState::Waiting(action) => {
                         (stopped_seen, waits_for) = (0, action);
-                        retry = Retry::within(READY_LIMIT.min(overall.time_left()), POLL_INTERVAL);
+                        retry = Retry::within(READY_TIMEOUT.min(overall.time_left()), POLL_INTERVAL);
                     }
                     service::NodeState::Running => stopped_seen = 0,
                 },
@@ -380,13 +397,13 @@ impl HostStep<'_> {
             }
             retry.sleep().await;
         }
-        let (log_tail, log_place) = service::log_anywhere(self.host, dir, service::LAST_LINES).await;
+        let (log_tail, log_place) = service::read_log(self.host, dir, service::LAST_LINES).await;
         let reason = format!("{} did not become ready: {waits_for}", last_component(dir));
         Err(StepError::NotReady { reason, log_tail, log_place })
     }
 
     pub(super) async fn status(&self, dir: &str) -> Option<Box<NodeStatus>> {
-        self.host.control(dir).await.ok()?.status(false, ANSWER_LIMIT).await
+        self.host.control(dir).await.ok()?.status(false, ANSWER_TIMEOUT).await
     }
 
     async fn bootstrap_ring(&self, dir: &str) -> Result<(), StepError> {
@@ -398,10 +415,10 @@ impl HostStep<'_> {
     /// read at its next start. It fails if a running daemon does not answer, because that daemon keeps its
     /// old settings.
     pub(super) async fn send_reload(&self, dir: &str, request: &ControlRequest) -> Result<(), StepError> {
-        let mut retry = Retry::within(ANSWER_LIMIT, POLL_INTERVAL);
+        let mut retry = Retry::within(ANSWER_TIMEOUT, POLL_INTERVAL);
         loop {
             let answer = match self.host.control(dir).await {
-                Ok(mut control) => control.ask(request, ANSWER_LIMIT).await,
+                Ok(mut control) => control.ask(request, ANSWER_TIMEOUT).await,
                 Err(error) => Err(error),
             };
             let error = match answer {
@@ -424,7 +441,7 @@ impl HostStep<'_> {
     /// have then already elected new leaders.
     async fn prepare_stop(&self, dir: &str) -> Result<(), StepError> {
         let Ok(mut control) = self.host.control(dir).await else { return Ok(()) };
-        match control.ask(&ControlRequest::PrepareStop, PREPARE_LIMIT).await {
+        match control.ask(&ControlRequest::PrepareStop, PREPARE_TIMEOUT).await {
             Ok(reply) => {
                 check_reply(reply)?;
                 wait_for_consumers(&mut control).await;

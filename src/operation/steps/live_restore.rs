@@ -11,7 +11,7 @@ use dkc_inventory::plan::LiveRestoration;
 use dkc_kv::quota::{DISKS_FULL, NO_SPACE};
 
 use super::StepError;
-use super::backup::{BatchImporter, PAGE_LIMIT, parse_location, planned_backup, unexpected_reply};
+use super::backup::{BatchImporter, PAGE_TIMEOUT, parse_location, planned_backup, unexpected_reply};
 use super::servers::Servers;
 use crate::archive::live::{Batches, delete_request, quota_bytes, size_in, size_request, tombstone};
 use crate::archive::{Backup, Manifest, TabletWriter, UnfinishedBackup};
@@ -128,7 +128,7 @@ impl Servers<'_> {
             self.stop_if_requested()?;
             let (namespace, cursor) = (namespace.clone(), page.next.take());
             let request = ControlRequest::ExportKeys { namespace, keys: keys.to_vec(), cursor };
-            (page.records, page.next) = match self.ask_any(&request, PAGE_LIMIT).await? {
+            (page.records, page.next) = match self.ask_any(&request, PAGE_TIMEOUT).await? {
                 ControlReply::Exported { records, next } => (records, next),
                 other => return Err(unexpected_reply("an export", &other)),
             };
@@ -240,7 +240,7 @@ impl Servers<'_> {
         request: ControlRequest,
     ) -> Result<Vec<Result<Blob, String>>, StepError> {
         self.stop_if_requested()?;
-        match self.ask_any(&request, PAGE_LIMIT).await? {
+        match self.ask_any(&request, PAGE_TIMEOUT).await? {
             ControlReply::Executed(replies) => Ok(replies),
             other => Err(unexpected_reply("commands on keys", &other)),
         }

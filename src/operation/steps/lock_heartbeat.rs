@@ -10,7 +10,7 @@ use dkc_cluster::meta::{HOLDER_SPEAKS_MS, OperationId};
 use dkc_inventory::plan::{Action, ClusterAction, HolderState};
 
 use super::joined_servers::with_joined;
-use super::servers::{ANSWER_LIMIT, Servers};
+use super::servers::{ANSWER_TIMEOUT, Servers};
 use super::{Execution, StepError};
 
 impl Servers<'_> {
@@ -18,7 +18,8 @@ impl Servers<'_> {
     /// down or run an earlier release.
     pub async fn send_lock_heartbeat(&self, id: OperationId) {
         let request = ControlRequest::HoldOperation { id };
-        let heartbeats = self.endpoints.iter().map(|endpoint| self.request(endpoint, &request, ANSWER_LIMIT));
+        let heartbeats =
+            self.endpoints.iter().map(|endpoint| self.request(endpoint, &request, ANSWER_TIMEOUT));
         futures::future::join_all(heartbeats).await;
     }
 
@@ -43,7 +44,7 @@ impl Servers<'_> {
 impl Execution<'_> {
     /// Sends heartbeats for the plan's locks, if it has any. The future never completes, so the caller drops
     /// it when the plan ends.
-    pub(super) async fn hold_lock(&self) {
+    pub(super) async fn run_lock_heartbeats(&self) {
         // Joining servers get heartbeats too, because they may soon be the only servers.
         let begins = self.plan.steps.iter().filter_map(|step| match &step.action {
             Action::Cluster { endpoints, action: ClusterAction::BeginOperation { id, .. } } => {

@@ -31,7 +31,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-pub(crate) use backup::{SNAPSHOT_LIMIT, new_snapshot_id};
+pub(crate) use backup::{SNAPSHOT_TIMEOUT, new_snapshot_id};
 pub use certificates::{STAGED_ANCHORS, STAGED_NODE};
 use dkc_base::ids::HostAddress;
 use dkc_inventory::model::Inventory;
@@ -41,7 +41,7 @@ pub use host::StepError;
 use parking_lot::Mutex;
 pub(super) use server_names::check_server_names;
 use servers::Servers;
-pub use service::{log_anywhere as log, stop as stop_service};
+pub use service::{read_log as log, stop as stop_service};
 
 use super::journal::Journal;
 use crate::interrupt::Interrupt;
@@ -104,7 +104,7 @@ impl Execution<'_> {
         };
         tokio::select! {
             () = carrying_out => {}
-            () = self.hold_lock() => {}
+            () = self.run_lock_heartbeats() => {}
         }
         let mut report = state.report.into_inner();
         report.was_interrupted = self.interrupt.is_requested() && !report.is_complete(self.plan);

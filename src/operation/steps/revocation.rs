@@ -15,11 +15,11 @@ use dkc_cluster::control::{ControlReply, ControlRequest, MetaView};
 use dkc_inventory::plan::{Action, ClusterAction, Endpoint, Plan};
 use dkc_platform::retry::Retry;
 
-use super::servers::{ANSWER_LIMIT, Servers};
+use super::servers::{ANSWER_TIMEOUT, Servers};
 use super::{Execution, StepError};
 
 /// How long to wait for a server that answers but lags behind the meta group. It allows for an election.
-const APPLIED_LIMIT: Duration = Duration::from_secs(10);
+const APPLIED_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The most servers that a warning names.
 const SERVERS_NAMED_MAX: usize = 10;
@@ -111,7 +111,7 @@ impl Servers<'_> {
     /// Sends a request that revokes `uuid`, and waits until the servers have applied it.
     pub(super) async fn revoke(&self, request: &ControlRequest, uuid: NodeUuid) -> Result<(), StepError> {
         self.change(request).await?;
-        self.wait_until_applied(uuid, APPLIED_LIMIT).await;
+        self.wait_until_applied(uuid, APPLIED_TIMEOUT).await;
         Ok(())
     }
 
@@ -144,7 +144,7 @@ impl Servers<'_> {
 
     /// Returns `None` if the server does not answer or does not know the ring.
     pub(super) async fn view_of(&self, endpoint: &Endpoint) -> Option<Box<MetaView>> {
-        match self.request(endpoint, &ControlRequest::Meta, ANSWER_LIMIT).await {
+        match self.request(endpoint, &ControlRequest::Meta, ANSWER_TIMEOUT).await {
             Ok(ControlReply::Meta(view)) => view,
             _ => None,
         }

@@ -18,7 +18,7 @@ use dkc_cluster::salvage::{COMMITS_COMMAND, RESOLVE_COMMAND, SalvagePart};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{Action, ClusterAction, Endpoint, SalvageSource};
 
-use super::backup::{PAGE_LIMIT, parse_location, unexpected_reply};
+use super::backup::{PAGE_TIMEOUT, parse_location, unexpected_reply};
 use super::servers::Servers;
 use super::{Execution, StepError};
 use crate::archive::seal::{self, Identities};
@@ -192,7 +192,7 @@ impl Servers<'_> {
                 slots: part.slots.clone(),
                 cursor: cursor.take(),
             };
-            let page = match salvager.client.ask(&request, PAGE_LIMIT).await? {
+            let page = match salvager.client.ask(&request, PAGE_TIMEOUT).await? {
                 ControlReply::CutPage(Some(page)) => page,
                 other => return Err(unexpected_reply("a page of a stopped server", &other)),
             };
@@ -270,7 +270,7 @@ async fn append_commits(
 /// Sends a text command. A release without transactions across slots refuses it, which counts as no text.
 async fn ask_text(salvager: &mut Salvager, command: &str, arguments: &str) -> Result<String, StepError> {
     let line = format!("{command} {arguments}");
-    match salvager.client.ask(&ControlRequest::Word { line }, PAGE_LIMIT).await? {
+    match salvager.client.ask(&ControlRequest::Word { line }, PAGE_TIMEOUT).await? {
         ControlReply::Text(text) => Ok(text),
         _ => Ok(String::new()),
     }

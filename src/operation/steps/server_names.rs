@@ -41,7 +41,7 @@ pub async fn check_server_names(
         if !names.is_empty() {
             lookups.push(async move {
                 let host = observe::open(world, inventory, &address).await.ok()?;
-                Some((address, names::unknown_to(&host, &names).await))
+                Some((address, names::unresolvable_on(&host, &names).await))
             });
         }
     }

@@ -11,7 +11,7 @@ use crate::interrupt::Interrupt;
 use crate::world::{ControlClient, World, WorldError, no_daemon};
 
 /// The timeout for a request that a node answers at once.
-pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The servers of a cluster action, with the context that its execution needs.
 pub struct Servers<'a> {

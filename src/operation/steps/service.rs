@@ -18,9 +18,9 @@ use crate::world::{Host, Input, STEP_LIMIT, Script, WorldError};
 
 /// The timeout for stopping a node. A graceful stop transfers leaderships first, and the unit's own limit is
 /// 60 s.
-const STOP_LIMIT: Duration = Duration::from_secs(90);
+const STOP_TIMEOUT: Duration = Duration::from_secs(90);
 /// The exit status of [`START`] and [`STOP`] if they succeeded but the effect will not survive a reboot.
-pub const STATUS_FOR_NOW: i32 = 68;
+pub const STATUS_UNTIL_REBOOT: i32 = 68;
 /// The number of log lines shown after a failure.
 pub const LAST_LINES: u32 = 12;
 
@@ -78,7 +78,7 @@ pub async fn start(host: &Host, manager: ServiceManager, dir: &str) -> Result<()
 }
 
 pub async fn stop(host: &Host, manager: ServiceManager, dir: &str) -> Result<(), WorldError> {
-    host.must(Script::new("stop", STOP, &[manager_name(manager), dir, &unit_of(dir)], STOP_LIMIT))
+    host.must(Script::new("stop", STOP, &[manager_name(manager), dir, &unit_of(dir)], STOP_TIMEOUT))
         .await
         .map(drop)
 }
@@ -114,7 +114,7 @@ pub async fn state(host: &Host, dir: &str) -> Result<NodeState, WorldError> {
 /// Returns the last lines of a node's log, and the log's location. An unreadable log gives no lines instead
 /// of an error, because it is read only after another failure.
 pub async fn log(host: &Host, manager: ServiceManager, dir: &str, lines: u32) -> (Vec<String>, String) {
-    let (tail, place) = log_anywhere(host, dir, lines).await;
+    let (tail, place) = read_log(host, dir, lines).await;
     match (manager, tail.is_empty()) {
         (ServiceManager::Cron | ServiceManager::Supervise, true) => {
             (tail, format!("{dir}/{}", layout::LOG_FILE))
@@ -123,7 +123,7 @@ pub async fn log(host: &Host, manager: ServiceManager, dir: &str, lines: u32) ->
     }
 }
 
-pub async fn log_anywhere(host: &Host, dir: &str, lines: u32) -> (Vec<String>, String) {
+pub async fn read_log(host: &Host, dir: &str, lines: u32) -> (Vec<String>, String) {
     let (unit, lines) = (unit_of(dir), lines.to_string());
     let arguments = [dir, unit.as_str(), lines.as_str()];
     let script = Script::new("read log", LOG, &arguments, STEP_LIMIT);

@@ -15,13 +15,13 @@ use dkc_platform::retry::Retry;
 
 use super::StepError;
 use super::backup::{new_snapshot_id, unexpected_reply};
-use super::servers::{ANSWER_LIMIT, Servers};
+use super::servers::{ANSWER_TIMEOUT, Servers};
 use crate::authority::{Authority, new_token};
 
 /// A server waits up to 30 s for the outcome of an order.
-const ORDER_ANSWER_LIMIT: Duration = Duration::from_secs(40);
+const ORDER_ANSWER_TIMEOUT: Duration = Duration::from_secs(40);
 /// A step fails if the servers have made no progress for this long.
-const STUCK_LIMIT: Duration = Duration::from_secs(90);
+const STUCK_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 impl Servers<'_> {
@@ -50,7 +50,7 @@ impl Servers<'_> {
         partner: &ClusterName,
         author: &str,
     ) -> Result<JoinToken, StepError> {
-        let ring = match self.ask_any(&ControlRequest::Ring, ANSWER_LIMIT).await? {
+        let ring = match self.ask_any(&ControlRequest::Ring, ANSWER_TIMEOUT).await? {
             ControlReply::Ring(Some(ring)) => ring,
             other => return Err(unexpected_reply("a request for the ring", &other)),
         };
@@ -74,7 +74,7 @@ impl Servers<'_> {
 
     /// Gives the cluster an order, and waits for its outcome.
     pub async fn order(&self, order: Order) -> Result<(), StepError> {
-        self.numbered_order(new_snapshot_id(), order).await
+        self.send_numbered_order(new_snapshot_id(), order).await
     }
 
     /// Runs a planned promotion. Ctrl-C cancels it, and the servers end it if the heartbeats stop.
@@ -89,14 +89,14 @@ impl Servers<'_> {
         });
         let result = tokio::select! {
             biased;
-            result = self.numbered_order(number, Order::Promote) => result,
+            result = self.send_numbered_order(number, Order::Promote) => result,
             () = self.interrupt.pressed(1) => Err(StepError::Interrupted),
             _ = futures::future::join_all(heartbeats) => Err(StepError::Interrupted),
         };
         if matches!(result, Err(StepError::Interrupted)) {
             (self.on_progress)("cancelling the promotion");
             let request = FeedRequest::Order(number, Order::Cancel).to_control();
-            let reason = match self.ask_any(&request, ORDER_ANSWER_LIMIT).await.map(FeedReply::of_control) {
+            let reason = match self.ask_any(&request, ORDER_ANSWER_TIMEOUT).await.map(FeedReply::of_control) {
                 Ok(FeedReply::Done) => return result,
                 Ok(other) => other.into_error(),
                 Err(error) => error.to_string(),
@@ -111,20 +111,21 @@ impl Servers<'_> {
     /// Errors are ignored, because a server may be down or run an earlier release.
     async fn send_heartbeat(&self, endpoint: &Endpoint, number: u64) {
         let request = FeedRequest::Order(number, Order::Heartbeat).to_control();
-        let _ = self.request(endpoint, &request, ANSWER_LIMIT).await;
+        let _ = self.request(endpoint, &request, ANSWER_TIMEOUT).await;
     }
 
-    async fn numbered_order(&self, number: u64, order: Order) -> Result<(), StepError> {
+    async fn send_numbered_order(&self, number: u64, order: Order) -> Result<(), StepError> {
         let has_heartbeats = order == Order::Promote;
         let request = FeedRequest::Order(number, order).to_control();
-        let mut retry = Retry::within(STUCK_LIMIT, POLL_INTERVAL);
+        let mut retry = Retry::within(STUCK_TIMEOUT, POLL_INTERVAL);
         for endpoint in self.endpoints.iter().cycle() {
             // An order depends on heartbeats only if the server that stores it has received one.
             if has_heartbeats {
                 self.send_heartbeat(endpoint, number).await;
             }
             let reason =
-                match self.request(endpoint, &request, ORDER_ANSWER_LIMIT).await.map(FeedReply::of_control) {
+                match self.request(endpoint, &request, ORDER_ANSWER_TIMEOUT).await.map(FeedReply::of_control)
+                {
                     Ok(FeedReply::Done) => break,
                     Ok(FeedReply::Unavailable(reason)) => reason,
                     Ok(other) => return Err(StepError::Refused(other.into_error())),
@@ -155,12 +156,12 @@ impl Servers<'_> {
         &self,
         check: impl Fn(StandbyStatus) -> Result<T, WaitReason>,
     ) -> Result<T, StepError> {
-        let mut retry = Retry::within(STUCK_LIMIT, POLL_INTERVAL);
+        let mut retry = Retry::within(STUCK_TIMEOUT, POLL_INTERVAL);
         loop {
             let queries = self
                 .endpoints
                 .iter()
-                .map(|endpoint| self.request(endpoint, &ControlRequest::STATUS, ANSWER_LIMIT));
+                .map(|endpoint| self.request(endpoint, &ControlRequest::STATUS, ANSWER_TIMEOUT));
             let status = futures::future::join_all(queries).await.into_iter().find_map(|reply| match reply {
                 Ok(ControlReply::Status(status)) => status.server()?.feed.standby.clone(),
                 _ => None,
@@ -173,7 +174,7 @@ impl Servers<'_> {
                 }
                 Err(WaitReason::Stuck(reason)) => self.wait_a_moment(&mut retry, &reason).await?,
                 Err(WaitReason::Working(text)) => {
-                    retry = Retry::within(STUCK_LIMIT, POLL_INTERVAL);
+                    retry = Retry::within(STUCK_TIMEOUT, POLL_INTERVAL);
                     self.wait_a_moment(&mut retry, &text).await?;
                 }
             }

@@ -124,7 +124,7 @@ impl Draft {
         let Draft { mut plan, accepted, inputs } = self;
         let mut refusals = Vec::new();
         for timeline in timeline::predict(inventory, observed, &plan, &inputs) {
-            let case = rules::Case { plan: &plan, timeline: &timeline, accepted, inventory, observed };
+            let case = rules::RuleInputs { plan: &plan, timeline: &timeline, accepted, inventory, observed };
             let verdict = rules::check_all(rules, &case);
             if verdict.needs_word {
                 require_confirmation(&mut plan, timeline.cluster.as_str());
@@ -154,7 +154,7 @@ impl Plan {
     /// the failures that the cluster tolerates now. The other rules judge what the operator has already
     /// confirmed, and refusing that would only leave the operation half done.
     #[doc(hidden)]
-    pub fn check_rest(
+    pub fn check_remaining_steps(
         &self,
         inventory: &Inventory,
         observed: &ObservedState,

@@ -150,7 +150,9 @@ fn connected_advice(one: Side<'_>, other: Side<'_>) -> Option<String> {
         (role, has_data(side.status), side.status.generation, std::cmp::Reverse(side.name.clone()))
     };
     let (first, second) = if rank(one) > rank(other) { (one, other) } else { (other, one) };
-    if let Some(advice) = open_order(second, first).or_else(|| open_order(first, second)) {
+    if let Some(advice) =
+        unfinished_order_advice(second, first).or_else(|| unfinished_order_advice(first, second))
+    {
         return Some(advice);
     }
     let follow = format!("standby create -n {} --as {}", first.name, second.name);
@@ -182,7 +184,7 @@ fn connected_advice(one: Side<'_>, other: Side<'_>) -> Option<String> {
 }
 
 /// Advises a cluster that has not finished an order.
-fn open_order(own: Side<'_>, other: Side<'_>) -> Option<String> {
+fn unfinished_order_advice(own: Side<'_>, other: Side<'_>) -> Option<String> {
     let name = own.name;
     Some(match own.status.order?.stage {
         OrderStage::CatchingUp => {

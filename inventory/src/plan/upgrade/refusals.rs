@@ -7,7 +7,7 @@ use crate::error_ids;
 use crate::model::Inventory;
 use crate::observed::ObservedState;
 use crate::plan::Refusal;
-use crate::plan::value_limit::switch_refusal;
+use crate::plan::value_limit::earlier_release_refusal;
 use crate::ring_facts::RingFacts;
 
 pub(super) fn all_refusals(
@@ -22,7 +22,7 @@ pub(super) fn all_refusals(
     refusals.extend(upgrades.iter().filter_map(refuse_unknown_versions));
     let server = upgrades.iter().find(|upgrade| upgrade.place.node.is_server());
     let switch = |upgrade: &NodeUpgrade<'_>| {
-        switch_refusal(inventory, observed, &request.cluster, upgrade.target.versions.as_ref())
+        earlier_release_refusal(inventory, observed, &request.cluster, upgrade.target.versions.as_ref())
     };
     refusals.extend(server.and_then(switch));
     refusals.extend(unhealthy_refusal(inventory, observed, request, upgrades));

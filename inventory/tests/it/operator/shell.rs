@@ -101,7 +101,7 @@ fn plan_copy(
         encrypt_to,
         past: Vec::new(),
     };
-    plan::restore_live_sized(inventory, observed, &request, growth)
+    plan::restore_live_with_size_check(inventory, observed, &request, growth)
 }
 
 /// A plan, and the inventory that its steps use.

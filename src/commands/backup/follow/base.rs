@@ -20,7 +20,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(30);
 /// The pause doubles up to this limit while backups succeed but are useless, because each one takes space.
 const BACKOFF_MAX: Duration = Duration::from_secs(3_600);
 
-pub struct Base {
+pub struct BaseBackup {
     /// The command for a full backup.
     command: Vec<String>,
     inventory: String,
@@ -50,9 +50,14 @@ enum State {
     Confirmed,
 }
 
-impl Base {
-    pub fn new(command: Vec<String>, inventory: String, cluster: ClusterName, place: BackupLocation) -> Base {
-        Base {
+impl BaseBackup {
+    pub fn new(
+        command: Vec<String>,
+        inventory: String,
+        cluster: ClusterName,
+        place: BackupLocation,
+    ) -> BaseBackup {
+        BaseBackup {
             command,
             inventory,
             cluster,
@@ -68,7 +73,7 @@ impl Base {
     }
 
     /// Asks for a backup that starts from now on.
-    pub fn want(&mut self) {
+    pub fn request_backup(&mut self) {
         self.state = State::Wanted(Instant::now());
     }
 
@@ -96,7 +101,7 @@ impl Base {
                     "{problem}; the newest changes cannot be restored until a full backup is made"
                 ));
                 (self.problem, self.lost_ms, self.must_be_full) = (Some(problem), Some(now_ms()), true);
-                self.want();
+                self.request_backup();
             }
             (false, _) => {}
         }

@@ -33,7 +33,7 @@ pub struct Verdict {
     pub is_restorable: bool,
 }
 
-pub struct Evidence {
+pub struct RestorabilityMonitor {
     checker: Checker,
     /// The runs that the last successful check found, with the segments that were stored since.
     runs: Vec<Run>,
@@ -74,12 +74,20 @@ fn extend_matching_run(runs: &mut [Run], name: SegmentName) {
     }
 }
 
-impl Evidence {
+impl RestorabilityMonitor {
     /// Starts with the runs that this checker has just found.
-    pub fn new(checker: Checker, runs: Vec<Run>) -> Evidence {
+    pub fn new(checker: Checker, runs: Vec<Run>) -> RestorabilityMonitor {
         let now = Instant::now();
         let (check_at, probe_at) = (now + pause_after(Duration::ZERO, checker.listed), now + PROBE_INTERVAL);
-        Evidence { checker, runs, checked_ms: now_ms(), failure: None, running: None, check_at, probe_at }
+        RestorabilityMonitor {
+            checker,
+            runs,
+            checked_ms: now_ms(),
+            failure: None,
+            running: None,
+            check_at,
+            probe_at,
+        }
     }
 
     pub fn note_stored(&mut self, name: SegmentName) {

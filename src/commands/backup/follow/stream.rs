@@ -11,13 +11,13 @@ use dkc_cluster::feed::{BackupCheck, ConsumerKind, ConsumerReport, FeedRequest, 
 use dkc_kv::change::ChangeForm;
 use tokio::time::Instant;
 
-use super::base::Base;
-use super::evidence::Evidence;
+use super::base::BaseBackup;
+use super::evidence::RestorabilityMonitor;
 use super::upload::Uploads;
 use crate::archive::continuous::{Checker, MARKER_REACH_MS, Run, Segment, Step, directory_name};
 use crate::archive::store::Store;
 use crate::archive::{ArchiveError, BackupLocation};
-use crate::commands::backup::create::{HowArgs, recipients};
+use crate::commands::backup::create::{SharedBackupArgs, recipients};
 use crate::commands::backup::history::ChainHistory;
 use crate::commands::feed_client::{Checkpoint, FeedClient, NewMarker, Page, Pages};
 use crate::error::{CommandError, codes};
@@ -38,7 +38,7 @@ pub struct Stream<'a> {
     pub session: &'a Session,
     pub cluster: &'a ClusterName,
     pub place: &'a BackupLocation,
-    pub options: &'a HowArgs,
+    pub options: &'a SharedBackupArgs,
     /// The name under which the servers report the lag.
     pub consumer: String,
 }
@@ -52,8 +52,8 @@ struct Progress {
     open_bytes: usize,
     opened_at: Instant,
     uploads: Uploads,
-    base: Base,
-    evidence: Evidence,
+    base: BaseBackup,
+    evidence: RestorabilityMonitor,
     /// The last check that was sent to the servers, and when it was sent.
     reported: Option<(BackupCheck, Instant)>,
     /// The reason why the last upload has failed.
@@ -93,7 +93,7 @@ impl Progress {
     fn start_chain(&mut self, start: Marker, history: Option<FeedHistoryId>) {
         self.end_segment();
         (self.open.chain, self.open.start, self.history) = (new_chain(), start, history);
-        self.base.want();
+        self.base.request_backup();
     }
 
     /// Advances the base backup and the checks of the files, without waiting.
@@ -135,7 +135,7 @@ impl Stream<'_> {
         &self,
         mut cluster_id: ClusterId,
         recipients: Vec<String>,
-        mut base: Base,
+        mut base: BaseBackup,
     ) -> Result<(), CommandError> {
         let mut feed = FeedClient::new(self.session, self.cluster);
         let mut checker = Checker::new(self.place, self.cluster, cluster_id);
@@ -144,7 +144,7 @@ impl Stream<'_> {
         let (chain, start, history) = match runs.last().filter(|run| run.window().is_some()) {
             Some(run) => (run.segments[0].chain, run.end.clone(), history_of(run, &*store)?),
             None => {
-                base.want();
+                base.request_backup();
                 let NewMarker { marker, history, .. } = feed.mark(self.report(None)).await?;
                 if let Some(new_id) = feed.cluster_id().filter(|id| *id != cluster_id) {
                     (cluster_id, runs) = (new_id, Vec::new());
@@ -160,7 +160,7 @@ impl Stream<'_> {
             opened_at: Instant::now(),
             uploads: Uploads::new(Arc::from(store), recipients),
             base,
-            evidence: Evidence::new(checker, runs),
+            evidence: RestorabilityMonitor::new(checker, runs),
             reported: None,
             upload_failure: None,
         };
@@ -242,7 +242,8 @@ impl Stream<'_> {
         ));
         progress.start_chain(marked.marker, marked.history);
         progress.open.cluster_id = new_id;
-        progress.evidence = Evidence::new(Checker::new(self.place, self.cluster, new_id), Vec::new());
+        progress.evidence =
+            RestorabilityMonitor::new(Checker::new(self.place, self.cluster, new_id), Vec::new());
     }
 
     async fn read_to(

@@ -169,7 +169,7 @@ pub fn read(timer: &str, service: &str) -> UnitFiles {
 }
 
 /// Returns whether the service uses the inventory in the directory `inventory`.
-pub fn is_of(written: &UnitFiles, inventory: &str) -> bool {
+pub fn uses_inventory(written: &UnitFiles, inventory: &str) -> bool {
     written.environment == inventory_variable(inventory)
 }
 
@@ -195,7 +195,7 @@ mod tests {
         };
         let written = read(&schedule.timer(), &schedule.service());
         assert_eq!(written.every, "daily");
-        assert!(is_of(&written, inventory) && !is_of(&written, "/home/other"));
+        assert!(uses_inventory(&written, inventory) && !uses_inventory(&written, "/home/other"));
         assert_eq!(
             written.commands,
             [

@@ -22,7 +22,7 @@ const POLL_KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// How long it keeps a connection with state, while the operator types the next command.
 const STATE_KEEP_ALIVE: Duration = Duration::from_secs(600);
 /// The timeout of one request, and of the reply to a command that does not block.
-const REPLY_LIMIT: Duration = Duration::from_secs(30);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The replies that a command gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -142,7 +142,7 @@ impl Connection {
         on_reply: &dyn Fn(&Session, &Reply),
     ) -> Result<Reply, Failure> {
         let command = dkc_resp::command(&Vec::from_iter(args.iter().map(|word| &word[..])));
-        let (mut parser, mut until) = (Parser::default(), Instant::now() + REPLY_LIMIT);
+        let (mut parser, mut until) = (Parser::default(), Instant::now() + REPLY_TIMEOUT);
         let mut output = self.exchange(None, &command, keep).await?;
         loop {
             parser.push(&output);
@@ -156,9 +156,9 @@ impl Connection {
                 on_reply(session, &reply);
             }
             if !output.is_empty() {
-                until = Instant::now() + REPLY_LIMIT;
+                until = Instant::now() + REPLY_TIMEOUT;
             } else if replies == Replies::One && Instant::now() > until {
-                return Err(Failure::Unanswered(format!("no reply within {} s", REPLY_LIMIT.as_secs())));
+                return Err(Failure::Unanswered(format!("no reply within {} s", REPLY_TIMEOUT.as_secs())));
             }
             output = self.exchange(None, b"", keep).await.map_err(
                 |(Failure::NotSent(reason) | Failure::Unanswered(reason))| Failure::Unanswered(reason),
@@ -177,7 +177,7 @@ impl Connection {
         let namespace = pair.unwrap_or(&self.kept.namespace).clone();
         let (input, keep_ms) = (Blob::compact(input), keep.as_millis() as u64);
         let request = ControlRequest::Console { namespace, id, may_open, input, keep_ms };
-        match self.client.ask(&request, REPLY_LIMIT).await {
+        match self.client.ask(&request, REPLY_TIMEOUT).await {
             Ok(ControlReply::Console(Some(output))) => {
                 output.to_bytes().map_err(|bad| Failure::Unanswered(bad.to_string()))
             }

@@ -81,7 +81,7 @@ pub fn run<'r>(
         format!("the continuous backup of {cluster} does not have {}", moment::text_with_local(at_ms));
     let error = all.iter().fold(no_backup_error(message), |error, (_, window)| {
         let (from, to) = (moment::text_with_local(window.from_ms), moment::text_with_local(window.to_ms));
-        error.cause(format!("it has every moment from {from} to {to}{}", windows::exceptions(window)))
+        error.cause(format!("it has every moment from {from} to {to}{}", windows::describe_holes(window)))
     });
     Err(error.next(match all.iter().map(|(_, window)| window.to_ms).rfind(|to_ms| *to_ms < at_ms) {
         Some(before_ms) => format!("the last moment before it: --at {}", moment::text(before_ms)),

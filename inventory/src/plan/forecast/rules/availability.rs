@@ -3,7 +3,7 @@
 //! Stopping all servers is a deliberate outage, and so is a restart that the cluster could not survive even
 //! in full health. Any other loss of the quorum is refused, unless `--allow-no-quorum` accepts it.
 
-use super::{Case, Verdict, planned_absence};
+use super::{RuleInputs, Verdict, planned_absence};
 use crate::error_ids;
 use crate::plan::Refusal;
 use crate::plan::cluster_state::failure_count_text;
@@ -24,7 +24,7 @@ pub fn is_availability_line(line: &str) -> bool {
     phrases.iter().any(|phrase| line.contains(phrase))
 }
 
-pub(super) fn check(case: &Case<'_>, verdict: &mut Verdict) {
+pub(super) fn check(case: &RuleInputs<'_>, verdict: &mut Verdict) {
     let after = &case.timeline.after;
     let outage = case.timeline.interruptions.iter().chain([after]).find(|moment| loses_quorum(case, moment));
     if let Some(moment) = outage.filter(|_| case.accepted.requires_service) {
@@ -36,11 +36,11 @@ pub(super) fn check(case: &Case<'_>, verdict: &mut Verdict) {
     }
 }
 
-fn loses_quorum(case: &Case<'_>, moment: &Moment) -> bool {
+fn loses_quorum(case: &RuleInputs<'_>, moment: &Moment) -> bool {
     moment.assessment.groups_without_quorum > case.timeline.before.groups_without_quorum
 }
 
-fn check_stop(case: &Case<'_>, after: &Moment, verdict: &mut Verdict) {
+fn check_stop(case: &RuleInputs<'_>, after: &Moment, verdict: &mut Verdict) {
     let name = &case.timeline.cluster;
     if !loses_quorum(case, after) {
         verdict.impact.extend(after.assessment.tolerates.map(|count| {
@@ -56,7 +56,7 @@ fn check_stop(case: &Case<'_>, after: &Moment, verdict: &mut Verdict) {
     }
 }
 
-fn check_restarts(case: &Case<'_>, verdict: &mut Verdict) {
+fn check_restarts(case: &RuleInputs<'_>, verdict: &mut Verdict) {
     let (name, moments) = (&case.timeline.cluster, &case.timeline.interruptions);
     let outages: Vec<&Moment> = moments.iter().filter(|moment| loses_quorum(case, moment)).collect();
     let is_avoidable =
@@ -74,7 +74,7 @@ fn check_restarts(case: &Case<'_>, verdict: &mut Verdict) {
     }
 }
 
-fn refuse_quorum(case: &Case<'_>, Moment { assessment, .. }: &Moment) -> Refusal {
+fn refuse_quorum(case: &RuleInputs<'_>, Moment { assessment, .. }: &Moment) -> Refusal {
     let (name, before) = (&case.timeline.cluster, &case.timeline.before);
     let (unable, members, tolerates) = (assessment.unable, assessment.members, assessment.tolerates_at_best);
     let has_unwritable = unable + assessment.running > members;
@@ -98,7 +98,7 @@ fn refuse_quorum(case: &Case<'_>, Moment { assessment, .. }: &Moment) -> Refusal
 }
 
 /// Returns what to do if the cluster needs the hosts of a maintenance. Stopping it is never the advice.
-fn maintenance_advice(case: &Case<'_>) -> impl Iterator<Item = String> {
+fn maintenance_advice(case: &RuleInputs<'_>) -> impl Iterator<Item = String> {
     let hosts = planned_absence::hosts_entering(case);
     let singly = hosts.first().filter(|_| hosts.len() > 1 && case.timeline.after.stopped > 0);
     let singly = singly.map(|host| format!("maintenance enter {host}     (one host at a time)"));

@@ -1,8 +1,8 @@
 //! Requires the confirmation word for a plan that deletes data.
 
-use super::{Case, Verdict};
+use super::{RuleInputs, Verdict};
 
-pub(super) fn check(case: &Case<'_>, verdict: &mut Verdict) {
+pub(super) fn check(case: &RuleInputs<'_>, verdict: &mut Verdict) {
     let (name, deleted) = (&case.timeline.cluster, &case.timeline.deleted);
     verdict.needs_word |= case.timeline.is_promoted_by_force || !deleted.is_empty();
     let members = case.inventory.servers_of(name);

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 
 use dkc_base::ids::HostAddress;
 
-use super::{Case, Verdict};
+use super::{RuleInputs, Verdict};
 use crate::plan::Refusal;
 use crate::ring_facts::amount;
 use crate::situation::DiskSpace;
 
-pub(super) fn check(case: &Case<'_>, verdict: &mut Verdict) {
+pub(super) fn check(case: &RuleInputs<'_>, verdict: &mut Verdict) {
     let mut too_small: BTreeMap<HostAddress, DiskSpace> = BTreeMap::new();
     for (node, space) in &case.timeline.after.assessment.short_of_room {
         let before = case.timeline.before.short_of_room.get(node);

@@ -2,9 +2,9 @@
 
 use dkc_cluster::feed::ClusterRole;
 
-use super::{Case, Verdict};
+use super::{RuleInputs, Verdict};
 
-pub(super) fn check(case: &Case<'_>, verdict: &mut Verdict) {
+pub(super) fn check(case: &RuleInputs<'_>, verdict: &mut Verdict) {
     let (name, before, after) =
         (&case.timeline.cluster, &case.timeline.before, &case.timeline.after.assessment);
     if let Some((role, partner)) =

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 
 use dkc_base::ids::HostAddress;
 
-use super::{Case, Verdict};
+use super::{RuleInputs, Verdict};
 use crate::model::NodeName;
 use crate::plan::Action;
 use crate::plan::ownership::refuse_foreign_node;
 
-pub(super) fn check(case: &Case<'_>, verdict: &mut Verdict) {
+pub(super) fn check(case: &RuleInputs<'_>, verdict: &mut Verdict) {
     let Some(cluster) = case.inventory.clusters.get(&case.timeline.cluster) else { return };
     // Each directory comes with whether the plan changes it, or only sends requests to its server.
     let mut used: BTreeSet<(&HostAddress, &str, bool)> = BTreeSet::new();

@@ -65,7 +65,7 @@ impl Rule {
 }
 
 /// The inputs of a rule.
-pub(super) struct Case<'a> {
+pub(super) struct RuleInputs<'a> {
     pub plan: &'a Plan,
     pub timeline: &'a Timeline,
     pub accepted: AcceptedRisks,
@@ -92,7 +92,7 @@ impl Verdict {
     }
 }
 
-pub(super) fn check_all(rules: &[Rule], case: &Case<'_>) -> Verdict {
+pub(super) fn check_all(rules: &[Rule], case: &RuleInputs<'_>) -> Verdict {
     let mut verdict = Verdict::default();
     for &rule in rules {
         #[cfg(feature = "testing")]

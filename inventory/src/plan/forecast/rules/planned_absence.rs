@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use dkc_base::ids::{HostAddress, NodeUuid};
 use dkc_cluster::meta::MemberChange;
 
-use super::{Case, Verdict};
+use super::{RuleInputs, Verdict};
 use crate::model::NodeName;
 use crate::plan::{ClusterAction, HostAction, Plan};
 use crate::ring_facts::RingFacts;
@@ -19,7 +19,7 @@ pub fn is_maintenance(plan: &Plan) -> bool {
 }
 
 /// Returns the hosts whose maintenance the plan begins, including those whose nodes are already down.
-pub(super) fn hosts_entering(case: &Case<'_>) -> BTreeSet<HostAddress> {
+pub(super) fn hosts_entering(case: &RuleInputs<'_>) -> BTreeSet<HostAddress> {
     let mut entering = BTreeSet::<NodeUuid>::new();
     for action in case.plan.steps.iter().filter_map(|step| step.action.on_cluster()) {
         if let ClusterAction::ChangeMembers { change, .. } = action
@@ -34,7 +34,7 @@ pub(super) fn hosts_entering(case: &Case<'_>) -> BTreeSet<HostAddress> {
 }
 
 /// Returns the cluster's servers in maintenance and the command that brings them back, if there are any.
-pub(super) fn find(case: &Case<'_>) -> Option<(Vec<NodeName>, String)> {
+pub(super) fn find(case: &RuleInputs<'_>) -> Option<(Vec<NodeName>, String)> {
     let (inventory, name) = (case.inventory, &case.timeline.cluster);
     let ring = RingFacts::of(inventory, case.observed, name)?;
     let mut away: Vec<NodeName> = inventory.servers_of(name);
@@ -46,7 +46,7 @@ pub(super) fn find(case: &Case<'_>) -> Option<(Vec<NodeName>, String)> {
 
 /// Returns the advice for a refusal that servers which are down have caused. `for_failures` applies to the
 /// servers that are not in maintenance.
-pub(super) fn advice(case: &Case<'_>, for_failures: impl IntoIterator<Item = String>) -> Vec<String> {
+pub(super) fn advice(case: &RuleInputs<'_>, for_failures: impl IntoIterator<Item = String>) -> Vec<String> {
     let Some((away, exit)) = find(case) else { return Vec::from_iter(for_failures) };
     let (name, down) = (&case.timeline.cluster, &case.timeline.before.down);
     let has_failure = down.iter().any(|number| !away.contains(&NodeName::Server(name.clone(), *number)));
@@ -55,7 +55,7 @@ pub(super) fn advice(case: &Case<'_>, for_failures: impl IntoIterator<Item = Str
 }
 
 /// Names the servers that the plan starts although they stay in maintenance.
-pub(super) fn note_starts(case: &Case<'_>, verdict: &mut Verdict) {
+pub(super) fn note_starts(case: &RuleInputs<'_>, verdict: &mut Verdict) {
     let Some((away, exit)) = find(case) else { return };
     let starts = case
         .plan

@@ -1,11 +1,11 @@
 //! Judges the programs that a plan links and starts.
 
-use super::{Case, Verdict};
+use super::{RuleInputs, Verdict};
 use crate::error_ids;
 use crate::plan::Refusal;
 
 /// Refuses a program that could not read its server's disk, or communicate with the other programs.
-pub(super) fn check(case: &Case<'_>, verdict: &mut Verdict) {
+pub(super) fn check(case: &RuleInputs<'_>, verdict: &mut Verdict) {
     let (name, before, after) =
         (&case.timeline.cluster, &case.timeline.before, &case.timeline.after.assessment);
     for (node, reason) in &after.unreadable {
@@ -23,7 +23,7 @@ pub(super) fn check(case: &Case<'_>, verdict: &mut Verdict) {
 }
 
 /// Names releases that the plan mixes, and a return to an earlier release that it only prepares.
-pub(super) fn check_releases(case: &Case<'_>, verdict: &mut Verdict) {
+pub(super) fn check_releases(case: &RuleInputs<'_>, verdict: &mut Verdict) {
     let (name, before, after) =
         (&case.timeline.cluster, &case.timeline.before, &case.timeline.after.assessment);
     if let Some(releases) = after.mixed_releases().filter(|_| after.releases != before.releases) {

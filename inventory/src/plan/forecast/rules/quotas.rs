@@ -7,15 +7,16 @@ use dkc_base::ids::{ClusterName, Namespace};
 use dkc_cluster::config::Protocol;
 use dkc_kv::quota::Policy;
 
-use super::{Case, Verdict};
+use super::{RuleInputs, Verdict};
 use crate::error_ids;
 use crate::plan::Refusal;
 use crate::ring_facts::amount;
 use crate::situation::{Cause, Excess, raised_quotas};
 
-const TREES: &str = "if it holds sorted sets, which count about twice after their conversion to trees";
+const SORTED_SETS_CAVEAT: &str =
+    "if it holds sorted sets, which count about twice after their conversion to trees";
 
-pub(super) fn check(case: &Case<'_>, verdict: &mut Verdict) {
+pub(super) fn check(case: &RuleInputs<'_>, verdict: &mut Verdict) {
     let name = &case.timeline.cluster;
     let is_worse = |(namespace, after): &(&Namespace, &Excess)| {
         let before = case.timeline.before.over_quota.get(*namespace);
@@ -57,7 +58,7 @@ pub(super) fn check(case: &Case<'_>, verdict: &mut Verdict) {
 
 /// An undo that does not fit would delete keys and then fail to store their earlier values. So any excess
 /// counts, even one that the undo reduces.
-fn check_undo(case: &Case<'_>, namespace: &Namespace, verdict: &mut Verdict) {
+fn check_undo(case: &RuleInputs<'_>, namespace: &Namespace, verdict: &mut Verdict) {
     verdict.impact.push(format!(
         "if {namespace} is full, the undo first deletes the keys that have grown; they are missing until \
          their earlier values are stored"
@@ -86,7 +87,7 @@ fn describe_excess(cluster: &ClusterName, namespace: &Namespace, excess: &Excess
     };
     let (bytes, quota) = (amount(excess.bytes), amount(excess.quota.bytes_max));
     let size = match excess.cause {
-        Cause::Conversion => format!("up to {bytes} {TREES}"),
+        Cause::Conversion => format!("up to {bytes} {SORTED_SETS_CAVEAT}"),
         _ if excess.is_bound => format!("up to {bytes} (no server reports its size)"),
         _ if excess.is_certain() => bytes,
         _ => format!("{bytes}, which may exceed the share of some tablets"),
@@ -96,7 +97,7 @@ fn describe_excess(cluster: &ClusterName, namespace: &Namespace, excess: &Excess
 }
 
 /// Returns the command that raises the quotas of these namespaces far enough.
-fn raise_quotas_command(case: &Case<'_>, grown: &[(&Namespace, &Excess)]) -> String {
+fn raise_quotas_command(case: &RuleInputs<'_>, grown: &[(&Namespace, &Excess)]) -> String {
     let name = &case.timeline.cluster;
     let parameters = case
         .inventory
@@ -113,7 +114,7 @@ fn raise_quotas_command(case: &Case<'_>, grown: &[(&Namespace, &Excess)]) -> Str
 }
 
 /// Returns whether the cluster has pairs, and none through which an application could store a collection.
-fn serves_only_memcached(case: &Case<'_>) -> bool {
+fn serves_only_memcached(case: &RuleInputs<'_>) -> bool {
     let slaves = case.inventory.slaves.values().filter(|slave| slave.cluster == case.timeline.cluster);
     let mut protocols = slaves.flat_map(|slave| &slave.pairs).map(|pair| pair.protocol).peekable();
     protocols.peek().is_some() && protocols.all(|protocol| protocol == Protocol::Memcache)

@@ -2,7 +2,7 @@
 
 use dkc_base::ids::MemberNo;
 
-use super::{Case, Verdict, planned_absence};
+use super::{RuleInputs, Verdict, planned_absence};
 use crate::edit::counted;
 use crate::error_ids;
 use crate::plan::Refusal;
@@ -11,7 +11,7 @@ use crate::plan::forecast::timeline::Merge;
 use crate::replicas::listed;
 use crate::situation::{Assessment, Domain};
 
-pub(super) fn check(case: &Case<'_>, verdict: &mut Verdict) {
+pub(super) fn check(case: &RuleInputs<'_>, verdict: &mut Verdict) {
     let (name, before, after) =
         (&case.timeline.cluster, &case.timeline.before, &case.timeline.after.assessment);
     let tolerates = failure_count_text(after.tolerates.unwrap_or(0) as usize);
@@ -50,7 +50,7 @@ pub(super) fn check(case: &Case<'_>, verdict: &mut Verdict) {
 }
 
 fn check_merge(
-    case: &Case<'_>,
+    case: &RuleInputs<'_>,
     Merge { steps, was_running, absent, before, after }: &Merge,
     verdict: &mut Verdict,
 ) {
@@ -77,7 +77,7 @@ fn check_merge(
 }
 
 /// Names each host and zone that the cluster needs after the plan, and did not need before.
-pub(super) fn check_domains(case: &Case<'_>, verdict: &mut Verdict) {
+pub(super) fn check_domains(case: &RuleInputs<'_>, verdict: &mut Verdict) {
     let (name, before, after) =
         (&case.timeline.cluster, &case.timeline.before, &case.timeline.after.assessment);
     // A cluster that has always been on one host or in one zone evidently needs it.
@@ -93,7 +93,7 @@ pub(super) fn check_domains(case: &Case<'_>, verdict: &mut Verdict) {
     }
 }
 
-fn refuse_ring_quorum(case: &Case<'_>, after: &Assessment) -> Refusal {
+fn refuse_ring_quorum(case: &RuleInputs<'_>, after: &Assessment) -> Refusal {
     let (name, tablets) = (&case.timeline.cluster, counted(after.tablets_without_quorum, "tablet"));
     let message = format!("{name} would lose its quorum: {tablets} would have too few running replicas");
     let has_unwritable = after.unable + after.running > after.members;
@@ -105,7 +105,7 @@ fn refuse_ring_quorum(case: &Case<'_>, after: &Assessment) -> Refusal {
         .advise(planned_absence::advice(case, advice.into_iter().flatten()))
 }
 
-fn refuse_degraded(case: &Case<'_>, before: &Assessment, after: &Assessment) -> Refusal {
+fn refuse_degraded(case: &RuleInputs<'_>, before: &Assessment, after: &Assessment) -> Refusal {
     let (name, down) = (&case.timeline.cluster, Vec::from_iter(after.down.iter().map(ToString::to_string)));
     let message = format!(
         "No.{} of {name} is down; {name} would tolerate 0 failures while data moves",
@@ -118,7 +118,7 @@ fn refuse_degraded(case: &Case<'_>, before: &Assessment, after: &Assessment) -> 
 
 /// Advises what to do with the servers that are down. Several must leave together, because each would block
 /// the replacement of the others.
-fn revive_or_remove(case: &Case<'_>, before: &Assessment, after: &Assessment) -> [String; 2] {
+fn revive_or_remove(case: &RuleInputs<'_>, before: &Assessment, after: &Assessment) -> [String; 2] {
     let name = &case.timeline.cluster;
     let flags =
         |numbers: &[MemberNo]| String::from_iter(numbers.iter().map(|number| format!(" --no {number}")));
