@@ -139,7 +139,7 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
             return ExitCode::from(error.exit_code() as u8);
         }
     };
-    carry_out(command).unwrap_or_else(Failure::report)
+    run_command(command).unwrap_or_else(Failure::report)
 }
 
 /// One line for the operator, and the exit status.
@@ -183,7 +183,7 @@ impl From<BackgroundError> for Failure {
     }
 }
 
-fn carry_out(command: Command) -> Result<ExitCode, Failure> {
+fn run_command(command: Command) -> Result<ExitCode, Failure> {
     match command {
         Command::Run(directory) => run_config(&directory.path, config::read(&directory.path)?)?,
         #[cfg(not(feature = "simulation"))]

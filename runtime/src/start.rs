@@ -113,7 +113,7 @@ async fn run_locked(
         notify::notify(notify::READY);
     };
     if let Some(interval) = notify::watchdog_interval() {
-        worker::spawn_for_process("watchdog", keep_watchdog(interval));
+        worker::spawn_for_process("watchdog", keep_notifying_watchdog(interval));
     }
     match config.role.clone() {
         Role::Server(role) => {
@@ -158,7 +158,7 @@ pub fn next_signal() -> impl Future<Output = ()> {
     }
 }
 
-async fn keep_watchdog(interval: Duration) {
+async fn keep_notifying_watchdog(interval: Duration) {
     loop {
         notify::notify(notify::WATCHDOG);
         worker::sleep(interval).await;

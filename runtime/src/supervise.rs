@@ -38,7 +38,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// A daemon that ran for this long has started successfully, which resets the pause to `PAUSE_MIN`.
 const HEALTHY_UPTIME: Duration = Duration::from_secs(3);
 /// The timeout for a clean stop. The daemon is then killed, which loses no acknowledged write.
-const STOP_MAX: Duration = Duration::from_secs(20);
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout of `stop`, which waits for the supervisor, which waits for the daemon.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
@@ -79,7 +79,7 @@ pub fn start(directory: &Path) -> Result<(), SuperviseError> {
 pub fn run(directory: &Path) -> Result<(), SuperviseError> {
     let detached = DetachHandle::begin()?;
     let _lock = DirectoryLock::take(&directory.join(layout::PID_FILE))?;
-    end_orphan(directory)?;
+    stop_orphaned_daemon(directory)?;
     let gave_up = directory.join(layout::GAVE_UP);
     if_exists(fs::remove_file(&gave_up)).map_err(step_error("cannot remove the old reason for giving up"))?;
     if_exists(fs::remove_file(directory.join(layout::RESTARTS)))
@@ -121,7 +121,7 @@ fn watch_signals(stop_requested: Arc<AtomicBool>, wake: Sender<()>) -> io::Resul
 
 /// Stops a daemon that an earlier supervisor left behind. That daemon would not be restarted after a failure,
 /// and its log has no reader.
-fn end_orphan(directory: &Path) -> Result<(), SuperviseError> {
+fn stop_orphaned_daemon(directory: &Path) -> Result<(), SuperviseError> {
     stop_lock_holder(&directory.join(layout::DAEMON_LOCK), Instant::now() + STOP_WAIT_MAX)
 }
 
@@ -193,7 +193,7 @@ impl Supervisor<'_> {
                         let _ = kill(Pid::from_raw(child.id() as i32), Signal::SIGTERM);
                         signalled_at = Some(Instant::now());
                     }
-                    Some(since) if since.elapsed() >= STOP_MAX => child.kill()?,
+                    Some(since) if since.elapsed() >= STOP_TIMEOUT => child.kill()?,
                     Some(_) => {}
                 }
             }

@@ -232,7 +232,7 @@ fn list(session: &Session, at: &Location) -> Result<(), CommandError> {
     let owners = Owners::new(&location, &backups, inventory.as_ref());
     let owner_of = |manifest: &Manifest| {
         let (owner, name) = (owners.of(manifest), &manifest.cluster);
-        let has_name_clash = owners.ids_named(name).len() > 1
+        let has_name_clash = owners.cluster_ids_named(name).len() > 1
             || inventory.as_ref().is_some_and(|inventory| inventory.clusters.contains_key(name));
         (owner.later_histories > 0 || (!owner.is_registered && has_name_clash)).then(|| owner.describe(name))
     };
@@ -384,7 +384,7 @@ fn warn_of_owner(session: &Session, place: &BackupLocation, name: &str) -> Resul
 /// Warns if the backup's cluster and a cluster in the inventory have the same name but different ids.
 fn warn_of_name_clash(session: &Session, name: &str, manifest: &Manifest) {
     let (Ok(inventory), cluster) = (session.inventory(), &manifest.cluster) else { return };
-    let owner = Owners::of_lone(manifest, &inventory);
+    let owner = Owners::from_manifest_only(manifest, &inventory);
     if !owner.is_registered && inventory.clusters.contains_key(cluster) {
         session.ui.warn(&format!(
             "{name} belongs to {}, not to the {cluster} of this inventory, which has another id",

@@ -22,7 +22,7 @@ impl<'b> ChunkBatches<'b> {
     }
 
     /// Like [`Self::new`], with larger batches, for records that are only imported.
-    pub fn in_bulk(reader: ChunkReader<'b>) -> ChunkBatches<'b> {
+    pub fn for_bulk_import(reader: ChunkReader<'b>) -> ChunkBatches<'b> {
         ChunkBatches { records_max: BULK_IMPORT_RECORDS, ..ChunkBatches::new(reader) }
     }
 

@@ -29,7 +29,7 @@ use super::{ArchiveError, RecordCounts, lines};
 /// more than they save.
 const KEYS_MIN: u64 = 3;
 /// One key in this many ends a block. Together with `KEYS_MIN`, a block has six keys on average.
-const END_ONE_IN: u8 = 4;
+const BLOCK_END_ONE_IN: u8 = 4;
 /// A block also ends at this size, so a large value does not share its block with later keys.
 const TEXT_BYTES_MAX: usize = 16 * 1024;
 /// Maximum number of records in a block. The count must fit in a `u8`, and the second part of a collection
@@ -38,7 +38,7 @@ const RECORDS_MAX: u64 = u8::MAX as u64 - 1;
 /// Length of a truncated digest. With a billion blocks, a collision occurs once in 10^10 backups.
 const DIGEST_BYTES: usize = 12;
 const ENTRY_BYTES: usize = DIGEST_BYTES + 1;
-const SUM_BYTES: usize = 32;
+const CHECKSUM_BYTES: usize = 32;
 const KEY_BYTES: usize = 32;
 const KEY_MODE: u32 = 0o600;
 
@@ -102,7 +102,7 @@ impl Block {
         self.counted.take(record);
         self.is_part |= record.continues;
         let key = record.key.to_bytes().unwrap_or_default();
-        let is_end = Sha256::digest(&key)[0] % END_ONE_IN == 0 && self.counted.keys >= KEYS_MIN;
+        let is_end = Sha256::digest(&key)[0] % BLOCK_END_ONE_IN == 0 && self.counted.keys >= KEYS_MIN;
         self.ends = is_end || self.text.len() >= TEXT_BYTES_MAX || self.counted.records == RECORDS_MAX;
     }
 
@@ -144,7 +144,7 @@ impl Blocks {
 
     /// Encodes the digest file. `chunk` is the SHA-256 of the chunk's file, which ties the two together.
     pub fn to_bytes(&self, chunk: &str) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(self.entries.len() * ENTRY_BYTES + SUM_BYTES);
+        let mut bytes = Vec::with_capacity(self.entries.len() * ENTRY_BYTES + CHECKSUM_BYTES);
         for (digest, records) in &self.entries {
             bytes.extend_from_slice(digest);
             bytes.push(*records);
@@ -156,7 +156,7 @@ impl Blocks {
 
     /// Decodes a digest file. Returns `None` if it is damaged or belongs to another chunk.
     pub fn parse(bytes: &[u8], chunk: &str) -> Option<Blocks> {
-        let (entries, end) = bytes.split_at_checked(bytes.len().checked_sub(SUM_BYTES)?)?;
+        let (entries, end) = bytes.split_at_checked(bytes.len().checked_sub(CHECKSUM_BYTES)?)?;
         if blocks_checksum(entries, chunk) != end || entries.len() % ENTRY_BYTES != 0 {
             return None;
         }
@@ -165,7 +165,7 @@ impl Blocks {
     }
 }
 
-fn blocks_checksum(entries: &[u8], chunk: &str) -> [u8; SUM_BYTES] {
+fn blocks_checksum(entries: &[u8], chunk: &str) -> [u8; CHECKSUM_BYTES] {
     Sha256::new().chain_update(chunk).chain_update(entries).finalize().into()
 }
 

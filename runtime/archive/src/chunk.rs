@@ -90,12 +90,12 @@ pub fn is_name_of_chunk(name: &str) -> bool {
 
 /// The running size and digests of the data so far.
 #[derive(Default)]
-struct Total {
+struct RunningTotal {
     pieces: PieceRecorder,
     bytes: u64,
 }
 
-impl Total {
+impl RunningTotal {
     fn digest(&self) -> String {
         hex::encode(self.pieces.digest())
     }
@@ -105,7 +105,7 @@ impl Total {
 /// decoder has taken ownership of the stream.
 struct HashingStream<F> {
     inner: F,
-    total: Arc<Mutex<Total>>,
+    total: Arc<Mutex<RunningTotal>>,
 }
 
 impl<F> HashingStream<F> {
@@ -226,7 +226,7 @@ fn open_chunk_file(
     }
 }
 
-fn check_size_and_digest(chunk: &Chunk, total: &Total) -> Result<(), String> {
+fn check_size_and_digest(chunk: &Chunk, total: &RunningTotal) -> Result<(), String> {
     if total.bytes == chunk.bytes && total.digest() == chunk.sha256 {
         Ok(())
     } else {
@@ -241,7 +241,7 @@ pub struct ChunkReader<'c> {
     chunk: &'c Chunk,
     cluster: &'c ClusterName,
     from: BufReader<zstd::Decoder<'static, BufReader<PlaintextReader>>>,
-    total: Arc<Mutex<Total>>,
+    total: Arc<Mutex<RunningTotal>>,
     lines: Lines,
     number: u64,
     /// The records of the file that belong to this backup. `None` means all.

@@ -84,7 +84,7 @@ impl<'a> Owners<'a> {
     }
 
     /// Returns the owner of a backup whose place has not been listed, so no later history is known.
-    pub fn of_lone(manifest: &Manifest, inventory: &Inventory) -> Owner {
+    pub fn from_manifest_only(manifest: &Manifest, inventory: &Inventory) -> Owner {
         let nowhere = BackupLocation::Directory(Default::default());
         Owners::new(&nowhere, &[], Some(inventory)).of(manifest)
     }
@@ -95,14 +95,14 @@ impl<'a> Owners<'a> {
     }
 
     /// Returns the ids of the clusters that have backups here under this name.
-    pub fn ids_named(&self, name: &ClusterName) -> BTreeSet<ClusterId> {
+    pub fn cluster_ids_named(&self, name: &ClusterName) -> BTreeSet<ClusterId> {
         let named = self.backups.iter().filter(|(_, manifest)| manifest.cluster == *name);
         named.map(|(_, manifest)| manifest.cluster_id).collect()
     }
 
     /// Returns the backups that show that their cluster was created again. Later backups may not show it,
     /// because the new logs grow past the old ones.
-    pub fn first_of_histories(&self) -> impl Iterator<Item = &'a str> {
+    pub fn first_backups_after_recreation(&self) -> impl Iterator<Item = &'a str> {
         self.restarts.values().flatten().map(|&(name, _)| name)
     }
 
@@ -260,8 +260,8 @@ mod tests {
         let later: Vec<usize> =
             owners.backups().iter().map(|(_, item)| owners.of(item).later_histories).collect();
         assert_eq!(later, [2, 1, 0, 1, 1, 1, 0, 0]);
-        assert_eq!(owners.first_of_histories().collect::<Vec<_>>(), ["lower-ring", "lower-log"]);
-        assert_eq!(owners.ids_named(&"c0".parse().unwrap()).len(), 2);
+        assert_eq!(owners.first_backups_after_recreation().collect::<Vec<_>>(), ["lower-ring", "lower-log"]);
+        assert_eq!(owners.cluster_ids_named(&"c0".parse().unwrap()).len(), 2);
     }
 
     #[test]

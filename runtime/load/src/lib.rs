@@ -52,7 +52,7 @@ pub const PIPELINE_MAX: u32 = 1024;
 /// Maximum number of keys in one read.
 pub const KEYS_PER_READ_MAX: u32 = 1000;
 /// Timeout per reply, after which the load generator closes the connection.
-const ANSWER_LIMIT: Duration = Duration::from_secs(30);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -151,7 +151,7 @@ async fn run_clients(load: &Load) -> std::io::Result<LoadResult> {
     }
     let seconds = started.elapsed().as_secs_f64();
     if load.removes
-        && let Err(error) = written.remove(&load.target, load.protocol, ANSWER_LIMIT).await
+        && let Err(error) = written.remove(&load.target, load.protocol, REPLY_TIMEOUT).await
     {
         sum.errors += 1;
         sum.first_error.get_or_insert(format!("keys bench:N remain: {error}"));
@@ -205,7 +205,7 @@ async fn run_connection(
         let sent = Instant::now();
         stream.write_all(&out).await?;
         while open > 0 {
-            let read = tokio::time::timeout(ANSWER_LIMIT, stream.read_buf(&mut input)).await;
+            let read = tokio::time::timeout(REPLY_TIMEOUT, stream.read_buf(&mut input)).await;
             if read.map_err(|_| std::io::Error::other("no reply within 30 s"))?? == 0 {
                 return Err(std::io::Error::other("the connection was closed"));
             }

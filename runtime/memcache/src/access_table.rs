@@ -18,7 +18,7 @@ const TIME_BITS: u32 = 44;
 const TIME: u64 = (1 << TIME_BITS) - 1;
 /// The tolerated difference between the clocks of the slave and the servers. If a record was modified more
 /// than this after its last access, it is assumed to have been replaced through another slave.
-const CLOCKS_DIFFER_MAX_MS: u64 = 1_000;
+const CLOCK_TOLERANCE_MS: u64 = 1_000;
 
 /// The access state of a record before a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -78,7 +78,7 @@ impl AccessTable {
 
     fn usage_of(&self, key: &[u8], record: &Record, now_ms: u64) -> Usage {
         let used_ms = self.bucket_of(key).last();
-        let is_fetched = used_ms.is_some_and(|ms| ms + CLOCKS_DIFFER_MAX_MS >= record.modified_at_ms);
+        let is_fetched = used_ms.is_some_and(|ms| ms + CLOCK_TOLERANCE_MS >= record.modified_at_ms);
         let since_ms = record.modified_at_ms.max(used_ms.unwrap_or(0));
         Usage { is_fetched, idle_s: now_ms.saturating_sub(since_ms) / 1000 }
     }

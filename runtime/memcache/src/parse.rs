@@ -198,7 +198,7 @@ impl Parser {
             Some(mode) => mode,
             None => {
                 let taken = buffer.split_to(line.end).freeze();
-                return match self.one_line(&taken, line) {
+                return match self.parse_without_data_block(&taken, line) {
                     Err(RequestLineError::Unknown) => Ok(self.unknown(buffer, &taken, line)),
                     parsed => parsed,
                 };
@@ -313,7 +313,11 @@ impl Parser {
     }
 
     /// Parses a command without a data block. Its line has already been removed from the buffer.
-    fn one_line(&self, taken: &Bytes, line: &Line) -> Result<MemcacheParseOutcome, RequestLineError> {
+    fn parse_without_data_block(
+        &self,
+        taken: &Bytes,
+        line: &Line,
+    ) -> Result<MemcacheParseOutcome, RequestLineError> {
         let word = |n: usize| &taken[line.words[n].clone()];
         let key = || self.key(taken.slice(line.words[1].clone()));
         match word(0) {

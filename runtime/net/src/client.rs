@@ -48,7 +48,7 @@ const SILENCE_TICKS_MAX: u32 = 7;
 /// The longest time that a replaced or unused connection stays open for its requests in flight.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of ticks between two readings of the kernel's packet counters.
-const PACKETS_TICKS: u32 = 4;
+const TICKS_PER_PACKET_SAMPLE: u32 = 4;
 
 /// The bits of a request id that hold its index in `OutstandingRequests::slots`.
 const SLOT_MASK: u64 = 0xffff_ffff;
@@ -476,7 +476,7 @@ async fn read_answers(mut frames: FrameReader, shared: Arc<Shared>, packets: str
                 }
                 silence.sample(&shared.sender);
                 shared.is_silent.store(silence.is_silent(), Ordering::Relaxed);
-                let counts = ticks.is_multiple_of(PACKETS_TICKS).then(|| packets.read()).flatten();
+                let counts = ticks.is_multiple_of(TICKS_PER_PACKET_SAMPLE).then(|| packets.read()).flatten();
                 sampler.take(&shared.quality, shared.sender.received_count(), counts);
                 ticks = ticks.wrapping_add(1);
                 expire_overdue(&shared);

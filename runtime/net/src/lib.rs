@@ -101,7 +101,7 @@ pub use quality::LinkMeasurements;
 pub use target::Target;
 pub use tls::{Alpn, Tls, TlsError};
 
-const REVOKED_BEGIN: &str = "the identity of slave ";
+const REVOKED_PREFIX: &str = "the identity of slave ";
 const REVOKED_BY: &str = " was revoked by ";
 
 /// The reason why a request got no reply or a connection is not open. Every affected request gets a clone.
@@ -134,12 +134,12 @@ impl NetError {
 /// Builds the refusal for a slave whose identity was revoked. Slaves recognise it by its text, so the text
 /// must stay the same as in earlier releases.
 pub fn revocation(slave: SlaveId, revoked_by: &str) -> Refusal {
-    Refusal::Other(format!("{REVOKED_BEGIN}{slave}{REVOKED_BY}{revoked_by}"))
+    Refusal::Other(format!("{REVOKED_PREFIX}{slave}{REVOKED_BY}{revoked_by}"))
 }
 
 /// Returns true if the refusal is permanent because this node's identity was revoked.
 fn is_revocation(refusal: &Refusal) -> bool {
-    matches!(refusal, Refusal::Other(why) if why.starts_with(REVOKED_BEGIN) && why.contains(REVOKED_BY))
+    matches!(refusal, Refusal::Other(why) if why.starts_with(REVOKED_PREFIX) && why.contains(REVOKED_BY))
 }
 
 /// Describes a refusal for logs and error messages.

@@ -16,7 +16,7 @@ use tokio_rustls::{LazyConfigAcceptor, TlsStream};
 use crate::identity::Identity;
 pub(super) use crate::packets::PacketCounts;
 use crate::target::Target;
-use crate::tls::{Alpn, Caller, DOWNLOAD_ALPN, ENROL_ALPN, Opener, Tls, TlsError, explain, server_name};
+use crate::tls::{Alpn, Caller, ClientKind, DOWNLOAD_ALPN, ENROL_ALPN, Tls, TlsError, explain, server_name};
 
 /// A stream after the handshake.
 pub(crate) type Stream = TlsStream<BufReader<TcpStream>>;
@@ -98,14 +98,16 @@ pub(super) async fn handshake(
     let opener = classify_client(&names);
     // Without a common wire version, continue the handshake so that the peer gets a TLS alert. Then return
     // the error of `check_names`, which names the versions of both sides.
-    let names = if opener == Opener::Node { tls.check_names(&names) } else { Ok(()) };
+    let names = if opener == ClientKind::Node { tls.check_names(&names) } else { Ok(()) };
     let stream = hello.into_stream(tls.server_config(opener)).await;
     names?;
     let stream = stream.map_err(failed)?;
     let checked = match opener {
-        Opener::Enrolling => Ok(Caller::Enrolling),
-        Opener::Downloader => Ok(Caller::Downloader),
-        Opener::Node => tls.check_accepted(stream.get_ref().1).map(|(peer, alpn)| Caller::Node(peer, alpn)),
+        ClientKind::Enrolling => Ok(Caller::Enrolling),
+        ClientKind::Downloader => Ok(Caller::Downloader),
+        ClientKind::Node => {
+            tls.check_accepted(stream.get_ref().1).map(|(peer, alpn)| Caller::Node(peer, alpn))
+        }
     };
     let wire = tls.wire_version(stream.get_ref().1);
     Ok((stream.into(), wire, checked))
@@ -113,10 +115,10 @@ pub(super) async fn handshake(
 
 /// Classifies a client by its ALPN names. It needs no certificate only if it offers exactly one name, and
 /// that name is for enrolment or download.
-fn classify_client(names: &[&[u8]]) -> Opener {
+fn classify_client(names: &[&[u8]]) -> ClientKind {
     match names {
-        [name] if *name == ENROL_ALPN.as_bytes() => Opener::Enrolling,
-        [name] if *name == DOWNLOAD_ALPN.as_bytes() => Opener::Downloader,
-        _ => Opener::Node,
+        [name] if *name == ENROL_ALPN.as_bytes() => ClientKind::Enrolling,
+        [name] if *name == DOWNLOAD_ALPN.as_bytes() => ClientKind::Downloader,
+        _ => ClientKind::Node,
     }
 }

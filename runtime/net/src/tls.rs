@@ -31,7 +31,8 @@ pub const TRUST_ANCHORS_MAX: usize = 2;
 
 /// The wire versions that this program supports. Each connection negotiates one, so that nodes of different
 /// releases can communicate.
-const WIRE: VersionRange = VersionRange::new(WIRE_VERSION_OLDEST as u32, WIRE_VERSION as u32);
+const SUPPORTED_WIRE_VERSIONS: VersionRange =
+    VersionRange::new(WIRE_VERSION_OLDEST as u32, WIRE_VERSION as u32);
 
 /// The environment variable that overrides the newest wire version of a node. Tests use it to imitate an
 /// earlier release. Only builds with debug assertions read it.
@@ -40,8 +41,8 @@ pub const TEST_WIRE_NEWEST: &str = "DKCD_TEST_WIRE_NEWEST";
 /// Returns the wire versions that this process offers.
 fn offered_versions() -> VersionRange {
     let overridden = if cfg!(debug_assertions) { std::env::var(TEST_WIRE_NEWEST).ok() } else { None };
-    let newest = overridden.and_then(|newest| newest.parse().ok()).unwrap_or(WIRE.newest);
-    VersionRange { newest, ..WIRE }
+    let newest = overridden.and_then(|newest| newest.parse().ok()).unwrap_or(SUPPORTED_WIRE_VERSIONS.newest);
+    VersionRange { newest, ..SUPPORTED_WIRE_VERSIONS }
 }
 
 /// The purpose of a connection. The handshake negotiates it through ALPN together with the wire version, so
@@ -91,7 +92,7 @@ pub(super) const DOWNLOAD_ALPN: &str = "http/1.1";
 /// The kind of client: a node, an enrolling machine, or a machine that downloads the program. The client's
 /// ALPN names show the kind before the handshake, and the kind selects the TLS configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Opener {
+pub(crate) enum ClientKind {
     Node,
     Enrolling,
     Downloader,
@@ -236,14 +237,14 @@ impl Tls {
     #[cfg(test)]
     pub(super) fn load_unchecked(directory: &Path, identity: Identity) -> Result<Arc<Tls>, TlsError> {
         let files = read_files(directory)?;
-        let loaded = build_configs(WIRE, directory, Peer::unproved(identity), files)?;
-        Ok(Tls::new(directory, identity, WIRE, Some(loaded)))
+        let loaded = build_configs(SUPPORTED_WIRE_VERSIONS, directory, Peer::unproved(identity), files)?;
+        Ok(Tls::new(directory, identity, SUPPORTED_WIRE_VERSIONS, Some(loaded)))
     }
 
     /// Creates the value for a simulated node, which claims its identity and encrypts nothing.
     #[cfg(feature = "simulation")]
     pub fn without_certificates(identity: Identity) -> Arc<Tls> {
-        Tls::new(Path::new(""), identity, WIRE, None)
+        Tls::new(Path::new(""), identity, SUPPORTED_WIRE_VERSIONS, None)
     }
 
     pub fn identity(&self) -> Identity {
@@ -308,12 +309,12 @@ impl Tls {
         loaded.expect("a node reads its certificates before it opens a connection")
     }
 
-    pub(crate) fn server_config(&self, opener: Opener) -> Arc<ServerConfig> {
+    pub(crate) fn server_config(&self, opener: ClientKind) -> Arc<ServerConfig> {
         let current = self.current();
         match opener {
-            Opener::Node => current.server.clone(),
-            Opener::Enrolling => current.enrolment.clone(),
-            Opener::Downloader => current.downloaders.clone(),
+            ClientKind::Node => current.server.clone(),
+            ClientKind::Enrolling => current.enrolment.clone(),
+            ClientKind::Downloader => current.downloaders.clone(),
         }
     }
 

@@ -92,7 +92,7 @@ async fn serve_connection(stream: UnixStream, handler: &dyn Handler) -> io::Resu
             continue;
         }
         if !line.trim_start().starts_with('{') {
-            let text = answer_word(&line, handler).await;
+            let text = answer_control_word(&line, handler).await;
             write.write_all(text.as_bytes()).await?;
             return write.shutdown().await;
         }
@@ -116,7 +116,7 @@ async fn read_line(reader: &mut (impl AsyncBufReadExt + Unpin)) -> io::Result<Op
     Ok(Some(line.trim_end_matches(['\n', '\r']).to_owned()))
 }
 
-async fn answer_word(line: &str, handler: &dyn Handler) -> String {
+async fn answer_control_word(line: &str, handler: &dyn Handler) -> String {
     let mut text = match handler.handle(ControlRequest::Word { line: line.trim().to_owned() }).await {
         ControlReply::Text(text) => text,
         ControlReply::Error { message, .. } => message,

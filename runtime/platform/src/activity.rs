@@ -30,7 +30,7 @@ pub fn used(slot: SlotId) {
 }
 
 /// Counts one operation on each slot.
-pub fn used_all(slots: &[SlotId]) {
+pub fn count_slot_operations(slots: &[SlotId]) {
     dkc_base::prefetch::atomics(slots.iter().map(|slot| &BY_SLOT[usize::from(slot.0)]));
     slots.iter().copied().for_each(used);
 }

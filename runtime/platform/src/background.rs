@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 /// The environment variable that asks the new process to detach.
 const MARK_VARIABLE: &str = "DKC_DETACH";
 /// The line that the new process prints when it has started successfully.
-const BEGIN_MARK: &str = "begun";
+const STARTED_LINE: &str = "begun";
 
 #[derive(Debug, thiserror::Error)]
 pub enum BackgroundError {
@@ -48,7 +48,7 @@ pub fn start(verb: &str, directory: &Path) -> Result<(), BackgroundError> {
     if let Some(out) = child.stdout.take() {
         BufReader::new(out).read_line(&mut line).map_err(step("cannot read from the new process"))?;
     }
-    if line.trim() == BEGIN_MARK {
+    if line.trim() == STARTED_LINE {
         return Ok(());
     }
     let mut reason = String::new();
@@ -75,7 +75,7 @@ impl DetachHandle {
     /// error to `/dev/null`.
     pub fn has_begun(self) -> Result<(), BackgroundError> {
         if self.0 {
-            println!("{BEGIN_MARK}");
+            println!("{STARTED_LINE}");
             let null =
                 File::options().write(true).open("/dev/null").map_err(step("cannot open /dev/null"))?;
             nix::unistd::dup2_stdout(&null).map_err(|errno| step("cannot release stdout")(errno.into()))?;

@@ -52,7 +52,10 @@ pub fn leave_runtime_if_large(message_bytes: usize) {
 }
 
 /// Runs a future that handles a message, and calls [`leave_runtime_if_large`] before each of its steps.
-pub async fn aside_if_large<F: Future>(message_bytes: usize, work: impl FnOnce() -> F) -> F::Output {
+pub async fn run_off_runtime_if_large<F: Future>(
+    message_bytes: usize,
+    work: impl FnOnce() -> F,
+) -> F::Output {
     // A future that was passed by value would take its space twice.
     let mut work = pin!(work());
     poll_fn(|context| {
@@ -128,7 +131,7 @@ mod tests {
             }
             false
         };
-        assert!(tokio::spawn(aside_if_large(SHORT_MESSAGE_MAX_BYTES + 1, work)).await.unwrap());
+        assert!(tokio::spawn(run_off_runtime_if_large(SHORT_MESSAGE_MAX_BYTES + 1, work)).await.unwrap());
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

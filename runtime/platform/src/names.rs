@@ -95,7 +95,7 @@ pub async fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         Ok(found) => return Ok(found.collect()),
         Err(error) => error,
     };
-    match addresses_of_modules(host).await {
+    match resolve_with_nss_modules(host).await {
         found if found.is_empty() => Err(unknown),
         found => Ok(found.into_iter().map(|address| SocketAddr::new(address, port)).collect()),
     }
@@ -106,7 +106,7 @@ pub async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
     TcpStream::connect(addresses(host, port).await?.as_slice()).await
 }
 
-async fn addresses_of_modules(host: &str) -> Vec<IpAddr> {
+async fn resolve_with_nss_modules(host: &str) -> Vec<IpAddr> {
     let text = std::fs::read_to_string("/etc/nsswitch.conf").unwrap_or_default();
     if !has_modules_for_hosts(&text) {
         return Vec::new();

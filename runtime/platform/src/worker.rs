@@ -40,11 +40,11 @@ struct Progress {
 pub struct Workers(Mutex<BTreeMap<String, Arc<Mutex<Progress>>>>);
 
 /// The workers that belong to the whole process. Every node of the process lists them beside its own.
-static OF_PROCESS: Workers = Workers(Mutex::new(BTreeMap::new()));
+static PROCESS_WORKERS: Workers = Workers(Mutex::new(BTreeMap::new()));
 
 /// Starts a worker that must also run while a node starts and stops. It ends with the process.
 pub fn spawn_for_process(name: &str, work: impl Future<Output = ()> + Send + 'static) {
-    crate::task::spawn(OF_PROCESS.register(name, work));
+    crate::task::spawn(PROCESS_WORKERS.register(name, work));
 }
 
 impl Workers {
@@ -72,7 +72,7 @@ impl Workers {
 
     /// Returns the status of every worker, sorted by name.
     pub fn statuses(&self) -> Vec<WorkerStatus> {
-        let (own, of_process) = (self.0.lock(), OF_PROCESS.0.lock());
+        let (own, of_process) = (self.0.lock(), PROCESS_WORKERS.0.lock());
         let all: BTreeMap<_, _> = own.iter().chain(of_process.iter()).collect();
         all.into_iter().map(|(name, progress)| status(name, progress)).collect()
     }

@@ -16,5 +16,5 @@ pub const ENTRY_MAX_BYTES: usize =
 /// little memory.
 pub const READ_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// An upper bound of the size of an append request without its entries.
-const APPEND_REST_MAX_BYTES: usize = 64 * 1024;
-const _: () = assert!(READ_BYTES_MAX + ENTRY_MAX_BYTES + APPEND_REST_MAX_BYTES <= FRAME_MAX_BYTES);
+const APPEND_OVERHEAD_MAX_BYTES: usize = 64 * 1024;
+const _: () = assert!(READ_BYTES_MAX + ENTRY_MAX_BYTES + APPEND_OVERHEAD_MAX_BYTES <= FRAME_MAX_BYTES);

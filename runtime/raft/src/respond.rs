@@ -219,7 +219,7 @@ impl Drop for ReplySender {
 
 /// If `is_bounded` is set, replaces a reply whose values exceed `REPLY_BOUNDED_MAX_BYTES` with `TooLarge`,
 /// which carries only their size.
-pub fn bound_answer(answer: Answer, is_bounded: bool) -> Answer {
+pub fn limit_answer_size(answer: Answer, is_bounded: bool) -> Answer {
     match &answer {
         Answer::Reply(reply) if is_bounded && reply.value_bytes() > REPLY_BOUNDED_MAX_BYTES => {
             Answer::TooLarge { bytes: reply.value_bytes() }

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 /// A new sample has the weight `1 / NEW_PART` in the moving average.
-const NEW_PART: u32 = 8;
+const SAMPLE_WEIGHT_DIVISOR: u32 = 8;
 
 /// The exponential moving average of a server's follower-read latency, in microseconds. It is 0 until the
 /// first sample.
@@ -16,7 +16,11 @@ impl ReadLatency {
     pub fn note(&self, elapsed: Duration) {
         let elapsed_us = u32::try_from(elapsed.as_micros()).unwrap_or(u32::MAX).max(1);
         let before = self.0.load(Ordering::Relaxed);
-        let mean = if before == 0 { elapsed_us } else { before - before / NEW_PART + elapsed_us / NEW_PART };
+        let mean = if before == 0 {
+            elapsed_us
+        } else {
+            before - before / SAMPLE_WEIGHT_DIVISOR + elapsed_us / SAMPLE_WEIGHT_DIVISOR
+        };
         self.0.store(mean.max(1), Ordering::Relaxed);
     }
 

@@ -113,7 +113,7 @@ use tokio::time::Instant;
 
 /// How long [`Router::try_again`] waits for its connections. Only a server that is down takes this long,
 /// because the others connect within milliseconds.
-const TRY_AGAIN_MAX: Duration = Duration::from_secs(1);
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often a request that waits for the first ring map checks whether this node's identity was revoked.
 const REVOKED_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -349,11 +349,11 @@ impl Router {
         calls: Vec<Call>,
         admit: Option<Arc<dyn AdmitValue>>,
     ) -> impl Future<Output = Vec<Result<Reply, RouteError>>> + use<> {
-        self.execute_since(Instant::now(), calls, admit)
+        self.execute_with_start_time(Instant::now(), calls, admit)
     }
 
     /// Like [`Router::execute_admitted`], with a deadline that counts from `started`.
-    pub fn execute_since(
+    pub fn execute_with_start_time(
         &self,
         started: Instant,
         calls: Vec<Call>,
@@ -364,7 +364,7 @@ impl Router {
         let successor = self.shared.successor();
         let shared = successor.as_ref().unwrap_or(&self.shared);
         let send_alone = |(index, call)| InFlightCommand::begin(shared, call, started, batch.clone(), index);
-        if read_batch::may_share(&calls) {
+        if read_batch::may_batch_several(&calls) {
             read_batch::send(shared, calls, started, &batch).into_iter().for_each(send_alone)
         } else {
             calls.into_iter().enumerate().for_each(send_alone)
@@ -419,7 +419,7 @@ impl Router {
 
     /// Executes a read that counts on every tablet, and returns the sums of the records and of the bytes.
     #[doc(hidden)]
-    pub async fn count_everywhere(&self, read: dkc_kv::Read) -> Result<(u64, u64), RouteError> {
+    pub async fn count_on_all_tablets(&self, read: dkc_kv::Read) -> Result<(u64, u64), RouteError> {
         let (mut all_records, mut all_bytes) = (0, 0);
         for outcome in self.execute_everywhere(Command::Read(read)).await? {
             if let Reply::Count { records, bytes } = outcome? {
@@ -478,7 +478,7 @@ impl Router {
     /// Reconnects to unreachable servers without waiting for their backoff. Waits at most one second for the
     /// result.
     pub async fn try_again(&self) {
-        let _ = tokio::time::timeout(TRY_AGAIN_MAX, self.shared.peers.try_again()).await;
+        let _ = tokio::time::timeout(RECONNECT_TIMEOUT, self.shared.peers.try_again()).await;
     }
 
     /// Adopts a ring map if it belongs to this cluster, has tablets and is newer than the current one.
@@ -634,7 +634,7 @@ impl Shared {
     }
 
     /// Signals that a new ring map is needed if a server has reported a version newer than ours.
-    fn notice_ring(&self, version: RingVersion) {
+    fn request_ring_if_newer(&self, version: RingVersion) {
         if version.0 > self.ring_version.load(Ordering::Relaxed) {
             self.ring_wanted.notify_one();
         }

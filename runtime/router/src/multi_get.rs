@@ -1,5 +1,5 @@
 //! Makes one attempt to get many keys, without a command and a reply for each. If any key needs a retry or
-//! has an unusual reply, the caller repeats the gets as commands with [`Router::execute_since`].
+//! has an unusual reply, the caller repeats the gets as commands with [`Router::execute_with_start_time`].
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,7 +15,7 @@ use dkc_net::{ExtensionLimits, NetError, Receive};
 use tokio::time::Instant;
 
 use crate::batch::{ReplyBatch, all_done};
-use crate::in_flight::ATTEMPT_MIN;
+use crate::in_flight::FIRST_ATTEMPT_TIMEOUT;
 use crate::read_batch::leader_of;
 use crate::session::TabletState;
 use crate::{AdmitValue, Outcome, RouteError, Router, Shared};
@@ -63,7 +63,7 @@ impl Router {
             );
         }
         let (batch, mut frame_of_key) = (ReplyBatch::new(frames.len(), Some(admit)), vec![0; keys.len()]);
-        let (deadline, timeout) = (started + shared.deadline(), shared.deadline().min(ATTEMPT_MIN));
+        let (deadline, timeout) = (started + shared.deadline(), shared.deadline().min(FIRST_ATTEMPT_TIMEOUT));
         for (index, (route, (node, client), of_frame)) in frames.into_iter().enumerate() {
             let positions = of_frame.iter().map(|number| *number as u32 as usize);
             positions.clone().for_each(|at| frame_of_key[at] = index as u32);

@@ -21,11 +21,11 @@ impl Placement {
     /// Returns true if the presumed leader of the key's tablet is connected, and its wire version allows a
     /// run in one frame. It may start a connection to that server.
     pub fn takes_runs(&self, key: &Key) -> bool {
-        self.leader_speaks(key, WIRE_VERSION_RUNS)
+        self.leader_supports_wire_version(key, WIRE_VERSION_RUNS)
     }
 
     /// Like [`Placement::takes_runs`], for any wire version.
-    pub fn leader_speaks(&self, key: &Key, wire_version: u8) -> bool {
+    pub fn leader_supports_wire_version(&self, key: &Key, wire_version: u8) -> bool {
         let leader = leader_of(&self.0, &self.0.of_key(key));
         leader.is_some_and(|(_, client)| client.wire_version() >= wire_version)
     }

@@ -15,7 +15,7 @@ use dkc_tablet::transactions::spans_slots;
 use tokio::time::Instant;
 
 use crate::batch::ReplyBatch;
-use crate::in_flight::{ATTEMPT_MIN, InFlightCommand};
+use crate::in_flight::{FIRST_ATTEMPT_TIMEOUT, InFlightCommand};
 use crate::routes::{Route, View};
 use crate::session::TabletState;
 use crate::{Call, RouteError, Shared, TOO_SLOW, relay};
@@ -38,7 +38,7 @@ struct ReadsInFlight {
 
 /// Returns true if at least two calls can be batched. This check saves the allocations of `send` for the
 /// common single call.
-pub(super) fn may_share(calls: &[Call]) -> bool {
+pub(super) fn may_batch_several(calls: &[Call]) -> bool {
     calls.iter().filter(|call| may_batch(call)).nth(1).is_some()
 }
 
@@ -109,7 +109,7 @@ pub(super) fn leader_of(view: &View, route: &Route<'_>) -> Option<(NodeId, Clien
 
 impl ReadsInFlight {
     fn submit(self, client: &Client, route: &Route<'_>) {
-        let timeout = self.shared.deadline().min(ATTEMPT_MIN);
+        let timeout = self.shared.deadline().min(FIRST_ATTEMPT_TIMEOUT);
         let (epoch, timeout_ms) =
             (route.place.epoch, timeout.max(Duration::from_millis(1)).as_millis() as u32);
         let group = route.place.tablet.group();

@@ -80,7 +80,7 @@ pub(super) async fn follow(shared: Arc<Shared>) {
             passed_over.push_front(target);
             continue;
         };
-        if let Err(error) = async { follow_one(&shared, &link, client?).await }.await {
+        if let Err(error) = async { watch_server(&shared, &link, client?).await }.await {
             set_ring_error(&shared, &error.to_string());
             worker::sleep(PAUSE).await;
         }
@@ -94,7 +94,7 @@ fn set_ring_error(shared: &Shared, reason: &str) {
 
 /// Watches one server for as long as it replies. Returns if the server has left the ring, or if it does not
 /// deliver a version that another server has reported.
-async fn follow_one(shared: &Shared, link: &Link, client: Client) -> Result<(), NetError> {
+async fn watch_server(shared: &Shared, link: &Link, client: Client) -> Result<(), NetError> {
     let target = link.target();
     let mut wants_full_map = false;
     loop {

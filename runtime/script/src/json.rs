@@ -10,7 +10,7 @@ pub const NATIVES: &[(&str, Native)] = &[("encode", encode), ("decode", decode)]
 
 const DIGITS: i32 = 14;
 /// A longer array is refused if more than half of its elements are missing.
-const SPARSE_SAFE: usize = 10;
+const SPARSE_ARRAY_LENGTH_MAX: usize = 10;
 /// The bytes that have a short escape, each with the letter that follows the backslash.
 const ESCAPES: [(u8, u8); 8] = [
     (b'"', b'"'),
@@ -47,7 +47,7 @@ fn put(lua: &Lua, value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> 
 
 fn put_table(lua: &Lua, table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<()> {
     if let (count, Some(length @ 1..)) = shape(lua, table)? {
-        if length > SPARSE_SAFE.max(2 * count) {
+        if length > SPARSE_ARRAY_LENGTH_MAX.max(2 * count) {
             return fail("Cannot serialise table: excessively sparse array");
         }
         for index in 1..=length {

@@ -166,10 +166,10 @@ impl Interpreter {
     /// Runs a script or function, and returns its result. An error that the script raises is returned as an
     /// error value. `Err` means that the script was aborted, for example by the timeout.
     pub fn run(&self, script: &Script, timeout: Duration, host: &mut dyn Host) -> Result<Value, ScriptAbort> {
-        self.with_watch(timeout, || self.run_watched(script, host))
+        self.with_timeout(timeout, || self.call_script(script, host))
     }
 
-    fn with_watch<T>(
+    fn with_timeout<T>(
         &self,
         timeout: Duration,
         work: impl FnOnce() -> mlua::Result<T>,
@@ -188,7 +188,7 @@ impl Interpreter {
             Ok(parts) => parts,
             Err(reason) => return Ok(Err(reason)),
         };
-        flags.iter().for_each(|flag| declare(flag, host));
+        flags.iter().for_each(|flag| pass_flag_to_host(flag, host));
         if let Some(function) = self.compiled.raw_get(&digest)? {
             return Ok(Ok(function));
         }
@@ -199,7 +199,7 @@ impl Interpreter {
         Ok(function)
     }
 
-    fn run_watched(&self, script: &Script, host: &mut dyn Host) -> mlua::Result<Value> {
+    fn call_script(&self, script: &Script, host: &mut dyn Host) -> mlua::Result<Value> {
         let lua = &self.lua;
         let (function, name) = match &script.caller.function {
             Some(name) => (self.function(script, name, host)?, name.as_bytes()),
@@ -257,7 +257,7 @@ fn compile(lua: &Lua, code: &[u8], environment: Table) -> Result<Function, Strin
 
 /// Passes a flag of the script or function that is about to run to the host. Only `no-writes` and `allow-oom`
 /// have an effect.
-fn declare(flag: &str, host: &mut dyn Host) {
+fn pass_flag_to_host(flag: &str, host: &mut dyn Host) {
     match flag {
         "no-writes" => host.forbid_writes(),
         "allow-oom" => host.allow_oom(),

@@ -10,7 +10,7 @@ use dkc_tablet::evaluation::Host;
 use mlua::{Function, LuaString, Table};
 
 use super::arguments::fail;
-use super::{FLAGS, Interpreter, compile, declare, digest};
+use super::{FLAGS, Interpreter, compile, digest, pass_flag_to_host};
 
 /// The time limit for a library's top-level code, which is the same as in Redis.
 const LOAD_TIMEOUT: Duration = Duration::from_millis(500);
@@ -67,7 +67,7 @@ pub fn library(source: &[u8]) -> Result<(String, Library), String> {
     let name = split_header(source)?.0.to_owned();
     let interpreter = Interpreter::new().map_err(|ended| ended.0)?;
     let registered = interpreter
-        .with_watch(LOAD_TIMEOUT, || interpreter.register_functions(source))
+        .with_timeout(LOAD_TIMEOUT, || interpreter.register_functions(source))
         .map_err(|_| "ERR FUNCTION LOAD timeout")??;
     let mut bytes = 0;
     let functions: mlua::Result<Vec<_>> =
@@ -130,7 +130,7 @@ impl Interpreter {
         let Ok(function) = registered.raw_get::<Table>(name.to_ascii_lowercase()) else {
             return Ok(Err("ERR Function not found".into()));
         };
-        function.raw_get::<Vec<String>>(4)?.iter().for_each(|flag| declare(flag, host));
+        function.raw_get::<Vec<String>>(4)?.iter().for_each(|flag| pass_flag_to_host(flag, host));
         function.raw_get(2).map(Ok)
     }
 }

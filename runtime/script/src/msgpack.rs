@@ -69,21 +69,21 @@ fn put_number(number: f64, out: &mut Vec<u8>) {
         small @ -32..128 => out.push(small as u8),
         positive @ 0.. => put_unsigned(0xcc, 0, positive as u64, out),
         negative => {
-            let power = power_for((!negative as u64) << 1);
+            let power = byte_width_log2((!negative as u64) << 1);
             put_marked(0xd0 + power, power, negative as u64, out);
         }
     }
 }
 
 /// Returns the smallest `power` such that the number fits into `2^power` bytes.
-fn power_for(number: u64) -> u8 {
+fn byte_width_log2(number: u64) -> u8 {
     (0..3).find(|power| number >> (8 << power) == 0).unwrap_or(3)
 }
 
 /// Writes a number in its shortest form. `mark` is the type byte for `2^power_min` bytes, and each following
 /// type byte doubles the width.
 fn put_unsigned(mark: u8, power_min: u8, number: u64, out: &mut Vec<u8>) {
-    let power = power_for(number).max(power_min);
+    let power = byte_width_log2(number).max(power_min);
     put_marked(mark + power - power_min, power, number, out);
 }
 

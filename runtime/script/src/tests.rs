@@ -219,12 +219,12 @@ fn iterating_over_emptied_tables_is_aborted() {
         return all";
     let all: mlua::Value = lua.load(source).eval().unwrap();
     let timeout = Duration::from_millis(20);
-    let returned = interpreter.with_watch(timeout, || values::from_lua(lua, all.clone(), false));
+    let returned = interpreter.with_timeout(timeout, || values::from_lua(lua, all.clone(), false));
     assert_eq!(returned, Err(too_slow(timeout)));
     for (name, native) in [json::NATIVES[0], msgpack::NATIVES[0]] {
         let arguments = Arguments { name, all: lua.create_sequence_from([&all]).unwrap(), count: 1 };
         assert_eq!(
-            interpreter.with_watch(timeout, || native(lua, &arguments)),
+            interpreter.with_timeout(timeout, || native(lua, &arguments)),
             Err(too_slow(timeout)),
             "{name}"
         );

@@ -226,14 +226,19 @@ impl ReplicaFeed {
         queue.shrink_to(self.buffer.limit_bytes());
     }
 
-    /// Returns [`ReplicaFeed::page_in`] for the full form.
+    /// Returns [`ReplicaFeed::page_in_form`] for the full form.
     pub fn page(&self, start: (u64, u32), last: u64) -> Result<Page, Missing> {
-        self.page_in(ChangeForm::Full, start, last)
+        self.page_in_form(ChangeForm::Full, start, last)
     }
 
     /// Returns one page of the changes in the entries `first..=last`, skipping the first `offset` changes of
     /// entry `first`. A change is left out if a later one in the page replaces its key.
-    pub fn page_in(&self, form: ChangeForm, (first, offset): (u64, u32), last: u64) -> Result<Page, Missing> {
+    pub fn page_in_form(
+        &self,
+        form: ChangeForm,
+        (first, offset): (u64, u32),
+        last: u64,
+    ) -> Result<Page, Missing> {
         let state = self.state.lock();
         if first <= state.complete_after {
             return Err(Missing::Lost);
@@ -248,7 +253,7 @@ impl ReplicaFeed {
         let mut next = entries.get(PAGE_ENTRIES_MAX).map(|(index, _)| (*index, 0));
         entries.truncate(PAGE_ENTRIES_MAX);
         for (index, changes) in &mut entries {
-            *changes = changes.in_form(form, *index == first && offset > 0).ok_or(Missing::Lost)?;
+            *changes = changes.best_form_for(form, *index == first && offset > 0).ok_or(Missing::Lost)?;
         }
 
         let numbered = entries.iter().flat_map(|(index, changes)| {
@@ -330,7 +335,7 @@ mod tests {
             replica.advance(at(index), Some(writer.finish()));
         }
         let count = |form, index, offset| {
-            replica.page_in(form, (index, offset), index).map(|item| item.changes.len())
+            replica.page_in_form(form, (index, offset), index).map(|item| item.changes.len())
         };
         assert_eq!((count(ChangeForm::Compact, 1, 0), count(ChangeForm::Full, 1, 0)), (Ok(1), Ok(3)));
         assert_eq!((count(ChangeForm::Compact, 1, 1), count(ChangeForm::Full, 2, 0)), (Ok(2), Ok(1)));

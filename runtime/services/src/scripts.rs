@@ -28,7 +28,7 @@ use crate::space::{Space, Verdict};
 
 /// How long the leader waits beyond a script's timeout before it abandons the script's thread. Lua cannot be
 /// interrupted while it matches a pattern.
-const GRACE: Duration = Duration::from_secs(1);
+const ABANDON_DELAY: Duration = Duration::from_secs(1);
 /// While this many abandoned script threads of a tablet are still running, its scripts fail with a `BUSY`
 /// error. That limits the threads that stuck scripts can occupy.
 const ABANDONED_MAX: usize = 2;
@@ -103,7 +103,9 @@ impl ScriptEvaluator {
             let evaluation = evaluation.clone();
             move || evaluation.evaluate()
         });
-        match tokio::time::timeout(evaluation.entry_time_max + evaluation.timeout + GRACE, running).await {
+        match tokio::time::timeout(evaluation.entry_time_max + evaluation.timeout + ABANDON_DELAY, running)
+            .await
+        {
             Ok(evaluated) => evaluated.unwrap_or_default(),
             Err(_) => evaluation.timeout_entry().unwrap_or_default(),
         }

@@ -84,14 +84,15 @@ impl Admission {
         connections_max: u32,
     ) -> (Admission, EvictionSignal) {
         let is_admitted = !credentials.has_password();
-        let mut admission = Admission { is_admitted, peer, ..Admission::of_operator(credentials, traffic) };
+        let mut admission =
+            Admission { is_admitted, peer, ..Admission::for_control_socket(credentials, traffic) };
         admission.take_login_slot(connections_max);
         let signal = EvictionSignal(admission.evictions.clone());
         (admission, signal)
     }
 
     /// Admits a connection from the control socket. Only the slave's administrator can open it.
-    pub fn of_operator(credentials: &Arc<Credentials>, traffic: &Arc<Traffic>) -> Admission {
+    pub fn for_control_socket(credentials: &Arc<Credentials>, traffic: &Arc<Traffic>) -> Admission {
         Admission {
             credentials: credentials.clone(),
             login: Arc::default(),
@@ -182,7 +183,7 @@ impl Admission {
 
     /// Returns whether the connection is admitted, and has presented the namespace's password if it has one.
     pub fn may_open(&self, namespace: &Namespace) -> bool {
-        self.is_admitted() && self.credentials.opens(&self.login, namespace)
+        self.is_admitted() && self.credentials.may_select(&self.login, namespace)
     }
 
     /// Forgets all presented passwords, so that the client has to log in again. Until then, the connection

@@ -14,7 +14,7 @@ pub(crate) struct CommandTarget {
     /// How to fetch the reply if only its size has arrived. `None` if it cannot be fetched again, in which
     /// case the server is asked for the whole reply at once.
     pub fetch: Option<Fetch>,
-    /// A weaker form of the command, which may succeed where the command is refused (see [`weaker_write`]).
+    /// A weaker form of the command, which may succeed where the command is refused (see [`fallback_write`]).
     pub substitute: Option<Box<Command>>,
 }
 
@@ -47,7 +47,7 @@ impl CommandTarget {
 /// - An increment that creates a missing counter becomes one without the initial value. Existing counters can
 ///   still change in a namespace that is over its quota.
 /// - Operations that use the log only to get its clock become a read, which a standby answers.
-pub(crate) fn weaker_write(write: &Write) -> Option<Command> {
+pub(crate) fn fallback_write(write: &Write) -> Option<Command> {
     match write {
         Write::Adjust { key, adjustment } if adjustment.initial.is_some() => {
             let adjustment = Box::new(Adjustment { initial: None, ..**adjustment });

@@ -72,7 +72,7 @@ impl State {
         self.logins.push(Arc::downgrade(login));
     }
 
-    fn opens(&self, presented: &PresentedPasswords, namespace: &Namespace) -> bool {
+    fn may_select(&self, presented: &PresentedPasswords, namespace: &Namespace) -> bool {
         let needed = self.databases.passwords_of(namespace);
         let is_presented =
             |wanted: &PasswordHash| presented.others.contains(wanted) || self.passwords.contains(wanted);
@@ -132,8 +132,8 @@ impl Credentials {
 
     /// Returns whether the connection may select the database with this namespace. It may if the database has
     /// no password, shares a password with this pair, or has a password that the connection has presented.
-    pub(super) fn opens(&self, login: &Login, namespace: &Namespace) -> bool {
-        self.state.lock().opens(&login.presented.lock(), namespace)
+    pub(super) fn may_select(&self, login: &Login, namespace: &Namespace) -> bool {
+        self.state.lock().may_select(&login.presented.lock(), namespace)
     }
 
     /// Returns whether a reload can change the databases to `wanted` with [`Self::replace`], without
@@ -152,8 +152,9 @@ impl Credentials {
         );
         for login in state.logins.iter().filter_map(Weak::upgrade) {
             let presented = login.presented.lock();
-            let is_lost =
-                |namespace| before.opens(&presented, namespace) && !state.opens(&presented, namespace);
+            let is_lost = |namespace| {
+                before.may_select(&presented, namespace) && !state.may_select(&presented, namespace)
+            };
             if presented.own.is_some_and(|own| !state.passwords.contains(&own))
                 || before.databases.protected_namespaces().any(is_lost)
             {

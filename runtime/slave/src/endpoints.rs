@@ -110,7 +110,7 @@ fn listen<P: Protocol<Statistics: Default>>(
         memory: shared.memory.clone(),
         timeouts: shared.timeouts.clone(),
         statistics: statistics.clone(),
-        common: P::Common::default(),
+        common: P::SharedState::default(),
         reset: CounterBaseline::default(),
         connections_max: shared.connections_max.clone(),
         started: shared.started,

@@ -54,7 +54,7 @@ impl Handler for Slave {
                         .await
                         .unwrap_or_else(ControlReply::refusal)
                 }
-                ControlRequest::Word { line } => self.answer_word(&line),
+                ControlRequest::Word { line } => self.answer_control_word(&line),
                 ControlRequest::Found => {
                     ControlReply::refusal("a slave cannot found a cluster; ask a server")
                 }
@@ -183,7 +183,7 @@ impl Slave {
         }
     }
 
-    fn answer_word(&self, line: &str) -> ControlReply {
+    fn answer_control_word(&self, line: &str) -> ControlReply {
         match line.split_whitespace().next().unwrap_or_default() {
             "VERSION" => ControlReply::Text(format!("dkcd {}\n", env!("CARGO_PKG_VERSION"))),
             "SELFSTATUS" => ControlReply::Text(self.self_status()),

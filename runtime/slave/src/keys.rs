@@ -51,7 +51,7 @@ impl<P: Protocol> Service<P> {
 
     /// Returns the number of live records in a namespace and their size in bytes, summed over all tablets.
     pub async fn count(&self, namespace: &Namespace) -> Result<(u64, u64), RouteError> {
-        self.router.count_everywhere(Read::Count { namespace: namespace.clone() }).await
+        self.router.count_on_all_tablets(Read::Count { namespace: namespace.clone() }).await
     }
 
     /// Returns the quota of a namespace and the number of evicted keys, for statistics. `None` if there is no
@@ -64,7 +64,7 @@ impl<P: Protocol> Service<P> {
             return None;
         };
         let quota = unpack::<Option<Quota>>(&packed, "quota").ok()??;
-        let evicted = self.router.count_everywhere(Read::Evicted { namespace: namespace.clone() });
+        let evicted = self.router.count_on_all_tablets(Read::Evicted { namespace: namespace.clone() });
         Some((quota, with_stats_timeout(evicted).await?.ok()?.0))
     }
 

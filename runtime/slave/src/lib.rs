@@ -329,7 +329,7 @@ async fn start(directory: &Path, config: NodeConfig) -> Result<RunningSlave, Sla
     let Role::Slave(role) = config.role.clone() else { return Err(SlaveError::NotASlave) };
     let own = Arc::new(RecentWrites::new());
     let slave = Arc::new(Slave::new(directory, config, role.id, own.clone())?);
-    let possible = pairs::openable(&role.pairs);
+    let possible = pairs::openable_pairs(&role.pairs);
     let sockets = slave.pairs.bind(&possible).await?;
     let control = control::open(&directory.join(layout::CONTROL_SOCKET))?;
     // Load the saved choice between this cluster and its partner before opening the pairs, so that no command

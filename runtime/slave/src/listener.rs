@@ -31,7 +31,7 @@ use crate::timeouts::{WaitReason, WaitState};
 const TLS_OUTPUT_MAX_BYTES: usize = 16 * 1024;
 /// How long connections may take to finish their current requests when their pair stops. After that, they are
 /// aborted.
-const STOP_MAX: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a stopping pair checks whether its connections have finished.
 const STOP_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -82,7 +82,7 @@ pub(super) struct Listener<P: Protocol> {
 
 impl<P: Protocol> Listener<P> {
     /// Accepts connections until `stop` is true. Then it drops the socket and `stop`, which tells a reload
-    /// that the address is released. It closes idle connections, and gives busy ones `STOP_MAX` to finish.
+    /// that the address is released. It closes idle connections, and gives busy ones `STOP_TIMEOUT` to finish.
     pub async fn run(self, mut stop: watch::Receiver<bool>) {
         let (mut connections, is_ending) = (JoinSet::new(), Arc::new(AtomicBool::new(false)));
         let mut acceptor = accept::Acceptor::new("client", accept::PAUSE);
@@ -113,7 +113,7 @@ impl<P: Protocol> Listener<P> {
             }
         };
         // Connections that are still busy after the timeout are aborted.
-        let _ = tokio::time::timeout(STOP_MAX, ended).await;
+        let _ = tokio::time::timeout(STOP_TIMEOUT, ended).await;
     }
 
     /// Returns the function that serves an operator's console. The console's own time limit replaces the
@@ -123,7 +123,7 @@ impl<P: Protocol> Listener<P> {
         Arc::new(move |stream| {
             let service = service.clone();
             Box::pin(async move {
-                let admission = Admission::of_operator(&service.credentials, &service.traffic);
+                let admission = Admission::for_control_socket(&service.credentials, &service.traffic);
                 let place = service.memory.connection().map(|share| (share, admission));
                 if let Err(error) =
                     serve_or_refuse(stream, &service, place, Arc::new(WaitState::new(Arc::default()))).await

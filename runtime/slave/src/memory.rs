@@ -20,11 +20,11 @@ use crate::statistics::ConnectionGuard;
 /// The granularity of reservations.
 const UNIT_BYTES: usize = 1024;
 /// The *base reservation*, which every connection holds while it is open. It covers the task, one read buffer
-/// and [`FREE_BYTES`].
+/// and [`BASE_ALLOWANCE_BYTES`].
 const CONNECTION_UNITS: usize = 16;
 /// A connection may use this many bytes for requests and replies without reserving more than its base
 /// reservation.
-const FREE_BYTES: usize = 8 * 1024;
+const BASE_ALLOWANCE_BYTES: usize = 8 * 1024;
 /// A reply value up to this size, such as a number, is always accepted and is not counted against the budget.
 pub(super) const UNCOUNTED_MAX_BYTES: usize = 64;
 /// A connection that uses at most this much memory may draw on the reserve, the last quarter of the budget.
@@ -200,7 +200,7 @@ impl HeldMemory {
 }
 
 fn units_of(used_bytes: usize) -> usize {
-    CONNECTION_UNITS + used_bytes.saturating_sub(FREE_BYTES).div_ceil(UNIT_BYTES)
+    CONNECTION_UNITS + used_bytes.saturating_sub(BASE_ALLOWANCE_BYTES).div_ceil(UNIT_BYTES)
 }
 
 impl MemoryShare {

@@ -26,7 +26,7 @@ use crate::console::ConsoleHandler;
 use crate::databases::Databases;
 use crate::endpoints::{Endpoint, SharedResources};
 use crate::listener::Socket;
-use crate::statistics::{counts, sum_up};
+use crate::statistics::{counts, sum_by_name};
 use crate::{SlaveError, endpoints, second_sentinel};
 
 /// New pairs start accepting connections only after this future has completed.
@@ -118,7 +118,7 @@ impl Pairs {
         for endpoint in &closed {
             endpoint.stop.send_replace(true);
             let counted = std::mem::take(&mut state.closed);
-            state.closed = sum_up(counted.into_iter().chain(counts_of(endpoint)));
+            state.closed = sum_by_name(counted.into_iter().chain(counts_of(endpoint)));
         }
         self.shared.own.serve(wanted, in_flight_max);
         let addresses = sockets.iter().filter_map(|socket| socket.address());
@@ -233,7 +233,7 @@ impl Pairs {
 /// Returns the pairs that can be opened. It skips Unix sockets whose directory is missing, as happens below
 /// `/run` after a reboot. If no pair would remain, it returns all of them, so that the start fails and is
 /// retried.
-pub(super) fn openable(wanted: &[Pair]) -> Vec<Pair> {
+pub(super) fn openable_pairs(wanted: &[Pair]) -> Vec<Pair> {
     let (missing, possible): (Vec<Pair>, Vec<Pair>) = wanted.iter().cloned().partition(lacks_directory);
     if possible.is_empty() {
         return missing;

@@ -35,7 +35,7 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     /// Counters for `stats` and metrics, over all connections of a pair.
     type Statistics: Counters;
     /// Other state that the connections of a pair share.
-    type Common: Default + Send + Sync;
+    type SharedState: Default + Send + Sync;
     /// An iterator over the commands of a request that has several, such as a multi-get.
     type Many: Iterator<Item = Command> + Clone + Send + Sync;
     /// The data that the protocol keeps from parsing a request until it writes the reply, such as memcached's
@@ -312,7 +312,7 @@ pub(crate) struct Service<P: Protocol> {
     pub memory: Arc<Memory>,
     pub timeouts: Arc<Timeouts>,
     pub statistics: Arc<P::Statistics>,
-    pub common: P::Common,
+    pub common: P::SharedState,
     /// The counter values at the last `stats reset` or `CONFIG RESETSTAT`.
     pub reset: CounterBaseline,
     pub connections_max: Arc<AtomicU32>,

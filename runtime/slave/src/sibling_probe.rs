@@ -19,9 +19,9 @@ use crate::emulation::PairEmulation;
 
 /// How long a probe holds its connection. This is also the shortest time between two probes of a sibling.
 /// It is below the lowest `client_stall_timeout_ms`, after which a running sibling closes the connection.
-const HOLD: Duration = Duration::from_millis(500);
+const HOLD_TIME: Duration = Duration::from_millis(500);
 /// The time limit of a whole probe.
-const PROBE_MAX: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Probes the siblings until the future is dropped.
 pub(crate) async fn run(emulation: Arc<PairEmulation>) {
@@ -29,11 +29,11 @@ pub(crate) async fn run(emulation: Arc<PairEmulation>) {
         let probes = emulation.addresses().into_iter().skip(1).map(|sibling| {
             let emulation = emulation.clone();
             async move {
-                let is_running = timeout(PROBE_MAX, probe(&sibling, HOLD)).await.unwrap_or(false);
+                let is_running = timeout(PROBE_TIMEOUT, probe(&sibling, HOLD_TIME)).await.unwrap_or(false);
                 emulation.record_probe(&sibling, is_running);
             }
         });
-        let round = futures::future::join(join_all(probes), sleep(HOLD));
+        let round = futures::future::join(join_all(probes), sleep(HOLD_TIME));
         worker::idle(round).await;
     }
 }

@@ -140,7 +140,9 @@ impl Traffic {
 }
 
 /// Adds up the counters of the same name.
-pub(crate) fn sum_up(counters: impl IntoIterator<Item = (&'static str, u64)>) -> Vec<(&'static str, u64)> {
+pub(crate) fn sum_by_name(
+    counters: impl IntoIterator<Item = (&'static str, u64)>,
+) -> Vec<(&'static str, u64)> {
     let mut sums: Vec<(&'static str, u64)> = Vec::new();
     for (name, count) in counters {
         match sums.iter_mut().find(|(summed, _)| *summed == name) {
@@ -153,7 +155,7 @@ pub(crate) fn sum_up(counters: impl IntoIterator<Item = (&'static str, u64)>) ->
 
 /// Writes the counters as Prometheus metrics, after adding up counters of the same name.
 pub(crate) fn write_metrics(text: &mut Text, counters: Vec<(&'static str, u64)>) {
-    for (name, sum) in sum_up(counters) {
+    for (name, sum) in sum_by_name(counters) {
         let full = match name {
             "total_connections" => "dkc_slave_connections_accepted_total".to_owned(),
             "total_items" => "dkc_slave_items_stored_total".to_owned(),

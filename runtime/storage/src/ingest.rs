@@ -186,7 +186,7 @@ impl IngestionJob {
     /// readable, and the next ingestion starts over.
     pub fn step(&mut self) -> Result<bool, StorageError> {
         self.stage = match std::mem::replace(&mut self.stage, Stage::Done) {
-            Stage::Rows { ingestion, part, after } => self.write_some(ingestion, part, after)?,
+            Stage::Rows { ingestion, part, after } => self.write_next_rows(ingestion, part, after)?,
             Stage::Name(ingestion) => {
                 self.catalog_new_tablets()?;
                 Stage::Register(ingestion)
@@ -208,7 +208,7 @@ impl IngestionJob {
         Ok(!matches!(self.stage, Stage::Done))
     }
 
-    fn write_some(
+    fn write_next_rows(
         &self,
         mut ingestion: Box<dyn Ingestion>,
         number: usize,
@@ -217,7 +217,7 @@ impl IngestionJob {
         let (rows, last) = match self.generation.parts.get(number) {
             None => return Ok(Stage::Name(ingestion)),
             Some(GenerationPart::Rows { range, tablets }) => {
-                some_rows(&self.generation, range, tablets, after.as_deref())
+                next_rows(&self.generation, range, tablets, after.as_deref())
             }
             Some(GenerationPart::Position { tablet }) => (self.position_of(*tablet), None),
             Some(GenerationPart::NewTablet(new_tablet)) => (rows_of_new_tablet(new_tablet), None),
@@ -329,7 +329,7 @@ fn parts_of(tablets: &[(TabletStore, Arc<FrozenMemtable>)]) -> Vec<GenerationPar
 
 /// Returns the next rows of `range` after `after`, as many as fill one step. If the step is full, also
 /// returns the last row, after which the next step continues.
-fn some_rows(
+fn next_rows(
     generation: &Generation,
     range: &KindRange,
     tablets: &[usize],

@@ -234,7 +234,7 @@ impl Storage {
             return Ok(store.clone());
         }
         let incarnation = self.shared.new_incarnation()?;
-        self.shared.name_in_catalog(group, incarnation.number(), 0)?;
+        self.shared.record_in_catalog(group, incarnation.number(), 0)?;
         let store = TabletStore::open(Arc::clone(&self.shared), group, RowLocation::unshared(incarnation))?;
         stores.insert(group, store.clone());
         Ok(store)
@@ -389,7 +389,7 @@ impl Shared {
         Ok(self.incarnations.keep(number))
     }
 
-    fn name_in_catalog(&self, group: GroupId, incarnation: u64, commits: u64) -> Result<(), StorageError> {
+    fn record_in_catalog(&self, group: GroupId, incarnation: u64, commits: u64) -> Result<(), StorageError> {
         self.change_catalog(|catalog| {
             catalog.groups.insert(group, CatalogEntry { incarnation, commits, rows: None });
         })

@@ -16,8 +16,8 @@ use crate::row::{APPLIED_ROW, MEMBERSHIP_ROW, SYSTEM_KIND, encode_applied};
 use crate::{StorageError, incarnation};
 
 /// The row kinds `FIRST_OF_SLOTS..BEHIND_SLOTS` belong to slots. All other kinds are private to a group.
-const FIRST_OF_SLOTS: u8 = KIND_EXPIRY;
-const AFTER_SLOTS: u8 = KIND_GARBAGE + 1;
+const SLOT_KINDS_START: u8 = KIND_EXPIRY;
+const SLOT_KINDS_END: u8 = KIND_GARBAGE + 1;
 
 /// The incarnations that hold a group's rows. Compaction keeps those rows until `forget` has been called and
 /// every clone of this value is dropped.
@@ -73,7 +73,7 @@ impl RowLocation {
 
     pub fn key(&self, row: &[u8]) -> Vec<u8> {
         match row.first() {
-            Some(&(FIRST_OF_SLOTS..AFTER_SLOTS)) => self.slots.key(row),
+            Some(&(SLOT_KINDS_START..SLOT_KINDS_END)) => self.slots.key(row),
             _ => self.own.key(row),
         }
     }
@@ -135,9 +135,9 @@ impl RowLocation {
     pub fn key_ranges(&self) -> [KindRange; 3] {
         let (own, slots) = (self.own.number(), self.slots.number());
         [
-            KindRange { incarnation: own, from: 0, to: FIRST_OF_SLOTS },
-            KindRange { incarnation: slots, from: FIRST_OF_SLOTS, to: AFTER_SLOTS },
-            KindRange { incarnation: own, from: AFTER_SLOTS, to: SYSTEM_KIND },
+            KindRange { incarnation: own, from: 0, to: SLOT_KINDS_START },
+            KindRange { incarnation: slots, from: SLOT_KINDS_START, to: SLOT_KINDS_END },
+            KindRange { incarnation: own, from: SLOT_KINDS_END, to: SYSTEM_KIND },
         ]
     }
 

@@ -25,7 +25,7 @@ use crate::engine::View;
 use crate::incarnation::{PREFIX_BYTES, Part};
 use crate::memory::cache::RowCache;
 use crate::memory::hashed_row::HashedRow;
-use crate::memory::layer::TOUCHED_TOGETHER;
+use crate::memory::layer::ROWS_PER_TOUCH;
 use crate::memory::memtable::{FrozenMemtable, Memtables, PendingSplits};
 use crate::position::Position;
 use crate::row::{APPLIED_ROW, MEMBERSHIP_ROW, SYSTEM_KIND, check_row, decode_applied};
@@ -375,7 +375,7 @@ impl TabletStore {
     pub(super) fn switch_to(&self, location: RowLocation, position: Position) -> Result<(), StorageError> {
         let mut state = self.write();
         self.live(&state)?;
-        self.inner.shared.name_in_catalog(self.inner.group, location.number(), position.commits)?;
+        self.inner.shared.record_in_catalog(self.inner.group, location.number(), position.commits)?;
         self.release_memory(&mut state);
         state.location = Some(location);
         (state.position, state.durable) = (position.clone(), position);
@@ -424,7 +424,7 @@ impl TabletStore {
     pub fn touch_rows(&self, rows: impl Iterator<Item = Vec<u8>>) {
         let hashes: Vec<u64> = rows.map(|row| HashedRow::new(&row).hash).collect();
         let state = self.read();
-        hashes.chunks(TOUCHED_TOGETHER).for_each(|hashes| state.memtable.touch(hashes.iter().copied()));
+        hashes.chunks(ROWS_PER_TOUCH).for_each(|hashes| state.memtable.touch(hashes.iter().copied()));
     }
 
     /// Passes the value of each row to `visit`, without a copy. The value is `Some(None)` if the row does not
@@ -437,7 +437,7 @@ impl TabletStore {
         let (rows, state): (Vec<_>, _) = (rows.map(HashedRow::new).collect(), self.read());
         self.live(&state)?.check_readable()?;
         self.inner.rows_visited.fetch_add(rows.len() as u64, Ordering::Relaxed);
-        for rows in rows.chunks(TOUCHED_TOGETHER) {
+        for rows in rows.chunks(ROWS_PER_TOUCH) {
             state.memtable.touch(rows.iter().map(|row| row.hash));
             for row in rows {
                 match state.memtable.find(*row) {

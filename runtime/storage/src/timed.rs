@@ -12,7 +12,7 @@ use dkc_tablet::Rows;
 use crate::{SYSTEM_KIND, StorageError, TabletStore};
 
 /// The number of rows that are read from memory between two checks of the clock.
-const ROWS_UNTIMED: u32 = 64;
+const ROWS_PER_CLOCK_CHECK: u32 = 64;
 
 /// The action to take when work turns out to be long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl<'s> TimedRows<'s> {
 
     fn before_row(&self) -> Result<(), StorageError> {
         self.rows.set(self.rows.get().wrapping_add(1));
-        self.check(self.rows.get().is_multiple_of(ROWS_UNTIMED) && self.started.elapsed() > SHORT)
+        self.check(self.rows.get().is_multiple_of(ROWS_PER_CLOCK_CHECK) && self.started.elapsed() > SHORT)
     }
 
     fn before_engine(&self) -> Result<(), StorageError> {

@@ -562,7 +562,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
             .tablet
             .recount
             .as_mut()
-            .and_then(|recount| recount.count_for(&key_row.row, &key_row.key.namespace));
+            .and_then(|recount| recount.counts_to_update(&key_row.row, &key_row.key.namespace));
         let key_bytes = key_row.key.bytes.len() as u64;
         if let Some(present) = key_row.present.as_ref().filter(|present| present.is_counted) {
             let bytes = key_bytes + present.value_bytes();

@@ -44,7 +44,7 @@ struct Adapter<'r, R: Rows> {
 }
 
 impl<R: Rows> Adapter<'_, R> {
-    fn keep(&self, error: R::Error) -> RowError {
+    fn store_error(&self, error: R::Error) -> RowError {
         self.last_error.set(Some(error));
         RowError::Store
     }
@@ -58,11 +58,11 @@ impl<R: Rows> Rows for Adapter<'_, R> {
     }
 
     fn get(&self, row: &[u8]) -> Result<Option<Bytes>, RowError> {
-        self.rows.get(row).map_err(|error| self.keep(error))
+        self.rows.get(row).map_err(|error| self.store_error(error))
     }
 
     fn scan(&self, from: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), RowError> {
-        self.rows.scan(from, visit).map_err(|error| self.keep(error))
+        self.rows.scan(from, visit).map_err(|error| self.store_error(error))
     }
 
     fn scan_range(
@@ -71,7 +71,7 @@ impl<R: Rows> Rows for Adapter<'_, R> {
         to: &[u8],
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), RowError> {
-        self.rows.scan_range(from, to, visit).map_err(|error| self.keep(error))
+        self.rows.scan_range(from, to, visit).map_err(|error| self.store_error(error))
     }
 }
 

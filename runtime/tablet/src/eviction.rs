@@ -36,7 +36,7 @@ const SKIPPED_ROWS_MAX: usize = 16;
 /// The suffix of the empty keys with which a pair marks a key as written or deleted while it migrates from
 /// another memcached or Redis (its upstream). These marks are never evicted, because the pair would then
 /// fetch an outdated value from the upstream.
-const MARK: &[u8] = b":moved";
+const UPSTREAM_MARK_SUFFIX: &[u8] = b":moved";
 
 /// A namespace's use of its quota in one tablet.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -168,7 +168,7 @@ impl Tablet {
                     Policy::Refuse => None,
                 };
                 let is_evictable = self.is_live(state, version, expires_at_ms)
-                    && !(value_bytes == 0 && key.ends_with(MARK))
+                    && !(value_bytes == 0 && key.ends_with(UPSTREAM_MARK_SUFFIX))
                     && !self.transactions.is_locked(namespace, key);
                 match rank.filter(|_| is_evictable) {
                     Some(rank) if Some(rank) <= rank_max => {

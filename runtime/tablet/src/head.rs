@@ -102,7 +102,7 @@ impl CollectionKind {
     }
 
     /// Returns the type by which the model knows the collection, or `None` for a paged string.
-    pub fn in_model(self) -> Option<Kind> {
+    pub fn model_kind(self) -> Option<Kind> {
         match self {
             CollectionKind::List => Some(Kind::List),
             CollectionKind::Hash => Some(Kind::Hash),

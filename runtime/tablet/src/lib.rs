@@ -450,8 +450,8 @@ impl Tablet {
         // The items after a deferred one are deferred too, because they may belong to its run (O1).
         let mut is_deferred = false;
         for item in &batch.items {
-            is_deferred |=
-                may_defer && (context.is_full() || context.tablet.transactions.defers(&item.write));
+            is_deferred |= may_defer
+                && (context.is_full() || context.tablet.transactions.is_blocked_by_lock(&item.write));
             outcomes.push(if is_deferred { Outcome::NotHere } else { context.item(item)? });
             // A promotion starts the clock, which the next items of this entry must see.
             if matches!(item.write, Write::Standby(_)) {

@@ -14,14 +14,14 @@ use crate::Rows;
 use crate::rows::{KIND_DATA, KIND_EXPIRY, KIND_GARBAGE, prefix_end};
 
 /// The offset of the slot in a row's key. Only expiry rows differ, because they sort by time first.
-const SLOT_AT: usize = 1;
-const SLOT_AT_IN_EXPIRY: usize = 1 + 8;
+const SLOT_OFFSET: usize = 1;
+const EXPIRY_SLOT_OFFSET: usize = 1 + 8;
 
 /// Returns the slot that a row belongs to, or `None` for system and session rows.
 pub fn slot_in(row: &[u8]) -> Option<SlotId> {
     let at = match row.first()? {
-        &KIND_EXPIRY => SLOT_AT_IN_EXPIRY,
-        KIND_DATA..=KIND_GARBAGE => SLOT_AT,
+        &KIND_EXPIRY => EXPIRY_SLOT_OFFSET,
+        KIND_DATA..=KIND_GARBAGE => SLOT_OFFSET,
         _ => return None,
     };
     row.get(at..).and_then(<[u8]>::first_chunk::<2>).map(|slot| SlotId(u16::from_be_bytes(*slot)))

@@ -142,7 +142,7 @@ impl<R: Rows> View<'_, R> {
 pub struct Edit {
     key_row: KeyRow,
     header: RecordHeader,
-    draft: Draft,
+    draft: StringDraft,
 }
 
 impl Edit {
@@ -152,7 +152,7 @@ impl Edit {
     }
 }
 
-enum Draft {
+enum StringDraft {
     Row(Vec<u8>),
     Paged(Pages, Head),
 }
@@ -182,19 +182,19 @@ impl<R: Rows> ApplyContext<'_, R> {
         };
         let is_large = length > ROW_MAX_BYTES as u64;
         let draft = if let Some(old) = key_row.any_head() {
-            Draft::Paged(Pages::new(&key_row, old), head(old.incarnation))
+            StringDraft::Paged(Pages::new(&key_row, old), head(old.incarnation))
         } else if is_large && self.tablet.uses_paged_strings() {
             let head = head(header.version);
             let pages = Pages::new(&key_row, &head);
             let row = |(number, page)| stored_page(page).map(|page| (pages.row(number), Some(page)));
             self.changes.extend(value.chunks(PAGE_BYTES).enumerate().filter_map(row));
-            Draft::Paged(pages, head)
+            StringDraft::Paged(pages, head)
         } else {
             self.tablet.has_edited_large_string |= is_large;
             let mut padded = Vec::with_capacity(length as usize);
             padded.extend_from_slice(value);
             padded.resize(length as usize, 0);
-            Draft::Row(padded)
+            StringDraft::Row(padded)
         };
         Some(Edit { key_row, header, draft })
     }
@@ -202,23 +202,23 @@ impl<R: Rows> ApplyContext<'_, R> {
     /// Returns the bytes in this range, including the changes so far. Bytes beyond the end are zeros.
     pub fn read_part(&self, edit: &Edit, range: Range<usize>) -> Result<Vec<u8>, R::Error> {
         match &edit.draft {
-            Draft::Row(value) => {
+            StringDraft::Row(value) => {
                 let mut part = vec![0; range.len()];
                 copy_overlap((0, value), (range.start, &mut part));
                 Ok(part)
             }
-            Draft::Paged(pages, _) => self.view().load_pages(pages, range),
+            StringDraft::Paged(pages, _) => self.view().load_pages(pages, range),
         }
     }
 
     /// Overwrites bytes within the length that was given to `begin_edit`.
     pub fn write_part(&mut self, edit: &mut Edit, offset: usize, part: &[u8]) -> Result<(), R::Error> {
         let pages = match &mut edit.draft {
-            Draft::Row(value) => {
+            StringDraft::Row(value) => {
                 value[offset..offset + part.len()].copy_from_slice(part);
                 return Ok(());
             }
-            Draft::Paged(pages, _) => &*pages,
+            StringDraft::Paged(pages, _) => &*pages,
         };
         for number in page_numbers(&(offset..offset + part.len())) {
             let row = pages.row(number);
@@ -238,10 +238,10 @@ impl<R: Rows> ApplyContext<'_, R> {
     pub fn finish_edit(&mut self, edit: Edit) -> u64 {
         let Edit { key_row, header, draft } = edit;
         match draft {
-            Draft::Row(value) => {
+            StringDraft::Row(value) => {
                 self.put(key_row, &header, encode_record(&header, [&value, &[]]), value.len())
             }
-            Draft::Paged(_, head) => self.put_head(key_row, &header, &head),
+            StringDraft::Paged(_, head) => self.put_head(key_row, &header, &head),
         }
         header.version
     }

@@ -57,7 +57,7 @@ impl Recount {
     }
 
     /// Returns the counts to update for a changed row, or `None` if the recount has not reached the row.
-    pub fn count_for(&mut self, row: &[u8], namespace: &Namespace) -> Option<&mut Count> {
+    pub fn counts_to_update(&mut self, row: &[u8], namespace: &Namespace) -> Option<&mut Count> {
         if row >= &self.at[..] {
             return None;
         }

@@ -137,7 +137,7 @@ fn remove_one<R: Rows>(
             state.take(record_bytes);
             state.is_changed = true;
             context.tablet.census.note_expired(namespace);
-            let counted = recount.as_mut().and_then(|recount| recount.count_for(&data_row, name));
+            let counted = recount.as_mut().and_then(|recount| recount.counts_to_update(&data_row, name));
             counted.into_iter().for_each(|count| count.take(record_bytes));
         }
         context.changes.insert(data_row, None);

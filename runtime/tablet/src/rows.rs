@@ -80,7 +80,7 @@ pub const HEAD_BYTES: usize = 1 + 8 + 8 + 8 + 8;
 /// The offset of `Head::bytes` in the value of a head row.
 pub const HEAD_BYTES_AT: usize = 29 + 1 + 8 + 8;
 /// Offset of `auxiliary_bytes` in the head row of a tree.
-const AUXILIARY_BYTES_AT: usize = RECORD_HEADER_BYTES + HEAD_BYTES;
+const AUXILIARY_BYTES_OFFSET: usize = RECORD_HEADER_BYTES + HEAD_BYTES;
 pub(super) const RECORD_HEADER_BYTES: usize = 1 + 4 + 8 + 8 + 8;
 /// The size of the kind and slot, which precede the namespace in a data row's key.
 const DATA_HEADER_BYTES: usize = 1 + 2;
@@ -234,7 +234,7 @@ pub fn peek_record(bytes: &[u8]) -> Result<(u64, Option<u64>, usize), BadBytes> 
         (Some(&FORMAT), Some(length)) => length,
         (Some(&FORMAT_HEAD), Some(HEAD_BYTES)) => number(HEAD_BYTES_AT)? as usize,
         (Some(&FORMAT_TREE_HEAD), _) => {
-            number(HEAD_BYTES_AT)?.saturating_add(number(AUXILIARY_BYTES_AT)?) as usize
+            number(HEAD_BYTES_AT)?.saturating_add(number(AUXILIARY_BYTES_OFFSET)?) as usize
         }
         _ => return Err(bad),
     };

@@ -253,7 +253,7 @@ fn default_name_in(
     };
     // The backup itself reports a place that cannot be used.
     let found = archive::list(&place).unwrap_or_default();
-    if Owners::new(&place, &found, None).ids_named(cluster).iter().all(|other| *other == id) {
+    if Owners::new(&place, &found, None).cluster_ids_named(cluster).iter().all(|other| *other == id) {
         return Ok(name);
     }
     Ok(archive::check_name(&format!("{name}-{}", short_id(id))).unwrap_or(name))

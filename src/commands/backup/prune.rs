@@ -276,7 +276,7 @@ impl Pruner<'_> {
         let mut pins: Vec<Pin<'_>> = pins.into_iter().collect();
         if matches!(self.scope, Scope::Latest { .. }) {
             let reason = "it shows that the cluster was created again";
-            pins.extend(self.owners.first_of_histories().map(|name| (name, reason)));
+            pins.extend(self.owners.first_backups_after_recreation().map(|name| (name, reason)));
         }
         let rules = self.args.keep.rules();
         let mut reasons = decide_with_pins(&rules, &candidates, &pins);

@@ -306,7 +306,7 @@ impl Servers<'_> {
         let importer = BatchImporter::new(self, total);
         for (chunk, pieces) in checked {
             let counts = counted.entry(&chunk.namespace).or_default();
-            let mut reader = ChunkBatches::in_bulk(backup.chunk(chunk, Some(pieces))?);
+            let mut reader = ChunkBatches::for_bulk_import(backup.chunk(chunk, Some(pieces))?);
             let batches =
                 std::iter::from_fn(|| reader.next_batch(|record| selection.has(record)).transpose())
                     .map(|batch| batch.inspect(|records| counts.count(records)).map_err(StepError::from));

@@ -122,7 +122,7 @@ impl Spool {
     }
 
     /// Passes on the edits of the last file in their order, and closes it.
-    fn drain_last(&mut self, mut take: impl FnMut(u64, Key, Edit)) -> Result<(), ArchiveError> {
+    fn drain_last_file(&mut self, mut take: impl FnMut(u64, Key, Edit)) -> Result<(), ArchiveError> {
         let Some(file) = self.files.pop() else { return Ok(()) };
         let read = || -> io::Result<()> {
             let mut from = BufReader::new(file.into_inner()?);
@@ -230,8 +230,8 @@ impl Fold<'_> {
                 let mut next = value.take().unwrap_or_default();
                 *value = next.apply(edit).ok().map(|()| next);
             };
-            earlier.drain_last(&mut apply)?;
-            later.spool.drain_last(&mut apply)?;
+            earlier.drain_last_file(&mut apply)?;
+            later.spool.drain_last_file(&mut apply)?;
             for ((namespace, bytes), value) in values {
                 match value {
                     Some(value) => folded.push(namespace, &bytes, value)?,

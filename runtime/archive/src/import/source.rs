@@ -150,7 +150,7 @@ impl Source<'_> {
         let Files { inputs, limits, .. } = self.files;
         let name = &inputs[0].name;
         let record = match &mut self.json {
-            None => self.next_of_redis().map_err(|why| invalid(name, why))?,
+            None => self.next_redis_record().map_err(|why| invalid(name, why))?,
             Some(json) => {
                 let Some((line, record)) = json.next().map_err(|why| invalid(name, why))? else {
                     return Ok(None);
@@ -185,7 +185,7 @@ impl Source<'_> {
         Ok(Some(batch))
     }
 
-    fn next_of_redis(&mut self) -> Result<Option<ExportedRecord>, String> {
+    fn next_redis_record(&mut self) -> Result<Option<ExportedRecord>, String> {
         while self.pieces.as_slice().is_empty() {
             let Some(key) = self.next_key()? else { break };
             match key {

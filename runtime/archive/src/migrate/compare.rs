@@ -23,7 +23,7 @@ use crate::whole_keys::KeyAssembler;
 /// same instant. It is also the tolerance for the expiry times of a source without `PEXPIRETIME`.
 const EXPIRY_MARGIN_MS: u64 = 2000;
 /// The number of named keys that one step compares. Their values are in memory together.
-const NAMED_KEYS: usize = 100;
+const NAMED_KEYS_PER_STEP: usize = 100;
 /// The most keys whose digests are remembered, in about 140 MiB. The cluster is asked about all others.
 const CLUSTER_DIGESTS_MAX: usize = 14_000_000;
 
@@ -80,14 +80,14 @@ impl Comparison {
         found: Findings<'_, 'm>,
     ) -> Result<bool, MigrateError> {
         let in_cluster = if let Some(&database) = self.databases.last() {
-            self.next_of_cluster(&migration.target, database)?
+            self.next_cluster_keys(&migration.target, database)?
         } else if let Some(mut keys) = self.scan.next_page(&mut migration.source)? {
             keys.retain(|(database, name)| {
                 !self.seen.contains(&self.seen.hasher().hash_one((database, name)))
             });
             missing_keys(&migration.target, keys)?
         } else if !self.named.is_empty() {
-            let keys = self.named.split_off(self.named.len().saturating_sub(NAMED_KEYS));
+            let keys = self.named.split_off(self.named.len().saturating_sub(NAMED_KEYS_PER_STEP));
             read_by_name(&mut migration.target, keys, found)?
         } else {
             return Ok(false);
@@ -118,7 +118,7 @@ impl Comparison {
 
     /// Reads the next keys of the cluster. It never stops inside a collection, which the commands that are
     /// applied before the next step could delete.
-    fn next_of_cluster(
+    fn next_cluster_keys(
         &mut self,
         target: &Target<'_>,
         database: u64,

@@ -180,11 +180,11 @@ impl Follower {
                     continue;
                 }
                 Step::FlushAll => {
-                    self.take_flush(migration, &name, None)?;
+                    self.handle_flush(migration, &name, None)?;
                     continue;
                 }
                 Step::FlushDatabase => {
-                    self.take_flush(migration, &name, Some(database))?;
+                    self.handle_flush(migration, &name, Some(database))?;
                     continue;
                 }
                 Step::Swap(one, other) if moves(one) || moves(other) => {
@@ -199,23 +199,23 @@ impl Follower {
                     act: CompoundAct::SetFields { pairs, condition: None, expiry: None }.into(),
                 },
                 Step::Transfer { key, to, database: other, .. } => {
-                    self.take_unknown(migration, (database, key), offset)?;
-                    self.take_unknown(migration, (other, to), offset)?;
+                    self.handle_unreplayable_change(migration, (database, key), offset)?;
+                    self.handle_unreplayable_change(migration, (other, to), offset)?;
                     continue;
                 }
                 Step::Unsupported { key } => {
                     // The command may have changed any key, as `CLUSTER FLUSHSLOT` does.
                     self.forget_changed();
-                    self.take_unknown(migration, (database, key), offset)?;
+                    self.handle_unreplayable_change(migration, (database, key), offset)?;
                     continue;
                 }
                 Step::Restore { key, .. } => {
-                    self.take_unknown(migration, (database, key), offset)?;
+                    self.handle_unreplayable_change(migration, (database, key), offset)?;
                     continue;
                 }
             };
             if migration.claim(database)? {
-                self.take_operation(
+                self.handle_operation(
                     migration,
                     &name,
                     Moment { shard, offset },
@@ -228,7 +228,7 @@ impl Follower {
 
     /// Handles a flush of one database, or of all for `None`. It ends the migration if the cluster has keys
     /// of such a database, because they are the last copy now.
-    fn take_flush(
+    fn handle_flush(
         &mut self,
         migration: &mut Migration<'_>,
         name: &str,
@@ -247,7 +247,7 @@ impl Follower {
     }
 
     /// Handles a change of a key that cannot be replayed.
-    fn take_unknown(
+    fn handle_unreplayable_change(
         &mut self,
         migration: &mut Migration<'_>,
         key: SourceKey,
@@ -261,7 +261,13 @@ impl Follower {
         Ok(())
     }
 
-    fn take_operation(&mut self, migration: &mut Migration<'_>, name: &str, moment: Moment, replay: Replay) {
+    fn handle_operation(
+        &mut self,
+        migration: &mut Migration<'_>,
+        name: &str,
+        moment: Moment,
+        replay: Replay,
+    ) {
         let Replay { database, operation, .. } = &replay;
         self.commands += 1;
         // The answer to a deletion tells whether it was a write.

@@ -47,7 +47,7 @@ use dkc_base::ids::Namespace;
 use dkc_platform::retry::Retry;
 pub use interface::{MigrateError, Options, Report, Settings, Shell};
 use migration::Migration;
-pub use preflight::{MovingDatabase, Preview};
+pub use preflight::{DatabaseToMigrate, Preview};
 use retry::{Attempt, Retries};
 use source::Source;
 use state::StateFile;
@@ -86,7 +86,7 @@ pub fn run_with(options: &Settings<'_>, shell: &dyn Shell) -> Result<Report, Mig
         let outcome = source.and_then(|source| {
             peers.clone_from(&source.peers);
             let mut migration = Migration::new(options, shell, source, &mut state);
-            preflight::check_reading(&mut migration)?;
+            preflight::check_read_permissions(&mut migration)?;
             if options.keeps_existing {
                 return remaining::copy(&mut migration);
             }

@@ -23,7 +23,7 @@ const VERSION_WITH_CHECKED_OFFSET: u32 = 7;
 #[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct Preview {
-    pub databases: Vec<MovingDatabase>,
+    pub databases: Vec<DatabaseToMigrate>,
     /// The present keys of the cluster, for which the operator would have to confirm.
     pub at_risk: Vec<(Namespace, u64)>,
     /// Whether those keys are from an interrupted migration.
@@ -34,7 +34,7 @@ pub struct Preview {
 
 #[doc(hidden)]
 #[derive(Debug)]
-pub struct MovingDatabase {
+pub struct DatabaseToMigrate {
     pub number: u64,
     pub namespace: Namespace,
     pub keys: u64,
@@ -43,7 +43,7 @@ pub struct MovingDatabase {
 }
 
 /// Reads one key of each database from each shard, which needs the permissions of a comparison.
-pub fn check_reading(migration: &mut Migration<'_>) -> Result<(), MigrateError> {
+pub fn check_read_permissions(migration: &mut Migration<'_>) -> Result<(), MigrateError> {
     let (databases, _) = migration.moving_databases()?;
     for shard in 0..migration.source.addresses().len() {
         for database in &databases {
@@ -126,7 +126,7 @@ pub fn dry_run(migration: &mut Migration<'_>) -> Result<Preview, MigrateError> {
     }
     let moving = |(number, keys)| {
         let bytes = sizes.get(&number).copied().unwrap_or(0);
-        Some(MovingDatabase { number, namespace: options.namespace_of(number)?, keys, bytes })
+        Some(DatabaseToMigrate { number, namespace: options.namespace_of(number)?, keys, bytes })
     };
     preview.databases = migration.source.databases()?.into_iter().filter_map(moving).collect();
     Ok(preview)

@@ -53,7 +53,7 @@ pub fn refusal(target: &Target<'_>, saved: &SavedKey) -> Option<String> {
     }
 }
 
-fn mark_of(key: &[u8]) -> Option<Bytes> {
+fn upstream_mark_key(key: &[u8]) -> Option<Bytes> {
     companion(key, UPSTREAM_MARK).filter(|mark| mark.len() <= KEY_MAX_BYTES && !key.is_empty())
 }
 
@@ -61,7 +61,7 @@ fn mark_of(key: &[u8]) -> Option<Bytes> {
 pub fn unsettled_keys(target: &mut Target<'_>, keys: Vec<SourceKey>) -> Result<Vec<SourceKey>, MigrateError> {
     let (mut queried, mut checks) = (Vec::new(), Vec::new());
     for key in keys {
-        let Some(mark) = mark_of(&key.1) else {
+        let Some(mark) = upstream_mark_key(&key.1) else {
             target
                 .left_out
                 .insert(key, "with a name that is empty, too long, or has } but no hash tag".into());
@@ -99,7 +99,8 @@ impl Batch {
         let restore = Act::Key(KeyAct::Restore { content, expiry, replaces: false });
         let expire = |(field, at_ms)| Act::Fields(vec![field], FieldAct::Expire(Expiry::At(at_ms), None));
         let acts = std::iter::once(restore).chain(saved.field_expiries.into_iter().map(expire));
-        let absent = [Some(key.1.clone()), mark_of(&key.1)].into_iter().flatten().map(|name| (name, 0));
+        let absent =
+            [Some(key.1.clone()), upstream_mark_key(&key.1)].into_iter().flatten().map(|name| (name, 0));
         let all = acts.map(|act| Operation { key: key.1.clone(), act }).collect();
         self.writes.push(transaction(target.namespace(key.0), absent.collect(), all));
         self.keys.push(key);

@@ -10,7 +10,7 @@ use dkc_platform::retry::backoff;
 use super::interface::MigrateError;
 
 /// The migration gives up after failing for this long, or after this many separate outages.
-const RETRY_MAX: Duration = Duration::from_secs(120);
+const RETRY_TIME_MAX: Duration = Duration::from_secs(120);
 const OUTAGES_MAX: u32 = 50;
 /// A failure after an attempt that has lasted this long begins a new outage.
 const RECOVERED_AFTER: Duration = Duration::from_secs(15);
@@ -68,7 +68,7 @@ impl Retries {
                         format!("{reason}; trying again in {} s. {SNAPSHOT_ADVICE}", pause.as_secs());
                     return Ok((pause, Some(warning)));
                 } else if self.outages > OUTAGES_MAX
-                    || self.failing_since.is_some_and(|since| since.elapsed() > RETRY_MAX)
+                    || self.failing_since.is_some_and(|since| since.elapsed() > RETRY_TIME_MAX)
                 {
                     return Err(MigrateError::Temporary(reason));
                 }

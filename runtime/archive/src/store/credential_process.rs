@@ -15,7 +15,7 @@ use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-const RUN_LIMIT: Duration = Duration::from_secs(60);
+const RUN_TIMEOUT: Duration = Duration::from_secs(60);
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 const OUTPUT_MAX_BYTES: u64 = 64 * 1024;
 /// Keys are renewed this long before they expire, or after half of their life if that is later.
@@ -53,7 +53,7 @@ pub fn credentials(command: &str, now: SystemTime) -> Result<Credentials, String
 fn fetch(command: &str, now: SystemTime) -> Result<(Credentials, SystemTime), String> {
     let args = shlex::split(command).ok_or("credential_process has an unclosed quote")?;
     let (program, arguments) = args.split_first().ok_or("credential_process names no program")?;
-    let keys = run(program, arguments, RUN_LIMIT).and_then(|output| parse(&output, now));
+    let keys = run(program, arguments, RUN_TIMEOUT).and_then(|output| parse(&output, now));
     keys.map_err(|reason| format!("credential_process {program} {reason}"))
 }
 

@@ -18,7 +18,7 @@ impl DirectoryStore {
         DirectoryStore { path: path.into() }
     }
 
-    fn make(&self) -> Result<(), ArchiveError> {
+    fn create_directory(&self) -> Result<(), ArchiveError> {
         durable_file::create_private_directory(&self.path).map_err(ArchiveError::file("create", &self.path))
     }
 }
@@ -58,14 +58,14 @@ impl Store for DirectoryStore {
     }
 
     fn create(&self, file: &str) -> Result<Box<dyn NewFile>, ArchiveError> {
-        self.make()?;
+        self.create_directory()?;
         let path = self.path(file);
         let opened = durable_file::create_new(&path, FILE_MODE);
         Ok(Box::new(OpenFile(BufWriter::new(opened.map_err(ArchiveError::file("create", &path))?))))
     }
 
     fn replace(&self, file: &str, bytes: &[u8]) -> Result<(), ArchiveError> {
-        self.make()?;
+        self.create_directory()?;
         let path = self.path(file);
         durable_file::replace_in_backup(&path, bytes, FILE_MODE).map_err(ArchiveError::file("write", &path))
     }

@@ -16,11 +16,11 @@ use ureq::{Agent, Body};
 use super::access::{Access, Keys};
 use super::retry::{Backoff, Failure, FailureKind, RetryPolicy};
 
-const CONNECT_LIMIT: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of a single read or write. A whole part may take any time, as long as bytes keep flowing.
-const SILENCE_LIMIT: Duration = Duration::from_secs(60);
+const IO_TIMEOUT: Duration = Duration::from_secs(60);
 /// Validity of a signed URL. The URL is used at once, but the clocks may differ.
-const SIGNATURE_LIMIT: Duration = Duration::from_secs(3600);
+const SIGNED_URL_VALIDITY: Duration = Duration::from_secs(3600);
 /// Maximum number of attempts while the server has never responded. The address is probably wrong, so fail
 /// early.
 const FIRST_CONTACT_ATTEMPTS: u32 = 5;
@@ -194,7 +194,7 @@ impl S3Client {
 }
 
 fn signed_url<'a>(action: &impl S3Action<'a>) -> String {
-    action.sign(SIGNATURE_LIMIT).into()
+    action.sign(SIGNED_URL_VALIDITY).into()
 }
 
 fn http_agent(access: &Access) -> Result<Agent, String> {
@@ -203,9 +203,9 @@ fn http_agent(access: &Access) -> Result<Agent, String> {
         // A redirect means that the bucket is in another region, where this signature would be invalid.
         .max_redirects(0)
         .max_redirects_will_error(false)
-        .timeout_connect(Some(CONNECT_LIMIT))
-        .timeout_per_read(Some(SILENCE_LIMIT))
-        .timeout_per_write(Some(SILENCE_LIMIT))
+        .timeout_connect(Some(CONNECT_TIMEOUT))
+        .timeout_per_read(Some(IO_TIMEOUT))
+        .timeout_per_write(Some(IO_TIMEOUT))
         .user_agent(concat!("dkc/", env!("CARGO_PKG_VERSION")));
     let config = match &access.ca_bundle {
         None => config,

@@ -151,7 +151,7 @@ const STALENESS_LIMIT_MS: u32 = 3_600_000;
 const CACHE_MIN_BYTES: u64 = 64 * 1024;
 const CACHE_LIMIT_BYTES: u64 = 64 * 1024 * 1024 * 1024;
 
-fn staleness_fault(ms: u32) -> (String, String) {
+fn staleness_problem(ms: u32) -> (String, String) {
     (format!("staleness limit {ms} ms"), format!("from {STALENESS_MIN_MS} ms to an hour"))
 }
 
@@ -191,7 +191,7 @@ impl Pair {
     ) -> Result<(), (String, String)> {
         self.staleness_max_ms = match (staleness_ms, is_atomic) {
             (Some(_), true) => return Err(("atomic pair".into(), "it needs --read leader".into())),
-            (ATOMIC, false) => return Err(staleness_fault(0)),
+            (ATOMIC, false) => return Err(staleness_problem(0)),
             (None, true) => ATOMIC,
             (_, false) => staleness_ms,
         };
@@ -260,7 +260,7 @@ impl Pair {
         if let Some(ms) = self.follower_staleness_ms()
             && !(STALENESS_MIN_MS..=STALENESS_LIMIT_MS).contains(&ms)
         {
-            return Some(staleness_fault(ms));
+            return Some(staleness_problem(ms));
         }
         if let Some(PairCache { bytes, ttl_ms }) = &self.cache {
             if !(CACHE_MIN_BYTES..=CACHE_LIMIT_BYTES).contains(bytes) {

@@ -60,15 +60,15 @@ const THIRD: &[&str] = &["round_trip_ms", "leader_zone", "script_timeout_ms", "q
 /// Parameters that the seventh vocabulary added.
 const SEVENTH: &[&str] = &["feed_buffer_bytes"];
 /// The fields of a pair in the first release.
-const PAIR_FIRST: &[&str] = &["listen", "protocol", "namespace"];
+const FIRST_PAIR_FIELDS: &[&str] = &["listen", "protocol", "namespace"];
 /// Fields of a pair that the second release added.
-const PAIR_SECOND: &[&str] = &["upstream", "staleness_max_ms", "cache", "password_sha256"];
+const SECOND_PAIR_FIELDS: &[&str] = &["upstream", "staleness_max_ms", "cache", "password_sha256"];
 /// Fields of a pair that the third release added.
-const PAIR_THIRD: &[&str] = &["upstream_access"];
+const THIRD_PAIR_FIELDS: &[&str] = &["upstream_access"];
 /// Fields of a pair that the fifth vocabulary added.
-const PAIR_FIFTH: &[&str] = &["old_password_sha256"];
+const FIFTH_PAIR_FIELDS: &[&str] = &["old_password_sha256"];
 /// Fields of a pair that the sixth vocabulary added.
-const PAIR_SIXTH: &[&str] = &["emulate", "announce"];
+const SIXTH_PAIR_FIELDS: &[&str] = &["emulate", "announce"];
 /// The sections inside a pair, each with its fields as of the third release. The second release has the same
 /// fields in the sections that it knows.
 const PAIR_SECTIONS: &[(&str, &[&str])] = &[
@@ -124,7 +124,17 @@ impl Vocabulary {
         };
         let mut unknown = Vec::new();
         for name in names(pair) {
-            if !self.has(&[PAIR_FIRST, PAIR_SECOND, PAIR_THIRD, &[], PAIR_FIFTH, PAIR_SIXTH], &name) {
+            if !self.has(
+                &[
+                    FIRST_PAIR_FIELDS,
+                    SECOND_PAIR_FIELDS,
+                    THIRD_PAIR_FIELDS,
+                    &[],
+                    FIFTH_PAIR_FIELDS,
+                    SIXTH_PAIR_FIELDS,
+                ],
+                &name,
+            ) {
                 unknown.push(name);
             } else if let Some((_, known)) = PAIR_SECTIONS.iter().find(|(section, _)| *section == name) {
                 let added = [*known, &[], &[], PAIR_SECTIONS_FOURTH];

@@ -190,7 +190,7 @@ pub fn dump(status: &NodeStatus, ring: Option<&RingMap>) -> String {
         block.line("Version", &ring.version);
         block.line("Replicas wanted", &ring.replicas);
         for place in &ring.tablets {
-            block.line(&format!("Tablet {}", place.tablet), &place_line(ring, place, &status.role));
+            block.line(&format!("Tablet {}", place.tablet), &tablet_line(ring, place, &status.role));
         }
         for tablet in unlisted_tablets(ring, &status.role) {
             let line = format!("being split off or dropped{}", local_replica_text(tablet, &status.role));
@@ -202,7 +202,7 @@ pub fn dump(status: &NodeStatus, ring: Option<&RingMap>) -> String {
 
 /// Formats a tablet, such as `slots 0-1365 epoch 1 on No.1 No.2 No.3, preferred No.1`, followed by the state
 /// of the local replica.
-fn place_line(ring: &RingMap, place: &TabletPlace, role: &RoleStatus) -> String {
+fn tablet_line(ring: &RingMap, place: &TabletPlace, role: &RoleStatus) -> String {
     let number = |node: &NodeId| match ring.node(*node) {
         Some(node) => format!("No.{}", node.number),
         None => format!("node {node}"),

@@ -67,7 +67,7 @@ impl MetaState {
             MetaCommand::CaughtUp { merge, tablet } => self.caught_up(*merge, *tablet),
             MetaCommand::MoveDone { merge, tablet } => self.move_done(*merge, *tablet),
             MetaCommand::ConfirmMove { merge, tablet } => self.confirm_move(*merge, *tablet),
-            MetaCommand::LeaveReplica { tablet, node } => self.leave_replica(*tablet, *node),
+            MetaCommand::LeaveReplica { tablet, node } => self.allow_replica_drop(*tablet, *node),
             MetaCommand::ReplicaDropped { tablet, node, since } => {
                 let leaving = LeavingReplica { tablet: *tablet, node: *node, since: *since };
                 self.leaving.retain(|one| *one != leaving);
@@ -170,6 +170,6 @@ fn lock_held_refusal(running: &MembershipOperation) -> MetaRefusal {
 }
 
 /// Refuses the change `word`, which is not possible in `state`. `next` says what the operator can do.
-pub(super) fn illegal<T>(word: &str, state: String, next: &str) -> Result<T, MetaRefusal> {
+pub(super) fn refuse_in_state<T>(word: &str, state: String, next: &str) -> Result<T, MetaRefusal> {
     Err(MetaRefusal::Illegal { word: word.into(), state, next: next.into() })
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use dkc_base::ids::NodeUuid;
 
-use super::apply::{Outcome, illegal};
+use super::apply::{Outcome, refuse_in_state};
 use super::{MetaReply, MetaState};
 
 /// The most nodes that can be in maintenance. It bounds the meta state, because a slave that is unregistered
@@ -37,7 +37,7 @@ impl MetaState {
         if !is_on {
             nodes.iter().for_each(|node| _ = marked.remove(node));
         } else if marked.len() + nodes.iter().filter(|node| !marked.contains(node)).count() > NODES_MAX {
-            return illegal(
+            return refuse_in_state(
                 "beginning maintenance",
                 format!("at most {NODES_MAX} nodes can be in maintenance"),
                 "maintenance exit",

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use dkc_base::ids::{NodeId, RingVersion, TabletId};
 use serde::{Deserialize, Serialize};
 
-use super::apply::{Outcome, illegal};
+use super::apply::{Outcome, refuse_in_state};
 use super::service::state_text;
 use super::{LeavingReplica, MemberChange, MergePlan, MetaCommand, MetaRefusal, MetaReply, MetaState};
 use crate::ring::{
@@ -135,11 +135,11 @@ impl MetaState {
                 (false, true) => "COMPMERGE",
                 (false, false) => "wait until all is Done, or ABORTMERGE",
             };
-            return illegal("MERGE", merge.describe(), next);
+            return refuse_in_state("MERGE", merge.describe(), next);
         }
         self.bootstrapped_ring()?;
         if !self.needs_merge() {
-            return illegal("MERGE", "no member is [Pending]".into(), "SERVICEIN or SERVICEOUT");
+            return refuse_in_state("MERGE", "no member is [Pending]".into(), "SERVICEIN or SERVICEOUT");
         }
         self.begin_merge(plan)
     }
@@ -182,7 +182,7 @@ impl MetaState {
         match one.state {
             MoveState::Waiting => {
                 let state = format!("the move of tablet {tablet} has not started");
-                return illegal("catching up", state, "the start of the move");
+                return refuse_in_state("catching up", state, "the start of the move");
             }
             MoveState::CatchingUp => one.state = MoveState::CaughtUp,
             MoveState::CaughtUp | MoveState::Done => {}
@@ -194,7 +194,7 @@ impl MetaState {
     pub(super) fn complete_merge(&mut self) -> Outcome {
         let Some(merge) = self.merge.as_mut() else { return self.refuse_without_merge("COMPMERGE") };
         if !merge.is_caught_up() {
-            return illegal("COMPMERGE", merge.describe(), "wait until all is Done, or ABORTMERGE");
+            return refuse_in_state("COMPMERGE", merge.describe(), "wait until all is Done, or ABORTMERGE");
         }
         merge.is_completing = true;
         // A merge without moves ends here, because no `MoveDone` will follow. It has none if it only changes
@@ -205,7 +205,7 @@ impl MetaState {
     pub(super) fn move_done(&mut self, id: RingVersion, tablet: TabletId) -> Outcome {
         let Some(merge) = self.merge_of(id) else { return no_merge("ending a move") };
         if !merge.is_completing {
-            return illegal("ending a move", merge.describe(), "COMPMERGE");
+            return refuse_in_state("ending a move", merge.describe(), "COMPMERGE");
         }
         let one = merge.move_of(tablet).ok_or(MetaRefusal::NoSuchTablet(tablet))?;
         if one.state == MoveState::Done {
@@ -229,13 +229,15 @@ impl MetaState {
         let Some(merge) = self.merge_of(id) else { return no_merge("moving a tablet") };
         let one = merge.move_of(tablet).ok_or(MetaRefusal::NoSuchTablet(tablet))?;
         match one.state {
-            MoveState::Done => {
-                illegal("moving a tablet", format!("tablet {tablet} has moved"), "the end of the merge")
-            }
+            MoveState::Done => refuse_in_state(
+                "moving a tablet",
+                format!("tablet {tablet} has moved"),
+                "the end of the merge",
+            ),
             MoveState::Waiting => {
                 let add = one.add.clone();
                 match add.into_iter().find(|node| self.is_leaving(tablet, *node)) {
-                    Some(node) => illegal(
+                    Some(node) => refuse_in_state(
                         "moving a tablet",
                         format!("node {node} has not dropped its earlier replica of tablet {tablet}"),
                         "the end of that",
@@ -249,7 +251,7 @@ impl MetaState {
 
     /// Allows a node to drop a replica that is no longer needed. Until `ReplicaDropped`, no merge starts to
     /// copy that tablet to the node.
-    pub(super) fn leave_replica(&mut self, tablet: TabletId, node: NodeId) -> Outcome {
+    pub(super) fn allow_replica_drop(&mut self, tablet: TabletId, node: NodeId) -> Outcome {
         let ring = self.bootstrapped_ring()?;
         let place = ring.place_of(tablet).ok_or(MetaRefusal::NoSuchTablet(tablet))?;
         let since = ring.version;
@@ -261,7 +263,7 @@ impl MetaState {
         let is_leaving = self.is_leaving(tablet, node);
         if place.replicas().any(|replica| replica == node) || (is_joining && !is_leaving) {
             let state = format!("node {node} holds a replica of tablet {tablet}, or is about to");
-            return illegal("dropping a replica", state, "SERVICEOUT, then MERGE");
+            return refuse_in_state("dropping a replica", state, "SERVICEOUT, then MERGE");
         }
         if !is_leaving {
             self.leaving.push(LeavingReplica { tablet, node, since });
@@ -288,8 +290,8 @@ impl MetaState {
             return Ok(MetaReply::Done);
         }
         let Some(merge) = self.merge.take() else { return Ok(MetaReply::Done) };
-        self.settle_replicas();
-        self.settle_zones();
+        self.end_replica_change();
+        self.end_zone_change();
         let ring = self.bootstrapped_ring_mut()?;
         for (place, assigned) in ring.tablets.iter_mut().zip(&merge.target.tablets) {
             place.preferred_leader = assigned.preferred_leader;
@@ -309,7 +311,7 @@ impl MetaState {
     /// a pending SERVICEOUT. A change of zones or of the number of replicas is undone too.
     pub(super) fn abort_merge(&mut self) -> Outcome {
         if let Some(merge) = self.merge.as_ref().filter(|merge| merge.is_completing) {
-            return illegal("ABORTMERGE", merge.describe(), "wait until COMPMERGE has ended");
+            return refuse_in_state("ABORTMERGE", merge.describe(), "wait until COMPMERGE has ended");
         }
         let ring = self.bootstrapped_ring()?;
         let has_leaving_member = ring.nodes.iter().any(|node| node.action == MemberAction::Delete);
@@ -318,7 +320,7 @@ impl MetaState {
         }
         self.merge = None;
         self.is_automerge_held = true;
-        let (replicas_before, zones_before) = (self.settle_replicas(), self.settle_zones());
+        let (replicas_before, zones_before) = (self.end_replica_change(), self.end_zone_change());
         let ring = self.bootstrapped_ring_mut()?;
         ring.replicas = replicas_before.unwrap_or(ring.replicas);
         ring.set_zones(&zones_before);
@@ -364,11 +366,13 @@ impl MetaState {
     fn refuse_without_merge(&self, word: &str) -> Outcome {
         let nodes = &self.bootstrapped_ring()?.nodes;
         match nodes.iter().find(|node| node.operate == ActionProgress::Pending) {
-            Some(node) => illegal(word, state_text(node), "MERGE"),
-            None if self.has_pending_replicas() => {
-                illegal(word, "the number of replicas has changed, but no merge has begun".into(), "MERGE")
-            }
-            None => illegal(word, "nothing is merging".into(), "SERVICEIN or SERVICEOUT"),
+            Some(node) => refuse_in_state(word, state_text(node), "MERGE"),
+            None if self.has_pending_replicas() => refuse_in_state(
+                word,
+                "the number of replicas has changed, but no merge has begun".into(),
+                "MERGE",
+            ),
+            None => refuse_in_state(word, "nothing is merging".into(), "SERVICEIN or SERVICEOUT"),
         }
     }
 
@@ -455,5 +459,5 @@ fn merge_towards(ring: &RingMap, target: Assignment) -> Merge {
 
 /// Refuses a driver's late command for a merge that has ended or was aborted.
 fn no_merge(word: &str) -> Outcome {
-    illegal(word, "that merge is not running".into(), "MERGE")
+    refuse_in_state(word, "that merge is not running".into(), "MERGE")
 }

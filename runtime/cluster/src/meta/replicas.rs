@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::apply::{Outcome, illegal};
+use super::apply::{Outcome, refuse_in_state};
 use super::{MetaReply, MetaState};
 use crate::ring::{ActionProgress, REPLICAS_MAX, RingMap};
 
@@ -58,7 +58,7 @@ impl MetaState {
         if replicas == ring.replicas {
             return Ok(MetaReply::Done);
         }
-        let refuse = |state: String, next: &str| illegal(CHANGE_NAME, state, next);
+        let refuse = |state: String, next: &str| refuse_in_state(CHANGE_NAME, state, next);
         if !(1..=REPLICAS_MAX).contains(&replicas) {
             return refuse(format!("{replicas} is not from 1 to {REPLICAS_MAX}"), "another number");
         }
@@ -91,7 +91,7 @@ impl MetaState {
     }
 
     /// Ends a pending change, and returns the previous number of replicas.
-    pub(super) fn settle_replicas(&mut self) -> Option<u32> {
+    pub(super) fn end_replica_change(&mut self) -> Option<u32> {
         let ReplicaChange::Pending { before } = self.replica_change? else { return None };
         self.replica_change = Some(ReplicaChange::Settled);
         Some(before)

@@ -5,7 +5,7 @@
 
 use dkc_base::ids::{NodeUuid, SlaveId};
 
-use super::apply::{Outcome, illegal};
+use super::apply::{Outcome, refuse_in_state};
 use super::{MetaReply, MetaState, RevokedSlave};
 
 /// The maximum number of revoked identities. It is far above the expected number of lost slaves, and small
@@ -17,7 +17,7 @@ impl MetaState {
     pub(super) fn revoke_slave(&mut self, uuid: NodeUuid, id: SlaveId, revoked_by: &str) -> Outcome {
         let ring = self.bootstrapped_ring()?;
         if let Some(node) = ring.nodes.iter().find(|node| node.uuid == uuid) {
-            return illegal(
+            return refuse_in_state(
                 "revoking",
                 format!("{uuid} is No.{}, a server", node.number),
                 "shrink or replace takes a server out",
@@ -27,7 +27,7 @@ impl MetaState {
             return Ok(MetaReply::Done);
         }
         if self.revoked.len() >= REVOKED_MAX {
-            return illegal(
+            return refuse_in_state(
                 "revoking",
                 format!("{REVOKED_MAX} identities are revoked, which is the limit"),
                 "tls rotate --ca, which invalidates all certificates",

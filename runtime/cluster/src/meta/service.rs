@@ -6,7 +6,7 @@ use dkc_base::ids::{MemberNo, NodeAddress, NodeId, NodeUuid};
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 
-use super::apply::{Outcome, illegal};
+use super::apply::{Outcome, refuse_in_state};
 use super::{MetaRefusal, MetaReply, MetaState, RemovedNode};
 use crate::ring::{ActionProgress, MemberAction, Node, SERVERS_MAX, ServiceState};
 
@@ -40,7 +40,7 @@ impl MetaState {
             return Err(MetaRefusal::NodeIdUsed { node_id, next: next_node_id });
         }
         if ring.nodes.len() >= SERVERS_MAX {
-            return illegal(
+            return refuse_in_state(
                 "registering a node",
                 format!("the ring has {SERVERS_MAX} members, which is the limit"),
                 "removing a node",
@@ -100,7 +100,7 @@ impl MetaState {
         }
         let remains = |other: &&Node| other.node_id != node_id && other.stays();
         if self.bootstrapped_ring()?.nodes.iter().filter(remains).count() == 0 {
-            return illegal(
+            return refuse_in_state(
                 "SERVICEOUT",
                 format!("{} and the last member in service", state_text(&node)),
                 "SERVICEIN of another member",
@@ -128,7 +128,7 @@ impl MetaState {
         if node.in_ring != ServiceState::ServiceOut
             || self.bootstrapped_ring()?.tablets.iter().any(holds_data)
         {
-            return illegal("removing a node", state_text(&node), serviceout_advice(&node));
+            return refuse_in_state("removing a node", state_text(&node), serviceout_advice(&node));
         }
         let gone = RemovedNode { node_id, number: node.number, address: node.address };
         self.removed.insert(node.uuid, gone);
@@ -155,7 +155,7 @@ impl MetaState {
         } else {
             "wait until all is Done, or ABORTMERGE"
         };
-        illegal(word, merge.describe(), next)
+        refuse_in_state(word, merge.describe(), next)
     }
 
     fn set_state(

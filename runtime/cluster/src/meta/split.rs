@@ -17,7 +17,7 @@ use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use serde::{Deserialize, Serialize};
 
-use super::apply::{Outcome, illegal};
+use super::apply::{Outcome, refuse_in_state};
 use super::{MetaRefusal, MetaReply, MetaState};
 use crate::ring::{RingMap, SLOTS, SlotId, TabletPlace};
 
@@ -80,7 +80,7 @@ impl MetaState {
         if is_retry || is_done {
             return Ok(MetaReply::Done);
         }
-        let refused = |state: String, next: &str| illegal(word, state, next);
+        let refused = |state: String, next: &str| refuse_in_state(word, state, next);
         let next = ring.next_tablet(self.splits.pending.len());
         if child != next {
             return refused(format!("tablet id {child} is not the next one, {next}"), "retry with that id");
@@ -137,9 +137,11 @@ impl MetaState {
     pub(super) fn check_no_split(&self, word: &str) -> Result<(), MetaRefusal> {
         match self.splits.pending.first() {
             None => Ok(()),
-            Some(one) => {
-                illegal(word, format!("tablet {} is being split", one.tablet), "wait until the split ends")
-            }
+            Some(one) => refuse_in_state(
+                word,
+                format!("tablet {} is being split", one.tablet),
+                "wait until the split ends",
+            ),
         }
     }
 }

@@ -8,7 +8,7 @@
 
 use dkc_base::ids::NodeId;
 
-use super::apply::{Outcome, illegal};
+use super::apply::{Outcome, refuse_in_state};
 use super::{MetaRefusal, MetaReply, MetaState};
 use crate::ring::RingMap;
 
@@ -66,7 +66,7 @@ impl MetaState {
         self.check_no_split(CHANGE_NAME)?;
         if self.needs_merge() {
             let state = "another change is waiting for its merge".into();
-            return illegal(CHANGE_NAME, state, "MERGE");
+            return refuse_in_state(CHANGE_NAME, state, "MERGE");
         }
         self.bootstrapped_ring_mut()?.set_zones(zones);
         self.zones_before = Some(before);
@@ -74,7 +74,7 @@ impl MetaState {
     }
 
     /// Ends the running change of zones, and returns the previous zones. The list is empty if there is none.
-    pub(super) fn settle_zones(&mut self) -> MemberZones {
+    pub(super) fn end_zone_change(&mut self) -> MemberZones {
         self.zones_before.as_mut().map(std::mem::take).unwrap_or_default()
     }
 }

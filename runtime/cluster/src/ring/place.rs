@@ -121,13 +121,13 @@ struct Placement {
 impl Placement {
     fn new(nodes: &[PlaceNode], tablets: usize, replicas: usize, previous: Option<&Assignment>) -> Self {
         let sorted: BTreeMap<NodeId, &PlaceNode> = nodes.iter().map(|node| (node.node_id, node)).collect();
-        let host_of = number_names(sorted.values().map(|node| node.host.as_str().to_owned()));
+        let host_of = names_to_numbers(sorted.values().map(|node| node.host.as_str().to_owned()));
         // A node without a zone counts as being in a zone that consists of its host.
         let zone_name = |node: &&PlaceNode| match &node.zone {
             Some(zone) => format!("zone {zone}"),
             None => format!("host {}", node.host),
         };
-        let zone_of = number_names(sorted.values().map(zone_name));
+        let zone_of = names_to_numbers(sorted.values().map(zone_name));
         let replicas = replicas.clamp(1, sorted.len());
         let replicas_on_host_max = smallest_limit(&count_occurrences(&host_of), replicas);
         let in_host = |size: usize| size.min(replicas_on_host_max);
@@ -193,11 +193,11 @@ impl Placement {
         } else {
             self.gained[node] += 1;
         }
-        self.full_in[self.zone_of[node]] += usize::from(self.just_fills_zone(tablet, node));
+        self.full_in[self.zone_of[node]] += usize::from(self.is_zone_exactly_full(tablet, node));
     }
 
     /// Returns whether the tablet has exactly the maximum number of replicas in the node's zone.
-    fn just_fills_zone(&self, tablet: usize, node: usize) -> bool {
+    fn is_zone_exactly_full(&self, tablet: usize, node: usize) -> bool {
         let in_zone =
             self.holders[tablet].iter().filter(|holder| self.zone_of[**holder] == self.zone_of[node]);
         in_zone.count() == self.replicas_in_zone_max
@@ -210,7 +210,7 @@ impl Placement {
     }
 
     fn take(&mut self, tablet: usize, node: usize) {
-        self.full_in[self.zone_of[node]] -= usize::from(self.just_fills_zone(tablet, node));
+        self.full_in[self.zone_of[node]] -= usize::from(self.is_zone_exactly_full(tablet, node));
         self.holders[tablet].remove(&node);
         self.held[node].remove(&tablet);
         if self.previous[tablet].contains(&node) {
@@ -283,20 +283,20 @@ impl Placement {
     /// replicas. The loop terminates because each chain lowers the sum of the squared loads.
     fn balance(&mut self) {
         let mut free = vec![BTreeSet::new(); self.nodes.len()];
-        (0..self.holders.len()).for_each(|tablet| self.note_free(tablet, &mut free));
+        (0..self.holders.len()).for_each(|tablet| self.update_free_to_move(tablet, &mut free));
         while let Some(chain) = self.improving_chain(&free) {
             for (tablet, from, to) in chain {
                 free[from].remove(&tablet);
                 self.take(tablet, from);
                 self.put(tablet, to);
-                self.note_free(tablet, &mut free);
+                self.update_free_to_move(tablet, &mut free);
             }
         }
     }
 
     /// Updates `free` for one tablet. For each node, `free` lists its tablets whose holders already differ
     /// from the previous assignment. Any other tablet would cost an extra copy of its data to move.
-    fn note_free(&self, tablet: usize, free: &mut [BTreeSet<usize>]) {
+    fn update_free_to_move(&self, tablet: usize, free: &mut [BTreeSet<usize>]) {
         let is_changed = self.holders[tablet] != self.previous[tablet];
         for &node in &self.holders[tablet] {
             if is_changed {
@@ -338,7 +338,7 @@ impl Placement {
     }
 
     /// Searches breadth first for a chain of moves from `start` to a node with at least two fewer replicas.
-    /// If `free` is given (see `note_free`), only moves that need no extra copy are used.
+    /// If `free` is given (see `update_free_to_move`), only moves that need no extra copy are used.
     fn shortest_chain(
         &self,
         start: usize,
@@ -499,7 +499,7 @@ fn chain_tablets(came_by: &[Option<(usize, usize)>], start: usize, end: usize) -
 }
 
 /// Replaces each name with a number. Distinct names are numbered in the order of their first appearance.
-fn number_names(names: impl Iterator<Item = String>) -> Vec<usize> {
+fn names_to_numbers(names: impl Iterator<Item = String>) -> Vec<usize> {
     let mut seen = BTreeMap::new();
     names
         .map(|name| {

@@ -13,7 +13,7 @@ use super::{Frame, HEADER_BYTES, Kind, WIRE_VERSION};
 /// The size of the length field. The length does not include the field itself.
 const LENGTH_BYTES: usize = 4;
 /// The smallest valid length, which covers version, kind, id and group.
-const REST_MIN_BYTES: usize = HEADER_BYTES - LENGTH_BYTES;
+const FRAME_LENGTH_MIN: usize = HEADER_BYTES - LENGTH_BYTES;
 /// Memory for a large frame is reserved in steps of this size, so that a peer cannot cause a large allocation
 /// without sending the data.
 const RESERVE_STEP_BYTES: usize = 1024 * 1024;
@@ -95,7 +95,7 @@ impl Kind {
 
 /// Returns the header for a body of `body_bytes` bytes, for writers that send header and body as two slices.
 pub fn header(version: u8, kind: Kind, id: u64, group: GroupId, body_bytes: usize) -> [u8; HEADER_BYTES] {
-    let length = u32::try_from(REST_MIN_BYTES + body_bytes).expect("a body is bounded far below 4 GiB");
+    let length = u32::try_from(FRAME_LENGTH_MIN + body_bytes).expect("a body is bounded far below 4 GiB");
     let mut header = [0; HEADER_BYTES];
     let mut out = &mut header[..];
     out.put_u32(length);
@@ -173,7 +173,7 @@ impl FrameDecoder {
                 max: self.frame_max_bytes,
             });
         }
-        if length < REST_MIN_BYTES {
+        if length < FRAME_LENGTH_MIN {
             return Err(BadFrame::TooShort { length });
         }
         check_first_bytes(input, self.version)?;

@@ -36,7 +36,7 @@ pub struct Dictionary {
 
 /// Returns the first call of each distinct script in a command. If a transaction calls a script again, that
 /// call never carries the source.
-fn first_calls(command: &mut Command) -> impl Iterator<Item = &mut Script> {
+fn first_call_of_each_script(command: &mut Command) -> impl Iterator<Item = &mut Script> {
     let operations = match command {
         Command::Write(Write::Operations(operations)) => &mut operations.all[..],
         _ => &mut [],
@@ -51,7 +51,7 @@ fn first_calls(command: &mut Command) -> impl Iterator<Item = &mut Script> {
 impl Dictionary {
     /// Prepares a command for sending: removes the sources that the receiver has.
     pub fn strip(&mut self, command: &mut Command) {
-        for script in first_calls(command) {
+        for script in first_call_of_each_script(command) {
             // Compare the source too, so that a different script with the same digest is sent in full.
             if self.sources.get(&script.digest) == Some(&script.source) {
                 script.source = Bytes::new();
@@ -63,7 +63,7 @@ impl Dictionary {
 
     /// Puts the sources back into a command that was received.
     pub fn restore(&mut self, command: &mut Command) -> Result<(), UnknownSource> {
-        for script in first_calls(command) {
+        for script in first_call_of_each_script(command) {
             if !script.source.is_empty() {
                 self.add(script);
             } else if script.digest != DIGEST_OF_EMPTY_SCRIPT {

@@ -72,7 +72,7 @@ pub fn listpack(bytes: &Bytes, allowance: &mut DecodeBudget) -> Read<Vec<Bytes>>
         all.push(entry);
         at += length;
         // For the greatest length of each width, Redis 7.0 writes one extra zero byte.
-        at += length_of_length(length) + usize::from(bytes.get(at) == Some(&0));
+        at += trailing_length_bytes(length) + usize::from(bytes.get(at) == Some(&0));
     }
 }
 
@@ -87,7 +87,7 @@ pub fn to_listpack(all: &[Bytes]) -> Vec<u8> {
             None => body.extend([&[0xf0][..], &(text.len() as u32).to_le_bytes(), text].concat()),
         }
         let length = body.len() - before;
-        let width = length_of_length(length + usize::from(length > 127));
+        let width = trailing_length_bytes(length + usize::from(length > 127));
         body.extend(
             (0..width)
                 .rev()
@@ -99,7 +99,7 @@ pub fn to_listpack(all: &[Bytes]) -> Vec<u8> {
 }
 
 /// Returns the size of the length that follows a listpack entry, which has seven bits in each byte.
-fn length_of_length(length: usize) -> usize {
+fn trailing_length_bytes(length: usize) -> usize {
     match length {
         0..=127 => 1,
         128..=16_383 => 2,

@@ -33,7 +33,7 @@ const ZERO_WRITE_BYTES: usize = 32 * 1024;
 /// could overflow 32-bit offsets.
 const SEGMENT_BYTES: std::ops::RangeInclusive<u64> = 16 << 10..=1 << 30;
 /// The disk must have room for this many segments, which limits the segment size on a small disk.
-const SEGMENTS_OF_DISK_MIN: u64 = 16;
+const SEGMENTS_PER_DISK_MIN: u64 = 16;
 const SPARE_PREFIX: &str = "spare-";
 const UNFINISHED_SUFFIX: &str = ".tmp";
 const SUFFIX: &str = ".seg";
@@ -127,7 +127,7 @@ pub(super) fn corrupt(path: &Path, offset: u64, reason: impl Into<String>) -> Lo
 /// Returns the segment size to use on a disk of this size. A log has one active segment, a spare and some
 /// segments that are not purged yet. Together they must leave most of the disk free.
 fn segment_bytes_for_disk(segment_bytes: u64, disk_bytes: u64) -> u64 {
-    let of_disk = (disk_bytes / SEGMENTS_OF_DISK_MIN).next_multiple_of(HEADER_BYTES as u64);
+    let of_disk = (disk_bytes / SEGMENTS_PER_DISK_MIN).next_multiple_of(HEADER_BYTES as u64);
     segment_bytes.min(of_disk).clamp(*SEGMENT_BYTES.start(), *SEGMENT_BYTES.end())
 }
 

@@ -169,7 +169,7 @@ impl Writer {
             self.put(RecordKind::Committed, group, 0, &position)?;
             self.shared.locations.lock().indexes.entry(group).or_default().committed = Some(position);
         }
-        let moves = self.rewrite_some()?;
+        let moves = self.copy_oldest_live_entries()?;
         self.write_buffer()?;
         self.sync();
         self.apply_moves(moves);
@@ -362,7 +362,7 @@ impl Writer {
 
     /// Copies some live entries out of the oldest segment, if that is worthwhile. Readers keep using the old
     /// positions until [`Writer::apply_moves`] switches them.
-    fn rewrite_some(&mut self) -> Result<Vec<Move>, LogClosedError> {
+    fn copy_oldest_live_entries(&mut self) -> Result<Vec<Move>, LogClosedError> {
         let mut moves = Vec::new();
         let Some(oldest) = self.segment_to_rewrite() else { return Ok(moves) };
         if self.rewriting.as_ref().is_none_or(|(generation, _)| *generation != oldest) {

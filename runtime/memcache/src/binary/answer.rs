@@ -75,7 +75,7 @@ pub fn write_packet(out: &mut BytesMut, head: Head, key: &[u8], reply: &Reply) -
         }
         Reply::Record(record) => {
             let has_value = opcode != Opcode::Touch;
-            let key = if opcode.names_key() { key } else { b"" };
+            let key = if opcode.reply_includes_key() { key } else { b"" };
             let value = if has_value { record.value.len() } else { 0 };
             let lengths = Lengths { extras: 4, key: key.len(), value };
             put_head(out, head, Status::Success, &lengths, record.version);
@@ -90,7 +90,7 @@ pub fn write_packet(out: &mut BytesMut, head: Head, key: &[u8], reply: &Reply) -
             return false;
         }
         Reply::NotFound if is_get(opcode) => {
-            match (is_quiet, opcode.names_key()) {
+            match (is_quiet, opcode.reply_includes_key()) {
                 (true, _) => {}
                 (false, true) => {
                     let lengths = Lengths { key: key.len(), ..Lengths::default() };

@@ -108,7 +108,7 @@ impl Opcode {
         })
     }
 
-    fn names_key(self) -> bool {
+    fn reply_includes_key(self) -> bool {
         matches!(self, Opcode::GetKey | Opcode::GetKeyAndTouch)
     }
 }

@@ -54,7 +54,7 @@ impl RequestHeader {
     }
 
     /// Returns whether the parts have the lengths that the opcode requires.
-    fn has_form_of(&self, opcode: Opcode) -> bool {
+    fn has_valid_lengths_for(&self, opcode: Opcode) -> bool {
         let (has_key, has_value) = (self.key_bytes > 0, self.value_bytes() > 0);
         match opcode {
             Opcode::Set | Opcode::Add | Opcode::Replace => self.extras_bytes == 8 && has_key,
@@ -114,7 +114,7 @@ impl BinaryParser {
             return self.end(announced.head, Status::Unauthenticated);
         }
         let is_too_long = is_login && announced.body_bytes > LOGIN_MAX_BYTES;
-        if !announced.has_form_of(opcode) || announced.key_bytes > KEY_MAX_BYTES || is_too_long {
+        if !announced.has_valid_lengths_for(opcode) || announced.key_bytes > KEY_MAX_BYTES || is_too_long {
             return self.end(announced.head, Status::Invalid);
         }
         self.body(buffer, &announced, opcode)
@@ -143,7 +143,7 @@ impl BinaryParser {
     pub fn refuse_value(&mut self, buffer: &mut BytesMut) -> Option<Packet> {
         let announced = RequestHeader::read(buffer.get(..HEAD_BYTES)?)?;
         let (opcode, _) = Opcode::decode(announced.head.opcode)?;
-        let is_value = announced.has_form_of(opcode) && announced.value_bytes() > 0;
+        let is_value = announced.has_valid_lengths_for(opcode) && announced.value_bytes() > 0;
         let has_arrived = buffer.len() >= HEAD_BYTES + announced.extras_bytes + announced.key_bytes;
         (is_value && has_arrived).then(|| self.refuse_store(buffer, &announced, opcode, Status::OutOfMemory))
     }

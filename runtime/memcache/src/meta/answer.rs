@@ -19,11 +19,11 @@ pub fn write_meta(out: &mut BytesMut, meta: &Meta, reply: &Reply, usage: Usage, 
             return write_record(out, meta, record, usage, now_ms);
         }
         (Verb::Get, Reply::NotFound | Reply::NotStored) if meta.is_quiet => {}
-        (Verb::Get, Reply::NotFound | Reply::NotStored) => write_short(out, meta, b"EN", None),
+        (Verb::Get, Reply::NotFound | Reply::NotStored) => write_without_record(out, meta, b"EN", None),
         (Verb::Debug, Reply::NotFound) => out.put_slice(b"EN\r\n"),
         (Verb::Set | Verb::Delete, Reply::Stored { .. } | Reply::Deleted) if meta.is_quiet => {}
-        (Verb::Set, Reply::Stored { version }) => write_short(out, meta, b"HD", Some(*version)),
-        (Verb::Delete, Reply::Stored { .. } | Reply::Deleted) => write_short(out, meta, b"HD", None),
+        (Verb::Set, Reply::Stored { version }) => write_without_record(out, meta, b"HD", Some(*version)),
+        (Verb::Delete, Reply::Stored { .. } | Reply::Deleted) => write_without_record(out, meta, b"HD", None),
         (verb, Reply::NotStored | Reply::TooLarge | Reply::Exists | Reply::NotFound) => {
             let code: &[u8; 2] = match reply {
                 Reply::NotStored | Reply::TooLarge => b"NS",
@@ -31,7 +31,7 @@ pub fn write_meta(out: &mut BytesMut, meta: &Meta, reply: &Reply, usage: Usage, 
                 _ => b"NF",
             };
             // A failed store reports the version 0.
-            write_short(out, meta, code, (verb == Verb::Set).then_some(0));
+            write_without_record(out, meta, code, (verb == Verb::Set).then_some(0));
         }
         _ => write_reply(out, reply),
     }
@@ -80,7 +80,7 @@ fn put_recache(out: &mut BytesMut, recache: Recache) {
 }
 
 /// Appends a reply line without a record. `version` is returned if the flag `c` asks for it.
-fn write_short(out: &mut BytesMut, meta: &Meta, code: &[u8; 2], version: Option<u64>) {
+fn write_without_record(out: &mut BytesMut, meta: &Meta, code: &[u8; 2], version: Option<u64>) {
     out.put_slice(code);
     each_flag(meta, |letter, token| match (letter, version) {
         (b'c', Some(version)) => put_number(out, b'c', version),

@@ -44,7 +44,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(250);
 /// The longest pause between two renewal attempts, in seconds. The pause is a hundredth of the certificate's
 /// lifetime, up to this value.
-const TRY_AGAIN_MAX_S: i64 = 600;
+const RENEWAL_PAUSE_MAX_S: i64 = 600;
 const OTHER_AUTHORITY: &str = "the slave's certificate and this server's issuer belong to different \
                                authorities; finish `tls rotate --ca`, or let the slave join again";
 
@@ -236,8 +236,8 @@ impl Certificates {
             let is_urgent = signer.is_urgent(&own);
             if is_due || is_urgent {
                 let renewed = self.renew(&signer).await;
-                not_before_s = now_s + (own.validity.lifetime_s() / 100).clamp(1, TRY_AGAIN_MAX_S);
-                self.remember(renewed.err().map(|error| error.to_string()));
+                not_before_s = now_s + (own.validity.lifetime_s() / 100).clamp(1, RENEWAL_PAUSE_MAX_S);
+                self.store_renewal_result(renewed.err().map(|error| error.to_string()));
             }
             let share = Duration::from_secs(own.validity.lifetime_s().max(0) as u64) / 40;
             let pause = share.clamp(POLL_INTERVAL_MIN, POLL_INTERVAL);
@@ -250,7 +250,7 @@ impl Certificates {
     }
 
     /// Stores the result of a renewal. A failure is logged only when its reason changes.
-    fn remember(&self, problem: Option<String>) {
+    fn store_renewal_result(&self, problem: Option<String>) {
         problem.iter().for_each(worker::record_error);
         let mut known = self.problem.lock();
         if let Some(error) = &problem

@@ -51,7 +51,7 @@ struct PeerClocks {
 impl PeerClocks {
     /// Returns the new agreed time. `before_ms` is the previous agreed time, advanced to the present.
     /// `own_ms` is this host's clock, and `passed_ms` is the monotonic time since the start.
-    fn agree(&mut self, own_ms: i64, before_ms: i64, logged_ms: i64, passed_ms: i64) -> i64 {
+    fn next_agreed_ms(&mut self, own_ms: i64, before_ms: i64, logged_ms: i64, passed_ms: i64) -> i64 {
         let is_far = |one_ms: i64, other_ms: i64| one_ms.abs_diff(other_ms) > JUMP_MIN_MS;
         let reports = self.reports.values().flatten();
         let clocks = || {
@@ -153,7 +153,8 @@ impl AgreedClock {
 
     fn compare_at(&self, others: &mut PeerClocks, passed_ms: i64) {
         let (own_ms, before_ms) = (now_ms() as i64, self.agreed_ms.load(Ordering::Relaxed) + passed_ms);
-        let agreed_ms = others.agree(own_ms, before_ms, self.logged_ms.load(Ordering::Relaxed), passed_ms);
+        let agreed_ms =
+            others.next_agreed_ms(own_ms, before_ms, self.logged_ms.load(Ordering::Relaxed), passed_ms);
         self.agreed_ms.store(agreed_ms - passed_ms, Ordering::Relaxed);
         let is_off = own_ms.abs_diff(agreed_ms) > OFFSET_MAX_MS;
         if self.is_off.swap(is_off, Ordering::Relaxed) != is_off {
@@ -211,7 +212,7 @@ mod tests {
             others
                 .reports
                 .insert(NodeId(node), Some(ClockReport { at_beginning_ms: NOW + peer_error, passed_ms }));
-            agreed_ms = others.agree(NOW + passed_ms + own_error, agreed_ms + 1_000, NOW, passed_ms);
+            agreed_ms = others.next_agreed_ms(NOW + passed_ms + own_error, agreed_ms + 1_000, NOW, passed_ms);
             assert_eq!(agreed_ms - NOW - passed_ms, want_error, "after {passed_ms} ms");
         };
         check(2, 0, 0, 0);

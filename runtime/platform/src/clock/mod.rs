@@ -14,7 +14,7 @@ pub fn now_ms() -> u64 {
     use std::time::{SystemTime, UNIX_EPOCH};
     let shown_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |passed| passed.as_millis() as u64);
     #[cfg(debug_assertions)]
-    let shown_ms = shown_ms.saturating_add_signed(off_s() * 1_000);
+    let shown_ms = shown_ms.saturating_add_signed(test_offset_s() * 1_000);
     shown_ms
 }
 
@@ -37,7 +37,7 @@ pub fn ahead_us() -> i64 {
             let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
             let ahead_us = now.as_micros() as i64 - after.as_micros() as i64;
             #[cfg(debug_assertions)]
-            let ahead_us = ahead_us + off_s() * 1_000_000;
+            let ahead_us = ahead_us + test_offset_s() * 1_000_000;
             return ahead_us;
         }
     }
@@ -68,13 +68,13 @@ fn ahead_s() -> i64 {
 /// of day. Tests need it because all their hosts share one real clock. Only builds with debug assertions read
 /// it.
 #[cfg(all(debug_assertions, not(feature = "simulation")))]
-const TEST_CLOCK_OFF: &str = "DKCD_TEST_CLOCK_OFF";
+const TEST_CLOCK_OFFSET_VARIABLE: &str = "DKCD_TEST_CLOCK_OFF";
 
 #[cfg(all(debug_assertions, not(feature = "simulation")))]
-fn off_s() -> i64 {
+fn test_offset_s() -> i64 {
     use std::ffi::OsString;
     use std::sync::LazyLock;
-    static PATH: LazyLock<Option<OsString>> = LazyLock::new(|| std::env::var_os(TEST_CLOCK_OFF));
+    static PATH: LazyLock<Option<OsString>> = LazyLock::new(|| std::env::var_os(TEST_CLOCK_OFFSET_VARIABLE));
     seconds_in(PATH.clone())
 }
 

@@ -40,7 +40,7 @@ use random::SeededRng;
 use tokio::time::Instant;
 
 /// The time of day at which every world begins, in milliseconds since the Unix epoch.
-const BEGINNING_MS: u64 = 1_800_000_000_000;
+const START_TIME_MS: u64 = 1_800_000_000_000;
 
 /// The whole simulated world.
 pub struct World {
@@ -124,7 +124,7 @@ impl World {
 /// Returns the time of day on the calling host.
 pub fn now_ms() -> u64 {
     let offset_ms = Process::current().map_or(0, |process| process.clock_offset_ms());
-    let true_ms = BEGINNING_MS + world().elapsed().as_millis() as u64;
+    let true_ms = START_TIME_MS + world().elapsed().as_millis() as u64;
     true_ms.saturating_add_signed(offset_ms)
 }
 

@@ -30,12 +30,12 @@ pub struct Network {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Distance {
+struct RegionLatency {
     regions: u32,
     one_way: Duration,
 }
 
-impl Distance {
+impl RegionLatency {
     fn between(self, from: &str, to: &str) -> Duration {
         let region = |host: &str| Some(host.strip_prefix("host")?.parse::<u32>().ok()? % self.regions);
         match (region(from), region(to)) {
@@ -55,7 +55,7 @@ struct State {
     /// The largest delay of each slow link, in milliseconds.
     slow: BTreeMap<(String, String), u64>,
     /// The additional latency between the hosts of servers in different regions.
-    distance: Option<Distance>,
+    distance: Option<RegionLatency>,
     /// Readers and writers that wait for a link to be healed.
     waiting: Vec<Waker>,
     heals: u64,
@@ -112,7 +112,7 @@ impl Network {
     /// Spreads the hosts of servers over `count` regions by host number, with this round trip between
     /// regions. Healing does not undo this.
     pub fn set_regions(&self, count: u32, round_trip: Duration) {
-        self.state.lock().distance = Some(Distance { regions: count, one_way: round_trip / 2 });
+        self.state.lock().distance = Some(RegionLatency { regions: count, one_way: round_trip / 2 });
     }
 
     /// Heals all links and makes them fast again.

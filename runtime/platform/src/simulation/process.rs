@@ -128,7 +128,7 @@ impl Process {
         self.parked.lock().push(waker.clone());
     }
 
-    pub(super) fn keep(&self, task: AbortHandle) {
+    pub(super) fn register_task(&self, task: AbortHandle) {
         let mut tasks = self.tasks.lock();
         if tasks.handles.len() >= tasks.sweep_at {
             tasks.handles.retain(|task| !task.is_finished());

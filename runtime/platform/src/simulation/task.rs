@@ -63,7 +63,7 @@ where
     let future: Pin<Box<dyn Future<Output = F::Output> + Send>> = Box::pin(future);
     let task = tokio::spawn(of_this_node(future));
     if let Some(process) = Process::current() {
-        process.keep(task.abort_handle());
+        process.register_task(task.abort_handle());
     }
     task
 }

@@ -27,14 +27,14 @@ const DOUBLINGS_MAX: usize = 3;
 const RECENT_WINDOW: Duration = Duration::from_secs(RECENT_ELECTIONS_S);
 
 /// Returns for how long the connection to a server has been open, if it is.
-pub type ConnectedFor = Box<dyn Fn(NodeId) -> Option<Duration> + Send + Sync>;
+pub type ConnectionAgeFn = Box<dyn Fn(NodeId) -> Option<Duration> + Send + Sync>;
 
 /// One replica's knowledge of its leader's silence and of recent elections.
 pub struct ElectionTimer {
     clock: Arc<AwakeClock>,
     /// The silence that is required without a backoff.
     least: Duration,
-    connected_for: ConnectedFor,
+    connected_for: ConnectionAgeFn,
     state: Mutex<State>,
 }
 
@@ -60,7 +60,11 @@ impl State {
 }
 
 impl ElectionTimer {
-    pub(crate) fn new(clock: Arc<AwakeClock>, least: Duration, connected_for: ConnectedFor) -> ElectionTimer {
+    pub(crate) fn new(
+        clock: Arc<AwakeClock>,
+        least: Duration,
+        connected_for: ConnectionAgeFn,
+    ) -> ElectionTimer {
         ElectionTimer { clock, least, connected_for, state: Mutex::default() }
     }
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 
 use super::Group;
-use crate::write::unlogged::Confirm;
+use crate::write::unlogged::UnloggedReadCheck;
 
-impl Confirm for Group {
-    fn is_readable_before(&self, index: u64) -> BoxFuture<'_, bool> {
+impl UnloggedReadCheck for Group {
+    fn is_valid_as_read(&self, index: u64) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             // Read the slots before the applied index. If that index is still the one on which the script was
             // evaluated, no split came in between, so the script saw these slots.

@@ -94,13 +94,13 @@ impl State {
 /// The rows on which the leader evaluates a batch. Every access fails once the entry at `index` has been
 /// applied, because the evaluation is then outdated. The view takes the state's lock for each access only, so
 /// that a slow script does not block the applying of entries.
-struct RowsBefore<'m> {
+struct EvaluationRows<'m> {
     machine: &'m Machine,
     rows: TimedRows<'m>,
     index: u64,
 }
 
-impl RowsBefore<'_> {
+impl EvaluationRows<'_> {
     fn read<T>(
         &self,
         read: impl FnOnce(&TimedRows<'_>) -> Result<T, StorageError>,
@@ -113,7 +113,7 @@ impl RowsBefore<'_> {
     }
 }
 
-impl Rows for RowsBefore<'_> {
+impl Rows for EvaluationRows<'_> {
     type Error = StorageError;
 
     fn note_progress(&self) {
@@ -472,7 +472,7 @@ impl Machine {
                 {
                     return Ok(Some(LOCKED));
                 }
-                let reply = tablet.read_within(&rows, read, epoch, bytes_max)?;
+                let reply = tablet.read_with_size_limit(&rows, read, epoch, bytes_max)?;
                 if let Some(reply) = &reply {
                     is_overdue |= tablet.is_overdue(&rows, read, reply, now_ms)?;
                 }
@@ -506,7 +506,7 @@ impl Machine {
         let index = state.next_index();
         let evaluation = Evaluation::new(state.tablet()?, batch, index);
         drop(state);
-        let rows = RowsBefore {
+        let rows = EvaluationRows {
             machine: self,
             rows: TimedRows::new(&self.store, LongWorkPolicy::LeaveRuntime),
             index,
@@ -683,7 +683,7 @@ impl Machine {
                     self.report(state, Some(Capture::default()));
                     return Ok(outcome);
                 }
-                None => catch(|| self.carry_out(&mut state.kind, &proposal.0, entry.log_id.index))
+                None => catch(|| self.apply_in_memory(&mut state.kind, &proposal.0, entry.log_id.index))
                     .map_err(MachineError::Entry)??,
             },
         };
@@ -711,7 +711,7 @@ impl Machine {
     /// Applies a batch to the tablet in memory, notifies the services, and returns the row changes to commit.
     /// A batch changes nothing if the leader evaluated it for another log index, because its effects were
     /// computed from another state (S1).
-    fn carry_out(
+    fn apply_in_memory(
         &self,
         kind: &mut Kind,
         proposal: &Bytes,

@@ -19,7 +19,7 @@ use crate::types::{Entry, Payload};
 /// The most rows that a read prefetches in turn. They are enough for two paths through a large collection.
 const SERIAL_ROWS_MAX: usize = 12;
 /// The most rows that are prefetched together, so that they do not evict each other from the cache.
-const ROWS_TOGETHER_MAX: usize = 4096;
+const PREFETCH_ROWS_MAX: usize = 4096;
 /// With fewer keys there is little to overlap, and more would evict each other from the processor's cache.
 const TOUCHED_KEYS: RangeInclusive<usize> = 4..=2048;
 /// A probe gives up on an answer of this size.
@@ -41,7 +41,7 @@ fn data_rows_of_batch(batch: &Batch) -> Vec<Vec<u8>> {
         };
         key.map(data_row).into_iter().chain(operations.into_iter().flat_map(data_rows_of))
     });
-    rows.take(ROWS_TOGETHER_MAX).collect()
+    rows.take(PREFETCH_ROWS_MAX).collect()
 }
 
 impl Machine {
@@ -64,7 +64,9 @@ impl Machine {
     /// Tries a read on the rows in memory. The error has the first missing row, if that is known.
     fn probe_memory(&self, state: &State, (read, epoch): (&Read, u32)) -> Result<(), Option<CacheMiss>> {
         let probe = MemoryProbe::new(&self.store);
-        match state.tablet().map(|tablet| catch(|| tablet.read_within(&probe, read, epoch, PROBED_BYTES_MAX)))
+        match state
+            .tablet()
+            .map(|tablet| catch(|| tablet.read_with_size_limit(&probe, read, epoch, PROBED_BYTES_MAX)))
         {
             Some(Ok(Err(_))) => Err(probe.into_miss()),
             _ => Ok(()),
@@ -82,7 +84,7 @@ impl Machine {
         if let Read::Operations(operations) = read.0
             && data_rows_of(operations).nth(1).is_some()
         {
-            self.store.prefetch_for_read(data_rows_of(operations).take(ROWS_TOGETHER_MAX).collect()).await;
+            self.store.prefetch_for_read(data_rows_of(operations).take(PREFETCH_ROWS_MAX).collect()).await;
         }
         let mut retry = Retry::unlimited(LOCKED_PAUSE);
         for _ in 0..SERIAL_ROWS_MAX {

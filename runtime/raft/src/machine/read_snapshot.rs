@@ -58,7 +58,7 @@ impl Snapshot {
         };
         let (mut replies, mut bytes) = (Vec::new(), 0);
         for (read, epoch) in reads {
-            let reading = catch(|| tablet.read_within(&self.rows, read, *epoch, bytes_max));
+            let reading = catch(|| tablet.read_with_size_limit(&self.rows, read, *epoch, bytes_max));
             let reply = reading.unwrap_or_else(|_| Ok(Some(failed_read())))?;
             bytes += reply.as_ref().map_or(0, Reply::value_bytes);
             replies.push(reply);

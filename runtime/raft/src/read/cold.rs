@@ -14,7 +14,7 @@ impl Group {
         let mut is_cold =
             self.machine.find_cold_reads(reads.iter().map(QueuedRead::read_and_epoch)).into_iter();
         let cold = reads.extract_if(.., |_| is_cold.next() == Some(true)).collect();
-        futures::future::join(self.read_together(reads), self.read_after_prefetch(cold)).await;
+        futures::future::join(self.answer_read_batch(reads), self.read_after_prefetch(cold)).await;
     }
 
     async fn read_after_prefetch(&self, reads: Vec<QueuedRead>) {
@@ -27,7 +27,7 @@ impl Group {
         // One chunk at a time, and only while the connection has room, to bound the memory of the replies.
         while let Some(reads) = ready.next().await {
             drop(reads[0].respond.turn_of_bulk().await);
-            self.read_together(refuse_overdue(reads)).await;
+            self.answer_read_batch(refuse_overdue(reads)).await;
         }
     }
 }

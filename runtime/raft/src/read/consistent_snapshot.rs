@@ -47,7 +47,7 @@ impl Group {
     /// not the leader. The pause lasts until [`Group::confirm_and_resume`] is called, or for [`HOLD_MAX`] at
     /// most.
     pub async fn cut(&self) -> Result<Option<FrozenTablet>, StorageError> {
-        if !self.leads_for_certain().await {
+        if !self.is_confirmed_leader().await {
             return Ok(None);
         }
         self.hold.begin();
@@ -59,7 +59,7 @@ impl Group {
     /// Takes a snapshot without pausing writes. It includes every write that this tablet acknowledged before
     /// the call. Returns `None` if this node is not the leader, a split is pending or keys stay locked.
     pub async fn snapshot_if_leader(&self) -> Result<Option<FrozenTablet>, StorageError> {
-        if !self.leads_for_certain().await {
+        if !self.is_confirmed_leader().await {
             return Ok(None);
         }
         let prepared = |all: &Transactions| all.parts().map(|(id, _)| id).collect();
@@ -74,7 +74,7 @@ impl Group {
     /// Returns whether this node still leads and `snapshot` is still the tablet's latest state. Ends the
     /// write pause in either case.
     pub async fn confirm_and_resume(&self, snapshot: &FrozenTablet) -> bool {
-        let is_current = self.leads_for_certain().await
+        let is_current = self.is_confirmed_leader().await
             && self.machine.applied() == Some(snapshot.applied)
             && !self.awaits_split(*snapshot.bounds.slots.end())
             && self.machine.is_resolved_at(snapshot.applied.index)
@@ -103,7 +103,7 @@ impl Group {
 
     /// Returns whether this node is the confirmed leader and has applied an entry of its own term. A new
     /// leader gets up to [`HOLD_MAX`] to reach that point.
-    async fn leads_for_certain(&self) -> bool {
+    async fn is_confirmed_leader(&self) -> bool {
         let mut retry = Retry::within(HOLD_MAX, RETRY_PAUSE);
         self.hibernation.touch();
         while retry.next_attempt().await.is_some() && self.is_leader() {

@@ -25,7 +25,7 @@ use super::{QueuedRead, REPLIES_AT_ONCE_MAX_BYTES, RETRY_PAUSE};
 use crate::group::Group;
 use crate::machine::ReadState;
 use crate::machine::transactions::{LOCKED, Locks};
-use crate::respond::bound_answer;
+use crate::respond::limit_answer_size;
 
 /// How long a follower may take to get the read index and apply up to it, and separately how long a read
 /// waits for another read's request. After that the reader is redirected to the leader, so the time can be
@@ -72,7 +72,7 @@ impl Group {
             return None;
         }
         let reply = replies.pop().flatten().filter(|reply| !matches!(*reply, Reply::TooLarge | LOCKED))?;
-        Some(bound_answer(Answer::Reply(reply), read.reply_is_bounded))
+        Some(limit_answer_size(Answer::Reply(reply), read.reply_is_bounded))
     }
 
     fn is_fresh(&self, staleness_max: Duration) -> bool {

@@ -18,7 +18,7 @@ use crate::machine::transactions::{LOCKED, Locks};
 use crate::write::queued::QueuedWrite;
 
 /// Returns how a read treats the locks that were taken after it arrived.
-fn later_locks(read: &Read) -> Locks {
+fn later_lock_policy(read: &Read) -> Locks {
     // A scan shows no single moment, and the part of a read-only transaction is confirmed by a second read.
     if !matches!(read, Read::Operations(operations) if operations.step().is_none()) {
         return Locks::Overtake;
@@ -48,8 +48,8 @@ impl Group {
         read: QueuedRead,
         bytes_max: usize,
     ) -> Option<(QueuedRead, Answer)> {
-        let locks = later_locks(&read.read);
-        let answer = self.answers_within(std::slice::from_ref(&read), bytes_max, locks).await.pop();
+        let locks = later_lock_policy(&read.read);
+        let answer = self.answers_with_size_limit(std::slice::from_ref(&read), bytes_max, locks).await.pop();
         if answer != Some(Answer::Reply(LOCKED)) {
             return Some((read, answer.unwrap_or(Answer::Busy)));
         }

@@ -51,7 +51,7 @@ use tokio::time::Instant;
 use crate::group::Group;
 use crate::machine::transactions::{LOCKED, Locks};
 use crate::machine::{ReadState, is_driver_read};
-use crate::respond::{ReplySender, bound_answer};
+use crate::respond::{ReplySender, limit_answer_size};
 use crate::types::{LogId, Types};
 
 /// The pause before a check is repeated, for example one that a new leader cannot pass yet.
@@ -63,7 +63,7 @@ const SLOW_READ_PAUSE_MAX: Duration = Duration::from_millis(100);
 /// The sender of a slow request asks the leader whether to keep waiting. A leader that has not heard from a
 /// quorum for this many lease periods answers that it no longer leads. That time is shorter than the timeout
 /// of the sender's first attempt, so an isolated leader does not delay a failover.
-const CONFIRMING_LEASES: u32 = 3;
+const QUORUM_SILENCE_MAX_LEASES: u32 = 3;
 
 /// A lease is cached for `read_lease` divided by this number, and only if it stays valid for all that time.
 const LEASE_CACHE_DIVISOR: u32 = 16;
@@ -119,11 +119,11 @@ impl Group {
         if self.machine.is_disk_slow() && self.is_leader() {
             return Box::pin(self.read_from_slow_disk(reads)).await;
         }
-        self.read_together(reads).await;
+        self.answer_read_batch(reads).await;
     }
 
     /// Answers reads in order, except that large reads and reads of locked keys come last.
-    async fn read_together(&self, mut reads: Vec<QueuedRead>) {
+    async fn answer_read_batch(&self, mut reads: Vec<QueuedRead>) {
         let (mut permit, mut deferred, mut locked) = (None, Vec::new(), Vec::new());
         while !reads.is_empty() {
             let answers = self.answers(&reads).await;
@@ -159,11 +159,16 @@ impl Group {
     /// Answers the reads in order, and stops when the values in the replies reach
     /// `REPLIES_AT_ONCE_MAX_BYTES`. The first read is always answered. The caller passes the rest again.
     pub(super) async fn answers(&self, reads: &[QueuedRead]) -> Vec<Answer> {
-        self.answers_within(reads, REPLIES_AT_ONCE_MAX_BYTES, Locks::Check).await
+        self.answers_with_size_limit(reads, REPLIES_AT_ONCE_MAX_BYTES, Locks::Check).await
     }
 
     /// A single read that needs more than `bytes_max` gets `Reply::TooLarge` (see `large.rs`).
-    async fn answers_within(&self, reads: &[QueuedRead], bytes_max: usize, locks: Locks) -> Vec<Answer> {
+    async fn answers_with_size_limit(
+        &self,
+        reads: &[QueuedRead],
+        bytes_max: usize,
+        locks: Locks,
+    ) -> Vec<Answer> {
         let Some(mut until) = reads.iter().map(|read| read.until).max() else { return Vec::new() };
         let mut has_read = false;
         let mut now_ms = u64::MAX;
@@ -230,7 +235,7 @@ impl Group {
                         (_, Mode::Applying) if !mutant::is_active(Mutant::StandbyReadsWhileApplying) => {
                             Answer::Busy
                         }
-                        (Some(reply), _) => bound_answer(Answer::Reply(reply), read.reply_is_bounded),
+                        (Some(reply), _) => limit_answer_size(Answer::Reply(reply), read.reply_is_bounded),
                     };
                 Ok(replies.into_iter().zip(reads).map(answer).collect())
             }
@@ -337,7 +342,7 @@ impl Group {
         // A group that hibernated during a long command would stop hearing from its majority.
         self.hibernation.touch();
         let metrics = self.metrics.borrow_watched();
-        let silence_max = self.read_lease * CONFIRMING_LEASES;
+        let silence_max = self.read_lease * QUORUM_SILENCE_MAX_LEASES;
         // openraft records an acknowledgement only when a follower answers, so a sole voter has none.
         let has_followers = metrics.membership_config.membership().voter_ids().nth(1).is_some();
         if has_followers && metrics.last_quorum_acked.is_none_or(|at| *at + silence_max < Types::now()) {

@@ -28,7 +28,7 @@ use crate::types::{SnapshotMeta, Vote};
 
 /// A rebuild fails if one request to the source replica takes longer than this. It also fails if the source
 /// does not catch up with this replica, or this replica's log with the copy, within this time.
-const STEP_MAX: Duration = Duration::from_secs(30);
+const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a leader waits for its leadership transfer before it pauses its replica anyway.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -103,7 +103,7 @@ impl Group {
         next_index: u64,
         bytes_per_s: u64,
     ) -> Result<(SnapshotMeta, Box<Install>), RepairError> {
-        let mut retry = Retry::within(STEP_MAX, POLL_INTERVAL);
+        let mut retry = Retry::within(STEP_TIMEOUT, POLL_INTERVAL);
         let meta = loop {
             let head = self.ask_source(source, RepairQuery::BeginCopy { next_index }).await?;
             match codec::decode_snapshot_head(head) {
@@ -129,7 +129,7 @@ impl Group {
             let writing = off_runtime(move || install.add_chunk(rows).map(|()| install));
             install = tokio::join!(writing, tokio::time::sleep(pause)).0?;
         }
-        let mut retry = Retry::within(STEP_MAX, POLL_INTERVAL);
+        let mut retry = Retry::within(STEP_TIMEOUT, POLL_INTERVAL);
         while !self.repair.applier.is_committed(index).await {
             if !retry.pause().await {
                 return Err(refusal("the replica does not receive the log from the tablet's leader"));
@@ -143,9 +143,10 @@ impl Group {
     async fn ask_source(&self, source: NodeId, question: RepairQuery) -> Result<Bytes, RepairError> {
         let link = self.transport.relay_link(source).ok_or_else(|| refusal("the source is not a member"))?;
         let body = self.message(question);
-        let request_future =
-            async { link.client().await?.request(Kind::PeerControl, GroupId::META, &body, STEP_MAX).await };
-        match tokio::time::timeout(STEP_MAX, request_future).await {
+        let request_future = async {
+            link.client().await?.request(Kind::PeerControl, GroupId::META, &body, STEP_TIMEOUT).await
+        };
+        match tokio::time::timeout(STEP_TIMEOUT, request_future).await {
             Ok(Ok(answer)) => Ok(answer.body),
             Ok(Err(error)) => Err(refusal(format_args!("the source does not answer: {error}"))),
             Err(_) => Err(refusal("the source does not answer")),

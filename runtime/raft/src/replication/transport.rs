@@ -46,7 +46,7 @@ use crate::{codec, snapshot};
 const APPEND_BYTES_PER_S_MIN: usize = 2 * 1024 * 1024;
 /// The timeout of vote and transfer requests, which need one sync of a small record. A much shorter timeout
 /// would fail on a slow disk, and a longer one would delay elections.
-const VOTE_MAX: Duration = Duration::from_secs(2);
+const VOTE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long [`Transport::tell_connected`] waits for the replies to a broadcast. It is short so that it does
 /// not delay the sender, such as a node that is stopping.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -335,8 +335,9 @@ impl Network {
     }
 
     async fn ask_vote(&self, request: VoteRequest<Types>, is_pre_vote: bool) -> Rpc<VoteResponse<Types>> {
-        let body =
-            self.request(Kind::RaftVote, codec::encode_vote_request(&request, is_pre_vote), VOTE_MAX).await?;
+        let body = self
+            .request(Kind::RaftVote, codec::encode_vote_request(&request, is_pre_vote), VOTE_TIMEOUT)
+            .await?;
         codec::decode_vote_answer(body).map_err(bad_answer)
     }
 }
@@ -463,7 +464,7 @@ impl RaftNetworkV2<Types> for Network {
         request: TransferLeaderRequest<Types>,
         _: RPCOption,
     ) -> Rpc<TransferLeaderResponse<Types>> {
-        let body = self.request(Kind::RaftTransfer, codec::encode_transfer(&request), VOTE_MAX).await?;
+        let body = self.request(Kind::RaftTransfer, codec::encode_transfer(&request), VOTE_TIMEOUT).await?;
         codec::decode_transfer_answer(body).map_err(bad_answer)
     }
 }

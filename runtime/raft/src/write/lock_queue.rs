@@ -74,7 +74,7 @@ fn leaves_commit_record(write: &Write) -> bool {
 }
 
 /// Returns whether the write leaves a part or a commit record.
-pub fn leaves_record(write: &Write) -> bool {
+pub fn leaves_transaction_record(write: &Write) -> bool {
     leaves_commit_record(write) || matches!(write.step(), Some(TransactionStep::Prepare { .. }))
 }
 
@@ -87,7 +87,7 @@ impl LockQueue {
     /// returns their number. No entry that changes locks may be in flight.
     ///
     /// It only reorders as many writes as fit into one entry, so that a backlog starves none of them.
-    pub fn sift(
+    pub fn move_ready_to_front(
         &mut self,
         waiting: &mut Vec<AdmittedWrite>,
         count_fitting: fn(&[AdmittedWrite]) -> usize,
@@ -120,7 +120,7 @@ impl LockQueue {
             let mut plan = LockPlan::new(applied);
             let turn = |parked: &Parked| {
                 if is_closed
-                    && leaves_record(&parked.queued.write.item.write)
+                    && leaves_transaction_record(&parked.queued.write.item.write)
                     && !plan.is_repeated(&parked.request)
                 {
                     Turn::Restart
@@ -151,7 +151,7 @@ impl LockQueue {
         ready
     }
 
-    /// Asks for the next call of `sift` after this time, if any write waits for a lock.
+    /// Asks for the next call of `move_ready_to_front` after this time, if any write waits for a lock.
     pub fn recheck_after(&mut self, pause: Duration) {
         self.recheck_at = (!self.parked.is_empty()).then(|| Instant::now() + pause);
     }

@@ -16,7 +16,7 @@ use std::time::Duration;
 use dkc_base::ids::NodeId;
 use dkc_cluster::wire::Answer;
 use dkc_kv::{Reply, Value, Write};
-use dkc_platform::blocking::aside_if_large;
+use dkc_platform::blocking::run_off_runtime_if_large;
 use dkc_platform::clock::grid;
 use dkc_platform::histogram::Histogram;
 use dkc_platform::retry::Retry;
@@ -34,7 +34,7 @@ use tokio::time::Instant;
 use super::batching::{self, BatchPacer};
 use super::entry_clock::EntryClock;
 use super::layout_upgrade;
-use super::lock_queue::{LockQueue, LockSignals, changes_locks, leaves_record};
+use super::lock_queue::{LockQueue, LockSignals, changes_locks, leaves_transaction_record};
 use super::pause::WritePause;
 use super::queued::{AdmittedWrite, QueuedWrite};
 use super::split_fence::{Permit, SplitFence};
@@ -43,7 +43,7 @@ use crate::hibernate::Hibernation;
 use crate::limits::{BATCH_BYTES_MAX, ITEM_REST_MAX_BYTES};
 use crate::machine::{Machine, Raft};
 use crate::replication::transport::Transport;
-use crate::respond::{ReplySender, bound_answer, write_refusal};
+use crate::respond::{ReplySender, limit_answer_size, write_refusal};
 use crate::ring_version::RingVersionSource;
 use crate::types::{ApplyOutcome, LogId, Proposal, Types};
 use crate::write_budget::WriteReservation;
@@ -191,7 +191,7 @@ impl Proposer {
 
     fn recheck_locks(&self, locks: &mut LockQueue, waiting: &mut Vec<AdmittedWrite>) {
         if self.raft.is_leader() {
-            locks.sift(waiting, count_fitting, &self.machine, || self.clock.now_ms());
+            locks.move_ready_to_front(waiting, count_fitting, &self.machine, || self.clock.now_ms());
         } else {
             locks.answer_all(&Answer::NotLeader { leader: None, ring_version: self.ring_version.get() });
         }
@@ -211,7 +211,8 @@ impl Proposer {
             if !is_idle && *is_alone {
                 return None;
             }
-            let ready = locks.sift(waiting, count_fitting, &self.machine, || self.clock.now_ms());
+            let ready =
+                locks.move_ready_to_front(waiting, count_fitting, &self.machine, || self.clock.now_ms());
             if ready == 0 {
                 continue;
             }
@@ -222,7 +223,7 @@ impl Proposer {
             if !is_idle && needs_evaluation {
                 return None;
             }
-            let (unfenced, permit) = (waiting.len(), self.fence_runs(waiting));
+            let (unfenced, permit) = (waiting.len(), self.split_permit_for_runs(waiting));
             if waiting.len() < unfenced {
                 continue;
             }
@@ -238,7 +239,7 @@ impl Proposer {
 
     /// If a waiting run spans several slots, returns the split fence's permit for its entry. Answers `Busy`
     /// to such runs if a split is pending or the tablet no longer has all their slots.
-    fn fence_runs(&self, waiting: &mut Vec<AdmittedWrite>) -> Option<Permit<'_>> {
+    fn split_permit_for_runs(&self, waiting: &mut Vec<AdmittedWrite>) -> Option<Permit<'_>> {
         waiting.iter().find_map(AdmittedWrite::slot_range)?;
         let permit = self.splitting.permit(&self.machine);
         let is_covered = |slot| permit.as_ref().is_some_and(|permit| permit.slots.contains(&slot));
@@ -272,7 +273,7 @@ impl Proposer {
     /// be answered without an entry.
     async fn propose(&self, batch: Batch, taken: PendingReplies, permit: Option<Permit<'_>>) -> usize {
         let largest_bytes = taken.iter().map(|write| write.reservation.bytes).max().unwrap_or(0);
-        aside_if_large(largest_bytes, || self.propose_and_answer(batch, taken, permit)).await
+        run_off_runtime_if_large(largest_bytes, || self.propose_and_answer(batch, taken, permit)).await
     }
 
     async fn propose_and_answer(
@@ -310,7 +311,7 @@ impl Proposer {
         let deadline =
             taken.iter().map(|waiting| waiting.until).max().unwrap_or_else(|| Instant::now() + TICK_TIMEOUT);
         let after = permit.as_ref().map(|permit| permit.applied);
-        let records = usize::from(batch.items.iter().any(|item| leaves_record(&item.write)));
+        let records = usize::from(batch.items.iter().any(|item| leaves_transaction_record(&item.write)));
         self.lock_signals.entries.fetch_add(records, Ordering::SeqCst);
         let applied = match self.read_check.confirm(unlogged).await {
             Some(outcomes) => Ok(ApplyOutcome::Batch(outcomes)),
@@ -342,7 +343,7 @@ impl Proposer {
         };
         let requests = taken.chunk_by(|_, next| !next.begins_request).count();
         for (waiting, answer) in taken.into_iter().zip(answers) {
-            waiting.respond.send(bound_answer(answer, waiting.reply_is_bounded));
+            waiting.respond.send(limit_answer_size(answer, waiting.reply_is_bounded));
         }
         requests
     }

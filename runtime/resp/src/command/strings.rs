@@ -25,7 +25,7 @@ pub const ROWS: &[CommandInfo] = &group("string", [
         |args| on_key(args.next()?, get_and_expire(args)?)),
     row("getrange", 4, Reads, PerItem, Basic, one(READ), STRING | SLOW, get_range),
     row("getset", 3, Grows, Constant, Basic, one(READ_UPDATE), STRING | FAST,
-        |args| set_plainly(args, None, SetAnswer::Old)),
+        |args| set_without_expiry(args, None, SetAnswer::Old)),
     row("incr", 2, Grows, Constant, Basic, one(READ_UPDATE), STRING | FAST,
         |args| on_key(args.next()?, Increment { by: 1 })),
     row("incrby", 3, Grows, Constant, Basic, one(READ_UPDATE), STRING | FAST,
@@ -33,7 +33,7 @@ pub const ROWS: &[CommandInfo] = &group("string", [
     row("incrbyfloat", 3, Grows, Constant, Basic, one(READ_UPDATE), STRING | FAST,
         |args| on_key(args.next()?, IncrementFloat { by: args.next()? })),
     row("lcs", -3, Reads, Quadratic, Basic, two(READ, READ), STRING | SLOW,
-        |args| on_key(args.next()?, longest_common(args)?)),
+        |args| on_key(args.next()?, parse_lcs(args)?)),
     row("mget", -2, Reads, PerItem, Basic, all(READ, READ), STRING | FAST,
         |args| on_key(args.next()?, GetMany { others: args.rest() })),
     row("mset", -3, Grows, PerItem, Basic, at((1, -1, 2), REPLACE, REPLACE), STRING | SLOW,
@@ -48,7 +48,7 @@ pub const ROWS: &[CommandInfo] = &group("string", [
     row("setex", 4, Grows, Constant, Basic, one(REPLACE), STRING | SLOW,
         |args| set_expiring(args, SECONDS)),
     row("setnx", 3, Grows, Constant, Basic, one(CREATE), STRING | FAST,
-        |args| set_plainly(args, Some(Condition::Absent), SetAnswer::Flag)),
+        |args| set_without_expiry(args, Some(Condition::Absent), SetAnswer::Flag)),
     row("setrange", 4, Grows, Constant, Basic, one(UPDATE), STRING | SLOW, set_range),
     row("strlen", 2, Reads, Constant, Basic, one(INSPECT), STRING | FAST, |args| on_key(args.next()?, Length)),
     row("substr", 4, Reads, PerItem, Basic, one(READ), STRING | SLOW, get_range),
@@ -69,7 +69,7 @@ fn set_range(args: &mut Args<'_>) -> Parse {
     on_key(key, SetRange { offset, value: args.next()? })
 }
 
-fn set_plainly(args: &mut Args<'_>, condition: Option<Condition>, answer: SetAnswer) -> Parse {
+fn set_without_expiry(args: &mut Args<'_>, condition: Option<Condition>, answer: SetAnswer) -> Parse {
     on_key(args.next()?, Set { value: args.next()?, condition, expiry: Some(Expiry::Never), answer })
 }
 
@@ -189,7 +189,7 @@ fn get_and_expire(args: &mut Args<'_>) -> Result<StringAct, ErrorMessage> {
     Ok(GetAndExpire { expiry: Some(expiry) })
 }
 
-fn longest_common(args: &mut Args<'_>) -> Result<StringAct, ErrorMessage> {
+fn parse_lcs(args: &mut Args<'_>) -> Result<StringAct, ErrorMessage> {
     let other = args.next()?;
     let (mut length_only, mut with_ranges, mut with_length, mut length_min) = (false, false, false, 0);
     while args.left() > 0 {

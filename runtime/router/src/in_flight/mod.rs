@@ -17,7 +17,7 @@ use dkc_net::{Client, ExtensionLimits, Link, NetError, Receive};
 use dkc_platform::activity::refused;
 use dkc_platform::retry::backoff;
 use dkc_tablet::transactions::spans_slots;
-use run::{Followers, LoggedRead};
+use run::{LaterCommands, LoggedRead};
 use tokio::time::Instant;
 
 use crate::batch::ReplyBatch;
@@ -43,10 +43,10 @@ const UNKNOWN_ANSWERS_MAX: u32 = 16;
 /// Attempts need a timeout because a leader that is partitioned from the other servers still answers Pings,
 /// while another replica already leads. An attempt does not time out while its server confirms that it still
 /// leads.
-pub(super) const ATTEMPT_MIN: Duration = Duration::from_secs(1);
+pub(super) const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long after its deadline a write waits for a leader that is still executing commands. Giving up would
 /// leave the outcome unknown. The largest command needs this long only on a host that is badly overloaded.
-const WRITE_OVERTIME_MAX: Duration = Duration::from_secs(120);
+const WRITE_EXTRA_WAIT_MAX: Duration = Duration::from_secs(120);
 /// The number of failed attempts (30 ms of backoff in total) during which a command waits for a connection to
 /// the presumed leader that is still opening. After that it tries another replica.
 const CONNECTING_FAILURES_MAX: u32 = 4;
@@ -109,7 +109,7 @@ pub(super) struct InFlightCommand {
     /// The position of this command in `batch`.
     index: usize,
     /// The later commands of the run. It is empty unless this command is the head of a run.
-    followers: Followers,
+    followers: LaterCommands,
     /// The kind of the original read, if this command is a read that a run sends through the log.
     logged_read: Option<LoggedRead>,
 }
@@ -182,7 +182,7 @@ impl InFlightCommand {
             last_error: LastError::None,
             batch,
             index,
-            followers: Followers::default(),
+            followers: LaterCommands::default(),
             logged_read: None,
         })
     }
@@ -210,7 +210,7 @@ impl InFlightCommand {
             Ok(route) => route,
             Err(error) => return self.finish(Err(error)),
         };
-        let until = self.attempt_until();
+        let until = self.set_attempt_deadline();
         self.prepare(route.state, route.place.epoch, route.version);
         // A write without a session cannot be retried after a timeout, so wait until the deadline. The server
         // still rejects the write if it has not started it by `start_by`.
@@ -245,7 +245,7 @@ impl InFlightCommand {
         staleness_max_ms: u32,
     ) {
         self.follower_read_at = Some(Instant::now());
-        self.track_by(Some(client));
+        self.set_tracking_flag(Some(client));
         client.submit_held(Kind::ReadAny, tablet.group(), until, self, |held, out| {
             ReadAny::encode(staleness_max_ms, &held.request, out);
         });
@@ -264,7 +264,7 @@ impl InFlightCommand {
         let group = route.place.tablet.group();
         if let Some(client) = self.find_relay(view, link, voters) {
             self.relay = Some(client.peer().node);
-            self.track_by(None);
+            self.set_tracking_flag(None);
             return client.submit_held(Kind::Relay, group, until, self, |held, out| {
                 Relay::encode(held.node, &held.request, out);
             });
@@ -272,8 +272,8 @@ impl InFlightCommand {
         self.relay = None;
         match link.current() {
             Ok(client) => {
-                self.track_by(Some(&client));
-                if let count @ 1.. = self.followers_for(&client, view, route.place.tablet) {
+                self.set_tracking_flag(Some(&client));
+                if let count @ 1.. = self.sendable_later_commands(&client, view, route.place.tablet) {
                     return self.submit_run(&client, group, until, count);
                 }
                 client.submit_held(Kind::Request, group, until, self, |held, out| {
@@ -293,7 +293,7 @@ impl InFlightCommand {
     /// Sets whether the request asks the server to push an invalidation when the key changes. That needs a
     /// read that the caller wants to cache, and a direct connection with a recent wire version. `client` is
     /// `None` for a relayed attempt.
-    fn track_by(&mut self, client: Option<&Client>) {
+    fn set_tracking_flag(&mut self, client: Option<&Client>) {
         let is_able = |client: &Client| client.wire_version() >= WIRE_VERSION_TRACKING;
         self.request.is_tracked = self.is_cached && client.is_some_and(is_able);
     }
@@ -307,9 +307,9 @@ impl InFlightCommand {
     }
 
     /// Returns when this attempt times out. Also sets the time after which the server must not start it.
-    fn attempt_until(&mut self) -> Instant {
+    fn set_attempt_deadline(&mut self) -> Instant {
         let now = Instant::now();
-        let until = self.deadline.min(now + ATTEMPT_MIN.saturating_mul(1 << self.timeouts.min(10)));
+        let until = self.deadline.min(now + FIRST_ATTEMPT_TIMEOUT.saturating_mul(1 << self.timeouts.min(10)));
         self.start_by = if self.has_queued_too_long { self.deadline } else { until };
         self.request.timeout_ms = self.start_by.saturating_duration_since(now).as_millis().max(1) as u32;
         until
@@ -395,12 +395,12 @@ impl InFlightCommand {
                 self.last_error = LastError::Fenced;
             }
             Ok(Answer::Refused(reason)) if self.may_have_applied() => {
-                return NextStep::Done(Err(self.unknown(reason)));
+                return NextStep::Done(Err(self.unknown_outcome_error(reason)));
             }
             Ok(Answer::Refused(reason)) => return NextStep::Done(Err(refusal(reason))),
             Ok(Answer::NotLeader { leader, ring_version }) => return self.redirect(leader, ring_version),
             Ok(Answer::NotHere { ring_version }) => {
-                self.shared.notice_ring(ring_version);
+                self.shared.request_ring_if_newer(ring_version);
                 self.last_error = LastError::NotHere(node);
                 self.suspect_leader();
             }
@@ -420,7 +420,7 @@ impl InFlightCommand {
                 self.last_error = LastError::Unknown(node);
                 self.unknown_answers += 1;
                 if self.unknown_answers > UNKNOWN_ANSWERS_MAX {
-                    return NextStep::Done(Err(self.unknown(self.failure_reason())));
+                    return NextStep::Done(Err(self.unknown_outcome_error(self.failure_reason())));
                 }
             }
             Err(error) => {
@@ -480,7 +480,7 @@ impl InFlightCommand {
             Some(Answer::TooLarge { bytes }) => NextStep::Done(Err(RouteError::NoRoom { bytes })),
             Some(Answer::Refused(reason)) => NextStep::Done(Err(refusal(reason))),
             Some(Answer::NotLeader { ring_version, .. } | Answer::NotHere { ring_version }) => {
-                self.shared.notice_ring(ring_version);
+                self.shared.request_ring_if_newer(ring_version);
                 NextStep::AtOnce
             }
             _ => NextStep::AtOnce,
@@ -500,7 +500,7 @@ impl InFlightCommand {
     }
 
     fn redirect(&mut self, leader: Option<NodeId>, ring_version: RingVersion) -> NextStep {
-        self.shared.notice_ring(ring_version);
+        self.shared.request_ring_if_newer(ring_version);
         self.last_error = LastError::NoLeader(self.node);
         match (leader, &self.state) {
             (Some(leader), Some(state)) if leader != self.node => {
@@ -548,7 +548,7 @@ impl InFlightCommand {
         reports_unknown && self.is_ambiguous && self.is_write()
     }
 
-    fn unknown(&self, why: String) -> RouteError {
+    fn unknown_outcome_error(&self, why: String) -> RouteError {
         RouteError::Unknown { after_ms: self.started.elapsed().as_millis() as u64, why }
     }
 
@@ -650,7 +650,7 @@ impl Receive for InFlightCommand {
         // A relay cannot confirm that the leader still leads. A `Read::Channels` query may be a long poll,
         // which is slow on purpose.
         let is_poll = matches!(self.request.command, Command::Read(Read::Channels(_)));
-        let overtime = if self.is_write() { WRITE_OVERTIME_MAX } else { Duration::ZERO };
+        let overtime = if self.is_write() { WRITE_EXTRA_WAIT_MAX } else { Duration::ZERO };
         let limits = ExtensionLimits { leading: self.deadline, executing: self.deadline + overtime };
         (self.relay.is_none() && !is_poll).then_some(limits)
     }

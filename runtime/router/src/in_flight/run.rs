@@ -35,7 +35,7 @@ const ATTEMPT_MAX_BYTES: usize = 4 * 1024 * 1024;
 
 /// The commands behind the head of a run.
 #[derive(Default)]
-pub(super) struct Followers {
+pub(super) struct LaterCommands {
     pub all: VecDeque<Box<InFlightCommand>>,
     /// The number of commands from `all` that the current attempt carries in addition to the head.
     pub sent: usize,
@@ -79,7 +79,7 @@ impl InFlightCommand {
 
     /// Returns how many of the run's later commands can go to this server together with the head. They must
     /// belong to `tablet` and fit into one log entry.
-    pub(super) fn followers_for(&self, client: &Client, view: &View, tablet: TabletId) -> usize {
+    pub(super) fn sendable_later_commands(&self, client: &Client, view: &View, tablet: TabletId) -> usize {
         if self.followers.all.is_empty()
             || client.wire_version() < WIRE_VERSION_RUNS
             || spans_slots(&self.request.command)
@@ -151,7 +151,8 @@ impl InFlightCommand {
                 // the tablet's session to keep.
                 Some(Answer::Unknown) if Some(place) < last_reply => {
                     let late = member.late_reply.as_ref().and_then(LateReply::take);
-                    let outcome = late.unwrap_or_else(|| Err(member.unknown("its reply was lost".into())));
+                    let outcome = late
+                        .unwrap_or_else(|| Err(member.unknown_outcome_error("its reply was lost".into())));
                     member.complete(outcome);
                 }
                 answer => {
@@ -202,7 +203,7 @@ impl InFlightCommand {
         // the head and apply a later command.
         for follower in followers.into_iter().rev() {
             let error = match &error {
-                _ if follower.may_have_applied() => follower.unknown(error.to_string()),
+                _ if follower.may_have_applied() => follower.unknown_outcome_error(error.to_string()),
                 RouteError::Unknown { after_ms, why } => {
                     RouteError::Unreachable { after_ms: *after_ms, why: why.clone() }
                 }
@@ -222,7 +223,7 @@ impl InFlightCommand {
     /// the caller that no later command has started, so it can send an ordinary read instead.
     fn unanswered_get(&self) -> RouteError {
         let reason = "the leader does not answer reads from its log".to_owned();
-        if self.is_ambiguous { self.unknown(reason) } else { RouteError::Refused(reason) }
+        if self.is_ambiguous { self.unknown_outcome_error(reason) } else { RouteError::Refused(reason) }
     }
 
     /// Converts the outcome of a logged read, which was sent as a write, into the outcome of the original

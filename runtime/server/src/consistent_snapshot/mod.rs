@@ -215,7 +215,7 @@ impl ConsistentSnapshots {
         id: u64,
     ) -> Result<Vec<SnapshotRange>, SnapshotFailure> {
         if node == self.local.id() {
-            return self.carry_out(step, id).await;
+            return self.run_step(step, id).await;
         }
         let body = encode(step, id);
         match self.transport.ask_control(node, body, ROUND_WAIT).await {
@@ -230,10 +230,10 @@ impl ConsistentSnapshots {
     /// `None` for other messages.
     pub async fn answer(self: &Arc<ConsistentSnapshots>, body: &[u8]) -> Option<Bytes> {
         let Some((step, id)) = decode(body) else { return self.snapshots.answer(body).await };
-        Some(encode_answer(&self.carry_out(step, id).await))
+        Some(encode_answer(&self.run_step(step, id).await))
     }
 
-    async fn carry_out(&self, step: Step, id: u64) -> Result<Vec<SnapshotRange>, SnapshotFailure> {
+    async fn run_step(&self, step: Step, id: u64) -> Result<Vec<SnapshotRange>, SnapshotFailure> {
         match step {
             Step::Take => self.take_local(id).await,
             Step::Drain => {
@@ -248,7 +248,7 @@ impl ConsistentSnapshots {
             }
             Step::Drop => {
                 self.replicas.resume_decisions(id);
-                self.kept.lock().take_if(|kept| is_of_one_request(kept.id, id));
+                self.kept.lock().take_if(|kept| belong_to_same_request(kept.id, id));
                 Ok(Vec::new())
             }
             Step::Keep => {
@@ -281,10 +281,10 @@ impl ConsistentSnapshots {
 
     fn may_take(&self, id: u64) -> Result<(), SnapshotFailure> {
         match &*self.kept.lock() {
-            Some(kept) if is_of_one_request(kept.id, id) && kept.id > id => {
+            Some(kept) if belong_to_same_request(kept.id, id) && kept.id > id => {
                 Err(SnapshotFailure::Failed("a later attempt has begun".into()))
             }
-            Some(kept) if !is_of_one_request(kept.id, id) && kept.used_at.elapsed() < IN_USE_WINDOW => {
+            Some(kept) if !belong_to_same_request(kept.id, id) && kept.used_at.elapsed() < IN_USE_WINDOW => {
                 Err(SnapshotFailure::InUse)
             }
             _ => Ok(()),
@@ -371,7 +371,7 @@ fn drain_limit(id: u64) -> Duration {
     backoff(DRAIN_LIMITS.0, (id % (1 << ATTEMPT_BITS)) as u32, DRAIN_LIMITS.1)
 }
 
-fn is_of_one_request(a: u64, b: u64) -> bool {
+fn belong_to_same_request(a: u64, b: u64) -> bool {
     a >> ATTEMPT_BITS == b >> ATTEMPT_BITS
 }
 

@@ -102,7 +102,7 @@ impl ServerControl {
             let (records, end) =
                 ExportSource::Now(&self.router).read_all(at.tablet, &namespace, keys).await?;
             match end {
-                Some(end) => self.page_until(records, end).await,
+                Some(end) => self.complete_stopped_page(records, end).await,
                 None => Ok((records, None)),
             }
         };
@@ -111,7 +111,7 @@ impl ServerControl {
 
     /// Completes a page after `read_all` stopped early on the live cluster. If it stopped at a collection
     /// that it could not read in one step, the page ends with that collection's first part.
-    async fn page_until(
+    async fn complete_stopped_page(
         &self,
         mut records: Vec<ExportedRecord>,
         ReadStop { at, large }: ReadStop,
@@ -143,7 +143,7 @@ impl ServerControl {
             let wanted = scanned.keys.into_iter().filter(|key| key.starts_with(prefix)).collect();
             let (records, end) = keys.read_all(scanned.tablet, namespace, wanted).await?;
             if let Some(end) = end {
-                return self.page_until(records, end).await;
+                return self.complete_stopped_page(records, end).await;
             }
             at = scanned.next;
             if !records.is_empty() {
@@ -285,7 +285,7 @@ impl ExportSource<'_> {
     }
 
     /// In a tablet that has lost rows, leaves out a key, or the rest of a collection, that cannot be read.
-    pub fn unless_lost(
+    pub fn skip_if_lost(
         &self,
         key: &Key,
         found: Result<KeyReadResult, DataRequestError>,
@@ -308,7 +308,7 @@ impl ExportSource<'_> {
         let key_of = |bytes| Key { namespace: namespace.clone(), bytes };
         let reads = keys.into_iter().map(|bytes| {
             let key = key_of(bytes);
-            async move { self.unless_lost(&key, self.record(&key).await).map(|found| (key, found)) }
+            async move { self.skip_if_lost(&key, self.record(&key).await).map(|found| (key, found)) }
         });
         let mut found = stream::iter(reads).buffered(READ_AT_ONCE);
         let (mut records, mut bytes, mut last) = (Vec::new(), 0, None);

@@ -91,7 +91,7 @@ impl ServerControl {
                 self.keys(namespace, &prefix, cursor.as_deref(), limit.clamp(1, KEYS_MAX)).await
             }
             DataRequest::Count { namespace } => {
-                let (records, bytes) = self.router.count_everywhere(Read::Count { namespace }).await?;
+                let (records, bytes) = self.router.count_on_all_tablets(Read::Count { namespace }).await?;
                 Ok(Reply::Count { records, bytes })
             }
             DataRequest::Run { namespace, commands, watched } => {

@@ -91,7 +91,7 @@ impl Handler for ServerControl {
                 ControlRequest::Console { .. } => ControlReply::refusal("a server has no pairs; ask a slave"),
                 ControlRequest::Workers => ControlReply::Workers(self.server.workers().statuses()),
                 ControlRequest::Metrics => ControlReply::Text(self.server.metrics_text()),
-                ControlRequest::Word { line } => self.answer_word(&line).await,
+                ControlRequest::Word { line } => self.answer_control_word(&line).await,
                 ControlRequest::Meta => self.server.meta().view(),
                 ControlRequest::BeginOperation { id, holder, what } => {
                     self.server.meta().begin_operation(id, holder, what).await
@@ -160,7 +160,7 @@ impl ServerControl {
         reply.to_control_with_history(history)
     }
 
-    async fn answer_word(&self, line: &str) -> ControlReply {
+    async fn answer_control_word(&self, line: &str) -> ControlReply {
         let word = match ControlWord::parse(line) {
             Ok(word) => word,
             Err(error) => return ControlReply::refusal(error.to_string()),

@@ -135,7 +135,7 @@ async fn read_page(
 ) -> Result<Page, DataRequestError> {
     if let Some(within) = within {
         let key = Key { namespace: namespace.clone(), bytes: within.key.clone().into() };
-        return page_of_part(Vec::new(), keys.unless_lost(&key, keys.part(&key, Some(&within)).await)?, at);
+        return page_of_part(Vec::new(), keys.skip_if_lost(&key, keys.part(&key, Some(&within)).await)?, at);
     }
     for _ in 0..SCANS_MAX {
         let after = std::mem::take(&mut at.after).into();

@@ -143,12 +143,12 @@ impl Disk {
     /// Measures the free space and updates the `is_full` and `is_short` flags.
     pub fn look(&self) {
         match self.free_bytes() {
-            Ok(free_bytes) => self.take_free_bytes(free_bytes),
+            Ok(free_bytes) => self.record_free_bytes(free_bytes),
             Err(error) => tracing::warn!(%error, "free disk space unknown"),
         }
     }
 
-    fn take_free_bytes(&self, free_bytes: u64) {
+    fn record_free_bytes(&self, free_bytes: u64) {
         let was_short = self.is_short();
         let is_short = is_short(was_short, free_bytes);
         self.is_short.store(is_short, Ordering::Relaxed);

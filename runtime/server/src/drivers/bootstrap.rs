@@ -23,7 +23,7 @@ const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval at which progress is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// The timeout for asking another member to initialise the meta group.
-const BEGIN_META_TIMEOUT: Duration = Duration::from_secs(5);
+const INITIALISE_META_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The body of a `PeerControl` that asks the receiver to initialise the meta group if it is one of its
 /// voters.
@@ -55,7 +55,7 @@ impl Bootstrapper {
         let until = Instant::now() + BOOTSTRAP_TIMEOUT;
         let mut retry = Retry::within(BOOTSTRAP_TIMEOUT, POLL_INTERVAL);
         if self.meta.state().ring().is_none() {
-            self.begin_meta(&self.first_voters()?, &mut retry).await?;
+            self.initialise_meta(&self.first_voters()?, &mut retry).await?;
             self.make_ring(&self.bootstrap_command(), until).await?;
         }
         self.wait_for_tablets(&mut retry).await
@@ -88,12 +88,12 @@ impl Bootstrapper {
     /// Initialises the meta group here if this server is one of `voters`, and otherwise asks the first voter
     /// that answers to do so. Repeats this until the group has a leader, and fails if it still has none at
     /// the limit of `retry`.
-    async fn begin_meta(&self, voters: &[NodeId], retry: &mut Retry) -> Result<(), BootstrapError> {
+    async fn initialise_meta(&self, voters: &[NodeId], retry: &mut Retry) -> Result<(), BootstrapError> {
         while self.meta.group().leader().is_none() {
             if voters.contains(&self.local.id()) {
-                self.begin_meta_here(voters).await?;
+                self.initialise_meta_here(voters).await?;
             } else {
-                self.ask_voter_to_begin(voters).await;
+                self.ask_voter_to_initialise(voters).await;
             }
             if !retry.pause().await {
                 return Err(BootstrapError::Slow { missing: "the meta group has no leader".into() });
@@ -102,14 +102,14 @@ impl Bootstrapper {
         Ok(())
     }
 
-    async fn begin_meta_here(&self, voters: &[NodeId]) -> Result<(), BootstrapError> {
+    async fn initialise_meta_here(&self, voters: &[NodeId]) -> Result<(), BootstrapError> {
         self.meta.group().initialise(voters).await.map_err(|error| BootstrapError::Refused(error.to_string()))
     }
 
-    async fn ask_voter_to_begin(&self, voters: &[NodeId]) {
+    async fn ask_voter_to_initialise(&self, voters: &[NodeId]) {
         let request = Bytes::from_static(BEGIN_META);
         for voter in voters {
-            match self.transport.ask_control(*voter, request.clone(), BEGIN_META_TIMEOUT).await {
+            match self.transport.ask_control(*voter, request.clone(), INITIALISE_META_TIMEOUT).await {
                 Ok(_) => return,
                 Err(error) => tracing::info!(%voter, %error, "founder unreachable"),
             }
@@ -119,7 +119,7 @@ impl Bootstrapper {
     /// Handles [`BEGIN_META`] from another server.
     pub async fn begin_meta_if_voter(&self) -> Result<(), BootstrapError> {
         let voters = self.first_voters()?;
-        if voters.contains(&self.local.id()) { self.begin_meta_here(&voters).await } else { Ok(()) }
+        if voters.contains(&self.local.id()) { self.initialise_meta_here(&voters).await } else { Ok(()) }
     }
 
     async fn make_ring(&self, command: &MetaCommand, until: Instant) -> Result<(), BootstrapError> {

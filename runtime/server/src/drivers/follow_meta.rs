@@ -81,7 +81,7 @@ impl MetaFollower {
             new_tablets.borrow_and_update();
             let state = meta.borrow_and_update().clone();
             self.open_groups(&state).await;
-            self.begin_tablets(&state).await;
+            self.initialise_tablets(&state).await;
             keep_meta_members(&self.meta, &self.leadership, &state).await;
             drop_replicas(&self.replicas, &self.meta, &state).await;
             // Start another round after `POLL_INTERVAL` even if nothing has changed, because some steps wait
@@ -173,7 +173,7 @@ impl MetaFollower {
 
     /// During bootstrap, initialises the tablets whose preferred leader is this server. Each is reported to
     /// the meta group once it has a leader.
-    async fn begin_tablets(&self, state: &MetaState) {
+    async fn initialise_tablets(&self, state: &MetaState) {
         let Some(ring) = state.ring().filter(|_| !state.is_founded()) else { return };
         let needs_bootstrap = |place: &&TabletPlace| {
             place.preferred_leader == self.local.id()

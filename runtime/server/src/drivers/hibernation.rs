@@ -80,7 +80,7 @@ impl HibernateRequest {
     }
 
     fn decode(mut rest: &[u8]) -> Option<HibernateRequest> {
-        let process = take_process(&mut rest)?;
+        let process = decode_leader_process(&mut rest)?;
         if rest.len() != 2 + 3 * 8 {
             return None;
         }
@@ -125,7 +125,7 @@ fn encode_beat(word: &[u8], process: LeaderProcess) -> Vec<u8> {
     out
 }
 
-fn take_process(rest: &mut &[u8]) -> Option<LeaderProcess> {
+fn decode_leader_process(rest: &mut &[u8]) -> Option<LeaderProcess> {
     (rest.len() >= 16).then(|| LeaderProcess { leader: NodeId(rest.get_u64()), run: rest.get_u64() })
 }
 
@@ -144,7 +144,7 @@ impl Hibernator {
     /// returns.
     pub async fn keep_beating(self: Arc<Self>) {
         let heartbeat = Duration::from_millis(self.local.parameters().heartbeat_ms);
-        let timeout = self.draw_beat_timeout();
+        let timeout = self.random_beat_timeout();
         // This interval fits two beats into the shortest election timeout. With the default parameters it
         // also equals the interval of the disk space check, so one timer wake-up serves both.
         let mut beats = grid::interval(heartbeat * 4 / 3);
@@ -152,7 +152,7 @@ impl Hibernator {
             worker::idle(beats.tick()).await;
             self.local.tuning().awake.tick(heartbeat * 2);
             self.beat((count == 0).then_some(heartbeat * BEAT_TIMEOUT_HEARTBEATS));
-            self.wake_abandoned(timeout);
+            self.wake_groups_of_silent_leaders(timeout);
         }
     }
 
@@ -164,7 +164,7 @@ impl Hibernator {
 
     /// Picks the timeout for missed beats. It is random, like an election timeout, so that the followers of a
     /// dead leader do not all campaign at once.
-    fn draw_beat_timeout(&self) -> Duration {
+    fn random_beat_timeout(&self) -> Duration {
         let silence_ms = self.local.parameters().election_ms();
         let spread_ms = (silence_ms.end - silence_ms.start).max(1);
         Duration::from_millis(silence_ms.start + dkc_platform::random::unique_u64() % spread_ms)
@@ -197,7 +197,7 @@ impl Hibernator {
         }
     }
 
-    fn wake_abandoned(&self, timeout: Duration) {
+    fn wake_groups_of_silent_leaders(&self, timeout: Duration) {
         for group in self.replicas.all() {
             let process =
                 group.hibernation.hibernating_under().filter(|process| process.leader != self.local.id());
@@ -325,7 +325,7 @@ impl Hibernator {
     /// Answers a beat or a request to hibernate. Returns `None` for other messages.
     pub fn answer(&self, body: &[u8]) -> Option<Bytes> {
         if let Some(mut rest) = body.strip_prefix(BEAT) {
-            self.beats.record(take_process(&mut rest)?, self.now());
+            self.beats.record(decode_leader_process(&mut rest)?, self.now());
             return Some(Bytes::new());
         }
         let request = HibernateRequest::decode(body.strip_prefix(HIBERNATE)?)?;

@@ -34,11 +34,11 @@ use crate::state::meta_group::MetaGroup;
 use crate::state::replicas::Replicas;
 
 /// Poll interval while a merge runs.
-const POLL_MERGING: Duration = Duration::from_millis(100);
+const MERGE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Poll interval while no merge runs.
-const POLL_IDLE: Duration = Duration::from_millis(500);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout of one step, after which it is retried.
-const STEP_MAX: Duration = Duration::from_secs(10);
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The limit on concurrent merge steps per server. Each step is reported to the meta group, whose entries
 /// every server applies, and hundreds of reports at once would delay heartbeats.
 const STEPS_AT_ONCE: usize = 2;
@@ -62,7 +62,7 @@ enum MergeStepError {
     Refused(String),
     #[error("waiting for node {0}")]
     Lagging(NodeId),
-    #[error("not done within {} s", STEP_MAX.as_secs())]
+    #[error("not done within {} s", STEP_TIMEOUT.as_secs())]
     Slow,
 }
 
@@ -81,15 +81,16 @@ impl MergeDriver {
         let (mut schedule, mut tidy_at) = (VoterChangeSchedule::default(), Instant::now());
         loop {
             let state = meta.borrow_and_update().clone();
-            let poll_interval = if state.merge().is_some() { POLL_MERGING } else { POLL_IDLE };
+            let poll_interval =
+                if state.merge().is_some() { MERGE_POLL_INTERVAL } else { IDLE_POLL_INTERVAL };
             if state.is_founded() && !self.leadership.is_stopping() {
                 self.sync_automerge(&state).await;
                 self.do_steps(&state, &mut schedule).await;
-                // During a merge, search for leftover learners at most once per `POLL_IDLE`. The search
+                // During a merge, search for leftover learners at most once per `IDLE_POLL_INTERVAL`. The search
                 // visits every local tablet, and a merge changes the meta state many times a second.
                 if state.merge().is_none() || tidy_at <= Instant::now() {
                     self.remove_leftover_learners(&state).await;
-                    tidy_at = Instant::now() + POLL_IDLE;
+                    tidy_at = Instant::now() + IDLE_POLL_INTERVAL;
                 }
             }
             if let Ok(Err(_)) = worker::idle(tokio::time::timeout(poll_interval, meta.changed())).await {
@@ -143,7 +144,8 @@ impl MergeDriver {
                 }
             }
         };
-        if let Err(reason) = tokio::time::timeout(STEP_MAX, doing).await.unwrap_or(Err(MergeStepError::Slow))
+        if let Err(reason) =
+            tokio::time::timeout(STEP_TIMEOUT, doing).await.unwrap_or(Err(MergeStepError::Slow))
         {
             worker::failed!(debug, %reason, "merge step failed; will retry", ?step);
         }
@@ -198,7 +200,7 @@ impl MergeDriver {
         learners: &[NodeId],
     ) -> Result<(), MergeStepError> {
         let Some(group) = self.led_group(tablet) else { return Ok(()) };
-        self.keep_following(&group, merge, tablet, learners).await?;
+        self.add_missing_learners(&group, merge, tablet, learners).await?;
         if let Some(laggards) = lagging_servers(&group, learners).first() {
             return Err(MergeStepError::Lagging(*laggards));
         }
@@ -208,7 +210,7 @@ impl MergeDriver {
 
     /// Adds any of `learners` that the group lacks. A leader with a stale meta state may have mistaken them
     /// for leftovers of an aborted merge, and removed them.
-    async fn keep_following(
+    async fn add_missing_learners(
         &self,
         group: &Group,
         merge: RingVersion,
@@ -236,7 +238,7 @@ impl MergeDriver {
         let members = group.membership();
         let is_changed = !members.is_joint && members.voters == voters.iter().copied().collect();
         if !is_changed {
-            self.keep_following(&group, merge, tablet, voters).await?;
+            self.add_missing_learners(&group, merge, tablet, voters).await?;
             let members = group.membership();
             let new_voters: Vec<NodeId> = voters
                 .iter()

@@ -20,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const POLLS_PER_EXCHANGE: u32 = 10;
 /// A leader spreads the comparisons of all its tablets over this time. Its pauses are randomly shortened by
 /// up to half, so a round ends somewhat sooner. A comparison wakes a hibernating tablet.
-const ROUND: Duration = Duration::from_secs(24 * 3600);
+const ROUND_DURATION: Duration = Duration::from_secs(24 * 3600);
 /// The longest pause before a server's first comparison after its start, so that a server that restarts often
 /// still compares tablets. It is also the longest pause while the server leads no tablet.
 const FIRST_PAUSE_MAX: Duration = Duration::from_secs(3600);
@@ -138,7 +138,7 @@ impl ReplicaChecks {
         }
     }
 
-    /// Compares the replicas of each tablet that this server leads, about once per `ROUND`. The order is
+    /// Compares the replicas of each tablet that this server leads, about once per `ROUND_DURATION`. The order is
     /// random, so that a server that restarts before it finishes a round does not always miss the same
     /// tablets. Never returns.
     pub async fn keep_comparing(self: Arc<Self>) {
@@ -181,5 +181,5 @@ fn round_duration() -> Duration {
     if let Some(ms) = dkc_raft::injected::word("compare-every-ms").and_then(|ms| ms.parse().ok()) {
         return Duration::from_millis(ms);
     }
-    ROUND
+    ROUND_DURATION
 }

@@ -36,8 +36,8 @@ const REPLICAS_PER_SERVER_MAX: usize = 256;
 /// last `split_after_ms`.
 const LOAD_WINDOWS: u32 = 6;
 /// The poll interval while a split is running.
-const POLL_SPLITTING: Duration = Duration::from_millis(25);
-const POLL_IDLE: Duration = Duration::from_millis(500);
+const SPLIT_POLL_INTERVAL: Duration = Duration::from_millis(25);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The timeout of a proposal or a report. The next round retries.
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause before the parent's leader starts another election in a child tablet that still has no leader.
@@ -76,7 +76,8 @@ impl SplitDriver {
             }
             self.split_large(&state).await;
             self.split_busy(&state, &mut busy).await;
-            let poll_interval = if state.splits().is_empty() { POLL_IDLE } else { POLL_SPLITTING };
+            let poll_interval =
+                if state.splits().is_empty() { IDLE_POLL_INTERVAL } else { SPLIT_POLL_INTERVAL };
             if let Ok(Err(_)) = worker::idle(tokio::time::timeout(poll_interval, meta.changed())).await {
                 return;
             }

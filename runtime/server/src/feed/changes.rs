@@ -27,7 +27,7 @@ const LATER_PAGE_JOBS: usize = 2;
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a lagging replica waits to apply the last requested log entry. After that it answers without
 /// changes, and the next replica is asked.
-const CATCH_UP_MAX: Duration = Duration::from_millis(300);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(300);
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Feed {
@@ -135,10 +135,10 @@ impl Feed {
         let Some(group) = self.replicas.get(start.tablet.group()) else { return PeerReply::NoReplica };
         let applied = group.machine.feed().map(|feed| feed.progress().1.index);
         let has_caught_up = || group.machine.feed().is_none_or(|feed| feed.progress().1.index >= last);
-        Retry::within(CATCH_UP_MAX, CATCH_UP_POLL_INTERVAL).until(has_caught_up).await;
+        Retry::within(CATCH_UP_TIMEOUT, CATCH_UP_POLL_INTERVAL).until(has_caught_up).await;
         let reading = spawn_blocking(move || {
             let Some(feed) = group.machine.feed() else { return PeerReply::NoReplica };
-            PeerReply::Feed(match feed.page_in(form, (start.index, start.offset), last) {
+            PeerReply::Feed(match feed.page_in_form(form, (start.index, start.offset), last) {
                 Ok(page) => decode(start.tablet, form, page, namespace.as_ref()),
                 // A running replica that is behind can still record the changes. A replica that has stopped
                 // or waits for its first Raft snapshot never will, so it reports a gap below.

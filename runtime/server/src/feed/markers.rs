@@ -47,10 +47,10 @@ const DRAIN_ROUND_TRIPS: u32 = 8;
 type Reports = BTreeMap<NodeId, Vec<ReplicaReport>>;
 
 impl Feed {
-    pub(super) async fn mark(&self, consumer: Option<ConsumerReport>) -> FeedReply {
+    pub(super) async fn create_marker(&self, consumer: Option<ConsumerReport>) -> FeedReply {
         let (mut cause, mut retry) = (String::new(), Retry::times(ATTEMPTS_MAX, ATTEMPT_PAUSE));
         while let Some(attempt) = retry.next_attempt().await {
-            match self.try_mark(consumer.clone(), attempt).await {
+            match self.try_create_marker(consumer.clone(), attempt).await {
                 Ok(marker) => return marker,
                 Err(reason) => cause = reason,
             }
@@ -58,7 +58,11 @@ impl Feed {
         FeedReply::Unavailable(format!("no consistent position: {cause}"))
     }
 
-    async fn try_mark(&self, consumer: Option<ConsumerReport>, attempt: u32) -> Result<FeedReply, String> {
+    async fn try_create_marker(
+        &self,
+        consumer: Option<ConsumerReport>,
+        attempt: u32,
+    ) -> Result<FeedReply, String> {
         let ring = self.ring.map().ok_or("this server knows no ring map yet")?;
         let (prepare, started) = (&PeerRequest::Prepare(consumer), Instant::now());
         let prepared = ring.nodes.iter().map(|node| async move {

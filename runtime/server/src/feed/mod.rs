@@ -74,7 +74,7 @@ impl Feed {
     /// role and about certificates, which `Standby` handles.
     pub async fn serve(&self, request: FeedRequest) -> FeedReply {
         match request {
-            FeedRequest::Mark(consumer) => self.mark(consumer).await,
+            FeedRequest::Mark(consumer) => self.create_marker(consumer).await,
             FeedRequest::Changes(request) => {
                 // A consumer of release 0.2.0 needs copies, also from the server that it asks next.
                 if !self.buffer.wanted_copies_within(COPIES_RENEWAL_INTERVAL) {
@@ -117,7 +117,7 @@ impl Feed {
         timeout: Duration,
     ) -> Result<PeerReply, AskError> {
         if node == self.replicas.node() {
-            return Ok(self.carry_out(request.clone()).await);
+            return Ok(self.handle_peer_request(request.clone()).await);
         }
         let body = [PREFIX, &pack(request)].concat().into();
         let pending = self.transport.ask_control(node, body, timeout);
@@ -131,10 +131,10 @@ impl Feed {
     /// Answers another server's request about the feed. Returns `None` for other messages.
     pub async fn answer(&self, body: &[u8]) -> Option<Bytes> {
         let request = unpack(body.strip_prefix(PREFIX)?, "request").ok()?;
-        Some([PREFIX, &pack(&self.carry_out(request).await)].concat().into())
+        Some([PREFIX, &pack(&self.handle_peer_request(request).await)].concat().into())
     }
 
-    async fn carry_out(&self, request: PeerRequest) -> PeerReply {
+    async fn handle_peer_request(&self, request: PeerRequest) -> PeerReply {
         PeerReply::Feed(match request {
             PeerRequest::Prepare(_) if self.is_standby() => FeedReply::Refused(
                 "this cluster is a standby and has no change feed; follow its primary".into(),

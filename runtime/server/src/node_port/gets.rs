@@ -90,7 +90,7 @@ impl<'a> GetCollector<'a> {
     /// Returns the batches, and counts their keys towards the load of their slots and tablets.
     pub fn into_batches(self) -> impl Iterator<Item = (Arc<Group>, GetBatch)> {
         self.tablets.into_values().map(|TabletGets { group, middle, slots, batch, .. }| {
-            dkc_platform::activity::used_all(&slots);
+            dkc_platform::activity::count_slot_operations(&slots);
             let upper = slots.iter().filter(|slot| middle.is_some_and(|middle| **slot >= middle)).count();
             group.operations.add(slots.len() - upper, upper);
             (group, batch)

@@ -338,7 +338,7 @@ impl Requests {
                     respond,
                 });
             }
-            Command::Write(write) if self.coordinator.is_early_inquiry(&write) => {
+            Command::Write(write) if self.coordinator.asks_about_running_attempt(&write) => {
                 respond.send(Answer::Reply(UNDECIDED));
             }
             Command::Write(write) => {

@@ -257,12 +257,12 @@ impl Server {
     pub(super) fn fault_tolerance(&self, ring: &RingMap) -> u32 {
         let of_tablet = |place: &TabletPlace| {
             let intact = self.intact_voters(place);
-            failures_to_spare([&place.voters[..]].into_iter(), |node| {
+            tolerable_failures([&place.voters[..]].into_iter(), |node| {
                 intact.contains(&node) && self.takes_writes(node)
             })
         };
         let of_meta =
-            failures_to_spare([&self.meta_voters()[..]].into_iter(), |node| self.takes_writes(node));
+            tolerable_failures([&self.meta_voters()[..]].into_iter(), |node| self.takes_writes(node));
         ring.tablets.iter().map(of_tablet).fold(of_meta, u32::min)
     }
 
@@ -278,7 +278,7 @@ impl Server {
 }
 
 /// Returns the number of servers that the weakest group can lose and still accept writes.
-fn failures_to_spare<'a>(
+fn tolerable_failures<'a>(
     groups: impl Iterator<Item = &'a [NodeId]>,
     takes_writes: impl Fn(NodeId) -> bool,
 ) -> u32 {
@@ -315,7 +315,7 @@ mod tests {
     fn only_writable_servers_count_towards_tolerated_failures() {
         let (all, pair) = ([1, 2, 3].map(NodeId), [1, 2].map(NodeId));
         let check = |groups: &[&[NodeId]], unable: &[u64], want: u32| {
-            let spare = failures_to_spare(groups.iter().copied(), |node| !unable.contains(&node.0));
+            let spare = tolerable_failures(groups.iter().copied(), |node| !unable.contains(&node.0));
             assert_eq!(spare, want, "{groups:?} without {unable:?}");
         };
         check(&[&all], &[], 1);

@@ -72,7 +72,7 @@ impl Session<'_> {
         }
         while !comparison.reached.position.is_at_least(&comparison.floor) {
             comparison.next_marker_at = Instant::now();
-            comparison.keep_up().await?;
+            comparison.stage_changes_if_due().await?;
         }
         let Comparison { copied, changed, reached, .. } = comparison;
         self.commit(&[copied, changed], reached).await?;
@@ -95,7 +95,7 @@ impl Comparison<'_, '_> {
 
     /// Stages the primary's new changes if `next_marker_at` has passed, so that the primary's buffer does not
     /// overflow during a long copy. Also keeps the primary's open snapshot from being dropped as idle.
-    async fn keep_up(&mut self) -> Result<(), String> {
+    async fn stage_changes_if_due(&mut self) -> Result<(), String> {
         if Instant::now() < self.next_marker_at {
             return Ok(());
         }
@@ -209,7 +209,7 @@ impl Comparison<'_, '_> {
     ) -> Result<(), String> {
         let mut cursor = None;
         loop {
-            self.keep_up().await?;
+            self.stage_changes_if_due().await?;
             let request = CopyRequest::Digest(slots, sums.len() as u32, cursor);
             let (digests, next) = match self.request(side, &FeedRequest::Copy(source.id, request)).await? {
                 FeedReply::Digests(digests, next) => (digests, next),
@@ -224,7 +224,7 @@ impl Comparison<'_, '_> {
     async fn copy(&mut self, side: Side, source: CopySource, scope: CopyScope) -> Result<(), String> {
         let mut cursor = None;
         loop {
-            self.keep_up().await?;
+            self.stage_changes_if_due().await?;
             let request = CopyRequest::Read(scope.clone(), cursor);
             let page = match self.request(side, &FeedRequest::Copy(source.id, request)).await? {
                 FeedReply::CopyPage(page) => page,

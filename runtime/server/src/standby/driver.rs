@@ -21,7 +21,7 @@ use super::terms::Promotions;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
 /// The interval at which the driver checks the deadline and the heartbeats of a planned promotion.
-const TERMS_INTERVAL: Duration = Duration::from_millis(50);
+const PROMOTION_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Returns this server's replica of the tablet with slot 0.
 pub fn first_replica(context: &Context) -> Option<Arc<Group>> {
@@ -93,7 +93,7 @@ async fn drive(context: &Context, promotions: &Promotions, router: &Router) -> R
         if promotion.is_none() {
             std::future::pending::<()>().await;
         }
-        Retry::unlimited(TERMS_INTERVAL).until(|| ending().is_some()).await;
+        Retry::unlimited(PROMOTION_CHECK_INTERVAL).until(|| ending().is_some()).await;
     };
     let working = async {
         // Only a standby can have staged changes that the previous driver left unapplied. In the other roles
@@ -103,7 +103,7 @@ async fn drive(context: &Context, promotions: &Promotions, router: &Router) -> R
             session.take_over().await?;
         }
         let may_start = || promotion.is_none_or(|open| promotions.may_start(open));
-        Retry::unlimited(TERMS_INTERVAL).until(may_start).await;
+        Retry::unlimited(PROMOTION_CHECK_INTERVAL).until(may_start).await;
         if let Some((number, order)) = order {
             session.carry_out(number, order).await?;
             *context.activity.lock() = Activity::default();

@@ -111,7 +111,11 @@ impl Session<'_> {
 
     /// Stages the primary's changes up to `marker`, and advances `staged` to it. After a gap or an error,
     /// `staged` keeps its previous marker and segments.
-    async fn stage_to(&self, marker: Marker, staged: &mut StagedChanges) -> Result<FetchOutcome, String> {
+    async fn stage_changes_up_to(
+        &self,
+        marker: Marker,
+        staged: &mut StagedChanges,
+    ) -> Result<FetchOutcome, String> {
         let (from, segments) = (&staged.marker.position, staged.queue.segments);
         let fetched = self.fetch((from, &marker.position), from, &mut staged.queue).await;
         if fetched == Ok(FetchOutcome::All) {
@@ -135,7 +139,7 @@ impl Session<'_> {
             };
             let Ok((marker, interval)) = marked else { continue };
             pause = interval;
-            if let Ok(FetchOutcome::Gap(_)) = self.stage_to(marker, &mut staged).await {
+            if let Ok(FetchOutcome::Gap(_)) = self.stage_changes_up_to(marker, &mut staged).await {
                 break;
             }
         }
@@ -158,7 +162,7 @@ impl Session<'_> {
             }
         };
         self.is_clean = false;
-        if let FetchOutcome::Gap(cause) = self.stage_to(marker, &mut staged).await? {
+        if let FetchOutcome::Gap(cause) = self.stage_changes_up_to(marker, &mut staged).await? {
             tracing::warn!(
                 "the primary no longer has the changes that this standby needs; comparing all keys"
             );

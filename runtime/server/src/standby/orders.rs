@@ -22,7 +22,7 @@ impl Session<'_> {
         self.note.lift_overdue_pause(self.context.feed.now_ms());
         let outcome = self.change_role(number, order).await?;
         self.save().await?;
-        self.set_resting_mode().await?;
+        self.set_mode_from_role().await?;
         // The outcome is recorded last, because it tells the sender that all tablets have the new mode.
         self.note.outcome = Some((number, outcome));
         self.save().await

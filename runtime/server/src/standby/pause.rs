@@ -65,7 +65,7 @@ impl Note {
 impl Session<'_> {
     /// Gives every tablet the mode of the cluster's role. Fails when a pause runs out first, so that one
     /// unavailable tablet cannot keep the others paused.
-    pub async fn set_resting_mode(&self) -> Result<(), String> {
+    pub async fn set_mode_from_role(&self) -> Result<(), String> {
         let setting = self.set_mode(self.note.resting_mode());
         match self.note.pause_left(self.context.feed.now_ms()) {
             Some(left) => {
@@ -87,7 +87,7 @@ impl Session<'_> {
             self.note.role = ClusterRole::Primary;
             self.save().await?;
         }
-        self.set_resting_mode().await?;
+        self.set_mode_from_role().await?;
         tracing::warn!("the standby did not take over within the pause; accepting writes again");
         self.note.pause_ends_ms = None;
         self.save().await

@@ -68,7 +68,7 @@ impl Tablets {
         if Tablets::state(router.clone()).await? != StandbyState::default() {
             return Ok(0);
         }
-        let counted = router.count_everywhere(Read::Count { namespace: staging().clone() }).await;
+        let counted = router.count_on_all_tablets(Read::Count { namespace: staging().clone() }).await;
         counted.map(|(keys, _)| keys).map_err(|error| error.to_string())
     }
 

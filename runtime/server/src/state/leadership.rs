@@ -36,11 +36,11 @@ const LAG_MAX_ENTRIES: u64 = 16;
 const POLLS_TO_SKIP: u32 = 10;
 /// The longest wait for all leadership transfers before a stop. After it, the server stops anyway. With
 /// healthy peers, each transfer takes a few milliseconds.
-const TRANSFER_ALL_MAX: Duration = Duration::from_secs(5);
+const TRANSFER_ALL_TIMEOUT: Duration = Duration::from_secs(5);
 const TRANSFER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Balancing gives leadership to a server only after the connection to it has been open for this long. After
 /// a restart of that server, slaves need this time to reconnect to it.
-const STEADY_MIN: Duration = Duration::from_secs(2);
+const CONNECTION_AGE_MIN: Duration = Duration::from_secs(2);
 /// If no stop follows [`Leadership::prepare_stop`] within this time, the server accepts leadership again.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(30);
 
@@ -144,7 +144,8 @@ impl Leadership {
         // Start at a different voter for each tablet, to spread leadership over the zone.
         let first = usize::from(place.tablet.0).checked_rem(caught_up.len()).unwrap_or(0);
         caught_up.rotate_left(first);
-        let is_steady = |node: NodeId| self.liveness.up_for(node).is_some_and(|uptime| uptime >= STEADY_MIN);
+        let is_steady =
+            |node: NodeId| self.liveness.up_for(node).is_some_and(|uptime| uptime >= CONNECTION_AGE_MIN);
         let mut better =
             caught_up.into_iter().chain([place.preferred_leader]).take_while(|node| *node != self.node);
         better.find(|node| is_steady(*node) && self.can_lead(group, *node))
@@ -175,7 +176,7 @@ impl Leadership {
 
     /// Marks this server as stopping, announces that it declines leadership, and transfers all leadership.
     /// Returns once other servers lead all its groups, once none of the remaining groups has a possible
-    /// successor, or after `TRANSFER_ALL_MAX`.
+    /// successor, or after `TRANSFER_ALL_TIMEOUT`.
     pub async fn transfer_all(&self) {
         self.stops.begin();
         self.decline_and_transfer().await;
@@ -183,7 +184,7 @@ impl Leadership {
 
     async fn decline_and_transfer(&self) {
         self.decline().await;
-        let mut retry = Retry::within(TRANSFER_ALL_MAX, TRANSFER_POLL_INTERVAL);
+        let mut retry = Retry::within(TRANSFER_ALL_TIMEOUT, TRANSFER_POLL_INTERVAL);
         // Wait only for the groups that this server leads now, until each is known to have another leader.
         let mut led: Vec<Arc<Group>> =
             self.replicas.all().into_iter().filter(|group| group.is_leader()).collect();
@@ -222,19 +223,19 @@ impl Leadership {
     pub async fn offer(&self) {
         let led = self.replicas.all().into_iter().filter(|group| group.is_leader());
         for (index, group) in led.enumerate() {
-            if let Some(to) = self.successor_in_turn(&group, index) {
+            if let Some(to) = self.pick_successor(&group, index) {
                 group.transfer_leader(to).await;
             }
         }
     }
 
     pub fn successor(&self, group: &Group) -> Option<NodeId> {
-        self.successor_in_turn(group, 0)
+        self.pick_successor(group, 0)
     }
 
     /// Picks one of the other voters that could take over now, selected by `index`. Callers vary `index` to
     /// spread the groups over those servers.
-    fn successor_in_turn(&self, group: &Group, index: usize) -> Option<NodeId> {
+    fn pick_successor(&self, group: &Group, index: usize) -> Option<NodeId> {
         let able: Vec<NodeId> = group
             .voters()
             .into_iter()

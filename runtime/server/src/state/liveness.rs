@@ -24,9 +24,9 @@ const STOPPING: &[u8] = b"\x01stopping";
 
 /// The prefix of the announcement that a server's disk is full. Such a server also sends `STOPPING`, to
 /// decline leadership, although it keeps running.
-const FULL: &[u8] = b"\x01full";
+const DISK_FULL: &[u8] = b"\x01full";
 /// The prefix of the announcement that a server's disk has room again.
-const ROOMY: &[u8] = b"\x01roomy";
+const DISK_HAS_ROOM: &[u8] = b"\x01roomy";
 /// After a peer has declined leadership, this server transfers none to it for this long. A new connection
 /// from the peer ends the time early, because it usually means that the peer has restarted.
 const DRAINING_MAX: Duration = Duration::from_secs(30);
@@ -235,7 +235,9 @@ impl Liveness {
 
     pub async fn say_disk_is(&self, is_full: bool) {
         self.transport
-            .tell_connected([if is_full { FULL } else { ROOMY }, &self.node.0.to_be_bytes()].concat().into())
+            .tell_connected(
+                [if is_full { DISK_FULL } else { DISK_HAS_ROOM }, &self.node.0.to_be_bytes()].concat().into(),
+            )
             .await;
     }
 
@@ -257,8 +259,8 @@ impl Liveness {
         let node = NodeId(u64::from_be_bytes(*id));
         match word {
             STOPPING => self.draining.lock().insert(node, Instant::now() + DRAINING_MAX),
-            FULL => self.full.lock().insert(node, Instant::now()),
-            ROOMY => self.full.lock().remove(&node),
+            DISK_FULL => self.full.lock().insert(node, Instant::now()),
+            DISK_HAS_ROOM => self.full.lock().remove(&node),
             _ => return false,
         };
         true

@@ -148,7 +148,7 @@ impl MetaGroup {
 
     /// Waits until this server has applied the given index, so that the caller can read its own write here.
     /// Gives up after `APPLY_TIMEOUT`, because this server may be partitioned or may have just left.
-    async fn wait_until_known_here(&self, applied: u64) {
+    async fn wait_until_applied(&self, applied: u64) {
         Retry::within(APPLY_TIMEOUT, APPLIED_POLL_INTERVAL).until(|| self.applied_index() >= applied).await;
     }
 
@@ -203,7 +203,7 @@ impl MetaGroup {
         match self.transport.ask(node, Kind::MetaPropose, GroupId::META, body, timeout).await {
             Ok(answer) => {
                 let (reply, applied) = decode_proposed(&answer)?;
-                self.wait_until_known_here(applied).await;
+                self.wait_until_applied(applied).await;
                 Ok(reply)
             }
             Err(error) if error.is_never_sent() => Err(ProposeError::NotLeader(None)),

@@ -14,14 +14,14 @@ use tokio::time::{Instant, timeout_at};
 pub const LARGE_ANSWERS_MAX_BYTES: usize = 64 * 1024 * 1024;
 
 /// One transaction's share of that memory.
-pub struct AnswerRoom {
+pub struct AnswerMemory {
     shared: Arc<Semaphore>,
     reserved: OnceLock<OwnedSemaphorePermit>,
 }
 
-impl AnswerRoom {
-    pub fn new(shared: Arc<Semaphore>) -> AnswerRoom {
-        AnswerRoom { shared, reserved: OnceLock::new() }
+impl AnswerMemory {
+    pub fn new(shared: Arc<Semaphore>) -> AnswerMemory {
+        AnswerMemory { shared, reserved: OnceLock::new() }
     }
 
     /// Returns the call that sends a step.

@@ -22,7 +22,7 @@ use dkc_tablet::{Item, KEPT_VALUE_MAX_BYTES, abort_text};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 
-use super::answer_room::AnswerRoom;
+use super::answer_room::AnswerMemory;
 use super::parts::{Part, divide};
 use super::preparation::{Obstacle, Preparation};
 use super::read_only::read_twice;
@@ -32,7 +32,7 @@ use super::steps::{inquire, resolve};
 const UNLOCKED_READS_MAX: u32 = 2;
 /// How long an attempt holds locks while it waits for another tablet. It then releases them, so that an
 /// unavailable tablet does not block healthy ones. The time doubles whenever it runs out.
-const PATIENCE: Duration = Duration::from_millis(500);
+const LOCK_HOLD_TIMEOUT: Duration = Duration::from_millis(500);
 /// The first restart is immediate. The pause before later ones doubles from the first to the second value.
 const RESTART_PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
 /// The deadline for deleting a commit record. After a failure, the recovery deletes it.
@@ -60,13 +60,13 @@ pub struct Transaction {
     /// The part of the time before `until` that the transaction gets because it is large.
     pub overtime: Duration,
     pub answer_max_bytes: usize,
-    pub room: AnswerRoom,
+    pub room: AnswerMemory,
     pub router: Router,
     pub running: RunningAttempts,
 }
 
 /// The state that a transaction keeps between its attempts.
-struct History {
+struct RetryState {
     /// The part that the next attempt prepares first. It may wait for any lock, because it holds none.
     contended: Option<Key>,
     patience: Duration,
@@ -135,7 +135,8 @@ impl Transaction {
             }
         }
         let (began_ms, nonce) = (self.group.clock.now_ms(), random::unique_u64());
-        let (mut history, mut number) = (History { contended: None, patience: PATIENCE + self.overtime }, 0);
+        let (mut history, mut number) =
+            (RetryState { contended: None, patience: LOCK_HOLD_TIMEOUT + self.overtime }, 0);
         let mut retry =
             Retry::before(self.until, RESTART_PAUSES.0).with_backoff(|last| RESTART_PAUSES.1.min(last * 2));
         while !retry.is_late() {
@@ -163,7 +164,7 @@ impl Transaction {
         propose(&self.group, step, self.ticket, self.epoch, self.until).await
     }
 
-    async fn attempt(&self, id: AttemptId, history: &mut History) -> Answer {
+    async fn attempt(&self, id: AttemptId, history: &mut RetryState) -> Answer {
         let Some((own, others)) = self.parts().await else { return Answer::Busy };
         // Locking the other parts again is futile while an older transaction holds one of these keys.
         if id.number > 0
@@ -198,7 +199,7 @@ impl Transaction {
         &self,
         preparation: &mut Preparation,
         mut parts: Vec<Part>,
-        history: &mut History,
+        history: &mut RetryState,
     ) -> Result<(), Obstacle> {
         let (decider, is_alone) = (&self.operations.key, parts.len() == 1);
         let is_first = |part: &mut Part| is_alone || history.contended.as_ref() == Some(&part.operations.key);

@@ -21,14 +21,14 @@ mod tests;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use answer_room::{AnswerRoom, LARGE_ANSWERS_MAX_BYTES};
+use answer_room::{AnswerMemory, LARGE_ANSWERS_MAX_BYTES};
 use commit::{RunningAttempts, Ticket, Transaction};
 use dkc_cluster::control::LockedKeys;
 use dkc_cluster::wire::{Answer, Request};
 use dkc_kv::operation::transaction::TransactionStep;
 use dkc_kv::{Command, Fault, Feature, NOT_EVERYWHERE, Read, Reply, Value, Write};
-use dkc_platform::blocking::aside_if_large;
-use dkc_raft::respond::bound_answer;
+use dkc_platform::blocking::run_off_runtime_if_large;
+use dkc_raft::respond::limit_answer_size;
 use dkc_raft::{Group, ReplySender, Transport};
 use dkc_router::Router;
 use dkc_tablet::answer_max_bytes;
@@ -44,8 +44,8 @@ const RUNNING_MAX_BYTES: usize = 16 * 1024 * 1024;
 const TRANSACTION_BYTES: usize = 8 * 1024;
 /// The extra time for preparing a large transaction, such as the `MOVE` of a million elements. The slave
 /// waits for it beyond its deadline, as it does for any slow write.
-const OVERTIME_PER_MIB: Duration = Duration::from_secs(8);
-const OVERTIME_MAX: Duration = Duration::from_secs(60);
+const EXTRA_TIME_PER_MIB: Duration = Duration::from_secs(8);
+const EXTRA_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// The coordinator of all transactions whose deciding tablet this server leads.
 pub struct Coordinator {
@@ -79,7 +79,7 @@ impl Coordinator {
 
     /// Returns whether the write asks for the outcome of an attempt that is slow but still running. In the
     /// log, that question would abort it.
-    pub fn is_early_inquiry(&self, write: &Write) -> bool {
+    pub fn asks_about_running_attempt(&self, write: &Write) -> bool {
         let Some(TransactionStep::Inquire(id)) = write.step() else { return false };
         self.running.lock().get(id).is_some_and(|until| Instant::now() < *until)
     }
@@ -103,7 +103,7 @@ impl Coordinator {
             return respond.send(Answer::Reply(Reply::Value(Value::Fault(Fault::CrossSlot))));
         }
         let payload_bytes = operations.payload_bytes();
-        let overtime = OVERTIME_MAX.min(OVERTIME_PER_MIB * (payload_bytes >> 20) as u32);
+        let overtime = EXTRA_TIME_MAX.min(EXTRA_TIME_PER_MIB * (payload_bytes >> 20) as u32);
         let bytes = RUNNING_MAX_BYTES.min(TRANSACTION_BYTES + payload_bytes);
         let (Some(router), Ok(memory)) =
             (self.router.get(), self.memory.clone().try_acquire_many_owned(bytes as u32))
@@ -118,14 +118,14 @@ impl Coordinator {
             until: until + overtime,
             overtime,
             answer_max_bytes: answer_max_bytes(self.value_max_bytes),
-            room: AnswerRoom::new(self.large_answers.clone()),
+            room: AnswerMemory::new(self.large_answers.clone()),
             router: router.clone(),
             running: self.running.clone(),
         };
-        dkc_platform::task::spawn(aside_if_large(payload_bytes, move || async move {
+        dkc_platform::task::spawn(run_off_runtime_if_large(payload_bytes, move || async move {
             let answer =
                 if is_write { transaction.commit().await } else { Box::pin(transaction.read()).await };
-            respond.send(bound_answer(answer, reply_is_bounded));
+            respond.send(limit_answer_size(answer, reply_is_bounded));
             drop(memory);
         }));
     }

@@ -10,7 +10,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use tokio::time::{Instant, timeout_at};
 
-use super::answer_room::AnswerRoom;
+use super::answer_room::AnswerMemory;
 use super::parts::{Answers, Part};
 use super::steps::resolve;
 
@@ -56,7 +56,7 @@ impl Preparation {
         &mut self,
         parts: Vec<Part>,
         decider: &Key,
-        room: &AnswerRoom,
+        room: &AnswerMemory,
         until: Instant,
     ) -> Result<(), Obstacle> {
         let holds_locks = self.locked.len() + parts.len() > 1;

@@ -6,13 +6,13 @@ use dkc_kv::operation::transaction::{ReadStamp, TransactionStep};
 use dkc_kv::{Operations, Reply, Value};
 use dkc_router::{RouteError, Router};
 
-use super::answer_room::AnswerRoom;
+use super::answer_room::AnswerMemory;
 use super::parts::{Answers, Part};
 
 /// Returns the answers, or `None` if a key has changed or a tablet has split meanwhile.
 pub async fn read_twice(
     router: &Router,
-    room: &AnswerRoom,
+    room: &AnswerMemory,
     parts: Vec<Part>,
 ) -> Result<Option<Answers>, RouteError> {
     let keys_of = |part: &Operations| Operations {
@@ -39,7 +39,7 @@ type Stamped = (Vec<Value>, ReadStamp);
 
 async fn read(
     router: &Router,
-    room: &AnswerRoom,
+    room: &AnswerMemory,
     parts: Vec<Operations>,
 ) -> Result<Option<Vec<Stamped>>, RouteError> {
     let calls = parts.into_iter().map(|part| room.call(part.with_step(TransactionStep::Read)));

@@ -28,9 +28,9 @@ use super::steps::{inquire, resolve};
 use crate::state::replicas::Replicas;
 
 /// The age from which a part or a commit record is recovered.
-const OVERDUE: Duration = Duration::from_millis(500);
+const RECOVERY_AGE: Duration = Duration::from_millis(500);
 /// The age from which it is reported, and snapshots and splits no longer wait for it.
-const STUCK: Duration = Duration::from_secs(3);
+const STUCK_AGE: Duration = Duration::from_secs(3);
 /// The interval of the search while the server has an unfinished transaction.
 const ACTIVE_INTERVAL: Duration = Duration::from_millis(100);
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
@@ -68,7 +68,7 @@ pub async fn run(replicas: &Replicas, router: Router, report: &Mutex<Vec<LockedK
         let interval = if recovery.first_seen.is_empty() { IDLE_INTERVAL } else { ACTIVE_INTERVAL };
         tokio::select! {
             biased;
-            () = recovery.work() => {}
+            () = recovery.drive_jobs() => {}
             () = worker::tick(interval) => {}
         }
     }
@@ -76,7 +76,7 @@ pub async fn run(replicas: &Replicas, router: Router, report: &Mutex<Vec<LockedK
 
 impl Recovery {
     /// Drives the jobs, and never returns.
-    async fn work(&mut self) {
+    async fn drive_jobs(&mut self) {
         while let Some((record, result)) = self.jobs.next().await {
             self.started.remove(&record);
             if let Err(error) = result {
@@ -99,23 +99,23 @@ impl Recovery {
         let mut age_of = |record| {
             let seen = before.get(&record).copied().unwrap_or(now);
             self.first_seen.insert(record, seen);
-            is_stuck |= now - seen >= STUCK;
+            is_stuck |= now - seen >= STUCK_AGE;
             if is_leader { now - seen } else { Duration::ZERO }
         };
         for (id, part) in transactions.parts() {
             let record = Record::Part(tablet, id);
             let age = age_of(record);
-            if age >= OVERDUE && self.started.insert(record) {
+            if age >= RECOVERY_AGE && self.started.insert(record) {
                 let job = finish_part(self.router.clone(), id, part.decider.clone(), part.key.clone());
                 self.jobs.push(job.map(move |result| (record, result)).boxed());
             }
-            if let Some(placement) = self.router.placement().filter(|_| age >= STUCK) {
+            if let Some(placement) = self.router.placement().filter(|_| age >= STUCK_AGE) {
                 add_to_report(report, (tablet, placement.tablet_of(&part.decider)), part, age);
             }
         }
         for (id, commit) in transactions.commits() {
             let record = Record::Commit(tablet, id);
-            if age_of(record) >= OVERDUE && self.started.insert(record) {
+            if age_of(record) >= RECOVERY_AGE && self.started.insert(record) {
                 let job = finish_commit(self.router.clone(), id, commit.clone());
                 self.jobs.push(job.map(move |result| (record, result)).boxed());
             }

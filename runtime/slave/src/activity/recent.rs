@@ -18,7 +18,7 @@ const BIG_MIN_BYTES: usize = 10 * 1024;
 /// Controls the sampling of hot keys. At the start of a period every request is sampled. After this many
 /// requests, one in two is sampled on average, after twice as many one in three, and so on. A million
 /// requests thus cost about 25,000 samples.
-const REQUESTS_PER_GAP: u64 = 4096;
+const REQUESTS_PER_SAMPLING_STEP: u64 = 4096;
 /// A key with fewer samples is not reported as hot, because its rate would be mostly noise.
 const SAMPLES_MIN: u64 = 4;
 
@@ -33,7 +33,7 @@ impl Row for KeyRequests {
     fn weight(&self) -> u64 {
         self.requests
     }
-    fn absorb(&mut self, earlier: &Self) {
+    fn add_previous_period(&mut self, earlier: &Self) {
         self.samples += earlier.samples;
         self.requests += earlier.requests;
     }
@@ -49,7 +49,7 @@ impl Row for KeySize {
     fn weight(&self) -> u64 {
         self.bytes
     }
-    fn absorb(&mut self, earlier: &Self) {
+    fn add_previous_period(&mut self, earlier: &Self) {
         self.bytes = self.bytes.max(earlier.bytes);
     }
 }
@@ -65,7 +65,7 @@ impl Row for ClientLoad {
     fn weight(&self) -> u64 {
         BusyClient::work(self.requests, self.bytes)
     }
-    fn absorb(&mut self, earlier: &Self) {
+    fn add_previous_period(&mut self, earlier: &Self) {
         self.requests += earlier.requests;
         self.bytes += earlier.bytes;
     }
@@ -120,7 +120,7 @@ impl RecentLoad {
         row.samples += 1;
         row.requests += self.gap;
         // The gaps are random, so that a client that cycles through its keys is sampled evenly.
-        self.gap = 1 + self.requests / REQUESTS_PER_GAP;
+        self.gap = 1 + self.requests / REQUESTS_PER_SAMPLING_STEP;
         self.random = dkc_resp::next_seed(self.random);
         self.skip = (self.random >> 16) % (2 * self.gap - 1);
     }

@@ -16,7 +16,7 @@ const ROWS_MAX: usize = 512;
 pub(super) trait Row: Clone {
     fn weight(&self) -> u64;
     /// Adds the measurements of the same row from the previous period.
-    fn absorb(&mut self, earlier: &Self);
+    fn add_previous_period(&mut self, earlier: &Self);
 }
 
 /// The rows with the highest weights in the current and the previous period, indexed by key fingerprint or
@@ -48,11 +48,11 @@ impl<R: Row> TopList<R> {
         self.previous = std::mem::take(&mut self.current);
     }
 
-    /// Returns the row with this id, merged over both periods with [`Row::absorb`].
+    /// Returns the row with this id, merged over both periods with [`Row::add_previous_period`].
     pub fn get(&self, id: u64) -> Option<R> {
         let mut rows = [&self.current, &self.previous].into_iter().filter_map(|rows| rows.get(&id));
         let mut sum = rows.next()?.clone();
-        rows.for_each(|earlier| sum.absorb(earlier));
+        rows.for_each(|earlier| sum.add_previous_period(earlier));
         Some(sum)
     }
 

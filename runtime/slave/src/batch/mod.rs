@@ -20,9 +20,9 @@ use dkc_base::ids::TabletId;
 use dkc_kv::{Command, Read, Write};
 use dkc_router::{Call, Placement, Router};
 pub(super) use order::SMALL_MAX_BYTES;
-use order::{Forecast, Role};
+use order::{PredictedKeyState, Role};
 
-use crate::command_target::weaker_write;
+use crate::command_target::fallback_write;
 use crate::protocol::{CommandTarget, Commands, Fetch, Outcome, Part, Protocol, Request};
 
 /// The most commands in a batch. A longer pipeline is executed in several batches.
@@ -140,7 +140,7 @@ impl<P: Protocol> PipelineBatch<P> {
         name: &'static str,
         router: Option<&Router>,
     ) -> Option<Request<P>> {
-        if self.is_full() || !self.makes_room_for(&request, router) {
+        if self.is_full() || !self.try_make_room_for(&request, router) {
             return Some(request);
         }
         let first = self.calls.len();
@@ -165,9 +165,11 @@ impl<P: Protocol> PipelineBatch<P> {
         if !role.has_sequel && (is_touch || P::may_recache(answer)) {
             let earlier = if self.has_writes { &self.calls[..] } else { &[] };
             match order::forecast(command.key(), earlier.iter().map(|call| &call.command)) {
-                Forecast::SmallAndFresh => {}
-                Forecast::IfAtMost(bytes) => (role.has_sequel, role.probe_max_bytes) = (true, Some(bytes)),
-                Forecast::Unknown => role.has_sequel = true,
+                PredictedKeyState::SmallAndFresh => {}
+                PredictedKeyState::IfAtMost(bytes) => {
+                    (role.has_sequel, role.probe_max_bytes) = (true, Some(bytes))
+                }
+                PredictedKeyState::Unknown => role.has_sequel = true,
             }
         }
         role
@@ -191,7 +193,7 @@ impl<P: Protocol> PipelineBatch<P> {
     /// Returns whether the request can join the batch, and if so creates the lanes that it needs. A batch
     /// without commands accepts any request. Otherwise all the request's commands must fit, and each must be
     /// able to join the lane of all commands that it depends on.
-    fn makes_room_for(&mut self, request: &Request<P>, router: Option<&Router>) -> bool {
+    fn try_make_room_for(&mut self, request: &Request<P>, router: Option<&Router>) -> bool {
         if self.calls.is_empty() {
             return true;
         }
@@ -357,7 +359,7 @@ fn target_of(command: &Command) -> CommandTarget {
         _ => None,
     };
     let (is_write, substitute) = match command {
-        Command::Write(write) => (true, weaker_write(write).map(Box::new)),
+        Command::Write(write) => (true, fallback_write(write).map(Box::new)),
         Command::Read(_) => (false, None),
     };
     CommandTarget { key: command.key().cloned(), is_write, fetch, substitute }

@@ -60,7 +60,7 @@ impl Role {
 
 /// Predicts the state of a key after the batch's earlier writes, to decide whether an `mg` or `gat` of that
 /// key can be part of a run. *Small* means at most `SMALL_MAX_BYTES`.
-pub(super) enum Forecast {
+pub(super) enum PredictedKeyState {
     /// The key is absent, or has a small value that is not stale.
     SmallAndFresh,
     /// The key is absent or small and not stale, provided that it was not stale before the batch and its
@@ -72,26 +72,26 @@ pub(super) enum Forecast {
 pub(super) fn forecast<'c>(
     key: Option<&Key>,
     earlier: impl DoubleEndedIterator<Item = &'c Command>,
-) -> Forecast {
+) -> PredictedKeyState {
     use StoreMode::{Add, Append, Cas, Prepend, Replace, Set};
     let mut bytes = 0;
     for command in earlier.rev().filter(|command| command.key() == key) {
         let Command::Write(write) = command else { continue };
         bytes += write.value_bytes();
         match write {
-            _ if bytes > SMALL_MAX_BYTES => return Forecast::Unknown,
+            _ if bytes > SMALL_MAX_BYTES => return PredictedKeyState::Unknown,
             Write::Store { mode: Set, .. } | Write::Delete { version: None, .. } => {
-                return Forecast::SmallAndFresh;
+                return PredictedKeyState::SmallAndFresh;
             }
             Write::Store { mode: Add | Replace | Cas(_) | Append | Prepend, .. }
             | Write::Increment { .. }
             | Write::Adjust { .. }
             | Write::Touch { .. }
             | Write::GetAndTouch { .. } => {}
-            _ => return Forecast::Unknown,
+            _ => return PredictedKeyState::Unknown,
         }
     }
-    Forecast::IfAtMost(SMALL_MAX_BYTES - bytes)
+    PredictedKeyState::IfAtMost(SMALL_MAX_BYTES - bytes)
 }
 
 /// Returns whether the command may publish a pub/sub message directly, in its own log entry. That holds for a

@@ -33,7 +33,7 @@ pub(super) async fn carry_out<P: Protocol>(
     if calls.is_empty() {
         return;
     }
-    let results = connection.execute_through(calls, std::iter::empty()).await;
+    let results = connection.execute_with_upstream(calls, std::iter::empty()).await;
     for ((place, is_retry), result) in positions.into_iter().zip(results) {
         if result.is_err() || is_retry && !matches!(result, Ok(Reply::NotFound)) {
             outcomes[place] = result;

@@ -70,7 +70,7 @@ impl<P: Protocol> Execution<'_, '_, P> {
     }
 
     /// Executes the commands at these positions in order. The router executes nothing after a refused
-    /// command, so this function resolves the refusal with `settle_refusal` and sends the remaining commands
+    /// command, so this function resolves the refusal with `outcome_after_refusal` and sends the remaining commands
     /// as a new run.
     async fn run(&self, positions: &[usize]) -> Vec<Outcome> {
         let mut outcomes = Vec::with_capacity(positions.len());
@@ -81,7 +81,7 @@ impl<P: Protocol> Execution<'_, '_, P> {
             let results = self.connection.service.router.execute_in_order(commands, self.admit()).await;
             for (place, outcome) in left.iter().zip(results) {
                 if matches!(outcome, Err(RouteError::Refused(_))) {
-                    outcomes.push(self.settle_refusal(*place, outcome).await);
+                    outcomes.push(self.outcome_after_refusal(*place, outcome).await);
                     break;
                 }
                 outcomes.push(outcome);
@@ -97,7 +97,7 @@ impl<P: Protocol> Execution<'_, '_, P> {
 
     /// Returns the final outcome of a run's refused command, after repeating a read or running a write's
     /// fallback.
-    async fn settle_refusal(&self, place: usize, refusal: Outcome) -> Outcome {
+    async fn outcome_after_refusal(&self, place: usize, refusal: Outcome) -> Outcome {
         if let read @ Command::Read(_) = &self.calls[place].command {
             // A read in a run goes through the log, so it can be refused for a reason that applies only to
             // writes. No later write of the run has started, so it is safe to repeat it as an ordinary read.

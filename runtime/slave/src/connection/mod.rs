@@ -171,7 +171,7 @@ impl<P: Protocol> Connection<'_, P> {
         if let Next::MultiGet = next {
             self.get_directly().await;
         } else if batch.has_lanes() {
-            Box::pin(self.check_and_carry_out(batch)).await;
+            Box::pin(self.prepare_and_execute_lanes(batch)).await;
         } else {
             self.carry_out(batch).await;
             self.failed_multi_get = None;
@@ -254,7 +254,7 @@ impl<P: Protocol> Connection<'_, P> {
     /// Executes a batch with lanes. It first fetches the keys from the upstream, if any, and probes the
     /// records of `mg` and `gat` commands (see `probes.rs`). If either step shows that the commands cannot be
     /// sent as runs, it splits the batch, and executes and answers the parts in turn.
-    async fn check_and_carry_out(&mut self, mut batch: PipelineBatch<P>) {
+    async fn prepare_and_execute_lanes(&mut self, mut batch: PipelineBatch<P>) {
         self.note(WaitReason::NotWaiting);
         if let Some(upstream) = &self.service.upstream {
             upstream_first::prepare(upstream, &mut batch).await;
@@ -283,7 +283,7 @@ impl<P: Protocol> Connection<'_, P> {
             Vec::new()
         } else {
             let outcomes = match (plan, &self.service.upstream) {
-                (None, _) => self.execute_through(calls, batch.requests()).await,
+                (None, _) => self.execute_with_upstream(calls, batch.requests()).await,
                 (Some(plan), None) => Box::pin(lanes::execute(self, &batch, calls, plan)).await,
                 (Some(plan), Some(upstream)) => {
                     Box::pin(upstream_first::execute_plan(self, upstream, &batch, calls, plan)).await
@@ -315,7 +315,7 @@ impl<P: Protocol> Connection<'_, P> {
 
     /// Executes calls, involving the upstream if the pair has one. `requests` yields the positions of each
     /// request's calls.
-    async fn execute_through(
+    async fn execute_with_upstream(
         &self,
         calls: Vec<Call>,
         requests: impl Iterator<Item = Range<usize>>,
@@ -382,7 +382,7 @@ impl<P: Protocol> Connection<'_, P> {
         }
         let admit: Arc<dyn AdmitValue> = share.clone();
         router
-            .execute_since(
+            .execute_with_start_time(
                 self.failed_multi_get.unwrap_or_else(tokio::time::Instant::now),
                 calls,
                 Some(admit),

@@ -38,7 +38,7 @@ pub(super) async fn carry_out<P: Protocol>(
         if calls.is_empty() {
             return;
         }
-        let results = connection.execute_through(calls, std::iter::empty()).await;
+        let results = connection.execute_with_upstream(calls, std::iter::empty()).await;
         for ((place, answer), next) in positions.into_iter().zip(results) {
             if next.is_err() {
                 failed.push(place);

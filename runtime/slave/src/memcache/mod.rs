@@ -131,7 +131,7 @@ fn get_commands(keys: Keys, touch: Option<Expiry>) -> Commands<GetCommands> {
 
 impl Protocol for Memcache {
     type Statistics = Statistics;
-    type Common = ();
+    type SharedState = ();
     type Many = GetCommands;
     type Answer = Answer;
     type Alone = Alone;

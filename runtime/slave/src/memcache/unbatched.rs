@@ -27,14 +27,14 @@ pub(super) async fn carry_out(
             }
         }
         Alone::Stats { word } => stats(service, &word, output).await,
-        Alone::Detail(detail) => carry_out_detail(service, detail, output),
+        Alone::Detail(detail) => execute_stats_detail(service, detail, output),
         Alone::List(walk) => return listing::advance(service, walk, output).await,
         Alone::Packet(head, packet) => binary::carry_out(service, head, packet, output).await,
     }
     None
 }
 
-fn carry_out_detail(service: &Service<Memcache>, detail: Detail, output: &mut Output) {
+fn execute_stats_detail(service: &Service<Memcache>, detail: Detail, output: &mut Output) {
     let prefixes = &service.statistics.prefixes;
     match detail {
         Detail::On => prefixes.switch(true),

@@ -30,7 +30,7 @@ use tokio::time::Instant;
 use crate::Slave;
 
 /// The interval at which a slave without a partner asks whether its cluster has got one.
-const ALONE_INTERVAL: Duration = Duration::from_secs(10);
+const UNPAIRED_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval at which a slave asks both clusters for their roles.
 const PAIRED_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after each check of the roles. A reply that a cluster is fenced triggers a check at once, so
@@ -136,7 +136,7 @@ impl Follower {
             }
             let result = self.check_roles().await;
             self.log(result);
-            interval = if self.partner.is_some() { PAIRED_INTERVAL } else { ALONE_INTERVAL };
+            interval = if self.partner.is_some() { PAIRED_INTERVAL } else { UNPAIRED_INTERVAL };
             tokio::time::sleep(URGENT_INTERVAL).await;
         }
     }

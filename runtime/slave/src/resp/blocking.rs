@@ -20,7 +20,7 @@ use crate::output::Output;
 
 /// How often a blocked command checks for an element if the leader refuses to put it in a wait queue, as an
 /// older release without wait queues does.
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A blocking `XREADGROUP` that would find nothing still gets a log entry if its consumer is new, or was not
 /// seen for this long. That keeps the consumer's idle time low without an entry for each call.
 const CONSUMER_REFRESH_MS: u64 = 10_000;
@@ -118,7 +118,7 @@ impl Resp {
                 Ok((Some(ticket), has_come))
             }
             Ok(_) | Err(RouteError::Refused(_)) => {
-                tokio::time::sleep(POLL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 Ok((None, self.may_have_element(pop, &readiness_checks(pop)).await))
             }
             Err(error) => Err(error),
@@ -159,7 +159,7 @@ impl Resp {
         let mut all = checks.to_vec();
         if let Act::Stream(StreamAct::ReadGroup { reader, .. }) = &pop.act
             && let Some(placement) = self.service.router.placement()
-            && placement.leader_speaks(&key, Feature::Transactions.wire_version())
+            && placement.leader_supports_wire_version(&key, Feature::Transactions.wire_version())
         {
             let (group, consumer) = (**reader).clone();
             let since_ms = clock::now_ms().saturating_sub(CONSUMER_REFRESH_MS);

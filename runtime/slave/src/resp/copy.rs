@@ -68,7 +68,7 @@ impl Resp {
             return Ok(NOT_TRANSFERRED);
         }
         let source = Key { namespace: self.namespace.clone(), bytes: transfer.source.clone() };
-        let dump = value_of(self.carry_out_bounded(dump_command(&source), share).await)?;
+        let dump = value_of(self.execute_with_reply_memory(dump_command(&source), share).await)?;
         let (version, restore) = match version_and_restore(dump, target) {
             Ok(both) => both,
             Err(reply) => return Ok(reply),

@@ -45,7 +45,7 @@ use dkc_resp::settings::Library;
 use dkc_resp::{BlockingCommand, ConnectionCommand, Parser, Subscription, Version};
 use dkc_router::RouteError;
 use flush::FLUSH_ALL;
-use introspection::discovery::Purpose;
+use introspection::discovery::ExpectedRole;
 use introspection::role::ROLE;
 use introspection::statistics::Statistics;
 use pubsub::hub::Hubs;
@@ -80,7 +80,7 @@ const PIPELINE_TOO_LONG: &str = "OOM the pipeline is too long, and this command 
 
 /// The state that all Redis connections of a pair share.
 #[derive(Default)]
-pub(super) struct Common {
+pub(super) struct SharedState {
     scan_positions: ScanPositions,
     scripts: Scripts,
     hubs: Hubs,
@@ -116,7 +116,7 @@ pub(super) struct Resp {
     /// The ACL user and its name, or `None` for the user `default`.
     user: Option<(String, Arc<User>)>,
     tracking: Option<Tracking>,
-    purpose: Purpose,
+    purpose: ExpectedRole,
     has_answered_info: bool,
     /// A parsed command and its raw arguments, set aside while [`Alone::Prepare`] does the waiting that the
     /// command needs, for example for the end of `CLIENT PAUSE`.
@@ -217,7 +217,7 @@ impl Iterator for MultiKeyCommands {
 
 impl Protocol for Resp {
     type Statistics = Statistics;
-    type Common = Common;
+    type SharedState = SharedState;
     type Many = MultiKeyCommands;
     type Answer = Answer;
     type Alone = Alone;
@@ -240,7 +240,7 @@ impl Protocol for Resp {
             client,
             user: None,
             tracking: None,
-            purpose: Purpose::Unknown,
+            purpose: ExpectedRole::Unknown,
             has_answered_info: false,
             held: None,
             transaction: Transaction::default(),

@@ -73,7 +73,7 @@ impl Resp {
         let all = acts.into_iter().map(|act| Operation { key: key.clone(), act }).collect();
         let key = Key { namespace: self.namespace.clone(), bytes: key.clone() };
         let command = Operations { key, watched: Some(watched), all }.into_command();
-        value_of(self.carry_out_bounded(command, share).await)
+        value_of(self.execute_with_reply_memory(command, share).await)
     }
 }
 

@@ -91,14 +91,18 @@ impl Resp {
         share: &Arc<MemoryShare>,
     ) -> Result<Value, RouteError> {
         let operations = Operations::one(self.namespace.clone(), operation);
-        value_of(self.carry_out_bounded(operations.into_command(), share).await)
+        value_of(self.execute_with_reply_memory(operations.into_command(), share).await)
     }
 
     /// Executes one command, after fetching its keys from the upstream if the pair has one. It reserves
     /// memory for the reply of a read. The reply of a write is kept even when memory is short, because the
     /// write cannot be repeated to get it again. Such a reply is usually small, or holds data that the write
     /// removed, as for `LPOP`.
-    pub(super) async fn carry_out_bounded(&self, command: Command, share: &Arc<MemoryShare>) -> Outcome {
+    pub(super) async fn execute_with_reply_memory(
+        &self,
+        command: Command,
+        share: &Arc<MemoryShare>,
+    ) -> Outcome {
         if let Some(upstream) = &self.service.upstream {
             upstream.prepare(&[&command]).await.into_iter().collect::<Result<(), RouteError>>()?;
         }

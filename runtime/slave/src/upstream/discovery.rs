@@ -21,7 +21,7 @@ const ADDRESSES_MAX: usize = 64;
 /// For this long after the last accepted answer, the slave rejects answers with a lower Redis configuration
 /// epoch as outdated. Then it accepts them, because an operator who sets up the Sentinels again resets the
 /// epoch.
-const EPOCH_MEMORY: Duration = Duration::from_secs(30);
+const EPOCH_TTL: Duration = Duration::from_secs(30);
 
 pub(super) struct Discovery {
     /// The credentials for the Sentinels or cluster nodes.
@@ -71,7 +71,7 @@ impl Discovery {
     pub async fn newest_topology(&mut self) -> Result<Topology, String> {
         let queried = &self.known[..self.known.len().min(QUERIED_MAX)];
         let answers = join_all(queried.iter().map(|link| self.query(link))).await;
-        let recent = self.accepted.filter(|(_, at)| at.elapsed() < EPOCH_MEMORY).map(|(epoch, _)| epoch);
+        let recent = self.accepted.filter(|(_, at)| at.elapsed() < EPOCH_TTL).map(|(epoch, _)| epoch);
         let epoch = answers.iter().flatten().map(|view| view.epoch).chain(recent).max().unwrap_or(0);
         let (mut views, mut current, mut failed, mut error) = (Vec::new(), Vec::new(), Vec::new(), None);
         for (link, answer) in queried.iter().zip(answers) {

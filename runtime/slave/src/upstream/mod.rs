@@ -313,7 +313,7 @@ impl Upstream {
                 self.check_presence(std::mem::take(&mut unknown), &mut to_mark, &mut fetched).await;
             while !absent.is_empty() {
                 let group = absent.split_off(absent.len().saturating_sub(FETCHED_KEYS_MAX));
-                let found = self.ask_all(group, &mut to_mark, &mut fetched).await;
+                let found = self.look_up_in_upstream(group, &mut to_mark, &mut fetched).await;
                 unknown.extend(self.store(found, &mut to_mark, &mut fetched).await);
             }
         }
@@ -348,7 +348,7 @@ impl Upstream {
                 Ok(_) => {
                     // The mark exists, so a client has written or deleted the key. The slave must not fetch
                     // it from the upstream, even if the cluster lacks it.
-                    self.remember(&wanted.key);
+                    self.cache_as_settled(&wanted.key);
                     fetched.to_reread.insert(wanted.key);
                 }
             }
@@ -359,7 +359,7 @@ impl Upstream {
     /// Looks up these keys in the upstream, and returns the records that it has. If it lacks a key that is
     /// about to be written, the key is added to `to_mark`, the keys that the slave will stop fetching. Failed
     /// lookups are recorded in `fetched`.
-    async fn ask_all(
+    async fn look_up_in_upstream(
         &self,
         absent: Vec<UnsettledKey>,
         to_mark: &mut Vec<UnsettledKey>,
@@ -389,7 +389,7 @@ impl Upstream {
         Some(UnsettledKey { key, mark, access })
     }
 
-    fn remember(&self, key: &Key) {
+    fn cache_as_settled(&self, key: &Key) {
         let mut settled = self.settled.lock();
         if settled.len() >= SETTLED_MAX {
             // Emptying this cache is safe, because the marks themselves remain in the cluster. It only costs
@@ -403,13 +403,13 @@ impl Upstream {
     /// Records failures in `fetched`.
     async fn mark(&self, wanted: Vec<UnsettledKey>, fetched: &mut FetchReport) {
         let call = |wanted: &UnsettledKey| {
-            let all = vec![mark_of(wanted)];
+            let all = vec![set_mark_operation(wanted)];
             write_call(Operations { key: wanted.key.clone(), watched: None, all })
         };
         let outcomes = self.router.execute_all(wanted.iter().map(call).collect()).await;
         for (wanted, outcome) in wanted.into_iter().zip(outcomes) {
             match with_definite_error(outcome) {
-                Ok(_) => self.remember(&wanted.key),
+                Ok(_) => self.cache_as_settled(&wanted.key),
                 Err(error) => drop(fetched.failed.insert(wanted.key, error)),
             }
         }
@@ -484,14 +484,14 @@ impl Upstream {
                         UpstreamRecord { content, flags: record.flags, expires_at_ms: record.expires_at_ms };
                     (record.version, Some(held))
                 }
-                Reply::WrongType => self.held_collection(key).await?,
+                Reply::WrongType => self.read_cluster_collection(key).await?,
                 _ => (0, None),
             });
         }
         Some(all)
     }
 
-    async fn held_collection(&self, key: &Key) -> Option<(u64, Option<UpstreamRecord>)> {
+    async fn read_cluster_collection(&self, key: &Key) -> Option<(u64, Option<UpstreamRecord>)> {
         let acts = [KeyAct::Version, KeyAct::ExpiresAt { in_seconds: false }, KeyAct::Dump];
         let all =
             acts.into_iter().map(|act| Operation { key: key.bytes.clone(), act: Act::Key(act) }).collect();
@@ -557,7 +557,7 @@ fn overwritten_key(command: &Command) -> Option<&Key> {
     }
 }
 
-fn mark_of(wanted: &UnsettledKey) -> Operation {
+fn set_mark_operation(wanted: &UnsettledKey) -> Operation {
     let set = StringAct::Set {
         value: Bytes::new(),
         condition: None,

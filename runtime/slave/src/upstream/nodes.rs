@@ -58,7 +58,7 @@ struct State {
 /// Refreshes the primaries periodically until the pair is removed.
 async fn refresh_while_idle(nodes: Weak<Nodes>) {
     while let Some(nodes) = nodes.upgrade() {
-        nodes.refresh_unless(|_, ended| ended.elapsed() < REFRESH_INTERVAL).await;
+        nodes.refresh_unless_recent(|_, ended| ended.elapsed() < REFRESH_INTERVAL).await;
         if let Some(error) = &nodes.state.lock().error {
             worker::record_error(error);
         }
@@ -106,7 +106,7 @@ impl Nodes {
 
     /// Returns the primaries, after a refresh if they are outdated. The list is never empty.
     async fn primaries(&self) -> Result<Primaries, String> {
-        self.refresh_unless(|_, ended| ended.elapsed() < REFRESH_INTERVAL).await;
+        self.refresh_unless_recent(|_, ended| ended.elapsed() < REFRESH_INTERVAL).await;
         let state = self.state.lock();
         if state.primaries.is_empty() {
             return Err(state.error.clone().unwrap_or_default());
@@ -115,7 +115,7 @@ impl Nodes {
     }
 
     /// Refreshes the primaries unless `is_recent` accepts the start and end times of the last refresh.
-    async fn refresh_unless(&self, is_recent: impl Fn(Instant, Instant) -> bool) {
+    async fn refresh_unless_recent(&self, is_recent: impl Fn(Instant, Instant) -> bool) {
         let Some(discovery) = &self.discovery else { return };
         let is_done =
             || self.state.lock().last_refresh.is_some_and(|(started, ended)| is_recent(started, ended));
@@ -174,7 +174,7 @@ impl Nodes {
         let Some(connected) = link.last_connected().filter(|_| self.access.sentinel.is_some()) else {
             return Ok(answers);
         };
-        self.refresh_unless(|started, _| started >= connected).await;
+        self.refresh_unless_recent(|started, _| started >= connected).await;
         let state = self.state.lock();
         let is_named = state.primaries.iter().any(|(_, primary)| primary.address == link.address);
         if is_named && state.confirmed_at >= Some(connected) {

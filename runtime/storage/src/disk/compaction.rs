@@ -28,7 +28,7 @@ use crate::space::reclaim::MERGED_AT_ONCE_BYTES;
 pub const TABLES_DIRECTORY: &str = "tables";
 pub const VALUES_DIRECTORY: &str = "blobs";
 const TABLE_BYTES: u64 = 16 << 20;
-/// The most compactions in one call of `compact_by`. Each one moves a few tables to the next level.
+/// The most compactions in one call of `compact_with_strategy`. Each one moves a few tables to the next level.
 const STEPS_MAX: usize = 8;
 /// The engine compacts level 0 when it has this many tables. Each such compaction rewrites the next level,
 /// even if the new tables have few rows, as after a split.
@@ -137,7 +137,7 @@ pub fn merge(database: &Database, rows: &Keyspace, moments: &SnapshotRegistry) -
         .with_l0_threshold(1)
         .with_table_target_size(TABLE_BYTES)
         .with_level_ratio_policy(vec![1.0]);
-    compact_by(strategy, database, rows, moments)
+    compact_with_strategy(strategy, database, rows, moments)
 }
 
 /// Returns whether the next ingestion would make the engine rewrite a large level for only a few rows. The
@@ -157,7 +157,7 @@ pub fn compact_front(database: &Database, rows: &Keyspace, moments: &SnapshotReg
         .with_l0_threshold(FRONT_TABLES)
         .with_table_target_size(FRONT_TABLE_BYTES)
         .with_level_ratio_policy(FRONT_RATIOS.to_vec());
-    compact_by(strategy, database, rows, moments)?;
+    compact_with_strategy(strategy, database, rows, moments)?;
     // The engine attempts one compaction for each ingestion, and skips it if the levels are busy. The
     // compactions above may have caused such a skip, so run the engine's own strategy once.
     rows.tree.compact(rows.config.compaction_strategy.clone(), moments.earliest(database))?;
@@ -166,7 +166,7 @@ pub fn compact_front(database: &Database, rows: &Keyspace, moments: &SnapshotReg
 
 /// Compacts with `strategy` until it has nothing to do, at most `STEPS_MAX` times. The strategy picks its
 /// tables under the engine's lock, so this can run alongside the engine's own compactions.
-fn compact_by(
+fn compact_with_strategy(
     strategy: Leveled,
     database: &Database,
     rows: &Keyspace,

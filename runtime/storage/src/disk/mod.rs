@@ -53,7 +53,7 @@ const COMPACTION_WAIT_MAX: Duration = Duration::from_secs(20);
 const COMPACTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The length of the loader thread's queue. To bound memory, only one batch of rows waits while another is
 /// written.
-const PIECES_WAITING: usize = 1;
+const LOADER_QUEUE_LENGTH: usize = 1;
 
 /// Creates the directory, or converts it from format 1 if necessary, and checks the engine's files. Returns
 /// the text of the catalog.
@@ -321,7 +321,7 @@ struct TableLoader {
 
 impl TableLoader {
     fn begin(rows: Keyspace, changing: Weak<()>) -> Result<TableLoader, StorageError> {
-        let (pieces, receiver) = sync_channel(PIECES_WAITING);
+        let (pieces, receiver) = sync_channel(LOADER_QUEUE_LENGTH);
         let loader = std::thread::Builder::new()
             .name("state-ingest".into())
             .spawn(move || load(&rows, &receiver, &changing))

@@ -17,7 +17,7 @@ use hashbrown::HashTable;
 use super::hashed_row::{HashedRow, widen_hash};
 
 /// The number of rows that [`Layer::touch`] loads. A processor overlaps about this many cache misses.
-pub const TOUCHED_TOGETHER: usize = 32;
+pub const ROWS_PER_TOUCH: usize = 32;
 
 /// Rows with their values. A value of `None` is a tombstone.
 #[derive(Debug, Default)]
@@ -75,10 +75,10 @@ impl Layer {
         self.by_hash.find(widen_hash(hash), is_row).map(|(_, index)| *index)
     }
 
-    /// Loads the rows with the first `TOUCHED_TOGETHER` hashes into the processor's cache. A single lookup
+    /// Loads the rows with the first `ROWS_PER_TOUCH` hashes into the processor's cache. A single lookup
     /// waits for memory five times in turn. Each of these loops has independent loads, which overlap.
     pub fn touch(&self, hashes: impl Iterator<Item = u64>) {
-        let mut buckets = [None; TOUCHED_TOGETHER];
+        let mut buckets = [None; ROWS_PER_TOUCH];
         for (bucket, hash) in buckets.iter_mut().zip(hashes) {
             *bucket = self.by_hash.iter_hash(widen_hash(hash as u32)).next();
         }

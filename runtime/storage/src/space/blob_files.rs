@@ -52,7 +52,7 @@ impl Storage {
         let guard = guard.filter(|_| !mutant::is_active(Mutant::ValuesMovedOutOfTurn));
         let shared = self.shared.clone();
         // The blocking task owns the lock, because the task keeps running if this future is dropped.
-        let writing = dkc_platform::task::spawn_blocking(move || (shared.write_again(), guard));
+        let writing = dkc_platform::task::spawn_blocking(move || (shared.rewrite_values(), guard));
         let Ok((written, guard)) = writing.await else { return Ok(None) };
         let StepOutput { ingestion, bytes, last } = written?;
         let registering = dkc_platform::task::spawn_blocking(move || {
@@ -67,7 +67,7 @@ impl Storage {
 }
 
 impl Shared {
-    fn write_again(&self) -> Result<StepOutput, StorageError> {
+    fn rewrite_values(&self) -> Result<StepOutput, StorageError> {
         // Appending a zero byte gives the next larger key.
         let after = |key: &[u8]| [key, &[0]].concat();
         let mut from = self.reclaiming.lock().after().map_or_else(Vec::new, after);

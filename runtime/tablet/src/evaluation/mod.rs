@@ -242,7 +242,7 @@ impl Evaluation {
         let (mut items, mut large_answers, mut outcomes) = (Vec::new(), Vec::new(), Vec::new());
         for (place, item) in batch.items.iter().enumerate() {
             if context.is_full()
-                || context.tablet.transactions.defers(&item.write)
+                || context.tablet.transactions.is_blocked_by_lock(&item.write)
                 || !leader.takes_more(&items)
             {
                 break;

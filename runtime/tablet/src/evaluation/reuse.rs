@@ -78,7 +78,7 @@ impl EvaluatedState {
                 Verdict::Answer(answer) => *outcome = answer,
             }
         }
-        take_over(context.tablet, copy);
+        move_state_from_copy(context.tablet, copy);
         let changes = context.finish();
         if let Some((follower, (their_outcomes, their_changes))) = follower.zip(expected) {
             let [ours, theirs] =
@@ -93,7 +93,7 @@ impl EvaluatedState {
 
 /// Moves the state that writes change from the copy into the tablet. The pattern names every field, so that a
 /// new one needs a decision here.
-fn take_over(tablet: &mut Tablet, copy: Tablet) {
+fn move_state_from_copy(tablet: &mut Tablet, copy: Tablet) {
     let (sweep_from, absent_watches);
     Tablet {
         state: tablet.state,

@@ -16,7 +16,7 @@ use dkc_kv::codec::Reader;
 use dkc_kv::operation::transaction::{ABORTED, AttemptId, COMMITTED, Decision, RESTART, TransactionStep};
 use dkc_kv::{Fault, Key, Operations, Reply, Value};
 
-use super::transaction::Ending;
+use super::transaction::CommitMode;
 use crate::apply::ApplyContext;
 use crate::budget::Meter;
 use crate::transactions::{PreparedPart, locks_of, merge_answers};
@@ -75,7 +75,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
         // Changes that are rolled back must not abort the transactions that watch these keys.
         let watches = take(&mut self.tablet.absent_watches);
-        let answers = self.run_commands(part, 0, Ending::RollBack);
+        let answers = self.run_commands(part, 0, CommitMode::RollBack);
         self.tablet.absent_watches = watches;
         let answers = match answers? {
             Ok(answers) => answers,
@@ -109,7 +109,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         if let Some(refusal) = self.refusal_of_part(part)? {
             return Ok(refusal);
         }
-        let own = match self.run_commands(part, decision.other_bytes as usize, Ending::Commit)? {
+        let own = match self.run_commands(part, decision.other_bytes as usize, CommitMode::Commit)? {
             Ok(own) => own,
             Err(error) => return Ok(Reply::Value(error)),
         };

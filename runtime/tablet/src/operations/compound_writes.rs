@@ -64,7 +64,8 @@ pub fn carry_out<A: SimpleActs>(acts: &mut A, operation: &Operation, act: &Compo
             Ok(Value::Integer(1))
         }
         CompoundAct::TakeFields(fields) => {
-            let mut values = get_then(acts, key, fields, HashAct::Delete { fields: fields.clone() }.into())?;
+            let mut values =
+                get_fields_then_change(acts, key, fields, HashAct::Delete { fields: fields.clone() }.into())?;
             // A field that is named twice is gone the second time.
             if let Value::Array(values) = &mut values {
                 let mut seen = BTreeSet::new();
@@ -78,7 +79,7 @@ pub fn carry_out<A: SimpleActs>(acts: &mut A, operation: &Operation, act: &Compo
                 Expiry::Never => FieldAct::Persist,
                 expiry => FieldAct::Expire(*expiry, None),
             };
-            get_then(acts, key, fields, Act::Fields(fields.clone(), change))
+            get_fields_then_change(acts, key, fields, Act::Fields(fields.clone(), change))
         }
         CompoundAct::SetFields { pairs, condition, expiry } => {
             set_fields(acts, key, pairs, *condition, *expiry)
@@ -113,7 +114,12 @@ pub fn carry_out<A: SimpleActs>(acts: &mut A, operation: &Operation, act: &Compo
 }
 
 /// Returns the values of the fields, and applies `change` unless reading them has failed.
-fn get_then<A: SimpleActs>(acts: &mut A, key: &Bytes, fields: &[Bytes], change: Act) -> Answer<A> {
+fn get_fields_then_change<A: SimpleActs>(
+    acts: &mut A,
+    key: &Bytes,
+    fields: &[Bytes],
+    change: Act,
+) -> Answer<A> {
     let values = acts.run(on_key(key, HashAct::GetMany { fields: fields.to_vec() }))?;
     if matches!(values, Value::Array(_)) {
         acts.must_run(on_key(key, change))?;

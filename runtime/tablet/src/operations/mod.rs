@@ -118,7 +118,7 @@ impl Tablet {
     /// Like [`Tablet::read`], but replies [`Reply::TooLarge`] as soon as Redis operations have loaded or
     /// answered more than `bytes_max`. A limit above the usual budget of an answer has no effect.
     #[doc(hidden)]
-    pub fn read_within<R: Rows>(
+    pub fn read_with_size_limit<R: Rows>(
         &self,
         rows: &R,
         read: &Read,
@@ -129,7 +129,7 @@ impl Tablet {
         match read {
             Read::Operations(operations) if bytes_max <= ANSWER_MAX_BYTES && is_here(&operations.key) => {
                 let meter = Meter::limited_to(bytes_max);
-                with_any_rows(rows, |rows| self.answer_within(rows, operations, &meter)).map(Some)
+                with_any_rows(rows, |rows| self.answer_metered(rows, operations, &meter)).map(Some)
             }
             _ => self.read(rows, read, epoch),
         }
@@ -141,7 +141,7 @@ impl Tablet {
     }
 
     /// This is not generic, so that the operations are compiled only once.
-    fn answer_within(&self, rows: &AnyRows<'_>, all: &Operations, meter: &Meter) -> Result<Reply, RowError> {
+    fn answer_metered(&self, rows: &AnyRows<'_>, all: &Operations, meter: &Meter) -> Result<Reply, RowError> {
         read_metered(self, &self.own(rows), all, meter, true)
     }
 }
@@ -161,7 +161,11 @@ fn key_of(namespace: &Namespace, bytes: &Bytes) -> Key {
 impl<R: Rows> ApplyContext<'_, R> {
     /// Carries out one operation, and publishes its key events. `settle` must already have removed the
     /// expired data of its keys.
-    fn answer_settled(&mut self, namespace: &Namespace, operation: &Operation) -> Result<Value, R::Error> {
+    fn execute_and_notify(
+        &mut self,
+        namespace: &Namespace,
+        operation: &Operation,
+    ) -> Result<Value, R::Error> {
         if !operation.act.is_write() {
             return self.meter.answer(self.view().operation(namespace, operation));
         }

@@ -30,7 +30,7 @@ pub enum Step {
 
 /// The fate of the changes of commands that succeed.
 #[derive(Clone, Copy)]
-pub(super) enum Ending {
+pub(super) enum CommitMode {
     Commit,
     RollBack,
 }
@@ -124,7 +124,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         if !self.tablet.has_budget() {
             return self.operations_without_budget(operations);
         }
-        let value = match self.run_commands(operations, 0, Ending::Commit)? {
+        let value = match self.run_commands(operations, 0, CommitMode::Commit)? {
             Ok(answers) => join_answers(operations, answers),
             Err(error) => error,
         };
@@ -137,7 +137,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         &mut self,
         operations: &Operations,
         other_bytes: usize,
-        ending: Ending,
+        ending: CommitMode,
     ) -> Result<Result<Vec<Value>, Value>, R::Error> {
         let namespace = &operations.key.namespace;
         let savepoint = Savepoint::capture(self.tablet, namespace);
@@ -167,8 +167,8 @@ impl<R: Rows> ApplyContext<'_, R> {
             }));
         }
         match ending {
-            Ending::Commit => self.changes.commit(),
-            Ending::RollBack => {
+            CommitMode::Commit => self.changes.commit(),
+            CommitMode::RollBack => {
                 self.changes.roll_back();
                 savepoint.restore(self.tablet, namespace);
             }
@@ -250,7 +250,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         operation.keys().try_for_each(|key| self.settle(namespace, key))?;
         self.meter.reset();
         let writes_before = self.changes.writes();
-        let answer = self.answer_settled(namespace, operation)?;
+        let answer = self.execute_and_notify(namespace, operation)?;
         Ok(if self.changes.writes() == writes_before {
             Step::Answer(answer)
         } else if matches!(answer, Value::Fault(_) | Value::Error(_)) {

@@ -40,7 +40,7 @@ impl<R: Rows> View<'_, R> {
         fits: &mut dyn FnMut(NextEntry) -> bool,
         take: &mut dyn FnMut(Element),
     ) -> ActResult<Option<Bytes>, R> {
-        let Some(kind) = open.head.kind.in_model() else { return Ok(None) };
+        let Some(kind) = open.head.kind.model_kind() else { return Ok(None) };
         let mut admits = |key: &[u8], value: &[u8], is_first: bool| {
             let (mark, name_bytes) =
                 key.split_first().map_or((ELEMENT, 0), |(mark, name)| (*mark, name.len()));

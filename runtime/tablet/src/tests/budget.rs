@@ -181,7 +181,8 @@ fn a_read_with_a_lower_limit_is_answered_in_full_or_abandoned() {
         let Write::Operations(operations) = transaction(lines, Vec::new()).write else { panic!("{lines:?}") };
         let read = Read::Operations(operations);
         let whole = replica.tablet.read(&replica.rows, &read, 1).unwrap();
-        let within = |bytes_max| replica.tablet.read_within(&replica.rows, &read, 1, bytes_max).unwrap();
+        let within =
+            |bytes_max| replica.tablet.read_with_size_limit(&replica.rows, &read, 1, bytes_max).unwrap();
         assert!(within(usize::MAX) == whole, "{lines:?}");
         assert!(within(5 * MB / 2) == if is_large { Some(Reply::TooLarge) } else { whole }, "{lines:?}");
     }

@@ -188,7 +188,7 @@ impl Transactions {
 
     /// Returns whether a lock keeps this write out of the current entry. Steps check their own locks.
     #[inline]
-    pub(crate) fn defers(&self, write: &Write) -> bool {
+    pub(crate) fn is_blocked_by_lock(&self, write: &Write) -> bool {
         self.has_locks() && write.step().is_none() && self.holders(&claims_of_write(write)).next().is_some()
     }
 

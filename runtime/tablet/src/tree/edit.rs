@@ -85,7 +85,7 @@ impl Tree {
             let is_small = bytes < PAGE_MIN_BYTES && bytes < old.bytes;
             if bytes > PAGE_MAX_BYTES || is_small || page.length() == 0 {
                 let (range, pieces) = rebalance(read, &parent, index, page)?;
-                page = self.adopt(&parent, range, pieces, &mut edited);
+                page = self.replace_children(&parent, range, pieces, &mut edited);
                 continue;
             }
             edited.pages.push((old.number, Some(page)));
@@ -100,7 +100,7 @@ impl Tree {
     }
 
     /// Returns the parent with these pages in place of a range of its children, whose numbers they reuse.
-    fn adopt(
+    fn replace_children(
         &mut self,
         parent: &Page,
         range: Range<usize>,
@@ -144,7 +144,7 @@ impl Tree {
             root = Page::new(0, &[]);
         } else if root.bytes().len() > max_bytes && middle(&root).is_some() {
             let parent = Page::new(root.level() + 1, &[]);
-            root = self.adopt(&parent, 0..0, split((Vec::new(), root)), edited);
+            root = self.replace_children(&parent, 0..0, split((Vec::new(), root)), edited);
         }
         self.root = root;
         Ok(())

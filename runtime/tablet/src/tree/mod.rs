@@ -55,7 +55,7 @@ impl Target<'_> {
     }
 
     /// Returns the rank of a child's first entry, or 0 for a search by key, which does not need it.
-    fn base_of(self, page: &Page, base: u64, child: usize) -> u64 {
+    fn first_rank_of_child(self, page: &Page, base: u64, child: usize) -> u64 {
         match self {
             Target::Key(_) => 0,
             Target::Rank(_) => base + page.entries_before(child),
@@ -108,7 +108,7 @@ impl Tree {
         let (mut parents, mut page, mut base) = (Vec::new(), self.root.clone(), 0);
         while !page.is_leaf() {
             let index = target.child_in(&page, base);
-            base = target.base_of(&page, base, index);
+            base = target.first_rank_of_child(&page, base, index);
             let child = read_child(read, &page, index)?;
             parents.push((std::mem::replace(&mut page, child), index));
         }
@@ -171,8 +171,11 @@ fn scan_page<E: From<BadBytes>>(
     }
     let first = from.child_in(page, base);
     for index in first..page.length() {
-        let (base, from) =
-            if index == first { (from.base_of(page, base, index), from) } else { (0, Target::Rank(0)) };
+        let (base, from) = if index == first {
+            (from.first_rank_of_child(page, base, index), from)
+        } else {
+            (0, Target::Rank(0))
+        };
         if !scan_page(read, &read_child(read, page, index)?, base, from, visit)? {
             return Ok(false);
         }
@@ -195,7 +198,8 @@ fn get_each_in<E: From<BadBytes>>(
     while let Some(first) = rest.first() {
         let index = first.child_in(page, base);
         let count = 1 + rest[1..].iter().take_while(|target| target.child_in(page, base) == index).count();
-        let (child, child_base) = (read_child(read, page, index)?, first.base_of(page, base, index));
+        let (child, child_base) =
+            (read_child(read, page, index)?, first.first_rank_of_child(page, base, index));
         if !get_each_in(read, &child, child_base, &rest[..count], visit)? {
             return Ok(false);
         }

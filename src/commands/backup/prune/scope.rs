@@ -38,7 +38,9 @@ impl<'a> Scope<'a> {
             let names: BTreeSet<&ClusterName> =
                 owners.backups().iter().map(|(_, item)| &item.cluster).collect();
             let wanted = names.into_iter().filter(|name| only.is_none_or(|only| only == *name));
-            ids.extend(wanted.map(|name| owners.ids_named(name)).filter(|ids| ids.len() == 1).flatten());
+            ids.extend(
+                wanted.map(|name| owners.cluster_ids_named(name)).filter(|ids| ids.len() == 1).flatten(),
+            );
         }
         Scope::Latest { ids, only }
     }

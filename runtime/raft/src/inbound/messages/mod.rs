@@ -122,7 +122,7 @@ async fn handle_vote(group: &Group, body: Bytes, was_hibernating: bool) -> Resul
     // wait for this node's promise. The request's transfer flag is trusted only in a real vote for the next
     // term.
     request.leadership_transfer_from = match request.leadership_transfer_from {
-        Some(_) if !is_pre_vote => vote_before(group, request.vote.leader_id.term).await?,
+        Some(_) if !is_pre_vote => vote_of_previous_term(group, request.vote.leader_id.term).await?,
         _ => None,
     };
     if request.leadership_transfer_from.is_none() {
@@ -153,7 +153,7 @@ async fn handle_vote(group: &Group, body: Bytes, was_hibernating: bool) -> Resul
 ///
 /// This asks the Raft task, because its metrics can lag and a valid transfer would then be refused. If the
 /// vote changes before the request is handled, openraft applies the new leader's lease.
-async fn vote_before(group: &Group, term: u64) -> Result<Option<Vote>, ReceiveError> {
+async fn vote_of_previous_term(group: &Group, term: u64) -> Result<Option<Vote>, ReceiveError> {
     let current = group.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped_error)?;
     Ok(Some(current).filter(|current| term.checked_sub(1) == Some(current.leader_id.term)))
 }

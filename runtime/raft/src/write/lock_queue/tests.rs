@@ -45,13 +45,18 @@ impl Leader {
         answer
     }
 
-    fn sift(&mut self) -> usize {
-        self.queue.sift(&mut self.waiting, |all| all.len().min(WRITES_PER_ENTRY), &self.machine, || 1)
+    fn move_ready_to_front(&mut self) -> usize {
+        self.queue.move_ready_to_front(
+            &mut self.waiting,
+            |all| all.len().min(WRITES_PER_ENTRY),
+            &self.machine,
+            || 1,
+        )
     }
 
     /// Applies the next entry, and returns the sequence numbers of its writes.
     fn next_entry(&mut self) -> Vec<u64> {
-        let count = self.sift().min(WRITES_PER_ENTRY);
+        let count = self.move_ready_to_front().min(WRITES_PER_ENTRY);
         let items = self.waiting.drain(..count).map(|queued| queued.write.item).collect();
         let batch = Batch { now_ms: 1, epoch: 1, items };
         let index = self.machine.applied().map_or(0, |applied| applied.index + 1);
@@ -97,12 +102,12 @@ fn a_decision_waits_only_for_the_snapshots_that_began_before_it() {
     let decide = without_part(TransactionStep::Decide(decision));
     tuning.decisions.close(1, HOUR);
     drop(leader.send(1, decide.clone()));
-    assert_eq!(leader.sift(), 0);
+    assert_eq!(leader.move_ready_to_front(), 0);
     tuning.decisions.close(2, HOUR);
     tuning.decisions.open(1);
     drop(leader.send(2, decide));
     // The proposer sifts once when it rechecks the locks, and again when it builds the entry.
-    assert_eq!(leader.sift(), 1);
+    assert_eq!(leader.move_ready_to_front(), 1);
     assert_eq!(leader.next_entry(), [1]);
     tuning.decisions.open(2);
     assert_eq!(leader.next_entry(), [2]);

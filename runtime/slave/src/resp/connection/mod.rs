@@ -63,7 +63,7 @@ impl Resp {
             SlaveCommand::ClientPause => self.service.common.clients.pause(args),
             SlaveCommand::ClientUnpause => Ok(self.service.common.clients.unpause()),
             SlaveCommand::ClientTracking => self.set_tracking(args).await,
-            SlaveCommand::ClientCaching => self.opt(&args[0]),
+            SlaveCommand::ClientCaching => self.client_caching(&args[0]),
             SlaveCommand::ClientGetRedir => Ok(self.redirect()),
             SlaveCommand::ClientTrackingInfo => Ok(self.tracking_info()),
             SlaveCommand::ClientSetInfo => {

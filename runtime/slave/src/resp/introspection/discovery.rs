@@ -27,20 +27,20 @@ const LAST_SLOT: i64 = CLUSTER_SLOTS as i64 - 1;
 /// StackExchange.Redis needs a different `redis_mode` for each role. That client sends `CLIENT` or `CONFIG`
 /// before `SENTINEL` only when it expects a master.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Purpose {
+pub(crate) enum ExpectedRole {
     Unknown,
     Sentinel,
     Data,
 }
 
-impl Purpose {
+impl ExpectedRole {
     /// Takes note of a command that the slave answers itself, such as `config|get`.
     pub(crate) fn observe(&mut self, emulation: &PairEmulation, command: &str) {
-        if *self == Purpose::Unknown && matches!(emulation.kind, Some(Emulation::Sentinel(_))) {
+        if *self == ExpectedRole::Unknown && matches!(emulation.kind, Some(Emulation::Sentinel(_))) {
             *self = match command.split_once('|') {
-                Some(("sentinel", _)) => Purpose::Sentinel,
-                Some(("client" | "config", _)) => Purpose::Data,
-                _ => Purpose::Unknown,
+                Some(("sentinel", _)) => ExpectedRole::Sentinel,
+                Some(("client" | "config", _)) => ExpectedRole::Data,
+                _ => ExpectedRole::Unknown,
             };
         }
     }
@@ -48,7 +48,7 @@ impl Purpose {
     /// Returns the mode that `INFO` and `HELLO` report.
     pub(crate) fn mode(self, emulation: &PairEmulation) -> &'static str {
         match self {
-            Purpose::Sentinel => "sentinel",
+            ExpectedRole::Sentinel => "sentinel",
             _ if emulation.is_cluster() => "cluster",
             _ => "standalone",
         }

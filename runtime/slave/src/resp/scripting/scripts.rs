@@ -31,9 +31,9 @@ const SOURCE_MAX_BYTES: usize = 1024 * 1024;
 /// eviction, the slave searches the source again.
 const PUBLISH_CACHE_MAX: usize = 1024;
 
-struct BySize;
+struct SizeWeighter;
 
-impl Weighter<Bytes, Bytes> for BySize {
+impl Weighter<Bytes, Bytes> for SizeWeighter {
     fn weight(&self, _: &Bytes, source: &Bytes) -> u64 {
         ENTRY_BYTES + source.len() as u64
     }
@@ -41,14 +41,14 @@ impl Weighter<Bytes, Bytes> for BySize {
 
 /// The script sources of one pair, and whether each may call `PUBLISH`. Both caches are keyed by digest.
 pub struct Scripts {
-    sources: Mutex<Cache<Bytes, Bytes, BySize>>,
+    sources: Mutex<Cache<Bytes, Bytes, SizeWeighter>>,
     may_publish: Mutex<Cache<Bytes, bool>>,
 }
 
 impl Default for Scripts {
     fn default() -> Scripts {
         Scripts {
-            sources: Mutex::new(Cache::with_weighter(EXPECTED_SCRIPTS, CACHE_MAX_BYTES, BySize)),
+            sources: Mutex::new(Cache::with_weighter(EXPECTED_SCRIPTS, CACHE_MAX_BYTES, SizeWeighter)),
             may_publish: Mutex::new(Cache::new(PUBLISH_CACHE_MAX)),
         }
     }

@@ -164,7 +164,7 @@ impl Resp {
         add_source(&self.service, sources, namespace.clone(), prefixes, sink).await
     }
 
-    pub(super) fn opt(&mut self, word: &[u8]) -> CommandResult {
+    pub(super) fn client_caching(&mut self, word: &[u8]) -> CommandResult {
         match (&mut self.tracking, &word.to_ascii_lowercase()[..]) {
             (Some(Tracking { opts_in: Some(true), has_opted, .. }), b"yes")
             | (Some(Tracking { opts_in: Some(false), has_opted, .. }), b"no") => *has_opted = true,

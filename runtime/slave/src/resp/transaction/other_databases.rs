@@ -48,7 +48,7 @@ impl Resp {
         let answer = match selected {
             None => Value::Array(Vec::new()),
             Some(selected) if checks.is_empty() || !selected.is_write() => {
-                value_of(self.carry_out_bounded(command_of(selected), share).await)?
+                value_of(self.execute_with_reply_memory(command_of(selected), share).await)?
             }
             Some(selected) if self.service.upstream.is_none() && can_commit_together(&selected, &checks) => {
                 let both = Operations { all: selected.all, ..checks[0].clone() };
@@ -62,7 +62,7 @@ impl Resp {
             Some(_) => Value::error(NOT_ATOMIC),
         };
         for check in checks {
-            let checked = value_of(self.carry_out_bounded(command_of(check), share).await)?;
+            let checked = value_of(self.execute_with_reply_memory(command_of(check), share).await)?;
             if !matches!(checked, Value::Array(_)) {
                 return Ok(checked);
             }

@@ -80,7 +80,7 @@ impl ValuePointer {
 
     /// Returns whether the file has a value of this key and size at the pointer's offset. The engine does not
     /// compare the key, so it would return another key's value from a later file with the same id.
-    pub fn leads_to(&self, key: &[u8], tree: &Path) -> Result<bool, StorageError> {
+    pub fn points_to_value_of(&self, key: &[u8], tree: &Path) -> Result<bool, StorageError> {
         let (path, mut record) = (path_of(tree, self.file), vec![0; HEADER_BYTES + key.len()]);
         match File::open(&path).and_then(|file| file.read_exact_at(&mut record, self.offset)) {
             Err(error) if is_lost_data(&error) => return Ok(false),
@@ -89,7 +89,7 @@ impl ValuePointer {
         Ok(self.describes(key, &record))
     }
 
-    /// Like [`Self::leads_to`], but also reads the value from this blob file and verifies its checksum.
+    /// Like [`Self::points_to_value_of`], but also reads the value from this blob file and verifies its checksum.
     pub fn is_intact(&self, key: &[u8], file: &File) -> io::Result<bool> {
         let mut record = vec![0; HEADER_BYTES + key.len() + self.counts.stored_bytes as usize];
         file.read_exact_at(&mut record, self.offset)?;

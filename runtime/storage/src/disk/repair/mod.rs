@@ -176,7 +176,7 @@ impl<'d> TreeCheck<'d> {
         if losers.contains(&GroupId::META) {
             return Err(self.refusal("rows of the meta group cannot be read".into()));
         }
-        let mut repaired = self.with_right_counts(&sum(links.iter()))?;
+        let mut repaired = self.corrected_manifest(&sum(links.iter()))?;
         if !losers.is_empty() {
             self.mark(catalog, &losers)?;
             self.keep_evidence(&damaged);
@@ -249,7 +249,7 @@ impl<'d> TreeCheck<'d> {
 
     /// Returns the manifest without the blob files that cannot be opened, and with the counts that follow
     /// from the `live` values.
-    fn with_right_counts(&self, live: &Links) -> Result<Manifest, StorageError> {
+    fn corrected_manifest(&self, live: &Links) -> Result<Manifest, StorageError> {
         let mut manifest = self.manifest.clone();
         manifest.blob_files.retain(|id, _| self.present.contains_key(id));
         manifest.dead_values.retain(|id, _| self.present.contains_key(id));

@@ -45,7 +45,7 @@ fn engine_error(error: lsm_tree::Error) -> StorageError {
 }
 
 /// Turns an error that means lost data into `None`.
-fn unless_lost<T>(result: lsm_tree::Result<T>) -> Result<Option<T>, StorageError> {
+fn none_if_lost<T>(result: lsm_tree::Result<T>) -> Result<Option<T>, StorageError> {
     match result.map_err(engine_error) {
         Err(error) if error.is_lost_data() => Ok(None),
         result => result.map(Some),
@@ -54,7 +54,7 @@ fn unless_lost<T>(result: lsm_tree::Result<T>) -> Result<Option<T>, StorageError
 
 /// Returns the links that a table's trailer lists, or `None` if they cannot be read. No checksum covers them.
 pub fn listed_links(table: &Table) -> Result<Option<Links>, StorageError> {
-    let links = unless_lost(table.list_blob_file_references())?;
+    let links = none_if_lost(table.list_blob_file_references())?;
     let counts = |link: lsm_tree::table::writer::LinkedFile| {
         let counts =
             ValueCounts { values: link.len as u64, bytes: link.bytes, stored_bytes: link.on_disk_bytes };
@@ -94,7 +94,7 @@ impl Tables {
             let table =
                 Table::recover(path, checksum, listed.base_seqno, 0, cache.clone(), files, false, false);
             let why = format!("table {} is missing or cannot be opened", listed.id);
-            unless_lost(table)?.ok_or_else(|| StorageError::Damaged { path: tree.into(), why })
+            none_if_lost(table)?.ok_or_else(|| StorageError::Damaged { path: tree.into(), why })
         };
         Ok(Tables { tree: tree.into(), all: manifest.tables().map(open).collect::<Result<_, _>>()? })
     }
@@ -127,8 +127,8 @@ impl Tables {
             else {
                 return visit(entry, false);
             };
-            let is_intact =
-                !suspect.contains(&pointer.file) || pointer.leads_to(&entry.key.user_key, &self.tree)?;
+            let is_intact = !suspect.contains(&pointer.file)
+                || pointer.points_to_value_of(&entry.key.user_key, &self.tree)?;
             if is_intact {
                 *links.entry(pointer.file).or_default() += pointer.counts;
             }
@@ -136,7 +136,7 @@ impl Tables {
         };
         let (keys, mut last_read, mut gap) = (&table.metadata.key_range, None, None);
         for entry in table.iter() {
-            let Some(entry) = unless_lost(entry)? else {
+            let Some(entry) = none_if_lost(entry)? else {
                 let first = last_read.unwrap_or_else(|| keys.min().clone());
                 // The gap ends at the first key that can be reached from the table's end. That key belongs to
                 // the gap, because its newer versions may be in the damaged block.

@@ -12,7 +12,7 @@ use crate::view::View;
 
 /// The members of one input are looked up in the others in portions, so that a portion reads each tree page
 /// only once. The first portion is small, because a command with a `LIMIT` may need few members.
-const FIRST_PORTION: usize = 16;
+const FIRST_PORTION_MEMBERS: usize = 16;
 const PORTION_MAX: usize = 1024;
 
 /// A member and its value: nothing in a set, the score in a sorted set.
@@ -78,7 +78,7 @@ impl<R: Rows> View<'_, R> {
         must_be_present: bool,
         visit: &mut dyn FnMut(Vec<Member>) -> ActResult<bool, R>,
     ) -> ActResult<(), R> {
-        let (mut next, mut size) = (Some(Vec::new()), FIRST_PORTION);
+        let (mut next, mut size) = (Some(Vec::new()), FIRST_PORTION_MEMBERS);
         while let Some(from) = next.take() {
             let mut portion: Vec<Member> = Vec::with_capacity(size);
             self.each(walked, &[ELEMENT], &from, &mut |name, value| {

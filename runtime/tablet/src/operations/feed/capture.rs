@@ -300,7 +300,8 @@ impl Tablet {
             (row.last_chunk().map_or(0, |number| u64::from_be_bytes(*number)), value.as_ref())
         });
         let keeps_order = has_order(&old) && has_order(head);
-        let (Some(kind), Some(old), Some(new)) = (head.kind.in_model(), old.contents, &head.contents) else {
+        let (Some(kind), Some(old), Some(new)) = (head.kind.model_kind(), old.contents, &head.contents)
+        else {
             let pages = written.map(|(number, page)| (number, page.map_or(&[][..], |page| &page[..])));
             return Ok(Some(string_parts(record, head.bytes, pages)));
         };

@@ -104,7 +104,7 @@ impl CapturedChanges {
     /// Returns only the form that suits a consumer best. If the consumer continues inside the entry, that is
     /// the full form, and the result is `None` if the entry lacks it.
     #[doc(hidden)]
-    pub fn in_form(&self, form: ChangeForm, is_continued: bool) -> Option<CapturedChanges> {
+    pub fn best_form_for(&self, form: ChangeForm, is_continued: bool) -> Option<CapturedChanges> {
         let Some(&[COMPACT, a, b, c, d]) = self.0.first_chunk::<5>() else { return Some(self.clone()) };
         let mut compact = self.0.clone();
         let full = compact.split_off(1 + size_of::<u32>() + u32::from_le_bytes([a, b, c, d]) as usize);
@@ -114,7 +114,7 @@ impl CapturedChanges {
         (!is_continued).then_some(CapturedChanges(compact))
     }
 
-    /// Returns the changes in order. If the entry may have two forms, choose one with `in_form` first.
+    /// Returns the changes in order. If the entry may have two forms, choose one with `best_form_for` first.
     pub fn iter(&self) -> impl Iterator<Item = Captured> + use<> {
         let mut rest = self.0.clone();
         std::iter::from_fn(move || {

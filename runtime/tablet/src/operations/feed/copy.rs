@@ -120,7 +120,7 @@ impl<R: Rows> View<'_, R> {
         expires_at_ms: Option<u64>,
         from: Option<&[u8]>,
     ) -> ActResult<Part, R> {
-        let Some(kind) = open.head.kind.in_model() else { return Ok((Edit::Delete, None)) };
+        let Some(kind) = open.head.kind.model_kind() else { return Ok((Edit::Delete, None)) };
         let part = |(elements, next)| {
             (Edit::Collection { kind, is_new: from.is_none(), expires_at_ms, elements }, next)
         };

@@ -53,7 +53,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         let mut state = self.tablet.standby.take().unwrap_or_default();
         let limit = std::mem::replace(&mut self.tablet.value_max_bytes, VALUE_MAX_BYTES_LIMIT);
         self.meter = Meter::unenforced();
-        let reply = from_unbudgeted(self.drive(&mut state, write));
+        let reply = from_unbudgeted(self.apply_standby_write(&mut state, write));
         self.tablet.value_max_bytes = limit;
         self.changes.insert(STANDBY_ROW.to_vec(), Some(pack(&state)));
         self.tablet.standby = Some(state);
@@ -64,7 +64,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         feed_slots(&self.tablet.slots)
     }
 
-    fn drive(&mut self, state: &mut StandbyState, write: &StandbyWrite) -> ActResult<Reply, R> {
+    fn apply_standby_write(&mut self, state: &mut StandbyState, write: &StandbyWrite) -> ActResult<Reply, R> {
         if !matches!(write.action, StandbyAction::Order(_) | StandbyAction::Claim) {
             if write.epoch < state.epoch {
                 return Ok(Reply::Exists);

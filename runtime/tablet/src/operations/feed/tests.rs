@@ -100,7 +100,12 @@ impl Replica {
 }
 
 fn decode(captured: &CapturedChanges, form: ChangeForm) -> Vec<Change> {
-    captured.in_form(form, false).unwrap().iter().flat_map(|change| change.decode_all().unwrap()).collect()
+    captured
+        .best_form_for(form, false)
+        .unwrap()
+        .iter()
+        .flat_map(|change| change.decode_all().unwrap())
+        .collect()
 }
 
 #[derive(Default)]
@@ -381,7 +386,7 @@ fn a_key_too_large_for_the_feed_becomes_a_named_gap_and_other_changes_are_kept()
     let renamed = record("rename {t}a {t}b");
     assert!(causes(&renamed, ChangeForm::Compact).is_empty());
     assert!(matches!(&causes(&renamed, ChangeForm::Full)[..], [cause] if cause.starts_with(r#"key "{t}b""#)));
-    assert!(renamed.in_form(ChangeForm::Compact, true).is_none(), "a cursor refers to the full form");
+    assert!(renamed.best_form_for(ChangeForm::Compact, true).is_none(), "a cursor refers to the full form");
     for lines in
         ["copy {t}b {t}c|set small v".to_owned(), format!("set {{t}}c {}|del small", "v".repeat(200_000))]
     {

@@ -25,7 +25,7 @@ use crate::view::View;
 const NO_FIELD: Value = Value::Integer(-2);
 const NO_EXPIRY: Value = Value::Integer(-1);
 
-fn time_in(bytes: &[u8]) -> u64 {
+fn decode_time(bytes: &[u8]) -> u64 {
     bytes.first_chunk().map_or(0, |time| u64::from_be_bytes(*time))
 }
 
@@ -34,7 +34,7 @@ impl<R: Rows> View<'_, R> {
         if open.head.fields_due_ms().is_none() {
             return Ok(None);
         }
-        Ok(self.entry_value(open, &entry_key(FIELD_TIME, field))?.map(|time| time_in(&time)))
+        Ok(self.entry_value(open, &entry_key(FIELD_TIME, field))?.map(|time| decode_time(&time)))
     }
 
     fn has_field(&self, open: &OpenCollection, field: &[u8]) -> ActResult<bool, R> {
@@ -57,7 +57,7 @@ impl<R: Rows> View<'_, R> {
     ) -> ActResult<(Vec<Bytes>, Option<u64>), R> {
         let (mut due, mut next_ms) = (Vec::new(), None);
         self.each(open, &[BY_TIME], &open.head.first.to_be_bytes(), &mut |name, _| {
-            next_ms = Some(time_in(name)).filter(|at_ms| *at_ms > now_ms);
+            next_ms = Some(decode_time(name)).filter(|at_ms| *at_ms > now_ms);
             due.extend(name.get(8..).filter(|_| next_ms.is_none()).map(Bytes::copy_from_slice));
             next_ms.is_none()
         })?;

@@ -51,7 +51,7 @@ impl<R: Rows> View<'_, R> {
 impl<R: Rows> ApplyContext<'_, R> {
     /// Updates the stored insertion order of a small hash after `fields` were added or removed. `before` is
     /// the previous number of fields.
-    pub(super) fn keep_order(
+    pub(super) fn update_field_order(
         &mut self,
         open: &mut OpenCollection,
         before: u64,

@@ -29,7 +29,8 @@ impl<R: Rows> View<'_, R> {
         Ok(match act {
             HashAct::Get { field } => Value::of(self.field(open.as_ref(), field)?),
             HashAct::GetMany { fields } => {
-                let each = fields.iter().map(|field| self.answer_with(self.field(open.as_ref(), field)?));
+                let each =
+                    fields.iter().map(|field| self.charge_answer_value(self.field(open.as_ref(), field)?));
                 Value::Array(each.collect::<Result<_, _>>()?)
             }
             HashAct::All => {
@@ -178,7 +179,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 self.set_field_expiry(open, field, None)?;
             }
         }
-        self.keep_order(open, before, &added)?;
+        self.update_field_order(open, before, &added)?;
         Ok(added.len())
     }
 
@@ -194,7 +195,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 removed.push(field);
             }
         }
-        self.keep_order(open, before, &removed)?;
+        self.update_field_order(open, before, &removed)?;
         Ok(removed.len())
     }
 

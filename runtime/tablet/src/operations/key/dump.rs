@@ -31,7 +31,7 @@ impl<R: Rows> View<'_, R> {
     /// Loads a whole collection. The limits are fixed, because all replicas must refuse the same `DUMP` (R1).
     fn dump_collection(&self, open: &OpenCollection) -> ActResult<ValuePart, R> {
         check_count(open.head.elements)?;
-        let Some(kind) = open.head.kind.in_model() else { return fault(Fault::WrongType) };
+        let Some(kind) = open.head.kind.model_kind() else { return fault(Fault::WrongType) };
         let has_times = kind == Kind::Hash && self.fields_due(open, 0)?.1.is_some();
         let is_refused = has_times && self.needs_old_replies();
         let (mut value, mut bytes, mut is_too_large) = (ValuePart::of_elements(kind, []), 0, false);

@@ -112,7 +112,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Charges one value of a multi-value answer to the budget, and returns it.
-    pub(super) fn answer_with(&self, text: Option<Bytes>) -> ActResult<Value, R> {
+    pub(super) fn charge_answer_value(&self, text: Option<Bytes>) -> ActResult<Value, R> {
         self.meter.reserve_answer(text.as_ref().map_or(0, Bytes::len))?;
         Ok(Value::of(text))
     }
@@ -120,7 +120,7 @@ impl<R: Rows> View<'_, R> {
     fn text_or_nil(&self, key: &Key) -> ActResult<Value, R> {
         match self.text(key) {
             Err(EarlyExit::Fault(_)) => Ok(Value::Nil),
-            text => self.answer_with(text?),
+            text => self.charge_answer_value(text?),
         }
     }
 }
