@@ -5,7 +5,7 @@ use dkc_inventory::plan::Target;
 use dkc_inventory::ring_facts::RingFacts;
 
 use super::apply;
-use super::change_members::{self, MemberChangeArgs, MemberChanges};
+use super::change_members::{self, MemberChanges};
 use crate::arguments::OptionalCluster;
 use crate::error::CommandError;
 use crate::operation;
@@ -45,10 +45,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     }
     let known = args.no.iter().filter_map(|number| inventory.server(&cluster, *number));
     let joining = known.map(|server| server.address.clone()).chain(args.servers).collect();
-    let (leave, allow_no_tolerance) = (Vec::new(), args.allow_no_tolerance);
-    let wanted = MemberChanges { cluster, joining, leave, is_detached: false, allow_no_tolerance };
-    change_members::run(session, "attach", wanted, &MemberChangeArgs { stage: false, allow_no_tolerance })
-        .await
+    let wanted = MemberChanges::new(cluster, joining, Vec::new(), args.allow_no_tolerance);
+    change_members::apply(session, "attach", &wanted).await
 }
 
 /// If the server at `address` is a detached member of another cluster, removes it from that cluster and
@@ -70,12 +68,6 @@ async fn leave_other_cluster(
         return Ok(false);
     }
     let wanted = MemberChanges::new(name.clone(), Vec::new(), vec![number], false);
-    change_members::run(
-        session,
-        "attach",
-        wanted,
-        &MemberChangeArgs { stage: false, allow_no_tolerance: false },
-    )
-    .await?;
+    change_members::apply(session, "attach", &wanted).await?;
     Ok(true)
 }

@@ -353,7 +353,7 @@ impl AutoscaleLoop {
                 };
                 let mark = if session.settings.dry_run { "" } else { COMMAND_SUFFIX };
                 let own_line = std::mem::replace(&mut session.line, format!("{line}{mark}"));
-                let done = run_member_change(session, verb, wanted).await;
+                let done = change_members::apply(session, verb, &wanted).await;
                 session.line = own_line;
                 (line, done)
             }
@@ -399,16 +399,6 @@ fn change_for_decision(
         false,
     );
     Some((verb, line, wanted))
-}
-
-async fn run_member_change(
-    session: &mut Session,
-    verb: &str,
-    wanted: MemberChanges,
-) -> Result<(), CommandError> {
-    let cluster = wanted.cluster.clone();
-    let prepared = change_members::prepare(session, verb, &wanted).await?;
-    change_members::carry_out(session, &cluster, prepared).await
 }
 
 fn describe_decision(decision: &Decision) -> (&'static str, String) {

@@ -70,10 +70,12 @@ pub async fn run(
     wanted: MemberChanges,
     options: &MemberChangeArgs,
 ) -> Result<(), CommandError> {
-    if options.stage {
-        return stage(session, verb, &wanted);
-    }
-    let prepared = prepare(session, verb, &wanted).await?;
+    if options.stage { stage(session, verb, &wanted) } else { apply(session, verb, &wanted).await }
+}
+
+/// Plans the change and carries it out.
+pub async fn apply(session: &mut Session, verb: &str, wanted: &MemberChanges) -> Result<(), CommandError> {
+    let prepared = prepare(session, verb, wanted).await?;
     carry_out(session, &wanted.cluster, prepared).await
 }
 

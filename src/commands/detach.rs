@@ -2,7 +2,7 @@
 
 use dkc_base::ids::MemberNo;
 
-use super::change_members::{self, MemberChangeArgs, MemberChanges};
+use super::change_members::{self, MemberChanges};
 use crate::arguments::NamedCluster;
 use crate::error::CommandError;
 use crate::session::Session;
@@ -30,6 +30,5 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         is_detached: true,
         ..MemberChanges::new(args.of.name, Vec::new(), args.no, args.allow_no_tolerance)
     };
-    let options = MemberChangeArgs { stage: false, allow_no_tolerance: args.allow_no_tolerance };
-    change_members::run(session, "detach", wanted, &options).await
+    change_members::apply(session, "detach", &wanted).await
 }

@@ -138,13 +138,8 @@ async fn apply(
             CommandError::unchanged(&codes::STALE_STAGE, message).next(format!("plan show -n {cluster}"))
         );
     }
-    let prepared = change_members::prepare(
-        session,
-        "plan apply",
-        &member_changes(&cluster, &staged, allow_no_tolerance),
-    )
-    .await?;
-    change_members::carry_out(session, &cluster, prepared).await?;
+    let wanted = member_changes(&cluster, &staged, allow_no_tolerance);
+    change_members::apply(session, "plan apply", &wanted).await?;
     if session.settings.dry_run { Ok(()) } else { session.lock()?.discard_staged(&cluster) }
 }
 
