@@ -28,7 +28,7 @@ use std::time::Duration;
 
 pub use attributes::HISTORY_MAX;
 use bytes::Bytes;
-use dkc_base::ids::{ClusterName, Namespace};
+use dkc_base::ids::Namespace;
 use dkc_base::text::quoted;
 use dkc_cluster::control::DataRequest;
 use dkc_kv::{Command, Expiry, Reply, StoreMode, Value, Write};
@@ -282,7 +282,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         (Some(command), namespace) => (command, namespace),
     };
     let mut server = Server::find(session, cluster.clone(), namespace).await?;
-    let result = run_command(session, &mut server, &cluster, command, is_namespace_chosen).await;
+    let result = run_command(session, &mut server, command, is_namespace_chosen).await;
     let is_miss = |error: &CommandError| error.code == &codes::NO_KEY;
     if server.has_missed || result.as_ref().is_err_and(is_miss) {
         namespaces::note_miss(session, &cluster, &server.namespace);
@@ -293,15 +293,14 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 async fn run_command(
     session: &mut Session,
     server: &mut Server,
-    cluster: &ClusterName,
     command: DataCommand,
     is_namespace_chosen: bool,
 ) -> Result<(), CommandError> {
     match command {
-        DataCommand::Export(args) => export::run(session, server, cluster, args).await,
-        DataCommand::Import(args) => import::run(session, server, cluster, args, is_namespace_chosen).await,
-        DataCommand::Migrate(args) => migrate::run(session, server, cluster, args).await,
-        DataCommand::Watch(args) => watch::run(session, cluster, &server.namespace, args).await,
+        DataCommand::Export(args) => export::run(session, server, args).await,
+        DataCommand::Import(args) => import::run(session, server, args, is_namespace_chosen).await,
+        DataCommand::Migrate(args) => migrate::run(session, server, args).await,
+        DataCommand::Watch(args) => watch::run(session, &server.cluster, &server.namespace, args).await,
         DataCommand::Keys { prefix, limit } => keys::list(session, server, prefix, limit).await,
         DataCommand::User(command) => user::run(session, server, command).await,
         DataCommand::Sub(command) => sub::run(session, server, command).await,

@@ -4,7 +4,6 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use dkc_base::ids::ClusterName;
 use dkc_cluster::control::{BadBase64, Blob, ControlReply, ControlRequest, ExportedRecord};
 use dkc_kv::rdb::file_writer::Audience;
 
@@ -75,12 +74,7 @@ impl ExportFormat {
     }
 }
 
-pub async fn run(
-    session: &Session,
-    server: &mut Server,
-    cluster: &ClusterName,
-    args: Args,
-) -> Result<(), CommandError> {
+pub async fn run(session: &Session, server: &mut Server, args: Args) -> Result<(), CommandError> {
     let sink = Sink::open(session, args.to.as_deref())?;
     if args.format == ExportFormat::Json
         && args.to.as_ref().is_some_and(|path| path.extension() == Some("rdb".as_ref()))
@@ -90,9 +84,9 @@ pub async fn run(
     match args.format.rdb_audience() {
         Some(audience) => {
             let export = RdbExport::new(audience, args.prefix.clone().into());
-            export_rdb::run(session, server, cluster, export, &args.prefix, sink).await
+            export_rdb::run(session, server, export, &args.prefix, sink).await
         }
-        None => export_records(session, server, cluster, args, sink).await,
+        None => export_records(session, server, args, sink).await,
     }
 }
 
@@ -100,14 +94,13 @@ pub async fn run(
 async fn export_records(
     session: &Session,
     server: &mut Server,
-    cluster: &ClusterName,
     args: Args,
     mut sink: Sink<'_>,
 ) -> Result<(), CommandError> {
     if args.format == ExportFormat::Json {
-        sink.write(lines::header_line(cluster, &server.namespace).as_bytes())?;
+        sink.write(lines::header_line(&server.cluster, &server.namespace).as_bytes())?;
     }
-    let task = format!("export of {cluster}");
+    let task = format!("export of {}", server.cluster);
     // On a terminal, progress lines would be mixed with an export to standard output.
     let progress = args.to.is_some().then(|| session.ui.progress(session.settings.output));
     if let Some(progress) = &progress {
@@ -146,7 +139,7 @@ async fn export_records(
         progress.end(&task, &numbers::count(records - left_out, "record"), true);
     }
     if records == 0 {
-        warn_of_empty_export(session, server, cluster, &args.prefix).await;
+        warn_of_empty_export(session, server, &args.prefix).await;
     }
     warn_of_flags(session, redis.with_flags);
     check_complete(redis.lost, left_out)

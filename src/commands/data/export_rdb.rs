@@ -36,11 +36,11 @@ struct Snapshot<'s> {
 pub async fn run(
     session: &Session,
     server: &mut Server,
-    cluster: &ClusterName,
     mut export: RdbExport,
     prefix: &str,
     mut sink: Sink<'_>,
 ) -> Result<(), CommandError> {
+    let cluster = &server.cluster.clone();
     let (task, namespace) = (format!("export of {cluster}"), server.namespace.clone());
     // On a terminal, progress lines would be mixed with an export to standard output.
     let progress = matches!(sink, Sink::File { .. }).then(|| session.ui.progress(session.settings.output));
@@ -89,7 +89,7 @@ pub async fn run(
     sink.finish()?;
     progress.iter().for_each(|progress| progress.end(&task, &numbers::count(report.keys, "key"), true));
     if report.keys == 0 {
-        warn_of_empty_export(session, server, cluster, prefix).await;
+        warn_of_empty_export(session, server, prefix).await;
     }
     warn_of_flags(session, report.with_flags);
     match report.without_field_expiry {

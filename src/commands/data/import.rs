@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dkc_archive::import::{Files, ImportError, ImportLimits, Source};
-use dkc_base::ids::{ClusterName, Namespace};
+use dkc_base::ids::Namespace;
 use dkc_base::units::format_size;
 use dkc_cluster::control::{ControlReply, ControlRequest, ExportedRecord, ImportGuard};
 use dkc_kv::quota::Policy;
@@ -51,7 +51,6 @@ pub struct Args {
 pub async fn run(
     session: &Session,
     server: &mut Server,
-    cluster: &ClusterName,
     args: Args,
     is_namespace_chosen: bool,
 ) -> Result<(), CommandError> {
@@ -69,17 +68,17 @@ pub async fn run(
         confirm_namespace(session, origin, &server.namespace)?;
     }
     let target = target_text(&server.namespace, origin.as_ref());
-    let may_evict = warn_of_quota(session, cluster, &server.namespace)?;
+    let may_evict = warn_of_quota(session, server)?;
     if session.settings.dry_run {
-        return show_dry_run(session, &format!("{cluster}, {target}"), &args, &mut source);
+        return show_dry_run(session, &format!("{}, {target}", server.cluster), &args, &mut source);
     }
     // Do not mention the namespace when an export of the default namespace goes back into it.
     let is_default = origin.as_ref() == Some(&server.namespace) && server.namespace == Namespace::default();
     let place = if is_default { String::new() } else { format!(" in {target}") };
-    let before = if may_evict { evicted_count(session, cluster, &server.namespace).await } else { None };
+    let before = if may_evict { evicted_count(session, server).await } else { None };
     let stored = import_records(session, server, &args, &mut source, total, &place).await;
     if may_evict {
-        report_evictions(session, cluster, &server.namespace, before).await;
+        report_evictions(session, server, before).await;
     }
     source.warnings().iter().for_each(|warning| session.ui.warn(warning));
     stored?;
@@ -93,11 +92,8 @@ pub async fn run(
 }
 
 /// Warns if the namespace has a quota. Returns whether that quota evicts keys.
-fn warn_of_quota(
-    session: &Session,
-    cluster: &ClusterName,
-    namespace: &Namespace,
-) -> Result<bool, CommandError> {
+fn warn_of_quota(session: &Session, server: &Server) -> Result<bool, CommandError> {
+    let Server { cluster, namespace, .. } = server;
     let quotas = super::namespaces::quotas(&session.inventory()?, cluster);
     let Some(quota) = quotas.get(namespace) else { return Ok(false) };
     let effect = match quota.policy {
@@ -113,17 +109,13 @@ fn warn_of_quota(
 }
 
 /// Reports the keys that were evicted since their total was `before`.
-async fn report_evictions(
-    session: &Session,
-    cluster: &ClusterName,
-    namespace: &Namespace,
-    before: Option<u64>,
-) {
+async fn report_evictions(session: &Session, server: &Server, before: Option<u64>) {
+    let Server { cluster, namespace, .. } = server;
     let mut after = None;
     // The poll that returned `before` counts as the first attempt.
     let mut retry = Retry::times(1 + EVICTION_POLLS_MAX, EVICTION_INTERVAL);
     while retry.pause().await {
-        let earlier = std::mem::replace(&mut after, evicted_count(session, cluster, namespace).await);
+        let earlier = std::mem::replace(&mut after, evicted_count(session, server).await);
         if after == earlier || session.interrupt.is_requested() {
             break;
         }

@@ -171,27 +171,22 @@ fn loss_warning(keys: &[(Namespace, u64)], is_resuming: bool) -> String {
     }
 }
 
-pub async fn run(
-    session: &Session,
-    server: &mut Server,
-    cluster: &ClusterName,
-    args: Args,
-) -> Result<(), CommandError> {
+pub async fn run(session: &Session, server: &mut Server, args: Args) -> Result<(), CommandError> {
     let client_certificate =
         args.cert_file.clone().map(|chain| (chain.clone(), args.key_file.clone().unwrap_or(chain)));
     let (starts_over, keeps_existing) = (args.start_over, args.keep_existing);
-    let options = options(session, server, cluster, args)?;
-    check_no_upstream(session, cluster, &options)?;
-    check_accepts_writes(server, cluster).await?;
+    let options = options(session, server, args)?;
+    check_no_upstream(session, &server.cluster, &options)?;
+    check_accepts_writes(server).await?;
     let job = Job { options, client_certificate, starts_over };
     if session.settings.dry_run {
-        let preview = run_migration_thread(session, server, cluster, job, migrate::dry_run).await?;
-        return show_dry_run(session, cluster, preview);
+        let preview = run_migration_thread(session, server, job, migrate::dry_run).await?;
+        return show_dry_run(session, &server.cluster, preview);
     }
     let directory = session.store.dir().join(DIRECTORY);
     std::fs::create_dir_all(&directory).map_err(|error| file_error("create", &directory, &error))?;
     session.store.keep_out_of_git(DIRECTORY)?;
-    let report = run_migration_thread(session, server, cluster, job, migrate::run_with).await?;
+    let report = run_migration_thread(session, server, job, migrate::run_with).await?;
     finish(session, &server.namespace, report, keeps_existing)
 }
 
@@ -206,7 +201,6 @@ struct Job {
 async fn run_migration_thread<T: Send + 'static>(
     session: &Session,
     server: &mut Server,
-    cluster: &ClusterName,
     job: Job,
     work: fn(&Settings<'_>, &dyn Shell) -> Result<T, MigrateError>,
 ) -> Result<T, CommandError> {
@@ -217,8 +211,7 @@ async fn run_migration_thread<T: Send + 'static>(
         (settings.client_certificate, settings.starts_over) = (job.client_certificate, job.starts_over);
         work(&settings, &channel)
     });
-    let mut requests =
-        Requests { session, server, cluster, is_connected: true, has_started: false, failure: None };
+    let mut requests = Requests { session, server, is_connected: true, has_started: false, failure: None };
     let (progress, mut phase) = (session.ui.progress(session.settings.output), None);
     while let Some(call) = called.recv().await {
         // The thread waits for each answer, so sending it cannot fail.
@@ -250,7 +243,6 @@ async fn run_migration_thread<T: Send + 'static>(
 struct Requests<'r> {
     session: &'r Session,
     server: &'r mut Server,
-    cluster: &'r ClusterName,
     is_connected: bool,
     has_started: bool,
     /// The error that has stopped the migration, if it arose on this side.
@@ -259,10 +251,11 @@ struct Requests<'r> {
 
 impl Requests<'_> {
     async fn send(&mut self, request: &ControlRequest) -> Result<ControlReply, MigrateError> {
+        let cluster = self.server.cluster.clone();
         let temporary =
-            |reason: String| MigrateError::Temporary(format!("{} does not answer: {reason}", self.cluster));
+            |reason: String| MigrateError::Temporary(format!("{cluster} does not answer: {reason}"));
         if !self.is_connected {
-            let found = Server::find(self.session, self.cluster.clone(), self.server.namespace.clone()).await;
+            let found = Server::find(self.session, cluster.clone(), self.server.namespace.clone()).await;
             *self.server = found.map_err(|_| temporary("none of its servers can be reached".into()))?;
         }
         let reply = self.server.request_unchecked(request, REQUEST_TIMEOUT).await;
@@ -273,16 +266,14 @@ impl Requests<'_> {
             {
                 Err(temporary(message))
             }
-            reply => {
-                server::check_reply(self.cluster, reply).map_err(|error| self.stop(error.now(UNFINISHED)))
-            }
+            reply => server::check_reply(&cluster, reply).map_err(|error| self.stop(error.now(UNFINISHED))),
         }
     }
 
     fn confirm(&mut self, warning: &str) -> Result<(), MigrateError> {
         self.session.ui.warn(warning);
         self.session
-            .confirm_word("This overwrites data.", self.cluster.as_str())
+            .confirm_word("This overwrites data.", self.server.cluster.as_str())
             .map_err(|error| self.stop(if self.has_started { error.now(UNFINISHED) } else { error }))
     }
 
@@ -386,8 +377,9 @@ fn show_dry_run(session: &Session, cluster: &ClusterName, preview: Preview) -> R
 }
 
 /// Refuses a standby or a fenced cluster. A server that does not know the question belongs to neither.
-async fn check_accepts_writes(server: &mut Server, cluster: &ClusterName) -> Result<(), CommandError> {
+async fn check_accepts_writes(server: &mut Server) -> Result<(), CommandError> {
     let reply = server.request_unchecked(&FeedRequest::Role.to_control(), REQUEST_TIMEOUT).await;
+    let cluster = &server.cluster;
     let reply = reply.map_err(|error| {
         CommandError::unchanged(&codes::NO_SERVER, format!("{cluster} does not answer: {error}"))
             .next(format!("status cluster -n {cluster}"))
@@ -442,12 +434,7 @@ fn check_no_upstream(
         .next(format!("data migrate --from {} --keep-existing", word(&options.url.to_string()))))
 }
 
-fn options(
-    session: &Session,
-    server: &Server,
-    cluster: &ClusterName,
-    args: Args,
-) -> Result<Options, CommandError> {
+fn options(session: &Session, server: &Server, args: Args) -> Result<Options, CommandError> {
     let usage = |message: String| CommandError::unchanged(&codes::USAGE, message);
     let mut url: SourceUrl =
         args.from.parse().map_err(|reason| usage(format!("invalid --from: {reason}")))?;
@@ -461,6 +448,7 @@ fn options(
             return Err(usage(format!("{option} needs a URL that starts with rediss://")));
         }
     }
+    let state_name = format!("{}-{}.json", server.cluster, hex::encode(server.namespace.as_str()));
     Ok(Options {
         url,
         sentinel: args.sentinel,
@@ -471,11 +459,7 @@ fn options(
         idle: args.idle,
         scans: args.scan,
         keeps_existing: args.keep_existing,
-        state_file: session
-            .store
-            .dir()
-            .join(DIRECTORY)
-            .join(format!("{cluster}-{}.json", hex::encode(server.namespace.as_str()))),
+        state_file: session.store.dir().join(DIRECTORY).join(state_name),
     })
 }
 

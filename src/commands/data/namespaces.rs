@@ -115,13 +115,8 @@ async fn stored_namespaces(
 
 /// Warns that an export has no keys, and names the namespaces that have some. The export still succeeds: a
 /// namespace exists only through its keys, so a mistyped one looks like one that is empty at the moment.
-pub async fn warn_of_empty_export(
-    session: &Session,
-    server: &mut Server,
-    cluster: &ClusterName,
-    prefix: &str,
-) {
-    let searched = server.namespace.clone();
+pub async fn warn_of_empty_export(session: &Session, server: &mut Server, prefix: &str) {
+    let (cluster, searched) = (&server.cluster.clone(), server.namespace.clone());
     let names = match session.inventory() {
         Ok(inventory) => stored_namespaces(session, &inventory, cluster).await.unwrap_or_default(),
         Err(_) => BTreeSet::new(),

@@ -28,7 +28,7 @@ const UNKNOWN_REQUEST: &str = "unknown variant";
 /// A connection to a running server. That server routes each request to the key's leader.
 pub struct Server {
     client: ControlClient,
-    cluster: ClusterName,
+    pub cluster: ClusterName,
     pub namespace: Namespace,
     pub value_max_bytes: usize,
     /// Set by a command that looked for keys and found none. After the command, the shell then prints a note
@@ -197,7 +197,8 @@ impl Server {
 
 /// Returns how many keys of a namespace have been evicted so far, or `None` if a server does not answer. Each
 /// server reports only the tablets that it leads.
-pub async fn evicted_count(session: &Session, cluster: &ClusterName, namespace: &Namespace) -> Option<u64> {
+pub async fn evicted_count(session: &Session, server: &Server) -> Option<u64> {
+    let Server { cluster, namespace, .. } = server;
     let inventory = &session.inventory().ok()?;
     let nodes = operation::cluster_servers("data", inventory, cluster).ok()?;
     let each = nodes.iter().map(|node| async move {
@@ -206,15 +207,8 @@ pub async fn evicted_count(session: &Session, cluster: &ClusterName, namespace: 
         else {
             return None;
         };
-        let server = status.server()?;
-        Some(
-            server
-                .quotas
-                .iter()
-                .filter(|item| item.namespace == *namespace)
-                .map(|item| item.evicted)
-                .sum::<u64>(),
-        )
+        let quotas = status.server()?.quotas.iter().filter(|quota| quota.namespace == *namespace);
+        Some(quotas.map(|quota| quota.evicted).sum::<u64>())
     });
     futures::future::join_all(each).await.into_iter().sum()
 }
