@@ -10,7 +10,7 @@ use bytes::Bytes;
 use dkc_kv::{Fault, Record, Value};
 
 use super::sealed::{DecryptArgs, cipher_of};
-use super::server::{Server, fault, refused};
+use super::server::{Server, check_answers, fault, refused};
 use super::values::{Style, document, shown};
 use super::{companion, quoted, reply_integer, reply_strings, resp_args};
 use crate::error::{CommandError, Exit};
@@ -79,10 +79,7 @@ pub async fn print(session: &Session, server: &mut Server, key: &str) -> Result<
         sub_keys: count_elements(server, "SCARD", companion::sub_keys(key).ok()).await?,
         earlier_values: count_elements(server, "LLEN", companion::history(key).ok()).await? / 2,
     };
-    let mut listing = Listing::new(&["key", "type", "expires at"]);
-    let row = vec![key.to_owned(), attributes.r#type.clone(), attributes.expires_at.clone()];
-    listing.push(row, attributes);
-    session.show(Format::Yaml, &listing);
+    session.show(Format::Yaml, &Listing::of(&["key", "type", "expires at"], [attributes]));
     Ok(())
 }
 
@@ -130,10 +127,7 @@ pub async fn set_with_history(
         }
         let watched = vec![(key_bytes.clone(), version)];
         let Some(answers) = server.run_transaction(commands, watched).await? else { continue };
-        return answers.into_iter().try_for_each(|value| match value {
-            Value::Fault(reason) => Err(fault(key, reason)),
-            _ => Ok(()),
-        });
+        return check_answers(key, &answers);
     }
     let message = format!("{} was changed by others {ATTEMPTS_MAX} times meanwhile", quoted(key.as_bytes()));
     Err(refused(message))

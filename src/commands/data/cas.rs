@@ -7,9 +7,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dkc_kv::Value;
 
-use super::server::{Server, fault, refused};
+use super::server::{Server, check_answers, fault, refused};
 use super::{print_number, quoted, resp_args};
 use crate::behaviour::{Behaviour, DryRun, NoDryRun, Read, Remote};
 use crate::error::{CommandError, Exit, codes};
@@ -93,11 +92,11 @@ impl Width {
     }
 
     fn check_range(self, number: u64) -> Result<u64, CommandError> {
-        if number <= self.max() {
-            Ok(number)
-        } else {
-            Err(refused(format!("{number} does not fit into {} bits (at most {})", self.0, self.max())))
-        }
+        if number <= self.max() { Ok(number) } else { Err(self.overflow_error(&number.to_string())) }
+    }
+
+    fn overflow_error(self, number: &str) -> CommandError {
+        refused(format!("{number} does not fit into {} bits (at most {})", self.0, self.max()))
     }
 
     /// Formats a number in decimal and in hexadecimal padded to the width, such as `15 (0x0F)`.
@@ -120,58 +119,44 @@ impl CasCommand {
 
 pub async fn run(session: &Session, server: &mut Server, args: Args) -> Result<(), CommandError> {
     let width = args.width;
-    let (key, outcome) = match args.command {
-        CasCommand::Get { key } => return read_and_print(session, server, &key, width).await,
+    let (key, number) = match &args.command {
+        CasCommand::Get { key } => return read_and_print(session, server, key, width).await,
         CasCommand::Init { key, number, expires } => {
-            let mut line = resp_args(&["SET", &key, &width.check_range(number)?.to_string()]);
+            let mut line = resp_args(&["SET", key, &width.check_range(*number)?.to_string()]);
             if let Some(time) = expires {
                 let ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
                 line.extend(resp_args(&["PX", &ms.to_string()]));
             }
-            (key, server.run(line).await.map(|_| number))
+            server.run(line).await?;
+            (key, *number)
         }
         CasCommand::Set { key, old, new } => {
-            let new = width.check_range(new)?;
-            let change = |number| {
-                if number == old {
-                    Ok(new)
-                } else {
-                    Err(CommandError::unchanged(
-                        &codes::NOT_SAME_VALUE,
-                        format!(
-                            "{} => {}, not {}",
-                            quoted(key.as_bytes()),
-                            width.to_text(number),
-                            width.to_text(old)
-                        ),
-                    ))
+            let new = width.check_range(*new)?;
+            let change = |number: u64| {
+                if number == *old {
+                    return Ok(new);
                 }
+                let (found, expected) = (width.to_text(number), width.to_text(*old));
+                let message = format!("{} => {found}, not {expected}", quoted(key.as_bytes()));
+                Err(CommandError::unchanged(&codes::NOT_SAME_VALUE, message))
             };
-            let outcome = update_number(server, &key, width, change).await;
-            (key, outcome)
+            (key, update_number(server, key, width, change).await?)
         }
         CasCommand::Incr { key, by } => {
             let change = |number: u64| {
-                number.checked_add(by).filter(|sum| *sum <= width.max()).ok_or_else(|| {
-                    refused(format!(
-                        "{number} + {by} does not fit into {} bits (at most {})",
-                        width.0,
-                        width.max()
-                    ))
-                })
+                let sum = number.checked_add(*by).filter(|sum| *sum <= width.max());
+                sum.ok_or_else(|| width.overflow_error(&format!("{number} + {by}")))
             };
-            let outcome = update_number(server, &key, width, change).await;
-            (key, outcome)
+            (key, update_number(server, key, width, change).await?)
         }
         CasCommand::Decr { key, by } => {
             let change = |number: u64| {
-                number.checked_sub(by).ok_or_else(|| refused(format!("{number} - {by} is below 0")))
+                number.checked_sub(*by).ok_or_else(|| refused(format!("{number} - {by} is below 0")))
             };
-            let outcome = update_number(server, &key, width, change).await;
-            (key, outcome)
+            (key, update_number(server, key, width, change).await?)
         }
     };
-    print_number(session, &key, outcome?);
+    print_number(session, key, number);
     Ok(())
 }
 
@@ -208,10 +193,8 @@ async fn update_number(
         let new = change(number)?;
         let store = resp_args(&["SET", key, &new.to_string(), "KEEPTTL"]);
         let watched = vec![(Bytes::from(key.to_owned()), version)];
-        match server.run_transaction(vec![store], watched).await?.as_deref() {
-            None => continue,
-            Some([Value::Fault(reason)]) => return Err(fault(key, *reason)),
-            Some(_) => return Ok(new),
+        if let Some(answers) = server.run_transaction(vec![store], watched).await? {
+            return check_answers(key, &answers).map(|()| new);
         }
     }
     Err(refused(format!("{} was changed by others {ATTEMPTS_MAX} times meanwhile", quoted(key.as_bytes()))))

@@ -7,13 +7,11 @@ use bytes::Bytes;
 use dkc_cluster::control::DataRequest;
 use dkc_kv::{Fault, Reply, Value};
 
-use super::outcome::print_done;
+use super::outcome::{print_done, print_keys};
 use super::server::{Server, fault, refused};
-use super::values::document;
 use super::{KEYS_PAGE, companion, quoted, reply_integer, resp_args, sub};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
-use crate::ui::{Format, Listing, in_one_line};
 
 pub async fn remove(session: &Session, server: &mut Server, keys: Vec<String>) -> Result<(), CommandError> {
     let mut missing = Vec::new();
@@ -57,10 +55,10 @@ pub async fn rename(
         // A plain read does not return the version of a collection, so it is not watched.
         Err(_) => Vec::new(),
     };
+    let exists_error = || refused(format!("{} exists", quoted(new.as_bytes())));
     let taken = [resp_args(&["EXISTS"]), companion::with_companions(new)].concat();
     if keeps_existing && reply_integer(new, server.run(taken).await?)? > 0 {
-        let message = format!("{} exists", quoted(new.as_bytes()));
-        return Err(refused(message));
+        return Err(exists_error());
     }
     let Some(answers) = server.run_transaction(line, record_version).await? else {
         let message = format!("{} was changed meanwhile", quoted(old.as_bytes()));
@@ -68,10 +66,7 @@ pub async fn rename(
     };
     match answers.first() {
         Some(Value::Fault(reason)) => return Err(fault(old, *reason)),
-        Some(Value::Integer(0)) => {
-            let message = format!("{} exists", quoted(new.as_bytes()));
-            return Err(refused(message));
-        }
+        Some(Value::Integer(0)) => return Err(exists_error()),
         _ => {}
     }
     if let Some(parent) = parent {
@@ -86,7 +81,7 @@ pub async fn list(
     prefix: Option<String>,
     limit: u32,
 ) -> Result<(), CommandError> {
-    let mut listing = Listing::new(&["key"]);
+    let mut found = Vec::new();
     // Fetch one extra key to find out whether there are more.
     let (mut cursor, mut left) = (None, limit.saturating_add(1));
     while left > 0 {
@@ -97,22 +92,16 @@ pub async fn list(
             return Err(CommandError::bug("unexpected reply to a request for keys"));
         };
         left = left.saturating_sub(keys.len() as u32);
-        for key in keys {
-            listing.push(vec![in_one_line(&key)], document(&key));
-        }
+        found.extend(keys);
         match next {
             Some(next) => cursor = Some(next),
             None => break,
         }
     }
-    server.has_missed = listing.rows.is_empty();
-    let is_truncated = listing.rows.len() > limit as usize;
-    listing.rows.truncate(limit as usize);
-    listing.documents.truncate(limit as usize);
-    match session.settings.output {
-        Some(_) => session.show(Format::Table, &listing),
-        None => listing.rows.iter().for_each(|row| session.ui.data_line(&row[0])),
-    }
+    server.has_missed = found.is_empty();
+    let is_truncated = found.len() > limit as usize;
+    found.truncate(limit as usize);
+    print_keys(session, &found);
     if is_truncated {
         session.ui.say(&format!("there are more keys than {limit}: --limit shows more, --prefix fewer"));
     }

@@ -8,7 +8,7 @@ use super::quoted;
 use super::sealed::Opener;
 use super::server::{fault, refused};
 use super::values::{Style, document, shown as shown_value};
-use crate::error::{CommandError, Exit, codes};
+use crate::error::{CommandError, Exit};
 use crate::session::Session;
 use crate::ui::{Format, Listing, in_one_line};
 
@@ -24,15 +24,11 @@ pub fn print_outcome(session: &Session, key: &str, reply: Reply) -> Result<(), C
             Ok(())
         }
         Reply::Count { records, bytes } => {
-            let mut listing = Listing::new(&["records", "bytes"]);
-            let row = vec![records.to_string(), bytes.to_string()];
-            listing.push(row, serde_json::json!({ "records": records, "bytes": bytes }));
-            session.show(Format::Table, &listing);
+            let count = serde_json::json!({ "records": records, "bytes": bytes });
+            session.show(Format::Table, &Listing::of(&["records", "bytes"], [count]));
             Ok(())
         }
-        Reply::NotFound => {
-            Err(CommandError::unchanged(&codes::NO_KEY, format!("{shown} => value is not found")))
-        }
+        Reply::NotFound => Err(fault(key, Fault::NoSuchKey)),
         Reply::NotStored => Err(refused(format!(
             "{shown}: not stored: --add requires a missing key, --replace an existing one"
         ))),
@@ -51,22 +47,30 @@ pub fn print_done(
     message: &str,
     version: Option<u64>,
 ) -> Result<(), CommandError> {
-    let mut listing = Listing::new(&["key", "result", "version"]);
-    let row = vec![key.into(), message.into(), version.map(|v| v.to_string()).unwrap_or_default()];
-    listing.push(row, serde_json::json!({ "key": key, "result": message, "version": version }));
+    let done = serde_json::json!({ "key": key, "result": message, "version": version });
     match session.settings.output {
-        Some(_) => session.show(Format::Table, &listing),
+        Some(_) => session.show(Format::Table, &Listing::of(&["key", "result", "version"], [done])),
         None => session.ui.say(&format!("{}: {message}", quoted(key.as_bytes()))),
     }
     Ok(())
 }
 
 pub fn print_number(session: &Session, key: &str, value: u64) {
-    let mut listing = Listing::new(&["key", "value"]);
-    listing.push(vec![key.into(), value.to_string()], serde_json::json!({ "key": key, "value": value }));
+    let listing = Listing::of(&["key", "value"], [serde_json::json!({ "key": key, "value": value })]);
     match session.settings.output {
         Some(_) => session.show(Format::Table, &listing),
         None => session.ui.data_line(&value.to_string()),
+    }
+}
+
+pub fn print_keys(session: &Session, keys: &[impl AsRef<[u8]>]) {
+    let mut listing = Listing::new(&["key"]);
+    for key in keys {
+        listing.push(vec![in_one_line(key.as_ref())], document(key.as_ref()));
+    }
+    match session.settings.output {
+        Some(_) => session.show(Format::Table, &listing),
+        None => listing.rows.iter().for_each(|row| session.ui.data_line(&row[0])),
     }
 }
 
@@ -109,15 +113,8 @@ pub fn print(
     let record =
         PrintedRecord { key, value: document(&bytes), version, flags, expires_at_ms, modified_at_ms };
     let expires = expires_at_ms.map(|at| at.to_string()).unwrap_or_default();
-    let row = [
-        key.into(),
-        in_one_line(&bytes),
-        version.to_string(),
-        flags.to_string(),
-        expires,
-        modified_at_ms.to_string(),
-    ];
-    listing.push(row.to_vec(), record);
+    let (value, modified) = (in_one_line(&bytes), modified_at_ms.to_string());
+    listing.add(record, &[("value", &value), ("expires at (ms)", &expires), ("modified at (ms)", &modified)]);
     match session.settings.output {
         None if !is_long => {
             session.ui.data_line(&format!("{} => {}", quoted(key.as_bytes()), shown_value(&bytes, style)));

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dkc_kv::Value;
 
 use super::sealed::{DecryptArgs, EncryptArgs};
-use super::server::{Server, fault, refused};
+use super::server::{Server, check_answers, refused};
 use super::values::{Style, from_argument, print_elements};
 use super::{quoted, reply_integer, reply_strings, resp_args};
 use crate::arguments::SecretText;
@@ -266,16 +266,12 @@ async fn remove(
     };
     let (length, trim) = (resp_args(&["LLEN", name]), resp_args(&["LTRIM", name, &first, &last]));
     let answers = server.run_transaction(vec![length.clone(), trim, length], Vec::new()).await?;
-    let numbers = answers.unwrap_or_default().into_iter().map(|value| match value {
-        Value::Fault(reason) => Err(fault(name, reason)),
-        Value::Integer(number) => Ok(number as u64),
-        _ => Ok(0),
-    });
-    let numbers: Vec<u64> = numbers.collect::<Result<_, _>>()?;
-    let [before, _, after] = numbers[..] else {
+    let answers = answers.unwrap_or_default();
+    check_answers(name, &answers)?;
+    let [Value::Integer(before), _, Value::Integer(after)] = answers[..] else {
         return Err(CommandError::bug("unexpected answer to a transaction"));
     };
-    let (removed, left) = ((before - after) / width as u64, after / width as u64);
+    let (removed, left) = ((before - after) as u64 / width as u64, after as u64 / width as u64);
     session.ui.say(&format!(
         "{}: {} removed, {left} left",
         quoted(name.as_bytes()),

@@ -48,8 +48,7 @@ impl Server {
         let (mut failures, mut is_stopped) = (Vec::new(), true);
         for node in &nodes {
             let Some(address) = inventory.host_of(node) else { continue };
-            let opened = open(session, &inventory, node).await;
-            match opened {
+            match open(session, &inventory, node).await {
                 Ok(client) => {
                     operation::pin_learned(session)?;
                     let parameters = dkc_inventory::render::node_config(&inventory, node)
@@ -179,19 +178,13 @@ impl Server {
         timeout: Duration,
         meanwhile: impl FnOnce(),
     ) -> Result<ControlReply, CommandError> {
-        let status = format!("status cluster -n {}", self.cluster);
-        match self.client.ask_while(request, timeout, meanwhile).await {
-            Ok(reply) => check_reply(&self.cluster, reply),
-            Err(error) if matches!(request, ControlRequest::Export { .. } | ControlRequest::Namespaces) => {
-                Err(CommandError::new(&codes::OUTCOME_UNKNOWN, error.to_string())
-                    .now("nothing changed")
-                    .next(status))
-            }
+        let reply = self.client.ask_while(request, timeout, meanwhile).await.map_err(|error| {
             // The request was sent, so it may have been executed.
-            Err(error) => Err(CommandError::new(&codes::OUTCOME_UNKNOWN, error.to_string())
-                .now("unknown: the change may have been applied")
-                .next(status)),
-        }
+            let error = unknown_outcome(&self.cluster, error.to_string());
+            let is_read = matches!(request, ControlRequest::Export { .. } | ControlRequest::Namespaces);
+            if is_read { error.now("nothing changed") } else { error }
+        })?;
+        check_reply(&self.cluster, reply)
     }
 }
 
@@ -218,20 +211,22 @@ pub fn check_reply(cluster: &ClusterName, reply: ControlReply) -> Result<Control
     let status = format!("status cluster -n {cluster}");
     match reply {
         ControlReply::Error { message, is_outcome_unknown: true, .. } => {
-            Err(CommandError::new(&codes::OUTCOME_UNKNOWN, message)
-                .now("unknown: the change may have been applied")
-                .next(status))
+            Err(unknown_outcome(cluster, message))
         }
         ControlReply::Error { message, is_unreachable: true, .. } => Err(refused(message).next(status)),
         ControlReply::Error { message, .. } if message.contains(UNKNOWN_REQUEST) => {
             let text = format!("the servers of {cluster} run an earlier release, which cannot do this");
-            Err(CommandError::new(&codes::PROGRAM_TOO_OLD, text)
-                .now("nothing changed")
-                .next(format!("upgrade -n {cluster}")))
+            Err(CommandError::unchanged(&codes::PROGRAM_TOO_OLD, text).next(format!("upgrade -n {cluster}")))
         }
         ControlReply::Error { message, .. } => Err(refused(message)),
         reply => Ok(reply),
     }
+}
+
+fn unknown_outcome(cluster: &ClusterName, message: String) -> CommandError {
+    CommandError::new(&codes::OUTCOME_UNKNOWN, message)
+        .now("unknown: the change may have been applied")
+        .next(format!("status cluster -n {cluster}"))
 }
 
 /// Builds the error for a cluster in which no server answers. `is_stopped` means that every host was reached
@@ -240,11 +235,11 @@ fn no_server(cluster: &ClusterName, failures: Vec<String>, is_stopped: bool) -> 
     if is_stopped {
         let message = format!("{cluster} is not running: no daemon answers on any of its hosts");
         let next = format!("start cluster -n {cluster}     (details: status cluster -n {cluster})");
-        return CommandError::new(&codes::NO_SERVER, message).now("nothing changed").next(next);
+        return CommandError::unchanged(&codes::NO_SERVER, message).next(next);
     }
-    let error = CommandError::new(&codes::NO_SERVER, format!("no server of {cluster} answers"));
-    let error = failures.into_iter().fold(error, |error, cause| error.cause(cause));
-    error.now("nothing changed").next(format!("status cluster -n {cluster}"))
+    CommandError::unchanged(&codes::NO_SERVER, format!("no server of {cluster} answers"))
+        .causes(failures)
+        .next(format!("status cluster -n {cluster}"))
 }
 
 /// Connects to a server's daemon.
@@ -273,7 +268,7 @@ fn fault_message(fault_kind: Fault) -> String {
 
 /// Returns the error for a refused operation that has changed nothing.
 pub(super) fn refused(message: impl Into<String>) -> CommandError {
-    CommandError::new(&codes::DATA_REFUSED, message).now("nothing changed")
+    CommandError::unchanged(&codes::DATA_REFUSED, message)
 }
 
 /// Converts the fault of an operation on `key` into an error with advice.
@@ -285,9 +280,15 @@ pub fn fault(key: &str, fault_kind: Fault) -> CommandError {
         }
         Fault::CrossSlot => refused(format!("{shown} and the other key are in different slots"))
             .next("give both names the same {tag}, such as {a}old and {a}new"),
-        Fault::NoSuchKey => {
-            CommandError::new(&codes::NO_KEY, format!("{shown} => value is not found")).now("nothing changed")
-        }
+        Fault::NoSuchKey => CommandError::unchanged(&codes::NO_KEY, format!("{shown} => value is not found")),
         other => refused(format!("{shown}: {}", fault_message(other))),
     }
+}
+
+/// Fails with the first fault among the answers to a transaction on `key`.
+pub fn check_answers(key: &str, answers: &[Value]) -> Result<(), CommandError> {
+    answers.iter().try_for_each(|value| match value {
+        Value::Fault(reason) => Err(fault(key, *reason)),
+        _ => Ok(()),
+    })
 }

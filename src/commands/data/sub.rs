@@ -12,14 +12,15 @@ use bytes::Bytes;
 use dkc_kv::{Fault, Value};
 
 use super::companion::{remove_key, sub_keys};
+use super::outcome::print_keys;
 use super::sealed::{EncryptArgs, Opener};
-use super::server::{Server, fault, refused};
+use super::server::{Server, check_answers, refused};
 use super::values::{Style, ValueArgs, document, shown};
 use super::{quoted, reply_integer, reply_strings, resp_args};
 use crate::behaviour::{Behaviour, DryRun, NoDryRun, Read, Remote};
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
-use crate::ui::{Format, Listing, in_one_line, numbers};
+use crate::ui::{Listing, numbers};
 
 /// Maximum number of keys that one recursive print or removal handles.
 pub const TREE_KEYS_MAX: usize = 10_000;
@@ -124,15 +125,9 @@ pub async fn run(session: &Session, server: &mut Server, command: SubCommand) ->
             Ok(())
         }
         SubCommand::List { parent } => {
-            let names = list(server, &parent).await?;
-            let mut listing = Listing::new(&["key"]);
-            for name in &names {
-                listing.push(vec![in_one_line(name)], document(name));
-            }
-            match session.settings.output {
-                Some(_) => session.show(Format::Table, &listing),
-                None => listing.rows.iter().for_each(|row| session.ui.data_line(&row[0])),
-            }
+            // The names are in byte order.
+            let names = server.run(vec![Bytes::from_static(b"SMEMBERS"), sub_keys(&parent)?]).await?;
+            print_keys(session, &reply_strings(names));
             Ok(())
         }
     }
@@ -152,15 +147,7 @@ async fn set(server: &mut Server, parent: &str, key: &str, value: Vec<u8>) -> Re
         return Ok(());
     }
     let answers = server.run_transaction(vec![add, store], Vec::new()).await?.unwrap_or_default();
-    answers.into_iter().try_for_each(|value| match value {
-        Value::Fault(reason) => Err(fault(parent, reason)),
-        _ => Ok(()),
-    })
-}
-
-/// Returns the names of the parent's sub-keys, in byte order.
-async fn list(server: &mut Server, parent: &str) -> Result<Vec<Vec<u8>>, CommandError> {
-    Ok(reply_strings(server.run(vec![Bytes::from_static(b"SMEMBERS"), sub_keys(parent)?]).await?))
+    check_answers(parent, &answers)
 }
 
 /// Replaces `old` with `new` in the parent's set of sub-keys. Fails if `old` is not in the set.

@@ -101,10 +101,8 @@ async fn list(session: &Session, server: &mut Server) -> Result<(), CommandError
     for [name, rules] in reply_strings(server.run(resp_args(&["HGETALL", USERS])).await?).as_chunks().0 {
         let (name, user) =
             (String::from_utf8_lossy(name).into_owned(), User::of_text(&String::from_utf8_lossy(rules)));
-        listing.push(
-            vec![name.clone(), user.flags().join(" "), user.rights()],
-            UserRow { user: name, flags: user.flags(), rights: user.rights() },
-        );
+        let row = UserRow { user: name, flags: user.flags(), rights: user.rights() };
+        listing.add(row, &[("flags", &user.flags().join(" "))]);
     }
     session.say_nothing_found(listing.rows.is_empty());
     session.show(Format::Table, &listing);

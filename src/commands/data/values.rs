@@ -47,15 +47,11 @@ pub fn from_argument(session: &Session, word: &SecretText) -> Result<Vec<u8>, Co
         "-" if session.ui.is_typed() => {
             let typed =
                 session.ui.ask_text("Type the value. Ctrl-D on an empty line ends it.", VALUE_MAX_BYTES);
-            read_all(&typed.ok_or_else(interrupted_error)?[..])
+            read_all(&typed.ok_or_else(|| CommandError::unchanged(&codes::INTERRUPTED, "interrupted"))?[..])
         }
         "-" => read_all(std::io::stdin().lock()),
         word => Ok(word.into()),
     }
-}
-
-fn interrupted_error() -> CommandError {
-    CommandError::unchanged(&codes::INTERRUPTED, "interrupted")
 }
 
 fn read_all(from: impl std::io::Read) -> Result<Vec<u8>, CommandError> {
@@ -138,13 +134,11 @@ pub fn print_elements(
                 let mut row: Vec<String> = key.iter().map(|key| crate::ui::in_one_line(key)).collect();
                 row.push(crate::ui::in_one_line(&value));
                 let rendered = document(&value);
-                match &key {
-                    Some(key) => listing.push(
-                        row,
-                        serde_json::json!({ "name": name, "key": document(key), "value": rendered }),
-                    ),
-                    None => listing.push(row, serde_json::json!({ "name": name, "value": rendered })),
-                }
+                let element = match &key {
+                    Some(key) => serde_json::json!({ "name": name, "key": document(key), "value": rendered }),
+                    None => serde_json::json!({ "name": name, "value": rendered }),
+                };
+                listing.push(row, element);
             }
             (None, true) => session.ui.data_bytes(&[&value[..], b"\n"].concat()),
             (None, false) => {
