@@ -202,12 +202,12 @@ async fn adopt_remote_operation(
 }
 
 async fn ask_all(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let target =
-        Target::Servers { cluster: session.cluster_name(args.of.name.as_ref())?, numbers: args.no.clone() };
+    let cluster = session.cluster_name(args.of.name.as_ref())?;
+    let target = Target::Servers { cluster: cluster.clone(), numbers: args.no.clone() };
     let inventory = session.inventory()?;
     let nodes = target.nodes(&inventory).map_err(operation::refused("ring"))?;
-    if let (Word::Tablets, Target::Servers { cluster, .. }) = (args.word, &target) {
-        return tablets::list(session, cluster, &args.no).await;
+    if args.word == Word::Tablets {
+        return tablets::list(session, &cluster, &args.no).await;
     }
     session.world.expect(inventory.hosts.iter());
     let line = args.word.line();

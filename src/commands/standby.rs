@@ -284,15 +284,9 @@ async fn status(session: &mut Session, only: Option<&ClusterName>) -> Result<(),
         let lag = status.lag_ms.map(|ms| format!("{:.1} s", ms as f64 / 1000.0)).unwrap_or_default();
         let moment =
             status.moment_ms.filter(|_| status.role == ClusterRole::Standby).map(time_of).unwrap_or_default();
-        let row = vec![
-            cluster.to_string(),
-            role.into(),
-            status.partner.to_string(),
-            lag,
-            moment,
-            describe_state(&status),
-        ];
-        listing.push(row, RoleRow { cluster, status: &status });
+        let state = describe_state(&status);
+        let row = RoleRow { cluster, status: &status };
+        listing.add(row, &[("role", role), ("lag", &lag), ("moment", &moment), ("state", &state)]);
         advice.extend(observed.pair_advice(&inventory, cluster));
     }
     session.show(Format::Table, &listing);
