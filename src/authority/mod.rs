@@ -210,9 +210,8 @@ pub fn archive_previous(root: &Path, cluster: &ClusterName, old: ClusterId) -> R
         return Ok(());
     }
     let archived = root.join(format!("{cluster}.{old}"));
-    let failed = |source| AuthorityError::File { what: "rename", path: dir.clone(), source };
-    std::fs::rename(&dir, &archived).map_err(failed)?;
-    durable_file::sync_directory_of(&archived).map_err(failed)
+    std::fs::rename(&dir, &archived).map_err(cannot("rename", &dir))?;
+    durable_file::sync_directory_of(&archived).map_err(cannot("rename", &dir))
 }
 
 /// Creates an authority's files. The certificate is written first: it is useless without the key, so an
@@ -236,8 +235,7 @@ fn create_authority_files(
 }
 
 fn make_directory(dir: &Path) -> Result<(), AuthorityError> {
-    let failed = |source| AuthorityError::File { what: "make", path: dir.to_owned(), source };
-    durable_file::create_private_directory(dir).map_err(failed)?;
+    durable_file::create_private_directory(dir).map_err(cannot("make", dir))?;
     // The inventory may be in a Git repository, and keys must never be committed.
     match dir.parent().map(|root| root.join(".gitignore")).filter(|ignored| !ignored.exists()) {
         Some(ignored) => write_atomically(&ignored, "*\n", 0o600),
@@ -288,21 +286,22 @@ fn authority_name(id: ClusterId) -> String {
     format!("{COMMON_NAME_PREFIX}{id}")
 }
 
+fn cannot(what: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> AuthorityError {
+    move |source| AuthorityError::File { what, path: path.to_owned(), source }
+}
+
 fn read(path: &Path) -> Result<String, AuthorityError> {
-    let failed = |source| AuthorityError::File { what: "read", path: path.to_owned(), source };
-    std::fs::read_to_string(path).map_err(failed)
+    std::fs::read_to_string(path).map_err(cannot("read", path))
 }
 
 /// Writes a file atomically and durably. The file is created with its final mode, so other users can never
 /// read a key.
 fn write_atomically(path: &Path, text: &str, mode: u32) -> Result<(), AuthorityError> {
-    let failed = |source| AuthorityError::File { what: "write", path: path.to_owned(), source };
-    durable_file::replace(path, text.as_bytes(), mode).map_err(failed)
+    durable_file::replace(path, text.as_bytes(), mode).map_err(cannot("write", path))
 }
 
 fn sync_directory_of(path: &Path) -> Result<(), AuthorityError> {
-    let failed = |source| AuthorityError::File { what: "sync", path: path.to_owned(), source };
-    durable_file::sync_directory_of(path).map_err(failed)
+    durable_file::sync_directory_of(path).map_err(cannot("sync", path))
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use std::path::Path;
 use dkc_base::ids::{ClusterId, ClusterName};
 
 use super::{
-    Authority, AuthorityError, CERTIFICATE, KEY, create_authority_files, read, sync_directory_of,
+    Authority, AuthorityError, CERTIFICATE, KEY, cannot, create_authority_files, read, sync_directory_of,
     write_atomically,
 };
 
@@ -68,8 +68,7 @@ pub fn end_rotation(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result
     }
     let dir = root.join(cluster.as_str());
     let path = dir.join(PREVIOUS_CERTIFICATE);
-    let removed = std::fs::remove_file(&path);
-    removed.map_err(|source| AuthorityError::File { what: "remove", path: path.clone(), source })?;
+    std::fs::remove_file(&path).map_err(cannot("remove", &path))?;
     sync_directory_of(&path)
 }
 
@@ -107,8 +106,7 @@ pub(super) fn other_anchor(dir: &Path, own_pem: &str) -> Result<String, Authorit
 
 fn rename(dir: &Path, from: &str, to: &str) -> Result<(), AuthorityError> {
     let path = dir.join(to);
-    let renamed = std::fs::rename(dir.join(from), &path);
-    renamed.map_err(|source| AuthorityError::File { what: "replace", path: path.clone(), source })?;
+    std::fs::rename(dir.join(from), &path).map_err(cannot("replace", &path))?;
     sync_directory_of(&path)
 }
 

@@ -35,6 +35,10 @@ pub enum JournalError {
     BadName(String),
 }
 
+fn cannot(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> JournalError {
+    move |source| JournalError::File { action, path: path.to_owned(), source }
+}
+
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Line {
@@ -78,19 +82,13 @@ impl Journal {
     /// Creates the journal of a new operation with its plan. Nothing may change before this returns.
     pub fn create(dir: &Path, plan: &Plan) -> Result<Self, JournalError> {
         let path = path_of(dir, &plan.operation)?;
-        create_private_directory(dir).map_err(|source| JournalError::File {
-            action: "make a directory for",
-            path: dir.into(),
-            source,
-        })?;
+        create_private_directory(dir).map_err(cannot("make a directory for", dir))?;
         delete_old_journals(dir);
         let file = OpenOptions::new().append(true).create_new(true).mode(0o600).open(&path);
-        let file =
-            file.map_err(|source| JournalError::File { action: "create", path: path.clone(), source })?;
+        let file = file.map_err(cannot("create", &path))?;
         let journal = Journal::new(path, file);
         journal.write(&Line::Plan(Box::new(plan.clone())))?;
-        let synced = File::open(dir).and_then(|dir| dir.sync_all());
-        synced.map_err(|source| JournalError::File { action: "sync", path: dir.into(), source })?;
+        File::open(dir).and_then(|dir| dir.sync_all()).map_err(cannot("sync", dir))?;
         Ok(journal)
     }
 
@@ -98,12 +96,11 @@ impl Journal {
     pub fn reopen(dir: &Path, operation: &str) -> Result<(Self, JournalContent), JournalError> {
         let recorded = read(dir, operation)?;
         let path = path_of(dir, operation)?;
-        let failed = |source| JournalError::File { action: "open", path: path.clone(), source };
-        let mut file = OpenOptions::new().append(true).open(&path).map_err(failed)?;
+        let mut file = OpenOptions::new().append(true).open(&path).map_err(cannot("open", &path))?;
         // Terminate a torn last line, so that it does not corrupt the next one.
-        let text = std::fs::read(&path).map_err(failed)?;
+        let text = std::fs::read(&path).map_err(cannot("open", &path))?;
         if !text.ends_with(b"\n") {
-            file.write_all(b"\n").map_err(failed)?;
+            file.write_all(b"\n").map_err(cannot("open", &path))?;
         }
         Ok((Journal::new(path, file), recorded))
     }
@@ -135,16 +132,14 @@ impl Journal {
         let mut text = serde_json::to_string(line).expect("a line is plain data");
         text.push('\n');
         let mut file = self.file.lock();
-        let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_data());
-        written.map_err(|source| JournalError::File { action: "write", path: self.path.clone(), source })
+        file.write_all(text.as_bytes()).and_then(|()| file.sync_data()).map_err(cannot("write", &self.path))
     }
 }
 
 /// Reads the journal of an operation.
 pub fn read(dir: &Path, operation: &str) -> Result<JournalContent, JournalError> {
     let path = path_of(dir, operation)?;
-    let text = std::fs::read_to_string(&path);
-    let text = text.map_err(|source| JournalError::File { action: "read", path: path.clone(), source })?;
+    let text = std::fs::read_to_string(&path).map_err(cannot("read", &path))?;
     let mut lines = text.lines().filter_map(|line| serde_json::from_str::<Line>(line).ok());
     let Some(Line::Plan(plan)) = lines.next() else { return Err(JournalError::NoPlan { path }) };
     let mut recorded =

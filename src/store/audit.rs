@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 
 use dkc_inventory::render::digest;
 use dkc_platform::durable_file::if_exists;
+use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 
 use super::{Store, files, state};
@@ -65,9 +66,9 @@ impl Store {
         generations: (Generation, Generation),
     ) -> Result<bool, CommandError> {
         files::make_private_dir(&self.dir)?;
-        let _only_one = AppendLock::take(self)?;
+        let _only_one = lock_for_append(self)?;
         let file = self.audit_file();
-        let cannot = |e: io::Error| files::cannot(&codes::INVENTORY_UNWRITABLE, "write", &file, &e);
+        let cannot = |e: io::Error| files::cannot("write", &file, &e);
         let (last, is_repaired) = repair_tail(&file).map_err(cannot)?;
         let before = match (files::read(&self.head_file())?, last) {
             (Some(head), Some(last)) if follows_head(&last, &head) => digest(&last),
@@ -117,10 +118,8 @@ impl Store {
     /// Reads all entries and verifies the hash chain.
     pub fn audit(&self) -> Result<AuditLog, CommandError> {
         let file = self.audit_file();
-        let bytes = match std::fs::read(&file) {
-            Err(e) if e.kind() == io::ErrorKind::NotFound => Vec::new(),
-            read => read.map_err(|e| files::cannot(&codes::INVENTORY_UNREADABLE, "read", &file, &e))?,
-        };
+        let bytes =
+            if_exists(std::fs::read(&file)).map_err(|e| files::unreadable(&file, &e))?.unwrap_or_default();
         let complete = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
         let is_torn = complete < bytes.len() && entry_of(&bytes[complete..]).is_none();
         // Lossy decoding is safe here: a line with invalid UTF-8 gets a different digest and fails the check.
@@ -168,18 +167,11 @@ impl Store {
 }
 
 /// Serialises commands that end at the same time, so that their lines have different predecessors.
-struct AppendLock(#[allow(dead_code)] nix::fcntl::Flock<std::fs::File>);
-
-impl AppendLock {
-    fn take(store: &Store) -> Result<AppendLock, CommandError> {
-        let path = store.dir.join("audit.lock");
-        let file = files::open_private(&path);
-        let file = file.map_err(|e| files::cannot(&codes::INVENTORY_UNWRITABLE, "open", &path, &e))?;
-        // Held only while one line is written, so waiting for it is short.
-        nix::fcntl::Flock::lock(file, nix::fcntl::FlockArg::LockExclusive)
-            .map(AppendLock)
-            .map_err(|(_, errno)| files::cannot(&codes::INVENTORY_UNWRITABLE, "lock", &path, &errno.into()))
-    }
+fn lock_for_append(store: &Store) -> Result<Flock<File>, CommandError> {
+    let path = store.dir.join("audit.lock");
+    let file = files::open_private(&path).map_err(|e| files::cannot("open", &path, &e))?;
+    // Held only while one line is written, so waiting for it is short.
+    Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, e)| files::cannot("lock", &path, &e.into()))
 }
 
 /// Returns whether the line follows `head` in the chain, which means that its shell ended before updating the

@@ -119,7 +119,7 @@ impl HeldClaims {
         let file = &mut *self.file;
         let written =
             file.set_len(0).and_then(|()| file.rewind()).and_then(|()| file.write_all(text.as_bytes()));
-        written.map_err(|e| files::cannot(&codes::INVENTORY_UNWRITABLE, "write", &self.path, &e))
+        written.map_err(|e| files::cannot("write", &self.path, &e))
     }
 }
 
@@ -140,7 +140,7 @@ impl Store {
             }
         }
         let path = self.running_dir().join(uuid::Uuid::new_v4().simple().to_string());
-        let failed = |e: std::io::Error| files::cannot(&codes::INVENTORY_UNWRITABLE, "lock", &path, &e);
+        let failed = |e: std::io::Error| files::cannot("lock", &path, &e);
         let file = files::open_private(&path).map_err(failed)?;
         let file = Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|(_, e)| failed(e.into()))?;
         let running = RunningOperation { owner: Owner::this_process(text), claims };
@@ -159,8 +159,7 @@ impl Store {
     pub(super) fn break_claims(&self) -> Result<(), CommandError> {
         for (path, _) in self.running_operations()?.into_iter().filter(|(_, running)| running.is_on_cluster())
         {
-            if_exists(std::fs::remove_file(&path))
-                .map_err(|e| files::cannot(&codes::INVENTORY_UNWRITABLE, "remove", &path, &e))?;
+            if_exists(std::fs::remove_file(&path)).map_err(|e| files::cannot("remove", &path, &e))?;
         }
         Ok(())
     }
@@ -199,7 +198,7 @@ impl Store {
     fn lock_running(&self) -> Result<Flock<File>, CommandError> {
         let dir = self.running_dir();
         files::make_private_dir(&dir)?;
-        let failed = |e: std::io::Error| files::cannot(&codes::INVENTORY_UNWRITABLE, "lock", &dir, &e);
+        let failed = |e: std::io::Error| files::cannot("lock", &dir, &e);
         let mut file = files::open_private(&dir.join(".lock")).map_err(failed)?;
         let mut retry = Retry::within(DIRECTORY_WAIT_MAX, DIRECTORY_POLL_INTERVAL);
         loop {
@@ -215,8 +214,7 @@ impl Store {
     /// caller must hold the directory's lock.
     fn read_running(&self) -> Result<Vec<(PathBuf, RunningOperation)>, CommandError> {
         let dir = self.running_dir();
-        let entries = std::fs::read_dir(&dir)
-            .map_err(|e| files::cannot(&codes::INVENTORY_UNREADABLE, "read", &dir, &e))?;
+        let entries = std::fs::read_dir(&dir).map_err(|e| files::unreadable(&dir, &e))?;
         let mut found = Vec::new();
         for entry in entries.flatten().filter(|entry| !entry.file_name().to_string_lossy().starts_with('.')) {
             let path = entry.path();

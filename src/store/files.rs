@@ -2,14 +2,14 @@
 //! read them.
 
 use std::fs::{File, OpenOptions};
-use std::io::{ErrorKind, Read, Write};
+use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use dkc_base::saved_text;
 use dkc_platform::durable_file;
 
-use crate::error::{Code, CommandError, codes};
+use crate::error::{CommandError, codes};
 
 /// Permissions of all files. Host names, users and pinned keys are private.
 const FILE_MODE: u32 = 0o600;
@@ -18,15 +18,9 @@ const FILE_MAX_BYTES: u64 = 64 * 1024 * 1024;
 
 /// Reads a text file. Returns `None` if it does not exist.
 pub fn read(path: &Path) -> Result<Option<String>, CommandError> {
-    let file = match File::open(path) {
-        Ok(file) => file,
-        Err(e) if e.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(e) => return Err(cannot(&codes::INVENTORY_UNREADABLE, "read", path, &e)),
-    };
+    let Some(file) = open_existing(path)? else { return Ok(None) };
     let mut bytes = Vec::new();
-    file.take(FILE_MAX_BYTES + 1)
-        .read_to_end(&mut bytes)
-        .map_err(|e| cannot(&codes::INVENTORY_UNREADABLE, "read", path, &e))?;
+    file.take(FILE_MAX_BYTES + 1).read_to_end(&mut bytes).map_err(|e| unreadable(path, &e))?;
     if bytes.len() as u64 > FILE_MAX_BYTES {
         return Err(broken_file_error(path, format!("larger than {FILE_MAX_BYTES} bytes")));
     }
@@ -45,8 +39,7 @@ fn broken_file_error(path: &Path, cause: String) -> CommandError {
 /// remains. If the path is a symlink, its target is replaced.
 pub fn replace(path: &Path, text: &str) -> Result<(), CommandError> {
     let target = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-    durable_file::replace(&target, text.as_bytes(), FILE_MODE)
-        .map_err(|e| cannot(&codes::INVENTORY_UNWRITABLE, "write", path, &e))
+    durable_file::replace(&target, text.as_bytes(), FILE_MODE).map_err(|e| cannot("write", path, &e))
 }
 
 /// Appends one line to a file, durably.
@@ -58,7 +51,12 @@ pub fn append_line(path: &Path, line: &str) -> Result<(), CommandError> {
         file.sync_data()?;
         if is_new { durable_file::sync_directory_of(path) } else { Ok(()) }
     };
-    append().map_err(|e| cannot(&codes::INVENTORY_UNWRITABLE, "write", path, &e))
+    append().map_err(|e| cannot("write", path, &e))
+}
+
+/// Opens a file for reading. Returns `None` if it does not exist.
+pub fn open_existing(path: &Path) -> Result<Option<File>, CommandError> {
+    durable_file::if_exists(File::open(path)).map_err(|e| unreadable(path, &e))
 }
 
 /// Opens a file to lock or write, creating it if missing.
@@ -68,12 +66,18 @@ pub fn open_private(path: &Path) -> std::io::Result<File> {
 
 /// Creates a directory that only its owner can enter, with its parents.
 pub fn make_private_dir(dir: &Path) -> Result<(), CommandError> {
-    durable_file::create_private_directory(dir)
-        .map_err(|e| cannot(&codes::INVENTORY_UNWRITABLE, "create the directory", dir, &e))
+    durable_file::create_private_directory(dir).map_err(|e| cannot("create the directory", dir, &e))
 }
 
-pub fn cannot(code: &'static Code, verb: &str, path: &Path, error: &std::io::Error) -> CommandError {
-    CommandError::new(code, format!("cannot {verb} {}", path.display())).cause(error.to_string())
+/// Returns the error for a file that cannot be changed or locked.
+pub fn cannot(verb: &str, path: &Path, error: &std::io::Error) -> CommandError {
+    CommandError::new(&codes::INVENTORY_UNWRITABLE, format!("cannot {verb} {}", path.display()))
+        .cause(error.to_string())
+}
+
+pub fn unreadable(path: &Path, error: &std::io::Error) -> CommandError {
+    CommandError::new(&codes::INVENTORY_UNREADABLE, format!("cannot read {}", path.display()))
+        .cause(error.to_string())
 }
 
 #[cfg(test)]

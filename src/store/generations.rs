@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use dkc_inventory::generation::Generation;
 use dkc_inventory::model::Inventory;
+use dkc_platform::durable_file::if_exists;
 
 use super::{Store, files, parse};
 use crate::error::{CommandError, codes};
@@ -25,11 +26,8 @@ impl Store {
     /// Lists the kept generations, oldest first.
     pub fn generations(&self) -> Result<Vec<GenerationFile>, CommandError> {
         let dir = self.generations_dir();
-        let entries = match std::fs::read_dir(&dir) {
-            Ok(entries) => entries,
-            Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(e) => return Err(files::cannot(&codes::INVENTORY_UNREADABLE, "read", &dir, &e)),
-        };
+        let entries = if_exists(std::fs::read_dir(&dir)).map_err(|e| files::unreadable(&dir, &e))?;
+        let Some(entries) = entries else { return Ok(Vec::new()) };
         let mut kept: Vec<GenerationFile> = entries
             .filter_map(|entry| {
                 let file = entry.ok()?.path();

@@ -37,17 +37,13 @@ pub struct InventoryGuard {
 impl InventoryGuard {
     pub(super) fn take(store: Store, text: &str) -> Result<InventoryGuard, CommandError> {
         let path = lock_path(&store);
-        let file = files::open_private(&path)
-            .map_err(|e| files::cannot(&codes::INVENTORY_UNWRITABLE, "open", &path, &e))?;
+        let file = files::open_private(&path).map_err(|e| files::cannot("open", &path, &e))?;
         let mut file = match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
             Ok(file) => file,
             Err((_, Errno::EWOULDBLOCK)) => return Err(lock_held_error(&store)),
-            Err((_, errno)) => {
-                return Err(files::cannot(&codes::INVENTORY_UNWRITABLE, "lock", &path, &errno.into()));
-            }
+            Err((_, errno)) => return Err(files::cannot("lock", &path, &errno.into())),
         };
-        write_owner(&mut file, text)
-            .map_err(|e| files::cannot(&codes::INVENTORY_UNWRITABLE, "write", &path, &e))?;
+        write_owner(&mut file, text).map_err(|e| files::cannot("write", &path, &e))?;
         let locked = InventoryGuard { store, file, claims: None };
         // Another operator may have broken the lock since the file was opened.
         locked.still_held()?;
@@ -103,8 +99,7 @@ impl InventoryGuard {
         let path = self.store.inventory_file();
         let broken_path = path.with_extension(format!("broken-{}", inventory.generation));
         // Copy instead of renaming, so that a symlink stays in place.
-        std::fs::copy(&path, &broken_path)
-            .map_err(|e| files::cannot(&codes::INVENTORY_UNWRITABLE, "copy", &path, &e))?;
+        std::fs::copy(&path, &broken_path).map_err(|e| files::cannot("copy", &path, &e))?;
         let text = yaml::to_text(inventory);
         files::replace(&path, &text)?;
         changes::note(Change::Inventory);
@@ -132,12 +127,7 @@ impl Drop for InventoryGuard {
 impl Store {
     /// Returns the lock's current holder, or `None` if the lock is free.
     pub fn lock_owner(&self) -> Result<Option<Owner>, CommandError> {
-        let path = lock_path(self);
-        let file = match File::open(&path) {
-            Ok(file) => file,
-            Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            Err(e) => return Err(files::cannot(&codes::INVENTORY_UNREADABLE, "read", &path, &e)),
-        };
+        let Some(file) = files::open_existing(&lock_path(self))? else { return Ok(None) };
         match Flock::lock(file, FlockArg::LockSharedNonblock) {
             Ok(_free) => Ok(None),
             Err((mut file, _)) => Ok(Some(read_owner(&mut file))),
