@@ -86,12 +86,9 @@ impl RollCaller<'_> {
     async fn query(&self, node: &NodeName) -> Option<(ControlClient, ServerStatus)> {
         let (host, dir) = home_of(self.world, self.inventory, node).await.ok()?;
         let mut control = host.control(&dir).await.ok()?;
-        match control.ask(&ControlRequest::Status { is_brief: true }, self.limit).await.ok()? {
-            ControlReply::Status(status) => match status.role {
-                RoleStatus::Server(reported) => Some((control, reported)),
-                RoleStatus::Slave(_) => None,
-            },
-            _ => None,
+        match control.status(true, self.limit).await?.role {
+            RoleStatus::Server(reported) => Some((control, reported)),
+            RoleStatus::Slave(_) => None,
         }
     }
 }

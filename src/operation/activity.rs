@@ -21,7 +21,7 @@ pub(crate) async fn ask_running(
     nodes.retain(|node| observed.node(node).is_some_and(|item| item.status.is_some()));
     let query = async |node: NodeName| {
         let (host, dir) = home_of(world, inventory, &node).await.ok()?;
-        Some((node, host.control(&dir).await.ok()?.ask(request, DOWN_TIMEOUT).await.ok()?))
+        Some((node, host.ask(&dir, request, DOWN_TIMEOUT).await.ok()?))
     };
     let replies: Vec<_> = futures::stream::iter(nodes).map(query).buffered(WIDTH).collect().await;
     replies.into_iter().flatten().collect()

@@ -14,7 +14,6 @@ use dkc_inventory::plan::{self, Endpoint, Plan};
 use dkc_inventory::ring_facts::RingFacts;
 use dkc_platform::retry::Retry;
 
-use super::record::save;
 use crate::error::CommandError;
 use crate::observe::{self, Scope};
 use crate::session::Session;
@@ -38,16 +37,17 @@ pub async fn observe_scope(
     scope: Scope,
 ) -> Result<(Inventory, ObservedState), CommandError> {
     let inventory = session.inventory()?;
-    let observed = observe_settled(session, &inventory, &with_supervised_flag(session, scope)).await;
+    let observed = observe_settled(session, &inventory, scope).await;
     Ok((pin_learned(session)?, observed))
 }
 
 /// Observes the hosts, and retries briefly if a tablet has no leader. An election in progress is no reason to
 /// report a failure or to refuse a change.
-async fn observe_settled(session: &Session, inventory: &Inventory, scope: &Scope) -> ObservedState {
+async fn observe_settled(session: &Session, inventory: &Inventory, scope: Scope) -> ObservedState {
+    let scope = Scope { is_supervised: session.is_playground || session.store.is_supervised(), ..scope };
     let mut retry = Retry::within(LEADER_TIMEOUT, LEADER_POLL_INTERVAL);
     loop {
-        let observed = observe::observe(&session.world, inventory, scope).await;
+        let observed = observe::observe(&session.world, inventory, &scope).await;
         let lacks_leader = |name: &ClusterName| {
             RingFacts::of(inventory, &observed, name).is_some_and(|facts| facts.lacks_leader())
         };
@@ -122,7 +122,7 @@ pub async fn observe_provisional(
     planned: &Inventory,
     scope: Scope,
 ) -> Result<(Inventory, Inventory, ObservedState), CommandError> {
-    let observed = observe_settled(session, planned, &with_supervised_flag(session, scope)).await;
+    let observed = observe_settled(session, planned, scope).await;
     let before = session.inventory()?;
     let learned = session.world.take_learned_keys();
     let (registered, new): (BTreeMap<_, _>, BTreeMap<_, _>) =
@@ -170,11 +170,6 @@ pub(super) async fn status_of(
     tokio::time::timeout(limit, query_all).await.ok().flatten()
 }
 
-fn with_supervised_flag(session: &Session, scope: Scope) -> Scope {
-    let is_supervised = session.is_playground || session.store.is_supervised();
-    Scope { is_supervised, ..scope }
-}
-
 /// Writes newly accepted host keys into the inventory and returns it.
 pub fn pin_learned(session: &Session) -> Result<Inventory, CommandError> {
     pin_host_keys(session, session.world.take_learned_keys())
@@ -203,6 +198,8 @@ fn pin_host_keys(
             session.ui.say(&format!("jump host {name}: pinned host key {fingerprint}"));
         }
     }
-    save(&locked, &inventory)?;
+    if locked.load()?.generation != inventory.generation {
+        locked.save(&inventory)?;
+    }
     Ok(inventory)
 }

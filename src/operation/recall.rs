@@ -35,7 +35,7 @@ pub async fn recall(
     let request = ControlRequest::History { from_s: past.from_s, step_s: past.step_s };
     let query = async |node| {
         let (host, dir) = home_of(&session.world, inventory, node).await?;
-        host.control(&dir).await?.ask(&request, session.timeout()).await
+        host.ask(&dir, &request, session.timeout()).await
     };
     let answers: Vec<_> = futures::stream::iter(nodes).map(query).buffered(WIDTH).collect().await;
     for (node, answer) in nodes.iter().zip(answers) {

@@ -102,14 +102,6 @@ fn merge_records(mut now: Inventory, planned: &Inventory, mut recorded: Inventor
     edit::keep_recorded(now, &recorded)
 }
 
-/// Writes the inventory unless it is unchanged.
-pub fn save(locked: &InventoryGuard, inventory: &Inventory) -> Result<(), CommandError> {
-    if locked.load()?.generation == inventory.generation {
-        return Ok(());
-    }
-    locked.save(inventory)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -22,7 +22,7 @@ pub fn to_result(plan: &Plan, report: &Report, is_resumable: bool) -> Result<(),
         [one] => {
             let (number, host) = (one.step.number, &one.step.host);
             let message = format!("{}: step {number} of {all} failed on {host}", plan.command);
-            add_failure(CommandError::new(&codes::STEP_FAILED, message), &one.error, None)
+            add_failure(CommandError::new(&codes::STEP_FAILED, message), &one.error, "")
         }
         several => several.iter().fold(
             CommandError::new(
@@ -31,7 +31,7 @@ pub fn to_result(plan: &Plan, report: &Report, is_resumable: bool) -> Result<(),
             ),
             |error, failure| {
                 let place = format!("{}, step {} of {all}: ", failure.step.host, failure.step.number);
-                add_failure(error, &failure.error, Some(place))
+                add_failure(error, &failure.error, &place)
             },
         ),
     };
@@ -60,8 +60,8 @@ fn is_promotion(plan: &Plan) -> bool {
     plan.steps.iter().any(|step| matches!(step.action.on_cluster(), Some(ClusterAction::Promote { .. })))
 }
 
-fn add_failure(error: CommandError, step: &StepError, place: Option<String>) -> CommandError {
-    let error = error.cause(format!("{}{step}", place.unwrap_or_default()));
+fn add_failure(error: CommandError, step: &StepError, place: &str) -> CommandError {
+    let error = error.cause(format!("{place}{step}"));
     match step {
         StepError::NotReady { log_tail, log_place, .. } => {
             let lines: String = log_tail.iter().map(|line| format!("\n  {line}")).collect();
@@ -90,13 +90,8 @@ fn progress_summary(plan: &Plan, report: &Report) -> String {
     }
     let hosts: BTreeSet<&HostAddress> = plan.steps.iter().map(|step| &step.host).collect();
     let parts = hosts.into_iter().map(|host| {
-        let steps: Vec<_> = plan.steps.iter().filter(|step| step.host == *host).collect();
-        let done = steps.iter().filter(|step| report.done.contains(&step.number)).count();
-        if done == steps.len() {
-            format!("{host}: done")
-        } else {
-            format!("{host}: {done} of {} steps done", steps.len())
-        }
+        let (done, all) = report.progress_on(plan, host);
+        if done == all { format!("{host}: done") } else { format!("{host}: {done} of {all} steps done") }
     });
     parts.collect::<Vec<_>>().join("; ")
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::{Ui, terminal_rows};
 
@@ -53,7 +53,7 @@ impl Ui {
 impl HostReplies {
     /// Records a host's reply.
     pub fn answered(&self, host: &str, text: &str) {
-        let mut hosts = self.lines.hosts();
+        let mut hosts = self.lines.hosts.lock();
         if let Some((reply, line)) = hosts.get_mut(host) {
             *reply = self.lines.ui.quiet(text).into_owned();
             line.iter().for_each(|line| line.set_message(reply.clone()));
@@ -62,13 +62,9 @@ impl HostReplies {
 }
 
 impl Lines {
-    fn hosts(&self) -> MutexGuard<'_, BTreeMap<String, (String, Option<ProgressBar>)>> {
-        self.hosts.lock()
-    }
-
     fn draw(&self) {
         let rows = usize::from(terminal_rows().unwrap_or_default()).saturating_sub(ROWS_KEPT_FREE);
-        for (host, (reply, line)) in self.hosts().iter_mut().take(rows) {
+        for (host, (reply, line)) in self.hosts.lock().iter_mut().take(rows) {
             let bar = self.multi.add(ProgressBar::no_length());
             // The template is a constant; if it were invalid the default style would apply.
             if let Ok(style) = ProgressStyle::with_template("{prefix:20!} {wide_msg}") {
@@ -84,7 +80,7 @@ impl Lines {
 impl Drop for HostReplies {
     fn drop(&mut self) {
         self.drawing.iter().for_each(|drawing| drawing.abort());
-        for (_, (_, line)) in self.lines.hosts().iter() {
+        for (_, (_, line)) in self.lines.hosts.lock().iter() {
             line.iter().for_each(ProgressBar::finish_and_clear);
         }
         // If the terminal is gone there is nothing to clear.

@@ -166,24 +166,13 @@ impl<'s> Site<'s> {
         let inventory = self.inventory()?;
         let name = inventory.clusters.keys().find(|known| known.as_str() == name).ok_or_else(not_found)?;
         let ["past", seconds] = rest else {
-            return self
-                .clusters
-                .sample(self.session, &inventory, name)
-                .await
-                .map(Response::json)
-                .ok_or_else(not_found);
+            let sample = self.clusters.sample(self.session, &inventory, name).await;
+            return sample.map(Response::json).ok_or_else(not_found);
         };
         let since = Duration::from_secs(seconds.parse().map_err(|_| not_found())?);
-        Ok(Response::json(
-            operation::recall(
-                self.session,
-                &inventory,
-                (name, &inventory.nodes_of(name)),
-                since,
-                CHART_STEPS,
-            )
-            .await,
-        ))
+        let nodes = inventory.nodes_of(name);
+        let history = operation::recall(self.session, &inventory, (name, &nodes), since, CHART_STEPS).await;
+        Ok(Response::json(history))
     }
 
     fn begin(&self, (command, typed): (String, BTreeMap<String, String>)) -> Result<Response, Response> {

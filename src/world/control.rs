@@ -37,18 +37,11 @@ enum Transport {
 impl ControlClient {
     /// Connects to the daemon in `dir` on a remote host, through a forwarded socket if sshd allows that.
     pub async fn over_ssh(host: &Arc<SshHost>, dir: &str) -> Result<Self, WorldError> {
-        match host.control_stream(dir).await? {
-            Some(stream) => Ok(Self::on_stream(host.address.clone(), dir, stream)),
-            None => {
-                let transport = Transport::Program(host.clone());
-                Ok(ControlClient {
-                    host: host.address.clone(),
-                    dir: dir.into(),
-                    transport,
-                    lacks_guards: false,
-                })
-            }
-        }
+        let transport = match host.control_stream(dir).await? {
+            Some(stream) => Transport::Stream(BufReader::new(stream)),
+            None => Transport::Program(host.clone()),
+        };
+        Ok(ControlClient { host: host.address.clone(), dir: dir.into(), transport, lacks_guards: false })
     }
 
     /// Connects to the daemon in `dir` on this machine.

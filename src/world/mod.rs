@@ -39,6 +39,7 @@ use std::time::Duration;
 pub use control::ControlClient;
 pub use control_line::no_daemon;
 use dkc_base::ids::HostAddress;
+use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_inventory::model;
 use dkc_inventory::observed::Silence;
 #[cfg(test)]
@@ -211,6 +212,16 @@ impl Host {
             Host::Ssh(host) => ControlClient::over_ssh(host, dir).await,
             Host::Local(host) => ControlClient::local(host, dir).await,
         }
+    }
+
+    /// Sends one request to the daemon in `dir`, on a new connection.
+    pub(crate) async fn ask(
+        &self,
+        dir: &str,
+        request: &ControlRequest,
+        limit: Duration,
+    ) -> Result<ControlReply, WorldError> {
+        self.control(dir).await?.ask(request, limit).await
     }
 }
 

@@ -250,7 +250,7 @@ impl SshHost {
         let output = self.run(script).await?;
         // `dkcd ctl` exits with a non-zero status for an error reply, so check the output instead.
         if !output.stdout.is_empty() {
-            Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+            Ok(output.text())
         } else {
             let output_text = String::from_utf8_lossy(&output.stderr);
             Err(no_daemon(&self.address, dir, output_text.lines().last().unwrap_or("no output").trim()))

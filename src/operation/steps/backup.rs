@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use dkc_base::ids::{ClusterName, Namespace, NodeId, TabletId};
+use dkc_base::ids::{Namespace, NodeId, TabletId};
 use dkc_cluster::control::{
     ControlReply, ControlRequest, DataRequest, ExportedContent, ExportedRecord, ImportGuard, NodeStatus,
     RoleStatus, SnapshotPart,
@@ -34,7 +34,6 @@ use crate::world::ControlClient;
 
 /// The timeout for one page or batch. It allows for slow networks and slow disks.
 pub(super) const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
-const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most snapshots that one backup tries. A server loses its snapshot when it restarts.
 const SNAPSHOTS_MAX: u32 = 3;
 /// The most attempts to store one batch before the step fails.
@@ -64,42 +63,6 @@ impl From<ArchiveError> for StepError {
     }
 }
 
-/// The parameters of a backup step.
-pub struct BackupStep<'a> {
-    pub cluster: &'a ClusterName,
-    pub name: &'a str,
-    pub description: &'a str,
-    pub directory: &'a str,
-    pub operation: &'a str,
-    /// The public keys of the recipients. If the list is empty, the backup is not encrypted.
-    pub encrypt_to: &'a [String],
-    /// For an incremental backup, the name of its parent in the same location.
-    pub parent: Option<&'a str>,
-    /// The file with the key for the block digests, by which the next backup recognises unchanged data.
-    pub blocks_key: Option<&'a str>,
-}
-
-impl<'a> BackupStep<'a> {
-    /// Borrows the parameters of a [`ClusterAction::BackUp`]. Panics for any other action.
-    pub fn from_action(action: &'a ClusterAction) -> BackupStep<'a> {
-        let ClusterAction::BackUp {
-            cluster,
-            name,
-            description,
-            directory,
-            operation,
-            encrypt_to,
-            parent,
-            blocks_key,
-        } = action
-        else {
-            unreachable!("the caller has matched a backup action");
-        };
-        let (parent, blocks_key) = (parent.as_deref(), blocks_key.as_deref());
-        BackupStep { cluster, name, description, directory, operation, encrypt_to, parent, blocks_key }
-    }
-}
-
 enum CopyOutcome {
     Complete,
     /// A server no longer has the snapshot, so the backup must start over.
@@ -107,34 +70,37 @@ enum CopyOutcome {
 }
 
 impl Servers<'_> {
-    pub async fn back_up(&self, backup: BackupStep<'_>) -> Result<(), StepError> {
-        let destination = parse_location(backup.directory)?;
-        let id = self.inventory.clusters.get(backup.cluster).map(|cluster| cluster.id);
-        let Some(unfinished) = UnfinishedBackup::open_for(&destination, backup.operation, id)? else {
+    /// Executes a [`ClusterAction::BackUp`]. Panics for any other action.
+    pub async fn back_up(&self, action: &ClusterAction) -> Result<(), StepError> {
+        let ClusterAction::BackUp { cluster, directory, operation, encrypt_to, parent, blocks_key, .. } =
+            action
+        else {
+            unreachable!("the caller has matched a backup action");
+        };
+        let destination = parse_location(directory)?;
+        let id = self.inventory.clusters.get(cluster).map(|cluster| cluster.id);
+        let Some(unfinished) = UnfinishedBackup::open_for(&destination, operation, id)? else {
             return Ok(());
         };
-        let key = backup.blocks_key.map(|path| BlocksKey::read_or_make(Path::new(path))).transpose()?;
-        let parent = backup.parent.map(|name| Backup::open(&destination.beside(name))).transpose()?;
-        let form = ChunkOptions {
-            cluster: backup.cluster,
-            recipients: backup.encrypt_to,
-            key: key.as_ref(),
-            parent: parent.as_ref(),
-        };
+        let key = blocks_key.as_deref().map(|path| BlocksKey::read_or_make(Path::new(path))).transpose()?;
+        let parent = parent.as_deref().map(|name| Backup::open(&destination.beside(name))).transpose()?;
+        let form =
+            ChunkOptions { cluster, recipients: encrypt_to, key: key.as_ref(), parent: parent.as_ref() };
         for _ in 0..SNAPSHOTS_MAX {
             let mut progress = match unfinished.progress()? {
                 Some(progress) => progress,
-                None => self.begin_backup(&backup, &unfinished).await?,
+                None => self.begin_backup(action, &unfinished).await?,
             };
             match self.copy(&unfinished, &mut progress, form).await? {
                 CopyOutcome::Complete => {
                     unfinished.finish(&progress.manifest)?;
                     self.report_backup(progress.manifest.taken_at_ms).await;
-                    return self.release_snapshot(progress.cut).await;
+                    self.release_snapshot(progress.cut).await;
+                    return Ok(());
                 }
                 CopyOutcome::MomentLost => {
                     (self.on_progress)("a server has lost the moment: beginning again with another one");
-                    self.release_snapshot(progress.cut).await?;
+                    self.release_snapshot(progress.cut).await;
                     unfinished.begin_again()?;
                 }
             }
@@ -148,35 +114,36 @@ impl Servers<'_> {
     /// discarded.
     async fn begin_backup(
         &self,
-        backup: &BackupStep<'_>,
+        action: &ClusterAction,
         unfinished: &UnfinishedBackup,
     ) -> Result<BackupProgress, StepError> {
+        let ClusterAction::BackUp { cluster, name, description, operation, encrypt_to, parent, .. } = action
+        else {
+            unreachable!("the caller has matched a backup action");
+        };
         let status = self.any_status().await?;
-        let (cut, parts, ring_version, taken_at_ms) =
-            match self.ask_any(&ControlRequest::Cut { id: new_snapshot_id() }, SNAPSHOT_TIMEOUT).await? {
-                ControlReply::Cut { id, parts, ring_version, taken_at_ms } => {
-                    (id, parts, ring_version, taken_at_ms)
-                }
-                other => return Err(unexpected_reply("a backup", &other)),
-            };
+        let reply = self.ask_any(&ControlRequest::Cut { id: new_snapshot_id() }, SNAPSHOT_TIMEOUT).await?;
+        let ControlReply::Cut { id: cut, parts, ring_version, taken_at_ms } = reply else {
+            return Err(unexpected_reply("a backup", &reply));
+        };
         let manifest = Manifest {
-            format: Manifest::format_of(backup.encrypt_to, backup.parent),
-            name: backup.name.into(),
-            description: backup.description.into(),
-            cluster: backup.cluster.clone(),
+            format: Manifest::format_of(encrypt_to, parent.as_deref()),
+            name: name.clone(),
+            description: description.clone(),
+            cluster: cluster.clone(),
             cluster_id: status.cluster_id,
             release: env!("CARGO_PKG_VERSION").into(),
-            operation: backup.operation.into(),
+            operation: operation.clone(),
             servers: self.endpoints.len() as u32,
             ring_version,
             taken_at_ms,
             recovered: Vec::new(),
-            encrypted_to: backup.encrypt_to.to_vec(),
-            parent: backup.parent.map(str::to_owned),
-            parameters: Manifest::parameters_of(self.inventory, backup.cluster),
+            encrypted_to: encrypt_to.clone(),
+            parent: parent.clone(),
+            parameters: Manifest::parameters_of(self.inventory, cluster),
             position: self.snapshot_position(cut, &parts).await.map(|position| position.to_word()),
             is_undo: false,
-            bootstrap: journal::last_bootstrap(&store::journal_dir_for(self.authority_dir), backup.cluster),
+            bootstrap: journal::last_bootstrap(&store::journal_dir_for(self.authority_dir), cluster),
             chunks: Vec::new(),
         };
         let progress = BackupProgress { cut, parts, done: Vec::new(), manifest };
@@ -208,10 +175,9 @@ impl Servers<'_> {
         form: ChunkOptions<'_>,
     ) -> Result<CopyOutcome, StepError> {
         let by_node = self.endpoints_by_node().await;
-        let parts = progress.parts.clone();
-        for part in
-            parts.iter().filter(|part| !progress.done.contains(&part.tablet)).copied().collect::<Vec<_>>()
-        {
+        let mut parts = progress.parts.clone();
+        parts.retain(|part| !progress.done.contains(&part.tablet));
+        for part in parts {
             let Some(endpoint) = by_node.get(&part.node) else {
                 return Err(StepError::Refused(format!(
                     "the server that keeps tablet {} does not answer",
@@ -271,11 +237,10 @@ impl Servers<'_> {
 
     /// Releases the snapshot. A failure does not fail the backup, because servers drop an idle snapshot
     /// automatically.
-    async fn release_snapshot(&self, snapshot: u64) -> Result<(), StepError> {
+    async fn release_snapshot(&self, snapshot: u64) {
         if let Err(error) = self.ask_any(&ControlRequest::EndCut { id: snapshot }, PAGE_TIMEOUT).await {
             (self.on_progress)(&error.to_string());
         }
-        Ok(())
     }
 
     /// Verifies the selected data of the backup, stores its records, and checks the key counts. A piece of
@@ -376,7 +341,7 @@ impl Servers<'_> {
     }
 
     pub(super) async fn any_status(&self) -> Result<Box<NodeStatus>, StepError> {
-        match self.ask_any(&ControlRequest::STATUS, STATUS_TIMEOUT).await? {
+        match self.ask_any(&ControlRequest::STATUS, ANSWER_TIMEOUT).await? {
             ControlReply::Status(status) => Ok(status),
             other => Err(unexpected_reply("a status", &other)),
         }
@@ -385,10 +350,7 @@ impl Servers<'_> {
     /// Returns the endpoint of each server that answers, by node id.
     async fn endpoints_by_node(&self) -> BTreeMap<NodeId, &Endpoint> {
         let each = self.endpoints.iter().map(|endpoint| async move {
-            match self.request(endpoint, &ControlRequest::STATUS, STATUS_TIMEOUT).await {
-                Ok(ControlReply::Status(status)) => Some((status.server()?.node_id, endpoint)),
-                _ => None,
-            }
+            Some((self.status_of(endpoint, false).await?.server()?.node_id, endpoint))
         });
         futures::future::join_all(each).await.into_iter().flatten().collect()
     }
@@ -457,12 +419,9 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
             self.steps.stop_if_requested()?;
             match self.try_store(attempt, &request, meanwhile).await? {
                 None => {
-                    self.stored.set(self.stored.get() + count);
-                    (self.steps.on_progress)(&format!(
-                        "{} of {} records stored",
-                        self.stored.get(),
-                        self.total
-                    ));
+                    let stored = self.stored.get() + count;
+                    self.stored.set(stored);
+                    (self.steps.on_progress)(&format!("{stored} of {} records stored", self.total));
                     return Ok(());
                 }
                 Some(reason) => last = reason,
@@ -505,7 +464,6 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
                 Ok(None)
             }
             Ok(ControlReply::Error { message, is_outcome_unknown: true, .. }) => Ok(Some(message)),
-            Ok(ControlReply::Error { message, .. }) => Err(StepError::Refused(message)),
             Ok(other) => Err(unexpected_reply("an import", &other)),
             Err(error) => Ok(Some(error.to_string())),
         }

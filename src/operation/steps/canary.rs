@@ -41,10 +41,7 @@ impl Servers<'_> {
         let Some(endpoint) = self.endpoints.first() else { return Ok(()) };
         let mut retry = Retry::within(CANARY_TIMEOUT, PAUSE);
         loop {
-            let reason = match self.attempt(endpoint).await {
-                Ok(()) => return Ok(()),
-                Err(reason) => reason,
-            };
+            let Err(reason) = self.attempt(endpoint).await else { return Ok(()) };
             if retry.is_late() {
                 return Err(StepError::Refused(format!(
                     "no canary write came back within {} s: {reason}",

@@ -16,9 +16,8 @@ use dkc_inventory::plan::ClusterAction;
 use dkc_inventory::ring_facts::RingFacts;
 use dkc_platform::retry::Retry;
 
-use super::backup::BackupStep;
 use super::host::{StepError, pause};
-use super::servers::{ANSWER_TIMEOUT, Servers};
+use super::servers::Servers;
 use crate::interrupt::Interrupt;
 
 /// The timeout for one change, including all retries. It allows for several elections and a host that times
@@ -71,7 +70,7 @@ impl Servers<'_> {
                 self.revoke(&ControlRequest::RevokeToken { id: *id, by: by.clone() }, NodeUuid(id.0)).await
             }
             ClusterAction::WaitSplit { tablets } => self.wait_split(tablets).await,
-            ClusterAction::BackUp { .. } => self.back_up(BackupStep::from_action(action)).await,
+            ClusterAction::BackUp { .. } => self.back_up(action).await,
             ClusterAction::Restore(records) => self.restore(records).await,
             ClusterAction::Salvage { .. } => self.salvage(action, &[], false).await,
             ClusterAction::SalvageEncrypted { salvage, encrypt_to, is_restored } => {
@@ -149,7 +148,7 @@ impl Servers<'_> {
     /// Queries all endpoints concurrently, and omits the ones that do not answer.
     pub(super) async fn poll(&self) -> EndpointViews {
         let each = self.endpoints.iter().map(|endpoint| async move {
-            let status = self.client(endpoint).await.ok()?.status(true, ANSWER_TIMEOUT).await?;
+            let status = self.status_of(endpoint, true).await?;
             Some((self.view_of(endpoint).await?, status))
         });
         EndpointViews(futures::future::join_all(each).await.into_iter().flatten().collect())

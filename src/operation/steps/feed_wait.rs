@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::feed::FeedStatus;
 use dkc_platform::retry::Retry;
 use tokio::time::Instant;
@@ -29,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) async fn wait_for_consumers(control: &mut ControlClient) {
     let (started, mut wait) = (Instant::now(), FeedWait::default());
     let mut retry = Retry::unlimited(POLL_INTERVAL);
-    while let Ok(ControlReply::Status(status)) = control.ask(&ControlRequest::STATUS, ANSWER_TIMEOUT).await
+    while let Some(status) = control.status(false, ANSWER_TIMEOUT).await
         && let Some(server) = status.server()
         && !wait.is_over(&server.feed, started.elapsed())
     {

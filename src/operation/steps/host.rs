@@ -146,7 +146,10 @@ impl HostStep<'_> {
                 self.run_as_root_dir_owner("remove leftover", REMOVE_LEFTOVER, &[root, path]).await
             }
             HostAction::MakeUser { user, .. } => self.must("create user", MAKE_USER, &[user]).await,
-            HostAction::MakeNode { dir, uuid, owner } => self.make_node(dir, *uuid, owner.as_deref()).await,
+            HostAction::MakeNode { dir, uuid, owner } => {
+                let arguments = [dir.as_str(), &uuid.to_string(), operation, owner.as_deref().unwrap_or("-")];
+                self.run_as_node_owner("make directory", MAKE_NODE, &arguments).await
+            }
             HostAction::WriteFile { path, text, mode, replaces, .. } => {
                 if let (Some(digest), Some(node)) = (replaces, &self.step.node) {
                     let arguments = [self.action.root(), &node.to_string(), path.as_str(), digest.as_str()];
@@ -184,7 +187,9 @@ impl HostStep<'_> {
             }
             HostAction::StartNode { dir, manager } => self.start(dir, *manager).await,
             HostAction::WaitReady { dir } => self.wait_until(dir, &not_ready_reason).await,
-            HostAction::FoundCluster { dir } => self.bootstrap_ring(dir).await,
+            HostAction::FoundCluster { dir } => {
+                check_reply(self.host.ask(dir, &ControlRequest::Found, BOOTSTRAP_TIMEOUT).await?)
+            }
             HostAction::PrepareStop { dir } => self.prepare_stop(dir).await,
             HostAction::StopNode { dir, manager } => Ok(service::stop(self.host, *manager, dir).await?),
             HostAction::RemoveNode { dir, uuid, manager } => self.remove_node(dir, *uuid, *manager).await,
@@ -199,7 +204,10 @@ impl HostStep<'_> {
             }
             HostAction::CheckReboot { .. } => self.check_reboot().await,
             HostAction::Reboot { limit_s, .. } => self.reboot(Duration::from_secs(*limit_s)).await,
-            HostAction::MarkRemoved { dir, uuid } => self.mark_removed(dir, *uuid).await,
+            HostAction::MarkRemoved { dir, uuid } => {
+                let arguments = [dir.as_str(), &uuid.to_string(), operation];
+                self.run_as_node_owner("mark directory", MARK_REMOVED, &arguments).await
+            }
         }
     }
 
@@ -268,11 +276,6 @@ impl HostStep<'_> {
         }
     }
 
-    async fn make_node(&self, dir: &str, uuid: NodeUuid, owner: Option<&str>) -> Result<(), StepError> {
-        let arguments = [dir, &uuid.to_string(), self.plan.operation.as_str(), owner.unwrap_or("-")];
-        self.run_as_node_owner("make directory", MAKE_NODE, &arguments).await
-    }
-
     /// Points the node at a program. `previous` is `remember` or `forget`, as `link.sh` describes.
     async fn link_program(&self, dir: &str, digest: &str, previous: &str) -> Result<(), StepError> {
         self.run_as_node_owner("link program", LINK, &[dir, digest, self.plan.operation.as_str(), previous])
@@ -283,11 +286,6 @@ impl HostStep<'_> {
     async fn remove_node(&self, dir: &str, uuid: NodeUuid, manager: ServiceManager) -> Result<(), StepError> {
         service::remove(self.host, manager, dir).await?;
         self.run_as_root_dir_owner("remove directory", REMOVE_NODE, &[dir, &uuid.to_string()]).await
-    }
-
-    async fn mark_removed(&self, dir: &str, uuid: NodeUuid) -> Result<(), StepError> {
-        let arguments = [dir, &uuid.to_string(), self.plan.operation.as_str()];
-        self.run_as_node_owner("mark directory", MARK_REMOVED, &arguments).await
     }
 
     async fn upload(&self, root: &str, digest: &str, from: Option<&str>) -> Result<(), StepError> {
@@ -391,24 +389,19 @@ impl HostStep<'_> {
                     service::NodeState::Running => stopped_seen = 0,
                 },
             }
-            (self.on_progress)(&format!("waiting for {}: {waits_for}", last_component(dir)));
+            (self.on_progress)(&format!("waiting for {}: {waits_for}", service::node_name(dir)));
             if self.interrupt.count() > 1 {
                 return Err(StepError::Interrupted);
             }
             retry.sleep().await;
         }
         let (log_tail, log_place) = service::read_log(self.host, dir, service::LAST_LINES).await;
-        let reason = format!("{} did not become ready: {waits_for}", last_component(dir));
+        let reason = format!("{} did not become ready: {waits_for}", service::node_name(dir));
         Err(StepError::NotReady { reason, log_tail, log_place })
     }
 
     pub(super) async fn status(&self, dir: &str) -> Option<Box<NodeStatus>> {
         self.host.control(dir).await.ok()?.status(false, ANSWER_TIMEOUT).await
-    }
-
-    async fn bootstrap_ring(&self, dir: &str) -> Result<(), StepError> {
-        let mut control = self.host.control(dir).await?;
-        check_reply(control.ask(&ControlRequest::Found, BOOTSTRAP_TIMEOUT).await?)
     }
 
     /// Sends a reload request to the daemon. It succeeds if the daemon is not running, because the files are
@@ -417,11 +410,7 @@ impl HostStep<'_> {
     pub(super) async fn send_reload(&self, dir: &str, request: &ControlRequest) -> Result<(), StepError> {
         let mut retry = Retry::within(ANSWER_TIMEOUT, POLL_INTERVAL);
         loop {
-            let answer = match self.host.control(dir).await {
-                Ok(mut control) => control.ask(request, ANSWER_TIMEOUT).await,
-                Err(error) => Err(error),
-            };
-            let error = match answer {
+            let error = match self.host.ask(dir, request, ANSWER_TIMEOUT).await {
                 Ok(reply) => return check_reply(reply),
                 Err(error) => error,
             };
@@ -486,10 +475,6 @@ fn not_joined_reason(status: &NodeStatus, node_id: NodeId) -> Option<String> {
         (None, true) => None,
         (None, false) => Some("it has not received the ring map yet".into()),
     }
-}
-
-fn last_component(dir: &str) -> &str {
-    dir.rsplit('/').next().unwrap_or(dir)
 }
 
 #[cfg(test)]

@@ -68,7 +68,6 @@ pub struct Report {
     /// The numbers of the completed steps, including steps completed in earlier attempts.
     pub done: BTreeSet<u32>,
     pub failures: Vec<Failure>,
-    pub was_interrupted: bool,
 }
 
 #[derive(Debug)]
@@ -80,6 +79,13 @@ pub struct Failure {
 impl Report {
     pub fn is_complete(&self, plan: &Plan) -> bool {
         self.failures.is_empty() && self.done.len() == plan.steps.len()
+    }
+
+    /// Returns the number of completed steps on a host, and the number of all its steps.
+    pub fn progress_on(&self, plan: &Plan, host: &HostAddress) -> (u64, u64) {
+        let steps = plan.steps.iter().filter(|step| step.host == *host);
+        let done = steps.clone().filter(|step| self.done.contains(&step.number));
+        (done.count() as u64, steps.count() as u64)
     }
 }
 
@@ -93,7 +99,10 @@ impl Execution<'_> {
             stop: AtomicBool::new(false),
         };
         let phases: BTreeSet<u32> = self.plan.steps.iter().map(|step| step.phase).collect();
-        self.begin_hosts();
+        for host in self.hosts() {
+            let (_, all) = state.report.lock().progress_on(self.plan, host);
+            self.progress.begin(host.as_str(), all);
+        }
         let carrying_out = async {
             for phase in phases {
                 if self.must_stop(&state) {
@@ -106,8 +115,7 @@ impl Execution<'_> {
             () = carrying_out => {}
             () = self.run_lock_heartbeats() => {}
         }
-        let mut report = state.report.into_inner();
-        report.was_interrupted = self.interrupt.is_requested() && !report.is_complete(self.plan);
+        let report = state.report.into_inner();
         self.end_hosts(&report);
         state.journal.end(report.is_complete(self.plan));
         report
@@ -133,7 +141,7 @@ impl Execution<'_> {
             if self.must_stop(state) {
                 return;
             }
-            let before = self.done_on(&step.host, state);
+            let (before, _) = state.report.lock().progress_on(self.plan, &step.host);
             self.progress.advance(step.host.as_str(), before, &step.action.words());
             let result = self.step(step, before, &state.plan_digest).await;
             state.record(step, result);
@@ -173,30 +181,14 @@ impl Execution<'_> {
         Servers { operation, endpoints, inventory, world, interrupt, authority_dir, on_progress: &|_| {} }
     }
 
-    fn steps_on<'a>(&'a self, host: &'a HostAddress) -> impl Iterator<Item = &'a Step> {
-        self.plan.steps.iter().filter(move |step| step.host == *host)
-    }
-
-    fn done_on(&self, host: &HostAddress, state: &State) -> u64 {
-        let report = state.report.lock();
-        self.steps_on(host).filter(|step| report.done.contains(&step.number)).count() as u64
-    }
-
     fn hosts(&self) -> BTreeSet<&HostAddress> {
         self.plan.steps.iter().map(|step| &step.host).collect()
-    }
-
-    fn begin_hosts(&self) {
-        for host in self.hosts() {
-            self.progress.begin(host.as_str(), self.steps_on(host).count() as u64);
-        }
     }
 
     /// Reports each host's final progress line: done, failed or stopped early.
     fn end_hosts(&self, report: &Report) {
         for host in self.hosts() {
-            let all = self.steps_on(host).count();
-            let done = self.steps_on(host).filter(|step| report.done.contains(&step.number)).count();
+            let (done, all) = report.progress_on(self.plan, host);
             let failure = report.failures.iter().find(|failure| failure.step.host == *host);
             let text = match failure {
                 Some(failure) => format!("step {}: {}", failure.step.number, failure.step.action.words()),

@@ -52,11 +52,10 @@ pub async fn check_server_names(
     }
     let Some(first) = unknown.keys().next() else { return Ok(()) };
     let message = format!("{}: the nodes could not connect to {first}", plan.command);
-    let refusal =
-        CommandError::unchanged(&codes::UNRESOLVED_NAME, message).next(names::advice(&saved, first));
-    Err(unknown.iter().fold(refusal, |refusal, (name, hosts)| {
-        refusal.cause(format!("the name {name} is unknown on {}", hosts.join(", ")))
-    }))
+    let causes =
+        unknown.iter().map(|(name, hosts)| format!("the name {name} is unknown on {}", hosts.join(", ")));
+    let advice = names::advice(&saved, first);
+    Err(CommandError::unchanged(&codes::UNRESOLVED_NAME, message).causes(causes).next(advice))
 }
 
 fn adds_server(step: &Step) -> bool {

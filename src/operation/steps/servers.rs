@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use dkc_cluster::control::{ControlReply, ControlRequest};
+use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::Endpoint;
 
@@ -35,6 +35,11 @@ impl Servers<'_> {
         limit: Duration,
     ) -> Result<ControlReply, WorldError> {
         self.client(endpoint).await?.ask(request, limit).await
+    }
+
+    /// Returns `None` if the server does not answer.
+    pub async fn status_of(&self, endpoint: &Endpoint, is_brief: bool) -> Option<Box<NodeStatus>> {
+        self.client(endpoint).await.ok()?.status(is_brief, ANSWER_TIMEOUT).await
     }
 
     pub async fn client(&self, endpoint: &Endpoint) -> Result<ControlClient, WorldError> {

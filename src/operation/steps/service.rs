@@ -55,7 +55,11 @@ fn manager_name(manager: ServiceManager) -> &'static str {
 
 /// Returns the unit name for the node in `dir`. The directory and the unit both carry the node's name.
 fn unit_of(dir: &str) -> String {
-    format!("dkcd@{}.service", dir.rsplit('/').next().unwrap_or(dir))
+    format!("dkcd@{}.service", node_name(dir))
+}
+
+pub fn node_name(dir: &str) -> &str {
+    dir.rsplit('/').next().unwrap_or(dir)
 }
 
 pub async fn install(

@@ -158,14 +158,9 @@ impl Servers<'_> {
     ) -> Result<T, StepError> {
         let mut retry = Retry::within(STUCK_TIMEOUT, POLL_INTERVAL);
         loop {
-            let queries = self
-                .endpoints
-                .iter()
-                .map(|endpoint| self.request(endpoint, &ControlRequest::STATUS, ANSWER_TIMEOUT));
-            let status = futures::future::join_all(queries).await.into_iter().find_map(|reply| match reply {
-                Ok(ControlReply::Status(status)) => status.server()?.feed.standby.clone(),
-                _ => None,
-            });
+            let queries = self.endpoints.iter().map(|endpoint| self.status_of(endpoint, false));
+            let answers = futures::future::join_all(queries).await;
+            let status = answers.iter().flatten().find_map(|status| status.server()?.feed.standby.clone());
             match status.map_or(Err(WaitReason::Stuck("no server reports the cluster's role".into())), &check)
             {
                 Ok(outcome) => return Ok(outcome),
