@@ -325,8 +325,12 @@ impl Inventory {
     /// Returns a cluster's servers ordered by number, followed by its slaves.
     pub fn nodes_of(&self, cluster: &ClusterName) -> Vec<NodeName> {
         let mut nodes = self.servers_of(cluster);
-        nodes.extend(self.slaves_of(cluster).into_iter().map(|id| NodeName::Slave(cluster.clone(), id)));
+        nodes.extend(self.slave_nodes_of(cluster));
         nodes
+    }
+
+    pub(crate) fn slave_nodes_of(&self, cluster: &ClusterName) -> Vec<NodeName> {
+        self.slaves_of(cluster).into_iter().map(|id| NodeName::Slave(cluster.clone(), id)).collect()
     }
 
     /// Returns a cluster's servers ordered by number. The list is empty for an unknown cluster.

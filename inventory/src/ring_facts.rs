@@ -250,6 +250,11 @@ impl<'a> RingFacts<'a> {
         self.bytes.get(&tablet).copied().unwrap_or(0)
     }
 
+    /// Returns the size of one replica of all tablets, in bytes.
+    pub(crate) fn data_bytes(&self) -> u64 {
+        self.view.ring.tablets.iter().map(|place| self.tablet_bytes(place.tablet)).sum()
+    }
+
     /// Returns the number of replicas that each tablet should have: the configured number, capped at the
     /// number of SERVICE IN members.
     pub fn copies_wanted(&self) -> usize {

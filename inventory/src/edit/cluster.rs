@@ -299,11 +299,7 @@ pub fn modify_cluster(inventory: &Inventory, request: &ModifyCluster) -> Result<
         check_config_known(inventory, Some(config))?;
     }
     check_cluster(inventory, &after, &request.name)?;
-    let lines = if *inventory == after {
-        Vec::new()
-    } else {
-        apply_hint(&after, &request.name).into_iter().collect()
-    };
+    let lines = Vec::from_iter(apply_hint(&after, &request.name).filter(|_| *inventory != after));
     Ok(EditOutcome::from(inventory, after, lines))
 }
 

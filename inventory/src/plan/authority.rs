@@ -9,7 +9,6 @@ use std::net::SocketAddr;
 use dkc_base::ids::{ClusterName, HostAddress, NodeUuid};
 use dkc_cluster::certificate::{ISSUER_RENEW_DAYS, SERVER_NAME};
 use dkc_cluster::config::layout;
-use dkc_cluster::control::{NodeStatus, RoleStatus};
 
 use super::grants::{namespaces, pairs};
 use super::steps::{ObservedNode, Phase, Steps};
@@ -48,11 +47,9 @@ impl<'a> Authorities<'a> {
         nodes: &[ObservedNode<'_>],
     ) -> Authorities<'a> {
         let is_bootstrapped = |place: &&ObservedNode<'_>| {
-            let status = place.view().status;
-            let cluster = inventory.clusters.get(place.node.cluster());
             // Also ask the nodes, because the inventory may be an old copy or belong to another operator.
-            cluster.is_some_and(|cluster| cluster.founded)
-                || status.is_some_and(|status| reports_bootstrapped(&status))
+            inventory.is_bootstrapped(place.node.cluster())
+                || place.view().server_status().is_some_and(|server| server.is_founded)
         };
         let bootstrapped =
             nodes.iter().filter(is_bootstrapped).map(|place| place.node.cluster().clone()).collect();
@@ -174,10 +171,6 @@ pub(super) fn issue_certificate(
         namespaces: namespaces(inventory, place).into_iter().collect(),
         addresses: slave_certificate_addresses(inventory, &place.node).into_iter().collect(),
     }
-}
-
-fn reports_bootstrapped(status: &NodeStatus) -> bool {
-    matches!(&status.role, RoleStatus::Server(server) if server.is_founded)
 }
 
 impl Refusal {

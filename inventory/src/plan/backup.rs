@@ -43,10 +43,9 @@ pub fn backup(
     let BackupRequest { operation, cluster, name, description, directory, encrypt_to, parent, blocks_key } =
         request;
     let facts = serving_ring(inventory, observed, cluster)?;
-    let bytes = facts.view.ring.tablets.iter().map(|place| facts.tablet_bytes(place.tablet)).sum();
     let mut plan = Draft::new(inventory, operation, Danger::Reversible);
     plan.ring_version = Some(facts.view.ring.version);
-    plan.impact.push(format!("reads {}, and pauses writes briefly", amount(bytes)));
+    plan.impact.push(format!("reads {}, and pauses writes briefly", amount(facts.data_bytes())));
     plan.impact.push(if encrypt_to.is_empty() {
         "the backup is not encrypted: anyone who can read its files can read the records".into()
     } else {
@@ -80,11 +79,9 @@ pub(super) fn serving_ring<'a>(
     Target::Servers { cluster: cluster.clone(), numbers: Vec::new() }.nodes(inventory)?;
     let facts = require_ring(inventory, observed, cluster)?;
     if facts.lacks_leader() {
-        let reason = "a tablet has no leader".to_owned();
-        Err(Refusal::not_serving(cluster, &reason).into())
-    } else {
-        Ok(facts)
+        return Err(Refusal::not_serving(cluster, "a tablet has no leader").into());
     }
+    Ok(facts)
 }
 
 /// Like [`serving_ring`], but also refuses a standby and a fenced cluster.

@@ -19,11 +19,12 @@ use super::header::endpoints_among;
 use super::membership_lock::{MembershipChange, describe_abandoned};
 use super::ring_rules::require_ring;
 use super::splitting::SplitPlan;
-use super::steps::{ObservedNode, Phase, Steps};
+use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::take_over::{self, Continuation};
 use super::value_limit::value_limit_refusal;
 use super::{
-    ClusterAction, Danger, Endpoint, HostAction, Operation, Plan, PlanRefusals, Program, Refusal, Target,
+    ClusterAction, Danger, Endpoint, HostAction, Operation, Plan, PlanRefusals, Program, RecordedFact,
+    Refusal, Target,
 };
 use crate::divergence::{Divergence, divergences};
 use crate::edit::{counted, remove_members};
@@ -104,16 +105,12 @@ pub(super) fn draft_members(
     plan.steps = steps.into_numbered();
     let removed = planning.leaving.iter().filter(|_| !request.is_detached);
     plan.leaves = removed.map(|server| planning.node_name(server.number)).collect();
-    let is_recorded = !plan.leaves.is_empty() || plan.steps.iter().any(records_deployment);
+    let is_recorded = !plan.leaves.is_empty() || !plan.recorded(RecordedFact::Deployed).is_empty();
     plan.target = inventory.generation.next_if(is_recorded);
     plan.accepted.no_tolerance = Some(request.allow_no_tolerance);
     planning.impact(&mut plan);
     plan.undo = planning.undo();
     Ok((plan, planning.reshape))
-}
-
-fn records_deployment(step: &super::Step) -> bool {
-    step.records() == Some(super::RecordedFact::Deployed)
 }
 
 /// The state of the planner for one membership change. The methods for joining members are in `grow.rs`, and
@@ -200,29 +197,29 @@ impl<'a> Membership<'a> {
     }
 
     fn refusals(&self) -> Vec<Refusal> {
-        let cluster = || self.request.cluster.clone();
+        let cluster = &self.request.cluster;
         let view = self.facts.view;
         let mut refusals = Vec::new();
         if let Some(running) = view.operation.as_ref().filter(|_| !self.is_continued) {
-            return vec![take_over::refusal(&self.facts, &cluster(), running)];
+            return vec![take_over::refusal(&self.facts, cluster, running)];
         }
         if let Some(merge) = view.merge.as_ref().filter(|_| !self.is_continued) {
-            return vec![Refusal::refuse_merging(&cluster(), &merge.describe())];
+            return vec![Refusal::refuse_merging(cluster, &merge.describe())];
         }
         if self.reshape.servers_after == 0 {
-            return vec![refuse_last_server(&cluster())];
+            return vec![refuse_last_server(cluster)];
         }
         // New members and the slaves get their files from this inventory. Members that it lacks do no harm,
         // because the placement is computed from the ring.
-        let mut undone = divergences(self.inventory, self.observed, &cluster());
+        let mut undone = divergences(self.inventory, self.observed, cluster);
         undone.retain(|found| matches!(found, Divergence::Settings(_)));
-        let limit = || value_limit_refusal(self.inventory, self.observed, &cluster());
-        refusals.extend(Refusal::out_of_date(&cluster(), &undone).or_else(limit));
+        let limit = || value_limit_refusal(self.inventory, self.observed, cluster);
+        refusals.extend(Refusal::out_of_date(cluster, &undone).or_else(limit));
         if !self.joining.is_empty() {
             refusals.extend(replaced_authorities(self.inventory, self.observed, &self.request.authorities));
         }
         if let Some(reason) = self.facts.trouble() {
-            refusals.push(Refusal::not_serving(&cluster(), &reason));
+            refusals.push(Refusal::not_serving(cluster, &reason));
         }
         refusals
     }
@@ -263,11 +260,8 @@ impl<'a> Membership<'a> {
         } else if self.needs_operation() {
             let (cluster, id) = (self.request.cluster.clone(), self.operation);
             let (holder, what) = (self.request.lock.holder.clone(), self.lock_description());
-            self.ring_step(
-                steps,
-                Phase::TakeLock,
-                ClusterAction::BeginOperation { cluster, id, holder, what },
-            );
+            let begin = ClusterAction::BeginOperation { cluster, id, holder, what };
+            self.ring_step(steps, Phase::TakeLock, begin);
         }
         self.join_steps(steps, new);
     }
@@ -330,31 +324,19 @@ impl<'a> Membership<'a> {
     /// Updates the server list in each slave's configuration. A running slave follows the ring, but after a
     /// restart it depends on this list.
     fn slave_steps(&self, steps: &mut Steps) {
-        let after = self.inventory_after();
-        for id in after.slaves_of(&self.request.cluster) {
-            let node = NodeName::Slave(self.request.cluster.clone(), id);
-            let Some(host) = after.host_of(&node) else { continue };
-            let Some(facts) = self.observed.facts(&host) else { continue };
-            let view = facts.node(&node);
-            let Some(config) = render::installed_config(&after, &node, &view) else { continue };
-            let place = ObservedNode { node, host, facts, observed: self.observed };
+        let after = remove_members(self.inventory, &self.request.cluster, &self.request.leave).inventory;
+        let slaves = after.slave_nodes_of(&self.request.cluster);
+        for place in nodes_with_facts(&after, self.observed, &slaves, &mut Vec::new()) {
+            let (view, dir) = (place.view(), place.dir());
+            let Some(config) = render::installed_config(&after, &place.node, &view) else { continue };
             if !view.files.contains_key(layout::CONFIG) {
                 continue;
             }
-            if let Some(write) = config_step(&place.dir(), &config, &view, view.vocabulary()) {
+            if let Some(write) = config_step(&dir, &config, &view, view.vocabulary()) {
                 steps.node(Phase::ConfigureSlaves, &place, write);
-                steps.node(
-                    Phase::ConfigureSlaves,
-                    &place,
-                    HostAction::CheckConfiguration { dir: place.dir() },
-                );
+                steps.node(Phase::ConfigureSlaves, &place, HostAction::CheckConfiguration { dir });
             }
         }
-    }
-
-    /// Returns the inventory without the leaving members.
-    fn inventory_after(&self) -> Inventory {
-        remove_members(self.inventory, &self.request.cluster, &self.request.leave).inventory
     }
 
     fn end_steps(&self, steps: &mut Steps) {

@@ -16,11 +16,11 @@ use dkc_cluster::config::{Vocabulary, layout};
 
 use super::authority::{Authorities, AuthorityView, issue_certificate};
 use super::deploy::{
-    config_step, impact, inventory_refusals, ownership_refusal, reload_step, runs_as, service_step,
-    timeouts_refusals,
+    config_step, impact, inventory_refusals, reload_step, runs_as, service_step, timeouts_refusals,
 };
 use super::forecast::Draft;
 use super::header::ring_version;
+use super::ownership::ownership_refusal;
 use super::revoke_access::revocation_steps;
 use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Program};
@@ -56,7 +56,7 @@ pub fn mend(
         all.into_iter().filter(|place| is_repairable(inventory, place)).collect();
     let nodes: Vec<NodeName> = observed_nodes.iter().map(|place| place.node.clone()).collect();
     let mut refusals = inventory_refusals(inventory, observed, &nodes, &request.authorities);
-    refusals.extend(timeouts_refusals(inventory, &nodes, &observed_nodes));
+    refusals.extend(timeouts_refusals(inventory, &observed_nodes));
     PlanRefusals::unless_empty(refusals)?;
 
     let authorities = Authorities::new(inventory, &request.authorities, &observed_nodes);

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, MemberNo};
-use dkc_cluster::control::RoleStatus;
 
 use crate::edit::counted;
 use crate::model::{Inventory, NodeName};
@@ -18,8 +17,7 @@ pub(super) fn is_bootstrapped(
     cluster: &ClusterName,
 ) -> bool {
     let reports_bootstrap = |node: &NodeName| {
-        let status = observed.node(node).and_then(|view| view.status.as_ref());
-        matches!(status.map(|s| &s.role), Some(RoleStatus::Server(server)) if server.is_founded)
+        observed.node(node).and_then(NodeView::server_status).is_some_and(|server| server.is_founded)
     };
     inventory.is_bootstrapped(cluster) || inventory.servers_of(cluster).iter().any(reports_bootstrap)
 }

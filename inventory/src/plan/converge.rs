@@ -24,17 +24,17 @@ use dkc_cluster::config::layout;
 use super::apply::{ApplyRequest, apply_to};
 use super::authority::{Authorities, AuthorityView};
 use super::change_members::draft_members;
-use super::cluster_state::is_up;
-use super::deploy::{install_refusals, node_steps, ownership_refusal, program_steps, user_steps};
+use super::deploy::{host_steps, install_refusals, node_steps};
+use super::destroy::removal_steps;
 use super::forecast::Draft;
 use super::header::endpoints;
 use super::replica_count::ReplicaChange;
 use super::ring_rules::require_ring;
 use super::start::{is_kept, port_refusals, start_action};
-use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, nodes_with_facts};
+use super::steps::{Phase, Steps, leave_out_silent, nodes_with_facts};
 use super::{
     ClusterAction, Danger, DeployRequest, HostAction, Lock, MembersRequest, MembershipChange, Operation,
-    Plan, PlanRefusals, Program, RecordedFact, Refusal,
+    Plan, PlanRefusals, Program, RecordedFact,
 };
 use crate::generation::Generation;
 use crate::model::{Inventory, NodeName, Server};
@@ -199,8 +199,7 @@ impl Stages<'_> {
 
         let mut stage = Draft::new(inventory, &deploy.operation, Danger::Reversible);
         let mut steps = Steps::default();
-        program_steps(&mut steps, &deploy, &observed_nodes);
-        user_steps(&mut steps, inventory, &observed_nodes);
+        host_steps(&mut steps, inventory, &deploy.program, &observed_nodes);
         for place in &observed_nodes {
             node_steps(&mut steps, inventory, &deploy, &authorities, place);
             // This step records the slave as deployed, even if an interrupted run has written all its files.
@@ -295,17 +294,4 @@ impl Stages<'_> {
         }
         self.plan.append(stage);
     }
-}
-
-/// Adds the steps that stop a slave and delete its directory, or refuses a directory that is not the slave's.
-fn removal_steps(steps: &mut Steps, inventory: &Inventory, place: &ObservedNode<'_>) -> Option<Refusal> {
-    let (view, uuid) = (place.view(), inventory.uuid_of(&place.node)?);
-    let manager = place.facts.service;
-    if view.marker == Some(uuid) {
-        if is_up(&view) {
-            steps.node(Phase::StopSlaves, place, HostAction::StopNode { dir: place.dir(), manager });
-        }
-        steps.node(Phase::RemoveSlaves, place, HostAction::RemoveNode { dir: place.dir(), uuid, manager });
-    }
-    ownership_refusal(&place.host, &place.dir(), &view, uuid)
 }

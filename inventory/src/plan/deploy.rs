@@ -7,13 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_base::text::join;
 use dkc_cluster::config::{ConfigChange, NodeConfig, Vocabulary, layout};
 
 use super::authority::{Authorities, AuthorityView, issue_certificate, replaced_authorities};
 use super::forecast::Draft;
 use super::header::ring_version;
-use super::ownership::has_lost_data;
-pub(super) use super::ownership::ownership_refusal;
+use super::ownership::{has_lost_data, ownership_refusal};
 use super::revive::{listens_elsewhere, move_steps, revive_steps};
 use super::revoke_access::{pending_revocation_steps, revocation_steps};
 use super::staleness::divergence_refusals;
@@ -82,7 +82,7 @@ pub fn deploy(
     let mut refusals = inventory_refusals(inventory, observed, &nodes, &request.authorities);
     let observed_nodes = nodes_with_facts(inventory, observed, &nodes, &mut refusals);
     refusals.extend(install_refusals(inventory, request, &observed_nodes));
-    refusals.extend(timeouts_refusals(inventory, &nodes, &observed_nodes));
+    refusals.extend(timeouts_refusals(inventory, &observed_nodes));
     let authorities = Authorities::new(inventory, &request.authorities, &observed_nodes);
     refusals.extend(authorities.refusals(&observed_nodes));
     PlanRefusals::unless_empty(refusals)?;
@@ -90,8 +90,7 @@ pub fn deploy(
     let mut steps = Steps::default();
     authorities.steps(&mut steps, &observed_nodes);
     if !request.config_only {
-        program_steps(&mut steps, request, &observed_nodes);
-        user_steps(&mut steps, inventory, &observed_nodes);
+        host_steps(&mut steps, inventory, &request.program, &observed_nodes);
     }
     for place in &observed_nodes {
         node_steps(&mut steps, inventory, request, &authorities, place);
@@ -101,13 +100,7 @@ pub fn deploy(
     for place in observed_nodes.iter().filter(|place| authorities.needs_certificate(place)) {
         revocation_steps(&mut steps, Phase::Finish, (inventory, observed), &request.operation, place);
     }
-    pending_revocation_steps(
-        &mut steps,
-        (inventory, observed),
-        &request.operation,
-        &request.past,
-        &observed_nodes,
-    );
+    pending_revocation_steps(&mut steps, (inventory, observed), request, &observed_nodes);
     let mut plan = Draft::new(inventory, &request.operation, Danger::Reversible);
     move_steps(&mut steps, (inventory, observed), &observed_nodes, &mut plan);
     plan.ring_version = ring_version(observed, &nodes);
@@ -154,15 +147,10 @@ pub(super) fn parameter_refusals(inventory: &Inventory, nodes: &[NodeName]) -> V
 
 /// Refuses election timeouts that running servers could not adopt in a rolling restart. If they were written,
 /// the next rolling restart would be refused.
-pub(super) fn timeouts_refusals(
-    inventory: &Inventory,
-    nodes: &[NodeName],
-    observed_nodes: &[ObservedNode<'_>],
-) -> Vec<Refusal> {
-    let clusters: BTreeSet<&ClusterName> = nodes.iter().map(|node| node.cluster()).collect();
+pub(super) fn timeouts_refusals(inventory: &Inventory, nodes: &[ObservedNode<'_>]) -> Vec<Refusal> {
+    let clusters: BTreeSet<&ClusterName> = nodes.iter().map(|place| place.node.cluster()).collect();
     let refusal = |name: &ClusterName| {
-        let servers =
-            observed_nodes.iter().filter(|place| place.node.is_server() && place.node.cluster() == name);
+        let servers = nodes.iter().filter(|place| place.node.is_server() && place.node.cluster() == name);
         timeouts_refusal(name, servers.filter_map(|place| wanted_timeouts(inventory, place)), false)
     };
     clusters.into_iter().filter_map(refusal).collect()
@@ -222,20 +210,22 @@ fn node_refusal(inventory: &Inventory, request: &DeployRequest, place: &Observed
     })
 }
 
-pub(super) fn program_steps(steps: &mut Steps, request: &DeployRequest, nodes: &[ObservedNode<'_>]) {
+/// Adds the steps that prepare the hosts for node directories: the root, the program and the system users.
+pub(super) fn host_steps(
+    steps: &mut Steps,
+    inventory: &Inventory,
+    program: &Program,
+    nodes: &[ObservedNode<'_>],
+) {
     let hosts: BTreeMap<&HostAddress, &HostFacts> = nodes.iter().map(|p| (&p.host, p.facts)).collect();
     for (host, facts) in hosts {
         if !facts.root_has_marker {
             steps.host(Phase::PrepareHosts, host, HostAction::MakeRoot { root: facts.root.clone() });
         }
-        if !request.program.is_on_host(facts) {
-            steps.host(Phase::PrepareHosts, host, request.program.upload(facts));
+        if !program.is_on_host(facts) {
+            steps.host(Phase::PrepareHosts, host, program.upload(facts));
         }
     }
-}
-
-/// Adds steps that create the system users of new nodes. They run before the node directories are created.
-pub(super) fn user_steps(steps: &mut Steps, inventory: &Inventory, nodes: &[ObservedNode<'_>]) {
     let is_new = |place: &&ObservedNode<'_>| !place.view().exists;
     let wanted = nodes
         .iter()
@@ -494,7 +484,7 @@ fn undo_advice(inventory: &Inventory, nodes: &[ObservedNode<'_>]) -> String {
     let commands: BTreeSet<String> = nodes.iter().filter(is_new).map(command).collect();
     if !commands.is_empty() {
         // Slaves first: a cluster with installed slaves cannot be destroyed.
-        commands.into_iter().rev().collect::<Vec<_>>().join("; ")
+        join(commands.iter().rev(), "; ")
     } else {
         "undo the inventory change, then deploy".into()
     }

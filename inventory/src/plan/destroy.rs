@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use dkc_base::ids::{ClusterName, HostAddress, SlaveId};
 
 use super::cluster_state::is_up;
-use super::deploy::ownership_refusal;
 use super::forecast::Draft;
 use super::header::ring_version;
+use super::ownership::ownership_refusal;
 use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
-use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal};
+use super::{Danger, HostAction, Operation, Plan, PlanRefusals, RecordedFact, Refusal};
 use crate::edit::forget_deployed;
 use crate::error_ids;
 use crate::model::{Inventory, NodeName};
@@ -87,12 +87,8 @@ fn leftover_nodes<'a>(
     target: &DestroyTarget,
 ) -> Vec<ObservedNode<'a>> {
     let DestroyTarget::Cluster { name, .. } = target else { return Vec::new() };
-    let place = |node: NodeName| {
-        let host = inventory.host_of(&node)?;
-        let facts = observed.facts(&host)?;
-        facts.node(&node).exists.then_some(ObservedNode { node, host, facts, observed })
-    };
-    inventory.removed_of(name).into_iter().filter_map(place).collect()
+    let removed = nodes_with_facts(inventory, observed, &inventory.removed_of(name), &mut Vec::new());
+    removed.into_iter().filter(|place| place.view().exists).collect()
 }
 
 /// Returns the ids of the cluster's installed slaves. A slave that is only registered does not prevent
@@ -113,28 +109,12 @@ pub fn destroy(
     let mut refusals = Vec::new();
     let mut observed_nodes = nodes_with_facts(inventory, observed, &nodes, &mut refusals);
     observed_nodes.extend(leftover_nodes(inventory, observed, &request.target));
-    let is_owned = |place: &&ObservedNode<'_>| place.view().marker == inventory.uuid_of(&place.node);
-    let present: Vec<&ObservedNode<'_>> = observed_nodes.iter().filter(is_owned).collect();
-    refusals.extend(observed_nodes.iter().filter_map(|place| {
-        let uuid = inventory.uuid_of(&place.node)?;
-        ownership_refusal(&place.host, &place.dir(), &place.view(), uuid)
-    }));
+    let mut steps = Steps::default();
+    for place in &observed_nodes {
+        refusals.extend(removal_steps(&mut steps, inventory, place));
+    }
     PlanRefusals::unless_empty(refusals)?;
 
-    let mut steps = Steps::default();
-    for place in &present {
-        let (stop, remove) = if place.node.is_server() {
-            (Phase::Stop, Phase::Remove)
-        } else {
-            (Phase::StopSlaves, Phase::RemoveSlaves)
-        };
-        let manager = place.facts.service;
-        if is_up(&place.view()) {
-            steps.node(stop, place, HostAction::StopNode { dir: place.dir(), manager });
-        }
-        let uuid = inventory.uuid_of(&place.node).expect("observed nodes are registered");
-        steps.node(remove, place, HostAction::RemoveNode { dir: place.dir(), uuid, manager });
-    }
     if request.with_roots {
         root_steps(&mut steps, &observed_nodes);
     }
@@ -149,7 +129,7 @@ pub fn destroy(
             plan.impact
                 .push(format!("slave {id} stays registered; unregister slave --id {id} removes the entry"));
         }
-        DestroyTarget::Cluster { name, .. } if !present.is_empty() => {
+        DestroyTarget::Cluster { name, .. } if !plan.recorded(RecordedFact::Removed).is_empty() => {
             plan.impact.push(format!(
                 "{name} stays registered; deploy and start create it again, unregister cluster -n {name} removes the entry"
             ));
@@ -157,6 +137,27 @@ pub fn destroy(
         DestroyTarget::Cluster { .. } => {}
     }
     plan.check(inventory, observed)
+}
+
+/// Adds the steps that stop a node and delete its directory, or refuses a directory that is not the node's.
+pub(super) fn removal_steps(
+    steps: &mut Steps,
+    inventory: &Inventory,
+    place: &ObservedNode<'_>,
+) -> Option<Refusal> {
+    let (view, uuid) = (place.view(), inventory.uuid_of(&place.node)?);
+    let (stop, remove) = match place.node {
+        NodeName::Server(..) => (Phase::Stop, Phase::Remove),
+        NodeName::Slave(..) => (Phase::StopSlaves, Phase::RemoveSlaves),
+    };
+    let manager = place.facts.service;
+    if view.marker == Some(uuid) {
+        if is_up(&view) {
+            steps.node(stop, place, HostAction::StopNode { dir: place.dir(), manager });
+        }
+        steps.node(remove, place, HostAction::RemoveNode { dir: place.dir(), uuid, manager });
+    }
+    ownership_refusal(&place.host, &place.dir(), &view, uuid)
 }
 
 fn root_steps(steps: &mut Steps, nodes: &[ObservedNode<'_>]) {

@@ -3,13 +3,14 @@
 //! They are installed like any other node and registered in the ring before they start. They hold no data
 //! until the merge.
 
+use dkc_base::text::join;
 use dkc_cluster::meta::MemberChange;
 use dkc_cluster::ring;
 use dkc_cluster::ring::ServiceState;
 
 use super::authority::Authorities;
 use super::change_members::Membership;
-use super::deploy::{install_refusals, node_steps, parameter_refusals, program_steps, user_steps};
+use super::deploy::{host_steps, install_refusals, node_steps, parameter_refusals};
 use super::start::{is_running, port_refusals, start_action};
 use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::{DeployRequest, HostAction, Refusal};
@@ -17,12 +18,11 @@ use crate::model::{NodeName, Server};
 
 impl<'a> Membership<'a> {
     pub(super) fn grow_undo(&self) -> String {
-        let joining: Vec<String> =
-            self.joining.iter().map(|server| format!("--no {}", server.number)).collect();
+        let joining = join(self.joining.iter().map(|server| format!("--no {}", server.number)), " ");
         // If the servers were detached members before, the undo detaches them again instead of removing them.
         let is_member = |server: &&Server| self.facts.view.ring.node(server.node_id).is_some();
         let verb = if !self.is_continued && self.joining.iter().all(is_member) { "detach" } else { "shrink" };
-        format!("{verb} -n {} {}", self.request.cluster, joining.join(" "))
+        format!("{verb} -n {} {joining}", self.request.cluster)
     }
 
     /// Returns the joining members that are not fully in service yet.
@@ -40,18 +40,13 @@ impl<'a> Membership<'a> {
     pub(super) fn joining_nodes(&self, refusals: &mut Vec<Refusal>) -> Vec<ObservedNode<'a>> {
         let pending_joins = self.pending_joins();
         let nodes: Vec<NodeName> = pending_joins.iter().map(|server| self.node_name(server.number)).collect();
-        if nodes.is_empty() {
-            return Vec::new();
-        }
         let observed_nodes = nodes_with_facts(self.inventory, self.observed, &nodes, refusals);
         let deploy = self.deploy_request();
         refusals.extend(parameter_refusals(self.inventory, &nodes));
         refusals.extend(install_refusals(self.inventory, &deploy, &observed_nodes));
         let authorities = Authorities::new(self.inventory, &deploy.authorities, &observed_nodes);
         refusals.extend(authorities.refusals(&observed_nodes));
-        for place in observed_nodes.iter().filter(|place| !is_running(place)) {
-            refusals.extend(port_refusals(self.inventory, place));
-        }
+        refusals.extend(observed_nodes.iter().flat_map(|place| port_refusals(self.inventory, place)));
         observed_nodes
     }
 
@@ -64,8 +59,7 @@ impl<'a> Membership<'a> {
         let deploy = self.deploy_request();
         let authorities = Authorities::new(self.inventory, &deploy.authorities, new);
         authorities.steps(steps, new);
-        program_steps(steps, &deploy, new);
-        user_steps(steps, self.inventory, new);
+        host_steps(steps, self.inventory, &deploy.program, new);
         for place in new {
             node_steps(steps, self.inventory, &deploy, &authorities, place);
         }

@@ -6,9 +6,9 @@
 use dkc_base::ids::NodeId;
 use dkc_cluster::config::{NodeConfig, Role, Vocabulary};
 
-use super::deploy::{config_step, install_refusals, program_steps, service_step, user_steps};
+use super::deploy::{config_step, host_steps, install_refusals, service_step};
 use super::forecast::Draft;
-use super::start::{is_kept, is_running, port_refusals, start_action};
+use super::start::{is_kept, port_refusals, start_action};
 use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::{Danger, DeployRequest, HostAction, Operation, Plan, PlanRefusals, Program};
 use crate::generation::Generation;
@@ -70,8 +70,7 @@ pub fn join(observed: &ObservedState, request: &JoinRequest) -> Result<Plan, Pla
     refusals.extend(nodes.iter().flat_map(|place| port_refusals(&inventory, place)));
     PlanRefusals::unless_empty(refusals)?;
     let mut steps = Steps::default();
-    program_steps(&mut steps, &deploy, &nodes);
-    user_steps(&mut steps, &inventory, &nodes);
+    host_steps(&mut steps, &inventory, &deploy.program, &nodes);
     for place in &nodes {
         node_steps(&mut steps, &inventory, request, place);
     }
@@ -108,7 +107,7 @@ fn node_steps(steps: &mut Steps, inventory: &Inventory, request: &JoinRequest, p
     }
     actions.extend(service_step(inventory, place, config));
     actions.into_iter().for_each(|action| steps.node(Phase::InstallNodes, place, action));
-    if !is_running(place) || !is_kept(place) {
+    if !is_kept(place) {
         steps.node(Phase::Start, place, start_action(place));
         steps.node(Phase::Ready, place, HostAction::WaitReady { dir });
     }

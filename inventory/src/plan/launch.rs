@@ -12,7 +12,7 @@ use dkc_base::ids::ClusterName;
 
 use super::authority::{Authorities, AuthorityView};
 use super::cluster_state::{is_bootstrapped, tolerated_failures};
-use super::deploy::{install_refusals, inventory_refusals, node_steps, program_steps, user_steps};
+use super::deploy::{host_steps, install_refusals, inventory_refusals, node_steps};
 use super::forecast::{Draft, Growth};
 use super::header::ring_version;
 use super::restore::needs_restore;
@@ -102,8 +102,7 @@ pub(super) fn draft_launch(
 
     let mut steps = Steps::default();
     authorities.steps(&mut steps, &observed_nodes);
-    program_steps(&mut steps, &deploy, &observed_nodes);
-    user_steps(&mut steps, inventory, &observed_nodes);
+    host_steps(&mut steps, inventory, &deploy.program, &observed_nodes);
     for place in &observed_nodes {
         node_steps(&mut steps, inventory, &deploy, &authorities, place);
     }

@@ -236,9 +236,7 @@ impl<'a> Planner<'a> {
         for cluster in clusters_of(nodes) {
             let Some(ring) = self.ring_facts(cluster) else { continue };
             let servers = self.inventory.servers_of(cluster);
-            let programs = || {
-                servers.iter().filter_map(|node| self.observed.node(node)?.status.as_ref()?.program.as_ref())
-            };
+            let programs = || servers.iter().filter_map(|node| self.observed.node(node)?.running_program());
             if programs().all(|program| program.versions.wire.newest >= WIRE_VERSION_MAINTENANCE.into())
                 && programs().next().is_some()
             {

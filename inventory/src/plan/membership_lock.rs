@@ -90,16 +90,11 @@ impl RingFacts<'_> {
         let Some(id) = self.view.operation.as_ref().map(|running| running.id) else {
             return HolderState::Unknown;
         };
-        let reports_operation = |status: &&&dkc_cluster::control::ServerStatus| {
-            status.operation.as_ref().is_some_and(|running| running.id == id)
-        };
-        match self
+        let reporting = self
             .statuses
             .iter()
-            .filter(reports_operation)
-            .filter_map(|status| status.holder_silent_ms)
-            .min()
-        {
+            .filter(|status| status.operation.as_ref().is_some_and(|running| running.id == id));
+        match reporting.filter_map(|status| status.holder_silent_ms).min() {
             Some(for_ms) if for_ms >= HOLDER_SILENT_MS => HolderState::Silent { for_ms },
             Some(_) => HolderState::Lives,
             // All servers have just started and cannot report a heartbeat yet. Assume that the holder is

@@ -19,14 +19,14 @@ use dkc_cluster::ring::SLOTS;
 use dkc_cluster::salvage::{SalvagePart, SalvagePlan, SalvagedServer, SlotRange, choose};
 
 use super::authority::Authorities;
-use super::deploy::{install_refusals, node_steps, parameter_refusals, program_steps, user_steps};
+use super::deploy::{host_steps, install_refusals, node_steps, parameter_refusals};
 use super::forecast::Draft;
 use super::restart::stop_action;
 use super::start::{port_refusals, start_action};
 use super::steps::{ObservedNode, Phase, Steps, facts, nodes_with_facts};
 use super::{
     Action, ClusterAction, Danger, DeployRequest, Endpoint, HostAction, Operation, Plan, PlanRefusals,
-    Program, Refusal, SalvageSource, Selection,
+    Program, Refusal, SalvageSource,
 };
 use crate::edit::counted;
 use crate::error_ids;
@@ -143,14 +143,11 @@ pub fn recover(
     let servers = inventory.servers_of(name);
     let mut refusals = parameter_refusals(inventory, &servers);
     let mut nodes = nodes_with_facts(inventory, observed, &servers, &mut refusals);
-    let slaves: Vec<NodeName> =
-        inventory.slaves_of(name).into_iter().map(|id| NodeName::Slave(name.clone(), id)).collect();
-    let mut silent = Vec::new();
-    let slaves = super::steps::nodes_with_facts(inventory, observed, &slaves, &mut silent);
-    let deploy = deploy_request(request);
+    let slaves = nodes_with_facts(inventory, observed, &inventory.slave_nodes_of(name), &mut Vec::new());
+    // The old authority must not sign any further certificate.
+    let deploy = DeployRequest::to_install(&request.operation, &request.program, &BTreeMap::new());
     // Installed slaves are reconfigured for the new cluster. Other slaves are left to a later deploy.
-    let slaves: Vec<ObservedNode<'_>> = slaves.into_iter().filter(|place| place.view().exists).collect();
-    nodes.extend(slaves);
+    nodes.extend(slaves.into_iter().filter(|place| place.view().exists));
     refusals.extend(install_refusals(inventory, &deploy, &nodes));
     for place in nodes.iter().filter(|place| place.node.is_server()) {
         refusals.extend(port_refusals(inventory, place));
@@ -181,9 +178,8 @@ impl Plan {
         if recipients.is_empty() {
             return;
         }
-        let is_restored = self.steps.iter().any(|step| {
-            matches!(step.action, Action::Cluster { action: ClusterAction::RestoreSalvaged { .. }, .. })
-        });
+        let mut actions = self.steps.iter().filter_map(|step| step.action.on_cluster());
+        let is_restored = actions.any(|action| matches!(action, ClusterAction::RestoreSalvaged { .. }));
         for step in &mut self.steps {
             if let Action::Cluster { action, .. } = &mut step.action
                 && matches!(action, ClusterAction::Salvage { .. })
@@ -199,14 +195,6 @@ impl Plan {
             self.impact
                 .push("a temporary key on this machine reads it until the recovery is complete".into());
         }
-    }
-}
-
-fn deploy_request(request: &RecoverRequest) -> DeployRequest {
-    DeployRequest {
-        selection: Selection { clusters: vec![request.cluster.clone()], ..Selection::default() },
-        // The old authority must not sign any further certificate.
-        ..DeployRequest::to_install(&request.operation, &request.program, &BTreeMap::new())
     }
 }
 
@@ -233,10 +221,9 @@ fn fence_steps(steps: &mut Steps, observed: &ObservedState, request: &RecoverReq
         let node = NodeName::Server(request.cluster.clone(), server.number);
         let Ok(facts) = facts(observed, &host) else { continue };
         let place = ObservedNode { node, host, facts, observed };
-        let view = place.view();
-        if view.marker == Some(server.node_uuid) {
-            let (dir, manager, uuid) = (place.dir(), place.facts.service, server.node_uuid);
-            steps.node(Phase::Fence, &place, HostAction::StopNode { dir: dir.clone(), manager });
+        let (dir, uuid) = (place.dir(), server.node_uuid);
+        if place.view().marker == Some(uuid) {
+            steps.node(Phase::Fence, &place, stop_action(&place));
             steps.node(Phase::Fence, &place, HostAction::MarkRemoved { dir, uuid });
         }
     }
@@ -258,8 +245,7 @@ fn install_steps(
         steps.host(Phase::PrepareHosts, &first.host, action);
     }
     let authorities = Authorities::new(inventory, &deploy.authorities, nodes);
-    program_steps(steps, deploy, nodes);
-    user_steps(steps, inventory, nodes);
+    host_steps(steps, inventory, &deploy.program, nodes);
     for place in nodes {
         if !place.node.is_server() && place.view().is_running() {
             steps.node(Phase::StopOldSlaves, place, stop_action(place));
@@ -300,17 +286,11 @@ fn describe_sources(request: &RecoverRequest, salvage: &SalvagePlan) -> Vec<Stri
             by_server.entry(number).or_default().push(part);
         }
     }
-    let mut lines: Vec<String> = by_server
-        .into_iter()
-        .map(|(number, parts)| {
-            let records: u64 = parts.iter().map(|part| part.records).sum();
-            format!(
-                "reads about {} from No.{number}: {}",
-                counted(records, "record"),
-                describe_tablets(&parts)
-            )
-        })
-        .collect();
+    let mut lines = Vec::new();
+    for (number, parts) in by_server {
+        let records = counted(parts.iter().map(|part| part.records).sum::<u64>(), "record");
+        lines.push(format!("reads about {records} from No.{number}: {}", describe_tablets(&parts)));
+    }
     lines.extend(describe_losses(request, salvage));
     if !salvage.lost.is_empty() || salvage.parts.iter().any(|part| !part.is_complete) {
         lines.push(

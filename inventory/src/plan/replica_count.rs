@@ -14,13 +14,13 @@ use dkc_cluster::meta::{MemberChange, MembershipOperation, OperationId};
 use super::apply::{ApplyRequest, draft_apply};
 use super::cluster_state::tolerated_failures;
 use super::forecast::Draft;
-use super::steps::{Phase, Steps};
+use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::take_over::{self, Continuation};
 use super::{ClusterAction, Danger, Endpoint, Lock, Operation, Plan, PlanRefusals, Refusal, Step};
 use crate::config_drift::can_change_replicas;
 use crate::edit::counted;
 use crate::error_ids;
-use crate::model::{Inventory, NodeName, node_dir};
+use crate::model::{Inventory, NodeName};
 use crate::observed::ObservedState;
 use crate::ring_facts::{RingFacts, amount, replica_change_description};
 
@@ -74,9 +74,7 @@ impl ReplicaChange<'_> {
         if let Some(running) = running.filter(|_| continuation.is_none()) {
             return Err(take_over::refusal(&facts, name, running).into());
         }
-        let mut remaining = inventory.servers_of(name);
-        remaining
-            .retain(|node| !matches!(node, NodeName::Server(_, number) if self.leaving().contains(number)));
+        let remaining = self.remaining(inventory);
         // A running merge has already chosen its placement.
         if started.is_none() || (facts.view.merge.is_none() && facts.view.ring.needs_other_replicas()) {
             self.check(&facts, observed, &remaining)?;
@@ -108,6 +106,13 @@ impl ReplicaChange<'_> {
             }
             None => (self.lock.id, vec![wait_healthy(copies), begin(self.lock.id)]),
         }
+    }
+
+    fn remaining(&self, inventory: &Inventory) -> Vec<NodeName> {
+        let mut servers = inventory.servers_of(self.cluster);
+        servers
+            .retain(|node| !matches!(node, NodeName::Server(_, number) if self.leaving().contains(number)));
+        servers
     }
 
     fn leaving(&self) -> &[MemberNo] {
@@ -156,11 +161,9 @@ impl ReplicaChange<'_> {
 
     fn impact(&self, facts: &RingFacts<'_>, wanted: u32) -> String {
         let (name, (before, after)) = (self.cluster, self.replica_counts(facts, wanted));
-        let data_bytes: u64 =
-            facts.view.ring.tablets.iter().map(|place| facts.tablet_bytes(place.tablet)).sum();
         let mut line = format!("every tablet of {name} then has {}", counted(after, "replica"));
         if after > before {
-            line += &format!("; {} to copy", amount(data_bytes * u64::from(after - before)));
+            line += &format!("; {} to copy", amount(facts.data_bytes() * u64::from(after - before)));
         }
         if after < wanted {
             line += &format!("; {wanted} replicas need more servers");
@@ -196,11 +199,9 @@ fn merge_steps(
     actions: Vec<ClusterAction>,
 ) -> Vec<Step> {
     // A joining server has not answered yet, but it runs when this stage begins.
-    let endpoint = |node: &NodeName| {
-        let host = inventory.host_of(node)?;
-        Some(Endpoint { dir: node_dir(&observed.facts(&host)?.root, node), host })
-    };
-    let (mut steps, endpoints) = (Steps::default(), Vec::from_iter(servers.iter().filter_map(endpoint)));
+    let reachable = nodes_with_facts(inventory, observed, servers, &mut Vec::new());
+    let endpoints: Vec<Endpoint> = reachable.iter().map(ObservedNode::endpoint).collect();
+    let mut steps = Steps::default();
     actions.into_iter().for_each(|action| steps.cluster_action(Phase::Merge, endpoints.clone(), action));
     steps.into_numbered()
 }

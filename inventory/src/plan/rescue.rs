@@ -87,8 +87,7 @@ pub fn rescue(
     if let Some(missing) = no_majority_reason(&ring, server.node_id) {
         return Err(unsafe_now(missing).into());
     }
-    let address = match resumed
-        .or_else(|| unregistered_address(&ring, servers_on_same_host(inventory, cluster, server)))
+    let address = match resumed.or_else(|| unregistered_address(&ring, inventory.members_of(cluster), server))
     {
         Some(address) => address,
         None => free_address(inventory, place, server, request.port)?,
@@ -133,28 +132,15 @@ fn resumable_address(ring: &RingFacts<'_>, request: &RescueRequest, damaged: &Se
 }
 
 /// Returns the new member's address from an earlier attempt that reached the inventory but not the ring.
-fn unregistered_address<'a>(
-    ring: &RingFacts<'_>,
-    mut neighbours: impl Iterator<Item = &'a Server>,
-) -> Option<NodeAddress> {
+fn unregistered_address(ring: &RingFacts<'_>, members: &[Server], damaged: &Server) -> Option<NodeAddress> {
+    let is_neighbour =
+        |server: &&Server| server.address.host == damaged.address.host && server.node_id != damaged.node_id;
     let is_unregistered = |server: &&Server| {
         !server.is_founder
             && ring.view.ring.node(server.node_id).is_none()
             && !ring.view.removed.contains_key(&server.node_uuid)
     };
-    neighbours.find(is_unregistered).map(|server| server.address.clone())
-}
-
-/// Returns the cluster's other servers on the damaged server's host.
-fn servers_on_same_host<'a>(
-    inventory: &'a Inventory,
-    cluster: &ClusterName,
-    damaged: &'a Server,
-) -> impl Iterator<Item = &'a Server> + use<'a> {
-    let servers = inventory.members_of(cluster);
-    servers
-        .iter()
-        .filter(|server| server.address.host == damaged.address.host && server.node_id != damaged.node_id)
+    members.iter().filter(is_neighbour).find(is_unregistered).map(|server| server.address.clone())
 }
 
 /// Chooses the new member's address. It needs another port, because the old address stays in use until the

@@ -111,10 +111,7 @@ fn waves_of(
         let facts = RingFacts::of(inventory, observed, cluster)?;
         let (ring, meta_voters) = (&facts.view.ring, &facts.speaker.meta_voters);
         let is_at_rest = facts.view.merge.is_none() && facts.tablets_below_target() == 0;
-        let node_id = |place: &ObservedNode<'_>| match &place.node {
-            NodeName::Server(_, number) => Some(facts.node(*number)?.node_id),
-            NodeName::Slave(..) => None,
-        };
+        let node_id = |place: &ObservedNode<'_>| Some(facts.node(place.number()?)?.node_id);
         let servers: Vec<NodeId> = nodes.iter().map(node_id).collect::<Option<_>>()?;
         (request.at_once > 1 && is_at_rest && !meta_voters.is_empty())
             .then(|| waves(ring, meta_voters, &servers, request.at_once))
@@ -153,11 +150,8 @@ fn rolling_steps(
             gate = gate.map(|(gate, failures)| (gate.at_least(failures), failures));
         }
         if let Some((gate, _)) = &gate {
-            gate.steps(
-                &mut steps,
-                Phase::Sequential(2 * index + usize::from(wave.len() > 1)),
-                &nodes[wave[0]],
-            );
+            let phase = Phase::Sequential(2 * index + usize::from(wave.len() > 1));
+            gate.steps(&mut steps, phase, &nodes[wave[0]]);
         }
     }
     steps.into_numbered()

@@ -7,7 +7,7 @@ use dkc_base::ids::Namespace;
 use super::grants::namespaces;
 use super::header::endpoints;
 use super::steps::{ObservedNode, Phase, Steps};
-use super::{ClusterAction, Operation, PastPlan};
+use super::{ClusterAction, DeployRequest, Operation};
 use crate::model::{Inventory, NodeName};
 use crate::observed::ObservedState;
 use crate::ring_facts::RingFacts;
@@ -26,14 +26,10 @@ pub(super) fn revocation_steps(
     let before = place.view().certificate;
     let Some((access, had)) = before.and_then(|before| before.access.zip(before.namespaces)) else { return };
     let lost: Vec<Namespace> = had.difference(&namespaces(inventory, place)).cloned().collect();
-    let endpoints = endpoints(inventory, observed, cluster);
-    if !lost.is_empty() && !endpoints.is_empty() {
-        let by = operation.id.clone();
-        steps.cluster_action(
-            phase,
-            endpoints,
-            ClusterAction::TakeBack { access, slave: *id, namespaces: lost, by },
-        );
+    if !lost.is_empty() {
+        let action =
+            ClusterAction::TakeBack { access, slave: *id, namespaces: lost, by: operation.id.clone() };
+        steps.cluster_action(phase, endpoints(inventory, observed, cluster), action);
     }
 }
 
@@ -42,10 +38,10 @@ pub(super) fn revocation_steps(
 pub(super) fn pending_revocation_steps(
     steps: &mut Steps,
     (inventory, observed): (&Inventory, &ObservedState),
-    operation: &Operation,
-    past: &[PastPlan],
+    request: &DeployRequest,
     nodes: &[ObservedNode<'_>],
 ) {
+    let DeployRequest { operation, past, .. } = request;
     let mut taken = BTreeSet::new();
     let left =
         past.iter().flat_map(|past| past.plan.steps.iter().filter(|step| !past.done.contains(&step.number)));
@@ -64,11 +60,7 @@ pub(super) fn pending_revocation_steps(
             continue;
         }
         let (access, slave, namespaces, by) = (*access, *slave, namespaces.clone(), operation.id.clone());
-        let endpoints = endpoints(inventory, observed, cluster);
-        steps.cluster_action(
-            Phase::Finish,
-            endpoints,
-            ClusterAction::TakeBack { access, slave, namespaces, by },
-        );
+        let action = ClusterAction::TakeBack { access, slave, namespaces, by };
+        steps.cluster_action(Phase::Finish, endpoints(inventory, observed, cluster), action);
     }
 }

@@ -76,7 +76,8 @@ pub fn ring(
     let facts = require_ring(inventory, observed, name)?;
     let mut numbers = Vec::new();
     for number in &request.numbers {
-        numbers.push(facts.node(*number).ok_or_else(|| not_in_ring(name, *number))?);
+        let not_in_ring = || Refusal::not_serving(name, &format!("No.{number} has not joined it"));
+        numbers.push(facts.node(*number).ok_or_else(not_in_ring)?);
     }
     let running = facts.view.operation.as_ref();
     let is_abort = request.word == RingSubcommand::AbortMerge;
@@ -127,7 +128,7 @@ pub fn ring(
     plan.target = inventory.generation.next_if(!plan.leaves.is_empty());
     plan.steps = steps.into_numbered();
     check_legal(&plan, &facts, name)?;
-    plan.impact.extend(subcommand_impact(request.word, &facts));
+    plan.impact.push(subcommand_impact(request.word, &facts).into());
     plan.undo = match running.filter(|_| is_abort) {
         // Aborting an operation also withdraws its pending members, so a merge would have nothing to do.
         Some(running) => command_for(&running.what, name),
@@ -152,15 +153,11 @@ fn check_legal(plan: &Plan, facts: &RingFacts<'_>, cluster: &ClusterName) -> Res
             _ => continue,
         };
         if let MetaReply::Refused(reason) = state.apply(&command) {
-            return Err(refuse_illegal(cluster, &reason.to_string()).into());
+            let advice = format!("status cluster -n {cluster}   (shows each member's state)");
+            return Err(Refusal::new(error_ids::ILLEGAL_WORD, reason.to_string()).advise([advice]).into());
         }
     }
     Ok(())
-}
-
-fn not_in_ring(cluster: &ClusterName, number: MemberNo) -> PlanRefusals {
-    let reason = format!("No.{number} has not joined it");
-    Refusal::not_serving(cluster, &reason).into()
 }
 
 fn add_service_changes(word: RingSubcommand, nodes: &[&Node], changes: &mut RingChangeBuilder<'_>) {
@@ -225,24 +222,21 @@ fn add_abort_changes(facts: &RingFacts<'_>, changes: &mut RingChangeBuilder<'_>)
     }
 }
 
-fn subcommand_impact(word: RingSubcommand, facts: &RingFacts<'_>) -> Vec<String> {
+fn subcommand_impact(word: RingSubcommand, facts: &RingFacts<'_>) -> &'static str {
     let view = facts.view;
     let is_automatic = view.is_automerge && !view.is_merge_suspended;
-    let one = |text: &str| vec![text.to_owned()];
     match word {
         RingSubcommand::ServiceIn | RingSubcommand::ServiceOut if is_automatic => {
-            one("the merge starts automatically")
+            "the merge starts automatically"
         }
-        RingSubcommand::ServiceIn | RingSubcommand::ServiceOut => one("no data moves before MERGE"),
-        RingSubcommand::Merge => one("data moves to its new replicas; the cluster keeps serving"),
-        RingSubcommand::CompleteMerge => one("the new replicas take over; this cannot be undone"),
-        RingSubcommand::AbortMerge => one("data stays where it is; copies are dropped"),
-        RingSubcommand::SuspendMerge => {
-            one("no merge starts or completes automatically until nosuspendmerge")
-        }
-        RingSubcommand::NoSuspendMerge => one("pending changes merge now if automerge is on"),
+        RingSubcommand::ServiceIn | RingSubcommand::ServiceOut => "no data moves before MERGE",
+        RingSubcommand::Merge => "data moves to its new replicas; the cluster keeps serving",
+        RingSubcommand::CompleteMerge => "the new replicas take over; this cannot be undone",
+        RingSubcommand::AbortMerge => "data stays where it is; copies are dropped",
+        RingSubcommand::SuspendMerge => "no merge starts or completes automatically until nosuspendmerge",
+        RingSubcommand::NoSuspendMerge => "pending changes merge now if automerge is on",
         RingSubcommand::Split(_) => {
-            one("no data moves; writes to the new tablet wait until it has a leader, less than a second")
+            "no data moves; writes to the new tablet wait until it has a leader, less than a second"
         }
     }
 }
@@ -261,9 +255,4 @@ fn undo_advice(request: &RingRequest) -> String {
     };
     let members: String = request.numbers.iter().map(|number| format!(" --no {number}")).collect();
     format!("ring {next} -n {name}{members}")
-}
-
-fn refuse_illegal(cluster: &ClusterName, reason: &str) -> Refusal {
-    Refusal::new(error_ids::ILLEGAL_WORD, reason.to_owned())
-        .advise([format!("status cluster -n {cluster}   (shows each member's state)")])
 }

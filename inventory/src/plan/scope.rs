@@ -116,17 +116,11 @@ fn numbered_servers(
     }
     let numbers: BTreeSet<&MemberNo> = numbers.iter().collect();
     let missing = numbers.iter().filter(|number| inventory.server(cluster, ***number).is_none());
-    let refusals =
-        missing.map(|number| unknown_name_refusal("server No.", number, all.iter().map(node_number_text)));
+    let known: BTreeSet<MemberNo> =
+        inventory.members_of(cluster).iter().map(|server| server.number).collect();
+    let refusals = missing.map(|number| unknown_name_refusal("server No.", number, known.iter()));
     PlanRefusals::unless_empty(refusals.collect())?;
     Ok(numbers.into_iter().map(|n| NodeName::Server(cluster.clone(), *n)).collect())
-}
-
-fn node_number_text(node: &NodeName) -> String {
-    match node {
-        NodeName::Server(_, number) => number.to_string(),
-        NodeName::Slave(_, id) => id.to_string(),
-    }
 }
 
 pub(super) fn hosts_of(inventory: &Inventory, nodes: &[NodeName]) -> BTreeSet<HostAddress> {

@@ -2,6 +2,7 @@
 //!
 //! No node stops before its data has moved. A removed member can never rejoin.
 
+use dkc_base::text::join;
 use dkc_cluster::ring::ServiceState;
 
 use super::HostAction;
@@ -14,9 +15,7 @@ use crate::observed::HostView;
 
 impl<'a> Membership<'a> {
     pub(super) fn leaving_numbers(&self) -> String {
-        let numbers: Vec<String> =
-            self.leaving.iter().map(|server| format!("No.{}", server.number)).collect();
-        numbers.join(" ")
+        join(self.leaving.iter().map(|server| format!("No.{}", server.number)), " ")
     }
 
     pub(super) fn shrink_undo(&self) -> String {

@@ -132,11 +132,10 @@ fn plan_pairing(
             append_phase(&mut plan, &servers, request.backup.clone());
         }
     }
-    let bytes = source.view.ring.tablets.iter().map(|place| source.tablet_bytes(place.tablet)).sum();
     plan.impact.extend([
         format!(
             "{standby} copies what it lacks of the {} in {primary}, follows every change, and refuses writes",
-            amount(bytes)
+            amount(source.data_bytes())
         ),
         format!("the servers of both clusters and the slaves of {primary} must reach the servers of both"),
         "neither cluster can be rolled back to a release without standby clusters afterwards".into(),
@@ -282,12 +281,10 @@ fn planned_impact(
     partner: &ClusterName,
 ) -> [String; 2] {
     let is_old = |node: &NodeName| {
-        let program = observed.node(node).and_then(|view| view.status.as_ref()?.program.as_ref());
-        node.is_server()
-            && program
-                .is_some_and(|status| status.versions.wire.newest < u32::from(WIRE_VERSION_BOUNDED_PROMOTION))
+        let program = observed.node(node).and_then(|view| view.running_program());
+        program.is_some_and(|status| status.versions.wire.newest < u32::from(WIRE_VERSION_BOUNDED_PROMOTION))
     };
-    let old = [cluster, partner].into_iter().flat_map(|name| inventory.nodes_of(name)).find(is_old);
+    let old = [cluster, partner].into_iter().flat_map(|name| inventory.servers_of(name)).find(is_old);
     let pause = match old {
         Some(node) => format!("writes pause without a time limit, because {node} runs an earlier release"),
         None => format!(
@@ -324,11 +321,9 @@ fn forced_impact(cluster: &ClusterName, status: &StandbyStatus) -> Vec<String> {
 fn stranded_slaves(inventory: &Inventory, observed: &ObservedState, cluster: &ClusterName) -> Vec<NodeName> {
     let is_running = |node: &NodeName| observed.node(node).is_some_and(|view| view.status.is_some());
     let is_stranded = |node: &NodeName| {
-        !node.is_server()
-            && is_running(node)
-            && !observed.partner_link(node).is_some_and(|link| link.is_reached)
+        is_running(node) && !observed.partner_link(node).is_some_and(|link| link.is_reached)
     };
-    inventory.nodes_of(cluster).into_iter().filter(is_stranded).collect()
+    inventory.slave_nodes_of(cluster).into_iter().filter(is_stranded).collect()
 }
 
 /// Plans to separate a cluster from its partner. A partner that does not answer keeps its role.

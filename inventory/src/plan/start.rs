@@ -94,7 +94,7 @@ pub fn start(
         .extend(observed_nodes.iter().filter(|p| !is_running(p)).filter_map(|p| drift_warning(inventory, p)));
     plan.impact.extend(slave_warning(inventory, &observed_nodes));
     // The undo stops only the nodes that this plan starts.
-    let stopped = observed_nodes.iter().filter(|place| !is_running(place) && !is_kept(place));
+    let stopped = observed_nodes.iter().filter(|place| !is_running(place));
     let stop = command_for_nodes(inventory, "stop", stopped.map(|place| &place.node));
     plan.undo = stop.unwrap_or_else(|| "not needed: these nodes were already running".into());
     plan.steps = steps.into_numbered();
@@ -222,8 +222,7 @@ fn initial_members_refusal(
         let advice = format!("destroy cluster -n {cluster}, then deploy and start it");
         return Some(Refusal::new(error_ids::FOUNDERS_MISSING, message).advise([advice]));
     }
-    let initial_members = entry.servers.iter();
-    let names = initial_members.map(|server| NodeName::Server(cluster.clone(), server.number));
+    let names = entry.servers.iter().map(|server| NodeName::Server(cluster.clone(), server.number));
     let is_missing =
         |node: &NodeName| !nodes.contains(node) && !observed.node(node).is_some_and(NodeView::is_running);
     let missing: Vec<String> = names.filter(is_missing).map(|node| node.to_string()).collect();

@@ -13,8 +13,9 @@ use dkc_cluster::config::{NodeConfig, layout};
 use serde::Serialize;
 
 use super::authority::{Authorities, AuthorityView};
-use super::deploy::{config_step, ownership_refusal, restart_command, service_step};
+use super::deploy::{config_step, restart_command, service_step};
 use super::diff::unified;
+use super::ownership::ownership_refusal;
 use super::steps::{ObservedNode, nodes_with_facts};
 use super::{HostAction, Program, Refusal};
 use crate::config_drift::ConfigAction;

@@ -136,9 +136,8 @@ pub fn rotate(
 /// Refuses a node that runs the first release. That program reads its key from a separate file, where it
 /// would find the old key. The key would not match the new certificate, so the node could not start again.
 fn cannot_read_key(place: &ObservedNode<'_>) -> Option<Refusal> {
-    let text = "a key stored in the certificate file".to_owned();
-    let (host, node) = (place.host.clone(), place.node.clone());
-    (!place.facts.node(&node).takes_certificates()).then_some(Refusal::program_too_old(&host, &node, &text))
+    let text = "a key stored in the certificate file";
+    (!place.view().takes_certificates()).then(|| Refusal::program_too_old(&place.host, &place.node, text))
 }
 
 fn rotation_impact(
@@ -194,50 +193,37 @@ struct RotationBuilder<'a> {
 }
 
 impl RotationBuilder<'_> {
-    fn rotate_leaves(&mut self) {
-        self.issue();
-        self.reload();
-    }
-
     fn authority(&mut self, name: &ClusterName) {
         self.rotate(name, AuthorityStep::Begin);
-        self.on_each_node(|place| HostAction::TrustAuthorities { dir: place.dir() });
-        self.reload();
+        self.update_trust();
         self.rotate(name, AuthorityStep::Switch);
-        self.issue();
-        self.reload();
+        self.rotate_leaves();
         self.rotate(name, AuthorityStep::End);
-        self.on_each_node(|place| HostAction::TrustAuthorities { dir: place.dir() });
+        self.update_trust();
+    }
+
+    fn update_trust(&mut self) {
+        self.on_each_node(|place| Some(HostAction::TrustAuthorities { dir: place.dir() }));
         self.reload();
     }
 
-    fn on_each_node(&mut self, action: impl Fn(&ObservedNode<'_>) -> HostAction) {
-        for place in self.nodes {
-            self.steps.node(Phase::Sequential(self.next_turn), place, action(place));
-        }
-        self.next_turn += 1;
-    }
-
-    fn issue(&mut self) {
-        for place in self.nodes {
-            let Some(uuid) = self.inventory.uuid_of(&place.node) else { continue };
-            self.steps.node(
-                Phase::Sequential(self.next_turn),
-                place,
-                issue_certificate(self.inventory, place, uuid),
-            );
-        }
-        self.next_turn += 1;
+    fn rotate_leaves(&mut self) {
+        let inventory = self.inventory;
+        self.on_each_node(|place| Some(issue_certificate(inventory, place, inventory.uuid_of(&place.node)?)));
+        self.reload();
     }
 
     /// Makes the running nodes reload their certificates. A stopped node reads them when it starts.
     fn reload(&mut self) {
-        for place in self.nodes.iter().filter(|place| is_running(place)) {
-            self.steps.node(
-                Phase::Sequential(self.next_turn),
-                place,
-                HostAction::ReloadCertificates { dir: place.dir() },
-            );
+        self.on_each_node(|place| {
+            is_running(place).then(|| HostAction::ReloadCertificates { dir: place.dir() })
+        });
+    }
+
+    fn on_each_node(&mut self, action_for: impl Fn(&ObservedNode<'_>) -> Option<HostAction>) {
+        for place in self.nodes {
+            let Some(action) = action_for(place) else { continue };
+            self.steps.node(Phase::Sequential(self.next_turn), place, action);
         }
         self.next_turn += 1;
     }
@@ -263,8 +249,7 @@ pub fn revoke(
     let name = &request.cluster;
     Target::Servers { cluster: name.clone(), numbers: Vec::new() }.nodes(inventory)?;
     let Some((uuid, id)) = identity_of(inventory, observed, name, request.slave) else {
-        let of_cluster = inventory.slaves.iter().filter(|(_, slave)| slave.cluster == *name);
-        let known = of_cluster.map(|(id, _)| id.to_string()).collect::<Vec<_>>();
+        let known: Vec<String> = inventory.slaves_of(name).iter().map(ToString::to_string).collect();
         return Err(Refusal::unknown_name("slave", &request.slave.to_string(), &known).into());
     };
     let facts = require_ring(inventory, observed, name)?;

@@ -79,13 +79,8 @@ pub fn issue_token(
         }
     }
     plan.undo = format!("token revoke -n {cluster} {}", token.id);
-    set_only_step(
-        &mut plan,
-        inventory,
-        observed,
-        cluster,
-        ClusterAction::IssueToken { token: token.clone() },
-    );
+    let action = ClusterAction::IssueToken { token: token.clone() };
+    set_only_step(&mut plan, inventory, observed, cluster, action);
     plan.check(inventory, observed)
 }
 

@@ -219,7 +219,8 @@ fn steps(
     }
     let mut at = 0;
     for (index, upgrade) in upgrades.iter().enumerate() {
-        node_steps(&mut steps, Phase::Sequential(at), request, upgrade);
+        let phase = Phase::Sequential(at);
+        node_steps(&mut steps, phase, request, upgrade);
         at += 1;
         // The cluster cannot pass the health check before all servers that are down have been started.
         let is_next_down =
@@ -227,11 +228,7 @@ fn steps(
         if let Some(gate) = gate.filter(|_| upgrade.is_started && !is_next_down) {
             // Within a phase, only steps on the same host run in order. The health check after a slave runs
             // on a server's host, so it needs a phase of its own.
-            let phase = if upgrade.place.node.is_server() {
-                Phase::Sequential(at - 1)
-            } else {
-                Phase::Sequential(at)
-            };
+            let phase = if upgrade.place.node.is_server() { phase } else { Phase::Sequential(at) };
             gate.steps(&mut steps, phase, &upgrade.place);
             at += 1;
         }

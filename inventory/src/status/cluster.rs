@@ -8,6 +8,7 @@ use serde::Serialize;
 use super::{RingReport, is_zero};
 use crate::condition::{NodeCondition, State};
 use crate::divergence::{has_left, unlisted_members};
+use crate::edit::counted;
 use crate::liveness::ClusterLiveness;
 use crate::model::{Inventory, NodeName, Server};
 use crate::observed::ObservedState;
@@ -216,9 +217,8 @@ fn sum_quota_usage(servers: &[&ServerStatus]) -> Vec<QuotaStatus> {
 /// Summarises activity and failure tolerance. The result is empty for a cluster that is not serving.
 fn summary(ring: Option<&RingReport>, tolerates: Option<u32>) -> String {
     let Some(count) = tolerates else { return String::new() };
-    let failures = if count == 1 { "failure" } else { "failures" };
     let mut parts = ring.map(RingReport::words).unwrap_or_default();
-    parts.push(format!("tolerates {count} {failures}"));
+    parts.push(format!("tolerates {}", counted(count, "failure")));
     parts.join("; ")
 }
 

@@ -120,10 +120,7 @@ impl ReplicaChange<'_> {
             plan.impact.push(format!("after this, the servers of {name} cannot be rolled back to 0.2.0"));
         }
         actions.extend([wait_healthy(copies), ClusterAction::EndOperation { id }]);
-        let mut remaining = inventory.servers_of(name);
-        remaining
-            .retain(|node| !matches!(node, NodeName::Server(_, number) if self.leaving().contains(number)));
-        plan.steps = merge_steps(inventory, observed, &remaining, actions);
+        plan.steps = merge_steps(inventory, observed, &self.remaining(inventory), actions);
         Ok(Some(plan))
     }
 
