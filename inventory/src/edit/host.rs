@@ -104,7 +104,7 @@ fn wanted_host(request: &RegisterHosts) -> Result<Host, EditError> {
     Ok(host)
 }
 
-/// Sorts `validation` and removes duplicates. The order of groups and keys has no meaning.
+/// Sorts `entries` and removes duplicates. The order of groups and keys has no meaning.
 fn sorted_unique(entries: &[String]) -> Vec<String> {
     entries.iter().cloned().collect::<BTreeSet<_>>().into_iter().collect()
 }

@@ -82,7 +82,8 @@ pub(super) struct Listener<P: Protocol> {
 
 impl<P: Protocol> Listener<P> {
     /// Accepts connections until `stop` is true. Then it drops the socket and `stop`, which tells a reload
-    /// that the address is released. It closes idle connections, and gives busy ones `STOP_TIMEOUT` to finish.
+    /// that the address is released. It closes idle connections, and gives busy ones `STOP_TIMEOUT` to
+    /// finish.
     pub async fn run(self, mut stop: watch::Receiver<bool>) {
         let (mut connections, is_ending) = (JoinSet::new(), Arc::new(AtomicBool::new(false)));
         let mut acceptor = accept::Acceptor::new("client", accept::PAUSE);

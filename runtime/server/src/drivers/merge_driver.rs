@@ -86,8 +86,8 @@ impl MergeDriver {
             if state.is_founded() && !self.leadership.is_stopping() {
                 self.sync_automerge(&state).await;
                 self.do_steps(&state, &mut schedule).await;
-                // During a merge, search for leftover learners at most once per `IDLE_POLL_INTERVAL`. The search
-                // visits every local tablet, and a merge changes the meta state many times a second.
+                // During a merge, search for leftover learners at most once per `IDLE_POLL_INTERVAL`. The
+                // search visits every local tablet, and a merge changes the meta state many times a second.
                 if state.merge().is_none() || tidy_at <= Instant::now() {
                     self.remove_leftover_learners(&state).await;
                     tidy_at = Instant::now() + IDLE_POLL_INTERVAL;

@@ -138,9 +138,9 @@ impl ReplicaChecks {
         }
     }
 
-    /// Compares the replicas of each tablet that this server leads, about once per `ROUND_DURATION`. The order is
-    /// random, so that a server that restarts before it finishes a round does not always miss the same
-    /// tablets. Never returns.
+    /// Compares the replicas of each tablet that this server leads, about once per `ROUND_DURATION`. The
+    /// order is random, so that a server that restarts before it finishes a round does not always miss the
+    /// same tablets. Never returns.
     pub async fn keep_comparing(self: Arc<Self>) {
         let led = || -> Vec<Arc<Group>> {
             self.replicas.tablets().into_iter().filter(|group| group.is_leader()).collect()

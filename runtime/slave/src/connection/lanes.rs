@@ -70,8 +70,8 @@ impl<P: Protocol> Execution<'_, '_, P> {
     }
 
     /// Executes the commands at these positions in order. The router executes nothing after a refused
-    /// command, so this function resolves the refusal with `outcome_after_refusal` and sends the remaining commands
-    /// as a new run.
+    /// command, so this function resolves the refusal with `outcome_after_refusal` and sends the remaining
+    /// commands as a new run.
     async fn run(&self, positions: &[usize]) -> Vec<Outcome> {
         let mut outcomes = Vec::with_capacity(positions.len());
         self.note_writes(positions);

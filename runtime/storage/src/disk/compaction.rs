@@ -28,7 +28,8 @@ use crate::space::reclaim::MERGED_AT_ONCE_BYTES;
 pub const TABLES_DIRECTORY: &str = "tables";
 pub const VALUES_DIRECTORY: &str = "blobs";
 const TABLE_BYTES: u64 = 16 << 20;
-/// The most compactions in one call of `compact_with_strategy`. Each one moves a few tables to the next level.
+/// The most compactions in one call of `compact_with_strategy`. Each one moves a few tables to the next
+/// level.
 const STEPS_MAX: usize = 8;
 /// The engine compacts level 0 when it has this many tables. Each such compaction rewrites the next level,
 /// even if the new tables have few rows, as after a split.

@@ -89,7 +89,8 @@ impl ValuePointer {
         Ok(self.describes(key, &record))
     }
 
-    /// Like [`Self::points_to_value_of`], but also reads the value from this blob file and verifies its checksum.
+    /// Like [`Self::points_to_value_of`], but also reads the value from this blob file and verifies its
+    /// checksum.
     pub fn is_intact(&self, key: &[u8], file: &File) -> io::Result<bool> {
         let mut record = vec![0; HEADER_BYTES + key.len() + self.counts.stored_bytes as usize];
         file.read_exact_at(&mut record, self.offset)?;
