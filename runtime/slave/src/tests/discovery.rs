@@ -17,7 +17,11 @@ async fn sentinel() -> TestSlave {
 
 /// Sends inline commands on a new connection, and returns the replies without their lengths.
 async fn replies(slave: &TestSlave, commands: &str) -> String {
-    let (mut stream, mut all) = (TcpStream::connect(&slave.redis).await.unwrap(), String::new());
+    replies_at(&slave.redis, commands).await
+}
+
+async fn replies_at(address: &str, commands: &str) -> String {
+    let (mut stream, mut all) = (TcpStream::connect(address).await.unwrap(), String::new());
     stream.write_all(format!("{commands}\r\nquit\r\n").as_bytes()).await.unwrap();
     stream.read_to_string(&mut all).await.unwrap();
     Vec::from_iter(all.lines().filter(|line| !line.starts_with(['$', '*']))).join(" ")
@@ -71,7 +75,7 @@ async fn a_sentinel_on_loopback_has_a_second_address_until_the_emulation_ends() 
         .await;
         let listed = replies(&slave, &format!("sentinel sentinels {name}")).await;
         assert!(listed.contains(&format!("ip 127.255.255.254 port {port} ")), "{listed}");
-        exchange(&mut TcpStream::connect(&second).await.unwrap(), b"ping\r\n", "+PONG\r\n").await;
+        assert_eq!(replies_at(&second, "ping").await, "+PONG +OK");
     }
     reload(&slave, |pairs| pairs[2].emulate = None).await;
     assert!(TcpStream::connect(&second).await.is_err());
