@@ -17,7 +17,7 @@ const AGREEING_NODES_MIN: usize = 3;
 #[derive(Default)]
 pub(crate) struct PairEmulation {
     pub kind: Option<Emulation>,
-    /// See `second_sentinel.rs`.
+    /// The address on which the pair acts as a second Sentinel (see `second_sentinel.rs`).
     pub second_address: Option<SocketAddr>,
     addresses: Mutex<Vec<NodeAddress>>,
     /// The siblings that passed their last probe.

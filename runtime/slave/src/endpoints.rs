@@ -52,7 +52,7 @@ pub(super) struct Endpoint {
     pub activity: Arc<PairActivity>,
     pub emulation: Arc<PairEmulation>,
     pub socket: Arc<Socket>,
-    /// See `second_sentinel.rs`.
+    /// The socket on which the pair acts as a second Sentinel (see `second_sentinel.rs`).
     pub second_socket: Option<Arc<Socket>>,
     /// Set to true to make the pair stop accepting and close its connections.
     pub stop: watch::Sender<bool>,

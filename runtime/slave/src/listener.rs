@@ -72,7 +72,7 @@ impl AcceptedStream {
 /// The accept loop of one pair.
 pub(super) struct Listener<P: Protocol> {
     pub socket: Arc<Socket>,
-    /// See `second_sentinel.rs`.
+    /// The socket on which the pair acts as a second Sentinel (see `second_sentinel.rs`).
     pub second_socket: Option<Arc<Socket>>,
     /// Present if the pair uses TLS.
     pub tls: Option<Arc<Tls>>,
@@ -196,7 +196,6 @@ impl<P: Protocol> Listener<P> {
 async fn accept_either(first: &Socket, second: Option<&Socket>) -> io::Result<AcceptedStream> {
     let Some(second) = second else { return first.accept().await };
     tokio::select! {
-        biased;
         accepted = first.accept() => accepted,
         accepted = second.accept() => accepted,
     }

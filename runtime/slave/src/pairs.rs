@@ -113,7 +113,7 @@ impl Pairs {
             let successor = wanted.iter().find(|pair| endpoint.pair.stays_open_as(pair));
             successor.is_some_and(|pair| endpoint.credentials.can_become(&Databases::for_pair(pair, wanted)))
         };
-        let (mut kept, closed): (Vec<Endpoint>, Vec<Endpoint>) =
+        let (mut kept, mut closed): (Vec<Endpoint>, Vec<Endpoint>) =
             std::mem::take(&mut state.open).into_iter().partition(is_wanted);
         for endpoint in &closed {
             endpoint.stop.send_replace(true);
@@ -135,9 +135,12 @@ impl Pairs {
                 }
                 None => {
                     let second = second_sentinel::address(pair).and_then(|address| {
-                        let mut bound = closed.iter().filter_map(|endpoint| endpoint.second_socket.clone());
-                        bound
-                            .find(|old| old.address() == Some(address))
+                        // Two pairs may have the same port, and must never share a socket.
+                        closed
+                            .iter_mut()
+                            .find_map(|old| {
+                                old.second_socket.take_if(|socket| socket.address() == Some(address))
+                            })
                             .or_else(|| second_sentinel::bind(address))
                     });
                     let (endpoint, run) = endpoints::open(
