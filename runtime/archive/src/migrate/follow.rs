@@ -284,11 +284,9 @@ impl Follower {
         let namespace = migration.target.namespace(*database);
         let slot = slot_of(&namespace, &operation.key);
         let is_in_one_slot = operation.keys().skip(1).all(|key| slot_of(&namespace, key) == slot);
-        // The slave can store the result of a `SORT` without patterns in another slot.
-        let needs_one_slot = !matches!(operation.act, Act::Sort(_)) || operation.act.has_patterns();
-        if needs_one_slot && !is_in_one_slot && !std::mem::replace(&mut self.has_warned_of_slots, true) {
+        if !is_in_one_slot && !std::mem::replace(&mut self.has_warned_of_slots, true) {
             migration.shell.warn(&format!(
-                "an application uses {name} on keys in different slots. That will fail with CROSSSLOT in namespace \
+                "an application uses {name} on keys in different slots. That can fail with CROSSSLOT in namespace \
                  {namespace}; we recommend the one-slot namespace {{{namespace}}} instead"
             ));
         }
