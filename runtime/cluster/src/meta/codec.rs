@@ -67,7 +67,7 @@ pub enum BadBytes {
         what: &'static str,
     },
     /// The version is unknown. A later release or another program wrote the data.
-    #[error("the {what} has format version {found}; this program knows 1 to {META_FORMAT_VERSION}")]
+    #[error("the {what} has format version {found}, which this program cannot read")]
     Version {
         /// The kind of value that was being decoded.
         what: &'static str,

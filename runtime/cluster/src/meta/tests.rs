@@ -526,12 +526,12 @@ fn the_encoding_of_commands_never_changes() {
 }
 
 #[test]
-fn bytes_of_another_version_or_kind_are_refused_with_a_message() {
+fn a_snapshot_that_is_empty_damaged_or_too_new_is_refused_with_a_message() {
     let check = |bytes: &[u8], want: &str| {
         assert_eq!(MetaState::decode(bytes).unwrap_err().to_string(), want);
     };
     check(&[], "the meta snapshot is empty");
-    check(&[11, 1, 2], "the meta snapshot has format version 11; this program knows 1 to 1");
+    check(&[11, 1, 2], "the meta snapshot has format version 11, which this program cannot read");
     let mut long = bootstrapped(1).encode();
     long.push(0);
     check(&long, "the meta snapshot is damaged: 1 bytes too many");
