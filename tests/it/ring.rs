@@ -10,7 +10,7 @@ use crate::support::wait_for;
 use crate::support::writer::start_writer;
 
 #[test]
-fn merges_are_aborted_and_run_manually() {
+fn an_aborted_merge_can_be_retried_and_a_suspended_one_runs_manually() {
     let lab = with_a_partitioned_spare();
     abortmerge_reverts_and_the_same_command_starts_again(&lab);
     merges_held_by_suspendmerge_or_without_automerge_are_run_manually(&lab);

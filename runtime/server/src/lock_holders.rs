@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_lock_holder_counts_as_silent_only_if_its_heartbeats_could_have_arrived() {
+    async fn a_lock_holders_silence_counts_only_during_uptime_and_if_its_release_sends_heartbeats() {
         let (holders, day, second) =
             (LockHeartbeats::default(), Duration::from_secs(86_400), Duration::from_secs(1));
         assert_eq!(holders.silent_for(OperationId(Uuid::from_u128(1)), day), None, "of an earlier release");

@@ -101,7 +101,7 @@ impl CollectionKind {
         }
     }
 
-    /// Returns the type by which the model knows the collection, or `None` for a paged string.
+    /// Returns the matching [`Kind`], or `None` for a paged string.
     pub fn model_kind(self) -> Option<Kind> {
         match self {
             CollectionKind::List => Some(Kind::List),

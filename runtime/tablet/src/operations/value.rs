@@ -1,7 +1,7 @@
 //! Translates between the entries of a collection and the elements of its value ([`dkc_kv::model`]). The
 //! callers add only their limits and their encodings.
 //!
-//! *Invariant (R1):* every release visits the same entries in the same order, and returns the same cursors.
+//! *Invariant (R1):* every release returns the same elements and cursors, and meters the same bytes.
 
 use bytes::Bytes;
 use dkc_kv::Score;
@@ -19,7 +19,7 @@ use crate::head::marks::{BY_CONSUMER, BY_SCORE, BY_TIME, ELEMENT, FIELD_TIME, RE
 use crate::stop::ActResult;
 use crate::view::View;
 
-/// The next entry of a collection, as the budget of a read sees it.
+/// The mark and the sizes of a collection's next entry.
 pub struct NextEntry {
     pub mark: u8,
     pub name_bytes: usize,
@@ -31,7 +31,7 @@ pub struct NextEntry {
 }
 
 impl<R: Rows> View<'_, R> {
-    /// Passes the elements from a cursor on to `take`, for as long as `fits` accepts their entries. Returns
+    /// Starts at the cursor `from`, and passes elements to `take` while `fits` accepts their entries. Returns
     /// the cursor of the refused entry. Expired fields are included unless `settle` has removed them.
     pub(super) fn read_elements(
         &self,

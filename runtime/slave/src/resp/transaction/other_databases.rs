@@ -23,7 +23,7 @@ const NOT_ATOMIC: &str = "EXECABORT Transaction discarded because its writes can
     in another database. Keep the watched and the written keys in one database.";
 
 impl Transaction {
-    /// Sets the watched keys of the previous database aside, and takes up those of the next one.
+    /// Saves the watched keys of the previous database, and restores those of the next one.
     pub fn switch_database(&mut self, previous: &Namespace, next: &Namespace) {
         if let Some((first, _)) = self.watched.first() {
             let key = Key { namespace: previous.clone(), bytes: first.clone() };

@@ -126,8 +126,8 @@ impl Resp {
         self.transaction.watched.push((key, version));
     }
 
-    /// Gives up the watch if the slave has lost all its connections since. The cluster may have been created
-    /// again meanwhile, and would then use the same versions for other values.
+    /// Ends the watch if the slave has lost all its connections since `WATCH`. The cluster may have been
+    /// created again meanwhile, and would then use the same versions for other values.
     pub(super) fn check_watch_continuity(&mut self) {
         if let Some(since) = self.transaction.connected_since {
             self.transaction.is_watch_lost = self.service.router.connected_since() != Some(since);
