@@ -320,7 +320,7 @@ impl Resp {
             if self.transaction.is_sealed {
                 return self.refuse(
                     "ERR in a transaction, SELECT and commands that cover several slots, such as KEYS, \
-                     must come before or after all commands on keys",
+                     must come before or after all commands on keys. After WATCH, send them before MULTI",
                 );
             }
             if let Err(reason) = self.fit_into_slots(&mut queued) {
