@@ -65,6 +65,23 @@ pub async fn run_off_runtime_if_large<F: Future>(
     .await
 }
 
+/// Lets other tasks run between short steps that would together block them for longer than [`SHORT`].
+#[derive(Default)]
+pub struct TimeSlice {
+    used: Duration,
+}
+
+impl TimeSlice {
+    /// Adds the time of a step, and yields if the slice is used up.
+    pub async fn spend(&mut self, time: Duration) {
+        self.used += time;
+        if self.used > SHORT && has_threads() {
+            self.used = Duration::ZERO;
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
 /// A mutex that may be held during long work. A task that waits for longer than [`SHORT`] moves the other
 /// tasks off its thread.
 #[derive(Default)]
@@ -114,8 +131,16 @@ impl<T> LongRwLock<T> {
 #[cfg(all(test, not(feature = "simulation")))]
 mod tests {
     use std::sync::{Arc, mpsc};
+    use std::task::{Context, Waker};
 
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn short_steps_yield_whenever_they_have_used_up_their_time_slice() {
+        let (mut slice, mut context) = (TimeSlice::default(), Context::from_waker(Waker::noop()));
+        let yields = [(); 6].map(|()| pin!(slice.spend(SHORT / 2)).poll(&mut context).is_pending());
+        assert_eq!(yields, [false, false, true, false, false, true]);
+    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn work_on_a_large_message_does_not_block_other_tasks_even_after_it_yields() {

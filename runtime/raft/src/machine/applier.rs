@@ -16,12 +16,14 @@ use std::io;
 use std::sync::Arc;
 
 use dkc_kv::Feature;
+use dkc_platform::blocking::TimeSlice;
 use dkc_services::key_events::Outbox;
 use dkc_storage::StorageError;
 use dkc_tablet::{Batch, Outcome};
 use futures::{Stream, TryStreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder};
 use tokio::sync::{Mutex, MutexGuard};
+use tokio::time::Instant;
 
 use super::{Machine, MachineError, Stop, io_error};
 use crate::codec;
@@ -53,6 +55,8 @@ struct Backlog {
     to_skip: BTreeSet<u64>,
     /// The entries that this server has skipped.
     skipped: BTreeSet<u64>,
+    /// A replica that catches up applies thousands of entries without waiting for anything.
+    time_slice: TimeSlice,
 }
 
 impl Applier {
@@ -63,7 +67,8 @@ impl Applier {
         files: Arc<SkippedEntries>,
     ) -> Applier {
         let (end, skipped) = (machine.next_index(), files.for_group(machine.group));
-        let backlog = Backlog { end, waiting: BTreeMap::new(), to_skip: BTreeSet::new(), skipped };
+        let (waiting, to_skip, time_slice) = Default::default();
+        let backlog = Backlog { end, waiting, to_skip, skipped, time_slice };
         Applier { machine, outbox, log, files, backlog: Mutex::new(backlog) }
     }
 
@@ -83,12 +88,14 @@ impl Applier {
         let backlog = &mut *self.lock().await;
         while let Some((entry, responder)) = entries.try_next().await? {
             backlog.end = entry.log_id.index + 1;
+            let started = Instant::now();
             if !self.machine.is_stopped()
                 && let Some(applied) = self.apply(backlog, &entry, responder.is_some()).await?
             {
                 if let Some(responder) = responder {
                     responder.send(applied);
                 }
+                backlog.time_slice.spend(started.elapsed()).await;
                 continue;
             }
             self.defer(backlog, &entry, responder).await?;
@@ -188,7 +195,7 @@ impl Applier {
         }
         while self.machine.next_index() < backlog.end {
             for entry in self.read(self.machine.next_index(), backlog.end)? {
-                let index = entry.log_id.index;
+                let (index, started) = (entry.log_id.index, Instant::now());
                 let is_proposed_here = backlog.waiting.contains_key(&index);
                 let Some(applied) = self.apply(backlog, &entry, is_proposed_here).await? else {
                     return Ok(());
@@ -196,6 +203,7 @@ impl Applier {
                 if let Some((responder, _)) = backlog.waiting.remove(&index) {
                     responder.send(applied);
                 }
+                backlog.time_slice.spend(started.elapsed()).await;
             }
             tokio::task::yield_now().await;
         }
