@@ -89,7 +89,8 @@ impl Group {
     /// Returns whether a copy of the snapshot may lack a key that later changes of the feed build on.
     fn hides_locked_key(&self, snapshot: &FrozenTablet) -> bool {
         let check = |reader: FrozenTabletReader| reader.tablet.has_expired_locked_key(&reader.snapshot);
-        // The index is compared last, which proves that the locks were those of the snapshot.
+        // Read the locks before the applied index. If the index still matches the snapshot, no entry can have
+        // changed the locks since the snapshot was taken.
         let may_have_locks = self.machine.uses_transactions()
             && (self.machine.with_transactions(Transactions::has_locks)
                 || self.machine.applied() != Some(snapshot.applied));

@@ -71,7 +71,8 @@ pub(super) struct Transaction {
     deferred_watches: usize,
     /// The router's `connected_since` when the first version was read.
     connected_since: Option<Instant>,
-    /// True if the versions may be those of an earlier cluster. `EXEC` then answers nil.
+    /// True if the slave has lost all its connections since `WATCH`. The cluster may have been created again
+    /// meanwhile, so `EXEC` answers nil.
     is_watch_lost: bool,
 }
 

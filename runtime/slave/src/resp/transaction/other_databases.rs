@@ -23,7 +23,8 @@ const NOT_ATOMIC: &str = "EXECABORT Transaction discarded because its writes can
     in another database. Keep the watched and the written keys in one database.";
 
 impl Transaction {
-    /// Saves the watched keys of the previous database, and restores those of the next one.
+    /// Handles `SELECT`. Moves `watched` to `watched_elsewhere`, and refills it with the keys that the
+    /// connection watches in the database `next`.
     pub fn switch_database(&mut self, previous: &Namespace, next: &Namespace) {
         if let Some((first, _)) = self.watched.first() {
             let key = Key { namespace: previous.clone(), bytes: first.clone() };

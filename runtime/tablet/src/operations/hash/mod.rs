@@ -16,7 +16,7 @@ use crate::apply::ApplyContext;
 use crate::head::CollectionKind;
 use crate::view::View;
 
-/// What a write does with the expiry time of a field that it replaces.
+/// Whether overwriting a field keeps or clears its expiry time.
 pub(super) enum OldExpiry {
     Keep,
     Clear,
