@@ -20,7 +20,7 @@ use dkc_tablet::{Batch, Item, Outcome, Tablet};
 
 /// The tag puts all keys into one slot, so that any keys can be used together.
 const NAMESPACE: &str = "{replay}";
-/// Maximum number of elements in one read of a collection.
+/// Maximum number of keys or expiry times in one read.
 const PIECE_ELEMENTS: usize = 1000;
 /// Expiry times from this one on are not shifted, so that they cannot overflow.
 const SHIFT_LIMIT_MS: u64 = 1 << 62;
@@ -147,7 +147,7 @@ impl Database {
         let get = Read::Get { key: Key { namespace: self.namespace.clone(), bytes: key.clone() } };
         let content = match self.reply(&get)? {
             Reply::Record(record) => Content::String(record.value),
-            _ => self.collection(key)?,
+            _ => self.collection(key, &PartReader::GENERIC)?,
         };
         let field_expiries =
             if let Content::Hash(pairs) = &content { self.field_expiries(key, pairs)? } else { Vec::new() };
@@ -169,17 +169,9 @@ impl Database {
         Ok(expiries.into_iter().map(|(field, at_ms)| (field, self.unshift_time(at_ms))).collect())
     }
 
-    fn collection(&self, key: &Bytes) -> Result<Content, String> {
-        let Value::Word(name) = self.read(key, Act::Key(KeyAct::Type))? else {
-            return Err(unexpected_reply());
-        };
-        let mut reader = PartReader::new(&name, PIECE_ELEMENTS as u32).ok_or_else(unexpected_reply)?;
-        let mut read_part = |from: Position| loop {
-            match self.read(key, reader.act(&from)) {
-                // The elements are too large for one answer.
-                Err(_) if reader.shrink() => {}
-                reply => return reader.decode(&from, &reply?).ok_or_else(unexpected_reply),
-            }
+    fn collection(&self, key: &Bytes, reader: &PartReader) -> Result<Content, String> {
+        let read_part = |from: Position| -> Result<_, String> {
+            reader.decode(&from, &self.read(key, reader.act(&from))?).ok_or_else(unexpected_reply)
         };
         let (mut content, mut next) = read_part(Position::default())?;
         while let Some(from) = next {
@@ -297,7 +289,7 @@ mod tests {
 
     #[test]
     fn every_data_type_survives_a_round_trip_through_every_format() {
-        // The large values need several reads, records and writes.
+        // The large values need several records and writes.
         for value in [values(3), values(2 * PIECE_ELEMENTS as u64)].concat() {
             let loaded = stored(value.clone()).load(0, &KEY).unwrap();
             let mut decoded = loaded.clone();
@@ -308,6 +300,28 @@ mod tests {
             assert!(sorted(loaded) == value);
             assert!(sorted(stored(sorted(decoded)).load(0, &KEY).unwrap()) == value);
         }
+    }
+
+    #[test]
+    fn the_generic_read_returns_the_same_elements_as_the_commands_for_released_servers() {
+        let unsorted = Content::Hash(vec![("b".into(), "1".into()), ("a".into(), "2".into())]);
+        // The tablet ends a part after 10,000 elements.
+        for value in values(10_001).into_iter().skip(1).chain([unsorted.into()]) {
+            let database = stored(value);
+            let Ok(Value::Word(name)) = database.read(&KEY, Act::Key(KeyAct::Type)) else {
+                panic!("no type")
+            };
+            let expected = database.collection(&KEY, &PartReader::new(&name, 1000).unwrap()).unwrap();
+            assert!(database.collection(&KEY, &PartReader::GENERIC).unwrap() == expected, "{name:?}");
+        }
+    }
+
+    #[test]
+    fn elements_that_exceed_an_answer_together_are_read_in_separate_parts() {
+        let list = Content::List(vec![vec![1u8; 2 << 20].into(), vec![2u8; 31 << 20].into(), "last".into()]);
+        let mut database = stored(list.clone().into());
+        database.tablet.set_value_max_bytes(31 << 20);
+        assert!(database.collection(&KEY, &PartReader::GENERIC).unwrap() == list);
     }
 
     #[test]

@@ -7,8 +7,8 @@
 //!                           └── edits   the change feed
 //! ```
 //!
-//! Only the tablet knows the rows of a value (`operations/value.rs` in `dkc-tablet`). It may run on a server
-//! of an earlier release, so [`PartReader`] and [`ValuePart::into_writes`] reach it with ordinary actions.
+//! Only the tablet knows the rows of a value (`operations/value.rs` in `dkc-tablet`). Other crates reach it
+//! with the actions of [`PartReader`] and [`ValuePart::into_writes`].
 //!
 //! A large collection is a sequence of parts, so it does not have to be in memory at once.
 
@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::iter;
 
 use bytes::Bytes;
-pub use read::{PartReader, Position, field_expiries, field_times_act};
+pub use read::{GENERIC_READ, PartReader, Position, field_expiries, field_times_act};
 pub use write::{ELEMENT_REST_BYTES, WRITE_BYTES, expire_fields};
 
 use crate::KEY_MAX_BYTES;

@@ -1,5 +1,7 @@
-//! Reads a collection from a tablet in parts. It uses only operations that every release answers, and the
-//! caller sends them.
+//! Reads a collection from a tablet in parts. The caller sends the operations.
+//!
+//! The generic read works for every type, but servers up to release 0.2.0 lack it. Their five types can
+//! therefore also be read with commands. That list is closed, because a new type never reaches those servers.
 
 use bytes::Bytes;
 
@@ -11,26 +13,34 @@ use crate::operation::stream::StreamPage;
 use crate::operation::{Act, Content, FieldAct, HashAct, ListAct, SetAct, SortedSetAct, Span, StreamAct};
 use crate::{Score, Value};
 
-/// Where a part of a collection begins.
+/// Precedes the cursor of a [`StreamAct::Export`] to make it the generic read, whose reply is a packed
+/// [`Content`] and the next cursor. No cursor of a stream starts like this.
+pub const GENERIC_READ: &[u8] = &[0];
+
+/// Where a part of a collection begins. Only the same kind of [`PartReader`] can continue there.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Position {
     /// For a list, the index of the part's first element. For a hash, set or sorted set, the scan cursor.
     pub number: u64,
-    /// For a stream, the storage row at which the part begins. It is empty for other types.
+    /// For a stream and for the generic read, the tablet's cursor.
     pub row: Bytes,
 }
 
 /// Builds the operation that reads a part of a collection, and decodes its reply.
 pub struct PartReader {
-    kind: Kind,
+    /// Selects the commands, if the type has any.
+    kind: Option<Kind>,
     /// The number of elements that are requested.
     count: u32,
 }
 
 impl PartReader {
-    /// Takes the reply to `TYPE`. Returns `None` if the key is not a collection.
+    /// Reads any type from a tablet that this program runs. The tablet chooses the size of the parts.
+    pub const GENERIC: PartReader = PartReader { kind: None, count: 0 };
+
+    /// Reads from any release, given its reply to `TYPE`. Returns `None` if the key is not a collection.
     pub fn new(type_name: &[u8], count: u32) -> Option<PartReader> {
-        Some(PartReader { kind: Kind::named(str::from_utf8(type_name).ok()?)?, count })
+        Some(PartReader { kind: Some(Kind::named(str::from_utf8(type_name).ok()?)?), count })
     }
 
     /// Requests a tenth as many elements, after a reply was too large. Returns false if that would be none.
@@ -46,35 +56,40 @@ impl PartReader {
     pub fn act(&self, from: &Position) -> Act {
         let (after, start, count) = (from.number, from.number as i64, self.count);
         match self.kind {
-            Kind::List => {
+            Some(Kind::List) => {
                 Act::List(ListAct::Range { span: Span { start, end: start + i64::from(count) - 1 } })
             }
-            Kind::Hash => Act::Hash(HashAct::Scan { after, count }),
-            Kind::Set => Act::Set(SetAct::Scan { after, count }),
-            Kind::SortedSet => Act::SortedSet(SortedSetAct::Scan { after, count }),
-            Kind::Stream => Act::Stream(StreamAct::Export { from: from.row.clone() }),
+            Some(Kind::Hash) => Act::Hash(HashAct::Scan { after, count }),
+            Some(Kind::Set) => Act::Set(SetAct::Scan { after, count }),
+            Some(Kind::SortedSet) => Act::SortedSet(SortedSetAct::Scan { after, count }),
+            Some(Kind::Stream) => Act::Stream(StreamAct::Export { from: from.row.clone() }),
+            _ => Act::Stream(StreamAct::Export { from: [GENERIC_READ, &from.row[..]].concat().into() }),
         }
     }
 
     /// Decodes the reply to [`Self::act`]. Also returns the next position if more elements may follow.
     pub fn decode(&self, from: &Position, reply: &Value) -> Option<(Content, Option<Position>)> {
         match self.kind {
-            Kind::List => {
+            Some(Kind::List) => {
                 let Value::Array(all) = reply else { return None };
                 let next = Position { number: from.number + all.len() as u64, row: Bytes::new() };
                 let content = Content::List(all.iter().map(text).collect::<Option<_>>()?);
                 Some((content, (all.len() == self.count as usize).then_some(next)))
             }
-            Kind::Hash => {
+            Some(Kind::Hash) => {
                 decode_scan_reply(reply, Content::Hash, |[field, value]| text(field).zip(text(value)))
             }
-            Kind::Set => decode_scan_reply(reply, Content::Set, |[member]| text(member)),
-            Kind::SortedSet => decode_scan_reply(reply, Content::SortedSet, |[member, score]| {
+            Some(Kind::Set) => decode_scan_reply(reply, Content::Set, |[member]| text(member)),
+            Some(Kind::SortedSet) => decode_scan_reply(reply, Content::SortedSet, |[member, score]| {
                 Some((Score(parse_float(&text(score)?)?), text(member)?))
             }),
-            Kind::Stream => {
+            Some(Kind::Stream) => {
                 let (parts, next): StreamPage = unpack(&text(reply)?, "part of a stream").ok()?;
                 Some((Content::Stream(parts), next.map(|row| Position { number: 0, row })))
+            }
+            _ => {
+                let (content, next): (Content, Option<Bytes>) = unpack(&text(reply)?, "part").ok()?;
+                Some((content, next.map(|row| Position { number: 0, row })))
             }
         }
     }
@@ -119,7 +134,7 @@ mod tests {
 
     #[test]
     fn the_reply_to_the_type_command_selects_the_kind_of_collection() {
-        let kind = |name: &str| PartReader::new(name.as_bytes(), 1).map(|reader| reader.kind);
+        let kind = |name: &str| PartReader::new(name.as_bytes(), 1).map(|reader| reader.kind.unwrap());
         let kinds = [Kind::List, Kind::Hash, Kind::Set, Kind::SortedSet, Kind::Stream];
         assert_eq!(["list", "hash", "set", "zset", "stream"].map(kind), kinds.map(Some));
         assert_eq!(["string", "none"].map(kind), [None, None]);

@@ -376,6 +376,10 @@ impl ExportSource<'_> {
 
     /// Returns `None` if the key is no longer a collection.
     async fn reader(&self, key: &Key) -> Result<Option<PartReader>, DataRequestError> {
+        // Live keys and their snapshots may be on a server of an earlier release.
+        if matches!(self, ExportSource::Frozen(_) | ExportSource::Remains(_)) {
+            return Ok(Some(PartReader::GENERIC));
+        }
         let answers = self.read_operations(key, vec![Act::Key(KeyAct::Type)]).await?;
         match &answers[..] {
             [Value::Word(word)] => Ok(PartReader::new(word, PART_ELEMENTS)),

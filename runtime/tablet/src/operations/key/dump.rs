@@ -1,7 +1,8 @@
-//! Implements `DUMP` and `RESTORE`, which read or write the whole value of a key.
+//! Implements `DUMP` and `RESTORE`, which read or write the whole value of a key, and its export in parts.
 
 use dkc_kv::change::Kind;
-use dkc_kv::model::ValuePart;
+use dkc_kv::codec::pack;
+use dkc_kv::model::{GENERIC_READ, ValuePart};
 use dkc_kv::operation::Content;
 use dkc_kv::{Expiry, Fault, Key, Operation, Value, rdb};
 
@@ -15,6 +16,11 @@ use crate::operations::{ANSWER_MAX_BYTES, ActResult, fault, refuse};
 use crate::view::View;
 
 const NO_DUMP: &str = "ERR DUMP of a hash whose fields expire is not supported; use `dkc data export`";
+/// An exported part ends once it has this many bytes or elements.
+const PART_LIMITS: (usize, usize) = (8 * 1024 * 1024, 10_000);
+const STREAM_PART_LIMITS: (usize, usize) = (4 * 1024 * 1024, usize::MAX);
+/// A part with several elements never exceeds this size, so that it fits into an answer.
+const PART_MAX_BYTES: usize = ANSWER_MAX_BYTES * 3 / 4;
 
 impl<R: Rows> View<'_, R> {
     pub(crate) fn dump(&self, key: &Key) -> ActResult<Value, R> {
@@ -51,6 +57,37 @@ impl<R: Rows> View<'_, R> {
             return refuse(NO_DUMP);
         }
         if is_too_large { fault(Fault::AnswerTooLarge) } else { Ok(value) }
+    }
+
+    /// Answers `StreamAct::Export`. The expiry times of fields are left out, because they are stored after
+    /// the last field, and a record needs them beside their fields.
+    pub(crate) fn export_part(&self, key: &Key, from: &[u8]) -> ActResult<Value, R> {
+        let (is_generic, from) = from.strip_prefix(GENERIC_READ).map_or((false, from), |rest| (true, rest));
+        let key_row = self.find_row(key)?;
+        let (kind, head) = match key_row.head().map(|head| (head.kind.model_kind(), head.clone())) {
+            Some((Some(kind), head)) if is_generic || kind == Kind::Stream => (kind, head),
+            None if key_row.live().is_none() => return Ok(Value::Nil),
+            _ => return fault(Fault::WrongType),
+        };
+        let (full_bytes, full_count) = if kind == Kind::Stream { STREAM_PART_LIMITS } else { PART_LIMITS };
+        let (mut part, mut bytes, mut count, mut is_full) = (ValuePart::of_elements(kind, []), 0, 0, false);
+        let mut fits = |entry: NextEntry| match entry.mark {
+            FIELD_ORDER | BY_CONSUMER => true,
+            FIELD_TIME => false,
+            _ => {
+                let would_overflow = !entry.is_first && bytes + entry.stored_bytes > PART_MAX_BYTES;
+                is_full = bytes >= full_bytes || count == full_count || would_overflow;
+                (bytes, count) = (bytes + entry.stored_bytes, count + 1);
+                !is_full
+            }
+        };
+        let (open, from) = (OpenCollection::new(key_row, head), (!from.is_empty()).then_some(from));
+        let next = self.read_elements(&open, from, &mut fits, &mut |element| part.push(element))?;
+        let next = next.filter(|_| is_full);
+        Ok(Value::Text(match part.content {
+            Content::Stream(parts) if !is_generic => pack(&(parts, next)),
+            content => pack(&(content, next)),
+        }))
     }
 }
 

@@ -4,19 +4,16 @@
 use bytes::Bytes;
 use dkc_kv::change::{Element, StreamPartId};
 use dkc_kv::codec::pack;
-use dkc_kv::operation::stream::{StreamId, StreamPage, StreamPart};
+use dkc_kv::operation::stream::{StreamId, StreamPart};
 use dkc_kv::{Key, Value};
 
 use super::rows::{Consumer, Group, PendingEntry, State, Stream, check_name, id_of, key_in, split_group};
 use crate::Rows;
 use crate::apply::ApplyContext;
-use crate::head::marks::{BY_CONSUMER, CONSUMER, ELEMENT, GROUP, STATE};
+use crate::head::marks::{CONSUMER, ELEMENT, GROUP, STATE};
 use crate::operations::collection::layout::{OpenCollection, entry_key};
 use crate::operations::{ActResult, refuse};
 use crate::view::View;
-
-/// A stream is exported in pieces. A piece ends once it has reached this size.
-const PAGE_BYTES: usize = 4 * 1024 * 1024;
 
 /// Identifies the part that an entry of a stream holds.
 pub fn stream_part_id(mark: u8, name: &[u8]) -> StreamPartId {
@@ -31,30 +28,6 @@ pub fn stream_part_id(mark: u8, name: &[u8]) -> StreamPartId {
 }
 
 impl<R: Rows> View<'_, R> {
-    pub(super) fn export_stream(&self, key: &Key, from: &[u8]) -> ActResult<Value, R> {
-        let Some(stream) = self.open_stream(key)? else { return Ok(Value::Nil) };
-        let (mut parts, mut bytes) = (Vec::new(), 0);
-        let next = self.read_elements(
-            &stream.open,
-            Some(from),
-            &mut |entry| {
-                if entry.mark == BY_CONSUMER {
-                    return true;
-                }
-                let has_room = bytes < PAGE_BYTES;
-                bytes += entry.stored_bytes;
-                has_room
-            },
-            &mut |element| {
-                if let Element::StreamPart(part) = element {
-                    parts.push(part);
-                }
-            },
-        )?;
-        let page: StreamPage = (parts, next);
-        Ok(Value::Text(pack(&page)))
-    }
-
     pub(in crate::operations) fn stream_part(
         &self,
         mark: u8,
