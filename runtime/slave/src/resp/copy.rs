@@ -18,6 +18,7 @@ use dkc_router::RouteError;
 
 use super::Resp;
 use super::answer::value_of;
+use super::optimistic::first_error_or;
 use crate::memory::MemoryShare;
 
 const NOT_TRANSFERRED: Value = Value::Integer(0);
@@ -68,7 +69,8 @@ impl Resp {
             return Ok(NOT_TRANSFERRED);
         }
         let source = Key { namespace: self.namespace.clone(), bytes: transfer.source.clone() };
-        let dump = value_of(self.execute_with_reply_memory(dump_command(&source), share).await)?;
+        let reads = [KeyAct::Version, KeyAct::ExpiresAt { in_seconds: false }, KeyAct::Dump].map(Act::Key);
+        let dump = self.run_on_key(&source.bytes, reads.into(), Vec::new(), share).await?;
         let (version, restore) = match version_and_restore(dump, target) {
             Ok(both) => both,
             Err(reply) => return Ok(reply),
@@ -76,12 +78,8 @@ impl Resp {
         let delete = transfer.deletes_source.then(|| on_key(&source, KeyAct::Delete { others: Vec::new() }));
         let watched = Some(vec![(source.bytes.clone(), version)]);
         let commit = Operations { key: source, watched, all: delete.into_iter().chain([restore]).collect() };
-        Ok(match self.commit_across_databases(commit, target, must_be_absent).await? {
-            Value::Array(answers) => {
-                answers.into_iter().find(|answer| answer.error_text().is_some()).unwrap_or(Value::Integer(1))
-            }
-            other => other,
-        })
+        let reply = self.commit_across_databases(commit, target, must_be_absent).await?;
+        Ok(first_error_or(reply, Value::Integer(1)))
     }
 
     /// Commits a transaction whose last command writes `target` in another namespace. If that command fails,
@@ -110,15 +108,7 @@ fn on_key(key: &Key, act: KeyAct) -> Operation {
     Operation { key: key.bytes.clone(), act: Act::Key(act) }
 }
 
-/// Returns the read of a key's version, expiry time and value at one moment.
-fn dump_command(key: &Key) -> Command {
-    let acts = [KeyAct::Version, KeyAct::ExpiresAt { in_seconds: false }, KeyAct::Dump];
-    let all = acts.into_iter().map(|act| on_key(key, act)).collect();
-    Operations { key: key.clone(), watched: Some(Vec::new()), all }.into_command()
-}
-
-/// Converts the answer to [`dump_command`] into the source's version and the write of the target. The error
-/// is the client's reply.
+/// Converts the source's dump into its version and the write of the target. The error is the client's reply.
 fn version_and_restore(dump: Value, target: &Key) -> Result<(u64, Operation), Value> {
     let Value::Array(answers) = &dump else { return Err(dump) };
     let (version, expires_at_ms, payload) = match &answers[..] {

@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dkc_kv::operation::{Act, Content, KeyAct, Sort};
-use dkc_kv::{Expiry, Fault, Key, Operation, Operations, Value};
+use dkc_kv::{Expiry, Fault, Operation, Value};
 use dkc_router::RouteError;
 
 use super::Resp;
-use super::answer::value_of;
+use super::optimistic::first_error_or;
 use crate::memory::MemoryShare;
 
 /// The arguments of a `SORT … STORE` across slots.
@@ -46,52 +46,28 @@ impl Resp {
     async fn attempt_sort(&self, sort: &SortStore, share: &Arc<MemoryShare>) -> Result<Value, RouteError> {
         let reads = vec![Act::Key(KeyAct::Version), Act::Sort(Box::new(sort.options.clone()))];
         let sorted = self.run_on_key(&sort.source, reads, Vec::new(), share).await?;
-        let (version, elements) = match version_and_elements(sorted) {
-            Ok(both) => both,
-            Err(reply) => return Ok(reply),
+        let Value::Array(answers) = &sorted else { return Ok(sorted) };
+        let [Value::Integer(version), Value::Array(elements)] = &answers[..] else {
+            return Ok(answers.last().unwrap_or(&sorted).clone());
         };
         let count = Value::count(elements.len());
-        let (writes, watched) = (vec![store_act(elements)], vec![(sort.source.clone(), version)]);
+        let (writes, watched) = (vec![store_act(elements)], vec![(sort.source.clone(), *version as u64)]);
+        drop(sorted);
         Ok(match self.run_on_key(&sort.destination, writes, watched, share).await? {
-            Value::Array(answers) => {
-                answers.into_iter().find(|answer| answer.error_text().is_some()).unwrap_or(count)
-            }
             // A server is too old for transactions across slots.
             Value::Fault(Fault::CrossSlot) => Value::error(self.cross_slot()),
-            other => other,
+            reply => first_error_or(reply, count),
         })
     }
-
-    /// Runs actions on one key as a transaction.
-    async fn run_on_key(
-        &self,
-        key: &Bytes,
-        acts: Vec<Act>,
-        watched: Vec<(Bytes, u64)>,
-        share: &Arc<MemoryShare>,
-    ) -> Result<Value, RouteError> {
-        let all = acts.into_iter().map(|act| Operation { key: key.clone(), act }).collect();
-        let key = Key { namespace: self.namespace.clone(), bytes: key.clone() };
-        let command = Operations { key, watched: Some(watched), all }.into_command();
-        value_of(self.execute_with_reply_memory(command, share).await)
-    }
-}
-
-/// Unpacks the answer to the read of the source. The error is the client's reply.
-fn version_and_elements(sorted: Value) -> Result<(u64, Vec<Bytes>), Value> {
-    let Value::Array(answers) = &sorted else { return Err(sorted) };
-    let [Value::Integer(version), Value::Array(elements)] = &answers[..] else {
-        return Err(answers.last().unwrap_or(&sorted).clone());
-    };
-    // A `GET` without `*` yields nil, which Redis stores as an empty string.
-    let text = |element: &Value| if let Value::Text(text) = element { text.clone() } else { Bytes::new() };
-    Ok((*version as u64, elements.iter().map(text).collect()))
 }
 
 /// Returns the write that replaces the destination. Only `RESTORE` can carry more than `value_max_bytes`.
-fn store_act(elements: Vec<Bytes>) -> Act {
+fn store_act(elements: &[Value]) -> Act {
     if elements.is_empty() {
         return Act::Key(KeyAct::Delete { others: Vec::new() });
     }
-    Act::Key(KeyAct::Restore { content: Content::List(elements), expiry: Expiry::Never, replaces: true })
+    // A `GET` without `*` yields nil, which Redis stores as an empty string.
+    let text = |element: &Value| if let Value::Text(text) = element { text.clone() } else { Bytes::new() };
+    let content = Content::List(elements.iter().map(text).collect());
+    Act::Key(KeyAct::Restore { content, expiry: Expiry::Never, replaces: true })
 }
