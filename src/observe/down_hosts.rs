@@ -12,8 +12,8 @@ use std::time::Duration;
 use dkc_base::ids::HostAddress;
 use dkc_inventory::model;
 use dkc_inventory::observed::{HostFacts, HostView, Silence};
+use dkc_platform::retry::Retry;
 use tokio::sync::watch;
-use tokio::time::Instant;
 
 use crate::world::{SshPortState, World, knock, master};
 
@@ -57,13 +57,12 @@ impl DownHostDetector {
         if door == SshPortState::Speaks {
             std::future::pending::<()>().await;
         }
-        let mut until = Instant::now();
+        let mut retry = Retry::unlimited(self.limit);
         let mut reports = self.reports.subscribe();
         let is_down = |reports: &BTreeMap<HostAddress, LivenessReports>| {
             reports.get(address).is_some_and(|reports| reports.down > 0 && reports.up == 0)
         };
-        loop {
-            tokio::time::sleep_until(until).await;
+        while retry.next_attempt().await.is_some() {
             if reports.wait_for(is_down).await.is_err() {
                 // The channel is closed, so no further report can arrive.
                 std::future::pending::<()>().await;
@@ -71,7 +70,6 @@ impl DownHostDetector {
             if !world.is_somebody_asked() {
                 break;
             }
-            until = Instant::now() + self.limit;
         }
         if door == SshPortState::Silent {
             return HostView::Silent { kind: Silence::Hangs, message: master::HANGS.into() };

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dkc_platform::retry::Retry;
 use dkc_platform::{fatal, worker};
 use tokio::time::Instant;
 
@@ -35,6 +36,7 @@ pub struct Persister {
 
 impl Persister {
     pub async fn run(self) {
+        let mut retry = Retry::unlimited(RETRY_PAUSE);
         loop {
             tokio::select! {
                 () = worker::idle(self.wait_to_persist()) => {}
@@ -45,7 +47,7 @@ impl Persister {
                 // The log still holds these writes, because nothing is purged until an ingestion succeeds.
                 Err(error) if error.is_disk_full() => {
                     worker::failed!(debug, %error, "not ingested: disk full");
-                    tokio::time::sleep(RETRY_PAUSE).await;
+                    retry.sleep().await;
                 }
                 Err(error) => fatal::disk(&error),
             }

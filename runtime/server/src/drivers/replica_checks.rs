@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_cluster::control::{Comparison, FREQUENT_ELECTIONS, ReplicaProblems};
+use dkc_platform::retry::Retry;
 use dkc_platform::worker;
 use dkc_raft::{Group, RepairError, ReplicaMessage};
 
@@ -81,6 +82,7 @@ impl ReplicaChecks {
     /// Rebuilds the replicas that cannot be read. It takes one at a time, so that the copies share the rate
     /// limit and the disk's free space. Never returns.
     pub async fn rebuild_unreadable(self: Arc<Self>) {
+        let mut retry = Retry::unlimited(REBUILD_PAUSE);
         loop {
             worker::tick(POLL_INTERVAL).await;
             let mut has_failed = false;
@@ -114,7 +116,7 @@ impl ReplicaChecks {
                 }
             }
             if has_failed {
-                tokio::time::sleep(REBUILD_PAUSE).await;
+                retry.sleep().await;
             }
         }
     }

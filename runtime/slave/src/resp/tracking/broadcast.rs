@@ -14,6 +14,7 @@ use dkc_cluster::ring::{RingMap, slot_of};
 use dkc_kv::channels::{ChangePosition, ChangedKeys, LeaderQuery, LeaderQueryKind};
 use dkc_kv::codec::unpack;
 use dkc_kv::{Command, Key, Read, Reply, Value};
+use dkc_platform::retry::Retry;
 use dkc_platform::worker;
 use dkc_router::{RouteError, Router};
 use futures::future::{join_all, try_join_all};
@@ -154,6 +155,7 @@ async fn follow(router: Router, namespace: Namespace, mut positions: Positions, 
 }
 
 async fn follow_tablet(router: &Router, key: &Key, mut position: ChangePosition, receivers: &Receivers) {
+    let mut retry = Retry::unlimited(RETRY_PAUSE);
     loop {
         match worker::idle(poll(router, key, Some(position))).await {
             Ok(ChangedKeys { next, keys }) => {
@@ -163,7 +165,7 @@ async fn follow_tablet(router: &Router, key: &Key, mut position: ChangePosition,
             Err(error) => {
                 worker::record_error(error);
                 receivers.invalidate(None);
-                tokio::time::sleep(RETRY_PAUSE).await;
+                retry.sleep().await;
             }
         }
     }
