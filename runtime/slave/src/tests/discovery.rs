@@ -80,3 +80,22 @@ async fn a_sentinel_on_loopback_has_a_second_address_until_the_emulation_ends() 
     reload(&slave, |pairs| pairs[2].emulate = None).await;
     assert!(TcpStream::connect(&second).await.is_err());
 }
+
+#[tokio::test]
+async fn only_one_of_two_sentinels_with_the_same_port_gets_the_second_address() {
+    let slave = sentinel().await;
+    let port = slave.redis.rsplit(':').next().unwrap();
+    let (other, second) = (format!("127.0.0.2:{port}"), format!("127.255.255.254:{port}"));
+    // The reload closes the pair that has the second socket, and opens two pairs that could take it over.
+    reload(&slave, |pairs| {
+        pairs[2].announce.clear();
+        pairs[2].emulate = Some(Emulation::Sentinel("first".into()));
+        let emulate = Some(Emulation::Sentinel("other".into()));
+        pairs.push(Pair { listen: other.clone(), emulate, ..pairs[2].clone() });
+    })
+    .await;
+    let listed = replies_at(&second, "sentinel sentinels first").await;
+    assert!(listed.contains(&second), "{listed}");
+    let listed = replies_at(&other, "sentinel sentinels other").await;
+    assert!(listed.contains(&other) && !listed.contains(&second), "{listed}");
+}
