@@ -203,20 +203,22 @@ fn the_more_advanced_of_two_survivors_is_read_and_no_acknowledged_write_is_lost(
 }
 
 #[test]
-fn a_prepared_part_is_recovered_with_the_commit_record_of_another_server() {
-    let ring = Ring { loopback: Loopback::bare(3), servers: 3 };
-    let (loopback, all) = (&ring.loopback, [0, 1, 2]);
+fn recover_applies_the_prepared_parts_of_a_commit_and_warns_of_one_that_fails() {
+    let ring = Ring { loopback: Loopback::bare(4), servers: 4 };
+    let (loopback, all) = (&ring.loopback, [0, 1, 2, 3]);
     let members = all.map(|number| format!("127.0.0.1:{}", loopback.port(number))).join(" ");
-    loopback.ok(&format!("register cluster -n c0 --replicas 1 --tablets 3 {members}"));
+    loopback.ok(&format!("register cluster -n c0 --replicas 1 --tablets 4 {members}"));
     loopback.deploy();
-    // The decision reaches the log, but its replica stops there. The other part therefore stays prepared.
+    // The decision reaches the log, but its replica stops there. The other parts therefore stay prepared.
     let faults = all.map(|number| ring.dir(number).join("injected-faults"));
     faults.iter().for_each(|file| fs::write(file, "panic-apply Decide").unwrap());
     loopback.ok("start cluster -n c0 --yes");
     let status = |number| loopback.ask(number, r#"{"do":"status"}"#)["status"]["role"]["server"].take();
-    let keys = key_of_each_tablet::<3>();
-    // No.1 decides, so the recovery copies the part before it copies the deciding tablet.
-    let keys = [1, 0].map(|number| &keys[status(number)["tablets"][0]["tablet"].as_u64().unwrap() as usize]);
+    let keys = key_of_each_tablet::<4>();
+    let tablet_of = |number| status(number)["tablets"][0]["tablet"].as_u64().unwrap() as usize;
+    let warning = format!("may lack their writes to tablet {},", tablet_of(3));
+    // No.1 decides, so the recovery copies a part before it copies the deciding tablet.
+    let keys = [1, 0, 3].map(|number| &keys[tablet_of(number)]);
     let commands = keys.map(|key| vec!["append".into(), key.clone().into(), "whole".into()]).to_vec();
     let run = DataRequest::Run { namespace: Default::default(), commands, watched: Some(Vec::new()) };
     let request = serde_json::to_string(&ControlRequest::Data(run)).unwrap();
@@ -226,10 +228,13 @@ fn a_prepared_part_is_recovered_with_the_commit_record_of_another_server() {
         ring.kill(&all);
     });
     faults.iter().for_each(|file| fs::remove_file(file).unwrap());
+    fs::write(&faults[3], "panic-apply Resolve").unwrap();
     ring.wipe(2);
     let plan = loopback.ok("recover -n c0 --dry-run");
-    loopback.ok(&format!("recover -n c0 --confirm {}", word(&plan)));
-    for key in keys {
+    let output = loopback.ok(&format!("recover -n c0 --confirm {}", word(&plan)));
+    assert!(output.contains(&warning) && output.matches("could not apply them").count() == 1, "{output}");
+    assert_eq!(ring.exported().matches("whole").count(), 2);
+    for key in &keys[..2] {
         assert!(loopback.ok(&format!("data print -n c0 {key}")).contains("=> \"whole\""), "{key}");
     }
 }

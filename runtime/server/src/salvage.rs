@@ -97,6 +97,8 @@ impl Salvager {
             }
         }
         let lock = take_lock(directory)?;
+        #[cfg(debug_assertions)]
+        dkc_raft::injected::look_in(directory);
         let (log, store) = Disk::open_log_and_store(directory, &config, &role)?;
         let is_put_back = directory.join(layout::PUT_BACK).exists();
         let (found, snapshots, unfinished) = read(&config, &role, &log, &store, is_put_back)?;
