@@ -199,11 +199,14 @@ mod tests {
     #[test]
     fn arguments_that_are_named_like_secrets_are_marked() {
         const NAMES: [&str; 6] = ["VALUE", "VALUES", "PASSWORD", "PASSPHRASE", "SECRET", "URL"];
+        const ID_ENDINGS: [&str; 5] = ["password", "passphrase", "secret", "token", "credentials"];
         fn unmarked(command: &clap::Command, path: &str) -> Vec<String> {
             let is_suspect = |argument: &&clap::Arg| {
                 let names = argument.get_value_names().unwrap_or_default();
+                let is_text = argument.get_value_parser().type_id() == std::any::TypeId::of::<String>();
+                let has_secret_id = ID_ENDINGS.iter().any(|end| argument.get_id().as_str().ends_with(end));
                 argument.get_action().takes_values()
-                    && names.iter().any(|name| NAMES.contains(&name.as_str()))
+                    && (names.iter().any(|name| NAMES.contains(&name.as_str())) || (is_text && has_secret_id))
                     && Secret::of(argument).is_none()
             };
             let own =
