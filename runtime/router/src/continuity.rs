@@ -1,7 +1,11 @@
 //! Tracks since when a slave has been connected to at least one server without a gap.
 //!
-//! A cluster that is destroyed and created again keeps its id and repeats its keys' versions. All its old
-//! servers stop before a new one starts, so connections that overlap in time belong to the same cluster.
+//! A cluster that is destroyed and created again keeps its id, and repeats the versions of its ring maps and
+//! keys. All its old servers stop before a new one starts, so connections that overlap in time belong to the
+//! same cluster.
+//!
+//! *Invariant:* a slave relies on the version of a ring map, of a watched key or of its cached users and
+//! libraries only in the period in which it has read that version.
 
 use std::time::Duration;
 

@@ -584,13 +584,17 @@ impl Shared {
     }
 
     fn set_ring(&self, ring: impl Into<Arc<RingMap>>) -> bool {
-        let ring = ring.into();
+        self.set_ring_if(ring.into(), |offered, current| offered > current)
+    }
+
+    /// Adopts a ring map of this cluster if `accepts` returns true for its version and the current one.
+    fn set_ring_if(&self, ring: Arc<RingMap>, accepts: fn(u64, u64) -> bool) -> bool {
         if ring.cluster != self.cluster || ring.tablets.is_empty() {
             tracing::warn!(cluster = %ring.cluster, "ring map of another cluster ignored");
             return false;
         }
         let mut tablets = self.tablets.lock();
-        if ring.version.0 <= self.ring_version.load(Ordering::Relaxed) {
+        if !accepts(ring.version.0, self.ring_version.load(Ordering::Relaxed)) {
             return false;
         }
         let before = self.view().map(|view| view.ring.clone());

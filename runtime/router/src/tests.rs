@@ -217,23 +217,6 @@ async fn a_newer_ring_is_followed() {
 }
 
 #[tokio::test]
-async fn the_error_names_the_saved_ring_if_the_server_has_no_newer_map() {
-    let names_saved_ring = |version: u64| async move {
-        let ring_version = RingVersion(version);
-        let cluster =
-            Cluster::start(1, 1, move |_, _, _| Act::Answer(Answer::NotHere { ring_version })).await;
-        cluster.ring.send_modify(|ring| ring.version = RingVersion(2));
-        let router = cluster.router(SOME_PAUSES);
-        let error = router.execute(set("k")).await.unwrap_err().to_string();
-        assert!(error.contains("does not hold the tablet"), "{error}");
-        error.contains("delete its file data/ring")
-    };
-    // A server reports version 0 until it has a map.
-    let [none, older, same, newer] = [0, 1, 2, 3].map(names_saved_ring);
-    assert_eq!(tokio::join!(none, older, same, newer), (false, true, true, false));
-}
-
-#[tokio::test]
 async fn many_calls_are_sent_once_each_and_answered_in_order() {
     let sequences: Arc<Mutex<Vec<(u16, u64)>>> = Arc::default();
     let seen = sequences.clone();

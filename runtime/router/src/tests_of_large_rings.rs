@@ -129,3 +129,27 @@ async fn a_slave_gets_ring_map_differences_and_the_whole_map_if_one_does_not_app
     until("the fourth map", is_current).await;
     assert_eq!(cluster.take_watches().last(), Some(&Kind::RingIs));
 }
+
+#[tokio::test]
+async fn a_saved_map_is_replaced_by_one_that_is_not_newer_once_most_servers_confirm_it() {
+    for version in [1, 9] {
+        let cluster = cluster(3).await;
+        let mut saved = cluster.ring.borrow().clone();
+        (saved.version, saved.tablets[0].epoch) = (RingVersion(version), 7);
+        cluster.set_down(NodeId(2), true);
+        cluster.set_down(NodeId(3), true);
+        let options = crate::RouterOptions::for_slave(cluster.tls(), cluster.servers.clone(), LONG);
+        let router = Router::new(crate::RouterOptions { ring: Some(saved.clone()), ..options });
+        // An attempt asks the running server twice, so a third answer shows that the first attempt has ended.
+        let answers = std::cell::Cell::new(0);
+        until("a second attempt", || {
+            answers.set(answers.get() + cluster.take_watches().len());
+            answers.get() >= 3
+        })
+        .await;
+        assert_eq!(router.ring().borrow().as_deref(), Some(&saved));
+        cluster.set_down(NodeId(2), false);
+        until("the servers' map", || router.ring().borrow().as_deref() == Some(&*cluster.ring.borrow()))
+            .await;
+    }
+}

@@ -2,15 +2,20 @@
 //!
 //! The router long-polls one server at a time. The server replies once it has a newer map, usually with the
 //! difference only. Any server can be watched. If it fails, the router moves on to the next one.
+//!
+//! At its start and after losing all connections, the router compares whole maps instead of versions, because
+//! the cluster may have been created again (`continuity.rs`).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_base::ids::{GroupId, RingVersion};
+use dkc_base::ids::{GroupId, NodeId, RingVersion};
+use dkc_cluster::ring::{RingMap, voters_of_meta};
 use dkc_cluster::wire::{Kind, decode_ring, decode_ring_difference, encode_ring_watch};
 use dkc_net::{Client, Link, NetError, Target};
 use dkc_platform::worker;
+use futures::future::join_all;
 use tokio::time::Instant;
 
 use crate::Shared;
@@ -25,6 +30,8 @@ const NEWER_RING_WAIT: Duration = Duration::from_millis(300);
 /// Connecting to a dead host takes seconds to fail, so two dead hosts would otherwise leave requests with an
 /// old ring map beyond their deadline.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
+/// How long a server has to confirm a map that is not newer than the router's, including the time to connect.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How many servers that were skipped for connecting too slowly are remembered. This many can be skipped
 /// before the first one's connection attempt times out.
@@ -57,6 +64,7 @@ pub(super) async fn follow(shared: Arc<Shared>) {
     let is_large = dkc_net::is_large(shared.ring_sources().len());
     let first = if is_large { dkc_platform::random::unique_u64() as u16 } else { 0 };
     let mut passed_over: VecDeque<Target> = VecDeque::new();
+    let mut checked_period = None;
     for attempt in usize::from(first).. {
         let targets = shared.ring_sources();
         if targets.is_empty() {
@@ -80,7 +88,7 @@ pub(super) async fn follow(shared: Arc<Shared>) {
             passed_over.push_front(target);
             continue;
         };
-        if let Err(error) = async { watch_server(&shared, &link, client?).await }.await {
+        if let Err(error) = async { watch_server(&shared, &link, client?, &mut checked_period).await }.await {
             set_ring_error(&shared, &error.to_string());
             worker::sleep(PAUSE).await;
         }
@@ -94,13 +102,22 @@ fn set_ring_error(shared: &Shared, reason: &str) {
 
 /// Watches one server for as long as it replies. Returns if the server has left the ring, or if it does not
 /// deliver a version that another server has reported.
-async fn watch_server(shared: &Shared, link: &Link, client: Client) -> Result<(), NetError> {
+///
+/// `checked_period` is the start of the connected period in which the router last compared whole maps.
+async fn watch_server(
+    shared: &Shared,
+    link: &Link,
+    client: Client,
+    checked_period: &mut Option<Instant>,
+) -> Result<(), NetError> {
     let target = link.target();
+    let period = shared.update_connected_period();
+    let mut is_checked = period.is_some() && period == *checked_period;
     let mut wants_full_map = false;
-    loop {
+    while shared.ring_sources().contains(target) {
         link.note_use();
-        let known =
-            shared.view().map(|view| view.ring.clone()).filter(|_| !std::mem::take(&mut wants_full_map));
+        let accepts_difference = !std::mem::take(&mut wants_full_map) && is_checked;
+        let known = shared.view().map(|view| view.ring.clone()).filter(|_| accepts_difference);
         let body = encode_ring_watch(known.as_ref().map_or(RingVersion(0), |known| known.version));
         let sent_at = Instant::now();
         let pending = worker::idle(client.request(Kind::RingWatch, GroupId::META, &body, WATCH_TIMEOUT));
@@ -115,6 +132,13 @@ async fn watch_server(shared: &Shared, link: &Link, client: Client) -> Result<()
         let is_newer = match answer {
             Ok(frame) if frame.kind == Kind::RingIs => {
                 let ring = decode_ring(&frame.body).map_err(|error| NetError::not_sent(error.to_string()))?;
+                if !is_checked {
+                    adopt_after_gap(shared, Arc::new(ring), target).await?;
+                    // There is no period before the first map.
+                    *checked_period = period.or_else(|| shared.update_connected_period());
+                    is_checked = true;
+                    continue;
+                }
                 shared.set_ring(ring)
             }
             Ok(frame) if frame.kind == Kind::RingDiffers => {
@@ -136,8 +160,43 @@ async fn watch_server(shared: &Shared, link: &Link, client: Client) -> Result<()
         if !is_newer && sent_at.elapsed() < PAUSE {
             worker::sleep(PAUSE).await;
         }
-        if !shared.ring_sources().contains(target) {
-            return Ok(());
-        }
     }
+    Ok(())
+}
+
+/// Adopts the first map of a connected period. A different map that is not newer needs confirmation. A single
+/// server may lag or may have been removed, and its map could lead the router away from all present members.
+async fn adopt_after_gap(shared: &Shared, ring: Arc<RingMap>, source: &Target) -> Result<(), NetError> {
+    if shared.set_ring(ring.clone()) || shared.view().is_some_and(|view| view.ring == ring) {
+        return Ok(());
+    }
+    let version = ring.version.0;
+    if is_confirmed(shared, &ring).await && shared.set_ring_if(ring, |_, _| true) {
+        tracing::warn!(version, "ring map replaced; the cluster may have been created again");
+        return Ok(());
+    }
+    Err(NetError::not_sent(format!(
+        "{} has ring map {version}, which too few servers confirm",
+        source.address
+    )))
+}
+
+/// Asks up to three of the map's servers, and returns whether most of them have exactly this map.
+async fn is_confirmed(shared: &Shared, ring: &RingMap) -> bool {
+    let servers = voters_of_meta(&ring.nodes);
+    let queries: Vec<_> = servers
+        .iter()
+        .map(|node| tokio::time::timeout(CONFIRM_TIMEOUT, fetch_ring(shared, ring, *node)))
+        .collect();
+    let answers = join_all(queries).await;
+    answers.iter().filter(|answer| matches!(answer, Ok(Some(map)) if map == ring)).count() > servers.len() / 2
+}
+
+/// Returns the current map of a server that `ring` lists.
+async fn fetch_ring(shared: &Shared, ring: &RingMap, node: NodeId) -> Option<RingMap> {
+    let link = shared.peers.link(&Target::from(ring.node(node)?));
+    let client = link.client().await.ok()?;
+    let body = encode_ring_watch(RingVersion(0));
+    let frame = client.request(Kind::RingWatch, GroupId::META, &body, CONFIRM_TIMEOUT).await.ok()?;
+    if frame.kind == Kind::RingIs { decode_ring(&frame.body).ok() } else { None }
 }

@@ -70,12 +70,13 @@ fn read<T>(path: &Path, parse: impl FnOnce(&[u8]) -> Result<T, String>) -> Optio
 /// Saves every new ring map, for as long as it is polled.
 pub(super) async fn keep_saving(slave: Arc<Slave>) {
     let mut ring = slave.router.own_ring();
-    // The map loaded at the start is not written again.
-    let mut written = ring.borrow_and_update().as_ref().map(|ring| ring.version);
+    // The map loaded at the start is not written again. Compare whole maps, because a cluster that was
+    // created again repeats the versions.
+    let mut written = ring.borrow_and_update().clone();
     loop {
         let newest = ring.borrow_and_update().clone();
-        if let Some(newest) = newest.filter(|newest| Some(newest.version) != written) {
-            written = Some(newest.version);
+        if let Some(newest) = newest.filter(|newest| Some(newest) != written.as_ref()) {
+            written = Some(newest.clone());
             let data = slave.directory.join(layout::DATA_DIR);
             let saved = tokio::task::spawn_blocking(move || save(&data, &newest)).await;
             if let Ok(Err(error)) = saved {

@@ -124,8 +124,7 @@ enum LastError {
     /// A network error on the connection to a relay. The fields are the intended server and the relay.
     Relay(NodeId, NodeUuid, NetError),
     NoLeader(NodeId),
-    /// The fields are the server and the version of its ring map.
-    NotHere(NodeId, RingVersion),
+    NotHere(NodeId),
     Busy(NodeId),
     /// The cluster has refused the command because its standby was promoted.
     Fenced,
@@ -402,7 +401,7 @@ impl InFlightCommand {
             Ok(Answer::NotLeader { leader, ring_version }) => return self.redirect(leader, ring_version),
             Ok(Answer::NotHere { ring_version }) => {
                 self.shared.request_ring_if_newer(ring_version);
-                self.last_error = LastError::NotHere(node, ring_version);
+                self.last_error = LastError::NotHere(node);
                 self.suspect_leader();
             }
             Ok(Answer::NoSession) if self.session.is_some() && !self.is_ambiguous => {
@@ -622,18 +621,7 @@ impl InFlightCommand {
                 format!("{}, not reached from here; through node {relay}: {error}", name(node))
             }
             LastError::NoLeader(node) => format!("{} knows no leader", name(node)),
-            // The server has no newer map. Either it lags, or the slave's map is of a destroyed cluster. The
-            // versions do not show which, and a slave must never return to a lagging server's map.
-            LastError::NotHere(node, version)
-                if self.shared.is_following && (1..=self.request.ring_version.0).contains(&version.0) =>
-            {
-                format!(
-                    "{} does not hold the tablet; if the cluster was destroyed and created again, \
-                     stop this slave, delete its file data/ring and start it",
-                    name(node)
-                )
-            }
-            LastError::NotHere(node, _) => format!("{} does not hold the tablet", name(node)),
+            LastError::NotHere(node) => format!("{} does not hold the tablet", name(node)),
             LastError::Busy(node) if spans_slots(&self.request.command) => {
                 format!(
                     "{TOO_SLOW}: the transaction waits for another tablet or a lock, or {} is busy",
