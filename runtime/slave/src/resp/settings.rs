@@ -36,6 +36,8 @@ pub type SettingsByName<T> = BTreeMap<String, Arc<T>>;
 
 struct SettingsSnapshot<T> {
     requested_at: Instant,
+    /// The router's `connected_since` before the read. A cluster that was created again repeats `version`.
+    connected_since: Option<Instant>,
     version: u64,
     all: Arc<SettingsByName<T>>,
 }
@@ -73,13 +75,19 @@ impl<T: Setting> Settings<T> {
         // After the timeout, read without the lock. Otherwise, while the cluster is down, each caller would
         // wait for the request deadlines of all callers before it.
         let _turn = tokio::time::timeout(TTL, self.read_lock.lock()).await;
-        let known = self.last.lock().as_ref().map(|last| (last.requested_at, last.version, last.all.clone()));
+        let known = self
+            .last
+            .lock()
+            .as_ref()
+            .map(|last| (last.requested_at, last.connected_since, last.version, last.all.clone()));
+        let connected_since = service.router.connected_since();
         let (requested_at, of_version) = (Instant::now(), || Act::Key(KeyAct::Version));
         let (version, all) = match known {
-            Some((since, version, all)) if since > wanted => return Ok((version, all)),
-            Some((_, version, all))
+            Some((since, _, version, all)) if since > wanted => return Ok((version, all)),
+            Some((_, Some(period), version, all))
                 if Self::run(service, None, vec![of_version()]).await?
-                    == [Value::Integer(version as i64)] =>
+                    == [Value::Integer(version as i64)]
+                    && service.router.connected_since() == Some(period) =>
             {
                 (version, all)
             }
@@ -98,7 +106,7 @@ impl<T: Setting> Settings<T> {
         };
         let mut last = self.last.lock();
         if last.as_ref().is_none_or(|last| last.requested_at <= requested_at) {
-            *last = Some(SettingsSnapshot { requested_at, version, all: all.clone() });
+            *last = Some(SettingsSnapshot { requested_at, connected_since, version, all: all.clone() });
         }
         Ok((version, all))
     }

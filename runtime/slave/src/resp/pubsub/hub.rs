@@ -104,6 +104,12 @@ async fn run(router: Router, namespace: Namespace, mut changes: mpsc::UnboundedR
             }
         };
         match delivery {
+            // A cluster that was created again does not know the hub, and numbers messages from the start.
+            Ok(Delivery::Messages { now, .. })
+                if hub.known == 0 && hub.reached.is_some_and(|reached| now < reached) =>
+            {
+                hub.disconnect_all(&namespace, RouteError::Refused("the cluster was replaced".into()))
+            }
             Ok(Delivery::Messages { now, reached, messages }) => hub.deliver(now, reached, messages),
             Ok(Delivery::UnknownBase) => hub.known = 0,
             Ok(Delivery::Gap) => {
