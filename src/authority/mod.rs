@@ -12,6 +12,7 @@
 
 mod copy;
 mod read;
+mod revoked;
 mod rotation;
 mod sign;
 mod token;
@@ -28,6 +29,7 @@ use dkc_net::certificates::params::params;
 use dkc_platform::durable_file;
 use rcgen::{BasicConstraints, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256};
 pub use read::{days_left, days_until, view};
+pub use revoked::{save_revocations, saved_revocations};
 pub use rotation::{begin_rotation, end_rotation, switch};
 pub use sign::Subject;
 pub(crate) use token::new_token;

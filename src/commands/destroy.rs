@@ -3,8 +3,10 @@
 
 use dkc_base::ids::SlaveId;
 use dkc_inventory::plan::{self, DestroyRequest, DestroyTarget};
+use dkc_inventory::ring_facts::RingFacts;
 
 use crate::arguments::NamedCluster;
+use crate::authority::save_revocations;
 use crate::error::CommandError;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
@@ -56,5 +58,12 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let request = DestroyRequest { operation: operation::begin(session), target, with_roots };
     let plan = plan::destroy(&inventory, &observed, &request).map_err(operation::refused("destroy"))?;
     let forgotten = request.target.nodes(&inventory).map_err(operation::refused("destroy"))?;
+    // Revocations are permanent, so the copy stays correct if the operator declines the plan.
+    if !session.settings.dry_run
+        && let DestroyTarget::Cluster { name, .. } = &request.target
+        && let Some(ring) = RingFacts::of(&inventory, &observed, name)
+    {
+        save_revocations(&session.store.authority_dir(), name.as_str(), &ring.view.revoked)?;
+    }
     operation::carry_out(session, plan, InventoryChanges { forgotten, ..InventoryChanges::default() }).await
 }

@@ -1,8 +1,10 @@
 //! `start` starts deployed nodes and waits until they serve. Running nodes are left alone.
 
-use dkc_inventory::plan::{self, Evidence, Plan, StartRequest, Target};
+use dkc_inventory::plan::{self, Evidence, Plan, RecordedFact, StartRequest, Target};
+use dkc_inventory::ring_facts::RingFacts;
 
 use crate::arguments::{ClusterTarget, SlaveTarget};
+use crate::authority::saved_revocations;
 use crate::error::CommandError;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
@@ -43,6 +45,19 @@ pub async fn run_target(session: &mut Session, target: Target) -> Result<(), Com
         founded: newly_bootstrapped(&request.target, &plan),
         ..InventoryChanges::default()
     };
+    for cluster in &record.founded {
+        // An interrupted start has created the ring, and may have ended before it restored the revocations.
+        if plan.recorded(RecordedFact::Founded).is_empty()
+            && let Some(ring) = RingFacts::of(&inventory, &observed, cluster)
+        {
+            let saved = saved_revocations(&session.store.authority_dir(), cluster)?;
+            for uuid in saved.keys().filter(|uuid| !ring.view.revoked.contains_key(*uuid)) {
+                session.ui.warn(&format!(
+                    "a revocation was not restored; run: tls revoke -n {cluster} --slave {uuid}"
+                ));
+            }
+        }
+    }
     operation::carry_out(session, plan, record).await
 }
 

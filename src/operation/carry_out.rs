@@ -244,7 +244,7 @@ async fn execute(
     if report.is_complete(plan) {
         let mut warnings = Vec::from_iter(execution.remove_temporary_key());
         warnings.extend(execution.salvage_warnings());
-        warnings.extend(execution.revocation_warnings().await);
+        warnings.extend(execution.finish_revocations().await);
         // The progress bars must end before anything else is printed.
         drop(progress);
         warnings.iter().for_each(|warning| session.ui.warn(warning));

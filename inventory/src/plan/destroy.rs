@@ -13,9 +13,9 @@ use super::ownership::ownership_refusal;
 use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, RecordedFact, Refusal};
 use crate::edit::forget_deployed;
-use crate::error_ids;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostFacts, ObservedState};
+use crate::{enrolled, error_ids};
 
 /// The cluster or slave that `destroy` removes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -133,10 +133,30 @@ pub fn destroy(
             plan.impact.push(format!(
                 "{name} stays registered; deploy and start create it again, unregister cluster -n {name} removes the entry"
             ));
+            plan.impact.extend(access_warnings(inventory, observed, name));
         }
         DestroyTarget::Cluster { .. } => {}
     }
     plan.check(inventory, observed)
+}
+
+/// Says which slaves can use the cluster if it is created again.
+fn access_warnings(inventory: &Inventory, observed: &ObservedState, name: &ClusterName) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let has_tokens = enrolled::tokens(inventory, observed, name).is_some_and(|view| !view.tokens.is_empty());
+    if has_tokens || !enrolled::unknown_slaves(inventory, observed, name).is_empty() {
+        warnings.push(format!(
+            "all tokens are deleted, but slaves that have joined keep running, and serve {name} if it is created \
+             again; to keep them out, revoke them first"
+        ));
+    }
+    if inventory.is_bootstrapped(name) && ring_version(observed, &inventory.servers_of(name)).is_none() {
+        warnings.push(format!(
+            "no server answers, so if {name} is created again, it gets only the revocations that this machine \
+             has saved"
+        ));
+    }
+    warnings
 }
 
 /// Adds the steps that stop a node and delete its directory, or refuses a directory that is not the node's.

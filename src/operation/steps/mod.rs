@@ -35,7 +35,7 @@ pub(crate) use backup::{SNAPSHOT_TIMEOUT, new_snapshot_id};
 pub use certificates::{STAGED_ANCHORS, STAGED_NODE};
 use dkc_base::ids::HostAddress;
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::{Action, Endpoint, Plan, Step};
+use dkc_inventory::plan::{Action, Endpoint, HostAction, Plan, Step};
 use futures::StreamExt;
 pub use host::StepError;
 use parking_lot::Mutex;
@@ -171,6 +171,10 @@ impl Execution<'_> {
             on_progress: &on_progress,
         };
         doing.run().await?;
+        if let (HostAction::FoundCluster { dir }, Some(node)) = (action, &step.node) {
+            let endpoints = [Endpoint { host: step.host.clone(), dir: dir.clone() }];
+            self.servers(&endpoints).restore_revocations(node.cluster()).await?;
+        }
         doing.leave_receipt(plan_digest, self.world.inventory_id()).await
     }
 
@@ -235,7 +239,6 @@ mod tests {
     use dkc_inventory::generation::Generation;
     use dkc_inventory::model::{Host, NodeName};
     use dkc_inventory::observed::ServiceManager;
-    use dkc_inventory::plan::HostAction;
 
     use super::*;
     use crate::operation::journal::tests::plan_of;

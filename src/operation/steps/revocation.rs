@@ -10,13 +10,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use dkc_base::ids::{MemberNo, NodeUuid};
+use dkc_base::ids::{ClusterName, MemberNo, NodeUuid};
 use dkc_cluster::control::{ControlReply, ControlRequest, MetaView};
 use dkc_inventory::plan::{Action, ClusterAction, Endpoint, Plan};
 use dkc_platform::retry::Retry;
 
 use super::servers::{ANSWER_TIMEOUT, Servers};
 use super::{Execution, StepError};
+use crate::authority::{save_revocations, saved_revocations};
 
 /// How long to wait for a server that answers but lags behind the meta group. It allows for an election.
 const APPLIED_TIMEOUT: Duration = Duration::from_secs(10);
@@ -92,13 +93,22 @@ impl Revocations {
 }
 
 impl Execution<'_> {
+    /// Saves the revocations beside the authority, because `destroy` cannot read them from a stopped cluster.
     /// Returns a warning for each cluster in which a server has not applied the plan's revocations.
-    pub async fn revocation_warnings(&self) -> Vec<String> {
+    pub async fn finish_revocations(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         for (cluster, revoked) in revocations(self.plan) {
             let servers = self.servers(&[]);
             let views =
                 futures::future::join_all(revoked.endpoints.iter().map(|at| servers.view_of(at))).await;
+            let mut answers = views.iter().flatten();
+            if let Err(error) =
+                answers.try_for_each(|view| save_revocations(self.authority_dir, cluster, &view.revoked))
+            {
+                warnings.push(format!(
+                    "{cluster} has stored the revocation, but this machine has no copy: {error}"
+                ));
+            }
             let numbers = revoked.endpoints.iter().map(|endpoint| Some(server_of(endpoint)?.1));
             let views = numbers.zip(views).filter_map(|(number, view)| number.zip(view)).collect();
             warnings.extend(revoked.warning(cluster, &views));
@@ -112,6 +122,14 @@ impl Servers<'_> {
     pub(super) async fn revoke(&self, request: &ControlRequest, uuid: NodeUuid) -> Result<(), StepError> {
         self.change(request).await?;
         self.wait_until_applied(uuid, APPLIED_TIMEOUT).await;
+        Ok(())
+    }
+
+    /// Gives a new ring the revocations from before the cluster was destroyed.
+    pub(super) async fn restore_revocations(&self, cluster: &ClusterName) -> Result<(), StepError> {
+        for (uuid, slave) in saved_revocations(self.authority_dir, cluster)? {
+            self.change(&ControlRequest::RevokeSlave { uuid, id: slave.id, by: slave.by }).await?;
+        }
         Ok(())
     }
 

@@ -295,6 +295,14 @@ impl MetaState {
         Some(EnrolledSlave { id: unrecorded_id(slave), token, namespaces: new.namespaces.clone(), at_ms })
     }
 
+    /// Returns the id of a slave if its access id is a revoked reusable token. A cluster that was created
+    /// again has only the revocation, and not the token.
+    pub fn slave_of_revoked_token(&self, access: NodeUuid, slave: NodeUuid) -> Option<SlaveId> {
+        let is_token = self.revoked(access)?.id == SlaveId(UNRECORDED_IDS.start)
+            || self.unrecorded_slave(TokenId(access.0), slave, 0).is_some();
+        is_token.then(|| unrecorded_id(slave))
+    }
+
     /// Marks a token as revoked, even if it has already expired or is used up. Idempotent.
     ///
     /// The certificates of a reusable token's slaves have the token's id as their access id. That id is

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
-use dkc_cluster::token::TokenId;
 use dkc_cluster::wire::{EnrolAnswer, EnrolRequest, Hello, Refusal};
 use dkc_net::certificates::Certificates;
 use dkc_net::{Admit, Alpn, Download, NodeRole, Peer, revocation};
@@ -38,9 +37,10 @@ impl Admission {
             return Some(revocation(revoked.id, &revoked.by));
         }
         if let Some(taken) = peer.access().and_then(|access| meta.revoked(access)) {
-            let token = peer.access.map(|access| TokenId(access.0));
-            if let Some(slave) = token.and_then(|token| meta.unrecorded_slave(token, peer.identity.node, 0)) {
-                return Some(revocation(slave.id, &taken.by));
+            if let Some(id) =
+                peer.access.and_then(|access| meta.slave_of_revoked_token(access, peer.identity.node))
+            {
+                return Some(revocation(id, &taken.by));
             }
             // This refusal is temporary. The slave has a newer certificate, or will load it within seconds.
             let message = format!("its certificate was replaced by one for fewer namespaces ({})", taken.by);
