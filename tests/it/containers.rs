@@ -161,7 +161,59 @@ fn sidecars_share_a_token_drain_and_leave_nothing_behind() {
     transactions_work_in_a_recreated_cluster(&Foreground::start(&loopback, &command, "spread"));
 }
 
-/// `destroy` does not stop a sidecar, which keeps its session and its ring map.
+/// Destroys the cluster and creates it again. Returns the plan of `destroy`.
+fn recreate(loopback: &Loopback) -> String {
+    let plan = loopback.ok("destroy cluster -n c0 --dry-run");
+    loopback.ok(&format!("destroy cluster -n c0 --confirm {}", word(&plan)));
+    loopback.deploy();
+    loopback.ok("start cluster -n c0 --yes");
+    plan
+}
+
+#[test]
+fn a_recreated_cluster_serves_surviving_sidecars_and_refuses_revoked_ones() {
+    let loopback = Loopback::running(1);
+    let join = |name: &str| {
+        let file = loopback.stage.state().join(format!("{name}.token"));
+        std::fs::write(&file, loopback.run("token issue -n c0 --reusable-for 1d --yes").stdout).unwrap();
+        Foreground::start(&loopback, &format!("sidecar --token-file {}", file.display()), name)
+    };
+    let revoked = join("revoked");
+    let list = loopback.ok("token list -n c0");
+    let id = list.split_whitespace().find(|word| word.parse::<uuid::Uuid>().is_ok()).expect("an id");
+    loopback.ok(&format!("token revoke -n c0 {id} --yes"));
+    // `destroy` must also save a revocation that another operator has made.
+    std::fs::remove_file(loopback.stage.inventory().join("authority/c0/revoked").join(id)).unwrap();
+
+    let survivor = join("survivor");
+    // The users are the first write to both clusters, so they get the same version twice.
+    assert_eq!(ask(&survivor.redis, "acl setuser old on"), "OK");
+    assert_eq!(ask(&survivor.redis, "acl users"), "default\nold");
+    loopback.ok("ring split -n c0 --tablet 0 --yes");
+    assert_eq!(["dbsize", "publish news old"].map(|line| ask(&survivor.redis, line)), ["0", "0"]);
+    let mut subscriber = TcpStream::connect(format!("127.0.0.1:{}", survivor.redis)).unwrap();
+    subscriber.set_read_timeout(Some(LIMIT)).unwrap();
+    subscriber.write_all(b"subscribe news\r\n").unwrap();
+    assert!(BufReader::new(&subscriber).lines().any(|line| line.unwrap() == ":1"));
+
+    let plan = recreate(&loopback);
+    assert!(plan.contains("all tokens are deleted"), "{plan}");
+    let newcomer = join("newcomer");
+    let saved_ring = loopback.stage.state().join("survivor/sidecar/data/ring");
+    wait_for("the new ring map", LIMIT, || {
+        let ring = dkc_cluster::wire::decode_ring(&std::fs::read(&saved_ring).ok()?).ok()?;
+        (ring.tablets.len() == 2).then_some(())
+    });
+    assert_eq!(ask(&survivor.redis, "dbsize"), "0");
+    assert_eq!(ask(&newcomer.redis, "acl setuser new on"), "OK");
+    wait_for("the new users", LIMIT, || (ask(&survivor.redis, "acl users") == "default\nnew").then_some(()));
+    subscriber.read_to_end(&mut Vec::new()).expect("the subscriber is disconnected");
+    wait_for("the refusal", LIMIT, || {
+        (!revoked.is_ready() && ask(&revoked.redis, "get key").contains("was revoked by")).then_some(())
+    });
+}
+
+/// `destroy` does not stop a sidecar, which keeps its session.
 fn transactions_work_in_a_recreated_cluster(sidecar: &Foreground<'_>) {
     let (loopback, keys) = (sidecar.loopback, key_of_each_tablet::<2>());
     let [first, second] = &keys;
@@ -176,15 +228,9 @@ fn transactions_work_in_a_recreated_cluster(sidecar: &Foreground<'_>) {
         keys.iter().for_each(|key| transact(&format!("watch {key};incr {key};"), "*-1"));
         transact("", "*2 :4 :4");
     };
-    let recreate = || {
-        let plan = loopback.ok("destroy cluster -n c0 --dry-run");
-        loopback.ok(&format!("destroy cluster -n c0 --confirm {}", word(&plan)));
-        loopback.deploy();
-        loopback.ok("start cluster -n c0 --yes");
-    };
     check();
     // The watched key is the first write to both new clusters, so it gets the same version twice.
-    recreate();
+    recreate(loopback);
     assert_eq!(ask(&sidecar.redis, "set watched old"), "OK");
     // The second client repeats its `WATCH` in the pipeline of the transaction.
     let watchers = [("", ""), ("watch watched\r\n", "+OK ")].map(|again| {
@@ -193,7 +239,7 @@ fn transactions_work_in_a_recreated_cluster(sidecar: &Foreground<'_>) {
         assert_eq!(BufReader::new(&client).lines().next().unwrap().unwrap(), "+OK");
         (client, again)
     });
-    recreate();
+    recreate(loopback);
     assert_eq!(ask(&sidecar.redis, "set watched new"), "OK");
     for (mut client, (request, reply)) in watchers {
         let requests = format!("{request}multi\r\nset watched stale\r\nexec\r\nquit\r\n");
