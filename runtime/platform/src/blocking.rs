@@ -6,7 +6,7 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::{MutexGuard, RwLockReadGuard, RwLockWriteGuard};
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -19,6 +19,8 @@ pub const SHORT: Duration = Duration::from_millis(5);
 const TAKE_OVER_TIMEOUT: Duration = Duration::from_millis(100);
 /// A larger message can have so many elements that decoding, copying or freeing them is long work.
 const SHORT_MESSAGE_MAX_BYTES: usize = 1 << 20;
+/// A [`TimeSlice`] reads the clock once for this many steps.
+const STEPS_PER_CLOCK_READ: usize = 8;
 
 /// Returns whether the caller runs on a multi-threaded runtime. This is false in a simulation, where no time
 /// passes while a task runs.
@@ -65,19 +67,21 @@ pub async fn run_off_runtime_if_large<F: Future>(
     .await
 }
 
-/// Lets other tasks run between short steps that would together block them for longer than [`SHORT`].
+/// Lets other tasks run between short steps that would together block them for much longer than [`SHORT`].
+/// Pauses between the steps count too, which at worst causes a needless yield.
 #[derive(Default)]
 pub struct TimeSlice {
-    used: Duration,
+    started: Option<Instant>,
+    steps: usize,
 }
 
 impl TimeSlice {
-    /// Adds the time of a step, and yields if the slice is used up.
-    pub async fn spend(&mut self, time: Duration) {
-        self.used += time;
-        if self.used > SHORT && has_threads() {
-            self.used = Duration::ZERO;
+    /// Counts a step, and yields if the slice is used up.
+    pub async fn step(&mut self) {
+        self.steps = (self.steps + 1) % STEPS_PER_CLOCK_READ;
+        if self.steps == 0 && has_threads() && self.started.is_none_or(|at| at.elapsed() > SHORT) {
             tokio::task::yield_now().await;
+            self.started = Some(Instant::now());
         }
     }
 }
@@ -138,8 +142,17 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn short_steps_yield_whenever_they_have_used_up_their_time_slice() {
         let (mut slice, mut context) = (TimeSlice::default(), Context::from_waker(Waker::noop()));
-        let yields = [(); 6].map(|()| pin!(slice.spend(SHORT / 2)).poll(&mut context).is_pending());
-        assert_eq!(yields, [false, false, true, false, false, true]);
+        let (past, future) = (Instant::now() - 2 * SHORT, Instant::now() + Duration::from_secs(3600));
+        for (started, is_used_up) in [(past, true), (future, false), (past, true)] {
+            slice.started = Some(started);
+            let first_yield =
+                (1..=STEPS_PER_CLOCK_READ).find(|_| pin!(slice.step()).poll(&mut context).is_pending());
+            assert_eq!(first_yield, is_used_up.then_some(STEPS_PER_CLOCK_READ));
+        }
+        for _ in 0..STEPS_PER_CLOCK_READ {
+            slice.step().await;
+        }
+        assert!(slice.started > Some(past), "a new slice starts after the yield");
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -23,7 +23,6 @@ use dkc_tablet::{Batch, Outcome};
 use futures::{Stream, TryStreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder};
 use tokio::sync::{Mutex, MutexGuard};
-use tokio::time::Instant;
 
 use super::{Machine, MachineError, Stop, io_error};
 use crate::codec;
@@ -88,14 +87,12 @@ impl Applier {
         let backlog = &mut *self.lock().await;
         while let Some((entry, responder)) = entries.try_next().await? {
             backlog.end = entry.log_id.index + 1;
-            let started = Instant::now();
             if !self.machine.is_stopped()
                 && let Some(applied) = self.apply(backlog, &entry, responder.is_some()).await?
             {
                 if let Some(responder) = responder {
                     responder.send(applied);
                 }
-                backlog.time_slice.spend(started.elapsed()).await;
                 continue;
             }
             self.defer(backlog, &entry, responder).await?;
@@ -138,6 +135,7 @@ impl Applier {
         is_proposed_here: bool,
     ) -> io::Result<Option<ApplyOutcome>> {
         let (machine, index, marker) = (&self.machine, entry.log_id.index, Marker::from_entry(entry));
+        backlog.time_slice.step().await;
         machine.store.room().await;
         machine.prefetch_entry(entry).await;
         if let Some(feed) = machine.feed() {
@@ -195,7 +193,7 @@ impl Applier {
         }
         while self.machine.next_index() < backlog.end {
             for entry in self.read(self.machine.next_index(), backlog.end)? {
-                let (index, started) = (entry.log_id.index, Instant::now());
+                let index = entry.log_id.index;
                 let is_proposed_here = backlog.waiting.contains_key(&index);
                 let Some(applied) = self.apply(backlog, &entry, is_proposed_here).await? else {
                     return Ok(());
@@ -203,7 +201,6 @@ impl Applier {
                 if let Some((responder, _)) = backlog.waiting.remove(&index) {
                     responder.send(applied);
                 }
-                backlog.time_slice.spend(started.elapsed()).await;
             }
             tokio::task::yield_now().await;
         }
