@@ -46,7 +46,10 @@ impl Clocks {
             self.last_contact.lock().retain(|node, _| peer_set.is_near(*node));
             let due = peer_set.near().filter(|node| self.is_due(*node));
             futures::future::join_all(due.map(|node| self.query_time(node, ASK_TIMEOUT))).await;
-            replicas.tablets().iter().for_each(|group| self.agreed.note_logged(group.machine.clock_ms()));
+            replicas
+                .tablets()
+                .iter()
+                .for_each(|group| self.agreed.note_logged(group.machine.summary().clock_ms));
             self.agreed.compare();
             worker::tick(POLL_INTERVAL).await;
         }

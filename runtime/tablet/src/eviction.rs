@@ -9,17 +9,18 @@
 //! namespace, neighbours have similar names and may all be in use.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
-use dkc_cluster::ring::{SLOTS, slot_of};
+use dkc_cluster::ring::{SLOTS, SlotId, slot_of};
 use dkc_kv::operation::{Act, KeyAct};
 use dkc_kv::quota::{Policy, Quota};
 use dkc_kv::{Key, Operation, fingerprint};
 
 use crate::rows::{
-    KIND_DATA, ROW_OVERHEAD_BYTES, data_row, peek_modified_ms, peek_record, prefix_end, split_data_row,
-    try_scan_range,
+    KIND_DATA, NamespaceState, ROW_OVERHEAD_BYTES, data_row, peek_modified_ms, peek_record, prefix_end,
+    split_data_row, try_scan_range,
 };
 use crate::{Rows, Tablet};
 
@@ -47,6 +48,23 @@ pub struct Usage {
     pub share_bytes: u64,
     /// The total number of keys evicted so far.
     pub evicted: u64,
+}
+
+impl Usage {
+    /// Returns `None` for a one-slot namespace outside the tablet's `slots`.
+    pub(crate) fn of(
+        namespace: &Namespace,
+        state: &NamespaceState,
+        slots: &RangeInclusive<SlotId>,
+        quota: Quota,
+    ) -> Option<Usage> {
+        let slots = match namespace.tag() {
+            Some(_) => slots.contains(&slot_of(namespace, &[])).then_some(SLOTS)?,
+            None => u32::from(slots.end().0 - slots.start().0) + 1,
+        };
+        let share_bytes = (u128::from(quota.bytes_max) * u128::from(slots) / u128::from(SLOTS)) as u64;
+        Some(Usage { bytes: state.size_bytes(), share_bytes, evicted: state.evicted })
+    }
 }
 
 /// The progress of the search for keys to evict. The caller keeps it between steps.
@@ -107,16 +125,7 @@ impl Tablet {
     /// counts are estimates after a split.
     pub fn usage(&self, namespace: &Namespace, quota: Quota) -> Option<Usage> {
         let state = self.namespaces.get(namespace).filter(|_| self.recount.is_none())?;
-        let slots = match namespace.tag() {
-            Some(_) => self.slots.contains(&slot_of(namespace, &[])).then_some(SLOTS)?,
-            None => u32::from(self.slots.end().0 - self.slots.start().0) + 1,
-        };
-        let share_bytes = (u128::from(quota.bytes_max) * u128::from(slots) / u128::from(SLOTS)) as u64;
-        Some(Usage {
-            bytes: state.bytes + state.records * ROW_OVERHEAD_BYTES,
-            share_bytes,
-            evicted: state.evicted,
-        })
+        Usage::of(namespace, state, &self.slots, quota)
     }
 
     /// Chooses keys to evict, continuing the search at `hand`. It stops after a bounded number of rows, at

@@ -81,6 +81,7 @@ mod removal;
 mod row_queue;
 pub mod rows;
 mod sessions;
+mod sizes;
 mod split;
 mod stop;
 #[cfg(any(test, feature = "testing"))]
@@ -118,6 +119,7 @@ use rows::{
 };
 use sessions::Sessions;
 pub use sessions::{KEEP_MIN_MS, KEPT_VALUE_MAX_BYTES, REPLIES_PER_SESSION_MAX, SESSIONS_MAX};
+pub use sizes::NamespaceSizes;
 pub use split::{ChildTablet, Split};
 use transactions::Transactions;
 
@@ -585,7 +587,7 @@ impl Tablet {
 
     /// Returns the approximate size of all records in bytes, including their row overhead.
     pub fn size_bytes(&self) -> u64 {
-        self.namespaces.values().map(|n| n.bytes + n.records * rows::ROW_OVERHEAD_BYTES).sum()
+        self.namespaces.values().map(NamespaceState::size_bytes).sum()
     }
 
     /// Takes the pub/sub messages that the last batch published. Key events among them may belong to channels

@@ -309,6 +309,11 @@ pub struct NamespaceState {
 }
 
 impl NamespaceState {
+    /// Returns the approximate size of the records, including their row overhead.
+    pub(crate) fn size_bytes(&self) -> u64 {
+        self.bytes + self.records * ROW_OVERHEAD_BYTES
+    }
+
     /// Returns the key of a namespace's row: [`NAMESPACE_PREFIX`] followed by the name.
     pub fn row(namespace: &Namespace) -> Vec<u8> {
         [NAMESPACE_PREFIX, namespace.as_str().as_bytes()].concat()

@@ -1,6 +1,7 @@
 //! Counts the allocations of frequent requests in a replica with a real store, from the encoded log entry or
 //! the read to the reply. Lua's allocations count too. Lower a limit when a change saves allocations.
 
+use std::path::Path;
 use std::time::Duration;
 
 use dkc_base::ids::TabletId;
@@ -18,7 +19,7 @@ use super::*;
 use crate::types::{Proposal, log_id};
 
 /// The number of requests in a batch.
-const REQUESTS: usize = 100;
+pub(super) const REQUESTS: usize = 100;
 
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;
@@ -48,29 +49,34 @@ fn keys() -> impl Iterator<Item = Key> {
         .map(|number| Key { namespace: "{app}".parse().unwrap(), bytes: format!("key{number}").into() })
 }
 
-fn batch_of(write: impl Fn(Key) -> Write) -> Batch {
+pub(super) fn batch_of(write: impl Fn(Key) -> Write) -> Batch {
     let item = |key| Item { session: 0, sequence: 0, answered_below: 0, is_retry: false, write: write(key) };
     Batch { now_ms: 1, epoch: 1, items: keys().map(item).collect() }
 }
 
-fn set(key: Key) -> Write {
+pub(super) fn set(key: Key) -> Write {
     Write::Store { key, mode: StoreMode::Set, flags: 0, expiry: Expiry::Never, value: "1".into() }
 }
 
 /// Applies a batch, and returns the outcome of its last write.
-fn apply(machine: &Machine, batch: &Batch) -> Outcome {
+pub(super) fn apply(machine: &Machine, batch: &Batch) -> Outcome {
     let entry =
         Entry { log_id: log_id(1, machine.next_index()), payload: Payload::Normal(Proposal(batch.encode())) };
     let Ok(ApplyOutcome::Batch(mut outcomes)) = machine.apply(&entry) else { panic!("not applied") };
     outcomes.remove(REQUESTS - 1)
 }
 
+pub(super) fn open_machine(directory: &Path) -> Arc<Machine> {
+    let tablet = TabletId(0);
+    let store = Storage::open(directory, StorageOptions::default()).unwrap().tablet(tablet).unwrap();
+    let bounds = TabletBounds { value_max_bytes: 1024, slots: ALL_SLOTS, node: NodeId(1) };
+    Arc::new(Machine::open(tablet.group(), store, bounds).unwrap())
+}
+
 /// Runs `work` on a replica that has all keys, once to fill the caches and once to count.
 fn assert_allocations(limit: usize, work: impl Fn(&Arc<Machine>)) {
-    let (directory, tablet) = (tempfile::tempdir().unwrap(), TabletId(0));
-    let store = Storage::open(directory.path(), StorageOptions::default()).unwrap().tablet(tablet).unwrap();
-    let bounds = TabletBounds { value_max_bytes: 1024, slots: ALL_SLOTS, node: NodeId(1) };
-    let machine = Arc::new(Machine::open(tablet.group(), store, bounds).unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    let machine = open_machine(directory.path());
     apply(&machine, &batch_of(set));
     work(&machine);
     ALLOCATOR.take_count();

@@ -18,6 +18,7 @@ pub(crate) mod marker;
 mod prefetch;
 mod read_snapshot;
 pub(crate) mod skipped;
+mod summary;
 pub(crate) mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,6 +58,7 @@ pub(crate) use self::read_snapshot::is_driver_read;
 use crate::codec;
 use crate::machine::checksum::Checksum;
 use crate::machine::feed::FeedRecorder;
+use crate::machine::summary::SummaryCache;
 use crate::machine::transactions::{LOCKED, Locks, TransactionSummary};
 use crate::respond::failed_read;
 use crate::snapshot::SnapshotData;
@@ -208,6 +210,7 @@ pub struct Machine {
     standby: watch::Sender<Option<StandbyState>>,
     read_snapshot: read_snapshot::ReadSnapshot,
     transactions: TransactionSummary,
+    summary: SummaryCache,
 }
 
 /// The reason why a state could not be loaded or an entry could not be applied.
@@ -238,6 +241,7 @@ impl Machine {
         let standby = watch::Sender::new(state.tablet().and_then(Tablet::standby).cloned());
         let transactions = TransactionSummary::default();
         state.tablet().inspect(|tablet| transactions.update(tablet));
+        let summary = SummaryCache::new(&state);
         let (state, meta) = (LongRwLock::new(state), watch::channel(meta).0);
         let (tracking, feature) = (Tracking::new(group), Mutex::default());
         Ok(Machine {
@@ -257,6 +261,7 @@ impl Machine {
             standby,
             read_snapshot: Default::default(),
             transactions,
+            summary,
         })
     }
 
@@ -283,6 +288,7 @@ impl Machine {
     /// Reports the new state to the change feed, and to the subscribers of [`Machine::standby()`]. `capture`
     /// holds the changes that led to it, if they are known.
     fn report(&self, state: &State, capture: Option<Capture>) {
+        self.summary.publish_index(state);
         state.tablet().inspect(|tablet| self.transactions.update(tablet));
         let (Some(tablet), Some(recorder)) = (state.tablet(), self.recorder.get()) else { return };
         recorder.finish(tablet, &self.store, state.applied, capture);
@@ -325,7 +331,7 @@ impl Machine {
     pub(crate) fn stop(&self) -> Option<Stop> {
         match self.unreadable() {
             Some(reason) => Some(Stop {
-                index: self.next_index(),
+                index: self.published_next_index(),
                 failure: Some(reason.to_string()),
                 is_entry_bad: false,
             }),
@@ -829,6 +835,8 @@ impl Machine {
         }
         self.tracking.changed_all();
         self.report(&state, None);
+        // A rebuild can change the counts without changing the applied index.
+        self.summary.renew(&state);
         if let Kind::Meta(meta) = &state.kind {
             self.meta.send_replace(Arc::new((**meta).clone()));
         }

@@ -66,7 +66,7 @@ impl Group {
     }
 
     fn view(&self) -> ReplicaView {
-        let (is_stopped, next_index) = (self.machine.is_stopped(), self.machine.next_index());
+        let (is_stopped, next_index) = (self.machine.is_stopped(), self.machine.published_next_index());
         ReplicaView { is_stopped, next_index, comparison: self.repair.comparison.lock().clone() }
     }
 

@@ -145,11 +145,11 @@ impl Server {
 
     pub(super) fn quotas(&self) -> Vec<QuotaStatus> {
         let tablets = self.replicas.tablets();
+        let summaries: Vec<_> =
+            tablets.iter().filter(|group| group.is_leader()).map(|group| group.machine.summary()).collect();
         let status = |(namespace, quota)| {
-            let led = tablets
-                .iter()
-                .filter(|group| group.is_leader())
-                .filter_map(|group| group.machine.usage(&namespace, quota));
+            let led =
+                summaries.iter().filter_map(|summary| summary.namespaces.as_ref()?.usage(&namespace, quota));
             let (bytes, evicted) =
                 led.fold((0, 0), |sum, usage| (sum.0 + usage.bytes, sum.1 + usage.evicted));
             QuotaStatus { namespace, quota, bytes, evicted }
@@ -291,7 +291,7 @@ fn tolerable_failures<'a>(
 
 fn tablet_status(group: &Group) -> Option<TabletStatus> {
     let progress = group.progress();
-    let (records, bytes) = group.machine.counted();
+    let (records, bytes) = group.machine.summary().counted;
     let (lower, upper) = group.operations.by_half();
     Some(TabletStatus {
         tablet: group.id.tablet()?,
@@ -299,7 +299,7 @@ fn tablet_status(group: &Group) -> Option<TabletStatus> {
         term: progress.term,
         // Raft's metrics can lag behind the state machine. Take the higher index, so that the status includes
         // every write that a client has seen acknowledged.
-        last_index: progress.last_index.max(group.machine.applied().map_or(0, |id| id.index)),
+        last_index: progress.last_index.max(group.machine.published_next_index().saturating_sub(1)),
         applied_index: progress.applied_index,
         records,
         bytes,

@@ -97,7 +97,7 @@ impl Replicas {
 
     /// Returns the approximate size of the records in all open tablets.
     pub fn live_bytes(&self) -> u64 {
-        self.tablets().iter().map(|group| group.machine.size_bytes()).sum()
+        self.tablets().iter().map(|group| group.machine.summary().size_bytes).sum()
     }
 
     /// Returns whether the disk can take this many more bytes of rows, and still keep its reserve.
