@@ -27,6 +27,9 @@ use crate::state::replicas::Replicas;
 
 /// A tablet with more data than this is split, because its Raft snapshots and moves would take too long.
 const SPLIT_FROM_BYTES: u64 = 8 << 30;
+/// A large tablet is split only if this much of its data is outside its largest slot. Otherwise one half
+/// would be nearly as large as before, and would be recounted and split again.
+const DIVISIBLE_MIN_BYTES: u64 = SPLIT_FROM_BYTES / 4;
 /// Automatic splits are allowed while the ring has fewer tablets than this, however few servers it has.
 const TABLET_LIMIT_MIN: usize = 1024;
 /// Once the ring has `TABLET_LIMIT_MIN` tablets, automatic splits are allowed only while the servers hold
@@ -98,16 +101,19 @@ impl SplitDriver {
         *prepared = children;
     }
 
-    /// Requests a split of the largest tablet that this server leads, if it is too large. If a merge or
-    /// another operation prevents the split, a later round retries.
+    /// Requests a split of the largest tablet that this server leads and that a split would help. If a merge
+    /// or another operation prevents the split, a later round retries.
     async fn split_large(&self, state: &MetaState) {
         let led = self.replicas.tablets().into_iter().filter(|group| group.is_leader());
-        let largest = led.max_by_key(|group| group.machine.size_bytes());
-        let Some(largest) = largest.filter(|group| group.machine.size_bytes() > SPLIT_FROM_BYTES) else {
-            return;
-        };
-        if let (Some(ring), Some(tablet)) = (may_split(state), largest.id.tablet()) {
-            tracing::info!(%tablet, bytes = largest.machine.size_bytes(), "asking for the split of a large tablet");
+        let large = led.filter_map(|group| {
+            let summary = group.machine.summary();
+            let sizes = summary.namespaces.as_ref()?;
+            let bytes = sizes.total_bytes();
+            needs_split_for_size(bytes, sizes.indivisible_bytes()).then_some((bytes, group.id.tablet()?))
+        });
+        let Some((bytes, tablet)) = large.max() else { return };
+        if let Some(ring) = may_split(state) {
+            tracing::info!(%tablet, bytes, "asking for the split of a large tablet");
             self.ask_for_split(ring, tablet).await;
         }
     }
@@ -230,6 +236,10 @@ impl TabletLoadHistory {
     }
 }
 
+fn needs_split_for_size(bytes: u64, indivisible_bytes: u64) -> bool {
+    bytes > SPLIT_FROM_BYTES && bytes - indivisible_bytes >= DIVISIBLE_MIN_BYTES
+}
+
 /// Returns the ring map if an automatic split is allowed now. No split or merge may be running, no shell may
 /// hold the operation lock, and the ring must have fewer tablets than `tablets_max`.
 fn may_split(state: &MetaState) -> Option<&RingMap> {
@@ -248,6 +258,14 @@ fn tablets_max(servers: usize, replicas: u32) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_large_tablet_is_not_split_if_one_slot_has_nearly_all_its_data() {
+        let gibibytes = [(8, 0), (9, 0), (9, 9), (10, 9), (11, 9)];
+        let splits =
+            gibibytes.map(|(all, one_slot): (u64, u64)| needs_split_for_size(all << 30, one_slot << 30));
+        assert_eq!(splits, [false, true, false, false, true]);
+    }
 
     #[test]
     fn a_tablet_splits_only_if_it_is_busy_in_every_window() {

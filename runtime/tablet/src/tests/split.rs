@@ -208,3 +208,26 @@ fn a_malformed_split_is_refused() {
     assert_eq!(Split::decode(&Bytes::from_static(&[2, 0])), None, "a batch");
     assert!(Split::decode(&Bytes::from_static(&[3, 0, 1, 0, 7, 0, 0, 0, 1, 0])).unwrap().is_err());
 }
+
+#[test]
+fn a_one_slot_namespace_is_indivisible_and_keeps_its_size_during_a_recount() {
+    let sizes = |replica: &Replica| {
+        let sizes = replica.tablet.namespace_sizes();
+        (sizes.total_bytes(), sizes.indivisible_bytes())
+    };
+    let (mut replica, namespace) = (Replica::new(), "{jobs}".parse::<Namespace>().unwrap());
+    for name in KEYS {
+        let (key, mode) = (Key { namespace: namespace.clone(), ..k(name) }, StoreMode::Set);
+        replica.at(1000, &[Write::Store { key, mode, flags: 0, expiry: Expiry::Never, value: "v".into() }]);
+    }
+    let one_slot = replica.tablet.size_bytes();
+    replica.at(1000, &KEYS.map(|name| set(name, "v")));
+    let spread = replica.tablet.size_bytes() - one_slot;
+    assert_eq!(sizes(&replica), (one_slot + spread, one_slot));
+
+    let (mut halves, slot) = (Halves::of(replica, 8192), slot_of(&namespace, &[]));
+    assert_eq!(sizes(halves.half(slot)), (one_slot + spread / 2, one_slot));
+    assert_eq!(sizes(halves.half(SlotId(16383 - slot.0))), (spread / 2, 0));
+    halves.settle();
+    assert_eq!(sizes(halves.half(slot)).1, one_slot);
+}
