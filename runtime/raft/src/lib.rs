@@ -96,7 +96,7 @@ pub mod write;
 mod write_budget;
 
 pub use group::repair_state::ReplicaMessage;
-pub use group::{Group, GroupContext, GroupError, GroupProgress, Members};
+pub use group::{ApplyLags, Group, GroupContext, GroupError, GroupProgress, Members};
 pub use machine::skipped::SkippedEntries;
 pub use machine::{Machine, TabletBounds};
 pub use read::QueuedRead;

@@ -4,6 +4,7 @@
 //! The server keeps a group open while the ring map, or the membership of the meta group, assigns a replica
 //! to this node.
 
+mod apply_lag;
 mod election_state;
 mod feed_report;
 mod freshness;
@@ -48,6 +49,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+pub use self::apply_lag::ApplyLags;
 pub use self::feed_report::FeedReport;
 pub use self::members::Members;
 use crate::election::timer::ElectionTimer;
@@ -118,7 +120,7 @@ pub struct GroupContext {
 /// |---|---|
 /// | opening, closing, progress, leadership transfer, meta proposals | `group/mod.rs` |
 /// | votes and campaigns | `group/election_state.rs`, `group/succession.rs` |
-/// | voters and learners | `group/members.rs` |
+/// | voters and learners | `group/members.rs`, `group/apply_lag.rs` |
 /// | admitting writes | `group/write_queue.rs`, `group/space.rs` |
 /// | reads | `read/mod.rs`, `read/follower.rs`, `read/leader_query.rs` |
 /// | scripts that need no log entry | `group/unlogged_check.rs` |

@@ -65,7 +65,7 @@ impl Group {
         self.repair.stopped_peers.lock().get(&node).is_some_and(|at| at.elapsed() < STOP_REPORT_TTL)
     }
 
-    fn view(&self) -> ReplicaView {
+    pub(crate) fn view(&self) -> ReplicaView {
         let (is_stopped, next_index) = (self.machine.is_stopped(), self.machine.published_next_index());
         ReplicaView { is_stopped, next_index, comparison: self.repair.comparison.lock().clone() }
     }

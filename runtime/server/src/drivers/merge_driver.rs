@@ -22,10 +22,12 @@ use dkc_base::mutant::Mutant;
 use dkc_cluster::config::Switch;
 use dkc_cluster::meta::{MergeStep, MetaCommand, MetaReply, MetaState};
 use dkc_platform::worker;
-use dkc_raft::{Group, GroupError, ProposeError};
+use dkc_raft::{ApplyLags, Group, GroupError, ProposeError};
 use futures::StreamExt;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::apply_waits::ApplyWaits;
 use super::merge_schedule::VoterChangeSchedule;
 use crate::state::leadership::Leadership;
 use crate::state::liveness::Liveness;
@@ -44,7 +46,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 const STEPS_AT_ONCE: usize = 2;
 /// Timeout of a report to the meta group.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
-/// A learner that lags its leader by at most this many entries has caught up.
+/// A learner that lags its leader by at most this many entries has received the log.
 const LAG_MAX_ENTRIES: u64 = 64;
 /// The time that a tablet waits for a lagging new voter once the merge is being completed (`COMPMERGE`). It
 /// counts from the tablet's scheduled voter change, and the old replica keeps serving meanwhile. After it,
@@ -72,6 +74,7 @@ pub struct MergeDriver {
     pub replicas: Arc<Replicas>,
     pub liveness: Arc<Liveness>,
     pub leadership: Arc<Leadership>,
+    pub apply_waits: Mutex<ApplyWaits>,
 }
 
 impl MergeDriver {
@@ -83,6 +86,9 @@ impl MergeDriver {
             let state = meta.borrow_and_update().clone();
             let poll_interval =
                 if state.merge().is_some() { MERGE_POLL_INTERVAL } else { IDLE_POLL_INTERVAL };
+            if state.merge().is_none() {
+                *self.apply_waits.lock() = ApplyWaits::default();
+            }
             if state.is_founded() && !self.leadership.is_stopping() {
                 self.sync_automerge(&state).await;
                 self.do_steps(&state, &mut schedule).await;
@@ -204,8 +210,34 @@ impl MergeDriver {
         if let Some(laggards) = lagging_servers(&group, learners).first() {
             return Err(MergeStepError::Lagging(*laggards));
         }
+        let lags = self.apply_lags(&group, learners).await;
+        self.check_applied(tablet, learners, &lags)?;
         tracing::info!(%tablet, ?learners, "learners caught up");
         self.report(&MetaCommand::CaughtUp { merge, tablet }).await
+    }
+
+    /// Asks those of `nodes` that are up how far they have applied the log.
+    async fn apply_lags(&self, group: &Group, nodes: &[NodeId]) -> ApplyLags {
+        let up: Vec<NodeId> = nodes.iter().copied().filter(|node| self.liveness.is_up(*node)).collect();
+        group.apply_lags(&up).await
+    }
+
+    /// Fails while the move must wait for one of `learners` to apply its log.
+    fn check_applied(
+        &self,
+        tablet: TabletId,
+        learners: &[NodeId],
+        lags: &ApplyLags,
+    ) -> Result<(), MergeStepError> {
+        let (mut waits, mut outcome) = (self.apply_waits.lock(), Ok(()));
+        for &node in learners {
+            if waits.must_wait((tablet, node), lags.excess(node), Instant::now())
+                && !mutant::is_active(Mutant::RemoveBeforeCatchUp)
+            {
+                outcome = Err(MergeStepError::Lagging(node));
+            }
+        }
+        outcome
     }
 
     /// Adds any of `learners` that the group lacks. A leader with a stale meta state may have mistaken them
@@ -239,6 +271,7 @@ impl MergeDriver {
         let is_changed = !members.is_joint && members.voters == voters.iter().copied().collect();
         if !is_changed {
             self.add_missing_learners(&group, merge, tablet, voters).await?;
+            let lags = self.apply_lags(&group, voters).await;
             let members = group.membership();
             let new_voters: Vec<NodeId> = voters
                 .iter()
@@ -263,11 +296,16 @@ impl MergeDriver {
             if let Some(node) = laggards.first().filter(|_| !is_late || laggards.len() * 2 >= voters.len()) {
                 return Err(MergeStepError::Lagging(*node));
             }
+            if !members.is_joint {
+                let with_log: Vec<NodeId> =
+                    new_voters.into_iter().filter(|node| !laggards.contains(node)).collect();
+                self.check_applied(tablet, &with_log, &lags)?;
+            }
             self.report(&MetaCommand::ConfirmMove { merge, tablet }).await?;
             group.change_voters(voters, &members).await?;
             tracing::info!(%tablet, ?voters, "voters changed");
             if !voters.contains(&self.local.id()) && !mutant::is_active(Mutant::RemovedLeaderLingers) {
-                self.transfer_leadership(&group, tablet).await;
+                self.transfer_leadership(&group, tablet, &lags).await;
             }
         }
         self.report(&MetaCommand::MoveDone { merge, tablet }).await
@@ -276,10 +314,10 @@ impl MergeDriver {
     /// Transfers the tablet's leadership after this server has ceased to be a voter. Call it before reporting
     /// the move as done. Once the merge is complete, the operator may stop this server before openraft has
     /// transferred the leadership, and the tablet would then have to wait for an election.
-    async fn transfer_leadership(&self, group: &Group, tablet: TabletId) {
+    async fn transfer_leadership(&self, group: &Group, tablet: TabletId, lags: &ApplyLags) {
         let preferred = self.meta.state().assigned(tablet).map(|assigned| assigned.preferred_leader);
         let preferred = preferred.filter(|node| self.leadership.can_lead(group, *node));
-        if let Some(to) = preferred.or_else(|| self.leadership.successor(group)) {
+        if let Some(to) = lags.best(preferred.into_iter().chain(self.leadership.successors(group))) {
             group.transfer_leader(to).await;
         }
     }

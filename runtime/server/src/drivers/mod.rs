@@ -2,6 +2,7 @@
 //! current [`state`](crate::state) with the desired one and takes the next step.
 
 pub mod address;
+mod apply_waits;
 pub mod bootstrap;
 pub mod disk_space;
 pub mod drop_replicas;

@@ -303,6 +303,7 @@ impl Server {
             replicas: replicas.clone(),
             liveness: liveness.clone(),
             leadership: leadership.clone(),
+            apply_waits: Default::default(),
         };
         let splits = SplitDriver {
             local: local.clone(),

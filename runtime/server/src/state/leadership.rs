@@ -14,7 +14,9 @@ use dkc_base::ids::NodeId;
 use dkc_platform::retry::Retry;
 use dkc_platform::worker;
 use dkc_raft::Group;
+use futures::future::join_all;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::known_ring::KnownRing;
 use super::liveness::Liveness;
@@ -37,6 +39,9 @@ const POLLS_TO_SKIP: u32 = 10;
 /// The longest wait for all leadership transfers before a stop. After it, the server stops anyway. With
 /// healthy peers, each transfer takes a few milliseconds.
 const TRANSFER_ALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// For this long, a stopping server keeps a group whose followers all have many entries to apply. It then
+/// transfers the leadership to the follower that lags least.
+const APPLY_WAIT_MAX: Duration = Duration::from_secs(2);
 const TRANSFER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Balancing gives leadership to a server only after the connection to it has been open for this long. After
 /// a restart of that server, slaves need this time to reconnect to it.
@@ -117,15 +122,26 @@ impl Leadership {
                 *polls_left > 0
             });
             let tablets = self.replicas.tablets().into_iter().filter(|group| !skip.contains_key(&group.id));
-            let mut due: Vec<_> =
-                tablets.filter_map(|group| Some((self.better_leader(&group)?, group))).collect();
-            due.truncate(due.len().div_ceil(TRANSFER_DIVISOR).min(TRANSFERS_MAX));
-            for (to, group) in due {
-                tracing::info!(group = %group.id, %to, "transferring leadership to the preferred leader");
-                group.transfer_leader(to).await;
-                skip.insert(group.id, POLLS_TO_SKIP);
+            let due: Vec<_> = tablets.filter(|group| self.better_leader(group).is_some()).collect();
+            let mut transfers_left = due.len().div_ceil(TRANSFER_DIVISOR).min(TRANSFERS_MAX);
+            for group in due {
+                if transfers_left > 0 && self.transfer_to_better_leader(&group).await {
+                    skip.insert(group.id, POLLS_TO_SKIP);
+                    transfers_left -= 1;
+                }
             }
         }
+    }
+
+    /// Starts a transfer if the better leader has nearly applied its log. Returns whether it has started one.
+    async fn transfer_to_better_leader(&self, group: &Group) -> bool {
+        let Some(to) = self.better_leader(group) else { return false };
+        if !group.apply_lags(&[to]).await.is_ready(to) || self.better_leader(group) != Some(to) {
+            return false;
+        }
+        tracing::info!(group = %group.id, %to, "transferring leadership to the preferred leader");
+        group.transfer_leader(to).await;
+        true
     }
 
     /// If this server leads the tablet, returns a server that ranks above it as leader and can take over now.
@@ -151,7 +167,8 @@ impl Leadership {
         better.find(|node| is_steady(*node) && self.can_lead(group, *node))
     }
 
-    /// Returns whether `node` could take over the group from this server right now.
+    /// Returns whether `node` could take over the group from this server right now. It may still have to
+    /// apply its log (see [`Group::apply_lags`]).
     pub fn can_lead(&self, group: &Group, node: NodeId) -> bool {
         self.liveness.is_up(node)
             && !self.liveness.is_draining(node)
@@ -185,6 +202,7 @@ impl Leadership {
     async fn decline_and_transfer(&self) {
         self.decline().await;
         let mut retry = Retry::within(TRANSFER_ALL_TIMEOUT, TRANSFER_POLL_INTERVAL);
+        let accept_lag_at = Instant::now() + APPLY_WAIT_MAX;
         // Wait only for the groups that this server leads now, until each is known to have another leader.
         let mut led: Vec<Arc<Group>> =
             self.replicas.all().into_iter().filter(|group| group.is_leader()).collect();
@@ -200,7 +218,7 @@ impl Leadership {
                 }
                 return;
             }
-            self.offer().await;
+            self.offer_all(accept_lag_at).await;
             retry.sleep().await;
         }
     }
@@ -221,27 +239,44 @@ impl Leadership {
     /// Starts a leadership transfer for each group that this server leads and that has an eligible successor
     /// ([`Self::can_lead`]). It does not wait for the results, so call it again to retry failed transfers.
     pub async fn offer(&self) {
-        let led = self.replicas.all().into_iter().filter(|group| group.is_leader());
-        for (index, group) in led.enumerate() {
-            if let Some(to) = self.pick_successor(&group, index) {
-                group.transfer_leader(to).await;
-            }
+        self.offer_all(Instant::now()).await;
+    }
+
+    /// Before `accept_lag_at`, only a follower that has nearly applied its log becomes the successor.
+    async fn offer_all(&self, accept_lag_at: Instant) {
+        let offers: Vec<_> = self
+            .replicas
+            .all()
+            .into_iter()
+            .filter(|group| group.is_leader())
+            .enumerate()
+            .map(|(index, group)| self.offer_group(group, index, accept_lag_at))
+            .collect();
+        join_all(offers).await;
+    }
+
+    /// `index` selects among equally good successors, to spread the groups over those servers.
+    async fn offer_group(&self, group: Arc<Group>, index: usize, accept_lag_at: Instant) {
+        let mut able = self.successors(&group);
+        let Some(first) = index.checked_rem(able.len()) else { return };
+        able.rotate_left(first);
+        let lags = group.apply_lags(&able).await;
+        if let Some(to) = lags.best(able)
+            && (lags.is_ready(to) || accept_lag_at <= Instant::now())
+            && group.is_leader()
+            && !self.liveness.is_draining(to)
+        {
+            group.transfer_leader(to).await;
         }
     }
 
     pub fn successor(&self, group: &Group) -> Option<NodeId> {
-        self.pick_successor(group, 0)
+        self.successors(group).first().copied()
     }
 
-    /// Picks one of the other voters that could take over now, selected by `index`. Callers vary `index` to
-    /// spread the groups over those servers.
-    fn pick_successor(&self, group: &Group, index: usize) -> Option<NodeId> {
-        let able: Vec<NodeId> = group
-            .voters()
-            .into_iter()
-            .filter(|node| *node != self.node && self.can_lead(group, *node))
-            .collect();
-        able.get(index % able.len().max(1)).copied()
+    /// Returns the other voters that could take over now.
+    pub(crate) fn successors(&self, group: &Group) -> Vec<NodeId> {
+        group.voters().into_iter().filter(|node| *node != self.node && self.can_lead(group, *node)).collect()
     }
 }
 

@@ -1,4 +1,5 @@
-//! Tests that a tablet gets a new replica while writes arrive faster than the snapshot is transferred.
+//! Tests that a tablet gets a new replica while writes arrive faster than the snapshot is transferred, and
+//! that a replica gets neither a vote nor the leadership while it has many entries to apply.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -7,11 +8,13 @@ use dkc_cluster::control::ControlReply;
 use dkc_cluster::meta::MemberChange;
 use dkc_kv::{Command, Expiry, StoreMode, Write};
 use dkc_platform::simulation;
+use dkc_platform::simulation::task::spawn_in;
 use dkc_platform::simulation::{Mutant, set_active, world};
 use tokio::time::Instant;
 
 use crate::clients::{Client, key};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Member};
+use crate::leases::{bootstrapped, leader, others, tablet_of, write_surely};
 use crate::operators::newest_ring;
 
 const KEYS: u32 = 200;
@@ -20,6 +23,8 @@ const VALUE_BYTES: usize = 1_000;
 const SNAPSHOT_BYTES_PER_S: u64 = 50_000;
 const WRITERS: u32 = 4;
 const MOVED_MAX: Duration = Duration::from_secs(25);
+/// A replica with this many entries to apply is not ready.
+const BACKLOG_ENTRIES: u64 = 100;
 
 fn store(number: u32) -> Command {
     let value = vec![number as u8; VALUE_BYTES].into();
@@ -35,6 +40,10 @@ fn slow_down(cluster: &Cluster) {
 
 /// Returns whether the new server holds the tablet before the deadline.
 async fn moves() -> bool {
+    moves_during(async |_: &Cluster| {}).await
+}
+
+async fn moves_during(fault: impl AsyncFnOnce(&Cluster)) -> bool {
     let cluster = Cluster::new(3, 1, 0);
     cluster.found().await.expect("it is founded");
     let client = Client::new(1, &cluster, cluster.initial_members.clone());
@@ -71,7 +80,7 @@ async fn moves() -> bool {
         }
         is_over.set(true);
     };
-    tokio::join!(biased; replace, write(0), write(1), write(2), write(3));
+    tokio::join!(biased; replace, write(0), write(1), write(2), write(3), fault(&cluster));
     assert_eq!(world().failure(), None);
     has_moved.get()
 }
@@ -83,4 +92,71 @@ fn a_new_replica_catches_up_under_constant_writes() {
     let has_moved = simulation::run(1, moves);
     set_active(None);
     assert!(!has_moved, "the test sees nothing");
+}
+
+/// Keeps the member from applying entries. It still stores and acknowledges them.
+fn stall(member: &Member, time: Duration) {
+    let disk = world().disk(member.host());
+    let mut disk = disk.lock();
+    disk.is_never_full = true;
+    disk.full_until = Some(Instant::now() + time);
+}
+
+async fn stall_the_learner(cluster: &Cluster) {
+    let (until, pause) = (Instant::now() + MOVED_MAX, Duration::from_millis(100));
+    while cluster.all().get(3).and_then(|member| tablet_of(member)).is_none() {
+        assert!(Instant::now() < until, "no learner is added");
+        tokio::time::sleep(pause).await;
+    }
+    let (learner, time) = (cluster.all()[3].clone(), Duration::from_secs(10));
+    stall(&learner, time + pause);
+    tokio::time::sleep(time).await;
+    let group = tablet_of(&learner).expect("it has a replica");
+    let progress = group.progress();
+    assert!(progress.last_index > progress.applied_index + BACKLOG_ENTRIES, "no backlog: {progress:?}");
+    assert!(!group.voters().contains(&learner.id()), "promoted with a backlog: {progress:?}");
+}
+
+#[test]
+fn a_learner_becomes_a_voter_only_after_it_has_applied_its_log() {
+    assert!(simulation::run(1, || moves_during(stall_the_learner)));
+}
+
+async fn build_backlog(cluster: &Cluster, follower: &Member) {
+    stall(follower, Duration::from_secs(600));
+    for _ in 0..BACKLOG_ENTRIES {
+        write_surely(&cluster.all(), "v").await;
+    }
+}
+
+async fn prepare_stop(member: &Member) {
+    let (process, server) = member.process().zip(member.server()).expect("it runs");
+    assert!(spawn_in(&process, async move { server.leadership().prepare_stop().await }).await.is_ok());
+}
+
+#[test]
+fn a_follower_with_a_backlog_gets_the_leadership_only_as_a_last_resort() {
+    for slow in 0..2_usize {
+        simulation::run(1, move || async move {
+            let cluster = bootstrapped().await;
+            for member in cluster.all() {
+                world().disk(member.host()).lock().is_steady = true;
+            }
+            tokio::time::sleep(Duration::from_secs(4)).await;
+            let preferred = leader(&cluster.all()).await;
+            let followers = others(&cluster, &preferred);
+            let ready = &followers[1 - slow];
+            build_backlog(&cluster, &followers[slow]).await;
+            prepare_stop(&preferred).await;
+            assert_eq!(leader(&cluster.all()).await.id(), ready.id(), "the ready follower takes over");
+
+            build_backlog(&cluster, &preferred).await;
+            // No stop follows, so the preferred leader accepts leadership again within this time.
+            tokio::time::sleep(Duration::from_secs(40)).await;
+            assert_eq!(leader(&cluster.all()).await.id(), ready.id(), "the preferred leader must wait");
+
+            prepare_stop(ready).await;
+            assert_eq!(leader(&cluster.all()).await.id(), preferred.id(), "the smaller backlog wins");
+        });
+    }
 }
