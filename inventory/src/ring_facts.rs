@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeId, TabletId};
 use dkc_base::text::count;
-use dkc_cluster::control::{MetaView, NodeStatus, ServerStatus};
+use dkc_cluster::control::{MetaView, NodeStatus, ServerStatus, Transfer};
 use dkc_cluster::feed::{ConsumerStatus, StandbyStatus};
 use dkc_cluster::meta::MoveState;
 use dkc_cluster::ring::{
@@ -18,6 +18,9 @@ use crate::liveness::ClusterLiveness;
 use crate::model::{DEPLOYED_UNSEEN, Inventory, NodeName};
 use crate::observed::ObservedState;
 use crate::tolerance::{Quorums, spare_voters};
+
+/// The most progress that a new replica shows before it has caught up.
+const UNFINISHED_MAX_PERCENT: u64 = 99;
 
 /// The start of the text that the ring's lock stores for a change of the number of replicas.
 const SET_REPLICAS: &str = "set the replicas of ";
@@ -84,12 +87,14 @@ pub struct MergeProgress {
     pub bytes: u64,
     /// The combined rate of all transfers.
     pub bytes_per_s: u64,
-    /// The remaining time at the current rate. It is `None` while no data is moving.
+    /// The remaining time at the current rate. It is `None` while no data is moving, and while a transfer
+    /// exceeds its estimated size.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seconds_left: Option<u64>,
     /// Whether the final phase (COMPMERGE) has started. After that, `abortmerge` is no longer possible.
     pub is_completing: bool,
-    /// One line per running transfer, such as `tablet 3 to No.4: 45 %`.
+    /// One line per running transfer, such as `tablet 3 to No.4: 45 %`, and per new replica that is
+    /// applying its log.
     pub moving: Vec<String>,
 }
 
@@ -349,26 +354,57 @@ impl<'a> RingFacts<'a> {
             ..MergeProgress::default()
         };
         let reached = if merge.is_completing() { MoveState::Done } else { MoveState::CaughtUp };
+        let line = |tablet: TabletId, to: NodeId, text: &str| {
+            let to = self.view.ring.node(to).map_or("?".into(), |node| node.number.to_string());
+            format!("tablet {tablet} to No.{to}: {text}")
+        };
+        progress.moving = transfers.iter().map(|t| line(t.tablet, t.to, &transfer_progress(t))).collect();
+        let mut bytes_to_send = 0_u64;
         for one in &merge.moves {
-            let bytes = one.add.len() as u64 * self.tablet_bytes(one.tablet);
-            let sent = transfers.iter().filter(|t| t.tablet == one.tablet).map(|t| t.bytes_sent).sum::<u64>();
+            let bytes = self.tablet_bytes(one.tablet);
             progress.tablets_done += usize::from(one.state >= reached);
-            progress.bytes += bytes;
-            progress.bytes_done += if one.state >= MoveState::CaughtUp { bytes } else { sent.min(bytes) };
+            for &to in &one.add {
+                let percent = if one.state >= MoveState::CaughtUp {
+                    100
+                } else if let Some(transfer) = transfers.iter().find(|t| (t.tablet, t.to) == (one.tablet, to))
+                {
+                    // A snapshot is larger than the keys and values, so only its share is comparable.
+                    bytes_to_send += transfer.bytes_total.saturating_sub(transfer.bytes_sent);
+                    percent_sent(transfer).unwrap_or(UNFINISHED_MAX_PERCENT)
+                } else if one.state == MoveState::CatchingUp && self.has_applied_entries(one.tablet, to) {
+                    progress.moving.push(line(one.tablet, to, "applying the log"));
+                    UNFINISHED_MAX_PERCENT
+                } else {
+                    bytes_to_send += bytes;
+                    0
+                };
+                progress.bytes += bytes;
+                progress.bytes_done += bytes * percent / 100;
+            }
         }
-        let left = progress.bytes - progress.bytes_done;
-        progress.seconds_left = left.checked_div(progress.bytes_per_s);
-        let numbers: BTreeMap<NodeId, MemberNo> =
-            self.view.ring.nodes.iter().map(|node| (node.node_id, node.number)).collect();
-        progress.moving = transfers
-            .iter()
-            .map(|transfer| {
-                let to = numbers.get(&transfer.to).map_or("?".into(), |number| number.to_string());
-                let percent = (transfer.bytes_sent * 100).checked_div(transfer.bytes_total).unwrap_or(0);
-                format!("tablet {} to No.{to}: {} %", transfer.tablet, percent.min(100))
-            })
-            .collect();
+        if transfers.iter().all(|transfer| percent_sent(transfer).is_some()) {
+            progress.seconds_left = bytes_to_send.checked_div(progress.bytes_per_s);
+        }
         Some(progress)
+    }
+
+    fn has_applied_entries(&self, tablet: TabletId, node: NodeId) -> bool {
+        let of_node = self.statuses.iter().filter(|status| status.node_id == node);
+        of_node.flat_map(|status| &status.tablets).any(|held| held.tablet == tablet && held.applied_index > 0)
+    }
+}
+
+/// Returns `None` once the transfer has reached its estimated size, because the rest is then unknown.
+fn percent_sent(transfer: &Transfer) -> Option<u64> {
+    (transfer.bytes_sent * 100).checked_div(transfer.bytes_total).filter(|percent| *percent < 100)
+}
+
+/// Describes a running transfer as `45 %`, or as `3.0 GiB sent` if it has reached its estimated size.
+#[doc(hidden)]
+pub fn transfer_progress(transfer: &Transfer) -> String {
+    match percent_sent(transfer) {
+        Some(percent) => format!("{percent} %"),
+        None => format!("{} sent", amount(transfer.bytes_sent)),
     }
 }
 

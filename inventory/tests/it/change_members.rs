@@ -760,6 +760,28 @@ fn a_merge_reports_its_progress() {
         moves[1].tablet
     );
     assert_eq!(facts.progress().unwrap().words(), want);
+
+    // Returns the second move's share in percent, the time left, and the end of the move's line.
+    let progress_with = |status: &dkc_cluster::control::ServerStatus| {
+        let mut facts =
+            dkc_inventory::ring_facts::RingFacts::of(&stage.inventory, &stage.observed, &name).unwrap();
+        facts.statuses = vec![status];
+        let progress = facts.progress().unwrap();
+        let text = progress.moving[0].split_once(": ").unwrap().1.to_owned();
+        (progress.bytes_done * 100 / TABLET_BYTES - 100, progress.seconds_left, text)
+    };
+    let mut status =
+        facts.statuses.iter().copied().find(|status| !status.transfers.is_empty()).unwrap().clone();
+    // With small records, a snapshot is much larger than the keys and values.
+    status.transfers[0].bytes_total = 4 * TABLET_BYTES;
+    status.transfers[0].bytes_sent = TABLET_BYTES;
+    assert_eq!(progress_with(&status), (25, Some(20), "25 %".to_owned()));
+    status.transfers[0].bytes_sent = 4 * TABLET_BYTES;
+    assert_eq!(progress_with(&status), (99, None, "7.6 MiB sent".to_owned()));
+    status.transfers.clear();
+    status.node_id = node_id;
+    status.tablets.iter_mut().for_each(|held| held.applied_index = 7);
+    assert_eq!(progress_with(&status), (99, None, "applying the log".to_owned()));
 }
 
 #[test]

@@ -82,9 +82,9 @@ fn quantiles(of: &Latency) -> String {
 fn add_storage_fields(fields: &mut Fields, status: &ServerStatus, dashboard: &Dashboard) {
     fields.add("disk free", bytes(status.disk_free_bytes));
     let sent = |transfer: &dkc_cluster::control::Transfer| {
-        let share = transfer.bytes_sent * 100 / transfer.bytes_total.max(1);
+        let share = dkc_inventory::ring_facts::transfer_progress(transfer);
         format!(
-            "tablet {} to node {}: {share} %, {}/s",
+            "tablet {} to node {}: {share}, {}/s",
             transfer.tablet,
             transfer.to,
             bytes(transfer.bytes_per_s)

@@ -849,7 +849,7 @@ impl Machine {
         let state = self.lock_for_reading();
         let meta = SnapshotMeta { last_log_id: state.applied, last_membership: state.membership.clone() };
         let (bytes, slots) = match &state.kind {
-            Kind::Tablet(tablet) => (tablet.size_bytes(), tablet.slots_among_siblings()),
+            Kind::Tablet(tablet) => (tablet.namespace_sizes().total_bytes(), tablet.slots_among_siblings()),
             Kind::Meta(_) => (0, None),
         };
         Ok((meta, SnapshotData::outgoing(self.store.snapshot()?, bytes, slots)))
