@@ -409,6 +409,9 @@ impl<P: Protocol> Connection<'_, P> {
     async fn read(&mut self, bytes_min: usize) -> io::Result<bool> {
         if self.input.is_empty() && self.input.capacity() > BUFFER_KEEP_BYTES {
             self.input = BytesMut::new();
+        } else if self.input.is_empty() {
+            // The start of the buffer is likelier to be in the processor's cache than its unused part.
+            let _ = self.input.try_reclaim(READ_BYTES);
         }
         let spare = self.input.capacity() - self.input.len();
         let wanted = bytes_min.clamp(READ_BYTES / 4, READ_AHEAD_MAX_BYTES);
