@@ -318,10 +318,14 @@ mod tests {
 
     #[test]
     fn elements_that_exceed_an_answer_together_are_read_in_separate_parts() {
-        let list = Content::List(vec![vec![1u8; 2 << 20].into(), vec![2u8; 31 << 20].into(), "last".into()]);
-        let mut database = stored(list.clone().into());
-        database.tablet.set_value_max_bytes(31 << 20);
-        assert!(database.collection(&KEY, &PartReader::GENERIC).unwrap() == list);
+        let all: Vec<Bytes> = vec![vec![1u8; 2 << 20].into(), vec![2u8; 31 << 20].into(), "last".into()];
+        let hash = Content::Hash(["a", "b", "c"].map(Bytes::from).into_iter().zip(all.clone()).collect());
+        let scan = PartReader::new(b"hash", 1000).unwrap();
+        for (content, reader) in [(Content::List(all), PartReader::GENERIC), (hash, scan)] {
+            let mut database = stored(content.clone().into());
+            database.tablet.set_value_max_bytes(31 << 20);
+            assert!(database.collection(&KEY, &reader).unwrap() == content);
+        }
     }
 
     #[test]

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::layout::OpenCollection;
 use crate::Rows;
 use crate::head::marks::ELEMENT;
-use crate::operations::ActResult;
+use crate::operations::{ANSWER_MAX_BYTES, ActResult};
 use crate::view::View;
 
 /// The minimum number of elements that one call returns if that many are left, whatever its `COUNT`. A call
@@ -22,6 +22,8 @@ const SCAN_MIN: usize = 1000;
 const SCAN_MAX: usize = 10_000;
 /// A step ends with the element that reaches this size.
 const SCAN_BYTES: usize = 8 * 1024 * 1024;
+/// A read ends before a further element that would exceed this size, so that the step fits into an answer.
+const READ_MAX_BYTES: usize = ANSWER_MAX_BYTES * 3 / 4;
 /// The number of equal parts into which a cursor divides the elements of a tree. A tree's cursor is even, and
 /// the 14 bits above the lowest one name the part that held the last returned element.
 const PARTS: u64 = 1 << 14;
@@ -58,10 +60,13 @@ impl<R: Rows> View<'_, R> {
         let Some(open) = open else { return Ok((Vec::new(), Bytes::from_static(b"0"))) };
         let count = (count as usize).clamp(SCAN_MIN, SCAN_MAX);
         let from = self.element_of(open, after)?.map_or_else(Vec::new, |name| [&name[..], &[0]].concat());
+        // A scan in a log entry must get the same answer in every release (R1).
+        let is_read = self.cursors.is_some();
         let (mut found, mut bytes, mut is_more) = (Vec::new(), 0, false);
         self.each(open, &[ELEMENT], &from, &mut |name, value| {
             is_more = found.len() == count || bytes >= SCAN_BYTES;
             bytes += name.len() + value.len();
+            is_more |= is_read && !found.is_empty() && bytes > READ_MAX_BYTES;
             if !is_more {
                 found.push((Bytes::copy_from_slice(name), Bytes::copy_from_slice(value)));
             }
