@@ -1,7 +1,8 @@
 //! `start` starts deployed nodes and waits until they serve. Running nodes are left alone.
 
-use dkc_inventory::plan::{self, Evidence, Plan, RecordedFact, StartRequest, Target};
-use dkc_inventory::ring_facts::RingFacts;
+use std::collections::BTreeMap;
+
+use dkc_inventory::plan::{self, Evidence, Plan, StartRequest, Target};
 
 use crate::arguments::{ClusterTarget, SlaveTarget};
 use crate::authority::saved_revocations;
@@ -37,7 +38,14 @@ pub async fn run_target(session: &mut Session, target: Target) -> Result<(), Com
     let hosts = target.hosts(&session.inventory()?).map_err(operation::refused("start"))?;
     let (inventory, observed) = operation::observe(session, hosts).await?;
     let request = StartRequest { operation: operation::begin(session), target };
-    let mut plan = plan::start(&inventory, &observed, &request).map_err(operation::refused("start"))?;
+    let saved = match &request.target {
+        Target::Servers { cluster, .. } if !inventory.is_bootstrapped(cluster) => {
+            saved_revocations(&session.store.authority_dir(), cluster)?
+        }
+        _ => BTreeMap::new(),
+    };
+    let mut plan = plan::start_with_revocations(&inventory, &observed, &request, &saved)
+        .map_err(operation::refused("start"))?;
     let nodes = request.target.nodes(&inventory).map_err(operation::refused("start"))?;
     plan.verify_if_empty((&inventory, &observed), &nodes, Evidence::Installed, session.settings.exit_code)
         .map_err(operation::refused("start"))?;
@@ -45,19 +53,6 @@ pub async fn run_target(session: &mut Session, target: Target) -> Result<(), Com
         founded: newly_bootstrapped(&request.target, &plan),
         ..InventoryChanges::default()
     };
-    for cluster in &record.founded {
-        // An interrupted start has created the ring, and may have ended before it restored the revocations.
-        if plan.recorded(RecordedFact::Founded).is_empty()
-            && let Some(ring) = RingFacts::of(&inventory, &observed, cluster)
-        {
-            let saved = saved_revocations(&session.store.authority_dir(), cluster)?;
-            for uuid in saved.keys().filter(|uuid| !ring.view.revoked.contains_key(*uuid)) {
-                session.ui.warn(&format!(
-                    "a revocation was not restored; run: tls revoke -n {cluster} --slave {uuid}"
-                ));
-            }
-        }
-    }
     operation::carry_out(session, plan, record).await
 }
 

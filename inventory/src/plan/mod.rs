@@ -135,7 +135,7 @@ use serde::{Deserialize, Serialize};
 pub use splitting::SplitPlan;
 pub use staleness::{InventoryDigest, check_unchanged};
 pub use standby::{StandbyRequest, create_standby, promote_standby, remove_standby};
-pub use start::{StartRequest, start};
+pub use start::{StartRequest, start, start_with_revocations};
 pub use status::{DriftCause, DriftRequest, FileDrift, drift, drift_text};
 pub use stop::{StopRequest, stop};
 pub use summary::Screen;

@@ -4,21 +4,23 @@
 //! Running nodes are not touched. The plan waits for nodes that are still delayed by their `before_start_*`
 //! parameters.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use dkc_base::ids::{ClusterName, RingVersion};
+use dkc_base::ids::{ClusterName, NodeUuid, RingVersion};
 use dkc_cluster::config::layout;
+use dkc_cluster::meta::RevokedSlave;
 
 use super::cluster_state::{is_bootstrapped, members_up, tolerated_failures};
 use super::forecast::Draft;
-use super::header::ring_version;
+use super::header::{endpoints, ring_version};
 use super::ownership::{has_lost_data, ownership_refusal};
 use super::steps::{ObservedNode, Phase, Steps, nodes_with_facts};
-use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal, Target};
+use super::{ClusterAction, Danger, HostAction, Operation, Plan, PlanRefusals, Refusal, Target};
 use crate::edit::record_founded;
 use crate::listeners::listeners;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{NodeView, ObservedState};
+use crate::ring_facts::RingFacts;
 use crate::{error_ids, render};
 
 /// The arguments of `start`.
@@ -35,6 +37,18 @@ pub fn start(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &StartRequest,
+) -> Result<Plan, PlanRefusals> {
+    start_with_revocations(inventory, observed, request, &BTreeMap::new())
+}
+
+/// Like [`start()`], but also adds the `saved` revocations that a running ring lacks. A bootstrap restores
+/// them itself, unless it is interrupted after it has created the ring.
+#[doc(hidden)]
+pub fn start_with_revocations(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &StartRequest,
+    saved: &BTreeMap<NodeUuid, RevokedSlave>,
 ) -> Result<Plan, PlanRefusals> {
     let nodes = request.target.nodes(inventory)?;
     let mut refusals = Vec::new();
@@ -88,6 +102,12 @@ pub fn start(
         // This also records a bootstrap that an earlier shell completed but did not record before it was
         // killed.
         plan.target = record_founded(inventory, cluster).inventory.generation;
+        if let Some(ring) = RingFacts::of(inventory, observed, cluster) {
+            for (uuid, slave) in saved.iter().filter(|(uuid, _)| !ring.view.revoked.contains_key(*uuid)) {
+                let action = ClusterAction::RevokeSlave { uuid: *uuid, id: slave.id, by: slave.by.clone() };
+                steps.cluster_action(Phase::Finish, endpoints(inventory, observed, cluster), action);
+            }
+        }
     }
     plan.ring_version = ring_version_of(inventory, observed, &request.target, &nodes);
     plan.impact

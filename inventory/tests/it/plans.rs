@@ -1,6 +1,7 @@
 //! Tests the text of plans. The expected text is what the operator sees on the screen.
 
-use dkc_base::ids::{MemberNo, SlaveId};
+use dkc_base::ids::{MemberNo, NodeUuid, SlaveId};
+use dkc_cluster::meta::{MetaCommand, RevokedSlave};
 use dkc_inventory::edit;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{ObservedState, ServiceManager};
@@ -401,6 +402,21 @@ fn starting_running_nodes_does_nothing() {
     let plan =
         plan::start(&inventory, &observed, &start_request(servers(&[]), "start cluster -n c0")).unwrap();
     check(&plan, "start cluster -n c0: nothing to do\n");
+}
+
+#[test]
+fn a_start_after_an_interrupted_bootstrap_restores_the_missing_revocations() {
+    let mut stage = crate::change_members::Stage::three();
+    let [restored, missing] = [901, 902].map(|number| NodeUuid(uuid::Uuid::from_u128(number)));
+    let (id, by) = (SlaveId(7), "ann@admin1".to_owned());
+    stage.submit(MetaCommand::RevokeSlave { uuid: restored, id, by: by.clone() });
+    stage.inventory.clusters.values_mut().for_each(|cluster| cluster.founded = false);
+    let saved = [restored, missing].map(|uuid| (uuid, RevokedSlave { id, by: by.clone() }));
+    let request = start_request(servers(&[]), "start cluster -n c0");
+    let plan =
+        plan::start_with_revocations(&stage.inventory, &stage.observed, &request, &saved.into()).unwrap();
+    let actions: Vec<_> = plan.steps.iter().map(|step| step.action.on_cluster()).collect();
+    assert_eq!(actions, [Some(&plan::ClusterAction::RevokeSlave { uuid: missing, id, by })]);
 }
 
 #[test]

@@ -173,7 +173,8 @@ impl Execution<'_> {
         doing.run().await?;
         if let (HostAction::FoundCluster { dir }, Some(node)) = (action, &step.node) {
             let endpoints = [Endpoint { host: step.host.clone(), dir: dir.clone() }];
-            self.servers(&endpoints).restore_revocations(node.cluster()).await?;
+            let servers = Servers { on_progress: &on_progress, ..self.servers(&endpoints) };
+            servers.restore_revocations(node.cluster()).await?;
         }
         doing.leave_receipt(plan_digest, self.world.inventory_id()).await
     }

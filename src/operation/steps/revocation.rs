@@ -127,7 +127,13 @@ impl Servers<'_> {
 
     /// Gives a new ring the revocations from before the cluster was destroyed.
     pub(super) async fn restore_revocations(&self, cluster: &ClusterName) -> Result<(), StepError> {
-        for (uuid, slave) in saved_revocations(self.authority_dir, cluster)? {
+        let saved = saved_revocations(self.authority_dir, cluster)?;
+        let total = saved.len();
+        for (done, (uuid, slave)) in saved.into_iter().enumerate() {
+            if self.interrupt.count() > 1 {
+                return Err(StepError::Interrupted);
+            }
+            (self.on_progress)(&format!("{done} of {total} revocations restored"));
             self.change(&ControlRequest::RevokeSlave { uuid, id: slave.id, by: slave.by }).await?;
         }
         Ok(())
