@@ -2,7 +2,8 @@
 //! lose the key.
 //!
 //! The file uses the `age` format (<https://age-encryption.org/v1>). It contains the cluster's name and the
-//! certificate and key as PEM, so `age -d` and `openssl` can read it without dkc.
+//! certificate and key as PEM, so `age -d` and `openssl` can read it without dkc. One line for each
+//! saved revocation follows the key, where readers of PEM and releases up to 0.2.0 ignore it.
 //!
 //! *Invariant:* a key leaves the inventory only in encrypted form.
 //!
@@ -13,11 +14,13 @@ use std::path::Path;
 
 use age::secrecy::SecretString;
 use age::{DecryptError, Decryptor, Encryptor, scrypt};
-use dkc_base::ids::{ClusterId, ClusterName};
+use dkc_base::ids::{ClusterId, ClusterName, NodeUuid};
+use dkc_cluster::meta::RevokedSlave;
 use rcgen::{KeyPair, PublicKeyData as _};
 use x509_parser::pem::Pem;
 use zeroize::Zeroizing;
 
+use super::revoked::{Revocations, save_revocations, saved_revocations};
 use super::rotation::{self, Rotation};
 use super::{
     Authority, AuthorityError, CERTIFICATE, COMMON_NAME_PREFIX, KEY, make_directory, read, write_atomically,
@@ -25,10 +28,13 @@ use super::{
 use crate::archive::seal::{EncryptingWriter, Identities};
 
 const CLUSTER: &str = "cluster: ";
+/// Starts the line of a revocation, which continues with the identity and its record as JSON.
+const REVOKED: &str = "revoked: ";
 const KEY_BEGINS: &str = "-----BEGIN PRIVATE KEY-----";
 const CERTIFICATE_ENDS: &str = "-----END CERTIFICATE-----";
-/// Maximum size of an exported file. A real one has about two kilobytes, plus a hundred bytes per recipient.
-pub const COPY_MAX_BYTES: u64 = 64 * 1024;
+/// Maximum size of an exported file. A real one has about two kilobytes, plus a hundred bytes per recipient
+/// and per revocation.
+pub const COPY_MAX_BYTES: u64 = 16 * 1024 * 1024;
 /// The scrypt work factor, as `age -p` uses it. One guess costs 256 MB and about a second.
 const WORK_FACTOR: u8 = 18;
 /// The highest work factor accepted on import, so that a file cannot keep this machine busy.
@@ -58,12 +64,13 @@ pub enum DecryptWith {
     Passphrase(SecretString),
 }
 
-/// The certificate and the key of an authority.
+/// The certificate and the key of an authority, with the revocations that are saved beside it.
 pub struct AuthorityCopy {
     pub cluster: ClusterName,
     pub id: ClusterId,
     certificate_pem: String,
     key_pem: Zeroizing<String>,
+    revoked: Revocations,
 }
 
 impl AuthorityCopy {
@@ -80,12 +87,22 @@ impl AuthorityCopy {
             id,
             certificate_pem: read(&dir.join(CERTIFICATE))?,
             key_pem,
+            revoked: saved_revocations(root, cluster)?,
         })
     }
 
+    fn text(&self) -> Zeroizing<String> {
+        let mut revoked = String::new();
+        for entry in &self.revoked {
+            let json = serde_json::to_string(&entry).expect("a revocation is plain data");
+            revoked.extend([REVOKED, json.as_str(), "\n"]);
+        }
+        let head = format!("{CLUSTER}{}\n{}", self.cluster, self.certificate_pem);
+        Zeroizing::new([head.as_str(), self.key_pem.as_str(), revoked.as_str()].concat())
+    }
+
     pub fn encrypt(&self, readers: &EncryptWith) -> io::Result<Vec<u8>> {
-        let text =
-            Zeroizing::new(format!("{CLUSTER}{}\n{}{}", self.cluster, self.certificate_pem, &*self.key_pem));
+        let text = self.text();
         match readers {
             EncryptWith::Recipients(recipients) => {
                 let mut out = EncryptingWriter::to(recipients, Vec::new())?;
@@ -140,8 +157,15 @@ impl AuthorityCopy {
         let cluster = first.strip_prefix(CLUSTER).and_then(|name| name.parse().ok());
         let cluster: ClusterName = cluster.ok_or(missing("its first line names no cluster"))?;
         let key_at = rest.find(KEY_BEGINS).ok_or(missing("it has no key"))?;
-        let (certificate_pem, key_pem) = rest.split_at(key_at);
+        let (certificate_pem, rest) = rest.split_at(key_at);
+        let (key_pem, rest) = rest.split_at(rest.find(REVOKED).unwrap_or(rest.len()));
         let damaged = |error: String| CopyError::Damaged(error);
+        let revoked = rest
+            .lines()
+            .filter_map(|line| line.strip_prefix(REVOKED))
+            .map(serde_json::from_str::<(NodeUuid, RevokedSlave)>)
+            .collect::<Result<Revocations, _>>()
+            .map_err(|error| damaged(error.to_string()))?;
         let path = Path::new(CERTIFICATE);
         let found =
             super::read::authority(path, certificate_pem).map_err(|error| damaged(error.to_string()))?;
@@ -155,6 +179,7 @@ impl AuthorityCopy {
             id: id.ok_or(missing("its certificate has another subject"))?,
             certificate_pem: certificate_pem.to_owned(),
             key_pem: Zeroizing::new(key_pem.to_owned()),
+            revoked,
         })
     }
 
@@ -180,12 +205,20 @@ impl AuthorityCopy {
         }
     }
 
-    /// Stores the authority below `root`, unless it is already there.
+    /// Returns whether this copy has a revocation that is not saved below `root`.
+    pub fn adds_revocations(&self, root: &Path) -> Result<bool, AuthorityError> {
+        let saved = saved_revocations(root, &self.cluster)?;
+        Ok(self.revoked.keys().any(|uuid| !saved.contains_key(uuid)))
+    }
+
+    /// Adds the revocations to those below `root`, and stores the authority unless it is already there.
     ///
     /// `other` is the certificate of a second authority that the nodes trust, if the inventory was lost
     /// during a rotation. `tls rotate --ca` finishes that rotation.
     pub fn place(&self, root: &Path, other: Option<&str>) -> Result<(), AuthorityError> {
-        if self.is_stored_in(root)? {
+        let is_stored = self.is_stored_in(root)?;
+        save_revocations(root, self.cluster.as_str(), &self.revoked)?;
+        if is_stored {
             return Ok(());
         }
         let dir = root.join(self.cluster.as_str());
@@ -268,6 +301,31 @@ mod tests {
         assert_eq!(files(&root.path().join("c0")), before);
         let mode = |path: &str| root.path().join(path).metadata().unwrap().permissions().mode() & 0o777;
         assert_eq!((mode("c0"), mode("c0/ca.key")), (0o700, 0o600));
+    }
+
+    #[test]
+    fn a_copy_carries_the_saved_revocations_after_its_key() {
+        let (root, name, id) = create_authority();
+        let earlier = AuthorityCopy::load(root.path(), &name, id).unwrap();
+        let slave = RevokedSlave { id: dkc_base::ids::SlaveId(7), by: "ann@admin1".into() };
+        let revoked = Revocations::from([(ID.parse().unwrap(), slave)]);
+        save_revocations(root.path(), "c0", &revoked).unwrap();
+        let text = AuthorityCopy::load(root.path(), &name, id).unwrap().text();
+        // Release 0.2.0 takes the rest of the text as the key.
+        KeyPair::from_pem(&text[text.find(KEY_BEGINS).unwrap()..]).unwrap();
+        let copy = AuthorityCopy::parse(&text).unwrap();
+        assert_eq!(*copy.key_pem, *earlier.key_pem);
+
+        let (empty, shared) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        earlier.place(shared.path(), None).unwrap();
+        std::fs::set_permissions(shared.path().join("c0"), std::fs::Permissions::from_mode(0o770)).unwrap();
+        for (root, mode) in [(empty.path(), 0o700), (shared.path(), 0o770)] {
+            assert!(copy.adds_revocations(root).unwrap());
+            copy.place(root, None).unwrap();
+            assert!(!copy.adds_revocations(root).unwrap());
+            assert_eq!(saved_revocations(root, &name).unwrap(), revoked);
+            assert_eq!(root.join("c0/revoked").metadata().unwrap().permissions().mode() & 0o777, mode);
+        }
     }
 
     #[test]

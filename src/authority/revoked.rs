@@ -13,10 +13,19 @@ use dkc_platform::durable_file;
 
 use super::{AuthorityError, cannot, read, write_atomically};
 
-type Revocations = BTreeMap<NodeUuid, RevokedSlave>;
+pub(super) type Revocations = BTreeMap<NodeUuid, RevokedSlave>;
 
 fn directory(root: &Path, cluster: &str) -> PathBuf {
     root.join(cluster).join("revoked")
+}
+
+/// Creates the directory with the mode of its parent, because a group of operators may share the authority.
+fn create_directory(dir: &Path) -> std::io::Result<()> {
+    if dir.exists() {
+        return Ok(());
+    }
+    durable_file::create_private_directory(dir)?;
+    std::fs::set_permissions(dir, dir.join("..").metadata()?.permissions())
 }
 
 /// Adds these revocations to the copy.
@@ -25,7 +34,7 @@ pub fn save_revocations(root: &Path, cluster: &str, revoked: &Revocations) -> Re
     for (uuid, slave) in revoked {
         let path = dir.join(uuid.to_string());
         if !path.exists() {
-            durable_file::create_private_directory(&dir).map_err(cannot("make", &dir))?;
+            create_directory(&dir).map_err(cannot("make", &dir))?;
             let text = serde_json::to_string(slave).expect("a revocation is plain data");
             write_atomically(&path, &text, 0o644)?;
         }

@@ -129,7 +129,7 @@ async fn import(session: &mut Session, args: &ImportArgs) -> Result<(), CommandE
     let inventory = session.inventory()?;
     check_cluster(&inventory, &copy)?;
     let root = session.store.authority_dir();
-    if copy.is_stored_in(&root)? {
+    if copy.is_stored_in(&root)? && !copy.adds_revocations(&root)? {
         return session.nothing_to_do(&format!("{name}: its certificate authority is there already"));
     }
     let trust = query_trust(session, &inventory, &copy).await?;
