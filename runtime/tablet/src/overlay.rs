@@ -4,9 +4,15 @@
 use std::collections::Bound;
 
 use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::Changes;
 use crate::budget::ROW_COST_BYTES;
+
+/// A layer gets its filter at this size. Searching fewer rows costs about as much as hashing one.
+const FILTERED_ROWS_MIN: usize = 16;
+/// The size of a filter. It has four bits for each write of the longest log entry.
+const FILTER_WORDS: usize = 256;
 
 #[derive(Debug, Default)]
 pub struct Overlay {
@@ -20,6 +26,35 @@ pub struct Overlay {
 struct Layer {
     rows: Changes,
     bytes: usize,
+    /// Most writes look up a row that the batch has not changed yet. The filter saves that search.
+    filter: Option<RowFilter>,
+}
+
+/// A Bloom filter with one hash function.
+#[derive(Debug)]
+struct RowFilter(Box<[u64; FILTER_WORDS]>);
+
+impl RowFilter {
+    fn new(rows: &Changes) -> RowFilter {
+        let mut filter = RowFilter(Box::new([0; FILTER_WORDS]));
+        rows.keys().for_each(|row| filter.insert(row));
+        filter
+    }
+
+    fn word_and_bit(row: &[u8]) -> (usize, u64) {
+        let hash = xxh3_64(row) as usize;
+        (hash / 64 % FILTER_WORDS, 1 << (hash % 64))
+    }
+
+    fn insert(&mut self, row: &[u8]) {
+        let (word, bit) = RowFilter::word_and_bit(row);
+        self.0[word] |= bit;
+    }
+
+    fn excludes(&self, row: &[u8]) -> bool {
+        let (word, bit) = RowFilter::word_and_bit(row);
+        self.0[word] & bit == 0
+    }
 }
 
 fn value_bytes(value: &Option<Bytes>) -> usize {
@@ -27,7 +62,19 @@ fn value_bytes(value: &Option<Bytes>) -> usize {
 }
 
 impl Layer {
+    fn get(&self, row: &[u8]) -> Option<&Option<Bytes>> {
+        if self.filter.as_ref().is_some_and(|filter| filter.excludes(row)) {
+            None
+        } else {
+            self.rows.get(row)
+        }
+    }
+
     fn insert(&mut self, row: Vec<u8>, value: Option<Bytes>) {
+        // A layer never loses a row, so every later row enters the filter too.
+        if self.rows.len() >= FILTERED_ROWS_MIN {
+            self.filter.get_or_insert_with(|| RowFilter::new(&self.rows)).insert(&row);
+        }
         let row_bytes = ROW_COST_BYTES + row.len();
         self.bytes += value_bytes(&value);
         match self.rows.insert(row, value) {
@@ -50,8 +97,8 @@ impl Overlay {
 
     /// Returns the row's new value, or `None` if the batch has not changed the row.
     pub fn get(&self, row: &[u8]) -> Option<&Option<Bytes>> {
-        let pending = self.pending.as_ref().and_then(|pending| pending.rows.get(row));
-        pending.or_else(|| self.committed.rows.get(row))
+        let pending = self.pending.as_ref().and_then(|pending| pending.get(row));
+        pending.or_else(|| self.committed.get(row))
     }
 
     /// Returns the changed rows in key order, starting at `from`.
@@ -120,7 +167,24 @@ mod tests {
         proptest::collection::vec(((0..12_u8).prop_map(|row| vec![row]), value), 0..10)
     }
 
+    #[test]
+    fn the_filter_excludes_most_unchanged_rows() {
+        let (mut layer, row) = (Layer::default(), |number: u32| format!("key:{number:012}").into_bytes());
+        (0..1000).for_each(|number| layer.insert(row(number), None));
+        let filter = layer.filter.unwrap();
+        assert!((1000..2000).filter(|number| filter.excludes(&row(*number))).count() > 900);
+    }
+
     proptest! {
+        #[test]
+        fn the_filter_hides_no_changed_row(rows in proptest::collection::vec(0..48_u8, 0..64)) {
+            let mut layer = Layer::default();
+            for row in rows {
+                layer.insert(vec![row], None);
+                prop_assert!((0..48_u8).all(|row| layer.get(&[row]) == layer.rows.get(&[row][..])));
+            }
+        }
+
         #[test]
         fn an_overlay_reads_like_one_map_and_a_rollback_leaves_no_trace(
             commands in proptest::collection::vec((writes(), any::<bool>()), 0..6),
