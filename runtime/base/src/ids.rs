@@ -9,7 +9,7 @@ use std::sync::{Arc, LazyLock};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::interned::InternedName;
+use crate::interned::{InternedName, tag_of};
 
 /// The maximum length of a cluster or namespace name. A name must fit into a file name, a systemd unit name
 /// and a certificate.
@@ -160,6 +160,7 @@ impl Namespace {
     }
 
     /// Returns whether this is the settings namespace of another namespace.
+    #[inline]
     pub fn is_settings(&self) -> bool {
         self.0.ends_with(SETTINGS)
     }
@@ -172,8 +173,15 @@ impl Namespace {
     /// Returns the tag of a one-slot namespace. The tag determines the slot of all its keys.
     #[inline]
     pub fn tag(&self) -> Option<&str> {
-        let rest = self.0.strip_prefix('{')?;
-        rest.get(..rest.bytes().position(|byte| byte == b'}')?)
+        tag_of(&self.0)
+    }
+
+    /// Returns xxh3-64 (seed 0) over the tag and a zero byte, which is computed when the name is parsed. The
+    /// slot of stored keys follows from it, so it must never change.
+    #[doc(hidden)]
+    #[inline]
+    pub fn tag_hash(&self) -> Option<u64> {
+        self.0.tag_hash()
     }
 }
 impl Default for Namespace {

@@ -10,31 +10,65 @@ use std::hash::{Hash, Hasher};
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
+use xxhash_rust::xxh3::xxh3_64;
+
 const SLOTS: usize = 1024;
 
-static TABLE: [OnceLock<String>; SLOTS] = [const { OnceLock::new() }; SLOTS];
+static TABLE: [OnceLock<Name>; SLOTS] = [const { OnceLock::new() }; SLOTS];
 
 #[derive(Clone)]
 pub enum InternedName {
-    /// A thin reference, so that the enum is no larger than its other variant.
-    Static(&'static String),
-    Counted(Arc<str>),
+    Static(&'static Name),
+    Counted(Arc<Name>),
 }
 
-fn slot_for(name: &[u8]) -> &'static OnceLock<String> {
+pub struct Name {
+    text: Box<str>,
+    /// See `Namespace::tag_hash`.
+    tag_hash: Option<u64>,
+}
+
+impl Name {
+    fn new(text: &str) -> Name {
+        let tag_hash = tag_of(text).map(|tag| xxh3_64(&[tag.as_bytes(), &[0]].concat()));
+        Name { text: text.into(), tag_hash }
+    }
+}
+
+/// Returns the text between the braces with which a name begins.
+#[inline]
+pub fn tag_of(name: &str) -> Option<&str> {
+    let rest = name.strip_prefix('{')?;
+    rest.get(..rest.bytes().position(|byte| byte == b'}')?)
+}
+
+fn slot_for(name: &[u8]) -> &'static OnceLock<Name> {
     &TABLE[name.iter().fold(0_usize, |hash, byte| hash.wrapping_mul(33) ^ usize::from(*byte)) % SLOTS]
 }
 
 impl InternedName {
     /// Returns the name if the table has it.
     pub fn find(name: &[u8]) -> Option<InternedName> {
-        slot_for(name).get().filter(|known| known.as_bytes() == name).map(InternedName::Static)
+        slot_for(name).get().filter(|known| known.text.as_bytes() == name).map(InternedName::Static)
     }
 
     pub fn new(name: &str) -> InternedName {
-        match slot_for(name.as_bytes()).get_or_init(|| name.to_owned()) {
-            known if known == name => InternedName::Static(known),
-            _ => InternedName::Counted(name.into()),
+        match slot_for(name.as_bytes()).get_or_init(|| Name::new(name)) {
+            known if *known.text == *name => InternedName::Static(known),
+            _ => InternedName::Counted(Arc::new(Name::new(name))),
+        }
+    }
+
+    #[inline]
+    pub fn tag_hash(&self) -> Option<u64> {
+        self.name().tag_hash
+    }
+
+    #[inline]
+    fn name(&self) -> &Name {
+        match self {
+            InternedName::Static(name) => name,
+            InternedName::Counted(name) => name,
         }
     }
 }
@@ -44,10 +78,7 @@ impl Deref for InternedName {
 
     #[inline]
     fn deref(&self) -> &str {
-        match self {
-            InternedName::Static(name) => name,
-            InternedName::Counted(name) => name,
-        }
+        &self.name().text
     }
 }
 

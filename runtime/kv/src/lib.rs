@@ -542,7 +542,7 @@ impl Write {
             Write::Operations(all) if all.feature() > Feature::Basic => all.feature(),
             Write::Invalidate { .. } | Write::Win { .. } => Feature::Recache,
             Write::Store { mode, .. } if mode.affects_recache() => Feature::Recache,
-            write if write.namespace().tag().is_some() => Feature::Recache,
+            write if write.namespace().tag_hash().is_some() => Feature::Recache,
             _ => Feature::Basic,
         }
     }

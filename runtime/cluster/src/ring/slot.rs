@@ -20,28 +20,27 @@ const SHORT_BUFFER_BYTES: usize = 64;
 ///
 /// If the namespace's name starts with a tag such as `{app}`, only that tag is hashed, so all its keys share
 /// one slot.
+#[inline]
 pub fn slot_of(namespace: &Namespace, key: &[u8]) -> SlotId {
-    let (name, routing) = match namespace.tag() {
-        None => (namespace.as_str().as_bytes(), routing_part(key)),
-        Some(tag) => (tag.as_bytes(), &[][..]),
-    };
+    let hash = namespace.tag_hash().unwrap_or_else(|| hash_of_key(namespace, key));
+    SlotId((hash >> (u64::BITS - SLOT_BITS)) as u16)
+}
+
+fn hash_of_key(namespace: &Namespace, key: &[u8]) -> u64 {
+    let (name, routing) = (namespace.as_str().as_bytes(), routing_part(key));
     let length = name.len() + 1 + routing.len();
     let hash_in = |zeros: &mut [u8]| {
         zeros[..name.len()].copy_from_slice(name);
         zeros[name.len() + 1..length].copy_from_slice(routing);
         xxh3_64(&zeros[..length])
     };
-    slot_of_hash(if length <= SHORT_BUFFER_BYTES {
+    if length <= SHORT_BUFFER_BYTES {
         hash_in(&mut [0; SHORT_BUFFER_BYTES])
     } else if length <= HASH_BUFFER_BYTES {
         hash_in(&mut [0; HASH_BUFFER_BYTES])
     } else {
         hash_in(&mut vec![0; length])
-    })
-}
-
-fn slot_of_hash(hash: u64) -> SlotId {
-    SlotId((hash >> (u64::BITS - SLOT_BITS)) as u16)
+    }
 }
 
 /// Returns the part of a key that is hashed, following Redis's hash tag rule.
