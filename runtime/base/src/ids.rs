@@ -147,6 +147,13 @@ impl FromStr for Namespace {
 /// The suffix that turns the name of a namespace into the name of its settings namespace.
 const SETTINGS: &str = ".settings";
 impl Namespace {
+    /// Parses a name in a message or a row. A name that was parsed before is usually not validated again.
+    #[doc(hidden)]
+    #[inline]
+    pub fn from_bytes(name: &[u8]) -> Option<Namespace> {
+        InternedName::find(name).map(Namespace).or_else(|| std::str::from_utf8(name).ok()?.parse().ok())
+    }
+
     /// Returns the settings namespace, which stores this namespace's users and functions. A flush does not
     /// remove them there, and backups include them.
     pub fn settings(&self) -> Namespace {

@@ -304,6 +304,7 @@ fn put_keys(keys: &[Bytes], next: Option<&Bytes>, out: &mut BytesMut) {
 
 impl Reader<'_> {
     /// Reads a namespace, which is a u8 length followed by the name.
+    #[inline]
     pub fn namespace(&mut self) -> Result<Namespace, BadBytes> {
         let length = usize::from(self.u8()?);
         let raw = self.raw(length)?;
@@ -311,10 +312,11 @@ impl Reader<'_> {
         if raw == DEFAULT_NAMESPACE.as_bytes() {
             return Ok(Namespace::default());
         }
-        std::str::from_utf8(raw).ok().and_then(|name| name.parse().ok()).ok_or(self.bad("not a namespace"))
+        Namespace::from_bytes(raw).ok_or(self.bad("not a namespace"))
     }
 
     /// Reads a key, which is a namespace, a u32 length and the key's bytes.
+    #[inline]
     pub fn key(&mut self) -> Result<Key, BadBytes> {
         Ok(Key { namespace: self.namespace()?, bytes: self.bytes()? })
     }
