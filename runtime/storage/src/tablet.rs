@@ -16,8 +16,9 @@ use bytes::Bytes;
 use dkc_base::ids::GroupId;
 use dkc_base::mutant::AnyMutant;
 use dkc_cluster::ring::SlotId;
-use dkc_kv::Feature;
+use dkc_kv::{Feature, Key};
 use dkc_platform::blocking::LongRwLock;
+use dkc_tablet::rows::set_data_row;
 use dkc_tablet::{Changes, Rows};
 use parking_lot::{RwLockReadGuard, RwLockWriteGuard};
 
@@ -420,9 +421,14 @@ impl TabletStore {
         Ok(value)
     }
 
-    /// Loads recently written rows into the processor's cache, which is faster than waiting for each in turn.
-    pub fn touch_rows(&self, rows: impl Iterator<Item = Vec<u8>>) {
-        let hashes: Vec<u64> = rows.map(|row| HashedRow::new(&row).hash).collect();
+    /// Loads the data rows of recently written keys into the processor's cache, which is faster than waiting
+    /// for each in turn.
+    pub fn touch_keys<'k>(&self, keys: impl Iterator<Item = &'k Key>) {
+        let (mut row, mut hashes) = (Vec::new(), Vec::with_capacity(keys.size_hint().1.unwrap_or(0)));
+        for key in keys {
+            set_data_row(key, &mut row);
+            hashes.push(HashedRow::new(&row).hash);
+        }
         let state = self.read();
         hashes.chunks(ROWS_PER_TOUCH).for_each(|hashes| state.memtable.touch(hashes.iter().copied()));
     }

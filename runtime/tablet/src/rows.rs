@@ -132,6 +132,14 @@ pub fn data_row(key: &Key) -> Vec<u8> {
     row
 }
 
+/// Like [`data_row`], but reuses a buffer.
+#[doc(hidden)]
+pub fn set_data_row(key: &Key, row: &mut Vec<u8>) {
+    row.clear();
+    row.reserve(data_prefix_bytes(&key.namespace) + key.bytes.len());
+    put_data_row(slot_of(&key.namespace, &key.bytes), &key.namespace, &key.bytes, row);
+}
+
 /// Returns the size of a data row's key without the client's key.
 pub(crate) fn data_prefix_bytes(namespace: &Namespace) -> usize {
     DATA_HEADER_BYTES + 1 + namespace.as_str().len()

@@ -48,7 +48,7 @@ impl Machine {
     /// Loads the data rows of keys into the processor's cache, if there are enough of them to gain from it.
     pub(super) fn touch_keys<'a>(&self, keys: impl Iterator<Item = Option<&'a Key>>) {
         if keys.size_hint().0 >= *TOUCHED_KEYS.start() {
-            self.store.touch_rows(keys.flatten().take(*TOUCHED_KEYS.end()).map(data_row));
+            self.store.touch_keys(keys.flatten().take(*TOUCHED_KEYS.end()));
         }
     }
 
