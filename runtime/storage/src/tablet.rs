@@ -406,18 +406,43 @@ impl TabletStore {
         before_engine: impl FnOnce() -> Result<(), StorageError>,
     ) -> Result<Option<Bytes>, StorageError> {
         self.inner.rows_visited.fetch_add(1, Ordering::Relaxed);
-        let miss = match self.get_from_memory(row)? {
-            Ok(value) => return Ok(value),
-            Err(miss) => miss,
-        };
-        before_engine()?;
-        // The lock can be released here, because no task commits during this read. An ingestion cannot change
+        self.get_from_memory(row)?.or_else(|miss| {
+            before_engine()?;
+            self.get_from_engine(&miss)
+        })
+    }
+
+    /// Like `get_with`, but lends the value. See [`Rows::visit_row`].
+    pub(super) fn visit_with(
+        &self,
+        row: &[u8],
+        visit: &mut dyn FnMut(&[u8]),
+        before_engine: impl FnOnce() -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        self.inner.rows_visited.fetch_add(1, Ordering::Relaxed);
+        let mut lend = |value: Option<&[u8]>| value.into_iter().for_each(&mut *visit);
+        let found = self.find_in_memory(row, |state, row| match state.memtable.find(row) {
+            Some(value) => {
+                lend(value.as_deref());
+                Some(())
+            }
+            None => state.cache.visit(row, |found| found.map(&mut lend)),
+        })?;
+        if let Err(miss) = found {
+            before_engine()?;
+            lend(self.get_from_engine(&miss)?.as_deref());
+        }
+        Ok(())
+    }
+
+    fn get_from_engine(&self, miss: &CacheMiss) -> Result<Option<Bytes>, StorageError> {
+        // The lock is not needed here, because no task commits during this read. An ingestion cannot change
         // the row either, since it only writes rows that were in the memtable.
-        let value = match self.inner.shared.timed_lookup(&miss) {
+        let value = match self.inner.shared.timed_lookup(miss) {
             Ok(value) => value,
             Err(error) => return self.location()?.lookup_failed(error),
         };
-        self.cache_lookup(&miss, value.as_deref());
+        self.cache_lookup(miss, value.as_deref());
         Ok(value)
     }
 
@@ -460,10 +485,19 @@ impl TabletStore {
         &self,
         row: &[u8],
     ) -> Result<Result<Option<Bytes>, CacheMiss>, StorageError> {
+        self.find_in_memory(row, |state, row| state.memtable.get(row).or_else(|| state.cache.get(row)))
+    }
+
+    /// Calls `find` if the group is readable, and turns its `None` into a miss.
+    fn find_in_memory<T>(
+        &self,
+        row: &[u8],
+        find: impl FnOnce(&State, HashedRow<'_>) -> Option<T>,
+    ) -> Result<Result<T, CacheMiss>, StorageError> {
         let (state, hashed) = (self.read(), HashedRow::new(row));
         let location = self.live(&state)?;
         location.check_readable()?;
-        let found = state.memtable.get(hashed).or_else(|| state.cache.get(hashed));
+        let found = find(&state, hashed);
         Ok(found.ok_or_else(|| CacheMiss { key: location.key(row), memtable_drops: state.memtable_drops }))
     }
 

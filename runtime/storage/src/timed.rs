@@ -78,6 +78,11 @@ impl Rows for TimedRows<'_> {
         self.store.get_with(row, || self.before_engine())
     }
 
+    fn visit_row(&self, row: &[u8], visit: &mut dyn FnMut(&[u8])) -> Result<(), StorageError> {
+        self.before_row()?;
+        self.store.visit_with(row, visit, || self.before_engine())
+    }
+
     fn scan(&self, from: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), StorageError> {
         self.scan_range(from, &[SYSTEM_KIND], visit)
     }

@@ -221,7 +221,8 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         }
         let key_row = match mode {
             StoreMode::Prepend | StoreMode::PrependIf(_) => self.view().find_with_value(key)?,
-            _ => self.find_row(key)?,
+            StoreMode::Append | StoreMode::AppendIf(_) => self.find_row(key)?,
+            _ => self.view().find_without_value(key)?,
         };
         if let Some(refusal) = unmet_condition_reply(mode, &key_row) {
             return Ok(refusal);
@@ -258,7 +259,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
     }
 
     fn delete(&mut self, key: &Key, version: Option<u64>) -> Result<Reply, R::Error> {
-        let key_row = self.find_row(key)?;
+        let key_row = self.view().find_without_value(key)?;
         let Some(record) = key_row.live() else { return Ok(Reply::NotFound) };
         if version.is_some_and(|version| version != record.version) {
             return Ok(Reply::Exists);

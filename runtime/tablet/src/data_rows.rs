@@ -1,13 +1,11 @@
 //! Reads many small strings of one namespace without an allocation for each.
 
-use bytes::Buf;
 use dkc_base::ids::Namespace;
 use dkc_cluster::ring::SlotId;
-use dkc_kv::Recache;
 use dkc_kv::borrowed::RecordRef;
 use dkc_kv::standby::Mode;
 
-use crate::rows::{FORMAT, NamespaceState, data_prefix_bytes, put_data_row};
+use crate::rows::{NamespaceState, borrow_string, data_prefix_bytes, put_data_row};
 use crate::{Tablet, is_own};
 
 /// The keys of several data rows in one buffer.
@@ -78,15 +76,11 @@ impl PlainReader<'_> {
     #[inline]
     pub fn record_in<'v>(&self, row_value: Option<&'v [u8]>) -> Option<Option<RecordRef<'v>>> {
         let Some(row_value) = row_value else { return Some(None) };
-        let mut value = row_value.strip_prefix(&[FORMAT])?;
-        let (flags, version) = (value.try_get_u32().ok()?, value.try_get_u64().ok()?);
-        let expires_at_ms = Some(value.try_get_u64().ok()?).filter(|&at| at != 0);
-        let (modified_at_ms, recache) = Recache::split(value.try_get_u64().ok()?);
-        if !self.tablet.is_live(self.namespace, version, expires_at_ms) {
+        let record = borrow_string(row_value)?;
+        if !self.tablet.is_live(self.namespace, record.version, record.expires_at_ms) {
             return Some(None);
         }
-        let record = RecordRef { value, flags, version, expires_at_ms, modified_at_ms, recache };
-        expires_at_ms.is_none_or(|at| at > self.now_ms).then_some(Some(record))
+        record.expires_at_ms.is_none_or(|at| at > self.now_ms).then_some(Some(record))
     }
 }
 

@@ -61,6 +61,10 @@ impl<R: Rows> Rows for Adapter<'_, R> {
         self.rows.get(row).map_err(|error| self.store_error(error))
     }
 
+    fn visit_row(&self, row: &[u8], visit: &mut dyn FnMut(&[u8])) -> Result<(), RowError> {
+        self.rows.visit_row(row, visit).map_err(|error| self.store_error(error))
+    }
+
     fn scan(&self, from: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), RowError> {
         self.rows.scan(from, visit).map_err(|error| self.store_error(error))
     }

@@ -180,6 +180,16 @@ pub trait Rows {
     /// Visits the rows in key order, starting at `from`, until `visit` returns false.
     fn scan(&self, from: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), Self::Error>;
 
+    /// Like `get`, but lends the value to `visit` if the row exists. `visit` must not use the store. A store
+    /// overrides this method to save the allocation that sharing or copying a value needs.
+    #[doc(hidden)]
+    fn visit_row(&self, row: &[u8], visit: &mut dyn FnMut(&[u8])) -> Result<(), Self::Error> {
+        if let Some(value) = self.get(row)? {
+            visit(&value);
+        }
+        Ok(())
+    }
+
     /// Like `scan`, but ends before the row `to`. A store overrides this method so that it does not step over
     /// deleted rows beyond `to`.
     fn scan_range(

@@ -56,6 +56,10 @@ impl<E: From<BadBytes>> Rows for OwnRows<'_, E> {
         self.rows.get(row)
     }
 
+    fn visit_row(&self, row: &[u8], visit: &mut dyn FnMut(&[u8])) -> Result<(), E> {
+        self.rows.visit_row(row, visit)
+    }
+
     fn scan(&self, from: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), E> {
         let Some(slots) = &self.slots else { return self.rows.scan(from, visit) };
         self.scan_own(slots, from, &[u8::MAX], visit)

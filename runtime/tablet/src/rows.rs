@@ -28,9 +28,10 @@
 //! *Invariant:* every data row that expires has exactly one expiry row, and no expiry row is without its data
 //! row.
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use dkc_base::ids::Namespace;
 use dkc_cluster::ring::{SlotId, slot_of};
+use dkc_kv::borrowed::RecordRef;
 use dkc_kv::codec::{BadBytes, PutFields, Reader};
 use dkc_kv::events::KeyEvents;
 use dkc_kv::{Feature, Key, Recache, Record, fingerprint};
@@ -228,6 +229,16 @@ pub fn decode_record(bytes: &Bytes) -> Result<Record, BadBytes> {
     let expires_at_ms = Some(reader.u64()?).filter(|&at| at != 0);
     let (modified_at_ms, recache) = Recache::split(reader.u64()?);
     Ok(Record { flags, version, expires_at_ms, modified_at_ms, recache, value: reader.rest() })
+}
+
+/// Decodes the record of a string that is stored in one row. Returns `None` for a head or an invalid row.
+#[inline]
+pub(crate) fn borrow_string(bytes: &[u8]) -> Option<RecordRef<'_>> {
+    let mut value = bytes.strip_prefix(&[FORMAT])?;
+    let (flags, version) = (value.try_get_u32().ok()?, value.try_get_u64().ok()?);
+    let expires_at_ms = Some(value.try_get_u64().ok()?).filter(|&at| at != 0);
+    let (modified_at_ms, recache) = Recache::split(value.try_get_u64().ok()?);
+    Some(RecordRef { value, flags, version, expires_at_ms, modified_at_ms, recache })
 }
 
 /// Returns a record's version, expiry time and value length without reading the value. For a collection or a

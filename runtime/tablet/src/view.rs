@@ -1,13 +1,15 @@
 //! Reads a tablet's rows with the current batch's changes on top. Both reads and writes look up keys here.
 
 use bytes::Bytes;
+use dkc_kv::borrowed::RecordRef;
+use dkc_kv::codec::BadBytes;
 use dkc_kv::{Key, Record};
 
 use crate::budget::Meter;
 use crate::cursors::Cursors;
 use crate::head::Head;
 use crate::overlay::Overlay;
-use crate::rows::{data_row, decode_record};
+use crate::rows::{borrow_string, data_row, decode_record};
 use crate::stop::ActResult;
 use crate::{Rows, Tablet};
 
@@ -26,6 +28,8 @@ pub struct View<'a, R: Rows> {
 pub struct ExistingRecord {
     /// The value is empty for a collection or a paged string. `View::find_with_value` loads a paged string.
     pub record: Record,
+    /// The length of a string that is stored in this row, even if `record` was found without its value.
+    string_bytes: usize,
     /// Present if the key holds a collection or a paged string.
     pub head: Option<Head>,
     /// Whether the namespace's counts include the record. They include expired records, but not flushed ones.
@@ -41,7 +45,7 @@ impl ExistingRecord {
 
     /// Returns the size of the value as the namespace counts it.
     pub fn value_bytes(&self) -> u64 {
-        self.head.as_ref().map_or(self.record.value.len() as u64, Head::counted_bytes)
+        self.head.as_ref().map_or(self.string_bytes as u64, Head::counted_bytes)
     }
 }
 
@@ -86,16 +90,57 @@ impl<R: Rows> View<'_, R> {
         let row = data_row(key);
         let key = key.clone();
         let Some(value) = self.row(&row)? else { return Ok(KeyRow { key, row, present: None }) };
-        let mut record = decode_record(&value)?;
-        let head = Head::of_row(&value)?;
+        Ok(KeyRow { present: Some(self.decode_existing(&key, &value)?), key, row })
+    }
+
+    /// Like `find_row`, but the record's value is always empty. This is cheaper for a write that replaces or
+    /// removes the value.
+    pub fn find_without_value(&self, key: &Key) -> Result<KeyRow, R::Error> {
+        let mut key_row = KeyRow { key: key.clone(), row: data_row(key), present: None };
+        let mut undecoded = None;
+        let mut visit = |bytes: &[u8]| match borrow_string(bytes) {
+            Some(RecordRef { value, flags, version, expires_at_ms, modified_at_ms, recache }) => {
+                let record =
+                    Record { value: Bytes::new(), flags, version, expires_at_ms, modified_at_ms, recache };
+                key_row.present = Some(self.existing_record(key, record, value.len(), None));
+            }
+            None => undecoded = Some(Bytes::copy_from_slice(bytes)),
+        };
+        match self.changes.get(&key_row.row) {
+            Some(Some(changed)) => visit(changed),
+            Some(None) => {}
+            None => self.rows.visit_row(&key_row.row, &mut visit)?,
+        }
+        if let Some(value) = undecoded {
+            key_row.present = Some(self.decode_existing(key, &value)?);
+        }
+        Ok(key_row)
+    }
+
+    #[inline]
+    fn decode_existing(&self, key: &Key, value: &Bytes) -> Result<ExistingRecord, BadBytes> {
+        let mut record = decode_record(value)?;
+        let head = Head::of_row(value)?;
         if head.is_some() {
             record.value.clear();
         }
+        let string_bytes = record.value.len();
+        Ok(self.existing_record(key, record, string_bytes, head))
+    }
+
+    #[inline]
+    fn existing_record(
+        &self,
+        key: &Key,
+        record: Record,
+        string_bytes: usize,
+        head: Option<Head>,
+    ) -> ExistingRecord {
         let state = self.tablet.namespaces.get(&key.namespace);
         let is_counted = state.is_some_and(|state| record.version > state.flushed_version);
         let is_live =
             state.is_some_and(|state| self.tablet.is_live(state, record.version, record.expires_at_ms));
-        Ok(KeyRow { key, row, present: Some(ExistingRecord { record, head, is_counted, is_live }) })
+        ExistingRecord { record, string_bytes, head, is_counted, is_live }
     }
 
     /// Visits the rows that have a prefix, starting at `prefix` followed by `from`, until `visit` returns

@@ -42,6 +42,33 @@ fn a_lookup_that_raced_with_a_write_of_other_rows_is_cached() {
 }
 
 #[test]
+fn a_value_is_lent_from_the_memtable_the_engine_and_the_cache() {
+    let directory = tempfile::tempdir().unwrap();
+    let storage = open(directory.path());
+    let store = storage.tablet(TABLET).unwrap();
+    let look_up = |row: &[u8]| {
+        let (mut values, mut has_used_engine) = (Vec::new(), false);
+        let before_engine = || {
+            has_used_engine = true;
+            Ok(())
+        };
+        store
+            .visit_with(row, &mut |value| values.push(Bytes::copy_from_slice(value)), before_engine)
+            .unwrap();
+        (values, has_used_engine)
+    };
+    commit(&store, 1);
+    assert_eq!(look_up(b"row00"), (vec![text(1)], false));
+    ingest(&storage);
+    for uses_engine in [true, false] {
+        assert_eq!(look_up(b"row00"), (vec![text(1)], uses_engine));
+        assert_eq!(look_up(b"other"), (vec![], uses_engine));
+    }
+    store.commit(Changes::from([(b"row00".to_vec(), None)]), text(2), None).unwrap();
+    assert_eq!(look_up(b"row00"), (vec![], false));
+}
+
+#[test]
 fn the_cache_borrows_the_idle_memory_of_the_memtables_and_returns_it() {
     const TOTAL_BYTES: usize = 7 << 20;
     let directory = tempfile::tempdir().unwrap();

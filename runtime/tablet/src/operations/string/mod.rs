@@ -212,7 +212,11 @@ impl<R: Rows> ApplyContext<'_, R> {
         answer: SetAnswer,
     ) -> ActResult<Value, R> {
         let wants_old = answer == SetAnswer::Old;
-        let key_row = if wants_old { self.view().find_with_value(key)? } else { self.find_row(key)? };
+        let key_row = if wants_old {
+            self.view().find_with_value(key)?
+        } else {
+            self.view().find_without_value(key)?
+        };
         let old = if wants_old { text_of(&key_row)? } else { None };
         let is_met = match condition {
             None => true,
@@ -251,7 +255,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             }
         }
         for (key, value) in all {
-            let key_row = self.find_row(&key)?;
+            let key_row = self.view().find_without_value(&key)?;
             self.put_string(key_row, value, 0, None)?;
         }
         Ok(if only_if_none { Value::Integer(1) } else { Value::OKAY })
