@@ -412,24 +412,22 @@ fn rejection_reason(error: &RaftError<Types, ClientWriteError<Types>>) -> Option
 fn next_batch(waiting: &mut Vec<AdmittedWrite>, count_max: usize) -> (Batch, PendingReplies) {
     let now = Instant::now();
     let count = count_fitting(waiting).min(count_max);
-    let mut batch = Batch { now_ms: 0, epoch: waiting[0].write.epoch, items: Vec::with_capacity(count + 1) };
-    let mut taken = PendingReplies::with_capacity(count);
-    // The writes of a run have the same deadline, so they expire together.
-    let writes = waiting.drain(..count).flat_map(|request| request.into_all().enumerate());
-    for (position, AdmittedWrite { write, reservation, .. }) in writes {
-        if write.until <= now {
-            write.respond.send(Answer::Busy);
+    let writes: usize = waiting[..count].iter().map(|request| 1 + request.followers.len()).sum();
+    let mut batch = Batch { now_ms: 0, epoch: waiting[0].write.epoch, items: Vec::with_capacity(writes + 1) };
+    let mut taken = PendingReplies::with_capacity(writes);
+    let mut take = |write: QueuedWrite, reservation, begins_request| {
+        let QueuedWrite { item, until, reply_is_bounded, respond, .. } = write;
+        // The writes of a run have the same deadline, so they expire together.
+        if until <= now {
+            respond.send(Answer::Busy);
         } else {
-            let QueuedWrite { item, until, reply_is_bounded, respond, .. } = write;
             batch.items.push(item);
-            taken.push(PendingWriteReply {
-                respond,
-                until,
-                reply_is_bounded,
-                begins_request: position == 0,
-                reservation,
-            });
+            taken.push(PendingWriteReply { respond, until, reply_is_bounded, begins_request, reservation });
         }
+    };
+    for first in waiting.drain(..count) {
+        take(first.write, first.reservation, true);
+        first.followers.into_iter().for_each(|next| take(next.write, next.reservation, false));
     }
     (batch, taken)
 }

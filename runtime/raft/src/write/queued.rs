@@ -44,14 +44,10 @@ impl AdmittedWrite {
         std::iter::once(self).chain(&self.followers)
     }
 
-    pub(super) fn into_all(mut self) -> impl Iterator<Item = AdmittedWrite> {
-        let followers = std::mem::take(&mut self.followers);
-        std::iter::once(self).chain(followers)
-    }
-
     /// Sends the same answer to this write and to the rest of its run.
     pub fn answer_all(self, answer: &Answer) {
-        self.into_all().for_each(|queued| queued.write.respond.send(answer.clone()));
+        self.write.respond.send(answer.clone());
+        self.followers.into_iter().for_each(|queued| queued.write.respond.send(answer.clone()));
     }
 
     /// Returns the lowest and the highest slot of the keys if this write begins a run whose keys are in
