@@ -55,6 +55,9 @@ impl ScriptSources {
     /// Puts the script sources back into every write of a run. Writes that the server will refuse are
     /// included, so that both dictionaries stay equal.
     pub fn restore_run(&self, mut run: Run) -> Result<Run, UnknownSource> {
+        if !run.writes.iter().any(|(_, write)| write.has_script()) {
+            return Ok(run);
+        }
         let restore = |(sequence, write): (u64, Write)| {
             let mut command = Command::Write(write);
             self.restore(&mut command)?;

@@ -263,7 +263,8 @@ impl Run {
             1 => true,
             _ => return Err(BadBody::Layout { what, rule: "the retry mark is 0 or 1" }),
         };
-        let (timeout_ms, mut writes) = (body.get_u32(), Vec::new());
+        let timeout_ms = body.get_u32();
+        let mut writes = Vec::with_capacity(count_writes(&body));
         while writes.is_empty() || !body.is_empty() {
             require_bytes(&body, 8, what)?;
             let sequence = body.get_u64();
@@ -274,6 +275,16 @@ impl Run {
         }
         Ok(Run { epoch, session, answered_below, is_retry, timeout_ms, writes })
     }
+}
+
+/// Counts the complete writes after the header of a run, up to [`RUN_MAX`].
+fn count_writes(mut writes: &[u8]) -> usize {
+    let skip_write = || {
+        writes.try_get_u64().ok()?;
+        let bytes = writes.try_get_u32().ok()? as usize;
+        writes.split_off(..bytes)
+    };
+    std::iter::from_fn(skip_write).take(RUN_MAX).count()
 }
 
 /// Appends the body of the answer to `Reads` or to a `Run`.
