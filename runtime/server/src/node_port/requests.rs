@@ -12,7 +12,7 @@ use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::feed::is_link;
 use dkc_cluster::meta::middle_of;
-use dkc_cluster::ring::slot_of;
+use dkc_cluster::ring::{RingMap, TabletPlace, slot_of};
 use dkc_cluster::wire;
 use dkc_cluster::wire::{Answer, BadBody, Frame, Kind, Progress, ReadAny, Request, Run};
 use dkc_kv::operation::transaction::{TransactionStep, UNDECIDED};
@@ -226,14 +226,19 @@ impl Requests {
                 }
                 Err(error) => return fail(Answer::Refused(error.to_string())),
             };
-        let (mut group, mut items) = (None, Vec::with_capacity(writes.len()));
+        let ring = self.ring.map();
+        let (mut target, mut items) = (None, Vec::with_capacity(writes.len()));
         for (sequence, write) in writes {
-            match self.check_write(frame.group, epoch, write, &connection.peer) {
-                Ok((checked, write)) => {
-                    let forgets = is_retry && group.is_some() && mutant::is_active(Mutant::RunRepeated);
+            let command = Command::Write(write);
+            let checked = check_namespace(&connection.peer, &self.replicas, &command)
+                .map_err(Answer::Refused)
+                .and_then(|()| self.check_in_run(ring.as_deref(), frame.group, epoch, &command, &mut target));
+            let Command::Write(write) = command else { unreachable!("it came from a write") };
+            match checked {
+                Ok(()) => {
+                    let forgets = is_retry && !items.is_empty() && mutant::is_active(Mutant::RunRepeated);
                     let session = if forgets { 0 } else { session };
                     items.push(Item { session, sequence, answered_below, is_retry, write });
-                    group = Some(checked);
                 }
                 Err(answer) if items.is_empty() => return fail(answer),
                 Err(_) => break,
@@ -242,24 +247,33 @@ impl Requests {
         self.writes.fetch_add(items.len() as u64, Ordering::Relaxed);
         let (until, responds) = (request_deadline(timeout_ms), responds(items.len()));
         let queued = |(item, respond)| QueuedWrite { item, epoch, until, reply_is_bounded: false, respond };
-        if let Some(group) = group {
+        if let Some((_, group)) = target {
             group.write_run(items.into_iter().zip(responds).map(queued));
         }
     }
 
-    /// Checks one write of a run in the same way as a single request.
-    fn check_write(
+    /// Checks one write of a run in the same way as a single request. The first write looks up the tablet and
+    /// its leader, and leaves the tablet in `target` for the others.
+    fn check_in_run<'r>(
         &self,
+        ring: Option<&'r RingMap>,
         id: GroupId,
         epoch: u32,
-        write: Write,
-        peer: &Peer,
-    ) -> Result<(Arc<Group>, Write), Answer> {
-        let command = Command::Write(write);
-        check_namespace(peer, &self.replicas, &command).map_err(Answer::Refused)?;
-        let group = self.check(id, epoch, std::slice::from_ref(&command))?;
-        let Command::Write(write) = command else { unreachable!("it came from a write") };
-        self.lacks_space(&group, &write).map_or(Ok((group, write)), Err)
+        command: &Command,
+        target: &mut Option<(&'r TabletPlace, Arc<Group>)>,
+    ) -> Result<(), Answer> {
+        let commands = std::slice::from_ref(command);
+        match target {
+            Some((place, group)) => self.check_commands(place, Some(&**group), commands)?,
+            None => {
+                *target =
+                    Some((self.find_place(ring, id, epoch, commands)?, self.check(id, epoch, commands)?))
+            }
+        }
+        match (target, command) {
+            (Some((_, group)), Command::Write(write)) => self.lacks_space(group, write).map_or(Ok(()), Err),
+            _ => Ok(()),
+        }
     }
 
     /// Checks a read that any replica may answer, and returns it with its group and the staleness that the
@@ -391,18 +405,39 @@ impl Requests {
     /// local replica. It also counts the commands towards the load of their slot and tablet.
     fn check_replica(&self, id: GroupId, epoch: u32, commands: &[Command]) -> Result<Arc<Group>, Answer> {
         let ring = self.ring.map();
-        let ring_version = self.ring.version();
-        let not_here = Answer::NotHere { ring_version };
-        let (Some(ring), Some(tablet)) = (ring, id.tablet()) else { return Err(not_here) };
-        let place =
-            ring.place_of_with(tablet, commands.first().and_then(Command::key)).ok_or(not_here.clone())?;
-        if place.epoch != epoch && !mutant::is_active(Mutant::EpochUnchecked) {
-            return Err(not_here);
-        }
-        let group = self
-            .replicas
-            .get(id)
-            .ok_or(Answer::NotLeader { leader: Some(place.preferred_leader), ring_version });
+        let place = self.find_place(ring.as_deref(), id, epoch, commands)?;
+        let group = self.replicas.get(id);
+        self.check_commands(place, group.as_deref(), commands)?;
+        group.ok_or_else(|| Answer::NotLeader {
+            leader: Some(place.preferred_leader),
+            ring_version: self.ring.version(),
+        })
+    }
+
+    fn not_here(&self) -> Answer {
+        Answer::NotHere { ring_version: self.ring.version() }
+    }
+
+    /// Returns the tablet's entry in the ring map, if it has this epoch.
+    fn find_place<'r>(
+        &self,
+        ring: Option<&'r RingMap>,
+        id: GroupId,
+        epoch: u32,
+        commands: &[Command],
+    ) -> Result<&'r TabletPlace, Answer> {
+        ring.and_then(|ring| ring.place_of_with(id.tablet()?, commands.first().and_then(Command::key)))
+            .filter(|place| place.epoch == epoch || mutant::is_active(Mutant::EpochUnchecked))
+            .ok_or_else(|| self.not_here())
+    }
+
+    /// Checks the commands' sizes and slots, and counts their load if there is a local replica.
+    fn check_commands(
+        &self,
+        place: &TabletPlace,
+        group: Option<&Group>,
+        commands: &[Command],
+    ) -> Result<(), Answer> {
         let middle = middle_of(place);
         for command in commands {
             // Check the size limits before queueing, so that an oversized request costs no log write and
@@ -413,13 +448,13 @@ impl Requests {
             let Some(key) = command.key() else { continue };
             let slot = slot_of(&key.namespace, &key.bytes);
             if !place.holds(slot) {
-                return Err(not_here);
+                return Err(self.not_here());
             }
-            if let Ok(group) = &group {
+            if let Some(group) = group {
                 dkc_platform::activity::used(slot);
                 group.operations.count(middle.is_some_and(|middle| slot >= middle));
             }
         }
-        group
+        Ok(())
     }
 }
