@@ -22,6 +22,8 @@ pub struct Budget {
     generation_bytes_max: u64,
     replay_bytes_max: u64,
     growing_bytes: AtomicI64,
+    /// The growth of large values since the last freeze, which counts a second time.
+    large_value_bytes: AtomicI64,
     /// The estimated cost, in bytes, of applying the growing generation's commits again after a crash.
     replay_bytes: AtomicU64,
     frozen_bytes: AtomicU64,
@@ -56,6 +58,9 @@ impl Budget {
 
     pub fn grow(&self, growth: Growth) {
         self.growing_bytes.fetch_add(growth.memory_bytes, Ordering::Relaxed);
+        if growth.large_value_bytes != 0 {
+            self.large_value_bytes.fetch_add(growth.large_value_bytes, Ordering::Relaxed);
+        }
         self.replay_bytes.fetch_add(growth.replay_bytes, Ordering::Relaxed);
         if self.fullness() >= 1 {
             self.full.notify_one();
@@ -78,6 +83,7 @@ impl Budget {
     pub fn frozen(&self, bytes: u64) {
         self.shrink(bytes);
         self.frozen_bytes.store(bytes, Ordering::Relaxed);
+        self.large_value_bytes.store(0, Ordering::Relaxed);
         self.replay_bytes.store(0, Ordering::Relaxed);
         self.space_freed.notify_waiters();
     }
@@ -85,6 +91,7 @@ impl Budget {
     /// Resets the counters after a freeze found no rows. Any remaining count belongs to dropped tablets.
     pub fn reset_counts(&self) {
         self.growing_bytes.store(0, Ordering::Relaxed);
+        self.large_value_bytes.store(0, Ordering::Relaxed);
         self.replay_bytes.store(0, Ordering::Relaxed);
         self.space_freed.notify_waiters();
     }
@@ -102,8 +109,9 @@ impl Budget {
 
     /// Returns how many full generations the growing rows amount to, by memory or by replay cost.
     fn fullness(&self) -> u64 {
+        let read = |bytes: &AtomicI64| bytes.load(Ordering::Relaxed).max(0) as u64;
         let memory =
-            self.growing_bytes.load(Ordering::Relaxed).max(0) as u64 / self.generation_bytes_max.max(1);
+            (read(&self.growing_bytes) + read(&self.large_value_bytes)) / self.generation_bytes_max.max(1);
         memory.max(self.replay_bytes.load(Ordering::Relaxed) / self.replay_bytes_max.max(1))
     }
 
@@ -154,7 +162,7 @@ mod tests {
     use super::*;
 
     fn grown(budget: &Budget, memory_bytes: i64, replay_bytes: u64) {
-        budget.grow(Growth { memory_bytes, replay_bytes });
+        budget.grow(Growth { memory_bytes, large_value_bytes: 0, replay_bytes });
     }
 
     fn budget_with_waiter() -> Budget {

@@ -26,6 +26,9 @@ use crate::split::PendingTablet;
 
 /// The memory of a row apart from its bytes: its entry, both indexes and the headers of two allocations.
 const ROW_OVERHEAD_BYTES: usize = 160;
+/// Larger values count twice towards a full generation. They do not fit into the gaps that freed rows leave
+/// among cached blocks, and their frames and log entries are large too.
+const SMALL_VALUE_MAX_BYTES: usize = 16 << 10;
 /// The replay cost of writing a row, apart from its bytes.
 const ROW_REPLAY_BYTES: usize = 128;
 /// The replay cost of a commit includes only this fraction (1/n) of its values, in addition to its log entry
@@ -82,6 +85,8 @@ pub struct Memtables {
 pub struct Growth {
     /// The change in memory use. Overwriting a row only adds the difference in size.
     pub memory_bytes: i64,
+    /// The part of `memory_bytes` that belongs to values above `SMALL_VALUE_MAX_BYTES`.
+    pub large_value_bytes: i64,
     /// The cost of applying the commit again after a crash. A row counts each time it is written.
     pub replay_bytes: u64,
 }
@@ -90,7 +95,7 @@ impl Memtables {
     /// Stores the changes and keeps the cache consistent with them. `entry_bytes` is the size of the log
     /// entry that caused them, if it is known.
     pub fn commit(&mut self, changes: Changes, entry_bytes: Option<usize>, cache: &RowCache) -> Growth {
-        let mut growth = Growth { memory_bytes: 0, replay_bytes: entry_bytes.unwrap_or(0) as u64 };
+        let mut growth = Growth { replay_bytes: entry_bytes.unwrap_or(0) as u64, ..Growth::default() };
         let divisor = if entry_bytes.is_some() { VALUE_REPLAY_DIVISOR } else { 1 };
         for (row, value) in changes {
             let row_bytes = row.len() + ROW_OVERHEAD_BYTES;
@@ -98,14 +103,18 @@ impl Memtables {
             growth.replay_bytes += (ROW_REPLAY_BYTES + row.len() + value_bytes / divisor) as u64;
             let row = HashedRow::new(&row);
             // A row that is already in the growing layer cannot be in the cache.
-            growth.memory_bytes += match self.growing.write(row, value, || cache.invalidate(row)) {
-                WriteEffect::Added => (row_bytes + value_bytes) as i64,
-                WriteEffect::Replaced(before) => value_bytes as i64 - size_of_value(&before) as i64,
+            let (added_rows, old_value_bytes) = match self.growing.write(row, value, || cache.invalidate(row))
+            {
+                WriteEffect::Added => (1_i64, 0),
+                WriteEffect::Replaced(before) => (0, size_of_value(&before)),
                 WriteEffect::Dropped(before) => {
                     cache.keep(row, None);
-                    -((row_bytes + size_of_value(&before)) as i64)
+                    (-1, size_of_value(&before))
                 }
             };
+            growth.memory_bytes +=
+                row_bytes as i64 * added_rows + value_bytes as i64 - old_value_bytes as i64;
+            growth.large_value_bytes += size_if_large(value_bytes) - size_if_large(old_value_bytes);
         }
         self.growing_bytes = self.growing_bytes.saturating_add_signed(growth.memory_bytes);
         growth
@@ -200,6 +209,10 @@ impl Memtables {
 
 fn size_of_value(value: &Option<Bytes>) -> usize {
     value.as_ref().map_or(0, Bytes::len)
+}
+
+fn size_if_large(value_bytes: usize) -> i64 {
+    if value_bytes > SMALL_VALUE_MAX_BYTES { value_bytes as i64 } else { 0 }
 }
 
 /// An iterator that merges layers. It yields rows in order, each with its value from the newest layer that

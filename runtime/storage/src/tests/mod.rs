@@ -92,6 +92,24 @@ fn rows_position_and_membership_survive_reopening() {
 }
 
 #[test]
+fn large_values_fill_a_generation_at_half_its_size() {
+    let directory = tempfile::tempdir().unwrap();
+    let options = StorageOptions { memtable_bytes: 2 << 20, ..StorageOptions::default() };
+    let storage = Storage::open(directory.path(), options).unwrap();
+    let store = storage.tablet(TABLET).unwrap();
+    let is_full_after = |rows: u8, value_bytes: usize| {
+        let row = |row: u8| (vec![b'r', row], Some(Bytes::from(vec![7; value_bytes])));
+        store.commit((0..rows).map(row).collect(), text(rows), None).unwrap();
+        futures::FutureExt::now_or_never(storage.wait_until_full()).is_some()
+    };
+    assert!(!is_full_after(7, 64 << 10));
+    assert!(!is_full_after(7, 64 << 10), "an overwritten value no longer counts");
+    assert!(is_full_after(8, 64 << 10));
+    ingest(&storage);
+    assert!(!is_full_after(60, 16 << 10), "smaller values get the whole generation");
+}
+
+#[test]
 fn a_snapshot_is_the_state_at_one_position_while_commits_go_on() {
     let directory = tempfile::tempdir().unwrap();
     let storage = open(directory.path());
