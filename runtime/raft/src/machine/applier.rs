@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
+use dkc_base::ids::GroupId;
 use dkc_kv::Feature;
 use dkc_platform::blocking::TimeSlice;
 use dkc_services::key_events::Outbox;
@@ -30,6 +31,7 @@ use crate::limits::READ_BYTES_MAX;
 use crate::machine::marker::Marker;
 use crate::machine::skipped::SkippedEntries;
 use crate::replication::log_store::LogStore;
+use crate::replication::read_ahead::is_trimmed;
 use crate::snapshot::SnapshotData;
 use crate::types::{ApplyOutcome, Entry, Payload, SnapshotMeta, Types};
 
@@ -65,6 +67,9 @@ impl Applier {
         log: LogStore,
         files: Arc<SkippedEntries>,
     ) -> Applier {
+        if machine.group != GroupId::META {
+            log.1.read_ahead.begin_batch();
+        }
         let (end, skipped) = (machine.next_index(), files.for_group(machine.group));
         let (waiting, to_skip, time_slice) = Default::default();
         let backlog = Backlog { end, waiting, to_skip, skipped, time_slice };
@@ -85,8 +90,12 @@ impl Applier {
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
     {
         let backlog = &mut *self.lock().await;
-        while let Some((entry, responder)) = entries.try_next().await? {
+        self.log.1.read_ahead.begin_batch();
+        while let Some((mut entry, responder)) = entries.try_next().await? {
             backlog.end = entry.log_id.index + 1;
+            if is_trimmed(&entry) {
+                entry = self.read(entry.log_id.index, backlog.end)?.remove(0);
+            }
             if !self.machine.is_stopped()
                 && let Some(applied) = self.apply(backlog, &entry, responder.is_some()).await?
             {

@@ -5,12 +5,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::Notify;
 
+use super::read_ahead::ReadAhead;
+
 /// The ends of the appended and the committed part of a log. Each is the index after the last entry.
 #[derive(Default)]
 pub struct LogEnds {
     appended: AtomicU64,
     committed: AtomicU64,
     grown: Notify,
+    /// Limits how much of the committed part is in memory before it is applied.
+    pub(crate) read_ahead: ReadAhead,
 }
 
 impl LogEnds {

@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 use dkc_base::mutant::{self, Mutant};
 use dkc_log::GroupLog;
+use futures::{Stream, stream};
+use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use tokio::sync::oneshot;
 
@@ -32,6 +34,20 @@ async fn submit_and_wait(submit: impl FnOnce(dkc_log::Done)) -> io::Result<()> {
     receiver.await.unwrap_or_else(|_| Err(io::Error::other("the log was closed before it was durable")))
 }
 
+fn start_and_end(range: &impl RangeBounds<u64>) -> (u64, u64) {
+    let from = match range.start_bound() {
+        Bound::Included(from) => *from,
+        Bound::Excluded(before) => before + 1,
+        Bound::Unbounded => 0,
+    };
+    let to = match range.end_bound() {
+        Bound::Included(last) => last + 1,
+        Bound::Excluded(to) => *to,
+        Bound::Unbounded => u64::MAX,
+    };
+    (from, to)
+}
+
 impl LogStore {
     pub(crate) fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let entries = self.0.read_up_to(from..to, bytes_max)?;
@@ -40,6 +56,24 @@ impl LogStore {
             .map(|(index, bytes)| codec::decode_entry(index, bytes).map_err(damaged_error))
             .collect()
     }
+
+    /// Reads committed entries in steps, and drops the proposals that exceed the limit of their batch.
+    fn read_ahead(&self, from: u64, to: u64) -> io::Result<Vec<Entry>> {
+        let read_step = |from: u64| -> io::Result<Vec<Entry>> {
+            let mut step = self.read(from, to, READ_BYTES_MAX)?;
+            self.1.read_ahead.trim(&mut step);
+            Ok(step)
+        };
+        let mut entries = read_step(from)?;
+        while let Some(next) = entries.last().map(|last| last.log_id.index + 1).filter(|next| *next < to) {
+            let step = read_step(next)?;
+            if step.is_empty() {
+                break;
+            }
+            entries.extend(step);
+        }
+        Ok(entries)
+    }
 }
 
 impl RaftLogReader<Types> for LogStore {
@@ -47,17 +81,21 @@ impl RaftLogReader<Types> for LogStore {
         &mut self,
         range: R,
     ) -> io::Result<Vec<Entry>> {
-        let from = match range.start_bound() {
-            Bound::Included(from) => *from,
-            Bound::Excluded(before) => before + 1,
-            Bound::Unbounded => 0,
-        };
-        let to = match range.end_bound() {
-            Bound::Included(last) => last + 1,
-            Bound::Excluded(to) => *to,
-            Bound::Unbounded => u64::MAX,
-        };
+        let (from, to) = start_and_end(&range);
         self.read(from, to, usize::MAX)
+    }
+
+    /// openraft calls this only for entries that it passes to the state machine.
+    async fn entries_stream<R>(&mut self, range: R) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
+    where
+        R: RangeBounds<u64> + Clone + Debug + OptionalSend,
+    {
+        let (from, to) = start_and_end(&range);
+        let (entries, failure) = match self.read_ahead(from, to) {
+            Ok(entries) => (entries, None),
+            Err(error) => (Vec::new(), Some(Err(error))),
+        };
+        stream::iter(entries.into_iter().map(io::Result::Ok).chain(failure))
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {

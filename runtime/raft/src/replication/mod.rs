@@ -4,4 +4,5 @@ pub(crate) mod log_ends;
 pub(crate) mod log_store;
 mod pacing;
 pub(crate) mod peer_set;
+pub(crate) mod read_ahead;
 pub mod transport;
