@@ -14,7 +14,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 /// The identity file is not secret. The parent directories control access to it.
-const IDENTITY_MODE: u32 = 0o644;
+const UUID_FILE_MODE: u32 = 0o644;
 
 /// Creates the data directory of a new node. Returns false if it already exists with this UUID, and fails if
 /// it has another UUID.
@@ -29,7 +29,7 @@ pub fn initialise(directory: &Path, uuid: NodeUuid) -> Result<bool, StartError> 
     let folder = directory.join(layout::DATA_DIR);
     durable_file::create_private_directory(&folder).map_err(fail)?;
     let write = || {
-        durable_file::replace(&path, format!("{uuid}\n").as_bytes(), IDENTITY_MODE)?;
+        durable_file::replace(&path, format!("{uuid}\n").as_bytes(), UUID_FILE_MODE)?;
         durable_file::sync_directory_of(&folder)
     };
     write().map_err(fail)?;

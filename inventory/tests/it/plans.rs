@@ -441,7 +441,7 @@ fn a_start_waits_for_servers_in_their_before_start_hook_and_then_bootstraps() {
 }
 
 #[test]
-fn a_slave_is_stopped_first_and_then_the_cluster() {
+fn the_plans_of_stop_slave_and_stop_cluster_show_steps_impact_and_undo() {
     let (inventory, mut observed) = running();
     let stop = plan::stop(&inventory, &observed, &stop_request(slave(0), "stop slave --id 0")).unwrap();
     check(

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_session_table_is_tried_again_once_a_session_may_have_expired() {
+    fn writes_go_without_a_session_until_a_full_session_table_may_have_room() {
         let state = TabletState::new(TabletId(0), NodeId(1));
         assert!(!state.is_crowded(Instant::now()));
         state.note_crowded();

@@ -112,7 +112,7 @@ impl ElectionTimer {
     }
 
     /// Returns whether this replica may grant another's pre-vote.
-    pub(crate) fn has_expired(&self) -> bool {
+    pub(crate) fn may_grant_pre_vote(&self) -> bool {
         self.remaining(&mut self.state.lock()).is_zero()
     }
 
@@ -153,7 +153,7 @@ mod tests {
     async fn required_silence(timer: &ElectionTimer, leader: NodeId) -> Duration {
         timer.record_leader_contact(leader);
         let started = Instant::now();
-        while !timer.has_expired() {
+        while !timer.may_grant_pre_vote() {
             advance(Duration::from_millis(10)).await;
         }
         started.elapsed()
@@ -165,7 +165,7 @@ mod tests {
         timer.record_leader_contact(ALIVE);
         timer.clock.tick(Duration::from_millis(150));
         advance(Duration::from_secs(5)).await;
-        assert!(!timer.has_expired() && !timer.may_campaign().await);
+        assert!(!timer.may_grant_pre_vote() && !timer.may_campaign().await);
         timer.clock.tick(Duration::from_secs(1));
         assert!(timer.may_campaign().await, "the remaining timeout must elapse");
     }

@@ -129,7 +129,8 @@ async fn handle_vote(group: &Group, body: Bytes, was_hibernating: bool) -> Resul
         group.is_free_to_vote_for(NodeId(request.vote.leader_id.voted_for)).await;
     }
     let answer = if is_pre_vote {
-        let is_withheld = !group.election.timer.has_expired() || group.election.tie_break.withhold(&request);
+        let is_withheld =
+            !group.election.timer.may_grant_pre_vote() || group.election.tie_break.withhold(&request);
         group
             .raft
             .pre_vote(request)
