@@ -210,34 +210,36 @@ impl MergeDriver {
         if let Some(laggards) = lagging_servers(&group, learners).first() {
             return Err(MergeStepError::Lagging(*laggards));
         }
-        let lags = self.apply_lags(&group, learners).await;
-        self.check_applied(tablet, learners, &lags)?;
+        let state = self.meta.state();
+        let moves = state.merge().into_iter().flat_map(|merge| &merge.moves);
+        let leaving: Vec<NodeId> =
+            moves.filter(|one| one.tablet == tablet).flat_map(|one| one.remove.clone()).collect();
+        let mut voters = learners.to_vec();
+        voters.extend(group.voters().into_iter().filter(|node| !leaving.contains(node)));
+        self.require_ready_leader(&group, tablet, &voters).await?;
         tracing::info!(%tablet, ?learners, "learners caught up");
         self.report(&MetaCommand::CaughtUp { merge, tablet }).await
     }
 
-    /// Asks those of `nodes` that are up how far they have applied the log.
-    async fn apply_lags(&self, group: &Group, nodes: &[NodeId]) -> ApplyLags {
-        let up: Vec<NodeId> = nodes.iter().copied().filter(|node| self.liveness.is_up(*node)).collect();
-        group.apply_lags(&up).await
-    }
-
-    /// Fails while the move must wait for one of `learners` to apply its log.
-    fn check_applied(
+    /// Fails while this leader is not among the future `voters`, and each of them has many entries to apply.
+    /// Otherwise a backlog delays no client, because a voter acknowledges entries before it applies them.
+    async fn require_ready_leader(
         &self,
+        group: &Group,
         tablet: TabletId,
-        learners: &[NodeId],
-        lags: &ApplyLags,
-    ) -> Result<(), MergeStepError> {
-        let (mut waits, mut outcome) = (self.apply_waits.lock(), Ok(()));
-        for &node in learners {
-            if waits.must_wait((tablet, node), lags.excess(node), Instant::now())
-                && !mutant::is_active(Mutant::RemoveBeforeCatchUp)
-            {
-                outcome = Err(MergeStepError::Lagging(node));
-            }
+        voters: &[NodeId],
+    ) -> Result<ApplyLags, MergeStepError> {
+        let is_leaving = !voters.contains(&self.local.id());
+        let candidates: Vec<NodeId> =
+            voters.iter().copied().filter(|node| is_leaving && self.liveness.is_up(*node)).collect();
+        let lags = group.apply_lags(&candidates).await;
+        if let Some(best) = lags.best(candidates)
+            && self.apply_waits.lock().must_wait((tablet, best), lags.excess(best), Instant::now())
+            && !mutant::is_active(Mutant::RemoveBeforeCatchUp)
+        {
+            return Err(MergeStepError::Lagging(best));
         }
-        outcome
+        Ok(lags)
     }
 
     /// Adds any of `learners` that the group lacks. A leader with a stale meta state may have mistaken them
@@ -271,7 +273,7 @@ impl MergeDriver {
         let is_changed = !members.is_joint && members.voters == voters.iter().copied().collect();
         if !is_changed {
             self.add_missing_learners(&group, merge, tablet, voters).await?;
-            let lags = self.apply_lags(&group, voters).await;
+            let lags = self.require_ready_leader(&group, tablet, voters).await?;
             let members = group.membership();
             let new_voters: Vec<NodeId> = voters
                 .iter()
@@ -295,11 +297,6 @@ impl MergeDriver {
             let is_late = since.elapsed() >= STRAGGLER_GRACE;
             if let Some(node) = laggards.first().filter(|_| !is_late || laggards.len() * 2 >= voters.len()) {
                 return Err(MergeStepError::Lagging(*node));
-            }
-            if !members.is_joint {
-                let with_log: Vec<NodeId> =
-                    new_voters.into_iter().filter(|node| !laggards.contains(node)).collect();
-                self.check_applied(tablet, &with_log, &lags)?;
             }
             self.report(&MetaCommand::ConfirmMove { merge, tablet }).await?;
             group.change_voters(voters, &members).await?;

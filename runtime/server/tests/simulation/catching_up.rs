@@ -1,5 +1,5 @@
 //! Tests that a tablet gets a new replica while writes arrive faster than the snapshot is transferred, and
-//! that a replica gets neither a vote nor the leadership while it has many entries to apply.
+//! that a replica does not get the leadership while it has many entries to apply.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -40,11 +40,11 @@ fn slow_down(cluster: &Cluster) {
 
 /// Returns whether the new server holds the tablet before the deadline.
 async fn moves() -> bool {
-    moves_during(async |_: &Cluster| {}).await
+    moves_during(Cluster::new(3, 1, 0), async |_: &Cluster, _: &Cell<bool>| {}).await
 }
 
-async fn moves_during(fault: impl AsyncFnOnce(&Cluster)) -> bool {
-    let cluster = Cluster::new(3, 1, 0);
+/// `fault` can stop the writers by setting its second argument.
+async fn moves_during(cluster: Cluster, fault: impl AsyncFnOnce(&Cluster, &Cell<bool>)) -> bool {
     cluster.found().await.expect("it is founded");
     let client = Client::new(1, &cluster, cluster.initial_members.clone());
     for number in 0..KEYS {
@@ -59,7 +59,7 @@ async fn moves_during(fault: impl AsyncFnOnce(&Cluster)) -> bool {
         }
     };
     let replace = async {
-        let (entry, old) = (cluster.fresh(), cluster.all()[2].id());
+        let (entry, old) = (cluster.fresh(), cluster.all().last().expect("a server").id());
         let (node, first) = (entry.node_id, cluster.all()[0].clone());
         let registered = first.change(None, MemberChange::register(&entry)).await;
         assert!(matches!(registered, Some(ControlReply::Registered { .. })), "{registered:?}");
@@ -80,7 +80,7 @@ async fn moves_during(fault: impl AsyncFnOnce(&Cluster)) -> bool {
         }
         is_over.set(true);
     };
-    tokio::join!(biased; replace, write(0), write(1), write(2), write(3), fault(&cluster));
+    tokio::join!(biased; replace, write(0), write(1), write(2), write(3), fault(&cluster, &is_over));
     assert_eq!(world().failure(), None);
     has_moved.get()
 }
@@ -102,24 +102,25 @@ fn stall(member: &Member, time: Duration) {
     disk.full_until = Some(Instant::now() + time);
 }
 
-async fn stall_the_learner(cluster: &Cluster) {
+async fn stall_the_learner(cluster: &Cluster, stops_writes: &Cell<bool>) {
     let (until, pause) = (Instant::now() + MOVED_MAX, Duration::from_millis(100));
-    while cluster.all().get(3).and_then(|member| tablet_of(member)).is_none() {
+    while cluster.all().get(1).and_then(|member| tablet_of(member)).is_none() {
         assert!(Instant::now() < until, "no learner is added");
         tokio::time::sleep(pause).await;
     }
-    let (learner, time) = (cluster.all()[3].clone(), Duration::from_secs(10));
+    let (learner, time) = (cluster.all()[1].clone(), Duration::from_secs(10));
     stall(&learner, time + pause);
     tokio::time::sleep(time).await;
     let group = tablet_of(&learner).expect("it has a replica");
     let progress = group.progress();
     assert!(progress.last_index > progress.applied_index + BACKLOG_ENTRIES, "no backlog: {progress:?}");
     assert!(!group.voters().contains(&learner.id()), "promoted with a backlog: {progress:?}");
+    stops_writes.set(true);
 }
 
 #[test]
-fn a_learner_becomes_a_voter_only_after_it_has_applied_its_log() {
-    assert!(simulation::run(1, || moves_during(stall_the_learner)));
+fn the_only_replica_of_a_tablet_is_replaced_once_the_learner_has_applied_its_log() {
+    assert!(simulation::run(1, || async { moves_during(Cluster::unreplicated(), stall_the_learner).await }));
 }
 
 async fn build_backlog(cluster: &Cluster, follower: &Member) {

@@ -122,14 +122,28 @@ impl Cluster {
         )
     }
 
+    /// Creates one server with one tablet, which keeps a single replica when servers are added.
+    pub fn unreplicated() -> Cluster {
+        Cluster::with_replicas(vec![entry(1)], 1, 1, Parameters::default())
+    }
+
     fn with_members(initial_members: Vec<ServerEntry>, tablets: u16, parameters: Parameters) -> Cluster {
+        Cluster::with_replicas(initial_members, tablets, 3, parameters)
+    }
+
+    fn with_replicas(
+        initial_members: Vec<ServerEntry>,
+        tablets: u16,
+        replicas: u32,
+        parameters: Parameters,
+    ) -> Cluster {
         let id = ClusterId(draw_uuid());
         let cluster = Cluster {
             id,
             members: RefCell::default(),
             parameters,
             initial_members: initial_members.clone(),
-            replicas: 3,
+            replicas,
             has_lost: Cell::new(false),
             tablets,
         };
