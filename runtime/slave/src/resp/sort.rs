@@ -14,6 +14,9 @@ use super::Resp;
 use super::optimistic::first_error_or;
 use crate::memory::MemoryShare;
 
+const TOO_LARGE: &str =
+    "ERR the result is too large for another slot; give the source and the destination the same hash tag";
+
 /// The arguments of a `SORT … STORE` across slots.
 pub(crate) struct SortStore {
     source: Bytes,
@@ -48,7 +51,10 @@ impl Resp {
         let sorted = self.run_on_key(&sort.source, reads, Vec::new(), share).await?;
         let Value::Array(answers) = &sorted else { return Ok(sorted) };
         let [Value::Integer(version), Value::Array(elements)] = &answers[..] else {
-            return Ok(answers.last().unwrap_or(&sorted).clone());
+            return Ok(match answers.last().unwrap_or(&sorted) {
+                Value::Fault(Fault::AnswerTooLarge) => Value::error(TOO_LARGE),
+                error => error.clone(),
+            });
         };
         let count = Value::count(elements.len());
         let (writes, watched) = (vec![store_act(elements)], vec![(sort.source.clone(), *version as u64)]);

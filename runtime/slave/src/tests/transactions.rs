@@ -193,6 +193,15 @@ async fn sort_across_slots_is_refused_with_patterns_cluster_emulation_or_old_ser
 }
 
 #[tokio::test]
+async fn a_sort_that_is_too_large_for_another_slot_advises_a_hash_tag() {
+    let (slave, _) = start(|_| {}).await;
+    // Each `GET #` repeats the element, so the result has 35 MB.
+    let line = format!("rpush a {}; sort a alpha {}store b", "v".repeat(500_000), "get # ".repeat(70));
+    let reply = Client::of(&slave).await.ask(&line).await;
+    assert!(reply.ends_with("the same hash tag"), "{reply}");
+}
+
+#[tokio::test]
 async fn a_watched_key_stays_in_its_database_after_select() {
     let lines = [
         "set k 0; watch k; select 1; set k 1; multi; get k; exec",
