@@ -616,6 +616,8 @@ impl InFlightCommand {
             LastError::None => "not tried".into(),
             LastError::NoRing => self.shared.no_ring(),
             LastError::NotAMember(node) => format!("the presumed leader, node {node}, is not in the ring"),
+            // The error of a failed handshake already starts with the address.
+            LastError::Net(node, error) if error.to_string().starts_with(&name(node)) => error.to_string(),
             LastError::Net(node, error) => format!("{}: {error}", name(node)),
             LastError::Relay(node, relay, error) => {
                 format!("{}, not reached from here; through node {relay}: {error}", name(node))
