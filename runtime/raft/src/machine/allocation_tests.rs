@@ -97,7 +97,7 @@ fn assert_read_allocations(keys_count: usize, limit: usize) {
 #[test]
 fn a_batch_of_sets_stays_within_its_allocations() {
     let batch = batch_of(set);
-    assert_allocations(450, |machine| {
+    assert_allocations(250, |machine| {
         assert!(matches!(apply(machine, &batch), Outcome::Reply(Reply::Stored { .. })))
     });
 }
@@ -109,7 +109,7 @@ fn a_get_stays_within_its_allocations() {
 
 #[test]
 fn a_multi_get_stays_within_its_allocations() {
-    assert_read_allocations(REQUESTS, 225);
+    assert_read_allocations(REQUESTS, 125);
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn a_batch_of_script_calls_stays_within_its_allocations() {
         )))
     });
     let want = Outcome::Reply(Reply::Value(Script::answer(Value::Integer(1), Vec::new())));
-    assert_allocations(6050, |machine| {
+    assert_allocations(5850, |machine| {
         assert_eq!(apply(machine, &machine.evaluate(&batch, &leader).unwrap().batch), want)
     });
 }
