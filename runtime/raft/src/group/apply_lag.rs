@@ -26,7 +26,8 @@ impl ApplyLags {
         self.excess(node) == Some(0)
     }
 
-    /// Returns the first candidate that is ready, or else the one that lags least.
+    /// Returns the first ready candidate. If none is ready, returns the candidate with the fewest entries to
+    /// apply. Candidates that have not answered come last.
     pub fn best(&self, candidates: impl IntoIterator<Item = NodeId>) -> Option<NodeId> {
         candidates.into_iter().min_by_key(|node| self.excess(*node).unwrap_or(u64::MAX))
     }

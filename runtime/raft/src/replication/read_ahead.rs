@@ -13,7 +13,7 @@ use bytes::Bytes;
 use crate::limits::READ_BYTES_MAX;
 use crate::types::{Entry, Payload, Proposal};
 
-/// A batch keeps its proposals up to and including the one that brings their total to this size.
+/// The memory limit for the proposals of one batch. The last proposal that is kept may exceed the limit.
 const KEPT_BYTES: usize = if cfg!(feature = "simulation") { 256 } else { READ_BYTES_MAX };
 
 /// The memory that one group's next batch may still take.
