@@ -318,6 +318,17 @@ async fn database_arguments_and_key_permissions_are_checked_as_in_redis() {
 }
 
 #[tokio::test]
+async fn keys_are_moved_and_copied_between_databases_as_in_redis() {
+    const LINES: &str = "set a 1|move a 1|exists a|set a 2|move a 1|get a|rpush l x y|copy l a db 1|\
+        copy l m db 1|copy a m db 1 replace|watch a|select 1|get a|get m|multi|incr a|exec|get a";
+    let (_slave, _redis, mut ours, mut theirs) = both().await;
+    for line in LINES.split('|') {
+        let words = Vec::from_iter(line.split(' ').map(str::as_bytes));
+        assert_eq!(ours.ask(&words).await, theirs.ask(&words).await, "{line}");
+    }
+}
+
+#[tokio::test]
 async fn a_transaction_copies_only_within_the_selected_database() {
     const REFUSED: &str = "-ERR MOVE and COPY to another database are not supported inside a transaction";
     let (_slave, _redis, mut ours, _) = both().await;

@@ -10,6 +10,7 @@ use dkc_cluster::ring::{ALL_SLOTS, slot_of, tablet_ranges};
 use dkc_cluster::wire::{Answer, REPLY_BOUNDED_MAX_BYTES, Request};
 use dkc_kv::channels::Message;
 use dkc_kv::operation::Script;
+use dkc_kv::operation::transaction::TransactionStep;
 use dkc_kv::{Command, Feature, Key, Operation, Operations, Reply, VALUE_MAX_BYTES_DEFAULT, Value, Write};
 use dkc_router::testing::Act;
 use dkc_script::Interpreter;
@@ -158,8 +159,8 @@ impl Store {
     /// Replaces a server's coordinator: checks the watched keys, and then runs each command in its tablet.
     /// It neither rolls back nor recognises a retry.
     fn run_across_slots(&self, transaction: &Operations) -> Value {
-        let run = |bytes: &Bytes, watched: Option<Vec<(Bytes, u64)>>, all: Vec<Operation>| {
-            let key = Key { namespace: transaction.key.namespace.clone(), bytes: bytes.clone() };
+        let run = |namespace: &Namespace, bytes: &Bytes, watched, all| {
+            let key = Key { namespace: namespace.clone(), bytes: bytes.clone() };
             let tablet = self.tablet_of(&key);
             let write = Write::Operations(Box::new(Operations { key, watched, all }));
             match self.run_in_tablet(&Request::new(Command::Write(write)), tablet) {
@@ -167,13 +168,29 @@ impl Store {
                 other => panic!("{other:?}"),
             }
         };
-        let mut watched = transaction.watched.iter().flatten();
-        if watched.any(|watch| run(&watch.0, Some(vec![watch.clone()]), Vec::new()) == Value::NilArray) {
+        let has_changed = |namespace, watch: &(Bytes, u64)| {
+            run(namespace, &watch.0, Some(vec![watch.clone()]), Vec::new()) == Value::NilArray
+        };
+        let execute =
+            |namespace, command: &Operation| run(namespace, &command.key, None, vec![command.clone()]);
+        let (own, mut commands) = (&transaction.key.namespace, transaction.commands());
+        assert!(commands.iter().all(|command| command.act.may_span_slots()), "{transaction:?}");
+        if transaction.watched.iter().flatten().any(|watch| has_changed(own, watch)) {
             return Value::NilArray;
         }
-        assert!(!transaction.has(|act| !act.may_span_slots()), "{transaction:?}");
-        let answers = transaction.all.iter().map(|command| run(&command.key, None, vec![command.clone()]));
-        Value::Array(answers.collect())
+        // The command for another namespace runs first, so that a `MOVE` that fails keeps its source.
+        let mut last_answer = None;
+        if let Some(TransactionStep::InNamespace { namespace, must_be_absent }) = transaction.step() {
+            let last = commands.split_off_last().expect("a command for the other namespace");
+            if *must_be_absent && has_changed(namespace, &(last.key.clone(), 0)) {
+                return Value::NilArray;
+            }
+            match execute(namespace, last) {
+                error if error.error_text().is_some() => return error,
+                answer => last_answer = Some(answer),
+            }
+        }
+        Value::Array(commands.iter().map(|command| execute(own, command)).chain(last_answer).collect())
     }
 
     fn run_in_tablet(&self, request: &Request, tablet: TabletId) -> Outcome {

@@ -40,7 +40,7 @@ async fn the_inputs_of_the_fuzzers_are_safe_on_the_real_engine() {
     let corpus = std::path::PathBuf::from(std::env::var("FUZZ_CORPUS").expect("FUZZ_CORPUS is set"));
     let (slave, store) = small_slave().await;
     for (target, listen) in [("redis", &slave.redis), ("memcache", &slave.listen)] {
-        let files: Vec<_> =
+        let files: std::collections::BTreeSet<_> =
             std::fs::read_dir(corpus.join(target)).unwrap().map(|it| it.unwrap().path()).collect();
         assert!(!files.is_empty(), "no inputs for {target}");
         for file in files {
@@ -48,7 +48,7 @@ async fn the_inputs_of_the_fuzzers_are_safe_on_the_real_engine() {
             // The first byte is the size of the pieces. An input may block, for example with `BLPOP`.
             let conversation = converse(listen, input.get(1..).unwrap_or_default());
             tokio::time::timeout(Duration::from_millis(200), conversation).await.ok();
-            observer.check(false, || file.display().to_string());
+            observer.check(false, || format!("{}: {}", file.display(), input.escape_ascii()));
         }
     }
 }
