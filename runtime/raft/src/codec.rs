@@ -64,24 +64,20 @@ impl Reader {
         }
     }
 
-    fn require_bytes(&self, count: usize) -> DecodeResult<()> {
-        if self.bytes.remaining() < count { Err(CodecError::Short { what: self.subject }) } else { Ok(()) }
+    fn truncated(&self) -> CodecError {
+        CodecError::Short { what: self.subject }
     }
     fn u8(&mut self) -> DecodeResult<u8> {
-        self.require_bytes(1)?;
-        Ok(self.bytes.get_u8())
+        self.bytes.try_get_u8().map_err(|_| self.truncated())
     }
     fn u16(&mut self) -> DecodeResult<u16> {
-        self.require_bytes(2)?;
-        Ok(self.bytes.get_u16())
+        self.bytes.try_get_u16().map_err(|_| self.truncated())
     }
     fn u32(&mut self) -> DecodeResult<u32> {
-        self.require_bytes(4)?;
-        Ok(self.bytes.get_u32())
+        self.bytes.try_get_u32().map_err(|_| self.truncated())
     }
     fn u64(&mut self) -> DecodeResult<u64> {
-        self.require_bytes(8)?;
-        Ok(self.bytes.get_u64())
+        self.bytes.try_get_u64().map_err(|_| self.truncated())
     }
     fn bool(&mut self) -> DecodeResult<bool> {
         match self.u8()? {
@@ -91,8 +87,7 @@ impl Reader {
         }
     }
     fn slice(&mut self, count: usize) -> DecodeResult<Bytes> {
-        self.require_bytes(count)?;
-        Ok(self.bytes.split_to(count))
+        if count <= self.bytes.len() { Ok(self.bytes.split_to(count)) } else { Err(self.truncated()) }
     }
     fn count(&mut self, max: usize) -> DecodeResult<usize> {
         let count = self.u16()? as usize;
