@@ -466,31 +466,23 @@ impl Machine {
     ) -> Result<ReadState, StorageError> {
         let Kind::Tablet(tablet) = &state.kind else { panic!("group {} is not a tablet", self.group) };
         let rows = TimedRows::new(&self.store, when_long);
-        let (mut replies, mut bytes, mut is_overdue) = (Vec::new(), 0, false);
-        for (read, epoch) in reads {
-            let reading = catch(|| {
-                #[cfg(debug_assertions)]
-                crate::injected::panic_at("panic-read", read);
-                if locks != Locks::Ignore
-                    && tablet.transactions().delays(read)
-                    && (locks == Locks::Check || tablet.has_expired_locked_key(&rows)?)
-                    && !AnyMutant::ReadIgnoresLock.is_active()
-                {
-                    return Ok(Some(LOCKED));
-                }
-                let reply = tablet.read_with_size_limit(&rows, read, epoch, bytes_max)?;
-                if let Some(reply) = &reply {
-                    is_overdue |= tablet.is_overdue(&rows, read, reply, now_ms)?;
-                }
-                Ok::<_, StorageError>(reply)
-            });
-            let reply = reading.unwrap_or_else(|_| Ok(Some(failed_read())))?;
-            bytes += reply.as_ref().map_or(0, Reply::value_bytes);
-            replies.push(reply);
-            if bytes >= bytes_max {
-                break;
+        let mut is_overdue = false;
+        let replies = read_each(reads, bytes_max, |read, epoch| {
+            #[cfg(debug_assertions)]
+            crate::injected::panic_at("panic-read", read);
+            if locks != Locks::Ignore
+                && tablet.transactions().delays(read)
+                && (locks == Locks::Check || tablet.has_expired_locked_key(&rows)?)
+                && !AnyMutant::ReadIgnoresLock.is_active()
+            {
+                return Ok(Some(LOCKED));
             }
-        }
+            let reply = tablet.read_with_size_limit(&rows, read, epoch, bytes_max)?;
+            if let Some(reply) = &reply {
+                is_overdue |= tablet.is_overdue(&rows, read, reply, now_ms)?;
+            }
+            Ok(reply)
+        })?;
         Ok(ReadState {
             replies,
             applied: state.applied,
@@ -954,6 +946,25 @@ fn load(group: GroupId, store: &TabletStore, bounds: &TabletBounds) -> Result<St
         Kind::Tablet(Box::new(tablet))
     };
     Ok(State { kind, applied, membership })
+}
+
+/// Executes reads, each with its epoch, until their replies reach `bytes_max`. A read that panics gets an
+/// error reply.
+fn read_each<'a>(
+    reads: impl Iterator<Item = (&'a Read, u32)>,
+    bytes_max: usize,
+    mut execute: impl FnMut(&Read, u32) -> Result<Option<Reply>, StorageError>,
+) -> Result<Vec<Option<Reply>>, StorageError> {
+    let (mut replies, mut bytes) = (Vec::new(), 0);
+    for (read, epoch) in reads {
+        let reply = catch(|| execute(read, epoch)).unwrap_or_else(|_| Ok(Some(failed_read())))?;
+        bytes += reply.as_ref().map_or(0, Reply::value_bytes);
+        replies.push(reply);
+        if bytes >= bytes_max {
+            break;
+        }
+    }
+    Ok(replies)
 }
 
 /// The adapter through which openraft applies entries and takes or installs snapshots.

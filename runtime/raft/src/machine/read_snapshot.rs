@@ -10,13 +10,11 @@ use std::sync::{Arc, OnceLock};
 
 use dkc_kv::standby::{Mode, STAGING};
 use dkc_kv::{Read, Reply};
-use dkc_platform::contain::catch;
 use dkc_storage::{StorageError, TabletSnapshot};
 use dkc_tablet::Tablet;
 use parking_lot::Mutex;
 
-use super::{Machine, ReadState, TabletBounds};
-use crate::respond::failed_read;
+use super::{Machine, ReadState, TabletBounds, read_each};
 use crate::types::LogId;
 
 /// Returns whether the read comes from the task that feeds a standby. That task must read the standby's
@@ -56,17 +54,10 @@ impl Snapshot {
                 self.tablet.get_or_init(|| opened)
             }
         };
-        let (mut replies, mut bytes) = (Vec::new(), 0);
-        for (read, epoch) in reads {
-            let reading = catch(|| tablet.read_with_size_limit(&self.rows, read, *epoch, bytes_max));
-            let reply = reading.unwrap_or_else(|_| Ok(Some(failed_read())))?;
-            bytes += reply.as_ref().map_or(0, Reply::value_bytes);
-            replies.push(reply);
-            if bytes >= bytes_max {
-                break;
-            }
-        }
-        Ok(replies)
+        let reads = reads.iter().map(|(read, epoch)| (read, *epoch));
+        read_each(reads, bytes_max, |read, epoch| {
+            tablet.read_with_size_limit(&self.rows, read, epoch, bytes_max)
+        })
     }
 }
 
