@@ -92,10 +92,7 @@ impl Recount {
         let at = reader.slice(length)?.to_vec();
         let mut counted = BTreeMap::new();
         for _ in 0..reader.count(17)? {
-            let length = usize::from(reader.u8()?);
-            let name = reader.slice(length)?;
-            let namespace = std::str::from_utf8(&name).ok().and_then(|name| name.parse().ok());
-            let namespace = namespace.ok_or(reader.bad("not a namespace"))?;
+            let namespace = reader.namespace()?;
             counted.insert(namespace, Count { records: reader.u64()?, bytes: reader.u64()? });
         }
         reader.end()?;

@@ -348,7 +348,7 @@ impl NamespaceState {
     pub fn namespace_of(row: &[u8]) -> Option<Result<Namespace, BadBytes>> {
         let name = row.strip_prefix(NAMESPACE_PREFIX)?;
         let bad = BadBytes { what: "namespace row", at: 2, rule: "not a namespace" };
-        Some(std::str::from_utf8(name).ok().and_then(|name| name.parse().ok()).ok_or(bad))
+        Some(Namespace::from_bytes(name).ok_or(bad))
     }
 
     /// Encodes [`FORMAT`] and then the fields in order. `events` and `evicted` are omitted while both are

@@ -48,7 +48,7 @@ impl<'a> GetCollector<'a> {
     /// Returns `None` if the caller must handle the frame.
     pub fn take(&mut self, frame: &Frame) -> Option<()> {
         let gets = PlainGets::decode(frame.kind, &frame.body)?;
-        let namespace: Namespace = str::from_utf8(gets.namespace).ok()?.parse().ok()?;
+        let namespace = Namespace::from_bytes(gets.namespace)?;
         let slot_of_key = |key: &&[u8]| (key.len() <= KEY_MAX_BYTES).then(|| slot_of(&namespace, key));
         let tablet = match self.tablets.entry((frame.group, gets.epoch, namespace.clone())) {
             Entry::Occupied(known) => known.into_mut(),
