@@ -1,6 +1,7 @@
 //! Writes outcomes as Redis's replies.
 
 use dkc_kv::borrowed::RecordRef;
+use dkc_kv::codec::unpack;
 use dkc_kv::operation::{ReplyAggregation, gathered};
 use dkc_kv::quota::NO_SPACE;
 use dkc_kv::standby::{LOADING, READ_ONLY};
@@ -8,6 +9,7 @@ use dkc_kv::{Fault, Record, Reply, Value};
 use dkc_platform::clock;
 use dkc_resp::{matching, write_array_head, write_bulk_head, write_error, write_value};
 use dkc_router::RouteError;
+use serde::de::DeserializeOwned;
 
 use super::{Answer, NO_ROOM, Resp};
 use crate::output::Output;
@@ -202,6 +204,11 @@ pub(super) fn value_of(outcome: Outcome) -> Result<Value, RouteError> {
         Reply::TooLarge => Value::Fault(Fault::TooLarge),
         other => return Err(RouteError::Refused(format!("unexpected reply: {other:?}"))),
     })
+}
+
+/// Decodes a structure that a server has packed into its reply. `what` names the structure in the error.
+pub(super) fn unpack_reply<T: DeserializeOwned>(packed: &[u8], what: &'static str) -> Result<T, RouteError> {
+    unpack(packed, what).map_err(|bad| RouteError::Refused(bad.to_string()))
 }
 
 pub(super) fn error_message(error: &RouteError) -> String {

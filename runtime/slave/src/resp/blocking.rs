@@ -5,7 +5,6 @@
 use std::time::Duration;
 
 use dkc_kv::channels::{LeaderQuery, LeaderQueryKind, Wait, WaitReply};
-use dkc_kv::codec::unpack;
 use dkc_kv::operation::stream::StreamId;
 use dkc_kv::operation::{Act, CompoundAct, KeyAct, ListAct, StreamAct};
 use dkc_kv::{Command, Feature, Key, Operation, Operations, Read, Reply, Value};
@@ -16,6 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::Resp;
+use super::answer::unpack_reply;
 use crate::output::Output;
 
 /// How often a blocked command checks for an element if the leader refuses to put it in a wait queue, as an
@@ -113,8 +113,7 @@ impl Resp {
         let inquiry = LeaderQuery { key, question: LeaderQueryKind::Wait(wait) };
         match self.service.router.execute(Command::Read(Read::Channels(Box::new(inquiry)))).await {
             Ok(Reply::Value(Value::Text(wait_reply))) => {
-                let WaitReply { ticket, has_come } =
-                    unpack(&wait_reply, "turn").map_err(|bad| RouteError::Refused(bad.to_string()))?;
+                let WaitReply { ticket, has_come } = unpack_reply(&wait_reply, "turn")?;
                 Ok((Some(ticket), has_come))
             }
             Ok(_) | Err(RouteError::Refused(_)) => {
@@ -139,8 +138,7 @@ impl Resp {
         if let Reply::Value(Value::Text(ends)) =
             self.service.router.execute(Operations::one(self.namespace.clone(), check).into_command()).await?
         {
-            let ends: Vec<StreamId> =
-                unpack(&ends, "ends of streams").map_err(|bad| RouteError::Refused(bad.to_string()))?;
+            let ends: Vec<StreamId> = unpack_reply(&ends, "ends of streams")?;
             after.iter_mut().zip(ends).for_each(|(after, end)| *after = after.or(Some(end)));
         }
         Ok(())

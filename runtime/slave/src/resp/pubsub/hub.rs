@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use dkc_base::ids::Namespace;
 use dkc_kv::channels::{Delivery, LeaderQuery, LeaderQueryKind, Listen, Message, Topic, TopicKind};
-use dkc_kv::codec::unpack;
 use dkc_kv::glob::topics_of;
 use dkc_kv::{Command, Read, Value};
 use dkc_platform::{random, worker};
@@ -20,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::protocol::{Protocol, Service};
-use crate::resp::answer::value_of;
+use crate::resp::answer::{unpack_reply, value_of};
 use crate::resp::inbox::{Inbox, PushItem};
 
 /// The size limit for a hub's *topics* (subscribed channels and patterns), each counted once per subscriber.
@@ -74,9 +73,7 @@ pub async fn inquire(
 
 async fn listen(router: &Router, namespace: &Namespace, listen: Listen) -> Result<Delivery, RouteError> {
     match inquire(router, namespace, LeaderQueryKind::Listen(listen)).await? {
-        Value::Text(packed) => {
-            unpack(&packed, "delivery").map_err(|bad| RouteError::Refused(bad.to_string()))
-        }
+        Value::Text(packed) => unpack_reply(&packed, "delivery"),
         other => Err(RouteError::Refused(format!("unexpected reply: {other:?}"))),
     }
 }

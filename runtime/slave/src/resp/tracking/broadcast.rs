@@ -12,7 +12,6 @@ use bytes::Bytes;
 use dkc_base::ids::{Namespace, TabletId};
 use dkc_cluster::ring::{RingMap, slot_of};
 use dkc_kv::channels::{ChangePosition, ChangedKeys, LeaderQuery, LeaderQueryKind};
-use dkc_kv::codec::unpack;
 use dkc_kv::{Command, Key, Read, Reply, Value};
 use dkc_platform::retry::Retry;
 use dkc_platform::worker;
@@ -22,6 +21,7 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 use crate::protocol::{Protocol, Service};
+use crate::resp::answer::unpack_reply;
 use crate::tracked::InvalidationSink;
 
 /// The pause after a failed poll.
@@ -110,9 +110,7 @@ fn routing_keys(ring: &RingMap, namespace: &Namespace) -> Vec<Key> {
 async fn poll(router: &Router, key: &Key, since: Option<ChangePosition>) -> Result<ChangedKeys, RouteError> {
     let query = LeaderQuery { key: key.clone(), question: LeaderQueryKind::Changes(since) };
     match router.execute(Command::Read(Read::Channels(Box::new(query)))).await? {
-        Reply::Value(Value::Text(packed)) => {
-            unpack(&packed, "changed keys").map_err(|bad| RouteError::Refused(bad.to_string()))
-        }
+        Reply::Value(Value::Text(packed)) => unpack_reply(&packed, "changed keys"),
         other => Err(RouteError::Refused(format!("unexpected reply: {other:?}"))),
     }
 }
