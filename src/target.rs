@@ -101,9 +101,7 @@ impl Entity {
                 let members = inventory.hosts.iter().filter(|(_, host)| host.group.contains(group));
                 members.map(|(address, _)| address.clone()).collect()
             }
-            Entity::Cluster(_) | Entity::Node(_) => {
-                self.nodes(inventory).iter().filter_map(|node| inventory.host_of(node)).collect()
-            }
+            Entity::Cluster(_) | Entity::Node(_) => inventory.hosts_of(self.nodes(inventory)),
         }
     }
 }

@@ -4,7 +4,7 @@
 //! The inventory holds the wanted state and a record of the last deploy. Facts reported by hosts are in
 //! [`crate::observed`]. All maps are ordered, so the same inventory always serialises to the same text.
 
-use std::borrow::Cow;
+use std::borrow::{Borrow, Cow};
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{
@@ -357,6 +357,11 @@ impl Inventory {
             }
             NodeName::Slave(_, id) => Some(self.slaves.get(id)?.host.clone().unwrap_or_else(this_machine)),
         }
+    }
+
+    /// Returns the hosts of these nodes. Unknown nodes are skipped.
+    pub fn hosts_of(&self, nodes: impl IntoIterator<Item = impl Borrow<NodeName>>) -> BTreeSet<HostAddress> {
+        nodes.into_iter().filter_map(|node| self.host_of(node.borrow())).collect()
     }
 
     /// Returns the servers and slaves on a host. A slave without a host counts as being on [`THIS_MACHINE`].

@@ -131,6 +131,5 @@ pub fn clusters(
 
 /// Returns the hosts of all nodes of these clusters.
 pub fn hosts(inventory: &Inventory, clusters: &[ClusterName]) -> BTreeSet<HostAddress> {
-    let nodes = clusters.iter().flat_map(|name| inventory.nodes_of(name));
-    nodes.filter_map(|node| inventory.host_of(&node)).collect()
+    inventory.hosts_of(clusters.iter().flat_map(|name| inventory.nodes_of(name)))
 }

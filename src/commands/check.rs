@@ -223,7 +223,7 @@ fn hosts_to_check(inventory: &Inventory, args: &Args) -> Result<BTreeSet<HostAdd
     let named = selectors.is_empty();
     let nodes = inventory.node_names().into_iter().filter(|node| is_selected(node));
     let of_nodes = nodes.filter(|node| named || selected.means(inventory, node));
-    let mut hosts: BTreeSet<HostAddress> = of_nodes.filter_map(|node| inventory.host_of(&node)).collect();
+    let mut hosts = inventory.hosts_of(of_nodes);
     if matches!(args.noun, Some(Noun::Host) | None) {
         hosts.extend(selected.hosts);
         hosts.extend(inventory.hosts.keys().filter(|_| named).cloned());

@@ -117,7 +117,7 @@ impl Search<'_> {
     fn hosts_of(&self, known: &Inventory, observed: &ObservedState) -> BTreeSet<HostAddress> {
         let mut hosts = BTreeSet::new();
         for name in known.clusters.keys().filter(|name| self.is_wanted(name)) {
-            hosts.extend(known.nodes_of(name).iter().filter_map(|node| known.host_of(node)));
+            hosts.extend(known.hosts_of(known.nodes_of(name)));
             let sources = unknown_slaves(known, observed, name).into_iter();
             let sources = sources.filter_map(|slave| slave.address.parse::<IpAddr>().ok());
             // A loopback address means a server's own host, not this machine.

@@ -81,7 +81,7 @@ fn registered_hosts(inventory: &Inventory, args: &Args) -> Result<BTreeSet<HostA
     }
     match &args.of.name {
         Some(name) => operation::cluster_hosts("fetch", inventory, name),
-        None => Ok(inventory.node_names().iter().filter_map(|node| inventory.host_of(node)).collect()),
+        None => Ok(inventory.hosts_of(inventory.node_names())),
     }
 }
 

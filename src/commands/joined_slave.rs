@@ -80,7 +80,7 @@ pub async fn find(
         return Ok(None);
     }
     let name = session.cluster_name(None).map_err(|error| error.next("use cluster NAME"))?;
-    let hosts = inventory.servers_of(&name).into_iter().filter_map(|node| inventory.host_of(&node));
+    let hosts = inventory.hosts_of(inventory.servers_of(&name));
     let (inventory, observed) = operation::observe(session, hosts).await?;
     let slave = joined_slaves(&inventory, &observed, &name).into_iter().find(|slave| slave.id == id);
     Ok(slave.map(|slave| (NodeName::Slave(name, id), slave)))

@@ -105,7 +105,7 @@ fn selected_hosts(
             Entity::Host(_) | Entity::Group(_) => return entity.hosts(inventory),
             Entity::Node(_) => {}
         }
-        nodes.iter().filter_map(|node| inventory.host_of(node)).collect()
+        inventory.hosts_of(nodes)
     };
     Ok(entities.iter().flat_map(hosts).collect())
 }

@@ -85,8 +85,7 @@ pub async fn warn_before_recovery(session: &mut Session, cluster: &ClusterName) 
 
 /// Returns the hosts of the clusters' servers. Only servers report the role of their cluster.
 fn server_hosts(inventory: &Inventory, clusters: &[&ClusterName]) -> BTreeSet<HostAddress> {
-    let servers = clusters.iter().flat_map(|cluster| inventory.servers_of(cluster));
-    servers.filter_map(|node| inventory.host_of(&node)).collect()
+    inventory.hosts_of(clusters.iter().flat_map(|cluster| inventory.servers_of(cluster)))
 }
 
 #[cfg(test)]

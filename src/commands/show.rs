@@ -1,8 +1,6 @@
 //! `show` prints registered entries as YAML documents, in the format of dkc's predecessor. `-o` selects a
 //! table or JSON instead.
 
-use std::collections::BTreeSet;
-
 use dkc_base::ids::{ClusterName, HostAddress, Namespace, SlaveId};
 use dkc_cluster::config::{Parameter, Setting};
 use dkc_inventory::model::{Inventory, NodeName};
@@ -231,8 +229,7 @@ pub fn nodes(inventory: &Inventory, args: &InstanceFilterArgs) -> Result<Vec<Nod
 async fn instance_listing(session: &mut Session, args: &InstanceFilterArgs) -> Result<Listing, CommandError> {
     let inventory = session.inventory()?;
     let nodes = nodes(&inventory, args)?;
-    let hosts: BTreeSet<HostAddress> = nodes.iter().filter_map(|node| inventory.host_of(node)).collect();
-    let (inventory, observed) = operation::observe(session, hosts).await?;
+    let (inventory, observed) = operation::observe(session, inventory.hosts_of(&nodes)).await?;
     let mut listing =
         Listing::new(&["instance", "role", "cluster", "config", "address", "version", "status", "why"]);
     for report in InstanceReport::all(&inventory, &observed, &nodes) {

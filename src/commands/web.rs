@@ -48,7 +48,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 /// Logs in to all hosts now, while the operator is still at the terminal and can answer prompts.
 async fn log_in(session: &mut Session) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
-    let hosts = inventory.node_names().into_iter().filter_map(|node| inventory.host_of(&node));
+    let hosts = inventory.hosts_of(inventory.node_names());
     let scope = Scope { down_limit: Some(DOWN_TIMEOUT), ..Scope::of(hosts, session.timeout()) };
     operation::observe_scope(session, scope).await.map(drop)
 }

@@ -106,7 +106,7 @@ fn all_servers(cluster: &ClusterName) -> Target {
 /// new host keys in one question. The login to each host happens when the command first uses that host.
 pub async fn connect(session: &Session, inventory: &Inventory, nodes: &[NodeName]) {
     session.world.expect(inventory.hosts.iter());
-    let hosts: Vec<_> = nodes.iter().filter_map(|node| inventory.host_of(node)).collect();
+    let hosts = inventory.hosts_of(nodes);
     session.world.meet(inventory.hosts.iter().filter(|(address, _)| hosts.contains(*address))).await;
 }
 

@@ -76,7 +76,7 @@ impl DestroyTarget {
                 }),
             );
         }
-        Ok(super::scope::hosts_of(inventory, &nodes))
+        Ok(inventory.hosts_of(nodes))
     }
 }
 

@@ -69,7 +69,7 @@ impl Selection {
 
     /// Returns the hosts to observe before planning.
     pub fn hosts(&self, inventory: &Inventory) -> Result<BTreeSet<HostAddress>, PlanRefusals> {
-        Ok(hosts_of(inventory, &self.nodes(inventory)?))
+        Ok(inventory.hosts_of(self.nodes(inventory)?))
     }
 }
 
@@ -98,7 +98,7 @@ impl Target {
         if let Target::Servers { cluster, .. } = self {
             nodes = inventory.nodes_of(cluster);
         }
-        Ok(hosts_of(inventory, &nodes))
+        Ok(inventory.hosts_of(nodes))
     }
 }
 
@@ -121,10 +121,6 @@ fn numbered_servers(
     let refusals = missing.map(|number| unknown_name_refusal("server No.", number, known.iter()));
     PlanRefusals::unless_empty(refusals.collect())?;
     Ok(numbers.into_iter().map(|n| NodeName::Server(cluster.clone(), *n)).collect())
-}
-
-pub(super) fn hosts_of(inventory: &Inventory, nodes: &[NodeName]) -> BTreeSet<HostAddress> {
-    nodes.iter().filter_map(|node| inventory.host_of(node)).collect()
 }
 
 fn unknown_name_refusal(

@@ -30,7 +30,7 @@ pub(super) fn hosts_entering(case: &RuleInputs<'_>) -> BTreeSet<HostAddress> {
     }
     let mut nodes = case.inventory.node_names();
     nodes.retain(|node| case.inventory.uuid_of(node).is_some_and(|uuid| entering.contains(&uuid)));
-    nodes.iter().filter_map(|node| case.inventory.host_of(node)).collect()
+    case.inventory.hosts_of(nodes)
 }
 
 /// Returns the cluster's servers in maintenance and the command that brings them back, if there are any.
