@@ -259,10 +259,8 @@ impl Session {
     /// Otherwise the prompt uses a pair's namespace, and prefers Redis pairs and then `{default}`. A script
     /// uses `default`, so that a new pair cannot change its meaning.
     pub(crate) fn default_namespace(&self, inventory: &Inventory, cluster: &ClusterName) -> Namespace {
-        let slaves = inventory.slaves.values().filter(|slave| slave.cluster == *cluster && self.is_at_prompt);
-        let pairs: Vec<&Pair> = slaves.flat_map(|slave| &slave.pairs).collect();
-        let rank = |pair: &&&Pair| (pair.protocol != Protocol::Redis, pair.namespace.as_str() != "{default}");
-        let first = pairs.iter().min_by_key(rank);
+        let rank = |pair: &&Pair| (pair.protocol != Protocol::Redis, pair.namespace.as_str() != "{default}");
+        let first = inventory.pairs_of(cluster).min_by_key(rank).filter(|_| self.is_at_prompt);
         self.current_namespace.clone().or(first.map(|pair| pair.namespace.clone())).unwrap_or_default()
     }
 

@@ -344,6 +344,11 @@ impl Inventory {
         self.slaves.iter().filter(|(_, s)| s.cluster == *cluster).map(|(id, _)| *id).collect()
     }
 
+    /// Returns the pairs of all slaves of a cluster, ordered by slave.
+    pub fn pairs_of(&self, cluster: &ClusterName) -> impl Iterator<Item = &Pair> {
+        self.slaves.values().filter(move |slave| slave.cluster == *cluster).flat_map(|slave| &slave.pairs)
+    }
+
     /// Returns the node name of a registered slave.
     pub fn slave_node(&self, id: SlaveId) -> Option<NodeName> {
         Some(NodeName::Slave(self.slaves.get(&id)?.cluster.clone(), id))

@@ -33,9 +33,7 @@ impl MisnamedQuota {
     pub fn of_cluster(inventory: &Inventory, name: &ClusterName) -> Option<(Vec<MisnamedQuota>, String)> {
         let quotas = inventory.parameters_of(inventory.clusters.get(name)?).ok()?.quotas().ok();
         let quotas = quotas.filter(|quotas| !quotas.is_empty())?;
-        let pairs =
-            inventory.slaves.values().filter(|slave| slave.cluster == *name).flat_map(|entry| &entry.pairs);
-        let used = pairs.map(|pair| pair.namespace.clone()).collect();
+        let used = inventory.pairs_of(name).map(|pair| pair.namespace.clone()).collect();
         let found = MisnamedQuota::among(&quotas.keys().cloned().collect(), &used);
         let entries = quotas.iter().map(|(namespace, quota)| {
             let intended =

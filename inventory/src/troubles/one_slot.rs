@@ -17,9 +17,8 @@ pub(super) fn large_namespaces(context: &DiagnosisContext<'_>) -> Vec<HealthProb
         return Vec::new();
     };
     let cluster = context.cluster;
-    let slaves = context.inventory.slaves.values().filter(|slave| slave.cluster == *cluster);
     let mut by_tablet: BTreeMap<TabletId, BTreeSet<&Namespace>> = BTreeMap::new();
-    for pair in slaves.flat_map(|slave| &slave.pairs).filter(|pair| pair.namespace.tag().is_some()) {
+    for pair in context.inventory.pairs_of(cluster).filter(|pair| pair.namespace.tag().is_some()) {
         let tablet = ring.view.ring.tablet_of_slot(slot_of(&pair.namespace, b""));
         by_tablet.entry(tablet).or_default().insert(&pair.namespace);
     }

@@ -137,8 +137,7 @@ fn select_database(
     let number = number.parse().ok().filter(|number| *number < dkc_cluster::config::DATABASES);
     let number = number.ok_or_else(|| bad("ERR DB index is out of range".into()))?;
     let inventory = session.inventory()?;
-    let pairs =
-        inventory.slaves.values().filter(|slave| slave.cluster == *cluster).flat_map(|item| &item.pairs);
+    let pairs = inventory.pairs_of(cluster);
     let mut owners = pairs.filter(|pair| pair.other_databases().any(|database| database == *now));
     let first = owners.next().map_or(now, |pair| &pair.namespace);
     let namespace = first.database(number).map_err(|error| bad(error.to_string()))?;

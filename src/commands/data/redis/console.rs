@@ -196,8 +196,7 @@ fn database_number(pair: &Pair, namespace: &Namespace) -> Option<u32> {
 
 /// Returns whether a slave of the cluster has a Redis pair that serves the namespace.
 pub fn has_pair(inventory: &Inventory, cluster: &ClusterName, namespace: &Namespace) -> bool {
-    let slaves = inventory.slaves.values().filter(|slave| slave.cluster == *cluster);
-    slaves.flat_map(|slave| &slave.pairs).any(|pair| database_number(pair, namespace).is_some())
+    inventory.pairs_of(cluster).any(|pair| database_number(pair, namespace).is_some())
 }
 
 enum Failure {
@@ -227,8 +226,7 @@ pub fn no_pair(
     let (name, is_changing) = (args.name(), args.is_changing());
     let inventory = session.inventory().unwrap_or_default();
     let slaves = || inventory.slaves.iter().filter(|(_, slave)| slave.cluster == *cluster);
-    let redis =
-        || slaves().flat_map(|(_, slave)| &slave.pairs).filter(|pair| pair.protocol == Protocol::Redis);
+    let redis = || inventory.pairs_of(cluster).filter(|pair| pair.protocol == Protocol::Redis);
     let advice = match (redis().next(), slaves().next()) {
         _ if has_pair(&inventory, cluster, namespace) => {
             format!("status slave\nupgrade -n {cluster} --dry-run")

@@ -115,7 +115,6 @@ fn raise_quotas_command(case: &RuleInputs<'_>, grown: &[(&Namespace, &Excess)]) 
 
 /// Returns whether the cluster has pairs, and none through which an application could store a collection.
 fn serves_only_memcached(case: &RuleInputs<'_>) -> bool {
-    let slaves = case.inventory.slaves.values().filter(|slave| slave.cluster == case.timeline.cluster);
-    let mut protocols = slaves.flat_map(|slave| &slave.pairs).map(|pair| pair.protocol).peekable();
+    let mut protocols = case.inventory.pairs_of(&case.timeline.cluster).map(|pair| pair.protocol).peekable();
     protocols.peek().is_some() && protocols.all(|protocol| protocol == Protocol::Memcache)
 }
